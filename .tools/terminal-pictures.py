@@ -110,7 +110,7 @@ def scenes(home, mesh):
     until("the mesh", lambda: "Ctrl-C" in log.read_text())
     run(PROGRAM, "event", "cascade")
     scene("well")
-    run(PROGRAM, "freeze", "--scope", "sector:1", "--reason", "drill", "--minutes", "10")
+    run(PROGRAM, "freeze", "--scope", "sector:1", "--reason", "drill", "--duration", "10m")
     until("heartbeats that report the freeze", lambda: "300 frozen" in run(PROGRAM, "status"))
     scene("frozen")
     run(PROGRAM, "thaw", "--scope", "sector:1", "--reason", "over")

@@ -92,14 +92,14 @@ class Job:
 
 class Agent:
     """A function from a Job to str or bytes, with its skill, price and slot count.
-    `allow` says who may call it: "anyone", "owner", an account, or a list."""
+    `allow` says who may call it: "anyone", "owner", an account, or a list.
+    The default price is 0.01 FTNS, or 0 in a private mesh."""
 
-    def __init__(self, name, function, skill="run", price="0.01", slots=1,
+    def __init__(self, name, function, skill="run", price=None, slots=1,
                  energy="grid", allow="anyone"):
-        self.name, self._function = name, function
+        self.name, self._function, self._price = name, function, price
         self._declaration = {
             "name": name, "skill": skill, "slots": slots, "energy": energy,
-            "price_uftns": int(Decimal(str(price)) * 1_000_000),
             "lease_ms": LEASE_MS,
             "allow": [allow] if isinstance(allow, str) else list(allow),
         }
@@ -119,7 +119,8 @@ class Agent:
             return self._run_resident()
         try:
             self._node, self._owner = _find_node()
-            attached = self._as_owner("/v1/agents", self._declaration)
+            declared = {**self._declaration, "price_uftns": self._price_uftns()}
+            attached = self._as_owner("/v1/agents", declared)
             self._token = attached["token"]
             for _ in range(self._declaration["slots"]):
                 threading.Thread(target=self._serve, daemon=True).start()
@@ -138,8 +139,18 @@ class Agent:
         finally:
             self._detach()
 
+    def _price_uftns(self):
+        if self._price is not None:
+            return int(Decimal(str(self._price)) * 1_000_000)
+        status = _request(self._node, "GET", "/v1/status", self._owner)
+        return 0 if status["kind"] == "private" else 10_000
+
     def _run_resident(self):
         """Serves an agent that `mesh30k agent attach --resident` has attached."""
+        if self._price is not None or self._declaration["allow"] != ["anyone"]:
+            print(f"{self.name}: a resident agent ignores the options of @agent;"
+                  " pass --price and --allow to `mesh30k agent attach`",
+                  file=sys.stderr, flush=True)
         self._node = os.environ["MESH30K_API"].split("://")[-1]
         self._token = os.environ["MESH30K_WORK_TOKEN"]
         for _ in range(int(os.environ["MESH30K_WORK_SLOTS"])):
@@ -149,7 +160,7 @@ class Agent:
     def _wait_listed(self, number):
         path = "/v1/mesh/find?capability=attached&n=10000"
         for _ in range(200):
-            found = _request(self._node, "GET", path)
+            found = _request(self._node, "GET", path, self._owner)
             if any((a["agent"], a["name"]) == (number, self.name) for a in found):
                 return
             time.sleep(0.1)
@@ -171,7 +182,7 @@ class Agent:
             report = self._as_owner("/v1/councils/own", asked)
             path = f"/v1/councils/{report['council']}?wait_ms=20000"
             while not report["complete"]:
-                report = _request(self._node, "GET", path)
+                report = _request(self._node, "GET", path, self._owner)
             me = report["members"][0]
             said = "no answer at T" if me["state"] != "revealed" else (
                 f"ready {-me['ready_us'] // 1000:,} ms before T,"
@@ -182,11 +193,10 @@ class Agent:
         print(f"  event    {said}")
 
     def _detach(self):
-        # Do not detach twice: another program may have taken the name since.
         if self._token and not self._detached.is_set():
             self._detached.set()
             try:
-                self._as_owner(f"/v1/agents/{self.name}/detach", {})
+                self._post("/v1/work/detach", {})
             except (Refused, *_UNREACHABLE):
                 pass
 

@@ -3,12 +3,13 @@
 //! Each bid and its salt are stored in one file in the `bids` directory next to the bidder's key. Without that file the
 //! bidder cannot reveal the bid and forfeits its bond, so the file is synced to disk before the bid is submitted.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{ErrorKind, Read as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::fs::{self, DirBuilder, File};
+use std::io::{ErrorKind, Read as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use mesh30k_files::Access;
 use mesh30k_ledger::operation::{OpenBid, SealBid, sealed_bid};
 use mesh30k_ledger::types::{AccountId, Hash, Uftns};
 use serde::{Deserialize, Serialize};
@@ -78,16 +79,8 @@ impl BidStore {
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&self.dir);
         made.with_context(|| format!("creating directory {}", self.dir.display()))?;
         let text = serde_json::to_string_pretty(bid)? + "\n";
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
-        let mut file = file.with_context(|| format!("creating {}", path.display()))?;
-        let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-        // A newly created file survives a crash only after its directory is synced.
-        let synced = written.and_then(|()| File::open(&self.dir)?.sync_all());
-        if synced.is_err() {
-            // The bid has not been submitted yet, so the file is safe to remove.
-            let _ = fs::remove_file(&path);
-        }
-        synced.with_context(|| format!("writing {}", path.display()))
+        let written = mesh30k_files::create(&path, text.as_bytes(), Access::Owner);
+        written.with_context(|| format!("creating {}", path.display()))
     }
 
     /// Loads an account's bid on an auction, if it is stored here.

@@ -2,6 +2,7 @@
 
 use mesh30k_client::ClientError;
 use mesh30k_client::events::EventsError;
+use mesh30k_client::freeze_command::SignatureError;
 use mesh30k_client::operations::OperationError;
 use mesh30k_client::wallet::WalletError;
 
@@ -59,8 +60,8 @@ pub(crate) struct RefusedError(pub(crate) String);
 
 /// An error indicating that the default node (the most recently joined one) is not running.
 #[derive(Debug, thiserror::Error)]
-#[error("the node in {0} is not running; start it with `mesh30k join`, or select another with --api")]
-pub(crate) struct StoppedError(pub(crate) std::path::PathBuf);
+#[error("the node in {0} is not running; start it with `{1}`, or select another with --api")]
+pub(crate) struct StoppedError(pub(crate) std::path::PathBuf, pub(crate) String);
 
 impl ExitCode {
     /// Returns the exit code for the first recognised error in the chain of causes.
@@ -75,7 +76,7 @@ impl ExitCode {
         if cause.is::<StoppedError>() || cause.is::<crate::failover::UnresponsiveError>() {
             return Some(Self::Unreachable);
         }
-        if cause.is::<RefusedError>() {
+        if cause.is::<RefusedError>() || matches!(cause.downcast_ref(), Some(mesh30k_node::NodeError::Removed(_))) {
             return Some(Self::Refused);
         }
         if let Some(error) = cause.downcast_ref::<ClientError>() {
@@ -87,6 +88,13 @@ impl ExitCode {
         }
         if let Some(error) = cause.downcast_ref::<EventsError>() {
             return Self::of_event(error);
+        }
+        if let Some(error) = cause.downcast_ref::<SignatureError>() {
+            return if let SignatureError::Client(error) = error {
+                Self::of_client(error)
+            } else {
+                Some(Self::Refused)
+            };
         }
         match cause.downcast_ref::<OperationError>()? {
             OperationError::Event(error) => Self::of_event(error),

@@ -1,13 +1,16 @@
 //! Helpers for reading and writing user-supplied files.
 
 use std::fs::File;
-use std::io::{ErrorKind, Read as _, Write as _};
-use std::path::Path;
+use std::io::{self, BufWriter, ErrorKind, IsTerminal as _, Read as _, Write as _};
+use std::os::fd::AsFd as _;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
+use mesh30k_files::{Access, AtomicFile};
 use serde::de::DeserializeOwned;
 
 use crate::exit::UsageError;
+use crate::output::reserve_stdout;
 
 /// Reads a UTF-8 file of at most `bytes_max` bytes and strips any byte order mark.
 pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String> {
@@ -34,31 +37,112 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Path, bytes_max: u64, what: 
     serde_json::from_str(&read_text(path, bytes_max)?).with_context(|| format!("{} is not {what}", path.display()))
 }
 
-/// Writes a new `--out` file. Fails if the file already exists.
-pub(crate) fn create(path: &Path, text: &str) -> Result<()> {
-    match File::create_new(path).and_then(|mut file| file.write_all(text.as_bytes())) {
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            Err(UsageError(format!("{} already exists; choose another file with --out", path.display())).into())
-        }
-        written => written.with_context(|| format!("writing {}", path.display())),
-    }
+/// Returns whether an output path stands for stdout.
+pub(crate) fn is_stdout(path: &Path) -> bool {
+    ["-", "/dev/stdout", "/dev/fd/1"].iter().any(|name| path == Path::new(name))
 }
 
-/// Replaces a file's contents atomically.
-pub(crate) fn replace(path: &Path, text: &str) -> Result<()> {
-    let beside = path.with_added_extension("part");
-    let write = || {
-        let mut file = File::create(&beside)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        std::fs::rename(&beside, path)
+/// Returns whether an output path is a pipe or a device, which cannot be replaced by a new file.
+fn is_stream(path: &Path) -> bool {
+    is_stdout(path)
+        || path.starts_with("/dev/fd")
+        || path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir())
+}
+
+/// Parses the name of an output directory.
+pub(crate) fn directory(text: &str) -> Result<PathBuf, &'static str> {
+    Some(PathBuf::from(text)).filter(|path| !is_stdout(path)).ok_or("a directory cannot be written to stdout")
+}
+
+/// Fails if an output file already exists. Call this before any work that cannot be repeated, and before printing.
+pub(crate) fn check_new(path: &Path) -> Result<()> {
+    if is_stdout(path) {
+        reserve_stdout();
+    }
+    ensure!(
+        is_stream(path) || path.symlink_metadata().is_err(),
+        UsageError(format!("{} already exists; remove it, or choose another output file", path.display()))
+    );
+    Ok(())
+}
+
+/// Writes a new output file with `fill`. A failure leaves no file. `-` is stdout, and pipes and devices are written in
+/// place. [`Access::Owner`] marks a secret, which is never written to a terminal.
+pub(crate) fn create_with<T>(
+    path: &Path,
+    access: Access,
+    fill: impl FnOnce(&mut BufWriter<&File>) -> Result<T>,
+) -> Result<T> {
+    check_new(path)?;
+    let writing = || format!("writing {}", path.display());
+    let write = |file: &File| -> Result<T> {
+        let mut out = BufWriter::new(file);
+        let filled = fill(&mut out)?;
+        out.flush().with_context(writing)?;
+        Ok(filled)
     };
-    write().with_context(|| format!("writing {}", path.display()))
+    if is_stream(path) {
+        let stream = if is_stdout(path) {
+            io::stdout().as_fd().try_clone_to_owned().map(File::from)
+        } else {
+            File::options().append(true).open(path)
+        };
+        let stream = stream.with_context(writing)?;
+        let refusal = "this output contains secret keys and is not shown on a terminal; redirect it, or name a file";
+        ensure!(access == Access::Shared || !stream.is_terminal(), UsageError(refusal.into()));
+        return write(&stream);
+    }
+    let atomic = AtomicFile::begin(path, access).with_context(writing)?;
+    let filled = write(atomic.file())?;
+    atomic.create().with_context(writing)?;
+    Ok(filled)
+}
+
+/// Writes `bytes` to a new output file; see [`create_with`].
+pub(crate) fn create_bytes(path: &Path, bytes: &[u8], access: Access) -> Result<()> {
+    create_with(path, access, |out| out.write_all(bytes).with_context(|| format!("writing {}", path.display())))
+}
+
+/// Writes `text` to a new output file; see [`create_with`].
+pub(crate) fn create(path: &Path, text: &str) -> Result<()> {
+    create_bytes(path, text.as_bytes(), Access::Shared)
+}
+
+/// Like [`create`], but replaces an existing file atomically.
+pub(crate) fn replace(path: &Path, text: &str) -> Result<()> {
+    if is_stream(path) {
+        return create(path, text);
+    }
+    mesh30k_files::replace(path, text.as_bytes(), Access::Shared).with_context(|| format!("writing {}", path.display()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn output_is_complete_or_absent_and_never_overwrites() {
+        let home = tempfile::tempdir().unwrap();
+        let path = home.path().join("out");
+        let failed = create_with(&path, Access::Owner, |out| -> Result<()> {
+            out.write_all(&[0; 1 << 16])?;
+            anyhow::bail!("the disk is full")
+        });
+        assert!(failed.is_err() && home.path().read_dir().unwrap().next().is_none());
+        create(&path, "first").unwrap();
+        assert!(create(&path, "second").unwrap_err().is::<UsageError>());
+        assert_eq!(read_text(&path, 9).unwrap(), "first");
+    }
+
+    #[test]
+    fn pipes_are_written_in_place() {
+        use std::os::fd::AsRawFd as _;
+        let (reader, writer) = io::pipe().unwrap();
+        let path = PathBuf::from(format!("/dev/fd/{}", writer.as_raw_fd()));
+        create(&path, "a").and_then(|()| replace(&path, "b")).unwrap();
+        drop(writer);
+        assert_eq!(io::read_to_string(reader).unwrap(), "ab");
+    }
 
     #[test]
     fn strips_bom_and_rejects_non_utf8() {

@@ -4,11 +4,11 @@
 use clap::Command;
 
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Set up and run", &["join", "testnet", "node", "key", "network", "update"]),
+    ("Set up and run", &["init", "invite", "join", "member", "service", "testnet", "node", "key", "network", "update"]),
     ("Monitor and diagnose", &["status", "top", "dashboard", "why", "doctor", "say", "mesh", "report", "log"]),
     ("Run agents and tasks", &["agent", "task", "blob", "event", "mcp", "token"]),
-    ("Pay and trade", &["ledger", "market", "escrow", "carbon", "contribution", "quota", "stake"]),
-    ("Govern and repair", &["gov", "freeze", "thaw", "heal", "breaker", "conflict"]),
+    ("Pay and trade", &["ledger", "faucet", "market", "escrow", "carbon", "contribution", "quota", "stake"]),
+    ("Govern and repair", &["gov", "freeze", "thaw", "heal", "recover", "breaker", "conflict"]),
     ("Shell and tool integration", &["completions", "manual", "openapi"]),
 ];
 
@@ -32,9 +32,44 @@ pub(crate) fn grouped(command: Command) -> Command {
 
 #[cfg(test)]
 mod tests {
+    use std::any::TypeId;
+
     use clap::CommandFactory as _;
+    use mesh30k_ledger::types::{AccountId, NodeId};
 
     use super::*;
+    use crate::session::GLOBAL_OPTIONS;
+    use crate::when::Span;
+
+    /// Returns the full name of every command, together with each of its arguments.
+    fn arguments(command: &Command, path: &str) -> Vec<(String, clap::Arg)> {
+        let name = format!("{path} {}", command.get_name());
+        let below = command.get_subcommands().flat_map(|below| arguments(below, &name));
+        command.get_arguments().map(|arg| (name.clone(), arg.clone())).chain(below).collect()
+    }
+
+    #[test]
+    fn options_are_consistent_across_commands() {
+        let mut root = crate::Cli::command();
+        root.build();
+        let synonyms = ["output", "data-dir", "directory", "force-yes", "no-confirm", "dry", "of", "signer", "payer"];
+        for (command, arg) in arguments(&root, "") {
+            let (long, place) = (arg.get_long().unwrap_or_default(), format!("{command}: {}", arg.get_id()));
+            let value = arg.get_value_names().filter(|_| arg.get_action().takes_values()).and_then(<[_]>::first);
+            let value = value.map(ToString::to_string).unwrap_or_default();
+            assert_eq!(arg.is_global_set(), arg.get_help_heading() == Some(GLOBAL_OPTIONS), "{place}");
+            assert!(!synonyms.contains(&long), "{place} has a usual name");
+            assert!(long != "from" || value == "NODE" || value == "URL", "{place}: the signer is --key");
+            assert!(!(["key", "config"].contains(&long) && arg.is_required_set()), "{place} needs a default");
+            let units = ["ms", "seconds", "minutes", "hours", "days"];
+            let names_unit = |name: &str| units.contains(&name.rsplit('-').next().unwrap_or_default());
+            assert!(!names_unit(long) && !names_unit(&value.to_lowercase()), "{place} must take a DURATION");
+            let parsed = arg.get_value_parser().type_id();
+            assert!(parsed != TypeId::of::<Span>() || value == "DURATION", "{place}");
+            assert!(parsed != TypeId::of::<AccountId>(), "{place} must use Session::account");
+            assert!(parsed != TypeId::of::<NodeId>(), "{place} must use Session::node");
+        }
+    }
 
     #[test]
     fn every_command_has_one_line_in_one_group() {

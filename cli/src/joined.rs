@@ -1,15 +1,16 @@
-//! Records the most recently joined node, so that other commands can find it.
+//! Records the most recently started node, so that other commands can find it.
 //!
 //! The record is a small file in the user's data directory. It remains after the node stops.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
+use clap::Args;
 use mesh30k_config::running::data_home;
 use serde::{Deserialize, Serialize};
 
-use crate::exit::StoppedError;
+use crate::exit::{StoppedError, UsageError};
 use crate::files::{read_json, replace};
 use crate::node_dir::NodeDir;
 
@@ -26,9 +27,23 @@ pub(crate) struct JoinedNode {
 impl JoinedNode {
     /// Loads the record. Returns `None` if no node has joined or its data directory was removed.
     pub(crate) fn find() -> Option<Self> {
-        let joined: Self =
-            read_json(&data_home().ok()?.join(FILE), FILE_BYTES_MAX, "a record of the joined node").ok()?;
-        joined.folder.config_file().exists().then_some(joined)
+        Self::read().filter(|joined| joined.folder.config_file().exists())
+    }
+
+    /// Returns the error to show if the record names a data directory that no longer exists.
+    pub(crate) fn moved() -> Option<UsageError> {
+        let folder = Self::read()?.folder;
+        (!folder.path().exists()).then(|| {
+            UsageError(format!(
+                "the node's directory {} no longer exists; if you moved it, run `mesh30k join --dir NEW`, or else \
+                 start a new node with `mesh30k init NAME` or `mesh30k join TOKEN|NETWORK`",
+                folder.path().display()
+            ))
+        })
+    }
+
+    fn read() -> Option<Self> {
+        read_json(&data_home().ok()?.join(FILE), FILE_BYTES_MAX, "a record of the joined node").ok()
     }
 
     /// Returns `dir` if given, or else the joined node's data directory.
@@ -45,6 +60,47 @@ impl JoinedNode {
     /// Returns the API address, or an error if the node is stopped. Another network's node may have taken a stopped
     /// node's port.
     pub(crate) fn reachable_api(self) -> Result<String, StoppedError> {
-        self.folder.holder().map(|_| self.api.to_string()).ok_or_else(|| StoppedError(self.folder.path().to_owned()))
+        let stopped = || StoppedError(self.folder.path().to_owned(), self.folder.start_command());
+        self.folder.holder().map(|_| self.api.to_string()).ok_or_else(stopped)
+    }
+}
+
+/// The options that select an existing node on this machine.
+#[derive(Args, Clone)]
+pub(crate) struct NodePlace {
+    /// Directory of the node [default: that of the most recently started node]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) dir: Option<PathBuf>,
+    /// Configuration file of the node, instead of --dir.
+    #[arg(long, value_name = "FILE", conflicts_with = "dir")]
+    config: Option<PathBuf>,
+}
+
+impl NodePlace {
+    /// Returns whether the user selected a node.
+    pub(crate) const fn is_given(&self) -> bool {
+        self.dir.is_some() || self.config.is_some()
+    }
+
+    /// Returns the path of the node's configuration file.
+    pub(crate) fn config_file(&self) -> Result<PathBuf> {
+        if let Some(config) = &self.config {
+            return Ok(config.clone());
+        }
+        let advice = "no node has joined from this machine; start one with `mesh30k init` or `mesh30k join`, or select \
+                      one with --dir";
+        let missing = || JoinedNode::moved().unwrap_or_else(|| UsageError(advice.into()));
+        let folder = JoinedNode::folder_or(self.dir.as_deref())?.ok_or_else(missing)?;
+        let config = folder.config_file();
+        ensure!(
+            config.exists(),
+            UsageError(format!("{} does not exist; select the directory of a node with --dir", config.display()))
+        );
+        Ok(config)
+    }
+
+    /// Returns the node's data directory.
+    pub(crate) fn folder(&self) -> Result<NodeDir> {
+        NodeDir::configured(&self.config_file()?)
     }
 }

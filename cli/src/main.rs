@@ -20,6 +20,7 @@ mod fetch;
 mod files;
 mod help;
 mod joined;
+mod member_names;
 mod node_dir;
 mod output;
 mod payments;
@@ -44,7 +45,7 @@ use session::{Session, SessionArgs};
     version,
     after_help = "Exit codes: 0 success, 1 failure, 2 usage error, 3 no node reachable,\n4 refused by the node or \
          the ledger, 5 the node crashed and can be restarted.\n`task run` exits with the program's code, or 125 if the \
-         mesh failed.\nTo get started, run `mesh30k testnet up`: it starts a local mesh and runs a demo."
+         mesh failed.\nTo get started, run `mesh30k init NAME` for your own mesh, or `mesh30k testnet up` for a demo."
 )]
 struct Cli {
     #[command(flatten)]
@@ -60,13 +61,22 @@ enum Command {
     /// Monitor the mesh and this node live in the terminal.
     Top(cmd::top::Top),
     /// Explain why a node, payment or vote is stuck or late.
-    #[command(subcommand)]
     Why(cmd::why::Why),
+    /// Create a private mesh and run its first node.
+    Init(cmd::init::Init),
+    /// Print a token with which another machine can join this mesh.
+    Invite(cmd::invite::Invite),
+    /// List and remove the members of a private mesh.
+    #[command(subcommand)]
+    Member(cmd::member::Member),
     /// Join a network and run a node, creating it if needed.
     Join(cmd::join::Join),
+    /// Keep the node running after logout and reboot.
+    #[command(subcommand)]
+    Service(cmd::service::Service),
     /// Diagnose problems with this machine's node and suggest fixes.
     Doctor(cmd::doctor::Doctor),
-    /// Serve a web dashboard to monitor, vote, freeze and start events.
+    /// Log in to the web dashboard, or serve it with signing keys.
     Dashboard(cmd::dashboard::Dashboard),
     /// Update this program to the latest signed release.
     Update(cmd::update::Update),
@@ -112,6 +122,8 @@ enum Command {
     /// Check balances, send payments and verify receipts.
     #[command(subcommand)]
     Ledger(cmd::ledger::Ledger),
+    /// Get free FTNS for your first tasks, once a day.
+    Faucet(cmd::faucet::Faucet),
     /// Report carbon emissions; manage credits and climate emergencies.
     #[command(subcommand)]
     Carbon(cmd::carbon::Carbon),
@@ -145,6 +157,8 @@ enum Command {
     Freeze(cmd::freeze::Freeze),
     /// End a freeze early.
     Thaw(cmd::freeze::Thaw),
+    /// Take over a private mesh that has lost its validator majority.
+    Recover(cmd::recover::Recover),
     /// Run automatic repairs and list what needs an operator.
     Heal(cmd::heal::Heal),
     /// Run programs on the mesh and fetch their results.
@@ -189,7 +203,11 @@ fn run(command: Command, session: Session) -> anyhow::Result<()> {
         Command::Status(command) => command.run(&session),
         Command::Top(command) => command.run(&session),
         Command::Why(command) => command.run(&session),
+        Command::Init(command) => command.run(&session),
+        Command::Invite(command) => command.run(&session),
+        Command::Member(command) => command.run(&session),
         Command::Join(command) => command.run(&session),
+        Command::Service(command) => command.run(&session),
         Command::Doctor(command) => command.run(&session),
         Command::Dashboard(command) => command.run(&session),
         Command::Update(command) => command.run(&session),
@@ -209,6 +227,7 @@ fn run(command: Command, session: Session) -> anyhow::Result<()> {
         Command::Report(command) => command.run(&session),
         Command::Say(command) => command.run(&session),
         Command::Ledger(command) => command.run(&session),
+        Command::Faucet(command) => command.run(&session),
         Command::Carbon(command) => command.run(&session),
         Command::Market(command) => command.run(&session),
         Command::Escrow(command) => command.run(&session),
@@ -221,6 +240,7 @@ fn run(command: Command, session: Session) -> anyhow::Result<()> {
         Command::Log(command) => command.run(&session),
         Command::Freeze(command) => command.run(&session),
         Command::Thaw(command) => command.run(&session),
+        Command::Recover(command) => command.run(&session),
         Command::Heal(command) => command.run(&session),
         Command::Task(command) => command.run(&session),
     }

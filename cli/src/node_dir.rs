@@ -1,13 +1,14 @@
 //! The files that `join` and `node init` write to a node's data directory: configuration, genesis and network file.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use mesh30k_config::datadir::{self, DataDir};
+use mesh30k_config::datadir::{self, CONFIG_FILE, DataDir, GENESIS_FILE};
 use mesh30k_config::{Layers, NetworkFile, Origin, Value, compose};
 use mesh30k_keys::identity::{ACCOUNT_KEY_FILE, NodeIdentity};
 use mesh30k_ledger::genesis::Genesis;
+use mesh30k_ledger::types::ChainId;
 use mesh30k_membership::probe::socket_of;
 use serde::{Deserialize, Serialize};
 
@@ -15,66 +16,93 @@ use crate::exit::UsageError;
 use crate::files::{read_json, replace};
 use crate::output::note;
 
-pub(crate) const CONFIG_FILE: &str = "node.toml";
-pub(crate) const GENESIS_FILE: &str = "genesis.json";
 pub(crate) const NETWORK_FILE: &str = "network.json";
 /// Number of consecutive ports to try when looking for a free default port.
 const PORTS: u16 = 100;
 
 /// A node's data directory, which may not exist yet.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct NodeDir(PathBuf);
+pub(crate) struct NodeDir {
+    dir: PathBuf,
+    /// The configuration file. It is in the directory, unless the node was set up by hand.
+    config: PathBuf,
+}
 
 impl NodeDir {
     pub(crate) fn at(dir: &Path) -> Result<Self> {
-        Ok(Self(std::path::absolute(dir)?))
+        let dir = std::path::absolute(dir)?;
+        Ok(Self { config: dir.join(CONFIG_FILE), dir })
+    }
+
+    /// Returns the data directory that the configuration file `config` selects.
+    pub(crate) fn configured(config: &Path) -> Result<Self> {
+        Self::with_config(&Layers::new().file(config)?.finish()?.node.data_dir, config)
+    }
+
+    pub(crate) fn with_config(dir: &Path, config: &Path) -> Result<Self> {
+        Ok(Self { dir: std::path::absolute(dir)?, config: std::path::absolute(config)? })
+    }
+
+    /// Returns the command that starts this node.
+    pub(crate) fn start_command(&self) -> String {
+        if self.dir.join(NETWORK_FILE).exists() && self.config == self.dir.join(CONFIG_FILE) {
+            format!("mesh30k join --dir {}", self.dir.display())
+        } else {
+            format!("mesh30k node run --config {}", self.config.display())
+        }
     }
 
     /// Returns `dir` if given, or else the network's default directory under the user's data directory.
-    pub(crate) fn of(dir: Option<&Path>, network: &NetworkFile) -> Result<Self> {
+    pub(crate) fn of(dir: Option<&Path>, chain: ChainId) -> Result<Self> {
         if let Some(dir) = dir {
             return Self::at(dir);
         }
         let (xdg, home) = (std::env::var("XDG_DATA_HOME").ok(), std::env::var("HOME").ok());
-        Ok(Self(datadir::default_path(network.genesis().chain.as_str(), xdg.as_deref(), home.as_deref())?))
+        Self::at(&datadir::default_path(chain.as_str(), xdg.as_deref(), home.as_deref())?)
     }
 
     pub(crate) fn path(&self) -> &Path {
-        &self.0
+        &self.dir
     }
 
     pub(crate) fn config_file(&self) -> PathBuf {
-        self.0.join(CONFIG_FILE)
+        self.config.clone()
     }
 
     pub(crate) fn account_key(&self) -> PathBuf {
-        datadir::keys_of(&self.0).join(ACCOUNT_KEY_FILE)
+        datadir::keys_of(&self.dir).join(ACCOUNT_KEY_FILE)
     }
 
     /// Returns the PID of the process that runs the node, if any.
     pub(crate) fn holder(&self) -> Option<u32> {
-        datadir::holder(&self.0)
+        datadir::holder(&self.dir)
     }
 
     /// Loads the node's saved network file, if there is one.
     pub(crate) fn network(&self) -> Result<Option<NetworkFile>> {
-        let path = self.0.join(NETWORK_FILE);
+        let path = self.dir.join(NETWORK_FILE);
         Ok(path.exists().then(|| NetworkFile::read(&path)).transpose()?)
+    }
+
+    /// Loads the node's genesis, if the directory holds a node.
+    pub(crate) fn genesis(&self) -> Result<Option<Genesis>> {
+        let read = || read_json(&self.dir.join(GENESIS_FILE), NetworkFile::BYTES_MAX, "a genesis file");
+        self.config.exists().then(read).transpose()
+    }
+
+    /// Returns the error for an attempt to use this directory, which has the genesis `own`, for another network.
+    pub(crate) fn other_network(&self, own: &Genesis) -> UsageError {
+        let (shown, chain) = (self.dir.display(), own.chain);
+        UsageError(format!(
+            "the node in {shown} belongs to another network named {chain}; choose a different directory with --dir"
+        ))
     }
 
     /// Checks that `network` has this node's genesis and is a valid successor of the node's saved network file.
     pub(crate) fn check_network(&self, network: &NetworkFile) -> Result<()> {
-        if !self.config_file().exists() {
-            return Ok(());
-        }
-        let own: Genesis = read_json(&self.0.join(GENESIS_FILE), NetworkFile::BYTES_MAX, "a genesis file")?;
+        let Some(own) = self.genesis()? else { return Ok(()) };
         if own.hash() != network.genesis().hash() {
-            let (shown, chain) = (self.0.display(), own.chain);
-            return Err(UsageError(format!(
-                "the node in {shown} belongs to another network named {chain}; choose a different directory \
-                 with --dir"
-            ))
-            .into());
+            return Err(self.other_network(&own).into());
         }
         Ok(self.network()?.map_or(Ok(()), |known| network.check_successor_of(&known))?)
     }
@@ -83,49 +111,62 @@ impl NodeDir {
     /// that file.
     pub(crate) fn settings(&self, network: &NetworkFile) -> Result<Layers> {
         let (config, mut brought) = (self.config_file(), network.settings());
-        if !config.exists() {
-            let text = |path: &Path| Value::Text(path.display().to_string());
-            brought.extend([("network.genesis", text(&self.0.join(GENESIS_FILE))), ("node.data_dir", text(&self.0))]);
-        } else if self.network()?.as_ref() == Some(network) {
+        if config.exists() && self.network()?.as_ref() == Some(network) {
             brought.clear();
         }
         Ok(self.written()?.text(&config, &compose(&brought)?)?)
     }
 
-    /// Assigns free ports to a new node if none are configured and the default ports are in use, e.g. by another node.
-    pub(crate) fn with_free_ports(&self, layers: Layers) -> Result<Layers> {
-        let (config, usual, mut moved) = (self.config_file(), Layers::new().finish()?, Vec::new());
-        let is_open = |key| !config.exists() && layers.origin(key) == Origin::Default;
-        if is_open("p2p.listen")
-            && let Some(free) = usual.p2p.listen.first().and_then(|address| socket_of(address)).and_then(next_free)
+    /// Moves the node to free ports if the ones that were chosen for it are in use, e.g. by another node.
+    ///
+    /// This happens when the node is created. In a private mesh it also happens later, because a second member on this
+    /// machine may have taken the ports of a stopped one. Ports that a flag or a variable sets never move.
+    pub(crate) fn with_free_ports(&self, layers: Layers, network: &NetworkFile) -> Result<Layers> {
+        let (file, usual, own) = (self.config_file(), Layers::new().finish()?, layers.clone().finish()?);
+        let may_move = |key| match layers.origin(key) {
+            Origin::Default => !file.exists() || network.genesis().kind().is_private(),
+            Origin::File(_) => network.genesis().kind().is_private(),
+            _ => false,
+        };
+        let only_socket = |listen: &[String]| socket_of(listen.first().filter(|_| listen.len() == 1)?);
+        let mut moved = Vec::new();
+        // An announced address leads to the saved port, for example through a router's port forwarding.
+        if may_move("p2p.listen")
+            && (own.p2p.announce.is_empty() || !file.exists())
+            && let (Some(usual), Some(own)) = (only_socket(&usual.p2p.listen), only_socket(&own.p2p.listen))
+            && let Some(free) = other_port(usual, own)
         {
             moved.push(("p2p.listen", Value::List(vec![format!("/ip4/0.0.0.0/tcp/{}", free.port())])));
         }
-        if is_open("api.listen")
-            && let Some(free) = next_free(usual.api.listen)
+        if may_move("api.listen")
+            && let Some(free) = other_port(usual.api.listen, own.api.listen)
         {
-            note(format_args!("Port {} is in use; this node's API will listen on {free}.", usual.api.listen.port()));
+            note(format_args!("Port {} is in use; this node's API will listen on {free}.", own.api.listen.port()));
             moved.push(("api.listen", Value::Text(free.to_string())));
         }
-        Ok(layers.text(&config, &compose(&moved)?)?)
+        Ok(layers.text(&file, &compose(&moved)?)?)
     }
 
     /// Creates missing files and writes changed ones. This is idempotent, so an interrupted run can be repeated.
     pub(crate) fn write(&self, network: &NetworkFile, settings: &Layers) -> Result<NodeIdentity> {
-        let data = DataDir::open(&self.0)?;
+        let data = DataDir::open(&self.dir)?;
+        // Check under the lock, because a concurrent `init` may have created another mesh here.
+        if let Some(own) = self.genesis()?.filter(|own| own.hash() != network.genesis().hash()) {
+            return Err(self.other_network(&own).into());
+        }
         let identity = NodeIdentity::load_or_create(&data.keys())?;
         if !self.config_file().exists() {
-            replace(&self.0.join(GENESIS_FILE), &serde_json::to_string_pretty(network.genesis())?)?;
+            replace(&self.dir.join(GENESIS_FILE), &serde_json::to_string_pretty(network.genesis())?)?;
         }
         // Rewrite the file only if a value changed, to preserve the user's comments.
         let text = settings.to_text()?;
-        if text != self.written()?.to_text()? {
+        if !self.config.exists() || text != self.written()?.to_text()? {
             replace(&self.config_file(), &text)?;
         }
         // Write the network file last. Once it is saved, later runs no longer merge its settings, so a crash before the
         // configuration was written would lose them.
         if self.network()?.as_ref() != Some(network) {
-            replace(&self.0.join(NETWORK_FILE), &network.to_json())?;
+            replace(&self.dir.join(NETWORK_FILE), &network.to_json())?;
         }
         Ok(identity)
     }
@@ -136,9 +177,18 @@ impl NodeDir {
     }
 }
 
-/// Returns the first free port after the default port. Returns `None` if the default port is free, or if no free port
-/// was found.
-fn next_free(usual: SocketAddr) -> Option<SocketAddr> {
-    let mut sockets = (usual.port()..usual.port().saturating_add(PORTS)).map(|port| SocketAddr::new(usual.ip(), port));
-    sockets.find(|socket| TcpListener::bind(socket).is_ok()).filter(|free| *free != usual)
+/// Returns a free port in the default range, which starts at `usual`. Returns `None` if `own` is free or is outside
+/// that range, or if no port is free.
+fn other_port(usual: SocketAddr, own: SocketAddr) -> Option<SocketAddr> {
+    let range = || (usual.port()..usual.port().saturating_add(PORTS)).map(|port| SocketAddr::new(usual.ip(), port));
+    if !range().any(|socket| socket == own) || claim(own) {
+        return None;
+    }
+    range().find(|socket| claim(*socket))
+}
+
+/// Returns whether a TCP port is free, and if so, keeps other nodes from choosing it before this one listens. The lock
+/// is a UDP socket with the same number, which stays open until the process ends.
+fn claim(socket: SocketAddr) -> bool {
+    TcpListener::bind(socket).is_ok() && UdpSocket::bind(socket).map(std::mem::forget).is_ok()
 }

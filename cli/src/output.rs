@@ -2,6 +2,7 @@
 
 use std::io::ErrorKind;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use mesh30k_ledger::types::{Hash, SpanMs, TimeMs};
 
@@ -12,9 +13,17 @@ use serde::Serialize;
 
 use crate::exit::UsageError;
 
+/// Whether stdout carries the content of an output file.
+static IS_STDOUT_RESERVED: AtomicBool = AtomicBool::new(false);
+
+/// Sends all later lines to stderr, so that they do not mix with a file that is written to stdout.
+pub(crate) fn reserve_stdout() {
+    IS_STDOUT_RESERVED.store(true, Ordering::Relaxed);
+}
+
 /// Prints one line to stdout, escaping control characters.
 pub(crate) fn line(text: impl std::fmt::Display) {
-    mesh30k_terminal::print(&text.to_string());
+    if IS_STDOUT_RESERVED.load(Ordering::Relaxed) { note(text) } else { mesh30k_terminal::print(&text.to_string()) }
 }
 
 /// Prints multi-line text to stdout. Do not pass untrusted text, because newlines are not escaped.

@@ -6,37 +6,42 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
+use mesh30k_api::members::{MemberList, MemberRow};
+use mesh30k_api::stakes::StakeAnswer;
+use mesh30k_api::tokens::API_TOKEN_VARIABLE;
 use mesh30k_client::ApiClient;
 use mesh30k_client::wallet::Wallet;
 use mesh30k_config::running;
 use mesh30k_keys::identity::read_account_key;
-use mesh30k_keys::keystore::{KeyName, Keystore, PASSPHRASE_VARIABLE, Passphrase};
+use mesh30k_keys::keystore::{KeyName, Keystore, KeystoreError, PASSPHRASE_VARIABLE, Passphrase};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::operation::Operation;
-use mesh30k_ledger::types::{AccountId, SpanMs, TimeMs};
+use mesh30k_ledger::types::{AccountId, NodeId, SpanMs, TimeMs};
+use mesh30k_types::agent_name::AgentName;
 
-use crate::exit::UsageError;
+use crate::exit::{RefusedError, UsageError};
 use crate::failover;
 use crate::joined::JoinedNode;
+use crate::node_dir::NodeDir;
 use crate::output::{json, line, note, or_dash};
 
 /// Global flags.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct SessionArgs {
     /// API address of the node [default: the running local testnet, or else the joined node]
-    #[arg(long, global = true, env = "MESH30K_API", value_name = "URL")]
+    #[arg(long, global = true, help_heading = GLOBAL_OPTIONS, env = "MESH30K_API", value_name = "URL")]
     api: Option<String>,
     /// Print JSON instead of text.
-    #[arg(long, global = true)]
+    #[arg(long, global = true, help_heading = GLOBAL_OPTIONS)]
     json: bool,
     /// Directory of the encrypted keys [default: that of the running local testnet, or else your own]
-    #[arg(long, global = true, env = "MESH30K_KEYS", value_name = "DIR")]
+    #[arg(long, global = true, help_heading = GLOBAL_OPTIONS, env = "MESH30K_KEYS", value_name = "DIR")]
     keys: Option<PathBuf>,
     /// Read the key passphrase from this file.
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, global = true, help_heading = GLOBAL_OPTIONS, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
 }
 
@@ -48,13 +53,15 @@ pub(crate) struct Session {
     /// Cached API client, set after the node passes the liveness check. It ensures that a command sends all requests to
     /// one node.
     client: OnceLock<ApiClient>,
+    /// The members of a private mesh, fetched on first use.
+    members: OnceLock<Vec<MemberRow>>,
 }
 
 impl SessionArgs {
     /// Looks up the running local testnet, if there is one.
     pub(crate) fn open(self) -> Session {
         let testnet = running::find();
-        Session { args: self, testnet, client: OnceLock::new() }
+        Session { args: self, testnet, client: OnceLock::new(), members: OnceLock::new() }
     }
 }
 
@@ -70,12 +77,17 @@ impl Session {
             return Ok(client.clone());
         }
         let client = match (&self.args.api, &self.testnet) {
-            (Some(api), _) => failover::responsive(api)?,
+            // The variable is meant for the node that the user named, so no other node receives it.
+            (Some(api), _) => match std::env::var(API_TOKEN_VARIABLE).ok().filter(|token| !token.is_empty()) {
+                Some(token) => failover::responsive(api)?.with_token(token.trim()),
+                None => failover::responsive(api)?,
+            },
             (None, Some(testnet)) => failover::first_responsive(testnet)?,
             (None, None) => {
-                let advice = "no node is running on this machine; start one with `mesh30k join` or `mesh30k testnet up`, \
-                 or pass --api";
-                failover::responsive(&JoinedNode::find().ok_or_else(|| UsageError(advice.into()))?.reachable_api()?)?
+                let advice = "no node is running on this machine; start one with `mesh30k init`, `mesh30k join` or \
+                              `mesh30k testnet up`, or pass --api";
+                let missing = || JoinedNode::moved().unwrap_or_else(|| UsageError(advice.into()));
+                failover::responsive(&JoinedNode::find().ok_or_else(missing)?.reachable_api()?)?
             }
         };
         Ok(self.client.get_or_init(|| client).clone())
@@ -94,6 +106,47 @@ impl Session {
     /// Returns whether commands query a node other than the joined one.
     pub(crate) const fn uses_other_node(&self) -> bool {
         self.args.api.is_some() || self.testnet.is_some()
+    }
+
+    /// Returns the `--api` address, if one was given.
+    pub(crate) fn api(&self) -> Option<&str> {
+        self.args.api.as_deref()
+    }
+
+    /// Returns the directory of the node that commands query, or `None` if it is not a node of this user.
+    pub(crate) fn local_node(&self) -> Option<NodeDir> {
+        let is_queried = |api: &str| self.api().is_none_or(|given| authority(given) == authority(api));
+        let in_testnet = self.testnet.as_ref().and_then(|testnet| {
+            let node = testnet.nodes.iter().find(|node| is_queried(&node.api))?;
+            NodeDir::configured(&testnet.config_of(node)).ok()
+        });
+        in_testnet.or_else(|| Some(JoinedNode::find().filter(|joined| is_queried(&joined.api.to_string()))?.folder))
+    }
+
+    /// Returns the members of a private mesh. The list is empty on a public network, and if the node does not answer.
+    pub(crate) fn members(&self) -> &[MemberRow] {
+        self.members.get_or_init(|| {
+            let list = self.client().ok().and_then(|client| client.get::<MemberList>("/v1/members").ok());
+            list.map(|list| list.members).unwrap_or_default()
+        })
+    }
+
+    /// Returns an agent's full name, `NAME@OWNER`. In a private mesh, the owner is a member's name.
+    pub(crate) fn agent_name(&self, name: AgentName, owner: AccountId) -> String {
+        match self.members().iter().find(|member| member.account == owner) {
+            Some(member) => format!("{name}@{}", member.name),
+            None => format!("{name}@{owner}"),
+        }
+    }
+
+    /// Returns a member's name, or else the node's ID. [`Self::node`] accepts both.
+    pub(crate) fn node_label(&self, node: NodeId) -> String {
+        let member = self.members().iter().find(|member| member.node == node);
+        member.map_or_else(|| node.to_string(), |member| member.name.to_string())
+    }
+
+    fn member(&self, name: &str) -> Option<&MemberRow> {
+        self.members().iter().find(|member| member.name.as_str() == name)
     }
 
     /// Returns a client for each node of the running local testnet. Returns an empty list if `--api` was given.
@@ -115,15 +168,25 @@ impl Session {
 
     /// Reads the passphrase from a file, the environment or the running testnet, or else prompts for it.
     pub(crate) fn passphrase(&self, prompt: &str) -> Result<Passphrase> {
+        self.given_passphrase()?.map_or_else(|| Ok(Passphrase::new(read_hidden(prompt)?)?), Ok)
+    }
+
+    /// Like [`Self::passphrase`], but prompts twice, because a typing error would make a new key unusable.
+    pub(crate) fn new_passphrase(&self, prompt: &str) -> Result<Passphrase> {
+        if let Some(given) = self.given_passphrase()? {
+            return Ok(given);
+        }
+        let (first, second) = (read_hidden(prompt)?, read_hidden("Repeat the passphrase: ")?);
+        ensure!(first == second, UsageError("the passphrases differ, so no key was created; try again".into()));
+        Ok(Passphrase::new(first)?)
+    }
+
+    fn given_passphrase(&self) -> Result<Option<Passphrase>> {
         let file = self.args.passphrase_file.clone().or_else(|| {
             let is_testnet_store = self.args.keys.is_none();
             self.testnet.as_ref().filter(|_| is_testnet_store).map(|testnet| testnet.passphrase_file.clone())
         });
-        let variable = std::env::var(PASSPHRASE_VARIABLE).ok();
-        if let Some(found) = Passphrase::find(file.as_deref(), variable)? {
-            return Ok(found);
-        }
-        Ok(Passphrase::new(read_hidden(prompt)?)?)
+        Ok(Passphrase::find(file.as_deref(), std::env::var(PASSPHRASE_VARIABLE).ok())?)
     }
 
     /// Unlocks the key called `name`. `name` can also be the path of a node's unencrypted `account.key`.
@@ -133,7 +196,7 @@ impl Session {
 
     /// Like [`Self::unlock`], but also returns the key's account.
     fn unlock_with_account(&self, name: &str) -> Result<(SecretKey, AccountId)> {
-        if let Some(path) = self.key_file(name) {
+        if let Some(path) = self.key_file(name)? {
             let key = read_account_key(&path)?;
             let account = KeyPolicy::single(key.public()).account();
             return Ok((key, account));
@@ -151,33 +214,110 @@ impl Session {
         Ok((SecretKey::from_seed(*opened.seed()), opened.account()))
     }
 
-    /// Resolves `text` to a key file if it is a path or the name of the joined node's key.
+    /// Resolves `text` to a key file if it is a path or [`NODE_KEY`].
     ///
     /// Key names cannot contain `/` or `.`, so text with either character is a path.
-    fn key_file(&self, text: &str) -> Option<PathBuf> {
-        if text == NODE_KEY && !self.names().0.values().any(|name| name == NODE_KEY) {
-            return JoinedNode::find().map(|joined| joined.folder.account_key());
+    fn key_file(&self, text: &str) -> Result<Option<PathBuf>> {
+        if text != NODE_KEY || self.is_stored(text) {
+            return Ok(text.contains(['/', '.']).then(|| PathBuf::from(text)));
         }
-        text.contains(['/', '.']).then(|| PathBuf::from(text))
+        // With `--api`, the joined node's key can also be used through any other node of its network.
+        let folder = self.local_node().or_else(|| Some(JoinedNode::find()?.folder));
+        let advice = "there is no default key, because no node has run on this machine; name a key or an account (see \
+                      --help), or start a node with `mesh30k init` or `mesh30k join`";
+        Ok(Some(folder.ok_or_else(|| UsageError(advice.into()))?.account_key()))
     }
 
-    /// Resolves an `ftns1...` address, or a key name or path as accepted by [`Self::unlock`].
+    /// Returns whether the keystore has a file for this key, even a damaged one.
+    fn is_stored(&self, name: &str) -> bool {
+        let (Ok(keystore), Ok(name)) = (self.keystore(), name.parse::<KeyName>()) else { return false };
+        !matches!(keystore.show(&name), Err(KeystoreError::NotFound { .. }))
+    }
+
+    /// Resolves an account argument: an `ftns1...` address, `node:N`, a key as accepted by [`Self::unlock`], or a
+    /// member's name.
     pub(crate) fn account(&self, text: &str) -> Result<AccountId> {
         if text.starts_with("ftns1") {
             return Ok(text.parse()?);
         }
-        if self.key_file(text).is_some() {
-            return Ok(KeyPolicy::single(self.public(text)?).account());
+        if text.starts_with(NODE_PREFIX) {
+            let answer: StakeAnswer = self.client()?.get(&format!("/v1/stakes/{NODE_PREFIX}{}", self.node(text)?))?;
+            return Ok(answer.stake.account);
+        }
+        if let Some(path) = self.key_file(text)? {
+            return Ok(KeyPolicy::single(read_account_key(&path)?.public()).account());
+        }
+        if !self.is_stored(text) && !self.members().is_empty() {
+            return Ok(self.member(text).ok_or_else(|| unknown(text, "an account address, a key"))?.account);
         }
         Ok(self.keystore()?.show(&text.parse()?)?.account)
     }
 
+    /// Resolves a node argument: an ID, with or without `node:`, or a member's name.
+    pub(crate) fn node(&self, text: &str) -> Result<NodeId> {
+        let name = text.strip_prefix(NODE_PREFIX).unwrap_or(text);
+        let found = name.parse().ok().or_else(|| Some(self.member(name)?.node));
+        Ok(found.ok_or_else(|| unknown(text, "a node ID"))?)
+    }
+
     /// Returns the public key for a key name or path as accepted by [`Self::unlock`].
     pub(crate) fn public(&self, name: &str) -> Result<PublicKey> {
-        if let Some(path) = self.key_file(name) {
+        if let Some(path) = self.key_file(name)? {
             return Ok(read_account_key(&path)?.public());
         }
         Ok(PublicKey(self.keystore()?.show(&name.parse()?)?.public))
+    }
+
+    /// Like [`Self::public`], but also accepts a member's name.
+    pub(crate) fn public_or_member(&self, name: &str) -> Result<PublicKey> {
+        let Some(member) = self.member(name).filter(|_| !self.is_stored(name)) else { return self.public(name) };
+        let policy = self.client()?.account_keys(&member.account)?.policy;
+        policy
+            .and_then(|policy| policy.keys.first().copied())
+            .with_context(|| format!("the key of {name} is not known yet"))
+    }
+
+    /// Opens a wallet for a command that only operators may give. In a private mesh, the default [`OPERATOR_KEY`]
+    /// stands for the node's key.
+    pub(crate) fn operator_wallet(&self, name: &str) -> Result<Wallet> {
+        self.wallet(self.operator_key(name, "")?)
+    }
+
+    /// Like [`Self::operator_wallet`], for starting an event. With a session file, the default is the node's key.
+    pub(crate) fn event_wallet(&self, name: &str, has_session: bool) -> Result<Wallet> {
+        let alternative = ", or to authorise you with `mesh30k event session`. To ask your own agents, use `mesh30k \
+                           event council --own`";
+        self.wallet(if has_session && name == OPERATOR_KEY { NODE_KEY } else { self.operator_key(name, alternative)? })
+    }
+
+    /// Resolves the default operator key. Any other key is returned unchanged, and the node checks it.
+    pub(crate) fn operator_key<'a>(&self, name: &'a str, alternative: &str) -> Result<&'a str> {
+        if name != OPERATOR_KEY {
+            return Ok(name);
+        }
+        let client = self.client()?;
+        if self.members().is_empty() {
+            if self.is_stored(name) {
+                return Ok(name);
+            }
+            // A node that does not answer also has no members. Report that cause first.
+            client.status()?;
+            let reason = format!(
+                "only an operator may do this, and there is no key named {name}; select your operator key with --key, \
+                 or ask an operator to do it{alternative}"
+            );
+            return Err(RefusedError(reason).into());
+        }
+        let own = self.account(NODE_KEY)?;
+        let operators = || self.members().iter().filter(|member| member.is_operator);
+        ensure!(
+            operators().any(|member| member.account == own),
+            RefusedError(format!(
+                "this member is not an operator; ask an operator ({}) to do it{alternative}",
+                self.names().of_all(operators().map(|member| &member.account))
+            ))
+        );
+        Ok(NODE_KEY)
     }
 
     /// Executes an operation signed by `key`. Prints `what`, the IDs of any created records, and the block height.
@@ -203,23 +343,32 @@ impl Session {
 
     /// Returns the directory of a key, given its name or path as accepted by [`Self::unlock`].
     pub(crate) fn key_folder(&self, name: &str) -> Result<PathBuf> {
-        match self.key_file(name) {
+        match self.key_file(name)? {
             Some(path) => Ok(path.parent().map_or_else(PathBuf::new, Path::to_owned)),
             None => Ok(self.keystore()?.dir().to_owned()),
         }
     }
 
-    /// Returns display names for the accounts in the keystore. Other accounts are shown by address.
+    /// Returns display names for the accounts of members and of stored keys. Other accounts are shown by address.
     pub(crate) fn names(&self) -> Names {
-        // Names are optional, so ignore an unreadable keystore.
+        // Names are optional, so ignore an unreadable keystore, and do not contact a node only for them.
         let keys = self.keystore().and_then(|store| Ok(store.list()?)).unwrap_or_default();
-        Names(keys.into_iter().map(|key| (key.account, key.name.to_string())).collect())
+        let members = self.client.get().map(|_| self.members()).unwrap_or_default();
+        let members = members.iter().map(|member| (member.account, member.name.to_string()));
+        Names(members.chain(keys.into_iter().map(|key| (key.account, key.name.to_string()))).collect())
     }
 
     /// Opens a wallet with the key called `name`.
     pub(crate) fn wallet(&self, name: &str) -> Result<Wallet> {
         let client = self.client()?;
-        let (key, account) = self.unlock_with_account(name)?;
+        let (key, account) = self.unlock_with_account(name).map_err(|error| {
+            let is_missing = matches!(error.downcast_ref(), Some(KeystoreError::NotFound { nearest: None, .. }));
+            if is_missing && !self.members().is_empty() {
+                anyhow::anyhow!("{error}; leave out the option to use the node's key")
+            } else {
+                error
+            }
+        })?;
         let wallet = Wallet::of_account(client, key, account)?;
         if wallet.behind_ms() >= CLOCK_LAG_WARN_MS {
             let behind = SpanMs(wallet.behind_ms());
@@ -236,11 +385,11 @@ impl Session {
     }
 }
 
-/// Maps accounts to their key names, for display.
+/// Maps accounts to their key or member names, for display.
 pub(crate) struct Names(BTreeMap<AccountId, String>);
 
 impl Names {
-    /// Returns the account's key name, or else its address.
+    /// Returns the account's name, or else its address.
     pub(crate) fn of(&self, account: &AccountId) -> String {
         self.0.get(account).cloned().unwrap_or_else(|| account.to_string())
     }
@@ -251,14 +400,29 @@ impl Names {
     }
 }
 
-/// Key name that refers to the joined node's account, unless the keystore has a key with this name.
+/// The default key and account: those of the node that commands query, unless the keystore has a key with this name.
 pub(crate) const NODE_KEY: &str = "node";
+/// The default key of operator commands; see [`Session::operator_wallet`].
+pub(crate) const OPERATOR_KEY: &str = "operator";
+/// Prefix of a node ID that is used as an account.
+const NODE_PREFIX: &str = "node:";
+/// Heading of the global flags in every help text.
+pub(crate) const GLOBAL_OPTIONS: &str = "Global options";
 /// Per-node timeout when querying all nodes of the local testnet.
 pub(crate) const TESTNET_NODE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Warn if the local clock is at least this far behind the node's.
 const CLOCK_LAG_WARN_MS: u64 = 10_000;
 /// Timeout for a transaction to become final.
 pub(crate) const FINAL_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Returns the host and port of an API address.
+fn authority(api: &str) -> String {
+    api.trim_start_matches("http://").trim_end_matches('/').replace("localhost", "127.0.0.1")
+}
+
+fn unknown(text: &str, expected: &str) -> UsageError {
+    UsageError(format!("`{text}` is not {expected} or the name of a member; see `mesh30k member list`"))
+}
 
 /// Reads a line from the terminal with echo disabled.
 fn read_hidden(prompt: &str) -> Result<String> {

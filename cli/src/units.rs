@@ -26,6 +26,11 @@ pub(crate) fn ftns(uftns: u64) -> String {
     format!("{}.{:02}", mesh30k_terminal::grouped(cents / 100), cents % 100)
 }
 
+/// Formats a price in FTNS, or as `free`.
+pub(crate) fn price(amount: Uftns) -> String {
+    if amount.is_zero() { "free".to_owned() } else { amount.to_string() }
+}
+
 /// Formats an intensity in g/kWh with one decimal place.
 pub(crate) fn intensity(mg_per_kwh: u64) -> String {
     format!("{}.{}", mg_per_kwh / 1_000, mg_per_kwh % 1_000 / 100)

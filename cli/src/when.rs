@@ -1,4 +1,4 @@
-//! Parsers for times and durations on the command line. Times are in UTC and refer to block time.
+//! Parsers for times and durations on the command line. Times refer to block time.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,11 +6,22 @@ use std::str::FromStr;
 use jiff::Timestamp;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
 
-/// Duration units in milliseconds, longest first.
-const UNITS: [(&str, u64); 5] =
-    [("w", 7 * 86_400_000), ("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
+/// The names of each duration unit, and its length in microseconds. A year has 365.25 days.
+const UNITS: [(&[&str], u128); 8] = [
+    (&["us", "\u{b5}s"], 1),
+    (&["ms"], 1_000),
+    (&["s", "sec", "secs", "second", "seconds"], 1_000_000),
+    (&["m", "min", "mins", "minute", "minutes"], 60_000_000),
+    (&["h", "hr", "hrs", "hour", "hours"], 3_600_000_000),
+    (&["d", "day", "days"], 86_400_000_000),
+    (&["w", "week", "weeks"], 604_800_000_000),
+    (&["y", "year", "years"], 31_557_600_000_000),
+];
+pub(crate) const SECOND_MS: u64 = 1_000;
+pub(crate) const MINUTE_MS: u64 = 60_000;
+pub(crate) const HOUR_MS: u64 = 3_600_000;
 
-/// A duration, written as a whole number followed by w, d, h, m or s.
+/// A duration, such as `90s`, `1.5h`, `1h30m` or `3 days`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Span {
     pub(crate) ms: u64,
@@ -26,15 +37,31 @@ pub(crate) enum When {
 /// An invalid time or duration.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum WhenError {
-    #[error("`{0}` is not a duration; use a whole number followed by w, d, h, m or s, such as 36h")]
+    #[error("`{0}` is not a duration; use a number with a unit (ms, s, m, h, d, w or y), such as 90s, 1.5h or 1h30m")]
     Span(String),
-    #[error("`{0}` is not a time; use a UTC time such as 2026-12-01T08:00Z, or an offset such as +36h")]
+    #[error(
+        "`{0}` is not a time; include the time zone, as in 2026-12-01T08:00Z or 2026-12-01T10:00+02:00, or use a delay such as +36h"
+    )]
     Instant(String),
 }
 
 impl Span {
     pub(crate) const fn of_ms(ms: u64) -> Self {
         Self { ms }
+    }
+
+    /// Returns a parser for an option that accepts `min_ms` to `max_ms`, inclusive.
+    pub(crate) fn within(min_ms: u64, max_ms: u64) -> impl Fn(&str) -> Result<Self, String> + Clone + Send + Sync {
+        move |text: &str| {
+            let span = text.parse::<Self>().map_err(|error| error.to_string())?;
+            let limits = || format!("must be from {} to {}", SpanMs(min_ms), SpanMs(max_ms));
+            (min_ms..=max_ms).contains(&span.ms).then_some(span).ok_or_else(limits)
+        }
+    }
+
+    /// Returns the duration in microseconds.
+    pub(crate) fn us(self) -> i64 {
+        i64::try_from(self.ms.saturating_mul(1_000)).unwrap_or(i64::MAX)
     }
 }
 
@@ -52,12 +79,8 @@ impl FromStr for Span {
     type Err = WhenError;
 
     fn from_str(text: &str) -> Result<Self, WhenError> {
-        let refused = || WhenError::Span(text.chars().take(40).collect());
-        let split = |(name, ms): &(&str, u64)| text.strip_suffix(name).map(|number| (number, *ms));
-        let (number, unit_ms) = UNITS.iter().find_map(split).ok_or_else(refused)?;
-        let is_number = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
-        let ms = number.parse::<u64>().ok().filter(|_| is_number).and_then(|number| number.checked_mul(unit_ms));
-        ms.map(Self::of_ms).ok_or_else(refused)
+        let ms = duration_us(text).and_then(|us| u64::try_from(us / 1_000).ok());
+        ms.map(Self::of_ms).ok_or_else(|| WhenError::Span(text.chars().take(40).collect()))
     }
 }
 
@@ -79,12 +102,29 @@ impl FromStr for When {
     }
 }
 
-/// Parses a time such as `2026-12-01T08:00Z`, with optional seconds. The year must be 1970 or later.
+/// Parses a duration, which is a sequence of decimal numbers with units, into microseconds.
+pub(crate) fn duration_us(text: &str) -> Option<u128> {
+    let (mut rest, mut total_us) = (text.trim(), 0_u128);
+    loop {
+        let (number, tail) = rest.split_at(rest.find(|letter: char| !letter.is_ascii_digit() && letter != '.')?);
+        let tail = tail.trim_start();
+        let (unit, tail) = tail.split_at(tail.find(|letter: char| !letter.is_alphabetic()).unwrap_or(tail.len()));
+        let (_, unit_us) = UNITS.iter().find(|(names, _)| names.contains(&unit))?;
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+        let scale = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+        total_us = total_us.checked_add(digits.checked_mul(*unit_us)? / scale)?;
+        rest = tail.trim_start();
+        if rest.is_empty() {
+            return Some(total_us);
+        }
+    }
+}
+
+/// Parses a time with a time zone: `Z`, ` UTC` or an offset. The year must be 1970 or later.
 fn instant(text: &str) -> Option<TimeMs> {
-    let time: Timestamp = text.parse().ok()?;
-    // jiff also parses offsets, fractions and the compact form; accept only the two documented forms.
-    let is_exact = ["%Y-%m-%dT%H:%MZ", "%Y-%m-%dT%H:%M:%SZ"].iter().any(|form| time.strftime(form).to_string() == text);
-    u64::try_from(time.as_millisecond()).ok().filter(|_| is_exact).map(TimeMs)
+    let time: Timestamp = text.replace(" UTC", "Z").parse().ok()?;
+    u64::try_from(time.as_millisecond()).ok().map(TimeMs)
 }
 
 #[cfg(test)]
@@ -99,7 +139,10 @@ mod tests {
             assert_eq!(utc(time), text.replace('T', " ").replace('Z', " UTC"));
         }
         // `date -u -d @1796112000`.
-        assert_eq!("2026-12-01T08:00:00Z".parse(), Ok(When::At(TimeMs(1_796_112_000_000))));
+        for text in ["2026-12-01T08:00:00Z", "2026-12-01T10:00+02:00", "2026-12-01T13:30+0530", "2026-12-01 08:00 UTC"]
+        {
+            assert_eq!(text.parse(), Ok(When::At(TimeMs(1_796_112_000_000))), "{text}");
+        }
     }
 
     /// Covers a full 400-year Gregorian cycle.
@@ -124,6 +167,11 @@ mod tests {
         let ms = |text: &str| text.parse::<Span>().map(|span| span.ms);
         assert_eq!([ms("90s"), ms("10m"), ms("36h")], [Ok(90_000), Ok(600_000), Ok(129_600_000)]);
         assert_eq!([ms("2w"), ms("1d")], [Ok(1_209_600_000), Ok(86_400_000)]);
+        for text in ["1.5h", "1h30m", "1 h 30 min", "90 minutes", "5400000ms"] {
+            assert_eq!(ms(text), Ok(5_400_000), "{text}");
+        }
+        assert_eq!((duration_us("0.05ms"), ms("4y")), (Some(50), Ok(35_064 * HOUR_MS)));
+        assert_eq!(Span::within(SECOND_MS, MINUTE_MS)("2m"), Err("must be from 1 s to 1 min".to_owned()));
         let drawn = |ms| Span::of_ms(ms).to_string();
         assert_eq!([drawn(604_800_000), drawn(129_600_000), drawn(61_500)], ["7 d", "1 d 12 h", "1 min 1 s"]);
         assert_eq!([drawn(0), drawn(999)], ["0 ms", "999 ms"]);
@@ -140,7 +188,7 @@ mod tests {
         {
             assert!(matches!(bad.parse::<When>(), Err(WhenError::Instant(_))), "{bad}");
         }
-        for bad in ["+", "+h", "+1", "+-1h", "+1.5h", "+1y", "+99999999999999999999w"] {
+        for bad in ["+", "+h", "+1", "+-1h", "+1.5.2h", "+1h30", "+1M", "+99999999999999999999w"] {
             assert!(matches!(bad.parse::<When>(), Err(WhenError::Span(_))), "{bad}");
         }
     }

@@ -76,6 +76,7 @@ fn genesis(accounts: u64) -> Genesis {
         pools: GenesisPools::default(),
         supply_cap: Uftns::ftns(1_000_000_000_000),
         roles: Vec::new(),
+        founder: None,
     }
 }
 

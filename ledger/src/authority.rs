@@ -4,6 +4,7 @@ use crate::codec::encode;
 use crate::finality::{Certificate, CertificateError, ValidatorSet};
 use crate::genesis::Genesis;
 use crate::keys::verify;
+use crate::member_recovery::MemberRecovery;
 use crate::operators::Operators;
 use crate::signing::ChainContext;
 use crate::types::{Epoch, Height, Round};
@@ -16,7 +17,8 @@ use crate::validator_set_change::{
 #[derive(Debug, Clone)]
 pub struct Authority {
     context: ChainContext,
-    operators: Operators,
+    /// The operators who may restart the chain. `None` in a private mesh, whose genesis operator may have left.
+    operators: Option<Operators>,
     epoch: Epoch,
     round: Round,
     validators: ValidatorSet,
@@ -30,7 +32,7 @@ struct Last {
     block: BlockResult,
     /// The previous validator set. It signed `block` and, after a restart, any other retained blocks.
     before: ValidatorSet,
-    /// The restart command's terms, if the operators made the change.
+    /// The restart command's terms, if a restart or a recovery made the change.
     order: Option<RestartTerms>,
 }
 
@@ -61,7 +63,7 @@ impl Authority {
     pub fn of(genesis: &Genesis) -> Self {
         Self {
             context: genesis.context(),
-            operators: genesis.operators.clone(),
+            operators: (!genesis.kind().is_private()).then(|| genesis.operators.clone()),
             epoch: Epoch(0),
             round: Round(0),
             validators: genesis.validators.clone(),
@@ -119,7 +121,12 @@ impl Authority {
             return Err(ValidatorSetChangeError::TooLarge { bytes });
         }
         let place = match handover {
-            ValidatorSetChange::Restart(signed) => self.check_restart(signed)?,
+            ValidatorSetChange::Restart(signed) => {
+                self.check_restart(&signed.terms, || self.check_operators(signed))?
+            }
+            ValidatorSetChange::Recovery(recovery) => {
+                self.check_restart(&recovery.terms, || self.check_survivor(recovery))?
+            }
             ValidatorSetChange::Voted(voted) => self.check_voted(voted)?,
         };
         self.enter(handover, place);
@@ -127,10 +134,7 @@ impl Authority {
     }
 
     fn enter(&mut self, handover: &ValidatorSetChange, (epoch, round): (Epoch, Round)) {
-        let order = match handover {
-            ValidatorSetChange::Restart(signed) => Some(signed.terms.clone()),
-            ValidatorSetChange::Voted(_) => None,
-        };
+        let order = handover.restart_terms().cloned();
         let before = std::mem::replace(&mut self.validators, handover.validators().clone());
         (self.epoch, self.round) = (epoch, round);
         self.last = Some(Last { block: handover.last(), before, order });
@@ -161,8 +165,11 @@ impl Authority {
     }
 
     /// Validates a restart command and returns the epoch and round that it starts.
-    fn check_restart(&self, signed: &SignedRestartTerms) -> Result<(Epoch, Round), ValidatorSetChangeError> {
-        let terms = &signed.terms;
+    fn check_restart(
+        &self,
+        terms: &RestartTerms,
+        check_signers: impl FnOnce() -> Result<(), ValidatorSetChangeError>,
+    ) -> Result<(Epoch, Round), ValidatorSetChangeError> {
         if terms.context != self.context {
             return Err(ValidatorSetChangeError::OtherChain {
                 found: terms.context.chain,
@@ -181,7 +188,7 @@ impl Authority {
             let (epoch, round) = (terms.epoch, terms.round);
             return Err(ValidatorSetChangeError::Sequence { epoch, round, expected_epoch, expected_round });
         }
-        self.check_operators(signed)?;
+        check_signers()?;
         let base = terms.base.height;
         self.check_base(&terms.base).map_err(|_| ValidatorSetChangeError::Base(base))?;
         // A restart must not revert blocks retained by an earlier restart.
@@ -228,10 +235,21 @@ impl Authority {
         Ok((self.epoch.next(), self.round))
     }
 
+    fn check_survivor(&self, recovery: &MemberRecovery) -> Result<(), ValidatorSetChangeError> {
+        if self.operators.is_some() {
+            return Err(ValidatorSetChangeError::NetworkKind);
+        }
+        if !recovery.is_authorised(&self.validators) {
+            return Err(ValidatorSetChangeError::Survivor(recovery.survivor.node));
+        }
+        Ok(())
+    }
+
     /// Verifies the operator signatures. Every signature must be valid, even beyond the threshold. Otherwise anyone
     /// could alter a proof by appending invalid signatures (malleability).
     fn check_operators(&self, signed: &SignedRestartTerms) -> Result<(), ValidatorSetChangeError> {
-        let (found, threshold) = (signed.signatures.len(), self.operators.threshold);
+        let operators = self.operators.as_ref().ok_or(ValidatorSetChangeError::NetworkKind)?;
+        let (found, threshold) = (signed.signatures.len(), operators.threshold);
         if found < usize::from(threshold.max(1)) {
             return Err(ValidatorSetChangeError::TooFewOperators { found, threshold });
         }
@@ -239,7 +257,7 @@ impl Authority {
         let mut last = None;
         for one in &signed.signatures {
             let ascends = last.is_none_or(|last| last < one.key);
-            let known = self.operators.keys.contains(&one.key);
+            let known = operators.keys.contains(&one.key);
             if !ascends || !known || !verify(&one.key, message.as_bytes(), &one.signature) {
                 return Err(ValidatorSetChangeError::Signature(one.key));
             }

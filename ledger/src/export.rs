@@ -20,10 +20,12 @@ use crate::features::emission::{
     ContributionRecord, EarningsRecord, EmissionRecord, PeriodRecord, RewardIntervalRecord,
 };
 use crate::features::escrow::{Escrow, MandateRecord};
+use crate::features::faucet::{FaucetPeriod, FaucetRecord};
 use crate::features::freeze::FreezeRecord;
 use crate::features::governance::{Proposal, RoleRecord, VoteRecord};
 use crate::features::grants::{GrantPeriod, GrantRecord};
 use crate::features::market::{ListingRecord, OrderRecord};
+use crate::features::members::{InvitationRecord, MemberRecord, Usage};
 use crate::features::payments::ScheduleRecord;
 use crate::features::pricing::AllowanceRecord;
 use crate::features::purpose::PurposeRecord;
@@ -44,7 +46,7 @@ use crate::query;
 use crate::records::{Account, Globals, Regions, Tip};
 use crate::signing::ChainContext;
 use crate::state::{ChangeSet, Entry, StateError, StateRead, decode_record, keyspace};
-use crate::types::{AccountId, Epoch, Hash};
+use crate::types::{AccountId, Epoch, Hash, NetworkKind};
 
 mod importer;
 
@@ -271,6 +273,13 @@ forms! {
     b"cS" => "standing_listings": u32,
     GrantRecord::PREFIX => "grant": GrantRecord,
     GrantPeriod::KEY => "grant_period": GrantPeriod,
+    FaucetRecord::PREFIX => "faucet_claim": FaucetRecord,
+    FaucetPeriod::KEY => "faucet_period": FaucetPeriod,
+    keyspace::KIND => "network_kind": NetworkKind,
+    InvitationRecord::PREFIX => "invitation": InvitationRecord,
+    MemberRecord::PREFIX => "member": MemberRecord,
+    Usage::PREFIX => "usage": Usage,
+    b"tR" => "removed_member": crate::types::NodeId,
     ProtocolRecord::KEY => "protocol": ProtocolRecord,
     keyspace::PARAMETERS => "parameters": Parameters,
     keyspace::OPERATORS => "operators": Operators,

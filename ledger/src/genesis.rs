@@ -1,5 +1,9 @@
 //! The genesis: a human-readable definition of the initial state, identified by the hash of its canonical encoding.
 
+mod private;
+
+pub use private::Founder;
+
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -8,6 +12,7 @@ use std::collections::BTreeSet;
 use crate::codec::encode;
 use crate::features::emission::{PeriodRecord, RewardIntervalRecord};
 use crate::features::governance::{ElectedRole, RoleRecord, TERM_MS};
+use crate::features::members::MemberRecord;
 use crate::features::topology::{NodeRecord, NodeRegistration, Service, index};
 use crate::features::upgrades::ProtocolRecord;
 use crate::features::validators::EpochRecord;
@@ -20,8 +25,8 @@ use crate::signing::ChainContext;
 use crate::smt;
 use crate::state::{ChangeSet, MemoryState, StateError, keyspace};
 use crate::types::{
-    AccountId, AgentId, ChainId, Epoch, Hash, Height, NodeId, ProposalId, Region, Round, SectorId, TimeMs, Uftns,
-    period_of,
+    AccountId, AgentId, ChainId, Epoch, Hash, Height, MemberName, NodeId, ProposalId, Region, Round, SectorId, TimeMs,
+    Uftns, period_of,
 };
 
 /// The initial state of a chain.
@@ -36,7 +41,7 @@ pub struct Genesis {
     pub nodes: Vec<GenesisNode>,
     /// The initial accounts and their balances.
     pub accounts: Vec<GenesisAccount>,
-    /// The operator keys that authorise freezes and thaws.
+    /// The initial operator keys, which authorise freezes and thaws.
     pub operators: Operators,
     /// Parameters that differ from their defaults.
     #[serde(default)]
@@ -51,6 +56,9 @@ pub struct Genesis {
     /// The initial role holders.
     #[serde(default)]
     pub roles: Vec<GenesisRole>,
+    /// The name of node 1 in a private mesh, whose only member it is. `None` on a public network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub founder: Option<MemberName>,
 }
 
 /// An initial role assignment. Its term starts at the genesis time.
@@ -119,6 +127,8 @@ pub enum GenesisError {
     Parameter { parameter: Parameter, found: u64, min: u64, max: u64 },
     #[error("balances and pools add up to more than the supply cap of {0}")]
     Supply(Uftns),
+    #[error("a private mesh must start with one node, which is its only validator and its only operator")]
+    Founder,
     #[error("cannot build the genesis state")]
     State(#[from] StateError),
 }
@@ -197,6 +207,10 @@ impl Genesis {
         for entry in &self.roles {
             let record = RoleRecord { since: self.time, until: self.time.plus_ms(TERM_MS) };
             put(RoleRecord::key(entry.role, &entry.account), encode(&record));
+        }
+        if let Some(founder) = self.founding_member()? {
+            put(keyspace::KIND.to_vec(), encode(&self.kind()));
+            put(MemberRecord::key(founder.node), encode(&founder));
         }
         let state_root = smt::update(&MemoryState::new(), &mut changes)?;
         let tip = Tip { height: Height(0), block: self.hash(), time: self.time, state_root, round: Round(0) };

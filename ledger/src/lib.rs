@@ -68,6 +68,7 @@
 //!     regions: Default::default(),
 //!     pools: Default::default(),
 //!     roles: Vec::new(),
+//!     founder: None,
 //! };
 //! let context = genesis.context();
 //! let mut state = MemoryState::new();
@@ -134,6 +135,7 @@ pub mod journal;
 pub mod key_points;
 pub mod key_policy;
 pub mod keys;
+pub mod member_recovery;
 pub mod merkle;
 pub mod mmr;
 pub mod operation;

@@ -132,6 +132,14 @@ operations! {
     upgrades::signal::SignalVersion(_), "signal version", 10 => VersionSignalled;
     escrow::delegate::EscrowDelegate(_), "escrow delegate", 10 => EscrowDelegated;
     escrow::false_receipt::ProveFalseReceipt(proof), "prove false receipt", (proof.attestations.len() as u64).saturating_mul(10).saturating_add(100);
+    members::invite::CreateInvitation(_), "create invitation", 20 => InvitationCreated;
+    members::invite::RevokeInvitation(_), "revoke invitation", 10 => InvitationRevoked;
+    members::admit::AdmitMember(_), "admit member", 100 => MemberAdmitted { node };
+    members::remove::RemoveMember(_), "remove member", 150 => MemberRemoved;
+    // `ValidatorKeyRotated` belongs to `RotateKey`. It is listed here because it was added later.
+    members::seat::SeatValidators(_), "seat validators", 20 => ValidatorsSeated, ValidatorKeyRotated;
+    faucet::claim::ClaimFaucet(_), "claim faucet", 10 => FaucetClaimed;
+    members::own_work::RecordOwnWork(_), "record own work", 10 => OwnWorkRecorded;
 }
 
 impl Operation {
@@ -146,10 +154,13 @@ impl Operation {
     }
 
     /// Returns whether the operation is allowed during a global freeze. Only governance operations, version signals,
-    /// freezes and thaws are allowed.
+    /// freezes, thaws and the membership operations of a private mesh are allowed.
     #[must_use]
     pub const fn passes_global_freeze(&self) -> bool {
         matches!(self, Self::Propose(_) | Self::Vote(_) | Self::SignalVersion(_) | Self::Freeze(_) | Self::Thaw(_))
+            || matches!(self, Self::CreateInvitation(_) | Self::RevokeInvitation(_))
+            || matches!(self, Self::AdmitMember(_) | Self::RemoveMember(_) | Self::SeatValidators(_))
+            || matches!(self, Self::RotateKey(RotateKey::Validator(_)))
     }
 
     /// Returns whether a sponsor may pay this operation's fee. Sponsorship is for new nodes without funds.
@@ -171,6 +182,7 @@ impl From<KeysRotated> for Effect {
             KeysRotated::Account(effect) => effect.into(),
             KeysRotated::Host(effect) => effect.into(),
             KeysRotated::Agent(effect) => effect.into(),
+            KeysRotated::Validator(effect) => effect.into(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The operator keys, which authorise freezes and thaws.
+//! The operator keys, which authorise freezes and thaws. In a private mesh they change, so read them from the state.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -9,6 +9,9 @@ use std::collections::BTreeSet;
 use crate::keys::{PublicKey, verify};
 use crate::signing::KeyedSignature;
 use crate::types::Hash;
+
+/// Maximum number of operator keys.
+pub const MAX_OPERATORS: usize = 16;
 
 /// The operator multisig: `threshold` of these keys must sign a freeze or thaw.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
@@ -25,7 +28,9 @@ impl Operators {
     pub fn is_well_formed(&self) -> bool {
         let distinct: BTreeSet<_> = self.keys.iter().collect();
         let threshold = usize::from(self.threshold);
-        distinct.len() == self.keys.len() && threshold >= 1 && threshold <= distinct.len() && distinct.len() <= 16
+        distinct.len() == self.keys.len()
+            && (1..=distinct.len()).contains(&threshold)
+            && distinct.len() <= MAX_OPERATORS
     }
 
     /// Counts the distinct operators with a valid signature over `message`.

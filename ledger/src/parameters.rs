@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use crate::types::serde_as_text;
+use crate::types::{Uftns, serde_as_text};
 
 macro_rules! parameters {
     ($($(#[doc = $doc:literal])+ $variant:ident, $name:literal, $default:literal, $min:literal ..= $max:literal;)*) => {
@@ -167,6 +167,10 @@ parameters! {
     GrantsPerPeriod, "grants_per_period_uftns", 100_000_000, 0..=1_000_000_000_000;
     /// Protocol version to activate once enough validators support it. In a genesis, the initial version.
     ProtocolVersion, "protocol_version", 1, 1..=65_535;
+    /// Amount that an account with a node may claim from the faucet once a day, in uFTNS. 0 disables the faucet.
+    FaucetAmount, "faucet_amount_uftns", 0, 0..=1_000_000_000_000;
+    /// Maximum total that the faucet pays from the treasury per day of block time, in uFTNS.
+    FaucetPerPeriod, "faucet_per_period_uftns", 0, 0..=1_000_000_000_000_000;
 }
 
 /// Error parsing a parameter name.
@@ -223,6 +227,13 @@ impl Parameters {
     #[must_use]
     pub fn get(&self, parameter: Parameter) -> u64 {
         self.0.get(&parameter).copied().unwrap_or_else(|| parameter.default_value())
+    }
+
+    /// Returns the amount of one faucet claim, or `None` if the faucet is off or its daily cap is below that amount.
+    #[must_use]
+    pub fn faucet_amount(&self) -> Option<Uftns> {
+        let amount = self.get(Parameter::FaucetAmount);
+        (1..=self.get(Parameter::FaucetPerPeriod)).contains(&amount).then_some(Uftns(amount))
     }
 
     /// Iterates over all parameters and their current values.

@@ -3,6 +3,7 @@
 mod carbon_report;
 mod earnings;
 mod intensity;
+mod members;
 mod tasks;
 mod trade;
 mod upgrades;
@@ -10,7 +11,8 @@ mod upgrades;
 pub use carbon_report::{CarbonReport, FundCheck, IntensityPoint, Use, UseKey, UseRow};
 pub use earnings::{AutomaticRewards, HostingReward, ValidatorReward, grant, own_pay};
 pub use intensity::{IntensityBasis, IntensityInForce, intensity};
-pub use tasks::{host_bond, is_jailed, is_slashable_receipt, needed_reserve, quota_price, standing};
+pub use members::{invitations, member, members, network_kind, usage};
+pub use tasks::{host_bond, is_jailed, is_slashable_receipt, locked_for_work, needed_reserve, quota_price, standing};
 pub use trade::{FilteredList, auctions, contents_of, contributions, emission, quota_draws_by_task, savings};
 pub use upgrades::{pending_upgrade, protocol};
 
@@ -134,7 +136,7 @@ singles! {
     epoch: Epoch = keyspace::EPOCH;
     /// Returns the current validator set.
     validator_set: ValidatorSet = keyspace::VALIDATORS;
-    /// Returns the operator keys.
+    /// Returns the current operator keys. In a private mesh they differ from those in the genesis.
     operators: Operators = keyspace::OPERATORS;
     /// Returns the current parameters.
     parameters: Parameters = keyspace::PARAMETERS;
@@ -253,6 +255,8 @@ lookups! {
     node_of_account(id: &AccountId) -> NodeId = index::node_of_account(id);
     /// Looks up a node id by peer id (as bytes).
     node_of_transport(transport_key: &[u8]) -> NodeId = index::node_of_transport(transport_key);
+    /// Returns the node that had this transport key until it was removed from a private mesh.
+    removed_node(transport_key: &[u8]) -> NodeId = index::removed_transport(transport_key);
     /// Looks up an agent.
     agent(id: AgentId) -> AgentRecord = AgentRecord::key(id);
     /// Looks up a sector.

@@ -22,6 +22,9 @@ use crate::types::{
     Uftns,
 };
 
+/// The advice that ends every error about missing funds, in the ledger and elsewhere.
+pub const HOW_TO_GET_FUNDS: &str = "to get FTNS, run `mesh30k faucet` or ask someone to run `mesh30k ledger send`";
+
 rejections! {
     Void {
         /// The transaction was signed for another chain or another genesis.
@@ -62,7 +65,7 @@ rejections! {
             => "transaction expired at {valid_until} and the block time is {time}; sign it again with a later expiry";
         /// The sender's account has never received funds.
         10 "unknown_account" UnknownAccount(account: AccountId)
-            => "account {account} does not exist; send it some FTNS first";
+            => "account {account} has never received funds; {}", HOW_TO_GET_FUNDS;
         /// The sponsor's account has never received funds.
         11 "unknown_sponsor" UnknownSponsor(sponsor: AccountId)
             => "sponsor account {sponsor} does not exist; choose a funded sponsor";
@@ -72,6 +75,10 @@ rejections! {
         /// The nonce is higher than the account's next nonce.
         13 "nonce_ahead" NonceAhead { found: u64, expected: u64 }
             => "nonce {found} is too high; submit the transaction with nonce {expected} first";
+        /// In a private mesh, only the account of a member's node may send transactions.
+        85 "not_member" NotMember(account: AccountId)
+            => "account {account} is not a member of this private mesh; \
+                use the key `node` on a member, or ask an operator for an invitation";
     }
 
     Charged {
@@ -80,7 +87,7 @@ rejections! {
             => "fee of {fee} exceeds the fee limit of {limit}; raise the limit or retry when fees are lower";
         /// The payer cannot afford the fee.
         15 "fee_unaffordable" FeeUnaffordable { fee: Uftns, balance: Uftns }
-            => "fee of {fee} exceeds the balance of {balance}; add funds to the paying account";
+            => "fee of {fee} exceeds the balance of {balance}; {}", HOW_TO_GET_FUNDS;
         /// An operator has frozen the network, or the sector, cluster or agent involved.
         16 "frozen" Frozen { scope: Scope, until: TimeMs }
             => "{scope} is frozen until {until}; retry after the freeze ends";
@@ -95,7 +102,7 @@ rejections! {
             => "the total amount is too large to represent; use smaller amounts";
         /// The account's available balance is too low.
         20 "overdrawn" Overdrawn { needed: Uftns, balance: Uftns }
-            => "insufficient funds: {needed} required, {balance} available; add funds or lower the amount";
+            => "insufficient funds: {needed} required, {balance} available; {}", HOW_TO_GET_FUNDS;
         /// A deadline is in the past, or the operation arrived after it.
         21 "deadline_passed" DeadlinePassed { deadline: TimeMs, time: TimeMs }
             => "deadline {deadline} has passed; the block time is {time}";
@@ -196,9 +203,10 @@ rejections! {
         /// The proposal's voting period is over.
         53 "voting_ended" VotingEnded { proposal: ProposalId, at: TimeMs }
             => "voting ended on proposal {proposal} at {at}; it accepts no more votes";
-        /// The account had no balance or stake when the proposal was opened.
+        /// The account had no funds, or was not a member of the private mesh, when the proposal was opened.
         54 "no_voting_power" NoVotingPower(account: AccountId)
-            => "account {account} has no voting power; only funds held when the proposal was opened count";
+            => "account {account} has no voting power; \
+                only the funds (in a private mesh, the members) at the opening of the proposal count";
         /// Too few operators signed a freeze or thaw.
         55 "not_enough_operators" NotEnoughOperators { found: u64, threshold: u64 }
             => "this command requires {threshold} operator signatures but has {found}; add the missing signatures";
@@ -293,6 +301,51 @@ rejections! {
         84 "too_few_attestations" TooFewAttestations { found: u64, quorum: u64 }
             => "the proof has valid attestations from {found} current validators, but needs {quorum}; \
                 collect the missing attestations";
+        /// The operation exists only in a private mesh.
+        86 "private_only" PrivateOnly
+            => "this is a public network, which has no members or invitations; `mesh30k init` creates a private mesh";
+        /// A private mesh chooses its validators itself, so a proposal cannot change them.
+        87 "validators_automatic" ValidatorsAutomatic
+            => "a private mesh chooses its validators automatically; to unseat one, run `mesh30k member remove`";
+        /// Only an operator may manage invitations or remove another member.
+        88 "not_operator" NotOperator(node: NodeId)
+            => "node {node} is not an operator; run this on an operator, which `mesh30k member list` shows";
+        /// The invitation never existed in this mesh, or it was revoked.
+        89 "unknown_invitation" UnknownInvitation
+            => "the invitation does not exist or was revoked; ask an operator to run `mesh30k invite`";
+        /// The invitation has expired.
+        90 "invitation_expired" InvitationExpired(at: TimeMs)
+            => "the invitation expired at {at}; ask an operator to run `mesh30k invite`";
+        /// The invitation has admitted as many machines as it may.
+        91 "invitation_used_up" InvitationUsedUp
+            => "the invitation was already used; ask an operator to run `mesh30k invite`";
+        /// The application is not signed by the invitation's key for this mesh.
+        92 "bad_application" BadApplication
+            => "the application is not signed by the invitation's key; copy the whole token and join again";
+        /// The applicant's account already belongs to a member.
+        93 "already_member" AlreadyMember(node: NodeId)
+            => "this machine is already a member, as node {node}; start its node instead of joining again";
+        /// A private mesh must keep at least one member.
+        94 "last_member" LastMember(node: NodeId)
+            => "node {node} is the last member; to end the mesh, stop the node and delete its data folder";
+        /// A private mesh must keep at least one operator.
+        95 "last_operator" LastOperator(node: NodeId)
+            => "node {node} is the last operator; first add another with `mesh30k invite --admin`";
+        /// A private mesh needs one or three validators, listed in ascending order.
+        96 "bad_seating" BadSeating { found: u64 }
+            => "the list of {found} validators is invalid; name 1 or 3 distinct members in ascending order";
+        /// The network's parameters disable the faucet.
+        97 "no_faucet" NoFaucet
+            => "this network has no faucet; earn FTNS by hosting agents, or ask someone for a transfer";
+        /// An account may claim from the faucet once a day.
+        98 "faucet_already_claimed" FaucetAlreadyClaimed { next: TimeMs }
+            => "this account has already claimed from the faucet today; claim again at {next}";
+        /// The faucet has paid its daily maximum.
+        99 "faucet_cap_reached" FaucetCapReached { cap: Uftns, next: TimeMs }
+            => "the faucet has reached today's cap of {cap}; claim again at {next}";
+        /// The treasury holds less than one claim.
+        100 "faucet_empty" FaucetEmpty { amount: Uftns, treasury: Uftns }
+            => "the faucet pays {amount}, but the treasury holds only {treasury}; ask someone for a transfer";
     }
 }
 

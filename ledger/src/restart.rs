@@ -1,13 +1,51 @@
-//! State changes for a restart command from the operators. A restart changes only the validator set, the epoch and the
-//! round.
+//! State changes between two blocks. A restart command from the operators changes only the validator set, the epoch and
+//! the round. The recovery of a private mesh also removes the lost validators as members.
 
 use crate::codec::encode;
+use crate::features::members::{self, MemberRecord};
+use crate::features::topology;
 use crate::finality::ValidatorSet;
+use crate::member_recovery::MemberRecovery;
 use crate::query;
 use crate::records::Tip;
 use crate::smt;
 use crate::state::{ChangeSet, StateError, StateRead, keyspace};
 use crate::types::{Epoch, Round};
+use crate::validator_set_change::ValidatorSetChange;
+use crate::working::{ExecError, WorkingState};
+
+/// Returns the state changes for a verified restart or recovery. `state` is the state after the last block before it.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn changes_of(state: &dyn StateRead, change: &ValidatorSetChange) -> Result<ChangeSet, StateError> {
+    let (epoch, round) = change.leads_to();
+    let mut changes = ChangeSet::new();
+    if let ValidatorSetChange::Recovery(recovery) = change {
+        let tip = query::tip(state)?;
+        let mut working = WorkingState::open(state, tip.height, tip.time)?;
+        remove_lost(&mut working, recovery).map_err(|stop| stop.into_state_error(MemberRecord::PREFIX))?;
+        working.commit();
+        changes = working.into_changes();
+    }
+    begin_round(state, changes, (epoch, round), change.validators())
+}
+
+/// Hands the sectors to the survivor and removes the lost validators. If that leaves no operator, the survivor becomes
+/// one.
+fn remove_lost(working: &mut WorkingState<'_>, recovery: &MemberRecovery) -> Result<(), ExecError> {
+    working.chain.validators = recovery.terms.validators.clone();
+    topology::follow_validators(working, &recovery.terms.validators)?;
+    for node in &recovery.removed {
+        members::expel(working, *node)?;
+    }
+    if working.chain.operators.keys.is_empty() {
+        // A retained block may have rotated the survivor's key, so read the current record.
+        let survivor: MemberRecord = working.must_read(&MemberRecord::key(recovery.survivor.node))?;
+        members::add_operator(working, survivor.account_key)?;
+    }
+    Ok(())
+}
 
 /// Returns the state changes for a restart with the given validators, epoch and round. The tip stays at the same block,
 /// but its state root is updated. The next block uses that root as its parent state root.
@@ -20,7 +58,15 @@ pub fn restart(
     round: Round,
     validators: &ValidatorSet,
 ) -> Result<ChangeSet, StateError> {
-    let mut changes = ChangeSet::new();
+    begin_round(state, ChangeSet::new(), (epoch, round), validators)
+}
+
+fn begin_round(
+    state: &dyn StateRead,
+    mut changes: ChangeSet,
+    (epoch, round): (Epoch, Round),
+    validators: &ValidatorSet,
+) -> Result<ChangeSet, StateError> {
     // A restart cancels any validator-set change that was approved by vote but is still pending.
     if state.get(keyspace::NEXT_VALIDATORS)?.is_some() {
         changes.insert(keyspace::NEXT_VALIDATORS.to_vec(), None);

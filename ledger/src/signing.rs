@@ -53,6 +53,7 @@ pub enum Domain {
     TaskOrder,
     Mandate,
     FalseReceipt,
+    Application,
 }
 
 impl Domain {
@@ -79,6 +80,7 @@ impl Domain {
             Self::TaskOrder => "mesh30k task order v1",
             Self::Mandate => "mesh30k mandate v1",
             Self::FalseReceipt => "mesh30k false receipt v1",
+            Self::Application => "mesh30k member application v1",
         }
     }
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::encode;
 use crate::finality::{Certificate, Header, ValidatorSet};
 use crate::keys::PublicKey;
+use crate::member_recovery::MemberRecovery;
 use crate::signing::{ChainContext, Domain, KeyedSignature, signing_hash};
 use crate::types::{BlockId, ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs};
 
@@ -21,6 +22,8 @@ pub enum ValidatorSetChange {
     Restart(SignedRestartTerms),
     /// A change approved by vote and certified in the last block of an epoch.
     Voted(VotedSetChange),
+    /// The recovery of a private mesh by one of its members.
+    Recovery(Box<MemberRecovery>),
 }
 
 /// The last block of an epoch. Its header names the next validator set, and the outgoing set certifies it.
@@ -94,6 +97,10 @@ pub enum ValidatorSetChangeError {
     TooFewOperators { found: usize, threshold: u8 },
     #[error("the signature of {0} is invalid, out of order, or not from a genesis operator")]
     Signature(PublicKey),
+    #[error("only a member can recover a private mesh, and only the operators can restart a public network")]
+    NetworkKind,
+    #[error("the recovery is not proven to come from a member (it names node {0})")]
+    Survivor(NodeId),
     #[error("base block {0} is not certified by the previous validators")]
     Base(Height),
     #[error("block {0} does not name the new validator set")]
@@ -131,11 +138,22 @@ impl RestartTerms {
 }
 
 impl ValidatorSetChange {
+    /// Returns the terms of a restart or a recovery, or `None` for a change that a block made.
+    #[must_use]
+    pub const fn restart_terms(&self) -> Option<&RestartTerms> {
+        match self {
+            Self::Restart(signed) => Some(&signed.terms),
+            Self::Recovery(recovery) => Some(&recovery.terms),
+            Self::Voted(_) => None,
+        }
+    }
+
     /// Returns the epoch and round after the change.
     #[must_use]
     pub const fn leads_to(&self) -> (Epoch, Round) {
         match self {
             Self::Restart(signed) => (signed.terms.epoch, signed.terms.round),
+            Self::Recovery(recovery) => (recovery.terms.epoch, recovery.terms.round),
             Self::Voted(voted) => (voted.header.epoch.next(), voted.header.round),
         }
     }
@@ -145,6 +163,7 @@ impl ValidatorSetChange {
     pub const fn validators(&self) -> &ValidatorSet {
         match self {
             Self::Restart(signed) => &signed.terms.validators,
+            Self::Recovery(recovery) => &recovery.terms.validators,
             Self::Voted(voted) => &voted.validators,
         }
     }
@@ -154,6 +173,7 @@ impl ValidatorSetChange {
     pub fn last(&self) -> BlockResult {
         match self {
             Self::Restart(signed) => signed.terms.last(),
+            Self::Recovery(recovery) => recovery.terms.last(),
             Self::Voted(voted) => BlockResult::of(&voted.certificate),
         }
     }

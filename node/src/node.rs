@@ -18,20 +18,24 @@ use mesh30k_consensus::storage::{RocksStore, StoreError};
 use mesh30k_keys::identity::{IdentityError, NodeIdentity};
 use mesh30k_ledger::features::topology::PROVEN_DAYS;
 use mesh30k_ledger::genesis::Genesis;
-use mesh30k_ledger::types::{AgentClass, Capabilities, Hash, NodeId, Region, RegionError, TimeMs};
+use mesh30k_ledger::types::{AgentClass, Capabilities, ChainId, Hash, NodeId, Region, RegionError, TimeMs};
 use mesh30k_membership::join::{HostProfile, Joined, Registrar};
 use mesh30k_membership::mesh::MeshService;
+use mesh30k_membership::private;
 use mesh30k_membership::probe::network_name;
 use mesh30k_membership::reachability;
 use mesh30k_p2p::{AcceptError, Multiaddr};
 use mesh30k_runtime::clock;
 use mesh30k_runtime::disk::{DiskHandle, DiskState, DiskWatch};
+use mesh30k_runtime::open_files;
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_runtime::supervise::{end_process, spawn_restarted};
 use mesh30k_runtime::telemetry::{MetricError, Metrics};
-use mesh30k_server::{ApiParts, ApiState, LiveHub, Starting, compose_live};
-use mesh30k_tasks::attached::TokenError;
+use mesh30k_server::{
+    AllowedHosts, ApiAccess, ApiParts, ApiState, LiveHub, Starting, TrendStore, compose_live, sample_trends,
+};
+use mesh30k_tasks::attached::{TokenError, Tokens};
 use tokio_util::sync::CancellationToken;
 
 use self::member::{MemberParts, start_member};
@@ -89,6 +93,9 @@ pub enum NodeError {
     /// The network or the ledger failed to start.
     #[error(transparent)]
     BaseServices(#[from] BaseServicesError),
+    /// This node was removed from its private mesh.
+    #[error("this machine was removed from the mesh {0}; to return, run `mesh30k join` with a new invitation token")]
+    Removed(ChainId),
     /// A lane already has a handler.
     #[error("a network lane is already in use")]
     Lane(#[from] AcceptError),
@@ -107,6 +114,7 @@ pub struct Node {
     mesh: Arc<OnceLock<MeshService>>,
     arrival: ArrivalHandle,
     stop: CancellationToken,
+    removed: CancellationToken,
     _data: DataDir,
 }
 
@@ -122,20 +130,14 @@ impl Node {
     }
 
     async fn start_all(config: &Config, emulation: Emulation, progress: Progress) -> Result<Self, NodeError> {
+        open_files::raise_limit();
         let genesis = config.genesis()?;
         let region = config.node.region.parse::<Region>()?;
-        let data = config.open_data_dir(&genesis)?;
-        let identity = Arc::new(NodeIdentity::load_private(&data.keys())?);
+        let data = DataDir::open(&config.node.data_dir)?;
+        let identity = Arc::new(NodeIdentity::load_private(&data.keys(), config.node.group_readable_keys)?);
         let metrics = Metrics::new()?;
         // Bind before joining, so that a port conflict does not waste a registration.
-        let listener = bind("api.listen", config.api.listen)?;
-        let api = listener.local_addr().map_err(|source| ListenError::Refused {
-            key: "api.listen",
-            address: config.api.listen,
-            source,
-        })?;
-        let unusable = |source| ListenError::Refused { key: "api.listen", address: config.api.listen, source };
-        let starting = Starting::serve(&listener, "opening the database").map_err(unusable)?;
+        let (listener, starting, access) = open_api(config, &data, &genesis, &identity)?;
         let disk = open_disk(&data, &config.node)?;
         let store_id = Hash(data.store_id());
         let open = || RocksStore::open_with(&data.db(), config.ledger.memory(), Arc::new(|why| end_process(why)));
@@ -162,7 +164,10 @@ impl Node {
         let harness = if config.harness.enabled { Harness::enabled() } else { Harness::default() };
         let grid = mesh30k_grid::start(&config.carbon, &config.node.region, stop.clone());
         let findings = reachability::start(&base.ledger, &base.control, &config.p2p, &stop)?;
+        let removal = private::start(&base.ledger, &base.control, &stop)?;
+        let removed = removal.removed.clone();
         let state = ApiState::new(ApiParts {
+            removal,
             findings: findings.clone(),
             ledger: base.ledger.clone(),
             control: base.control.clone(),
@@ -174,25 +179,35 @@ impl Node {
             grid: grid.clone(),
             registration_failure: Arc::default(),
             live: LiveHub::new(stop.clone()),
+            access: access.clone(),
+            trends: TrendStore::open(data.path().join("trends.json")),
         });
         disk::watch(&base, disk, &metrics, &stop);
         starting.is_over();
         start_api(listener, state.clone(), &stop);
-        progress(&format!("API and dashboard at http://{api}"));
+        progress(&format!("API and dashboard at http://{}", access.address));
         let profile = HostProfile { store_id, findings, region, agents: hosted_agents(config, &emulation) };
-        let me = register(profile.clone(), &base, &identity, &stop, &progress, &state).await;
+        let me =
+            removed.run_until_cancelled(register(profile.clone(), &base, &identity, &stop, &progress, &state)).await;
+        let me = me.ok_or(NodeError::Removed(base.ledger.context().chain))?;
         let groups = base.groups(me)?;
-        let parts = MemberParts { config, api, me, identity, emulation, harness, metrics, grid, stop: &stop };
+        let parts = MemberParts { config, api: access, me, identity, emulation, harness, metrics, grid, stop: &stop };
         let (service, started) = start_member(&base, &groups, &data, profile, parts)?;
         let arrival = started.arrival.clone();
         // This is the only place that sets either cell.
         let _ = (mesh.set(service), member.set(started));
-        Ok(Self { base, groups, mesh, arrival, stop, _data: data })
+        Ok(Self { base, groups, mesh, arrival, stop, removed, _data: data })
     }
 
     #[must_use]
     pub const fn ledger(&self) -> &LedgerHandle {
         &self.base.ledger
+    }
+
+    /// Completes if this node is removed from its private mesh, with the error to report.
+    pub async fn removed(&self) -> NodeError {
+        self.removed.cancelled().await;
+        NodeError::Removed(self.base.ledger.context().chain)
     }
 
     /// Shuts down gracefully: sends a final heartbeat, transfers leadership and closes the network.
@@ -209,6 +224,23 @@ impl Node {
         self.groups.stop_all().await;
         self.base.control.shutdown().await;
     }
+}
+
+/// Binds the API's address, loads its tokens, and reports the startup progress there.
+fn open_api(
+    config: &Config,
+    data: &DataDir,
+    genesis: &Genesis,
+    identity: &NodeIdentity,
+) -> Result<(std::net::TcpListener, Starting, ApiAccess), NodeError> {
+    let unusable = |source| ListenError::Refused { key: "api.listen", address: config.api.listen, source };
+    let listener = bind("api.listen", config.api.listen)?;
+    let address = listener.local_addr().map_err(unusable)?;
+    let hosts = AllowedHosts { hosts: config.api.allowed_hosts.clone(), origins: config.api.allowed_origins.clone() };
+    let tokens = Tokens::open(&data.attached(), address)?;
+    let member_key = genesis.kind().is_private().then(|| Arc::new(identity.account()));
+    let starting = Starting::serve(&listener, hosts.clone(), "opening the database").map_err(unusable)?;
+    Ok((listener, starting, ApiAccess { address, hosts, tokens, member_key }))
 }
 
 /// Performs the first disk space check. Rejects thresholds that are larger than the disk.
@@ -246,6 +278,11 @@ fn network_config(
     network.listen = addresses("p2p.listen", &config.p2p.listen)?;
     network.bootstrap = addresses("network.bootstrap", &config.network.bootstrap)?;
     network.is_relay = config.p2p.relay;
+    if genesis.kind().is_private() {
+        network.is_private = true;
+        network.discovers_lan = config.p2p.lan_discovery;
+        network.timing = mesh30k_p2p::Timing::private();
+    }
     network.limits.connections_max = config.p2p.max_peers;
     network.limits.inbound_max = config.p2p.max_peers.saturating_sub(config.p2p.max_peers / 4).max(1);
     network.limits.pending_outbound_max = config.p2p.max_pending_dials;
@@ -288,9 +325,10 @@ async fn register(
     node
 }
 
-/// Starts the API server and the task that feeds its live stream.
+/// Starts the API server and the tasks that feed its live stream and its trends.
 fn start_api(listener: std::net::TcpListener, state: ApiState, stop: &CancellationToken) {
     spawn_restarted("live", (state.clone(), stop.clone()), |(state, stop)| Box::pin(compose_live(state, stop)));
+    spawn_restarted("trends", (state.clone(), stop.clone()), |(state, stop)| Box::pin(sample_trends(state, stop)));
     spawn_restarted("api", (listener, state, stop.clone()), |(listener, state, stop)| {
         Box::pin(serve_api(listener, state, stop))
     });

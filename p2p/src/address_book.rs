@@ -30,6 +30,15 @@ impl AddressBook {
         true
     }
 
+    pub(crate) fn remove(&mut self, peer: &PeerId, address: &Multiaddr) {
+        if let Some(known) = self.0.get_mut(peer) {
+            known.retain(|other| other != address);
+            if known.is_empty() {
+                self.0.remove(peer);
+            }
+        }
+    }
+
     pub(crate) fn of(&self, peer: &PeerId) -> Vec<Multiaddr> {
         self.0.get(peer).cloned().unwrap_or_default()
     }

@@ -1,5 +1,6 @@
 //! The combined libp2p network behaviour and the construction of the swarm.
 
+use std::net::Ipv4Addr;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
@@ -7,14 +8,16 @@ use libp2p::identity::Keypair;
 use libp2p::swarm::NetworkBehaviour;
 use libp2p::swarm::behaviour::toggle::Toggle;
 use libp2p::{
-    PeerId, StreamProtocol, Swarm, allow_block_list, connection_limits, identify, kad, memory_connection_limits, ping,
-    relay,
+    PeerId, StreamProtocol, Swarm, allow_block_list, connection_limits, identify, kad, mdns, memory_connection_limits,
+    ping, relay,
 };
 use prometheus_client::registry::Registry;
 
-use crate::config::{Config, Limits};
+use crate::address::tcp_address;
+use crate::config::Config;
 use crate::error::SpawnError;
 use crate::gossip::{self, Gossipsub};
+use crate::members_only::MembersOnly;
 use crate::spawner::{Spawner, TaskKind};
 use crate::{inbound_limits, relays, transport};
 
@@ -31,6 +34,11 @@ const MAX_NEGOTIATING_STREAMS: usize = 64;
 const LOOKUP_CLOSEST_PEERS: NonZeroUsize = NonZeroUsize::MIN.saturating_add(3);
 /// Size of the per-connection handler event buffer.
 const CONNECTION_EVENTS: usize = 32;
+/// Stands for "no timeout" in a private mesh, where [`crate::deadlines`] ends connections.
+const NEVER: Duration = Duration::from_secs(365 * 86_400);
+/// Interval between mDNS queries. A node also sends a query whenever it gets a new address.
+const LAN_QUERY_EVERY: Duration = Duration::from_secs(15);
+const LAN_RECORD_LIFETIME: Duration = Duration::from_secs(60);
 
 /// All libp2p protocols of a node. Behaviours that can deny a connection are listed first, so later ones never see a
 /// denied connection.
@@ -40,39 +48,59 @@ pub(crate) struct Behaviour {
     pub(crate) inbound_slots: inbound_limits::Behaviour,
     pub(crate) limits: connection_limits::Behaviour,
     memory: memory_connection_limits::Behaviour,
+    pub(crate) services: MembersOnly<Services>,
+    pub(crate) lan: Toggle<mdns::tokio::Behaviour>,
+    pub(crate) streams: libp2p_stream::Behaviour,
+}
+
+/// The protocols that a private mesh does not offer to guests.
+#[derive(NetworkBehaviour)]
+pub(crate) struct Services {
     identify: identify::Behaviour,
     ping: ping::Behaviour,
     pub(crate) relay: Toggle<relay::Behaviour>,
     relayed: relay::client::Behaviour,
     pub(crate) kad: kad::Behaviour<kad::store::MemoryStore>,
     pub(crate) gossip: Gossipsub,
-    pub(crate) streams: libp2p_stream::Behaviour,
 }
 
 impl Behaviour {
     fn new(config: &Config, relayed: relay::client::Behaviour, registry: &mut Registry) -> Result<Self, SpawnError> {
         let local = config.keypair.public().to_peer_id();
         let interval = config.timing.ping_interval;
-        Ok(Self {
-            refused: allow_block_list::Behaviour::default(),
-            inbound_slots: inbound_limits::Behaviour::new(&config.limits, config.classifier.clone()),
-            limits: connection_limits::Behaviour::new(connection_limits(&config.limits)),
-            memory: memory_connection_limits::Behaviour::with_max_percentage(MEMORY_SHARE_MAX),
+        let ping_timeout = if config.is_private { NEVER } else { interval };
+        let services = Services {
             identify: identify(config, &config.keypair),
-            ping: ping::Behaviour::new(ping::Config::new().with_interval(interval).with_timeout(interval)),
-            relay: config.is_relay.then(|| relays::server(config)).into(),
+            ping: ping::Behaviour::new(ping::Config::new().with_interval(interval).with_timeout(ping_timeout)),
+            relay: (config.is_relay || config.is_private).then(|| relays::server(config)).into(),
             relayed,
             kad: kademlia(local, &config.chain),
             gossip: gossip::build(config, registry)?,
+        };
+        Ok(Self {
+            refused: allow_block_list::Behaviour::default(),
+            inbound_slots: inbound_limits::Behaviour::new(config),
+            limits: connection_limits::Behaviour::new(connection_limits(config)),
+            memory: memory_connection_limits::Behaviour::with_max_percentage(MEMORY_SHARE_MAX),
+            services: MembersOnly::new(services, config.is_private.then(|| config.classifier.clone())),
+            lan: (config.is_private && config.discovers_lan).then(|| lan_discovery(local)).flatten().into(),
             streams: libp2p_stream::Behaviour::new(),
         })
     }
 }
 
-fn connection_limits(limits: &Limits) -> connection_limits::ConnectionLimits {
+fn lan_discovery(local: PeerId) -> Option<mdns::tokio::Behaviour> {
+    let config = mdns::Config { ttl: LAN_RECORD_LIFETIME, query_interval: LAN_QUERY_EVERY, enable_ipv6: false };
+    let started = mdns::tokio::Behaviour::new(config, local);
+    started.inspect_err(|error| tracing::warn!(%error, "LAN discovery is unavailable")).ok()
+}
+
+fn connection_limits(config: &Config) -> connection_limits::ConnectionLimits {
+    let limits = &config.limits;
     connection_limits::ConnectionLimits::default()
         .with_max_pending_outgoing(Some(limits.pending_outbound_max))
-        .with_max_established(Some(limits.connections_max))
+        // In a private mesh, the members must not use up the guests' connections, which have their own limit.
+        .with_max_established((!config.is_private).then_some(limits.connections_max))
         .with_max_established_per_peer(Some(MAX_CONNECTIONS_PER_PEER))
 }
 
@@ -80,7 +108,9 @@ fn identify(config: &Config, keypair: &Keypair) -> identify::Behaviour {
     identify::Behaviour::new(
         identify::Config::new(config.protocol_version(), keypair.public())
             .with_agent_version(format!("mesh30k/{}", env!("CARGO_PKG_VERSION")))
-            .with_push_listen_addr_updates(true)
+            // A member listens at every other member's relay. The list would exceed identify's message size.
+            .with_hide_listen_addrs(config.is_private)
+            .with_push_listen_addr_updates(!config.is_private)
             // Addresses are stored in the node's own bounded address book.
             .with_cache_size(0),
     )
@@ -131,8 +161,13 @@ pub(crate) fn swarm(
     let spawner = spawner.clone();
     let run = move |task| spawner.spawn("connection", TaskKind::Stream, task);
     let swarm_config = libp2p::swarm::Config::with_executor(run)
-        .with_idle_connection_timeout(config.timing.idle_connection)
+        .with_idle_connection_timeout(if config.is_private { NEVER } else { config.timing.idle_connection })
         .with_max_negotiating_inbound_streams(MAX_NEGOTIATING_STREAMS)
         .with_per_connection_event_buffer_size(CONNECTION_EVENTS);
-    Ok(Swarm::new(transport, behaviour, config.keypair.public().to_peer_id(), swarm_config))
+    let mut swarm = Swarm::new(transport, behaviour, config.keypair.public().to_peer_id(), swarm_config);
+    if config.is_private {
+        // Relay clients reject a reservation that contains no relay address. Members never dial that address.
+        swarm.add_external_address(tcp_address(Ipv4Addr::UNSPECIFIED.into(), 0));
+    }
+    Ok(swarm)
 }

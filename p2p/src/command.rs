@@ -26,6 +26,8 @@ pub(crate) enum Command {
         addresses: Vec<Multiaddr>,
     },
     Unreserve(PeerId),
+    /// Reports that a peer has opened a lane for guests.
+    Applied(PeerId),
     Listen {
         address: Multiaddr,
         outcome: oneshot::Sender<Result<(), CommandError>>,

@@ -50,7 +50,7 @@ impl Default for Limits {
 pub struct Timing {
     /// Time after which an idle connection is closed.
     pub idle_connection: Duration,
-    /// Interval between pings on a connection. Also the ping timeout.
+    /// Interval between pings on a connection. On a public network, also the ping timeout.
     pub ping_interval: Duration,
     /// Timeout for a dial or a handshake.
     pub handshake: Duration,
@@ -72,6 +72,10 @@ pub struct Timing {
     pub gossip_heartbeat: Duration,
     /// Interval between discovery rounds. Discovery runs only while the node has too few peers.
     pub discovery: Duration,
+    /// In a private mesh, the time after which a guest's inbound connection is closed.
+    pub guest_lifetime: Duration,
+    /// In a private mesh, the time without an answered ping after which a direct connection is closed.
+    pub member_silence: Duration,
 }
 
 impl Default for Timing {
@@ -88,6 +92,21 @@ impl Default for Timing {
             validation: Duration::from_secs(3),
             gossip_heartbeat: Duration::from_secs(3),
             discovery: Duration::from_secs(10),
+            guest_lifetime: Duration::from_secs(30),
+            member_silence: Duration::from_secs(7),
+        }
+    }
+}
+
+impl Timing {
+    /// Returns the timing for a private mesh, whose few members notice a failure and reconnect within seconds.
+    #[must_use]
+    pub fn private() -> Self {
+        Self {
+            ping_interval: Duration::from_secs(2),
+            handshake: Duration::from_secs(5),
+            redial_max: Duration::from_secs(1),
+            ..Self::default()
         }
     }
 }
@@ -111,6 +130,13 @@ pub struct Config {
     pub wanted_peers: usize,
     /// Whether this node relays connections between registered nodes that cannot dial each other.
     pub is_relay: bool,
+    /// Whether this is a private mesh, in which unregistered peers are guests and every member is a relay.
+    pub is_private: bool,
+    /// Whether members of a private mesh find each other with multicast DNS.
+    pub discovers_lan: bool,
+    /// Whether to handle no connection or command before the first call of [`crate::Control::set_members`]. This keeps
+    /// a starting node from mistaking members for guests.
+    pub awaits_members: bool,
     pub limits: Limits,
     pub timing: Timing,
     /// The application's callback that classifies peers.
@@ -132,6 +158,9 @@ impl Config {
             bootstrap: Vec::new(),
             wanted_peers: 8,
             is_relay: false,
+            is_private: false,
+            discovers_lan: false,
+            awaits_members: false,
             limits: Limits::default(),
             timing: Timing::default(),
             classifier: PeerClassifier::default(),

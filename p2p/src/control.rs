@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use libp2p::{Multiaddr, PeerId};
 use prometheus_client::registry::Registry;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::address::is_relayed;
@@ -19,11 +19,13 @@ use crate::lane::hub::Hub;
 use crate::lane::{Inbox, Lane};
 use crate::rate_limit::{Permit, RateLimit, RateLimitError};
 use crate::remote::Remote;
+use crate::task_members::MemberAddresses;
 
 /// Shuts the node down when the last handle is dropped.
 pub(crate) struct Owner {
     pub(crate) hub: Arc<Hub>,
     pub(crate) registry: Registry,
+    pub(crate) members: watch::Sender<MemberAddresses>,
     pub(crate) ended: CancellationToken,
 }
 
@@ -139,6 +141,18 @@ impl Control {
         self.tell(Command::Unreserve(peer))
     }
 
+    /// Returns whether this node belongs to a private mesh.
+    #[must_use]
+    pub fn is_private(&self) -> bool {
+        self.0.hub.is_private
+    }
+
+    /// Replaces the members of a private mesh, and keeps a connection to each. Call this after the classifier's answers
+    /// have changed: removed members are then disconnected, and guests that have become members get full service.
+    pub fn set_members(&self, members: MemberAddresses) {
+        self.0.members.send_replace(members);
+    }
+
     /// Starts listening on an additional address.
     ///
     /// # Errors
@@ -202,10 +216,16 @@ impl Control {
         hub.rate_limits.admit(rate_limit, remote)
     }
 
-    /// Returns the connected peers that are on the same chain.
+    /// Returns the connected peers that are on the same chain, without the guests of a private mesh.
     #[must_use]
     pub fn peers(&self) -> Vec<PeerInfo> {
-        self.0.hub.directory.infos()
+        self.0.hub.directory.infos().into_iter().filter(|info| !self.0.hub.is_guest(&info.peer)).collect()
+    }
+
+    /// Returns the connected guests of a private mesh. Some may be members that this node does not know of yet.
+    #[must_use]
+    pub fn guests(&self) -> Vec<PeerInfo> {
+        self.0.hub.directory.infos().into_iter().filter(|info| self.0.hub.is_guest(&info.peer)).collect()
     }
 
     /// Returns information about a peer, if it is connected and on the same chain.

@@ -109,6 +109,8 @@ counters! {
         duplicates_closed,
         /// Number of connections closed after ping timeouts.
         ping_timeouts,
+        /// Number of connections closed because a guest's time was over, or the peer joined or left the private mesh.
+        guests_closed,
         /// Number of failed dials.
         dial_failures,
         /// Number of inbound connections that failed or were denied.

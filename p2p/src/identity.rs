@@ -23,6 +23,12 @@ pub fn peer_id_of(public_key: &[u8; 32]) -> Result<PeerId, IdentityError> {
     Ok(PublicKey::from(key).to_peer_id())
 }
 
+/// Returns the ed25519 public key that a peer id contains, or `None` for another kind of peer id.
+#[must_use]
+pub fn public_key_of(peer: &PeerId) -> Option<[u8; 32]> {
+    Some(PublicKey::try_decode_protobuf(peer.as_ref().digest()).ok()?.try_into_ed25519().ok()?.to_bytes())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -32,5 +38,6 @@ mod tests {
         let pair = keypair_from_seed([7; 32]).unwrap();
         let public = pair.public().try_into_ed25519().unwrap().to_bytes();
         assert_eq!(peer_id_of(&public).unwrap(), pair.public().to_peer_id());
+        assert_eq!(public_key_of(&pair.public().to_peer_id()), Some(public));
     }
 }

@@ -18,7 +18,7 @@ use libp2p::{Multiaddr, PeerId};
 use crate::address::ip_of;
 use crate::address_prefix::AddressPrefix;
 use crate::clock::{self, Instant};
-use crate::config::Limits;
+use crate::config::{Config, Limits};
 use crate::known_hosts::KnownHosts;
 use crate::remote::{PeerClass, PeerClassifier, Remote, is_limited_prefix};
 use crate::shares::{Pool, Shares};
@@ -33,6 +33,8 @@ const LOCAL_HANDSHAKES_PER_MINUTE: usize = 6_000;
 const MINUTE: Duration = Duration::from_secs(60);
 /// `1 / MEMBER_SHARE_DIVISOR` of the inbound connections is reserved for registered nodes.
 const MEMBER_SHARE_DIVISOR: usize = 4;
+/// Inbound connections in a private mesh: 32 guests, at most 16 of them from one address prefix, and all members.
+const PRIVATE_SHARES: Shares = Shares { of_peer: usize::MAX, of_prefix: 16, of_unregistered: 32, of_all: 256 };
 
 /// Error returned when an inbound connection is denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -151,8 +153,12 @@ pub(crate) struct Behaviour {
 }
 
 impl Behaviour {
-    pub(crate) fn new(limits: &Limits, classifier: PeerClassifier) -> Self {
-        Self { inbound_slots: InboundSlots::new(limits), hosts: KnownHosts::default(), classifier }
+    pub(crate) fn new(config: &Config) -> Self {
+        let mut inbound_slots = InboundSlots::new(&config.limits);
+        if config.is_private {
+            inbound_slots.shares = PRIVATE_SHARES;
+        }
+        Self { inbound_slots, hosts: KnownHosts::default(), classifier: config.classifier.clone() }
     }
 
     /// Records a peer's IP address. Handshakes from that address can then use the capacity reserved for the peer's

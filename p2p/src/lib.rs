@@ -26,6 +26,13 @@
 //! - Peers that belong to another chain, stall or repeatedly violate the protocol are disconnected and temporarily
 //!   banned.
 //!
+//! # Private meshes
+//!
+//! With [`Config::is_private`], an unregistered peer is a *guest*. It may use only lanes that are
+//! [`Lane::open_to_guests`], and only for a short time. This node may still send requests to a guest, because its own
+//! list of members may be out of date. [`Control::set_members`] keeps a connection to every member, directly or through
+//! another member as a relay.
+//!
 //! # Example
 //!
 //! One node sends a request to another over loopback TCP.
@@ -81,6 +88,7 @@ mod command;
 mod config;
 mod control;
 mod counters;
+mod deadlines;
 mod dial_back;
 mod directory;
 mod error;
@@ -90,6 +98,7 @@ mod identity;
 mod inbound_limits;
 mod known_hosts;
 mod lane;
+mod members_only;
 mod metrics;
 mod rate_limit;
 mod redial;
@@ -103,6 +112,7 @@ mod table;
 mod task;
 mod task_commands;
 mod task_events;
+mod task_members;
 mod transport;
 
 pub use address::{ip_of, port_of, tcp_address, through_any_relay};
@@ -116,9 +126,10 @@ pub use directory::{Direction, PeerInfo};
 pub use error::{AcceptError, CommandError, IdentityError, NotifyError, PublishError, RequestError, SpawnError};
 pub use events::{EVENT_QUEUE, Event, Events, Refusal};
 pub use gossip::{MAX_GOSSIP_BYTES, MAX_PENDING_VALIDATIONS, MAX_TOPIC_BYTES, MAX_TOPICS, Token, ValidationResult};
-pub use identity::{keypair_from_seed, peer_id_of};
+pub use identity::{keypair_from_seed, peer_id_of, public_key_of};
 pub use lane::{
-    INBOX_FRAMES, Inbound, Inbox, Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES, OUTBOUND_QUEUE_FRAMES, QUEUE_BYTES, Reply,
+    INBOX_FRAMES, Inbound, Inbox, Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES, NOT_A_MEMBER, OUTBOUND_QUEUE_FRAMES,
+    QUEUE_BYTES, Reply,
 };
 pub use libp2p::identity::Keypair;
 pub use libp2p::{Multiaddr, PeerId};
@@ -128,3 +139,4 @@ pub use remote::{PeerClass, PeerClassifier};
 pub use spawn::spawn;
 pub use spawner::{Spawner, TaskKind};
 pub use strikes::{MAX_STRIKES, STRIKE_WINDOW};
+pub use task_members::MemberAddresses;

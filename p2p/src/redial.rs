@@ -116,6 +116,15 @@ impl Redial {
         }
     }
 
+    /// Sets the time of the next dial, unless the peer is connected.
+    pub(crate) fn reschedule(&mut self, at: Instant, peer: PeerId) {
+        if let Some(plan) = self.plans.get_mut(&Target::Peer(peer))
+            && !matches!(plan.state, State::Connected(_))
+        {
+            plan.state = State::DueAt(at);
+        }
+    }
+
     pub(crate) fn next_wakeup(&self) -> Option<Instant> {
         let times = self.plans.values().filter_map(|plan| match plan.state {
             State::DueAt(at) | State::Dialling(at) => Some(at),

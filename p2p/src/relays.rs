@@ -23,6 +23,10 @@ const CIRCUIT_BYTES_MAX: u64 = 64 << 20;
 /// Burst size of the per-peer token bucket for opening circuits. `CIRCUIT_EVERY` is its refill interval.
 const CIRCUITS_IN_BURST: NonZeroU32 = NonZeroU32::MIN.saturating_add(63);
 const CIRCUIT_EVERY: Duration = Duration::from_secs(1);
+/// Limits in a private mesh. They allow a circuit between every pair of members, for as long as both run.
+const PRIVATE_CIRCUITS_MAX: usize = 4_096;
+const PRIVATE_CIRCUITS_OF_PEER_MAX: usize = 128;
+const PRIVATE_CIRCUIT_DURATION_MAX: Duration = Duration::from_secs(365 * 86_400);
 /// Delay before retrying a refused or lost reservation.
 const RESERVE_AGAIN: Duration = Duration::from_secs(1);
 
@@ -44,7 +48,18 @@ pub(crate) fn server(config: &Config) -> relay::Behaviour {
         circuit_src_rate_limiters: vec![members_only()],
         ..relay::Config::default()
     };
-    let limits = limits.circuit_src_per_peer(CIRCUITS_IN_BURST, CIRCUIT_EVERY);
+    let limits = if config.is_private {
+        relay::Config {
+            max_circuits: PRIVATE_CIRCUITS_MAX,
+            max_circuits_per_peer: PRIVATE_CIRCUITS_OF_PEER_MAX,
+            max_circuit_duration: PRIVATE_CIRCUIT_DURATION_MAX,
+            // 0 means no limit.
+            max_circuit_bytes: 0,
+            ..limits
+        }
+    } else {
+        limits.circuit_src_per_peer(CIRCUITS_IN_BURST, CIRCUIT_EVERY)
+    };
     let mut relay = relay::Behaviour::new(config.keypair.public().to_peer_id(), limits);
     relay.set_status(Some(relay::Status::Enable));
     relay
@@ -57,10 +72,14 @@ enum Reservation {
     Listening(ListenerId),
 }
 
-/// The connected relays. Only bootstrap nodes are trusted as relays, because an unknown peer could drop the relayed
-/// traffic.
+/// The connected relays. On a public network only bootstrap nodes are trusted as relays, because an unknown peer could
+/// drop the relayed traffic.
+///
+/// In a private mesh a node reserves at every directly connected member, without a reachability check: an address that
+/// one member can dial may be useless to a member on another network.
 #[derive(Debug)]
 pub(crate) struct Relays {
+    is_private: bool,
     trusted: BTreeSet<PeerId>,
     /// Maps each relay to its circuit address and reservation state.
     connected: BTreeMap<PeerId, (Multiaddr, Reservation)>,
@@ -68,14 +87,19 @@ pub(crate) struct Relays {
 }
 
 impl Relays {
-    pub(crate) fn new(bootstrap: &[Multiaddr]) -> Self {
-        let trusted = bootstrap.iter().filter_map(|address| split_peer(address.clone()).1).collect();
-        Self { trusted, connected: BTreeMap::new(), wants_reservations: false }
+    pub(crate) fn new(config: &Config) -> Self {
+        let trusted = config.bootstrap.iter().filter_map(|address| split_peer(address.clone()).1).collect();
+        Self {
+            is_private: config.is_private,
+            trusted,
+            connected: BTreeMap::new(),
+            wants_reservations: config.is_private,
+        }
     }
 
     /// Records that a peer supports the relay protocol. `address` is the remote address of its connection.
     pub(crate) fn offered(&mut self, now: Instant, peer: PeerId, address: Multiaddr) {
-        if self.trusted.contains(&peer) {
+        if self.is_private || self.trusted.contains(&peer) {
             let circuit = address.with(Protocol::P2p(peer)).with(Protocol::P2pCircuit);
             self.connected.entry(peer).or_insert((circuit, Reservation::DueAt(now)));
         }

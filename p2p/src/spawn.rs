@@ -5,7 +5,7 @@ use std::sync::Arc;
 use libp2p::metrics::Metrics;
 use prometheus_client::registry::Registry;
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::behaviour;
@@ -20,6 +20,7 @@ use crate::lane::hub::Hub;
 use crate::metrics::CounterCollector;
 use crate::spawner::{Spawner, TaskKind};
 use crate::task::{Task, Wiring};
+use crate::task_members::MemberAddresses;
 use crate::transport;
 
 /// Capacity of the queue of violation reports to the swarm task.
@@ -45,6 +46,7 @@ pub fn spawn(config: Config) -> Result<(Control, Events), SpawnError> {
     let (commands_in, commands) = mpsc::channel(COMMAND_QUEUE);
     let (reports_in, reports) = mpsc::channel(REPORT_QUEUE);
     let (events_in, events) = mpsc::channel(EVENT_QUEUE);
+    let (members, member_updates) = watch::channel(MemberAddresses::new());
     let ended = CancellationToken::new();
     let hub = Arc::new(Hub {
         spawner: spawner.clone(),
@@ -58,12 +60,25 @@ pub fn spawn(config: Config) -> Result<(Control, Events), SpawnError> {
         seed: config.seed,
         stall_timeout: config.timing.stall_timeout,
         classifier: config.classifier.clone(),
+        is_private: config.is_private,
         rate_limits: Default::default(),
         held: Default::default(),
         workers: Default::default(),
     });
     registry.register_collector(Box::new(CounterCollector(Arc::clone(&hub.counters))));
-    let wiring = Wiring { hub: Arc::clone(&hub), commands, reports, events: events_in, metrics, ended: ended.clone() };
-    spawner.spawn("swarm", TaskKind::Vital, Task::new(&config, swarm, wiring).run(config.listen));
-    Ok((Control(Arc::new(Owner { hub, registry, ended })), Events(events)))
+    let wiring = Wiring {
+        hub: Arc::clone(&hub),
+        commands,
+        reports,
+        member_updates,
+        events: events_in,
+        metrics,
+        ended: ended.clone(),
+    };
+    spawner.spawn(
+        "swarm",
+        TaskKind::Vital,
+        Task::new(&config, swarm, wiring).run(config.listen, config.awaits_members),
+    );
+    Ok((Control(Arc::new(Owner { hub, registry, members, ended })), Events(events)))
 }

@@ -14,7 +14,7 @@ use crate::directory::{Direction, PeerInfo};
 const MAX_PING_FAILURES: u32 = 2;
 /// Threshold for detecting a local process pause. If a deadline is checked more than this late, this process was
 /// paused. Peers are then not blamed, because their messages may be waiting unread.
-const OWN_STALL: Duration = Duration::from_millis(250);
+pub(crate) const OWN_STALL: Duration = Duration::from_millis(250);
 
 /// One established connection.
 #[derive(Clone, Debug)]
@@ -105,6 +105,12 @@ impl Table {
     pub(crate) fn direct_address(&self, peer: &PeerId) -> Option<&Multiaddr> {
         let addresses = self.peers.get(peer)?.connections.iter().map(|connection| &connection.address);
         addresses.rev().find(|address| !is_relayed(address))
+    }
+
+    /// Returns whether a connection exists and does not go through a relay.
+    pub(crate) fn is_direct(&self, peer: &PeerId, id: ConnectionId) -> bool {
+        let mut connections = self.peers.get(peer).into_iter().flat_map(|entry| &entry.connections);
+        connections.any(|connection| connection.id == id && !is_relayed(&connection.address))
     }
 
     pub(crate) fn verified_count(&self) -> usize {

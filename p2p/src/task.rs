@@ -12,13 +12,13 @@ use libp2p::metrics::{Metrics, Recorder};
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionId, DialError, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Swarm};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::address::{ip_of, is_relayed};
 use crate::address_book::{AddressBook, split_peer};
 use crate::backoff::SplitMix;
-use crate::behaviour::{Behaviour, BehaviourEvent};
+use crate::behaviour::{Behaviour, BehaviourEvent, Services, ServicesEvent};
 use crate::clock::{self, Instant};
 use crate::command::{Command, Report, Violation};
 use crate::config::{Config, Timing};
@@ -31,6 +31,7 @@ use crate::redial::{Redial, Target};
 use crate::relays::Relays;
 use crate::strikes::Strikes;
 use crate::table::Table;
+use crate::task_members::{MemberAddresses, Members, Route};
 
 /// Number of loop iterations after which the task yields.
 const BUDGET_STEPS: u32 = 64;
@@ -54,6 +55,8 @@ pub(crate) struct Purpose {
     pub(crate) target: Option<Multiaddr>,
     /// The channel for reporting the result, if a caller is waiting.
     pub(crate) outcome: Option<DialOutcome>,
+    /// The peer and the route, for a dial in a private mesh.
+    pub(crate) route: Option<(PeerId, Route)>,
 }
 
 /// The state of the swarm task.
@@ -64,6 +67,7 @@ pub(crate) struct Task {
     pub(crate) redial: Redial,
     pub(crate) book: AddressBook,
     pub(crate) relays: Relays,
+    pub(crate) members: Members,
     pub(crate) strikes: Strikes,
     pub(crate) validations: PendingValidations,
     pub(crate) topics: ChainTopics,
@@ -74,8 +78,9 @@ pub(crate) struct Task {
     pub(crate) timing: Timing,
     commands: mpsc::Receiver<Command>,
     reports: mpsc::Receiver<Report>,
+    member_updates: watch::Receiver<MemberAddresses>,
     metrics: Metrics,
-    rng: SplitMix,
+    pub(crate) rng: SplitMix,
     pub(crate) wanted_peers: usize,
     next_discovery: Instant,
     shutdown: CancellationToken,
@@ -87,6 +92,7 @@ pub(crate) struct Wiring {
     pub(crate) hub: Arc<Hub>,
     pub(crate) commands: mpsc::Receiver<Command>,
     pub(crate) reports: mpsc::Receiver<Report>,
+    pub(crate) member_updates: watch::Receiver<MemberAddresses>,
     pub(crate) events: mpsc::Sender<Event>,
     pub(crate) metrics: Metrics,
     pub(crate) ended: CancellationToken,
@@ -100,7 +106,8 @@ impl Task {
             table: Table::new(*swarm.local_peer_id(), timing.handshake, timing.identify),
             redial: Redial::new(timing.redial_first, timing.redial_max, time_limit, config.seed),
             book: AddressBook::default(),
-            relays: Relays::new(&config.bootstrap),
+            relays: Relays::new(config),
+            members: Members::new(config, time_limit),
             strikes: Strikes::new(timing.refusal),
             validations: PendingValidations::new(timing.validation),
             topics: ChainTopics::new(&config.chain),
@@ -108,7 +115,8 @@ impl Task {
             kad_protocol: crate::behaviour::kad_protocol(&config.chain),
             dials: HashMap::new(),
             rng: SplitMix::new(config.seed),
-            wanted_peers: config.wanted_peers,
+            // The members of a private mesh know each other from the ledger.
+            wanted_peers: if config.is_private { 0 } else { config.wanted_peers },
             next_discovery: now + timing.discovery,
             shutdown: wiring.hub.shutdown.clone(),
             _ended: wiring.ended.drop_guard(),
@@ -117,6 +125,7 @@ impl Task {
             hub: wiring.hub,
             commands: wiring.commands,
             reports: wiring.reports,
+            member_updates: wiring.member_updates,
             events: wiring.events,
             metrics: wiring.metrics,
         };
@@ -140,6 +149,10 @@ impl Task {
         }
     }
 
+    pub(crate) fn services(&mut self) -> &mut Services {
+        &mut self.swarm.behaviour_mut().services.inner
+    }
+
     pub(crate) fn count(&self) -> &LiveNode {
         &self.hub.counters.node
     }
@@ -157,7 +170,13 @@ impl Task {
     }
 
     /// Runs the event loop until shutdown.
-    pub(crate) async fn run(mut self, listen: Vec<Multiaddr>) {
+    pub(crate) async fn run(mut self, listen: Vec<Multiaddr>, awaits_members: bool) {
+        if awaits_members {
+            tokio::select! {
+                _ = self.member_updates.changed() => self.member_updates.mark_changed(),
+                () = self.shutdown.cancelled() => return self.hub.close(),
+            }
+        }
         if tokio::time::timeout(INTERFACES_MAX, self.await_interfaces(&listen)).await.is_err() {
             tracing::debug!("a listener has not found a network interface yet");
         }
@@ -169,6 +188,10 @@ impl Task {
                 event = self.swarm.select_next_some() => self.on_event(event),
                 Some(command) = self.commands.recv() => self.on_command(command),
                 Some(report) = self.reports.recv() => self.on_report(report),
+                Ok(()) = self.member_updates.changed() => {
+                    let members = self.member_updates.borrow_and_update().clone();
+                    self.set_members(members);
+                }
                 () = &mut sleep => {}
                 () = self.shutdown.cancelled() => break,
             }
@@ -209,6 +232,7 @@ impl Task {
         let due = [
             self.redial.next_wakeup(),
             self.relays.next_wakeup(),
+            self.members.next_wakeup(),
             self.strikes.next_wakeup(),
             self.validations.next_wakeup(),
             self.table.next_wakeup(),
@@ -221,6 +245,7 @@ impl Task {
         for target in self.redial.due(now) {
             self.dial_target(target);
         }
+        self.on_members_time(now);
         self.relays.reserve(now, |circuit| self.swarm.listen_on(circuit).ok());
         for pending in self.validations.overdue(now) {
             self.count().validations_missing.one();
@@ -228,7 +253,7 @@ impl Task {
         }
         for peer in self.strikes.expired_bans(now) {
             self.swarm.behaviour_mut().refused.unblock_peer(peer);
-            self.swarm.behaviour_mut().gossip.set_application_score(&peer, 0.0);
+            self.services().gossip.set_application_score(&peer, 0.0);
         }
         for peer in self.strikes.truncated(now) {
             self.count().truncated_frames.one();
@@ -253,9 +278,9 @@ impl Task {
             return;
         }
         // This fails if no peers are known yet. The bootstrap addresses are redialled independently.
-        let _ = self.swarm.behaviour_mut().kad.bootstrap();
+        let _ = self.services().kad.bootstrap();
         let mut known = Vec::new();
-        for bucket in self.swarm.behaviour_mut().kad.kbuckets() {
+        for bucket in self.services().kad.kbuckets() {
             known.extend(bucket.iter().map(|entry| *entry.node.key.preimage()));
         }
         known.retain(|peer| !self.table.is_connected(peer));
@@ -272,7 +297,7 @@ impl Task {
             Target::Peer(peer) => self.dial_peer(peer),
             Target::Address(address) => {
                 let options = DialOpts::unknown_peer_id().address(address.clone()).build();
-                let purpose = Purpose { target: Some(address), outcome: None };
+                let purpose = Purpose { target: Some(address), ..Purpose::default() };
                 self.dial(options, purpose);
             }
         }
@@ -282,6 +307,9 @@ impl Task {
     pub(crate) fn dial_peer(&mut self, peer: PeerId) {
         if self.table.direct_address(&peer).is_some() {
             return;
+        }
+        if self.hub.is_private {
+            return self.dial_direct(peer);
         }
         let (relayed, mut addresses): (Vec<_>, Vec<_>) = self.book.of(&peer).into_iter().partition(is_relayed);
         let mut options = DialOpts::peer_id(peer).condition(PeerCondition::NotDialing);
@@ -319,7 +347,10 @@ impl Task {
             self.redial.failed(now, &Target::Address(address));
         }
         if let Some(peer) = peer {
-            self.redial.failed(now, &Target::Peer(peer));
+            match purpose.route {
+                Some((_, route)) => self.retry_later(now, peer, route),
+                None => self.redial.failed(now, &Target::Peer(peer)),
+            }
             if !self.table.is_connected(&peer) {
                 self.hub.directory.dial_failed(peer);
             }
@@ -348,7 +379,7 @@ impl Task {
 
     fn strike(&mut self, now: Instant, peer: PeerId) {
         let (count, enough) = self.strikes.strike(now, peer);
-        self.swarm.behaviour_mut().gossip.set_application_score(&peer, STRIKE_SCORE * f64::from(count));
+        self.services().gossip.set_application_score(&peer, STRIKE_SCORE * f64::from(count));
         if enough {
             self.count().peers_refused.one();
             self.refuse(now, peer, Refusal::Strikes { count });
@@ -377,17 +408,18 @@ impl Task {
     fn on_event(&mut self, event: SwarmEvent<BehaviourEvent>) {
         self.metrics.record(&event);
         match event {
-            SwarmEvent::Behaviour(event) => {
+            SwarmEvent::Behaviour(BehaviourEvent::Services(event)) => {
                 match &event {
-                    BehaviourEvent::Identify(e) => self.metrics.record(e),
-                    BehaviourEvent::Ping(e) => self.metrics.record(e),
-                    BehaviourEvent::Relay(e) => self.metrics.record(e),
-                    BehaviourEvent::Kad(e) => self.metrics.record(e),
-                    BehaviourEvent::Gossip(e) => self.metrics.record(e),
-                    _ => {}
+                    ServicesEvent::Identify(e) => self.metrics.record(e),
+                    ServicesEvent::Ping(e) => self.metrics.record(e),
+                    ServicesEvent::Relay(e) => self.metrics.record(e),
+                    ServicesEvent::Kad(e) => self.metrics.record(e),
+                    ServicesEvent::Gossip(e) => self.metrics.record(e),
+                    ServicesEvent::Relayed(_) => {}
                 }
-                self.on_behaviour(event);
+                self.on_service(event);
             }
+            SwarmEvent::Behaviour(BehaviourEvent::Lan(event)) => self.on_lan(event),
             other => self.on_connection(other),
         }
     }

@@ -25,11 +25,8 @@ impl Task {
                 self.book.add(peer, split_peer(address).0);
             }
             Command::Reserve { peer, addresses } => self.reserve(peer, addresses),
-            Command::Unreserve(peer) => {
-                self.redial.remove(&peer);
-                self.swarm.behaviour_mut().limits.remove_peer_id(&peer);
-                self.refresh(&peer);
-            }
+            Command::Unreserve(peer) => self.unreserve(peer),
+            Command::Applied(peer) => self.members.deadlines.applied(peer),
             Command::Listen { address, outcome } => {
                 let listening = transport::listen(&mut self.swarm, address.clone());
                 let _ = outcome.send(listening.map_err(|source| CommandError::Listen { address, source }));
@@ -37,14 +34,14 @@ impl Task {
             Command::ListenAtRelays(is_wanted) => {
                 self.relays.wants_reservations = is_wanted;
                 // A node that cannot be dialled is useless as a Kademlia server.
-                self.swarm.behaviour_mut().kad.set_mode(Some(if is_wanted { Mode::Client } else { Mode::Server }));
+                self.services().kad.set_mode(Some(if is_wanted { Mode::Client } else { Mode::Server }));
             }
             Command::Subscribe { topic, outcome } => {
                 let _ = outcome.send(self.subscribe(topic));
             }
             Command::Unsubscribe { topic } => {
                 if let Some(topic) = self.topics.topic(&topic) {
-                    self.swarm.behaviour_mut().gossip.unsubscribe(&topic);
+                    self.services().gossip.unsubscribe(&topic);
                 }
             }
             Command::Publish { topic, data, outcome } => {
@@ -72,10 +69,16 @@ impl Task {
             }
             (address, None) => DialOpts::unknown_peer_id().address(address).build(),
         };
-        self.dial(options, Purpose { target: None, outcome: Some(outcome) });
+        self.dial(options, Purpose { outcome: Some(outcome), ..Purpose::default() });
     }
 
-    fn reserve(&mut self, peer: PeerId, addresses: Vec<Multiaddr>) {
+    pub(crate) fn unreserve(&mut self, peer: PeerId) {
+        self.redial.remove(&peer);
+        self.swarm.behaviour_mut().limits.remove_peer_id(&peer);
+        self.refresh(&peer);
+    }
+
+    pub(crate) fn reserve(&mut self, peer: PeerId, addresses: Vec<Multiaddr>) {
         if peer == *self.swarm.local_peer_id() {
             return;
         }
@@ -93,7 +96,7 @@ impl Task {
 
     fn subscribe(&mut self, name: String) -> Result<(), CommandError> {
         let Some(topic) = self.topics.topic(&name) else { return Err(CommandError::Topic { topic: name }) };
-        let behaviour = &mut self.swarm.behaviour_mut().gossip;
+        let behaviour = &mut self.services().gossip;
         if behaviour.topics().count() >= gossip::MAX_TOPICS || behaviour.subscribe(&topic).is_err() {
             return Err(CommandError::Topic { topic: name });
         }
@@ -108,7 +111,7 @@ impl Task {
             return Err(PublishError::TooLarge { bytes: data.len(), max: MAX_GOSSIP_BYTES });
         }
         let Some(topic) = self.topics.topic(&name) else { return Err(CommandError::Topic { topic: name }.into()) };
-        let published = self.swarm.behaviour_mut().gossip.publish(topic, data.to_vec());
+        let published = self.services().gossip.publish(topic, data.to_vec());
         published.map(|_| ()).map_err(PublishError::Gossip)
     }
 

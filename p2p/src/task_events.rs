@@ -6,7 +6,7 @@ use libp2p::{Multiaddr, PeerId, identify, relay};
 
 use crate::address::{is_credible, is_relayed, through_any_relay};
 use crate::address_book::split_peer;
-use crate::behaviour::BehaviourEvent;
+use crate::behaviour::{BehaviourEvent, ServicesEvent};
 use crate::clock;
 use crate::directory::Direction;
 use crate::events::{EVENT_RESERVE, Event, Refusal};
@@ -44,8 +44,14 @@ impl Task {
                 tracing::debug!(%error, address = %send_back_addr, "inbound connection failed");
                 self.count().inbound_failures.one();
             }
+            // A member listens at every other member's relay, which is not worth an event each.
+            SwarmEvent::NewListenAddr { address, .. } | SwarmEvent::ExpiredListenAddr { address, .. }
+                if self.hub.is_private && is_relayed(&address) =>
+            {
+                self.publish_listening();
+            }
             SwarmEvent::NewListenAddr { address, .. } => {
-                if self.swarm.behaviour().relay.is_enabled() && !is_relayed(&address) {
+                if !self.hub.is_private && self.services().relay.is_enabled() && !is_relayed(&address) {
                     // Relay clients reject a reservation that contains no relay address.
                     self.swarm.add_external_address(address.clone());
                 }
@@ -88,6 +94,9 @@ impl Task {
         if self.table.direct_address(&peer).is_some() {
             self.redial.connected(peer, purpose.target.as_ref());
         }
+        if self.hub.is_private {
+            self.on_private_connection(peer, id, direction);
+        }
         if let Some(outcome) = purpose.outcome {
             let _ = outcome.send(Ok(()));
         }
@@ -99,6 +108,9 @@ impl Task {
         if self.table.direct_address(&peer).is_none() {
             self.relays.disconnected(&peer);
             self.redial.disconnected(clock::now(), &peer);
+        }
+        if self.hub.is_private {
+            self.on_private_connection_closed(peer, id);
         }
         match closed {
             Closed::Unknown => return,
@@ -119,22 +131,26 @@ impl Task {
         }
     }
 
-    pub(crate) fn on_behaviour(&mut self, event: BehaviourEvent) {
+    pub(crate) fn on_service(&mut self, event: ServicesEvent) {
         match event {
-            BehaviourEvent::Identify(identify::Event::Received { peer_id, info, .. }) => {
+            ServicesEvent::Identify(identify::Event::Received { peer_id, info, .. }) => {
                 self.on_identified(peer_id, info);
             }
-            BehaviourEvent::Ping(ping) => {
+            ServicesEvent::Ping(ping) => {
+                // A relayed connection ends with the direct ones that carry it, and its pings queue behind bulk data.
+                if ping.result.is_ok() && self.table.is_direct(&ping.peer, ping.connection) {
+                    self.members.deadlines.answered(ping.connection, clock::now() + self.timing.member_silence);
+                }
                 if self.table.pinged(&ping.peer, ping.connection, ping.result.ok()) {
                     self.count().ping_timeouts.one();
                     self.swarm.close_connection(ping.connection);
                 }
                 self.refresh(&ping.peer);
             }
-            BehaviourEvent::Gossip(gossipsub::Event::Message { propagation_source, message_id, message }) => {
+            ServicesEvent::Gossip(gossipsub::Event::Message { propagation_source, message_id, message }) => {
                 self.on_gossip(propagation_source, &message_id, message);
             }
-            BehaviourEvent::Gossip(gossipsub::Event::SlowPeer { peer_id, .. }) => {
+            ServicesEvent::Gossip(gossipsub::Event::SlowPeer { peer_id, .. }) => {
                 tracing::debug!(peer = %peer_id, "dropped gossip messages for a slow peer");
             }
             _ => {}
@@ -154,6 +170,11 @@ impl Task {
             }
             self.note_addresses(peer, &remote, info);
         }
+        self.verify(peer);
+    }
+
+    /// Makes a connected peer available to lanes and to the application.
+    pub(crate) fn verify(&mut self, peer: PeerId) {
         if self.table.verify(&peer)
             && let Some(info) = self.table.info(&peer, self.redial.is_reserved(&peer))
         {
@@ -181,7 +202,7 @@ impl Task {
                 self.book.add(peer, address.clone());
             }
             if serves_discovery {
-                self.swarm.behaviour_mut().kad.add_address(&peer, address);
+                self.services().kad.add_address(&peer, address);
             }
         }
     }
@@ -200,7 +221,7 @@ impl Task {
     }
 
     pub(crate) fn report_validation(&mut self, id: &MessageId, from: &PeerId, validation: ValidationResult) {
-        let known = self.swarm.behaviour_mut().gossip.report_message_validation_result(id, from, validation.into());
+        let known = self.services().gossip.report_message_validation_result(id, from, validation.into());
         if !known {
             self.count().validations_late.one();
         }

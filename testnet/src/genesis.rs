@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, anyhow};
+use mesh30k_ledger::features::faucet;
 use mesh30k_ledger::features::governance::ElectedRole;
 use mesh30k_ledger::features::topology::NodeRegistration;
 use mesh30k_ledger::finality::{Validator, ValidatorSet};
@@ -36,7 +37,8 @@ const USER_BALANCE: Uftns = Uftns::ftns(1_000_000);
 const OPERATOR_BALANCE: Uftns = Uftns::ftns(100_000);
 /// Opening balance of each node, for its bond, tasks and fees. Validators also use it to sponsor new nodes.
 const NODE_BALANCE: Uftns = Uftns::ftns(1_000);
-/// Opening balance of the access fund and of the carbon pool, which pay for discounts.
+/// Opening balance of each pool. The access fund and the carbon pool pay for discounts, and the treasury for starter
+/// grants and the faucet.
 const POOL_BALANCE: Uftns = Uftns::ftns(10_000);
 /// Hard limit on the token supply.
 const SUPPLY_CAP: Uftns = Uftns::ftns(1_000_000_000);
@@ -101,9 +103,10 @@ pub fn compose(
         operators: Operators { threshold: 1, keys: vec![operator] },
         parameters: parameters(size),
         regions: tables::regions()?,
-        pools: GenesisPools { access_fund: POOL_BALANCE, carbon_pool: POOL_BALANCE, treasury: Uftns::ZERO },
+        pools: GenesisPools { access_fund: POOL_BALANCE, carbon_pool: POOL_BALANCE, treasury: POOL_BALANCE },
         supply_cap: SUPPLY_CAP,
         roles: roles.collect(),
+        founder: None,
     };
     genesis.initial_changes().context("the local testnet's genesis is invalid")?;
     Ok(genesis)
@@ -124,6 +127,8 @@ fn parameters(size: Size) -> Parameters {
         (Parameter::VotingMs, VOTING_MS),
         (Parameter::TimelockMs, TIMELOCK_MS),
         (Parameter::SponsoredPerMinute, SPONSORED_PER_MINUTE),
+        (Parameter::FaucetAmount, faucet::USUAL_AMOUNT.0),
+        (Parameter::FaucetPerPeriod, faucet::USUAL_DAILY_CAP.0),
         // Disable the Sybil defences, because all nodes share one address and owner. Registration is free and new hosts
         // have no probation.
         (Parameter::RegistrationTries, 0),

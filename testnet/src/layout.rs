@@ -10,15 +10,15 @@
 //! DIR/node-1/           a node's configuration, log and data directory
 //! ```
 
-use std::fs::{self, File, OpenOptions};
-use std::io::Write as _;
+use std::fs::{self, File};
 use std::net::SocketAddr;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use mesh30k_config::datadir::{self, DataDir, DataDirError};
 use mesh30k_config::{BootstrapNode, NetworkDescription, NetworkFile, Value, compose};
+use mesh30k_files::Access;
 use mesh30k_keys::identity::{ACCOUNT_KEY_FILE, NodeIdentity, read_account_key};
 use mesh30k_keys::keystore::{Kdf, KeyName, Keystore, Passphrase};
 use mesh30k_ledger::features::topology::NodeRegistration;
@@ -277,9 +277,13 @@ impl Layout {
             ("blobs.repair_s", Value::Integer(5)),
             // All nodes share this machine's cores, so run one task at a time to limit each node's resource use.
             ("tasks.parallel", Value::Integer(1)),
+            ("resources.cores", Value::Integer(1)),
+            ("resources.memory_mib", Value::Integer(4_096)),
             ("harness.enabled", Value::Bool(true)),
             ("log.format", Value::Text("human".to_owned())),
         ];
+        let back_off = ["resources.back_off_when_busy", "resources.back_off_when_hot", "resources.back_off_on_battery"];
+        settings.extend(back_off.map(|key| (key, Value::Bool(false))));
         if self.size.is_large() {
             settings.push(("ledger.snapshot_after_blocks", Value::Integer(SNAPSHOT_AFTER_BLOCKS)));
         }
@@ -296,8 +300,7 @@ struct Draft {
 impl Draft {
     fn make(dir: &Path, number: u32, size: Size, api: u16, p2p_port: u16) -> Result<Self> {
         let name = format!("node-{number}");
-        let home = dir.join(&name);
-        let data_dir = home.join("data");
+        let (home, data_dir) = (dir.join(&name), dir.join(&name).join("data"));
         let opened = DataDir::open(&data_dir)?;
         let identity = NodeIdentity::load_or_create(&opened.keys())?;
         let transport = identity.transport()?.public();
@@ -315,7 +318,7 @@ impl Draft {
         let address = format!("{}/p2p/{}", listen_address(p2p_port), transport.to_peer_id());
         let node = NodeLayout {
             number,
-            config: home.join("config.toml"),
+            config: home.join(datadir::CONFIG_FILE),
             log: home.join("log"),
             api: SocketAddr::from(([127, 0, 0, 1], api)),
             agents: size.agents_of(number),
@@ -341,8 +344,7 @@ impl UserKeys {
         getrandom::fill(&mut secret).map_err(|error| anyhow!("cannot generate a random passphrase: {error}"))?;
         let text = hex::encode(secret);
         let path = passphrase_file(dir);
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
-        let written = file.and_then(|mut file| writeln!(file, "{text}"));
+        let written = mesh30k_files::create(&path, format!("{text}\n").as_bytes(), Access::Owner);
         written.with_context(|| format!("cannot write {}", path.display()))?;
         let (keystore, passphrase) = (Keystore::new(keys_dir(dir)), Passphrase::new(text)?);
         let create = |name: &str| -> Result<PublicKey> {
@@ -388,7 +390,7 @@ fn listen_address(port: u16) -> String {
 }
 
 fn write(path: &Path, content: &[u8]) -> Result<()> {
-    fs::write(path, content).with_context(|| format!("cannot write {}", path.display()))
+    mesh30k_files::replace(path, content, Access::Shared).with_context(|| format!("cannot write {}", path.display()))
 }
 
 #[cfg(test)]
@@ -456,9 +458,8 @@ mod tests {
     #[test]
     fn node_ports_are_unique() {
         let home = tempfile::tempdir().unwrap();
-        let layout = create(home.path(), 6, 3, 6);
-        let ports: BTreeSet<u16> = layout.nodes.iter().flat_map(|node| [node.api.port(), node.p2p_port]).collect();
-        assert_eq!(ports.len(), 12);
+        let ports = create(home.path(), 6, 3, 6).nodes.into_iter().flat_map(|node| [node.api.port(), node.p2p_port]);
+        assert_eq!(ports.collect::<BTreeSet<u16>>().len(), 12);
     }
 
     #[test]

@@ -56,7 +56,7 @@ done
 "$helper" layout "$work"
 
 start() {
-    ip netns exec "$tag-$1" "$mesh30k" node run --config "$work/node-$1/config.toml" >"$work/node-$1/log" 2>&1 &
+    XDG_DATA_HOME="$work/node-$1" ip netns exec "$tag-$1" "$mesh30k" node run --config "$work/node-$1/node.toml" >"$work/node-$1/log" 2>&1 &
     pids+=("$!")
 }
 

@@ -13,7 +13,11 @@ const WAIT_MS = 45000;
 
 export function launch() {
   const places = ['chromium', 'chromium-browser', 'google-chrome'].flatMap((name) => process.env.PATH.split(':').map((dir) => `${dir}/${name}`));
-  return tool('playwright-core').chromium.launch({ executablePath: places.find(existsSync), args: ['--disable-gpu', '--disable-quic'] });
+  // mesh.test stands for a reverse proxy's public name.
+  const args = ['--disable-gpu', '--disable-quic', '--no-proxy-server', '--host-resolver-rules=MAP mesh.test 127.0.0.1'];
+  // A page from disk has no IP address, so Chromium would treat it as public and block its requests to mesh.test.
+  if (process.env.PAGE_FROM_DISK) args.push('--disable-features=BlockInsecurePrivateNetworkRequests,LocalNetworkAccessChecks');
+  return tool('playwright-core').chromium.launch({ executablePath: places.find(existsSync), args });
 }
 
 /** Opens an isolated browser context that records its pages' requests and errors. */
@@ -26,8 +30,8 @@ export async function newWindow(browser, options) {
   context.on('console', (message) => message.type() === 'error' && complaints.push(`${message.text()} ${message.location().url}`));
   // Serve the dashboard from disk, so that edits need no rebuild.
   if (process.env.PAGE_FROM_DISK) {
-    const file = (url) => `${ROOT}node/server/dashboard/${new URL(url).pathname.replace(/^\/(page\/)?/, '') || 'index.html'}`;
-    await context.route(/:\d+\/(page\/.*|#.*)?$/, (route) => route.fulfill({ path: file(route.request().url()) }));
+    const file = (url) => `${ROOT}node/server/dashboard/${new URL(url).pathname.replace(/^\/(mesh\/)?(page\/)?/, '') || 'index.html'}`;
+    await context.route(/:\d+\/(mesh\/)?(page\/.*|#.*)?$/, (route) => route.fulfill({ path: file(route.request().url()) }));
   }
   async function open(url) {
     const page = await context.newPage();

@@ -15,7 +15,7 @@ export async function openCrowd({ context, open }, url) {
   await context.route('**/v1/mesh/layout', (route) => route.fulfill({ json: { version: 'crowd', sectors } }));
   await context.addInitScript(feign, messages());
   const page = await open(url);
-  await page.getByText(/of 30.000 agents/).waitFor();
+  await page.getByText(/of 30.000 agents/).first().waitFor();
   return page;
 }
 
@@ -35,23 +35,21 @@ function messages() {
 /** Runs in the page. */
 function feign(meshes) {
   if (location.protocol === 'about:') return;
-  const real = new EventSource('/v1/live');
-  const first = new Promise((resolve) => real.addEventListener('state', ({ data }) => resolve(JSON.parse(data))));
+  const realFetch = fetch;
   let turn = 0;
-  window.EventSource = class extends EventTarget {
-    constructor() {
-      super();
-      first.then((state) => {
-        real.close();
+  window.fetch = async (url, options) => {
+    if (url !== 'v1/live') return realFetch(url, options);
+    const state = await (await realFetch('v1/live/state')).json();
+    const encoder = new TextEncoder();
+    return new Response(new ReadableStream({
+      start(stream) {
         window.tell = (name) => {
           state.now_us += 1e6;
-          state.transactions += ++state.status.final_height % 7;
-          this.dispatchEvent(new MessageEvent(name, { data: name === 'mesh' ? meshes[++turn % meshes.length] : JSON.stringify(state) }));
+          state.status.final_height += 1;
+          stream.enqueue(encoder.encode(`event: ${name}\ndata: ${name === 'mesh' ? meshes[++turn % meshes.length] : JSON.stringify(state)}\n\n`));
         };
         ['state', 'mesh'].forEach(tell);
-      });
-    }
-
-    close() {}
+      },
+    }));
   };
 }

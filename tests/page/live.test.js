@@ -15,34 +15,44 @@ const screen = await newWindow(browser);
 await screen.context.addInitScript(() => { Date.now = () => performance.timeOrigin + performance.now() + 365 * 864e5; });
 const own = await screen.open(net.api);
 const page = await screen.open(url);
+const visit = (name) => page.getByRole('navigation').getByRole('link', { name }).click();
 afterEach(() => page.keyboard.press('Escape'));
 after(() => browser.close().finally(net.end));
 
 async function pressByKeyboard(tab, name) {
   await tab.getByRole('button', { name }).waitFor();
   await eventually(async () => {
-    for (let stops = 0; stops < 30 && (await tab.evaluate(() => document.activeElement.textContent)) !== name; stops += 1) await tab.keyboard.press('Tab');
+    for (let stops = 0; stops < 60 && (await tab.evaluate(() => document.activeElement.textContent)) !== name; stops += 1) await tab.keyboard.press('Tab');
     await tab.keyboard.press('Enter');
-    assert.ok(await tab.isVisible('dialog'), `Tab does not lead to ${name}`);
+    assert.ok(await tab.isVisible('#order'), `Tab does not lead to ${name}`);
   });
 }
 
 test('signing requires the token and the same origin', async () => {
   for (const tab of [own, page]) await shows(tab, '#mesh-sum', /^24 of 24 agents are up$/);
-  assert.equal(page.url(), `${origin}/`);
+  assert.equal(page.url(), `${origin}/#/`);
   const authorization = `Bearer ${url.split('=')[1]}`;
   const freeze = { freeze: { scope: 'global', reason: 'theft', minutes: 1 } };
   const status = async (headers, key = 'operator', order = freeze) =>
-    (await fetch(`${origin}/signer/execute`, { method: 'POST', headers, body: JSON.stringify({ key, order }) })).status;
+    (await fetch(`${origin}/signer/execute`, { method: 'POST', headers: { 'content-type': 'application/json', ...headers }, body: JSON.stringify({ key, order }) })).status;
   assert.deepEqual([await status({}), await status({ authorization: `${authorization}0` })], [401, 401]);
   assert.equal(await status({ authorization, origin: net.api }), 403);
   for (const key of ['alice', 'bob']) assert.equal(await status({ authorization }, key), 422);
   assert.equal(await status({ authorization }, 'alice', { transfer: {} }), 422);
-  assert.deepEqual((await (await fetch(`${origin}/signer`)).json()).keys, []);
+  assert.equal((await fetch(`${origin}/signer`)).status, 401);
   assert.deepEqual(await net.get('/v1/freezes'), []);
 });
 
+test('tasks and events require a login, also on loopback', async () => {
+  for (const name of ['tasks', 'events']) {
+    await own.goto(`${net.api}/#/${name}`);
+    await shows(own, 'main > :not([hidden])', /Log in.*mesh30k dashboard/s);
+  }
+  await own.goto(`${net.api}/#/`);
+});
+
 test('event histogram matches the API', async () => {
+  await visit('Events');
   await page.getByRole('button', { name: 'Start an event…' }).click();
   await shows(page, '#order-said', /\d+ agents act .* are expected within 10 ms of T/);
   assert.deepEqual(await net.get('/v1/events'), [], 'a preview must not start an event');
@@ -62,9 +72,13 @@ test('event histogram matches the API', async () => {
     assert.deepEqual([table.map(Number), bars], [ranges.map(wanted), table]);
     assert.equal(table.reduce((sum, one) => sum + Number(one), 0), enrolled);
   });
+  await page.locator('#event-list a').first().click();
+  await shows(page, '#event-title', /^Event \w+$/);
+  await isAccessible(page);
 });
 
 test('voting works and HTML in the title is escaped', async () => {
+  await visit('Governance');
   await net.run('gov', 'propose', '<img src=//example.org>', 'hold_margin_ms=40', '--key', 'bob');
   await shows(page, '#votes', /1\. <img src=\/\/example.org>.*No votes yetEnds in [1-9]/);
   await page.getByRole('button', { name: 'Vote on 1' }).click();
@@ -75,11 +89,13 @@ test('voting works and HTML in the title is escaped', async () => {
   await shows(page, '#votes', /\d+ % no/);
   const { yes, no } = await net.get('/v1/proposals/1');
   assert.ok(no > 0 && yes === 0);
+  await isAccessible(page);
+  await visit('Overview');
 });
 
 test('freeze and thaw by keyboard alone', async () => {
   async function order(button, reason) {
-    await page.locator('dialog').waitFor({ state: 'hidden' });
+    await page.locator('#order').waitFor({ state: 'hidden' });
     await pressByKeyboard(page, button);
     await page.keyboard.type(reason);
     await shows(page, '#order-said', new RegExp(`${reason}It takes effect as soon as you sign`));
@@ -97,15 +113,16 @@ test('freeze and thaw by keyboard alone', async () => {
 test("the read-only dashboard shows the complete command", async () => {
   await pressByKeyboard(own, 'Freeze…');
   await own.keyboard.type("it's a drill");
-  assert.equal(await own.textContent('#order-command'), `mesh30k freeze --scope global --reason 'it'\\''s a drill' --minutes 60 --api ${net.api}`);
+  assert.equal(await own.textContent('#order-command'), `mesh30k freeze --scope global --reason 'it'\\''s a drill' --duration 60m --api ${net.api}`);
   await isAccessible(own);
   await own.keyboard.press('Escape');
-  assert.ok(await own.isHidden('dialog'));
+  assert.ok(await own.isHidden('#order'));
 });
 
 test('council answers and earnings of an attached agent are shown', async () => {
   net.start('agent', 'attach', 'ada', '--', 'echo', '<i>no</i>');
-  const plan = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{}' };
+  await visit('Events');
+  const plan = { method: 'POST', headers: { 'content-type': 'application/json', ...(await net.authorization()) }, body: '{}' };
   await eventually(async () => assert.equal((await fetch(`${net.api}/v1/councils/plan`, plan)).status, 200));
   // Retry, because an answer can miss T on a stalled machine.
   await eventually(async () => {
@@ -122,6 +139,8 @@ test('council answers and earnings of an attached agent are shown', async () => 
   // Work for the node itself is free, so the other node submits the task.
   const other = network(program, folder, 1);
   await eventually(() => other.run('task', 'run', 'run', '--text', 'Is it?', '--key', 'bob'));
+  await visit('Nodes');
+  await shows(page, '#node-list tbody', /^node 1this node.*node 2online/);
   await shows(page, '#node-tiles', /Paid work1 task/);
   const [{ total }, { uses: [used] }] = [await net.get('/v1/earnings'), await net.get('/v1/carbon/report')];
   assert.deepEqual([total.energy_mj, total.carbon_ug], [used.energy_mj, used.carbon_ug]);
@@ -131,8 +150,12 @@ test('council answers and earnings of an attached agent are shown', async () => 
 
 test('layout fits a phone screen', async () => {
   await page.setViewportSize({ width: 360, height: 740 });
-  await eventually(async () => assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360));
+  for (const name of ['Events', 'Overview', 'Nodes']) {
+    await visit(name);
+    await eventually(async () => assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, name));
+  }
   await isAccessible(page);
+  await visit('Overview');
 });
 
 test('eight tabs load because hidden tabs release their connection', async () => {
@@ -175,6 +198,11 @@ test('30,000 agents take under 8 ms per frame, and memory stays flat over 10,000
   const seen = `${frameMs.toFixed(1)} ms a frame; a heap of ${before.JSHeapUsedSize} bytes grew by ${heap}, ${before.Nodes} DOM nodes by ${nodes}`;
   context.diagnostic(seen);
   assert.ok(frameMs < 8 && heap < 500_000 && nodes < 1000, seen);
+  await crowd.getByRole('navigation').getByRole('link', { name: 'Agents' }).click();
+  await shows(crowd, '#agent-list .pager', /^1–20 of 30.000/);
+  await crowd.getByLabel('Search agents').fill('29999');
+  await shows(crowd, '#agent-list tbody', /^agent 29999up/);
+  assert.ok((await crowd.locator('*').count()) < 2000);
   assert.deepEqual(apart.complaints, []);
   await apart.context.close();
 });

@@ -25,9 +25,16 @@ export function network(program, folder, index = 0) {
     throw new Error('the dashboard exited without printing a URL');
   }
 
+  const run = (...words) => promisify(execFile)(program, [...flags, ...words], { env });
+  let login;
+  /** Returns the header of a dashboard login. */
+  async function authorization() {
+    login ??= JSON.parse((await run('dashboard')).stdout).url.split('token=')[1];
+    return { authorization: `Bearer ${login}` };
+  }
+
   return {
-    api, nodes, start, dashboard, end,
-    run: (...words) => promisify(execFile)(program, [...flags, ...words], { env }),
-    get: async (path) => (await fetch(api + path)).json(),
+    api, nodes, start, dashboard, end, run, authorization,
+    get: async (path) => (await fetch(api + path, { headers: await authorization() })).json(),
   };
 }

@@ -27,7 +27,7 @@ async function offer(page, file, answer) {
   await page.keyboard.press('Escape');
   await page.getByRole('button', { name: 'Freeze…' }).click();
   await page.getByRole('button', { name: 'Sign a received file…' }).click();
-  await page.getByLabel('File').setInputFiles(file);
+  await page.getByLabel('File', { exact: true }).setInputFiles(file);
   await shows(page, '#order-said', answer);
 }
 
@@ -40,7 +40,7 @@ test('a freeze is co-signed in a second dashboard, and a thaw in the CLI', async
   await offer(second, freeze, /^Freeze global until .*: drill.*takes effect as soon as you sign/);
   assert.deepEqual(await net.get('/v1/freezes'), [], 'neither one signature nor a preview freezes');
   await second.click('#order-go');
-  await second.locator('dialog').waitFor({ state: 'hidden' });
+  await second.locator('#order').waitFor({ state: 'hidden' });
   await shows(first, '#mesh-sum', /^0 of 5/);
   await net.run('thaw', '--sign', await begin('Thaw…'), '--key', 'alice');
   await shows(first, '#mesh-sum', /^5 of 5/);

@@ -1,35 +1,38 @@
-// node tests/page/pictures.js PROGRAM: starts local meshes, injects faults and saves docs/figures/page-*.png.
-// With a node's URL as second argument, it saves only page-30000.png, from that node's mesh.
-// Needs .tools/browser.sh, pngquant and the font Inter.
+// node tests/page/pictures.js PROGRAM [private|testnet]: saves docs/figures/page-*.png.
+// `private` shows every page of a private mesh in light, dark and phone width. `testnet` shows a local testnet with faults.
+// The default is both. FIGURES sets another folder. Needs .tools/browser.sh, pngquant and the font Inter.
 
 import assert from 'node:assert/strict';
 import { execFileSync, spawn } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { ROOT, eventually, launch, newWindow, shows } from './browser.js';
+import { openCrowd } from './crowd.js';
+import { machine } from './machine.js';
 import { network } from './network.js';
 
-const [program, large] = process.argv.slice(2);
+const [program, which] = process.argv.slice(2);
 const browser = await launch();
-const screen = await newWindow(browser, { viewport: { width: 1440, height: 1180 } });
+const screen = await newWindow(browser, { viewport: { width: 1440, height: 900 } });
 
-async function take(name, page, colorScheme, fullPage = false, part = page) {
+async function take(name, page, colorScheme, part = page) {
   await page.emulateMedia({ colorScheme });
   await page.mouse.move(0, 0);
-  const input = await part.screenshot({ fullPage });
-  writeFileSync(`${ROOT}docs/figures/page-${name}.png`, execFileSync('pngquant', ['--nofs', '--strip', '192', '-'], { input }));
+  await page.evaluate(() => scrollTo(0, 0));
+  const input = await part.screenshot();
+  writeFileSync(`${process.env.FIGURES ?? `${ROOT}docs/figures`}/page-${name}.png`, execFileSync('pngquant', ['--nofs', '--strip', '96', '-'], { input }));
 }
 
 /** Runs `scene` with a new mesh and a function that returns the dashboard's URL once the demo has finished. */
-async function withMesh(size, scene) {
+async function withTestnet(scene) {
   const home = mkdtempSync(`${tmpdir()}/mesh30k-pictures-`);
-  const up = spawn(program, ['testnet', 'up', '--dir', `${home}/net`, ...size], { env: { HOME: home }, stdio: ['ignore', 'pipe', 'inherit'] });
+  const up = spawn(program, ['testnet', 'up', '--dir', `${home}/net`], { env: { HOME: home }, stdio: ['ignore', 'pipe', 'inherit'] });
   const ended = new Promise((resolve) => up.on('exit', resolve));
   let said = '';
   up.stdout.on('data', (text) => { said += text; });
   try {
     const net = await eventually(() => network(program, `${home}/net`));
-    await scene(net, () => eventually(() => said.match(/http\S+#token=\w+/)?.[0] ?? assert.fail(said), 600_000));
+    await scene(net, () => eventually(() => said.match(/http\S+#token=\S+/)?.[0] ?? assert.fail(said), 600_000));
   } finally {
     await Promise.all(screen.context.pages().map((page) => page.close()));
     up.kill('SIGINT');
@@ -39,30 +42,27 @@ async function withMesh(size, scene) {
 }
 
 async function usual(net, dashboard) {
-  await eventually(() => fetch(net.api));
-  const page = await screen.open(net.api);
-  await shows(page, '#mesh-sum', /^[1-9]/);
-  await take('first-minute', page, 'light');
-  await page.goto(await dashboard());
+  const page = await screen.open(await dashboard());
+  const visit = (name) => page.getByRole('navigation').getByRole('link', { name }).click();
   await net.run('event', 'cascade');
-  await net.run('gov', 'propose', 'More time to get ready', 'hold_margin_ms=250', '--key', 'alice');
-  await net.run('gov', 'vote', '2', 'yes', '--key', 'bob');
-  await shows(page, '#votes', /% yes/);
-  await take('dark', page, 'dark');
-  await take('light', page, 'light', true);
-
-  await page.setViewportSize({ width: 390, height: 1300 });
-  await eventually(async () => assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 390));
-  await take('phone', page, 'dark');
-  await page.setViewportSize({ width: 1440, height: 800 });
+  await shows(page, '#events-tile', /%within 10 ms, 1?\d\ss/);
+  await page.locator('#countdown').waitFor({ state: 'hidden' });
+  await shows(page, '#trends', /\d/);
+  await visit('Events');
+  await shows(page, '#event-body', /acted within/);
+  await take('histogram', page, 'light');
+  await visit('Overview');
+  const crowd = await openCrowd(await newWindow(browser), net.api);
+  await take('30000', crowd, 'dark');
+  await crowd.context().close();
   await page.click('#freeze');
   await page.selectOption('[name=scope]', 'sector:1');
   await page.getByLabel('Reason').fill('A model returns invalid answers');
   await shows(page, '#order-said', /as soon as you sign/);
-  await take('order', page, 'light', false, page.locator('dialog'));
+  await take('order', page, 'light', page.locator('#order'));
   await page.click('#order-go');
   await shows(page, '#legend', /frozen/);
-  await page.locator('dialog').waitFor({ state: 'hidden' });
+  await page.locator('#order').waitFor({ state: 'hidden' });
   await shows(page, '#notice', /^$/);
   await take('frozen', page, 'dark');
   await net.run('thaw', '--scope', 'sector:1', '--reason', 'fixed');
@@ -77,22 +77,52 @@ async function usual(net, dashboard) {
   pids.forEach((pid) => process.kill(pid, 'SIGSTOP'));
   await shows(page, '#legend', /offline 150/);
   await shows(page, '#troubles', /150 of 600 agents/);
-  await take('broken', page, 'light', true);
+  await take('broken', page, 'light');
   pids.forEach((pid) => process.kill(pid, 'SIGCONT'));
 }
 
-async function small(_, dashboard) {
-  const page = await screen.open(await dashboard());
-  await shows(page, '#node-tiles', /5 of 5/);
-  await take('small', page, 'light');
+/** Takes every page of a private mesh of three machines. */
+async function lab() {
+  const ana = await machine(program, 'ana', ['init', 'lab']);
+  const machines = [ana];
+  for (const name of ['ben', 'gpu-box']) machines.push(await machine(program, name, ['join', await ana.run('invite')]));
+  ana.start('agent', 'attach', 'count-words', '--', 'wc', '-w');
+  ana.start('agent', 'attach', '--person', 'editor', '--no-trial');
+  machines[1].start('agent', 'attach', 'shout', '--', 'tr', 'a-z', 'A-Z');
+  machines[2].start('agent', 'attach', 'sort-lines', '--', 'sort');
+  for (const name of ['count-words', 'shout', 'sort-lines']) {
+    await eventually(() => ana.run('task', 'run', name, '--text', 'Nairobi\nLisbon\nOsaka\nBogota'));
+  }
+  await ana.run('gov', 'propose', 'More time to get ready', 'hold_margin_ms=250');
+  await machines[1].run('gov', 'vote', '1', 'yes');
+  // On a busy machine an event can be late, and its alert would then appear in every picture.
+  await eventually(async () => {
+    await ana.run('event', 'cascade');
+    assert.doesNotMatch(await (await fetch(`${ana.api}/v1/status`)).text(), /why late/);
+  });
+  ana.start('task', 'run', 'editor', '--text', 'May we publish this summary?\n\nThe three machines finished all tasks overnight.');
+
+  const page = await screen.open(await ana.login());
+  const task = await page.locator('#recent a', { hasText: 'sort-lines' }).getAttribute('href');
+  const views = [
+    ['overview', '#/', '#trends', /\d/], ['nodes', '#/nodes', '#carbon', /Kenya/], ['node', '#/nodes/2', '#node-agents', /shout/],
+    ['agents', '#/agents', '#agent-list', /sort-lines/], ['agent', '#/agents/count-words', '#log', /\w/], ['tasks', '#/tasks', '#reviews', /publish/],
+    ['task', task, '#result', /Lisbon/], ['events', '#/events', '#event-body', /acted within/], ['governance', '#/governance', '#parameter-list', /_/],
+  ];
+  for (const [name, hash, selector, words] of views) {
+    await page.goto(`${ana.api}/${hash}`);
+    await shows(page, selector, words);
+    for (const [look, width, height] of [['light', 1200, 760], ['dark', 1200, 760], ['phone', 390, 844]]) {
+      await page.setViewportSize({ width, height });
+      // Charts adapt to the new width in the next frames.
+      await page.waitForTimeout(200);
+      await take(`${name}-${look}`, page, look === 'dark' ? 'dark' : 'light');
+    }
+  }
+  await page.close();
+  machines.forEach(({ end }) => end());
 }
 
-if (large) {
-  const page = await screen.open(large);
-  await shows(page, '#node-tiles', /Agents up[1-9]/);
-  await take('30000', page, 'dark');
-} else {
-  await withMesh([], usual);
-  await withMesh(['--nodes', '1', '--agents', '5'], small);
-}
+if (!which || which === 'private') await lab();
+if (!which || which === 'testnet') await withTestnet(usual);
 await browser.close();

@@ -11,7 +11,7 @@ const OPTIONS = {
   allowJs: true, checkJs: true, noEmit: true, strictNullChecks: true, noUnusedLocals: true, skipLibCheck: true, types: [],
   target: ts.ScriptTarget.ES2023, module: ts.ModuleKind.ESNext, moduleResolution: ts.ModuleResolutionKind.Bundler,
 };
-const description = () => JSON.parse(readFileSync(`${ROOT}docs/openapi.json`));
+const description = () => JSON.parse(readFileSync(process.env.OPENAPI ?? `${ROOT}docs/openapi.json`));
 
 async function errors(api) {
   const types = openapi.astToString(await openapi.default(api));
@@ -27,8 +27,9 @@ test('the dashboard reads only fields that the API describes', async () => asser
 test('removing a response field causes a type error', async () => {
   const api = description();
   const taken = {
-    LiveState: 'next_target_us', LiveMesh: 'leads', MeshLayout: 'sectors', Alert: 'advice', PaidWork: 'carbon_ug', ProposalRow: 'veto',
-    ReleaseErrorRow: 'from_us', IntensityAnswer: 'hosts', AnswerGroup: 'answer', BreakerRow: 'scope', SliRow: 'met', Operators: 'threshold',
+    LiveState: 'next_target_us', Operators: 'threshold', LiveMesh: 'leads', MeshLayout: 'sectors', Alert: 'advice', PaidWork: 'carbon_ug',
+    ProposalRow: 'veto', ReleaseErrorRow: 'from_us', IntensityAnswer: 'hosts', AnswerGroup: 'answer', BreakerRow: 'scope', SliRow: 'met',
+    MemberRow: 'must_stay', ReviewRow: 'deadline', TrendSeries: 'unit', Readings: 'accelerators', Bill: 'locked_uftns', TimelineEntry: 'stage',
   };
   for (const [type, field] of Object.entries(taken)) delete api.components.schemas[type].properties[field];
   const found = await errors(api);

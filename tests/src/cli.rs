@@ -144,6 +144,10 @@ impl Shell {
             command.env_remove(name);
         }
         command.env("HOME", &self.home).env("XDG_DATA_HOME", self.home.join("data")).env_remove("RUST_LOG");
+        // The tests must also pass on a hot laptop that runs on battery.
+        command
+            .env("MESH30K_RESOURCES_BACK_OFF_WHEN_HOT", "false")
+            .env("MESH30K_RESOURCES_BACK_OFF_ON_BATTERY", "false");
         command.envs(self.variables.iter().map(|(name, value)| (name, value)));
         command.spawn().expect("the binary starts")
     }

@@ -2,34 +2,42 @@
 
 mod attach;
 mod attempt;
+mod definition;
+mod log;
 mod model;
 mod person;
 mod program;
 mod reaper;
 mod resident;
+mod runner;
+mod save;
 mod serve;
 mod state_file;
 mod trial;
 
-use anyhow::Result;
+use std::path::PathBuf;
+
+use anyhow::{Result, bail};
 use clap::Subcommand;
-use mesh30k_api::agents::{AttachedRow, CheckpointRow, LogRow};
+use mesh30k_api::agents::{AttachedRow, CheckpointRow, SavedRow};
+use mesh30k_api::earnings::AgentEarnings;
 use mesh30k_api::work::Accepted;
-use mesh30k_client::{ApiClient, ClientError};
-use mesh30k_ledger::types::TimeMs;
+use mesh30k_client::ApiClient;
+use mesh30k_ledger::types::{TimeMs, Uftns};
 use mesh30k_runtime::clock::wall_ms;
 use mesh30k_terminal::{grouped, millis};
 use mesh30k_types::agent_name::AgentName;
 use serde::Serialize;
 
-use crate::output::{from_now, json, line, lines, or_dash, percent, table};
+use crate::member_names::with_names;
+use crate::output::{from_now, json, line, lines, note, or_dash, percent, table};
 use crate::session::Session;
-use crate::units;
 
 const PYTHON_SDK: &str = include_str!("../../sdk/mesh30k.py");
 
 const ATTACH_HELP: &str = "Examples:
   mesh30k agent attach poet -- python3 poet.py
+  mesh30k agent attach --save poet -- python3 poet.py
   mesh30k agent attach tally --resident -- python3 tally.py
   mesh30k agent attach diary --allow owner -- ./diary
   mesh30k agent attach --model qwen3:8b
@@ -42,19 +50,24 @@ input from any user of the mesh unless you restrict it with --allow.";
 /// Attach and manage agents: programs, models or people.
 #[derive(Subcommand)]
 pub(crate) enum Agent {
-    /// Attach an agent, run a trial task, and serve tasks until Ctrl-C.
+    /// Attach an agent, run a trial task, and serve tasks until Ctrl-C or save the agent.
     #[command(after_help = ATTACH_HELP)]
     Attach(Box<attach::Attach>),
-    /// List the agents attached to this node.
+    /// List this node's attached and saved agents.
     #[command(after_help = "Example: mesh30k agent list")]
     List,
-    /// Show an agent's price, load and reliability.
+    /// Show an agent's price, load, reliability and earnings.
     #[command(after_help = "Example: mesh30k agent show poet")]
     Show { name: AgentName },
     /// Show an agent's recent activity and its program's log output.
-    #[command(after_help = "Example: mesh30k agent logs poet")]
-    Logs { name: AgentName },
-    /// Detach an agent; its running tasks move to other agents.
+    #[command(after_help = "Example: mesh30k agent logs poet --follow")]
+    Logs {
+        name: AgentName,
+        /// Keep printing new lines until Ctrl-C.
+        #[arg(long, short)]
+        follow: bool,
+    },
+    /// Detach an agent and delete its saved definition; its running tasks move to other agents.
     #[command(after_help = "Example: mesh30k agent detach poet")]
     Detach { name: AgentName },
     /// List the checkpoints of this node's agents and their replicas.
@@ -66,6 +79,12 @@ pub(crate) enum Agent {
     /// Print the Python SDK, a single file without dependencies.
     #[command(after_help = "Example: mesh30k agent sdk > mesh30k.py")]
     Sdk,
+    /// Run a saved agent until stdin is closed (used by the node).
+    #[command(hide = true, after_help = "Example: mesh30k agent run agents/poet.toml")]
+    Run {
+        /// The agent's definition.
+        file: PathBuf,
+    },
     /// Run a program and terminate all its descendants (used by `agent attach`).
     #[command(hide = true, after_help = "Example: mesh30k agent reaper -- sleep 1")]
     Reaper {
@@ -76,16 +95,30 @@ pub(crate) enum Agent {
     },
 }
 
+/// One agent in the JSON output of `agent list` and `agent show`. A saved agent that cannot start is not attached.
+#[derive(Serialize)]
+struct Listed<'a> {
+    #[serde(flatten)]
+    attached: Option<&'a AttachedRow>,
+    /// Set only if `attached` does not provide it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<AgentName>,
+    saved: Option<&'a SavedRow>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    earnings: Option<AgentEarnings>,
+}
+
 impl Agent {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
         let owner = || anyhow::Ok(session.client()?.as_owner()?);
         match self {
             Self::Attach(attach) => attach.run(session),
-            Self::List => print_answer(session, owner()?.get("/v1/agents")?, list),
-            Self::Show { name } => print_answer(session, owner()?.get(&format!("/v1/agents/{name}"))?, show),
-            Self::Logs { name } => print_answer(session, owner()?.get(&format!("/v1/agents/{name}/logs"))?, logs),
+            Self::List => list(session, &owner()?),
+            Self::Show { name } => show(session, &owner()?, name),
+            Self::Logs { name, follow } => log::run(session, &owner()?, name, follow),
             Self::Detach { name } => {
-                print_answer(session, detach(&owner()?, name)?, |_| line(format!("{name} is detached")))
+                let answer: Accepted = owner()?.post(&format!("/v1/agents/{name}/detach"), &())?;
+                print_answer(session, answer, |_| line(format!("{name} is detached")))
             }
             Self::Checkpoints => print_answer(session, owner()?.get("/v1/checkpoints")?, checkpoints),
             Self::Forget { name } => {
@@ -93,6 +126,7 @@ impl Agent {
                 print_answer(session, answer, |_| line(format!("{name} is detached and its state is deleted")))
             }
             Self::Sdk => print_answer(session, PYTHON_SDK, lines),
+            Self::Run { file } => runner::run_saved(session, &file),
             Self::Reaper { path, arguments } => reaper::run(&path, &arguments),
         }
     }
@@ -106,40 +140,71 @@ fn print_answer<T: Serialize>(session: &Session, answer: T, in_words: impl FnOnc
     Ok(())
 }
 
-fn detach(owner: &ApiClient, name: AgentName) -> Result<Accepted, ClientError> {
-    owner.post(&format!("/v1/agents/{name}/detach"), &())
+/// Prints a status line: to stdout normally, and to stderr with `--json` so that stdout stays valid JSON.
+fn say(session: &Session, text: String) {
+    if session.wants_json() { note(text) } else { line(text) }
+}
+
+fn skill_and_price(row: &AttachedRow) -> String {
+    let AttachedRow { skill, price_uftns: price, .. } = *row;
+    if price.is_zero() { format!("{skill}, free") } else { format!("{skill}, {price} for {}", skill.unit()) }
 }
 
 const fn state(row: &AttachedRow) -> &'static str {
     match (row.is_present, row.queue_depth) {
+        _ if row.failure.is_some() => "failing",
         (false, _) => "away",
         (true, 0) => "idle",
         (true, _) => "working",
     }
 }
 
-fn list(rows: Vec<AttachedRow>) {
-    if rows.is_empty() {
-        return line("No agents are attached to this node. Try `mesh30k agent attach shout -- tr a-z A-Z`.");
+fn list(session: &Session, owner: &ApiClient) -> Result<()> {
+    let (saved, attached) = save::list(owner)?;
+    let saved_as = |name: AgentName| saved.iter().find(|row| row.name == name);
+    let absent: Vec<&SavedRow> = saved.iter().filter(|it| attached.iter().all(|row| row.name != it.name)).collect();
+    if session.wants_json() {
+        let present = attached.iter().map(|row| Listed {
+            attached: Some(row),
+            name: None,
+            saved: saved_as(row.name),
+            earnings: None,
+        });
+        let absent =
+            absent.iter().map(|it| Listed { attached: None, name: Some(it.name), saved: Some(*it), earnings: None });
+        return json(&Vec::from_iter(present.chain(absent)));
     }
-    let cells = rows.into_iter().map(|row| {
+    if attached.is_empty() && saved.is_empty() {
+        line("No agents are attached to this node. Try `mesh30k agent attach shout -- tr a-z A-Z`.");
+        return Ok(());
+    }
+    let present = attached.iter().map(|row| {
         vec![
-            row.full_name(),
+            session.agent_name(row.name, row.owner),
             row.agent.to_string(),
             row.skill.to_string(),
-            state(&row).to_owned(),
+            (if saved_as(row.name).is_some_and(|it| it.failure.is_some()) { "failing" } else { state(row) }).to_owned(),
             row.done.to_string(),
             row.failed.to_string(),
             or_dash(row.work_us.map(|(median_us, _)| millis(median_us))),
-            row.price_uftns.to_string(),
-            row.allow.to_string(),
+            crate::units::price(row.price_uftns),
+            (if saved_as(row.name).is_some() { "yes" } else { "no" }).to_owned(),
+            with_names(session, &row.allow.to_string()),
         ]
     });
+    let absent = absent.iter().map(|it| {
+        let state = if it.failure.is_some() { "failing" } else { "starting" };
+        [it.name.as_str(), "-", "-", state, "-", "-", "-", "-", "yes", "-"].map(str::to_owned).to_vec()
+    });
     table(
-        &["name", "agent", "skill", "state", "done", "failed", "median", "price", "allow"],
+        &["name", "agent", "skill", "state", "done", "failed", "median", "price", "saved", "allow"],
         &[1, 4, 5, 6, 7],
-        cells.collect(),
+        present.chain(absent).collect(),
     );
+    for SavedRow { name, failure, .. } in &saved {
+        failure.iter().for_each(|reason| line(format!("{name} is failing and is being restarted: {reason}")));
+    }
+    Ok(())
 }
 
 fn checkpoints(rows: Vec<CheckpointRow>) {
@@ -160,20 +225,35 @@ fn checkpoints(rows: Vec<CheckpointRow>) {
     table(&["name", "agent", "bytes", "state", "saved", "replicas"], &[1, 2], cells.collect());
 }
 
-fn show(row: AttachedRow) {
+fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<()> {
+    let (saved, attached) = save::list(owner)?;
+    let saved = saved.iter().find(|row| row.name == name);
+    if let Some(SavedRow { failure: Some(reason), file, .. }) = saved
+        && attached.iter().all(|row| row.name != name)
+    {
+        bail!("{name} is saved in {}, but cannot start: {reason}", file.display());
+    }
+    let row: AttachedRow = owner.get(&format!("/v1/agents/{name}"))?;
+    let earnings: AgentEarnings = owner.get(&format!("/v1/agents/{name}/earnings"))?;
+    if session.wants_json() {
+        return json(&Listed { attached: Some(&row), name: None, saved, earnings: Some(earnings) });
+    }
     let takes = row.work_us.map(|(p50, p95)| format!("median {}, p95 {}", millis(p50), millis(p95)));
-    line(format!("{} is agent {}, {}", row.full_name(), row.agent, state(&row)));
-    line(format!("  allow     {}", row.allow));
-    line(format!("  skill     {}, {} for {}", row.skill, row.price_uftns, row.skill.unit()));
+    line(format!("{} is agent {}, {}", session.agent_name(row.name, row.owner), row.agent, state(&row)));
+    line(format!("  allow     {}", with_names(session, &row.allow.to_string())));
+    line(format!("  skill     {}", skill_and_price(&row)));
     line(format!("  slots     {} of {} in use", row.queue_depth, row.slots));
     line(format!("  tasks     {} done, {} failed", row.done, row.failed));
     line(format!("  duration  {}", or_dash(takes)));
     line(format!("  reliable  {} (new agents start at 90 %)", percent(row.reliability_ppm)));
     line(format!("  energy    {:?} (self-declared)", row.energy).to_lowercase());
-}
-
-fn logs(rows: Vec<LogRow>) {
-    for LogRow { at, text } in rows {
-        line(format!("{}:{:02}:{:02}Z  {text}", units::hour(at), at.0 / 60_000 % 60, at.0 / 1_000 % 60));
+    let (income, parts) = (Uftns(earnings.total.income_uftns), grouped(earnings.total.parts));
+    if !income.is_zero() || session.members().is_empty() {
+        let since = from_now(TimeMs(wall_ms()), earnings.since);
+        line(format!("  earned    {income} for {parts} paid tasks since {since}"));
     }
+    saved.iter().for_each(|it| line(format!("  saved     {}", it.file.display())));
+    let failure = saved.and_then(|it| it.failure.as_ref()).or(row.failure.as_ref());
+    failure.iter().for_each(|reason| line(format!("  failure   {reason}")));
+    Ok(())
 }

@@ -7,10 +7,12 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use mesh30k_api::blobs::{BlobPin, BlobRow, MODEL_COPIES};
 use mesh30k_client::ApiClient;
+use mesh30k_files::Access;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_types::blob::BlobRef;
 
 use crate::exit::UsageError;
+use crate::files::{create_with, is_stdout};
 use crate::output::{json, line, note, table};
 use crate::session::Session;
 
@@ -29,17 +31,17 @@ pub(crate) enum Blob {
         pin: PinArgs,
     },
     /// Write a blob to standard output or a new path, fetching it if necessary.
-    #[command(after_help = "Examples:\n  mesh30k blob get 3f9a > flights.csv\n  mesh30k blob get 81c2 --output site")]
+    #[command(after_help = "Examples:\n  mesh30k blob get 3f9a > flights.csv\n  mesh30k blob get 81c2 --out site")]
     Get {
         /// The blob's hash. It may be abbreviated if this node has the blob.
         #[arg(value_parser = hash_prefix)]
         hash: String,
         /// The file or directory to create [default: standard output]
         #[arg(long, short, value_name = "PATH")]
-        output: Option<PathBuf>,
+        out: Option<PathBuf>,
         /// The node that shares the blob [default: ask up to 64 nodes]
         #[arg(long, value_name = "NODE")]
-        from: Option<NodeId>,
+        from: Option<String>,
     },
     /// List pinned blobs, and replicas stored for other nodes.
     #[command(after_help = "Example: mesh30k blob list")]
@@ -97,7 +99,9 @@ impl Blob {
         let node = session.client()?.as_owner()?;
         match self {
             Self::Put { path, pin } => put(session, &node, path.filter(|path| path != Path::new("-")).as_deref(), pin),
-            Self::Get { hash, output, from } => get(session, &node, &hash, output.as_deref(), from),
+            Self::Get { hash, out, from } => {
+                get(session, &node, &hash, out.as_deref(), from.map(|from| session.node(&from)).transpose()?)
+            }
             Self::List { all } => list(session, &node, all),
             Self::Pin { hash, remove: true, .. } => report(session, node.unpin_blob(&hash)?, "is no longer pinned"),
             Self::Pin { hash, pin, .. } => pin.apply(session, &node, &node.fetch_blob(&hash, None)?, None),
@@ -152,15 +156,20 @@ fn put(session: &Session, node: &ApiClient, path: Option<&Path>, pin: PinArgs) -
 }
 
 fn get(session: &Session, node: &ApiClient, hash: &str, output: Option<&Path>, from: Option<NodeId>) -> Result<()> {
-    let output = output.filter(|path| *path != Path::new("-"));
-    ensure!(output.is_some() || !session.wants_json(), UsageError("--json needs --output".to_owned()));
+    let output = output.filter(|path| !is_stdout(path));
+    ensure!(output.is_some() || !session.wants_json(), UsageError("--json needs --out".to_owned()));
     let row = node.fetch_blob(hash, from)?;
     ensure!(row.blob.hash.to_string().starts_with(hash), "the node returned blob {} for {hash}", row.blob.hash);
     if let Some(output) = output {
-        node.save_blob(&row, output)?;
+        if row.is_directory {
+            node.save_blob(&row, output)?;
+        } else {
+            let writing = || format!("writing {}", output.display());
+            create_with(output, Access::Shared, |out| node.read_blob(row.blob, out)?.with_context(writing))?;
+        }
         return if session.wants_json() { json(&row) } else { Ok(()) };
     }
-    ensure!(!row.is_directory, UsageError(format!("blob {hash} is a directory; name a new directory with --output")));
+    ensure!(!row.is_directory, UsageError(format!("blob {hash} is a directory; name a new directory with --out")));
     match node.read_blob(row.blob, &mut io::stdout().lock())? {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
         written => written.context("the output could not be written"),

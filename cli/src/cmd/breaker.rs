@@ -9,9 +9,9 @@ use mesh30k_ledger::types::{Scope, TimeMs};
 use mesh30k_membership_core::health::{BreakerCommand, MAX_OPEN_MS};
 
 use crate::output::{from_now, json, line, table};
-use crate::session::Session;
+use crate::session::{OPERATOR_KEY, Session};
+use crate::when::{SECOND_MS, Span};
 
-const MINUTE_MS: u64 = 60_000;
 /// Maximum number of hosts, sectors or agents listed on one line.
 const NAMED_MAX: usize = 8;
 
@@ -22,13 +22,13 @@ pub(crate) enum Breaker {
     #[command(after_help = "Example: mesh30k breaker list")]
     List,
     /// Open a circuit breaker to stop sending new work to a sector or cluster; running work continues.
-    #[command(after_help = "Example: mesh30k breaker open sector:1 --reason \"new switch\" --minutes 30")]
+    #[command(after_help = "Example: mesh30k breaker open sector:1 --reason \"new switch\" --duration 30m")]
     Open {
         #[command(flatten)]
         order: BreakerArgs,
-        /// Close the breaker automatically after this many minutes (1 to 4320).
-        #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=MAX_OPEN_MS / MINUTE_MS))]
-        minutes: u64,
+        /// Close the breaker automatically after this time, at most three days.
+        #[arg(long, default_value = "1h", value_parser = Span::within(SECOND_MS, MAX_OPEN_MS))]
+        duration: Span,
     },
     /// Close a circuit breaker that was opened manually or automatically; new failures can reopen it.
     #[command(after_help = "Example: mesh30k breaker close sector:1 --reason \"switch replaced\"")]
@@ -42,8 +42,8 @@ pub(crate) struct BreakerArgs {
     /// Reason for the change, shown on every node.
     #[arg(long)]
     reason: String,
-    /// Operator key to sign with.
-    #[arg(long, default_value = "operator")]
+    /// Operator key to sign with; in a private mesh, the default is the key `node`.
+    #[arg(long, default_value = OPERATOR_KEY)]
     key: String,
 }
 
@@ -51,7 +51,7 @@ impl Breaker {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
         let report = match self {
             Self::List => session.client()?.health()?,
-            Self::Open { order, minutes } => order.give(session, minutes * MINUTE_MS)?,
+            Self::Open { order, duration } => order.give(session, duration.ms)?,
             Self::Close(order) => order.give(session, 0)?,
         };
         if session.wants_json() {
@@ -64,7 +64,7 @@ impl Breaker {
 
 impl BreakerArgs {
     fn give(self, session: &Session, open_for_ms: u64) -> Result<HealthReport> {
-        let wallet = session.wallet(&self.key)?;
+        let wallet = session.operator_wallet(&self.key)?;
         let order = wallet.order(BreakerCommand { scope: self.scope, reason: self.reason, open_for_ms });
         Ok(wallet.client().send_breaker_command(&order)?)
     }

@@ -15,15 +15,16 @@ use mesh30k_api::carbon::{IntensityAnswer, LocalIntensity};
 use mesh30k_client::carbon_totals::CarbonTotals;
 use mesh30k_ledger::operation::{Operation, RetireCredits, TransferCredits};
 use mesh30k_ledger::query::{IntensityBasis, IntensityInForce};
-use mesh30k_ledger::types::{AccountId, CarbonMass, NodeId, Region, TimeMs};
+use mesh30k_ledger::types::{AccountId, CarbonMass, Region, TimeMs};
 use mesh30k_terminal::bar;
 
 use self::report::Grouping;
 use crate::exit::UsageError;
 use crate::files::read_json;
 use crate::output::{json, line, or_dash, table};
-use crate::session::Session;
+use crate::session::{NODE_KEY, Session};
 use crate::units;
+use crate::when::{HOUR_MS, MINUTE_MS, Span};
 
 /// Maximum size of a report file.
 const FILE_BYTES_MAX: u64 = 256 * 1_024 * 1_024;
@@ -33,17 +34,17 @@ const FILE_BYTES_MAX: u64 = 256 * 1_024 * 1_024;
 pub(crate) enum Carbon {
     /// Report energy use, emissions and payments, and check that the funds balance.
     #[command(
-        after_help = "Examples:\n  mesh30k carbon report\n  mesh30k carbon report --by purpose --last-hours 24\n  mesh30k \
+        after_help = "Examples:\n  mesh30k carbon report\n  mesh30k carbon report --by purpose --last 24h\n  mesh30k \
                             carbon report --account alice --csv > carbon.csv\n  mesh30k carbon report --file day.json"
     )]
     Report(ReportArgs),
     /// Show the carbon intensity of each country's grid and its source.
-    #[command(after_help = "Examples:\n  mesh30k carbon intensity\n  mesh30k carbon intensity US --hours")]
+    #[command(after_help = "Examples:\n  mesh30k carbon intensity\n  mesh30k carbon intensity US --hourly")]
     Intensity {
         /// Country code (ISO 3166 alpha-2) [default: all countries with oracles or hosts]
         region: Option<Region>,
         /// Show hourly values for the last 24 hours of block time.
-        #[arg(long)]
+        #[arg(long = "hourly")]
         hours: bool,
         /// Show all countries in the built-in table.
         #[arg(long, conflicts_with = "region")]
@@ -58,7 +59,7 @@ pub(crate) enum Carbon {
         /// Amount of CO2e, with a unit: t, kg, g, mg or ug.
         amount: CarbonMass,
         /// Key of the account that holds the credits.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Transfer carbon credits to another account.
@@ -66,21 +67,21 @@ pub(crate) enum Carbon {
     Give {
         /// Amount of CO2e, with a unit: t, kg, g, mg or ug.
         amount: CarbonMass,
-        /// Recipient: an account (ftns1...) or a key name.
+        /// Recipient: an address (ftns1...), node:N, a key name or a member name.
         to: String,
         /// Key of the account that holds the credits.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Show a node's declared hardware and the credits that its owner must retire.
     #[command(after_help = "Example: mesh30k carbon worker 2")]
     Worker {
-        /// Node ID.
-        node: NodeId,
+        /// A node ID or a member name.
+        node: String,
     },
     /// Declare the embodied carbon of your node's hardware; a share of it is attributed to each task.
     #[command(
-        after_help = "Example: mesh30k carbon hardware --embodied 350kg --hours 35064 --slots 4 --key keys/account.key"
+        after_help = "Example: mesh30k carbon hardware --embodied 350kg --lifetime 4y --slots 4 --key keys/account.key"
     )]
     Hardware(worker::HardwareArgs),
     /// Declare or attest an account's country, which affects discounts, premiums and priority.
@@ -96,7 +97,7 @@ pub(crate) enum Carbon {
     ///
     /// The change takes effect when a quorum of matching signals arrives within one hour.
     #[command(
-        after_help = "Examples:\n  mesh30k carbon signal BD flood --hours 48 --key keys/account.key\n  mesh30k carbon signal \
+        after_help = "Examples:\n  mesh30k carbon signal BD flood --duration 48h --key keys/account.key\n  mesh30k carbon signal \
                             BD --lift --key keys/account.key"
     )]
     Signal(oracle::SignalArgs),
@@ -117,12 +118,12 @@ pub(crate) struct ReportArgs {
     /// Show one full table, grouped by account, agent, class, country, grid, purpose, sector, method or hour.
     #[arg(long, value_name = "WHAT")]
     by: Option<Grouping>,
-    /// Include only tasks requested by this account (ftns1... or a key name).
+    /// Include only tasks requested by this account (an address, node:N, a key name or a member name).
     #[arg(long)]
     account: Option<String>,
-    /// Include only the last N hours of block time.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=87_600))]
-    last_hours: Option<u64>,
+    /// Include only this much of the most recent block time, such as 24h.
+    #[arg(long, value_name = "DURATION", value_parser = Span::within(MINUTE_MS, 87_600 * HOUR_MS))]
+    last: Option<Span>,
     /// Print all rows as CSV.
     #[arg(long, conflicts_with = "by")]
     csv: bool,
@@ -145,7 +146,7 @@ impl Carbon {
                 let op = TransferCredits { to: session.account(&to)?, amount_ug: amount.0 };
                 session.done(&key, Operation::TransferCredits(op), "credits transferred")
             }
-            Self::Worker { node } => worker::show(session, node),
+            Self::Worker { node } => worker::show(session, session.node(&node)?),
             Self::Hardware(args) => worker::declare(session, &args),
             Self::Region(command) => command.run(session),
             Self::Renewable(command) => command.run(session),
@@ -161,12 +162,16 @@ impl Carbon {
 fn report(session: &Session, args: &ReportArgs) -> Result<()> {
     let whole = match &args.file {
         Some(path) => read_json(path, FILE_BYTES_MAX, "a report written by `testnet replay carbon --out`")?,
-        None => CarbonTotals::fetch(&session.client()?)?,
+        None => CarbonTotals {
+            names: session.members().iter().map(|member| (member.account, member.name.to_string())).collect(),
+            members: session.members().iter().map(|member| (member.node, member.name.to_string())).collect(),
+            ..CarbonTotals::fetch(&session.client()?)?
+        },
     };
     // Reconcile the fund balances against the full report, before rows are filtered by account or time.
     let failures = whole.failures();
     let account = args.account.as_deref().map(|text| find_account(session, &whole, text)).transpose()?;
-    let from = args.last_hours.map(|hours| TimeMs(whole.time.0.saturating_sub(hours * 3_600_000)));
+    let from = args.last.map(|last| TimeMs(whole.time.0.saturating_sub(last.ms)));
     let is_part = account.is_some() || from.is_some();
     let wanted = whole
         .report()
@@ -282,7 +287,7 @@ fn own_lines(own: &LocalIntensity) -> Vec<String> {
 }
 
 fn intensity_hours(session: &Session, region: Option<Region>, answer: &IntensityAnswer) -> Result<()> {
-    let Some(region) = region else { return Err(UsageError("--hours requires a country, such as US".into()).into()) };
+    let Some(region) = region else { return Err(UsageError("--hourly requires a country, such as US".into()).into()) };
     let accounting = CarbonTotals::fetch(&session.client()?)?;
     let hour_ms = 3_600_000;
     let last = accounting.time.0 / hour_ms;

@@ -10,7 +10,7 @@ use mesh30k_membership_core::conflict::{
 };
 
 use crate::output::{from_now, json, line, table};
-use crate::session::Session;
+use crate::session::{OPERATOR_KEY, Session};
 use crate::units::utc;
 
 /// Review and resolve conflicts (wrong answers) and quarantines.
@@ -48,8 +48,8 @@ pub(crate) enum Conflict {
         /// Reason for the decision, logged with your signature.
         #[arg(long)]
         reason: String,
-        /// Operator key to sign with.
-        #[arg(long, default_value = "operator")]
+        /// Operator key to sign with; in a private mesh, the default is the key `node`.
+        #[arg(long, default_value = OPERATOR_KEY)]
         key: String,
     },
     /// Verify a sector's conflict log against the ledger; add --json to export the log.
@@ -91,7 +91,7 @@ impl Conflict {
                     Decision::Dismiss => ConflictDecision::Dismissed,
                     Decision::Release => ConflictDecision::Released,
                 };
-                let wallet = session.wallet(&key)?;
+                let wallet = session.operator_wallet(&key)?;
                 let order = wallet.order(ResolveCommand { conflict: id, verdict, reason });
                 show(session, &wallet.client().post("/v1/conflicts/resolutions", &order)?)
             }

@@ -11,7 +11,7 @@ use mesh30k_ledger::types::{TimeMs, Uftns};
 use mesh30k_terminal::bar;
 
 use crate::output::{from_now, hash_of, json, line, or_dash, percent, table};
-use crate::session::{Names, Session};
+use crate::session::{NODE_KEY, Names, Session};
 use crate::units::utc;
 use anyhow::Result;
 use clap::Subcommand;
@@ -37,7 +37,7 @@ pub(crate) enum Contribution {
         /// Requested reward, in FTNS.
         amount: Uftns,
         /// Key of the contributor.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Attest a contribution and its amount (reviewers only); the last required attestation pays it.
@@ -47,7 +47,7 @@ pub(crate) enum Contribution {
         /// Evidence of the claim: its hash, or the file.
         evidence: String,
         /// Key of a reviewer.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Show a contribution.
@@ -58,16 +58,17 @@ pub(crate) enum Contribution {
         evidence: String,
     },
     /// List contributions and today's remaining budget for each kind.
-    #[command(after_help = "Examples:\n  mesh30k contribution list\n  mesh30k contribution list --of alice")]
+    #[command(after_help = "Examples:\n  mesh30k contribution list\n  mesh30k contribution list --account alice")]
     List {
-        /// Show only contributions of this account (ftns1... or a key name).
-        #[arg(long, value_name = "ACCOUNT")]
+        /// Show only contributions of this account (an address, node:N, a key name or a member name).
+        #[arg(long = "account", value_name = "ACCOUNT")]
         of: Option<String>,
     },
     /// Show an account's reputation, automatic rewards, roles, content and contributions.
     #[command(after_help = "Example: mesh30k contribution reputation alice")]
     Reputation {
-        /// An account (ftns1...) or a key name.
+        /// An address (ftns1...), node:N, a key name or a member name.
+        #[arg(default_value = NODE_KEY)]
         account: String,
     },
 }

@@ -1,36 +1,75 @@
-//! `mesh30k dashboard`: serves the node's dashboard from a process that holds signing keys. See ADR 0057.
+//! `mesh30k dashboard`: logs in to a node's dashboard, or serves it from a process that holds signing keys. See ADR
+//! 0057.
 
-mod order;
+mod browser;
 mod relay;
 mod server;
-mod signer;
 
 use std::net::{Ipv4Addr, TcpListener};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
+use mesh30k_api::tokens::LoginAnswer;
+use mesh30k_api::work::Accepted;
 use serde_json::json;
 
 pub(crate) use self::server::Server;
-use crate::joined::JoinedNode;
 use crate::output::{json, line, note};
-use crate::session::{NODE_KEY, Session};
-
-const OPERATOR_KEY: &str = "operator";
+use crate::session::Session;
 
 #[derive(Args)]
-#[command(after_help = "Examples:\n  mesh30k dashboard\n  mesh30k dashboard --key operator --key alice --port 7500")]
+#[command(after_help = "Examples:\n  mesh30k dashboard\n  mesh30k dashboard --url https://example.org/mesh/\n  \
+                        mesh30k dashboard --key operator --key alice --port 7500")]
 pub(crate) struct Dashboard {
-    /// Key to sign with; can be repeated [default: operator, or else the joined node's key]
+    /// Address of the dashboard behind a reverse proxy [default: the node's API address]
+    #[arg(long, value_parser = page_url, conflicts_with = "key")]
+    url: Option<String>,
+    /// Keep running, and sign votes, freezes and events with this key; can be repeated.
     #[arg(long, value_name = "NAME")]
     key: Vec<String>,
-    /// Port to listen on at 127.0.0.1 [default: any free port]
-    #[arg(long)]
+    /// With --key, the port to listen on at 127.0.0.1 [default: any free port]
+    #[arg(long, requires = "key")]
     port: Option<u16>,
+    /// Do not open a browser.
+    #[arg(long)]
+    no_open: bool,
+    /// Revoke all logins to the node's dashboard.
+    #[arg(long, conflicts_with_all = ["url", "key"])]
+    logout: bool,
+}
+
+/// Adds the trailing slash that the page's relative URLs need.
+fn page_url(text: &str) -> Result<String, String> {
+    if !(text.starts_with("http://") || text.starts_with("https://")) || text.contains(['#', '?']) {
+        return Err("must be a URL like https://example.org/mesh/, without a query or fragment".to_owned());
+    }
+    Ok(format!("{}/", text.trim_end_matches('/')))
 }
 
 impl Dashboard {
-    pub(crate) fn run(mut self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        if !self.key.is_empty() {
+            return self.serve(session);
+        }
+        let node = session.home_node()?;
+        if self.logout {
+            let answer: Accepted = node.post("/v1/logins/revoke", &())?;
+            if session.wants_json() {
+                return json(&answer);
+            }
+            line("all dashboard logins are revoked");
+            return Ok(());
+        }
+        let LoginAnswer { token, expires } = node.post("/v1/logins", &())?;
+        let url = format!("{}#token={token}", self.url.clone().unwrap_or_else(|| format!("{}/", node.base())));
+        let warning = format!(
+            "Anyone with this URL can act as the node's owner until {expires}. To revoke it, run `mesh30k dashboard \
+             --logout`."
+        );
+        self.show(session, &url, &warning)
+    }
+
+    fn serve(&self, session: &Session) -> Result<()> {
         // This process may hold signing keys for days, so mark it as non-dumpable. This disables core dumps and stops
         // the user's other processes, such as attached agents, from reading its memory.
         #[cfg(target_os = "linux")]
@@ -39,18 +78,30 @@ impl Dashboard {
         let port = self.port.unwrap_or(0);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
             .with_context(|| format!("cannot listen on port {port}; choose another with --port"))?;
-        if self.key.is_empty() {
-            let use_node_key = session.public(OPERATOR_KEY).is_err() && JoinedNode::find().is_some();
-            self.key.push(if use_node_key { NODE_KEY } else { OPERATOR_KEY }.to_owned());
-        }
-        let wallets = self.key.iter().map(|name| Ok((name.clone(), session.wallet(name)?))).collect::<Result<_>>()?;
+        let wallets =
+            self.key.iter().map(|name| Ok((name.clone(), session.operator_wallet(name)?))).collect::<Result<_>>()?;
         let server = Server::new(listener, &session.client()?, wallets)?;
-        if session.wants_json() {
-            json(&json!({"url": server.url()}))?;
-        } else {
-            line(server.url());
-            note(format_args!("Anyone with this URL can sign as {}. Press Ctrl-C to stop.", self.key.join(", ")));
-        }
+        let warning = format!(
+            "Anyone with this URL can act as the node's owner and sign as {}. Press Ctrl-C to stop.",
+            self.key.join(", ")
+        );
+        self.show(session, server.url(), &warning)?;
         server.run()
+    }
+
+    fn show(&self, session: &Session, url: &str, warning: &str) -> Result<()> {
+        if session.wants_json() {
+            return json(&json!({ "url": url }));
+        }
+        line(url);
+        note(warning);
+        // The browser gets the URL in a file. Attached agents could read a signing token from it and use the keys.
+        if !self.no_open
+            && self.key.is_empty()
+            && let Err(error) = browser::open(url)
+        {
+            note(format_args!("Cannot start a browser ({error}). Open the URL yourself."));
+        }
+        Ok(())
     }
 }

@@ -11,6 +11,7 @@ use clap_complete::Shell;
 use clap_mangen::Man;
 
 use crate::Cli;
+use crate::files::replace;
 use crate::output::note;
 
 #[derive(Args)]
@@ -35,7 +36,7 @@ impl Completions {
 #[command(after_help = "Example: mesh30k manual --out ~/.local/share/man/man1")]
 pub(crate) struct Manual {
     /// Output directory, created if missing.
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", value_parser = crate::files::directory)]
     out: PathBuf,
     /// Write the reference of commands, configuration, ledger parameters and errors as Markdown instead.
     #[arg(long)]
@@ -49,9 +50,9 @@ impl Manual {
         let folder = self.out.display();
         if self.markdown {
             fs::create_dir_all(&self.out).with_context(|| format!("creating {folder}"))?;
-            return reference::pages(&program).into_iter().try_for_each(|(name, page)| {
-                fs::write(self.out.join(name), page).with_context(|| format!("writing {name} to {folder}"))
-            });
+            return reference::pages(&program)
+                .into_iter()
+                .try_for_each(|(name, page)| replace(&self.out.join(name), &page));
         }
         let pages = fs::create_dir_all(&self.out).and_then(|()| write_pages(&program, &self.out));
         let pages = pages.with_context(|| format!("writing man pages to {folder}"))?;

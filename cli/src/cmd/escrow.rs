@@ -11,10 +11,9 @@ use mesh30k_terminal::count;
 
 use crate::cmd::task::source::Source;
 use crate::output::{json, line, note};
-use crate::session::{FINAL_TIMEOUT, Session};
+use crate::session::{FINAL_TIMEOUT, NODE_KEY, Session};
 use crate::units::utc;
-
-const HOUR_MS: u64 = 3_600_000;
+use crate::when::{MINUTE_MS, Span};
 
 /// Lock money for a task in advance.
 #[derive(Subcommand)]
@@ -22,7 +21,9 @@ pub(crate) enum Escrow {
     /// Open an escrow for a program, without running it.
     ///
     /// You can then reserve compute quota for it, or borrow quota in an emergency. Spend it with `task run --escrow`.
-    #[command(after_help = "Example: mesh30k escrow open flood.wasm --purpose disaster-response --hours 48 --key bob")]
+    #[command(
+        after_help = "Example: mesh30k escrow open flood.wasm --purpose disaster-response --duration 48h --key bob"
+    )]
     Open(OpenArgs),
     /// Show an escrow's balance and paid parts.
     #[command(after_help = "Example: mesh30k escrow show \
@@ -38,7 +39,7 @@ pub(crate) enum Escrow {
         /// Escrow id.
         escrow: EscrowId,
         /// Key that opened or manages the escrow.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
 }
@@ -60,11 +61,11 @@ pub(crate) struct OpenArgs {
     /// Purpose of the work; `mesh30k carbon purpose declare --help` lists the values [default: general-research]
     #[arg(long)]
     purpose: Option<Purpose>,
-    /// Hours until the escrow expires and unpaid parts are refunded.
-    #[arg(long, default_value_t = 48, value_parser = clap::value_parser!(u64).range(1..=MAX_ESCROW_MS / HOUR_MS))]
-    hours: u64,
+    /// Time until the escrow expires and unpaid parts are refunded.
+    #[arg(long, default_value = "48h", value_parser = Span::within(MINUTE_MS, MAX_ESCROW_MS))]
+    duration: Span,
     /// Key that signs and pays.
-    #[arg(long)]
+    #[arg(long, default_value = NODE_KEY)]
     key: String,
 }
 
@@ -94,7 +95,7 @@ fn open(session: &Session, args: &OpenArgs) -> Result<()> {
         parts: args.parts,
         amount_per_part: args.amount,
         reserve_per_part,
-        release_deadline: wallet.now().plus_ms(args.hours.saturating_mul(HOUR_MS)),
+        release_deadline: wallet.now().plus_ms(args.duration.ms),
         mandate: None,
     };
     let locked = open.total().unwrap_or(Uftns::ZERO);

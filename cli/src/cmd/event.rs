@@ -20,6 +20,7 @@ use mesh30k_arrival_core::event::{
     Agreement, EventId, EventKind, QuestionKind, Session as EventSession, Strategy, UnknownQuestion,
 };
 use mesh30k_client::events::{self, EventRequest, IfTooSoon, When};
+use mesh30k_client::wallet::Wallet;
 use mesh30k_client::{ApiClient, Liveness, in_parallel};
 use mesh30k_ledger::types::{AgentClass, AgentId, Hash, SectorId};
 use mesh30k_terminal::histogram;
@@ -27,7 +28,8 @@ use serde::Serialize;
 
 use crate::files::read_json;
 use crate::output::{json, line, note, percent, sentence, table};
-use crate::session::{Session, TESTNET_NODE_TIMEOUT};
+use crate::session::{OPERATOR_KEY, Session, TESTNET_NODE_TIMEOUT};
+use crate::when::{HOUR_MS, SECOND_MS, Span};
 
 /// Maximum size of a session file.
 const SESSION_BYTES_MAX: u64 = 64 << 10;
@@ -50,7 +52,7 @@ pub(crate) enum Event {
         options: EventOptions,
         /// Run in steps: parallel (0.90), wave (0.98 at each tree level), or priority-first (by agent class: D 0.99, C
         /// 0.98, B 0.95, A 0.90, E 0.85). Each number is the share of agents that must be ready in that step.
-        #[arg(long, value_enum, conflicts_with_all = ["in_ms", "at_best", "force"])]
+        #[arg(long, value_enum, conflicts_with_all = ["lead", "at_best", "force"])]
         mode: Option<steps::Mode>,
         /// Mark the event as having side effects. Agents that are not ready by T then do not act on their own.
         #[arg(long)]
@@ -61,8 +63,8 @@ pub(crate) enum Event {
         wait_all: bool,
     },
     /// Ask all agents a question at T and check that enough are ready within a time window.
-    #[command(after_help = "Examples: mesh30k event gather --window-ms 10 --min-ready 0.95\n          \
-                            mesh30k event gather state --agents 3,17,204 --timeout-ms 5000\n          \
+    #[command(after_help = "Examples: mesh30k event gather --window 10ms --min-ready 0.95\n          \
+                            mesh30k event gather state --agents 3,17,204 --timeout 5s\n          \
                             mesh30k event gather digest --input \"plan 7\" --classes D --capability infer")]
     Gather(gather::Gather),
     /// Run gather events in sequence, passing each result to the next stage.
@@ -97,7 +99,7 @@ pub(crate) enum Event {
     /// Ask attached agents a question, and reveal all answers at once so that no agent can copy another's
     /// (commit-reveal).
     #[command(after_help = "Examples: mesh30k event council \"Is 91 prime?\" --sample 5\n          \
-                            mesh30k event council \"Ship it?\" --people --in-ms 120000 --out council.json")]
+                            mesh30k event council \"Ship it?\" --people --in 2m --out council.json")]
     Council(council::Council),
     /// Verify the signatures in a council transcript against the keys on the ledger.
     #[command(after_help = "Example: mesh30k event verify council.json")]
@@ -110,16 +112,16 @@ pub(crate) enum Event {
                             mesh30k event dispatch sqlite.wasm --input query.sql --class D --max-score 500 --key bob")]
     Dispatch(dispatch::Dispatch),
     /// Authorise another key to start events for a limited time, and print the signed session file.
-    #[command(after_help = "Example: mesh30k event session --for alice --minutes 60 > alice.session")]
+    #[command(after_help = "Example: mesh30k event session --for alice --duration 60m > alice.session")]
     Session {
-        /// Name of the key to authorise.
+        /// Key or member to authorise.
         #[arg(long = "for", value_name = "KEY")]
         holder: String,
-        /// Session lifetime in minutes.
-        #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=10_080))]
-        minutes: u64,
-        /// Operator key that grants the session.
-        #[arg(long, default_value = "operator")]
+        /// Lifetime of the session, at most one week.
+        #[arg(long, default_value = "1h", value_parser = Span::within(SECOND_MS, 168 * HOUR_MS))]
+        duration: Span,
+        /// Operator key that grants the session; in a private mesh, the default is the key `node`.
+        #[arg(long, default_value = OPERATOR_KEY)]
         key: String,
     },
     /// List the events started on this node, newest first.
@@ -138,21 +140,21 @@ pub(crate) enum Event {
 pub(crate) struct EventOptions {
     /// Delivery strategy: hold (deliver early; agents wait for T) or throw (time each message to arrive at T). The
     /// default is hold. Exception: `ask` is sent immediately, and so is `broadcast` without --agents, unless you pass
-    /// --strategy, --confidence or --in-ms.
+    /// --strategy, --confidence or --in.
     #[arg(long, value_enum)]
     strategy: Option<StrategyName>,
     /// Share of agents that should be ready at T, such as 99.9%. 100% allows enough time for the slowest agent and for
     /// a standby to replace it [default: 99%, or 100% with --agents]
     #[arg(long = "confidence", value_name = "SHARE", value_parser = plan::share_ppm)]
     confidence_ppm: Option<u32>,
-    /// Set the target time T to this many milliseconds from now [default: the earliest feasible time]
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(i64).range(0..=86_400_000))]
-    in_ms: Option<i64>,
+    /// Set the target time T this long from now, such as 3s [default: the earliest feasible time]
+    #[arg(long = "in", value_name = "DURATION", value_parser = Span::within(0, 24 * HOUR_MS))]
+    lead: Option<Span>,
     /// If T is too soon, use the earliest feasible time instead.
     #[arg(long)]
     at_best: bool,
     /// Start the event even if T is too soon.
-    #[arg(long, conflicts_with = "at_best", requires = "in_ms")]
+    #[arg(long, conflicts_with = "at_best", requires = "lead")]
     force: bool,
     /// Include only this sector.
     #[arg(long)]
@@ -169,8 +171,8 @@ pub(crate) struct EventOptions {
     /// Priority from 0 (background) to 3 (urgent); a degraded mesh refuses low priorities.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=3))]
     priority: u8,
-    /// Key to sign with: an operator key or a session key.
-    #[arg(long, default_value = "operator")]
+    /// Key to sign with: an operator key or a session key; in a private mesh, the default is the key `node`.
+    #[arg(long, default_value = OPERATOR_KEY)]
     key: String,
     /// Session file that authorises the key, from `mesh30k event session`.
     #[arg(long, value_name = "FILE", value_parser = read_session)]
@@ -234,10 +236,10 @@ impl Event {
                 let order = options.order(EventKind::Ask, question.name().into());
                 start(session, &options, EventRequest { sample, ..order }, Until::Complete)
             }
-            Self::Session { holder, minutes, key } => {
-                let holder = session.public(&holder)?;
-                let lasts = Duration::from_secs(minutes.saturating_mul(60));
-                json(&events::open_session(&session.wallet(&key)?, holder, lasts))
+            Self::Session { holder, duration, key } => {
+                let holder = session.public_or_member(&holder)?;
+                let lasts = Duration::from_millis(duration.ms);
+                json(&events::open_session(&session.operator_wallet(&key)?, holder, lasts))
             }
             Self::Council(council) => council.run(session),
             Self::Verify { file } => council::verify(session, &file),
@@ -257,13 +259,17 @@ fn parse_question(text: &str) -> Result<QuestionKind, UnknownQuestion> {
 }
 
 impl EventOptions {
+    fn wallet(&self, session: &Session) -> Result<Wallet> {
+        session.event_wallet(&self.key, self.session.is_some())
+    }
+
     fn when(&self) -> When {
         let if_near = match (self.at_best, self.force) {
             (true, _) => IfTooSoon::Best,
             (false, true) => IfTooSoon::Go,
             (false, false) => IfTooSoon::Refuse,
         };
-        self.in_ms.map_or(When::Best, |ms| When::In { us: ms.saturating_mul(1_000), if_near })
+        self.lead.map_or(When::Best, |lead| When::In { us: lead.us(), if_near })
     }
 
     /// Returns the event state to wait for.
@@ -283,7 +289,7 @@ impl EventOptions {
         // Use the hold strategy for a broadcast to named agents. Attached programs receive only hold events. The node
         // would acknowledge an immediate event itself, even with the program offline.
         let only_informs = kind == EventKind::Ask || kind == EventKind::Broadcast && self.agents.is_empty();
-        let usual = if only_informs && self.in_ms.is_none() && self.confidence_ppm.is_none() {
+        let usual = if only_informs && self.lead.is_none() && self.confidence_ppm.is_none() {
             Strategy::AtOnce
         } else {
             Strategy::Hold
@@ -306,7 +312,7 @@ impl EventOptions {
 
 fn start(session: &Session, options: &EventOptions, order: EventRequest, until: Until) -> Result<()> {
     let order = council::with_time_for_programs(&session.client()?, order);
-    let wallet = session.wallet(&options.key)?;
+    let wallet = options.wallet(session)?;
     let started = events::start(&wallet, &order)?;
     // Check which testnet nodes are up while the event runs. Later queries can then skip suspended nodes instead of
     // timing out.

@@ -1,6 +1,6 @@
 //! `mesh30k freeze` and `mesh30k thaw`.
 
-pub(super) mod order_file;
+mod order_file;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use mesh30k_api::transactions::TransactionRow;
+use mesh30k_client::freeze_command::VALID_MINUTES_MAX;
 use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::operation::{Freeze as FreezeOperation, Operation, Thaw as ThawOperation};
 use mesh30k_ledger::transaction::SignedTransaction;
@@ -15,27 +16,24 @@ use mesh30k_ledger::types::{Scope, SpanMs, TimeMs};
 
 use crate::exit::RefusedError;
 use crate::output::{json, line, or_dash};
-use crate::session::Session;
+use crate::session::{OPERATOR_KEY, Session};
+use crate::when::{HOUR_MS, MINUTE_MS, Span};
 
 /// Timeout for the ledger to record a freeze or thaw. Nodes apply the command on receipt, without waiting for the
 /// ledger.
-pub(super) const RECORD_TIMEOUT: Duration = Duration::from_secs(15);
-pub(super) const MINUTE_MS: u64 = 60_000;
-/// Default time limit for collecting the other operators' signatures.
-pub(super) const VALID_MINUTES: u64 = 60;
-const VALID_MINUTES_MAX: u64 = 720;
+const RECORD_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Pause all activity in a scope immediately (emergency stop).
 #[derive(Args)]
-#[command(after_help = "Examples:\n  mesh30k freeze --scope sector:1 --reason \"drill\" --minutes 10\n  \
+#[command(after_help = "Examples:\n  mesh30k freeze --scope sector:1 --reason \"drill\" --duration 10m\n  \
                         mesh30k freeze --reason \"drill\" --key ana --out freeze.json\n  \
                         mesh30k freeze --sign freeze.json --key ben")]
 pub(crate) struct Freeze {
     #[command(flatten)]
     order: FreezeArgs,
-    /// End the freeze automatically this many minutes after the first signature (1 to 4320).
-    #[arg(long, default_value_t = 1_440, value_parser = clap::value_parser!(u64).range(1..=4_320), conflicts_with = "sign")]
-    minutes: u64,
+    /// End the freeze automatically this long after the first signature, at most three days.
+    #[arg(long, default_value = "24h", value_parser = Span::within(MINUTE_MS, 72 * HOUR_MS), conflicts_with = "sign")]
+    duration: Span,
 }
 
 /// End a freeze early.
@@ -56,15 +54,15 @@ struct FreezeArgs {
     /// Reason, recorded permanently on the ledger.
     #[arg(long, required_unless_present = "sign")]
     reason: Option<String>,
-    /// Operator key to sign with.
-    #[arg(long, default_value = "operator")]
+    /// Operator key to sign with; in a private mesh, the default is the key `node`.
+    #[arg(long, default_value = OPERATOR_KEY)]
     key: String,
     /// Write the command to this file for the next operator, if several signatures are required.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Time limit in minutes for the other operators to sign the file (1 to 720).
-    #[arg(long, default_value_t = VALID_MINUTES, value_parser = clap::value_parser!(u64).range(1..=VALID_MINUTES_MAX), requires = "out")]
-    valid_minutes: u64,
+    /// Time limit for the other operators to sign the file, at most twelve hours.
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = Span::within(MINUTE_MS, VALID_MINUTES_MAX * MINUTE_MS), requires = "out")]
+    valid_for: Span,
     /// Add your signature to a command file; the last required signature submits it.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["scope", "reason", "out"])]
     sign: Option<PathBuf>,
@@ -72,12 +70,12 @@ struct FreezeArgs {
 
 impl Freeze {
     pub(crate) const fn span(&self) -> SpanMs {
-        SpanMs(self.minutes * MINUTE_MS)
+        SpanMs(self.duration.ms)
     }
 
     pub(crate) fn run(self, session: &Session) -> Result<()> {
         self.order.run(session, "freeze", |scope, reason, now| {
-            Operation::Freeze(FreezeOperation { scope, reason, until: now.plus_ms(self.minutes * MINUTE_MS) })
+            Operation::Freeze(FreezeOperation { scope, reason, until: now.plus_ms(self.duration.ms) })
         })
     }
 }
@@ -98,16 +96,16 @@ impl FreezeArgs {
         if let Some(path) = &self.sign {
             return order_file::countersign(session, &self.key, path, command);
         }
-        let wallet = session.wallet(&self.key)?;
+        let wallet = session.operator_wallet(&self.key)?;
         let operation = make(self.scope, self.reason.unwrap_or_default(), wallet.now());
         if let Some(path) = &self.out {
-            let valid_until = wallet.now().plus_ms(self.valid_minutes * MINUTE_MS);
+            let valid_until = wallet.now().plus_ms(self.valid_for.ms);
             return order_file::begin(session, &wallet, operation, valid_until, path);
         }
         // Submit immediately, because this is an emergency stop. Look up the signature threshold only if submission
         // fails.
         let row = wallet.execute(operation, RECORD_TIMEOUT).map_err(|error| -> anyhow::Error {
-            match wallet.client().genesis().map(|genesis| genesis.operators.threshold) {
+            match wallet.client().operators().map(|operators| operators.threshold) {
                 Ok(needed @ 2..) => RefusedError(format!(
                     "{needed} operators must sign; add --out {command}.json and pass that file \
                          to the next operator"

@@ -5,6 +5,7 @@ mod seats;
 
 use anyhow::Result;
 use clap::Subcommand;
+use mesh30k_api::members::MemberList;
 use mesh30k_api::proposals::BallotRow;
 use mesh30k_ledger::features::governance::{Choice, ParameterChange, ProposalKind};
 use mesh30k_ledger::operation::{Operation, Propose, Vote};
@@ -13,8 +14,9 @@ use mesh30k_ledger::types::{ProposalId, SpanMs};
 
 use crate::exit::UsageError;
 use crate::output::{json, line, or_dash, table};
-use crate::session::{FINAL_TIMEOUT, Session};
+use crate::session::{FINAL_TIMEOUT, NODE_KEY, Session};
 use crate::units::ftns;
+use crate::when::Span;
 
 /// Create governance proposals and vote on them.
 #[derive(Subcommand)]
@@ -28,7 +30,7 @@ pub(crate) enum Gov {
         #[arg(required = true, value_name = "NAME=VALUE")]
         changes: Vec<String>,
         /// Key that submits the proposal and pays the deposit.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Propose appointing an account to a role for 90 days.
@@ -65,7 +67,7 @@ pub(crate) enum Gov {
         /// Your vote: yes, no, abstain or no-with-veto.
         choice: Choice,
         /// Key to vote with.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Show a proposal and its tally.
@@ -133,8 +135,18 @@ fn change(text: &str) -> Result<ParameterChange> {
     let (name, value) =
         text.split_once('=').ok_or_else(|| UsageError(format!("`{text}` is not of the form NAME=VALUE")))?;
     let parameter: Parameter = name.parse().map_err(|error| UsageError(format!("{error}")))?;
-    let value = value.parse().map_err(|_| UsageError(format!("`{value}` is not a whole number, in `{text}`")))?;
+    let value = parameter_value(parameter, value)
+        .ok_or_else(|| UsageError(format!("`{value}` is not a whole number, in `{text}`")))?;
     Ok(ParameterChange { parameter, value })
+}
+
+/// Parses a parameter's value: a whole number, or a duration or an amount if the parameter's name has that unit.
+pub(super) fn parameter_value(parameter: Parameter, text: &str) -> Option<u64> {
+    text.parse().ok().or_else(|| match parameter.name().rsplit_once('_')?.1 {
+        "ms" => Some(text.parse::<Span>().ok()?.ms),
+        "uftns" => Some(text.strip_suffix("FTNS")?.trim().parse::<mesh30k_ledger::types::Uftns>().ok()?.0),
+        _ => None,
+    })
 }
 
 fn show(session: &Session, proposal: ProposalId) -> Result<()> {
@@ -149,14 +161,12 @@ fn show(session: &Session, proposal: ProposalId) -> Result<()> {
     if let Some(reason) = &row.reason {
         line(format!("  {reason}"));
     }
-    line(format!(
-        "  voting power: yes {}  no {}  abstain {}  veto {}  of {} FTNS",
-        ftns(row.yes),
-        ftns(row.no),
-        ftns(row.abstain),
-        ftns(row.veto),
-        ftns(row.total)
-    ));
+    line(if row.has_equal_votes {
+        format!("  votes: yes {}  no {}  abstain {}  of {}", row.yes, row.no, row.abstain, row.total)
+    } else {
+        let [yes, no, abstain, veto, total] = [row.yes, row.no, row.abstain, row.veto, row.total].map(ftns);
+        format!("  voting power: yes {yes}  no {no}  abstain {abstain}  veto {veto}  of {total} FTNS")
+    });
     Ok(())
 }
 
@@ -164,14 +174,32 @@ fn votes(session: &Session, proposal: ProposalId, choices: &[Choice]) -> Result<
     let mut votes: Vec<BallotRow> = session.client()?.get(&format!("/v1/proposals/{proposal}/votes"))?;
     let cast = votes.len();
     votes.retain(|vote| choices.is_empty() || vote.choice.parse().is_ok_and(|choice| choices.contains(&choice)));
-    votes.sort_by_key(|vote| std::cmp::Reverse(vote.weight_uftns));
+    votes.sort_by_key(|vote| std::cmp::Reverse(vote.weight));
     if session.wants_json() {
         return json(&votes);
     }
-    line(format!("proposal {proposal}: {} of {cast} votes", votes.len()));
-    if !votes.is_empty() {
-        let names = session.names();
-        let rows = votes.into_iter().map(|vote| vec![vote.choice, ftns(vote.weight_uftns.0), names.of(&vote.account)]);
+    if session.members().is_empty() {
+        line(format!("proposal {proposal}: {} of {cast} votes", votes.len()));
+    } else {
+        line(format!("proposal {proposal}: {cast} of {} members voted", session.client()?.proposal(proposal)?.total));
+    }
+    if votes.is_empty() {
+        return Ok(());
+    }
+    let (client, names) = (session.client()?, session.names());
+    if client.proposal(proposal)?.has_equal_votes {
+        let MemberList { members, .. } = client.get("/v1/members")?;
+        let name_of = |account| match members.iter().find(|member| member.account == account) {
+            Some(member) => member.name.to_string(),
+            None => names.of(&account),
+        };
+        table(
+            &["vote", "member"],
+            &[],
+            votes.into_iter().map(|vote| vec![vote.choice, name_of(vote.account)]).collect(),
+        );
+    } else {
+        let rows = votes.into_iter().map(|vote| vec![vote.choice, ftns(vote.weight), names.of(&vote.account)]);
         table(&["vote", "FTNS", "account"], &[1], rows.collect());
     }
     Ok(())

@@ -11,7 +11,7 @@ use mesh30k_membership_core::health::BreakerCommand;
 use mesh30k_terminal::wrap;
 
 use crate::output::{json, line};
-use crate::session::Session;
+use crate::session::{OPERATOR_KEY, Session};
 
 /// Request timeout. It is longer than the node's timeouts for all repair steps combined.
 const TIMEOUT: Duration = Duration::from_secs(240);
@@ -28,14 +28,14 @@ pub(crate) struct Heal {
     /// Show the planned repairs without making them; no key is needed.
     #[arg(long)]
     dry_run: bool,
-    /// Operator key to sign with.
-    #[arg(long, default_value = "operator")]
+    /// Operator key to sign with; in a private mesh, the default is the key `node`.
+    #[arg(long, default_value = OPERATOR_KEY)]
     key: String,
 }
 
 impl Heal {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
-        let client = ApiClient::with_timeout(session.client()?.base(), TIMEOUT);
+        let client = session.client()?.with_new_timeout(TIMEOUT);
         let mut report: HealReport = if self.dry_run {
             client.get(&format!("/v1/heal/{}", self.target))?
         } else {
@@ -56,7 +56,7 @@ impl Heal {
     }
 
     fn order(&self, session: &Session, client: &ApiClient) -> Result<HealReport> {
-        let wallet = session.wallet(&self.key)?;
+        let wallet = session.operator_wallet(&self.key)?;
         let nonce =
             getrandom::u64().map_err(|error| anyhow!("cannot get random bytes from the operating system: {error}"))?;
         let mut report: HealReport =

@@ -50,7 +50,7 @@ impl Key {
         match self {
             Self::New { name } => {
                 let name: KeyName = name.parse()?;
-                let passphrase = session.passphrase(&format!("New passphrase for key {name}: "))?;
+                let passphrase = session.new_passphrase(&format!("New passphrase for key {name}: "))?;
                 keystore.create(&name, &passphrase, Kdf::standard())?;
                 show(session, &keystore.show(&name)?)
             }

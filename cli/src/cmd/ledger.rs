@@ -5,7 +5,7 @@ mod evidence;
 mod pay;
 mod schedule;
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{BufReader, BufWriter};
 use std::path::{Path, PathBuf};
 
@@ -13,13 +13,15 @@ use anyhow::{Context as _, Result};
 use clap::Subcommand;
 use mesh30k_api::transactions::{HistoryRow, PaymentRow, TransactionRow};
 use mesh30k_chain::archive::{self, Archived, History};
+use mesh30k_files::Access;
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::types::{AccountId, TxId, Uftns};
 
+use crate::cmd::node::recover::NodeArgs;
 use crate::cmd::prove::{ProveArgs, verify};
-use crate::cmd::recover::NodeArgs;
+use crate::files::create_with;
 use crate::output::{json, line, or_dash, table};
-use crate::session::{FINAL_TIMEOUT, Names, Session};
+use crate::session::{FINAL_TIMEOUT, NODE_KEY, Names, Session};
 
 /// Check balances, send payments and verify receipts.
 #[derive(Subcommand)]
@@ -27,23 +29,22 @@ pub(crate) enum Ledger {
     /// Show an account's balance.
     #[command(after_help = "Example: mesh30k ledger balance alice")]
     Balance {
-        /// An account (ftns1...) or a key name.
+        /// An address (ftns1...), node:N, a key name or a member name.
+        #[arg(default_value = NODE_KEY)]
         account: String,
     },
     /// Send or schedule a payment, and wait until the transaction is final.
-    #[command(
-        after_help = "Examples:\n  mesh30k ledger send 12.5 bob --from alice --memo lunch\n  mesh30k ledger send 12.5 \
-                            bob --from alice --at 2026-12-01T08:00Z\n  mesh30k ledger send 100 bob --from alice --at +1h \
-                            --every 4w --times 12 --memo rent"
-    )]
+    #[command(after_help = "Examples:\n  mesh30k ledger send 12.5 bob --memo lunch\n  mesh30k ledger send 12.5 \
+                            bob --key alice --at 2026-12-01T08:00Z\n  mesh30k ledger send 100 bob --key alice --at +1h \
+                            --every 4w --times 12 --memo rent")]
     Send {
         /// Amount in FTNS.
         amount: Uftns,
-        /// Recipient: an account (ftns1...) or a key name.
+        /// Recipient: an address (ftns1...), node:N, a key name or a member name.
         to: String,
         /// Key that signs and pays.
-        #[arg(long)]
-        from: String,
+        #[arg(long, default_value = NODE_KEY)]
+        key: String,
         /// Memo of at most 128 bytes.
         #[arg(long, default_value = "")]
         memo: String,
@@ -52,7 +53,7 @@ pub(crate) enum Ledger {
     },
     /// Send up to 1,000 payments from a file in one atomic transaction.
     #[command(
-        after_help = "Examples:\n  mesh30k ledger pay wages.csv --from alice --dry-run\n  mesh30k ledger pay wages.csv --from alice"
+        after_help = "Examples:\n  mesh30k ledger pay wages.csv --key alice --dry-run\n  mesh30k ledger pay wages.csv --key alice"
     )]
     Pay(pay::PayArgs),
     /// List or cancel scheduled payments.
@@ -67,7 +68,8 @@ pub(crate) enum Ledger {
     /// List an account's recent transactions.
     #[command(after_help = "Example: mesh30k ledger history alice --limit 5")]
     History {
-        /// An account (ftns1...) or a key name.
+        /// An address (ftns1...), node:N, a key name or a member name.
+        #[arg(default_value = NODE_KEY)]
         account: String,
         /// Maximum number of rows.
         #[arg(long, default_value_t = 20)]
@@ -145,8 +147,8 @@ impl Ledger {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
         match self {
             Self::Balance { account } => balance(session, &account),
-            Self::Send { amount, to, from, memo, timing } => {
-                let order = schedule::PaymentSpec { from: &from, to: session.account(&to)?, amount, memo };
+            Self::Send { amount, to, key, memo, timing } => {
+                let order = schedule::PaymentSpec { from: &key, to: session.account(&to)?, amount, memo };
                 match timing.at() {
                     Some(at) => schedule::set(session, order, at, &timing),
                     None => send(session, order),
@@ -188,21 +190,11 @@ fn held(archived: Archived) -> String {
     }
 }
 
-/// Creates a new file and writes it with `fill`. Prints the summary returned by `fill`, or removes the file on failure.
-fn write_new(path: &Path, fill: impl FnOnce(BufWriter<&File>) -> Result<String>) -> Result<()> {
-    let file = File::create_new(path).with_context(|| format!("cannot create {}", path.display()))?;
-    let synced = fill(BufWriter::new(&file)).and_then(|what| Ok(file.sync_all().map(|()| what)?));
-    match synced {
-        Ok(what) => {
-            line(format!("{what} written to {}", path.display()));
-            Ok(())
-        }
-        Err(error) => {
-            fs::remove_file(path)
-                .with_context(|| format!("cannot remove the partially written file {}", path.display()))?;
-            Err(error)
-        }
-    }
+/// Writes a new output file with `fill`, and prints the summary that `fill` returns.
+fn write_new(path: &Path, fill: impl FnOnce(&mut BufWriter<&File>) -> Result<String>) -> Result<()> {
+    let what = create_with(path, Access::Shared, fill)?;
+    line(format!("{what} written to {}", path.display()));
+    Ok(())
 }
 
 fn balance(session: &Session, account: &str) -> Result<()> {
@@ -224,6 +216,7 @@ fn send(session: &Session, order: schedule::PaymentSpec<'_>) -> Result<()> {
     if session.wants_json() {
         return json(&row);
     }
+    let to = session.names().of(&to);
     line(format!("sent {amount} to {to}: final in block {}, id {}", or_dash(row.height), row.id));
     Ok(())
 }

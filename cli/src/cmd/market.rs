@@ -20,11 +20,12 @@ use serde::de::DeserializeOwned;
 
 use crate::exit::UsageError;
 use crate::output::{json, line, or_dash, table};
-use crate::session::Session;
+use crate::session::{NODE_KEY, Session};
 use crate::units::utc;
+use crate::when::{HOUR_MS, MINUTE_MS, Span};
 
-/// Maximum lifetime of a listing or an order, in hours. Matches the ledger's limit of one year.
-const HOURS_MAX: u64 = 365 * 24;
+/// Maximum lifetime of a listing or an order. Matches the ledger's limit of one year.
+const LIFETIME_MS_MAX: u64 = 365 * 24 * HOUR_MS;
 /// Pages of a list that are fetched, at most.
 const PAGES_MAX: usize = 20;
 
@@ -67,7 +68,7 @@ pub(crate) enum Market {
         #[arg(long)]
         max_price: Uftns,
         /// The key that pays.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Distribute content's royalties to its owners and to the content it derives from.
@@ -77,7 +78,7 @@ pub(crate) enum Market {
         /// Content hash.
         content: Hash,
         /// The key that pays the fee.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Create a listing for your registered content or your node's work.
@@ -96,7 +97,7 @@ pub(crate) enum Market {
         /// Listing id.
         listing: Hash,
         /// The seller's key.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Mark a listing as safe or unsafe (reviewers only).
@@ -108,7 +109,7 @@ pub(crate) enum Market {
         /// Safety rating: reviewed, unsafe or unreviewed.
         safety: Safety,
         /// The reviewer's key.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Place an order for a listing and lock its price in escrow.
@@ -129,7 +130,7 @@ pub(crate) enum Market {
         /// Order id.
         order: EscrowId,
         /// The buyer's key.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Run or bid in sealed-bid auctions for tasks.
@@ -144,7 +145,7 @@ pub(crate) enum Market {
         /// Rating, from 1 to 5 stars.
         stars: u8,
         /// The buyer's key.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Rate content that you paid to use; you can rate it once.
@@ -157,7 +158,7 @@ pub(crate) enum Market {
         #[arg(value_parser = clap::value_parser!(u8).range(1..=5))]
         stars: u8,
         /// The key that paid for the content.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
 }
@@ -177,7 +178,7 @@ pub(crate) struct PublishArgs {
     #[arg(long, value_name = "HASH=PPM")]
     parent: Vec<String>,
     /// The key of the content's sole owner.
-    #[arg(long)]
+    #[arg(long, default_value = NODE_KEY)]
     key: String,
 }
 
@@ -202,11 +203,11 @@ pub(crate) struct OrderArgs {
     /// estimate.
     #[arg(long, requires = "task")]
     reserve: Option<Uftns>,
-    /// Hours until unpaid funds are refunded.
-    #[arg(long, default_value_t = 72, value_parser = clap::value_parser!(u64).range(1..=HOURS_MAX))]
-    hours: u64,
+    /// Time until unpaid funds are refunded.
+    #[arg(long, default_value = "72h", value_parser = Span::within(MINUTE_MS, LIFETIME_MS_MAX))]
+    duration: Span,
     /// The key that pays.
-    #[arg(long)]
+    #[arg(long, default_value = NODE_KEY)]
     key: String,
 }
 
@@ -247,10 +248,10 @@ impl Market {
     }
 }
 
-/// Returns the time `hours` after the last final block.
-fn hours_ahead(session: &Session, hours: u64) -> Result<TimeMs> {
+/// Returns the time `span` after the last final block.
+fn time_after(session: &Session, span: Span) -> Result<TimeMs> {
     let status = session.client()?.status()?;
-    Ok(status.final_time.plus_ms(hours.saturating_mul(3_600_000)))
+    Ok(status.final_time.plus_ms(span.ms))
 }
 
 /// Rows of every page of a list that begins where `?from=` says, and whether there may be more.
@@ -371,7 +372,7 @@ pub(super) fn capability(name: &str) -> Result<Capabilities> {
 
 fn order(session: &Session, args: &OrderArgs) -> Result<()> {
     let work = args.task.zip(args.module).map(|(task, module)| ordered(session, args, task, module)).transpose()?;
-    let release_deadline = hours_ahead(session, args.hours)?;
+    let release_deadline = time_after(session, args.duration)?;
     let op = PlaceOrder { listing: args.listing, max_price: args.max_price, work, release_deadline };
     session.done(&args.key, Operation::PlaceOrder(op), "ordered as")
 }

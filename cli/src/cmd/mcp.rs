@@ -21,10 +21,11 @@ pub(crate) struct Mcp {
 
 impl Mcp {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
-        let mut node = session.client()?;
-        if let Some(token) = &self.token {
-            node = node.with_token(token.trim());
-        }
+        // An assistant must never get the owner's rights, which the client would otherwise find by itself.
+        let node = match &self.token {
+            Some(token) => session.client()?.with_token(token.trim()),
+            None => session.client()?.without_token(),
+        };
         if std::io::stdin().is_terminal() {
             note("This is an MCP server on stdio, meant to be started by an AI assistant. Press Ctrl-D to exit.");
         }

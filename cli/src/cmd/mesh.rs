@@ -8,13 +8,14 @@ use clap::{Args, Subcommand, ValueEnum};
 use mesh30k_api::freezes::FreezeRow;
 use mesh30k_api::mesh::{AgentRow, HistoryAnswer, MeshTree, StatisticsRow};
 use mesh30k_client::operations::{self, FindRequest};
-use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, Region, Scope, SectorId, TimeMs, Uftns};
+use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, Region, Scope, SectorId, TimeMs, Uftns};
 use mesh30k_membership_core::registry::Extreme;
 use mesh30k_runtime::clock::wall_ms;
 use mesh30k_terminal::millis;
 
 use crate::output::{from_now, json, line, or_dash, table};
 use crate::session::Session;
+use crate::units::price;
 
 /// Inspect the mesh's topology, nodes and agents.
 #[derive(Subcommand)]
@@ -43,7 +44,7 @@ pub(crate) enum Mesh {
         cluster: Option<ClusterId>,
         /// Show only agents on this node.
         #[arg(long)]
-        node: Option<NodeId>,
+        node: Option<String>,
         /// Show only this agent.
         #[arg(long)]
         agent: Option<AgentId>,
@@ -64,7 +65,7 @@ pub(crate) enum Mesh {
         #[command(flatten)]
         wanted: AgentFilter,
         /// Maximum number of agents.
-        #[arg(short, default_value_t = 10)]
+        #[arg(short, long = "limit", value_name = "LIMIT", default_value_t = 10)]
         n: usize,
         /// Match only this state: active, degraded, offline, quarantined, frozen, or any.
         #[arg(long, default_value = "active")]
@@ -168,7 +169,7 @@ impl Mesh {
                     query.push_str(&format!("&sector={}", sector.0));
                 }
                 query.extend(cluster.map(|cluster| format!("&cluster={cluster}")));
-                query.extend(node.map(|node| format!("&node={node}")));
+                query.extend(node.map(|node| session.node(&node)).transpose()?.map(|node| format!("&node={node}")));
                 query.extend(agent.map(|agent| format!("&agent={agent}")));
                 if let Some(class) = class {
                     query.push_str(&format!("&class={class}"));
@@ -199,10 +200,10 @@ fn find(session: &Session, order: &FindRequest) -> Result<()> {
             row.score.to_string(),
             millis(row.z_us),
             (row.reliability_ppm / 1_000).to_string(),
-            Uftns(row.price_uftns).to_string(),
+            price(Uftns(row.price_uftns)),
             row.region.to_string(),
             match row.name.zip(row.capabilities.first()) {
-                Some((name, skill)) => format!("{skill} as {name}@{}", row.owner),
+                Some((name, skill)) => format!("{skill} as {}", session.agent_name(name, row.owner)),
                 None => row.capabilities.join(","),
             },
         ]

@@ -24,7 +24,7 @@ use self::introduction::{Introduce, Introduction};
 use crate::exit::{RefusedError, UsageError};
 use crate::files::{create, replace};
 use crate::output::{line, note};
-use crate::session::Session;
+use crate::session::{OPERATOR_KEY, Session};
 use crate::when::When;
 
 /// Create a public network and renew its network file.
@@ -51,7 +51,7 @@ pub(crate) enum Network {
         /// The network file.
         file: PathBuf,
         /// Operator key to sign with.
-        #[arg(long, default_value = "operator")]
+        #[arg(long, default_value = OPERATOR_KEY)]
         key: String,
         /// Do not verify the file's trusted checkpoint against your node's chain.
         #[arg(long)]
@@ -91,7 +91,7 @@ pub(crate) struct New {
     /// Number of operator signatures required for the network file, freezes and thaws.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(2..=15))]
     threshold: u8,
-    /// Set a ledger parameter; can be repeated.
+    /// Set a ledger parameter; can be repeated. For example, `faucet_amount_uftns=0` disables the faucet.
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parameter)]
     parameters: Vec<(Parameter, u64)>,
     /// Output file.
@@ -256,6 +256,10 @@ fn check(session: &Session, path: &Path, has: &[PathBuf], after: Option<&Path>, 
     if let Some(known) = after {
         file.check_successor_of(&NetworkFile::read(known)?)?;
     }
+    if !founding::has_relay(file.description()) {
+        note("Warning: the network has no relay, so two nodes behind NAT cannot exchange tasks.");
+        note("Add a bootstrap node with `mesh30k network introduce bootstrap` and `mesh30k network add`.");
+    }
     show::progress(session, &file, path)?;
     if !session.wants_json() {
         line("No single founder can freeze the network, pass a vote or stop the chain.");
@@ -278,6 +282,6 @@ fn parameter(text: &str) -> Result<(Parameter, u64)> {
     let (name, value) = pair(text)?;
     let parameter: Parameter = name.parse()?;
     let (min, max) = parameter.bounds();
-    let value = value.parse().ok().filter(|value| parameter.allows(*value));
+    let value = super::gov::parameter_value(parameter, &value).filter(|value| parameter.allows(*value));
     Ok((parameter, value.with_context(|| format!("{parameter} must be a whole number from {min} to {max}"))?))
 }

@@ -1,6 +1,8 @@
 //! `mesh30k node`: creates, runs and configures a node.
 
 mod backup;
+pub(crate) mod recover;
+mod resources;
 mod rotate;
 
 use std::path::{Path, PathBuf};
@@ -21,10 +23,11 @@ use mesh30k_runtime::{priority, telemetry};
 use serde::Serialize;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::cmd::recover::Recover;
+use self::recover::Recover;
 use crate::exit::UsageError;
+use crate::joined::{JoinedNode, NodePlace};
 use crate::node_dir::NodeDir;
-use crate::output::{json, line, lines};
+use crate::output::{json, line, lines, note, sentence};
 use crate::session::Session;
 
 /// Create, run and configure a node.
@@ -34,36 +37,40 @@ pub(crate) enum Node {
     #[command(after_help = "Example: mesh30k node init --network network.json --agents 10 --region KE")]
     Init(InitArgs),
     /// Run a node until Ctrl-C.
-    #[command(after_help = "Example: mesh30k node run --config ~/.local/share/mesh30k/mesh30k-local/node.toml")]
+    #[command(after_help = "Examples:\n  mesh30k node run\n  mesh30k node run --config /etc/mesh30k/node.toml")]
     Run {
-        /// Configuration file of the node.
-        #[arg(long, value_name = "FILE")]
-        config: PathBuf,
+        #[command(flatten)]
+        place: NodePlace,
         /// Override a configuration key, taking precedence over the file and the environment; can be repeated.
         #[arg(long = "set", value_name = "KEY=VALUE")]
         settings: Vec<String>,
     },
     /// Show a node's peer ID, account and public keys.
-    #[command(after_help = "Example: mesh30k node identity --config ~/.local/share/mesh30k/mesh30k-local/node.toml")]
+    #[command(after_help = "Example: mesh30k node identity")]
     Identity {
-        /// Configuration file of the node.
-        #[arg(long, value_name = "FILE")]
-        config: PathBuf,
+        #[command(flatten)]
+        place: NodePlace,
+    },
+    /// Show the machine's resources, the owner's limits, and what the node offers to other nodes.
+    ///
+    /// Asks the running node. With --dir or --config, reads this machine directly instead.
+    #[command(after_help = "Example: mesh30k node resources")]
+    Resources {
+        #[command(flatten)]
+        place: NodePlace,
     },
     /// Rotate a node's host and agent keys without a restart; its account key is unchanged.
-    #[command(after_help = "Example: mesh30k node rotate --config ~/.local/share/mesh30k/mesh30k-local/node.toml")]
+    #[command(after_help = "Example: mesh30k node rotate")]
     Rotate {
-        /// Configuration file of the node.
-        #[arg(long, value_name = "FILE")]
-        config: PathBuf,
+        #[command(flatten)]
+        place: NodePlace,
     },
     /// Back up a node's keys, configuration and agent state; the node can keep running.
-    #[command(after_help = "Example: mesh30k node backup --config node.toml --out node.backup")]
+    #[command(after_help = "Example: mesh30k node backup --out node.backup")]
     Backup {
-        /// Configuration file of the node.
-        #[arg(long, value_name = "FILE")]
-        config: PathBuf,
-        /// Output file, which must not exist yet.
+        #[command(flatten)]
+        place: NodePlace,
+        /// Output file, which must not exist yet, or - for stdout.
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
     },
@@ -72,9 +79,9 @@ pub(crate) enum Node {
     Restore {
         /// File written by `node backup`.
         backup: PathBuf,
-        /// Directory to restore into, which must be new or empty.
+        /// Directory to restore into, which must be new or empty [default: the network's usual directory]
         #[arg(long, value_name = "DIR")]
-        dir: PathBuf,
+        dir: Option<PathBuf>,
     },
     /// Recover a chain that has halted or lost its validator majority.
     #[command(subcommand)]
@@ -83,11 +90,10 @@ pub(crate) enum Node {
     #[command(after_help = "Example: mesh30k node config --explain")]
     Config {
         /// List every key with its meaning, range, unit and default.
-        #[arg(long)]
+        #[arg(long, conflicts_with_all = ["dir", "config"])]
         explain: bool,
-        /// Configuration file to merge with the environment.
-        #[arg(long, value_name = "FILE", conflicts_with = "explain")]
-        config: Option<PathBuf>,
+        #[command(flatten)]
+        place: NodePlace,
     },
 }
 
@@ -110,7 +116,7 @@ pub(crate) struct NodeArgs {
     /// Number of agents to host.
     #[arg(long)]
     agents: Option<u32>,
-    /// Country code of the machine's location (ISO 3166 alpha-2).
+    /// Country of this machine, for carbon figures (ISO 3166 alpha-2) [default: the country of its time zone]
     #[arg(long)]
     region: Option<String>,
     /// Address to listen on for peer-to-peer connections.
@@ -133,25 +139,25 @@ impl Node {
                 line(format!("run it: mesh30k node run --config {}", made.display()));
                 Ok(())
             }
-            Self::Run { config, settings } => {
-                // The node must keep running even if stdout is blocked or closed.
-                let out = Lines::to(std::io::stdout())?;
-                run(&layers(Some(&config), &settings)?.finish()?, Arc::new(move |text: &str| out.line(text)))
-            }
-            Self::Identity { config } => identity(session, &layers(Some(&config), &[])?.finish()?),
-            Self::Rotate { config } => {
-                let config = layers(Some(&config), &[])?.finish()?;
+            Self::Run { place, settings } => run_configured(&place.config_file()?, &settings),
+            Self::Identity { place } => identity(session, &layers(Some(&place.config_file()?), &[])?.finish()?),
+            Self::Rotate { place } => {
+                let config = layers(Some(&place.config_file()?), &[])?.finish()?;
                 rotate::rotate(session, &config, &keys_of(&config)?)
             }
-            Self::Backup { config, out } => backup::backup(session, &config, &out),
-            Self::Restore { backup, dir } => backup::restore(session, &backup, &dir),
+            Self::Backup { place, out } => backup::backup(session, &place.config_file()?, &out),
+            Self::Restore { backup, dir } => backup::restore(session, &backup, dir.as_deref()),
+            Self::Resources { place } => {
+                resources::show(session, place.is_given().then(|| place.config_file()).transpose()?.as_deref())
+            }
             Self::Recover(step) => step.run(session),
             Self::Config { explain: true, .. } => {
                 lines(explain().trim_end());
                 Ok(())
             }
-            Self::Config { config, .. } => {
-                let config = layers(config.as_deref(), &[])?.finish()?;
+            Self::Config { place, .. } => {
+                let file = if place.is_given() { Some(place.config_file()?) } else { place.config_file().ok() };
+                let config = layers(file.as_deref(), &[])?.finish()?;
                 if session.wants_json() {
                     return json(&config);
                 }
@@ -160,6 +166,20 @@ impl Node {
             }
         }
     }
+}
+
+/// Runs `mesh30k node run`, and makes the node the default of other commands.
+fn run_configured(file: &Path, settings: &[String]) -> Result<()> {
+    let config = layers(Some(file), settings)?.finish()?;
+    let joined = JoinedNode { folder: NodeDir::with_config(&config.node.data_dir, file)?, api: config.api.listen };
+    // A local testnet announces its nodes itself.
+    let is_new_default = !config.harness.enabled && joined.api.port() != 0 && joined.folder.holder().is_none();
+    if is_new_default && let Err(error) = joined.announce() {
+        note(format_args!("Other commands cannot discover this node ({}); pass --api to them.", sentence(&error)));
+    }
+    // The node must keep running even if stdout is blocked or closed.
+    let out = Lines::to(std::io::stdout())?;
+    run(&config, Arc::new(move |text: &str| out.line(text)))
 }
 
 /// A node's public identity. It can be read while the node runs.
@@ -204,7 +224,7 @@ impl InitArgs {
         let network = NetworkFile::read(&self.network)?;
         // Skip the validity period check, because founders create their nodes before the network starts.
         network.verify_signatures()?;
-        let folder = NodeDir::of(self.node.dir.as_deref(), &network)?;
+        let folder = NodeDir::of(self.node.dir.as_deref(), network.genesis().chain)?;
         let config = folder.config_file();
         if config.exists() {
             bail!("{} already exists; run the node with `mesh30k node run --config {0}`", config.display());
@@ -219,7 +239,7 @@ impl InitArgs {
 impl NodeArgs {
     /// Returns the settings to save: the directory's existing settings, overridden by the flags.
     pub(crate) fn settings(&self, folder: &NodeDir, network: &NetworkFile) -> Result<Layers> {
-        folder.with_free_ports(self.over(folder.settings(network)?)?)
+        folder.with_free_ports(self.over(folder.settings(network)?)?, network)
     }
 
     /// Applies the flags on top of `layers`.
@@ -290,12 +310,15 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
             () = shutdown_signal(&mut interrupt, &mut terminate) => None,
         };
         let Some(node) = started else { return Ok(()) };
-        shutdown_signal(&mut interrupt, &mut terminate).await;
+        let ended = tokio::select! {
+            () = shutdown_signal(&mut interrupt, &mut terminate) => Ok(()),
+            removed = node.removed() => Err(anyhow::Error::from(removed)),
+        };
         tokio::select! {
             () = node.shutdown() => {}
             () = shutdown_signal(&mut interrupt, &mut terminate) => {}
         }
-        Ok(())
+        ended
     });
     flush_log();
     ended

@@ -1,7 +1,5 @@
 //! `mesh30k ledger prove|verify`: receipts and state proofs that can be verified offline, without trusting a node.
 
-use std::fs::File;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use mesh30k_ledger::authority::Authority;
@@ -20,9 +18,9 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::exit::UsageError;
-use crate::files::read_text;
+use crate::files::{create, read_text};
 use crate::output::{json, line};
-use crate::session::Session;
+use crate::session::{NODE_KEY, Session};
 
 /// Maximum file size: four times the largest possible receipt.
 const FILE_BYTES_MAX: u64 = 32 << 20;
@@ -30,13 +28,13 @@ const FILE_BYTES_MAX: u64 = 32 << 20;
 /// Arguments of `mesh30k ledger prove`.
 #[derive(Args)]
 pub(crate) struct ProveArgs {
-    /// An account (ftns1...) or a key name.
-    #[arg(required_unless_present = "key")]
-    account: Option<String>,
+    /// An address (ftns1...), node:N, a key name or a member name.
+    #[arg(default_value = NODE_KEY)]
+    account: String,
     /// Prove the value of a raw state key instead of an account's balance. Give the state key in hexadecimal, as
     /// written by `ledger export`.
     #[arg(long, value_name = "HEX", conflicts_with = "account")]
-    key: Option<String>,
+    state_key: Option<String>,
     /// Output file, which must not exist yet.
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
@@ -80,27 +78,27 @@ struct ProvenKey {
 
 impl ProveArgs {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
-        let (path, key) = match (&self.account, &self.key) {
+        let (path, key) = match (&self.account, &self.state_key) {
             (_, Some(hex)) => {
-                let key = hex::decode(hex).map_err(|error| UsageError(format!("--key is not hexadecimal: {error}")))?;
+                let key =
+                    hex::decode(hex).map_err(|error| UsageError(format!("--state-key is not hexadecimal: {error}")))?;
                 if key.is_empty() || key.len() > MAX_KEY_BYTES {
                     let found = key.len();
-                    return Err(
-                        UsageError(format!("--key has {found} bytes, but must have 1 to {MAX_KEY_BYTES}")).into()
-                    );
+                    return Err(UsageError(format!(
+                        "--state-key has {found} bytes, but must have 1 to {MAX_KEY_BYTES}"
+                    ))
+                    .into());
                 }
                 (format!("/v1/proofs/keys/{}", hex::encode(&key)), key)
             }
             (account, None) => {
-                let account = session.account(account.as_deref().unwrap_or_default())?;
+                let account = session.account(account)?;
                 (format!("/v1/proofs/accounts/{account}"), query::account_key(&account))
             }
         };
         let receipt: StateReceipt = session.client()?.get(&path)?;
         ensure!(receipt.key == key, "the node returned a proof for a different key than requested");
-        let mut file = File::create_new(&self.out).with_context(|| format!("cannot create {}", self.out.display()))?;
-        let text = serde_json::to_vec_pretty(&receipt)?;
-        file.write_all(&text).with_context(|| format!("writing {}", self.out.display()))?;
+        create(&self.out, &serde_json::to_string_pretty(&receipt)?)?;
         if session.wants_json() {
             return json(&receipt);
         }

@@ -10,7 +10,7 @@ use mesh30k_ledger::types::{EscrowId, Hash, Uftns};
 
 use super::market::capability;
 use crate::output::{json, line, or_dash, table};
-use crate::session::{FINAL_TIMEOUT, Session};
+use crate::session::{FINAL_TIMEOUT, NODE_KEY, Session};
 
 /// Lend, sell or reserve compute quota.
 #[derive(Subcommand)]
@@ -18,7 +18,8 @@ pub(crate) enum Quota {
     /// Show an account's quota.
     #[command(after_help = "Example: mesh30k quota show alice")]
     Show {
-        /// An account (ftns1...) or the name of a key.
+        /// An address (ftns1...), node:N, a key name or a member name.
+        #[arg(default_value = NODE_KEY)]
         account: String,
     },
     /// List quota offers and loans.
@@ -42,7 +43,7 @@ pub(crate) enum Quota {
         #[arg(long)]
         periods: Option<u32>,
         /// The owner's key.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Buy or borrow offered quota.
@@ -52,7 +53,7 @@ pub(crate) enum Quota {
         /// Offer id.
         offer: Hash,
         /// The key that pays.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Cancel your offer.
@@ -62,7 +63,7 @@ pub(crate) enum Quota {
         /// Offer id.
         offer: Hash,
         /// The owner's key.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Reserve quota for your task; 0 releases the reservation.
@@ -74,7 +75,7 @@ pub(crate) enum Quota {
         /// Total units to reserve; replaces the task's previous reservation.
         units: u64,
         /// The key that opened the escrow.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Draw quota from less urgent tasks for a disaster-response task during an emergency.
@@ -86,7 +87,7 @@ pub(crate) enum Quota {
         /// Maximum number of units to draw.
         units: u64,
         /// The key that opened the escrow.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
 }

@@ -1,212 +1,112 @@
-//! `mesh30k node recover`: restarts a chain that has halted or lost its validator majority.
+//! `mesh30k recover`: makes this member the only validator of a private mesh that has lost its majority.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use anyhow::{Context as _, Result, bail};
-use clap::{Args, Subcommand};
-use mesh30k_chain::recovery::{self, NewSeats, Restart, SignedRestart, SignedStatement};
+use anyhow::{Context as _, Result, ensure};
+use clap::Args;
+use mesh30k_chain::member_recovery::{self, AskError, RecoveryPlan};
 use mesh30k_config::Config;
-use mesh30k_ledger::keys::PublicKey;
-use mesh30k_ledger::types::{NodeId, TimeMs};
-use mesh30k_runtime::clock::wall_ms;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use mesh30k_ledger::types::MemberName;
+use mesh30k_node::Node;
 
 use crate::cmd::node::layers;
-use crate::exit::UsageError;
-use crate::files::read_json;
-use crate::output::{json, line};
+use crate::cmd::say::is_confirmed;
+use crate::exit::{RefusedError, UsageError};
+use crate::joined::NodePlace;
+use crate::node_dir::NodeDir;
+use crate::output::{json, line, note};
 use crate::session::Session;
 
-const HOUR_MS: u64 = 3_600_000;
-/// Maximum file size. It is large because a recovery command embeds its supporting certificates.
-const FILE_BYTES_MAX: u64 = 64 << 20;
-
-/// Recover a chain that has halted or lost its validator majority. Stop the nodes, then run the subcommands `state`,
-/// `order`, `sign` and `apply`, in that order.
-#[derive(Subcommand)]
-pub(crate) enum Recover {
-    /// Step 1, on each surviving validator: write a signed statement of the validator's last blocks.
-    ///
-    /// After this step, the validator never votes again in the chain's current round. Recovery starts a new round.
-    #[command(after_help = "Example: mesh30k node recover state --config node.toml --out node-1.json")]
-    State {
-        #[command(flatten)]
-        node: NodeArgs,
-        /// Output file.
-        #[arg(long, value_name = "FILE")]
-        out: PathBuf,
-    },
-    /// Step 2: build the recovery command from the validators' statements.
-    #[command(
-        after_help = "Example: mesh30k node recover order --config node.toml --statement node-1.json --statement node-2.json \
-                      --out order.json"
-    )]
-    Order(OrderArgs),
-    /// Step 3: sign the recovery command; repeat for each required operator.
-    #[command(after_help = "Example: mesh30k node recover sign order.json --key alice")]
-    Sign {
-        /// File with the recovery command.
-        file: PathBuf,
-        /// Operator key to sign with.
-        #[arg(long, default_value = "operator")]
-        key: String,
-    },
-    /// Step 4, on every node: verify and apply the signed command, then start the node.
-    #[command(after_help = "Example: mesh30k node recover apply order.json --config node.toml")]
-    Apply {
-        /// File with the signed recovery command.
-        file: PathBuf,
-        #[command(flatten)]
-        node: NodeArgs,
-    },
-}
-
-/// Selects a stopped node by its configuration.
+/// Arguments of `mesh30k recover`.
 #[derive(Args)]
-pub(crate) struct NodeArgs {
-    /// Configuration file of the node, which must be stopped.
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
-    /// Override a configuration key, taking precedence over the file and the environment; can be repeated.
-    #[arg(long = "set", value_name = "KEY=VALUE")]
-    settings: Vec<String>,
-}
-
-/// Arguments of `mesh30k node recover order`.
-#[derive(Args)]
-pub(crate) struct OrderArgs {
+#[command(after_help = "Example: mesh30k recover")]
+pub(crate) struct Recover {
     #[command(flatten)]
-    node: NodeArgs,
-    /// Statement written by `recover state`; repeat for each validator.
-    #[arg(long = "statement", value_name = "FILE", required = true)]
-    statements: Vec<PathBuf>,
-    /// Node ID of an old validator to keep; can be repeated [default: all validators with a statement]
-    #[arg(long, value_name = "NODE")]
-    keep: Vec<u64>,
-    /// Add a validator, given its node ID and validator key.
-    #[arg(long, value_name = "NODE=KEY")]
-    add: Vec<String>,
-    /// Hours until the command expires (1 to 168).
-    #[arg(long, default_value_t = 24, value_parser = clap::value_parser!(u64).range(1..=168))]
-    hours: u64,
-    /// Output file.
-    #[arg(long, value_name = "FILE")]
-    out: PathBuf,
+    place: NodePlace,
+    /// Do not ask for confirmation.
+    #[arg(long, short)]
+    yes: bool,
 }
 
 impl Recover {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
-        match self {
-            Self::State { node, out } => {
-                let statement = recovery::state(&node.read()?)?;
-                write(&out, &statement)?;
-                let said = &statement.statement;
-                line(format!(
-                    "node {} is at final block {}, with {} blocks ordered after it; it will not vote in round \
-                     {} again",
-                    said.node,
-                    said.last_final.height,
-                    said.tail.len(),
-                    said.round
-                ));
-                line(format!("written to {}; next: mesh30k node recover order", out.display()));
-                Ok(())
-            }
-            Self::Order(args) => args.run(session),
-            Self::Sign { file, key } => sign(session, &file, &key),
-            Self::Apply { file, node } => {
-                let signed: SignedRestart = read(&file)?;
-                let tip = recovery::apply(&node.read()?, &signed)?;
-                line(format!(
-                    "this node will resume after block {} in epoch {}, round {}; start it: mesh30k node run \
-                     --config {}",
-                    tip.height,
-                    signed.command.epoch,
-                    signed.command.round,
-                    node.config.display()
-                ));
-                Ok(())
-            }
+        let (folder, config) = (self.place.folder()?, layers(Some(&self.place.config_file()?), &[])?.finish()?);
+        ensure!(
+            config.genesis()?.kind().is_private(),
+            UsageError(
+                "this node belongs to a public network, which its operators recover with `mesh30k node recover`".into()
+            )
+        );
+        let was_running = folder.holder().is_some();
+        let plan = if was_running {
+            self.recover(&folder, &|| folder.holder().is_some())?
+        } else {
+            with_node(config, |is_running| self.recover(&folder, is_running))?
+        };
+        if session.wants_json() {
+            json(&plan)?;
+        } else {
+            line(format!("recovered: {} is the only validator; removed {}", plan.survivor, list(&plan.removed)));
         }
-    }
-}
-
-impl NodeArgs {
-    pub(crate) fn read(&self) -> Result<Config> {
-        Ok(layers(Some(&self.config), &self.settings)?.finish()?)
-    }
-}
-
-impl OrderArgs {
-    fn run(self, session: &Session) -> Result<()> {
-        let statements = self.statements.iter().map(|path| read(path)).collect::<Result<Vec<SignedStatement>>>()?;
-        let add = self.add.iter().map(|text| seat(text)).collect::<Result<_>>()?;
-        let seats = NewSeats { keep: self.keep.iter().copied().map(NodeId).collect(), add };
-        let until = TimeMs(wall_ms().saturating_add(self.hours.saturating_mul(HOUR_MS)));
-        let order = recovery::order(&self.node.read()?, statements, &seats, until)?;
-        if order.validators.len() < 4 {
-            line(format!(
-                "note: {} validators tolerate no Byzantine fault and {} crash; add validators with --add, or \
-                 later through governance",
-                order.validators.len(),
-                if order.validators.len() < 3 { "no" } else { "at most one" }
-            ));
+        if !was_running {
+            note(format_args!("Start the node with `{}`.", folder.start_command()));
         }
-        let unsigned = SignedRestart { command: order, signatures: Vec::new() };
-        write(&self.out, &unsigned)?;
-        describe(session, &unsigned)?;
-        line(format!("written to {}; next: mesh30k node recover sign {0}", self.out.display()));
+        if plan.followers.len() < 2 {
+            note("Add machines with `mesh30k invite`. With three members, the mesh survives the loss of any one.");
+        }
         Ok(())
     }
-}
 
-/// Parses `NODE=KEY`, such as `7=<64 hex digits>`.
-fn seat(text: &str) -> Result<(NodeId, PublicKey)> {
-    let parts = text.split_once('=').and_then(|(node, key)| Some((node.parse().ok()?, key.parse().ok()?)));
-    let (node, key) = parts.ok_or_else(|| UsageError(format!("--add takes NODE=KEY, not `{text}`")))?;
-    Ok((NodeId(node), key))
-}
-
-fn sign(session: &Session, file: &Path, key: &str) -> Result<()> {
-    let mut signed: SignedRestart = read(file)?;
-    describe(session, &signed)?;
-    let secret = session.unlock(key)?;
-    if signed.signatures.iter().any(|one| one.key == secret.public()) {
-        bail!("{} is already signed by {key}", file.display());
+    fn recover(&self, folder: &NodeDir, is_running: &dyn Fn() -> bool) -> Result<RecoveryPlan> {
+        let ask = |confirmed| match member_recovery::ask(folder.path(), confirmed, is_running) {
+            Err(AskError::Refused(reason)) => Err(anyhow::Error::from(RefusedError(reason))),
+            answer => answer.map_err(anyhow::Error::from),
+        };
+        note("Checking that the mesh has stopped, and which members are reachable...");
+        let plan = ask(None)?;
+        describe(&plan);
+        ensure!(
+            self.yes || is_confirmed("Recover the mesh?")?,
+            "nothing was changed; to recover without a question, pass --yes"
+        );
+        ask(Some(plan))
     }
-    signed.signatures.push(signed.command.sign(&secret));
-    write(file, &signed)?;
-    line(format!(
-        "{} signatures; once there are enough, run on every node: mesh30k node recover apply {}",
-        signed.signatures.len(),
-        file.display()
-    ));
-    Ok(())
 }
 
-fn describe(session: &Session, signed: &SignedRestart) -> Result<()> {
-    let order: &Restart = &signed.command;
-    if session.wants_json() {
-        return json(signed);
+/// Runs a stopped node in this process until `work` returns. `work` receives a check of whether the node still runs.
+fn with_node<T>(config: Config, work: impl FnOnce(&dyn Fn() -> bool) -> Result<T>) -> Result<T> {
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("starting the runtime")?;
+    let (finish, finished) = tokio::sync::oneshot::channel::<()>();
+    let node = runtime.spawn(async move {
+        let mut finished = finished;
+        // The start completes only once the node is registered, which may need a working chain.
+        let node = tokio::select! {
+            started = Node::start(&config, None, Arc::new(|_: &str| {})) => started?,
+            _ = &mut finished => return anyhow::Ok(()),
+        };
+        finished.await.ok();
+        node.shutdown().await;
+        anyhow::Ok(())
+    });
+    let outcome = work(&|| !node.is_finished());
+    drop(finish);
+    runtime.block_on(node).context("the node crashed")?.context("cannot start the node")?;
+    outcome
+}
+
+fn describe(plan: &RecoveryPlan) {
+    let RecoveryPlan { height, survivor, becomes_operator, removed, followers } = plan;
+    note(format_args!("The mesh has stopped at block {height}, and too few validators are reachable. Recovery will:"));
+    let operator = if *becomes_operator { ", and an operator" } else { "" };
+    note(format_args!("- make {survivor} the only validator{operator}"));
+    note(format_args!("- remove these members, which then need a new invitation: {}", list(removed)));
+    if !followers.is_empty() {
+        note(format_args!("- keep these members, which follow automatically: {}", list(followers)));
     }
-    let seats: Vec<String> = order.validators.0.iter().map(|seat| seat.node.to_string()).collect();
-    line(format!(
-        "chain {} resumes after final block {} ({})",
-        order.context.chain, order.base.height, order.base.block
-    ));
-    line(format!("in epoch {}, round {}, with validators {}", order.epoch, order.round, seats.join(", ")));
-    let said: Vec<String> = order.statements.iter().map(|one| one.statement.node.to_string()).collect();
-    line(format!("based on statements from validators {}; expires {}", said.join(", "), order.valid_until));
-    Ok(())
+    note(format_args!("- keep every block that {survivor} has; blocks that only other machines have are lost"));
+    note("This cannot be undone. If a missing validator is only switched off, start it instead.");
 }
 
-fn read<T: DeserializeOwned>(path: &Path) -> Result<T> {
-    read_json(path, FILE_BYTES_MAX, "a file written by `mesh30k node recover`")
-}
-
-fn write(path: &Path, value: &impl Serialize) -> Result<()> {
-    let bytes = serde_json::to_vec_pretty(value)?;
-    fs::write(path, bytes).with_context(|| format!("writing {}", path.display()))
+fn list(names: &[MemberName]) -> String {
+    names.iter().map(MemberName::as_str).collect::<Vec<_>>().join(", ")
 }

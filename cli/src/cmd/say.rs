@@ -60,7 +60,7 @@ impl Say {
         if let crate::Command::Freeze(freeze) = &command {
             note(format_args!("The freeze lasts {} unless it is thawed earlier.", freeze.span()));
         }
-        ensure!(!meaning.writes || self.yes || is_confirmed()?, "nothing was run; answer y, or add --yes");
+        ensure!(!meaning.writes || self.yes || is_confirmed("Run it?")?, "nothing was run; answer y, or add --yes");
         crate::run(command, session.clone())
     }
 }
@@ -76,8 +76,9 @@ pub(crate) fn parse(meaning: &Translation) -> Result<Cli, UsageError> {
     )
 }
 
-fn is_confirmed() -> Result<bool> {
-    let _ = write!(std::io::stderr(), "Run it? [y/N] ");
+/// Asks a yes-or-no question on stderr. Any answer but yes, and the end of the input, mean no.
+pub(super) fn is_confirmed(question: &str) -> Result<bool> {
+    let _ = write!(std::io::stderr(), "{question} [y/N] ");
     let mut answer = String::new();
     if std::io::stdin().read_line(&mut answer).context("reading the answer")? == 0 {
         note("");

@@ -8,7 +8,7 @@ use mesh30k_ledger::operation::{Bond, Operation, Unbond};
 use mesh30k_ledger::types::{AccountId, TimeMs, Uftns};
 
 use crate::output::{json, line, or_dash, table};
-use crate::session::{FINAL_TIMEOUT, Session};
+use crate::session::{FINAL_TIMEOUT, NODE_KEY, Session};
 use crate::units::utc;
 use crate::when::Span;
 use anyhow::Result;
@@ -23,7 +23,8 @@ pub(crate) enum Stake {
     /// Show the bonded and unbonding stake of an account or a node.
     #[command(after_help = "Examples:\n  mesh30k stake show alice\n  mesh30k stake show node:2")]
     Show {
-        /// An account (ftns1...), a key name, or node:N.
+        /// An address (ftns1...), node:N, a key name or a member name.
+        #[arg(value_name = "ACCOUNT", default_value = NODE_KEY)]
         owner: String,
     },
     /// List all accounts that have stake.
@@ -55,7 +56,7 @@ pub(crate) struct StakeArgs {
     #[arg(long)]
     role: StakeRole,
     /// Key of the account that owns the funds; a node's key is in its data directory.
-    #[arg(long)]
+    #[arg(long, default_value = NODE_KEY)]
     key: String,
 }
 
@@ -112,8 +113,7 @@ fn ahead(until: TimeMs, now: TimeMs) -> String {
 }
 
 fn show(session: &Session, owner: &str) -> Result<()> {
-    let owner = if owner.starts_with("node:") { owner.to_owned() } else { session.account(owner)?.to_string() };
-    let answer = fetch(session, &owner)?;
+    let answer = fetch(session, &session.account(owner)?.to_string())?;
     if session.wants_json() {
         return json(&answer);
     }

@@ -39,7 +39,7 @@ use crate::session::Session;
 const RUN_HELP: &str = "Examples:
   echo 'select 6*7;' | mesh30k task run sqlite.wasm
   mesh30k task run python.wasm --mount scripts:/s --input flights.csv --split csv -- /s/delays.py > delays.txt
-  mesh30k task run convert.wasm --each photos/ --output small/ --detach -- {} /out/{name}.png
+  mesh30k task run convert.wasm --each photos/ --out small/ --detach -- {} /out/{name}.png
   mesh30k task run shout --text \"hello\"
 
 The exit code is the program's, or 125 if the mesh or this command failed.";
@@ -64,7 +64,7 @@ pub(crate) enum Task {
     Logs(TaskId),
     /// Print the output of a task's finished parts, without waiting for the others.
     #[command(after_help = "Examples:\n  mesh30k task result 5f0c9a1e > answer.txt\n  \
-                            mesh30k task result 5f0c9a1e --part 3 --output files")]
+                            mesh30k task result 5f0c9a1e --part 3 --out files")]
     Result {
         #[command(flatten)]
         fetch: Fetch,
@@ -102,7 +102,7 @@ pub(crate) struct Fetch {
     #[command(flatten)]
     task: TaskId,
     /// Save the files that the program wrote to /out in this directory [default: the one given to `task run`]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long = "out", value_name = "DIR", value_parser = crate::files::directory)]
     output: Option<PathBuf>,
 }
 
@@ -155,7 +155,7 @@ impl TaskId {
 impl Fetch {
     fn delivery(&self, session: &Session) -> Result<Delivery> {
         let (client, task) = self.task.find(session)?;
-        Delivery::new(client, task, self.output.as_deref(), session.wants_json())
+        Delivery::new(client, task, self.output.as_deref(), session)
     }
 
     fn result(&self, session: &Session, part: Option<u32>) -> Result<u8> {
@@ -175,7 +175,7 @@ impl Retry {
         if self.detach {
             return report::detached(session, &task, Extra::new());
         }
-        Delivery::new(client, task, self.fetch.output.as_deref(), session.wants_json())?.follow()?.finish(Extra::new())
+        Delivery::new(client, task, self.fetch.output.as_deref(), session)?.follow()?.finish(Extra::new())
     }
 }
 

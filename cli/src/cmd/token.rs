@@ -10,7 +10,7 @@ use mesh30k_types::agent_name::AgentName;
 use crate::output::{json, line, note, table};
 use crate::session::Session;
 
-/// Manage API tokens that can spend from the node's account.
+/// Manage API tokens: spending tokens and the owner token.
 #[derive(Subcommand)]
 pub(crate) enum Token {
     /// Create a spending token and print it; it cannot be shown again.
@@ -18,8 +18,8 @@ pub(crate) enum Token {
     New {
         /// Name of the token.
         name: AgentName,
-        /// Total spending limit.
-        #[arg(long, value_name = "FTNS")]
+        /// Total spending limit; 0 is enough for the free agents of a private mesh.
+        #[arg(long, value_name = "FTNS", default_value = "0")]
         spend: Uftns,
     },
     /// List tokens and how much each has spent.
@@ -28,6 +28,9 @@ pub(crate) enum Token {
     /// Revoke a token.
     #[command(after_help = "Example: mesh30k token revoke editor")]
     Revoke { name: AgentName },
+    /// Print the owner token, which gives full access to the node's API.
+    #[command(after_help = "Example: mesh30k token owner")]
+    Owner,
 }
 
 impl Token {
@@ -39,9 +42,12 @@ impl Token {
                 if session.wants_json() {
                     return json(&answer);
                 }
-                note(format_args!(
-                    "This token can spend up to {spend} from this node's account. It is shown only once."
-                ));
+                let purpose = if spend.is_zero() && !session.members().is_empty() {
+                    "use the mesh's free agents".to_owned()
+                } else {
+                    format!("spend up to {spend} from this node's account")
+                };
+                note(format_args!("This token can {purpose}. It is shown only once."));
                 line(answer.token);
             }
             Self::List => {
@@ -61,6 +67,8 @@ impl Token {
                 }
                 line(format!("{name} is revoked"));
             }
+            Self::Owner if session.wants_json() => return json(&TokenAnswer { token: owner.token()? }),
+            Self::Owner => line(owner.token()?),
         }
         Ok(())
     }

@@ -1,19 +1,28 @@
 //! `mesh30k why`: asks the node to explain a problem, and prints the causes and supporting facts.
 
 use anyhow::Result;
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use mesh30k_api::why::{Explanation, Reason};
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::types::{ProposalId, TxId};
 use mesh30k_terminal::{Line, Tone};
 
-use crate::output::json;
+use crate::output::{json, note};
 use crate::screen;
 use crate::session::{NODE_KEY, Session};
 
 /// Explain why a node, payment or vote is stuck or late.
+#[derive(Args)]
+#[command(
+    after_help = "Example: mesh30k why\n\nWithout a question, explains why the node is not ready, or else why it gets no work."
+)]
+pub(crate) struct Why {
+    #[command(subcommand)]
+    question: Option<Question>,
+}
+
 #[derive(Subcommand)]
-pub(crate) enum Why {
+enum Question {
     /// Explain why this node is not ready.
     #[command(after_help = "Example: mesh30k why not-ready")]
     NotReady,
@@ -35,13 +44,13 @@ pub(crate) enum Why {
         event: Option<EventId>,
     },
     /// Explain whether a vote counted, and what the proposal needs to pass.
-    #[command(after_help = "Example: mesh30k why vote 1 --key alice")]
+    #[command(after_help = "Example: mesh30k why vote 1 --account alice")]
     Vote {
         /// Proposal ID.
         proposal: ProposalId,
-        /// The voter: an account or a key name (the key is not unlocked).
-        #[arg(long, visible_alias = "account", default_value = NODE_KEY)]
-        key: String,
+        /// The voter: an address, node:N, a key name or a member name.
+        #[arg(long, default_value = NODE_KEY)]
+        account: String,
     },
     /// Explain what happened to a transaction, and whether to resend it.
     #[command(
@@ -57,6 +66,20 @@ pub(crate) enum Why {
 
 impl Why {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
+        if let Some(question) = self.question {
+            return question.run(session);
+        }
+        let is_ready = session.client()?.status()?.not_ready.is_empty();
+        note(if is_ready { "The node is ready. Do its agents get tasks?" } else { "Why is the node not ready?" });
+        let question = if is_ready { Question::NoWork { agent: None } } else { Question::NotReady };
+        question.run(session)?;
+        note("For other questions, see `mesh30k why --help`.");
+        Ok(())
+    }
+}
+
+impl Question {
+    fn run(self, session: &Session) -> Result<()> {
         let question = match self {
             Self::NotReady => "not-ready".to_owned(),
             Self::NoWork { agent: None } => "no-work".to_owned(),
@@ -66,7 +89,9 @@ impl Why {
             Self::Unpaid => "unpaid".to_owned(),
             Self::Late { event: None } => "late".to_owned(),
             Self::Late { event: Some(event) } => format!("late?event={event}"),
-            Self::Vote { proposal, key } => format!("vote?proposal={proposal}&account={}", session.account(&key)?),
+            Self::Vote { proposal, account } => {
+                format!("vote?proposal={proposal}&account={}", session.account(&account)?)
+            }
             Self::Transaction { id } => format!("transaction/{id}"),
         };
         let why: Explanation = session.client()?.get(&format!("/v1/why/{question}"))?;

@@ -3,8 +3,10 @@
 use std::io::ErrorKind;
 
 use mesh30k_api::alerts::{AlertKind, Severity};
+use mesh30k_api::freezes::FreezeRow;
 use mesh30k_api::status::{NatKind, ProtocolRow, Reachability, Status};
 use mesh30k_config::{NetworkFile, NetworkFileError};
+use mesh30k_keys::identity::IdentityError;
 use mesh30k_ledger::features::upgrades::Outdated;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_membership::probe::{Probe, ProbeFailure};
@@ -21,25 +23,55 @@ const CLOCK_WARN_MS: u64 = 2_000;
 const CLOCK_FAIL_MS: u64 = 10_000;
 /// Maximum age of the last block: twelve block intervals of an idle chain.
 const BLOCK_AGE_MAX_MS: u64 = 60_000;
+/// The first words of [`mesh30k_api::members::ledger_outage`].
+const PAUSED: &str = "the mesh is paused";
 const UPDATE: &str = "run `mesh30k update`";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Runs all checks except the network file check. Causes are listed before their consequences.
 pub(crate) fn diagnose(facts: &Facts) -> Vec<Finding> {
     let status = if let Process::Running(status) = &facts.process { Some(&**status) } else { None };
-    let ahead_ms = clock_ahead_ms(&facts.bootstrap);
+    let ahead_ms = facts.bootstrap.as_deref().and_then(clock_ahead_ms);
     let mut findings = vec![keys(&facts.keys), disk(&facts.disk, status), ports(&facts.ports)];
-    findings.extend(bootstrap(facts, status.is_some_and(|status| status.peers > 0)));
-    findings.extend([clock(ahead_ms), process(&facts.process)]);
-    if let Some(status) = status {
-        let steps = steps(status, ahead_ms.unwrap_or(0));
-        // A node without peers cannot complete the later steps, so report only the first.
-        findings.extend(steps.into_iter().take(if status.peers == 0 { 1 } else { usize::MAX }));
-        findings.extend(status.nat.map(nat));
-        findings.push(reachability(status.reachability));
-        findings.extend(status.warnings.iter().map(|warning| State::Warn.of("mesh", warning)));
+    if let Some(probes) = &facts.bootstrap {
+        findings.extend(bootstrap(probes, facts.proxy_variable, status.is_some_and(is_connected)));
+        findings.push(clock(ahead_ms));
     }
+    findings.push(process(&facts.process, &facts.start_command));
+    findings.extend(status.into_iter().flat_map(|status| running(status, ahead_ms.unwrap_or(0))));
     findings
+}
+
+/// Runs the checks that need only the status of a running node.
+pub(crate) fn running(status: &Status, ahead_ms: i64) -> Vec<Finding> {
+    // A node without peers cannot complete the later steps, so report only the first.
+    let reached = match (is_connected(status), pause(status)) {
+        (false, _) => 1,
+        // The service check would only repeat the pause.
+        (true, Some(_)) => 2,
+        (true, None) => usize::MAX,
+    };
+    let mut findings: Vec<_> = steps(status, ahead_ms).into_iter().take(reached).collect();
+    findings.extend(status.nat.map(nat));
+    findings.extend((status.peers > 0).then(|| reachability(status.reachability)));
+    findings.extend(status.warnings.iter().map(|warning| State::Warn.of("mesh", warning)));
+    findings.extend(status.freezes.iter().filter(|_| status.kind.is_private()).map(freeze));
+    findings
+}
+
+/// Returns the reason and the advice if a private mesh is paused because too few validators are online.
+pub(crate) fn pause(status: &Status) -> Option<&String> {
+    status.not_ready.iter().find(|reason| reason.starts_with(PAUSED))
+}
+
+fn freeze(FreezeRow { scope, reason, until, .. }: &FreezeRow) -> Finding {
+    let advice = format!("an operator can end the freeze with `mesh30k thaw --scope {scope} --reason TEXT`");
+    State::Warn.of("freeze", format!("scope {scope} is frozen until {until} ({reason}); {advice}"))
+}
+
+/// Returns whether the node has the peers that it needs. The only validator of a mesh needs none.
+fn is_connected(status: &Status) -> bool {
+    status.peers > 0 || (status.not_ready.is_empty() && status.leader.is_some() && status.leader == status.node)
 }
 
 /// Returns one finding per startup step of a running node, in order. `ahead_ms` is the local clock minus the network's
@@ -52,6 +84,7 @@ pub(crate) fn steps(status: &Status, ahead_ms: i64) -> [Finding; 4] {
 /// warning.
 pub(crate) fn network(file: &NetworkFile, is_known: bool, now: TimeMs) -> Finding {
     match file.verify(now) {
+        Ok(()) if file.genesis().kind().is_private() => State::Ok.of("network", "private mesh"),
         Ok(()) => {
             let (signers, operators) = (file.signers().len(), file.genesis().operators.keys.len());
             let edition = file.description().edition;
@@ -67,8 +100,7 @@ pub(crate) fn network(file: &NetworkFile, is_known: bool, now: TimeMs) -> Findin
 pub(crate) fn keys(keys: &Keys) -> Finding {
     match (&keys.account, &keys.exposed) {
         (Err(reason), _) => State::Fail.of("keys", reason),
-        (Ok(_), Some(dir)) => State::Fail
-            .of("keys", format!("key files are accessible to other users; run `chmod -R go= {}`", dir.display())),
+        (Ok(_), Some(dir)) => State::Fail.of("keys", IdentityError::Exposed { dir: dir.clone() }.to_string()),
         (Ok(account), None) => State::Ok.of("keys", format!("account {account}")),
     }
 }
@@ -99,9 +131,8 @@ pub(crate) fn ports(ports: &[Port]) -> Finding {
 
 /// Checks that the bootstrap nodes are reachable. A failure is only a warning if another bootstrap node responds or the
 /// local node has peers.
-fn bootstrap(facts: &Facts, has_peers: bool) -> Vec<Finding> {
-    let (all, answering) =
-        (facts.bootstrap.len(), facts.bootstrap.iter().filter(|one| one.clock_ahead_ms.is_ok()).count());
+fn bootstrap(probes: &[Probe], proxy_variable: Option<&str>, has_peers: bool) -> Vec<Finding> {
+    let (all, answering) = (probes.len(), probes.iter().filter(|one| one.clock_ahead_ms.is_ok()).count());
     let state = if answering > 0 || has_peers { State::Warn } else { State::Fail };
     let mut findings = Vec::new();
     if all == 0 {
@@ -109,12 +140,12 @@ fn bootstrap(facts: &Facts, has_peers: bool) -> Vec<Finding> {
     } else if answering > 0 {
         findings.push(State::Ok.of("bootstrap", format!("{answering} of {all} answered")));
     }
-    for probe in &facts.bootstrap {
+    for probe in probes {
         let Err(miss) = probe.clock_ahead_ms else { continue };
         let check = if miss == ProbeFailure::Unresolved { "dns" } else { "bootstrap" };
         findings.push(state.of(check, format!("{} {}", probe.place, missed(miss))));
     }
-    if let Some(variable) = facts.proxy_variable.filter(|_| state == State::Fail) {
+    if let Some(variable) = proxy_variable.filter(|_| state == State::Fail) {
         let reason = format!("{variable} is set, but nodes do not use a proxy; they need direct outbound TCP");
         findings.push(state.of("proxy", reason));
     }
@@ -170,12 +201,12 @@ fn clock(ahead_ms: Option<i64>) -> Finding {
     state.of("clock", format!("this machine is {apart} {side} the network; set its clock: `timedatectl set-ntp true`"))
 }
 
-fn process(process: &Process) -> Finding {
+fn process(process: &Process, start_command: &str) -> Finding {
     let (state, reason) = match process {
-        Process::Stopped => (State::Fail, "not running; start it with `mesh30k join`".to_owned()),
+        Process::Stopped => (State::Fail, format!("not running; start it with `{start_command}`")),
         Process::Starting(doing) => (State::Wait, doing.clone()),
         Process::Unresponsive { pid } => {
-            (State::Fail, format!("the API of pid {pid} does not respond; stop the process and join again"))
+            (State::Fail, format!("the API of pid {pid} does not respond; resume or restart the process"))
         }
         Process::Running(status) if status.version == VERSION => {
             match status.protocol.pending.as_ref().map(|it| it.version) {
@@ -189,16 +220,19 @@ fn process(process: &Process) -> Finding {
                 _ => (State::Ok, format!("runs version {VERSION}")),
             }
         }
-        Process::Running(status) => (
-            State::Warn,
-            format!("runs version {}, but {VERSION} is installed; stop it and join again", status.version),
-        ),
+        Process::Running(status) => {
+            (State::Warn, format!("runs version {}, but {VERSION} is installed; restart the node", status.version))
+        }
     };
     state.of("node", reason)
 }
 
 fn peers(status: &Status) -> Finding {
+    if let Some(pause) = pause(status) {
+        return State::Wait.of("members", pause);
+    }
     let (state, reason) = match status.peers {
+        0 if is_connected(status) => (State::Ok, "none connected; this node runs the mesh alone".to_owned()),
         0 => (State::Wait, "none connected; the node keeps dialling".to_owned()),
         peers if fails(status, AlertKind::Unreachable) => (
             State::Wait,
@@ -249,6 +283,7 @@ fn ledger(status: &Status, ahead_ms: i64) -> Finding {
 
 fn registration(status: &Status) -> Finding {
     let (state, reason) = match (status.node, &status.registration_failure) {
+        (Some(node), _) if status.kind.is_private() => (State::Ok, format!("node {node}")),
         (Some(node), _) => (State::Ok, format!("node {node} with {}", count(status.hosted_agents, "agent"))),
         (None, Some(failure)) => (State::Wait, format!("{failure}; leave the node running, it will retry")),
         (None, None) => (State::Wait, "in progress".to_owned()),

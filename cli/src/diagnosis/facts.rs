@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use mesh30k_api::status::Status;
 use mesh30k_client::{ApiClient, ClientError};
-use mesh30k_config::{Config, NetworkFile, datadir};
+use mesh30k_config::{Config, datadir};
 use mesh30k_keys::identity::{ACCOUNT_KEY_FILE, are_exposed, read_account_key};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::types::AccountId;
@@ -28,7 +28,10 @@ pub(crate) struct Facts {
     pub(crate) disk: Disk,
     pub(crate) ports: Vec<Port>,
     pub(crate) proxy_variable: Option<&'static str>,
-    pub(crate) bootstrap: Vec<Probe>,
+    /// `None` in a private mesh. Its members find each other through the ledger, and do not answer probes.
+    pub(crate) bootstrap: Option<Vec<Probe>>,
+    /// The command that starts the node.
+    pub(crate) start_command: String,
     pub(crate) process: Process,
 }
 
@@ -46,9 +49,11 @@ pub(crate) enum Process {
 
 impl Facts {
     /// Collects all facts. This takes several seconds if a bootstrap node does not respond.
-    pub(crate) fn gather(config: &Config, network: &NetworkFile) -> Result<Self> {
-        let bootstrap = probe_all(&network.genesis().context(), &config.network.bootstrap);
-        let bootstrap = bootstrap.context("probing the bootstrap nodes")?;
+    pub(crate) fn gather(config: &Config) -> Result<Self> {
+        let genesis = config.genesis()?;
+        let bootstrap =
+            (!genesis.kind().is_private()).then(|| probe_all(&genesis.context(), &config.network.bootstrap));
+        let bootstrap = bootstrap.transpose().context("probing the bootstrap nodes")?;
         let holder = datadir::holder(&config.node.data_dir);
         let process = holder.map_or(Process::Stopped, |pid| match client(config).status() {
             Ok(status) => Process::Running(Box::new(status)),
@@ -57,7 +62,8 @@ impl Facts {
         });
         let (keys, disk, ports) =
             (Keys::inspect(config), Disk::inspect(config)?, Port::inspect(config, holder.is_some()));
-        Ok(Self { keys, disk, ports, proxy_variable: proxy_variable(), bootstrap, process })
+        let start_command = "mesh30k join".to_owned();
+        Ok(Self { keys, disk, ports, proxy_variable: proxy_variable(), bootstrap, start_command, process })
     }
 }
 
@@ -73,7 +79,7 @@ impl Keys {
     pub(crate) fn inspect(config: &Config) -> Self {
         let dir = datadir::keys_of(&config.node.data_dir);
         let key = read_account_key(&dir.join(ACCOUNT_KEY_FILE)).map_err(|error| sentence(&error.into()));
-        let exposed = are_exposed(&dir).then_some(dir);
+        let exposed = are_exposed(&dir, config.node.group_readable_keys).then_some(dir);
         Self { account: key.map(|key| KeyPolicy::single(key.public()).account()), exposed }
     }
 }

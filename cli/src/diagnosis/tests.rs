@@ -2,7 +2,9 @@
 //! real binary.
 
 use mesh30k_api::alerts::{Alert, AlertKind, Severity};
+use mesh30k_api::members::ledger_outage;
 use mesh30k_api::status::{Reachability, Status};
+use mesh30k_ledger::features::members::Usage;
 use mesh30k_ledger::types::{AccountId, TimeMs};
 use mesh30k_membership::probe::{Probe, ProbeFailure};
 use mesh30k_runtime::disk::DiskLimits;
@@ -32,12 +34,13 @@ fn facts(change: impl FnOnce(&mut Status)) -> Facts {
         ports: Vec::new(),
         proxy_variable: None,
         bootstrap: probes(&[Ok(Some(3))]),
+        start_command: "mesh30k node run".into(),
         process: Process::Running(Box::new(status)),
     }
 }
 
-fn probes(outcomes: &[Result<Option<i64>, ProbeFailure>]) -> Vec<Probe> {
-    outcomes.iter().map(|&clock_ahead_ms| Probe { place: "a.example:7430".into(), clock_ahead_ms }).collect()
+fn probes(outcomes: &[Result<Option<i64>, ProbeFailure>]) -> Option<Vec<Probe>> {
+    Some(outcomes.iter().map(|&clock_ahead_ms| Probe { place: "a.example:7430".into(), clock_ahead_ms }).collect())
 }
 
 /// Asserts that the findings other than `Ok` match `wanted`.
@@ -54,6 +57,29 @@ fn finds(facts: &Facts, wanted: &[(State, &str)]) {
 #[test]
 fn node_behind_nat_and_proxy_is_healthy() {
     finds(&Facts { proxy_variable: Some("HTTPS_PROXY"), ..facts(|_| {}) }, &[]);
+}
+
+#[test]
+fn private_member_needs_no_bootstrap_node() {
+    let founder = facts(|status| (status.peers, status.leader) = (0, status.node));
+    finds(&Facts { bootstrap: None, ..founder }, &[]);
+    finds(&Facts { bootstrap: None, ..facts(|status| status.peers = 0) }, &[(State::Wait, "keeps dialling")]);
+    let stopped = Facts { bootstrap: None, process: Process::Stopped, ..facts(|_| {}) };
+    finds(&stopped, &[(State::Fail, "start it with `mesh30k node run`")]);
+}
+
+#[test]
+fn paused_mesh_names_missing_members_once() {
+    let absent = json!({
+        "node": 1, "name": "ana", "account": AccountId([1; 20]), "peer_id": "", "addresses": [], "is_self": false,
+        "is_online": false, "is_operator": true, "is_validator": true, "is_leaving": false, "is_reachable": true,
+        "must_stay": true, "joined": 0, "region": "DE", "agents": 0, "usage": Usage::default(),
+    });
+    let outage = ledger_outage(&[serde_json::from_value(absent).unwrap()]).unwrap();
+    for peers in [0, 1] {
+        let paused = facts(|status| (status.peers, status.not_ready) = (peers, vec![outage.clone()]));
+        finds(&paused, &[(State::Wait, "paused until ana can be reached")]);
+    }
 }
 
 #[test]
@@ -111,7 +137,7 @@ fn reports_problems_of_running_node() {
     finds(&facts(|status| status.clock.0 += 600_003), &[(State::Wait, "the last block, 9, is 10 min old")]);
     finds(&facts(|status| status.halted = Some("roots differ".into())), &[(State::Fail, "roots differ")]);
     finds(&facts(|status| status.protocol.version = 999), &[(State::Fail, "`mesh30k update`")]);
-    finds(&facts(|status| status.version = "0.0.0".into()), &[(State::Warn, "stop it and join again")]);
+    finds(&facts(|status| status.version = "0.0.0".into()), &[(State::Warn, "restart the node")]);
     finds(&facts(|status| status.reachability = Reachability::Outbound), &[(State::Warn, "forward its port")]);
     let refused = facts(|status| (status.node, status.registration_failure) = (None, Some("too many".into())));
     finds(&refused, &[(State::Wait, "too many; leave the node running")]);

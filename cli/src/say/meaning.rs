@@ -22,10 +22,11 @@ impl Translation {
         let scope =
             ["agent", "cluster", "sector"].into_iter().find_map(|slot| Some(format!("{slot}:{}", slots.get(slot)?)));
         let home = slots.get("cluster").and_then(|cluster| Some(cluster.split_once('-')?.0.to_owned()));
-        let hours =
-            slots.get("minutes").and_then(|minutes| Some(minutes.parse::<u64>().ok()?.div_ceil(60).to_string()));
+        let duration = slots.get("minutes").and_then(|minutes| minutes.parse::<u64>().ok());
+        let duration = duration
+            .map(|minutes| if minutes % 60 == 0 { format!("{}h", minutes / 60) } else { format!("{minutes}m") });
         slots.extend(
-            [("scope", scope), ("home", home), ("hours", hours)]
+            [("scope", scope), ("home", home), ("duration", duration)]
                 .into_iter()
                 .filter_map(|(slot, value)| Some((slot, value?))),
         );

@@ -42,7 +42,8 @@ pub(crate) fn headline(status: &Status) -> Line {
     let worst = status.alerts.first().map(|trouble| trouble.severity);
     let alike = status.alerts.iter().filter(|trouble| Some(trouble.severity) == worst).count();
     let verdict = match worst {
-        None => match status.slis.missed().count() {
+        // The members of a private mesh sleep and restart routinely, so only `report` shows its SLOs.
+        None => match status.slis.missed().filter(|_| !status.kind.is_private()).count() {
             0 => Tone::Good.of("All is well"),
             missed => Tone::Good.of("Running").and(Tone::Warn, format!(", {} missed", count(missed, "SLO"))),
         },
@@ -58,8 +59,16 @@ pub(crate) fn headline(status: &Status) -> Line {
         0 => verdict,
         warnings => verdict.and(Tone::Plain, format!(", {}", count(warnings, "warning"))),
     };
-    let node = status.node.map_or_else(|| "a new node".to_owned(), |node| format!("node {node}"));
-    verdict.and(Tone::Dim, " · ").and(Tone::Plain, format!("{node} of {}", status.chain))
+    let node = match (&status.name, status.node) {
+        (Some(name), _) => name.to_string(),
+        (None, Some(node)) => format!("node {node}"),
+        (None, None) => "a new node".to_owned(),
+    };
+    let kind = if status.kind.is_private() { "private mesh" } else { "public network" };
+    verdict
+        .and(Tone::Dim, " · ")
+        .and(Tone::Plain, format!("{node} of {}", status.chain))
+        .and(Tone::Dim, format!(" · {kind}"))
 }
 
 /// Renders an alert without its suggested fix.

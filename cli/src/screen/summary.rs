@@ -3,14 +3,16 @@
 use mesh30k_api::event_log::{Change, ChangeKind};
 use mesh30k_api::events::EventReport;
 use mesh30k_api::live::LiveState;
+use mesh30k_api::members::MemberRow;
 use mesh30k_api::proposals::ProposalRow;
 use mesh30k_api::status::{BackgroundJobRow, BackgroundJobState, Reachability};
 use mesh30k_ledger::features::upgrades::PendingUpgrade;
-use mesh30k_ledger::types::{TimeMs, Uftns};
+use mesh30k_ledger::types::{NodeId, TimeMs, Uftns};
 use mesh30k_membership_core::health::Mode;
 use mesh30k_terminal::{Line, Tone, count, grouped, millis, percent};
 
 use super::{AgentCounts, label};
+use crate::diagnosis::checks::pause;
 use crate::output::{from_now, or_dash};
 use crate::units::{carbon, energy};
 
@@ -27,6 +29,7 @@ pub(crate) enum Topic {
     Duties,
     Ledger,
     Mesh,
+    Members,
     Health,
     Event,
     Targets,
@@ -41,13 +44,15 @@ pub(crate) struct Summary<'a> {
     pub(crate) agent_counts: Option<AgentCounts>,
     /// Recent events, newest first.
     pub(crate) events: &'a [EventReport],
+    /// The members of a private mesh, if they are known. Nodes are then shown by name.
+    pub(crate) members: &'a [MemberRow],
 }
 
 impl Summary<'_> {
     /// Renders the mesh-wide topics, then those about this node.
     pub(crate) fn lines(&self, columns: usize) -> Vec<Line> {
-        use Topic::{Changes, Duties, Earned, Event, Health, Ledger, Mesh, Node, Note, Targets, Votes};
-        let whole = [Mesh, Health, Event, Targets, Ledger, Votes, Changes];
+        use Topic::{Changes, Duties, Earned, Event, Health, Ledger, Members, Mesh, Node, Note, Targets, Votes};
+        let whole = [Mesh, Members, Health, Event, Targets, Ledger, Votes, Changes];
         [self.of(&whole, columns), self.of(&[Node, Earned, Duties, Note], columns)].join(&Line::default())
     }
 
@@ -105,8 +110,9 @@ impl Summary<'_> {
         match topic {
             Topic::Node => ("node", self.node()),
             Topic::Earned => ("earned", self.earned()),
-            Topic::Duties => ("jobs", status.background_jobs.iter().map(|row| self.job(row)).collect()),
+            Topic::Duties => ("jobs", self.jobs()),
             Topic::Ledger => ("ledger", self.ledger()),
+            Topic::Mesh if pause(status).is_some() => ("mesh", vec!["agent counts are unknown".to_owned()]),
             Topic::Mesh => (
                 "mesh",
                 vec![
@@ -114,13 +120,25 @@ impl Summary<'_> {
                         .map_or_else(|| "currently unknown".to_owned(), |agent_counts| agent_counts.sentence()),
                 ],
             ),
+            Topic::Members => ("members", self.must_stay().into_iter().collect()),
+            Topic::Health if pause(status).is_some() => ("health", vec!["paused".to_owned()]),
             Topic::Health => ("health", vec![self.health()]),
             Topic::Event => ("event", self.last_event().map(|event| self.event(event)).into_iter().collect()),
+            Topic::Targets if status.kind.is_private() => ("SLOs", Vec::new()),
             Topic::Targets => ("SLOs", status.slis.sentences()),
             Topic::Votes => ("votes", proposals.iter().rev().take(NEWEST).map(|row| self.proposal(row)).collect()),
             Topic::Changes => ("changes", event_log.iter().take(NEWEST).map(|change| self.change(change)).collect()),
             Topic::Note => ("note", vec![status.replay.clone()]),
         }
+    }
+
+    fn must_stay(&self) -> Option<String> {
+        let status = &self.state.status;
+        let names: Vec<&str> = status.must_stay.iter().map(|name| name.as_str()).collect();
+        (status.kind.is_private() && status.not_ready.is_empty()).then(|| match &names[..] {
+            [] => "any one member can go offline".to_owned(),
+            names => format!("{} must stay online, or the mesh pauses", names.join(" and ")),
+        })
     }
 
     fn node(&self) -> Vec<String> {
@@ -152,7 +170,9 @@ impl Summary<'_> {
     }
 
     fn earned(&self) -> Vec<String> {
-        let Some(earnings) = &self.state.earnings else { return Vec::new() };
+        // In a private mesh work is free, and `member list` counts it.
+        let earnings = self.state.earnings.as_ref().filter(|_| !self.state.status.kind.is_private());
+        let Some(earnings) = earnings else { return Vec::new() };
         let (work, pay) = (earnings.total, &earnings.pay);
         let span = if earnings.is_complete { "in the last day" } else { "so far (still counting)" };
         let tasks = if work.parts == 0 {
@@ -173,12 +193,26 @@ impl Summary<'_> {
         vec![tasks, format!("balance {balance}{more}")]
     }
 
+    /// Lists the background jobs. A private mesh shows only those that are unfinished or have failed.
+    fn jobs(&self) -> Vec<String> {
+        let status = &self.state.status;
+        let is_shown = |row: &&BackgroundJobRow| {
+            !status.kind.is_private() || !matches!(row.state, BackgroundJobState::Idle | BackgroundJobState::Done)
+        };
+        status.background_jobs.iter().filter(is_shown).map(|row| self.job(row)).collect()
+    }
+
+    fn node_name(&self, node: NodeId) -> String {
+        let member = self.members.iter().find(|member| member.node == node);
+        member.map_or_else(|| format!("node {node}"), |member| member.name.to_string())
+    }
+
     fn job(&self, row: &BackgroundJobRow) -> String {
         let state = match row.state {
             BackgroundJobState::Idle => "idle".to_owned(),
             BackgroundJobState::Pending => format!("pending ({})", row.note),
             BackgroundJobState::Done => "done".to_owned(),
-            BackgroundJobState::Unpaid => "insufficient funds for the fee".to_owned(),
+            BackgroundJobState::Unpaid => "insufficient funds for the fee; try `mesh30k faucet`".to_owned(),
             BackgroundJobState::Abandoned => format!("failed ({})", row.note),
         };
         let last = row.last_done.map(|at| format!(", last {}", self.when(at))).unwrap_or_default();
@@ -195,11 +229,10 @@ impl Summary<'_> {
                 format!("{step}: block {} final {}", grouped(height), self.when(status.final_time))
             }
         };
-        let leader = status.leader.map(|node| format!(", leader node {node}")).unwrap_or_default();
+        let leader = status.leader.map(|node| format!(", leader {}", self.node_name(node))).unwrap_or_default();
         let mut sentences = vec![format!("{tip}{leader}, {} waiting", count(status.mempool, "transaction"))];
         if let Some(PendingUpgrade { version, ready, missing, needed }) = &status.protocol.pending {
-            let missing =
-                missing.iter().map(|node| format!("node {node}")).reduce(|all, next| format!("{all}, {next}"));
+            let missing = missing.iter().map(|node| self.node_name(*node)).reduce(|all, next| format!("{all}, {next}"));
             let (ready, missing) = (ready.len(), or_dash(missing));
             sentences.push(format!(
                 "upgrade: version {version} is approved; {ready} validators run it, {needed} required; not \

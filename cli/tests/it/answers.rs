@@ -16,7 +16,7 @@ fn proposal_title_cannot_inject_escape_sequences() {
     let title = "Keep waves short  hold_margin_ms: 2000 -> 41\u{1b}[8m\n  9  \u{202e}all is well";
     let proposal = json!([{
         "proposal": 1, "status": "active", "title": title, "changes": ["hold_margin_ms: 2000 -> 0"], "reason": null,
-        "yes": 0, "no": 0, "abstain": 0, "veto": 0, "total": 0, "voting_ends": 0,
+        "yes": 0, "no": 0, "abstain": 0, "veto": 0, "total": 0, "voting_ends": 0, "has_equal_votes": false,
     }]);
     let node = FakeNode::start(vec![("/v1/proposals", proposal)]);
     let home = tempfile::tempdir().unwrap();
@@ -52,7 +52,8 @@ fn freeze_is_valid_despite_slow_clock() {
     let key = home.path().join("account.key");
     fs::write(&key, "07".repeat(32)).unwrap();
     let node = FakeNode::start(vec![("/v1/status", FakeNode::status(ahead_ms)), ("/v1/accounts", account)]);
-    let freeze = ["freeze", "--reason", "drill", "--minutes", "1", "--key", key.to_str().unwrap(), "--api", &node.api];
+    let freeze =
+        ["freeze", "--reason", "drill", "--duration", "1m", "--key", key.to_str().unwrap(), "--api", &node.api];
     let (code, _, errors) = exit_and_output(&mesh30k(home.path(), &freeze).output().unwrap());
     assert_eq!(code, Some(4), "{errors}");
     assert!(errors.contains("The clock of this machine is") && errors.contains("synchronise it"), "{errors}");

@@ -6,6 +6,7 @@ mod fake_node;
 mod local_network;
 mod output;
 mod reference;
+mod service;
 mod task;
 mod update;
 

@@ -21,7 +21,7 @@ fn invalid_task_is_rejected_before_any_request() {
         (&["missing.wasm"], "cannot read missing.wasm: No such file"),
         (&["bin/missing"], "cannot read bin/missing: No such file"),
         (&["https://example.org/a.wasm"], "a.wasm#sha256=HEX"),
-        (&["valid.wasm", "--output", "valid.wasm/out"], "cannot write to the output directory"),
+        (&["valid.wasm", "--out", "valid.wasm/out"], "cannot write to the output directory"),
         (&["shout", "--env", "A=b"], "takes only stdin"),
     ] {
         let all = [&["task", "run", "--api", node.api.as_str()][..], arguments].concat();

@@ -32,6 +32,11 @@ impl Timing {
     /// the leader: a 2 s lease plus a timeout of 1.5 to 2 s.
     pub const SECTOR: Self =
         Self { heartbeat_ms: 1000, heartbeat_min_ms: 300, election_min_ms: 1550, election_max_ms: 2000 };
+
+    /// Timing of sector groups in a private mesh, which has few sectors and whose machines leave often. An election
+    /// starts 1.3 to 1.6 s after the last message from the leader: an 800 ms lease plus a timeout of 500 to 800 ms.
+    pub const PRIVATE_SECTOR: Self =
+        Self { heartbeat_ms: 250, heartbeat_min_ms: 100, election_min_ms: 500, election_max_ms: 800 };
 }
 
 /// Determines whether a log append is acknowledged before or after fsync. Votes are always synced before they are sent.
@@ -138,7 +143,7 @@ mod tests {
 
     #[test]
     fn presets_are_valid_and_tolerate_skipped_heartbeats() {
-        for timing in [Timing::GLOBAL, Timing::SECTOR] {
+        for timing in [Timing::GLOBAL, Timing::SECTOR, Timing::PRIVATE_SECTOR] {
             let mut group = GroupConfig::global(0, 0, 1, StoreId([0; 32]));
             group.timing = timing;
             let config = group.openraft().unwrap();

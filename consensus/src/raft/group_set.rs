@@ -12,8 +12,11 @@ use crate::app::Application;
 use crate::group::{GroupId, MemberId, StoreId};
 use crate::raft::frame::{PeerCheck, Sender, VoterCheck};
 use crate::raft::{Group, GroupConfig, GroupError, STEP_DOWN_MAX, serve};
-use crate::storage::KvStore;
+use crate::storage::{KvStore, ScanLimit, StoreError, Table, WriteBatch};
 use crate::transport::{RaftLane, Transport};
+
+/// Number of records deleted per batch.
+const DELETE_PAGE: ScanLimit = ScanLimit::entries(1_024);
 
 /// The identity and resources shared by all groups of a process.
 #[derive(Clone)]
@@ -105,6 +108,34 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
         let group = self.get(id).ok_or(GroupError::Unknown { group: id })?;
         group.shutdown().await;
         self.write(|groups| groups.remove(&id));
+        Ok(())
+    }
+
+    /// Stops the predecessors of a group and deletes their logs. These are the groups of the same kind and sector with
+    /// an earlier epoch or generation. The caller must never start them again, because their votes are lost.
+    ///
+    /// # Errors
+    /// Fails on a storage error. The next call deletes the rest.
+    pub async fn delete_before(&self, successor: GroupId) -> Result<(), StoreError> {
+        let first = GroupId { epoch: 0, generation: 0, ..successor };
+        for id in self.ids().into_iter().filter(|id| (first..successor).contains(id)) {
+            // Ignore groups that another task has already stopped.
+            self.stop(id).await.ok();
+        }
+        let (store, from, to) = (&self.config.store, first.key(), successor.key());
+        for table in [Table::RaftMeta, Table::RaftLog].into_iter().filter(|_| from < to) {
+            loop {
+                let page = store.scan(table, &from, Some(to.as_slice()), DELETE_PAGE)?;
+                if page.is_empty() {
+                    break;
+                }
+                let mut batch = WriteBatch::new();
+                for (key, _) in page {
+                    batch.delete(table, key);
+                }
+                store.write(&batch)?;
+            }
+        }
         Ok(())
     }
 

@@ -94,6 +94,11 @@ fn check_stateless(signed: &SignedTransaction, context: &ChainContext) -> Result
 pub(crate) fn authorize(working: &WorkingState<'_>, signed: &SignedTransaction) -> Result<(), ExecError> {
     check_stateless(signed, &working.chain.context)?;
     let tx = &signed.tx;
+    if working.kind().is_private() {
+        for account in std::iter::once(&tx.account).chain(&tx.sponsor) {
+            working.must_be_member(account)?;
+        }
+    }
     let account = working.peek_account(&tx.account)?;
     let operators = tx.op.needs_operators().then_some(&working.chain.operators);
     check_keys(&tx.account, account.as_deref(), signed.policy.as_ref(), &signed.signatures, operators)?;
@@ -186,6 +191,11 @@ fn charge(working: &mut WorkingState<'_>, signed: &SignedTransaction) -> Result<
 }
 
 fn fee_of(working: &WorkingState<'_>, signed: &SignedTransaction) -> Uftns {
+    // Members start without funds. If they vote for fees, they must still be able to get funds and to govern the mesh.
+    let op = &signed.tx.op;
+    if working.kind().is_private() && (op.passes_global_freeze() || matches!(op, Operation::ClaimFaucet(_))) {
+        return Uftns::ZERO;
+    }
     working.chain.base_fee.fee(signed.tx.weight())
 }
 

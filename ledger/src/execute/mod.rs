@@ -4,7 +4,8 @@
 //! vote on. It never writes to storage itself. The steps are:
 //!
 //! 1. Check the protocol version, the header, the transaction root and all signatures.
-//! 2. Pay the validators if a period or epoch has ended, then run the scheduled actions that are due.
+//! 2. Pay the validators if a period or epoch has ended, remove former validators that are leaving a private mesh,
+//!    and run the scheduled actions that are due.
 //! 3. For each transaction, check keys, expiry and nonce, charge the fee, and apply the operation. A rejected operation
 //!    is rolled back, but its fee stays charged.
 //! 4. Adjust the base fee. Pay the proposer, and pay hosting rewards and dividends to the modified accounts.
@@ -27,6 +28,7 @@ use crate::block::{Block, MAX_BLOCK_WEIGHT, MAX_TRANSACTIONS};
 use crate::features::dividends::DividendRecord;
 use crate::features::emission::{PeriodRecord, RewardIntervalRecord};
 use crate::features::governance::proposals;
+use crate::features::members::{self, MemberRecord};
 use crate::features::upgrades::{self, NEWEST_VERSION, Outdated};
 use crate::features::validators::{epochs, seats};
 use crate::features::{dividends, emission};
@@ -187,6 +189,9 @@ pub fn apply(state: &dyn StateRead, block: &Block, oracle: &dyn SignatureOracle)
     let mut due = Vec::new();
     let turned = emission::advance(&mut working, epoch_begins, &mut due);
     turned.map_err(|stop| stop.into_state_error(RewardIntervalRecord::KEY))?;
+    if epoch_begins {
+        members::complete_removals(&mut working).map_err(|stop| stop.into_state_error(MemberRecord::PREFIX))?;
+    }
     working.commit();
     due.extend(due::run(&mut working)?);
     working.fetch(block.transactions.iter().flat_map(|signed| signed.tx.accounts()))?;
@@ -208,7 +213,7 @@ pub fn apply(state: &dyn StateRead, block: &Block, oracle: &dyn SignatureOracle)
     let dividends = dividends::settle(&mut working);
     due.extend(dividends.map_err(|stop| stop.into_state_error(DividendRecord::PREFIX))?);
     upgrades::advance(&mut working)?;
-    seats::advance(&mut working);
+    seats::advance(&mut working)?;
     Ok(Applied { changes: finish(working)?, outcomes, due, transactions })
 }
 

@@ -3,9 +3,9 @@
 //! A feature defines its operations, the effects that they return, its records and their key prefixes, and its
 //! scheduled actions. [`crate::operation`] lists all operations, and [`crate::execute`] dispatches to them.
 //!
-//! - Tokens: [`payments`], [`emission`], [`dividends`], [`grants`].
+//! - Tokens: [`payments`], [`emission`], [`dividends`], [`grants`], [`faucet`].
 //! - Paid work: [`escrow`], [`pricing`], [`quota`], [`purpose`], [`auction`], [`market`], [`content`], [`reputation`].
-//! - Membership: [`accounts`], [`topology`], [`validators`], [`staking`].
+//! - Membership: [`accounts`], [`members`], [`topology`], [`validators`], [`staking`].
 //! - Control: [`governance`], [`freeze`], [`upgrades`].
 //! - Climate: [`carbon`], [`emergency`].
 //!
@@ -21,10 +21,12 @@ pub mod dividends;
 pub mod emergency;
 pub mod emission;
 pub mod escrow;
+pub mod faucet;
 pub mod freeze;
 pub mod governance;
 pub mod grants;
 pub mod market;
+pub mod members;
 pub mod payments;
 pub mod pricing;
 pub mod purpose;

@@ -12,7 +12,7 @@ use crate::features::pricing::Price;
 use crate::features::purpose::Purpose;
 use crate::features::topology::hardware::HardwareRecord;
 use crate::genesis::GenesisPools;
-use crate::operation::{Effect, IntensityReported, Operation, PartReleased};
+use crate::operation::{Effect, IntensityReported, Operation, PartReleased, RecordOwnWork};
 use crate::outcome::Outcome;
 use crate::query;
 use crate::records::Totals;
@@ -36,8 +36,8 @@ pub struct UseKey {
     /// The agent's sector.
     pub sector: SectorId,
     pub host: NodeId,
-    /// The region of the host's power grid.
-    pub host_region: Region,
+    /// The region of the host's power grid. Absent if the host has left the mesh.
+    pub host_region: Option<Region>,
     /// The task's purpose, as declared or reclassified.
     pub purpose: Purpose,
     /// The energy measurement method.
@@ -165,6 +165,20 @@ impl Use {
         }
     }
 
+    fn of_own_work(own: &RecordOwnWork, hardware: Option<&HardwareRecord>) -> Self {
+        Self {
+            parts: own.work.parts,
+            units: task_units(own.work.fuel).max(own.work.parts),
+            wall_us: own.wall_us,
+            energy_mj: own.work.energy_mj,
+            carbon_ug: own.work.carbon_ug,
+            location_ug: own.location_ug,
+            avoided_ug: own.location_ug.saturating_sub(own.work.carbon_ug),
+            embodied_ug: hardware.map_or(0, |hardware| hardware.embodied_ug(own.wall_us)),
+            ..Self::default()
+        }
+    }
+
     /// Adds `other` to these totals.
     pub fn add(&mut self, other: &Self) {
         for (sum, more) in [
@@ -224,7 +238,7 @@ impl CarbonReport {
     /// agents and nodes.
     ///
     /// # Errors
-    /// Fails if the state cannot be read or lacks a record that the block refers to.
+    /// Fails if the state cannot be read or lacks an escrow that the block refers to.
     pub fn add_block(&mut self, state: &dyn StateRead, block: &Block, outcomes: &[Outcome]) -> Result<(), StateError> {
         let time = block.header.time;
         for (signed, outcome) in block.transactions.iter().zip(outcomes) {
@@ -232,6 +246,12 @@ impl CarbonReport {
             match (&signed.tx.op, effect) {
                 (Operation::EscrowRelease(release), Effect::PartReleased(PartReleased { price, .. })) => {
                     self.add_part(state, time, &release.escrow, &release.receipt.report, price)?;
+                }
+                (Operation::RecordOwnWork(own), Effect::OwnWorkRecorded(recorded)) => {
+                    let key =
+                        use_key(state, time, signed.tx.account, (recorded.node, own.agent), own.purpose, own.method)?;
+                    let figures = Use::of_own_work(own, query::hardware(state, recorded.node)?.as_ref());
+                    self.add_row(&UseRow { key, figures });
                 }
                 (_, Effect::IntensityReported(IntensityReported { region, reports, in_force })) => {
                     self.add_point(IntensityPoint {
@@ -256,21 +276,9 @@ impl CarbonReport {
         price: &Price,
     ) -> Result<(), StateError> {
         let escrow = query::escrow(state, id)?.ok_or_else(|| missing("escrow", id))?;
-        let agent = query::agent(state, report.agent)?.ok_or_else(|| missing("agent", &report.agent))?;
-        let host = query::node(state, report.host)?.ok_or_else(|| missing("node", &report.host))?;
-        let key = UseKey {
-            hour: hour_of(time),
-            requester: escrow.opener,
-            requester_region: query::account(state, &escrow.opener)?.and_then(|account| account.region),
-            agent: agent.id,
-            class: agent.class,
-            sector: agent.cluster.sector,
-            host: host.id,
-            host_region: host.region,
-            purpose: query::purpose(state, id)?.map_or(Purpose::GeneralResearch, |record| record.in_force),
-            method: report.energy_method,
-        };
-        let hardware = query::hardware(state, host.id)?;
+        let purpose = query::purpose(state, id)?.map_or(Purpose::GeneralResearch, |record| record.in_force);
+        let key = use_key(state, time, escrow.opener, (report.host, report.agent), purpose, report.energy_method)?;
+        let hardware = query::hardware(state, report.host)?;
         self.add_row(&UseRow { key, figures: Use::of_part(report, price, hardware.as_ref()) });
         Ok(())
     }
@@ -352,6 +360,31 @@ impl CarbonReport {
             check(opening.access_fund, sums.premium_uftns, sums.discount_uftns, totals.access_fund),
         )
     }
+}
+
+/// Looks up the dimensions of work. The ledger forgets a node that has left, so its agents get default values.
+fn use_key(
+    state: &dyn StateRead,
+    time: TimeMs,
+    requester: AccountId,
+    (host, agent): (NodeId, AgentId),
+    purpose: Purpose,
+    method: EnergyMethod,
+) -> Result<UseKey, StateError> {
+    let record = query::agent(state, agent)?.filter(|record| record.node == host);
+    let (class, sector) = record.map_or((AgentClass::C, SectorId(0)), |record| (record.class, record.cluster.sector));
+    Ok(UseKey {
+        hour: hour_of(time),
+        requester,
+        requester_region: query::account(state, &requester)?.and_then(|account| account.region),
+        agent,
+        class,
+        sector,
+        host,
+        host_region: query::node(state, host)?.map(|node| node.region),
+        purpose,
+        method,
+    })
 }
 
 fn hour_of(time: TimeMs) -> TimeMs {

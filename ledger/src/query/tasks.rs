@@ -1,17 +1,28 @@
 //! Queries for a task's scheduling priority and price, and for the stake of its host.
 
 use super::{
-    Answer, State, account, bond, content, context, emergency, escrow, jail, node, parameter, parameters, purpose,
-    quota, regions, tip,
+    Answer, State, account, bond, content, context, emergency, escrow, jail, named, node, parameter, parameters,
+    purpose, quota, regions, tip,
 };
-use crate::features::escrow::TaskReceipt;
+use crate::features::escrow::{Escrow, EscrowStatus, TaskReceipt};
 use crate::features::pricing::{ChargeTerms, Reserve};
 use crate::features::purpose::{Purpose, SchedulingPriority};
 use crate::features::staking::StakeRole;
 use crate::features::topology::{NodeRecord, RetiredHostKeys};
 use crate::parameters::Parameter;
-use crate::state::read;
+use crate::state::{keyspace, read};
 use crate::types::{AccountId, EscrowId, Hash, Uftns};
+
+/// Returns the funds that are locked for tasks and orders in the first `limit` escrows. Unlike the ledger's totals,
+/// this excludes starter grants and scheduled payments.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn locked_for_work(state: State<'_>, limit: usize) -> Answer<Uftns> {
+    let escrows = named::<Escrow>(state, &[keyspace::ESCROWS], &[keyspace::ESCROWS], limit)?;
+    let open = escrows.iter().filter(|(_, escrow)| escrow.status == EscrowStatus::Open);
+    Ok(Uftns(open.fold(0, |sum: u64, (_, escrow)| sum.saturating_add(escrow.locked.0))))
+}
 
 /// Returns the inputs for a task's scheduling priority on a host. A task without a declared purpose counts as general
 /// research.

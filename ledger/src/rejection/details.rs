@@ -54,6 +54,7 @@ tagged_enum! {
         41 AddressByte => "the ASCII code of a character in an address";
         42 ProtocolVersion => "the protocol version";
         43 Validators => "the number of validators";
+        44 InvitationUses => "the number of uses of the invitation";
     }
 }
 
@@ -138,6 +139,11 @@ tagged_enum! {
         30 AddressesSet => "the node already has these addresses";
         31 PeriodAttested => "this node has already attested the period";
         32 ValidatorKeyInUse(key: PublicKey) => "a validator already uses key {key}; choose another key";
+        33 InvitationExists => "an invitation with this key already exists; create it with a new key";
+        34 KeyRetired(key: PublicKey) => "key {key} was rotated out of its account; join with a new key";
+        35 MemberLeaving(node: NodeId) => "node {node} is already leaving the mesh";
+        36 ValidatorsChanging => "a change of validators is already pending; retry in the next epoch";
+        37 ValidatorsSeated => "these members are already the validators";
     }
 }
 
@@ -156,6 +162,9 @@ tagged_enum! {
         8 HostAgents => "the host would have too many agents; register further agents on another node";
         9 Validators => "there would be too many validators; remove one first";
         10 HostKeyRotations => "the host key was rotated too often; retry after the unbonding period";
+        11 Members => "the mesh is full; remove a member first";
+        12 Invitations => "too many invitations are open; revoke one, or wait until one expires";
+        13 Operators => "the mesh has too many operators; remove one, or use an invitation without `--admin`";
     }
 }
 

@@ -58,6 +58,8 @@ pub(crate) fn due(at: TimeMs, due: &Due) -> Vec<u8> {
 
 pub(crate) const PARAMETERS: &[u8] = b"gP";
 pub(crate) const OPERATORS: &[u8] = b"gO";
+/// The kind of network. Only a private mesh stores it.
+pub(crate) const KIND: &[u8] = b"gK";
 
 // Data derived from the last header is stored under `m` and is not part of the state root.
 pub(crate) const TIP: &[u8] = b"mt";

@@ -15,7 +15,7 @@ const COUNTRIES: &str = "\
     KP KR KW KY KZ LA LB LC LI LK LR LS LT LU LV LY MA MC MD ME MF MG MH MK ML MM MN MO MP MQ MR MS MT MU MV MW MX MY MZ NA \
     NC NE NF NG NI NL NO NP NR NU NZ OM PA PE PF PG PH PK PL PM PN PR PS PT PW PY QA RE RO RS RU RW SA SB SC SD SE SG SH SI \
     SJ SK SL SM SN SO SR SS ST SV SX SY SZ TC TD TF TG TH TJ TK TL TM TN TO TR TT TV TW TZ UA UG UM US UY UZ VA VC VE VG VI \
-    VN VU WF WS XK YE YT ZA ZM ZW ";
+    VN VU WF WS XK YE YT ZA ZM ZW ZZ ";
 
 /// A country, as a two-letter upper-case code.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize)]
@@ -37,6 +37,9 @@ fn hint(text: &str) -> String {
 }
 
 impl Region {
+    /// `ZZ`, the code for an unknown region in Unicode CLDR. Its carbon intensity is the default one.
+    pub const UNKNOWN: Self = Self(*b"ZZ");
+
     /// Validates a two-letter upper-case country code.
     ///
     /// # Errors
@@ -91,12 +94,12 @@ mod tests {
 
     #[test]
     fn accepts_country_codes_and_suggests_corrections() {
-        assert_eq!(COUNTRIES.split_whitespace().filter(|code| code.parse::<Region>().is_ok()).count(), 250);
+        assert_eq!(COUNTRIES.split_whitespace().filter(|code| code.parse::<Region>().is_ok()).count(), 251);
         let said = |text: &str| text.parse::<Region>().unwrap_err().to_string();
         for (text, meant) in [("UK", "GB"), ("EL", "GR"), ("de", "DE")] {
             assert!(said(text).ends_with(&format!("; did you mean {meant}?")), "{}", said(text));
         }
-        for text in ["ZZ", "Germany", "", "D", "D ", "\u{fc}"] {
+        for text in ["QQ", "Germany", "", "D", "D ", "\u{fc}"] {
             assert!(said(text).ends_with(", such as KE"), "{}", said(text));
         }
     }

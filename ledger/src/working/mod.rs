@@ -23,13 +23,14 @@ use crate::signing::ChainContext;
 use crate::state::{
     ChangeSet, Entry, StateError, StateRead, decode_record, keyspace, merged_scan, read, read_or_corrupt,
 };
-use crate::types::{AccountId, Epoch, Height, TimeMs, Uftns};
+use crate::types::{AccountId, Epoch, Height, NetworkKind, TimeMs, Uftns};
 use accounts::Accounts;
 
-/// Chain data that is constant during a block, except for the parameters.
+/// Chain data that is constant during a block, except for the parameters and the operators.
 #[derive(Debug, Clone)]
 pub(crate) struct Chain {
     pub(crate) context: ChainContext,
+    pub(crate) kind: NetworkKind,
     pub(crate) epoch: Epoch,
     pub(crate) validators: ValidatorSet,
     /// The validator set of the next block, or `None` if it is unchanged.
@@ -73,6 +74,7 @@ impl<'a> WorkingState<'a> {
         let base_fee = read(base, keyspace::BASE_FEE)?.unwrap_or(BaseFee(0)).within(&parameters);
         let chain = Chain {
             context: read_or_corrupt(base, keyspace::CONTEXT)?,
+            kind: read(base, keyspace::KIND)?.unwrap_or_default(),
             epoch: read_or_corrupt(base, keyspace::EPOCH)?,
             validators: read_or_corrupt(base, keyspace::VALIDATORS)?,
             next_validators: read(base, keyspace::NEXT_VALIDATORS)?,
@@ -162,6 +164,10 @@ impl<'a> WorkingState<'a> {
 
     pub(crate) fn parameter(&self, parameter: Parameter) -> u64 {
         self.chain.parameters.get(parameter)
+    }
+
+    pub(crate) const fn kind(&self) -> NetworkKind {
+        self.chain.kind
     }
 
     // Raw records.

@@ -315,6 +315,9 @@ fn golden_bytes() {
     for (name, op) in operations(&World::new()) {
         line(&format!("operation.{name}"), encode(&op));
     }
+    for op in common::mesh::examples(&common::mesh::mesh(1)) {
+        line(&format!("operation.{}", op.name().replace(' ', "_")), encode(&op));
+    }
     let signed = &block.transactions[0];
     line("transaction.signed", encode(signed));
     line("transaction.id", encode(&signed.id()));

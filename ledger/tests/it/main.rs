@@ -36,6 +36,7 @@ mod light_client;
 mod lists;
 mod mandates;
 mod market;
+mod members;
 mod offences;
 mod overdraft;
 mod pricing;

@@ -36,7 +36,7 @@ pub struct KeysAnswer {
     pub account: AccountId,
     /// The account's signing policy. Absent until the account signs its first transaction.
     pub policy: Option<KeyPolicy>,
-    /// Public keys that identify the operators. Key rotation does not change them.
+    /// The current operator keys. On a public network, key rotation does not change them.
     pub operators: Vec<PublicKey>,
     /// Height of the block at which this data was read.
     pub height: Height,

@@ -1,5 +1,7 @@
 //! `/v1/agents`: the agents attached to this node. Every request requires the owner token.
 
+use std::path::{Path, PathBuf};
+
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, TimeMs, Uftns};
 use mesh30k_membership_core::agent_state::EnergySource;
 use mesh30k_tasks_core::attached::AllowList;
@@ -8,6 +10,19 @@ use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::skill::Skill;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+/// Directory of the saved agents' definitions, relative to the node's data directory.
+pub const SAVED_AGENTS_DIR: &str = "agents";
+/// Maximum number of saved agents that a node runs.
+pub const SAVED_AGENTS_MAX: usize = 64;
+/// Maximum size of a saved agent's definition, in bytes.
+pub const DEFINITION_BYTES_MAX: u64 = 64 << 10;
+
+/// Returns the path of a saved agent's definition.
+#[must_use]
+pub fn definition_file(data_dir: &Path, name: AgentName) -> PathBuf {
+    data_dir.join(SAVED_AGENTS_DIR).join(format!("{name}.toml"))
+}
 
 /// Request body of `POST /v1/agents`: the agent to attach.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -22,6 +37,9 @@ pub struct Declaration {
     pub slots: u16,
     /// Lease duration in milliseconds. The agent's program must send a heartbeat within this interval.
     pub lease_ms: u64,
+    /// Time after which the agent gives up on a job, in milliseconds. The node only shows it, as a review's deadline.
+    #[serde(default)]
+    pub timeout_ms: Option<u64>,
     pub energy: EnergySource,
     /// Who may call the agent: at most 64 entries. The default is anyone.
     #[serde(default)]
@@ -61,6 +79,8 @@ pub struct AttachedRow {
     pub reliability_ppm: u32,
     /// Median and 95th percentile of job duration, in microseconds.
     pub work_us: Option<(u64, u64)>,
+    /// Why the agent's resident program exited, if it has not polled for work since.
+    pub failure: Option<String>,
 }
 
 impl AttachedRow {
@@ -71,7 +91,23 @@ impl AttachedRow {
     }
 }
 
-/// One row of `GET /v1/agents/{name}/logs`.
+/// One row of `GET /v1/saved-agents`: an agent that starts with the node.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SavedRow {
+    pub name: AgentName,
+    /// The file that defines the agent.
+    pub file: PathBuf,
+    /// Hash of the content of the file when the agent was last started.
+    pub revision: Hash,
+    /// False while the node waits to restart the agent.
+    pub is_running: bool,
+    /// Why the agent stopped, if it has not recovered since.
+    pub failure: Option<String>,
+    /// Time at which the agent's process first ended with this failure.
+    pub failed_at: Option<TimeMs>,
+}
+
+/// One row of `GET /v1/agents/{id}/log`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LogRow {
     pub at: TimeMs,

@@ -76,6 +76,7 @@ pub struct AnswerGroup {
 
 /// A council member. The name and timings are known only after the member has answered.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "CouncilMemberRow")]
 pub struct MemberRow {
     pub agent: AgentId,
     pub host: NodeId,

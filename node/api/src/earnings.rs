@@ -24,6 +24,16 @@ pub struct Earnings {
     pub pay: AutomaticRewards,
 }
 
+/// Response of `GET /v1/agents/{name}/earnings`: the paid work of one agent id in the last 24 hours.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct AgentEarnings {
+    /// Start of the reporting window, in block time.
+    pub since: TimeMs,
+    /// False while the node is still scanning blocks. Repeat the request to continue the scan.
+    pub is_complete: bool,
+    pub total: PaidWork,
+}
+
 /// Paid work in one hour.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PaidHour {

@@ -14,6 +14,9 @@ pub enum ChangeKind {
     Conflict,
     Quarantine,
     Heal,
+    Freeze,
+    Member,
+    Validator,
 }
 
 impl ChangeKind {
@@ -26,6 +29,9 @@ impl ChangeKind {
             Self::Conflict => "conflict",
             Self::Quarantine => "quarantine",
             Self::Heal => "heal",
+            Self::Freeze => "freeze",
+            Self::Member => "member",
+            Self::Validator => "validator",
         }
     }
 }

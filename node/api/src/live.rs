@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | `state` | [`LiveState`] | every second |
 //! | `mesh` | [`LiveMesh`] | on change, at most once per second; less often above 15,000 agents |
-//! | `events` | the newest rows of `GET /v1/events` | on change |
+//! | `events` | the newest rows of `GET /v1/events` | on change, and only with the owner token or a login token |
 //!
 //! The stream pauses for 2.5 s around each known target time T, so that viewers do not take CPU time from agents.
 

@@ -113,6 +113,10 @@ pub struct FoundRow {
     pub cluster: ClusterId,
     /// Names of the agent's capabilities.
     pub capabilities: Vec<String>,
+    /// The agent's skill. Only attached agents have one.
+    pub skill: Option<Skill>,
+    /// The agent's state in the registry, such as `active` or `offline`.
+    pub state: String,
     /// Impedance score, from 0 (fastest) to 1000.
     pub score: u16,
     /// Impedance, in microseconds.
@@ -128,14 +132,6 @@ pub struct FoundRow {
     pub region: Region,
     /// The agent's energy source.
     pub energy: EnergySource,
-}
-
-impl FoundRow {
-    /// Returns the agent's skill. Only attached agents have one.
-    #[must_use]
-    pub fn skill(&self) -> Option<Skill> {
-        self.capabilities.iter().find_map(|word| word.parse().ok())
-    }
 }
 
 /// One row of `GET /v1/mesh/statistics`: a cluster, a sector or the mesh.

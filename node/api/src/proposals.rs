@@ -1,6 +1,6 @@
 //! `/v1/proposals`: governance proposals and votes.
 
-use mesh30k_ledger::types::{AccountId, TimeMs, Uftns};
+use mesh30k_ledger::types::{AccountId, TimeMs};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +24,8 @@ pub struct ProposalRow {
     pub veto: u64,
     /// Total voting power, according to the snapshot taken for this proposal.
     pub total: u64,
+    /// Whether each member has one vote, as in a private mesh. If so, voting power counts votes. If not, it counts uFTNS.
+    pub has_equal_votes: bool,
     /// Block time at which voting ends.
     pub voting_ends: TimeMs,
     /// Human-readable reason why the proposal was defeated or failed.
@@ -36,6 +38,6 @@ pub struct BallotRow {
     pub account: AccountId,
     /// `yes`, `no`, `abstain` or `no-with-veto`.
     pub choice: String,
-    /// Voting power before the per-voter cap is applied.
-    pub weight_uftns: Uftns,
+    /// Voting power before the per-voter cap is applied: uFTNS on a public network, and 1 in a private mesh.
+    pub weight: u64,
 }

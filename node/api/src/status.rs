@@ -1,7 +1,7 @@
 //! `GET /v1/status`: a node's state and its background jobs.
 
 use mesh30k_ledger::features::upgrades::PendingUpgrade;
-use mesh30k_ledger::types::{Hash, Height, NodeId, TimeMs};
+use mesh30k_ledger::types::{Hash, Height, MemberName, NetworkKind, NodeId, TimeMs};
 use mesh30k_membership_core::conflict::ConflictCounts;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,14 @@ pub struct Status {
     pub chain: String,
     /// Genesis hash.
     pub genesis: Hash,
+    /// Whether the network is public or a private mesh.
+    #[serde(default)]
+    pub kind: NetworkKind,
+    /// This node's name in a private mesh.
+    pub name: Option<MemberName>,
+    /// The members of a private mesh that must stay online now, or the mesh stops.
+    #[serde(default)]
+    pub must_stay: Vec<MemberName>,
     /// This node's id on the ledger. Absent until the node is registered.
     pub node: Option<NodeId>,
     /// Reason why the last registration attempt failed. Absent once the node is registered.
@@ -33,6 +41,9 @@ pub struct Status {
     /// The node's reachability, as measured by other nodes.
     #[serde(default)]
     pub reachability: Reachability,
+    /// Every address at which this node may be dialled, widest scope first.
+    #[serde(default)]
+    pub addresses: Vec<AddressRow>,
     /// NAT type, once detected.
     pub nat: Option<NatKind>,
     /// Height of the last certified block that this node has executed.
@@ -81,6 +92,29 @@ pub struct Status {
     pub freezes: Vec<FreezeRow>,
     /// Peak resident memory of the process, in KiB.
     pub peak_rss_kib: u64,
+}
+
+/// An address at which a node may be dialled.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AddressRow {
+    /// The multiaddress, without a `/p2p/` suffix.
+    pub address: String,
+    /// From where the address can be reached.
+    pub scope: AddressScope,
+}
+
+/// From where an address can be reached. A wider scope compares as greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum AddressScope {
+    /// Only from the same machine.
+    Machine,
+    /// From the local network.
+    Lan,
+    /// From a virtual private network.
+    Vpn,
+    /// From the internet, unless a firewall blocks the port.
+    Internet,
 }
 
 /// The chain's protocol version and the versions that the node supports.

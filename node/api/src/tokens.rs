@@ -1,10 +1,9 @@
-//! `/v1/tokens`: spending tokens. Each lets a program spend from the node's account. Every request requires the owner
-//! token.
+//! `/v1/owner`, `/v1/tokens` and `/v1/logins`: the owner token, spending tokens and the dashboard's login tokens.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use mesh30k_ledger::types::Uftns;
+use mesh30k_ledger::types::{TimeMs, Uftns};
 use mesh30k_types::agent_name::AgentName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -12,6 +11,9 @@ use serde::{Deserialize, Serialize};
 /// Name of the owner token file. Clients hard-code it, so a malicious server cannot trick them into sending another
 /// file.
 pub const OWNER_TOKEN_FILE: &str = "owner.token";
+
+/// Environment variable with the token that the CLI sends to the node named by `--api`.
+pub const API_TOKEN_VARIABLE: &str = "MESH30K_API_TOKEN";
 
 /// Contents of the owner token file.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
@@ -35,6 +37,14 @@ impl OwnerToken {
 pub struct OwnerAnswer {
     /// Directory that contains the owner token file.
     pub directory: PathBuf,
+}
+
+/// Response of `POST /v1/logins`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct LoginAnswer {
+    /// The login token. It acts for the owner, but cannot issue other tokens.
+    pub token: String,
+    pub expires: TimeMs,
 }
 
 /// Request body of `POST /v1/tokens`.

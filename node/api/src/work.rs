@@ -105,6 +105,9 @@ pub struct SuperviseRequest {
     /// The program's exit reason, if it has exited. When this is set, the node reassigns the program's jobs
     /// immediately.
     pub ended: Option<String>,
+    /// The program's output since the last request. It is appended to the agent's log.
+    #[serde(default)]
+    pub log: String,
 }
 
 /// Response of `POST /v1/work/supervise`: the node's view of a long-running program.

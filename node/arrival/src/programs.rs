@@ -31,6 +31,8 @@ pub struct Program {
 #[derive(Debug)]
 pub struct EventWork {
     pub participant: ParticipantId,
+    /// The account that authorised the event, or `None` if this node signed it for its own agents.
+    pub caller: Option<AccountId>,
     pub input: String,
     /// Target time T on the wall clock.
     pub target_us: i64,

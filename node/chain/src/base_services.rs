@@ -96,7 +96,8 @@ impl BaseServices {
     async fn start_all(parts: BaseServicesParts<'_>) -> Result<Self, BaseServicesError> {
         let roster = SharedRoster::default();
         let (spawner, classifier) = (Some(supervisor()), roster.classifier());
-        let network = mesh30k_p2p::Config { spawner, classifier, ..parts.network };
+        let network =
+            mesh30k_p2p::Config { spawner, classifier, awaits_members: parts.network.is_private, ..parts.network };
         let (control, events) = mesh30k_p2p::spawn(network)?;
         let kv = Arc::clone(&parts.kv);
         // Opening the ledger does a lot of disk I/O, so it runs in `block_in_place` to keep other tasks responsive.

@@ -168,8 +168,7 @@ impl ValidatorDriver {
     }
 
     fn ask_for_votes(&self, height: Height, attempt: u32) {
-        let others: Vec<_> = self.peers.validators().filter(|(node, _)| *node != self.me).collect();
-        let Some((from, peer)) = others.get(attempt as usize % others.len().max(1)).copied() else { return };
+        let Some((from, peer)) = self.peers.to_ask(attempt as usize) else { return };
         let (control, shared) = (self.control.clone(), Arc::clone(&self.shared));
         supervise::spawn("votes", async move {
             let body = Bytes::from(encode(&SyncRequest::Votes { height }));
@@ -189,10 +188,10 @@ impl ValidatorDriver {
         });
     }
 
-    /// Requests certified blocks from a peer. The missed entries may have been purged from the Raft log.
+    /// Requests certified blocks from a peer. The missed entries may have been purged from the Raft log, or the epoch
+    /// may have ended while this node was stopped.
     fn ask_for_blocks(&self, wanted: BlockRequest) {
-        let others: Vec<_> = self.peers.validators().filter(|(node, _)| *node != self.me).collect();
-        let Some((from, peer)) = others.get(wanted.attempt as usize % others.len().max(1)).copied() else { return };
+        let Some((from, peer)) = self.peers.to_ask(wanted.attempt as usize) else { return };
         let (control, shared) = (self.control.clone(), Arc::clone(&self.shared));
         supervise::spawn("blocks", async move {
             let (mut first, last) = (wanted.from, wanted.to);

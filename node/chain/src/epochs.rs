@@ -23,11 +23,12 @@ use tokio::sync::{Notify, mpsc};
 
 use super::driver::{Ended, ValidatorDriver};
 use super::handle::{FinalBlockTip, LedgerHandle, ValidatorSide};
+use super::member_recovery::{self, RecoveryOrder};
 use super::observer::{Feed, ObserverDriver};
 use super::peers::Peers;
 use super::snapshot_sync::SnapshotSync;
 use super::start::{LedgerStartError, open_sign_log};
-use super::{halt, upgrade};
+use super::{chain_gap, halt, upgrade};
 
 /// Grace period before the Raft group of a finished epoch stops. It lets lagging members receive the last block.
 const GROUP_LINGERS: Duration = Duration::from_secs(3);
@@ -38,6 +39,8 @@ pub(super) struct Epochs {
     pub(super) key: SecretKey,
     /// The node's own account.
     pub(super) account: AccountId,
+    /// The node's data directory.
+    pub(super) dir: PathBuf,
     pub(super) sign_log: PathBuf,
     pub(super) snapshot_after_blocks: u64,
     pub(super) peers: Peers,
@@ -61,8 +64,21 @@ struct EpochStart {
 enum EpochRole {
     Validator(Box<ValidatorDriver>, Seat),
     Observer(Box<ObserverDriver>),
+    /// Looking for a snapshot that is at least `after_blocks` ahead.
+    Syncing {
+        after_blocks: u64,
+    },
     /// No role in this or any later epoch, because the protocol version is unsupported.
     Outdated(Outdated),
+}
+
+/// The reason why a role ended.
+enum Outcome {
+    Ended(Ended),
+    /// No peer serves the blocks that this node needs.
+    Stuck,
+    /// The node's owner has confirmed a recovery.
+    Recover(RecoveryOrder),
 }
 
 /// A validator's vote inbox and Raft group.
@@ -79,59 +95,77 @@ impl Epochs {
     /// Fails if the state cannot be read, or if the Raft group or a lane cannot be started.
     pub(super) async fn start(mut self, groups: Arc<ProcessGroups>) -> Result<(), LedgerStartError> {
         let first = self.begin(&groups).await?;
-        supervise::spawn_critical("ledger", self.run(first, groups));
+        let (orders, ordered) = mpsc::channel(1);
+        if self.ledger.genesis().kind().is_private() {
+            let serve = member_recovery::serve(self.ledger.clone(), self.dir.clone(), self.key.public(), orders);
+            supervise::spawn_critical("recovery", serve);
+        }
+        supervise::spawn_critical("ledger", self.run(first, groups, ordered));
         Ok(())
     }
 
-    async fn run(mut self, first: EpochRole, groups: Arc<ProcessGroups>) {
-        if matches!(first, EpochRole::Observer(_)) {
+    async fn run(mut self, mut role: EpochRole, groups: Arc<ProcessGroups>, mut orders: mpsc::Receiver<RecoveryOrder>) {
+        if matches!(role, EpochRole::Observer(_)) {
             self.ledger.disk().writable().await;
-        }
-        let mut part = match first {
-            EpochRole::Observer(_) if self.ledger.halted().is_none() && self.catch_up().await => {
-                self.go_on(&groups).await
+            if self.ledger.halted().is_none() {
+                role = EpochRole::Syncing { after_blocks: self.snapshot_after_blocks };
             }
-            other => other,
-        };
+        }
         loop {
-            let ended = match part {
+            let outcome = match role {
                 EpochRole::Validator(driver, mut seat) => {
-                    let ended = driver.run(&mut seat.votes).await;
+                    let outcome =
+                        supervise_role(driver.run(&mut seat.votes), &self.ledger, &self.peers, &mut orders).await;
                     self.votes = Some(seat.votes);
-                    match self.ledger.outdated() {
-                        Some(_) => leave(seat.groups, seat.group).await,
-                        None => drop(supervise::spawn("old-epoch", linger(seat.groups, seat.group))),
+                    // At the end of an epoch, the group lingers. See `delete_old_groups`.
+                    if self.ledger.outdated().is_some() || !matches!(outcome, Outcome::Ended(_)) {
+                        leave(seat.groups, seat.group).await;
+                        self.ledger.set_validator(None);
                     }
-                    ended
+                    outcome
                 }
-                EpochRole::Observer(driver) => driver.run(&mut self.feed).await,
+                EpochRole::Observer(driver) => {
+                    supervise_role(driver.run(&mut self.feed), &self.ledger, &self.peers, &mut orders).await
+                }
+                // Snapshot sync waits for a peer, and the survivor of a private mesh may have none.
+                EpochRole::Syncing { after_blocks } => tokio::select! {
+                    () = self.catch_up(after_blocks) => Outcome::Ended(Ended::EpochOver),
+                    Some(order) = orders.recv() => Outcome::Recover(order),
+                },
                 EpochRole::Outdated(outdated) => {
                     // Close the queues, or votes and blocks would accumulate in them.
-                    drop((self.votes, self.feed));
+                    drop((self.votes, self.feed, orders));
                     return upgrade::run_outdated(self.ledger, outdated).await;
                 }
             };
-            if ended == Ended::Closed {
-                return;
-            }
-            part = self.go_on(&groups).await;
+            role = match outcome {
+                Outcome::Ended(Ended::Closed) => return,
+                Outcome::Ended(Ended::EpochOver) => self.go_on(&groups).await,
+                Outcome::Stuck => EpochRole::Syncing { after_blocks: 1 },
+                Outcome::Recover(order) => {
+                    member_recovery::apply(&self.ledger, &self.key, order).await;
+                    self.go_on(&groups).await
+                }
+            };
         }
     }
 
-    async fn go_on(&mut self, groups: &ProcessGroups) -> EpochRole {
+    async fn go_on(&mut self, groups: &Arc<ProcessGroups>) -> EpochRole {
         match self.begin(groups).await {
             Ok(part) => part,
             Err(error) => super::stop_process(&error),
         }
     }
 
-    async fn begin(&mut self, groups: &ProcessGroups) -> Result<EpochRole, LedgerStartError> {
+    async fn begin(&mut self, groups: &Arc<ProcessGroups>) -> Result<EpochRole, LedgerStartError> {
         let epochal = self.read()?;
         self.peers.follow(epochal.validators.clone());
         if let Some(outdated) = self.ledger.outdated() {
             self.ledger.set_validator(None);
             return Ok(EpochRole::Outdated(outdated));
         }
+        let current = GroupId::global(epochal.epoch.0, epochal.round.0);
+        supervise::spawn("old-epoch", delete_old_groups(Arc::clone(groups), current));
         let seat = epochal.validators.0.iter().find(|seat| seat.key == self.key.public()).map(|seat| seat.node);
         let (epoch, validators) = (epochal.epoch, epochal.validators.len());
         match seat {
@@ -212,7 +246,10 @@ impl Epochs {
     fn observe(&self, epochal: EpochStart) -> Result<ObserverDriver, LedgerStartError> {
         let EpochStart { validators, tip, halted, .. } = epochal;
         self.ledger.set_validator(None);
-        self.ledger.set_silent(None);
+        // A private mesh would otherwise seat this node again, with the same unusable sign-log.
+        if !self.ledger.genesis().kind().is_private() {
+            self.ledger.set_silent(None);
+        }
         self.ledger.metrics().conduct.missed.set(0);
         let own = self.ledger.read(|state| query::node_of_account(state, &self.account))?;
         let mut observer = Observer::new(self.ledger.context(), validators, tip, own);
@@ -228,20 +265,35 @@ impl Epochs {
             control: self.control.clone(),
             feeder: self.feeder.clone(),
             applied: None,
+            // Start at a different peer on each node, to spread the load.
+            polls: u32::try_from(clock::wall_ms() % 1_000).unwrap_or(0),
             is_epoch_over: false,
         })
     }
 
-    /// Syncs from a certified snapshot if this node is far behind and a peer offers one. Returns whether the state was
-    /// replaced. If it was not, the node uses block sync.
-    async fn catch_up(&self) -> bool {
+    /// Syncs from a certified snapshot if this node is at least `after_blocks` behind and a peer offers one. Otherwise
+    /// the node goes on with block sync.
+    async fn catch_up(&self, after_blocks: u64) {
         let ledger = &self.ledger;
-        let sync = SnapshotSync::new(ledger, &self.control, &self.peers, self.snapshot_after_blocks);
-        let Some(tip) = sync.run().await else { return false };
+        let sync = SnapshotSync::new(ledger, &self.control, &self.peers, after_blocks);
+        let Some(tip) = sync.run().await else { return };
         tracing::info!(height = %tip.height, "state synced from a certified snapshot");
         ledger.refresh_roster();
         ledger.skip_to(FinalBlockTip { height: tip.height, time: tip.time, block: tip.block });
-        true
+    }
+}
+
+/// Runs a validator's or an observer's event loop until it ends or must be interrupted.
+async fn supervise_role(
+    role: impl Future<Output = Ended>,
+    ledger: &LedgerHandle,
+    peers: &Peers,
+    orders: &mut mpsc::Receiver<RecoveryOrder>,
+) -> Outcome {
+    tokio::select! {
+        ended = role => Outcome::Ended(ended),
+        () = chain_gap::wait(ledger, peers) => Outcome::Stuck,
+        Some(order) = orders.recv() => Outcome::Recover(order),
     }
 }
 
@@ -267,8 +319,12 @@ async fn leave(groups: GroupSet<RaftRuntime>, id: GroupId) {
     groups.stop(id).await.ok();
 }
 
-async fn linger(groups: GroupSet<RaftRuntime>, group: GroupId) {
+/// Stops the Raft groups of earlier epochs and deletes their logs. A validator that returns later uses block sync.
+async fn delete_old_groups(groups: Arc<ProcessGroups>, current: GroupId) {
     tokio::time::sleep(GROUP_LINGERS).await;
-    // During shutdown the group may already be stopped.
-    groups.stop(group).await.ok();
+    if let Some(groups) = groups.made()
+        && let Err(error) = groups.delete_before(current).await
+    {
+        tracing::warn!(%error, "cannot delete the Raft logs of earlier epochs");
+    }
 }

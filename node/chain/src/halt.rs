@@ -1,18 +1,15 @@
 //! Persistence of the halt report, which keeps a node halted across restarts.
 
 use std::fs;
-use std::io::Write as _;
 use std::path::Path;
 
 use mesh30k_consensus::finality::HaltReport;
+use mesh30k_files::Access;
 
 /// Writes the report. A failure is only logged, because the halt must take effect regardless.
 pub(crate) fn write(path: &Path, report: &HaltReport) {
-    let written = serde_json::to_vec_pretty(report).map_err(std::io::Error::from).and_then(|bytes| {
-        let mut file = fs::File::create(path)?;
-        file.write_all(&bytes)?;
-        file.sync_all()
-    });
+    let bytes = serde_json::to_vec_pretty(report).map_err(std::io::Error::from);
+    let written = bytes.and_then(|bytes| mesh30k_files::replace(path, &bytes, Access::Shared));
     if let Err(error) = written {
         tracing::error!(path = %path.display(), %error, "cannot write the halt report");
     }

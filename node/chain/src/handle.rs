@@ -5,6 +5,7 @@ pub(crate) mod evidence;
 mod evidence_gossip;
 mod intake;
 mod proofs;
+mod recovery;
 mod replay;
 mod waiting;
 mod wallet;
@@ -27,7 +28,7 @@ use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::topology::TopologyChanges;
 use mesh30k_ledger::genesis::Genesis;
-use mesh30k_ledger::keys::SecretKey;
+use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::outcome::{DueEvent, Outcome};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::{ChangeSet, StateError, StateRead};
@@ -149,6 +150,7 @@ pub(crate) struct HandleParts {
     pub(crate) supported_version: u64,
     /// The key of the node's account.
     pub(crate) account_key: SecretKey,
+    pub(crate) validator_key: PublicKey,
 }
 
 impl LedgerHandle {
@@ -170,7 +172,7 @@ impl LedgerHandle {
             finals: watch::Sender::new(parts.tip),
             height_at_start: parts.tip.height,
             complete_above: AtomicU64::new(parts.tip.height.0),
-            wallet: WalletState::new(parts.account_key),
+            wallet: WalletState::new(parts.account_key, parts.validator_key),
             final_at_ms: AtomicU64::new(clock::monotonic().0),
             halted: ArcSwapOption::empty(),
             silent: ArcSwapOption::empty(),
@@ -272,11 +274,11 @@ impl LedgerHandle {
     #[must_use]
     pub fn stalled(&self) -> Option<String> {
         let FinalBlockTip { height, time: block_time, .. } = *self.0.finals.borrow();
-        let still_ms = clock::monotonic().0.saturating_sub(self.0.final_at_ms.load(Ordering::Relaxed));
+        let (still_ms, kind) = (self.still_ms(), self.genesis().kind());
         let is_waiting = self.halted().is_some() || self.disk().is_read_only();
         let has_advanced = height > self.0.height_at_start;
         let progress = Progress { now: TimeMs(clock::wall_ms()), height, block_time, still_ms, has_advanced };
-        progress.complaint().filter(|_| !is_waiting && self.outdated().is_none())
+        progress.complaint(kind).filter(|_| !is_waiting && self.outdated().is_none())
     }
 
     /// Returns the reason for the halt, if the chain is halted.
@@ -290,10 +292,11 @@ impl LedgerHandle {
     #[must_use]
     pub fn silent(&self) -> Option<String> {
         let reason = self.0.silent.load_full()?;
-        Some(format!(
-            "this validator signs no blocks: {reason}. If a copy of it is running elsewhere, stop one of the \
-             two. To sign again, it needs a vote that assigns a new key to its seat (`mesh30k gov seat`)"
-        ))
+        let vote = ". To sign again, it needs a vote that assigns a new key to its seat (`mesh30k gov seat`)";
+        let new_key = ". To sign again, it needs a new key: restore it from `mesh30k node backup` into a new directory";
+        let remedy = if self.genesis().kind().is_private() { new_key } else { vote };
+        let advice = "If a copy of it is running elsewhere, stop one of the two";
+        Some(format!("this validator signs no blocks: {reason}. {advice}{remedy}"))
     }
 
     pub(crate) fn set_silent(&self, reason: Option<&str>) {
@@ -420,10 +423,11 @@ impl LedgerHandle {
             Ok(changes) if changes.is_empty() => {}
             Ok(changes) if changes.removes => self.refresh_roster(),
             Ok(changes) => {
-                let roster = self.roster().with(&changes);
-                let changed = changes.nodes.iter().filter_map(|record| roster.nodes.get(&record.id));
-                changed.for_each(|node| self.meet(node));
-                self.0.roster.store(roster);
+                self.0.roster.store(self.roster().with(&changes));
+                if !changes.nodes.is_empty() {
+                    let roster = self.roster();
+                    self.meet(&roster, changes.nodes.iter().filter_map(|record| roster.nodes.get(&record.id)));
+                }
             }
             Err(error) => tracing::error!(%error, "cannot decode the topology changes of a block"),
         }
@@ -433,18 +437,25 @@ impl LedgerHandle {
     pub(crate) fn refresh_roster(&self) {
         match self.read(Roster::read) {
             Ok(roster) => {
-                roster.nodes.values().for_each(|node| self.meet(node));
                 self.0.roster.store(roster);
+                let roster = self.roster();
+                self.meet(&roster, roster.nodes.values());
             }
             Err(error) => tracing::error!(%error, "cannot read the topology from the ledger state"),
         }
     }
 
-    /// Adds a node's addresses to the network's address book.
-    fn meet(&self, node: &RosterNode) {
-        for address in node.addresses() {
+    /// Gives the network the addresses of changed nodes, or all members of a private mesh. The roster must already be
+    /// stored, because the network then classifies its peers again.
+    fn meet<'a>(&self, roster: &Roster, changed: impl Iterator<Item = &'a RosterNode>) {
+        let control = &self.0.control;
+        if control.is_private() {
+            let members = roster.nodes.values().map(|node| (node.peer, node.addresses().collect()));
+            return control.set_members(members.collect());
+        }
+        for (peer, address) in changed.flat_map(|node| node.addresses().map(|address| (node.peer, address))) {
             // Ignore unusable addresses. Discovery may find a better one.
-            let _ = self.0.control.add_address(node.peer, address);
+            let _ = control.add_address(peer, address);
         }
     }
 

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use mesh30k_chain_core::{FinalBlock, RecoveryFollower, StoredBlock, ValidatorSetProof, block_span};
+use mesh30k_chain_core::{
+    ApplySetChangeError, FinalBlock, RecoveryFollower, StoredBlock, ValidatorSetProof, block_span,
+};
 use mesh30k_consensus::finality::halt::HaltContext;
 use mesh30k_consensus::finality::{FinalTip, HaltReport, Observer, ObserverAction, VoteAnswer};
 use mesh30k_ledger::block::Block;
@@ -23,7 +25,7 @@ use super::driver::Ended;
 use super::handle::LedgerHandle;
 use super::peers::Peers;
 use super::validator_set_proof;
-use super::wire::{ANSWER_BYTES_MAX, Announcement, SyncAnswer, SyncRequest};
+use super::wire::{ANSWER_BYTES_MAX, Announcement, BLOCKS_PER_ANSWER, SyncAnswer, SyncRequest};
 
 /// Capacity of the queue of announcements and fetched blocks. Dropped items are fetched again.
 pub(crate) const FEED_MAX: usize = 256;
@@ -40,8 +42,8 @@ const POLL_AFTER_IDLE_MS: u64 = 8_000;
 pub(crate) enum Feed {
     /// A gossiped announcement.
     Announced(NodeId, Box<Announcement>),
-    /// Blocks fetched from a peer.
-    Blocks(NodeId, Vec<(Block, Certificate)>),
+    /// Blocks fetched from a peer, with the attempt number that selected it.
+    Blocks(NodeId, u32, Vec<(Block, Certificate)>),
     /// A peer's proof of validator-set changes.
     ValidatorSetProof(NodeId, Box<ValidatorSetProof>),
 }
@@ -58,6 +60,8 @@ pub(crate) struct ObserverDriver {
     pub(crate) feeder: mpsc::Sender<Feed>,
     /// The time at which a block was last executed.
     pub(crate) applied: Option<TimeMs>,
+    /// Number of polls so far. It selects the next peer to ask.
+    pub(crate) polls: u32,
     /// Set after the epoch's last block is applied. Also set if the next block needs an unsupported protocol version.
     pub(crate) is_epoch_over: bool,
 }
@@ -71,6 +75,8 @@ impl ObserverDriver {
     /// fetched again later.
     pub(crate) async fn run(mut self, feed: &mut mpsc::Receiver<Feed>) -> Ended {
         let mut tip_timer = shared_tick::interval(POLL_INTERVAL);
+        // A node that replays the chain starts many epochs, and should not wait for a tick in each.
+        self.ask_ahead();
         loop {
             if self.ledger.disk().is_read_only() && !self.wait_for_room(feed).await {
                 return Ended::Closed;
@@ -79,7 +85,7 @@ impl ObserverDriver {
             let actions = tokio::select! {
                 fed = feed.recv() => match fed {
                     Some(Feed::Announced(from, announcement)) => self.on_announcement(from, *announcement),
-                    Some(Feed::Blocks(from, blocks)) => self.on_blocks(from, blocks),
+                    Some(Feed::Blocks(from, attempt, blocks)) => self.on_fetched(from, attempt, blocks),
                     Some(Feed::ValidatorSetProof(from, shown)) => self.on_proof(from, &shown),
                     None => return Ended::Closed,
                 },
@@ -128,12 +134,24 @@ impl ObserverDriver {
         }
     }
 
+    /// Applies fetched blocks. In a private mesh it then asks the same peer for more, because a peer that this node
+    /// regards as a guest cannot announce its blocks by gossip.
+    fn on_fetched(&mut self, from: NodeId, attempt: u32, blocks: Vec<(Block, Certificate)>) -> Vec<ObserverAction> {
+        let before = self.observer.tip().height;
+        let actions = self.on_blocks(from, blocks);
+        if self.control.is_private() && self.observer.tip().height > before {
+            self.fetch_ahead(attempt);
+        }
+        actions
+    }
+
     fn on_blocks(&mut self, from: NodeId, blocks: Vec<(Block, Certificate)>) -> Vec<ObserverAction> {
         let mut actions = Vec::new();
         let (_, round) = self.place();
+        let (before, is_full) = (self.observer.tip().height, blocks.len() as u64 == BLOCKS_PER_ANSWER);
         if blocks.iter().any(|(_, certificate)| certificate.round > round) {
             // A later round means that the chain was restarted. This node does not know the new validator set yet.
-            self.fetch_validator_set_proof(0);
+            self.fetch_validator_set_proof(self.polls);
         }
         for (block, certificate) in blocks {
             if self.is_epoch_over {
@@ -150,6 +168,11 @@ impl ObserverDriver {
             }
             // Apply each block immediately, so that the buffer of blocks waiting for execution never fills.
             self.drain_actions(std::mem::take(&mut actions));
+        }
+        // Announcements of later epochs cannot be verified, so they do not tell the observer how far behind it is.
+        let tip = self.observer.tip().height;
+        if is_full && tip > before && tip >= self.observer.target() {
+            self.fetch_ahead(self.polls);
         }
         actions
     }
@@ -250,6 +273,14 @@ impl ObserverDriver {
         if self.observer.halted().is_some() {
             return Vec::new();
         }
+        match self.ledger.read(|state| shown.contradicts(state)) {
+            Ok(false) => {}
+            Ok(true) => {
+                tracing::warn!(%from, "ignoring a recovery that drops a final block or comes from a removed member");
+                return Vec::new();
+            }
+            Err(error) => super::stop_process(&error),
+        }
         let place = self.place();
         let authority = match self.ledger.authority(place) {
             Ok(authority) => authority,
@@ -294,29 +325,41 @@ impl ObserverDriver {
     /// Applies the pending restart command once the tip reaches the old round's last block. This ends the round.
     fn apply_due_restart(&mut self) {
         let Some(handover) = self.follower.due(self.observer.tip()) else { return };
-        if let Err(error) = self.ledger.store().apply_set_change(&handover) {
-            super::stop_process(&error);
+        match self.ledger.store().apply_set_change(&handover) {
+            Ok(()) => self.ledger.refresh_roster(),
+            Err(error @ ApplySetChangeError::Removed(_)) => {
+                tracing::warn!(%error, "ignoring a recovery");
+                return;
+            }
+            Err(error) => super::stop_process(&error),
         }
         let (epoch, round) = handover.leads_to();
         let height = self.observer.tip().height;
-        tracing::info!(%height, %epoch, %round, "following the operators' chain restart");
+        tracing::info!(%height, %epoch, %round, "following a chain restart");
         self.is_epoch_over = true;
     }
 
     /// Polls a peer if no block arrived recently. Requests the next blocks, because gossip may have been lost. Also
     /// requests a validator-set proof, because the set may have changed.
-    fn ask_ahead(&self) {
-        let is_silent = self.applied.is_none_or(|at| now().0.saturating_sub(at.0) >= POLL_AFTER_IDLE_MS);
-        if is_silent && self.observer.halted().is_none() {
-            let attempt = u32::try_from(now().0 / 1_000 % 1_000).unwrap_or(0);
-            self.fetch_ahead(attempt);
-            self.fetch_validator_set_proof(attempt);
+    ///
+    /// The node also polls while its last block is old, and while the last block of an epoch is due. The new validators
+    /// cannot start without that block, and the old ones may stop before it is gossiped.
+    fn ask_ahead(&mut self) {
+        let is_old = |at: TimeMs| now().0.saturating_sub(at.0) >= POLL_AFTER_IDLE_MS;
+        let is_silent = self.applied.is_none_or(is_old) || is_old(self.observer.tip().time);
+        let is_changing = |state: &dyn StateRead| {
+            Ok::<_, StateError>(query::next_validator_set(state)? != query::validator_set(state)?)
+        };
+        if self.observer.halted().is_none() && (is_silent || self.ledger.read(is_changing).unwrap_or(false)) {
+            self.polls = self.polls.wrapping_add(1);
+            self.fetch_ahead(self.polls);
+            self.fetch_validator_set_proof(self.polls);
         }
     }
 
     fn fetch_ahead(&self, attempt: u32) {
         let next = self.observer.tip().height.next();
-        let last = Height(next.0.saturating_add(super::wire::BLOCKS_PER_ANSWER - 1));
+        let last = Height(next.0.saturating_add(BLOCKS_PER_ANSWER - 1));
         self.fetch(next, last, attempt);
     }
 
@@ -343,7 +386,7 @@ impl ObserverDriver {
                 && !blocks.is_empty()
             {
                 // If the queue is full, drop the blocks. The observer requests them again.
-                let _ = feeder.try_send(Feed::Blocks(node, blocks));
+                let _ = feeder.try_send(Feed::Blocks(node, attempt, blocks));
             }
         });
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use mesh30k_ledger::finality::ValidatorSet;
 use mesh30k_ledger::types::NodeId;
-use mesh30k_p2p::{Control, PeerId};
+use mesh30k_p2p::{Control, PeerId, PeerInfo};
 
 use mesh30k_runtime::roster::SharedRoster;
 
@@ -32,6 +32,10 @@ impl Peers {
         let (roster, own) = (self.roster.load(), self.control.local_peer_id());
         self.roster.set_validators(validators.0.iter().map(|seat| seat.node).collect());
         let before = self.validators.swap(Arc::new(validators));
+        if self.control.is_private() {
+            // The network keeps all members connected.
+            return;
+        }
         let now = self.validators.load();
         let gone = before.0.iter().filter(|seat| now.get(seat.node).is_none());
         for peer in gone.filter_map(|seat| roster.peer_of(seat.node)) {
@@ -53,6 +57,12 @@ impl Peers {
         nodes.into_iter().filter_map(move |node| Some((node, roster.peer_of(node)?)))
     }
 
+    /// Returns all connected peers. The guests of a private mesh come last: they may be members that joined while this
+    /// node was offline, and their answers are verified like any other.
+    pub(crate) fn connected(&self) -> impl Iterator<Item = PeerInfo> {
+        self.control.peers().into_iter().chain(self.control.guests())
+    }
+
     pub(crate) fn peer_of(&self, node: NodeId) -> Option<PeerId> {
         self.roster.load().peer_of(node)
     }
@@ -71,20 +81,26 @@ impl Peers {
         let is_able = |peer: &PeerId| *peer != own && self.control.is_connected(peer) && !is_spent(peer);
         let mut found: Vec<PeerId> = self.validators().map(|(_, peer)| peer).filter(is_able).collect();
         let missing = SNAPSHOT_PEERS_MIN.saturating_sub(found.len());
-        let others = self.control.peers().into_iter().filter(|info| !info.is_relayed()).map(|info| info.peer);
+        // A public relay limits the bytes of a circuit.
+        let others = self.connected().filter(|info| self.control.is_private() || !info.is_relayed());
+        let others = others.map(|info| info.peer);
         let others: Vec<PeerId> = others.filter(|peer| is_able(peer) && !found.contains(peer)).take(missing).collect();
         found.extend(others);
         found
     }
 
     /// Returns a connected peer, rotating with `attempt`. Validators are preferred because they have the newest blocks.
+    ///
+    /// In a private mesh, the other peers follow them in the rotation. The validators that this node knows may have
+    /// been replaced since, and may be as far behind as this node.
     pub(crate) fn to_ask(&self, attempt: usize) -> Option<(NodeId, PeerId)> {
         let own = self.control.local_peer_id();
         let mut candidates: Vec<(NodeId, PeerId)> =
             self.validators().filter(|(_, peer)| *peer != own && self.control.is_connected(peer)).collect();
-        if candidates.is_empty() {
-            let others = self.control.peers();
-            candidates.extend(others.iter().map(|info| (self.node_of(&info.peer).unwrap_or(NodeId(0)), info.peer)));
+        if candidates.is_empty() || self.control.is_private() {
+            let others = self.connected().map(|info| (self.node_of(&info.peer).unwrap_or(NodeId(0)), info.peer));
+            let others: Vec<_> = others.filter(|other| !candidates.contains(other)).collect();
+            candidates.extend(others);
         }
         candidates.get(attempt.checked_rem(candidates.len())?).copied()
     }

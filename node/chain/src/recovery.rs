@@ -31,6 +31,8 @@ pub enum RecoveryError {
     /// The node's data directory could not be opened.
     #[error(transparent)]
     Stopped(#[from] StoppedError),
+    #[error("this node belongs to a private mesh; run `mesh30k recover` instead")]
+    PrivateMesh,
     /// The node's keys cannot be loaded.
     #[error(transparent)]
     Identity(#[from] IdentityError),
@@ -73,6 +75,14 @@ pub enum RecoveryError {
 }
 
 impl Stopped {
+    /// Opens a node of a public network. A statement would stop a private mesh's validator without helping it.
+    fn open_public(config: &Config) -> Result<Self, RecoveryError> {
+        if config.genesis().map_err(StoppedError::from)?.kind().is_private() {
+            return Err(RecoveryError::PrivateMesh);
+        }
+        Ok(Self::open(config)?)
+    }
+
     fn halted(&self) -> Result<Option<HaltReport>, RecoveryError> {
         let path = halt_path(self.data.path());
         halt_report(&path).map_err(|source| RecoveryError::File { path, action: "read", source })
@@ -85,7 +95,7 @@ impl Stopped {
 /// # Errors
 /// Returns [`RecoveryError`] if the node is not a validator, or if its logs or database cannot be used.
 pub fn state(config: &Config) -> Result<SignedStatement, RecoveryError> {
-    let stopped = Stopped::open(config)?;
+    let stopped = Stopped::open_public(config)?;
     let key = NodeIdentity::load_or_create(&stopped.data.keys())?.validator();
     let store = &stopped.store;
     let (epoch, round) = (query::epoch(store)?, query::tip(store)?.round);
@@ -122,7 +132,7 @@ pub fn order(
     seats: &NewSeats,
     valid_until: TimeMs,
 ) -> Result<Restart, RecoveryError> {
-    let stopped = Stopped::open(config)?;
+    let stopped = Stopped::open_public(config)?;
     let store = &stopped.store;
     let old = query::validator_set(store)?;
     let stated = |node: NodeId| statements.iter().any(|one| one.statement.node == node);
@@ -145,7 +155,7 @@ pub fn order(
 /// # Errors
 /// Returns [`RecoveryError`] if the command is rejected or the node's files cannot be updated.
 pub fn apply(config: &Config, signed: &SignedRestart) -> Result<FinalTip, RecoveryError> {
-    let stopped = Stopped::open(config)?;
+    let stopped = Stopped::open_public(config)?;
     let halted = stopped.halted()?;
     let cause = halted.as_ref().map(|report| report.cause);
     let tip = apply_restart(&stopped.store, signed, cause, TimeMs(clock::wall_ms()))?;

@@ -55,6 +55,8 @@ pub(crate) enum SnapshotSyncError {
     CheckpointMismatch(#[from] CheckpointError),
     #[error("the snapshot was certified by a validator set older than the trusted checkpoint")]
     BeforeCheckpoint,
+    #[error("the peer's chain has a recovery that drops a final block or comes from a removed member")]
+    Recovery,
     #[error("ledger storage failed: {0}")]
     Storage(String),
 }
@@ -68,7 +70,7 @@ impl SnapshotSyncError {
                 !matches!(error, SnapshotError::UnknownValidators { .. } | SnapshotError::NotAbove { .. })
             }
             Self::ValidatorSetProof(error) => matches!(error, ValidatorSetProofError::Authority(_)),
-            Self::CheckpointMismatch(_) => true,
+            Self::CheckpointMismatch(_) | Self::Recovery => true,
             _ => false,
         }
     }
@@ -185,7 +187,7 @@ impl<'a> SnapshotSync<'a> {
     /// Requests snapshot offers from peers. Returns whether any peer is connected. Without peers, the caller must keep
     /// waiting instead of falling back to block sync.
     fn ask_for_offers(&mut self) -> bool {
-        let is_connected = !self.control.peers().is_empty();
+        let is_connected = self.peers.connected().next().is_some();
         let connected = self.peers.for_snapshots(|peer| self.offers.is_spent(peer));
         for peer in self.offers.to_ask(monotonic(), connected) {
             let (ledger, control, far) = (self.ledger.clone(), self.control.clone(), self.far);
@@ -355,6 +357,10 @@ async fn follow_set_changes(
     let mut last = Vec::new();
     while let Some(shown) = validator_set_proof::ask(control, peer, authority.place()).await {
         let next = shown.verify(authority.clone())?;
+        let contradicts = ledger.read(|state| shown.contradicts(state));
+        if contradicts.map_err(|error| SnapshotSyncError::Storage(error.to_string()))? {
+            return Err(SnapshotSyncError::Recovery);
+        }
         if let Some(checkpoint) = ledger.checkpoint() {
             checkpoint.check_validators(authority.place().0, authority.validators())?;
             for handover in &shown.validator_set_changes {

@@ -1,7 +1,7 @@
 //! Stall diagnostics: explains why the chain has stalled, or only appears to because a clock is wrong.
 
 use mesh30k_consensus::finality::halt::RECOVER_COMMAND;
-use mesh30k_ledger::types::{Height, SpanMs, TimeMs};
+use mesh30k_ledger::types::{Height, NetworkKind, SpanMs, TimeMs};
 
 /// If no block arrives for this many ms, the chain is considered not to be advancing. Equals three idle block
 /// intervals.
@@ -28,7 +28,7 @@ pub(crate) struct Progress {
 
 impl Progress {
     /// Returns a message with the problem and its remedy, or `None` if the chain is healthy.
-    pub(crate) fn complaint(&self) -> Option<String> {
+    pub(crate) fn complaint(&self, kind: NetworkKind) -> Option<String> {
         let Self { now, height, block_time, still_ms, has_advanced } = *self;
         let (ahead_ms, behind_ms) = (block_time.0.saturating_sub(now.0), now.0.saturating_sub(block_time.0));
         if height.0 == 0 {
@@ -59,10 +59,11 @@ impl Progress {
             });
         }
         if still_ms > STALLED_MS {
+            let command = if kind.is_private() { "mesh30k recover" } else { RECOVER_COMMAND };
             return Some(format!(
                 "no block has become final on this node for {}, and the last is block {height}: fewer than \
                  two thirds of the validators are reachable and in agreement; if the others are lost \
-                 permanently, see `{RECOVER_COMMAND}` and docs/guides/recovery.md",
+                 permanently, see `{command}` and docs/guides/recovery.md",
                 SpanMs(still_ms)
             ));
         }
@@ -88,14 +89,14 @@ mod tests {
     fn complaint(block_ahead_ms: i64, still_ms: u64) -> Option<String> {
         let now = TimeMs(100 * HOUR_MS);
         let block_time = TimeMs(now.0.saturating_add_signed(block_ahead_ms));
-        Progress { now, height: Height(7), block_time, still_ms, has_advanced: true }.complaint()
+        Progress { now, height: Height(7), block_time, still_ms, has_advanced: true }.complaint(NetworkKind::Public)
     }
 
     #[test]
     fn missing_blocks_are_not_blamed_on_clock() {
         let started = |height, still_ms, has_advanced| {
             Progress { now: TimeMs(HOUR_MS), height: Height(height), block_time: TimeMs(0), still_ms, has_advanced }
-                .complaint()
+                .complaint(NetworkKind::Public)
         };
         for said in [started(7, 1_000, false), started(7, 59_000, false), started(7, 20_000, true)] {
             assert!(said.as_ref().unwrap().ends_with("the chain has stalled"), "{said:?}");

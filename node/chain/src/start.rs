@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mesh30k_chain_core::LedgerStore;
 use mesh30k_config::LedgerSettings;
-use mesh30k_consensus::finality::{FinalTip, SignLog, SignLogError, SignLogExpectation, VoteKey};
+use mesh30k_consensus::finality::{FinalTip, SignLog, SignLogError};
 use mesh30k_consensus::raft::GroupError;
 use mesh30k_consensus::storage::{KvStore, StoreError};
 use mesh30k_keys::identity::NodeIdentity;
@@ -14,7 +14,7 @@ use mesh30k_ledger::genesis::{Genesis, GenesisError};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{Epoch, Hash, NodeId};
+use mesh30k_ledger::types::{Hash, NodeId};
 use mesh30k_p2p::{AcceptError, Control};
 use mesh30k_runtime::disk::DiskHandle;
 use mesh30k_runtime::lanes;
@@ -164,6 +164,7 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
         disk,
         supported_version: settings.supported_version(),
         account_key: identity.account(),
+        validator_key: identity.validator().public(),
     });
     handle.refresh_roster();
     let sync = SyncServer::new(handle.clone(), settings.snapshot_after_blocks);
@@ -173,6 +174,7 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
         ledger: handle.clone(),
         key,
         account: account_of(identity),
+        dir,
         sign_log,
         snapshot_after_blocks: settings.snapshot_after_blocks,
         peers,
@@ -225,13 +227,7 @@ pub fn open_sign_log(
     key: &SecretKey,
     tip: &FinalTip,
 ) -> Result<Result<SignLog, SignLogError>, StoreError> {
-    let expected = if store.has_signed()? {
-        let last = store.block(tip.height)?.map(|stored| stored.certificate);
-        let own = last.filter(|certificate| certificate.signatures.iter().any(|signature| signature.node == me));
-        SignLogExpectation::Existing { at_least: own.map(|certificate| VoteKey::of(&certificate.vote_of(me))) }
-    } else {
-        SignLogExpectation::Fresh { first_epoch: Epoch(0) }
-    };
+    let expected = store.expected_sign_log(me, tip)?;
     let opened = SignLog::open(path, key.public(), expected);
     match &opened {
         Ok(_) => store.mark_signed()?,

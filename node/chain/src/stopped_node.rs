@@ -33,7 +33,7 @@ pub(crate) struct Stopped {
 impl Stopped {
     pub(crate) fn open(config: &Config) -> Result<Self, StoppedError> {
         let genesis = config.genesis()?;
-        let data = config.open_data_dir(&genesis)?;
+        let data = DataDir::open(&config.node.data_dir)?;
         let kv: Arc<dyn KvStore> =
             Arc::new(RocksStore::open_with(&data.db(), config.ledger.memory(), Arc::new(|why| end_process(why)))?);
         let store = LedgerStore::new(Arc::clone(&kv));

@@ -1,6 +1,6 @@
 //! Uploads and downloads of blobs: files and directories that are named by their BLAKE3 hash.
 //!
-//! All methods need the owner token (see [`ApiClient::as_owner`]). They stream in constant memory and have no timeout.
+//! All methods need the owner token. They stream in constant memory and have no timeout.
 //! An upload is skipped if the node already has the blob, and a download is verified against the hash.
 //!
 //! The node keeps an upload for at least an hour, or until a task has used it. Pin a blob to keep it for longer.
@@ -76,8 +76,7 @@ impl ApiClient {
     /// # Errors
     /// Same as [`Self::get`].
     pub fn get_stream(&self, path: &str) -> Result<Option<impl Read + Send + use<>>, ClientError> {
-        let request = self.authorized(self.agent.get(format!("{}{path}", self.base)));
-        match request.config().timeout_global(None).build().call() {
+        match self.send_get(path, |request| request.config().timeout_global(None).build().call())? {
             Ok(answer) if answer.status().is_success() => {
                 Ok((answer.status().as_u16() != 204).then(|| answer.into_body().into_reader()))
             }
@@ -164,15 +163,14 @@ impl ApiClient {
     }
 
     fn upload(&self, body: impl AsSendBody) -> Result<BlobRef, ClientError> {
-        let request = self.authorized(self.agent.post(format!("{}/v1/blobs", self.base)));
+        let request = self.post_once("/v1/blobs")?;
         let request = request.content_type("application/octet-stream").config().timeout_global(None).build();
         self.read("/v1/blobs", request.send(body))
     }
 
     /// Like [`Self::post`], for requests whose duration depends on the size of a blob.
     fn post_without_timeout<B: Serialize, T: DeserializeOwned>(&self, path: &str, body: &B) -> Result<T, ClientError> {
-        let request = self.authorized(self.agent.post(format!("{}{path}", self.base)));
-        self.read(path, request.config().timeout_global(None).build().send_json(body))
+        self.read(path, self.send_post(path, |request| request.config().timeout_global(None).build().send_json(body))?)
     }
 }
 

@@ -6,7 +6,7 @@ use mesh30k_api::carbon::CarbonPage;
 use mesh30k_ledger::genesis::GenesisPools;
 use mesh30k_ledger::query::{CarbonReport, FundCheck, IntensityPoint, UseRow};
 use mesh30k_ledger::records::Totals;
-use mesh30k_ledger::types::{AccountId, Height, TimeMs};
+use mesh30k_ledger::types::{AccountId, Height, NodeId, TimeMs};
 use serde::{Deserialize, Serialize};
 
 use crate::{ApiClient, ClientError};
@@ -31,6 +31,9 @@ pub struct CarbonTotals {
     /// Display names of accounts, where known.
     #[serde(default)]
     pub names: BTreeMap<AccountId, String>,
+    /// Names of the members of a private mesh. Empty on a public network.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub members: BTreeMap<NodeId, String>,
 }
 
 impl CarbonTotals {
@@ -65,7 +68,8 @@ impl CarbonTotals {
         totals: Totals,
     ) -> Self {
         let (uses, intensities) = (sums.rows().collect(), sums.points().collect());
-        Self { height, time, missing_blocks, uses, intensities, opening, totals, names: BTreeMap::new() }
+        let (names, members) = (BTreeMap::new(), BTreeMap::new());
+        Self { height, time, missing_blocks, uses, intensities, opening, totals, names, members }
     }
 
     /// Returns the rows as a [`CarbonReport`], which supports grouping.

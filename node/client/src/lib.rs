@@ -3,6 +3,7 @@
 //! - [`ApiClient`] sends individual requests. The `mesh30k-api` crate defines the request and response types.
 //! - [`wallet`] and [`events`] implement workflows that take several requests. They sign locally, so secret keys never
 //!   reach the node.
+//! - [`signer`] carries out the dashboard's commands, and [`freeze_command`] collects operators' signatures.
 //! - [`tasks`] submits tasks and reads their results.
 //!
 //! # Example
@@ -25,27 +26,34 @@ pub mod blobs;
 pub mod carbon_totals;
 mod clock;
 pub mod councils;
+mod credentials;
 pub mod events;
+pub mod freeze_command;
 mod live;
 pub mod operations;
 mod paths;
+pub mod signer;
 pub mod tasks;
 pub mod wallet;
 
 use std::net::IpAddr;
 use std::panic::resume_unwind;
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use mesh30k_api::problem::{Problem, UNAUTHORIZED};
-use mesh30k_api::tokens::{OWNER_TOKEN_FILE, OwnerAnswer, OwnerToken};
+use mesh30k_api::problem::Problem;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use ureq::config::ConfigBuilder;
 use ureq::typestate::AgentScope;
 
+use self::credentials::Credentials;
+
 /// Default request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum idle time of a connection that is reused. The node closes idle connections after twice this time.
+const REUSE_MAX: Duration = Duration::from_secs(15);
 /// Maximum response size. Large enough for a page of agents or a task's output.
 const BODY_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
@@ -53,9 +61,7 @@ const BODY_BYTES_MAX: u64 = 16 * 1024 * 1024;
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The connection could not be established or was lost.
-    #[error(
-        "cannot reach a node at {url} ({reason}); start one with `mesh30k testnet up`, or select another with --api"
-    )]
+    #[error("cannot reach a node at {url} ({reason}); diagnose it with `mesh30k doctor`, or select another with --api")]
     Unreachable { url: String, reason: String },
     /// The node returned an error response.
     #[error("{}", .0.detail)]
@@ -106,15 +112,19 @@ pub fn in_parallel<N: Sync, T: Send>(nodes: &[N], request: impl Fn(&N) -> T + Sy
 }
 
 /// A blocking client for one node's HTTP API.
+///
+/// On the node's machine, it finds the owner token by itself when a request needs one. Code that acts for someone else
+/// must call [`Self::with_token`] or [`Self::without_token`].
 #[derive(Clone, Debug)]
 pub struct ApiClient {
     base: String,
     agent: ureq::Agent,
-    token: Option<String>,
+    credentials: Credentials,
 }
 
 impl ApiClient {
-    /// Creates a client for the node at `base`, such as `http://127.0.0.1:7400`. Does not connect yet.
+    /// Creates a client for the node at `base`, such as `http://127.0.0.1:7400` or `https://example.org/mesh/`.
+    /// Does not connect yet.
     #[must_use]
     pub fn new(base: &str) -> Self {
         Self::with_timeout(base, REQUEST_TIMEOUT)
@@ -126,35 +136,14 @@ impl ApiClient {
         let base = base.trim_end_matches('/');
         let base = if base.contains("://") { base.to_owned() } else { format!("http://{base}") };
         let config = bypass_proxy_if_local(&base, ureq::Agent::config_builder()).timeout_global(Some(timeout));
-        Self { agent: config.http_status_as_error(false).build().into(), base, token: None }
+        let agent = config.http_status_as_error(false).max_idle_age(REUSE_MAX).build().into();
+        Self { agent, base, credentials: Credentials::Owner(Arc::default()) }
     }
 
-    /// Returns a client that sends `token` as a bearer token with every request.
+    /// Returns a client with the same address and token, and another request timeout.
     #[must_use]
-    pub fn with_token(self, token: &str) -> Self {
-        Self { token: Some(token.to_owned()), ..self }
-    }
-
-    /// Returns a client that authenticates with the owner token, read from the node's data directory.
-    ///
-    /// # Errors
-    /// Fails if the request fails, or if the token file is unreadable or belongs to another node.
-    pub fn as_owner(&self) -> Result<Self, ClientError> {
-        let path = self.get::<OwnerAnswer>("/v1/owner")?.directory.join(OWNER_TOKEN_FILE);
-        let owner = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<OwnerToken>(&bytes)?));
-        let path = path.display();
-        let detail = match owner {
-            Ok(owner) if owner.is_for(&self.base) => return Ok(self.clone().with_token(&owner.token)),
-            Ok(owner) => format!(
-                "{path} belongs to the node at {}, not to {}; connect to that address directly, without a tunnel",
-                owner.api, self.base
-            ),
-            Err(error) => {
-                format!("cannot read {path} ({error}); run this on the node's machine, as the user that runs the node")
-            }
-        };
-        let (kind, title) = (UNAUTHORIZED.to_owned(), "Unauthorized".to_owned());
-        Err(ClientError::Refused(Problem { kind, title, status: 401, detail }))
+    pub fn with_new_timeout(&self, timeout: Duration) -> Self {
+        Self { credentials: self.credentials.clone(), ..Self::with_timeout(&self.base, timeout) }
     }
 
     /// Returns the node's base URL.
@@ -167,7 +156,7 @@ impl ApiClient {
     /// connections even for a suspended process.
     #[must_use]
     pub fn probe(&self, timeout: Duration) -> Liveness {
-        let request = self.agent.get(format!("{}/healthz", self.base));
+        let request = self.agent.get(self.url("/healthz"));
         match request.config().timeout_global(Some(timeout)).build().call() {
             Ok(_) => Liveness::Up,
             Err(ureq::Error::Timeout(_)) => Liveness::Unresponsive,
@@ -181,8 +170,7 @@ impl ApiClient {
     /// Returns [`ClientError::Refused`] for an error response, and another [`ClientError`] if there is no valid
     /// response.
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
-        let answer = self.authorized(self.agent.get(format!("{}{path}", self.base))).call();
-        self.read(path, answer)
+        self.read(path, self.send_get(path, |request| request.call())?)
     }
 
     /// Sends `body` as JSON in a POST request to `path` and decodes the JSON response.
@@ -190,8 +178,7 @@ impl ApiClient {
     /// # Errors
     /// Same as [`Self::get`].
     pub fn post<B: Serialize, T: DeserializeOwned>(&self, path: &str, body: &B) -> Result<T, ClientError> {
-        let answer = self.authorized(self.agent.post(format!("{}{path}", self.base))).send_json(body);
-        self.read(path, answer)
+        self.read(path, self.send_post(path, |request| request.send_json(body))?)
     }
 
     /// Sends a GET request to `path`, such as `/metrics`, and returns the response as text.
@@ -199,15 +186,12 @@ impl ApiClient {
     /// # Errors
     /// Same as [`Self::get`].
     pub fn text(&self, path: &str) -> Result<String, ClientError> {
-        let bytes = self.bytes(path, self.agent.get(format!("{}{path}", self.base)).call())?;
+        let bytes = self.bytes(path, self.send_get(path, |request| request.call())?)?;
         String::from_utf8(bytes).map_err(|error| self.unexpected(path, &error.to_string()))
     }
 
-    fn authorized<B>(&self, request: ureq::RequestBuilder<B>) -> ureq::RequestBuilder<B> {
-        match &self.token {
-            Some(token) => request.header("authorization", format!("Bearer {token}")),
-            None => request,
-        }
+    fn url(&self, path: &str) -> String {
+        format!("{}{path}", self.base)
     }
 
     fn read<T: DeserializeOwned>(&self, path: &str, answer: Answer) -> Result<T, ClientError> {

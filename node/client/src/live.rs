@@ -20,8 +20,11 @@ impl ApiClient {
     /// # Errors
     /// Same as [`Self::get`].
     pub fn live(&self) -> Result<impl Iterator<Item = Result<LiveMessage, ClientError>>, ClientError> {
-        let request = self.agent.get(format!("{}{PATH}", self.base));
-        let mut stream = match request.config().timeout_global(Some(STREAM_TIMEOUT)).build().call() {
+        // Without a token the stream would work, but lack the `events` message.
+        self.token_if_available()?;
+        let answer =
+            self.send_get(PATH, |request| request.config().timeout_global(Some(STREAM_TIMEOUT)).build().call());
+        let mut stream = match answer? {
             Ok(answer) if answer.status().is_success() => BufReader::new(answer.into_body().into_reader()),
             failure => {
                 return Err(self

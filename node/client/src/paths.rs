@@ -23,6 +23,7 @@ use mesh30k_api::validators::ValidatorsAnswer;
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::features::content::ContentRecord;
 use mesh30k_ledger::genesis::Genesis;
+use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::receipt::Receipt;
 use mesh30k_ledger::types::{AccountId, EscrowId, Hash, Height, NodeId, ProposalId, TxId};
 
@@ -120,6 +121,11 @@ impl ApiClient {
     /// `GET /v1/roles`.
     pub fn roles(&self) -> Result<Vec<RoleHolderRow>, ClientError> {
         self.get("/v1/roles")
+    }
+
+    /// `GET /v1/operators`.
+    pub fn operators(&self) -> Result<Operators, ClientError> {
+        self.get("/v1/operators")
     }
 
     /// `GET /v1/validators`.

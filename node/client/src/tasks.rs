@@ -162,8 +162,7 @@ impl ApiClient {
     /// Proves a task's false receipts to the validators. This discloses the input of the affected parts.
     pub fn prove_task(&self, id: &Hash) -> Result<Vec<ProofRow>, ClientError> {
         let path = format!("/v1/tasks/{id}/prove");
-        let request = self.authorized(self.agent.post(format!("{}{path}", self.base)));
-        self.read(&path, request.config().timeout_global(Some(PROVE_TIMEOUT)).build().send_json(()))
+        self.with_new_timeout(PROVE_TIMEOUT).post(&path, &())
     }
 }
 

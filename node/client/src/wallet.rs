@@ -45,7 +45,7 @@ pub enum WalletError {
     #[error("cannot generate a random number: {0}")]
     Randomness(String),
     /// The ledger rejected the transaction. The fee was charged.
-    #[error("transaction {id} was rejected: {reason}")]
+    #[error("{reason} (transaction {} was rejected)", .id.to_string().chars().take(8).collect::<String>())]
     Rejected { id: TxId, reason: String },
     /// The transaction was not final before the timeout. It may still become final.
     #[error("transaction {id} is {status}, not final, after {}; check again with `mesh30k ledger show {id}`", SpanMs(*.waited_ms))]

@@ -1,6 +1,6 @@
 //! Validation of the network addresses in the configuration.
 
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 
 pub(super) fn check_loopback(text: &str) -> Result<(), String> {
     let address: SocketAddr =
@@ -8,9 +8,29 @@ pub(super) fn check_loopback(text: &str) -> Result<(), String> {
     if address.ip().is_loopback() {
         return Ok(());
     }
-    Err("the API has no TLS, is not fully authenticated and acts with this node's privileges, so it listens on \
-         loopback only (127.0.0.1 or [::1]); for remote access, forward the port over SSH"
+    Err("the API has no TLS and acts with this node's privileges, so it listens on loopback only (127.0.0.1 or \
+         [::1]); for remote access, forward the port over SSH, or use a reverse proxy and set api.allowed_hosts"
         .to_owned())
+}
+
+/// Checks a host name or IP address, written as in a URL.
+pub(super) fn check_host(text: &str) -> Result<(), String> {
+    let is_name =
+        !text.is_empty() && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-._".contains(letter));
+    let ipv6 = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    if is_name || ipv6.is_some_and(|address| address.parse::<Ipv6Addr>().is_ok()) {
+        return Ok(());
+    }
+    Err("it must be a host name like mesh.example.org, without a scheme, port, path or wildcard".to_owned())
+}
+
+/// Checks a web origin: a scheme, a host and an optional port.
+pub(super) fn check_origin(text: &str) -> Result<(), String> {
+    let authority = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://")).unwrap_or_default();
+    let host = authority.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+    check_host(host.map_or(authority, |(host, _)| host)).map_err(|_| {
+        "it must be an origin like https://mesh.example.org or http://localhost:8080, without a path".to_owned()
+    })
 }
 
 /// Checks the basic shape of a multiaddress. The network layer parses it fully.

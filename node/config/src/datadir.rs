@@ -1,5 +1,7 @@
 //! A node's data directory: its layout, and the lock that limits it to one process.
 //!
+//! No file in it contains the directory's path, so a stopped node's directory can be moved.
+//!
 //! ```text
 //! DIR/lock          locked by the running process; contains its PID
 //! DIR/store_id      32 random bytes (hex), created once; registered on the ledger to detect a wiped disk
@@ -18,8 +20,13 @@ use std::io::{ErrorKind, Read as _, Seek as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use mesh30k_files::Access;
 use rustix::fs::{FlockOperation, flock};
 
+/// Name of the configuration file in a node's directory.
+pub const CONFIG_FILE: &str = "node.toml";
+/// Name of the genesis file, which is next to the configuration file by default.
+pub const GENESIS_FILE: &str = "genesis.json";
 /// Maximum number of bytes read from a lock or ID file.
 const MAX_SMALL_FILE_BYTES: u64 = 256;
 /// Subdirectories created when the data directory is opened.
@@ -57,7 +64,7 @@ pub enum DataDirError {
     #[error("chain name {name:?} is not a valid directory name: use 1 to 32 characters from a-z, 0-9 and '-'")]
     BadChainName { name: String },
     /// No default location is available, because neither `XDG_DATA_HOME` nor `HOME` is usable.
-    #[error("neither XDG_DATA_HOME nor HOME is set to an absolute path; set node.data_dir")]
+    #[error("neither XDG_DATA_HOME nor HOME is set to an absolute path; set one of them, or pass --dir")]
     NoHome,
     /// The operating system's random number generator failed.
     #[error("cannot generate a random store ID: {reason}")]
@@ -155,7 +162,10 @@ impl DataDir {
     /// [`DataDirError::Io`] if the marker cannot be written.
     pub fn mark_database_created(&self) -> Result<(), DataDirError> {
         let path = self.path.join(DATABASE_MARKER);
-        let noted = File::create(&path).and_then(|file| file.sync_all()).and_then(|()| sync_folder(&self.path));
+        if path.exists() {
+            return Ok(());
+        }
+        let noted = mesh30k_files::replace(&path, &[], Access::Shared);
         noted.map_err(|source| DataDirError::Io { action: "creating", path, source })
     }
 
@@ -269,21 +279,12 @@ fn load_or_create_store_id(dir: &Path) -> Result<[u8; 32], DataDirError> {
     }
     let mut id = [0_u8; 32];
     getrandom::fill(&mut id).map_err(|error| DataDirError::NoRandomness { reason: error.to_string() })?;
-    // Write to a temporary file and rename it, so that a crash cannot leave a partial ID.
-    let aside = dir.join("store_id.new");
-    let mut file = File::create(&aside).map_err(io("creating"))?;
-    file.write_all(hex::encode(id).as_bytes()).and_then(|()| file.sync_all()).map_err(io("writing"))?;
-    fs::rename(&aside, &path).map_err(io("naming"))?;
-    sync_folder(dir).map_err(io("syncing the directory of"))?;
+    mesh30k_files::create(&path, hex::encode(id).as_bytes(), Access::Shared).map_err(io("creating"))?;
     Ok(id)
 }
 
 fn has_database(dir: &Path) -> bool {
     fs::read_dir(dir.join("db")).is_ok_and(|mut entries| entries.next().is_some())
-}
-
-fn sync_folder(dir: &Path) -> std::io::Result<()> {
-    File::open(dir).and_then(|dir| dir.sync_all())
 }
 
 #[cfg(test)]

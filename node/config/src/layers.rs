@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use super::datadir::GENESIS_FILE;
 use super::error::{ConfigError, Origin};
 use super::schema::{self, KEYS, SECTIONS, Value};
 use super::settings::{Config, NodeSettings};
@@ -18,6 +19,8 @@ const PREFIX: &str = "MESH30K_";
 #[derive(Debug, Clone, Default)]
 pub struct Layers {
     values: BTreeMap<&'static str, (Value, Origin)>,
+    /// The directory of the configuration file, if one was added.
+    dir: Option<PathBuf>,
 }
 
 impl Layers {
@@ -42,12 +45,14 @@ impl Layers {
         self.text(path, &text)
     }
 
-    /// Adds the contents of a configuration file. `path` is used only in error messages.
+    /// Adds the contents of a configuration file. The file at `path` need not exist. Relative paths in `text` are
+    /// relative to its directory.
     ///
     /// # Errors
     /// As for [`Self::file`].
     pub fn text(mut self, path: &Path, text: &str) -> Result<Self, ConfigError> {
         let origin = Origin::File(path.to_owned());
+        self.dir = std::path::absolute(path).ok().and_then(|file| Some(file.parent()?.to_owned()));
         let table: toml::Table = text.parse().map_err(|error: toml::de::Error| ConfigError::Syntax {
             path: path.to_owned(),
             message: error.to_string().trim_end().to_owned(),
@@ -91,6 +96,13 @@ impl Layers {
         Ok(self)
     }
 
+    /// Resets the key `name` to its default.
+    #[must_use]
+    pub fn without(mut self, name: &str) -> Self {
+        self.values.remove(name);
+        self
+    }
+
     /// Returns a configuration file with all explicitly set keys.
     ///
     /// # Errors
@@ -125,10 +137,32 @@ impl Layers {
             }
         }
         let built = table.try_into();
-        let config: Config =
+        let mut config: Config =
             built.map_err(|error: toml::de::Error| ConfigError::Assembly { message: error.to_string() })?;
         self.check_disk(&config.node)?;
+        self.resolve_paths(&mut config);
         Ok(config)
+    }
+
+    /// Makes the paths from the configuration file, and the default paths, relative to that file's directory. A node
+    /// then follows its directory when the directory is moved or copied.
+    fn resolve_paths(&self, config: &mut Config) {
+        let Some(dir) = &self.dir else { return };
+        let is_from_file = |name: &str| matches!(self.origin(name), Origin::File(_));
+        for (name, path, default) in [
+            ("node.data_dir", &mut config.node.data_dir, dir.clone()),
+            ("network.genesis", &mut config.network.genesis, dir.join(GENESIS_FILE)),
+        ] {
+            if path.as_os_str().is_empty() {
+                *path = default;
+            } else if is_from_file(name) {
+                *path = dir.join(&*path);
+            }
+        }
+        let source = &mut config.carbon.source;
+        if is_from_file("carbon.source") && !source.is_empty() && !source.contains("://") {
+            *source = dir.join(&*source).display().to_string();
+        }
     }
 
     /// Checks that the disk threshold for resuming writes is above the read-only threshold.
@@ -173,5 +207,6 @@ fn unknown_section(origin: &Origin, name: &str) -> ConfigError {
 fn variable_key(variable: &str) -> Option<String> {
     let rest = variable.strip_prefix(PREFIX)?.to_ascii_lowercase();
     let (section, name) = rest.split_once('_')?;
-    is_section(section).then(|| format!("{section}.{name}"))
+    // `MESH30K_API_TOKEN` belongs to the CLI and is not a setting.
+    (is_section(section) && rest != "api_token").then(|| format!("{section}.{name}"))
 }

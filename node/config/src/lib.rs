@@ -34,7 +34,7 @@ pub use open::GenesisFileError;
 pub use schema::Value;
 pub use settings::{
     AgentSettings, ApiSettings, BlobSettings, CarbonSettings, ClassShares, Config, HarnessSettings, LedgerSettings,
-    NetworkSettings, NodeSettings, P2pSettings, TaskSettings,
+    NetworkSettings, NodeSettings, P2pSettings, ResourceSettings, TaskSettings,
 };
 
 #[cfg(test)]

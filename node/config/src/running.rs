@@ -4,6 +4,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
+use mesh30k_files::Access;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
@@ -63,6 +64,12 @@ pub struct RunningNode {
 }
 
 impl RunningTestnet {
+    /// Returns the configuration file of one of the testnet's nodes.
+    #[must_use]
+    pub fn config_of(&self, node: &RunningNode) -> PathBuf {
+        self.dir.join(&node.name).join(datadir::CONFIG_FILE)
+    }
+
     /// Sends SIGTERM to the driver process.
     ///
     /// # Errors
@@ -130,9 +137,7 @@ pub fn announce(running: &RunningTestnet) -> Result<AnnouncementGuard, RunningEr
 
 fn write(path: &Path, running: &RunningTestnet) -> io::Result<()> {
     fs::create_dir_all(path.parent().unwrap_or(Path::new("")))?;
-    let fresh = path.with_extension(format!("json.{}", running.pid));
-    fs::write(&fresh, serde_json::to_vec_pretty(running)?)?;
-    fs::rename(&fresh, path)
+    mesh30k_files::replace(path, &serde_json::to_vec_pretty(running)?, Access::Shared)
 }
 
 /// A guard that removes the discovery file when dropped.

@@ -3,7 +3,7 @@
 use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::types::Region;
 
-use super::addresses::{check_address, check_loopback};
+use super::addresses::{check_address, check_host, check_loopback, check_origin};
 use super::error::{ConfigError, Origin};
 use super::settings::ClassShares;
 
@@ -39,6 +39,10 @@ pub(super) enum Kind {
     Loopback,
     /// A list of libp2p multiaddresses.
     Addresses,
+    /// A list of host names without ports.
+    Hosts,
+    /// A list of web origins.
+    Origins,
     /// Relative shares of the agent classes.
     Shares,
     /// A path or an `http://` URL. Empty means "not set".
@@ -64,13 +68,14 @@ const fn key(name: &'static str, kind: Kind, default: &'static str, unit: &'stat
 }
 
 /// All sections with their descriptions.
-pub(super) const SECTIONS: [(&str, &str); 11] = [
+pub(super) const SECTIONS: [(&str, &str); 12] = [
     ("network", "The network to join; usually set by `mesh30k join`."),
     ("node", "Storage and location of this node."),
     ("p2p", "Peer-to-peer networking."),
     ("api", "The HTTP API and metrics, served on loopback only."),
     ("agents", "Agents hosted by this node. They are WebAssembly workers unless agents.replay is set."),
     ("tasks", "Resource limits for tasks."),
+    ("resources", "How much of this machine other nodes' jobs may use. The owner's own tasks are not restricted."),
     ("blobs", "Storage for files: programs, inputs, results and replicas."),
     ("carbon", "A source for the local grid's carbon intensity. If it is unset or fails, the ledger's value is used."),
     ("ledger", "The ledger's database. Validators are set by the genesis and by governance, not here."),
@@ -85,7 +90,7 @@ pub(super) const KEYS: &[Key] = &[
         Kind::Text,
         r#""""#,
         "",
-        "Path of the genesis file (JSON). If empty, the genesis comes from the network file.",
+        "Path of the genesis file (JSON), relative to this file. If empty, genesis.json.",
     ),
     key(
         "network.bootstrap",
@@ -113,14 +118,15 @@ pub(super) const KEYS: &[Key] = &[
         Kind::Text,
         r#""""#,
         "",
-        "Data directory, which must not be shared with another node. If empty, $XDG_DATA_HOME/mesh30k/CHAIN.",
+        "Data directory, relative to this file; never share it with another node. If empty, this file's directory.",
     ),
+    key("node.group_readable_keys", Kind::Bool, "false", "", "Accept key files that their group can access."),
     key(
         "node.region",
         Kind::Region,
-        r#""US""#,
+        r#""ZZ""#,
         "",
-        "Country of this machine (ISO 3166 alpha-2), used for the carbon intensity of its electricity.",
+        "Country of this machine (ISO 3166 alpha-2), used for the carbon intensity of its electricity. ZZ means unknown.",
     ),
     key(
         "node.disk_read_only_mib",
@@ -157,12 +163,13 @@ pub(super) const KEYS: &[Key] = &[
         "",
         "Ask the router to forward the port if the node is not reachable from outside.",
     ),
+    key("p2p.lan_discovery", Kind::Bool, "true", "", "In a private mesh, find other members on the LAN with mDNS."),
     key(
         "p2p.relay",
         Kind::Bool,
         "false",
         "",
-        "Relay connections between nodes behind NAT; intended for bootstrap nodes.",
+        "Relay connections between nodes behind NAT; intended for bootstrap nodes. Members of a private mesh always relay.",
     ),
     key("p2p.max_peers", Kind::Integer(1, 1_000), "64", "peers", "Maximum number of connected peers."),
     key(
@@ -178,6 +185,20 @@ pub(super) const KEYS: &[Key] = &[
         r#""127.0.0.1:7400""#,
         "",
         "Address of the HTTP API. Must be a loopback address; port 0 picks a free port.",
+    ),
+    key(
+        "api.allowed_hosts",
+        Kind::Hosts,
+        "[]",
+        "",
+        "Host names under which a reverse proxy publishes the API. If set, even local reads need a token.",
+    ),
+    key(
+        "api.allowed_origins",
+        Kind::Origins,
+        "[]",
+        "",
+        "Browser origins to allow besides those of api.allowed_hosts. If set, even local reads need a token.",
     ),
     key("agents.count", Kind::Integer(0, 3_000), "2", "agents", "Number of agents to host."),
     key(
@@ -202,14 +223,7 @@ pub(super) const KEYS: &[Key] = &[
         "Simulate agents with replayed delays, using agents.classes and agents.seed; for local testnets.",
     ),
     key("tasks.enabled", Kind::Bool, "true", "", "Run other users' tasks in the sandbox."),
-    key(
-        "tasks.parallel",
-        Kind::Integer(1, 64),
-        "2",
-        "tasks",
-        "Maximum number of concurrent jobs. The queue holds 16 times as many.",
-    ),
-    key("tasks.memory_mib", Kind::Integer(1, 4_096), "2048", "MiB", "Largest memory limit of another node's job."),
+    key("tasks.parallel", Kind::Integer(0, 1_024), "0", "jobs", "This node's own jobs at once; 0 for one per core."),
     key("tasks.output_mib", Kind::Integer(1, 4_096), "1024", "MiB", "Largest output limit of another node's job."),
     key("tasks.wall_ms", Kind::Integer(10, 86_400_000), "3600000", "ms", "Wall-clock time limit of a job."),
     key(
@@ -219,6 +233,18 @@ pub(super) const KEYS: &[Key] = &[
         "%",
         "Price of this node's fuel, relative to the ledger's task_unit_price. It rises to twice this under load.",
     ),
+    key("resources.cores", Kind::Integer(0, 1_024), "0", "cores", "Cores for other nodes' jobs, one each; 0 for all."),
+    key(
+        "resources.memory_mib",
+        Kind::Integer(0, 1 << 30),
+        "0",
+        "MiB",
+        "Memory for all jobs of other nodes together; 0 for half of the machine's memory, but at least 1024.",
+    ),
+    key("resources.back_off_when_busy", Kind::Bool, "true", "", "Offer only the cores that other programs leave idle."),
+    key("resources.back_off_when_hot", Kind::Bool, "true", "", "Accept no new jobs while the CPU is hot."),
+    key("resources.back_off_on_battery", Kind::Bool, "true", "", "Accept no new jobs while running on battery."),
+    key("resources.temperature_c", Kind::Integer(40, 120), "90", "°C", "CPU temperature that counts as hot."),
     key("blobs.quota_mib", Kind::Integer(1, 1 << 30), "10240", "MiB", "Disk space for all blobs, including replicas."),
     key(
         "blobs.replica_mib",
@@ -332,6 +358,8 @@ impl Key {
             Kind::Region => "a country code of two capital letters".to_owned(),
             Kind::Loopback => "a loopback address with a port".to_owned(),
             Kind::Addresses => "a list of addresses like /ip4/192.0.2.1/tcp/7430".to_owned(),
+            Kind::Hosts => "a list of host names like mesh.example.org".to_owned(),
+            Kind::Origins => "a list of origins like https://mesh.example.org".to_owned(),
             Kind::Shares => "shares like A=10,B=8,C=5".to_owned(),
             Kind::Checkpoint => "HEIGHT:BLOCK:EPOCH:VALIDATORS".to_owned(),
             Kind::GridSource => "a path or an http:// URL".to_owned(),
@@ -359,7 +387,7 @@ impl Key {
         let taken = match self.kind {
             Kind::Bool => Value::Bool(text.parse().map_err(|_| self.wrong_type(origin, &given()))?),
             Kind::Integer(..) => Value::Integer(text.parse().map_err(|_| self.wrong_type(origin, &given()))?),
-            Kind::Addresses => {
+            Kind::Addresses | Kind::Hosts | Kind::Origins => {
                 Value::List(text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect())
             }
             _ => Value::Text(text.to_owned()),
@@ -384,7 +412,7 @@ impl Key {
                     });
                 }
             }
-            (Kind::Addresses, Value::List(items)) => {
+            (Kind::Addresses | Kind::Hosts | Kind::Origins, Value::List(items)) => {
                 if items.len() > MAX_LIST {
                     let reason = format!("a list can have at most {MAX_LIST} entries");
                     return Err(self.refused(origin, &items.len().to_string(), reason));
@@ -393,7 +421,7 @@ impl Key {
                     self.check_text(item).map_err(|reason| self.refused(origin, item, reason))?;
                 }
             }
-            (Kind::Bool | Kind::Integer(..) | Kind::Addresses, found) => {
+            (Kind::Bool | Kind::Integer(..) | Kind::Addresses | Kind::Hosts | Kind::Origins, found) => {
                 return Err(self.wrong_type(origin, found.describe()));
             }
             (_, Value::Text(text)) => {
@@ -428,6 +456,8 @@ impl Key {
                 text.parse::<Checkpoint>().map(|_| ()).map_err(|error| error.to_string())
             }
             Kind::Addresses => check_address(text),
+            Kind::Hosts => check_host(text),
+            Kind::Origins => check_origin(text),
             Kind::Shares => text.parse::<ClassShares>().map(|_| ()),
             _ => Ok(()),
         }

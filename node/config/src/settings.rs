@@ -29,6 +29,8 @@ pub struct Config {
     pub agents: AgentSettings,
     /// Resource limits for tasks.
     pub tasks: TaskSettings,
+    /// The share of this machine that other nodes may use.
+    pub resources: ResourceSettings,
     /// Storage for files.
     pub blobs: BlobSettings,
     /// Source of the grid's carbon intensity.
@@ -56,7 +58,7 @@ pub struct BlobSettings {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NetworkSettings {
-    /// Path of the genesis file. Empty if the genesis comes from the network file.
+    /// Path of the genesis file.
     pub genesis: PathBuf,
     /// Multiaddresses of the bootstrap nodes.
     pub bootstrap: Vec<String>,
@@ -84,8 +86,10 @@ impl NetworkSettings {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeSettings {
-    /// The data directory. If empty, [`crate::datadir::default_path`] is used.
+    /// The data directory.
     pub data_dir: PathBuf,
+    /// Whether to accept key files that their group can access, such as mounted secrets.
+    pub group_readable_keys: bool,
     /// Country code (ISO 3166 alpha-2).
     pub region: String,
     /// Free disk space below which the node becomes read-only, in MiB.
@@ -115,6 +119,8 @@ pub struct P2pSettings {
     pub announce: Vec<String>,
     /// Whether to ask the router to forward a port.
     pub port_mapping: bool,
+    /// Whether members of a private mesh find each other on the LAN.
+    pub lan_discovery: bool,
     /// Whether to relay connections for nodes behind NAT.
     pub relay: bool,
     /// Maximum number of connected peers.
@@ -129,6 +135,10 @@ pub struct P2pSettings {
 pub struct ApiSettings {
     /// Loopback address and port.
     pub listen: SocketAddr,
+    /// Host names under which a reverse proxy publishes the API.
+    pub allowed_hosts: Vec<String>,
+    /// Browser origins to allow in addition to those of `allowed_hosts`.
+    pub allowed_origins: Vec<String>,
 }
 
 /// The `agents` section: agents hosted by this node.
@@ -149,16 +159,32 @@ pub struct AgentSettings {
 pub struct TaskSettings {
     /// Whether to run other users' tasks.
     pub enabled: bool,
-    /// Maximum number of concurrent jobs.
+    /// Maximum number of this node's own concurrent jobs. 0 means one per core.
     pub parallel: usize,
-    /// Largest memory limit of another node's job, in MiB.
-    pub memory_mib: u64,
     /// Largest output limit of another node's job, in MiB.
     pub output_mib: u64,
     /// Wall-clock time limit of a job, in milliseconds.
     pub wall_ms: u64,
     /// Price of this node's fuel when idle, in percent of the ledger's reference price.
     pub price_percent: u64,
+}
+
+/// The `resources` section: the share of this machine that other nodes' jobs may use.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct ResourceSettings {
+    /// Maximum number of concurrent jobs. 0 means one per core.
+    pub cores: u32,
+    /// Memory of all jobs together, in MiB. 0 means half of the machine's memory.
+    pub memory_mib: u64,
+    /// Whether to offer only the cores that other programs leave idle.
+    pub back_off_when_busy: bool,
+    /// Whether to refuse new jobs while the CPU is hot.
+    pub back_off_when_hot: bool,
+    /// Whether to refuse new jobs while the machine runs on battery.
+    pub back_off_on_battery: bool,
+    /// The CPU temperature that counts as hot, in degrees Celsius.
+    pub temperature_c: u32,
 }
 
 /// The `carbon` section: the source of the grid's carbon intensity.

@@ -108,6 +108,7 @@ fn variables_override_file_and_flags_override_both() {
         ("MESH30K_AGENTS_REPLAY", "true"),
         ("MESH30K_PASSPHRASE", "not a setting"),
         ("MESH30K_API", "nor this"),
+        ("MESH30K_API_TOKEN", "nor this"),
         ("PATH", "/bin"),
     ];
     let variables = variables.map(|(name, text)| (name.to_owned(), text.to_owned()));
@@ -146,6 +147,21 @@ fn composed_files_are_validated_and_round_trip() {
     assert_eq!((config.p2p.max_peers, config.p2p.listen.len()), (12, 1));
     assert!(compose(&[("p2p.max_peers", Value::Integer(0))]).is_err());
     assert!(compose(&[("p2p.maxpeers", Value::Integer(1))]).is_err());
+}
+
+#[test]
+fn paths_follow_the_configuration_file() {
+    let at = |text: &str| Layers::new().text(Path::new("/disk2/node/node.toml"), text).unwrap();
+    let paths = |layers: Layers| {
+        let config = layers.finish().unwrap();
+        [config.node.data_dir, config.network.genesis].map(|path| path.display().to_string())
+    };
+    assert_eq!(paths(at("")), ["/disk2/node", "/disk2/node/genesis.json"]);
+    let set = "[node]\ndata_dir = \"data\"\n[network]\ngenesis = \"/etc/g.json\"\n[carbon]\nsource = \"grid.json\"\n";
+    assert_eq!(paths(at(set)), ["/disk2/node/data", "/etc/g.json"]);
+    assert_eq!(at(set).finish().unwrap().carbon.source, "/disk2/node/grid.json");
+    assert_eq!(paths(at(set).flag("--set", "node.data_dir", "here").unwrap())[0], "here");
+    assert!(!at(set).to_text().unwrap().contains("disk2"));
 }
 
 #[test]

@@ -3,11 +3,11 @@
 //! Each role has its own key, so one stolen key does not compromise the others. Operator and user keys are stored
 //! encrypted in the keystore, and only the CLI unlocks them.
 
-use std::fs::{self, OpenOptions};
-use std::io::Write as _;
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use mesh30k_files::Access;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_p2p::Keypair;
 use zeroize::Zeroizing;
@@ -29,7 +29,10 @@ pub enum IdentityError {
     #[error("key file {path} is damaged: it must contain 64 hexadecimal digits; restore it from a backup")]
     Damaged { path: PathBuf },
     /// Other users can access the key files.
-    #[error("key files are open to other users; run `chmod -R go= {dir}`")]
+    #[error(
+        "key files are open to other users; run `chmod -R go= {dir}`, or set node.group_readable_keys = true if only \
+         their group has access, as with mounted secrets"
+    )]
     Exposed { dir: PathBuf },
     /// The file is not the node's account key file.
     #[error("{path} is not a node's account key; use `keys/account.key` in the node's data directory")]
@@ -80,9 +83,9 @@ impl NodeIdentity {
     /// # Errors
     /// Also returns [`IdentityError::Exposed`]. Permissions are not fixed automatically, because the owner must learn
     /// that the keys may be compromised.
-    pub fn load_private(dir: &Path) -> Result<Self, IdentityError> {
+    pub fn load_private(dir: &Path, allows_group: bool) -> Result<Self, IdentityError> {
         let identity = Self::load_or_create(dir)?;
-        if are_exposed(dir) {
+        if are_exposed(dir, allows_group) {
             return Err(IdentityError::Exposed { dir: dir.to_owned() });
         }
         Ok(identity)
@@ -132,12 +135,14 @@ impl NodeIdentity {
     }
 }
 
-/// Returns `true` if any key file in `dir` grants permissions to its group or to other users.
+/// Returns `true` if any key file in `dir` grants permissions to other users, or to its group unless
+/// `allows_group` is set.
 #[must_use]
-pub fn are_exposed(dir: &Path) -> bool {
+pub fn are_exposed(dir: &Path, allows_group: bool) -> bool {
+    let forbidden = if allows_group { 0o007 } else { 0o077 };
     let files = dir.read_dir().into_iter().flatten().flatten().map(|file| file.path());
     let mut keys = files.filter(|path| path.extension().is_some_and(|ending| ending == "key"));
-    keys.any(|path| path.metadata().is_ok_and(|file| file.permissions().mode() & 0o077 != 0))
+    keys.any(|path| path.metadata().is_ok_and(|file| file.permissions().mode() & forbidden != 0))
 }
 
 /// Reads a node's account key. The node's owner uses it to spend the node's earnings and to manage its offers.
@@ -154,23 +159,12 @@ pub fn read_account_key(path: &Path) -> Result<SecretKey, IdentityError> {
 fn load_or_create_seed(path: &Path) -> Result<Zeroizing<[u8; 32]>, IdentityError> {
     match read_seed(path) {
         Err(IdentityError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
-            create_whole_seed(path)
+            let written = mesh30k_files::create(path, new_seed_text()?.as_bytes(), Access::Owner);
+            written.map_err(|source| IdentityError::Io { path: path.to_owned(), action: "creating", source })?;
+            read_seed(path)
         }
         read => read,
     }
-}
-
-/// Creates a seed file atomically through a temporary file, so a crash leaves either a complete key or none.
-fn create_whole_seed(path: &Path) -> Result<Zeroizing<[u8; 32]>, IdentityError> {
-    let draft = path.with_extension(format!("key.{}", std::process::id()));
-    // Remove any stale temporary file from an earlier process with the same PID. If removal fails, the next step
-    // reports an error.
-    let _ = fs::remove_file(&draft);
-    let seed = create_seed(&draft)?;
-    // Unlike a rename, a hard link never overwrites an existing key.
-    let named = fs::hard_link(&draft, path).and(fs::remove_file(&draft));
-    let synced = named.and_then(|()| fs::File::open(path.with_file_name("."))?.sync_all());
-    synced.map(|()| seed).map_err(|source| IdentityError::Io { path: path.to_owned(), action: "creating", source })
 }
 
 pub(crate) fn read_seed(path: &Path) -> Result<Zeroizing<[u8; 32]>, IdentityError> {
@@ -185,14 +179,11 @@ fn parse_seed(text: &str) -> Option<Zeroizing<[u8; 32]>> {
     Some(seed)
 }
 
-pub(crate) fn create_seed(path: &Path) -> Result<Zeroizing<[u8; 32]>, IdentityError> {
+/// Returns the content of a new key file.
+pub(crate) fn new_seed_text() -> Result<Zeroizing<String>, IdentityError> {
     let mut seed = Zeroizing::new([0_u8; 32]);
     getrandom::fill(&mut seed[..]).map_err(|error| IdentityError::NoRandomness(error.to_string()))?;
-    let io = |action| move |source| IdentityError::Io { path: path.to_owned(), action, source };
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(io("creating"))?;
-    let text = Zeroizing::new(hex::encode(&seed[..]));
-    file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(io("writing"))?;
-    Ok(seed)
+    Ok(Zeroizing::new(hex::encode(&seed[..])))
 }
 
 #[cfg(test)]
@@ -228,10 +219,11 @@ mod tests {
     #[test]
     fn load_private_rejects_keys_readable_by_others() {
         let dir = tempfile::tempdir().unwrap();
-        NodeIdentity::load_private(dir.path()).unwrap();
-        for (mode, is_refused) in [(0o640, true), (0o604, true), (0o400, false)] {
+        NodeIdentity::load_private(dir.path(), false).unwrap();
+        let cases = [(0o640, false, true), (0o660, true, false), (0o604, true, true), (0o400, false, false)];
+        for (mode, allows_group, is_refused) in cases {
             fs::set_permissions(dir.path().join("validator.key"), fs::Permissions::from_mode(mode)).unwrap();
-            let refusal = NodeIdentity::load_private(dir.path()).err();
+            let refusal = NodeIdentity::load_private(dir.path(), allows_group).err();
             assert_eq!(matches!(refusal, Some(IdentityError::Exposed { .. })), is_refused, "{mode:o}: {refusal:?}");
         }
     }

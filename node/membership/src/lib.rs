@@ -13,6 +13,8 @@
 //! 3. [`failure_detector`]: probes of suspected hosts. [`duties`]: the transactions that a node submits automatically.
 //! 4. [`mesh`]: heartbeats, freezes and queries.
 //!
+//! In a private mesh, [`private`] also admits new members and chooses the validators.
+//!
 //! Only the ledger decides which nodes vote in a sector. Gossip is never authoritative.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
@@ -22,8 +24,10 @@ pub mod event_log;
 pub mod failure_detector;
 pub mod health;
 pub mod join;
+pub mod ledger_log;
 pub mod mesh;
 pub mod mesh_ledger;
+pub mod private;
 pub mod probe;
 pub mod reachability;
 pub mod sectors;

@@ -102,10 +102,16 @@ async fn probe(context: &ChainContext, address: &str) -> io::Result<Probe> {
     Ok(Probe { place: target.place, clock_ahead_ms })
 }
 
+/// Returns the `host:port` of a multiaddress, for display.
+#[must_use]
+pub fn place_of(address: &str) -> Option<String> {
+    Some(Target::of(address)?.place)
+}
+
 /// Parses the socket address from a multiaddress such as `/ip4/0.0.0.0/tcp/7430`.
 #[must_use]
 pub fn socket_of(address: &str) -> Option<SocketAddr> {
-    Target::of(address)?.place.parse().ok()
+    place_of(address)?.parse().ok()
 }
 
 /// A parsed multiaddress.

@@ -105,6 +105,8 @@ rules! {
     TASK_ATTEST = on_lane(lanes::TASK, "task: attest", Member, (6, 1), "running one job for about ten seconds, one at a time for all senders");
     /// Dial-back request that tests the sender's reachability.
     DIAL_BACK = on_lane(lanes::DIAL_BACK, "dial-back", Unregistered, (20, 2), "four handshakes with the requesting host");
+    /// An application to join a private mesh, or a check whether the sender is a member.
+    ADMISSION = on_lane(lanes::ADMISSION, "admission", Unregistered, (120, 4), "checking two signatures; with a valid invitation, one transaction");
     /// Certified blocks.
     TOPIC_BLOCK = on_topic("gossip: block", Unregistered, 6_000, "one certificate check");
     /// Evidence against validators.
@@ -220,6 +222,13 @@ mod tests {
             std::fs::write(&path, [&page[..begin], &table(), &page[end..]].concat()).unwrap();
             panic!("{} was out of date and has been regenerated; review and commit it", path.display());
         }
+    }
+
+    #[test]
+    fn every_rule_belongs_to_a_listed_lane() {
+        let of_rules: BTreeSet<&str> = RULES.iter().filter_map(|rule| rule.quota.name.split(':').next()).collect();
+        assert_eq!(of_rules, lanes::ALL.iter().map(Lane::name).chain(["gossip"]).collect());
+        assert_eq!(lanes::ALL.into_iter().filter(Lane::is_open_to_guests).collect::<Vec<_>>(), [lanes::ADMISSION]);
     }
 
     #[test]

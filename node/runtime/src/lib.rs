@@ -20,6 +20,7 @@ pub mod access;
 pub mod clock;
 pub mod disk;
 pub mod lanes;
+pub mod open_files;
 pub mod output;
 pub mod priority;
 pub mod private_file;

@@ -1,10 +1,10 @@
-//! Atomic storage for small files that only the node's owner may read.
+//! Small JSON files that only the node's owner may read, written atomically.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
+use mesh30k_files::Access;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -44,14 +44,7 @@ pub fn save(path: &Path, value: &impl Serialize) -> Result<(), FileError> {
 
 /// Replaces a file atomically and durably. After a crash the file has either the old or the new content.
 pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
-    let (draft, folder) = (path.with_extension("part"), path.parent().unwrap_or(path));
-    let write = || {
-        fs::create_dir_all(folder)?;
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(&draft, path)?;
-        File::open(folder)?.sync_all()
-    };
-    write().map_err(|source| FileError::unwritten(path, source))
+    let written = fs::create_dir_all(path.parent().unwrap_or(path))
+        .and_then(|()| mesh30k_files::replace(path, bytes, Access::Owner));
+    written.map_err(|source| FileError::unwritten(path, source))
 }

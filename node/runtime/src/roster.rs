@@ -44,6 +44,9 @@ pub struct Roster {
     pub sectors: BTreeMap<SectorId, SectorRecord>,
     pub clusters: BTreeMap<ClusterId, ClusterRecord>,
     by_peer: BTreeMap<PeerId, NodeId>,
+    is_private: bool,
+    /// The ledger's next node id at the last full read. Every removal causes a full read.
+    next_node: NodeId,
 }
 
 impl Roster {
@@ -52,8 +55,9 @@ impl Roster {
     /// # Errors
     /// Fails if the state cannot be read.
     pub fn read(state: &dyn StateRead) -> Result<Self, StateError> {
-        let mut roster = Self::default();
+        let mut roster = Self { is_private: query::network_kind(state)?.is_private(), ..Self::default() };
         query::nodes(state)?.into_iter().for_each(|record| roster.set_node(record));
+        roster.next_node = query::globals(state)?.counters.next_node;
         let mut from = AgentId(0);
         loop {
             let page = query::agents(state, from, PAGE)?;
@@ -105,6 +109,12 @@ impl Roster {
         self.by_peer.get(peer).copied()
     }
 
+    /// Returns whether a node has left for good. A node that registered after the last block known here has not.
+    #[must_use]
+    pub fn is_removed(&self, node: NodeId) -> bool {
+        node < self.next_node && !self.nodes.contains_key(&node)
+    }
+
     /// Returns the peer id of a node.
     #[must_use]
     pub fn peer_of(&self, node: NodeId) -> Option<PeerId> {
@@ -115,6 +125,13 @@ impl Roster {
     #[must_use]
     pub fn is_reachable(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|node| node.record.service.is_reachable)
+    }
+
+    /// Returns true if other nodes can depend on a connection to `node`. That needs a reachable node, except in a private
+    /// mesh, where all members stay connected.
+    #[must_use]
+    pub fn is_connectable(&self, node: NodeId) -> bool {
+        self.is_reachable(node) || (self.is_private && self.nodes.contains_key(&node))
     }
 
     /// Returns the agents that `node` hosts.

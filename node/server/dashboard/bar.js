@@ -1,5 +1,7 @@
 // Header bar: overall health, age of the data and countdown to the next T, with the alert list below it.
 
+import { session } from './client.js';
+import { setHealth } from './router.js';
 import { at, commandLine, draw, element, plural, say, span } from './text.js';
 
 /** The node counts as unresponsive after this long without a message. */
@@ -16,13 +18,14 @@ let state;
 let heard = performance.now();
 /** @type {Trouble | undefined} */
 let lost;
+let isStill = false;
 
 /** @param {Api['LiveState']} news */
 export function show(news) {
   [state, heard, lost] = [news, performance.now(), undefined];
   say(at('chain'), news.status.chain);
-  const { node, replay } = news.status;
-  say(at('who'), `${node === null ? 'not registered yet' : `node ${node}`}${replay ? ' · replayed latencies' : ''}`);
+  const { node, name, replay } = news.status;
+  say(at('who'), `${node === null ? 'not registered yet' : name ?? `node ${node}`}${replay ? ' · replayed latencies' : ''}`);
   tick();
 }
 
@@ -34,12 +37,10 @@ export function showLost(why, isStarting) {
 /** @returns {Trouble} */
 const outage = (message, severity) => ({ message, severity, advice: state ? 'The data below is out of date.' : '', command: null, scope: null });
 
-const missed = () => state?.status.slis.rows.filter((row) => row.met === false).length ?? 0;
-
 /** @param {Trouble[]} troubles Most severe first. */
 function verdict(troubles) {
   if (!state) return 'Connecting';
-  if (!troubles.length) return missed() ? `Running, ${plural(missed(), 'target')} missed` : 'Healthy';
+  if (!troubles.length) return 'Healthy';
   const [{ severity, scope }] = troubles;
   const alike = troubles.filter((trouble) => trouble.severity === severity).length;
   /** @type {Record<Trouble['severity'], string>} */
@@ -49,13 +50,17 @@ function verdict(troubles) {
   return words[severity];
 }
 
+/** Returns true during the quiet window around T. */
+export const isQuiet = () => isStill;
+
 function tick() {
-  if (document.hidden) return;
+  if (document.hidden || session.isLocked) return;
   const age = performance.now() - heard;
   const left = state?.next_target_us ? (state.next_target_us - state.now_us) / 1000 - age : -Infinity;
   const isAhead = left > -STILL_MS.after;
-  const isStill = isAhead && left < STILL_MS.before;
+  isStill = isAhead && left < STILL_MS.before;
   say(at('countdown').firstChild, isStill ? 'now' : isAhead ? `in ${span(left / 1000)}` : 'none');
+  at('countdown').hidden = !isAhead;
   at('countdown').toggleAttribute('data-near', isAhead && left < 10000);
   // Always draw a fresh message: with back-to-back events, the node sends only in the gaps between them.
   if (isStill && age > TICK_MS) return;
@@ -64,8 +69,8 @@ function tick() {
   const words = silence ? (silence.severity === 'wait' ? 'Starting' : 'No response') : verdict(troubles);
   say(at('news').firstChild, state ? (age < 1500 ? 'now' : `${span(age / 1000)} ago`) : '–');
   say(at('health'), words);
-  say(document.querySelector('title'), `${words} · mesh30k`);
-  at('health').dataset.severity = troubles[0]?.severity ?? (state && !missed() ? 'none' : 'wait');
+  setHealth(words);
+  at('health').dataset.severity = troubles[0]?.severity ?? (state ? 'none' : 'wait');
   document.body.toggleAttribute('data-stale', Boolean(silence));
   list(troubles);
 }

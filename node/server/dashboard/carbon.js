@@ -1,6 +1,8 @@
 // Carbon panel: a dot map of grid carbon intensity, and the countries that have nodes.
 
 import { read, world } from './client.js';
+import { state, status } from './directory.js';
+import { poll } from './poll.js';
 import { at, count, draw, element, plural, say, shape } from './text.js';
 
 /** Polling interval. Oracles report hourly, and nodes rarely join from a new country. */
@@ -13,18 +15,12 @@ const NAMES = new Intl.DisplayNames('en', { type: 'region' });
 
 /** @type {World | undefined} */
 let map;
-let asked = { at: -Infinity, stage: '' };
 
-/** @param {Api['LiveState']} news */
-export async function show({ earnings, status }) {
-  const stage = `${earnings?.region} ${status.not_ready.length > 0}`;
-  if (stage === asked.stage && performance.now() < asked.at + ASK_MS) return;
-  asked = { at: performance.now(), stage };
-  // A failed request is retried at the next polling interval.
-  map ??= await world().catch(() => undefined);
-  const answer = await read('/v1/carbon/intensity').catch(() => undefined);
-  if (map && answer) render(map, answer, earnings?.region);
-}
+poll(['nodes'], () => ASK_MS, async () => {
+  map ??= await world();
+  const [answer] = await Promise.all([read('/v1/carbon/intensity'), status()]);
+  render(map, answer, state?.earnings?.region);
+});
 
 const grade = (grams) => (grams === undefined ? 'none' : STEPS_G.filter((step) => step <= grams).length);
 

@@ -1,47 +1,90 @@
-// HTTP client. The server is either a node or `mesh30k dashboard`, which proxies reads to a node and signs commands.
+// HTTP client. The server is either a node or `mesh30k dashboard`, which proxies requests to a node and signs commands.
+// All URLs are relative, so the dashboard also works under a path behind a reverse proxy.
 
-const TOKEN = '#token=';
+const TOKEN = /[#?&]token=([^&]*)/;
+/** Tabs of different nodes behind one proxy share an origin, so the key includes the path. */
+const KEY = `token ${location.pathname}`;
 
 // Move the token out of the URL, which users may share. Avoid a cookie, because browsers send cookies to every port.
-if (location.hash.startsWith(TOKEN)) {
-  sessionStorage.setItem('token', location.hash.slice(TOKEN.length));
-  history.replaceState(null, '', location.pathname);
+const given = location.hash.match(TOKEN);
+if (given) {
+  sessionStorage.setItem(KEY, given[1]);
+  history.replaceState(null, '', location.hash.replace(TOKEN, '').replace(/^([^?]*)&/, '$1?').replace(/^#?/, '#').replace(/^#$/, '#/'));
 }
-addEventListener('hashchange', () => location.hash.startsWith(TOKEN) && location.reload());
+addEventListener('hashchange', () => TOKEN.test(location.hash) && location.reload());
+
+const token = sessionStorage.getItem(KEY);
+
+/** `isRefused` is true once the server has rejected the token. `isLocked` is true if even the live stream requires a login. */
+export const session = { hasToken: Boolean(token), isRefused: false, isLocked: false, onChange() {} };
+export const isLoggedIn = () => session.hasToken && !session.isRefused;
+
+/** Stores or removes the token. Reloading the page discards all data that the previous token gave access to. */
+export function setToken(text) {
+  if (text) sessionStorage.setItem(KEY, text);
+  else sessionStorage.removeItem(KEY);
+  location.reload();
+}
 
 export class Refusal extends Error {
-  /** @param {Api['Problem']} problem */
-  constructor({ type, detail }) {
-    super(detail);
-    this.type = type;
+  /** @param {number} status @param {Partial<Api['Problem']>} problem */
+  constructor(status, { type, detail }) {
+    // A reverse proxy sends its own errors as HTML.
+    super(detail ?? (status > 501 ? 'the node is not responding' : `the server or its proxy returned HTTP status ${status}`));
+    this.status = status;
+    this.type = type ?? '';
   }
 }
 
-async function ask(path, options) {
-  const answer = await fetch(path, options).catch(() => {
-    throw new Error(`the ${signer ? 'dashboard server' : 'node'} is not responding`);
+/** Sends a request with the token, and throws unless it succeeds. */
+export async function request(path, options = {}, bearer = token) {
+  const headers = { ...options.headers, ...(bearer && { authorization: `Bearer ${bearer}` }) };
+  const answer = await fetch(path.replace(/^\//, ''), { ...options, headers }).catch(() => {
+    throw new Error('the node is not responding');
   });
-  if (!answer.ok) throw new Refusal(await answer.json());
-  return answer.json();
+  if (answer.ok) return answer;
+  const isStream = path === '/v1/live';
+  if (answer.status === 401 && bearer === token && !(isStream ? session.isLocked : session.isRefused)) {
+    Object.assign(session, { isRefused: true, isLocked: session.isLocked || isStream }).onChange();
+  }
+  throw new Refusal(answer.status, await answer.json().catch(() => ({})));
 }
+
+const json = async (path, options) => (await request(path, options)).json();
+const withId = (path, id) => path.replace(/\{\w+\}/, encodeURIComponent(id));
+const posted = (body) => ({ method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) });
 
 /**
  * @template {keyof Paths} P
  * @param {P} path
+ * @param {string | number} id
  * @returns {Promise<Answer<P>>}
  */
-export const read = (path, id = '', query = '') => ask(path.replace('{id}', id) + query);
+export const read = (path, id = '', query = '') => json(withId(path, id) + query);
+
+/**
+ * @template {keyof Paths} P
+ * @param {P} path
+ * @param {Posted<P>} body
+ * @returns {Promise<Answer<P, 'post'>>}
+ */
+export const post = (path, body, id = '') => json(withId(path, id), posted(body));
+
+/**
+ * Stores a file in the node's blob store.
+ * @param {Blob} body
+ * @returns {Promise<Api['BlobRef']>}
+ */
+export const upload = (body) => json('/v1/blobs', { method: 'POST', headers: { 'content-type': 'application/octet-stream' }, body });
 
 /** @returns {Promise<World>} */
-export const world = () => ask('/page/data/world.json');
+export const world = () => json('page/data/world.json');
 
-const headers = { authorization: `Bearer ${sessionStorage.getItem('token')}` };
-
-/** @type {Signer | null} Null when a node serves the dashboard directly. */
-export const signer = await fetch('/signer', { headers }).then((answer) => (answer.ok ? answer.json() : null), () => null);
+/** @type {Signer | null} Null if the user is not logged in, or if the server holds no key for signing commands. */
+export const signer = token ? await json('signer').catch(() => null) : null;
 
 /**
  * @param {'preview' | 'execute'} step
  * @returns {Promise<Outcome>}
  */
-export const send = (step, request) => ask(`/signer/${step}`, { method: 'POST', headers, body: JSON.stringify(request) });
+export const send = (step, order) => json(`/signer/${step}`, posted(order));

@@ -1,15 +1,20 @@
-// Council panel: shows the last council convened from this dashboard.
+// Council panel: shows the council that the URL names.
 
 import { read } from './client.js';
+import { onRoute, route } from './router.js';
 import { at, clock, count, draw, element, say, sentence } from './text.js';
 
 let followed = '';
 
-/** Polls a council until its answers are revealed or another council is convened. */
-export async function follow(id) {
-  followed = id;
-  at('council').hidden = false;
-  at('council').focus();
+onRoute(() => {
+  const id = (route.view === 'events' && route.query.get('council')) || '';
+  const isNew = id !== followed;
+  [followed, at('council').hidden] = [id, !id];
+  if (id && isNew) follow(id);
+});
+
+/** Polls a council until its answers are revealed or the user navigates away. */
+async function follow(id) {
   try {
     for (let query = ''; ; query = '?wait_ms=20000') {
       const report = await read('/v1/councils/{id}', id, query);

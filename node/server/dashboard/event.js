@@ -1,7 +1,11 @@
-// Event panel: shows how close to T the agents acted in the latest and earlier events.
+// Events page: shows how close to T the agents acted in the latest and earlier events.
 
+import { read } from './client.js';
 import { CLASSES } from './mesh.js';
-import { at, clock, count, draw, element, percent, plural, say, shape, span } from './text.js';
+import { poll } from './poll.js';
+import { onRoute, route } from './router.js';
+import { empty, table, textTable } from './table.js';
+import { at, clock, count, draw, element, percent, plural, say, shape, short, span } from './text.js';
 
 /**
  * Histogram bin edges, in microseconds. Bins near T have equal widths, so that their heights are comparable. Every edge is also an
@@ -18,15 +22,14 @@ const [HEIGHT, FOOT, HEAD] = [170, 26, 20];
 
 /** @type {Api['EventReport'][]} */
 let events = [];
-/** The event that the user selected. By default, the panel shows the last completed event. */
-let picked;
+/** @type {Api['EventReport'] | undefined} The event that the URL names, if it is no longer in the live stream. */
+let older;
 let now = 0;
 
 /** @param {Api['EventReport']} event */
-const severity = (event) => (event.thrown ? 'wait' : event.estimated_within_10ms >= 0.95 * event.enrolled ? 'none' : 'warn');
-const BARS = { wait: 'bar-plain', none: 'bar-in', warn: 'bar-out' };
-const last = () => events.find((one) => one.state === 'complete') ?? events[0];
-const current = () => events.find((one) => one.event === picked) ?? last();
+export const severity = (event) => (event.thrown ? 'wait' : event.estimated_within_10ms >= 0.95 * event.enrolled ? 'none' : 'warn');
+export const last = () => events.find((one) => one.state === 'complete') ?? events[0];
+const current = () => (route.id ? [...events, older].find((one) => one?.event === route.id) : last());
 
 /** @param {Api['EventReport'][]} news */
 export function show(news) {
@@ -42,12 +45,14 @@ export function age(us) {
 }
 
 function render() {
+  if (route.view !== 'events') return;
   const event = current();
   age(now);
+  say(at('event-title'), route.id ? `Event ${short(route.id)}` : 'Last event');
+  at('event-history').hidden = !events.length;
+  showList(events, ['']);
   if (!event) {
-    draw(at('event-strip'), 'none', () => []);
-    draw(at('event-body'), 'none', () =>
-      element('p', { class: 'hint' }, 'An event makes all agents act at the same time, T. This node has not started one yet.'));
+    draw(at('event-body'), route.id, () => (route.id ? [] : empty('This node has not started an event yet. Select “Start an event…”, or run:', 'mesh30k event cascade')));
     return;
   }
   const isOver = event.state === 'complete';
@@ -59,7 +64,6 @@ function render() {
     const width = at('event-body').clientWidth;
     draw(at('event-body'), [event, width], () => [headline(event), histogram(event, width), classes(event)]);
   }
-  strip(event);
 }
 
 /** @param {Api['EventReport']} event */
@@ -109,9 +113,9 @@ function histogram(event, width) {
   const left = (place) => place * step + (place === sums.length - 1 ? gap : 0);
   const isIn = (place) => place > 0 && place < edges.length && edges[place - 1] >= -BAND_US && edges[place] <= BAND_US;
   const first = sums.findIndex((_, place) => isIn(place));
-  const last = sums.findLastIndex((_, place) => isIn(place));
+  const final = sums.findLastIndex((_, place) => isIn(place));
   const drawing = shape('svg', { viewBox: `0 0 ${width} ${HEIGHT}`, class: 'histogram', 'aria-hidden': 'true' },
-    shape('rect', { class: 'band', x: left(first), y: 0, width: left(last + 1) - left(first), height: floor, rx: 4 }),
+    shape('rect', { class: 'band', x: left(first), y: 0, width: left(final + 1) - left(first), height: floor, rx: 4 }),
     shape('line', { class: 'floor', x1: 0, x2: left(sums.length - 1) - gap + 4, y1: floor, y2: floor }),
     shape('line', { class: 'floor', x1: left(sums.length - 1), x2: width, y1: floor, y2: floor }));
   sums.forEach((sum, place) => {
@@ -136,14 +140,7 @@ function histogram(event, width) {
     word(left(edges.length) + step * 0.7, 'late');
   }
   const rows = sums.map((sum, place) => [place === sums.length - 1 ? 'never, or at an unknown time' : range(edges, place), sum]).filter(([, sum]) => sum);
-  return element('figure', {}, drawing, table('Release times relative to T', ['relative to T', 'agents'], rows, 'unseen'));
-}
-
-function table(caption, heads, rows, kind) {
-  return element('table', { class: kind }, element('caption', {}, caption),
-    element('thead', {}, element('tr', {}, ...heads.map((head) => element('th', { scope: 'col' }, head)))),
-    element('tbody', {}, ...rows.map(([name, ...values]) => element('tr', {}, element('th', { scope: 'row' }, name),
-      ...values.map((value) => element('td', {}, typeof value === 'number' ? count(value) : value))))));
+  return element('figure', {}, drawing, textTable('Release times relative to T', ['relative to T', 'agents'], rows));
 }
 
 /** @param {Api['EventReport']} event */
@@ -159,23 +156,20 @@ function classes(event) {
   }));
 }
 
-new ResizeObserver(() => { if (events.length) render(); }).observe(at('event-body'));
+const showList = table(at('event-list'), {
+  label: 'Recent events',
+  columns: [['T'], ['State'], ['Mode', 'extra'], ['Agents', 'number extra'], ['Within 10 ms', 'number']],
+  key: (/** @type {Api['EventReport']} */ row) => row.event,
+  cells: (row) => [
+    { text: clock(row.at_us), href: `#/events/${row.event}`, tags: [row === current() && 'shown'] },
+    { text: row.state, severity: row.state === 'complete' ? severity(row) : 'wait' }, row.thrown ? 'throw (best effort)' : 'hold', count(row.enrolled),
+    row.state === 'complete' ? percent(row.estimated_within_10ms, row.enrolled) : '–',
+  ],
+});
 
-/** @param {Api['EventReport']} shown */
-function strip(shown) {
-  const rows = events.slice(0, 10).reverse();
-  draw(at('event-strip'), [shown.event, rows.map((row) => [row.event, row.state, row.estimated_within_10ms])], () =>
-    rows.length < 2 ? [] : rows.map((row) => {
-      const share = row.enrolled ? row.estimated_within_10ms / row.enrolled : 0;
-      const button = element('button', { type: 'button', 'aria-pressed': row === shown ? 'true' : 'false' },
-        shape('svg', { viewBox: '0 0 10 24', preserveAspectRatio: 'none', 'aria-hidden': 'true' },
-          shape('rect', { class: 'track', width: 10, height: 24 }),
-          shape('rect', { class: BARS[severity(row)], y: 24 - 24 * share, width: 10, height: 24 * share })),
-        element('span', {}, clock(row.at_us), row.thrown && ' best effort'), element('b', {}, row.state === 'complete' ? percent(row.estimated_within_10ms, row.enrolled) : row.state));
-      button.addEventListener('click', () => {
-        picked = row === last() ? null : row.event;
-        render();
-      });
-      return button;
-    }));
-}
+new ResizeObserver(() => requestAnimationFrame(render)).observe(at('event-body'));
+onRoute(render);
+poll(['events'], () => 10000, async () => {
+  if (route.id && !events.some((one) => one.event === route.id)) older = await read('/v1/events/{id}', route.id);
+  render();
+});

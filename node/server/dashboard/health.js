@@ -1,5 +1,6 @@
 // Health and SLO panels: operating mode, freezes, circuit breakers, recent event log entries and SLIs.
 
+import { members, nodeName, withNames } from './directory.js';
 import { at, clock, count, delay, draw, element, facts, plural, say, scopeName, some, span } from './text.js';
 
 const CHANGES = 4;
@@ -20,28 +21,37 @@ export function show({ status: { conflicts, freezes, health, slis: figures }, ev
     ['In quarantine', conflicts.quarantined ? plural(conflicts.quarantined, 'agent') : null],
   ]);
   const changes = eventLog.slice(0, CHANGES);
-  draw(at('journal'), changes, () => changes.map(change));
+  draw(at('journal'), [changes, members.length], () => changes.map(change));
   const gap = figures.unresponsive.length ? `; no data from ${nodes(figures.unresponsive)}` : '';
   say(at('figures-sum'), figures.sectors.length ? `last 24 hours, ${some(figures.sectors.map((sector) => `sector ${sector}`))}${gap}` : '');
-  draw(at('figures'), figures.rows.map((row) => [row.value, row.met]),
+  draw(at('figures'), figures.rows.map((row) => [row.value, row.met, isEarly(row)]),
     () => (figures.rows.length ? figures.rows.map(figure) : element('li', { class: 'hint' }, 'No data yet.')));
 }
 
-const nodes = (all) => some(all.map((node) => `node ${node}`));
+const nodes = (all) => some(all.map(nodeName));
 
 /** @param {Api['Change']} change */
 function change({ at: time, kind, subject, state, reason, is_warning: isWarning }) {
-  const what = { failure: words(state), mode: mode(state) }[kind] ?? `${kind} ${words(state)}`;
+  const what = { failure: words(state), freeze: words(state), mode: mode(state) }[kind] ?? `${kind} ${words(state)}`;
   return element('li', { 'data-severity': isWarning ? 'warn' : 'none' }, element('small', {}, clock(time * 1000)),
-    element('p', {}, element('b', {}, `${subject === 'global' ? 'the mesh' : scopeName(subject)}: ${what}`),
+    element('p', {}, element('b', {}, `${subject === 'global' ? 'the mesh' : withNames(scopeName(subject))}: ${what}`),
       element('small', {}, reason)));
 }
 
+/**
+ * Returns true if there are so few samples that a single bad one misses the target. A 99 % target needs 100 samples, and a
+ * 95th percentile needs 20.
+ * @param {Api['SliRow']} row
+ */
+const isEarly = ({ unit, target, at_least: isFloor, samples }) => samples < (unit === 'ms' ? 20 : 1e6 / (isFloor ? 1e6 - target : target));
+
 /** @param {Api['SliRow']} row */
-function figure({ label, unit, value, target, at_least: isFloor, met }) {
+function figure(row) {
+  const { label, unit, value, target, at_least: isFloor, met } = row;
   // Round in the unfavourable direction, so that a near miss never appears to meet the target.
   const text = (number) => (unit === 'ms' ? (number < 60000 ? delay(number * 1000) : span(number / 1000)) : `${(isFloor ? Math.floor : Math.ceil)(number / 100) / 100} %`);
-  const [severity, mark, name] = met === null ? ['wait', '·', 'no data yet'] : met ? ['none', '✓', 'met'] : ['warn', '✕', 'missed'];
-  return element('li', { 'data-severity': severity }, element('i', { role: 'img', 'aria-label': name }, mark), element('span', {}, label),
+  const [severity, mark, name] = met === null ? ['wait', '·', 'no data yet'] : met ? ['none', '✓', 'met']
+    : isEarly(row) ? ['wait', '·', 'too few samples'] : ['warn', '✕', 'missed'];
+  return element('li', { 'data-severity': severity }, element('i', { role: 'img', 'aria-label': name, title: name }, mark), element('span', {}, label),
     value === null ? element('small', {}, 'no data') : element('b', {}, text(value)), element('small', {}, `${isFloor ? '≥' : '≤'} ${text(target)}`));
 }

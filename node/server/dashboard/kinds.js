@@ -18,7 +18,7 @@ export const KINDS = {
     isJoint: true,
     effect: ({ scope, minutes }) => `This halts ${agents(scope)}: no new work starts, and running work is aborted, not paused. The freeze expires in ${span(minutes * 60)}.`,
     order: ({ scope, reason, minutes }) => ({ freeze: { scope, reason, minutes: number(minutes) } }),
-    words: ({ scope, reason, minutes }) => ['freeze', '--scope', scope, ...why(reason), '--minutes', minutes],
+    words: ({ scope, reason, minutes }) => ['freeze', '--scope', scope, ...why(reason), '--duration', `${minutes}m`],
   },
   thaw: {
     title: 'Thaw',
@@ -49,7 +49,7 @@ export const KINDS = {
     effect: () => 'All non-human agents prepare, wait, and then act together at time T.',
     order: ({ scope, lead, priority }) => ({ cascade: { sector: number(sector(scope)), in_ms: number(lead), priority: Number(priority) } }),
     words: ({ scope, lead, priority }) =>
-      ['event', 'cascade', ...flag('--sector', sector(scope)), ...(lead ? ['--in-ms', lead, '--at-best'] : []), ...flag('--priority', priority > 1 && priority)],
+      ['event', 'cascade', ...flag('--sector', sector(scope)), ...(lead ? ['--in', `${lead}ms`, '--at-best'] : []), ...flag('--priority', priority > 1 && priority)],
   },
   council: {
     title: 'Ask a council',
@@ -57,6 +57,6 @@ export const KINDS = {
     effect: () => 'Attached agents answer independently. All answers are revealed at the same time, so no agent can copy another.',
     order: ({ question, sample, lead }) => ({ council: { question, sample: number(sample), in_us: number(lead * 1000) } }),
     words: ({ question, sample, lead }) =>
-      ['event', 'council', question.replace(/^-/, ' -') || 'QUESTION', '--sample', sample, ...flag('--in-ms', lead)],
+      ['event', 'council', question.replace(/^-/, ' -') || 'QUESTION', '--sample', sample, ...flag('--in', lead && `${lead}ms`)],
   },
 };

@@ -1,6 +1,8 @@
 // Live stream client. Each visible tab has one connection, and hidden tabs have none.
+// It reads the server-sent events with fetch, because EventSource cannot send the token.
 
-import { Refusal, read, signer } from './client.js';
+import { Refusal, request, session, signer } from './client.js';
+import { isPrivate } from './directory.js';
 import { sentence } from './text.js';
 
 const RETRY_MS = 2000;
@@ -15,7 +17,7 @@ const SILENCE_MS = 20000;
  * }} on
  */
 export function follow(on) {
-  let source;
+  let connection;
   let timer = 0;
 
   function openIn(ms) {
@@ -23,29 +25,31 @@ export function follow(on) {
     timer = setTimeout(open, ms);
   }
 
-  function open() {
+  function deliver(name, data) {
+    openIn(SILENCE_MS);
+    // An error in one panel must not look like a lost connection.
+    try {
+      on[name]?.(JSON.parse(data));
+    } catch (error) {
+      reportError(error);
+    }
+  }
+
+  async function open() {
     close();
     openIn(SILENCE_MS);
-    source = new EventSource('/v1/live');
-    for (const name of ['state', 'mesh', 'events']) {
-      source.addEventListener(name, (message) => {
-        openIn(SILENCE_MS);
-        on[name](JSON.parse(message.data));
-      });
-    }
-    source.addEventListener('error', async () => {
-      // EventSource stops retrying after an error response, such as the 503 from a starting node.
-      close();
-      openIn(RETRY_MS);
-      const error = await read('/v1/status').then(() => null, (error) => error);
-      if (source === null) on.lost(why(error), error instanceof Refusal && error.type.endsWith('starting'));
-    });
+    const { signal } = (connection = new AbortController());
+    const error = await request('/v1/live', { signal }).then((answer) => messages(answer.body, deliver).catch(() => null), (error) => error);
+    if (signal.aborted) return;
+    close();
+    if (session.isLocked) return;
+    openIn(RETRY_MS);
+    on.lost(why(error), error instanceof Refusal && error.type.endsWith('starting'));
   }
 
   function close() {
     clearTimeout(timer);
-    source?.close();
-    source = null;
+    connection?.abort();
   }
 
   // Browsers allow six connections per host, so hidden tabs must release theirs.
@@ -54,11 +58,24 @@ export function follow(on) {
   if (!document.hidden) open();
 }
 
+/** Calls `deliver` with the name and data of each event until the stream ends. The node sends one line of data per event. */
+async function messages(body, deliver) {
+  const [reader, decoder] = [body.getReader(), new TextDecoder()];
+  let [rest, name] = ['', ''];
+  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+    const lines = (rest + decoder.decode(chunk.value, { stream: true })).split('\n');
+    rest = lines.pop() ?? '';
+    for (const line of lines) {
+      if (line.startsWith('event:')) name = line.slice('event:'.length).trim();
+      else if (line.startsWith('data:')) deliver(name, line.slice('data:'.length));
+    }
+  }
+}
+
 /** Explains why the stream is down, using the node's error message if there is one. */
 function why(error) {
-  if (!error) return 'The live stream was interrupted, or this node has too many viewers. Reconnecting automatically.';
+  if (!error) return 'The live stream was interrupted. Reconnecting automatically.';
   if (error instanceof Refusal) return sentence(error.message);
-  return signer
-    ? 'The dashboard server is not responding. Restart it and open the URL that it prints.'
-    : 'The node is not responding. The dashboard reconnects automatically.';
+  const relay = signer && !isPrivate() ? ' If “mesh30k dashboard --key” has exited, restart it and open the URL that it prints.' : '';
+  return `The node is not responding. The dashboard reconnects automatically.${relay}`;
 }

@@ -1,21 +1,34 @@
-// Entry point: dispatches each live stream message to the panels.
+// Entry point: starts the router and dispatches each live stream message to the pages.
 
+import * as agents from './agents.js';
 import * as bar from './bar.js';
-import * as carbon from './carbon.js';
+import './carbon.js';
+import './council.js';
+import * as directory from './directory.js';
 import * as event from './event.js';
 import * as health from './health.js';
 import { follow } from './live.js';
+import { isLocked } from './login.js';
 import * as mesh from './mesh.js';
+import './nodes.js';
 import { ask } from './order.js';
+import * as overview from './overview.js';
 import * as own from './own.js';
 import * as panels from './panels.js';
-import * as votes from './votes.js';
+import './resources.js';
+import './reviews.js';
+import { start } from './router.js';
+import * as submit from './submit.js';
+import './task.js';
+import './trends.js';
 
+start(isLocked);
 follow({
   state(news) {
-    for (const panel of [bar, own, votes, health, carbon]) panel.show(news);
+    for (const panel of [directory, bar, own, health]) panel.show(news);
     panels.ledger(news);
     event.age(news.now_us);
+    overview.show();
     mesh.catchUp();
   },
   mesh(news) {
@@ -25,8 +38,12 @@ follow({
   events: event.show,
   lost: bar.showLost,
 });
+mesh.onChange(() => [overview, agents].forEach((page) => page.show()));
 
 // A button with `data-order` opens the dialog for that command. Its other data attributes prefill the form.
+// A button with `data-submit` opens the dialog for a new task. The value prefills the agent.
 addEventListener('click', ({ target }) => {
-  if (target instanceof HTMLElement && target.dataset.order) ask(target.dataset);
+  if (!(target instanceof HTMLElement)) return;
+  if (target.dataset.order) ask(target.dataset);
+  if (target.dataset.submit !== undefined) submit.open(target.dataset.submit);
 });

@@ -2,7 +2,9 @@
 
 import { arrange, cellAt, clusterAt, index, levelUs, meaning, sectorAt, tally } from './cells.js';
 import { read } from './client.js';
+import { agentName, nodeName } from './directory.js';
 import { isPlain, painter } from './paint.js';
+import { onRoute, route, setQuery } from './router.js';
 import { at, count, delay, draw, element, percent, plural, say, some } from './text.js';
 
 export const CLASSES = {
@@ -16,6 +18,8 @@ const LEGEND = [
 ];
 /** Sectors are labelled only if there are at most this many. */
 const NAMED_SECTORS = 12;
+/** A map of fewer agents says less than their list. */
+const MAP_AGENTS_MIN = 13;
 const LABEL_PX = 20;
 /** Above this canvas size, high-DPI screens are drawn at a pixel ratio of 1 to keep painting cheap. */
 const PIXELS_MAX = 1_600_000;
@@ -30,10 +34,12 @@ let scale = 1;
 let live;
 /** @type {Api['LiveMesh'] | undefined} */
 let newest;
+let sums;
+let listener = () => {};
 let isAsking = false;
 let asked = 0;
 /** The selected scope, such as `sector:3`, `cluster:3-2` or `agent:17`. Empty if there is no selection. */
-let chosen = location.hash.slice(1);
+let chosen = '';
 /** The scope of the agent under the pointer. */
 let hovered = '';
 
@@ -45,6 +51,12 @@ export function show(news) {
   redraw();
 }
 
+/** Returns the indexed layout and the message that matches it. Both are undefined at first. */
+export const current = () => ({ mesh, live });
+/** Returns the number of agents in each state. */
+export const totals = () => sums;
+/** Sets the function to call after the layout or the cells have changed. */
+export const onChange = (call) => { listener = call; };
 export const chosenScope = () => (chosen && mesh && find(chosen) ? chosen : 'global');
 export const sectors = () => mesh?.sectors.map((sector) => sector.sector) ?? [];
 
@@ -72,13 +84,16 @@ export async function catchUp() {
   // On failure or a version mismatch, the next message triggers another fetch.
   if (layout?.version !== newest.layout) return;
   [mesh, live] = [{ ...index(layout), version: layout.version }, newest];
+  at('mesh').hidden = mesh.agents < MAP_AGENTS_MIN;
+  [plan, paint] = [undefined, undefined];
   arrangeAgain();
+  redraw();
 }
 
 function arrangeAgain() {
   if (!mesh || !stage.clientWidth) return;
   const width = stage.clientWidth;
-  // A small mesh leaves space for the event panel, and a large mesh needs the extra height.
+  // A small mesh leaves space for the trends, and a large mesh needs the extra height.
   const height = Math.max(260, Math.min(width, innerHeight) * (mesh.agents > 3000 ? 0.55 : 0.34));
   const dots = devicePixelRatio || 1;
   scale = width * height * dots * dots > PIXELS_MAX ? 1 : dots;
@@ -95,12 +110,13 @@ function arrangeAgain() {
 }
 
 function redraw() {
-  paint?.(live.cells, (sector) => live.sources[sector] !== 'copy');
-  const sums = tally(live.cells);
+  if (route.view === 'overview') paint?.(live.cells, (sector) => live.sources[sector] !== 'copy');
+  sums = tally(live.cells);
   const others = ['offline', 'apart', 'frozen'].filter((state) => sums[state]).map((state) => `, ${count(sums[state])} ${WORDS[state]}`);
   say(at('mesh-sum'), `${count(sums.works + sums.slow)} of ${plural(mesh.agents, 'agent')} are up${others.join('')}`);
-  legend(sums);
+  legend();
   inspect();
+  listener();
 }
 
 /** Reads the current theme's colours from the style sheet. */
@@ -124,7 +140,7 @@ function palette() {
   };
 }
 
-function legend(sums) {
+function legend() {
   const shown = LEGEND.filter(([state]) => state === 'works' || sums[state] > 0).map(([state, word]) => [state, word, sums[state]]);
   const isPartly = live.sources.some((source) => source !== 'copy');
   const isUnmeasured = live.cells.includes('-');
@@ -177,7 +193,7 @@ const scopeOfCell = (cell) => {
 
 function choose(scope) {
   chosen = scope;
-  history.replaceState(null, '', scope ? `#${scope}` : location.pathname);
+  setQuery('scope', scope);
   inspect();
 }
 
@@ -187,7 +203,7 @@ function inspect() {
   const isChosen = Boolean(chosen && find(chosen));
   const scope = isChosen ? chosen : hovered;
   const found = scope && find(scope);
-  mark(found);
+  if (plan) mark(found);
   draw(at('actions'), isChosen && scope, () => (isChosen ? actions(scope) : []));
   if (!found) {
     const hint = `${lacking()}Each cell is an agent, grouped by cluster and sector. Select a cell for details.`;
@@ -214,10 +230,10 @@ function actions(scope) {
   const freeze = element('button', { 'data-order': 'freeze', 'data-scope': scope }, 'Freeze selection…');
   const clear = element('button', { type: 'button', 'aria-label': 'Clear selection' }, 'Close');
   clear.addEventListener('click', () => choose(''));
-  return [freeze, clear];
+  return [scope.startsWith('agent:') && element('a', { class: 'button', href: `#/agents/${scope.split(':')[1]}` }, 'Details'), freeze, clear];
 }
 
-const node = (number) => (number === null || number === undefined ? 'no known node' : `node ${number}`);
+const node = (number) => (number === null || number === undefined ? 'no known node' : nodeName(number));
 
 function agentRows(found) {
   const { state, level } = meaning(live.cells[found.from]);
@@ -225,7 +241,7 @@ function agentRows(found) {
   // For other sectors, this node has only counts, not per-agent states.
   const isKnown = live.sources[found.sector] === 'copy';
   return [
-    [`Agent ${found.agents[found.nth]}`, isKnown ? WORDS[state] : 'not tracked by this node'],
+    [agentName(found.agents[found.nth]), isKnown ? WORDS[state] : 'not tracked by this node'],
     ['latency', isKnown && level !== null ? `about ${delay(levelUs(level))}` : 'not measured yet'],
     [`class ${kind}`, CLASSES[kind]],
     ['runs on', node(found.hosts[found.nth])],
@@ -305,19 +321,9 @@ stage.addEventListener('keydown', (event) => {
   next.tabIndex = 0;
   next.focus();
 });
-at('find').addEventListener('submit', (event) => {
-  event.preventDefault();
-  const field = at('find-agent');
-  const number = field.value.trim();
-  if (!mesh || !number) return;
-  const scope = `agent:${number}`;
-  field.setCustomValidity(find(scope) ? '' : `There is no agent ${number}.`);
-  if (field.reportValidity()) choose(scope);
-});
-at('find-agent').addEventListener('input', () => at('find-agent').setCustomValidity(''));
-addEventListener('hashchange', () => {
-  // Fragments without a colon are in-page links.
-  if (!location.hash || location.hash.includes(':')) choose(location.hash.slice(1));
+onRoute(() => {
+  chosen = route.view === 'overview' ? route.query.get('scope') ?? '' : '';
+  inspect();
 });
 let knownWidth = 0;
 new ResizeObserver(() => {

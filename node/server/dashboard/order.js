@@ -2,16 +2,15 @@
 // exactly the request that was previewed.
 
 import { read, send, signer } from './client.js';
-import * as council from './council.js';
+import { isPrivate } from './directory.js';
 import { KINDS } from './kinds.js';
 import { chosenScope, sectors } from './mesh.js';
-import { at, command, commandLine, draw, element, say, scopeName, sentence } from './text.js';
+import { at, command, commandLine, draw, element, notice, say, scopeName, sentence } from './text.js';
 
 /** Debounce delay between the last keystroke and the preview request. */
 const TYPING_MS = 200;
 /** Retry interval for a refused preview, because the mesh may still be starting. */
 const RETRY_MS = 3000;
-const NOTICE_MS = 8000;
 
 const [dialog, form, go] = [at('order'), at('order-form'), at('order-go')];
 /** Data attributes of the button that opened the dialog. */
@@ -21,8 +20,9 @@ let previewed;
 let turn = 0;
 /** Number of operator signatures required. */
 let threshold = 0;
-let noticeTimer = 0;
 
+/** False behind a reverse proxy. The command then runs on the node's machine, where the CLI finds the node by itself. */
+const isLocal = location.pathname === '/' && ['127.0.0.1', 'localhost', '[::1]'].includes(location.hostname);
 const kind = () => KINDS[given.order];
 const keys = () => signer?.keys.filter((key) => key.is_operator || kind().isForAll).map((key) => key.name) ?? [];
 const options = (select, values, name = (value) => value) => select.replaceChildren(...values.map((value) => element('option', { value }, name(value))));
@@ -36,11 +36,11 @@ export function ask(data) {
   options(form.elements.key, keys());
   for (const field of form.querySelectorAll('[name]')) {
     field.disabled = field.name === 'key' ? !keys().length : !kind().fields.includes(field.name);
-    field.parentElement.hidden = field.disabled;
+    field.parentElement.hidden = field.disabled || (field.name === 'key' && isPrivate() && keys().length === 1);
   }
   say(at('order-title'), kind().title);
   say(at('order-how'), keys().length ? 'Equivalent command:'
-    : 'No signing key is available for this. Open the URL that “mesh30k dashboard” prints, or run this command on the machine that has your key:');
+    : 'No signing key is available for this. Open the URL that “mesh30k dashboard --key NAME” prints, or run this command on the machine that has your key:');
   at('order-fields').disabled = false;
   dialog.dataset.kind = at('order-other').dataset.verb = given.order;
   update();
@@ -59,7 +59,7 @@ function update() {
   const [isJoint, isComplete] = [kind().isJoint && threshold > 1, !form.querySelector(':invalid')];
   const key = values.key ?? (kind().isForAll ? 'node' : null);
   const line = command(...kind().words(values), ...(isJoint ? ['--out', `${given.order}.json`] : []), ...(key ? ['--key', key] : []),
-    '--api', signer?.node ?? location.origin);
+    ...(isLocal ? ['--api', signer?.node ?? location.origin] : []));
   say(at('order-effect'), kind().effect(values) + (isJoint ? ` ${threshold} operators must sign.` : ''));
   draw(at('order-command'), line, () => commandLine(line));
   at('order-other').hidden = !isJoint;
@@ -76,7 +76,8 @@ async function preview(values, mine) {
     const { said } = await send('preview', request);
     if (mine !== turn) return;
     [previewed, go.disabled] = [request, false];
-    tell(said);
+    // The node's own account pays, and a private mesh has no fees by default.
+    tell(isPrivate() ? said.replace(/; account \w+ pays its fee/, '') : said);
   } catch (error) {
     if (mine === turn) tell(sentence(error.message), 'fail');
     setTimeout(() => mine === turn && dialog.open && preview(values, mine), RETRY_MS);
@@ -97,7 +98,7 @@ async function execute() {
     }
     if (mine === turn) dialog.close();
     notice(outcome.said, 'none');
-    if (outcome.council) council.follow(outcome.council);
+    if (outcome.council) location.hash = `#/events?council=${outcome.council}`;
   } catch (error) {
     report(sentence(error.message), 'fail');
     if (mine === turn) go.disabled = at('order-fields').disabled = false;
@@ -107,13 +108,6 @@ async function execute() {
 function tell(text, severity = 'none') {
   at('order-said').dataset.severity = severity;
   draw(at('order-said'), text, () => text.split('\n').map((line) => line && element('p', {}, line)));
-}
-
-function notice(text, severity) {
-  at('notice').dataset.severity = severity;
-  say(at('notice'), text);
-  clearTimeout(noticeTimer);
-  noticeTimer = setTimeout(() => say(at('notice'), ''), NOTICE_MS);
 }
 
 async function copy() {

@@ -1,11 +1,14 @@
 // Node panel: this node's agents, paid work, earnings and emissions.
 
+import { isPrivate } from './directory.js';
 import { statesOn } from './mesh.js';
 import { amount, at, bytes, count, draw, element, energy, facts, mass, minute, plural, say, sentence, shape, tokens } from './text.js';
 
 const [HOURS, HOUR_MS] = [24, 3_600_000];
 /** @type {Record<Api['Reachability'], string>} */
 const REACHED = { unknown: '', direct: 'direct', relayed: 'through a relay', outbound: 'outbound only' };
+/** @type {Record<Api['AddressScope'], string>} */
+const SCOPES = { internet: 'Internet', vpn: 'VPN', lan: 'LAN', machine: 'Local' };
 
 /** @param {Api['LiveState']} news */
 export function show({ status, account, earnings }) {
@@ -17,20 +20,23 @@ export function show({ status, account, earnings }) {
     ['Carbon', ...(total ? mass(total.carbon_ug) : ['–', ''])],
   ];
   say(at('node-sum'), status.role);
+  // A private mesh has no payments. The list of members shows its work and carbon.
+  at('node-tiles').hidden = at('node-day').hidden = isPrivate();
   draw(at('node-tiles'), tiles, () => tiles.map(([name, value, unit]) =>
     element('div', {}, element('dt', {}, name), element('dd', {}, element('b', {}, value), ` ${unit}`))));
   if (earnings) day(earnings, status.final_time);
   const rewards = earnings?.pay.paid;
   facts(at('node-facts'), [
-    ['Balance', account && tokens(account.balance_uftns)],
+    ['Balance', account && !isPrivate() ? tokens(account.balance_uftns) : null],
     ['Grant for fees', account?.grant_uftns ? tokens(account.grant_uftns) : null],
-    ['Rewards so far', rewards && tokens(rewards.hosting + rewards.validating)],
+    ['Rewards so far', rewards && !isPrivate() ? tokens(rewards.hosting + rewards.validating) : null],
     ['Task energy use', total?.parts ? energy(total.energy_mj) : null],
     ['Connected to', !status.peers && status.leader === status.node ? null : plural(status.peers, 'node')],
     ['Reachability', REACHED[status.reachability ?? 'unknown']],
-    ['Disk', `${bytes(status.disk.free_bytes)} free`],
     ['Peak memory', bytes(status.peak_rss_kib * 1024)],
+    ['Version', status.version],
   ]);
+  facts(at('node-addresses'), Object.entries(SCOPES).map(([scope, name]) => [name, status.addresses.find((row) => row.scope === scope)?.address]));
   say(at('foot'), [`mesh30k ${status.version}`, sentence(status.replay)].filter(Boolean).join(' · '));
 }
 

@@ -1,15 +1,11 @@
 // The agent latency and ledger panels.
 
+import { nodeName } from './directory.js';
 import { CLASSES } from './mesh.js';
-import { at, count, delay, draw, element, facts, plural, say, shape, span } from './text.js';
+import { at, count, delay, draw, element, facts, plural, shape, span } from './text.js';
 
 /** The latency axis runs from one millisecond to one minute. */
 const [SHORTEST_US, LONGEST_US] = [1e3, 6e7];
-/** Length of the transaction rate chart, in seconds. */
-const RATES_MAX = 90;
-
-const rates = [];
-let before;
 
 /** @param {Api['LiveMesh']} news */
 export function delays({ classes: rows, sources }) {
@@ -32,24 +28,10 @@ export function delays({ classes: rows, sources }) {
 }
 
 /** @param {Api['LiveState']} news */
-export function ledger({ status, transactions, now_us: now }) {
-  if (before && now > before.now) {
-    rates.push(Math.max(0, (transactions - before.transactions) / ((now - before.now) / 1e6)));
-    if (rates.length > RATES_MAX) rates.shift();
-  }
-  before = { transactions, now };
-  say(at('ledger-sum'), `block ${count(status.final_height)}, ${span(now / 1e6 - status.final_time / 1e3)} ago`);
+export function ledger({ status, now_us: now }) {
   facts(at('ledger-facts'), [
-    ['Leader', status.leader === null ? null : `node ${status.leader}`],
-    ['Mempool', status.mempool ? plural(status.mempool, 'transaction') : null],
-  ]);
-  const most = Math.max(4, ...rates);
-  const points = rates.map((rate, nth) => `${RATES_MAX - rates.length + nth + 1},${(30 - (28 * rate) / most).toFixed(1)}`);
-  const mean = rates.slice(-10).reduce((sum, rate) => sum + rate, 0) / Math.max(1, Math.min(10, rates.length));
-  draw(at('ledger-rate'), points, () => points.length < 2 ? [] : [
-    shape('svg', { viewBox: `0 0 ${RATES_MAX} 30`, preserveAspectRatio: 'none', class: 'rate', 'aria-hidden': 'true' },
-      shape('polygon', { points: `${RATES_MAX - rates.length + 1},30 ${points.join(' ')} ${RATES_MAX},30` }),
-      shape('polyline', { points: points.join(' ') })),
-    element('p', { class: 'rate-now' }, element('b', {}, mean < 10 ? mean.toFixed(1) : count(mean)), ' transactions per second'),
+    ['Last final block', `${count(status.final_height)}, ${span(now / 1e6 - status.final_time / 1e3)} ago`],
+    ['Leader', status.leader === null ? null : nodeName(status.leader)],
+    ['Mempool', plural(status.mempool, 'transaction')],
   ]);
 }

@@ -39,10 +39,31 @@ export function draw(node, key, make) {
   node.replaceChildren(...[make()].flat().filter(Boolean));
 }
 
-/** Renders name and value pairs as a description list, skipping empty values. */
+/** Renders untrusted text with its line breaks and tabs, in a box that scrolls. */
+export function block(text) {
+  const box = element('pre', { class: 'block', tabindex: 0 });
+  box.textContent = text.replaceAll('\r\n', '\n').replace(/[^\n\t]+/g, visible);
+  return box;
+}
+
+const NOTICE_MS = 8000;
+let noticeTimer = 0;
+
+/** Shows a message at the bottom of the window for a few seconds. */
+export function notice(text, severity) {
+  at('notice').dataset.severity = severity;
+  say(at('notice'), text);
+  clearTimeout(noticeTimer);
+  noticeTimer = setTimeout(() => say(at('notice'), ''), NOTICE_MS);
+}
+
+/** Renders name and value pairs as a description list, skipping empty values. A value may be a link: `{ text, href }`. */
 export function facts(node, rows) {
   const shown = rows.filter(([, value]) => value !== null && value !== undefined && value !== '');
-  draw(node, shown, () => shown.flatMap(([name, value]) => [element('dt', {}, name), element('dd', {}, String(value))]));
+  draw(node, shown.map(([name]) => name), () => shown.flatMap(([name]) => [element('dt', {}, name), element('dd')]));
+  // Replace only the values that changed, so that the others keep their focus and selection.
+  shown.forEach(([, value], place) => draw(node.children[2 * place + 1], value,
+    () => element(value.href ? 'a' : 'span', { href: value.href }, String(value.text ?? value))));
 }
 
 /** Creates a number formatter. Reuse it: constructing one costs more than drawing a panel. */
@@ -52,10 +73,12 @@ function format(options) {
 }
 
 export const count = format({ maximumFractionDigits: 0 });
-const rough = format({ maximumSignificantDigits: 3 });
+export const rough = format({ maximumSignificantDigits: 3 });
 const cents = format({ minimumFractionDigits: 2, maximumFractionDigits: 2 });
 
-export const sentence = (text) => text && `${text[0].toUpperCase()}${text.slice(1)}.`;
+export const sentence = (text) => text && `${text[0].toUpperCase()}${text.slice(1).replace(/\.$/, '')}.`;
+/** Abbreviates an id, as the CLI does. */
+export const short = (id) => id.slice(0, 8);
 export const scopeName = (scope) => (scope === 'global' ? 'everything' : scope.replace(':', ' '));
 
 /** Lists the first three items and counts the rest. */
@@ -93,6 +116,9 @@ export function span(seconds) {
 const TIME = new Intl.DateTimeFormat('en-GB', { timeStyle: 'medium' });
 /** Formats a Unix timestamp in microseconds as a time of day. */
 export const clock = (us) => TIME.format(us / 1000);
+const DATE = new Intl.DateTimeFormat('en-GB', { day: 'numeric', month: 'short', hour: '2-digit', minute: '2-digit' });
+/** Formats a Unix timestamp in milliseconds as a day and time. */
+export const date = (ms) => DATE.format(ms);
 export const minute = (ms) => TIME.format(ms).slice(0, 5);
 
 /** Formats uFTNS as FTNS. Small amounts are never rounded to zero. */
@@ -108,7 +134,11 @@ function scaled(number, units) {
 export const mass = (ug) => scaled(ug, ['µg', 'mg', 'g', 'kg', 't'].map((unit) => `${unit} CO₂e`));
 export const energy = (mj) => scaled(mj / 3.6, ['µWh', 'mWh', 'Wh', 'kWh', 'MWh']).join(' ');
 
-export const bytes = (number) => (number >= 2 ** 30 ? `${(number / 2 ** 30).toFixed(number < 2 ** 33 ? 1 : 0)} GiB` : `${Math.round(number / 2 ** 20)} MiB`);
+export function bytes(number) {
+  const step = Math.min(4, Math.floor(Math.log2(number || 1) / 10));
+  const value = number / 1024 ** step;
+  return `${value.toFixed(step && value < 8 ? 1 : 0)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][step]}`;
+}
 
 /** Renders a command for copying, without line breaks at hyphens. */
 export function commandLine(text) {

@@ -4,8 +4,10 @@ type Api = import('./api').components['schemas'];
 
 /** The API routes and their response types. */
 type Paths = import('./api').paths;
-type Answer<P extends keyof Paths> =
-  Paths[P] extends { get: { responses: { 200: { content: { 'application/json': infer T } } } } } ? T : never;
+type Answer<P extends keyof Paths, Method extends string = 'get'> =
+  Paths[P] extends Record<Method, { responses: { 200: { content: { 'application/json': infer T } } } }> ? T : never;
+type Posted<P extends keyof Paths> =
+  Paths[P] extends { post: { requestBody: { content: { 'application/json': infer T } } } } ? T : {};
 
 /** Signer of `mesh30k dashboard`. `keys` is empty without a valid token. */
 interface Signer { node: string; keys: { name: string; is_operator: boolean }[] }

@@ -2,32 +2,49 @@
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::agents::{AttachAnswer, AttachedRow, CheckpointRow, Declaration, LogRow, TrialAnswer, TrialRequest};
+use mesh30k_api::agents::{
+    AttachAnswer, AttachedRow, CheckpointRow, Declaration, LogRow, SavedRow, TrialAnswer, TrialRequest,
+};
+use mesh30k_api::earnings::AgentEarnings;
 use mesh30k_api::work::Accepted;
 use mesh30k_ledger::types::{Hash, Uftns};
-use mesh30k_tasks::attached::AttachError;
+use mesh30k_tasks::attached::{AttachError, Origin};
 use mesh30k_tasks_core::attached::{Offer, OfferKind, Usage};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::skill::Skill;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use super::bearer::Owner;
-use super::extract::{Body, Segment};
+use super::extract::{Body, Params, Segment};
 use super::problem::{ApiError, sentence};
 use super::routes::Routes;
 use super::state::ApiState;
 
 type Answer<T> = Result<Json<T>, ApiError>;
 
+/// Query parameters of `POST /v1/agents/{name}/trial`.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct TrialParams {
+    /// Keep the state that the job saves. By default, the node discards it.
+    #[serde(default)]
+    save_state: bool,
+}
+
 pub(super) fn routes() -> Routes {
     Routes::new()
         .get("/v1/agents", list, "List attached agents")
         .post("/v1/agents", attach, "Attach an agent")
         .get("/v1/agents/{name}", show, "Get an attached agent")
-        .get("/v1/agents/{name}/logs", logs, "Get an agent's recent log entries")
+        .get("/v1/agents/{id}/log", log, "Get an agent's recent log entries, by its name or id")
+        .get("/v1/agents/{name}/earnings", earnings, "Get an agent's earnings for the last 24 hours")
         .post("/v1/agents/{name}/trial", trial, "Run an unpaid test job on an agent")
-        .post("/v1/agents/{name}/detach", detach, "Detach an agent")
+        .post("/v1/agents/{name}/detach", detach, "Detach an agent and delete its saved definition")
         .post("/v1/agents/{name}/forget", forget, "Detach an agent and delete its state")
+        .get("/v1/saved-agents", saved, "List the agents that start with the node")
         .get("/v1/checkpoints", checkpoints, "List agent checkpoints and their replicas")
+        .merge(super::reviews::routes())
 }
 
 async fn attach(State(state): State<ApiState>, _: Owner, Body(declared): Body<Declaration>) -> Answer<AttachAnswer> {
@@ -47,35 +64,66 @@ async fn show(State(state): State<ApiState>, _: Owner, Segment(name): Segment<Ag
     named(&state, name).map(Json)
 }
 
-async fn logs(State(state): State<ApiState>, _: Owner, Segment(name): Segment<AgentName>) -> Answer<Vec<LogRow>> {
-    Ok(Json(state.member()?.attached.log(named(&state, name)?.agent)))
+async fn saved(State(state): State<ApiState>, _: Owner) -> Answer<Vec<SavedRow>> {
+    saved_rows(&state).map(Json)
+}
+
+/// Returns the log of an attached, detached or saved agent. Every agent id is also a valid name; the name wins.
+async fn log(State(state): State<ApiState>, _: Owner, Segment(name): Segment<AgentName>) -> Answer<Vec<LogRow>> {
+    let attached = &state.member()?.attached;
+    let (current, kept) = (attached.rows(), attached.checkpoints().rows());
+    let current = current.iter().map(|row| (row.agent, Some(row.name)));
+    let known: Vec<_> = current.chain(kept.iter().map(|row| (row.agent, row.name))).collect();
+    let by_id = || known.iter().find(|(agent, _)| agent.to_string() == name.as_str());
+    let agent = known.iter().find(|(_, called)| *called == Some(name)).or_else(by_id).map(|(agent, _)| *agent);
+    let saved = state.member()?.saved.rows().into_iter().find(|row| row.name == name);
+    let mut lines = match agent {
+        Some(agent) if attached.row(agent).is_some() => attached.log(agent),
+        Some(agent) => attached.saved_log(agent),
+        None if saved.is_some() => Vec::new(),
+        None => return Err(unknown(name)),
+    };
+    if let Some(SavedRow { failure: Some(reason), failed_at: Some(since), .. }) = saved {
+        lines.push(LogRow { at: since, text: format!("stopped: {reason}") });
+        lines.sort_by_key(|line| line.at);
+    }
+    Ok(Json(lines))
+}
+
+async fn earnings(State(state): State<ApiState>, _: Owner, Segment(name): Segment<AgentName>) -> Answer<AgentEarnings> {
+    super::live::agent_earnings(&state, named(&state, name)?.agent).await.map(Json)
 }
 
 async fn trial(
     State(state): State<ApiState>,
     _: Owner,
     Segment(name): Segment<AgentName>,
+    Params(params): Params<TrialParams>,
     Body(TrialRequest { input }): Body<TrialRequest>,
 ) -> Answer<TrialAnswer> {
     let (row, input_bytes) = (named(&state, name)?, input.len());
     let offer = Offer::new(OfferKind::Trial, Hash::of(&input), input);
-    let done = state.member()?.attached.offer(row.agent, offer)?.outcome().await?;
+    let origin = if params.save_state { Origin::Owner } else { Origin::Trial };
+    let done = state.member()?.attached.offer(row.agent, offer, origin)?.outcome().await?;
     let usage = (row.skill == Skill::Infer).then(|| Usage::plausible(done.usage, input_bytes, done.output.len()));
     let price_uftns = usage.map_or(row.price_uftns, |usage| Uftns(usage.cost_uftns(row.price_uftns.0)));
     Ok(Json(TrialAnswer { output: done.output, wall_us: done.wall_us, price_uftns }))
 }
 
 async fn detach(State(state): State<ApiState>, _: Owner, Segment(name): Segment<AgentName>) -> Answer<Accepted> {
-    named(&state, name)?;
+    if !state.member()?.saved.remove(name).map_err(|error| ApiError::internal(&error))? {
+        named(&state, name)?;
+    }
     state.member()?.attach_service.detach(name).await.map_err(|error| ApiError::internal(&error))?;
     Ok(Json(Accepted {}))
 }
 
 async fn forget(State(state): State<ApiState>, _: Owner, Segment(name): Segment<AgentName>) -> Answer<Accepted> {
+    let was_saved = state.member()?.saved.remove(name).map_err(|error| ApiError::internal(&error))?;
     let was_known = state.member()?.attach_service.forget(name).await.map_err(|error| ApiError::internal(&error))?;
     let unknown =
         || ApiError::not_found(format!("this node has no data for agent {name}; see `mesh30k agent checkpoints`"));
-    was_known.then_some(Json(Accepted {})).ok_or_else(unknown)
+    (was_known || was_saved).then_some(Json(Accepted {})).ok_or_else(unknown)
 }
 
 async fn checkpoints(State(state): State<ApiState>, _: Owner) -> Answer<Vec<CheckpointRow>> {
@@ -84,5 +132,20 @@ async fn checkpoints(State(state): State<ApiState>, _: Owner) -> Answer<Vec<Chec
 
 fn named(state: &ApiState, name: AgentName) -> Result<AttachedRow, ApiError> {
     let row = state.member()?.attached.rows().into_iter().find(|row| row.name == name);
-    row.ok_or_else(|| ApiError::not_found(format!("no agent {name} is attached here; see `mesh30k agent list`")))
+    row.ok_or_else(|| unknown(name))
+}
+
+fn unknown(name: AgentName) -> ApiError {
+    ApiError::not_found(format!("no agent {name} is attached here; see `mesh30k agent list`"))
+}
+
+/// Returns the saved agents. One that has attached again has recovered, unless its resident program fails.
+fn saved_rows(state: &ApiState) -> Result<Vec<SavedRow>, ApiError> {
+    let (attached, mut rows) = (state.member()?.attached.rows(), state.member()?.saved.rows());
+    for row in rows.iter_mut().filter(|row| row.is_running) {
+        if let Some(it) = attached.iter().find(|it| it.name == row.name && (it.is_present || it.failure.is_some())) {
+            (row.failure, row.failed_at) = (it.failure.clone(), None);
+        }
+    }
+    Ok(rows)
 }

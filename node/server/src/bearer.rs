@@ -1,4 +1,4 @@
-//! Bearer token authentication. Each token has exactly one scope, and no scope includes another.
+//! Extractors that identify the caller by its bearer token. `auth` has already checked that the token may call the route.
 
 use aide::OperationInput;
 use aide::generate::GenContext;
@@ -6,7 +6,8 @@ use aide::openapi::Operation;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
-use mesh30k_ledger::types::AgentId;
+use mesh30k_ledger::types::{AgentId, TimeMs};
+use mesh30k_runtime::clock;
 use mesh30k_tasks::attached::TokenId;
 
 use super::problem::ApiError;
@@ -18,7 +19,7 @@ pub(super) struct AgentAuth(pub(super) AgentId);
 /// Extractor that requires a spending token. It holds the token's id.
 pub(super) struct SpenderAuth(pub(super) TokenId);
 
-/// Extractor that requires the owner token. That token is stored in the node's data directory.
+/// Extractor that requires the owner token, or a login token, which acts for the owner.
 pub(super) struct Owner;
 
 /// Extractor that requires either the owner token or a spending token.
@@ -44,17 +45,24 @@ pub(super) fn token(headers: &HeaderMap) -> &str {
     value.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map_or("", |(_, token)| token.trim())
 }
 
+/// Returns whether the request carries the owner token or a login token.
+pub(super) fn acts_for_owner(state: &ApiState, headers: &HeaderMap) -> bool {
+    let (tokens, token) = (state.tokens(), token(headers));
+    tokens.is_owner(token) || tokens.is_login(token, TimeMs(clock::wall_ms()))
+}
+
 /// An OpenAPI security scheme: one kind of token.
 pub(super) struct Scheme {
     pub(super) name: &'static str,
     pub(super) token: &'static str,
 }
 
-const AGENT: Scheme = Scheme { name: "agent", token: "an attached agent's token; see `mesh30k agent attach`" };
-const SPENDER: Scheme =
+pub(super) const AGENT: Scheme =
+    Scheme { name: "agent", token: "an attached agent's token; see `mesh30k agent attach`" };
+pub(super) const SPENDER: Scheme =
     Scheme { name: "spender", token: "a spending token; create one with `mesh30k token new NAME --spend FTNS`" };
-const OWNER: Scheme =
-    Scheme { name: "owner", token: "the owner token, stored in attached/owner.token in the node's data directory" };
+pub(super) const OWNER: Scheme =
+    Scheme { name: "owner", token: "the owner token, which `mesh30k token owner` prints on the node's machine" };
 pub(super) const SCHEMES: [Scheme; 3] = [AGENT, SPENDER, OWNER];
 
 impl Scheme {
@@ -62,7 +70,7 @@ impl Scheme {
         ApiError::unauthorized(format!("this route requires `Authorization: Bearer TOKEN` with {}", self.token))
     }
 
-    fn opens(&self, operation: &mut Operation) {
+    pub(super) fn opens(&self, operation: &mut Operation) {
         operation.security.push([(self.name.to_owned(), Vec::new())].into());
     }
 }
@@ -80,7 +88,7 @@ impl FromRequestParts<ApiState> for SpenderAuth {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &ApiState) -> Result<Self, ApiError> {
-        let id = state.member()?.tokens.spender(token(&parts.headers));
+        let id = state.tokens().spender(token(&parts.headers));
         id.map(Self).ok_or_else(|| SPENDER.missing())
     }
 }
@@ -89,8 +97,7 @@ impl FromRequestParts<ApiState> for Owner {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &ApiState) -> Result<Self, ApiError> {
-        let is_owner = state.member()?.tokens.is_owner(token(&parts.headers));
-        is_owner.then_some(Self).ok_or_else(|| OWNER.missing())
+        acts_for_owner(state, &parts.headers).then_some(Self).ok_or_else(|| OWNER.missing())
     }
 }
 
@@ -98,11 +105,10 @@ impl FromRequestParts<ApiState> for Caller {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &ApiState) -> Result<Self, ApiError> {
-        let (tokens, token) = (&state.member()?.tokens, token(&parts.headers));
-        if tokens.is_owner(token) {
+        if acts_for_owner(state, &parts.headers) {
             return Ok(Self::Owner);
         }
-        tokens.spender(token).map(Self::Spender).ok_or_else(|| {
+        state.tokens().spender(token(&parts.headers)).map(Self::Spender).ok_or_else(|| {
             ApiError::unauthorized(format!(
                 "this route requires `Authorization: Bearer TOKEN` with {}, or with {}",
                 OWNER.token, SPENDER.token

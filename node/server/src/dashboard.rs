@@ -1,9 +1,9 @@
 //! Serves the dashboard: the static files in `node/server/dashboard`, embedded in the binary.
 
+use axum::Router;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
-use axum::{Json, Router};
 use mesh30k_ledger::types::Hash;
 
 /// Content Security Policy: allows only same-origin resources and forbids framing.
@@ -16,35 +16,51 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 /// Path, media type and content of a file.
 type File = (&'static str, &'static str, &'static [u8]);
 
-const FILES: [File; 21] = [
-    ("/", HTML, include_bytes!("../dashboard/index.html")),
-    ("/page/style.css", STYLE, include_bytes!("../dashboard/style.css")),
-    ("/page/icon.svg", "image/svg+xml", include_bytes!("../dashboard/icon.svg")),
-    ("/page/data/world.json", "application/json", include_bytes!("../dashboard/data/world.json")),
-    ("/page/bar.js", SCRIPT, include_bytes!("../dashboard/bar.js")),
-    ("/page/carbon.js", SCRIPT, include_bytes!("../dashboard/carbon.js")),
-    ("/page/cells.js", SCRIPT, include_bytes!("../dashboard/cells.js")),
-    ("/page/client.js", SCRIPT, include_bytes!("../dashboard/client.js")),
-    ("/page/council.js", SCRIPT, include_bytes!("../dashboard/council.js")),
-    ("/page/event.js", SCRIPT, include_bytes!("../dashboard/event.js")),
-    ("/page/health.js", SCRIPT, include_bytes!("../dashboard/health.js")),
-    ("/page/kinds.js", SCRIPT, include_bytes!("../dashboard/kinds.js")),
-    ("/page/live.js", SCRIPT, include_bytes!("../dashboard/live.js")),
-    ("/page/main.js", SCRIPT, include_bytes!("../dashboard/main.js")),
-    ("/page/mesh.js", SCRIPT, include_bytes!("../dashboard/mesh.js")),
-    ("/page/order.js", SCRIPT, include_bytes!("../dashboard/order.js")),
-    ("/page/own.js", SCRIPT, include_bytes!("../dashboard/own.js")),
-    ("/page/paint.js", SCRIPT, include_bytes!("../dashboard/paint.js")),
-    ("/page/panels.js", SCRIPT, include_bytes!("../dashboard/panels.js")),
-    ("/page/text.js", SCRIPT, include_bytes!("../dashboard/text.js")),
-    ("/page/votes.js", SCRIPT, include_bytes!("../dashboard/votes.js")),
-];
-
-/// Returns the dashboard routes for a node. The dashboard is read-only here, because the node holds no keys for signing
-/// commands.
-pub(super) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
-    files().route("/signer", get(|| async { Json(()) }))
+/// Embeds a file of `node/server/dashboard` under `/page/`.
+macro_rules! embed {
+    ($kind:expr, $name:literal) => {
+        (concat!("/page/", $name), $kind, include_bytes!(concat!("../dashboard/", $name)))
+    };
 }
+
+const FILES: [File; 36] = [
+    ("/", HTML, include_bytes!("../dashboard/index.html")),
+    embed!(STYLE, "style.css"),
+    embed!("image/svg+xml", "icon.svg"),
+    embed!("application/json", "data/world.json"),
+    embed!(SCRIPT, "agents.js"),
+    embed!(SCRIPT, "archive.js"),
+    embed!(SCRIPT, "bar.js"),
+    embed!(SCRIPT, "carbon.js"),
+    embed!(SCRIPT, "cells.js"),
+    embed!(SCRIPT, "client.js"),
+    embed!(SCRIPT, "council.js"),
+    embed!(SCRIPT, "directory.js"),
+    embed!(SCRIPT, "event.js"),
+    embed!(SCRIPT, "health.js"),
+    embed!(SCRIPT, "kinds.js"),
+    embed!(SCRIPT, "live.js"),
+    embed!(SCRIPT, "login.js"),
+    embed!(SCRIPT, "main.js"),
+    embed!(SCRIPT, "mesh.js"),
+    embed!(SCRIPT, "nodes.js"),
+    embed!(SCRIPT, "order.js"),
+    embed!(SCRIPT, "overview.js"),
+    embed!(SCRIPT, "own.js"),
+    embed!(SCRIPT, "paint.js"),
+    embed!(SCRIPT, "panels.js"),
+    embed!(SCRIPT, "poll.js"),
+    embed!(SCRIPT, "resources.js"),
+    embed!(SCRIPT, "reviews.js"),
+    embed!(SCRIPT, "router.js"),
+    embed!(SCRIPT, "submit.js"),
+    embed!(SCRIPT, "table.js"),
+    embed!(SCRIPT, "task.js"),
+    embed!(SCRIPT, "tasks.js"),
+    embed!(SCRIPT, "text.js"),
+    embed!(SCRIPT, "trends.js"),
+    embed!(SCRIPT, "votes.js"),
+];
 
 /// Returns a router with one route per file.
 pub(super) fn files<S: Clone + Send + Sync + 'static>() -> Router<S> {
@@ -62,7 +78,8 @@ fn answer((_, kind, content): File, headers: &HeaderMap) -> Response {
         (header::CONTENT_TYPE, kind),
         (header::CONTENT_SECURITY_POLICY, POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        (header::REFERRER_POLICY, "no-referrer"),
+        // The node recognises a proxy by the `Referer` of the page's requests.
+        (header::REFERRER_POLICY, "same-origin"),
         // Browsers may cache the file but must revalidate it, because an upgrade can change it.
         (header::CACHE_CONTROL, "no-cache"),
     ] {
@@ -86,9 +103,10 @@ mod tests {
         for (path, _, content) in FILES {
             let text = std::str::from_utf8(content).unwrap();
             let quoted = text.split(['"', '\'']).filter(|word| word.contains('.') && !word.contains(' '));
-            named.extend(quoted.clone().filter(|word| word.starts_with("/page/")).map(str::to_owned));
-            named.extend(quoted.filter_map(|word| word.strip_prefix("./")).map(|word| format!("/page/{word}")));
-            for banned in ["https://", "innerHTML", "insertAdjacentHTML", "eval("] {
+            let relative = quoted.filter_map(|word| word.strip_prefix("./").or_else(|| word.strip_prefix("page/")));
+            named.extend(relative.map(|word| format!("/page/{word}")));
+            // An absolute path would break the dashboard behind a reverse proxy.
+            for banned in ["https://", "=\"/", "'/page/", "innerHTML", "insertAdjacentHTML", "eval("] {
                 assert!(!text.contains(banned), "{path} has {banned}");
             }
         }

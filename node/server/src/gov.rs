@@ -10,10 +10,11 @@ use mesh30k_api::validators::{ValidatorRow, ValidatorsAnswer};
 use mesh30k_ledger::features::governance::{ElectedRole, Proposal, ProposalStatus};
 use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::finality::Validator;
+use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::parameters::{Parameter, Parameters};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{ProposalId, Scope};
+use mesh30k_ledger::types::{NetworkKind, ProposalId, Scope};
 use std::collections::BTreeSet;
 
 use super::extract::Segment;
@@ -27,8 +28,6 @@ const BALLOT_ROWS_MAX: usize = 100_000;
 /// Maximum number of proposals in the live stream. The stream shows only proposals that are open for voting or awaiting
 /// execution.
 const UNSETTLED_ROWS_MAX: usize = 8;
-/// The cap on each voter's weight applies once a proposal has at least this many voters.
-const CAPPED_FROM_VOTERS: u64 = 10;
 
 pub(super) async fn proposals(State(state): State<ApiState>) -> Result<Json<Vec<ProposalRow>>, ApiError> {
     rows(&state, |_| true).map(Json)
@@ -48,7 +47,8 @@ fn rows(state: &ApiState, wanted: impl Fn(&Proposal) -> bool) -> Result<Vec<Prop
         .ledger()
         .read(|state| Ok::<_, StateError>((query::proposals(state, PROPOSAL_ROWS_MAX)?, query::parameters(state)?)));
     let (proposals, parameters) = read.map_err(|error| ApiError::internal(&error))?;
-    Ok(proposals.iter().filter(|proposal| wanted(proposal)).map(|proposal| row(proposal, &parameters)).collect())
+    let kind = state.ledger().genesis().kind();
+    Ok(proposals.iter().filter(|proposal| wanted(proposal)).map(|proposal| row(proposal, &parameters, kind)).collect())
 }
 
 pub(super) async fn proposal(
@@ -59,7 +59,7 @@ pub(super) async fn proposal(
         state.ledger().read(|state| Ok::<_, StateError>((query::proposal(state, id)?, query::parameters(state)?)));
     let (proposal, parameters) = read.map_err(|error| ApiError::internal(&error))?;
     let proposal = proposal.ok_or_else(|| ApiError::not_found(format!("there is no proposal {id}")))?;
-    Ok(Json(row(&proposal, &parameters)))
+    Ok(Json(row(&proposal, &parameters, state.ledger().genesis().kind())))
 }
 
 pub(super) async fn votes(
@@ -74,7 +74,7 @@ pub(super) async fn votes(
     let rows = votes.into_iter().map(|(account, vote)| BallotRow {
         account,
         choice: vote.choice.to_string(),
-        weight_uftns: vote.weight,
+        weight: vote.weight.0,
     });
     Ok(Json(rows.collect()))
 }
@@ -83,6 +83,10 @@ pub(super) async fn parameters(State(state): State<ApiState>) -> Result<Json<Vec
     let parameters =
         state.ledger().read(|state| query::parameters(state)).map_err(|error| ApiError::internal(&error))?;
     Ok(Json(parameters.all().map(|(parameter, value)| parameter_row(parameter, value)).collect()))
+}
+
+pub(super) async fn operators(State(state): State<ApiState>) -> Result<Json<Operators>, ApiError> {
+    state.ledger().read(|state| query::operators(state)).map(Json).map_err(|error| ApiError::internal(&error))
 }
 
 pub(super) async fn validators(State(state): State<ApiState>) -> Result<Json<ValidatorsAnswer>, ApiError> {
@@ -150,11 +154,10 @@ fn parameter_row(parameter: Parameter, value: u64) -> ParameterRow {
     ParameterRow { name: parameter.name().to_owned(), value, min, max }
 }
 
-fn row(proposal: &Proposal, in_force: &Parameters) -> ProposalRow {
+fn row(proposal: &Proposal, in_force: &Parameters, kind: NetworkKind) -> ProposalRow {
     // A parameter's previous value is unknown once the proposal has been executed.
     let before = (proposal.status != ProposalStatus::Executed).then_some(in_force);
-    let tally = &proposal.tally;
-    let [yes, no, abstain, veto] = if tally.voters < CAPPED_FROM_VOTERS { tally.owned } else { tally.capped };
+    let [yes, no, abstain, veto] = proposal.tally.counted();
     ProposalRow {
         proposal: proposal.id.0,
         status: proposal.status.to_string(),
@@ -165,6 +168,7 @@ fn row(proposal: &Proposal, in_force: &Parameters) -> ProposalRow {
         abstain,
         veto,
         total: proposal.snapshot_weight.0,
+        has_equal_votes: kind.is_private(),
         voting_ends: proposal.voting_ends,
         reason: proposal.reason.map(|reason| reason.to_string()),
     }

@@ -11,6 +11,7 @@ use mesh30k_ledger::block::MAX_TRANSACTIONS;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::query;
 use mesh30k_ledger::receipt::Receipt;
+use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{AccountId, Hash, Height, TxId};
 use mesh30k_membership::mesh::{FreezeError, FreezeHandle};
@@ -198,7 +199,7 @@ pub(super) async fn keys(
 }
 
 fn no_account(id: &AccountId, height: Height) -> ApiError {
-    ApiError::not_found(format!("account {id} does not exist at block {height}; it has not received any funds yet"))
+    ApiError::not_found(format!("account {id} does not exist at block {height}; {HOW_TO_GET_FUNDS}"))
 }
 
 pub(super) async fn history(

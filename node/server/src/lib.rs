@@ -5,25 +5,30 @@
 //!
 //! A request passes through these layers:
 //!
-//! 1. `guard` blocks DNS rebinding and cross-origin requests, and applies concurrency limits.
-//! 2. The extractors in `extract` and `bearer` parse the request and check its token, if the route needs one.
-//! 3. A handler reads from, or calls into, the node's components through [`ApiState`].
-//! 4. `problem` turns any error into RFC 9457 problem details.
+//! 1. `connections` limits the number of connections, and closes idle and stalled ones.
+//! 2. `guard` blocks DNS rebinding and cross-origin requests, and applies concurrency limits.
+//! 3. `auth` requires a token for writes, for task data, and for everything that comes through a proxy.
+//! 4. The extractors in `extract` and `bearer` parse the request and identify the caller.
+//! 5. A handler reads from, or calls into, the node's components through [`ApiState`].
+//! 6. `problem` turns any error into RFC 9457 problem details.
 //!
 //! [`serve`] runs the server. Until the node is initialised, [`Starting`] answers on the same listener. Routes that
 //! need the mesh return 503 until the node is registered and its [`Member`] components are running.
 //!
-//! The router and the OpenAPI [`description`] are built from the same route table, so they cannot diverge. The server
-//! holds no operator keys: clients sign transactions, events and operator commands themselves.
+//! The router and the OpenAPI [`description`] are built from the same route table, so they cannot diverge. Clients
+//! sign transactions, events and operator commands themselves. The one exception is `signer`: in a private mesh, it signs
+//! the dashboard's commands with the member's key.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod agents;
 mod alerts;
+mod auth;
 mod bearer;
 mod blobs;
 mod calls;
 mod carbon;
 mod conflicts;
+mod connections;
 mod councils;
 mod dashboard;
 mod earnings;
@@ -34,9 +39,11 @@ mod guard;
 mod harness;
 mod heal;
 mod health;
+mod hosts;
 mod ledger;
 mod live;
 mod market;
+mod members;
 mod mesh;
 mod openapi;
 mod problem;
@@ -45,9 +52,12 @@ mod readiness;
 mod report;
 mod reputation;
 mod reserve;
+mod reviews;
 mod routes;
 mod rows;
+mod sampler;
 mod server;
+mod signer;
 mod stakes;
 mod starting;
 mod state;
@@ -55,12 +65,17 @@ mod status;
 mod tasks;
 mod tokens;
 mod trade;
+mod trends;
 mod why;
 mod work;
 
+pub use auth::is_open_to_dashboard;
+pub use hosts::AllowedHosts;
 pub use live::{LiveHub, compose_live};
 pub use openapi::description;
 pub use problem::{PROBLEM_TYPES, ProblemType};
-pub use server::{ServeError, dashboard_with, serve};
+pub use sampler::sample_trends;
+pub use server::{ServeError, serve, serve_dashboard};
 pub use starting::Starting;
-pub use state::{ApiParts, ApiState, Member};
+pub use state::{ApiAccess, ApiParts, ApiState, Member};
+pub use trends::TrendStore;

@@ -31,6 +31,8 @@ pub(super) struct FindParams {
     /// Comma-separated capability names. An agent must have all of them.
     #[serde(default)]
     capability: String,
+    /// Text that the agent's name must contain, ignoring case. Only attached agents have names.
+    name: Option<String>,
     n: Option<usize>,
     max_score: Option<u16>,
     class: Option<AgentClass>,
@@ -101,8 +103,13 @@ pub(super) async fn find(
     State(state): State<ApiState>,
     Params(params): Params<FindParams>,
 ) -> Result<Json<Vec<FoundRow>>, ApiError> {
-    let query = query(params)?;
-    Ok(Json(state.member()?.mesh.found(&query).await))
+    let text = params.name.as_deref().map(str::to_lowercase);
+    let (query, mesh) = (query(params)?, &state.member()?.mesh);
+    let Some(text) = text else { return Ok(Json(mesh.found(&query).await)) };
+    let (n, capabilities) = (query.n, query.capabilities.union(Capabilities::ATTACHED));
+    let named = mesh.found(&Query { capabilities, n: FOUND_ROWS_MAX, ..query }).await;
+    let matches = |row: &FoundRow| row.name.is_some_and(|name| name.as_str().to_lowercase().contains(&text));
+    Ok(Json(named.into_iter().filter(matches).take(n).collect()))
 }
 
 /// Returns counts, scores and latencies for the whole mesh, per sector or per cluster.
@@ -191,6 +198,7 @@ mod tests {
     fn params() -> FindParams {
         FindParams {
             capability: String::new(),
+            name: None,
             n: None,
             max_score: None,
             class: None,

@@ -4,7 +4,7 @@ use aide::generate::{self, GenContext};
 use aide::openapi::{MediaType, Operation, Parameter, ParameterSchemaOrContent, ReferenceOr, Response, StatusCode};
 use aide::{OperationOutput, UseApi};
 use axum::Json;
-use axum::http::header;
+use axum::http::{Method, header};
 use axum::response::IntoResponse as _;
 use mesh30k_api::live::LiveMessage;
 use mesh30k_api::problem::Problem;
@@ -13,6 +13,7 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 use tokio::sync::OnceCell;
 
+use super::auth;
 use super::bearer::SCHEMES;
 use super::ledger::blocking;
 use super::problem::{self, ApiError, PROBLEM_JSON};
@@ -76,6 +77,12 @@ fn request(route: &Route, context: &mut GenContext) -> Operation {
         ..Operation::default()
     };
     (route.takes)(context, &mut operation);
+    if operation.security.is_empty() {
+        let method = if route.method == "get" { Method::GET } else { Method::POST };
+        for scheme in auth::schemes(auth::roles(&method, route.path)) {
+            scheme.opens(&mut operation);
+        }
+    }
     for parameter in operation.parameters.iter_mut().filter_map(ReferenceOr::as_item_mut) {
         match parameter {
             Parameter::Path { parameter_data, .. } if parameter_data.name.is_empty() => {

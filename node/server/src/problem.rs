@@ -38,7 +38,7 @@ kinds! {
     UNAUTHORIZED: problem::UNAUTHORIZED, UNAUTHORIZED, "Unauthorized",
         "Send `Authorization: Bearer TOKEN` with the token described in `detail`.";
     FORBIDDEN: "/problems/forbidden", FORBIDDEN, "Forbidden",
-        "The node accepts requests only from local programs and its own dashboard, addressed to a loopback host name.";
+        "The host or origin of the request is not allowed. See `detail` for the setting that allows it.";
     NOT_FOUND: "/problems/not-found", NOT_FOUND, "Not found",
         "The path or resource does not exist on this node. A node that is catching up may have it later.";
     METHOD_NOT_ALLOWED: "/problems/method-not-allowed", METHOD_NOT_ALLOWED, "Method not allowed",
@@ -139,6 +139,11 @@ impl ApiError {
     /// 503: the node is temporarily unavailable.
     pub(super) fn unavailable(detail: impl Into<String>) -> Self {
         Self::new(&UNAVAILABLE, detail)
+    }
+
+    /// 503: the components that need a registered node are not running yet.
+    pub(super) fn not_joined() -> Self {
+        Self::unavailable("this node has not joined the mesh yet; see /readyz")
     }
 
     /// 500: an internal error. It is also logged, because only the operator can fix it.

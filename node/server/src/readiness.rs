@@ -2,6 +2,7 @@
 
 use mesh30k_api::alerts::AlertKind as Kind;
 use mesh30k_api::events::EventReport;
+use mesh30k_api::members::{MemberRow, ledger_outage};
 use mesh30k_arrival::WarmUp;
 use mesh30k_ledger::features::governance::ElectedRole;
 use mesh30k_ledger::query;
@@ -28,7 +29,10 @@ impl ApiState {
         missing.extend(about(Kind::Upgrade, ledger.outdated().map(|outdated| outdated.to_string())));
         missing.extend(about(Kind::Disk, ledger.disk().refusal()));
         missing.extend(about(Kind::NotReady, ledger.checkpoint_warning()));
-        if let Some(stalled) = ledger.stalled() {
+        let members = super::members::rows(self).unwrap_or_default();
+        if let Some(outage) = ledger_outage(&members) {
+            missing.push((Kind::Unreachable, self.fork(&members).unwrap_or(outage)));
+        } else if let Some(stalled) = ledger.stalled() {
             missing.extend(about(Kind::Unreachable, self.unreached()));
             missing.push((Kind::Behind, stalled));
         }
@@ -36,7 +40,7 @@ impl ApiState {
             Ok(member) => {
                 missing.extend(about(Kind::NotReady, member.mesh.not_ready()));
                 if !member.arrival.warm_up().was_formed {
-                    missing.extend(about(Kind::NotReady, unformed(member)));
+                    missing.extend(about(Kind::NotReady, self.unformed(member)));
                 }
             }
             Err(_) if self.node().is_some() => {
@@ -48,6 +52,26 @@ impl ApiState {
             )),
         }
         missing
+    }
+
+    /// Returns the reasons why the node's part of the mesh has not formed yet.
+    fn unformed(&self, member: &Member) -> Vec<String> {
+        let mut missing = member.mesh.unformed();
+        // Wait for latency measurements only if the mesh has agents. Otherwise a new network would deadlock: its
+        // validators must be ready before any agent can join. A private mesh never waits, because some of its members
+        // may be asleep, and only the timing of its first events would gain.
+        let must_measure = !member.mesh.roster().sectors.is_empty() && !self.ledger().genesis().kind().is_private();
+        missing.extend(unmeasured(&member.arrival.warm_up()).filter(|_| must_measure));
+        missing
+    }
+
+    /// Describes the fork if another member has recovered the mesh without this node.
+    fn fork(&self, members: &[MemberRow]) -> Option<String> {
+        let name = &members.iter().find(|member| self.has_forked(member.node))?.name;
+        Some(format!(
+            "member {name} follows a `recover` that has removed this machine; if the recovery was intended, stop this \
+             node and join with a new token. If it was a mistake, run `mesh30k member remove {name}`"
+        ))
     }
 
     /// Returns a troubleshooting hint if fewer than a quorum of validators are connected. The usual cause is that a
@@ -63,12 +87,18 @@ impl ApiState {
     /// Returns the problems that do not affect readiness.
     pub(super) fn warnings(&self) -> Vec<ReportedProblem> {
         let mut warnings = about(Kind::Validator, self.ledger().silent());
-        warnings.extend(about(Kind::Validator, self.ledger().missing_votes()));
+        let members = super::members::rows(self).unwrap_or_default();
+        // An offline member has its own alert.
+        if members.iter().all(|member| member.is_online) {
+            warnings.extend(about(Kind::Validator, self.ledger().missing_votes()));
+        }
+        warnings.extend(about(Kind::Unreachable, self.fork(&members).filter(|_| ledger_outage(&members).is_none())));
         warnings.extend(about(Kind::Upgrade, self.ledger().upgrade_warning()));
         let Ok(member) = self.member() else { return warnings };
         warnings.extend(about(Kind::Down, member.mesh.gone()));
         if member.arrival.warm_up().was_formed {
-            warnings.extend(about(Kind::Mesh, unformed(member)));
+            // Measuring the links of a new agent is routine and needs no action, so it is not a warning.
+            warnings.extend(about(Kind::Mesh, member.mesh.unformed()));
         }
         warnings
     }
@@ -89,6 +119,11 @@ impl ApiState {
     }
 
     fn outage(&self, Member { mesh, .. }: &Member) -> Outage {
+        if self.ledger().genesis().kind().is_private() {
+            let members = super::members::rows(self).unwrap_or_default().into_iter();
+            let names = members.filter(|member| !member.is_online).map(|member| member.name).collect();
+            return Outage { names, ..Outage::default() };
+        }
         let (roster, sectors, mut down) = (mesh.roster(), mesh.sectors(), mesh.health().view().down.clone());
         down.extend(
             sectors.kept().into_iter().flat_map(|sector| sectors.gone(sector, mesh.now())).map(|gone| gone.host),
@@ -100,6 +135,7 @@ impl ApiState {
         });
         Outage {
             nodes: down.into_iter().collect(),
+            names: Vec::new(),
             agents: Share::new(agents as u64, roster.agents.values().count() as u64),
             blocks_finality,
             is_self_reported_down,
@@ -123,17 +159,8 @@ fn own_account(state: &dyn StateRead, id: AccountId) -> Result<OwnAccount, State
     }
     let balance = query::account(state, &id)?.unwrap_or_default().balance;
     let funds = Uftns(balance.0.saturating_add(query::grant(state, &id)?.0));
-    Ok(OwnAccount { id, funds, locked_until: query::jail(state, &id)?.map(|jail| jail.until), roles })
-}
-
-/// Returns the reasons why the node's part of the mesh has not formed yet.
-fn unformed(member: &Member) -> Vec<String> {
-    let mut missing = member.mesh.unformed();
-    // Wait for latency measurements only if the mesh has agents. Otherwise a new network would deadlock: its validators
-    // must be ready before any agent can join.
-    let has_agents = !member.mesh.roster().sectors.is_empty();
-    missing.extend(unmeasured(&member.arrival.warm_up()).filter(|_| has_agents));
-    missing
+    let pays_fees = query::base_fee(state)?.0 > 0;
+    Ok(OwnAccount { id, funds, pays_fees, locked_until: query::jail(state, &id)?.map(|jail| jail.until), roles })
 }
 
 /// Returns a progress message while link latencies are still being measured. Events cannot be planned accurately until

@@ -2,21 +2,24 @@
 
 use std::io;
 use std::net::TcpListener;
+use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::http::{Method, Uri};
 use axum::middleware;
-use axum::serve::ListenerExt as _;
 use tokio_util::sync::CancellationToken;
 
+use super::auth::{Auth, authorize};
+use super::connections::{self, Limits};
 use super::guard::{Guard, guard};
+use super::hosts::AllowedHosts;
 use super::problem::ApiError;
 use super::routes::Routes;
 use super::state::ApiState;
 use super::{
     agents, calls, carbon, dashboard, events, gov, harness, health, ledger, live, market, mesh, proofs, reputation,
-    reserve, stakes, status, tasks, tokens, trade, work,
+    reserve, signer, stakes, status, tasks, tokens, trade, work,
 };
 
 /// Maximum size of a request body.
@@ -34,13 +37,14 @@ pub struct ServeError(#[from] io::Error);
 /// Returns [`ServeError`] if the listener cannot be used.
 pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: CancellationToken) -> Result<(), ServeError> {
     let listener = tokio::net::TcpListener::from_std(listener.try_clone()?)?;
-    // With Nagle's algorithm, a streamed body would wait 40 ms for the acknowledgement of its headers.
-    let listener = listener.tap_io(|stream| drop(stream.set_nodelay(true)));
-    let api: Router = routes().router.merge(dashboard::routes()).with_state(state);
-    // The guard checks a gateway request once, on arrival. The gateway's own calls to `api` bypass it.
+    let (access, metrics) = (state.access().clone(), state.metrics().clone());
+    let auth = Arc::new(Auth { tokens: access.tokens, hosts: access.hosts.clone(), member: state.member_cell() });
+    let api: Router = routes().router.merge(dashboard::files()).merge(signer::routes()).with_state(state);
+    // The middleware checks a gateway request once, on arrival. The gateway's own calls to `api` bypass it, and are
+    // limited by the handlers' extractors.
     let gateways = mesh30k_gateway::routes(api.clone());
-    let app = protected(api.merge(gateways));
-    axum::serve(listener, app).with_graceful_shutdown(shutdown.cancelled_owned()).await?;
+    let app = protected(api.merge(gateways).route_layer(middleware::from_fn_with_state(auth, authorize)), access.hosts);
+    connections::serve(listener, app, Limits::of_process(), Some(metrics), shutdown).await;
     Ok(())
 }
 
@@ -63,9 +67,11 @@ pub(super) fn routes() -> Routes {
         .get("/readyz", status::ready, "Check readiness")
         .get("/metrics", status::metrics, "Get Prometheus metrics")
         .get("/v1/status", status::status, "Get the node's status")
+        .get("/v1/trends", super::sampler::trends, "Get the history of key metrics")
         .get("/v1/live", live::live, "Stream live updates")
         .get("/v1/live/state", live::once, "Get one snapshot of the live state")
         .get("/v1/earnings", live::earnings, "Get this node's earnings for the last 24 hours")
+        .get("/v1/members", super::members::list, "List the members and open invitations of a private mesh")
         .get("/v1/mesh/tree", mesh::tree, "List sectors and clusters with their coordinators and leads")
         .get("/v1/mesh/layout", mesh::layout, "Get the placement of all agents")
         .get("/v1/mesh/agents", mesh::agents, "List agents and their states")
@@ -107,6 +113,7 @@ fn ledger_routes() -> Routes {
         .get("/v1/parameters", gov::parameters, "List the current parameters")
         .get("/v1/freezes", gov::freezes, "List active freezes")
         .get("/v1/roles", gov::roles, "List role holders")
+        .get("/v1/operators", gov::operators, "Get the current operator keys")
         .get("/v1/validators", gov::validators, "List validators")
         .get("/v1/stakes", stakes::stakes, "List accounts that have bonded stake")
         .get("/v1/stakes/{owner}", stakes::stake, "Get an account's stake")
@@ -158,19 +165,21 @@ fn event_routes() -> Routes {
         .get("/v1/events/{id}/gather", events::gather, "Check whether enough agents were ready, and suggest remedies")
 }
 
-/// Combines the dashboard files with custom `routes`, behind the same request guard as a node's API.
-pub fn dashboard_with(routes: Router) -> Router {
-    guarded(dashboard::files().merge(routes))
+/// Serves the dashboard's files and custom `routes`, with the request guard and connection limits of a node's API. The
+/// routes must check tokens themselves. The future never completes.
+pub async fn serve_dashboard(listener: tokio::net::TcpListener, routes: Router) {
+    let app = protected(dashboard::files().merge(routes), AllowedHosts::default());
+    connections::serve(listener, app, Limits::of_process(), None, CancellationToken::new()).await;
 }
 
 /// Adds the request guard, and fallback handlers that return problem details for unknown paths and methods.
-fn protected(routes: Router) -> Router {
-    guarded(routes.fallback(no_such_path).method_not_allowed_fallback(no_such_method))
+fn protected(routes: Router, hosts: AllowedHosts) -> Router {
+    guarded(routes.fallback(no_such_path).method_not_allowed_fallback(no_such_method), hosts)
 }
 
 /// Adds the request guard and the body size limit.
-pub(super) fn guarded(routes: Router) -> Router {
-    routes.layer(DefaultBodyLimit::max(BODY_BYTES_MAX)).layer(middleware::from_fn_with_state(Guard::new(), guard))
+pub(super) fn guarded(routes: Router, hosts: AllowedHosts) -> Router {
+    routes.layer(DefaultBodyLimit::max(BODY_BYTES_MAX)).layer(middleware::from_fn_with_state(Guard::new(hosts), guard))
 }
 
 async fn no_such_path(uri: Uri) -> ApiError {
@@ -214,7 +223,7 @@ mod tests {
             runtime.block_on(async move {
                 let routes = Router::new().route("/echo", post(echo)).route("/wait/{id}", get(wait));
                 let listener = tokio::net::TcpListener::from_std(listener).unwrap();
-                axum::serve(listener, protected(routes)).await.unwrap();
+                serve_dashboard(listener, routes).await;
             });
         });
         address
@@ -288,6 +297,6 @@ mod tests {
     #[test]
     fn routes_do_not_conflict() {
         // Conflicting routes panic when the router is built.
-        let _ = routes().router.merge(dashboard::routes());
+        let _ = routes().router.merge(dashboard::files()).merge(signer::routes());
     }
 }

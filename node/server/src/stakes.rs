@@ -8,6 +8,7 @@ use mesh30k_api::schedules::{ScheduleRow, SchedulesPage};
 use mesh30k_api::stakes::{StakeAnswer, StakeRow};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
+use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, Hash, NodeId};
 use schemars::JsonSchema;
@@ -85,9 +86,7 @@ pub(super) async fn stake(
     let read = state.ledger().read(|state| stake_of(state, owner));
     let found = read.map_err(|error| ApiError::internal(&error))?;
     found.map(Json).ok_or_else(|| match owner {
-        Owner::Account(account) => {
-            ApiError::not_found(format!("account {account} does not exist; it has not received any funds yet"))
-        }
+        Owner::Account(account) => ApiError::not_found(format!("account {account} does not exist; {HOW_TO_GET_FUNDS}")),
         Owner::Node(node) => ApiError::not_found(format!("node {node} is not on the ledger")),
     })
 }

@@ -13,7 +13,9 @@ use mesh30k_runtime::clock;
 use mesh30k_runtime::supervise;
 use tokio_util::sync::CancellationToken;
 
+use super::connections::{self, Limits};
 use super::dashboard;
+use super::hosts::AllowedHosts;
 use super::problem::{ApiError, PROBLEM_JSON, explain};
 use super::server::guarded;
 use super::status;
@@ -33,20 +35,16 @@ impl Starting {
     ///
     /// # Errors
     /// Fails if the listener cannot be used.
-    pub fn serve(listener: &TcpListener, step: &str) -> io::Result<Self> {
+    pub fn serve(listener: &TcpListener, hosts: AllowedHosts, step: &str) -> io::Result<Self> {
         let listener = tokio::net::TcpListener::from_std(listener.try_clone()?)?;
         let (over, step) = (CancellationToken::new(), Mutex::new(step.to_owned()));
         let starting = Self(Arc::new(Inner { since_us: clock::monotonic_us(), step, over: over.clone() }));
-        let routes = dashboard::routes()
+        let routes = dashboard::files()
             .route("/healthz", get(status::health))
             .route("/problems/{name}", get(explain))
             .fallback(answer);
-        let app = guarded(routes.with_state(starting.clone()));
-        supervise::spawn("api-starting", async move {
-            if let Err(error) = axum::serve(listener, app).with_graceful_shutdown(over.cancelled_owned()).await {
-                tracing::warn!(%error, "failed to serve the startup status");
-            }
-        });
+        let app = guarded(routes.with_state(starting.clone()), hosts);
+        supervise::spawn("api-starting", connections::serve(listener, app, Limits::of_process(), None, over));
         Ok(starting)
     }
 
@@ -106,7 +104,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
         let address = listener.local_addr().unwrap();
-        let starting = Starting::serve(&listener, "opening the database").unwrap();
+        let starting = Starting::serve(&listener, AllowedHosts::default(), "opening the database").unwrap();
         assert_eq!(ask(address, "/healthz").1, "ok\n");
         for path in ["/readyz", "/v1/status", "/nowhere"] {
             let (head, body) = ask(address, path);
@@ -121,9 +119,9 @@ mod tests {
         assert!(ask(address, "/v1/status").1.contains("reading the ledger"));
         starting.is_over();
         let routes = Router::new().route("/v1/status", get(async || "here"));
-        let app = guarded(routes);
+        let app = guarded(routes, AllowedHosts::default());
         let next = tokio::net::TcpListener::from_std(listener).unwrap();
-        supervise::spawn("api", async move { axum::serve(next, app).await });
+        supervise::spawn("api", connections::serve(next, app, Limits::of_process(), None, CancellationToken::new()));
         // The placeholder server may still accept a connection while it shuts down.
         while ask(address, "/v1/status").1 != "here" {
             tokio::task::yield_now().await;

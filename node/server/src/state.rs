@@ -1,5 +1,6 @@
 //! Shared state of the API handlers.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
@@ -8,9 +9,11 @@ use mesh30k_arrival::{ArrivalHandle, Harness};
 use mesh30k_blobs::Blobs;
 use mesh30k_chain::LedgerHandle;
 use mesh30k_grid::GridHandle;
+use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::types::{AccountId, NodeId, TimeMs};
 use mesh30k_membership::duties::BackgroundJobHandle;
 use mesh30k_membership::mesh::MeshHandle;
+use mesh30k_membership::private::RemovalWatch;
 use mesh30k_membership::reachability::{Reachability, ReachabilityWatch};
 use mesh30k_p2p::Control;
 use mesh30k_repair::conflicts::ConflictHandle;
@@ -18,10 +21,12 @@ use mesh30k_repair::heal::Healer;
 use mesh30k_runtime::clock;
 use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_tasks::TaskHandle;
-use mesh30k_tasks::attached::{AttachService, Attached, Tokens};
+use mesh30k_tasks::attached::{AttachService, Attached, SavedAgents, Tokens};
 
+use super::hosts::AllowedHosts;
 use super::live::LiveHub;
 use super::problem::ApiError;
+use super::trends::TrendStore;
 
 /// The node's mesh components. They start only after the node is registered on the ledger.
 #[derive(Clone)]
@@ -33,11 +38,23 @@ pub struct Member {
     pub tasks: TaskHandle,
     pub conflicts: ConflictHandle,
     pub attached: Attached,
+    /// The agents that start with the node.
+    pub saved: SavedAgents,
     pub healer: Healer,
     pub attach_service: AttachService,
-    pub tokens: Tokens,
     /// Background jobs that submit transactions automatically.
     pub duties: BackgroundJobHandle,
+}
+
+/// Who may use the API, and what the dashboard may sign.
+#[derive(Clone)]
+pub struct ApiAccess {
+    /// The address on which the API listens.
+    pub address: SocketAddr,
+    pub hosts: AllowedHosts,
+    pub tokens: Tokens,
+    /// The key with which the dashboard signs: the member's key in a private mesh, and none on a public network.
+    pub member_key: Option<Arc<SecretKey>>,
 }
 
 /// The dependencies of the API handlers.
@@ -48,6 +65,8 @@ pub struct ApiParts {
     pub control: Control,
     /// Results of the reachability checks.
     pub findings: ReachabilityWatch,
+    /// The members of a private mesh that have recovered it without this node.
+    pub removal: RemovalWatch,
     /// Prometheus metrics.
     pub metrics: Metrics,
     /// The test harness. On test networks, it records actual timings and injects faults.
@@ -65,6 +84,9 @@ pub struct ApiParts {
     pub registration_failure: Arc<ArcSwapOption<String>>,
     /// Broadcast hub of the live stream.
     pub live: LiveHub,
+    pub access: ApiAccess,
+    /// The history of key metrics.
+    pub trends: TrendStore,
 }
 
 /// Shared state of the API handlers. Clones share the same state.
@@ -86,6 +108,10 @@ impl ApiState {
         &self.0.control
     }
 
+    pub(super) fn has_forked(&self, node: NodeId) -> bool {
+        self.0.removal.has_forked(node)
+    }
+
     pub(super) fn finding(&self) -> Option<Reachability> {
         self.0.findings.borrow().clone()
     }
@@ -100,6 +126,23 @@ impl ApiState {
 
     pub(super) fn live(&self) -> &LiveHub {
         &self.0.live
+    }
+
+    pub(super) fn access(&self) -> &ApiAccess {
+        &self.0.access
+    }
+
+    pub(super) fn tokens(&self) -> &Tokens {
+        &self.0.access.tokens
+    }
+
+    pub(super) fn trends(&self) -> &TrendStore {
+        &self.0.trends
+    }
+
+    /// Returns the cell that holds the node's mesh components once they are running.
+    pub(super) fn member_cell(&self) -> Arc<OnceLock<Member>> {
+        Arc::clone(&self.0.member)
     }
 
     pub(super) fn replay(&self) -> &str {
@@ -132,7 +175,7 @@ impl ApiState {
 
     /// Returns the components of a registered node, or a 503 error if they are not running yet.
     pub(super) fn member(&self) -> Result<&Member, ApiError> {
-        self.0.member.get().ok_or_else(|| ApiError::unavailable("this node has not joined the mesh yet; see /readyz"))
+        self.0.member.get().ok_or_else(ApiError::not_joined)
     }
 
     /// Returns this node's id, once the node is registered.

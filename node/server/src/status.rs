@@ -7,10 +7,11 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use mesh30k_api::status::{DiskRow, ProtocolRow, Reachability, Status};
+use mesh30k_api::status::{AddressRow, DiskRow, ProtocolRow, Reachability, Status};
 use mesh30k_chain::LedgerHandle;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::TimeMs;
+use mesh30k_membership::reachability::{address_rows, local_addresses};
 use mesh30k_runtime::clock;
 use mesh30k_runtime::disk::DiskReading;
 use mesh30k_runtime::telemetry::CONTENT_TYPE;
@@ -52,16 +53,21 @@ pub(super) fn current_status(state: &ApiState) -> Status {
     let node = state.node();
     let (disk, DiskReading { free_bytes, total_bytes }) = ledger.disk().seen();
     let alert_inputs = state.alert_inputs();
+    let members = super::members::rows(state).unwrap_or_default();
     let status = Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         chain: context.chain.to_string(),
         genesis: context.genesis,
+        kind: ledger.genesis().kind(),
+        name: members.iter().find(|member| member.is_self).map(|member| member.name.clone()),
+        must_stay: members.iter().filter(|member| member.must_stay).map(|member| member.name.clone()).collect(),
         node,
         registration_failure: state.registration_failure(),
         peer_id: control.local_peer_id().to_string(),
         role: if chain.is_validator { "validator" } else { "observer" }.to_owned(),
         peers: control.peers().len(),
         reachability: reachability(state),
+        addresses: addresses(state),
         nat: state.finding().and_then(|finding| finding.nat),
         final_height: chain.tip.height,
         final_time: chain.tip.time,
@@ -91,6 +97,11 @@ pub(super) fn current_status(state: &ApiState) -> Status {
 
 fn sentences(complaints: &[ReportedProblem]) -> Vec<String> {
     complaints.iter().map(|(_, sentence)| sentence.clone()).collect()
+}
+
+fn addresses(state: &ApiState) -> Vec<AddressRow> {
+    let listening: Vec<String> = state.control().listen_addresses().iter().map(ToString::to_string).collect();
+    address_rows(&state.finding().map(|finding| finding.addresses).unwrap_or_default(), &local_addresses(&listening))
 }
 
 fn reachability(state: &ApiState) -> Reachability {

@@ -1,13 +1,16 @@
-//! Owner routes to create, list and revoke spending tokens.
+//! Routes that issue and revoke spending tokens and dashboard logins.
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::tokens::{OwnerAnswer, TokenAnswer, TokenRequest, TokenRow};
+use axum::http::HeaderMap;
+use mesh30k_api::tokens::{LoginAnswer, OwnerAnswer, TokenAnswer, TokenRequest, TokenRow};
 use mesh30k_api::work::Accepted;
+use mesh30k_ledger::types::TimeMs;
+use mesh30k_runtime::clock;
 use mesh30k_tasks::attached::TokenError;
 use mesh30k_types::agent_name::AgentName;
 
-use super::bearer::Owner;
+use super::bearer::{Owner, token};
 use super::extract::{Body, Segment};
 use super::problem::{ApiError, sentence};
 use super::routes::Routes;
@@ -21,22 +24,39 @@ pub(super) fn routes() -> Routes {
         .get("/v1/tokens", list, "List spending tokens")
         .post("/v1/tokens", create, "Create a spending token")
         .post("/v1/tokens/{name}/revoke", revoke, "Revoke a token")
+        .post("/v1/logins", log_in, "Create a login token for the dashboard")
+        .post("/v1/logins/revoke", log_out_all, "Revoke all login tokens")
+        .post("/v1/logout", log_out, "Revoke the login token that this request carries")
 }
 
 async fn owner(State(state): State<ApiState>) -> Answer<OwnerAnswer> {
-    Ok(Json(OwnerAnswer { directory: state.member()?.tokens.folder().to_owned() }))
+    Ok(Json(OwnerAnswer { directory: state.tokens().folder().to_owned() }))
 }
 
 async fn list(State(state): State<ApiState>, _: Owner) -> Answer<Vec<TokenRow>> {
-    Ok(Json(state.member()?.tokens.rows()))
+    Ok(Json(state.tokens().rows()))
 }
 
 async fn create(State(state): State<ApiState>, _: Owner, Body(request): Body<TokenRequest>) -> Answer<TokenAnswer> {
-    Ok(Json(TokenAnswer { token: state.member()?.tokens.create(request)? }))
+    Ok(Json(TokenAnswer { token: state.tokens().create(request)? }))
 }
 
 async fn revoke(State(state): State<ApiState>, _: Owner, Segment(name): Segment<AgentName>) -> Answer<Accepted> {
-    state.member()?.tokens.revoke(name)?;
+    state.tokens().revoke(name)?;
+    Ok(Json(Accepted {}))
+}
+
+async fn log_in(State(state): State<ApiState>) -> Answer<LoginAnswer> {
+    Ok(Json(state.tokens().log_in(TimeMs(clock::wall_ms()))?))
+}
+
+async fn log_out_all(State(state): State<ApiState>) -> Answer<Accepted> {
+    state.tokens().log_out(None)?;
+    Ok(Json(Accepted {}))
+}
+
+async fn log_out(State(state): State<ApiState>, headers: HeaderMap) -> Answer<Accepted> {
+    state.tokens().log_out(Some(token(&headers)))?;
     Ok(Json(Accepted {}))
 }
 

@@ -32,6 +32,7 @@ pub(super) fn routes() -> Routes {
         .post("/v1/work/{lease}/fail", fail, "Report a job as failed")
         .post("/v1/work/{lease}/state", save_state, "Save the agent's state for later jobs")
         .post("/v1/work/supervise", supervise, "Check whether a long-running program must be restarted")
+        .post("/v1/work/detach", detach, "Detach the agent that owns the token")
 }
 
 /// Long-polls for the next job. The request body is unused but must be read. Otherwise the server could not detect a
@@ -134,14 +135,23 @@ async fn save_state(
 async fn supervise(
     State(state): State<ApiState>,
     AgentAuth(agent): AgentAuth,
-    Body(SuperviseRequest { ended }): Body<SuperviseRequest>,
+    Body(SuperviseRequest { ended, log }): Body<SuperviseRequest>,
 ) -> Result<Json<SuperviseAnswer>, ApiError> {
     let member = state.member()?;
     if let Some(how) = &ended {
         let reason = format!("the agent's program exited ({how}) and is being restarted");
         member.mesh.journal().warn(ChangeKind::Failure, Scope::Agent(agent), "crashed", reason);
     }
-    Ok(Json(member.attached.supervise(agent, ended.as_deref()).ok_or(WorkError::Absent)?))
+    Ok(Json(member.attached.supervise(agent, ended.as_deref(), &log).ok_or(WorkError::Absent)?))
+}
+
+/// Detaches the calling agent. Unlike the owner's route, it keeps a saved definition.
+async fn detach(State(state): State<ApiState>, AgentAuth(agent): AgentAuth) -> Result<Json<Accepted>, ApiError> {
+    let member = state.member()?;
+    if let Some(row) = member.attached.row(agent) {
+        member.attach_service.detach(row.name).await.map_err(|error| ApiError::internal(&error))?;
+    }
+    Ok(Json(Accepted {}))
 }
 
 impl From<WorkError> for ApiError {

@@ -22,15 +22,17 @@ use mesh30k_membership::mesh::{AgentReports, MeshHandle, MeshParts, MeshService}
 use mesh30k_membership::sectors::{LeftBehind, SliStore};
 use mesh30k_membership_core::heartbeat::AgentReport;
 use mesh30k_p2p::AcceptError;
+use mesh30k_resources::Monitor;
+use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_runtime::supervise::spawn_restarted;
 use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_sandbox::{Sandbox, SandboxSettings};
-use mesh30k_server::Member;
+use mesh30k_server::{ApiAccess, Member};
 use mesh30k_tasks::RunningParts;
-use mesh30k_tasks::attached::{AttachService, Attached, Tokens};
+use mesh30k_tasks::attached::{AttachService, Attached, SavedAgents};
 use mesh30k_tasks::checkpoints::{Checkpoints, OWN_CHECKPOINT_DIR};
 use tokio_util::sync::CancellationToken;
 
@@ -38,7 +40,7 @@ use super::NodeError;
 
 pub(super) struct MemberParts<'a> {
     pub(super) config: &'a Config,
-    pub(super) api: std::net::SocketAddr,
+    pub(super) api: ApiAccess,
     pub(super) me: NodeId,
     pub(super) identity: Arc<NodeIdentity>,
     pub(super) emulation: Emulation,
@@ -61,7 +63,7 @@ pub(super) fn start_member(
     let registrar = Registrar::new(ledger.clone(), control.clone(), Arc::clone(&identity), profile);
     let checkpoints = Checkpoints::open(data.path().join(OWN_CHECKPOINT_DIR), identity.checkpoint_key());
     let attach_service = AttachService::open(&data.attached(), me, ledger.clone(), registrar, checkpoints)?;
-    let (attached, tokens) = (attach_service.attached().clone(), Tokens::open(&data.attached(), api)?);
+    let attached = attach_service.attached().clone();
     let reports = Arc::new(MeasuredReports::new(&attached, roster));
     let host_key = ledger.follow_host_key(me, Arc::clone(&identity), stop.clone());
     let service = MeshService::start(MeshParts {
@@ -94,15 +96,17 @@ pub(super) fn start_member(
         stop: stop.clone(),
     });
     let blobs = start_blobs(base, config, data, me, host_key.clone(), &metrics, stop)?;
+    let resources = Monitor::new(config, monotonic());
     let services = mesh30k_tasks::Services {
         ledger: ledger.clone(),
         control: control.clone(),
         mesh: mesh.clone(),
         arrival: arrival.clone(),
         blobs: blobs.clone(),
-        sandbox: open_sandbox(config, data).map_err(NodeError::Sandbox)?,
+        sandbox: open_sandbox(config, data, &resources).map_err(NodeError::Sandbox)?,
+        resources,
         attached: attached.clone(),
-        tokens: tokens.clone(),
+        tokens: api.tokens,
         running: reports.running.clone(),
         identity,
         host_key,
@@ -113,12 +117,19 @@ pub(super) fn start_member(
     };
     let tasks = mesh30k_tasks::start(services, &data.tasks())?;
     let conflicts = mesh30k_repair::conflicts::start(ledger, groups, &mesh, &arrival, &tasks, stop)?;
-    Ok((service, Member { mesh, arrival, blobs, tasks, conflicts, attached, healer, attach_service, tokens, duties }))
+    mesh30k_membership::ledger_log::start(ledger, mesh.journal(), stop);
+    let saved = SavedAgents::start(data.path(), api.address, stop);
+    Ok((service, Member { mesh, arrival, blobs, tasks, conflicts, attached, saved, healer, attach_service, duties }))
 }
 
-fn open_sandbox(config: &Config, data: &DataDir) -> std::io::Result<Sandbox> {
+fn open_sandbox(config: &Config, data: &DataDir, resources: &Monitor) -> std::io::Result<Sandbox> {
     let worker = vec![std::env::current_exe()?.into(), "sandbox-worker".into()];
-    Sandbox::new(SandboxSettings { worker, cache_dir: data.compiled(), parallel: config.tasks.parallel })
+    let parallel = match config.tasks.parallel {
+        0 => resources.latest().readings.cores as usize,
+        parallel => parallel,
+    };
+    let foreign_memory_bytes = resources.limits().memory_mib << 20;
+    Sandbox::new(SandboxSettings { worker, cache_dir: data.compiled(), parallel, foreign_memory_bytes })
 }
 
 fn start_blobs(

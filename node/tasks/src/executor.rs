@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use mesh30k_blobs::{BlobError, Lease, Ticket};
+use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::features::purpose::{Purpose, SchedulingPriority};
 use mesh30k_ledger::types::{AgentClass, AgentId, Hash, NodeId};
 use mesh30k_runtime::telemetry::TaskOutcome;
@@ -14,11 +15,13 @@ use mesh30k_sandbox::energy::Energy;
 use mesh30k_sandbox::{FuelMeter, Run};
 use mesh30k_tasks_core::attached::{Offer, OfferKind, Usage};
 use mesh30k_tasks_core::order::{AgentCall, RunId, Work, job_energy_mj_max};
+use mesh30k_tasks_core::placement::PlacementError;
 use mesh30k_types::blob::{TREE_BYTES_MAX, Tree};
 use mesh30k_types::job::Job;
 use mesh30k_types::output::{Exit, archive};
 use mesh30k_types::skill::Skill;
 
+use crate::attached;
 use crate::meter::EnergyMeter;
 use crate::refusal::TaskRefusal;
 use crate::services::{Services, blocking};
@@ -39,9 +42,19 @@ pub(crate) const DEFAULT_PRIORITY: SchedulingPriority = SchedulingPriority {
     waited_ms: 0,
 };
 
+/// Who a job runs for. The owner's limits apply only to foreign jobs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Origin {
+    Own,
+    /// Another node, with the job's priority in the queue.
+    Foreign(SchedulingPriority),
+}
+
 /// The files of a piece of work. They stay in the blob store while this value exists.
 #[derive(Clone, Debug)]
 pub(crate) struct Inputs {
+    /// The node that requested the work.
+    requester: NodeId,
     /// One tree per mount.
     trees: Vec<Tree>,
     leases: BTreeMap<Hash, Lease>,
@@ -105,22 +118,23 @@ impl Executor {
                 trees.push(tree);
                 leases.extend(files);
             }
-            Ok(Inputs { trees, leases: leases.into_iter().map(|lease| (lease.blob().hash, lease)).collect() })
+            let leases = leases.into_iter().map(|lease| (lease.blob().hash, lease)).collect();
+            Ok(Inputs { requester: owner, trees, leases })
         })
         .await
     }
 
-    /// Runs the work. `meter` and `priority` apply only to a job. Dropping the future stops the run.
+    /// Runs the work. `meter` and `origin` apply only to a job. Dropping the future stops the run.
     pub(crate) async fn run(
         &self,
         id: RunId,
         work: &Work,
         inputs: &Inputs,
         meter: FuelMeter,
-        priority: SchedulingPriority,
+        origin: Origin,
     ) -> Result<Finished, TaskRefusal> {
         let finished = match work {
-            Work::Job(job) => self.run_job(job, inputs, meter, priority).await,
+            Work::Job(job) => self.run_job(job, inputs, meter, origin).await,
             Work::Call(call) => self.call_agent(id, call, inputs).await,
         };
         let (outcome, wall_us, energy_mj) = match &finished {
@@ -141,11 +155,12 @@ impl Executor {
         job: &Job,
         inputs: &Inputs,
         fuel_max: u64,
+        origin: Origin,
     ) -> Result<Option<Finished>, TaskRefusal> {
         loop {
             let meter = FuelMeter::new(fuel_max);
             tokio::select! {
-                finished = self.run_job(job, inputs, meter.clone(), DEFAULT_PRIORITY) => {
+                finished = self.run_job(job, inputs, meter.clone(), origin) => {
                     if !matches!(finished, Err(TaskRefusal::Busy(_))) {
                         return finished.map(Some);
                     }
@@ -168,7 +183,7 @@ impl Executor {
         }
         let settings = &self.services.settings;
         let limits = [
-            ("memory", job.limits.memory_bytes, settings.memory_mib),
+            ("memory", job.limits.memory_bytes, self.services.resources.limits().memory_mib),
             ("max-output", job.limits.output_bytes, settings.output_mib),
         ];
         for (option, bytes, limit_mib) in limits {
@@ -186,7 +201,7 @@ impl Executor {
         let mesh = &self.services.mesh;
         let cluster = mesh.roster().agents.get(&agent).map(|record| record.cluster);
         let freeze = cluster.and_then(|cluster| mesh.freezes().view().active().why(agent, cluster, mesh.now()));
-        freeze.map_or(Ok(()), |it| Err(TaskRefusal::Unavailable(format!("{} is frozen: {}", it.scope, it.reason))))
+        freeze.map_or(Ok(()), |it| Err(TaskRefusal::Unavailable(PlacementError::Frozen(it).to_string())))
     }
 
     /// The kill switch: returns once the agent is frozen.
@@ -207,7 +222,7 @@ impl Executor {
         job: &Job,
         inputs: &Inputs,
         meter: FuelMeter,
-        priority: SchedulingPriority,
+        origin: Origin,
     ) -> Result<Finished, TaskRefusal> {
         let (services, output) = (&self.services, self.services.blobs.temp_file());
         let run = Run {
@@ -217,7 +232,8 @@ impl Executor {
             mounts: inputs.trees.clone(),
             files: inputs.leases.iter().map(|(hash, lease)| (*hash, lease.path().to_owned())).collect(),
             output: output.path().to_owned(),
-            priority,
+            priority: if let Origin::Foreign(priority) = origin { priority } else { DEFAULT_PRIORITY },
+            is_foreign: matches!(origin, Origin::Foreign(_)),
             timeout: Duration::from_millis(services.settings.wall_ms),
             meter,
         };
@@ -244,11 +260,17 @@ impl Executor {
         let (key, input_bytes) =
             (Hash::derive("mesh30k work key v1", &[id.task.as_bytes(), &id.part.to_le_bytes()]), input.len());
         let (started, refusal) = (self.energy.start(), |error| TaskRefusal::of_agent(call.agent, error));
+        let origin = attached::Origin::of(services.node(inputs.requester).map(|node| node.account));
         let mut pending =
-            services.attached.offer(call.agent, Offer::new(OfferKind::Task, key, input)).map_err(refusal)?;
+            services.attached.offer(call.agent, Offer::new(OfferKind::Task, key, input), origin).map_err(refusal)?;
         let done = pending.outcome().await.map_err(refusal)?;
         let usage = (call.skill == Skill::Infer).then(|| Usage::plausible(done.usage, input_bytes, done.output.len()));
-        let energy = self.energy.finish(started, None, done.wall_us, call.skill.class());
+        // The machine does no work for the task while a person thinks.
+        let energy = if call.skill == Skill::Review {
+            Energy { energy_mj: 0, method: EnergyMethod::ClassDefault }
+        } else {
+            self.energy.finish(started, None, done.wall_us, call.skill.class())
+        };
         let (blobs, me, exit) = (services.blobs.clone(), services.me(), Exit::Code(0));
         let bytes = archive(exit.clone(), &done.output, b"");
         let output = blocking(move || blobs.put(me, &bytes)).await?;

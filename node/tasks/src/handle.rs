@@ -3,18 +3,20 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use mesh30k_api::resources::Resources;
 use mesh30k_ledger::codec::{decode, encode};
-use mesh30k_ledger::types::{AccountId, Hash};
+use mesh30k_ledger::types::{AccountId, Hash, Uftns};
 use mesh30k_membership_core::conflict::Work;
 use mesh30k_p2p::{AcceptError, Inbound, Inbox, PeerId};
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::supervise::{spawn, spawn_restarted};
 use mesh30k_runtime::{access, lanes};
-use mesh30k_tasks_core::spec::TaskSpec;
+use mesh30k_tasks_core::spec::{AgentQuery, TaskSpec};
 use mesh30k_types::agent_name::AgentName;
 use tokio::sync::Semaphore;
 
 use crate::attached::TokenId;
+use crate::back_off;
 use crate::executor::Executor;
 use crate::host::{Host, HostedPart};
 use crate::refusal::TaskRefusal;
@@ -50,6 +52,8 @@ pub struct TaskHandle {
 /// Fails if the task lane already has a handler, or `dir` cannot be read.
 pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
     let (inbox, services) = (services.control.accept(lanes::TASK)?, Arc::new(services));
+    back_off::apply(&services, &services.resources.latest());
+    spawn_restarted("resources", Arc::clone(&services), |services| Box::pin(back_off::run(services)));
     let executor = Arc::new(Executor::new(Arc::clone(&services)));
     let host = Arc::new(Host::new(Arc::clone(&services), Arc::clone(&executor)));
     let verifier = Arc::new(Verifier::new(Arc::clone(&services), Arc::clone(&executor)));
@@ -96,10 +100,21 @@ impl TaskHandle {
         self.host.deliveries()
     }
 
-    /// Returns whether this node runs other nodes' tasks.
+    /// Returns the machine's latest readings, the owner's limits, and what this node offers to other nodes.
     #[must_use]
-    pub fn is_enabled(&self) -> bool {
-        self.services.settings.enabled
+    pub fn resources(&self) -> Resources {
+        self.services.resources.latest()
+    }
+
+    /// Returns what a spending token is charged in advance for a task that may cost `max_cost`.
+    #[must_use]
+    pub fn token_charge(&self, max_cost: Uftns) -> Uftns {
+        self.services.token_charge(max_cost)
+    }
+
+    /// Explains why no agent that matches `query` is available.
+    pub async fn why_absent(&self, query: &AgentQuery) -> TaskError {
+        self.tasks.why_absent(query).await
     }
 
     /// Returns the account that pays for tasks by default.

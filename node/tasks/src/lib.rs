@@ -21,7 +21,8 @@
 //!   release the slot (ledger)
 //!   decrypt and store the output         <--  sends the key
 //! ```
-//! A part that runs on the requester's own node skips all of this and is free.
+//! A part that runs on the requester's own node skips all of this and is free. In a private mesh, the other parts take
+//! the same steps with amounts of 0.
 //!
 //! # Invariants
 //! - A host starts a part only if an open, final escrow covers the order.
@@ -32,6 +33,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 pub mod attached;
+mod back_off;
 pub mod checkpoints;
 mod executor;
 mod handle;
@@ -48,6 +50,6 @@ pub mod wire;
 pub use handle::{StartError, TaskHandle, start};
 pub use host::HostedPart;
 pub use refusal::TaskRefusal;
-pub use requester::{FEE_RESERVE, Task, TaskError};
+pub use requester::{Task, TaskError};
 pub use running::RunningParts;
 pub use services::Services;

@@ -16,6 +16,7 @@ use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AccountId, NodeId, TimeMs, Uftns};
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_p2p::Control;
+use mesh30k_resources::Monitor;
 use mesh30k_runtime::clock;
 use mesh30k_runtime::supervise::spawn_blocking;
 use mesh30k_runtime::telemetry::Metrics;
@@ -25,6 +26,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::attached::{Attached, Tokens};
 use crate::running::RunningParts;
+
+/// A spending token is charged this much in advance for transaction fees.
+const FEE_RESERVE: Uftns = Uftns(10_000);
 
 /// The dependencies of the task service.
 pub struct Services {
@@ -37,6 +41,8 @@ pub struct Services {
     pub arrival: ArrivalHandle,
     pub blobs: Blobs,
     pub sandbox: Sandbox,
+    /// Decides how much of this machine other nodes' jobs may use.
+    pub resources: Monitor,
     pub attached: Attached,
     pub tokens: Tokens,
     /// The running parts, shared with the heartbeat loop.
@@ -62,6 +68,15 @@ impl Services {
     /// Returns the node's own account.
     pub(crate) fn account(&self) -> AccountId {
         self.ledger.wallet().account()
+    }
+
+    pub(crate) fn is_private(&self) -> bool {
+        self.ledger.genesis().kind().is_private()
+    }
+
+    /// Returns what a spending token is charged in advance for a task that may cost `max_cost`.
+    pub(crate) fn token_charge(&self, max_cost: Uftns) -> Uftns {
+        if self.is_private() { max_cost } else { Uftns(max_cost.0.saturating_add(FEE_RESERVE.0)) }
     }
 
     pub(crate) fn node(&self, id: NodeId) -> Option<NodeRecord> {

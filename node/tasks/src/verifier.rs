@@ -11,7 +11,7 @@ use mesh30k_tasks_core::trust::PROOF_FUEL_MAX;
 use mesh30k_types::job::Job;
 use tokio::sync::Semaphore;
 
-use crate::executor::{Executor, Finished};
+use crate::executor::{DEFAULT_PRIORITY, Executor, Finished, Origin};
 use crate::refusal::TaskRefusal;
 use crate::services::Services;
 
@@ -73,7 +73,8 @@ impl Verifier {
             // The files are fetched first, so that a slow sender does not hold up other proofs.
             let inputs = self.executor.fetch(&Work::Job(job.clone()), ticket).await?;
             let _turn = self.turn.acquire().await;
-            self.executor.rerun(&job, &inputs, fuel_max.min(PROOF_FUEL_MAX) + FUEL_MARGIN).await
+            let origin = Origin::Foreign(DEFAULT_PRIORITY);
+            self.executor.rerun(&job, &inputs, fuel_max.min(PROOF_FUEL_MAX) + FUEL_MARGIN, origin).await
         };
         let too_slow = |_| TaskRefusal::Failed(format!("the check took more than {} s", CHECK_TIMEOUT.as_secs()));
         tokio::time::timeout(CHECK_TIMEOUT, run).await.map_err(too_slow)?

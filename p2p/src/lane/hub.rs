@@ -20,7 +20,7 @@ use crate::error::{AcceptError, NotifyError, RequestError};
 use crate::lane::buffer_budget::BufferBudget;
 use crate::lane::inbox::{self, Inbox};
 use crate::rate_limit::RateLimits;
-use crate::remote::PeerClassifier;
+use crate::remote::{PeerClass, PeerClassifier};
 use crate::spawner::{Spawner, TaskKind};
 
 /// Maximum number of concurrent workers, one per (peer, lane).
@@ -45,12 +45,18 @@ pub(crate) struct Hub {
     pub(crate) seed: u64,
     pub(crate) stall_timeout: Duration,
     pub(crate) classifier: PeerClassifier,
+    pub(crate) is_private: bool,
     pub(crate) rate_limits: RateLimits,
     pub(crate) held: BufferBudget,
     pub(crate) workers: Mutex<HashMap<(PeerId, &'static str), QueueSender>>,
 }
 
 impl Hub {
+    /// Returns whether this is a private mesh and the peer is not one of its members.
+    pub(crate) fn is_guest(&self, peer: &PeerId) -> bool {
+        self.is_private && self.classifier.of(peer) == PeerClass::Unregistered
+    }
+
     pub(crate) async fn request(
         self: &Arc<Self>,
         peer: PeerId,

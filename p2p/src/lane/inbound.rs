@@ -19,13 +19,13 @@ use super::frame::{Frame, Kind};
 use super::hub::Hub;
 use super::inbox::InboxSender;
 use super::link::{Link, LinkError};
-use super::{Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES};
+use super::{Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES, NOT_A_MEMBER};
 use crate::address_prefix::AddressPrefix;
-use crate::command::Violation;
+use crate::command::{Command, Violation};
 use crate::counters::{LiveLane, locked};
 use crate::directory::Reach;
 use crate::rate_limit::{Permit, RateLimit, RateLimitError};
-use crate::remote::Remote;
+use crate::remote::{PeerClass, Remote};
 use crate::spawner::TaskKind;
 
 /// Maximum number of open streams per (peer, lane). Only one is needed. The extra slots allow for dead streams that
@@ -251,6 +251,10 @@ impl Server {
             counters.streams_refused.one();
             return;
         }
+        if lane.is_open_to_guests() {
+            // This fails only during shutdown.
+            let _ = hub.commands.send(Command::Applied(self.peer)).await;
+        }
         let prefix = hub.directory.prefix(&self.peer);
         let link = Link::new(stream, lane.max_request_bytes(), hub.stall_timeout);
         let link = link.with_budget(hub.held.clone(), self.remote(prefix));
@@ -357,7 +361,7 @@ impl Server {
         in_flight: &mut usize,
         back: &mpsc::Sender<(u64, Response)>,
     ) -> bool {
-        let Source { lane, counters, .. } = &*self.source;
+        let Source { hub, lane, counters } = &*self.source;
         counters.frames_in.one();
         counters.bytes_in.add(frame.body.len());
         let is_request = match frame.kind {
@@ -365,15 +369,17 @@ impl Server {
             Kind::Request => true,
             Kind::Response | Kind::Busy | Kind::Refused | Kind::Ready => return false,
         };
-        if remote.class < lane.from() {
+        let is_guest = hub.is_private && remote.class == PeerClass::Unregistered;
+        if remote.class < lane.from() || (is_guest && !lane.is_open_to_guests()) {
             // This is not a violation: the peer may have just registered, and this node may not know yet.
             counters.not_admitted.one();
             if is_request {
-                link.push(
-                    Kind::Refused,
-                    frame.id,
-                    Bytes::from(format!("lane {lane} is restricted to {}", lane.from())),
-                );
+                let reason = if is_guest {
+                    NOT_A_MEMBER.to_owned()
+                } else {
+                    format!("lane {lane} is restricted to {}", lane.from())
+                };
+                link.push(Kind::Refused, frame.id, Bytes::from(reason));
             }
             return true;
         }

@@ -47,6 +47,9 @@ pub const QUEUE_BYTES: usize = 4 << 20;
 /// Maximum length of a refusal reason, in bytes.
 pub const MAX_REASON_BYTES: usize = 512;
 
+/// The reason with which a member of a private mesh refuses a guest's request.
+pub const NOT_A_MEMBER: &str = "the sender is not a member of this private mesh";
+
 const MIB: usize = 1 << 20;
 
 /// A stream protocol named `/mesh30k/<name>/1`. It defines size limits and the minimum peer class for senders.
@@ -56,6 +59,7 @@ pub struct Lane {
     max_body_bytes: usize,
     max_request_bytes: usize,
     from: PeerClass,
+    is_open_to_guests: bool,
 }
 
 impl Lane {
@@ -77,7 +81,13 @@ impl Lane {
     /// Creates a lane with a body limit of 1 MiB. The name must be one path segment of letters, digits and '-'.
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
-        Self { name, max_body_bytes: MIB, max_request_bytes: MIB, from: PeerClass::Unregistered }
+        Self {
+            name,
+            max_body_bytes: MIB,
+            max_request_bytes: MIB,
+            from: PeerClass::Unregistered,
+            is_open_to_guests: false,
+        }
     }
 
     /// Sets the body size limit for all messages. Both ends must use the same value.
@@ -96,6 +106,18 @@ impl Lane {
     #[must_use]
     pub const fn only_from(self, from: PeerClass) -> Self {
         Self { from, ..self }
+    }
+
+    /// Lets the guests of a private mesh use this lane. All other lanes refuse them.
+    #[must_use]
+    pub const fn open_to_guests(self) -> Self {
+        Self { is_open_to_guests: true, ..self }
+    }
+
+    /// Returns whether the guests of a private mesh may use this lane.
+    #[must_use]
+    pub const fn is_open_to_guests(&self) -> bool {
+        self.is_open_to_guests
     }
 
     /// Returns the minimum peer class that may send requests and notices.

@@ -5,5 +5,6 @@ mod connections;
 mod gossip;
 mod hostile;
 mod lanes;
+mod private;
 mod relays;
 mod support;

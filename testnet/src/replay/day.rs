@@ -1,7 +1,6 @@
 //! Replays a day hour by hour: oracles report intensities, work is requested and paid for, and the totals are audited.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
 use mesh30k_client::carbon_totals::CarbonTotals;
 use mesh30k_grid::{Basis, IntensityCache, read_document};
@@ -32,8 +31,6 @@ pub struct ReplayOptions {
     pub date: String,
     /// Seed for assigning work to requesters and hosts.
     pub seed: u64,
-    /// File to write the carbon totals to, for `carbon report --file`.
-    pub out: Option<PathBuf>,
 }
 
 /// The results of a replay.
@@ -74,13 +71,6 @@ pub enum ReplayError {
     /// The ledger rejected a transaction that should have succeeded.
     #[error("the ledger rejected {what}: {why}")]
     Rejected { what: String, why: String },
-    /// The output file cannot be written.
-    #[error("cannot write the carbon totals to {path}")]
-    Write {
-        path: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
     /// Decoding failed.
     #[error(transparent)]
     Codec(#[from] CodecError),
@@ -118,13 +108,7 @@ pub fn run(options: &ReplayOptions) -> Result<ReplaySummary, ReplayError> {
     replay.save()?;
     replay.chain.check()?;
     replay.compare()?;
-    let summary = replay.summary(options)?;
-    if let Some(path) = &options.out {
-        let text = serde_json::to_vec(&summary.book).map_err(std::io::Error::from);
-        let written = text.and_then(|text| std::fs::write(path, text));
-        written.map_err(|source| ReplayError::Write { path: path.clone(), source })?;
-    }
-    Ok(summary)
+    replay.summary(options)
 }
 
 impl Replay {
@@ -392,7 +376,7 @@ mod tests {
 
     #[test]
     fn replayed_day_passes_audit() {
-        let options = |seed| ReplayOptions { date: "2022-06-13".to_owned(), seed, out: None };
+        let options = |seed| ReplayOptions { date: "2022-06-13".to_owned(), seed };
         let summary = run(&options(1)).unwrap();
         assert!(summary.failures().is_empty(), "{:?}", summary.failures());
         assert!(summary.audit.parts > 14_000 && summary.audit.checks > 80_000, "{:?}", summary.audit.checks);

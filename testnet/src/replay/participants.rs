@@ -160,6 +160,7 @@ impl Participants {
             pools: GenesisPools { carbon_pool: FUND, access_fund: FUND, treasury: Uftns::ZERO },
             supply_cap: Uftns::ftns(1_000_000_000),
             roles: self.officers.iter().flat_map(role).collect(),
+            founder: None,
         })
     }
 }

@@ -7,9 +7,9 @@ use borsh::BorshSerialize;
 use mesh30k_chain_core::{Complaint, Restart, SignedRestart, SignedStatement, Statement, TailBlock};
 use mesh30k_consensus::finality::Evidence;
 use mesh30k_consensus::finality::snapshot::Pair;
-use mesh30k_fuzz::common::{key, operator, vote};
+use mesh30k_fuzz::common::{key, mesh, operator, vote};
 use mesh30k_fuzz::files::ARCHIVE;
-use mesh30k_fuzz::operations::Step;
+use mesh30k_fuzz::operations::{FOUNDER, PRIVATE, Step};
 use mesh30k_fuzz::wire::{self, ledger, sectors};
 use mesh30k_fuzz::world::CERTIFIED;
 use mesh30k_fuzz::{lanes, orders, raft, scene, sign_log, snapshot};
@@ -89,6 +89,9 @@ fn operations() -> Vec<Input> {
     let scene = scene::scene();
     let examples = scene::examples(&scene).into_iter().enumerate();
     let signers = [101, 102, 110, 1, 2, 3, 4].map(key);
+    let private = mesh::examples(&PRIVATE).into_iter().enumerate().map(|(number, op)| {
+        ("operations", format!("private-{number}"), encode(&vec![Step { signer: FOUNDER, after_ms: 1, op }]))
+    });
     examples
         .map(|(number, (who, op))| {
             let signer = signers.iter().position(|known| known.public() == who.public()).unwrap_or(0);
@@ -96,6 +99,7 @@ fn operations() -> Vec<Input> {
             let step = Step { signer: u8::try_from(signer).expect("seven"), after_ms: 1, op };
             ("operations", name, encode(&vec![step]))
         })
+        .chain(private)
         .collect()
 }
 

@@ -6,7 +6,7 @@ use mesh30k_ledger::invariants;
 use mesh30k_ledger::operation::Operation;
 use std::sync::LazyLock;
 
-use crate::common::{alice, bob, key, operator};
+use crate::common::{World, alice, bob, key, mesh, operator};
 use crate::scene::{Scene, scene};
 
 /// The number of accounts that can sign.
@@ -15,6 +15,14 @@ const SIGNERS: u8 = 7;
 const BLOCKS_MAX: usize = 6;
 
 static SCENE: LazyLock<Scene> = LazyLock::new(scene);
+/// A private mesh in which each of [`mesh::examples`] can succeed.
+pub static PRIVATE: LazyLock<World> = LazyLock::new(|| {
+    let mut world = mesh::mesh(3);
+    world.must(&key(1), mesh::invite(&world, 9, 1, false));
+    world
+});
+/// A signer number for the founder of [`PRIVATE`]. An input runs in that mesh if its first signer is at least this.
+pub const FOUNDER: u8 = 129;
 
 /// A block with one transaction.
 #[derive(Debug, Clone, BorshSerialize, BorshDeserialize)]
@@ -29,11 +37,8 @@ pub struct Step {
 /// must be executed or rejected atomically and must preserve the invariants.
 pub fn operations(bytes: &[u8]) {
     let Ok(steps) = decode::<Vec<Step>>(bytes, 1 << 16) else { return };
-    let mut world = crate::common::World {
-        genesis: SCENE.world.genesis.clone(),
-        context: SCENE.world.context,
-        state: SCENE.world.state.clone(),
-    };
+    let start = if steps.first().is_some_and(|step| step.signer >= FOUNDER) { &*PRIVATE } else { &SCENE.world };
+    let mut world = World { genesis: start.genesis.clone(), context: start.context, state: start.state.clone() };
     for step in steps.into_iter().take(BLOCKS_MAX) {
         let signed = world.signed(&signer(step.signer), step.op);
         let (_, execution) = match world.try_run(u64::from(step.after_ms).max(1), vec![signed]) {

@@ -116,7 +116,7 @@ fn configure(dir: &Path, draft: &Draft, bootstrap: &str) -> Result<()> {
         ("agents.seed", Value::Integer(i64::from(draft.number))),
         ("log.format", Value::Text("human".to_owned())),
     ];
-    Ok(fs::write(home.join("config.toml"), compose(&settings)?)?)
+    Ok(fs::write(home.join("node.toml"), compose(&settings)?)?)
 }
 
 /// Returns the node's multiaddress. `run.sh` assigns this IP address to the node's network namespace.

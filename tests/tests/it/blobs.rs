@@ -35,15 +35,15 @@ fn directory_reaches_another_node_only_once_it_is_public() {
     fs::write(path("site/large"), &large).unwrap();
     fs::write(path("site/nothing"), "").unwrap();
     let hash = succeeds(blob(&shell, &mesh, 1, "put site"));
-    fails(&blob(&shell, &mesh, 2, &format!("get {hash} --output copy")), "--public");
+    fails(&blob(&shell, &mesh, 2, &format!("get {hash} --out copy")), "--public");
 
     assert_eq!(succeeds(blob(&shell, &mesh, 1, &format!("pin {} --public", &hash[..8]))), hash);
-    succeeds(blob(&shell, &mesh, 2, &format!("get {hash} --output copy")));
+    succeeds(blob(&shell, &mesh, 2, &format!("get {hash} --out copy")));
     assert!(fs::read(path("copy/large")).unwrap() == large && path("copy/empty").is_dir());
     assert_eq!(succeeds(blob(&shell, &mesh, 2, "put copy")), hash);
 
     symlink("elsewhere", path("link")).unwrap();
-    fails(&blob(&shell, &mesh, 2, &format!("get {hash} --output link")), "already exists");
+    fails(&blob(&shell, &mesh, 2, &format!("get {hash} --out link")), "already exists");
     fails(&blob(&shell, &mesh, 2, &format!("get {hash}")), "is a directory");
     assert!(succeeds(blob(&shell, &mesh, 1, "list")).contains("site/"));
     succeeds(blob(&shell, &mesh, 1, &format!("rm {hash}")));

@@ -145,7 +145,7 @@ fn unauthorised_councils_are_refused(shell: &Shell, mesh: &TestMesh, lamp: Agent
     assert!(by_alice.stderr.contains("not an operator"), "{by_alice:?}");
     let node = ApiClient::new(mesh.api(mesh.numbers()[1]).base());
     let request = CouncilRequest { question: "Work for me".to_owned(), ..CouncilRequest::default() };
-    assert_eq!(refusal(node.post("/v1/councils/own", &request)), Some(401));
+    assert_eq!(refusal(node.clone().without_token().post("/v1/councils/own", &request)), Some(401));
     // A node's owner starts a council that includes an agent on another node. The other node must ignore the request.
     let agents = councils::plan(&node, &request).unwrap().agents.into_iter().chain([lamp]).collect();
     let begun = councils::convene_own(&node.as_owner().unwrap(), &CouncilRequest { agents, ..request }).unwrap();
@@ -175,7 +175,7 @@ fn faults_are_named(mesh: &mut TestMesh, shell: &Shell, convener: u32, doomed: u
     let request =
         CouncilRequest { question: "fail ada".to_owned(), in_us: Some(8_000_000), ..CouncilRequest::default() };
     let agents = wait_until("five programs are free", TIMEOUT, || {
-        let agents = councils::plan(&eve, &request).map_err(|error| error.to_string())?.agents;
+        let agents = councils::plan(&mesh.api(convener), &request).map_err(|error| error.to_string())?.agents;
         if agents.len() == 5 { Ok([agents, vec![liar]].concat()) } else { Err(format!("{agents:?}")) }
     });
     let id = councils::convene(&mesh.wallet("operator", convener), None, &CouncilRequest { agents, ..request })
@@ -186,12 +186,12 @@ fn faults_are_named(mesh: &mut TestMesh, shell: &Shell, convener: u32, doomed: u
         |verb: &str, output: &str| eve.post(&format!("/v1/work/{}/{verb}", job.lease), &json!({ "output": output }));
     assert_eq!([refusal(say("done", "first")), refusal(say("ready", "second"))], [None, Some(409)]);
     let sealed = wait_until("the list is closed", TIMEOUT, || {
-        let report: CouncilReport = eve.get(&format!("/v1/councils/{id}")).unwrap();
+        let report: CouncilReport = mesh.api(convener).get(&format!("/v1/councils/{id}")).unwrap();
         if report.transcript.commitments.is_empty() { Err(format!("{:?}", report.members)) } else { Ok(report) }
     });
     assert_eq!(sealed.groups, []);
     mesh.kill(doomed);
-    let report = councils::wait(&eve, id).unwrap();
+    let report = councils::wait(&mesh.api(convener), id).unwrap();
     let states = [
         MemberState::Revealed,
         MemberState::Committed,

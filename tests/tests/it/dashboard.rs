@@ -30,6 +30,12 @@ fn dashboard_works_and_survives_node_restart() {
 }
 
 #[test]
+fn console_runs_tasks_and_reviews_directly_and_behind_nginx() {
+    let Some(mut script) = script("console.test.js") else { return };
+    assert!(script.arg(program()).status().unwrap().success(), "{script:?} failed; its report is above");
+}
+
+#[test]
 fn two_operators_cosign_through_dashboard() {
     let Some(script) = script("operators.test.js") else { return };
     let mesh = TestMesh::start_with(1, 1, 5, |layout| {

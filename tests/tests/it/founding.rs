@@ -8,7 +8,7 @@ use std::time::Duration;
 use mesh30k_client::ApiClient;
 use mesh30k_testnet::ports::Ports;
 use mesh30k_testnet::process::NodeProcess;
-use mesh30k_tests::cli::Shell;
+use mesh30k_tests::cli::{Background, Shell};
 use mesh30k_tests::program::program;
 use mesh30k_tests::wait::wait_until;
 
@@ -53,6 +53,14 @@ impl Person {
         let config = self.shell.home().join("node/node.toml");
         let arguments = ["node", "run", "--config", config.to_str().unwrap()].map(str::to_owned);
         NodeProcess::start(name, &program(), &arguments, &self.shell.home().join("log")).unwrap()
+    }
+
+    /// Starts `join` as a newcomer, who has only the published network file.
+    fn joins(&self, publisher: &Self) -> Background {
+        publisher.hands("network.json", self);
+        let Self { address, api, .. } = self;
+        let options = format!("--region KE --agents 1 --listen {address} --api-listen {api}");
+        self.shell.paste("join", &format!("exec mesh30k join network.json {options}"))
     }
 
     /// Waits until this person's node has joined and sees `freezes` active freezes.
@@ -104,13 +112,32 @@ fn freeze_and_thaw([ana, ben, cem]: &[Person; 3], validators: &[Person], api: &s
     validators.iter().for_each(|validator| validator.sees_freezes(0));
 }
 
+/// One newcomer pays another for a task with money from the faucet.
+fn trade(buyer: &Person, seller: &Person) {
+    let agent = seller.shell.paste("agent", "exec mesh30k agent attach shout --no-trial -- tr a-z A-Z");
+    agent.wait_for("is agent");
+    wait_until("the buyer finds the agent", TIMEOUT, || match buyer.run_ok("mesh find --capability attached") {
+        found if found.contains("shout") => Ok(()),
+        found => Err(found),
+    });
+    buyer.fails("task run shout --text hello", "mesh30k faucet");
+    assert!(buyer.run_ok("faucet").contains("received 100.000000 FTNS"));
+    buyer.fails("faucet", "claim again at");
+    assert!(buyer.run_ok("task run shout --text hello").contains("HELLO"));
+    wait_until("the seller is paid", TIMEOUT, || match seller.run_ok("ledger balance node --json") {
+        row if row.contains(r#""balance_uftns":0,"#) => Err(row),
+        _ => Ok(()),
+    });
+}
+
 #[test]
-fn founded_network_can_freeze_thaw_and_renew() {
+fn founded_network_can_freeze_thaw_renew_and_trade() {
     let (root, mut ports) = (tempfile::tempdir().unwrap(), Ports::default());
     let mut person = |name| Person::new(root.path(), name, &mut ports);
     let operators = ["ana", "ben", "cem"].map(&mut person);
     let validators = ["dan", "eva", "fay", "gus"].map(&mut person);
     found(&operators, &validators);
+    assert!(validators[0].shell.run(&["network", "check", "network.json"]).stderr.contains("no relay"));
     let _nodes = validators.each_ref().map(Person::starts_node);
     validators.iter().for_each(|validator| validator.sees_freezes(0));
     let api = format!("--api http://{}", validators[0].api);
@@ -128,5 +155,10 @@ fn founded_network_can_freeze_thaw_and_renew() {
     assert!(checked.contains("edition 2") && checked.contains("block "), "{checked}");
     cem.hands("network.json", &hal);
     let _node = hal.starts_node();
+    let newcomers = ["ida", "jon"].map(&mut person);
+    let joins = newcomers.each_ref().map(|newcomer| newcomer.joins(cem));
     hal.sees_freezes(0);
+    assert!(!hal.shell.run(&["network", "check", "network.json"]).stderr.contains("no relay"));
+    joins.iter().for_each(|join| join.wait_for("mesh30k faucet"));
+    trade(&newcomers[0], &newcomers[1]);
 }

@@ -24,6 +24,7 @@ mod market;
 mod nat;
 mod netns;
 mod operations;
+mod private;
 mod reports;
 mod tasks;
 mod terminal;

@@ -112,6 +112,6 @@ fn node_owner_sells_compute(mesh: &TestMesh, shell: &Shell) {
     // The reserve for carbon is 15 % of the price. Bob is on the access list and pays no premium.
     assert_eq!(locked["escrow"]["locked"], 11_500, "{locked}");
     // The owner can spend the node's earnings.
-    json(shell, &["ledger", "send", "0.5", key, "--from", "alice"]);
-    json(shell, &["ledger", "send", "0.25", "bob", "--from", key]);
+    json(shell, &["ledger", "send", "0.5", key, "--key", "alice"]);
+    json(shell, &["ledger", "send", "0.25", "bob", "--key", key]);
 }

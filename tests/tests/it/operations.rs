@@ -14,7 +14,7 @@ use serde_json::Value;
 
 /// Flags for a wide on-time window, because the test machine is busy. These tests check which agents are counted, not
 /// their timing.
-const WIDE: [&str; 4] = ["--window-ms", "2000", "--min-ready", "0.9"];
+const WIDE: [&str; 4] = ["--window", "2000ms", "--min-ready", "0.9"];
 
 struct Setup {
     mesh: TestMesh,
@@ -100,14 +100,14 @@ fn gathers(setup: &Setup) {
     assert!(classes.iter().all(|row| ["B", "C"].contains(&word(row, "/class"))), "{able}");
 
     // A window of 50 us is impossible to meet. The report suggests a larger window, which must then succeed.
-    let tight = setup.json(&["event", "gather", "--window-ms", "0.05", "--min-ready", "0.9"]);
+    let tight = setup.json(&["event", "gather", "--window", "0.05ms", "--min-ready", "0.9"]);
     assert_eq!(word(&tight, "/gather/outcome"), "PARTIAL", "{tight}");
     let wider = number(&tight, "/gather/advice/0/larger_window/window_us");
     let id = word(&tight, "/gather/report/event");
     let path = format!("/v1/events/{id}/gather?window_us={wider}&ready_ppm=900000");
     let again: GatherAnswer = setup.mesh.api(1).get(&path).unwrap();
     assert_eq!(again.outcome, "SUCCESS", "{again:?}");
-    let shown = setup.says(&["event", "gather", "--window-ms", "0.05", "--min-ready", "0.9"]);
+    let shown = setup.says(&["event", "gather", "--window", "0.05ms", "--min-ready", "0.9"]);
     assert!(shown.contains("PARTIAL: ") && shown.contains("a window of ±"), "{shown}");
 }
 
@@ -177,7 +177,7 @@ fn pipelines(setup: &Setup) {
     let off_ms = (at(1, "at_us") - at(1, "forecast_us")).abs() / 1_000;
     assert!(off_ms < 5_000, "the second T was foreseen {off_ms} ms off: {result}");
 
-    let stopped = setup.json(&["event", "pipeline", "class", "digest", "--window-ms", "0.05", "--min-ready", "1"]);
+    let stopped = setup.json(&["event", "pipeline", "class", "digest", "--window", "0.05ms", "--min-ready", "1"]);
     assert_eq!((word(&stopped, "/state"), stopped["stages"].as_array().unwrap().len()), ("stopped", 1), "{stopped}");
 }
 
@@ -219,13 +219,13 @@ fn mistakes(setup: &Setup) {
     refused(&run(&["event", "gather", "--agents", "3,999999"]), 4, &["1 agents", "agent 999999", "not on the ledger"]);
     refused(&run(&["event", "gather", "--sector", "77"]), 4, &["selects no agent", "widen its scope"]);
     refused(&run(&["event", "gather", "--capability", "fly"]), 4, &["capability", "fly", "sense, actuate"]);
-    refused(&run(&["event", "cascade", "--in-ms", "5"]), 4, &["insufficient lead time: needs", "has", "earliest"]);
+    refused(&run(&["event", "cascade", "--in", "5ms"]), 4, &["insufficient lead time: needs", "has", "earliest"]);
     refused(&run(&["event", "gather", "--min-ready", "1.5"]), 2, &["--min-ready", "at most 1"]);
-    refused(&run(&["event", "gather", "--window-ms", "0"]), 2, &["--window-ms", "0.05 to 60000"]);
+    refused(&run(&["event", "gather", "--window", "0ms"]), 2, &["--window", "0.05ms to 60s"]);
     let long = "x".repeat(64 * 1_024 + 1);
     refused(&run(&["event", "broadcast", &long]), 4, &["payload has 65537 bytes", "65536"]);
     refused(&run(&["event", "broadcast", "hi", "--key", "alice"]), 4, &["not an operator"]);
-    let granted = run(&["event", "session", "--for", "alice", "--minutes", "10"]);
+    let granted = run(&["event", "session", "--for", "alice", "--duration", "10m"]);
     assert_eq!(granted.code, Some(0), "{granted:?}");
     let file = setup.home.join("alice.session");
     fs::write(&file, &granted.stdout).unwrap();
@@ -241,7 +241,7 @@ fn mistakes(setup: &Setup) {
 }
 
 fn frozen_parts_are_shown(setup: &Setup) {
-    setup.says(&["freeze", "--scope", "cluster:0-0", "--reason", "drill", "--minutes", "5"]);
+    setup.says(&["freeze", "--scope", "cluster:0-0", "--reason", "drill", "--duration", "5m"]);
     for words in [&["status"][..], &["mesh", "tree"]] {
         let shown = setup.says(words);
         assert!(shown.contains("FROZEN") && shown.contains(" UTC"), "{shown}");
@@ -252,7 +252,7 @@ fn frozen_parts_are_shown(setup: &Setup) {
 
 fn dead_node_stays_enrolled(setup: &mut Setup) {
     setup.mesh.kill(3);
-    let words = ["event", "gather", "--window-ms", "2000", "--min-ready", "0.95", "--timeout-ms", "1000"];
+    let words = ["event", "gather", "--window", "2000ms", "--min-ready", "0.95", "--timeout", "1000ms"];
     let partial = wait_until("a gather without node 3", Duration::from_secs(60), || {
         let ready = setup.mesh.api(1).text("/readyz").unwrap();
         assert!(ready.starts_with("ready"), "the others serve: {ready}");

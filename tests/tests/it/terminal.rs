@@ -16,7 +16,7 @@ fn status_why_and_top_explain_problems() {
     says(&shell, "why not-ready", "This node is ready.");
     work_and_pay(&shell, &mesh.node(2).api_url());
     a_vote(&shell);
-    shell.run_ok("freeze --reason drill --minutes 10");
+    shell.run_ok("freeze --reason drill --duration 10m");
     says(&shell, "why no-work", "Everything is frozen: “drill”");
     says(&shell, "status", "$ mesh30k thaw --scope global --reason WHY");
     assert_eq!(shell.run(&["top"]).code, Some(2), "a file is no terminal");
@@ -58,10 +58,14 @@ fn a_vote(shell: &Shell) {
     shell.run_ok("gov propose margin hold_margin_ms=40 --key alice");
     // The voting period is only five seconds here, so this vote may be too late if the machine stalls.
     let was_in_time = shell.run(&["gov", "vote", "1", "no", "--key", "alice"]).code == Some(0);
-    says(shell, "why vote 1 --key alice", if was_in_time { "The vote was counted: no" } else { "before voting ended" });
-    shell.run_ok("ledger send 5 newcomer --from alice");
+    says(
+        shell,
+        "why vote 1 --account alice",
+        if was_in_time { "The vote was counted: no" } else { "before voting ended" },
+    );
+    shell.run_ok("ledger send 5 newcomer --key alice");
     assert_eq!(shell.run(&["gov", "vote", "1", "yes", "--key", "newcomer"]).code, Some(4));
-    says(shell, "why vote 1 --key newcomer", "The account's last vote was rejected in block");
+    says(shell, "why vote 1 --account newcomer", "The account's last vote was rejected in block");
 }
 
 fn top(tmux: &Tmux, mesh: &mut TestMesh) {

@@ -21,14 +21,16 @@ const PURE: [&str; 12] = [
 ];
 
 /// The crates that do I/O, from the lowest layer to the highest. All of them are above the pure crates.
-const WITH_IO: [&str; 21] = [
+const WITH_IO: [&str; 23] = [
     "p2p",
+    "node/files",
     "node/client",
     "node/runtime",
     "node/keys",
     "node/tasks/sandbox",
     "node/config",
     "node/grid",
+    "node/resources",
     "node/blobs",
     "node/chain",
     "node/arrival",

@@ -1,38 +1,26 @@
-//! `mesh30k agent attach`: registers an agent, runs its tasks, and detaches the agent on exit.
-
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::sync_channel;
-use std::thread;
-use std::time::Duration;
+//! `mesh30k agent attach`: turns the options into an agent's definition, then runs or saves the agent.
 
 use anyhow::Result;
 use clap::{ArgGroup, Args};
 use mesh30k_api::agents::{AttachAnswer, AttachedRow, Declaration};
-use mesh30k_client::ApiClient;
-use mesh30k_ledger::types::{SpanMs, Uftns};
+use mesh30k_ledger::types::Uftns;
 use mesh30k_membership_core::agent_state::EnergySource;
-use mesh30k_tasks_core::attached::{AllowList, Caller};
+use mesh30k_tasks_core::attached::Caller;
 use mesh30k_types::agent_name::{AgentName, NAME_BYTES_MAX};
 use mesh30k_types::skill::Skill;
 
-use super::attempt::Backend;
-use super::model::{Model, short_name};
-use super::person::Person;
-use super::program::Program;
-use super::resident::Resident;
-use super::serve::Server;
-use super::{detach, print_answer, trial};
+use super::definition::{Definition, TIMEOUT_S, TIMEOUT_S_MAX};
+use super::model::short_name;
+use super::runner::{self, Parent};
+use super::{print_answer, save, trial};
 use crate::exit::UsageError;
-use crate::output::{line, note};
+use crate::output::line;
 use crate::session::Session;
+use crate::when::{SECOND_MS, Span};
 
-/// Lease duration. If this process sends no heartbeat for this long, the node reassigns the agent's work.
-const LEASE_MS: u64 = 15_000;
 /// Lease duration with `--manual`. It is long because a user who calls the API by hand sends no heartbeats.
 const MANUAL_LEASE_MS: u64 = 600_000;
-/// Timeout for registering an agent on the ledger.
-const REGISTER_TIMEOUT: Duration = Duration::from_secs(120);
+const TRIAL_INPUT: &str = "Say hello in five words.";
 
 /// Arguments of `mesh30k agent attach`.
 #[derive(Args)]
@@ -44,6 +32,9 @@ pub(crate) struct Attach {
     /// The program to run, and its arguments.
     #[arg(last = true)]
     program: Vec<String>,
+    /// Save the agent in the node's data directory and return. The node then runs it, now and after every restart.
+    #[arg(long, conflicts_with = "manual")]
+    save: bool,
     /// Keep the program running, and restart it if it exits. The program must fetch its tasks from the node's work API,
     /// for example with the Python SDK.
     #[arg(long, conflicts_with_all = ["model", "person", "manual", "timeout"])]
@@ -54,172 +45,95 @@ pub(crate) struct Attach {
     /// URL of the model server, if it is not on its default port.
     #[arg(long, value_name = "URL", requires = "model")]
     server: Option<String>,
-    /// Attach yourself as a human agent with this name, and answer tasks in this terminal.
+    /// Attach yourself as a human agent with this name, and answer tasks in this terminal or in the dashboard.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["name", "slots"])]
     person: Option<AgentName>,
     /// Print the agent's token without starting a program. Use this if your program calls the work API directly.
     #[arg(long)]
     manual: bool,
-    /// Who may call the agent: anyone, owner or an account. Repeat the option for several accounts. This node's own
-    /// account is always allowed.
+    /// Who may call the agent: anyone, owner, a member or an account. Repeat the option for several accounts. This
+    /// node's own account is always allowed.
     #[arg(long, value_name = "WHO", default_value = "anyone")]
-    allow: Vec<Caller>,
+    allow: Vec<String>,
     /// Skill to offer: run, infer or review [default: run for a program, infer for a model, review for a person]
     #[arg(long)]
     skill: Option<Skill>,
-    /// Price per task, or per 1,000 tokens if the skill is `infer`.
-    #[arg(long, value_name = "FTNS", default_value = "0.01")]
-    price: Uftns,
+    /// Price per task, or per 1,000 tokens if the skill is `infer` [default: 0.01, or 0 in a private mesh]
+    #[arg(long, value_name = "FTNS")]
+    price: Option<Uftns>,
     /// Maximum number of concurrent tasks.
     #[arg(long, default_value_t = 1)]
     slots: u16,
     /// Timeout for each task.
-    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u64).range(1..=604_800))]
-    timeout: u64,
+    #[arg(long, value_name = "DURATION", default_value_t = Span::of_ms(TIMEOUT_S * SECOND_MS))]
+    #[arg(value_parser = Span::within(SECOND_MS, TIMEOUT_S_MAX * SECOND_MS))]
+    timeout: Span,
     /// Energy source of this machine: grid, solar, wind, hydro or nuclear.
     #[arg(long, default_value = "grid", value_parser = energy_source)]
     energy: EnergySource,
-    /// Input for the trial task.
-    #[arg(long, value_name = "TEXT", default_value = "Say hello in five words.")]
-    trial: String,
+    /// Input for the trial task [default: "Say hello in five words.", and no trial for a person]
+    #[arg(long, value_name = "TEXT")]
+    trial: Option<String>,
     /// Skip the trial task.
     #[arg(long, conflicts_with = "trial")]
     no_trial: bool,
-}
-
-/// The reason why the agent stopped serving.
-enum End {
-    Signal,
-    Detached,
-    Failed(anyhow::Error),
 }
 
 fn energy_source(word: &str) -> Result<EnergySource, serde_json::Error> {
     serde_json::from_value(word.into())
 }
 
-/// Prints a status line: to stdout normally, and to stderr with `--json` so that stdout stays valid JSON.
-pub(super) fn say(session: &Session, text: String) {
-    if session.wants_json() { note(text) } else { line(text) }
-}
-
 impl Attach {
     pub(super) fn run(self, session: &Session) -> Result<()> {
-        let (client, declared) = (session.client()?, self.declaration()?);
-        let (name, timeout) = (declared.name, Duration::from_secs(self.timeout));
-        let owner = ApiClient::with_timeout(client.base(), timeout + REGISTER_TIMEOUT).as_owner()?;
-        let backend = self.backend(session, timeout)?;
-        let attached: AttachAnswer = owner.post("/v1/agents", &declared)?;
-        let row: AttachedRow = owner.get(&format!("/v1/agents/{name}"))?;
-        let Some(backend) = backend else {
-            trial::wait_listed(&owner, &row)?;
-            let exports = format!("export MESH30K_API={} TOKEN={}", client.base(), attached.token);
-            return print_answer(session, attached, |_| line(exports));
-        };
-        let server = Arc::new(Server {
-            client: client.with_token(&attached.token),
-            backend,
-            limit: SpanMs(self.timeout * 1_000),
-            prints_results: AtomicBool::new(false),
-            is_stopping: AtomicBool::new(false),
-        });
-        // Only the first stop reason is kept.
-        let (end, ends) = sync_channel(1);
-        crate::signal::on_signal(end.clone(), End::Signal)?;
-        let resident = self.program()?.filter(|_| self.resident);
-        let shared = (session.clone(), owner.clone(), Arc::clone(&server), end.clone());
-        thread::spawn(move || {
-            let (session, owner, server, end) = shared;
-            match self.introduce(&session, &owner, &row) {
-                Ok(()) => server.prints_results.store(true, Ordering::Relaxed),
-                Err(error) => drop(end.try_send(End::Failed(error))),
-            }
-        });
-        let (why, is_detached) = thread::scope(|scope| {
-            if let Some(program) = &resident {
-                scope.spawn(|| {
-                    let it = Resident::new(program, owner.base(), &attached.token, declared.slots, &server.is_stopping);
-                    drop(end.try_send(it.supervise().map_or_else(End::Failed, |()| End::Detached)));
-                });
-            } else {
-                for _ in 0..declared.slots {
-                    scope.spawn(|| {
-                        server.serve();
-                        drop(end.try_send(End::Detached));
-                    });
-                }
-            }
-            let why = ends.recv().unwrap_or(End::Signal);
-            server.is_stopping.store(true, Ordering::Relaxed);
-            // Do not detach twice: after the first detach, another program may have attached under the same name.
-            let is_detached = matches!(why, End::Detached) || detach(&owner, name).is_ok();
-            (why, is_detached)
-        });
-        // Print only after the child processes have exited. Writing to a closed stdout terminates this process, which
-        // would skip their cleanup.
-        if is_detached {
-            say(session, format!("{name} is detached"));
+        let (name, definition) = (self.name()?, self.definition(session)?);
+        // A person is asked a trial question only on request.
+        let has_trial = !self.no_trial && !definition.person;
+        let input = self.trial.or_else(|| has_trial.then(|| TRIAL_INPUT.to_owned()));
+        if self.manual {
+            attach_manual(session, name, &definition)
+        } else if self.save {
+            save::run(session, name, &definition, input.as_deref())
+        } else {
+            runner::run(session, name, &definition, Parent::User { trial: input })
         }
-        if let End::Failed(error) = why { Err(error) } else { Ok(()) }
     }
 
-    fn program(&self) -> Result<Option<Program>> {
-        self.program.split_first().map(|(path, arguments)| Program::find(path, arguments)).transpose()
-    }
-
-    fn declaration(&self) -> Result<Declaration> {
+    fn name(&self) -> Result<AgentName, UsageError> {
         let of_model = self.model.as_deref().and_then(|model| {
             let letters = short_name(model).chars().filter(|letter| AgentName::allows(*letter));
             letters.take(NAME_BYTES_MAX).collect::<String>().parse().ok()
         });
-        let name = self.name.or(self.person).or(of_model);
-        let usual = self.model.as_ref().map(|_| Skill::Infer).or(self.person.map(|_| Skill::Review));
-        Ok(Declaration {
-            name: name.ok_or_else(|| {
-                UsageError(
-                    "cannot derive an agent name from the model; use: mesh30k agent attach NAME --model MODEL"
-                        .to_owned(),
-                )
-            })?,
-            skill: self.skill.or(usual).unwrap_or_default(),
-            price_uftns: self.price,
+        let unnamed = || UsageError("cannot derive an agent name from the model's name; give a NAME".to_owned());
+        self.name.or(self.person).or(of_model).ok_or_else(unnamed)
+    }
+
+    fn definition(&self, session: &Session) -> Result<Definition> {
+        let caller = |who: &String| who.parse::<Caller>().or_else(|_| session.account(who).map(Caller::Account));
+        Ok(Definition {
+            command: self.program.clone(),
+            resident: self.resident,
+            model: self.model.clone(),
+            server: self.server.clone(),
+            person: self.person.is_some(),
+            allow: self.allow.iter().map(caller).collect::<Result<_>>()?,
+            skill: self.skill,
+            price: self.price.map(|price| price.to_string()),
             slots: self.slots,
-            lease_ms: if self.manual { MANUAL_LEASE_MS } else { LEASE_MS },
+            timeout_s: self.timeout.ms / SECOND_MS,
             energy: self.energy,
-            allow: AllowList(self.allow.clone()),
+            ..Definition::default()
         })
     }
+}
 
-    fn backend(&self, session: &Session, timeout: Duration) -> Result<Option<Box<dyn Backend>>> {
-        if let Some(wanted) = &self.model {
-            let model = Model::find(wanted, self.server.as_deref(), timeout)?;
-            say(session, format!("{wanted} is served at {}", model.server));
-            return Ok(Some(Box::new(model)));
-        }
-        Ok(match self.program()? {
-            Some(program) => Some(Box::new(program)),
-            None if self.manual => None,
-            None => Some(Box::new(Person::at_terminal())),
-        })
-    }
-
-    fn introduce(&self, session: &Session, owner: &ApiClient, row: &AttachedRow) -> Result<()> {
-        let AttachedRow { name, agent, skill, price_uftns, .. } = *row;
-        say(session, format!("{} is agent {agent}", row.full_name()));
-        say(session, format!("  skill    {skill}, {price_uftns} for {}", skill.unit()));
-        say(session, format!("  allow    {}", row.allow));
-        trial::wait_listed(owner, row)?;
-        if !self.no_trial {
-            trial::run(session, owner, row, &self.trial)?;
-            // Skip the trial event for a `--resident` program. The program would treat the event as real and could
-            // cause side effects.
-            if !self.resident {
-                trial::run_trial_event(session, owner, row, &self.trial);
-            }
-        }
-        print_answer(session, row, |_| {
-            line(format!("{name} is ready until Ctrl-C. In another terminal:"));
-            line(format!("  mesh30k task run {name} --text \"...\""));
-        })
-    }
+/// Attaches an agent without a backend, and prints its token.
+fn attach_manual(session: &Session, name: AgentName, definition: &Definition) -> Result<()> {
+    let owner = runner::patient_owner(session, definition)?;
+    let declared = definition.declaration(name, owner.status()?.kind)?;
+    let declared = Declaration { lease_ms: MANUAL_LEASE_MS, timeout_ms: None, ..declared };
+    let attached: AttachAnswer = owner.post("/v1/agents", &declared)?;
+    let row: AttachedRow = owner.get(&format!("/v1/agents/{name}"))?;
+    trial::wait_listed(&owner, &row)?;
+    let exports = format!("export MESH30K_API={} TOKEN={}", owner.base(), attached.token);
+    print_answer(session, attached, |_| line(exports))
 }

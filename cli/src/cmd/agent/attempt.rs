@@ -13,7 +13,7 @@ use mesh30k_tasks_core::attached::Offer;
 /// Polling interval for cancellation.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum log bytes buffered between two heartbeats. The oldest bytes are dropped first.
-const LOG_BYTES_MAX: usize = 8 << 10;
+pub(super) const LOG_BYTES_MAX: usize = 8 << 10;
 
 pub(super) type Answer = Result<DoneRequest, FailRequest>;
 

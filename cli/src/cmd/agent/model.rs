@@ -107,8 +107,10 @@ fn http(server: &str, timeout: Duration) -> ureq::Agent {
 
 fn read_stream(stream: impl BufRead, attempt: &Attempt) -> Answer {
     let mut done = DoneRequest { output: Vec::new(), usage: None };
+    let mut is_stream = false;
     for line in stream.take(STREAM_BYTES_MAX).lines().map_while(Result::ok) {
         let Some(data) = line.strip_prefix("data:").map(str::trim) else { continue };
+        is_stream = true;
         if data == "[DONE]" {
             return if done.output.is_empty() {
                 Err(retryable_failure("the model returned an empty response"))
@@ -123,7 +125,11 @@ fn read_stream(stream: impl BufRead, attempt: &Attempt) -> Answer {
             break;
         }
     }
-    Err(retryable_failure("the model server's response is incomplete"))
+    Err(retryable_failure(if is_stream {
+        "the model server's response is incomplete"
+    } else {
+        "the model server did not stream its response; streaming (server-sent events) is required"
+    }))
 }
 
 #[cfg(test)]

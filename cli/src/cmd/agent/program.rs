@@ -1,15 +1,17 @@
 //! Subprocess backend: runs a program once per job, with the input on stdin and the result on stdout.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write as _};
 use std::num::NonZeroU8;
 use std::os::unix::process::CommandExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 use std::{env, thread};
 
 use anyhow::Result;
+use mesh30k_api::tokens::API_TOKEN_VARIABLE;
 use mesh30k_api::work::{DoneRequest, FailRequest, STATE_BYTES_MAX, STDERR_BYTES_MAX};
 use mesh30k_keys::keystore::PASSPHRASE_VARIABLE;
 use mesh30k_runtime::supervise::die_with_parent;
@@ -37,6 +39,7 @@ const STATE_VARIABLE: &str = "MESH30K_WORK_STATE";
 pub(super) struct Program {
     pub(super) path: String,
     arguments: Vec<String>,
+    environment: BTreeMap<String, String>,
     /// The words that precede the program on the command line.
     wrapper: &'static [&'static str],
 }
@@ -99,19 +102,31 @@ fn event_answer(stdout: &[u8]) -> Result<Vec<u8>, FailRequest> {
 impl Program {
     /// Checks that `path` is an executable file, or the name of one in `PATH`.
     pub(super) fn find(path: &str, arguments: &[String]) -> Result<Self> {
-        let is_executable = |file: &Path| file.is_file() && access(file, Access::EXEC_OK).is_ok();
+        Self::locate(path)?;
+        Ok(Self {
+            path: path.to_owned(),
+            arguments: arguments.to_vec(),
+            environment: BTreeMap::new(),
+            wrapper: &REAPER,
+        })
+    }
+
+    /// Returns the absolute path of a program. It keeps symbolic links, on which a Python virtual environment relies.
+    pub(super) fn locate(path: &str) -> Result<PathBuf> {
+        let is_executable = |file: &PathBuf| file.is_file() && access(file.as_path(), Access::EXEC_OK).is_ok();
         let folders = env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
-        let is_found = if path.contains('/') {
-            is_executable(Path::new(path))
+        let found = if path.contains('/') {
+            Some(Path::new(path).to_owned()).filter(is_executable)
         } else {
-            env::split_paths(&folders).any(|folder| is_executable(&folder.join(path)))
+            env::split_paths(&folders).map(|folder| folder.join(path)).find(is_executable)
         };
-        if !is_found {
-            return Err(
-                UsageError(format!("cannot start {path}: it is not an executable file or a command in PATH")).into()
-            );
-        }
-        Ok(Self { path: path.to_owned(), arguments: arguments.to_vec(), wrapper: &REAPER })
+        let missing = || UsageError(format!("cannot start {path}: it is not an executable file or a command in PATH"));
+        Ok(std::path::absolute(found.ok_or_else(missing)?)?)
+    }
+
+    /// Sets variables for the program, in addition to those that it inherits.
+    pub(super) fn with_environment(self, environment: BTreeMap<String, String>) -> Self {
+        Self { environment, ..self }
     }
 
     /// Builds the command that starts the program under a reaper, in a new process group. The program does not inherit
@@ -121,10 +136,11 @@ impl Program {
         let mut words = self.wrapper.iter().copied().chain(own);
         let mut command = Command::new(words.next().unwrap_or_default());
         command.args(words).env_remove(PASSPHRASE_VARIABLE).env_remove(TOKEN_VARIABLE).process_group(0);
+        command.env_remove(API_TOKEN_VARIABLE);
         for (name, _) in env::vars_os().filter(|(_, value)| contains_token(&value.to_string_lossy())) {
             command.env_remove(name);
         }
-        die_with_parent(&mut command);
+        die_with_parent(command.envs(&self.environment));
         command
     }
 

@@ -1,8 +1,10 @@
 //! Supervisor for a long-running (`--resident`) program. Restarts the program when it exits or hangs.
 
+use std::io::{self, Read as _, Write as _};
 use std::ops::ControlFlow;
 use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -12,6 +14,7 @@ use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::Backoff;
 
+use super::attempt::{LOG_BYTES_MAX, keep_tail};
 use super::program::{Program, has_exited, stop};
 use crate::output::note;
 
@@ -24,6 +27,8 @@ pub(super) struct Resident<'a> {
     token: &'a str,
     slots: u16,
     is_stopping: &'a AtomicBool,
+    /// The program's output that has not been sent to the agent's log yet.
+    log: Arc<Mutex<Vec<u8>>>,
 }
 
 impl<'a> Resident<'a> {
@@ -34,7 +39,8 @@ impl<'a> Resident<'a> {
         slots: u16,
         is_stopping: &'a AtomicBool,
     ) -> Self {
-        Self { program, client: ApiClient::with_timeout(api, ASK_TIMEOUT).with_token(token), token, slots, is_stopping }
+        let client = ApiClient::with_timeout(api, ASK_TIMEOUT).with_token(token);
+        Self { program, client, token, slots, is_stopping, log: Arc::default() }
     }
 
     /// Supervises the program until the agent is detached. Stops the old processes before each restart.
@@ -57,7 +63,17 @@ impl<'a> Resident<'a> {
     fn start(&self) -> Result<Child> {
         let mut command = self.program.command();
         command.env("MESH30K_API", self.client.base()).env("MESH30K_WORK_TOKEN", self.token);
-        command.env("MESH30K_WORK_SLOTS", self.slots.to_string()).stdin(Stdio::null()).stdout(std::io::stderr());
+        command.env("MESH30K_WORK_SLOTS", self.slots.to_string()).stdin(Stdio::null());
+        let (mut output, writer) = io::pipe().context("cannot create a pipe for the program's output")?;
+        command.stdout(writer.try_clone()?).stderr(writer);
+        let log = Arc::clone(&self.log);
+        thread::spawn(move || {
+            let mut bytes = [0; 4_096];
+            while let Ok(count @ 1..) = output.read(&mut bytes) {
+                keep_tail(&mut log.lock().unwrap_or_else(PoisonError::into_inner), &bytes[..count], LOG_BYTES_MAX);
+                let _ = io::stderr().write_all(&bytes[..count]);
+            }
+        });
         command.spawn().with_context(|| format!("cannot start {}", self.program.path))
     }
 
@@ -90,7 +106,9 @@ impl<'a> Resident<'a> {
 
     /// Polls the node for instructions. If the node is unreachable, the program keeps running.
     fn ask(&self, ended: Option<String>) -> ControlFlow<(), SuperviseAnswer> {
-        match self.client.post("/v1/work/supervise", &SuperviseRequest { ended }) {
+        let log = std::mem::take(&mut *self.log.lock().unwrap_or_else(PoisonError::into_inner));
+        let log = String::from_utf8_lossy(&log).into_owned();
+        match self.client.post("/v1/work/supervise", &SuperviseRequest { ended, log }) {
             _ if self.is_stopping.load(Ordering::Relaxed) => ControlFlow::Break(()),
             Err(ClientError::Refused(problem)) if problem.status == 401 => ControlFlow::Break(()),
             answer => ControlFlow::Continue(answer.unwrap_or_default()),

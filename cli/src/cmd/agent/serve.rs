@@ -73,6 +73,9 @@ impl Server {
         });
         let took = millis(monotonic_us().saturating_sub(begun_us));
         let said = match (deliver(&self.client, job, &answer), answer) {
+            (Err(ClientError::Refused(problem)), Err(_)) if problem.status == 409 => {
+                format!("ended after {took}: it was cancelled, or answered elsewhere")
+            }
             (_, Err(FailRequest { exit_code: Some(code), .. })) => format!("exited with code {code} after {took}"),
             (_, Err(failed)) => format!("failed after {took}: {}", failed.reason),
             (Ok(_), Ok(_)) => format!("done in {took}"),

@@ -11,7 +11,9 @@ use mesh30k_client::operations::{FindRequest, find};
 use mesh30k_client::{ApiClient, councils};
 use mesh30k_terminal::millis;
 
-use super::attach::say;
+use super::definition::Definition;
+use super::{say, skill_and_price};
+use crate::member_names::with_names;
 use crate::output::note;
 use crate::session::Session;
 
@@ -21,6 +23,33 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of characters shown of the trial's input and output.
 const SHOWN_CHARS_MAX: usize = 66;
 const FAILED: &str = "the trial failed (change its input with --trial TEXT, or skip it with --no-trial)";
+
+/// Describes a newly attached agent, waits until it is listed, and runs its trial if there is an `input`.
+pub(super) fn introduce(
+    session: &Session,
+    owner: &ApiClient,
+    row: &AttachedRow,
+    definition: &Definition,
+    input: Option<&str>,
+) -> Result<()> {
+    say(session, format!("{} is agent {}", session.agent_name(row.name, row.owner), row.agent));
+    say(session, format!("  skill    {}", skill_and_price(row)));
+    say(session, format!("  allow    {}", with_names(session, &row.allow.to_string())));
+    if definition.resident && definition.price.is_none() && row.price_uftns.is_zero() {
+        say(session, "  note     --price and --allow apply, not the values in the program's @agent(...)".to_owned());
+    }
+    if definition.person {
+        say(session, "  answers  questions also appear in `mesh30k dashboard`".to_owned());
+    }
+    wait_listed(owner, row)?;
+    let Some(input) = input else { return Ok(()) };
+    run(session, owner, row, input)?;
+    // A resident program would treat the trial event as real and could cause side effects. A person is asked once.
+    if !definition.resident && !definition.person {
+        run_trial_event(session, owner, row, input);
+    }
+    Ok(())
+}
 
 /// Waits until the agent is listed in the registry, so that tasks can find it.
 pub(super) fn wait_listed(client: &ApiClient, row: &AttachedRow) -> Result<()> {
@@ -36,8 +65,8 @@ pub(super) fn wait_listed(client: &ApiClient, row: &AttachedRow) -> Result<()> {
     Ok(())
 }
 
-/// Runs one trial task, free of charge.
-pub(super) fn run(session: &Session, owner: &ApiClient, row: &AttachedRow, input: &str) -> Result<()> {
+/// Runs one trial task, free of charge. The node discards any state that it saves.
+fn run(session: &Session, owner: &ApiClient, row: &AttachedRow, input: &str) -> Result<()> {
     say(session, format!("  trial    {}", shown(input)));
     let request = TrialRequest { input: input.as_bytes().to_vec() };
     let answer: TrialAnswer = owner.post(&format!("/v1/agents/{}/trial", row.name), &request).context(FAILED)?;
@@ -47,13 +76,15 @@ pub(super) fn run(session: &Session, owner: &ApiClient, row: &AttachedRow, input
         Err(_) => format!("({} bytes of binary data)", answer.output.len()),
     };
     say(session, format!("  answer   {output}"));
-    say(session, format!("  price    {} for {}, not charged", answer.price_uftns, millis(answer.wall_us)));
+    let cost =
+        if answer.price_uftns.is_zero() { String::new() } else { format!("; {} not charged", answer.price_uftns) };
+    say(session, format!("  took     {}{cost}", millis(answer.wall_us)));
     Ok(())
 }
 
 /// Runs one trial event. Errors are printed but not returned, because the trial task has already shown that the agent
 /// works.
-pub(super) fn run_trial_event(session: &Session, owner: &ApiClient, row: &AttachedRow, input: &str) {
+fn run_trial_event(session: &Session, owner: &ApiClient, row: &AttachedRow, input: &str) {
     say(session, format!("  event    {}", event(owner, row, input).unwrap_or_else(|error| error.to_string())));
 }
 

@@ -7,7 +7,7 @@ use mesh30k_ledger::operation::{Attest, Declare, Operation};
 use mesh30k_ledger::types::{Hash, Region};
 
 use crate::output::{json, line, percent};
-use crate::session::Session;
+use crate::session::{NODE_KEY, Session};
 
 /// Declare or attest an account's country.
 #[derive(Subcommand)]
@@ -25,24 +25,25 @@ pub(crate) enum RegionCommand {
         #[arg(long)]
         evidence: Hash,
         /// Key of the account.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Attest an account's declared country (reviewers and oracles only).
     #[command(after_help = "Example: mesh30k carbon region attest alice KE --key keys/account.key")]
     Attest {
-        /// An account (ftns1...) or a key name.
+        /// An address (ftns1...), node:N, a key name or a member name.
         account: String,
         /// The country that the account declared.
         region: Region,
         /// Key of a reviewer or an oracle.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Show an account's attested and pending declarations.
     #[command(after_help = "Example: mesh30k carbon region show alice")]
     Show {
-        /// An account (ftns1...) or a key name.
+        /// An address (ftns1...), node:N, a key name or a member name.
+        #[arg(default_value = NODE_KEY)]
         account: String,
     },
 }
@@ -62,25 +63,26 @@ pub(crate) enum RenewableCommand {
         #[arg(long)]
         evidence: Hash,
         /// Key of the node's account.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Attest a node's declared renewable share (reviewers and oracles only).
     #[command(after_help = "Example: mesh30k carbon renewable attest alice 700000 --key bob")]
     Attest {
-        /// The node's account (ftns1...) or a key name.
+        /// An address (ftns1...), node:N, a key name or a member name.
         account: String,
         /// The declared share, in parts per million.
         #[arg(value_parser = clap::value_parser!(u32).range(0..=1_000_000))]
         share_ppm: u32,
         /// Key of a reviewer or an oracle.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Show an account's attested and pending declarations.
     #[command(after_help = "Example: mesh30k carbon renewable show keys/account.key")]
     Show {
-        /// An account (ftns1...) or a key name.
+        /// An address (ftns1...), node:N, a key name or a member name.
+        #[arg(default_value = NODE_KEY)]
         account: String,
     },
 }

@@ -9,8 +9,9 @@ use mesh30k_ledger::types::{Region, decimal};
 
 use crate::exit::UsageError;
 use crate::output::{from_now, json, line, or_dash};
-use crate::session::{FINAL_TIMEOUT, Names, Session};
+use crate::session::{FINAL_TIMEOUT, NODE_KEY, Names, Session};
 use crate::units;
+use crate::when::{MINUTE_MS, Span};
 use anyhow::Result;
 use clap::Args;
 
@@ -26,14 +27,14 @@ pub(crate) struct SignalArgs {
     /// --lift, you can omit this if the country has only one kind of emergency.
     #[arg(required_unless_present = "lift")]
     kind: Option<String>,
-    /// Duration in hours, at most one week.
-    #[arg(long, default_value_t = 24, value_parser = clap::value_parser!(u64).range(1..=MAX_EMERGENCY_MS / 3_600_000))]
-    hours: u64,
+    /// Duration of the emergency, at most one week.
+    #[arg(long, default_value = "24h", value_parser = Span::within(MINUTE_MS, MAX_EMERGENCY_MS))]
+    duration: Span,
     /// Signal that the emergency is over.
-    #[arg(long, conflicts_with = "hours")]
+    #[arg(long, conflicts_with = "duration")]
     lift: bool,
     /// Key of an oracle or a guardian.
-    #[arg(long)]
+    #[arg(long, default_value = NODE_KEY)]
     key: String,
 }
 
@@ -49,7 +50,7 @@ pub(super) fn signal(session: &Session, args: &SignalArgs) -> Result<()> {
         Some(kind) => kind.clone(),
         None => only_kind(args.region, of_region()?)?,
     };
-    let until = (!args.lift).then(|| now.plus_ms(args.hours.saturating_mul(3_600_000)));
+    let until = (!args.lift).then(|| now.plus_ms(args.duration.ms));
     let op = SignalEmergency { region: args.region, kind: kind.clone(), until };
     let row = session.wallet(&args.key)?.execute(Operation::SignalEmergency(op), FINAL_TIMEOUT)?;
     if session.wants_json() {
@@ -94,7 +95,7 @@ pub(crate) struct ReportIntensityArgs {
     /// Carbon intensity in grams of CO2e per kWh, with at most three decimal places.
     g_per_kwh: String,
     /// Key of an oracle.
-    #[arg(long)]
+    #[arg(long, default_value = NODE_KEY)]
     key: String,
 }
 

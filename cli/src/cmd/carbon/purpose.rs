@@ -7,7 +7,7 @@ use mesh30k_ledger::operation::{DeclarePurpose, Operation, ReclassifyPurpose};
 use mesh30k_ledger::types::EscrowId;
 
 use crate::output::{json, line};
-use crate::session::Session;
+use crate::session::{NODE_KEY, Session};
 
 /// Declare, reclassify or show the purpose of a task.
 #[derive(Subcommand)]
@@ -23,7 +23,7 @@ pub(crate) enum PurposeCommand {
         /// climate-science, education, general-research, luxury or proof-of-work.
         purpose: Purpose,
         /// Key that opened the escrow.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Vote to reclassify a task (reviewers only); enough matching votes override the declared purpose.
@@ -35,7 +35,7 @@ pub(crate) enum PurposeCommand {
         /// The task's actual purpose.
         purpose: Purpose,
         /// Key of a reviewer.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Show a task's purpose and any votes to reclassify it.

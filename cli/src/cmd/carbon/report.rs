@@ -5,7 +5,7 @@ use std::str::FromStr;
 use mesh30k_client::carbon_totals::CarbonTotals;
 use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::query::{FundCheck, Use, UseKey};
-use mesh30k_ledger::types::TimeMs;
+use mesh30k_ledger::types::{Region, TimeMs};
 use mesh30k_terminal::{bar, columns, grouped, percent, table, wrap};
 
 use crate::units::{carbon, energy, ftns, hour, intensity, utc};
@@ -16,6 +16,16 @@ const BAR_COLUMNS: usize = 40;
 const HOURS: usize = 24;
 /// Number of accounts and agents listed without `--by`.
 const TOP: usize = 8;
+/// The tables of the report, each with its title and its maximum number of rows.
+const SECTIONS: [(&str, Grouping, usize); 7] = [
+    ("By requester's country (amounts in FTNS)", Grouping::Country, usize::MAX),
+    ("Accounts", Grouping::Account, TOP),
+    ("By purpose", Grouping::Purpose, usize::MAX),
+    ("By grid", Grouping::Grid, usize::MAX),
+    ("By agent class", Grouping::Class, usize::MAX),
+    ("Agents", Grouping::Agent, TOP),
+    ("By energy measurement method, as stated in receipts", Grouping::Method, usize::MAX),
+];
 
 /// The dimension by which report rows are grouped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,10 +68,13 @@ impl Grouping {
     fn label(self, accounting: &CarbonTotals, key: &UseKey) -> String {
         match self {
             Self::Account => accounting.name(&key.requester),
-            Self::Agent => format!("agent {} ({}, node {}, {})", key.agent, key.class, key.host, key.host_region),
+            Self::Agent => match accounting.members.get(&key.host) {
+                Some(member) => format!("agent {} on {member}", key.agent),
+                None => format!("agent {} ({}, node {}, {})", key.agent, key.class, key.host, region(key.host_region)),
+            },
             Self::Class => key.class.to_string(),
-            Self::Country => key.requester_region.map_or_else(|| "unknown".to_owned(), |region| region.to_string()),
-            Self::Grid => key.host_region.to_string(),
+            Self::Country => region(key.requester_region),
+            Self::Grid => region(key.host_region),
             Self::Purpose => key.purpose.to_string(),
             Self::Sector => format!("sector {}", key.sector),
             Self::Method => method(key.method).to_owned(),
@@ -78,6 +91,10 @@ impl FromStr for Grouping {
         let found = Self::ALL.iter().find(|(_, name)| *name == text).map(|(grouping, _)| *grouping);
         found.ok_or_else(|| format!("`{text}` is not one of {}", names()))
     }
+}
+
+fn region(region: Option<Region>) -> String {
+    region.map_or_else(|| "unknown".to_owned(), |region| region.to_string())
 }
 
 const fn method(method: EnergyMethod) -> &'static str {
@@ -97,10 +114,12 @@ pub(crate) fn table_by(accounting: &CarbonTotals, grouping: Grouping, limit: usi
         sums.sort_by(|(a, one), (b, two)| two.carbon_ug.cmp(&one.carbon_ug).then(a.cmp(b)));
     }
     let all = sums.len();
-    let rows = sums.into_iter().take(limit).map(|(label, sum)| row(label, &sum)).collect();
+    // The last five columns are amounts of money.
+    let width = if sums.iter().all(|(_, sum)| sum.base_uftns == 0 && sum.total_uftns == 0) { 5 } else { 10 };
+    let rows = sums.into_iter().take(limit).map(|(label, sum)| row(label, &sum)[..width].to_vec()).collect();
     let headings =
         [grouping.heading(), "parts", "energy", "CO2e", "SCI", "carbon", "premium", "discount", "green", "paid"];
-    let mut lines = table(&headings, &[1, 2, 3, 4, 5, 6, 7, 8, 9], rows);
+    let mut lines = table(&headings[..width], &[1, 2, 3, 4, 5, 6, 7, 8, 9][..width - 1], rows);
     if all > limit {
         lines.push(format!(" and {} more; see --by {}", all - limit, grouping.heading()));
     }
@@ -125,8 +144,12 @@ fn row(label: String, sum: &Use) -> Vec<String> {
 /// Renders the full report, including the balances of the carbon pool and the access fund.
 pub(crate) fn lines(accounting: &CarbonTotals) -> Vec<String> {
     let mut lines = part_lines(accounting);
-    section(&mut lines, "Fund balances (uFTNS)", funds(accounting));
     let failures = accounting.failures();
+    // A private mesh does not use the funds.
+    if failures.is_empty() && !accounting.members.is_empty() {
+        return lines;
+    }
+    section(&mut lines, "Fund balances (uFTNS)", funds(accounting));
     if failures.is_empty() {
         lines.push("Both funds, all prices and the total supply balance exactly.".to_owned());
     }
@@ -144,17 +167,19 @@ pub(crate) fn part_lines(accounting: &CarbonTotals) -> Vec<String> {
     let total = report.total();
     let mut lines = Vec::new();
     let (agents, requesters) = (report.by(|key| key.agent).len(), report.by(|key| key.requester).len());
+    let is_private = !accounting.members.is_empty();
+    let is_free = is_private && total.total_uftns == 0;
+    let paid = if is_free { String::new() } else { format!(", paid {} FTNS", ftns(total.total_uftns)) };
     lines.extend(wrap(
         &format!(
-            "Up to block {} ({}): {} of tasks by {} for {}. Energy {}, footprint {} CO2e, paid {} FTNS.",
+            "Up to block {} ({}): {} of tasks by {} for {}. Energy {}, footprint {} CO2e{paid}.",
             accounting.height,
             utc(accounting.time),
             counted(total.parts, "part"),
             counted(agents as u64, "agent"),
             counted(requesters as u64, "account"),
             energy(total.energy_mj),
-            carbon(total.carbon_ug),
-            ftns(total.total_uftns)
+            carbon(total.carbon_ug)
         ),
         "",
         columns(),
@@ -163,24 +188,14 @@ pub(crate) fn part_lines(accounting: &CarbonTotals) -> Vec<String> {
         lines.push(format!("On-site and contracted renewable energy avoided {} CO2e.", carbon(total.avoided_ug)));
     }
     if report.is_empty() {
-        lines.push("No paid tasks yet; run one with `mesh30k task run`.".to_owned());
+        lines.push(format!("No {}tasks yet; run one with `mesh30k task run`.", if is_private { "" } else { "paid " }));
     } else {
         section(&mut lines, "By hour: footprint, energy, mean grid intensity", hours(accounting));
-        section(
-            &mut lines,
-            "By requester's country (amounts in FTNS)",
-            table_by(accounting, Grouping::Country, usize::MAX),
-        );
-        section(&mut lines, "Accounts", table_by(accounting, Grouping::Account, TOP));
-        section(&mut lines, "By purpose", table_by(accounting, Grouping::Purpose, usize::MAX));
-        section(&mut lines, "By grid", table_by(accounting, Grouping::Grid, usize::MAX));
-        section(&mut lines, "By agent class", table_by(accounting, Grouping::Class, usize::MAX));
-        section(&mut lines, "Agents", table_by(accounting, Grouping::Agent, TOP));
-        section(
-            &mut lines,
-            "By energy measurement method, as stated in receipts",
-            table_by(accounting, Grouping::Method, usize::MAX),
-        );
+        for (title, grouping, limit) in SECTIONS {
+            if !is_private || matches!(grouping, Grouping::Account | Grouping::Grid | Grouping::Agent) {
+                section(&mut lines, title, table_by(accounting, grouping, limit));
+            }
+        }
         let sci = total.sci_ug_per_part().map_or_else(|| "-".to_owned(), carbon);
         let text = format!(
             "Software Carbon Intensity, SCI = (E x I + M) per R, where R is one task part: {sci} CO2e. E is \

@@ -5,7 +5,7 @@ use mesh30k_ledger::types::CarbonMass;
 
 use crate::exit::UsageError;
 use crate::output::{hash_of, json, line, table};
-use crate::session::Session;
+use crate::session::{NODE_KEY, Session};
 use crate::units;
 use anyhow::Result;
 use clap::Subcommand;
@@ -25,7 +25,7 @@ pub(crate) enum Saving {
         #[arg(long)]
         actual: CarbonMass,
         /// Key of the account that claims the saving.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// Attest a saving (reviewers only); the last required attestation issues the credits.
@@ -35,7 +35,7 @@ pub(crate) enum Saving {
         /// Evidence of the claim: its hash, or the file.
         evidence: String,
         /// Key of a reviewer.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// List claimed savings and their status.

@@ -6,8 +6,9 @@ use mesh30k_ledger::types::{CarbonMass, NodeId};
 
 use crate::exit::UsageError;
 use crate::output::{json, line, percent};
-use crate::session::Session;
+use crate::session::{NODE_KEY, Session};
 use crate::units;
+use crate::when::{HOUR_MS, Span};
 use anyhow::Result;
 use clap::Args;
 
@@ -17,21 +18,21 @@ pub(crate) struct HardwareArgs {
     /// CO2e emitted by manufacturing, shipping and disposing of the machine, such as 350kg.
     #[arg(long)]
     embodied: CarbonMass,
-    /// Expected lifetime in hours (four years is 35064).
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_LIFESPAN_H)))]
-    hours: u32,
+    /// Expected lifetime, such as 4y; it is recorded in whole hours.
+    #[arg(long, value_name = "DURATION", value_parser = Span::within(HOUR_MS, u64::from(MAX_LIFESPAN_H) * HOUR_MS))]
+    lifetime: Span,
     /// Number of tasks that the machine runs concurrently.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_SLOTS)))]
     slots: u32,
     /// Key of the node's account.
-    #[arg(long)]
+    #[arg(long, default_value = NODE_KEY)]
     key: String,
 }
 
 pub(super) fn declare(session: &Session, args: &HardwareArgs) -> Result<()> {
     let embodied_g =
         args.embodied.whole_g("--embodied", MAX_EMBODIED_G).map_err(|error| UsageError(error.to_string()))?;
-    let op = DeclareHardware { embodied_g, lifespan_h: args.hours, slots: args.slots };
+    let op = DeclareHardware { embodied_g, lifespan_h: u32::try_from(args.lifetime.ms / HOUR_MS)?, slots: args.slots };
     session.done(&args.key, Operation::DeclareHardware(op), "hardware declared")
 }
 

@@ -1,22 +1,23 @@
-//! HTTP routes of the dashboard. Any local user may read; commands require the bearer token.
+//! HTTP routes of the signing relay. Every route except the dashboard's files requires the relay's own token.
 
 use std::net::TcpListener;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow};
-use axum::body::{Body, to_bytes};
-use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::body::{Body, HttpBody as _, to_bytes};
+use axum::extract::{Request, State};
+use axum::http::{StatusCode, header};
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use mesh30k_api::signer::{CommandRequest, SignerAnswer, SignerKey};
 use mesh30k_client::ApiClient;
+use mesh30k_client::signer::{Signer, Step};
 use mesh30k_client::wallet::Wallet;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::order::CommandRequest;
 use super::relay;
-use super::signer::{Signer, Step};
 use crate::exit::UsageError;
 use crate::output::sentence;
 
@@ -33,81 +34,93 @@ pub(crate) struct Server {
 struct DashboardState {
     /// Host name and port of the node's API.
     node: String,
+    /// The token for the node's API. The browser never sees it.
+    node_token: String,
     /// Hash of the expected `Authorization` header. BLAKE3 hashes are compared in constant time.
     authorization: blake3::Hash,
     signers: Vec<Signer>,
+    keys: Vec<SignerKey>,
 }
+
+type Shared = State<Arc<DashboardState>>;
 
 impl Server {
     pub(crate) fn new(listener: TcpListener, client: &ApiClient, wallets: Vec<(String, Wallet)>) -> Result<Self> {
         let node = client.base().strip_prefix("http://").filter(|rest| rest.contains(':') && !rest.contains('/'));
         let node = node.ok_or_else(|| {
-            UsageError(format!("--api must have the form http://HOST:PORT, but is {}", client.base()))
+            UsageError(format!("with --key, --api must have the form http://HOST:PORT, but is {}", client.base()))
         })?;
-        let operators = client.genesis()?.operators;
-        let signers = wallets.into_iter().map(|(name, wallet)| {
-            let is_operator = operators.keys.contains(&wallet.key().public());
-            Signer { name, wallet, is_operator }
-        });
+        let signers: Vec<Signer> = wallets.into_iter().map(|(name, wallet)| Signer { name, wallet }).collect();
+        let describe =
+            |signer: &Signer| Ok(SignerKey { name: signer.name.clone(), is_operator: signer.is_operator()? });
+        let keys = signers.iter().map(describe).collect::<Result<_>>()?;
         let mut token = [0; TOKEN_BYTES];
         getrandom::fill(&mut token)
             .map_err(|error| anyhow!("cannot get random bytes from the operating system: {error}"))?;
         let token = hex::encode(token);
         let dashboard = DashboardState {
             node: node.to_owned(),
+            node_token: client.token()?,
             authorization: blake3::hash(format!("Bearer {token}").as_bytes()),
-            signers: signers.collect(),
+            signers,
+            keys,
         };
         Ok(Self { url: format!("http://{}/#token={token}", listener.local_addr()?), listener, dashboard })
     }
 
-    /// Returns the URL to open. It contains the token that authorises signing.
+    /// Returns the URL to open. It contains the relay's token.
     pub(crate) fn url(&self) -> &str {
         &self.url
     }
 
     /// Serves requests until the process exits.
     pub(crate) fn run(self) -> Result<()> {
-        let routes = Router::new()
-            .route("/signer", get(signer))
-            .route("/signer/preview", post(|dashboard, headers, body| order(dashboard, headers, body, Step::Preview)))
-            .route("/signer/execute", post(|dashboard, headers, body| order(dashboard, headers, body, Step::Execute)))
-            .route("/v1/{*path}", get(read));
-        let app = mesh30k_server::dashboard_with(routes.with_state(Arc::new(self.dashboard)));
-        self.listener.set_nonblocking(true)?;
+        let Self { listener, dashboard, .. } = self;
+        listener.set_nonblocking(true)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let serving = async { axum::serve(tokio::net::TcpListener::from_std(self.listener)?, app).await };
-        runtime.block_on(serving).context("serving the dashboard")
+        runtime.block_on(async {
+            let listener = tokio::net::TcpListener::from_std(listener).context("serving the dashboard")?;
+            mesh30k_server::serve_dashboard(listener, routes(Arc::new(dashboard))).await;
+            Ok(())
+        })
     }
 }
 
-impl DashboardState {
-    fn is_authorized(&self, headers: &HeaderMap) -> bool {
-        headers.get(header::AUTHORIZATION).is_some_and(|shown| blake3::hash(shown.as_bytes()) == self.authorization)
-    }
+fn routes(dashboard: Arc<DashboardState>) -> Router {
+    Router::new()
+        .route("/signer", get(keys))
+        .route("/signer/preview", post(|dashboard, body| order(dashboard, body, Step::Preview)))
+        .route("/signer/execute", post(|dashboard, body| order(dashboard, body, Step::Execute)))
+        .route("/v1/{*path}", get(forward).post(forward))
+        .route_layer(from_fn_with_state(Arc::clone(&dashboard), authorize))
+        .with_state(dashboard)
 }
 
-async fn signer(State(dashboard): State<Arc<DashboardState>>, headers: HeaderMap) -> Json<Value> {
-    let signers = dashboard.signers.iter().filter(|_| dashboard.is_authorized(&headers));
-    let keys: Vec<Value> = signers.map(|key| json!({"name": key.name, "is_operator": key.is_operator})).collect();
-    Json(json!({"node": format!("http://{}", dashboard.node), "keys": keys}))
+/// Checks the token before the body is read, so that unauthenticated clients cannot tie up time or memory.
+async fn authorize(State(dashboard): Shared, request: Request, next: Next) -> Response {
+    let shown = request.headers().get(header::AUTHORIZATION).map(|shown| blake3::hash(shown.as_bytes()));
+    if shown == Some(dashboard.authorization) {
+        return next.run(request).await;
+    }
+    problem(
+        StatusCode::UNAUTHORIZED,
+        "missing or invalid token; open the full URL that `mesh30k dashboard` last printed",
+    )
 }
 
-async fn order(State(dashboard): State<Arc<DashboardState>>, headers: HeaderMap, body: Body, step: Step) -> Response {
-    if !dashboard.is_authorized(&headers) {
-        return problem(
-            StatusCode::UNAUTHORIZED,
-            "missing or invalid token; open the full URL that `mesh30k dashboard` last printed",
-        );
-    }
-    // Read the body only after authentication, so that unauthenticated clients cannot tie up time or memory.
+async fn keys(State(dashboard): Shared) -> Json<SignerAnswer> {
+    Json(SignerAnswer { node: format!("http://{}", dashboard.node), keys: dashboard.keys.clone() })
+}
+
+async fn order(State(dashboard): Shared, body: Body, step: Step) -> Response {
     let Ok(body) = to_bytes(body, BODY_BYTES_MAX).await else {
         return problem(StatusCode::PAYLOAD_TOO_LARGE, &format!("the request body exceeds {BODY_BYTES_MAX} bytes"));
     };
     let handled = tokio::task::spawn_blocking(move || {
         let CommandRequest { key, order } = serde_json::from_slice(&body).context("invalid command")?;
         let signer = dashboard.signers.iter().find(|signer| signer.name == key);
-        signer.with_context(|| format!("key {key} is not unlocked in this dashboard"))?.handle(order, step)
+        let signer = signer.with_context(|| format!("key {key} is not unlocked in this dashboard"))?;
+        anyhow::Ok(signer.handle(order, step)?)
     });
     match handled.await.unwrap_or_else(|error| Err(error.into())) {
         Ok(outcome) => Json(outcome).into_response(),
@@ -115,20 +128,16 @@ async fn order(State(dashboard): State<Arc<DashboardState>>, headers: HeaderMap,
     }
 }
 
-async fn read(State(dashboard): State<Arc<DashboardState>>, uri: Uri) -> Response {
-    let Ok((status, body)) = relay::get(&dashboard.node, uri.path_and_query().map_or("/", |path| path.as_str())).await
-    else {
-        return problem(StatusCode::BAD_GATEWAY, "the node is not responding; the dashboard reconnects automatically");
-    };
-    // Never forward the node's headers. A malicious node could set a content type that makes the browser run the
-    // response as a script. That script could steal the signing token (cross-site scripting).
-    let kind = if uri.path() == "/v1/live" { "text/event-stream" } else { "application/json" };
-    let headers = [
-        (header::CONTENT_TYPE, kind),
-        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        (header::CACHE_CONTROL, "no-store"),
-    ];
-    (status, headers, body).into_response()
+async fn forward(State(dashboard): Shared, request: Request) -> Response {
+    if !mesh30k_server::is_open_to_dashboard(request.method(), request.uri().path()) {
+        return problem(StatusCode::FORBIDDEN, "the dashboard may not use this route; use the CLI");
+    }
+    if request.body().size_hint().exact().is_none() {
+        return problem(StatusCode::LENGTH_REQUIRED, "send the request with a Content-Length header");
+    }
+    relay::forward(&dashboard.node, &dashboard.node_token, request).await.unwrap_or_else(|_| {
+        problem(StatusCode::BAD_GATEWAY, "the node is not responding; the dashboard reconnects automatically")
+    })
 }
 
 fn problem(status: StatusCode, detail: &str) -> Response {
@@ -139,20 +148,43 @@ fn problem(status: StatusCode, detail: &str) -> Response {
 
 #[cfg(test)]
 mod tests {
-    use futures::{FutureExt as _, stream};
+    use axum::http::HeaderMap;
+    use mesh30k_client::ClientError;
+    use serde_json::Value;
 
     use super::*;
 
+    /// Serves `routes` on `runtime` and returns the address.
+    fn serve(runtime: &tokio::runtime::Runtime, routes: Router) -> String {
+        let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        runtime.spawn(mesh30k_server::serve_dashboard(listener, routes));
+        address
+    }
+
     #[test]
-    fn checks_token_before_reading_bounded_body() {
-        let status = |token: &str, body| {
-            let dashboard =
-                DashboardState { node: String::new(), authorization: blake3::hash(b"Bearer 1"), signers: Vec::new() };
-            let headers = HeaderMap::from_iter([(header::AUTHORIZATION, token.parse().unwrap())]);
-            order(State(Arc::new(dashboard)), headers, body, Step::Execute).now_or_never().map(|answer| answer.status())
+    fn relay_checks_its_own_token_and_sends_the_nodes() {
+        async fn echo(headers: HeaderMap, body: String) -> Json<Value> {
+            Json(json!([headers[header::AUTHORIZATION].to_str().unwrap(), body]))
+        }
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let dashboard = DashboardState {
+            node: serve(&runtime, Router::new().route("/v1/{*path}", get(echo).post(echo))),
+            node_token: "owner".to_owned(),
+            authorization: blake3::hash(b"Bearer page"),
+            signers: Vec::new(),
+            keys: Vec::new(),
         };
-        let endless = Body::from_stream(stream::pending::<std::io::Result<Vec<u8>>>());
-        assert_eq!(status("Bearer 2", endless), Some(StatusCode::UNAUTHORIZED));
-        assert_eq!(status("Bearer 1", vec![0_u8; BODY_BYTES_MAX + 1].into()), Some(StatusCode::PAYLOAD_TOO_LARGE));
+        let page = ApiClient::new(&serve(&runtime, routes(Arc::new(dashboard)))).with_token("page");
+        assert_eq!(page.get::<Value>("/v1/tasks").unwrap(), json!(["Bearer owner", ""]));
+        assert_eq!(page.post::<_, Value>("/v1/tasks", &7).unwrap(), json!(["Bearer owner", "7"]));
+        let status = |answer: Result<Value, ClientError>| match answer {
+            Err(ClientError::Refused(problem)) => problem.status,
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(status(page.get("/v1/tokens")), 403);
+        let stranger = page.with_token("guessed");
+        assert_eq!(["/v1/status", "/signer"].map(|path| status(stranger.get(path))), [401; 2]);
+        assert_eq!(status(stranger.post("/signer/execute", &())), 401);
     }
 }

@@ -13,9 +13,11 @@ use mesh30k_ledger::types::AgentId;
 use mesh30k_terminal::{millis, wrap};
 use mesh30k_types::time::MeshTimeUs;
 
-use crate::files::{create, read_json};
+use crate::files::{check_new, create, read_json};
+use crate::member_names::{node_name, with_names};
 use crate::output::{json, line, or_dash, table};
-use crate::session::Session;
+use crate::session::{OPERATOR_KEY, Session};
+use crate::when::{HOUR_MS, SECOND_MS, Span};
 
 const COLUMNS: usize = 80;
 /// Maximum transcript size, equal to the node's request size limit.
@@ -35,17 +37,17 @@ pub(crate) struct Council {
     /// Include human agents.
     #[arg(long)]
     people: bool,
-    /// Reveal the answers this many milliseconds from now [default: predicted from the members' past response times]
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(i64).range(1_000..=3_600_000))]
-    in_ms: Option<i64>,
+    /// Reveal the answers this long from now [default: predicted from the members' past response times]
+    #[arg(long = "in", value_name = "DURATION", value_parser = Span::within(SECOND_MS, HOUR_MS))]
+    lead: Option<Span>,
     /// Save the transcript, which `mesh30k event verify` can check on any node.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     /// Ask only agents attached to your own node; no key is needed.
     #[arg(long, conflicts_with_all = ["key", "session"])]
     own: bool,
-    /// Key to sign with: an operator key or a session key.
-    #[arg(long, default_value = "operator")]
+    /// Key to sign with: an operator key or a session key; in a private mesh, the default is the key `node`.
+    #[arg(long, default_value = OPERATOR_KEY)]
     key: String,
     /// Session file that authorises the key, from `mesh30k event session`.
     #[arg(long, value_name = "FILE", value_parser = super::read_session)]
@@ -55,23 +57,23 @@ pub(crate) struct Council {
 impl Council {
     pub(super) fn run(self, session: &Session) -> Result<()> {
         if let Some(out) = &self.out {
-            ensure!(!out.exists(), "{} already exists; choose another file with --out", out.display());
+            check_new(out)?;
         }
         let Self { question, sample, agents, people, .. } = self;
         let request =
-            CouncilRequest { question, sample, agents, include_humans: people, in_us: self.in_ms.map(|ms| ms * 1_000) };
+            CouncilRequest { question, sample, agents, include_humans: people, in_us: self.lead.map(Span::us) };
         let client = session.client()?;
         let begun = if self.own {
             councils::convene_own(&client.as_owner()?, &request)?
         } else {
-            councils::convene(&session.wallet(&self.key)?, self.session, &request)?
+            councils::convene(&session.event_wallet(&self.key, self.session.is_some())?, self.session, &request)?
         };
         print_question(session, &begun);
         let report = councils::wait(&client, begun.council)?;
         print_answers(session, &report)?;
         ensure!(
             !report.groups.is_empty(),
-            "no agent answered; allow more time with --in-ms, or check `mesh30k agent logs`"
+            "no agent answered; allow more time with --in, or check `mesh30k agent logs`"
         );
         self.out.map_or(Ok(()), |out| create(&out, &serde_json::to_string_pretty(&report.transcript)?))
     }
@@ -119,7 +121,7 @@ fn print_answers(session: &Session, report: &CouncilReport) -> Result<()> {
         group.answer.lines().flat_map(|text| wrap(text, "  │ ", COLUMNS)).for_each(line);
     }
     line("");
-    let rows = report.members.iter().map(|member| row(report, member)).collect();
+    let rows = report.members.iter().map(|member| row(session, report, member)).collect();
     table(&["agent", "name", "node", "answer", "ready", "revealed"], &[0, 2, 4, 5], rows);
     if !report.groups.is_empty() {
         line("");
@@ -129,13 +131,13 @@ fn print_answers(session: &Session, report: &CouncilReport) -> Result<()> {
     Ok(())
 }
 
-fn row(report: &CouncilReport, member: &MemberRow) -> Vec<String> {
+fn row(session: &Session, report: &CouncilReport, member: &MemberRow) -> Vec<String> {
     let group = report.groups.iter().position(|group| group.agents.contains(&member.agent));
     let from_target = |us: i64| format!("T{}{}", if us < 0 { '-' } else { '+' }, millis(us.unsigned_abs()));
     vec![
         member.agent.to_string(),
-        member.name.clone(),
-        member.host.to_string(),
+        with_names(session, &member.name),
+        node_name(session, member.host),
         group.map_or_else(|| member.state.to_string(), |index| (index + 1).to_string()),
         or_dash(member.ready_us.map(from_target)),
         or_dash(member.revealed_us.map(from_target)),

@@ -13,6 +13,7 @@ use serde::Serialize;
 use super::{EventOptions, parse_question, print_answers, print_report};
 use crate::output::{json, line, percent};
 use crate::session::Session;
+use crate::when::{MINUTE_MS, Span, duration_us};
 
 /// Arguments of `mesh30k event gather`.
 #[derive(Args)]
@@ -32,21 +33,21 @@ pub(crate) struct Gather {
 /// Success criteria of a gather.
 #[derive(Args, Clone, Copy)]
 pub(crate) struct GatherCriteria {
-    /// Count an agent as on time if it answers within this many milliseconds of T.
-    #[arg(long = "window-ms", default_value = "10", value_name = "MS", value_parser = microseconds)]
+    /// Count an agent as on time if it answers within this time of T.
+    #[arg(long = "window", default_value = "10ms", value_name = "DURATION", value_parser = microseconds)]
     window_us: i64,
     /// Minimum share of enrolled agents that must be within the window, up to 1.
     #[arg(long = "min-ready", default_value = "0.95", value_name = "SHARE", value_parser = share)]
     ready_ppm: u32,
     /// Time to wait for answers after T.
-    #[arg(long, default_value_t = 2_000, value_name = "MS", value_parser = clap::value_parser!(u64).range(50..=600_000))]
-    timeout_ms: u64,
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = Span::within(50, 10 * MINUTE_MS))]
+    timeout: Span,
 }
 
 impl GatherCriteria {
     /// Builds a gather request for `event` with these criteria.
     pub(super) fn order(self, event: EventRequest) -> GatherSpec {
-        let event = EventRequest { summary_after: Duration::from_millis(self.timeout_ms), ..event };
+        let event = EventRequest { summary_after: Duration::from_millis(self.timeout.ms), ..event };
         GatherSpec { event, window_us: self.window_us, ready_ppm: self.ready_ppm }
     }
 }
@@ -64,7 +65,7 @@ impl Gather {
             Some(question) => format!("{question}\n{}", self.input),
             None => String::new(),
         };
-        let wallet = session.wallet(&self.options.key)?;
+        let wallet = self.options.wallet(session)?;
         let order = self.criteria.order(self.options.order(EventKind::Gather, payload.into_bytes()));
         let (started, judged) = operations::gather(&wallet, &order)?;
         if session.wants_json() {
@@ -103,7 +104,7 @@ pub(super) fn sentence(advice: &Advice) -> String {
     match advice {
         Advice::Wait { ms, agents } => format!("wait {ms} ms and check again: {agents} agents are still in transit"),
         Advice::LargerWindow { window_us } => {
-            format!("a window of ±{} ms would be enough: --window-ms {0}", decimal(*window_us))
+            format!("a window of ±{} ms would be enough: --window {0}ms", decimal(*window_us))
         }
         Advice::ResolveConflicts { agents } => format!("resolve the conflicts of {agents} agents first"),
         Advice::OtherAgents { agents } => format!("ask {agents} other agents to replace those that will not arrive"),
@@ -122,8 +123,8 @@ pub(super) fn fixed(text: &str, digits: u32) -> Option<u64> {
 }
 
 fn microseconds(text: &str) -> Result<i64, String> {
-    let us = fixed(text, 3).and_then(|us| i64::try_from(us).ok()).filter(|us| (50..=60_000_000).contains(us));
-    us.ok_or_else(|| "the window must be 0.05 to 60000 ms, with at most three decimal places".to_owned())
+    let us = duration_us(text).and_then(|us| i64::try_from(us).ok()).filter(|us| (50..=60_000_000).contains(us));
+    us.ok_or_else(|| "the window must be a duration from 0.05ms to 60s".to_owned())
 }
 
 fn share(text: &str) -> Result<u32, String> {
@@ -141,8 +142,8 @@ mod tests {
         for wrong in ["0", "1.000001", "-0.5", "95%", ".5", "0.1234567", ""] {
             assert!(share(wrong).is_err(), "{wrong}");
         }
-        assert_eq!((microseconds("10"), microseconds("0.05")), (Ok(10_000), Ok(50)));
-        for wrong in ["0", "0.049", "60000.001", "1e3"] {
+        assert_eq!((microseconds("10ms"), microseconds("0.05ms")), (Ok(10_000), Ok(50)));
+        for wrong in ["10", "0ms", "0.049ms", "60000.001ms", "1e3ms"] {
             assert!(microseconds(wrong).is_err(), "{wrong}");
         }
         assert_eq!((decimal(10_000), decimal(1_500), decimal(50)), ("10".into(), "1.5".into(), "0.05".into()));
@@ -151,6 +152,6 @@ mod tests {
     #[test]
     fn advice_includes_suggested_flag() {
         let said = sentence(&Advice::LargerWindow { window_us: 40_000 });
-        assert!(said.contains("--window-ms 40"), "{said}");
+        assert!(said.contains("--window 40ms"), "{said}");
     }
 }

@@ -11,7 +11,7 @@ use mesh30k_ledger::types::{AgentClass, SectorId};
 use super::gather::{GatherCriteria, sentence, verdict};
 use super::parse_question;
 use crate::output::{json, line};
-use crate::session::Session;
+use crate::session::{OPERATOR_KEY, Session};
 
 /// Arguments of `mesh30k event pipeline`.
 #[derive(Args)]
@@ -31,8 +31,8 @@ pub(crate) struct PipelineArgs {
     /// Priority from 0 (background) to 3 (urgent); a degraded mesh refuses low priorities.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=3))]
     priority: u8,
-    /// Operator key to sign with.
-    #[arg(long, default_value = "operator")]
+    /// Operator key to sign with; in a private mesh, the default is the key `node`.
+    #[arg(long, default_value = OPERATOR_KEY)]
     key: String,
 }
 
@@ -74,7 +74,8 @@ impl PipelineArgs {
                 show(row);
             }
         };
-        let result = operations::pipeline(&session.wallet(&self.key)?, &orders, self.continue_on_partial, &on_stage)?;
+        let result =
+            operations::pipeline(&session.operator_wallet(&self.key)?, &orders, self.continue_on_partial, &on_stage)?;
         if quiet {
             return json(&result);
         }

@@ -38,7 +38,8 @@ pub(super) fn run(session: &Session, key: &str, mode: Mode, order: &EventRequest
             line(sentence(step));
         }
     };
-    let result = operations::cascade(&session.wallet(key)?, mode.into(), order, &on_step)?;
+    let result =
+        operations::cascade(&session.event_wallet(key, order.session.is_some())?, mode.into(), order, &on_step)?;
     if quiet {
         return json(&result);
     }

@@ -4,7 +4,7 @@ use mesh30k_ledger::features::governance::{CreditImport, ElectedRole, ProposalKi
 use mesh30k_ledger::types::CarbonMass;
 
 use crate::output::{json, line, or_dash, table};
-use crate::session::Session;
+use crate::session::{NODE_KEY, Session};
 use crate::units::utc;
 use anyhow::Result;
 use clap::Args;
@@ -14,13 +14,13 @@ use clap::Args;
 pub(crate) struct RoleArgs {
     /// Role: oracle, reviewer or guardian.
     role: ElectedRole,
-    /// An account (ftns1...) or a key name.
+    /// An address (ftns1...), node:N, a key name or a member name.
     account: String,
     /// One-line title of the proposal [default: a description of the change]
     #[arg(long)]
     title: Option<String>,
     /// Key that submits the proposal and pays the deposit.
-    #[arg(long)]
+    #[arg(long, default_value = NODE_KEY)]
     key: String,
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct RoleArgs {
 pub(crate) struct ImportArgs {
     /// Amount of CO2e, with a unit: t, kg, g, mg or ug.
     amount: CarbonMass,
-    /// Recipient: an account (ftns1...) or a key name.
+    /// Recipient: an address (ftns1...), node:N, a key name or a member name.
     to: String,
     /// Name of the external carbon registry and the credits' serial numbers, at most 200 bytes.
     #[arg(long)]
@@ -38,7 +38,7 @@ pub(crate) struct ImportArgs {
     #[arg(long)]
     title: Option<String>,
     /// Key that submits the proposal and pays the deposit.
-    #[arg(long)]
+    #[arg(long, default_value = NODE_KEY)]
     key: String,
 }
 

@@ -4,16 +4,15 @@ use anyhow::Result;
 use clap::Args;
 use mesh30k_ledger::features::governance::{ProposalKind, SeatChange};
 use mesh30k_ledger::keys::PublicKey;
-use mesh30k_ledger::types::NodeId;
 
 use crate::output::{json, line, table};
-use crate::session::Session;
+use crate::session::{NODE_KEY, Session};
 
 /// Arguments of `mesh30k gov seat`.
 #[derive(Args)]
 pub(crate) struct SeatArgs {
-    /// Node ID; the node must have bonded stake as a validator.
-    node: NodeId,
+    /// A node ID; the node must have bonded stake as a validator.
+    node: String,
     /// The node's validator key, as shown by `mesh30k node identity` on its machine.
     validator_key: PublicKey,
     #[command(flatten)]
@@ -24,7 +23,7 @@ pub(crate) struct SeatArgs {
 #[derive(Args)]
 pub(crate) struct UnseatArgs {
     /// Node ID.
-    node: NodeId,
+    node: String,
     #[command(flatten)]
     by: Proposer,
 }
@@ -35,18 +34,20 @@ struct Proposer {
     #[arg(long)]
     title: Option<String>,
     /// Key that submits the proposal and pays the deposit.
-    #[arg(long)]
+    #[arg(long, default_value = NODE_KEY)]
     key: String,
 }
 
 pub(super) fn seat(session: &Session, args: SeatArgs) -> Result<()> {
     let SeatArgs { node, validator_key, by } = args;
+    let node = session.node(&node)?;
     let title = by.title.unwrap_or_else(|| format!("add node {node} as a validator"));
     super::open(session, title, ProposalKind::Seat(SeatChange { node, key: Some(validator_key) }), &by.key)
 }
 
 pub(super) fn unseat(session: &Session, args: UnseatArgs) -> Result<()> {
     let UnseatArgs { node, by } = args;
+    let node = session.node(&node)?;
     let title = by.title.unwrap_or_else(|| format!("remove node {node} as a validator"));
     super::open(session, title, ProposalKind::Seat(SeatChange { node, key: None }), &by.key)
 }
@@ -57,12 +58,19 @@ pub(super) fn validators(session: &Session) -> Result<()> {
         return json(&answer);
     }
     line(format!("epoch {}  {} validators, quorum {}", answer.epoch, answer.validators.len(), answer.quorum));
-    let cells = answer.validators.iter().map(|row| {
-        vec![row.node.to_string(), row.account.to_string(), row.bonded_uftns.to_string(), row.validator_key.to_string()]
-    });
-    table(&["node", "account", "bonded", "validator key"], &[0, 2], cells.collect());
+    if session.members().is_empty() {
+        let cells = answer.validators.iter().map(|row| {
+            let (bonded, key) = (row.bonded_uftns.to_string(), row.validator_key.to_string());
+            vec![row.node.to_string(), row.account.to_string(), bonded, key]
+        });
+        table(&["node", "account", "bonded", "validator key"], &[0, 2], cells.collect());
+    } else {
+        let cells =
+            answer.validators.iter().map(|row| vec![session.node_label(row.node), row.validator_key.to_string()]);
+        table(&["member", "validator key"], &[], cells.collect());
+    }
     if let Some(next) = answer.next {
-        let nodes: Vec<String> = next.iter().map(ToString::to_string).collect();
+        let nodes: Vec<String> = next.iter().map(|node| session.node_label(*node)).collect();
         line(format!("validators from the block after next: nodes {}", nodes.join(", ")));
     }
     Ok(())

@@ -1,13 +1,14 @@
-//! Progress reporter for `join`. It polls the node's API and runs the same checks as `doctor`.
+//! Progress reporter for `init` and `join`. It polls the node's API and runs the same checks as `doctor`.
 
 use std::thread;
 use std::time::Duration;
 
-use mesh30k_api::status::Status;
+use mesh30k_api::status::{AddressRow, AddressScope, Reachability, Status};
 use mesh30k_client::ApiClient;
-use mesh30k_config::{Config, NetworkFile};
+use mesh30k_config::Config;
 use mesh30k_ledger::features::topology::PROVEN_DAYS;
 use mesh30k_ledger::types::AccountId;
+use mesh30k_membership::probe::place_of;
 use mesh30k_runtime::clock::monotonic;
 
 use super::progress::{Progress, ProgressAction};
@@ -26,7 +27,6 @@ const JOINED_POLL_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) struct ProgressReporter {
     pub(super) screen: Screen,
     pub(super) config: Config,
-    pub(super) network: NetworkFile,
     pub(super) folder: NodeDir,
     pub(super) account: AccountId,
     /// Whether other commands use this node by default, without `--api`.
@@ -37,6 +37,7 @@ impl ProgressReporter {
     pub(super) fn run(&self) {
         let (client, began) = (facts::client(&self.config), monotonic());
         let (mut progress, mut has_joined) = (Progress::begin(began), false);
+        let mut awaits_reachability = false;
         loop {
             thread::sleep(if has_joined { JOINED_POLL_INTERVAL } else { JOINING_POLL_INTERVAL });
             let status = client.status().ok();
@@ -46,16 +47,23 @@ impl ProgressReporter {
                 ProgressAction::Diagnose => progress.obstacles(self.diagnose()),
             };
             news.iter().for_each(|finding| self.screen.finding(finding));
-            if let Some(status) = status.filter(|_| !has_joined && steps.iter().all(|step| step.state == State::Ok)) {
+            let Some(status) = status else { continue };
+            let is_measured = status.reachability != Reachability::Unknown;
+            if awaits_reachability && is_measured {
+                awaits_reachability = false;
+                self.screen.finding(&checks::reachability(status.reachability));
+            }
+            if !has_joined && steps.iter().all(|step| step.state == State::Ok) {
                 has_joined = true;
+                awaits_reachability = status.kind.is_private() && status.peers > 0 && !is_measured;
                 self.conclude(&client, &status);
-                self.invite(&client, monotonic().since_ms(began));
+                self.suggest(&client, &status, monotonic().since_ms(began));
             }
         }
     }
 
     fn diagnose(&self) -> Vec<Finding> {
-        match Facts::gather(&self.config, &self.network) {
+        match Facts::gather(&self.config) {
             Ok(facts) => checks::diagnose(&facts),
             Err(error) => vec![State::Fail.of("doctor", sentence(&error))],
         }
@@ -69,6 +77,15 @@ impl ProgressReporter {
                 format!("{later} more will start automatically once this node has been active for {PROVEN_DAYS} days");
             self.screen.finding(&State::Warn.of("agents", reason));
         }
+        if status.kind.is_private() {
+            // Only peers can measure reachability. If they have not done so yet, `run` prints it later.
+            if status.peers == 0 {
+                self.screen.finding(&reach(&status.addresses));
+            } else if status.reachability != Reachability::Unknown {
+                self.screen.finding(&checks::reachability(status.reachability));
+            }
+            return;
+        }
         self.screen.finding(&checks::reachability(status.reachability));
         self.screen.finding(&match client.account(&self.account) {
             Ok(row) if row.grant_uftns.is_zero() => State::Ok.of("balance", row.balance_uftns.to_string()),
@@ -78,7 +95,7 @@ impl ProgressReporter {
         self.screen.finding(&State::Ok.of("dashboard", format!("{}/", client.base())));
     }
 
-    fn invite(&self, client: &ApiClient, took_ms: u64) {
+    fn suggest(&self, client: &ApiClient, status: &Status, took_ms: u64) {
         let (api, key, dir) = if self.is_default_node {
             (String::new(), NODE_KEY.to_owned(), String::new())
         } else {
@@ -86,12 +103,40 @@ impl ProgressReporter {
             (format!(" --api {}", client.base()), key.display().to_string(), format!(" --dir {dir}"))
         };
         let (seconds, tenths) = (took_ms / 1_000, took_ms % 1_000 / 100);
-        self.screen.text(&format!("\nJoined in {seconds}.{tenths} s. In another terminal, try:"));
-        for command in
-            [format!("status{api}"), format!("top{api}"), format!("ledger balance {key}{api}"), format!("doctor{dir}")]
-        {
-            self.screen.text(&format!("  mesh30k {command}"));
-        }
+        let (outcome, commands) = match &status.name {
+            Some(name) => {
+                let first = if status.peers == 0 { "invite" } else { "member list" };
+                let commands = [format!("{first}{api}"), format!("dashboard{api}"), format!("service install{dir}")];
+                (format!("{name} is ready after"), commands)
+            }
+            None => (
+                "Joined in".to_owned(),
+                [format!("faucet{api}"), format!("ledger balance {key}{api}"), format!("doctor{dir}")],
+            ),
+        };
+        self.screen
+            .text(&format!("\n{outcome} {seconds}.{tenths} s. In another terminal, try:\n  mesh30k status{api}"));
+        commands.iter().for_each(|command| self.screen.text(&format!("  mesh30k {command}")));
         self.screen.text("Ctrl-C stops the node.");
+    }
+}
+
+/// Says from where new members can reach this node, given its addresses with the widest scope first.
+fn reach(addresses: &[AddressRow]) -> Finding {
+    let scopes =
+        [(AddressScope::Internet, "the internet"), (AddressScope::Vpn, "the VPN"), (AddressScope::Lan, "the LAN")];
+    let found = scopes.iter().filter_map(|(scope, name)| {
+        let place = place_of(&addresses.iter().find(|row| row.scope == *scope)?.address)?;
+        Some(format!("{name} ({place})"))
+    });
+    let (places, is_public) =
+        (found.collect::<Vec<_>>().join(" and "), addresses.iter().any(|row| row.scope == AddressScope::Internet));
+    match (places.is_empty(), is_public) {
+        (true, _) => State::Warn.of("reachable", "only from this machine; connect it to a network, or change --listen"),
+        (_, true) => State::Ok.of("reachable", format!("from {places}, unless a firewall blocks the port")),
+        (_, false) => State::Ok.of(
+            "reachable",
+            format!("from {places}; for the internet, use a VPN, or forward the port and set p2p.announce"),
+        ),
     }
 }

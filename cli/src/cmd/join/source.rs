@@ -36,10 +36,12 @@ impl Source {
             }
             Some(path) if Path::new(path).exists() => return Ok(Self::File(path.into())),
             Some(word) => format!("`{word}` is not a file, a URL or a built-in network"),
-            None => "this build has no built-in network".to_owned(),
+            None => "this machine has joined no network yet, and this build has no built-in network".to_owned(),
         };
         let names: String = known().map(|(name, _)| format!("{name}, ")).collect();
-        Err(UsageError(format!("{wrong}; specify {names}the file or URL that the network's operators publish")))
+        Err(UsageError(format!(
+            "{wrong}; specify {names}the file or URL that the network's operators publish, or a whole invitation token (mesh30k_...)"
+        )))
     }
 
     /// Returns whether the file is fetched without TLS. An on-path attacker could replace such a file.

@@ -1,8 +1,6 @@
 //! `mesh30k ledger timestamp`: timestamps a file by recording its hash on the ledger, and stores the proof next to the
 //! file.
 
-use std::fs::File;
-use std::io::{BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 
 use crate::content::hash_file;
@@ -17,8 +15,9 @@ use serde::Serialize;
 
 use crate::cmd::prove;
 use crate::exit::{RefusedError, UsageError};
+use crate::files::create;
 use crate::output::{json, line};
-use crate::session::{FINAL_TIMEOUT, Session};
+use crate::session::{FINAL_TIMEOUT, NODE_KEY, Session};
 
 /// Prefix of the hash in the transaction's memo.
 const MEMO_PREFIX: &str = "file blake3:";
@@ -34,8 +33,8 @@ pub(crate) struct TimestampArgs {
     #[arg(long)]
     check: bool,
     /// Key that signs and pays the fee.
-    #[arg(long, required_unless_present = "check", conflicts_with = "check")]
-    key: Option<String>,
+    #[arg(long, default_value = NODE_KEY, conflicts_with = "check")]
+    key: String,
     /// Path of the proof [default: the file's path followed by .anchor.json]
     #[arg(long, value_name = "FILE")]
     proof: Option<PathBuf>,
@@ -64,10 +63,10 @@ pub(super) fn anchor(session: &Session, args: &TimestampArgs) -> Result<()> {
         name.into()
     });
     let hash = hash_file(file).with_context(|| format!("cannot read {}", file.display()))?;
-    match &args.key {
-        Some(key) => write(session, file, hash, key, proof),
-        None => check(session, file, hash, args.genesis.as_deref(), proof),
+    if args.check {
+        return check(session, file, hash, args.genesis.as_deref(), proof);
     }
+    write(session, file, hash, &args.key, proof)
 }
 
 fn memo(hash: &Hash) -> String {
@@ -88,14 +87,7 @@ fn write(session: &Session, file: &Path, hash: Hash, key: &str, proof: PathBuf) 
     let row = wallet.execute(Operation::Transfer(transfer), FINAL_TIMEOUT)?;
     let again = || format!("the hash is on the ledger; fetch the proof with `mesh30k ledger receipt {}`", row.id);
     let receipt: Receipt = wallet.client().receipt(&row.id).with_context(again)?;
-    let file_of_proof = File::create_new(&proof).with_context(|| format!("cannot create {}", proof.display()));
-    let written = file_of_proof.and_then(|out| {
-        let mut out = BufWriter::new(out);
-        serde_json::to_writer(&mut out, &receipt)?;
-        out.write_all(b"\n")?;
-        Ok(out.into_inner()?.sync_all()?)
-    });
-    written.with_context(again)?;
+    create(&proof, &(serde_json::to_string(&receipt)? + "\n")).with_context(again)?;
     let done = anchored(file, hash, &receipt, proof);
     if session.wants_json() {
         return json(&done);

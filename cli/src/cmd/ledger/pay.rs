@@ -13,7 +13,7 @@ use crate::exit::UsageError;
 use crate::files::read_text;
 use crate::output::{json, line, or_dash, table};
 use crate::payments::{self, BadLines, Payment};
-use crate::session::{FINAL_TIMEOUT, Session};
+use crate::session::{FINAL_TIMEOUT, NODE_KEY, Session};
 
 /// Maximum file size: at least four times the size of a file with 1,000 payments.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -25,8 +25,8 @@ pub(crate) struct PayArgs {
     /// {"to":"ACCOUNT","amount":"12.5"}.
     file: PathBuf,
     /// Key that signs and pays.
-    #[arg(long)]
-    from: String,
+    #[arg(long, default_value = NODE_KEY)]
+    key: String,
     /// Show the payments without sending them.
     #[arg(long)]
     dry_run: bool,
@@ -50,7 +50,7 @@ pub(super) fn pay(session: &Session, args: &PayArgs) -> Result<()> {
         return plan(session, &payments, &transfers, total);
     }
     let count = transfers.len();
-    let wallet = session.wallet(&args.from)?;
+    let wallet = session.wallet(&args.key)?;
     let row = match wallet.execute(Operation::BatchTransfer(BatchTransfer { transfers }), FINAL_TIMEOUT) {
         Err(error @ WalletError::Rejected { .. }) => return Err(error).context("no payment was made"),
         other => other?,

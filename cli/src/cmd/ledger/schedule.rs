@@ -6,7 +6,7 @@ use mesh30k_ledger::types::{AccountId, Hash, Uftns};
 
 use crate::exit::UsageError;
 use crate::output::{json, line, or_dash, table};
-use crate::session::{FINAL_TIMEOUT, Session};
+use crate::session::{FINAL_TIMEOUT, NODE_KEY, Session};
 use crate::units::utc;
 use crate::when::{Span, When};
 use anyhow::Result;
@@ -21,7 +21,7 @@ pub(crate) enum Schedule {
     /// List all scheduled payments, or those to and from one account.
     #[command(after_help = "Examples:\n  mesh30k ledger schedule list\n  mesh30k ledger schedule list alice")]
     List {
-        /// An account (ftns1...) or a key name.
+        /// An address (ftns1...), node:N, a key name or a member name.
         account: Option<String>,
     },
     /// Cancel your remaining scheduled payments and release the reserved funds.
@@ -31,7 +31,7 @@ pub(crate) enum Schedule {
         /// Schedule ID.
         schedule: Hash,
         /// Key of the paying account.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
 }
@@ -39,11 +39,11 @@ pub(crate) enum Schedule {
 /// Options for scheduling a payment.
 #[derive(Args)]
 pub(crate) struct Timing {
-    /// Pay at this time, such as 2026-12-01T08:00Z (UTC) or +36h. The funds are reserved immediately.
+    /// Pay at this time, such as 2026-12-01T08:00Z, 2026-12-01T10:00+02:00 or +36h. The funds are reserved immediately.
     #[arg(long, value_name = "TIME")]
     at: Option<When>,
     /// Repeat the payment at this interval, such as 90s, 10m, 36h, 7d or 4w.
-    #[arg(long, value_name = "SPAN", requires = "at", requires = "times")]
+    #[arg(long, value_name = "DURATION", requires = "at", requires = "times")]
     every: Option<Span>,
     /// Total number of payments.
     #[arg(long, requires = "every", value_parser = clap::value_parser!(u32).range(2..=i64::from(MAX_SCHEDULED)))]

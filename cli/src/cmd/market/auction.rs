@@ -14,16 +14,17 @@ use mesh30k_ledger::features::escrow::EscrowStatus;
 use mesh30k_ledger::operation::{OpenAuction, Operation};
 use mesh30k_ledger::types::{AccountId, CarbonMass, Hash, TimeMs, Uftns};
 
-use super::{HOURS_MAX, all_pages};
+use super::{LIFETIME_MS_MAX, all_pages};
 use crate::bids::{BidStore, StoredBid};
 use crate::cmd::task::source::Source;
 use crate::exit::UsageError;
 use crate::output::{from_now, json, line, or_dash, percent, table};
-use crate::session::{FINAL_TIMEOUT, Names, Session};
+use crate::session::{FINAL_TIMEOUT, NODE_KEY, Names, Session};
 use crate::units;
+use crate::when::{HOUR_MS, MINUTE_MS, SECOND_MS, Span};
 
 /// Maximum duration of an auction phase: 30 days.
-const PHASE_SECONDS_MAX: u64 = 30 * 24 * 3_600;
+const PHASE_MS_MAX: u64 = 30 * 24 * HOUR_MS;
 /// Pace at which the ledger's clock is looked at while a bid waits to be opened.
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
 
@@ -32,7 +33,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(200);
 pub(crate) enum Auction {
     /// Open an auction for a single-part task and lock the maximum price in escrow.
     #[command(
-        after_help = "Example: mesh30k market auction open sqlite.wasm --max-price 2 --bid-seconds 600 --open-seconds 600 \
+        after_help = "Example: mesh30k market auction open sqlite.wasm --max-price 2 --bid-time 600s --reveal-time 600s \
                             --key alice"
     )]
     Open(OpenArgs),
@@ -67,14 +68,14 @@ pub(crate) enum Auction {
         #[arg(long)]
         wait: bool,
         /// The key that placed the bid.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
     /// List a key's saved bids that have not been revealed yet.
     #[command(after_help = "Example: mesh30k market auction saved --key keys/account.key")]
     Saved {
         /// The bidder's key, or any other key in the same directory.
-        #[arg(long)]
+        #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
 }
@@ -90,17 +91,17 @@ pub(crate) struct OpenArgs {
     /// Reserve for the carbon charge, premium and royalty, in FTNS; defaults to the node's estimate.
     #[arg(long)]
     reserve: Option<Uftns>,
-    /// Duration of the bidding phase, in seconds.
-    #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u64).range(1..=PHASE_SECONDS_MAX))]
-    bid_seconds: u64,
-    /// Duration of the reveal phase, in seconds.
-    #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u64).range(1..=PHASE_SECONDS_MAX))]
-    open_seconds: u64,
-    /// Hours that the winner has for the work after the reveal phase; unpaid funds are then refunded.
-    #[arg(long, default_value_t = 48, value_parser = clap::value_parser!(u64).range(1..=HOURS_MAX))]
-    hours: u64,
+    /// Duration of the bidding phase.
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = Span::within(SECOND_MS, PHASE_MS_MAX))]
+    bid_time: Span,
+    /// Duration of the reveal phase.
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = Span::within(SECOND_MS, PHASE_MS_MAX))]
+    reveal_time: Span,
+    /// Time that the winner has for the work after the reveal phase; unpaid funds are then refunded.
+    #[arg(long, default_value = "48h", value_parser = Span::within(MINUTE_MS, LIFETIME_MS_MAX))]
+    duration: Span,
     /// The key that pays.
-    #[arg(long)]
+    #[arg(long, default_value = NODE_KEY)]
     key: String,
 }
 
@@ -117,7 +118,7 @@ pub(crate) struct BidArgs {
     #[arg(long)]
     carbon: CarbonMass,
     /// The key of the node's account that will do the work.
-    #[arg(long)]
+    #[arg(long, default_value = NODE_KEY)]
     key: String,
 }
 
@@ -148,8 +149,8 @@ fn open(session: &Session, args: &OpenArgs) -> Result<()> {
     };
     let now = client.status()?.final_time;
     // A block of now may be a little later than the last final one: the first phase is not cut by that.
-    let commit_until = now.plus_ms(args.bid_seconds.saturating_add(BLOCK_SECONDS).saturating_mul(1_000));
-    let reveal_until = commit_until.plus_ms(args.open_seconds.saturating_mul(1_000));
+    let commit_until = now.plus_ms(args.bid_time.ms.saturating_add(BLOCK_SECONDS * SECOND_MS));
+    let reveal_until = commit_until.plus_ms(args.reveal_time.ms);
     let op = OpenAuction {
         task: random_id(),
         module,
@@ -157,7 +158,7 @@ fn open(session: &Session, args: &OpenArgs) -> Result<()> {
         reserve,
         commit_until,
         reveal_until,
-        release_deadline: reveal_until.plus_ms(args.hours.saturating_mul(3_600_000)),
+        release_deadline: reveal_until.plus_ms(args.duration.ms),
     };
     session.done(&args.key, Operation::OpenAuction(op), "auction opened as")
 }

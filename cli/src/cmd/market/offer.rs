@@ -6,9 +6,10 @@ use mesh30k_ledger::features::market::{EnergySource, ListingKind, ListingTerms};
 use mesh30k_ledger::operation::{ChangeListing, CreateListing, Operation};
 use mesh30k_ledger::types::{AgentId, Hash, Region, Uftns};
 
-use super::{HOURS_MAX, capability, hours_ahead};
+use super::{LIFETIME_MS_MAX, capability, time_after};
 use crate::exit::UsageError;
-use crate::session::Session;
+use crate::session::{NODE_KEY, Session};
+use crate::when::{MINUTE_MS, Span};
 
 /// Arguments of `market offer`.
 #[derive(Args)]
@@ -35,11 +36,11 @@ pub(crate) struct OfferArgs {
     /// Description, at most 1,024 bytes.
     #[arg(long, default_value = "")]
     about: String,
-    /// Hours until the listing expires.
-    #[arg(long, default_value_t = 30 * 24, value_parser = clap::value_parser!(u64).range(1..=HOURS_MAX))]
-    hours: u64,
+    /// Time until the listing expires.
+    #[arg(long, default_value = "30d", value_parser = Span::within(MINUTE_MS, LIFETIME_MS_MAX))]
+    duration: Span,
     /// The seller's key; for work listings, the key of the node's account.
-    #[arg(long)]
+    #[arg(long, default_value = NODE_KEY)]
     key: String,
 }
 
@@ -51,7 +52,7 @@ pub(crate) struct ChangeArgs {
     #[command(flatten)]
     changes: Changes,
     /// The seller's key.
-    #[arg(long)]
+    #[arg(long, default_value = NODE_KEY)]
     key: String,
 }
 
@@ -80,9 +81,9 @@ struct Changes {
     /// New description, at most 1,024 bytes.
     #[arg(long)]
     about: Option<String>,
-    /// Hours from now until the listing expires.
-    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=HOURS_MAX))]
-    hours: Option<u64>,
+    /// Time from now until the listing expires.
+    #[arg(long, value_parser = Span::within(MINUTE_MS, LIFETIME_MS_MAX))]
+    duration: Option<Span>,
 }
 
 fn kind(text: &str) -> Result<ListingKind> {
@@ -99,7 +100,7 @@ fn kind(text: &str) -> Result<ListingKind> {
 pub(super) fn offer(session: &Session, args: OfferArgs) -> Result<()> {
     let kind = kind(&args.kind)?;
     let capability = args.capability.as_deref().map(capability).transpose()?;
-    let until = hours_ahead(session, args.hours)?;
+    let until = time_after(session, args.duration)?;
     let OfferArgs { title, about, content, region, energy, price, key, .. } = args;
     let terms = ListingTerms { title, about, content, capability, region, energy, price, until };
     session.done(&key, Operation::CreateListing(CreateListing { kind, terms }), "listed as")
@@ -107,7 +108,7 @@ pub(super) fn offer(session: &Session, args: OfferArgs) -> Result<()> {
 
 pub(super) fn change(session: &Session, args: ChangeArgs) -> Result<()> {
     let ChangeArgs { listing, changes, key } = args;
-    let Changes { title, price, content, capability: named, region, energy, about, hours } = changes;
+    let Changes { title, price, content, capability: named, region, energy, about, duration } = changes;
     let row = session.client()?.listing(&listing)?;
     let before = row.record.terms;
     let terms = ListingTerms {
@@ -118,7 +119,7 @@ pub(super) fn change(session: &Session, args: ChangeArgs) -> Result<()> {
         region: region.or(before.region),
         energy: energy.unwrap_or(before.energy),
         price: price.unwrap_or(before.price),
-        until: hours.map(|hours| hours_ahead(session, hours)).transpose()?.unwrap_or(before.until),
+        until: duration.map(|span| time_after(session, span)).transpose()?.unwrap_or(before.until),
     };
     session.done(&key, Operation::ChangeListing(ChangeListing { listing, terms }), "listing changed")
 }

@@ -12,7 +12,7 @@ pub(super) fn run(session: &Session) -> Result<()> {
     }
     let rows = nodes.iter().map(|row| {
         vec![
-            row.node.to_string(),
+            session.node_label(row.node),
             row.reach().to_owned(),
             or_dash(row.version.as_ref()),
             row.region.to_string(),
@@ -20,6 +20,7 @@ pub(super) fn run(session: &Session) -> Result<()> {
             row.agents.to_string(),
         ]
     });
-    table(&["node", "reached", "version", "region", "sector", "agents"], &[0, 4, 5], rows.collect());
+    let right: &[usize] = if session.members().is_empty() { &[0, 4, 5] } else { &[4, 5] };
+    table(&["node", "reached", "version", "region", "sector", "agents"], right, rows.collect());
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use mesh30k_config::NetworkDescription;
+use mesh30k_ledger::features::faucet;
 use mesh30k_ledger::features::governance::ElectedRole;
 use mesh30k_ledger::finality::{Validator, ValidatorSet};
 use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode, GenesisPools, GenesisRole};
@@ -11,12 +12,13 @@ use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::parameters::{Parameter, Parameters};
 use mesh30k_ledger::tables;
 use mesh30k_ledger::types::{AccountId, ChainId, NodeId, TimeMs, Uftns};
+use mesh30k_runtime::roster::peer_of;
 
 use super::introduction::{Introduction, Role};
 
 const DAY_MS: u64 = 86_400_000;
 /// Ledger parameter overrides for a public network.
-const PARAMETERS: [(Parameter, u64); 4] = [
+const PARAMETERS: [(Parameter, u64); 6] = [
     (Parameter::VotingMs, 3 * DAY_MS),
     (Parameter::TimelockMs, 2 * DAY_MS),
     // With seven equal founder accounts, the quorum is three accounts. One person has at most two (operator and
@@ -24,6 +26,8 @@ const PARAMETERS: [(Parameter, u64); 4] = [
     (Parameter::QuorumPpm, 334_000),
     // Disable treasury dividends. They would pay the founders money that is meant for new nodes' starter grants.
     (Parameter::DividendTreasuryPpm, 0),
+    (Parameter::FaucetAmount, faucet::USUAL_AMOUNT.0),
+    (Parameter::FaucetPerPeriod, faucet::USUAL_DAILY_CAP.0),
 ];
 /// Initial balance of each operator and validator. The balance is also their voting power.
 const FOUNDER_BALANCE: Uftns = Uftns::ftns(100_000);
@@ -53,6 +57,7 @@ pub(super) fn begin(
         pools: POOLS,
         supply_cap: SUPPLY_CAP,
         roles: Vec::new(),
+        founder: None,
     };
     Ok(NetworkDescription::of(genesis, Vec::new()))
 }
@@ -96,6 +101,14 @@ fn add_founder(network: &mut NetworkDescription, name: &str, key: PublicKey) -> 
     let account = policy.account();
     network.genesis.accounts.push(GenesisAccount { policy, balance: FOUNDER_BALANCE, region: None });
     Ok(account)
+}
+
+/// Returns whether the network has a bootstrap node that is not a validator. Only those nodes relay by default.
+pub(super) fn has_relay(network: &NetworkDescription) -> bool {
+    let peers = network.genesis.nodes.iter().filter_map(|node| peer_of(&node.registration.transport_key));
+    let validators: Vec<String> = peers.map(|peer| format!("/p2p/{peer}")).collect();
+    let mut addresses = network.bootstrap.iter().flat_map(|node| &node.addresses);
+    addresses.any(|address| !validators.iter().any(|suffix| address.ends_with(suffix)))
 }
 
 /// Returns whether the network includes this introduction, with the same name and keys.

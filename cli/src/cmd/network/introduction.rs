@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::files::{create, read_json};
 use crate::output::{json, line};
-use crate::session::Session;
+use crate::session::{OPERATOR_KEY, Session};
 
 /// Maximum size of an introduction file.
 const BYTES_MAX: u64 = 16 << 10;
@@ -48,7 +48,7 @@ pub(crate) enum Introduce {
         #[command(flatten)]
         person: Person,
         /// Your key, created with `key new`.
-        #[arg(long, default_value = "operator")]
+        #[arg(long, default_value = OPERATOR_KEY)]
         key: String,
     },
     /// Introduce a validator node; run this on the node's machine.

@@ -27,7 +27,7 @@ const MARK: &str = "content=\"mesh30k network page\"";
 #[derive(Args)]
 pub(crate) struct Page {
     /// Output directory; a previously generated page is replaced.
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", value_parser = crate::files::directory)]
     out: PathBuf,
     /// Network file to read the end date from [default: that of the joined node]
     #[arg(long, value_name = "FILE")]

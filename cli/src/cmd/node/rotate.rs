@@ -90,8 +90,10 @@ impl LocalNode {
             }
             match row.state {
                 BackgroundJobState::Unpaid => {
-                    let sentence = "the node's account cannot pay the fee; send it some FTNS and the node will retry \
-                         automatically";
+                    let sentence = format!(
+                        "the node's account cannot pay the fee, and the node will retry automatically; {}",
+                        mesh30k_ledger::rejection::HOW_TO_GET_FUNDS
+                    );
                     return Err(RefusedError(format!("{sentence} ({})", row.note)).into());
                 }
                 BackgroundJobState::Abandoned => {

@@ -12,7 +12,7 @@ use mesh30k_ledger::operation::{Operation, ProveEquivocation};
 use crate::exit::UsageError;
 use crate::files::read_text;
 use crate::output::{json, line, note, or_dash, sentence};
-use crate::session::{FINAL_TIMEOUT, Session};
+use crate::session::{FINAL_TIMEOUT, NODE_KEY, Session};
 
 /// Maximum file size, enough for a halt report with all its evidence.
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -23,7 +23,7 @@ pub(crate) struct ProveArgs {
     /// Evidence: the `halted.json` of a halted node, or two signed votes or headers as {"first":VOTE,"second":VOTE}.
     file: PathBuf,
     /// Key to sign with; its account receives the reward.
-    #[arg(long)]
+    #[arg(long, default_value = NODE_KEY)]
     key: String,
 }
 

@@ -18,7 +18,9 @@ use super::output_dir::OutputDir;
 use super::progress::Progress;
 use super::reconnect::retrying;
 use super::report::{self, Extra};
+use crate::member_names::with_names;
 use crate::output::{note, sentence};
+use crate::session::Session;
 
 /// The reader of stdout has exited, as `head` does.
 #[derive(Debug, thiserror::Error)]
@@ -27,6 +29,7 @@ pub(super) struct ClosedStdout;
 
 /// The state of one command that fetches a task's results.
 pub(super) struct Delivery {
+    session: Session,
     client: ApiClient,
     task: TaskStatus,
     /// An unbuffered handle to stdout. `None` with `--json`, which prints a report instead.
@@ -45,12 +48,14 @@ pub(super) struct Delivery {
 
 impl Delivery {
     /// Prepares to write files to `output`, or else to the directory that the task records.
-    pub(super) fn new(client: ApiClient, task: TaskStatus, output: Option<&Path>, is_json: bool) -> Result<Self> {
+    pub(super) fn new(client: ApiClient, task: TaskStatus, output: Option<&Path>, session: &Session) -> Result<Self> {
+        let is_json = session.wants_json();
         let dir = output.or(task.output_dir.as_deref().map(Path::new)).map(OutputDir::open).transpose();
         let dir = dir.map_err(|error| with_advice(&task, error))?;
         let stdout = if is_json { None } else { Some(File::from(io::stdout().as_fd().try_clone_to_owned()?)) };
         let (progress, failures) = (Progress::default(), Vec::new());
         Ok(Self {
+            session: session.clone(),
             client,
             task,
             stdout,
@@ -84,7 +89,7 @@ impl Delivery {
         if self.stdout.is_none() {
             report::print_json(&self.client, &self.task, extra)?;
         } else {
-            note(report::summary(&self.task));
+            note(report::summary(&self.task, &report::hosts(&self.session, &self.client, &self.task)));
         }
         report::liars(&self.task).iter().for_each(note);
         if let Some((part, exit)) = self.failures.first() {
@@ -93,12 +98,12 @@ impl Delivery {
         if self.unsaved_files > 0 {
             let files = count(self.unsaved_files, "file");
             note(format_args!(
-                "the program wrote {files}; to save the output, run `mesh30k task result {id} --output DIR`"
+                "the program wrote {files}; to save the output, run `mesh30k task result {id} --out DIR`"
             ));
         }
         self.check_delivered()?;
         if let Some(part) = self.missing {
-            bail!(report::incomplete(&self.task, part));
+            bail!(with_names(&self.session, &report::incomplete(&self.task, part)));
         }
         self.dir.as_ref().map_or(Ok(()), OutputDir::check)?;
         Ok(self.failures.first().map_or(0, |(_, exit)| exit.code()))
@@ -149,7 +154,7 @@ impl Delivery {
             };
             self.task = retrying(|| client.task(&self.task.id))?;
             match refusal {
-                None => self.progress.update(&self.task),
+                None => self.progress.update(&self.session, &self.task),
                 Some(_) if matches!(self.task.state, TaskState::Failed | TaskState::Cancelled) => return Ok(None),
                 Some(error) => return Err(error.into()),
             }
@@ -239,5 +244,5 @@ fn with_advice(task: &TaskStatus, error: anyhow::Error) -> anyhow::Error {
         return error;
     }
     let (cause, id) = (sentence(&error), task.id.short());
-    anyhow!("{cause}\nThe node keeps the task and its result. Fetch it with `mesh30k task result {id} [--output DIR]`.")
+    anyhow!("{cause}\nThe node keeps the task and its result. Fetch it with `mesh30k task result {id} [--out DIR]`.")
 }

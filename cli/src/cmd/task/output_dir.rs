@@ -1,4 +1,4 @@
-//! The `--output` directory.
+//! The `--out` directory.
 //!
 //! The paths come from a remote program, so they are untrusted. Each component is opened relative to its parent's file
 //! descriptor without following symbolic links, which keeps every write inside the directory. A file is written under
@@ -30,7 +30,7 @@ impl OutputDir {
     /// Creates the directory if needed, and checks that it is writable.
     pub(super) fn open(path: &Path) -> Result<Self> {
         if path.is_file() {
-            bail!("{} is a file, but --output needs a directory", path.display());
+            bail!("{} is a file, but --out needs a directory", path.display());
         }
         let open = || -> io::Result<OwnedFd> {
             fs::create_dir_all(path)?;

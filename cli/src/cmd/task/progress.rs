@@ -5,7 +5,9 @@ use std::io::{self, IsTerminal as _, Write as _};
 use mesh30k_api::tasks::{TaskState, TaskStatus};
 use mesh30k_terminal::count;
 
+use crate::member_names::with_names;
 use crate::output::note;
+use crate::session::Session;
 
 /// Shows a task's progress on a terminal, and prints the reason why it is waiting on any stderr.
 #[derive(Default)]
@@ -18,12 +20,13 @@ pub(super) struct Progress {
 
 impl Progress {
     /// Prints the task's reason for waiting if it has changed, and redraws the line.
-    pub(super) fn update(&mut self, task: &TaskStatus) {
+    pub(super) fn update(&mut self, session: &Session, task: &TaskStatus) {
         if task.state == TaskState::Running && task.reason != self.reason {
             self.reason.clone_from(&task.reason);
             if let Some(reason) = &task.reason {
                 self.end_line();
-                note(format_args!("task {} is waiting: {reason}", task.id.short()));
+                let lead = if reason.starts_with("waiting ") { "" } else { "waiting: " };
+                note(format_args!("task {} is {lead}{}", task.id.short(), with_names(session, reason)));
             }
         }
         self.draw(task, task.parts_done);

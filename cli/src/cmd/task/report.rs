@@ -1,5 +1,6 @@
 //! Describes tasks as text and as JSON: the bill, and the output of `task list`, `task show` and `task logs`.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use anyhow::{Context as _, Result};
@@ -12,6 +13,7 @@ use mesh30k_types::output::{Exit, OutputIndex};
 use serde_json::{Value, json};
 
 use super::archive::Archive;
+use crate::member_names::{node_name, with_names};
 use crate::output::{self, from_now, line, note, or_dash, table};
 use crate::session::Session;
 use crate::units;
@@ -20,19 +22,37 @@ use crate::units;
 const PARTS_SHOWN_MAX: usize = 20;
 /// Maximum number of timeline entries that `task show` lists, half from the start and half from the end.
 const ENTRIES_SHOWN_MAX: usize = 100;
+/// Maximum number of members that the summary names.
+const HOSTS_SHOWN_MAX: usize = 3;
 
 /// Additional fields of a JSON report.
 pub(crate) type Extra = serde_json::Map<String, Value>;
 
-/// Returns one line with the task's state and bill.
-pub(super) fn summary(task: &TaskStatus) -> String {
+/// Returns one line with the task's state and bill. `hosts` is empty or comes from [`hosts`].
+pub(super) fn summary(task: &TaskStatus, hosts: &str) -> String {
     let took = task.ended.map(|ended| format!(" after {}", SpanMs(ended.since_ms(task.created)))).unwrap_or_default();
-    format!("task {} {}{took}: {}; {}", task.id.short(), task.state, parts_done(task), cost(&task.bill))
+    format!("task {} {}{took}: {}{hosts}; {}", task.id.short(), task.state, parts_done(task), cost(&task.bill))
+}
+
+/// Names the members that ran the task. The text is empty on a public network, and if no part was remote.
+pub(super) fn hosts(session: &Session, client: &ApiClient, task: &TaskStatus) -> String {
+    if task.bill.paid_parts == 0 || session.members().is_empty() {
+        return String::new();
+    }
+    let parts = client.task_parts(&task.id).unwrap_or_default();
+    let nodes: BTreeSet<_> = parts.iter().filter_map(|row| Some(row.result.as_ref()?.run?.host)).collect();
+    let names: Vec<String> = nodes.iter().take(HOSTS_SHOWN_MAX).map(|node| node_name(session, *node)).collect();
+    match nodes.len().saturating_sub(HOSTS_SHOWN_MAX) {
+        _ if names.is_empty() => String::new(),
+        0 => format!(" on {}", names.join(", ")),
+        more => format!(" on {} and {more} more", names.join(", ")),
+    }
 }
 
 fn parts_done(task: &TaskStatus) -> String {
     let Bill { paid_parts, verified_parts, local_parts, cached_parts, .. } = task.bill;
-    let kinds = [(paid_parts, "paid"), (verified_parts, "verified"), (local_parts, "local"), (cached_parts, "cached")];
+    let paid = if is_free(&task.bill) { "remote" } else { "paid" };
+    let kinds = [(paid_parts, paid), (verified_parts, "verified"), (local_parts, "local"), (cached_parts, "cached")];
     let kinds: Vec<String> = kinds
         .iter()
         .filter(|(n, _)| *n > 0)
@@ -43,12 +63,25 @@ fn parts_done(task: &TaskStatus) -> String {
     format!("{done}{}{kinds}", count(task.parts as usize, "part"))
 }
 
-fn cost(bill: &Bill) -> String {
-    let price = if bill.cost_uftns.is_zero() && bill.fees_uftns.is_zero() {
-        "free".to_owned()
-    } else {
-        format!("{} + {} in fees", bill.cost_uftns, bill.fees_uftns)
+const fn is_free(bill: &Bill) -> bool {
+    bill.cost_uftns.0 == 0 && bill.fees_uftns.0 == 0
+}
+
+/// Prints a table, without its `cost` column if everything in it was free.
+fn cost_table(headings: &[&str], right: &[usize], mut rows: Vec<Vec<String>>, is_free: bool) {
+    let Some(cost) = headings.iter().position(|heading| *heading == "cost").filter(|_| is_free) else {
+        return table(headings, right, rows);
     };
+    let (mut headings, right): (_, Vec<_>) =
+        (headings.to_vec(), right.iter().copied().filter(|at| *at < cost).collect());
+    headings.remove(cost);
+    rows.iter_mut().for_each(|row| drop(row.remove(cost)));
+    table(&headings, &right, rows);
+}
+
+fn cost(bill: &Bill) -> String {
+    let price =
+        if is_free(bill) { "free".to_owned() } else { format!("{} + {} in fees", bill.cost_uftns, bill.fees_uftns) };
     format!("{price}, {}, {} CO2e", units::energy(bill.energy_mj), units::carbon(bill.carbon_ug))
 }
 
@@ -88,12 +121,15 @@ pub(super) fn incomplete(task: &TaskStatus, part: u32) -> String {
 
 /// Describes a task after a request to cancel it.
 pub(super) fn cancelled(task: &TaskStatus) -> String {
+    if is_free(&task.bill) && task.bill.locked_uftns.is_zero() {
+        return summary(task, "");
+    }
     let refund = if task.is_settled {
         "all unspent money is refunded".to_owned()
     } else {
         format!("the node is still refunding {}", task.bill.locked_uftns)
     };
-    format!("{}; {refund}", summary(task))
+    format!("{}; {refund}", summary(task, ""))
 }
 
 /// Prints the id of a task that continues in the background. Returns the exit code.
@@ -141,7 +177,7 @@ pub(super) fn list(session: &Session) -> Result<()> {
     let rows = tasks.iter().map(|task| {
         vec![
             task.id.short(),
-            task.label.clone(),
+            with_names(session, &task.label),
             task.state.to_string(),
             format!("{}/{}", task.parts_done, task.parts),
             or_dash(task.exit_code),
@@ -149,7 +185,8 @@ pub(super) fn list(session: &Session) -> Result<()> {
             from_now(now, task.created),
         ]
     });
-    table(&["task", "program", "state", "parts", "exit", "cost", "created"], &[3, 4, 5], rows.collect());
+    let headings = ["task", "program", "state", "parts", "exit", "cost", "created"];
+    cost_table(&headings, &[3, 4, 5], rows.collect(), tasks.iter().all(|task| is_free(&task.bill)));
     Ok(())
 }
 
@@ -169,20 +206,20 @@ pub(super) fn show(session: &Session, client: &ApiClient, task: &TaskStatus) -> 
         ("done", Some(parts_done(task))),
         ("bill", Some(format!("{}, {} fuel", cost(&task.bill), grouped(task.bill.fuel)))),
         ("locked", (!locked.is_zero()).then(|| locked.to_string())),
-        ("payer", Some(session.names().of(&task.payer))),
+        ("payer", (!is_free(&task.bill)).then(|| session.names().of(&task.payer))),
         ("output", task.output_dir.clone()),
         ("warning", liars(task)),
     ];
     for (name, value) in fields {
-        value.iter().for_each(|value| line(format!("{name:<8} {value}")));
+        value.iter().for_each(|value| line(format!("{name:<8} {}", with_names(session, value))));
     }
-    show_parts(client.task_parts(&task.id)?);
-    show_timeline(task.created, &client.task_timeline(&task.id)?);
+    show_parts(session, client.task_parts(&task.id)?, is_free(&task.bill));
+    show_timeline(session, task.created, &client.task_timeline(&task.id)?);
     Ok(())
 }
 
 /// Lists the parts. In a large task, failed and unfinished parts take precedence.
-fn show_parts(mut parts: Vec<PartRow>) {
+fn show_parts(session: &Session, mut parts: Vec<PartRow>, is_free: bool) {
     let hidden = parts.len().saturating_sub(PARTS_SHOWN_MAX);
     parts.sort_by_key(|row| row.result.as_ref().map_or(1, |result| if result.exit == Exit::Code(0) { 2 } else { 0 }));
     parts.truncate(PARTS_SHOWN_MAX);
@@ -200,24 +237,24 @@ fn show_parts(mut parts: Vec<PartRow>) {
             format!("{} {}", row.part, row.name).trim_end().to_owned(),
             source.to_owned(),
             or_dash(row.result.as_ref().map(|result| result.exit.code())),
-            or_dash(run.map(|run| run.host)),
+            or_dash(run.map(|run| node_name(session, run.host))),
             or_dash(run.map(|run| millis(run.wall_us))),
             or_dash(run.map(|run| grouped(run.fuel))),
             or_dash(run.map(|run| run.cost_uftns)),
         ]
     });
     line("");
-    table(&["part", "result", "exit", "node", "took", "fuel", "cost"], &[2, 3, 4, 5, 6], rows.collect());
+    cost_table(&["part", "result", "exit", "node", "took", "fuel", "cost"], &[2, 3, 4, 5, 6], rows.collect(), is_free);
     if hidden > 0 {
         line(format!(" ... and {} more; --json lists all parts", grouped(hidden as u64)));
     }
 }
 
-fn show_timeline(start: TimeMs, entries: &[TimelineEntry]) {
+fn show_timeline(session: &Session, start: TimeMs, entries: &[TimelineEntry]) {
     let row = |entry: &TimelineEntry| {
         let ms = entry.at.since_ms(start);
         let time = format!("+{}.{:03} s", ms / 1_000, ms % 1_000);
-        vec![time, or_dash(entry.part), entry.stage.to_string(), entry.detail.clone()]
+        vec![time, or_dash(entry.part), entry.stage.to_string(), with_names(session, &entry.detail)]
     };
     let mut rows: Vec<Vec<String>> = entries.iter().map(row).collect();
     if rows.len() > ENTRIES_SHOWN_MAX {

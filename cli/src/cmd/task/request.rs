@@ -24,13 +24,14 @@ use crate::when::Span;
 /// Arguments of `task run`.
 #[derive(Args)]
 pub(crate) struct Request {
-    /// A .wasm file, URL#HASH, a blob hash, an attached agent (NAME or NAME@ACCOUNT) or a skill (run, infer, review).
+    /// A .wasm file, URL#HASH, a blob hash, an attached agent (NAME or NAME@ACCOUNT), a skill (run, infer, review), or
+    /// one of the examples builtin:toolbox and builtin:colstats.
     program: String,
     /// Arguments of the program.
     #[arg(last = true)]
     args: Vec<String>,
     /// Save the files that the program writes to /out in this directory.
-    #[arg(long, value_name = "DIR")]
+    #[arg(long = "out", value_name = "DIR", value_parser = crate::files::directory)]
     output: Option<PathBuf>,
     /// Print the task's id and return at once; continue with `task wait`.
     #[arg(long)]
@@ -72,9 +73,9 @@ struct Placement {
     /// Run only on other nodes.
     #[arg(long, conflicts_with = "host", help_heading = "Placement")]
     remote: bool,
-    /// Run only on the node with this id; can be repeated.
+    /// Run only on this node, given by ID or member name; can be repeated.
     #[arg(long, value_name = "NODE", help_heading = "Placement")]
-    host: Vec<NodeId>,
+    host: Vec<String>,
     /// Choose hosts by finish time, price or carbon intensity.
     #[arg(long, default_value = "fast", value_parser = one_of::<Prefer>(["fast", "cheap", "green"]))]
     #[arg(help_heading = "Placement")]
@@ -95,10 +96,10 @@ struct Payment {
     /// Spend at most this much on the whole task, excluding transaction fees [default: 10]
     #[arg(long, value_name = "FTNS", help_heading = "Payment")]
     max_cost: Option<Uftns>,
-    /// Choose which parts this node runs again before it pays for them.
-    #[arg(long, default_value = "sampled", value_parser = one_of::<Verify>(["always", "sampled", "never"]))]
+    /// Choose which parts this node runs again to check them [default: never in a private mesh, else sampled]
+    #[arg(long, value_parser = one_of::<Verify>(["always", "sampled", "never"]))]
     #[arg(help_heading = "Payment")]
-    verify: Verify,
+    verify: Option<Verify>,
     /// Pay from this open escrow, market order or awarded auction.
     #[arg(long, value_name = "ID", help_heading = "Payment")]
     escrow: Option<EscrowId>,
@@ -125,13 +126,13 @@ impl Request {
                 self.program
             );
         }
-        if matches!(source, Source::Agent(_)) && self.payment.verify == Verify::Always {
+        if matches!(source, Source::Agent(_)) && self.payment.verify == Some(Verify::Always) {
             bail!("the answers of an attached agent cannot be verified; remove --verify");
         }
         let output_dir = self.checked_output_dir()?;
         let client = session.home_node()?;
         let wallet = self.payment.key.as_deref().map(|key| session.wallet(key)).transpose()?;
-        let options = TaskOptions { output_dir, ..self.options(&client)? };
+        let options = TaskOptions { output_dir, ..self.options(session, &client)? };
         let mut spec = TaskSpec { options, ..source.store(&client)? };
         if let Program::Wasm(program) = &mut spec.program {
             let SandboxArgs { mount, env, .. } = &self.sandbox;
@@ -154,12 +155,12 @@ impl Request {
         let Some(dir) = &self.output else { return Ok(None) };
         OutputDir::open(dir)?;
         let absolute = path::absolute(dir)?;
-        Ok(Some(absolute.to_str().context("the path of --output is not valid UTF-8")?.to_owned()))
+        Ok(Some(absolute.to_str().context("the path of --out is not valid UTF-8")?.to_owned()))
     }
 
-    fn options(&self, client: &ApiClient) -> Result<TaskOptions> {
+    fn options(&self, session: &Session, client: &ApiClient) -> Result<TaskOptions> {
         Ok(TaskOptions {
-            hosts: self.placement.hosts(client)?,
+            hosts: self.placement.hosts(session, client)?,
             prefer: self.placement.prefer,
             timeout_ms: self.placement.timeout.map(|span| span.ms),
             no_cache: self.placement.no_cache,
@@ -184,9 +185,9 @@ impl SandboxArgs {
 }
 
 impl Placement {
-    fn hosts(&self, client: &ApiClient) -> Result<Vec<NodeId>> {
+    fn hosts(&self, session: &Session, client: &ApiClient) -> Result<Vec<NodeId>> {
         if !self.local && !self.remote {
-            return Ok(self.host.clone());
+            return self.host.iter().map(|host| session.node(host)).collect();
         }
         let own = payer::node_id(client)?;
         if self.local {

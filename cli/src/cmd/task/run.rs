@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, anyhow};
 use mesh30k_api::tasks::TaskStatus;
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::Hash;
@@ -16,6 +16,7 @@ use super::delivery::{ClosedStdout, Delivery};
 use super::report::{self, Extra};
 use super::request::Prepared;
 use crate::exit::{ExitCode, ProgramExit};
+use crate::member_names::with_names;
 use crate::output::{self, note};
 use crate::session::Session;
 
@@ -47,6 +48,7 @@ pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8>
         Err(error @ ClientError::Unreachable { .. }) => {
             Err(error).with_context(|| format!("task {} may have started; see `mesh30k task list`", spec.id.short()))
         }
+        Err(error @ ClientError::Refused(_)) => Err(anyhow!(with_names(session, &error.to_string()))),
         submitted => Ok(submitted?),
     };
     if is_detached {
@@ -56,10 +58,11 @@ pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8>
         }
         return report::detached(session, &task, extra);
     }
+    let refund = if session.members().is_empty() { " for the refund" } else { "" };
     // Each of the two threads sends one event.
     let (sender, events) = sync_channel(2);
     on_interrupt(sender.clone())?;
-    let delivery = Delivery::new(client.clone(), submit()?, None, session.wants_json())?;
+    let delivery = Delivery::new(client.clone(), submit()?, None, session)?;
     thread::spawn(move || drop(sender.send(Event::Delivered(Box::new(delivery.follow())))));
     let id = spec.id.short();
     match events.recv()? {
@@ -68,7 +71,7 @@ pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8>
             delivery => delivery?.finish(extra),
         },
         Event::Interrupted => {
-            note(format_args!("cancelling task {id}; press Ctrl-C again to leave without waiting for the refund"));
+            note(format_args!("cancelling task {id}; press Ctrl-C again to leave without waiting{refund}"));
             note(report::cancelled(&cancel(&client, &spec.id)?));
             Ok(ExitCode::Interrupted as u8)
         }

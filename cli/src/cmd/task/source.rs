@@ -11,7 +11,7 @@ use mesh30k_client::ApiClient;
 use mesh30k_client::tasks::{agent_task, wasm_task};
 use mesh30k_config::running::data_home;
 use mesh30k_ledger::types::{Capabilities, Hash};
-use mesh30k_sandbox::check_module_header;
+use mesh30k_sandbox::{check_module_header, programs};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::job::MODULE_BYTES_MAX;
 use sha2::{Digest as _, Sha256};
@@ -25,6 +25,8 @@ use crate::session::Session;
 
 /// Number of bytes that are read to recognise a WebAssembly module.
 const HEADER_BYTES: u64 = 1_024;
+/// Programs with which a new user can try a mesh without downloading anything.
+const BUILT_IN: [(&str, &[u8]); 2] = [("toolbox", programs::TOOLBOX), ("colstats", programs::COLSTATS)];
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// A program, as the user names it.
@@ -32,6 +34,8 @@ const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 pub(crate) enum Source {
     /// A local file with a valid WebAssembly header.
     File(PathBuf),
+    /// The name and module of a program that is part of this binary.
+    BuiltIn(&'static str, &'static [u8]),
     Url(String, Checksum),
     Blob(Hash),
     Agent(AgentQuery),
@@ -49,6 +53,12 @@ impl Source {
     pub(crate) fn parse(session: &Session, text: &str) -> Result<Self> {
         if text.starts_with("https://") || text.starts_with("http://") {
             return Ok(parse_url(text)?);
+        }
+        if let Some(wanted) = text.strip_prefix("builtin:") {
+            let found =
+                BUILT_IN.iter().find(|(name, _)| *name == wanted).map(|(name, module)| Self::BuiltIn(name, module));
+            let names = BUILT_IN.map(|(name, _)| format!("builtin:{name}")).join(" or ");
+            return Ok(found.ok_or_else(|| UsageError(format!("`{text}` is not a built-in program; use {names}")))?);
         }
         let path = Path::new(text);
         // An attached agent often has the name of its script, so a plain word is a file only if that file is a module.
@@ -77,6 +87,7 @@ impl Source {
         let (name, module) = match self {
             Self::Agent(query) => return Ok(agent_task(*query, &[])),
             Self::File(path) => (file_name(&path.to_string_lossy()), client.put_blob_file(path)?),
+            Self::BuiltIn(name, module) => ((*name).to_owned(), client.put_blob_bytes(module)?),
             Self::Url(url, checksum) => {
                 (file_name(url.split('?').next().unwrap_or(url)), store_download(client, url, *checksum)?)
             }
@@ -93,11 +104,12 @@ impl Source {
     pub(crate) fn escrow_terms(&self, session: &Session) -> Result<(Hash, Capabilities)> {
         let module = match self {
             Self::File(path) => hash_file(path).with_context(|| format!("cannot read {}", path.display()))?,
+            Self::BuiltIn(_, module) => Hash::of(module),
             Self::Blob(hash) | Self::Url(_, Checksum::Blake3(hash)) => *hash,
             Self::Url(url, checksum) => Hash::of(&download(url, *checksum)?),
             Self::Agent(query) => {
                 let agents = if query.skill.is_some() { Vec::new() } else { session.client()?.sellers(None)? };
-                let skill = query.skill.or_else(|| agents.iter().find(|row| row.name == query.name)?.skill());
+                let skill = query.skill.or_else(|| agents.iter().find(|row| row.name == query.name)?.skill);
                 let unknown = || UsageError(format!("`{query}` is neither a file nor an active attached agent"));
                 return Ok(skill.map(|skill| (skill.module(), skill.capability())).ok_or_else(unknown)?);
             }

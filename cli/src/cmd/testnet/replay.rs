@@ -6,6 +6,7 @@ use mesh30k_terminal::{columns, grouped, wrap};
 use mesh30k_testnet::replay::{self, ReplayOptions, ReplaySummary};
 
 use crate::cmd::carbon::report;
+use crate::files::replace;
 use crate::output::{json, line};
 use crate::session::Session;
 use crate::units;
@@ -40,7 +41,10 @@ pub(crate) struct CarbonArgs {
 impl Replay {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
         let Self::Carbon(args) = self;
-        let summary = replay::run(&ReplayOptions { date: args.day, seed: args.seed, out: args.out })?;
+        let summary = replay::run(&ReplayOptions { date: args.day, seed: args.seed })?;
+        if let Some(out) = &args.out {
+            replace(out, &serde_json::to_string(&summary.book)?)?;
+        }
         if session.wants_json() {
             json(&summary)?;
         } else {

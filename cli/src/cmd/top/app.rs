@@ -109,7 +109,8 @@ impl App {
 
     fn body(&self, columns: usize) -> Vec<Line> {
         let (Some(state), Some((_, draw))) = (&self.state, VIEWS.get(self.view)) else { return Vec::new() };
-        let summary = Summary { state, agent_counts: self.map.as_ref().map(Map::agent_counts), events: &self.events };
+        let agent_counts = self.map.as_ref().map(Map::agent_counts);
+        let summary = Summary { state, agent_counts, events: &self.events, members: &[] };
         let canvas = Canvas { summary, map: self.map.as_ref(), columns, rows: self.page };
         draw(&canvas).into_iter().flat_map(|line| line.fold(columns)).collect()
     }

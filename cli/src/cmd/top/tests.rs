@@ -95,7 +95,7 @@ fn silent_or_unreachable_node_never_looks_healthy() {
     let app = &mut App::default();
     assert!(after(app, [], 0).starts_with("Connecting"));
     after(app, [state(&json!([])), map(1)], 0);
-    assert!(after(app, [], 3_000).starts_with("All is well · node 7 of test · next T in 6 s\n"));
+    assert!(after(app, [], 3_000).starts_with("All is well · node 7 of test · public network · next T in 6 s\n"));
     assert!(after(app, [], 6_000).starts_with("No updates"));
     let gone = Input::Lost(ClientError::Unreachable { url: "here".into(), reason: String::new() });
     assert!(after(app, [gone], 7_000).contains("no node at here; retrying every second\nThe data below is 7 s old."));

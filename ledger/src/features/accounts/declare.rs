@@ -9,12 +9,13 @@ use crate::features::governance::ElectedRole;
 use crate::features::topology::{NodeRecord, index};
 use crate::parameters::Parameter;
 use crate::rejection::{Done, Field, Missing, Rejection, SelfAction, within};
-use crate::types::{AccountId, Hash, NodeId};
+use crate::types::{AccountId, Hash, NodeId, Region};
 use crate::working::{Call, ExecError, WorkingState};
 
 /// Declares the account's region or its node's share of renewable energy.
 ///
-/// A region has no effect until it is attested. A higher renewable share also needs attestation, and the previous share
+/// In a private mesh a region applies at once, to the account and to its node. Elsewhere it has no effect until it is
+/// attested, except that it replaces the unknown region of the account's node. A higher renewable share also needs attestation, and the previous share
 /// applies until then. A lower share applies immediately, because it gives no advantage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Declare {
@@ -92,7 +93,8 @@ impl Declare {
                     return Err(Rejection::AlreadyDone(Done::RegionAttested(region)).into());
                 }
                 (account.region, account.region_attested) = (Some(region), false);
-                false
+                move_node(working, &call.account, region)?;
+                working.kind().is_private()
             }
             Declaration::RenewablePpm(ppm) => {
                 within(Field::RenewableShare, u64::from(ppm), 0, 1_000_000)?;
@@ -140,6 +142,18 @@ impl Attest {
         }
         Ok(Attested { account: self.account, what: self.what, attestations, in_force })
     }
+}
+
+/// Changes the region of the account's node. A public network allows this only while the region is unknown, because a
+/// host could otherwise follow the cleanest grid.
+fn move_node(working: &mut WorkingState<'_>, account: &AccountId, region: Region) -> Result<(), ExecError> {
+    if working.read::<NodeId>(&index::node_of_account(account))?.is_some() {
+        let node = own_node(working, account)?;
+        if working.kind().is_private() || node.region == Region::UNKNOWN {
+            working.write(NodeRecord::key(node.id), &NodeRecord { region, ..node });
+        }
+    }
+    Ok(())
 }
 
 fn own_node(working: &WorkingState<'_>, account: &AccountId) -> Result<NodeRecord, ExecError> {

@@ -1,9 +1,10 @@
-//! Key rotation for accounts, hosts and agents. The id stays the same, and the old keys stop being valid.
+//! Key rotation for accounts, hosts, agents and the validator keys of members. The id stays the same, and the old keys stop being valid.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::features::members;
 use crate::features::topology::{AgentRecord, NodeRecord, RetiredHostKeys, index};
 use crate::key_policy::{KeyPolicy, MAX_KEYS};
 use crate::keys::PublicKey;
@@ -27,6 +28,9 @@ pub enum RotateKey {
         /// The agent's new key.
         key: PublicKey,
     },
+    /// A new validator key for the sending member of a private mesh. A seat keeps its key, so the new key is used only
+    /// when the member is next seated.
+    Validator(PublicKey),
 }
 
 /// An account's keys were rotated.
@@ -92,11 +96,22 @@ pub struct AgentKeyRotated {
     pub key: PublicKey,
 }
 
+/// A member's validator key was replaced.
+#[derive(
+    Debug, Clone, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
+#[error("validator key of node {node} rotated to {key}")]
+pub struct ValidatorKeyRotated {
+    pub node: NodeId,
+    pub key: PublicKey,
+}
+
 /// The effect of a key rotation.
 pub(crate) enum KeysRotated {
     Account(AccountKeysRotated),
     Host(HostKeyRotated),
     Agent(AgentKeyRotated),
+    Validator(ValidatorKeyRotated),
 }
 
 impl RotateKey {
@@ -105,6 +120,7 @@ impl RotateKey {
             Self::Account(policy) => rotate_account(working, call, policy).map(KeysRotated::Account),
             Self::Host(key) => rotate_host(working, call, *key).map(KeysRotated::Host),
             Self::Agent { agent, key } => rotate_agent(working, call, *agent, *key).map(KeysRotated::Agent),
+            Self::Validator(key) => rotate_validator(working, call, *key).map(KeysRotated::Validator),
         }
     }
 }
@@ -127,6 +143,9 @@ fn rotate_account(
         return Err(in_force());
     }
     account.policy = Some(policy.clone());
+    if working.kind().is_private() {
+        members::rotate_key(working, &call.account, policy)?;
+    }
     Ok(AccountKeysRotated {
         account: call.account,
         threshold: policy.threshold,
@@ -168,6 +187,22 @@ fn rotate_agent(
     agent.key = key;
     working.write(AgentRecord::key(id), &agent);
     Ok(AgentKeyRotated { agent: id, key })
+}
+
+fn rotate_validator(
+    working: &mut WorkingState<'_>,
+    call: &Call<'_>,
+    key: PublicKey,
+) -> Result<ValidatorKeyRotated, ExecError> {
+    let member = working.must_be_member(&call.account)?;
+    check_key(&key)?;
+    let is_seated = working.chain.validators.0.iter().any(|validator| validator.key == key);
+    if is_seated || working.members()?.iter().any(|other| other.validator_key == key) {
+        return Err(Rejection::AlreadyDone(Done::ValidatorKeyInUse(key)).into());
+    }
+    let node = member.node;
+    working.write(members::MemberRecord::key(node), &members::MemberRecord { validator_key: key, ..member });
+    Ok(ValidatorKeyRotated { node, key })
 }
 
 /// Rejects an invalid public key, because a typo here would lock the owner out permanently.

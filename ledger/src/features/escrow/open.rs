@@ -23,7 +23,7 @@ pub struct EscrowOpen {
     pub capability: Capabilities,
     /// Number of parts. Each part is executed and paid separately.
     pub parts: u32,
-    /// Maximum payment to a worker for one part.
+    /// Maximum payment to a worker for one part. It is 0 for a free task.
     pub amount_per_part: Uftns,
     /// Reserve for one part's carbon charge, premium and royalty. Rejected if below the expected charges
     /// ([`crate::query::needed_reserve`]). The charges never exceed the reserve.
@@ -64,9 +64,6 @@ impl EscrowOpen {
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<EscrowOpened, ExecError> {
         self.capability.must_be_one()?;
         within(Field::Parts, u64::from(self.parts), 1, u64::from(MAX_PARTS))?;
-        if self.amount_per_part.is_zero() {
-            return Err(Rejection::ZeroAmount.into());
-        }
         let (deadline, time) = (self.release_deadline, working.now);
         if deadline <= time {
             return Err(Rejection::DeadlinePassed { deadline, time }.into());

@@ -16,6 +16,7 @@ use crate::features::emission::count_work;
 use crate::features::freeze::FreezeRecord;
 use crate::features::market::order::{check_seller, fee, part_paid};
 use crate::features::market::order_of;
+use crate::features::members::WorkTotals;
 use crate::features::pricing::{AllowanceRecord, Price, PriceInput, price, quota_capped};
 use crate::features::topology::{AgentRecord, NodeRecord};
 use crate::features::{quota, reputation};
@@ -94,6 +95,7 @@ fn settle_part(
     settle_pools(working, limit, &price)?;
     working.credit(worker, price.payout())?;
     count_work(working, worker, &price)?;
+    working.count_usage(&escrow.opener, worker, &WorkTotals::of_part(report))?;
     credit_opener(working, &escrow, returned)?;
     worked(working, &report.module, &escrow.opener, price.royalty)?;
     working.adjust_reputation(worker, reputation::PAID, id)?;

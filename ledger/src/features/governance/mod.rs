@@ -1,6 +1,7 @@
 //! Governance: proposals, votes and elected roles.
 
 mod choice;
+pub(crate) mod equal_votes;
 mod failure_reason;
 mod proposal_kind;
 pub(crate) mod proposals;

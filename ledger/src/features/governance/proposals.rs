@@ -1,7 +1,8 @@
 //! Proposal lifecycle: tallying when voting ends, then automatic execution.
 
 use super::{
-    FailureReason, MAX_CHANGES, MAX_TITLE_BYTES, Proposal, ProposalKind, ProposalStatus, SeatChange, Tally, roles,
+    FailureReason, MAX_CHANGES, MAX_TITLE_BYTES, Proposal, ProposalKind, ProposalStatus, SeatChange, Tally,
+    equal_votes, roles,
 };
 use crate::features::carbon::credits::{MAX_SAVING_UG, issue};
 use crate::features::validators::seats;
@@ -175,7 +176,8 @@ pub(crate) fn set_snapshot_weights(working: &mut WorkingState<'_>) -> Result<(),
         if open.snapshot == working.height {
             let key = Proposal::key(open.proposal);
             let mut proposal: Proposal = working.must_read(&key)?;
-            proposal.snapshot_weight = weight;
+            proposal.snapshot_weight =
+                if working.kind().is_private() { equal_votes::electorate(working)? } else { weight };
             working.write(key, &proposal);
         }
     }

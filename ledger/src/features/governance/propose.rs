@@ -56,6 +56,9 @@ impl Propose {
             return Err(Rejection::ControlInTitle(control.into()).into());
         }
         self.kind.check()?;
+        if working.kind().is_private() && matches!(self.kind, ProposalKind::Seat(_)) {
+            return Err(Rejection::ValidatorsAutomatic.into());
+        }
         self.open(working, call.account)
     }
 

@@ -23,7 +23,7 @@ pub struct Proposal {
     pub opened_at: TimeMs,
     /// Height of the block whose balances determine voting weight.
     pub snapshot: Height,
-    /// Total voting weight at that block.
+    /// Total voting weight at that block. In a private mesh, this and all other weights count votes instead of uFTNS.
     pub snapshot_weight: Uftns,
     /// Time at which voting ends.
     pub voting_ends: TimeMs,

@@ -71,7 +71,8 @@ impl ChargeTerms {
     #[must_use]
     pub fn reserve(&self, price: Uftns, parameters: &Parameters) -> Reserve {
         let share = u128::from(price.0).saturating_mul(u128::from(parameters.get(Parameter::CarbonReservePpm)));
-        let carbon = amount(share.div_ceil(PPM)).max(MIN_CARBON_RESERVE);
+        let is_free = price.is_zero() && self.carbon_price == 0;
+        let carbon = if is_free { Uftns::ZERO } else { amount(share.div_ceil(PPM)).max(MIN_CARBON_RESERVE) };
         Reserve { premium: self.premium(price), royalty: self.royalty(price), carbon }
     }
 }

@@ -23,7 +23,7 @@ pub struct AttestSector {
     pub heads: SectorDigests,
     /// The nodes that this voter could not reach at the end of the period. The list may contain the sector's hosts and
     /// its voters without agents. A node is considered offline if a majority of voters list it. An offline node is
-    /// ignored for placement and voting, and is eventually deregistered.
+    /// ignored for placement and voting, and is eventually deregistered. A private mesh ignores the list.
     pub away: BTreeSet<NodeId>,
 }
 
@@ -92,7 +92,9 @@ impl AttestSector {
         let decided = record.count_offline(&self.away, &sector, &agentless);
         working.write(key, &record);
         let mut left = 0_u64;
-        for (node, is_away) in decided {
+        // Members of a private mesh are often switched off. They keep their place until they are removed.
+        let is_public = !working.kind().is_private();
+        for (node, is_away) in decided.into_iter().filter(|_| is_public) {
             if agentless.contains(&node) {
                 if is_away {
                     service::note_voter_away(working, node, self.sector, self.period)?;

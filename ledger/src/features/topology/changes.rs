@@ -74,6 +74,7 @@ mod tests {
             nodes,
             voters: vec![NodeId(1)],
             replaced: 0,
+            generation: 0,
         }
     }
 

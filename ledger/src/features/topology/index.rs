@@ -5,6 +5,8 @@ use crate::types::AccountId;
 
 const NODE_OF_ACCOUNT: &[u8] = b"to";
 const NODE_OF_TRANSPORT: &[u8] = b"tx";
+/// The transport keys of the members that were removed from a private mesh.
+pub(crate) const REMOVED_TRANSPORT: &[u8] = b"tR";
 
 pub(crate) fn node_of_account(id: &AccountId) -> Vec<u8> {
     key(NODE_OF_ACCOUNT, &[&id.0])
@@ -12,4 +14,8 @@ pub(crate) fn node_of_account(id: &AccountId) -> Vec<u8> {
 
 pub(crate) fn node_of_transport(transport: &[u8]) -> Vec<u8> {
     key(NODE_OF_TRANSPORT, &[transport])
+}
+
+pub(crate) fn removed_transport(transport: &[u8]) -> Vec<u8> {
+    key(REMOVED_TRANSPORT, &[transport])
 }

@@ -1,4 +1,4 @@
-//! Deregistration of a host that has been offline too long, along with its agents.
+//! Deregistration of a host and its agents, when it has been offline too long or is removed from a private mesh.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +9,15 @@ use crate::features::quota;
 use crate::types::{AccountId, AgentId, Capabilities, NodeId};
 use crate::working::{ExecError, WorkingState};
 
-/// Removes an offline node with its agents, placement, index entries and quota. The account may register a new node.
-pub(super) fn remove(working: &mut WorkingState<'_>, id: NodeId) -> Result<(), ExecError> {
+/// Removes a node with its agents, placement, index entries and quota. The account may register a new node.
+pub(crate) fn remove(working: &mut WorkingState<'_>, id: NodeId) -> Result<(), ExecError> {
     let node: NodeRecord = working.must_read(&NodeRecord::key(id))?;
-    for (cluster, count) in placement::clusters_of(working, &node)? {
+    let clusters = placement::clusters_of(working, &node)?;
+    let away = |count: u32| if node.service.is_away() { count } else { 0 };
+    for (&cluster, &count) in &clusters {
         let mut record: ClusterRecord = working.must_read(&ClusterRecord::key(cluster))?;
         record.agents.retain(|agent| !node.hosts(*agent));
-        record.away = record.away.saturating_sub(count);
+        record.away = record.away.saturating_sub(away(count));
         working.write(ClusterRecord::key(cluster), &record);
     }
     let agents: Vec<AgentId> = node.agents.iter().flat_map(|range| range.iter()).collect();
@@ -24,7 +26,11 @@ pub(super) fn remove(working: &mut WorkingState<'_>, id: NodeId) -> Result<(), E
         let mut record: SectorRecord = working.must_read(&SectorRecord::key(sector))?;
         record.nodes.retain(|other| *other != id);
         record.agents = record.agents.saturating_sub(count);
-        record.away = record.away.saturating_sub(count);
+        record.away = record.away.saturating_sub(away(count));
+        // An offline node released its cluster capacity when it went offline.
+        if let Some(first) = clusters.keys().next().filter(|_| !node.service.is_away()) {
+            record.first_open = record.first_open.min(first.index);
+        }
         working.write(SectorRecord::key(sector), &record);
     }
     remove_agents(working, &node.account, agents)?;

@@ -40,6 +40,7 @@ pub(crate) fn place_node(
         nodes: vec![node.id],
         voters,
         replaced: 0,
+        generation: 0,
     };
     working.write(SectorRecord::key(sectors), &sector);
     working.globals_mut().counters.next_sector = sectors.next();

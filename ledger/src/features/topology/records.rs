@@ -117,6 +117,9 @@ pub struct SectorRecord {
     /// Number of voter replacements so far. The Raft group is bootstrapped with the original voters, not with their
     /// replacements.
     pub replaced: u32,
+    /// Number of times that the validators of a private mesh, which are the voters, have changed since the sector was
+    /// created. Always 0 on a public network.
+    pub generation: u32,
 }
 
 impl SectorRecord {

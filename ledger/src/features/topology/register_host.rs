@@ -13,7 +13,7 @@ use crate::features::quota;
 use crate::features::topology::index;
 use crate::parameters::Parameter;
 use crate::rejection::{Field, Limit, Rejection, within};
-use crate::types::{AgentId, ClusterId, NodeId, SectorId, Uftns, period_of};
+use crate::types::{AccountId, AgentId, ClusterId, NodeId, SectorId, Uftns, period_of};
 use crate::working::{Call, ExecError, WorkingState};
 
 /// Maximum number of agents registered in one transaction.
@@ -72,7 +72,7 @@ impl RegisterHost {
             (Some(_), Some(node)) => return Err(Rejection::NodeExists { account: call.account, node }.into()),
             (Some(signed), None) => {
                 pay_price(working, call)?;
-                create_node(working, call, signed)?
+                create_node(working, call.account, signed, sponsorship::is_paid_by_validator(working, call))?
             }
             (None, Some(node)) => working.must_read(&NodeRecord::key(node))?,
             (None, None) => return Err(Rejection::NodeMissing(call.account).into()),
@@ -162,13 +162,14 @@ fn pay_price(working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<(), Exec
     Ok(())
 }
 
-/// Assigns a node id and writes the index entries. The caller writes the record.
-fn create_node(
+/// Assigns a node id and writes the index entries. The caller writes the record. The node counts as reachable if it has
+/// addresses and they are trusted.
+pub(crate) fn create_node(
     working: &mut WorkingState<'_>,
-    call: &Call<'_>,
+    account: AccountId,
     signed: &SignedRegistration,
+    trusts_addresses: bool,
 ) -> Result<NodeRecord, ExecError> {
-    let account = call.account;
     signed.check(&working.chain.context, &account)?;
     let registration = &signed.registration;
     let id = working.globals().counters.next_node;
@@ -180,7 +181,7 @@ fn create_node(
         working.write(key, &id);
     }
     working.globals_mut().counters.next_node = id.next();
-    let is_reachable = !registration.addresses.is_empty() && sponsorship::is_paid_by_validator(working, call);
+    let is_reachable = !registration.addresses.is_empty() && trusts_addresses;
     Ok(NodeRecord {
         id,
         transport_key: registration.transport_key.clone(),

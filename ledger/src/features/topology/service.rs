@@ -24,7 +24,7 @@ pub struct Service {
     /// other nodes and may be replaced as a voter.
     pub away_since: Option<u64>,
     /// Whether a validator has dialled the node's addresses. Only reachable nodes become cluster leads, voters or
-    /// validators.
+    /// validators. In a private mesh, every node with addresses counts as reachable.
     pub is_reachable: bool,
 }
 

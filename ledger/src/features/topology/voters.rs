@@ -1,8 +1,9 @@
 //! Selection and replacement of sector voters.
 
 use super::{NodeRecord, SectorRecord};
+use crate::finality::ValidatorSet;
 use crate::parameters::Parameter;
-use crate::state::decode_record;
+use crate::state::{StateError, decode_record};
 use crate::types::{NodeId, SectorId};
 use crate::working::{ExecError, WorkingState};
 
@@ -12,11 +13,18 @@ pub const SECTOR_VOTERS: usize = 3;
 const MAX_NODES: usize = 100_000;
 
 /// Selects the voters of a new sector. `own` is the sector's first node and wins ties. The caller writes that node's
-/// record.
+/// record. In a private mesh, the voters are the validators.
 pub(super) fn name(working: &mut WorkingState<'_>, own: &mut NodeRecord) -> Result<Vec<NodeId>, ExecError> {
-    let mut all = candidates(working, Some(own.id))?;
-    all.extend(own.service.is_reachable.then(|| own.clone()));
-    rank(working, &mut all, own.id);
+    let mut all = Vec::new();
+    if working.kind().is_private() {
+        for seat in &working.chain.validators.0 {
+            all.push(working.must_read(&NodeRecord::key(seat.node))?);
+        }
+    } else {
+        all = candidates(working, Some(own.id))?;
+        all.extend(own.service.is_reachable.then(|| own.clone()));
+        rank(working, &mut all, own.id);
+    }
     let mut voters = Vec::new();
     for mut node in all.into_iter().take(SECTOR_VOTERS) {
         voters.push(node.id);
@@ -28,6 +36,29 @@ pub(super) fn name(working: &mut WorkingState<'_>, own: &mut NodeRecord) -> Resu
         }
     }
     Ok(voters)
+}
+
+/// Makes `validators` the voters of every sector of a private mesh, and starts the next generation of each sector's Raft
+/// group. Does nothing on a public network.
+pub(crate) fn follow_validators(working: &mut WorkingState<'_>, validators: &ValidatorSet) -> Result<(), StateError> {
+    if !working.kind().is_private() {
+        return Ok(());
+    }
+    let sectors = working.globals().counters.next_sector.0;
+    for key in (0..sectors).map(SectorId).map(SectorRecord::key) {
+        let mut sector: SectorRecord = working.must_read(&key)?;
+        sector.voters = validators.0.iter().map(|seat| seat.node).collect();
+        sector.generation = sector.generation.saturating_add(1);
+        working.write(key, &sector);
+    }
+    for (key, value) in working.scan(NodeRecord::PREFIX, MAX_NODES)? {
+        let node: NodeRecord = decode_record(&key, &value)?;
+        let voter_seats = validators.get(node.id).map_or(0, |_| sectors);
+        if node.voter_seats != voter_seats {
+            working.write(key, &NodeRecord { voter_seats, ..node });
+        }
+    }
+    Ok(())
 }
 
 /// Replaces an offline voter in all its sectors. The node stays a voter in sectors for which no replacement is

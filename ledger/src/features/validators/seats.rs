@@ -7,7 +7,7 @@
 use crate::codec::{CodecError, decode};
 use crate::features::governance::SeatChange;
 use crate::features::staking::{BondRecord, StakeRole};
-use crate::features::topology::NodeRecord;
+use crate::features::topology::{self, NodeRecord};
 use crate::finality::{Validator, ValidatorSet};
 use crate::parameters::Parameter;
 use crate::rejection::{Done, Field, Limit, Missing, Rejection};
@@ -96,10 +96,11 @@ fn must_be_bonded(working: &WorkingState<'_>, node: &NodeRecord) -> Result<(), E
 }
 
 /// Ends the epoch and activates the next validator set, if this block's header named one.
-pub(crate) fn advance(working: &mut WorkingState<'_>) {
-    let Some(next) = working.chain.next_validators.take() else { return };
+pub(crate) fn advance(working: &mut WorkingState<'_>) -> Result<(), StateError> {
+    let Some(next) = working.chain.next_validators.take() else { return Ok(()) };
     let epoch = working.chain.epoch.next();
     working.write(keyspace::VALIDATORS.to_vec(), &next);
     working.write(keyspace::EPOCH.to_vec(), &epoch);
     working.remove(keyspace::NEXT_VALIDATORS.to_vec());
+    topology::follow_validators(working, &next)
 }

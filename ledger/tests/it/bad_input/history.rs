@@ -34,22 +34,26 @@ static HISTORY: LazyLock<History> = LazyLock::new(|| {
     let mut history = History { scene: scene(), rejections: Vec::new(), commitments: Vec::new() };
     let chapters = [invalid_blocks, envelopes, escrows, receipts, market, accounts, hosts, proposals, after_the_vote];
     chapters.iter().for_each(|chapter| chapter(&mut history));
+    let public =
+        World { genesis: history.world().genesis.clone(), state: history.world().state.clone(), ..*history.world() };
+    super::private_history::members(&mut history);
+    history.scene.world = public;
     history
 });
 
-struct History {
-    scene: Scene,
+pub(super) struct History {
+    pub(super) scene: Scene,
     rejections: Vec<Rejection>,
     /// One hash per block, covering its three Merkle roots: state, outcomes and block history.
     commitments: Vec<Hash>,
 }
 
 impl History {
-    fn world(&self) -> &World {
+    pub(super) fn world(&self) -> &World {
         &self.scene.world
     }
 
-    fn block(&mut self, after_ms: u64, transactions: Vec<SignedTransaction>) -> Vec<Outcome> {
+    pub(super) fn block(&mut self, after_ms: u64, transactions: Vec<SignedTransaction>) -> Vec<Outcome> {
         let (_, execution) = self.scene.world.run(after_ms, transactions);
         self.commitments.push(execution.commitment.hash());
         self.rejections.extend(execution.outcomes.iter().filter_map(Outcome::rejection));
@@ -57,13 +61,13 @@ impl History {
     }
 
     #[track_caller]
-    fn accept(&mut self, from: &SecretKey, op: Operation) {
+    pub(super) fn accept(&mut self, from: &SecretKey, op: Operation) {
         let outcomes = self.block(1, vec![self.world().signed(from, op)]);
         assert!(outcomes[0].is_executed(), "{outcomes:?}");
     }
 
     #[track_caller]
-    fn reject(&mut self, code: &str, from: &SecretKey, op: Operation) {
+    pub(super) fn reject(&mut self, code: &str, from: &SecretKey, op: Operation) {
         self.reject_signed(code, self.world().signed(from, op));
     }
 

@@ -6,25 +6,35 @@
 
 mod contents;
 mod history;
+mod private_history;
 mod scene;
 mod table;
 
+use crate::common::{World, key, mesh};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::invariants;
+use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::Operation;
 use scene::{examples, scene, unchanged};
 use std::collections::BTreeSet;
 
+/// Calls `each` with a valid example of every operation, its sender, and the ledger on which it succeeds.
+fn for_examples(mut each: impl FnMut(&World, SecretKey, Operation)) {
+    let (scene, mut private) = (scene(), mesh::mesh(3));
+    examples(&scene).into_iter().for_each(|(who, op)| each(&scene.world, who, op));
+    private.must(&key(1), mesh::invite(&private, 9, 1, false));
+    mesh::examples(&private).into_iter().for_each(|op| each(&private, key(1), op));
+}
+
 #[test]
 fn every_operation_has_valid_example() {
-    let scene = scene();
     let mut kinds = BTreeSet::new();
-    for (who, op) in examples(&scene) {
-        let signed = scene.world.signed(&who, op.clone());
-        let outcome = scene.world.try_run(1, vec![signed]).unwrap().1.outcomes.remove(0);
+    for_examples(|world, who, op| {
+        let signed = world.signed(&who, op.clone());
+        let outcome = world.try_run(1, vec![signed]).unwrap().1.outcomes.remove(0);
         assert!(outcome.is_executed(), "{op:?}: {outcome:?}");
         kinds.insert(encode(&op)[0]);
-    }
+    });
     // The first byte is the enum variant. The value after the last known variant must fail to decode.
     let last = *kinds.last().unwrap();
     assert_eq!(kinds.len(), usize::from(last) + 1, "a kind is missing");
@@ -36,9 +46,8 @@ fn every_operation_has_valid_example() {
 /// be executed or rejected atomically.
 #[test]
 fn extreme_field_values_are_handled_atomically() {
-    let scene = scene();
     let (mut tried, mut refused) = (0_u32, 0_u32);
-    for (who, op) in examples(&scene) {
+    for_examples(|world, who, op| {
         let bytes = encode(&op);
         for width in [1, 4, 8, 20, 32] {
             for at in 1..=bytes.len().saturating_sub(width) {
@@ -49,20 +58,20 @@ fn extreme_field_values_are_handled_atomically() {
                     if changed == op {
                         continue;
                     }
-                    let signed = scene.world.signed(&who, changed.clone());
-                    let (_, execution) = scene.world.try_run(1, vec![signed]).unwrap();
-                    invariants::check_step(&scene.world.state, &execution.changes)
+                    let signed = world.signed(&who, changed.clone());
+                    let (_, execution) = world.try_run(1, vec![signed]).unwrap();
+                    invariants::check_step(&world.state, &execution.changes)
                         .unwrap_or_else(|breach| panic!("{changed:?}: {breach}"));
                     tried += 1;
                     let outcome = &execution.outcomes[0];
                     assert!(!outcome.to_string().is_empty(), "{outcome:?}");
                     if !outcome.is_executed() {
-                        unchanged(&scene.world.state, &who, &execution.changes, outcome.fee());
+                        unchanged(&world.state, &who, &execution.changes, outcome.fee());
                         refused += 1;
                     }
                 }
             }
         }
-    }
+    });
     assert!(tried > 5_000 && refused > 3_000, "{tried} tried, {refused} refused");
 }

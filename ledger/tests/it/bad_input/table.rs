@@ -129,7 +129,6 @@ fn rejects_invalid_escrow_operations() {
             ("BadCapability", alice(), needing(u64::MAX)),
             ("OutOfBounds { field: Parts", alice(), open(0, 1, soon)),
             ("OutOfBounds { field: Parts", alice(), open(u32::MAX, 1, soon)),
-            ("ZeroAmount", alice(), open(1, 0, soon)),
             ("DeadlinePassed", alice(), open(1, 1, TimeMs(0))),
             ("DeadlineTooFar", alice(), open(1, 1, TimeMs(u64::MAX))),
             ("AmountOverflow", alice(), open(2, u64::MAX, soon)),

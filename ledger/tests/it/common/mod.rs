@@ -1,6 +1,7 @@
 //! Test ledger with four validators, two users (Alice and Bob) and one operator.
 #![allow(dead_code, unreachable_pub, reason = "each test uses its part")]
 
+pub mod mesh;
 pub mod tasks;
 
 use std::collections::BTreeMap;
@@ -84,6 +85,7 @@ pub fn genesis() -> Genesis {
         pools: GenesisPools { carbon_pool: Uftns::ftns(10), access_fund: Uftns::ftns(10), treasury: Uftns::ZERO },
         supply_cap: Uftns::ftns(1_000_000),
         roles: roles(),
+        founder: None,
     }
 }
 
@@ -188,7 +190,13 @@ impl World {
     }
 
     pub fn block(&self, after_ms: u64, transactions: Vec<SignedTransaction>) -> Block {
-        Block::sign(self.header(after_ms), transactions, &self.context, &key(51))
+        if !self.genesis.kind().is_private() {
+            return Block::sign(self.header(after_ms), transactions, &self.context, &key(51));
+        }
+        // The founder of a private mesh does not always stay a validator.
+        let seat = query::validator_set(&self.state).unwrap().0[0];
+        let signer = (51..).map(key).find(|key| key.public() == seat.key).unwrap();
+        Block::sign(Header { proposer: seat.node, ..self.header(after_ms) }, transactions, &self.context, &signer)
     }
 
     pub fn try_run(

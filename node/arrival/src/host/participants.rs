@@ -151,7 +151,8 @@ impl Host {
         // A council that this node signed itself comes from the agent's owner, who is always allowed.
         let (event, authority) = (&signed.event, signed.authority());
         let is_own = convener == Some(context.me) && authority == context.transport.key().public();
-        if !is_own && !programs.allows(agent, &KeyPolicy::single(authority).account()) {
+        let caller = (!is_own).then(|| KeyPolicy::single(authority).account());
+        if caller.is_some_and(|caller| !programs.allows(agent, &caller)) {
             return Err(Absence::NotAllowed);
         }
         let (now, barrier) = (context.clock.now(), &mut self.participants.barrier);
@@ -160,8 +161,8 @@ impl Host {
             return Ok(false);
         }
         let (participant, (cue, waits)) = (ParticipantId { event: event.id, agent }, watch::channel(None));
-        let work =
-            EventWork { participant, input: input.to_owned(), target_us: now.wall_at(event.target), cue: Cue(waits) };
+        let target_us = now.wall_at(event.target);
+        let work = EventWork { participant, caller, input: input.to_owned(), target_us, cue: Cue(waits) };
         // If the offer fails, discard the barrier's actions. There is no running work to stop, and the caller reports
         // the failure.
         programs.offer(work).inspect_err(|why| drop(barrier.mark_absent(*why, |other| other == participant)))?;

@@ -156,6 +156,7 @@ pub(super) fn roster() -> Roster {
             nodes: Vec::new(),
             voters: (1..=NODES).map(NodeId).collect(),
             replaced: 0,
+            generation: 0,
         });
     }
     roster

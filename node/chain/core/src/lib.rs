@@ -14,7 +14,8 @@
 //! # Other components
 //! - [`CensorshipDetector`] deposes a censoring leader, and [`Watchdog`] makes a stalled leader step down.
 //! - [`CatchUp`], [`Offers`] and [`ChunkPlan`] schedule block sync and snapshot downloads.
-//! - [`Restart`] and [`RecoveryFollower`] resume a halted chain on the operators' command.
+//! - [`Restart`] and [`RecoveryFollower`] resume a halted chain on the operators' command. In a private
+//!   mesh, one member calls [`recover_as_member`] instead.
 //! - [`LedgerStore::archive`] and [`LedgerStore::read_archive`] export and import the ledger as a file.
 //!
 //! # Invariants
@@ -61,7 +62,9 @@ pub use mempool::{Mempool, MempoolError};
 pub use nonces::{AccountView, Fate, InFlight, NonceAllocator};
 pub use offers::{ASKED_MAX, GATHER_MS, NextStep, Offer, Offers, RETRY_MS, TRIES_MAX};
 pub use order::order;
-pub use recovery::{ApplyRestartError, StatementError, apply_restart, make_statement};
+pub use recovery::{
+    ApplyRestartError, MemberRecoveryError, StatementError, apply_restart, make_statement, recover_as_member,
+};
 pub use recovery_follower::{ApplySetChangeError, RecoveryFollower, ValidatorSetProof, ValidatorSetProofError};
 pub use restart::{Restart, RestartContext, RestartRefused, SignedRestart, SignedStatement, Statement, TailBlock};
 pub use signature_cache::SignatureCache;

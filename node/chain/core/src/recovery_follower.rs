@@ -9,9 +9,10 @@ use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::authority::{Authority, AuthorityError};
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::finality::Certificate;
-use mesh30k_ledger::restart::restart;
-use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{Epoch, Height, Round};
+use mesh30k_ledger::query;
+use mesh30k_ledger::restart::changes_of;
+use mesh30k_ledger::state::{StateError, StateRead};
+use mesh30k_ledger::types::{Epoch, Height, NodeId, Round};
 use mesh30k_ledger::validator_set_change::{BlockResult, ValidatorSetChange};
 
 use crate::store::LedgerStore;
@@ -49,6 +50,9 @@ pub enum ValidatorSetProofError {
 /// An error from writing a validator-set change.
 #[derive(Debug, thiserror::Error)]
 pub enum ApplySetChangeError {
+    /// The member that signed the recovery was removed by one of the retained blocks.
+    #[error("node {0} signed a recovery, but is no longer a member")]
+    Removed(NodeId),
     /// The state cannot be read.
     #[error("cannot read the ledger state")]
     State(#[from] StateError),
@@ -77,6 +81,24 @@ impl ValidatorSetProof {
             return Err(ValidatorSetProofError::NotInUse { epoch, round });
         }
         Ok(authority)
+    }
+
+    /// Returns whether a node with this final state must ignore the proof, because it contains a recovery that drops a
+    /// final block or that a removed member signed. [`Self::verify`] cannot detect either, because it has no state.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read.
+    pub fn contradicts(&self, state: &dyn StateRead) -> Result<bool, StateError> {
+        let round = query::tip(state)?.round;
+        for handover in &self.validator_set_changes {
+            if let ValidatorSetChange::Recovery(recovery) = handover
+                && recovery.terms.round > round
+                && !recovery.applies_to(state)?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns the changes that are proven to have taken effect. The last change counts only if the proof has a
@@ -111,7 +133,7 @@ impl RecoveryFollower {
     ) -> Result<bool, ValidatorSetProofError> {
         shown.verify(authority)?;
         let next = shown.in_use().iter().find(|handover| handover.leads_to() > place);
-        let Some(next) = next.filter(|next| matches!(next, ValidatorSetChange::Restart(_))) else { return Ok(false) };
+        let Some(next) = next.filter(|next| next.restart_terms().is_some()) else { return Ok(false) };
         let last = next.last();
         if tip.height > last.height {
             return Err(ValidatorSetProofError::RevertsFinalBlock {
@@ -128,10 +150,10 @@ impl RecoveryFollower {
     /// quorum of votes.
     #[must_use]
     pub fn keeps(&self, tip: &FinalTip, block: &Block, certificate: &Certificate) -> bool {
-        let Some(ValidatorSetChange::Restart(signed)) = &self.next else { return false };
+        let Some(terms) = self.next.as_ref().and_then(ValidatorSetChange::restart_terms) else { return false };
         let result = BlockResult::of(certificate);
         let named = (result.height, result.block) == (block.header.height, block.id());
-        named && block.header.height == tip.height.next() && signed.terms.retained.contains(&result)
+        named && block.header.height == tip.height.next() && terms.retained.contains(&result)
     }
 
     /// Removes and returns the pending change if `tip` is the last block before it.
@@ -146,10 +168,14 @@ impl LedgerStore {
     /// set's last block.
     ///
     /// # Errors
-    /// Fails on a storage error.
+    /// Fails on a storage error, or if the change is a recovery by a removed member.
     pub fn apply_set_change(&self, handover: &ValidatorSetChange) -> Result<(), ApplySetChangeError> {
-        let (epoch, round) = handover.leads_to();
-        let changes = restart(self, epoch, round, handover.validators())?;
+        if let ValidatorSetChange::Recovery(recovery) = handover
+            && !recovery.applies_to(self)?
+        {
+            return Err(ApplySetChangeError::Removed(recovery.survivor.node));
+        }
+        let changes = changes_of(self, handover)?;
         Ok(self.write_set_change(&changes, handover, None)?)
     }
 }

@@ -3,11 +3,13 @@
 use mesh30k_consensus::finality::FinalTip;
 use mesh30k_consensus::finality::snapshot::{Assembler, Chunker, Manifest, Pair, SnapshotError};
 use mesh30k_consensus::storage::{FrozenScan, ScanLimit, StoreError, Table};
+use mesh30k_ledger::features::validators::next_validators;
 use mesh30k_ledger::finality::{Commitment, ValidatorSet};
 use mesh30k_ledger::query;
 use mesh30k_ledger::restore::{belongs_in_snapshot, restore};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::validator_set_change::{ValidatorSetChange, VotedSetChange};
 
 use crate::store::{LedgerStore, StoredBlock};
 
@@ -119,6 +121,8 @@ impl LedgerStore {
     pub fn install_snapshot(&self, assembler: Assembler, pairs: Vec<Pair>) -> Result<FinalTip, SnapshotFailed> {
         let manifest = assembler.manifest().manifest();
         let (header, commitment) = (manifest.header, manifest.commitment);
+        let (certificate, is_last_of_epoch) =
+            (manifest.certificate.clone(), header.next_validators_hash != manifest.validators.hash());
         let restored = restore(pairs, &header)?;
         let roots = Commitment { state_root: restored.state_root, blocks_root: restored.blocks_root, ..commitment };
         let tip = assembler.finish(|| {
@@ -128,6 +132,10 @@ impl LedgerStore {
                 Err("the state root or the block MMR root does not match the certificate")
             }
         })?;
+        // This node never executes the snapshot's block, so it must store that block's validator-set change here.
+        if is_last_of_epoch && let Ok(Some(validators)) = next_validators(&restored.changes) {
+            self.store_set_changes(&[ValidatorSetChange::Voted(VotedSetChange { header, certificate, validators })])?;
+        }
         self.replace_state(&restored.changes, Some(&tip))?;
         Ok(tip)
     }

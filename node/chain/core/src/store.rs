@@ -1,7 +1,9 @@
 //! Persistent storage of the final state, blocks and indexes. Non-final data is never written here.
 
 mod import;
+mod recovery;
 mod set_changes;
+mod sign_log;
 
 use std::sync::{Arc, RwLock, RwLockReadGuard};
 
@@ -119,6 +121,8 @@ impl LedgerStore {
         put_changes(&mut batch, changes);
         if let Some(tip) = tip {
             put_tip(&mut batch, tip);
+            // A former validator's log position belongs to the Raft group of an earlier epoch.
+            batch.delete(Table::Misc, POSITION_KEY.to_vec());
         }
         let _writing = self.commit.write().unwrap_or_else(std::sync::PoisonError::into_inner);
         self.cache.replace(changes, || self.kv.write(&batch))

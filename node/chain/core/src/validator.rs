@@ -182,7 +182,7 @@ impl<F: SignFile> Validator<F> {
         if core.is_read_only() {
             return Ok(Proposal::Wait { until: None });
         }
-        let next_due = query::next_due(core.state()).map_err(failed)?;
+        let next_due = next_due(core.state()).map_err(failed)?;
         let may_sign = self.led_term == Some((term, true)) && core.tracker.is_voting();
         let pause = |until| Ok(Proposal::Wait { until });
         // Decide whether to propose in two steps. First use the mempool size, which is cheap but may include
@@ -249,6 +249,20 @@ impl<F: SignFile> Validator<F> {
         };
         Ok(Block::sign(header, chosen.included, &self.context, &self.key))
     }
+}
+
+/// Returns the time at which a block is needed even without transactions.
+///
+/// A private mesh needs the last and the first block of an epoch at once. It changes validators because a member is
+/// gone or leaving, and cannot tolerate another failure until the change is complete.
+fn next_due(state: &dyn StateRead) -> Result<Option<TimeMs>, StateError> {
+    if query::network_kind(state)?.is_private() {
+        let is_last = query::next_validator_set(state)? != query::validator_set(state)?;
+        if is_last || query::epoch_validators(state, query::epoch(state)?)?.is_none() {
+            return Ok(Some(TimeMs(0)));
+        }
+    }
+    query::next_due(state)
 }
 
 /// Removes permanently invalid transactions from the mempool.

@@ -1,10 +1,10 @@
 //! Evidence persistence: one small file, rewritten whenever evidence is added.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
 use std::path::Path;
+use std::{fs, io};
 
 use mesh30k_consensus::finality::Evidence;
+use mesh30k_files::Access;
 use mesh30k_ledger::types::TimeMs;
 use serde::{Deserialize, Serialize};
 
@@ -23,12 +23,7 @@ pub(crate) fn write(path: &Path, entries: &EvidencePool) -> io::Result<()> {
         .iter()
         .map(|(_, kept)| Saved { seen_at: kept.seen_at, evidence_hex: hex::encode(kept.evidence.encode()) })
         .collect();
-    let aside = path.with_extension("json.new");
-    let mut file = File::create(&aside)?;
-    file.write_all(&serde_json::to_vec_pretty(&saved)?)?;
-    file.sync_all()?;
-    fs::rename(&aside, path)?;
-    path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+    mesh30k_files::replace(path, &serde_json::to_vec_pretty(&saved)?, Access::Shared)
 }
 
 /// Reads the stored evidence. Returns an empty list if the file does not exist. Undecodable entries are logged and

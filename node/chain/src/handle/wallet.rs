@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use mesh30k_chain_core::{AccountView, Fate, InFlight, MempoolError, NonceAllocator};
 use mesh30k_ledger::key_policy::KeyPolicy;
-use mesh30k_ledger::keys::SecretKey;
+use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::query;
@@ -59,6 +59,7 @@ pub struct NodeWallet(pub(super) Arc<Inner>);
 pub(super) struct WalletState {
     key: SecretKey,
     account: AccountId,
+    validator_key: PublicKey,
     nonces: Mutex<NonceAllocator>,
     in_flight: Semaphore,
 }
@@ -73,9 +74,17 @@ pub struct Executed {
 }
 
 impl WalletState {
-    pub(super) fn new(key: SecretKey) -> Self {
+    pub(super) fn new(key: SecretKey, validator_key: PublicKey) -> Self {
         let account = KeyPolicy::single(key.public()).account();
-        Self { key, account, nonces: Mutex::default(), in_flight: Semaphore::new(IN_FLIGHT_MAX) }
+        Self { key, account, validator_key, nonces: Mutex::default(), in_flight: Semaphore::new(IN_FLIGHT_MAX) }
+    }
+}
+
+impl LedgerHandle {
+    /// Returns the public validator key that this node holds. The ledger may know an older one.
+    #[must_use]
+    pub fn validator_key(&self) -> PublicKey {
+        self.wallet().0.wallet.validator_key
     }
 }
 

@@ -282,6 +282,7 @@ fn genesis(validators: &[NodeIdentity]) -> Genesis {
         pools: GenesisPools::default(),
         supply_cap: Uftns::ftns(1_000_000),
         roles: Vec::new(),
+        founder: None,
     }
 }
 

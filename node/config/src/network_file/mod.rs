@@ -163,13 +163,14 @@ impl NetworkFile {
         self.valid_signatures().iter().map(|signed| signed.key).collect()
     }
 
-    /// Checks that enough operators signed the file, ignoring its validity period.
+    /// Checks that enough operators signed the file, ignoring its validity period. The file of a private mesh needs no
+    /// signature, because each member writes its own, from a genesis that the invitation token pins.
     ///
     /// # Errors
     /// [`NetworkFileError::Forged`] or [`NetworkFileError::TooFewSignatures`].
     pub fn verify_signatures(&self) -> Result<(), NetworkFileError> {
         let (found, threshold) = (self.valid_signatures().len(), self.genesis().operators.threshold.max(1));
-        if found >= usize::from(threshold) {
+        if found >= usize::from(threshold) || self.genesis().kind().is_private() {
             Ok(())
         } else if found < self.envelope.signatures.len() {
             Err(NetworkFileError::Forged)

@@ -1,18 +1,19 @@
 //! On-disk storage of a host's key generations.
 
-use std::fs::{self, File};
-use std::io::ErrorKind;
-use std::os::unix::fs::{MetadataExt as _, chown};
+use std::fs;
+use std::io::{ErrorKind, Write as _};
+use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::UNIX_EPOCH;
 
+use mesh30k_files::{Access, AtomicFile};
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::types::TimeMs;
 use zeroize::Zeroizing;
 
 use super::Generation;
-use crate::identity::{ACCOUNT_KEY_FILE, IdentityError, create_seed, read_seed};
+use crate::identity::{ACCOUNT_KEY_FILE, IdentityError, new_seed_text, read_seed};
 
 /// Maximum number of generations, enough for monthly rotation over eighty years.
 const GENERATIONS_MAX: usize = 1_000;
@@ -79,25 +80,18 @@ impl HostKeys {
     pub fn renew(&self) -> Result<Arc<Generation>, IdentityError> {
         self.reload()?;
         let path = self.path(self.newest().number().saturating_add(1));
-        // Write to a temporary name, so that a partial file left by a crash is ignored.
-        let draft = path.with_extension(format!("key.{}", std::process::id()));
         let io = |source| IdentityError::Io { path: path.clone(), action: "creating", source };
-        match fs::remove_file(&draft) {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(io(error)),
-            _ => {}
-        }
-        create_seed(&draft)?;
+        let draft = AtomicFile::begin(&path, Access::Owner).map_err(io)?;
+        draft.file().write_all(new_seed_text()?.as_bytes()).map_err(io)?;
         // Give the file the same owner as the account key. Otherwise a file created by root would be unreadable to the
         // node's user.
         let owner = fs::metadata(self.dir.join(ACCOUNT_KEY_FILE)).map_err(io)?;
-        chown(&draft, Some(owner.uid()), Some(owner.gid())).map_err(io)?;
-        let linked = match fs::hard_link(&draft, &path) {
+        fchown(draft.file(), Some(owner.uid()), Some(owner.gid())).map_err(io)?;
+        match draft.create() {
             // Another process created this generation concurrently, so use its file.
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
-            linked => linked,
-        };
-        let removed = fs::remove_file(&draft);
-        linked.and(removed).and_then(|()| File::open(&self.dir)?.sync_all()).map_err(io)?;
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            created => created.map_err(io)?,
+        }
         self.reload()?;
         Ok(self.newest())
     }
@@ -167,11 +161,10 @@ mod tests {
     fn partial_file_does_not_block_rotation() {
         let dir = tempfile::tempdir().unwrap();
         let node = identity(dir.path());
-        let draft = dir.path().join(format!("host-2.key.{}", std::process::id()));
+        let draft = dir.path().join("host-2.key.part");
         fs::write(&draft, "half").unwrap();
         assert_eq!(identity(dir.path()).host_keys().newest().number(), 1);
         assert_eq!(node.host_keys().renew().unwrap().number(), 2);
-        assert!(!draft.exists());
         fs::write(dir.path().join("host-3.key"), "half").unwrap();
         assert!(matches!(node.host_keys().renew(), Err(IdentityError::Damaged { .. })), "a damaged key is no key");
         assert_eq!(node.host_keys().newest().number(), 2);

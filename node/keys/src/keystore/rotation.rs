@@ -81,7 +81,7 @@ impl Keystore {
             random(&mut entropy)?;
             let file = KeyFile::seal(&seed, passphrase, kdf, &entropy, Some(old.account()))
                 .map_err(|reason| KeystoreError::Damaged { path: path.clone(), reason })?;
-            self.write_whole(name, &path, &file)?;
+            self.write(name, &path, &file)?;
         }
         let next = self.open(name, path.clone(), passphrase)?;
         if next.account() != old.account() {
@@ -113,20 +113,6 @@ impl Keystore {
         fs::rename(&next, &path).map_err(io("renaming", &next))?;
         self.sync()?;
         Ok(old_name)
-    }
-
-    /// Writes a key file atomically.
-    fn write_whole(&self, name: &KeyName, path: &PathBuf, file: &KeyFile) -> Result<(), KeystoreError> {
-        let mut salt = [0_u8; 8];
-        random(&mut salt)?;
-        // Write to a temporary name, so that a partial file left by a crash is ignored.
-        let draft = path.with_extension(format!("json.{}", hex::encode(salt)));
-        self.write(name, &draft, file)?;
-        let linked = fs::hard_link(&draft, path);
-        let removed = fs::remove_file(&draft);
-        let io = |source| KeystoreError::Io { action: "creating", path: path.clone(), source };
-        linked.and(removed).map_err(io)?;
-        self.sync()
     }
 
     fn next_path(&self, name: &KeyName) -> PathBuf {

@@ -1,11 +1,12 @@
 //! The keystore directory and its key files.
 
 use std::fmt;
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{ErrorKind, Read as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::fs::{self, DirBuilder, File};
+use std::io::{ErrorKind, Read as _};
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use mesh30k_files::Access;
 use mesh30k_ledger::types::AccountId;
 use zeroize::Zeroizing;
 
@@ -128,7 +129,6 @@ impl Keystore {
         let io = |source| KeystoreError::Io { action: "creating directory", path: self.dir.clone(), source };
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).map_err(io)?;
         self.write(name, &path, &file)?;
-        self.sync()?;
         Ok(Unlocked::new(name, &file, Zeroizing::new(*seed)))
     }
 
@@ -207,25 +207,13 @@ impl Keystore {
     }
 
     pub(super) fn write(&self, name: &KeyName, path: &Path, file: &KeyFile) -> Result<(), KeystoreError> {
-        let io = |action| move |source| KeystoreError::Io { action, path: path.to_owned(), source };
         let mut text = serde_json::to_string_pretty(file)
             .map_err(|error| KeystoreError::Damaged { path: path.to_owned(), reason: error.to_string() })?;
         text.push('\n');
-        let opened = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-        let mut target = match opened {
-            Ok(target) => target,
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                return Err(KeystoreError::Exists { name: name.to_string(), path: path.to_owned() });
-            }
-            Err(error) => return Err(io("creating")(error)),
-        };
-        let written = target.write_all(text.as_bytes()).and_then(|()| target.sync_all());
-        if written.is_err() {
-            // Remove the partial file. It cannot be decrypted and would prevent reuse of the name. It is never the only
-            // copy of a key.
-            let _ = fs::remove_file(path);
-        }
-        written.map_err(io("writing"))
+        mesh30k_files::create(path, text.as_bytes(), Access::Owner).map_err(|source| match source.kind() {
+            ErrorKind::AlreadyExists => KeystoreError::Exists { name: name.to_string(), path: path.to_owned() },
+            _ => KeystoreError::Io { action: "writing", path: path.to_owned(), source },
+        })
     }
 
     pub(super) fn read(&self, name: &KeyName, path: &Path) -> Result<KeyFile, KeystoreError> {

@@ -11,6 +11,7 @@
 //! - [`health`]: the accrual failure detector, circuit breakers and the operating mode.
 //! - [`conflict`]: the log of contradictory results, and the rules that quarantine an agent.
 //! - [`freeze`]: the scopes that operators have frozen.
+//! - [`seating`]: which members of a private mesh are its validators.
 //! - [`sli`]: service-level indicators and their objectives.
 //!
 //! A host's signature stays on its batch from end to end, so no coordinator can invent a report. Nothing here performs
@@ -37,6 +38,7 @@ pub mod impedance;
 pub mod lead;
 pub mod registry;
 pub mod reliability;
+pub mod seating;
 pub mod sli;
 #[doc(hidden)]
 pub mod test_support;

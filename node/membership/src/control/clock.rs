@@ -90,10 +90,6 @@ impl MeshClock {
         self.0.load().bound_us.is_finite()
     }
 
-    fn is_anchor(&self) -> bool {
-        self.reading().bound_us <= 0.0
-    }
-
     fn set(&self, reading: ClockReading) {
         let (before, wall_us) = (self.reading(), wall_us());
         let jump_us = reading.mesh_time(wall_us).since_us(before.mesh_time(wall_us));
@@ -138,7 +134,9 @@ pub(crate) async fn run(me: NodeId, ledger: &dyn MeshLedger, post: &MeshTranspor
             Vec::new()
         });
         choice.retain(&validators);
-        match choice.choose(&validators, me, monotonic()) {
+        let source = choice.choose(&validators, me, monotonic());
+        let is_source = matches!(source, Some(TimeSource::Own));
+        match source {
             // Only the first validator, or one without an estimate, uses its raw local clock. A fallback time source
             // keeps its last estimate.
             Some(TimeSource::Own) if validators.first() == Some(&me) || !clock.is_synced() => {
@@ -155,8 +153,8 @@ pub(crate) async fn run(me: NodeId, ledger: &dyn MeshLedger, post: &MeshTranspor
                 None => choice.on_silence(anchor, monotonic()),
             },
         }
-        let gap =
-            if clock.is_anchor() { EXCHANGE_EVERY } else { gap_after(exchanges.made, exchanges.set.is_in_doubt()) };
+        // Use the current source, so that a former time source synchronises as quickly as any other node.
+        let gap = if is_source { EXCHANGE_EVERY } else { gap_after(exchanges.made, exchanges.set.is_in_doubt()) };
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(gap) => {}

@@ -16,7 +16,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{NodeId, SectorId};
 use mesh30k_membership_core::health::{
-    BreakerOverrides, HealthRules, HostWeights, LedgerHostRecord, ProbeOutcome, SectorMonitor, Thresholds,
+    BreakerOverrides, HealthRules, HostWeights, LedgerHostRecord, Mode, ProbeOutcome, SectorMonitor, Thresholds,
 };
 use mesh30k_runtime::roster::Roster;
 use mesh30k_runtime::shared_tick;
@@ -92,7 +92,11 @@ impl<'a> Service<'a> {
             self.check_sector(now, sector, &rules, &book);
         }
         self.sync_commands(&book);
-        let (old, new) = (health.view(), health.state().mesh.poll(now, &rules, &book));
+        let (old, mut new) = (health.view(), health.state().mesh.poll(now, &rules, &book));
+        if self.orders.ledger.genesis().kind().is_private() {
+            // The machines of a private mesh are often switched off. That is no reason to refuse work on the others.
+            new.mode = new.mode.and(Some(Mode::Full));
+        }
         report::measure(&post.metrics().health, &new);
         if *old != new {
             report::journal(post.journal(), &old, &new, &book);

@@ -8,6 +8,9 @@
 //! 2. [`Registrar::keep`] then reports address changes. A new host may register only a few agents, so this method also
 //!    registers the remaining agents once that limit is lifted.
 //!
+//! In a private mesh, the genesis or the admission has already created the node's record. The node waits until it has
+//! synced that record, and then submits its addresses and agents itself, free of charge.
+//!
 //! Registration is idempotent: each attempt starts from the ledger's current state. Failed attempts are retried with
 //! exponential backoff, against a different validator each time.
 
@@ -23,11 +26,11 @@ use mesh30k_chain::{LedgerHandle, SponsorAnswer, SponsorRequest, TxMessage, TxSt
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::features::topology::{AgentRegistration, MAX_ADDRESSES, NodeRegistration, PROVEN_DAYS};
-use mesh30k_ledger::operation::{ChangeAddresses, Operation, RegisterHost};
+use mesh30k_ledger::operation::{ChangeAddresses, Declare, Operation, RegisterHost};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{AccountId, AgentClass, Capabilities, Hash, NodeId, Region};
+use mesh30k_ledger::types::{AccountId, AgentClass, Capabilities, Declaration, Hash, NodeId, Region};
 use mesh30k_p2p::{Control, PeerId};
 use mesh30k_runtime::{clock, lanes, shared_tick};
 use tokio_util::sync::CancellationToken;
@@ -48,6 +51,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(300);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(3);
 /// Interval at which a registered node checks that its ledger record is up to date.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Time for which a new member of a private mesh waits for its addresses before it registers its agents. A dial-back
+/// that takes longer is probably blocked by NAT.
+const ADDRESS_WAIT: Duration = Duration::from_millis(500);
 
 /// The information that a host registers on the ledger.
 #[derive(Clone, Debug)]
@@ -95,6 +101,9 @@ pub struct Registrar {
     attempt: usize,
     addresses: AddressWatch,
     more_agents: Backoff,
+    /// Set until a member of a private mesh has tried to publish its addresses ahead of its agents.
+    addresses_go_first: bool,
+    new_region: Backoff,
 }
 
 impl Registrar {
@@ -102,8 +111,21 @@ impl Registrar {
     #[must_use]
     pub fn new(ledger: LedgerHandle, control: Control, identity: Arc<NodeIdentity>, profile: HostProfile) -> Self {
         let (batch, work) = (AgentBatch::default(), ProofOfWork::default());
-        let (addresses, more_agents) = (AddressWatch::default(), Backoff::default());
-        Self { ledger, control, identity, profile, batch, work, attempt: 0, addresses, more_agents }
+        let (addresses, more_agents) = (AddressWatch::new(control.is_private()), Backoff::default());
+        let addresses_go_first = control.is_private();
+        Self {
+            ledger,
+            control,
+            identity,
+            profile,
+            batch,
+            work,
+            attempt: 0,
+            addresses,
+            more_agents,
+            addresses_go_first,
+            new_region: Backoff::default(),
+        }
     }
 
     /// Registers the node and as many of its profile's agents as the ledger allows, retrying until it succeeds.
@@ -142,6 +164,7 @@ impl Registrar {
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = shared_tick::sleep(POLL_INTERVAL) => {}
+                Ok(()) = self.profile.findings.changed() => {}
             }
         }
     }
@@ -163,17 +186,33 @@ impl Registrar {
 
     async fn reconcile(&mut self) -> Result<(), String> {
         let (known, now) = (self.registration().map_err(|error| error.to_string())?, clock::monotonic());
+        if known.node.is_none() && self.control.is_private() {
+            // This member has been removed.
+            return Ok(());
+        }
         // Do not withdraw an unreachable validator's addresses. That would not help, because only its operator can
-        // restore connectivity.
-        let present = self.present_addresses().filter(|at| !at.is_empty() || !self.ledger.chain_status().is_validator);
+        // restore connectivity. A private mesh does need to know, because it prefers reachable validators.
+        let may_withdraw = self.control.is_private() || !self.ledger.chain_status().is_validator;
+        let present = self.present_addresses().filter(|at| !at.is_empty() || may_withdraw);
         if let Some(addresses) = present.and_then(|present| self.addresses.due(now, &known.addresses, &present)) {
             tracing::info!(?addresses, "addresses changed; updating the ledger");
             self.submit_operation(known, Operation::ChangeAddresses(ChangeAddresses { addresses })).await
         } else if known.agents < self.wanted(known.agents_max) && self.more_agents.allows(now) {
             self.register(known).await
+        } else if self.has_moved(&known) && self.new_region.allows(now) {
+            let declare = Declare { what: Declaration::Region(self.profile.region), evidence: Hash::ZERO };
+            let executed = self.ledger.wallet().execute(Operation::Declare(declare), |_| {}).await;
+            executed.map(drop).map_err(|error| error.to_string())
         } else {
             Ok(())
         }
+    }
+
+    /// Returns whether the configured region differs from the one on the ledger, and the ledger allows the change.
+    fn has_moved(&self, known: &Registration) -> bool {
+        let recorded = known.node.and_then(|node| Some(self.ledger.roster().nodes.get(&node)?.record.region));
+        let may_change = |region| region == Region::UNKNOWN || self.control.is_private();
+        recorded.is_some_and(|region| region != self.profile.region && may_change(region))
     }
 
     /// Returns the number of profile agents to register, capped at `agents_max`.
@@ -218,7 +257,36 @@ impl Registrar {
         })
     }
 
+    /// Waits until this member's record has arrived from the other members.
+    async fn await_own_record(&self) -> Result<(), String> {
+        let mut finals = self.ledger.finals();
+        let is_synced = || self.registration().is_ok_and(|registration| registration.node.is_some());
+        let synced = async { while !is_synced() && finals.changed().await.is_ok() {} };
+        if tokio::time::timeout(FINAL_TIMEOUT, synced).await.is_ok() && is_synced() {
+            return Ok(());
+        }
+        let reason = if self.control.peers().is_empty() && self.control.guests().is_empty() {
+            "no member of the mesh is connected yet"
+        } else {
+            "this machine is not among the members in the blocks received so far; if it was removed, it needs a new \
+             invitation"
+        };
+        Err(reason.to_owned())
+    }
+
     async fn register(&mut self, registration: Registration) -> Result<(), String> {
+        if self.control.is_private() && registration.node.is_none() {
+            return self.await_own_record().await;
+        }
+        if std::mem::take(&mut self.addresses_go_first) {
+            // Without a result the agents go first, and `keep` publishes the addresses later.
+            let _ = tokio::time::timeout(ADDRESS_WAIT, self.profile.findings.wait_for(Option::is_some)).await;
+            let first = self.present_addresses().filter(|at| !at.is_empty() && registration.addresses.is_empty());
+            if let Some(addresses) = first {
+                let change = Operation::ChangeAddresses(ChangeAddresses { addresses });
+                return self.submit_operation(registration, change).await;
+            }
+        }
         if registration.node.is_none() {
             let found = tokio::time::timeout(SPONSOR_TIMEOUT, self.profile.findings.wait_for(Option::is_some));
             found.await.map(drop).map_err(|_| "no validator is connected yet")?;
@@ -239,8 +307,9 @@ impl Registrar {
         self.submit_operation(registration, Operation::RegisterHost(RegisterHost { node, agents })).await
     }
 
-    /// Submits an operation and waits for its result. A validator pays its own fee. Any other node asks the validators
-    /// in turn to pay the fee for it. Submits nothing if the record has changed since `registration` was read.
+    /// Submits an operation and waits for its result. A validator pays its own fee, and a private mesh has none. Any
+    /// other node asks the validators in turn to pay the fee for it. Submits nothing if the record has changed since
+    /// `registration` was read.
     async fn submit_operation(&mut self, registration: Registration, op: Operation) -> Result<(), String> {
         // `op` is correct only for `registration`, so it must never be signed again with a later nonce. An earlier
         // attempt, even one from before a restart, has either used a lower nonce by now or competes for this one.
@@ -249,7 +318,7 @@ impl Registrar {
         if self.registration().map_err(|error| error.to_string())? != registration {
             return Ok(());
         }
-        let id = if self.ledger.chain_status().is_validator {
+        let id = if self.control.is_private() || self.ledger.chain_status().is_validator {
             self.ledger.submit(turn.sign(op, None)).map_err(|error| error.to_string())?
         } else {
             let (peer, sponsor) = self.next_sponsor().ok_or("no validator is connected yet")?;

@@ -42,9 +42,16 @@ pub(super) struct AddressWatch {
     seen: Option<Vec<String>>,
     since: TimeMs,
     pace: Backoff,
+    is_private: bool,
 }
 
 impl AddressWatch {
+    /// In a private mesh, transactions are free. A node there publishes its first addresses at once and retries without
+    /// backoff.
+    pub(super) fn new(is_private: bool) -> Self {
+        Self { is_private, ..Self::default() }
+    }
+
     /// Returns the new address list if an update is due. Addresses that are already on the ledger stay first.
     pub(super) fn due(&mut self, now: TimeMs, known: &[String], present: &[String]) -> Option<Vec<String>> {
         let kept = known.iter().filter(|address| present.contains(address));
@@ -54,9 +61,13 @@ impl AddressWatch {
             (self.seen, self.since) = (Some(wanted.clone()), now);
         }
         let is_same = wanted.iter().collect::<BTreeSet<_>>() == known.iter().collect();
-        let settled_ms = if wanted.is_empty() { UNREACHED_MS } else { SETTLED_MS };
+        let settled_ms = match wanted.is_empty() {
+            true => UNREACHED_MS,
+            false if self.is_private && known.is_empty() => 0,
+            false => SETTLED_MS,
+        };
         let is_due = !is_same && now.since_ms(self.since) >= settled_ms;
-        (is_due && self.pace.allows(now)).then_some(wanted)
+        (is_due && (self.is_private || self.pace.allows(now))).then_some(wanted)
     }
 }
 
@@ -83,6 +94,14 @@ mod tests {
         let many: Vec<String> = (0..9).map(|n| n.to_string()).collect();
         watch.due(at(9_000), &known, &many);
         assert_eq!(watch.due(at(9_010), &known, &many).map(|some| some.len()), Some(MAX_ADDRESSES));
+    }
+
+    #[test]
+    fn private_member_publishes_first_addresses_at_once() {
+        let (mut watch, new) = (AddressWatch::new(true), texts(&["a"]));
+        assert_eq!(watch.due(TimeMs(1), &[], &new), Some(new.clone()));
+        assert_eq!(watch.due(TimeMs(2), &[], &new), Some(new.clone()), "a retry does not wait");
+        assert_eq!(watch.due(TimeMs(3), &new, &texts(&["b"])), None, "a change must settle");
     }
 
     #[test]

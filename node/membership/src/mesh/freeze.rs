@@ -7,12 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use mesh30k_api::event_log::ChangeKind;
 use mesh30k_chain::SubmitError;
 use mesh30k_ledger::features::freeze::{FreezeCommand, FreezeCommandError, verify_freeze_command};
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::TxId;
+use mesh30k_ledger::types::{TimeMs, TxId};
 use mesh30k_membership_core::freeze::{ActiveFreezes, FreezeView, Frozen, MAX_PENDING_COMMANDS, Merged};
 use mesh30k_p2p::ValidationResult;
 use mesh30k_runtime::lanes;
@@ -21,6 +22,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::control::MeshTransport;
+use crate::event_log::EventLog;
 use crate::mesh_ledger::MeshLedger;
 
 /// Maximum interval between reconciliations with the ledger, even if no freeze is about to expire.
@@ -143,6 +145,7 @@ impl FreezeHandle {
     fn merge(&self, order: FreezeCommand, now: TimeUs) -> Merged {
         let mut orders = self.orders();
         let id = order.id;
+        let thaw = order.until.is_none().then(|| order.clone());
         let merged = orders.active.on_freeze_command(order, now);
         if merged == Merged::New {
             orders.unrecorded.insert(id);
@@ -151,7 +154,7 @@ impl FreezeHandle {
             }
             orders.last_command = Some((id, now));
             self.0.post.metrics().freezes.inc();
-            self.publish(&mut orders, now);
+            self.publish(&mut orders, thaw.as_ref(), now);
         }
         merged
     }
@@ -174,7 +177,7 @@ impl FreezeHandle {
         orders.unrecorded.retain(|id| !recorded.contains(id));
         orders.active.on_ledger(height, active, recorded);
         if orders.active.list(now) != orders.published {
-            self.publish(&mut orders, now);
+            self.publish(&mut orders, None, now);
         }
         Ok(())
     }
@@ -184,19 +187,34 @@ impl FreezeHandle {
     }
 
     /// Publishes a new view. This runs under the lock, so that views are published in version order.
-    fn publish(&self, orders: &mut FreezeState, now: TimeUs) {
+    fn publish(&self, orders: &mut FreezeState, thaw: Option<&FreezeCommand>, now: TimeUs) {
         orders.version = orders.version.saturating_add(1);
         let view = FreezeView::new(orders.active.clone(), orders.last_command, orders.version);
         if let Some(sink) = self.0.sink.lock().unwrap_or_else(PoisonError::into_inner).as_ref() {
             sink.on_change(&view);
         }
-        orders.published = view.list(now);
+        let before = std::mem::replace(&mut orders.published, view.list(now));
         self.0.post.metrics().frozen_scopes.set(i64::try_from(orders.published.len()).unwrap_or(i64::MAX));
         self.0.views.send_replace(view);
+        log_changes(self.0.post.journal(), &before, &orders.published, thaw, now.to_ms());
     }
 
     fn next_change(&self, now: TimeUs) -> Option<TimeUs> {
         self.orders().active.next_change(now)
+    }
+}
+
+/// Writes the freezes that began, changed or ended to the event log. `thaw` is the command that caused the change. It
+/// is `None` if the node learned of the thaw only from the ledger, which keeps no reason in its state.
+fn log_changes(log: &EventLog, old: &[Frozen], new: &[Frozen], thaw: Option<&FreezeCommand>, now: TimeMs) {
+    for ended in old.iter().filter(|old| new.iter().all(|new| new.scope != old.scope)) {
+        let how = if ended.until <= now { "the freeze expired" } else { "an operator ended the freeze" };
+        let why = thaw.filter(|thaw| thaw.scope == ended.scope).map(|thaw| format!(": {}", thaw.reason));
+        let reason = format!("{how} ({}){}", ended.reason, why.unwrap_or_default());
+        log.info(ChangeKind::Freeze, ended.scope, "thawed", reason);
+    }
+    for begun in new.iter().filter(|new| !old.contains(new)) {
+        log.warn(ChangeKind::Freeze, begun.scope, "frozen", format!("{} (until {})", begun.reason, begun.until));
     }
 }
 

@@ -2,9 +2,12 @@
 
 use mesh30k_api::mesh::{FoundRow, StatisticsRow};
 use mesh30k_ledger::types::{AccountId, ClusterId, Scope};
+use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::registry::{Query, Record, Summary};
+use mesh30k_types::skill::Skill;
 
 use super::handle::MeshHandle;
+use super::status::word;
 
 /// The grouping level for statistics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +25,9 @@ impl MeshHandle {
     pub async fn found(&self, query: &Query) -> Vec<FoundRow> {
         let (records, roster) = (self.find(query).await, self.roster());
         let owner = |record: &Record| roster.nodes.get(&record.host).map(|node| node.record.account);
-        records.iter().filter_map(|record| Some(found_row(record, owner(record)?))).collect()
+        let (registry, now) = (self.registry(), self.now());
+        let state = |record: &Record| registry.state(record.agent, now).unwrap_or(record.state);
+        records.iter().filter_map(|record| Some(found_row(record, owner(record)?, state(record)))).collect()
     }
 
     /// Returns statistics for all known sectors, in tree order.
@@ -49,7 +54,7 @@ impl MeshHandle {
     }
 }
 
-fn found_row(record: &Record, owner: AccountId) -> FoundRow {
+fn found_row(record: &Record, owner: AccountId, state: AgentState) -> FoundRow {
     FoundRow {
         agent: record.agent,
         name: record.name,
@@ -58,6 +63,8 @@ fn found_row(record: &Record, owner: AccountId) -> FoundRow {
         host: record.host,
         cluster: record.cluster,
         capabilities: record.capabilities.names().map(str::to_owned).collect(),
+        skill: Skill::of(record.capabilities),
+        state: word(state).to_owned(),
         score: record.score,
         z_us: record.z_us,
         reliability_ppm: record.reliability_ppm,

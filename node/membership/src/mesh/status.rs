@@ -4,6 +4,7 @@ use mesh30k_api::mesh::{AgentRow, ClusterRow, MeshTree, SectorRow};
 use mesh30k_ledger::features::topology::{AgentRecord, SectorRecord};
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, SectorId};
 use mesh30k_membership_core::agent_state::AgentState;
+use mesh30k_membership_core::fencing::raft_term_of;
 use mesh30k_membership_core::freeze::FreezeView;
 use mesh30k_runtime::roster::Roster;
 use mesh30k_types::time::TimeUs;
@@ -30,7 +31,7 @@ pub struct AgentFilter {
 /// The state name for an agent without a report from its host.
 const UNREPORTED: &str = "unreported";
 
-const fn word(state: AgentState) -> &'static str {
+pub(super) const fn word(state: AgentState) -> &'static str {
     match state {
         AgentState::Active => "active",
         AgentState::Degraded => "degraded",
@@ -88,7 +89,7 @@ impl MeshHandle {
             sector,
             voters: record.voters.clone(),
             coordinator: coordinator.map(|coordinator| coordinator.node),
-            term: coordinator.map_or(0, |coordinator| coordinator.term),
+            term: coordinator.map_or(0, |coordinator| raft_term_of(coordinator.term)),
             agents: usize::try_from(record.agents).unwrap_or(usize::MAX),
             active,
             clusters: rows.collect(),

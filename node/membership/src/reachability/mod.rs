@@ -11,15 +11,18 @@
 //!
 //! An address is published only after a successful dial-back. If no validator answers, the previous result stays.
 //!
+//! A private mesh has other witnesses and publishes more addresses; see `private.rs`.
+//!
 //! See docs/guides/nat.md.
 
 mod finding;
+mod interfaces;
 mod port_mapping;
+mod private;
 mod server;
 mod wire;
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -34,6 +37,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 pub use self::finding::Reachability;
+use self::interfaces::scope_of_address;
+pub use self::interfaces::{LocalAddress, address_rows, local_addresses};
 use self::port_mapping::PortMapping;
 use self::wire::{DialBackRequest, DialBackResponse};
 
@@ -84,6 +89,9 @@ struct DialBackClient {
 
 impl DialBackClient {
     async fn run(&self) {
+        if self.control.is_private() {
+            return self.run_private().await;
+        }
         // Spread nodes across the validators. A node keeps using the same validators while they answer.
         let mut first = self.control.local_peer_id().to_bytes().pop().map_or(0, usize::from);
         let mut mapping = None;
@@ -96,12 +104,18 @@ impl DialBackClient {
             };
             // If the command queue is full, the next check retries.
             let _ = self.control.listen_at_relays(finding.addresses.is_empty());
-            let is_news = self.found.send_replace(Some(finding.clone())).as_ref() != Some(&finding);
-            if is_news {
-                tracing::info!(reached_at = ?finding.addresses, nat = ?finding.nat, "reachability changed");
-            }
-            shared_tick::sleep(if is_news { ASK_AGAIN } else { ASK_EVERY }).await;
+            shared_tick::sleep(if self.publish(finding) { ASK_AGAIN } else { ASK_EVERY }).await;
         }
+    }
+
+    /// Publishes a result. Returns whether it differs from the previous one.
+    fn publish(&self, finding: Reachability) -> bool {
+        let is_news = self.found.borrow().as_ref() != Some(&finding);
+        if is_news {
+            tracing::info!(reached_at = ?finding.addresses, nat = ?finding.nat, "reachability changed");
+            self.found.send_replace(Some(finding));
+        }
+        is_news
     }
 
     /// Checks reachability, and requests a port mapping if a NAT blocks inbound connections.
@@ -147,12 +161,13 @@ impl DialBackClient {
 
     /// Picks connected validators, starting at index `first`.
     ///
-    /// Only validators in the widest available address scope are used: public, then LAN, then loopback. A validator on
+    /// Only validators in the widest available address scope are used: internet, VPN, LAN, loopback. A validator on
     /// the same LAN could confirm an address that other nodes cannot reach.
     fn witnesses(&self, first: usize) -> Option<Vec<PeerId>> {
         let (roster, validators) = (self.ledger.roster(), self.ledger.read(|state| query::validator_set(state)).ok()?);
         let peers = validators.0.iter().filter_map(|seat| roster.peer_of(seat.node));
         let peers: Vec<PeerInfo> = peers.filter_map(|peer| self.control.peer(&peer)).collect();
+        let scope = |peer: &PeerInfo| scope_of_address(&peer.address);
         let farthest = peers.iter().map(scope).max()?;
         let mut connected: Vec<PeerId> = peers.iter().filter(|it| scope(it) == farthest).map(|it| it.peer).collect();
         let turn = first.checked_rem(connected.len())?;
@@ -168,22 +183,5 @@ impl DialBackClient {
         // If the validator dialled this node by DNS name, it has no observed IP address and cannot test the ports.
         // Discard its answer.
         (answer.observed.is_some() || matches!(question, DialBackRequest::Announced(_))).then_some(answer)
-    }
-}
-
-/// The scope in which an IP address is valid.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum AddressScope {
-    Host,
-    Site,
-    Global,
-}
-
-fn scope(peer: &PeerInfo) -> AddressScope {
-    match ip_of(&peer.address) {
-        Some(ip) if ip.is_loopback() => AddressScope::Host,
-        Some(IpAddr::V4(ip)) if ip.is_private() => AddressScope::Site,
-        Some(IpAddr::V6(ip)) if ip.is_unique_local() => AddressScope::Site,
-        _ => AddressScope::Global,
     }
 }

@@ -1,12 +1,14 @@
 //! Port mapping with NAT-PMP (RFC 6886). A granted port is only a candidate until a validator has dialled it.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use tokio::net::UdpSocket;
 
 const ROUTER_PORT: u16 = 5351;
 const VERSION: u8 = 0;
+const ASK_ADDRESS: u8 = 0;
+const ADDRESS: u8 = 128 + ASK_ADDRESS;
 const MAP_TCP: u8 = 2;
 const MAPPED_TCP: u8 = 128 + MAP_TCP;
 /// Lifetime of a mapping. It is renewed with each dial-back, so it expires soon after the node stops.
@@ -23,20 +25,8 @@ pub(super) struct PortMapping {
 
 impl PortMapping {
     /// Requests or renews this mapping. Returns the granted mapping, whose external port may differ.
-    ///
-    /// The router is looked up each time, because the machine may have changed networks.
     pub(super) async fn ask(self) -> Option<Self> {
-        let router = router(&std::fs::read_to_string("/proc/net/route").ok()?)?;
-        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await.ok()?;
-        socket.connect((router, ROUTER_PORT)).await.ok()?;
-        let mut answer = [0; 16];
-        for wait in WAITS {
-            socket.send(&self.request()).await.ok()?;
-            if let Ok(length) = tokio::time::timeout(wait, socket.recv(&mut answer)).await {
-                return self.granted(answer.get(..length.ok()?)?);
-            }
-        }
-        None
+        self.granted(&ask_router(&self.request()).await?)
     }
 
     fn request(self) -> Vec<u8> {
@@ -50,6 +40,30 @@ impl PortMapping {
         let (internal, external) = (u16::from_be_bytes([a, b]), u16::from_be_bytes([c, d]));
         (internal == self.internal && external != 0).then_some(Self { internal, external })
     }
+}
+
+/// Asks the router for its external address.
+pub(super) async fn external_ip() -> Option<IpAddr> {
+    // Fields: result code 0, router uptime, address.
+    let answer = ask_router(&[VERSION, ASK_ADDRESS]).await?;
+    let &[VERSION, ADDRESS, 0, 0, _, _, _, _, a, b, c, d] = answer.as_slice() else { return None };
+    Some(IpAddr::from([a, b, c, d])).filter(|ip| !ip.is_unspecified())
+}
+
+/// Sends a request and returns the answer. The router is looked up each time, because the machine may have changed
+/// networks.
+async fn ask_router(request: &[u8]) -> Option<Vec<u8>> {
+    let router = router(&std::fs::read_to_string("/proc/net/route").ok()?)?;
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await.ok()?;
+    socket.connect((router, ROUTER_PORT)).await.ok()?;
+    let mut answer = [0; 16];
+    for wait in WAITS {
+        socket.send(request).await.ok()?;
+        if let Ok(length) = tokio::time::timeout(wait, socket.recv(&mut answer)).await {
+            return answer.get(..length.ok()?).map(<[u8]>::to_vec);
+        }
+    }
+    None
 }
 
 /// Parses the default gateway from the Linux routing table. Returns `None` unless it has a private address.

@@ -1,4 +1,4 @@
-//! The dial-back server. A validator dials the requesting node and reports the result.
+//! The dial-back server. A validator, or any member of a private mesh, dials the requesting node and reports the result.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,7 +20,9 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Co
         let Some(reply) = inbound.reply.take() else { continue };
         let admit = || {
             let pass = inbound.admit(&access::DIAL_BACK.quota).map_err(|over| over.to_string())?;
-            ledger.chain_status().is_validator.then_some(()).ok_or("this node is not a validator")?;
+            (control.is_private() || ledger.chain_status().is_validator)
+                .then_some(())
+                .ok_or("this node is not a validator")?;
             let question: DialBackRequest = postcard::from_bytes(&inbound.body).map_err(|error| error.to_string())?;
             let peer = control
                 .peer(&inbound.peer)

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use mesh30k_consensus::app::{AppSnapshot, Application, LogPosition, RestoreRefused};
 use mesh30k_ledger::types::SectorId;
-use mesh30k_membership_core::fencing::FencingToken;
+use mesh30k_membership_core::fencing::{FencingToken, raft_term_of, sector_term};
 use mesh30k_membership_core::lead::{SectorCoordinator, SectorState};
 use tokio::sync::Notify;
 
@@ -61,21 +61,22 @@ impl SharedVoterState {
 pub(crate) struct SectorApp {
     voter_state: SharedVoterState,
     sector: SectorId,
+    generation: u32,
 }
 
 impl SectorApp {
-    pub(crate) const fn new(sector: SectorId, voter_state: SharedVoterState) -> Self {
-        Self { voter_state, sector }
+    pub(crate) const fn new(sector: SectorId, generation: u32, voter_state: SharedVoterState) -> Self {
+        Self { voter_state, sector, generation }
     }
-}
 
-const fn fencing(position: LogPosition) -> FencingToken {
-    FencingToken::new(position.term, position.index)
+    fn fencing(&self, position: LogPosition) -> FencingToken {
+        FencingToken::new(sector_term(self.generation, position.term), position.index)
+    }
 }
 
 impl Application for SectorApp {
     fn apply(&mut self, position: LogPosition, entry: &[u8]) -> Vec<u8> {
-        let at = fencing(position);
+        let at = self.fencing(position);
         let mut voter_state = self.voter_state.lock();
         let effects = voter_state.state.apply(at, entry);
         voter_state.coordinator.on_applied(&effects);
@@ -85,7 +86,7 @@ impl Application for SectorApp {
     }
 
     fn skip(&mut self, position: LogPosition) {
-        self.voter_state.lock().state.skip(fencing(position));
+        self.voter_state.lock().state.skip(self.fencing(position));
         self.voter_state.wake();
     }
 
@@ -96,8 +97,9 @@ impl Application for SectorApp {
     fn snapshot(&mut self) -> io::Result<AppSnapshot> {
         let voter_state = self.voter_state.lock();
         let applied = voter_state.state.applied();
-        let position =
-            (applied > FencingToken::NONE).then_some(LogPosition { term: applied.term, index: applied.index });
+        let position = LogPosition { term: raft_term_of(applied.term), index: applied.index };
+        // Index 0 holds the initial membership, and no state.
+        let position = (position.term > 0 || position.index > 0).then_some(position);
         Ok(AppSnapshot { position, bytes: voter_state.state.snapshot() })
     }
 
@@ -135,15 +137,15 @@ mod tests {
             until: TimeUs(LEASE_US),
             after: FencingToken::NONE,
         };
-        let mut one = SectorApp::new(sector, SharedVoterState::new(sector));
+        let mut one = SectorApp::new(sector, 3, SharedVoterState::new(sector));
         one.apply(at, &SectorEntry::Leases(vec![grant]).encode());
         let snapshot = one.snapshot().unwrap();
         assert_eq!(snapshot.position, Some(at));
         let voter_state = SharedVoterState::new(sector);
-        let mut two = SectorApp::new(sector, voter_state.clone());
+        let mut two = SectorApp::new(sector, 3, voter_state.clone());
         two.restore(at, &snapshot.bytes).unwrap();
-        assert!(voter_state.lock().state.leases().get(cluster).is_some());
-        let mut other = SectorApp::new(SectorId(5), SharedVoterState::new(SectorId(5)));
+        assert_eq!(voter_state.lock().state.leases().fencing(cluster).to_string(), "g3.2.9");
+        let mut other = SectorApp::new(SectorId(5), 3, SharedVoterState::new(SectorId(5)));
         assert!(other.admits(at, &snapshot.bytes).is_err() && other.restore(at, &snapshot.bytes).is_err());
     }
 
@@ -161,7 +163,7 @@ mod tests {
         let log = [entry(sector, 1), b"noise".to_vec(), entry(sector, 86_400_000_000), entry(sector, 86_400_000_001)];
         let voter = || {
             let voter_state = SharedVoterState::new(sector);
-            (SectorApp::new(sector, voter_state.clone()), voter_state)
+            (SectorApp::new(sector, 0, voter_state.clone()), voter_state)
         };
         let at = |index: usize| LogPosition { term: 2, index: index as u64 + 1 };
         let apply = |app: &mut SectorApp, range: std::ops::Range<usize>| {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use arc_swap::ArcSwap;
 use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, Scope, SectorId};
 use mesh30k_membership_core::conflict::ConflictCounts;
-use mesh30k_membership_core::fencing::FencingToken;
+use mesh30k_membership_core::fencing::{FencingToken, raft_term_of};
 use mesh30k_membership_core::health::SectorHealth;
 use mesh30k_membership_core::lead::{Lease, LeaseError, LeaseTable, SectorDelta, Tenure};
 use mesh30k_membership_core::registry::{AGENT_OFFLINE_AFTER_US, GoneHost, RegistryView, SectorSummary, SectorView};
@@ -300,7 +300,7 @@ impl SectorHandle {
     /// Applies a sector update and publishes the new view.
     pub(super) fn follow(
         &self,
-        delta: SectorDelta,
+        mut delta: SectorDelta,
         trust: Trust<'_>,
         now: TimeUs,
     ) -> Result<AppliedDelta, ApplyDeltaError> {
@@ -308,6 +308,8 @@ impl SectorHandle {
         let mut copies = lock(&self.0.copies);
         let copies = &mut *copies;
         let roster = self.roster();
+        // The group keeps a removed host's last heartbeats. Their key is gone, so they would block every update.
+        delta.batches.retain(|committed| !roster.is_removed(committed.signed.batch.host));
         let replica = copies.replicas.entry(sector).or_insert_with(|| new_replica(&roster, sector));
         let fencings: BTreeMap<ClusterId, FencingToken> =
             replica.leases().iter().map(|lease| (lease.cluster, lease.fencing)).collect();
@@ -361,7 +363,8 @@ impl SectorHandle {
         let accepted = leaders.on_claim(sector, coordinator, self.now());
         drop(leaders);
         if accepted && before != Some(coordinator) {
-            tracing::info!(%sector, node = %coordinator.node, term = coordinator.term, "sector has a new coordinator");
+            let term = raft_term_of(coordinator.term);
+            tracing::info!(%sector, node = %coordinator.node, term, "sector has a new coordinator");
             self.bump();
         }
         accepted

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesh30k_consensus::group::GroupId;
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
 use mesh30k_membership_core::registry::{AgentRegistration, SectorView};
 use mesh30k_runtime::roster::Roster;
@@ -36,7 +37,7 @@ pub fn registrations(roster: &Roster, sector: SectorId) -> Vec<AgentRegistration
 /// Returns the candidates for cluster lead. The first value lists each cluster's hosts. The second lists the fallbacks:
 /// the sector's nodes and voters.
 ///
-/// Only nodes that can be dialled are included.
+/// Only nodes that every host can connect to are included.
 #[must_use]
 pub(super) fn candidates(roster: &Roster, sector: SectorId) -> (ClusterHosts, BTreeSet<NodeId>) {
     let mut clusters = ClusterHosts::new();
@@ -44,10 +45,10 @@ pub(super) fn candidates(roster: &Roster, sector: SectorId) -> (ClusterHosts, BT
         let agents = clusters.entry(registration.cluster).or_default().entry(registration.host).or_insert(0);
         *agents = agents.saturating_add(1);
     }
-    clusters.values_mut().for_each(|hosts| hosts.retain(|host, _| roster.is_reachable(*host)));
+    clusters.values_mut().for_each(|hosts| hosts.retain(|host, _| roster.is_connectable(*host)));
     let record = roster.sectors.get(&sector);
     let others = record.into_iter().flat_map(|record| record.nodes.iter().chain(&record.voters)).copied();
-    (clusters, others.filter(|node| roster.is_reachable(*node)).collect())
+    (clusters, others.filter(|node| roster.is_connectable(*node)).collect())
 }
 
 /// Returns the host's assigned cluster in `sector`, which is the cluster of its first agent there. The host sends its
@@ -82,6 +83,12 @@ pub fn away(roster: &Roster, view: &SectorView, now: TimeUs) -> BTreeSet<NodeId>
 #[must_use]
 pub fn voters(roster: &Roster, sector: SectorId) -> &[NodeId] {
     roster.sectors.get(&sector).map(|record| record.voters.as_slice()).unwrap_or_default()
+}
+
+/// Returns the id of a sector's current Raft group. Its generation is always 0 on a public network.
+#[must_use]
+pub fn group_of(roster: &Roster, sector: SectorId) -> GroupId {
+    GroupId::sector(sector.0, 0, roster.sectors.get(&sector).map_or(0, |record| record.generation))
 }
 
 /// Returns whether a sector has non-voting nodes. Such nodes receive sector updates by gossip.

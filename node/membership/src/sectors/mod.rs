@@ -12,6 +12,10 @@
 //! A node follows its own sectors by gossip, detects gaps, and fetches missing updates from the voters. For other
 //! sectors it tracks only the coordinator and summary, and fetches details on demand.
 //!
+//! On a public network, a sector keeps one Raft group and changes its voters by joint consensus. In a private mesh the
+//! old voters may be gone, so each change starts a new *generation*: a new group with an empty state. Hosts then resend
+//! their full heartbeats and the coordinator grants new leases. The conflict log and the quarantines are not kept.
+//!
 //! Heartbeat batches received from a peer are verified against the host keys on the ledger. A published view never
 //! moves back to an older version, and claims from an older term are ignored.
 
@@ -33,7 +37,7 @@ mod voter;
 pub use app::SharedVoterState;
 pub use handle::{SectorHandle, SectorLeases};
 pub use leaders::SectorLeadership;
-pub use members::{ClusterHosts, assigned_cluster, assigned_hosts, away, registrations, voters};
+pub use members::{ClusterHosts, assigned_cluster, assigned_hosts, away, group_of, registrations, voters};
 pub use published::PublishedRegistry;
 pub use replica::{AppliedDelta, ApplyDeltaError, Replica, Trust};
 pub use service::{LeftBehind, SectorParts, SectorService};

@@ -3,7 +3,8 @@
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{NodeId, SectorId};
-use mesh30k_membership_core::fencing::FencingToken;
+use mesh30k_membership_core::conflict::Quarantine;
+use mesh30k_membership_core::fencing::{FencingToken, sector_term};
 use mesh30k_membership_core::heartbeat::VerifiedBatch;
 use mesh30k_membership_core::lead::{LeaseTable, SectorDelta};
 use mesh30k_membership_core::registry::{AgentRegistration, Registry, RegistryError};
@@ -126,6 +127,11 @@ impl Replica {
         }
         taken.is_new = delta.to > before;
         self.registry.follow(delta.sector, (delta.from, delta.to), batches)?;
+        if delta.to.generation() > before.generation() {
+            // The new group has an empty conflict log, so it could never release the agents that the old one held.
+            let since = FencingToken::new(sector_term(delta.to.generation(), 0), 0);
+            self.registry.set_quarantine(Quarantine { since, ..Quarantine::default() });
+        }
         if let Some(quarantine) = delta.quarantine {
             self.registry.set_quarantine(quarantine);
         }
@@ -141,7 +147,7 @@ impl Replica {
 #[cfg(test)]
 mod tests {
     use mesh30k_ledger::keys::SecretKey;
-    use mesh30k_ledger::types::{ChainId, Hash};
+    use mesh30k_ledger::types::{AgentId, ChainId, Hash};
     use mesh30k_membership_core::heartbeat::{BatchKind, CommittedBatch, HostBatch};
     use mesh30k_types::wire::Hlc;
 
@@ -165,6 +171,20 @@ mod tests {
             leases: vec![],
             quarantine: None,
         }
+    }
+
+    #[test]
+    fn new_generation_keeps_heartbeats_and_ends_quarantines() {
+        let (host, mut replica) = (SecretKey::from_seed([1; 32]), Replica::new(SectorId(0)));
+        let quarantine = Quarantine { since: FencingToken::new(1, 2), agents: [AgentId(7)].into() };
+        let old = SectorDelta { quarantine: Some(quarantine), ..delta(0, 900, &host) };
+        replica.follow(old.clone(), Trust::OwnVoter, TimeUs(1)).unwrap();
+        let to = FencingToken::new(sector_term(1, 1), 1);
+        let first = SectorDelta { from: replica.version(), to, batches: vec![], ..delta(0, 1, &host) };
+        assert!(replica.follow(first, Trust::OwnVoter, TimeUs(2)).unwrap().is_new);
+        assert!(!replica.follow(old, Trust::OwnVoter, TimeUs(3)).unwrap().is_new, "the old group is ignored");
+        assert_eq!((replica.version(), replica.registry().batches().newest_sequence(NodeId(1))), (to, 900));
+        assert!(replica.registry().quarantine().agents.is_empty());
     }
 
     #[test]

@@ -1,12 +1,13 @@
 //! Reconciles this node's Raft groups, gossip topics and replicas with the ledger's topology.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_consensus::group::GroupId;
 use mesh30k_consensus::raft::GroupSet;
 use mesh30k_ledger::types::SectorId;
+use mesh30k_membership_core::fencing::generation_of;
 use mesh30k_membership_core::lead::summary_period_us;
 use mesh30k_p2p::Control;
 use mesh30k_runtime::raft::RaftRuntime;
@@ -62,7 +63,7 @@ pub struct SectorService {
     stop: CancellationToken,
     is_left_behind: LeftBehind,
     seen: Option<Arc<Roster>>,
-    voting: BTreeSet<SectorId>,
+    voting: BTreeMap<SectorId, GroupId>,
     subscribed: BTreeSet<SectorId>,
 }
 
@@ -79,7 +80,7 @@ impl SectorService {
             stop,
             is_left_behind,
             seen: None,
-            voting: BTreeSet::new(),
+            voting: BTreeMap::new(),
             subscribed: BTreeSet::new(),
         };
         supervise::spawn_critical("sectors", service.run());
@@ -119,20 +120,21 @@ impl SectorService {
         }
         self.leave_groups(&roster).await;
         // Retry groups that failed to start, even if the topology has not changed.
-        for sector in roster.sectors_voted_in_by(me).filter(|sector| !self.voting.contains(sector)).collect::<Vec<_>>()
-        {
-            let voters = members::voters(&roster, sector);
-            // Only the original voters bootstrap a group. Later voters are added by its existing members.
-            let founds = roster.sectors.get(&sector).is_some_and(|record| record.replaced == 0);
-            match voter::start(sector, voters, founds, &self.handle, &self.groups, self.stop.clone()).await {
+        let missing: Vec<SectorId> =
+            roster.sectors_voted_in_by(me).filter(|sector| !self.voting.contains_key(sector)).collect();
+        for sector in missing {
+            match voter::start(sector, &roster, &self.handle, &self.groups, self.stop.clone()).await {
                 Ok(voter_state) => {
                     let (clusters, others) = members::candidates(&roster, sector);
                     voter_state.lock().coordinator.set_members(clusters, others, self.handle.now());
                     self.handle.add_voter_state(sector, voter_state);
-                    self.voting.insert(sector);
+                    self.voting.insert(sector, members::group_of(&roster, sector));
                 }
                 Err(error) => tracing::error!(%error, %sector, "cannot start the sector's Raft group"),
             }
+        }
+        if !is_same {
+            self.delete_old_groups(&roster).await;
         }
         for sector in self.handle.kept() {
             if !self.subscribed.contains(&sector) && subscribe(control, &lanes::topic_sector(sector)).await {
@@ -145,7 +147,7 @@ impl SectorService {
     /// sectors' voters.
     fn dial_leads(&self, control: &Control) {
         let (me, roster) = (self.handle.me(), self.handle.roster());
-        if roster.is_reachable(me) {
+        if roster.is_connectable(me) {
             return;
         }
         let mut wanted = BTreeSet::new();
@@ -160,33 +162,47 @@ impl SectorService {
         }
     }
 
-    /// Leaves the Raft groups in which the ledger no longer lists this node as a voter.
+    /// Leaves the Raft groups in which the ledger no longer lists this node as a voter, or that a later
+    /// generation has replaced.
     async fn leave_groups(&mut self, roster: &Roster) {
         let me = self.handle.me();
-        let left: Vec<SectorId> =
-            self.voting.iter().filter(|sector| !members::voters(roster, **sector).contains(&me)).copied().collect();
-        for sector in left {
-            self.handle.remove_voter_state(sector);
-            if let Err(error) = self.groups.stop(GroupId::sector(sector.0, 0, 0)).await {
+        let is_over = |(sector, group): &(SectorId, GroupId)| {
+            !members::voters(roster, *sector).contains(&me) || members::group_of(roster, *sector) != *group
+        };
+        let left: Vec<(SectorId, GroupId)> = self.voting.clone().into_iter().filter(is_over).collect();
+        for (sector, group) in left {
+            if let Err(error) = self.groups.stop(group).await {
                 tracing::warn!(%error, %sector, "cannot leave the sector's Raft group");
             }
+            self.handle.remove_voter_state(sector);
             self.voting.remove(&sector);
-            tracing::info!(%sector, "this node was replaced as a voter of the sector");
+            tracing::info!(%sector, %group, "left the sector's Raft group because its voters changed");
+        }
+    }
+
+    /// Deletes the logs of earlier generations, including those that ended while this node was stopped.
+    async fn delete_old_groups(&self, roster: &Roster) {
+        for sector in roster.sectors.values().filter(|record| record.generation > 0).map(|record| record.id) {
+            if let Err(error) = self.groups.delete_before(members::group_of(roster, sector)).await {
+                tracing::warn!(%error, %sector, "cannot delete the sector's old Raft logs");
+            }
         }
     }
 
     /// Fetches anything that gossip did not deliver. Returns `true` while essential state is still missing.
     fn refresh_replicas(&self) -> bool {
         let (now, mut is_hurried) = (self.handle.now(), false);
-        for sector in self.handle.kept().into_iter().filter(|sector| !self.voting.contains(sector)) {
+        let roster = self.handle.roster();
+        for sector in self.handle.kept().into_iter().filter(|sector| !self.voting.contains_key(sector)) {
             let refreshed = self.handle.refreshed(sector);
-            let is_leaderless = self.handle.coordinator_of(sector).is_none();
+            let generation = members::group_of(&roster, sector).generation;
+            let is_leaderless = self.handle.version(sector).generation() < generation
+                || self.handle.coordinator_of(sector).is_none_or(|known| generation_of(known.term) < generation);
             is_hurried |= refreshed.is_none() || is_leaderless;
             if is_leaderless || refreshed.is_none_or(|at| now.since_us(at) > SILENT_AFTER_US) {
                 self.handle.refresh_soon(sector);
             }
         }
-        let roster = self.handle.roster();
         // For other sectors, wait for summaries unless a caller needs the coordinator now. Querying every sector would
         // connect every node to every other.
         let wanted = self.handle.take_wanted();
@@ -199,7 +215,7 @@ impl SectorService {
             .filter(|sector| roster.sectors.contains_key(*sector))
             .filter(|sector| self.handle.leader_heard(**sector).is_none_or(|heard| now.since_us(heard) > silent_us));
         for sector in
-            unheard.filter(|sector| !self.voting.contains(sector)).take(concurrent_lookups(roster.nodes.len()))
+            unheard.filter(|sector| !self.voting.contains_key(sector)).take(concurrent_lookups(roster.nodes.len()))
         {
             let (handle, sector) = (self.handle.clone(), *sector);
             supervise::spawn("sector-leader", async move { handle.ask_who_leads(sector).await });

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use mesh30k_api::report::SliSet;
+use mesh30k_api::report::{SliRow, SliSet};
 use mesh30k_ledger::types::SectorId;
-use mesh30k_membership_core::sli::{SliExcerpt, SliHistory, Window};
+use mesh30k_membership_core::sli::{Sli, SliExcerpt, SliHistory, Window};
 use mesh30k_runtime::private_file;
 use mesh30k_types::time::TimeUs;
 
@@ -58,6 +58,11 @@ impl SliStore {
         let mut state = self.lock();
         state.is_watched = true;
         state.shown.clone()
+    }
+
+    /// Returns one row of [`Self::shown`], without causing more frequent collection.
+    pub fn last_row(&self, sli: Sli) -> Option<SliRow> {
+        self.lock().shown.rows.iter().find(|row| row.sli == sli).cloned()
     }
 
     pub(super) fn show(&self, figures: SliSet) {

@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_consensus::group::GroupId;
-use mesh30k_consensus::raft::{Group, GroupError, GroupSet, LeadershipWatch, VoterCheck};
+use mesh30k_consensus::raft::{Group, GroupError, GroupSet, Leadership, LeadershipWatch, Timing, VoterCheck};
 use mesh30k_ledger::types::{NodeId, SectorId};
+use mesh30k_membership_core::fencing::sector_term;
 use mesh30k_membership_core::lead::{CoordinatorAction, SectorDelta, SectorEntry};
 use mesh30k_runtime::raft::RaftRuntime;
+use mesh30k_runtime::roster::Roster;
 use mesh30k_runtime::{lanes, shared_tick, supervise};
 use mesh30k_types::time::TimeUs;
 use tokio::sync::Semaphore;
@@ -67,17 +68,22 @@ struct Announce {
 /// stops.
 pub(super) async fn start(
     sector: SectorId,
-    voters: &[NodeId],
-    founds: bool,
+    roster: &Roster,
     hub: &SectorHandle,
     groups: &GroupSet<RaftRuntime>,
     stop: CancellationToken,
 ) -> Result<SharedVoterState, GroupError> {
     let voter_state = SharedVoterState::new(sector);
-    let app = SectorApp::new(sector, voter_state.clone());
-    let config = groups.preset(GroupId::sector(sector.0, 0, 0));
+    let mut config = groups.preset(members::group_of(roster, sector));
+    let generation = config.id.generation;
+    if hub.post().control().is_private() {
+        config.timing = Timing::PRIVATE_SECTOR;
+    }
+    // Only the original voters bootstrap a group. Later voters are added by its existing members.
+    let founds = generation > 0 || roster.sectors.get(&sector).is_some_and(|record| record.replaced == 0);
+    let app = SectorApp::new(sector, generation, voter_state.clone());
     let group = groups.start(config, voters_by_ledger(hub, sector), Box::new(app)).await?;
-    let members = voters.iter().map(|voter| voter.0).collect();
+    let members = members::voters(roster, sector).iter().map(|voter| voter.0).collect();
     let initializer = group.clone();
     let cancelled = stop.clone();
     supervise::spawn_critical("sector-members", async move {
@@ -117,13 +123,17 @@ impl Voter {
         let mut leadership = self.group.watch();
         loop {
             self.watch_leader().await;
+            if !self.is_current(&self.hub.roster()) {
+                return;
+            }
             self.tick();
             let until = self.until_due();
             tokio::select! {
                 () = stop.cancelled() => return,
                 alive = changed(&mut leadership) => if !alive {
                     // Stopping is expected if this node has been replaced as a voter.
-                    if members::voters(&self.hub.roster(), self.sector).contains(&self.hub.me()) {
+                    let roster = self.hub.roster();
+                    if self.is_current(&roster) && members::voters(&roster, self.sector).contains(&self.hub.me()) {
                         tracing::error!(sector = %self.sector, "sector's Raft group stopped unexpectedly");
                     }
                     return;
@@ -132,6 +142,17 @@ impl Voter {
                 () = until => {}
             }
         }
+    }
+
+    /// Returns `false` once a later generation has replaced this group.
+    fn is_current(&self, roster: &Roster) -> bool {
+        members::group_of(roster, self.sector) == self.group.id()
+    }
+
+    /// Returns the group's leadership, with a term that increases across generations.
+    fn leadership(&self) -> Leadership {
+        let leadership = self.group.leadership();
+        Leadership { term: sector_term(self.group.id().generation, leadership.term), ..leadership }
     }
 
     /// Revokes the Raft leader's lease when the connection to the leader breaks. This detects a crash two seconds
@@ -161,7 +182,7 @@ impl Voter {
         self.follow_leadership(now);
         self.follow_members();
         self.refresh_replica(now);
-        let coordinator = Coordinator { term: self.group.term(), node: self.hub.me() };
+        let coordinator = Coordinator { term: self.leadership().term, node: self.hub.me() };
         let stamp = self.hub.post().stamp();
         let view = self.hub.view(self.sector);
         let actions = {
@@ -183,10 +204,11 @@ impl Voter {
     /// On the leader, reconciles the group's membership with the ledger. New voters catch up as learners, and replaced
     /// voters are removed.
     fn follow_members(&self) {
-        if !self.group.is_leader() {
+        let roster = self.hub.roster();
+        if !self.group.is_leader() || !self.is_current(&roster) {
             return;
         }
-        let named: BTreeSet<u64> = members::voters(&self.hub.roster(), self.sector).iter().map(|node| node.0).collect();
+        let named: BTreeSet<u64> = members::voters(&roster, self.sector).iter().map(|node| node.0).collect();
         let present = self.group.voters();
         if named.is_empty() || named == present {
             return;
@@ -219,7 +241,7 @@ impl Voter {
     /// Starts the coordinator once this node is leader and has applied all entries from earlier terms. Stops it when
     /// leadership is lost.
     fn follow_leadership(&mut self, now: TimeUs) {
-        let leadership = self.group.leadership();
+        let leadership = self.leadership();
         if let Some(leader) = leadership.leader {
             let coordinator = Coordinator { term: leadership.term, node: NodeId(leader) };
             self.hub.on_leader(self.sector, coordinator);
@@ -236,10 +258,14 @@ impl Voter {
                 voter_state.coordinator.set_sectors(roster.sectors.len());
                 voter_state.coordinator.on_elected(leadership.term, &voter_state.state, now);
                 // This node dialled every voter during the election, so treat a disconnected voter as down. Otherwise a
-                // crashed coordinator's cluster leases would be renewed once more.
-                let voters = members::voters(&roster, self.sector).iter().copied();
-                voters
-                    .filter(|voter| !self.hub.post().reaches(*voter))
+                // crashed coordinator's cluster leases would be renewed once more. In a private mesh, the same holds for
+                // every member.
+                let voters = members::voters(&roster, self.sector);
+                let is_private = self.hub.post().control().is_private();
+                let dialled = roster.nodes.keys().filter(|node| is_private || voters.contains(node));
+                dialled
+                    .copied()
+                    .filter(|node| !self.hub.post().reaches(*node))
                     .for_each(|gone| voter_state.coordinator.on_down(gone));
                 if let Some(leased_until) = voter_state.state.leases().iter().map(|lease| lease.until).max() {
                     let agents = roster.clusters_of(self.sector).map(|cluster| cluster.agents.len() as u64).sum();
@@ -247,7 +273,7 @@ impl Voter {
                 }
                 let until = now.plus_us(ANNOUNCE_FOR_US);
                 self.announce = Some(Announce { next: now, gap_us: ANNOUNCE_AGAIN_US, until });
-                tracing::info!(sector = %self.sector, term = leadership.term, "became coordinator of the sector");
+                tracing::info!(sector = %self.sector, term = self.group.term(), "became coordinator of the sector");
                 self.hub.post().metrics().set_leads("coordinator", self.hub.count_coordinated(self.sector, true));
             }
         } else if term.is_some() && !leadership.is_leader {

@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_arrival_core::event::ConflictKind;
-use mesh30k_consensus::group::GroupId;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AgentId, NodeId, Scope, SectorId};
-use mesh30k_membership::sectors::SharedVoterState;
+use mesh30k_membership::sectors::{SharedVoterState, group_of};
 use mesh30k_membership_core::conflict::{
     Case, Conflict, ConflictDecision, ConflictId, ConflictLog, Decider, Intake, IntakeRefusal, Resolution,
     ResolveCommand, Rule, Suspicion, URGENT,
@@ -141,7 +140,7 @@ impl LogWriter<'_> {
     /// Proposes an entry and waits until a majority of voters has persisted it and this node has applied it.
     async fn commit(&self, entry: SectorEntry) -> Result<(), ConflictError> {
         let failed = || ConflictError::NoCoordinator(self.sector);
-        let group = self.hub.groups.get(GroupId::sector(self.sector.0, 0, 0)).ok_or_else(failed)?;
+        let group = self.hub.groups.get(group_of(&self.hub.mesh.roster(), self.sector)).ok_or_else(failed)?;
         let proposed = tokio::time::timeout(COMMIT_TIMEOUT, group.propose(entry.encode())).await;
         proposed.ok().and_then(Result::ok).map(drop).ok_or_else(failed)
     }

@@ -6,13 +6,15 @@ use std::io::{IsTerminal as _, Write};
 use serde::{Deserialize, Serialize};
 use tracing::Dispatch;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
+use super::raft_throttle::RaftThrottle;
 use crate::output::{self, Lines};
 use crate::supervise;
 
 /// Default levels for dependencies that are too verbose at `info`.
-const QUIET: [(&str, &str); 12] = [
+const QUIET: [(&str, &str); 13] = [
     ("openraft", "warn"),
     // The next three targets warn many times per second while a follower is down. The node logs the outage once
     // instead.
@@ -22,7 +24,9 @@ const QUIET: [(&str, &str); 12] = [
     ("libp2p", "warn"),
     ("libp2p_swarm", "warn"),
     ("libp2p_gossipsub", "error"),
-    ("libp2p_kad", "warn"),
+    ("libp2p_kad", "error"),
+    // This target logs an error for every query on an interface without multicast, such as a VPN.
+    ("libp2p_mdns", "off"),
     ("yamux", "warn"),
     ("multistream_select", "warn"),
     ("hyper", "warn"),
@@ -98,9 +102,9 @@ pub fn subscriber(
     let builder =
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(move || writer.clone()).with_ansi(has_colours);
     Ok(if is_json {
-        builder.json().flatten_event(true).finish().into()
+        builder.json().flatten_event(true).finish().with(RaftThrottle::default()).into()
     } else {
-        builder.with_target(false).finish().into()
+        builder.with_target(false).finish().with(RaftThrottle::default()).into()
     })
 }
 

@@ -9,6 +9,7 @@ use super::blobs::BlobMetrics;
 use super::duties::BackgroundJobMetrics;
 use super::health::HealthMetrics;
 use super::misbehaviour::MisbehaviourMetrics;
+use super::resources::ResourceMetrics;
 use crate::{output, supervise};
 
 /// Content type of the Prometheus text format.
@@ -84,6 +85,8 @@ pub struct Metrics {
     pub sync_chunks_served: IntCounter,
     /// Background job metrics.
     pub duties: BackgroundJobMetrics,
+    /// The machine's state and the node's offer.
+    pub resources: ResourceMetrics,
     pub health: HealthMetrics,
     pub blobs: BlobMetrics,
     /// Number of connected peers.
@@ -138,6 +141,7 @@ impl Metrics {
             conduct: MisbehaviourMetrics::new(r)?,
             sync_chunks_served: counter(r, "mesh30k_sync_chunks_served_total", "Snapshot chunks served to peers.")?,
             duties: BackgroundJobMetrics::new(r)?,
+            resources: ResourceMetrics::new(r)?,
             health: HealthMetrics::new(r)?,
             blobs: BlobMetrics::new(r)?,
             peers: gauge(r, "mesh30k_p2p_peers", "Connected peers.")?,
@@ -238,6 +242,12 @@ impl Metrics {
             self.task_s.observe(wall_us as f64 / 1e6);
             self.task_energy_j.inc_by(energy_mj as f64 / 1e3);
         }
+    }
+
+    /// Returns the number of task runs on this node, and their energy in joules.
+    #[must_use]
+    pub fn task_totals(&self) -> (u64, f64) {
+        (self.task_s.get_sample_count(), self.task_energy_j.get())
     }
 
     /// Sets the mesh-wide numbers of open conflicts, urgent conflicts and quarantined agents.

@@ -6,6 +6,8 @@ mod health;
 mod logs;
 mod metrics;
 mod misbehaviour;
+mod raft_throttle;
+mod resources;
 
 pub use blobs::BlobMetrics;
 pub use duties::BackgroundJobMetrics;
@@ -13,3 +15,4 @@ pub use health::HealthMetrics;
 pub use logs::{LogError, LogFormat, LogSettings, init, subscriber};
 pub use metrics::{CONTENT_TYPE, MetricError, Metrics, TaskOutcome};
 pub use misbehaviour::MisbehaviourMetrics;
+pub use resources::ResourceMetrics;

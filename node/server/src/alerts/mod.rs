@@ -12,7 +12,8 @@ use mesh30k_api::health::{BreakerRow, HealthReport};
 use mesh30k_api::report::SliRow;
 use mesh30k_api::status::{BackgroundJobRow, BackgroundJobState, Reachability, Status};
 use mesh30k_ledger::features::governance::ElectedRole;
-use mesh30k_ledger::types::{AccountId, NodeId, Scope, SpanMs, TimeMs, Uftns};
+use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
+use mesh30k_ledger::types::{AccountId, MemberName, NodeId, Scope, SpanMs, TimeMs, Uftns};
 use mesh30k_membership_core::conflict::ConflictCounts;
 use mesh30k_membership_core::health::Mode;
 use mesh30k_membership_core::sli::{Counts, Share, Sli};
@@ -59,6 +60,8 @@ pub(super) struct AlertInputs {
 #[derive(Default)]
 pub(super) struct Outage {
     pub(super) nodes: Vec<NodeId>,
+    /// Their names, in a private mesh.
+    pub(super) names: Vec<MemberName>,
     /// The agents on these nodes, as a share of all agents in the mesh.
     pub(super) agents: Share,
     /// True if the remaining validators are fewer than a quorum.
@@ -73,6 +76,8 @@ pub(super) struct OwnAccount {
     pub(super) id: AccountId,
     /// Funds available for fees: balance plus starter grant.
     pub(super) funds: Uftns,
+    /// Whether transactions cost a fee. In a private mesh they are free by default.
+    pub(super) pays_fees: bool,
     pub(super) locked_until: Option<TimeMs>,
     /// The account's elected roles, each with the time at which the appointment ends.
     pub(super) roles: Vec<(ElectedRole, TimeMs)>,
@@ -156,7 +161,12 @@ fn unheard() -> Alert {
     Alert::new(Kind::Down, Warn, message).with_command(DOCTOR)
 }
 
-fn outage(Outage { nodes, agents, blocks_finality, .. }: &Outage) -> Option<Alert> {
+fn outage(Outage { nodes, names, agents, blocks_finality, .. }: &Outage) -> Option<Alert> {
+    if !names.is_empty() {
+        let names: Vec<&str> = names.iter().map(MemberName::as_str).collect();
+        let message = format!("members offline: {}; they rejoin by themselves when they return", names.join(", "));
+        return Some(Alert::new(Kind::Down, Warn, &message).with_command("mesh30k member list"));
+    }
     let mut named: Vec<String> = nodes.iter().take(ALERTS_PER_KIND_MAX).map(NodeId::to_string).collect();
     named.extend((nodes.len() > named.len()).then(|| format!("{} more", nodes.len() - ALERTS_PER_KIND_MAX)));
     let (who, them) = match named.split_last()? {
@@ -276,19 +286,19 @@ fn job(row: &BackgroundJobRow) -> Option<Alert> {
 }
 
 fn account(own: &OwnAccount, status: &Status, now: TimeMs) -> Vec<Alert> {
-    let OwnAccount { id, funds, .. } = own;
+    let OwnAccount { id, funds, pays_fees, .. } = own;
     let mut found = Vec::new();
     let unpaid = status.background_jobs.iter().find(|row| row.state == BackgroundJobState::Unpaid);
-    if unpaid.is_some() || *funds < LOW_FUNDS {
+    if unpaid.is_some() || (*pays_fees && *funds < LOW_FUNDS) {
         let (severity, lack) = match unpaid {
             Some(row) => {
                 (Fail, format!("cannot pay the fee for its {} transaction for {}", row.job.as_str(), row.subject))
             }
             None => (Warn, format!("has only {funds} for fees")),
         };
-        let message = format!("this node {lack}; fund its account, unless it will earn income soon");
+        let message = format!("this node {lack}; {HOW_TO_GET_FUNDS}");
         found.push(
-            Alert::new(Kind::Unpaid, severity, &message).with_command(format!("mesh30k ledger send 1 {id} --from KEY")),
+            Alert::new(Kind::Unpaid, severity, &message).with_command(format!("mesh30k ledger send 1 {id} --key KEY")),
         );
     }
     if let Some(until) = own.locked_until.filter(|until| *until > now) {

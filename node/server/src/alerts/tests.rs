@@ -16,7 +16,8 @@ fn found(change: impl FnOnce(&mut Status, &mut AlertInputs, &mut OwnAccount)) ->
     }))
     .unwrap();
     let roles = vec![(ElectedRole::Oracle, NOW.plus_ms(NOTICE_MS)), (ElectedRole::Guardian, NOW)];
-    let mut own = OwnAccount { id: AccountId([1; 20]), funds: LOW_FUNDS, locked_until: Some(NOW), roles };
+    let mut own =
+        OwnAccount { id: AccountId([1; 20]), funds: LOW_FUNDS, pays_fees: true, locked_until: Some(NOW), roles };
     let network_ends = Some(NOW.plus_ms(NOTICE_MS));
     let mut alert_inputs = AlertInputs { clock_bound_us: Some(CLOCK_BOUND_US), network_ends, ..AlertInputs::default() };
     change(&mut status, &mut alert_inputs, &mut own);
@@ -69,6 +70,7 @@ fn each_fault_raises_one_alert() {
     is_only(&found(|_, seen, _| seen.network_ends = Some(NOW.plus_ms(60_000))), Warn, "ends in 1 min");
     is_only(&found(|_, seen, _| seen.network_ends = Some(NOW)), Fail, "ended at 2026-12-20");
     is_only(&found(|_, _, own| own.funds = Uftns(7)), Warn, "0.000007 FTNS");
+    assert!(found(|_, _, own| (own.funds, own.pays_fees) = (Uftns(0), false)).is_empty());
     is_only(&found(|_, _, own| own.locked_until = Some(NOW.plus_ms(1))), Fail, "offence");
     is_only(&found(|_, _, own| own.roles[0].1 = NOW.plus_ms(60_000)), Warn, "oracle ends in 1 min");
 }
@@ -113,7 +115,7 @@ fn outage_is_reported_once_before_its_consequences() {
         seen.not_ready.push((Kind::Behind, "no block".into()));
         seen.warnings.push((Kind::Down, "sector 0: 75 agents are gone".into()));
         let (nodes, agents) = (vec![NodeId(3), NodeId(4)], Share { part: 150, whole: 600 });
-        seen.outage = Outage { nodes, agents, blocks_finality: true, is_self_reported_down: false };
+        seen.outage = Outage { nodes, agents, blocks_finality: true, ..Outage::default() };
     });
     is_only(&found[..1], Fail, "Nodes 3 and 4 are down, affecting 150 of 600 agents. Too few validators are left");
     is_only(&found[1..], Fail, "No block");

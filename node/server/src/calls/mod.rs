@@ -11,9 +11,9 @@ use axum::Json;
 use axum::extract::State;
 use mesh30k_api::calls::{BudgetAnswer, CallRequest, CallRow};
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{Hash, Uftns};
+use mesh30k_ledger::types::Hash;
 use mesh30k_tasks::attached::TokenId;
-use mesh30k_tasks::{FEE_RESERVE, Task, TaskError};
+use mesh30k_tasks::{Task, TaskError};
 use mesh30k_tasks_core::attached::INPUT_BYTES_MAX;
 
 use super::bearer::{Caller, SpenderAuth};
@@ -58,9 +58,9 @@ async fn call(
 async fn submit(state: &ApiState, token: TokenId, id: Hash, request: CallRequest) -> Result<Task, ApiError> {
     let (member, spec) = (state.member()?, spec::build(state, id, &request).await?);
     // Without this check, a token that cannot pay could still fill the blob store with inputs.
-    member
-        .tokens
-        .check_room(token, Uftns(spec.options.max_cost_uftns.unwrap_or_default().0.saturating_add(FEE_RESERVE.0)))
+    state
+        .tokens()
+        .check_room(token, member.tasks.token_charge(spec.options.max_cost_uftns.unwrap_or_default()))
         .map_err(TaskError::from)?;
     let (tasks, blobs, me) = (member.tasks.clone(), member.blobs.clone(), member.mesh.me());
     let stored = blocking(move || blobs.put(me, request.input.as_bytes())).await?;
@@ -86,7 +86,7 @@ async fn show(
 
 async fn budget(State(state): State<ApiState>, SpenderAuth(token): SpenderAuth) -> Answer<BudgetAnswer> {
     let member = state.member()?;
-    let row = member.tokens.row(token).ok_or_else(|| ApiError::unauthorized("this token was revoked"))?;
+    let row = state.tokens().row(token).ok_or_else(|| ApiError::unauthorized("this token was revoked"))?;
     let account = member.tasks.account();
     let held = state.ledger().read(|state| query::account(state, &account));
     let balance_uftns = held.map_err(|error| ApiError::internal(&error))?.unwrap_or_default().balance;

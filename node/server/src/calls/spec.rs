@@ -43,7 +43,10 @@ pub(super) fn part_name(request: &CallRequest) -> String {
 /// Returns the task for `request`. Its spending limit covers the cheapest matching agent's price and the charges.
 pub(super) async fn build(state: &ApiState, id: Hash, request: &CallRequest) -> Result<TaskSpec, ApiError> {
     let member = state.member()?;
-    let (skill, unit_price) = cheapest(member, request).await.ok_or_else(|| no_agent(request))?;
+    let (name, owner) = (request.agent.map(|agent| agent.name), request.agent.and_then(|agent| agent.owner));
+    let Some((skill, unit_price)) = cheapest(member, request).await else {
+        return Err(member.tasks.why_absent(&AgentQuery { skill: request.skill, name, owner }).await.into());
+    };
     let (price, payer) = (max_price(skill, unit_price, request.input.len()), member.tasks.account());
     let reserve = state.ledger().read(|state| needed_reserve(state, &payer, price, &skill.module()));
     let charges = reserve.map_err(|error| ApiError::internal(&error))?.total();
@@ -53,7 +56,6 @@ pub(super) async fn build(state: &ApiState, id: Hash, request: &CallRequest) -> 
         timeout_ms: Some(if skill == Skill::Infer { INFER_TIMEOUT_MS } else { TIMEOUT_MS }),
         ..TaskOptions::default()
     };
-    let (name, owner) = (request.agent.map(|agent| agent.name), request.agent.and_then(|agent| agent.owner));
     let query = AgentQuery { skill: Some(skill), name, owner };
     let stdin = BlobRef::of(request.input.as_bytes());
     let part = PartSpec { name: part_name(request), stdin, args: Vec::new(), mounts: Vec::new() };
@@ -61,10 +63,15 @@ pub(super) async fn build(state: &ApiState, id: Hash, request: &CallRequest) -> 
 }
 
 /// Returns the skill and the advertised price of the cheapest active agent that matches `request`.
+///
+/// If there is none, a frozen agent counts, so that the task fails with the details of the freeze.
 async fn cheapest(member: &Member, request: &CallRequest) -> Option<(Skill, Uftns)> {
     let capabilities = request.skill.map_or(Capabilities::ATTACHED, Skill::capabilities);
-    let (state, order) = (Some(AgentState::Active), SortKey::Price);
-    let agents = member.mesh.find(&Query { capabilities, n: usize::MAX, state, order, ..Query::default() }).await;
+    let mut agents = Vec::new();
+    for state in [AgentState::Active, AgentState::Frozen].map(Some) {
+        let query = Query { capabilities, n: usize::MAX, state, order: SortKey::Price, ..Query::default() };
+        agents.extend(member.mesh.find(&query).await);
+    }
     let name = request.agent.map(|agent| agent.name);
     let pinned = member.tasks.pins().into_iter().find(|pin| Some(pin.0) == name).map(|pin| pin.1);
     let (owner, roster) = (request.agent.and_then(|agent| agent.owner).or(pinned), member.mesh.roster());
@@ -80,12 +87,6 @@ fn max_price(skill: Skill, unit_price: Uftns, input_bytes: usize) -> Uftns {
     // A model's price is per 1,000 tokens. A token has at least one byte, so the input's length bounds its tokens.
     let units = if skill == Skill::Infer { (input_bytes as u64 + ANSWER_TOKENS_MAX).div_ceil(1_000) } else { 1 };
     Uftns(unit_price.0.saturating_mul(units))
-}
-
-fn no_agent(request: &CallRequest) -> ApiError {
-    let name = request.agent.map(|agent| format!(" called {agent}")).unwrap_or_default();
-    let skill = request.skill.map(|skill| format!(" with the skill `{skill}`")).unwrap_or_default();
-    ApiError::not_found(format!("no agent{name}{skill} is attached now; see `mesh30k mesh find --capability attached`"))
 }
 
 #[cfg(test)]

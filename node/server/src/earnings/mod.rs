@@ -12,7 +12,7 @@ use mesh30k_ledger::operation::{Effect, Operation, PartReleased};
 use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{Height, NodeId};
+use mesh30k_ledger::types::{AgentId, Height, NodeId};
 use tokio::sync::Mutex;
 
 use self::tally::{BlockPay, Tally};
@@ -35,6 +35,11 @@ impl EarningsCache {
         let Some(node) = node else { return Ok(None) };
         let (ledger, mut tally) = (ledger.clone(), Arc::clone(&self.0).lock_owned().await);
         blocking(move || sum(&ledger, node, &mut tally, budget)).await?.map_err(|error| ApiError::internal(&error))
+    }
+
+    /// Returns an agent's paid work in the blocks that are scanned so far.
+    pub(super) async fn of_agent(&self, agent: AgentId) -> PaidWork {
+        self.0.lock().await.of_agent(agent)
     }
 }
 
@@ -59,14 +64,14 @@ fn sum(ledger: &LedgerHandle, node: NodeId, tally: &mut Tally, budget: usize) ->
 fn block_pay(ledger: &LedgerHandle, node: NodeId, height: Height) -> Result<Option<BlockPay>, StateError> {
     let stored = ledger.store().block(height).map_err(|error| StateError::Storage(error.to_string()))?;
     let Some(stored) = stored else { return Ok(None) };
-    let mut work = PaidWork::default();
+    let mut work = Vec::new();
     for (signed, outcome) in stored.block.transactions.iter().zip(&stored.outcomes) {
         if let Operation::EscrowRelease(release) = &signed.tx.op
             && let Outcome::Executed { effect: Effect::PartReleased(PartReleased { price, .. }), .. } = outcome
             && release.receipt.report.host == node
         {
-            let TaskReport { energy_mj, carbon_ug, .. } = release.receipt.report;
-            work = work.plus(PaidWork { parts: 1, income_uftns: price.payout().0, energy_mj, carbon_ug });
+            let TaskReport { agent, energy_mj, carbon_ug, .. } = release.receipt.report;
+            work.push((agent, PaidWork { parts: 1, income_uftns: price.payout().0, energy_mj, carbon_ug }));
         }
     }
     Ok(Some(BlockPay { time: stored.block.header.time, transactions: stored.block.transactions.len(), work }))

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use mesh30k_api::earnings::{PaidHour, PaidWork};
-use mesh30k_ledger::types::{Height, TimeMs};
+use mesh30k_ledger::types::{AgentId, Height, TimeMs};
 
 const HOUR_MS: u64 = 3_600_000;
 const HOURS: u64 = 24;
@@ -14,7 +14,7 @@ const HOURS: u64 = 24;
 pub(super) struct BlockPay {
     pub(super) time: TimeMs,
     pub(super) transactions: usize,
-    pub(super) work: PaidWork,
+    pub(super) work: Vec<(AgentId, PaidWork)>,
 }
 
 /// Hourly totals over a contiguous range of blocks.
@@ -27,6 +27,7 @@ pub(super) struct Tally {
     /// True once the backward scan has reached a block that is too old or is not stored.
     has_beginning: bool,
     hours: BTreeMap<TimeMs, PaidWork>,
+    agent_hours: BTreeMap<(TimeMs, AgentId), PaidWork>,
 }
 
 impl Tally {
@@ -65,6 +66,7 @@ impl Tally {
             }
         }
         self.hours = self.hours.split_off(&horizon);
+        self.agent_hours = self.agent_hours.split_off(&(horizon, AgentId(0)));
         self.since = self.since.max(horizon);
         Ok(self.has_beginning && self.heights.end == end)
     }
@@ -77,15 +79,22 @@ impl Tally {
         self.hours.values().copied().fold(PaidWork::default(), PaidWork::plus)
     }
 
+    pub(super) fn of_agent(&self, agent: AgentId) -> PaidWork {
+        let own = self.agent_hours.iter().filter(|((_, id), _)| *id == agent);
+        own.fold(PaidWork::default(), |sum, (_, work)| sum.plus(*work))
+    }
+
     pub(super) fn hours(&self) -> Vec<PaidHour> {
         self.hours.iter().map(|(hour, work)| PaidHour { hour: *hour, work: *work }).collect()
     }
 
     /// Adds a block to the totals. Returns the amount of scan budget used.
     fn count(&mut self, block: &BlockPay) -> usize {
-        if block.work.parts > 0 {
-            let sum = self.hours.entry(hour_of(block.time)).or_default();
-            *sum = sum.plus(block.work);
+        let hour = hour_of(block.time);
+        for (agent, work) in &block.work {
+            for sum in [self.hours.entry(hour).or_default(), self.agent_hours.entry((hour, *agent)).or_default()] {
+                *sum = sum.plus(*work);
+            }
         }
         block.transactions + 1
     }
@@ -107,6 +116,7 @@ mod tests {
         let time = |height: u64| TimeMs(100 * HOUR_MS + height * 60_000);
         let work = PaidWork { parts: 1, ..PaidWork::default() };
         let read = |Height(height)| {
+            let work = vec![(AgentId(height % 2), work)];
             Ok::<_, Infallible>((height >= kept).then_some(BlockPay { time: time(height), transactions: 1, work }))
         };
         (tally.advance(Height(tip), time(tip), budget, read).unwrap(), tally.total().parts)
@@ -127,6 +137,7 @@ mod tests {
         let mut tally = Tally::default();
         for hours in [30, 31, 1_000] {
             assert_eq!(advance(&mut tally, 1, hours * 60 - 1, 3_000), (true, 24 * 60));
+            assert_eq!(tally.of_agent(AgentId(1)).parts, 12 * 60);
             assert_eq!((tally.hours().len(), tally.since()), (24, TimeMs((76 + hours) * HOUR_MS)));
         }
     }

@@ -6,23 +6,27 @@ mod composer;
 mod quiet_window;
 
 use std::convert::Infallible;
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
 use aide::UseApi;
 use axum::Json;
 use axum::extract::State;
+use axum::http::HeaderMap;
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
-use futures::stream;
-use mesh30k_api::earnings::Earnings;
+use futures::{StreamExt as _, stream};
+use mesh30k_api::earnings::{AgentEarnings, Earnings};
 use mesh30k_api::live::LiveState;
+use mesh30k_ledger::types::AgentId;
 use mesh30k_types::time::TimeUs;
 use serde::Serialize;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use self::composer::Composer;
+use super::bearer::acts_for_owner;
 use super::earnings::EarningsCache;
 use super::openapi::EventStream;
 use super::problem::ApiError;
@@ -128,25 +132,35 @@ impl Viewer {
     }
 }
 
-/// Streams messages until the node stops or the client disconnects.
-pub(super) async fn live(State(state): State<ApiState>) -> Result<UseApi<Response, EventStream>, ApiError> {
+/// Streams messages until the node stops or the client disconnects. Only the owner receives the `events` message,
+/// because it contains the agents' answers.
+pub(super) async fn live(
+    State(state): State<ApiState>,
+    headers: HeaderMap,
+) -> Result<UseApi<Response, EventStream>, ApiError> {
     let full = || {
         ApiError::unavailable(format!(
             "the limit of {VIEWERS_MAX} live stream viewers is reached; close a dashboard tab or another client"
         ))
     };
     let viewer = state.live().enter().ok_or_else(full)?;
-    Ok(Sse::new(stream::unfold(viewer, |mut viewer| async move {
-        let (name, json) = viewer.next().await?;
-        Some((Ok::<_, Infallible>(Event::default().event(name).data(json)), viewer))
-    }))
-    .into_response()
-    .into())
+    let is_owner = acts_for_owner(&state, &headers);
+    let messages = stream::unfold(viewer, |mut viewer| async move { Some((viewer.next().await?, viewer)) })
+        .filter(move |(name, _)| ready(is_owner || *name != "events"))
+        .map(|(name, json)| Ok::<_, Infallible>(Event::default().event(name).data(json)));
+    // The header stops nginx from buffering the stream.
+    Ok(([("x-accel-buffering", "no")], Sse::new(messages)).into_response().into())
 }
 
 pub(super) async fn earnings(State(state): State<ApiState>) -> Result<Json<Earnings>, ApiError> {
     let earnings = state.live().0.earnings.read(state.ledger(), state.node(), REQUEST_BUDGET).await?;
     earnings.map(Json).ok_or_else(|| ApiError::unavailable("this node is not registered yet; see /readyz"))
+}
+
+/// Returns the part of this node's earnings that one agent earned.
+pub(super) async fn agent_earnings(state: &ApiState, agent: AgentId) -> Result<AgentEarnings, ApiError> {
+    let Json(Earnings { since, is_complete, .. }) = earnings(State(state.clone())).await?;
+    Ok(AgentEarnings { since, is_complete, total: state.live().0.earnings.of_agent(agent).await })
 }
 
 /// Returns a single `state` message without streaming.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
+use mesh30k_api::resources::Resources;
 use mesh30k_api::tasks::{PartRow, ProofRow, RetryRequest, TaskSpec, TaskStatus, TimelineEntry};
 use mesh30k_runtime::supervise;
 use mesh30k_tasks::{Task, TaskError};
@@ -54,6 +55,7 @@ struct PartPath {
 
 pub(super) fn routes() -> Routes {
     Routes::new()
+        .get("/v1/resources", resources, "Get the machine's resources and what the node offers to other nodes")
         .post("/v1/tasks", submit, "Submit a task")
         .get("/v1/tasks", list, "List tasks, newest first")
         .get("/v1/tasks/{id}", show, "Get a task's status, or wait for it to change")
@@ -67,6 +69,10 @@ pub(super) fn routes() -> Routes {
             prove,
             "Prove a task's false receipts, which discloses their jobs to the validators",
         )
+}
+
+async fn resources(State(state): State<ApiState>) -> Answer<Resources> {
+    Ok(Json(state.member()?.tasks.resources()))
 }
 
 async fn submit(

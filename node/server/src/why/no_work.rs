@@ -7,6 +7,8 @@ use axum::Json;
 use axum::extract::State;
 use mesh30k_api::alerts::{Alert, AlertKind, Severity};
 use mesh30k_api::conflicts::ConflictRow;
+use mesh30k_api::resources::{OfferState, ResourceOffer};
+use mesh30k_api::status::Reachability;
 use mesh30k_api::why::Explanation;
 use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::query;
@@ -27,6 +29,8 @@ use crate::status::current_status;
 /// Maximum number of an agent's conflicts to search when looking for the cause of its quarantine. Open conflicts are
 /// searched first.
 const CASES_MAX: u16 = 64;
+/// Maximum number of escrows to read when estimating the demand.
+const ESCROWS_MAX: usize = 1_000;
 
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -37,7 +41,11 @@ pub(super) struct NoWorkParams {
 
 #[derive(Default)]
 struct Facts {
-    is_disabled: bool,
+    offer: Option<ResourceOffer>,
+    /// Whether the node is behind NAT and has no relay.
+    lacks_relay: bool,
+    /// Tasks in a private mesh are free by default, so its escrows do not show the demand.
+    is_private: bool,
     /// This node's agents and their registry states. Includes only agents that accept tasks or are quarantined.
     agents: Vec<(AgentId, Option<AgentState>)>,
     /// The conflict that caused the quarantine of the first quarantined agent in `agents`.
@@ -74,7 +82,7 @@ pub(super) async fn answer(
     });
     let demand = state.ledger().read(|state| {
         let today = query::period(state, period_of(query::tip(state)?.time))?.unwrap_or_default();
-        Ok::<_, StateError>((query::totals(state)?.escrows, !today.weight.is_zero()))
+        Ok::<_, StateError>((query::locked_for_work(state, ESCROWS_MAX)?, !today.weight.is_zero()))
     });
     let (offered, was_work_paid_today) = demand.map_err(|error| ApiError::internal(&error))?;
     let (registry, now) = (member.mesh.registry(), member.mesh.now());
@@ -89,8 +97,10 @@ pub(super) async fn answer(
         Some((agent, _)) => conviction(member, *agent).await,
         None => None,
     };
-    let (is_disabled, done) = (!member.tasks.is_enabled(), member.tasks.hosted().len());
-    explain(&mut why, &Facts { is_disabled, agents, conviction, best, done, offered, was_work_paid_today });
+    let (offer, done) = (Some(member.tasks.resources().offer), member.tasks.hosted().len());
+    let (lacks_relay, is_private) = (status.reachability == Reachability::Outbound, status.kind.is_private());
+    let facts = Facts { offer, lacks_relay, is_private, agents, conviction, best, done, offered, was_work_paid_today };
+    explain(&mut why, &facts);
     Ok(Json(why))
 }
 
@@ -130,14 +140,19 @@ async fn rank(member: &Member, agent: Arc<Record>) -> Rank {
 }
 
 fn explain(why: &mut Explanation, facts: &Facts) {
-    if facts.is_disabled {
-        why.cause("This node refuses all tasks. Set `tasks.enabled = true` and restart it.", None);
+    if let Some(offer) = &facts.offer {
+        backs_off(why, offer);
     }
     if facts.agents.is_empty() {
         return why.cause(
             "No agent in this selection accepts tasks. Attach a program or a model.",
             Some("mesh30k agent attach --help"),
         );
+    }
+    if facts.lacks_relay {
+        let text = "This node is behind NAT and has no relay, so other nodes behind NAT cannot send it tasks. Forward \
+                    its port on the router, or ask the operators to add a reachable node as a relay.";
+        why.cause(text, Some("mesh30k doctor"));
     }
     unfit(why, &facts.agents);
     if let Some(row) = &facts.conviction {
@@ -152,14 +167,7 @@ fn explain(why: &mut Explanation, facts: &Facts) {
     if facts.done > 0 {
         why.fact(format!("This node has completed {} recently.", count(facts.done as u64, "task")), None);
     }
-    let has_demand = facts.was_work_paid_today || !facts.offered.is_zero() || facts.done > 0;
-    if has_demand {
-        let paid = if facts.was_work_paid_today { "Work was paid in the mesh today. " } else { "" };
-        why.fact(format!("{paid}Open tasks and orders currently hold {}.", facts.offered), None);
-    } else {
-        let text = "There is no demand: the mesh has no open tasks. Try running one from another node.";
-        why.cause(text, Some("mesh30k task run --help"));
-    }
+    let has_demand = demand(why, facts);
     let Some(Rank { agent, competitors, quicker, cheaper }) = &facts.best else { return };
     let text = format!(
         "The mesh lists agent {} as active, with a latency of {} and a reliability of {} %. Other agents with \
@@ -183,6 +191,43 @@ fn explain(why: &mut Explanation, facts: &Facts) {
             facts.agents.len()
         );
         why.fact(text, Some("mesh30k why no-work AGENT"));
+    }
+}
+
+/// Describes the demand for work in the mesh. Returns `false` if there is none.
+fn demand(why: &mut Explanation, facts: &Facts) -> bool {
+    if facts.is_private {
+        why.fact(
+            "Members choose a host for each task. This shows how much each one has run:",
+            Some("mesh30k member list"),
+        );
+        return true;
+    }
+    if facts.was_work_paid_today {
+        why.fact("Work was paid in the mesh today.", None);
+    }
+    if !facts.offered.is_zero() {
+        why.fact(format!("Open tasks and orders currently hold at least {}.", facts.offered), None);
+    }
+    let has_demand = facts.was_work_paid_today || !facts.offered.is_zero() || facts.done > 0;
+    if !has_demand {
+        let text = "There is no demand: the mesh has no open tasks. Try running one from another node.";
+        why.cause(text, Some("mesh30k task run --help"));
+    }
+    has_demand
+}
+
+/// Says what the node offers. It is a cause if requesters cannot use the node, or avoid it.
+fn backs_off(why: &mut Explanation, ResourceOffer { state, slots, reason, .. }: &ResourceOffer) {
+    let (slots, command) = (count((*slots).into(), "slot"), Some("mesh30k node resources"));
+    match state {
+        OfferState::Available => why.fact(format!("This node offers {slots} for other nodes' jobs."), None),
+        OfferState::Busy => why.fact(format!("This node offers only {slots}, because {reason}."), command),
+        OfferState::Saturated => why.cause(format!("Requesters prefer other hosts, because {reason} here."), command),
+        OfferState::Hot | OfferState::OnBattery => why.cause(format!("This node accepts no jobs: {reason}."), command),
+        OfferState::Disabled => {
+            why.cause("This node refuses all tasks. Set `tasks.enabled = true` and restart it.", None)
+        }
     }
 }
 
@@ -227,5 +272,8 @@ mod tests {
                 .starts_with("The mesh lists agent 4 as quarantined.\nThere is no demand")
         );
         assert!(causes(|why| explain(why, &Facts::default())).starts_with("No agent"));
+        let agents = vec![(AgentId(4), Some(AgentState::Active))];
+        let behind_nat = Facts { agents, lacks_relay: true, ..Facts::default() };
+        assert!(causes(|why| explain(why, &behind_nat)).starts_with("This node is behind NAT and has no relay"));
     }
 }

@@ -34,12 +34,17 @@ struct UnpaidPart {
 }
 
 pub(super) async fn answer(State(state): State<ApiState>) -> Result<Json<Explanation>, ApiError> {
-    let mut why =
-        begin(&current_status(&state), |trouble| blocks_readiness(trouble) || trouble.scope == Some(Scope::Global));
+    let status = current_status(&state);
+    let mut why = begin(&status, |trouble| blocks_readiness(trouble) || trouble.scope == Some(Scope::Global));
     if let (Ok(member), Some(account)) = (state.member(), state.account()) {
         let (ledger, done) = (state.ledger().clone(), member.tasks.hosted());
         let facts = blocking(move || ledger.read(|state| gather(state, &account, &done))).await?;
-        explain(&mut why, &facts.map_err(|error| ApiError::internal(&error))?);
+        let facts = facts.map_err(|error| ApiError::internal(&error))?;
+        if status.kind.is_private() {
+            explain_private(&mut why, &facts.unpaid);
+        } else {
+            explain(&mut why, &facts);
+        }
     }
     Ok(Json(why))
 }
@@ -55,6 +60,15 @@ fn gather(state: &dyn StateRead, account: &AccountId, done: &[HostedPart]) -> Re
         unpaid.push(UnpaidPart { escrow: hosted.escrow, price: hosted.price, open_until });
     }
     Ok(Facts { now, done: done.len(), unpaid, pay: query::own_pay(state, account)? })
+}
+
+fn explain_private(why: &mut Explanation, unpaid: &[UnpaidPart]) {
+    unpaid.iter().filter(|part| !part.price.is_zero()).take(LISTED_MAX).for_each(|part| owed(why, part));
+    why.fact(
+        "Tasks are free in a private mesh, and only agents that have a price earn FTNS. The member list shows how \
+         much work each member has done.",
+        Some("mesh30k member list"),
+    );
 }
 
 fn explain(why: &mut Explanation, Facts { now, done, unpaid, pay }: &Facts) {

@@ -11,7 +11,7 @@ use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{AccountId, Height, ProposalId, TxId, Uftns};
+use mesh30k_ledger::types::{AccountId, Height, NetworkKind, ProposalId, TxId, Uftns};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -38,6 +38,7 @@ struct Facts {
     /// The account's voting power at the proposal's snapshot block. The ledger discards this value after voting ends.
     weight: Uftns,
     quorum_ppm: u64,
+    kind: NetworkKind,
     last_try: Option<Attempt>,
 }
 
@@ -56,9 +57,17 @@ pub(super) async fn answer(
     let last_try = blocking(move || last_try(&ledger, whose)).await?.map_err(|error| ApiError::internal(&error))?;
     let facts = state.ledger().read(|state| {
         let Some(proposal) = query::proposal(state, whose.proposal)? else { return Ok(None) };
+        let kind = query::network_kind(state)?;
+        let weight = if kind.is_private() {
+            let members = query::members(state)?;
+            Uftns(members.iter().any(|one| one.account == whose.account && one.may_vote(proposal.opened_at)).into())
+        } else {
+            query::account(state, &whose.account)?.unwrap_or_default().weight_at(proposal.snapshot)
+        };
         Ok::<_, StateError>(Some(Facts {
             vote: query::vote(state, whose.proposal, &whose.account)?,
-            weight: query::account(state, &whose.account)?.unwrap_or_default().weight_at(proposal.snapshot),
+            weight,
+            kind,
             quorum_ppm: query::parameter(state, Parameter::QuorumPpm)?,
             proposal,
             last_try,
@@ -90,7 +99,9 @@ fn last_try(ledger: &LedgerHandle, whose: VoteParams) -> Result<Option<Attempt>,
 fn explain(why: &mut Explanation, facts: &Facts) {
     let Proposal { id, snapshot, snapshot_weight, voting_ends, status, .. } = facts.proposal;
     let is_open = status == ProposalStatus::Active;
+    let is_private = facts.kind.is_private();
     match facts.vote {
+        Some(VoteRecord { choice, .. }) if is_private => why.fact(format!("The vote was counted: {choice}."), None),
         Some(VoteRecord { choice, weight }) => {
             why.fact(
                 format!("The vote was counted: {choice}, with the {weight} that the account held at block {snapshot}."),
@@ -109,20 +120,25 @@ fn explain(why: &mut Explanation, facts: &Facts) {
         None if !is_open => {
             why.cause(format!("No vote from this account was counted before voting ended at {voting_ends}."), None)
         }
+        None if facts.weight.is_zero() && is_private => why.cause(
+            "This account cannot vote: only those who were members when the proposal was opened, and still are, can."
+                .to_owned(),
+            Some("mesh30k member list"),
+        ),
         None if facts.weight.is_zero() => why.cause(
             format!(
                 "This account has no voting power: it held no funds at block {snapshot}, when the proposal \
                  was opened. Funds received later count only for later proposals, and a starter grant never \
                  counts."
             ),
-            None,
+            Some("mesh30k faucet"),
         ),
         None => why.cause(
             format!(
                 "No vote from this account has been counted yet. It can vote with {} until {voting_ends}.",
-                facts.weight
+                facts.kind.format_weight(facts.weight.0)
             ),
-            Some(&format!("mesh30k gov vote {id} CHOICE --key KEY")),
+            Some(&format!("mesh30k gov vote {id} CHOICE{}", if is_private { "" } else { " --key KEY" })),
         ),
     }
     if let Some(Attempt { id, height, outcome }) = &facts.last_try {
@@ -133,7 +149,30 @@ fn explain(why: &mut Explanation, facts: &Facts) {
             why.cause(format!("The account's last vote was rejected in block {height}: {outcome}."), Some(&receipt));
         }
     }
-    standing(why, &facts.proposal, facts.quorum_ppm);
+    if is_private {
+        equal_standing(why, &facts.proposal, facts.quorum_ppm);
+    } else {
+        standing(why, &facts.proposal, facts.quorum_ppm);
+    }
+}
+
+/// Describes the tally and the rules in a private mesh.
+fn equal_standing(why: &mut Explanation, proposal: &Proposal, quorum_ppm: u64) {
+    let Proposal { id, status, voting_ends, .. } = proposal;
+    let ([yes, no, abstain, _], total) = (proposal.tally.counted(), proposal.snapshot_weight.0);
+    let reason = proposal.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+    why.fact(
+        format!("Proposal {id} is {status}{reason}. Votes: {yes} yes, {no} no, {abstain} abstain, of {total}."),
+        None,
+    );
+    if *status == ProposalStatus::Active {
+        let quorum = NetworkKind::Private.format_weight(total.saturating_mul(quorum_ppm).div_ceil(1_000_000));
+        let rules = format!(
+            "The proposal stays open while the missing votes could change the result, at most until {voting_ends}. It \
+             then passes if it has more yes than no votes, and at least {quorum} in total."
+        );
+        why.fact(rules, None);
+    }
 }
 
 fn standing(why: &mut Explanation, proposal: &Proposal, quorum_ppm: u64) {

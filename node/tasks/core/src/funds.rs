@@ -106,9 +106,10 @@ impl Funds {
             return Step::Close(idle);
         }
         let size = |amount| EscrowSize { amount, reserve: reserve(amount), slots: 1 };
-        let least = need.least.max(Uftns(1));
+        let least = need.least;
         let wanted = size(need.wanted.max(least));
-        let affordable = room.0.checked_div(wanted.locks(1).0).unwrap_or(0);
+        // Free slots lock nothing, so any number of them is affordable.
+        let affordable = room.0.checked_div(wanted.locks(1).0).unwrap_or(u64::MAX);
         match u32::try_from(affordable).unwrap_or(u32::MAX).min(parts_left.clamp(1, SLOTS_MAX)) {
             0 if is_busy => Step::Wait,
             0 if size(least).locks(1) > room => Step::Short,
@@ -266,6 +267,18 @@ mod tests {
             }
         }
         Some(paid)
+    }
+
+    #[test]
+    fn free_task_opens_one_escrow_without_money() {
+        let free = Need { least: Uftns::ZERO, wanted: Uftns::ZERO };
+        let (mut funds, size) = (Funds::default(), EscrowSize { amount: Uftns::ZERO, reserve: Uftns::ZERO, slots: 9 });
+        assert_eq!(funds.step(free, Uftns::ZERO, 9, reserve, NOW), Step::Open(size));
+        funds.on_signed(Hash::ZERO, size, NOW);
+        funds.on_opened(&Hash::ZERO);
+        for _ in 0..9 {
+            assert!(matches!(funds.step(free, Uftns::ZERO, 9, reserve, NOW), Step::Take(_, Uftns(0))));
+        }
     }
 
     proptest! {

@@ -191,7 +191,7 @@ pub fn call_price(skill: Skill, rate: Uftns, usage: Option<Usage>) -> Uftns {
     }
 }
 
-/// Returns the most fuel that `limit` pays for.
+/// Returns the most fuel that `limit` pays for. A free job has no limit, so it never pauses.
 #[must_use]
 pub fn fuel_for(rate: Uftns, limit: Uftns) -> u64 {
     let billed = u128::from(limit.0).saturating_mul(FUEL_PER_RATE.into()).checked_div(rate.0.into());

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mesh30k_ledger::types::{AgentClass, NodeId, Region, Scope};
+use mesh30k_ledger::types::{AgentClass, AgentId, NodeId, Region, Scope};
 use mesh30k_membership_core::agent_state::{AgentState, EnergySource};
 use mesh30k_membership_core::freeze::{ActiveFreezes, Frozen};
 use mesh30k_membership_core::health::{HealthView, Restricted};
@@ -47,14 +47,52 @@ pub struct CarbonTable {
 /// The reason why no agent may run a task.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
-    #[error("no matching agent is active ({matching} match, but are offline or quarantined)")]
-    NoActiveAgent { matching: usize },
+    #[error("no node that the task may use has reported a matching agent; see `mesh30k mesh agents`")]
+    NoAgent,
+    /// No matching agent is active. This is one of them.
+    #[error("agent {agent} on node {host} is {}", describe(*state))]
+    Inactive { agent: AgentId, host: NodeId, state: AgentState },
     /// Every active agent that matches is frozen. This is the freeze of one of them.
-    #[error("{} is frozen until {}: {}", .0.scope, .0.until, .0.reason)]
+    #[error("{} is frozen until {}: {}", describe_scope(.0.scope), .0.until, .0.reason)]
     Frozen(Frozen),
     /// Circuit breakers block all matching agents, or the operating mode forbids the task.
     #[error(transparent)]
     Restricted(#[from] Restricted),
+}
+
+impl PlacementError {
+    /// Names one of `agents` that is not active. It is a quarantined agent only if no other may come back by itself.
+    #[must_use]
+    pub fn inactive(registry: &RegistryView, agents: &[Arc<Record>], now: MeshTimeUs) -> Option<Self> {
+        let states = agents.iter().filter_map(|record| Some((record, registry.state(record.agent, now)?)));
+        let inactive = states.filter(|(_, state)| *state != AgentState::Active);
+        let (record, state) = inactive.min_by_key(|(_, state)| *state == AgentState::Quarantined)?;
+        Some(Self::Inactive { agent: record.agent, host: record.host, state })
+    }
+
+    /// Returns whether waiting a few seconds may help.
+    #[must_use]
+    pub const fn is_transient(&self) -> bool {
+        match self {
+            Self::NoAgent => true,
+            Self::Inactive { state, .. } => !matches!(state, AgentState::Quarantined),
+            Self::Frozen(_) | Self::Restricted(_) => false,
+        }
+    }
+}
+
+fn describe_scope(scope: Scope) -> String {
+    if scope == Scope::Global { "the whole mesh".to_owned() } else { scope.to_string() }
+}
+
+const fn describe(state: AgentState) -> &'static str {
+    match state {
+        AgentState::Active => "active",
+        AgentState::Degraded => "too slow for tasks; see `mesh30k mesh agents --state degraded`",
+        AgentState::Offline => "offline; start its node or its program",
+        AgentState::Quarantined => "quarantined; see `mesh30k conflict list`",
+        AgentState::Frozen => "frozen; see `mesh30k status`",
+    }
 }
 
 impl CarbonTable {
@@ -111,7 +149,7 @@ pub struct MeshView<'a> {
 pub fn rank(mesh: MeshView<'_>, request: &PlacementRequest, sample: u64) -> Result<Vec<Arc<Record>>, PlacementError> {
     let MeshView { registry, freezes, health, carbon, now } = mesh;
     let mut agents = matching(registry, request, now);
-    let no_active_agent = PlacementError::NoActiveAgent { matching: agents.len() };
+    let no_active_agent = PlacementError::inactive(registry, &agents, now).unwrap_or(PlacementError::NoAgent);
     let is_working = |state| matches!(state, AgentState::Active | AgentState::Frozen);
     agents.retain(|record| registry.state(record.agent, now).is_some_and(is_working));
     keep(&mut agents, |record| freezes.why(record.agent, record.cluster, now).map(PlacementError::Frozen))?;

@@ -93,7 +93,8 @@ pub struct PartSpec {
 pub struct TaskOptions {
     /// The nodes that may run parts. If empty, any node may. Parts that run on the requester's own node are free.
     pub hosts: Vec<NodeId>,
-    pub verify: Verify,
+    /// The default is `never` in a private mesh and `sampled` elsewhere.
+    pub verify: Option<Verify>,
     pub prefer: Prefer,
     /// The most that the task may spend, excluding transaction fees. The default is 10 FTNS.
     pub max_cost_uftns: Option<Uftns>,

@@ -46,7 +46,8 @@ impl Trust {
         // A liar gains price / probability on average before it is caught. Keep that below half of its stake. Without a
         // bond, the stake is the trust that it has earned, so cheap honest parts do not cover for one expensive lie.
         let stake = if is_provable && !bond.is_zero() { bond.0 } else { self.matched.0 / 2 };
-        let by_price = price.0.saturating_mul(2 * CERTAIN_PPM).checked_div(stake).unwrap_or(CERTAIN_PPM);
+        let by_price = price.0.saturating_mul(2 * CERTAIN_PPM).checked_div(stake);
+        let by_price = by_price.unwrap_or(if price.is_zero() { 0 } else { CERTAIN_PPM });
         let by_history = CERTAIN_PPM.checked_div(self.matches).unwrap_or(CERTAIN_PPM);
         let floor = if is_provable { FLOOR_PPM } else { UNPROVABLE_FLOOR_PPM };
         by_price.max(by_history).clamp(floor, CERTAIN_PPM)
@@ -119,6 +120,12 @@ mod tests {
     #[test]
     fn cheap_honest_parts_do_not_cover_an_expensive_lie() {
         assert!(mean_paid_lies(Uftns::ftns(1), Uftns::ZERO) < f64::EPSILON);
+    }
+
+    #[test]
+    fn free_parts_are_sampled_too() {
+        let trust = Trust { matches: 100, ..Trust::default() };
+        assert_eq!(trust.check_ppm(Verify::Sampled, Uftns::ZERO, 0, Uftns::ZERO), FLOOR_PPM);
     }
 
     proptest! {

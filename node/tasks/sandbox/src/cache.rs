@@ -83,7 +83,8 @@ impl Cache {
     }
 
     /// Returns the path at which to write the next file.
-    pub(crate) fn partial_path(&self) -> PathBuf {
+    pub(crate) fn partial_path(&mut self) -> PathBuf {
+        self.next_id += 1;
         self.dir.join(format!("partial-{}-{}{EXTENSION}", std::process::id(), self.next_id))
     }
 

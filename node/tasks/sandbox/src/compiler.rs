@@ -1,4 +1,4 @@
-//! Compiles each module once, one at a time, in a confined worker process.
+//! Compiles each module once, in a confined worker process. One own and one foreign module can compile at a time.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,13 +9,14 @@ use hashlink::LruCache;
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::BlobRef;
 use tokio::sync::{Notify, Semaphore};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use crate::cache::{Cache, Code};
 use crate::error::SandboxError;
 use crate::launcher::Launcher;
-use crate::process::{Process, violation};
+use crate::process::{Priority, Process, violation};
 use crate::protocol::{CompileRequest, HostPath, ProcessLimits, Reply, Request};
+use crate::timer::Timer;
 
 /// Maximum size of the cache directory, in bytes.
 const CACHE_BYTES_MAX: u64 = 2 << 30;
@@ -33,8 +34,10 @@ pub(crate) struct Compiler {
     cache: Mutex<Cache>,
     /// Recent errors, and when each expires.
     failures: Mutex<LruCache<ModuleKey, (Instant, SandboxError)>>,
-    /// Held while a module is compiled.
-    turn: Semaphore,
+    /// Held while a module is compiled for this node.
+    own_turn: Semaphore,
+    /// Held while a module is compiled for another node. That can take long on a busy machine, because of its priority.
+    foreign_turn: Semaphore,
     /// Notified when a compilation ends.
     compiled: Notify,
     /// One permit for each run that may wait for the compiler.
@@ -50,7 +53,8 @@ impl Compiler {
         Ok(Self {
             cache: Mutex::new(Cache::open(cache_dir, CACHE_BYTES_MAX)?),
             failures: Mutex::new(LruCache::new(FAILURES_MAX)),
-            turn: Semaphore::new(1),
+            own_turn: Semaphore::new(1),
+            foreign_turn: Semaphore::new(1),
             compiled: Notify::new(),
             places: Semaphore::new(waiting_max),
             waiting_max,
@@ -73,6 +77,7 @@ impl Compiler {
         launcher: &Launcher,
         module: BlobRef,
         path: &Path,
+        priority: Priority,
     ) -> Result<(Code, Duration), SandboxError> {
         if let Some(known) = self.lookup(module) {
             return known;
@@ -81,16 +86,17 @@ impl Compiler {
             let waiting = self.waiting_max;
             SandboxError::Busy(format!("the host is busy: {waiting} jobs wait for the compiler; try again later"))
         })?;
+        let turn = if priority == Priority::Own { &self.own_turn } else { &self.foreign_turn };
         let _turn = tokio::select! {
             biased;
             known = self.compiled_by_another(module) => return known,
-            turn = self.turn.acquire() => turn,
+            turn = turn.acquire() => turn,
         };
         if let Some(known) = self.lookup(module) {
             return known;
         }
         let started = Instant::now();
-        let result = self.compile(launcher, module, path).await;
+        let result = self.compile(launcher, module, path, priority).await;
         self.compiled.notify_waiters();
         Ok((result?, started.elapsed()))
     }
@@ -118,37 +124,45 @@ impl Compiler {
     }
 
     /// Compiles a module, and remembers a failure that the module may have caused. An I/O error affects only this run.
-    async fn compile(&self, launcher: &Launcher, module: BlobRef, path: &Path) -> Result<Code, SandboxError> {
+    async fn compile(
+        &self,
+        launcher: &Launcher,
+        module: BlobRef,
+        path: &Path,
+        priority: Priority,
+    ) -> Result<Code, SandboxError> {
         let limits = limits(module.size);
         let request = Request::Compile(CompileRequest { module, path: HostPath::new(path), limits });
         let partial = RemoveOnDrop(self.cache().partial_path());
         let (started, mut has_crashed) = (Instant::now(), false);
+        let wall_s = 120 + 4 * limits.cpu_s;
+        let mut timer = Timer::new(Duration::from_secs(wall_s), format!("the compiler did not finish in {wall_s} s"));
         let compiling = async {
-            let mut process = Process::start(launcher, &request).await?;
-            let reply = process.receive().await;
+            let mut process = timer.limit(Process::start(launcher, &request, priority)).await?;
+            timer.pid = process.id();
+            let reply = timer.limit(process.receive()).await;
             has_crashed = process.has_died();
             match reply? {
-                Reply::Compiled(length @ ..=CODE_BYTES_MAX) => process.save(Vec::new(), length, &partial.0).await,
+                Reply::Compiled(length @ ..=CODE_BYTES_MAX) => {
+                    timer.limit(process.save(Vec::new(), length, &partial.0)).await
+                }
                 Reply::Compiled(length) => Err(SandboxError::Stopped(format!(
                     "the code has {length} bytes, but the limit is {CODE_BYTES_MAX}"
                 ))),
                 other => Err(violation(format!("{other:?}"))),
             }
         };
-        // The worker has the lowest priority, so on a busy host it needs much more wall time than CPU time.
-        let wall_s = 120 + 4 * limits.cpu_s;
-        let outcome = timeout(Duration::from_secs(wall_s), compiling).await;
+        let outcome = compiling.await;
         let error = match outcome {
-            Ok(Ok(content)) => return self.store(module.hash, &partial.0, content),
-            Ok(Err(error @ SandboxError::Host(_))) if !has_crashed => return Err(error),
-            Ok(Err(SandboxError::Stopped(reason))) => SandboxError::Stopped(format!(
+            Ok(content) => return self.store(module.hash, &partial.0, content),
+            Err(error @ SandboxError::Host(_)) if !has_crashed => return Err(error),
+            Err(SandboxError::Stopped(reason)) => SandboxError::Stopped(format!(
                 "cannot compile the module within {} s of CPU time and {} MiB; build it with optimisation and smaller \
                  functions: {reason}",
                 limits.cpu_s,
                 limits.memory_bytes >> 20
             )),
-            Ok(Err(error)) => error,
-            Err(_) => SandboxError::Host(format!("the compiler did not finish in {wall_s} s; the host is overloaded")),
+            Err(error) => error,
         };
         let expires = Instant::now() + (started.elapsed() * FAILURE_BACKOFF).min(FAILURE_AGE_MAX);
         self.failures().insert((module.hash.0, module.size), (expires, error.clone()));
@@ -156,7 +170,12 @@ impl Compiler {
     }
 
     fn store(&self, module: Hash, file: &Path, content: BlobRef) -> Result<Code, SandboxError> {
-        self.cache().insert(module, file, content).map_err(SandboxError::cannot("store the compiled module"))
+        let mut cache = self.cache();
+        // The other compiler may have finished the same module first.
+        cache
+            .get(&module)
+            .map_or_else(|| cache.insert(module, file, content), Ok)
+            .map_err(SandboxError::cannot("store the compiled module"))
     }
 }
 

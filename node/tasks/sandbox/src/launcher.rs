@@ -17,7 +17,8 @@ const PENDING_MAX: usize = 16;
 /// The running executable, even after an update has replaced or removed its file.
 const OWN_EXECUTABLE: &str = "/proc/self/exe";
 
-type Order = (Handle, oneshot::Sender<io::Result<Child>>);
+/// The caller's runtime, whether the job is foreign, and the channel for the result.
+type Order = (Handle, bool, oneshot::Sender<io::Result<Child>>);
 
 /// The handle of the launcher thread. Dropping it ends the thread and kills the remaining workers.
 pub(crate) struct Launcher(mpsc::Sender<Order>);
@@ -29,29 +30,32 @@ impl Launcher {
         let identity = |path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
         let own = OsString::from(OWN_EXECUTABLE);
         let is_own = identity(&own).is_some_and(|own| identity(program) == Some(own));
-        let mut command = Command::new(if is_own { &own } else { program });
-        command.arg0(program).args(args).env_clear().kill_on_drop(true);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        // A process group keeps Ctrl-C away from the worker. A new session would also do that, but it would get its own
-        // scheduler autogroup, and with it as much CPU time as the whole node.
-        command.process_group(0);
+        let [mut local, mut foreign] = [(); 2].map(|()| {
+            let mut command = Command::new(if is_own { &own } else { program });
+            command.arg0(program).args(args).env_clear().kill_on_drop(true);
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+            command
+        });
+        // A process group keeps Ctrl-C away from the worker. The worker of a foreign job starts a session instead, which
+        // the leader of a process group cannot do.
+        local.process_group(0);
 
         let (orders, mut receiver) = mpsc::channel::<Order>(PENDING_MAX);
         #[expect(clippy::disallowed_methods, reason = "if this thread panics, every later run reports an error")]
         thread::Builder::new().name("sandbox-launcher".to_owned()).spawn(move || {
-            while let Some((runtime, reply)) = receiver.blocking_recv() {
+            while let Some((runtime, is_foreign, reply)) = receiver.blocking_recv() {
                 let _context = runtime.enter();
                 // If the caller has gone, dropping the child kills it.
-                drop(reply.send(command.spawn()));
+                drop(reply.send(if is_foreign { foreign.spawn() } else { local.spawn() }));
             }
         })?;
         Ok(Self(orders))
     }
 
     /// Starts a worker with pipes for stdin, stdout and stderr. Dropping the child kills it.
-    pub(crate) async fn launch(&self) -> io::Result<Child> {
+    pub(crate) async fn launch(&self, is_foreign: bool) -> io::Result<Child> {
         let (reply, child) = oneshot::channel();
-        drop(self.0.send((Handle::current(), reply)).await);
+        drop(self.0.send((Handle::current(), is_foreign, reply)).await);
         child.await.map_err(|_| io::Error::other("the launcher thread has ended"))?
     }
 }

@@ -11,6 +11,9 @@
 //!    [`FuelMeter`] has no more fuel to give.
 //! 4. The worker sends the output archive through a pipe. The sandbox checks it and writes it to a file.
 //!
+//! A *foreign* job is one that another node has sent. Foreign jobs have their own slots and a memory allowance, and they
+//! yield the CPU to every other program. The node's own jobs never wait for their slots.
+//!
 //! **Isolation** has two layers. WebAssembly confines the program to its memory and a virtual file system. If it
 //! escapes through a bug in the compiler, it controls a process that cannot open a file, a socket or another process.
 //! For that reason the sandbox trusts nothing that a worker sends.
@@ -22,6 +25,7 @@
 //! [`energy`] measures or estimates the energy that a run used.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod autogroup;
 mod cache;
 mod compiler;
 pub mod energy;
@@ -37,6 +41,7 @@ mod queue;
 mod run;
 mod sandbox;
 mod slots;
+mod timer;
 mod wasi;
 mod watchdog;
 pub mod worker;

@@ -7,11 +7,12 @@ use borsh::BorshSerialize;
 use mesh30k_ledger::codec::decode;
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::BlobRef;
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout};
 
+use crate::autogroup::Autogroup;
 use crate::error::{SandboxError, printable};
 use crate::launcher::Launcher;
 use crate::protocol::{REPLY_BYTES_MAX, Reply, Request, frame};
@@ -21,27 +22,57 @@ const CHUNK_BYTES: u64 = 256 << 10;
 /// How much of a crashed worker's stderr is read, in bytes.
 const STDERR_BYTES_MAX: u64 = 2_048;
 
+/// The CPU priority of a worker. Every worker yields to the node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Priority {
+    /// The worker shares the CPU time of the node's session.
+    Own,
+    /// The worker yields to all programs. It may start before the kernel has accepted that; see [`crate::autogroup`].
+    Foreign,
+    /// The worker yields to all programs from its start.
+    ForeignAtOnce,
+}
+
 /// A running worker. Dropping it kills the process. A worker can block any method forever, so callers set a timeout.
 pub(crate) struct Process {
     child: Child,
     stdin: ChildStdin,
     stdout: BufReader<ChildStdout>,
     has_died: bool,
+    /// Present until the worker is known to have the lowest priority.
+    autogroup: Option<Autogroup>,
 }
 
 impl Process {
     /// Starts a worker and sends it the request.
-    pub(crate) async fn start(launcher: &Launcher, request: &Request) -> Result<Self, SandboxError> {
-        let mut child = launcher.launch().await.map_err(SandboxError::cannot("start a sandbox worker"))?;
+    pub(crate) async fn start(
+        launcher: &Launcher,
+        request: &Request,
+        priority: Priority,
+    ) -> Result<Self, SandboxError> {
+        let is_foreign = priority != Priority::Own;
+        let mut child = launcher.launch(is_foreign).await.map_err(SandboxError::cannot("start a sandbox worker"))?;
+        let autogroup = child.id().filter(|_| is_foreign).and_then(Autogroup::open);
+        if let (Some(autogroup), Priority::ForeignAtOnce) = (&autogroup, priority) {
+            autogroup.wait_until_lowered().await;
+        }
         let (stdin, stdout) =
             child.stdin.take().zip(child.stdout.take()).ok_or_else(|| violation("it has no pipes"))?;
-        let mut process = Self { child, stdin, stdout: BufReader::new(stdout), has_died: false };
+        let mut process = Self { child, stdin, stdout: BufReader::new(stdout), has_died: false, autogroup };
         process.send(request).await?;
         Ok(process)
     }
 
     pub(crate) fn id(&self) -> Option<u32> {
         self.child.id()
+    }
+
+    /// Suspends or continues the worker.
+    pub(crate) fn set_suspended(&self, is_suspended: bool) {
+        if let Some(pid) = self.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
+            // This fails only if the worker has ended, which the next read reports.
+            _ = kill_process(pid, if is_suspended { Signal::STOP } else { Signal::CONT });
+        }
     }
 
     /// Returns whether a call has failed because the worker ended too early.
@@ -59,6 +90,7 @@ impl Process {
     /// Returns the next reply. [`Reply::Failed`] becomes an error.
     pub(crate) async fn receive(&mut self) -> Result<Reply, SandboxError> {
         let bytes = self.read_frame(REPLY_BYTES_MAX).await?;
+        self.autogroup = self.autogroup.take().filter(|autogroup| !autogroup.lower());
         match decode(&bytes, REPLY_BYTES_MAX).map_err(violation)? {
             Reply::Failed(error) => Err(error.sanitized()),
             reply => Ok(reply),

@@ -25,7 +25,9 @@ pub struct Run {
     /// The file to create for the output archive. After an error it may be incomplete, and the caller removes it.
     pub output: PathBuf,
     pub priority: SchedulingPriority,
-    /// Limit on wall time. Time spent compiling, queued or paused does not count.
+    /// True if another node has sent the job.
+    pub is_foreign: bool,
+    /// Limit on wall time. Time spent compiling, queued, paused or waiting for a core does not count.
     pub timeout: Duration,
     pub meter: FuelMeter,
 }

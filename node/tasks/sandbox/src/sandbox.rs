@@ -4,23 +4,24 @@ use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::Tree;
 use mesh30k_types::job::JobError;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout};
 
 use crate::cache::Code;
 use crate::compiler::Compiler;
 use crate::error::{SandboxError, printable};
 use crate::launcher::Launcher;
 use crate::output;
-use crate::process::{Process, violation};
+use crate::process::{Priority, Process, violation};
 use crate::protocol::{ExecuteRequest, HostPath, ProcessLimits, Reply, Request};
 use crate::run::{Execution, Run};
 use crate::slots::{Slot, Slots};
+use crate::timer::Timer;
 use crate::watchdog::Watchdog;
 
 /// How many runs may wait for each slot. The same number may wait for the compiler.
@@ -37,11 +38,13 @@ pub struct SandboxSettings {
     pub worker: Vec<OsString>,
     /// The directory for compiled modules. Its content runs as machine code, so only this node may write to it.
     pub cache_dir: PathBuf,
-    /// How many jobs run at once. 0 is treated as 1.
+    /// How many of the node's own jobs run at once. 0 is treated as 1.
     pub parallel: usize,
+    /// The memory of all foreign jobs together, in bytes. A job counts with its limits on memory and output.
+    pub foreign_memory_bytes: u64,
 }
 
-/// The current use of a [`Sandbox`].
+/// The current use of the slots for own jobs, or of those for foreign jobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Load {
     pub slots: u32,
@@ -55,13 +58,15 @@ pub struct Load {
 pub struct Sandbox {
     launcher: Launcher,
     compiler: Compiler,
-    slots: Arc<Slots>,
+    own: Arc<Slots>,
+    foreign: Arc<Slots>,
+    /// True while other programs need the machine's cores.
+    is_machine_busy: AtomicBool,
     parked: Semaphore,
-    parallel: usize,
 }
 
 impl Sandbox {
-    /// Creates a sandbox.
+    /// Creates a sandbox. It has one slot for foreign jobs until [`Self::offer`] is called.
     ///
     /// # Errors
     /// Fails if the worker command is empty, or the cache directory cannot be created or read.
@@ -70,9 +75,10 @@ impl Sandbox {
         Ok(Self {
             launcher: Launcher::new(&settings.worker)?,
             compiler: Compiler::new(&settings.cache_dir, parallel * WAITING_PER_SLOT)?,
-            slots: Slots::new(parallel, parallel * WAITING_PER_SLOT),
+            own: Slots::new(parallel, parallel * WAITING_PER_SLOT, u64::MAX),
+            foreign: Slots::new(1, parallel * WAITING_PER_SLOT, settings.foreign_memory_bytes),
+            is_machine_busy: AtomicBool::new(false),
             parked: Semaphore::new(parallel * PARKED_PER_SLOT),
-            parallel,
         })
     }
 
@@ -88,12 +94,32 @@ impl Sandbox {
         self.compiler.cache().contains(module)
     }
 
-    /// Returns the current load.
+    /// Returns the current load of the node's own jobs.
     #[must_use]
     pub fn load(&self) -> Load {
-        let (running, queued) = self.slots.counts();
-        let count = |value| u32::try_from(value).unwrap_or(u32::MAX);
-        Load { slots: count(self.parallel), running: count(running), waiting: count(queued + self.compiler.waiting()) }
+        self.load_of(&self.own)
+    }
+
+    /// Returns the current load of foreign jobs.
+    #[must_use]
+    pub fn foreign_load(&self) -> Load {
+        self.load_of(&self.foreign)
+    }
+
+    /// Sets how many foreign jobs run at once, which is at least 1. Surplus jobs are suspended until a slot is free.
+    pub fn offer(&self, slots: u32, is_machine_busy: bool) {
+        self.is_machine_busy.store(is_machine_busy, Ordering::Relaxed);
+        self.foreign.set_parallel(slots.max(1) as usize);
+    }
+
+    fn load_of(&self, slots: &Slots) -> Load {
+        let (running, queued) = slots.counts();
+        let count = |value: usize| u32::try_from(value).unwrap_or(u32::MAX);
+        Load {
+            slots: count(slots.parallel()),
+            running: count(running),
+            waiting: count(queued + self.compiler.waiting()),
+        }
     }
 
     /// Runs a job and writes its output archive to `run.output`. Dropping the future kills the worker.
@@ -108,10 +134,12 @@ impl Sandbox {
             _ => SandboxError::BadModule(error.to_string()),
         })?;
         let module = run.job.module;
+        // The compiler sends no reply while it works, so its priority cannot be lowered later.
+        let priority = if run.is_foreign { Priority::ForeignAtOnce } else { Priority::Own };
         let mut load_error = String::new();
         // The second attempt compiles the module again.
         for _ in 0..2 {
-            let (code, compile_time) = self.compiler.code(&self.launcher, module, &run.module).await?;
+            let (code, compile_time) = self.compiler.code(&self.launcher, module, &run.module, priority).await?;
             match Box::pin(self.execute(&run, &code)).await? {
                 Ok(execution) => {
                     self.compiler.cache().confirm(&module.hash, &code);
@@ -128,10 +156,17 @@ impl Sandbox {
 
     /// Runs compiled code. The inner error is the reason why the worker cannot load it.
     async fn execute(&self, run: &Run, code: &Code) -> Result<Result<Execution, String>, SandboxError> {
-        let mut slot = self.slots.acquire(run.priority).await?;
-        let mut timer = Timer { limit: run.timeout, used: Duration::ZERO };
-        let mut process = timer.limit(Process::start(&self.launcher, &request(run, code))).await?;
-        let limits = run.job.limits;
+        let (slots, limits) = (if run.is_foreign { &self.foreign } else { &self.own }, run.job.limits);
+        // Own jobs have no allowance.
+        let memory_bytes = if run.is_foreign { limits.memory_bytes.saturating_add(limits.output_bytes) } else { 0 };
+        let (mut slot, _memory) = slots.acquire(run.priority, memory_bytes).await?;
+        let too_slow = format!(
+            "the program ran longer than this host's limit of {:?}; split the input, or raise the host's `tasks.wall_ms`",
+            run.timeout
+        );
+        let (mut timer, priority) = (Timer::new(run.timeout, too_slow), self.priority(run));
+        let mut process = timer.limit(Process::start(&self.launcher, &request(run, code), priority)).await?;
+        timer.pid = process.id();
         let mut watchdog = Watchdog::new(process.id());
         loop {
             let reply = tokio::select! {
@@ -140,16 +175,26 @@ impl Sandbox {
                 error = watchdog.overrun(run.meter.used()) => return Err(error),
             };
             match reply {
-                Reply::Progress(used) if used <= limits.fuel => run.meter.record(used),
+                Reply::Progress(used) if used <= limits.fuel => {
+                    run.meter.record(used);
+                    // Even at the lowest priority, one worker per core takes a noticeable share of a large machine.
+                    if slot.is_surplus() {
+                        process.set_suspended(true);
+                        drop(slot);
+                        slot = slots.resume().await?;
+                        process.set_suspended(false);
+                    }
+                }
                 Reply::Paused(used) if used <= limits.fuel => {
                     run.meter.record(used);
-                    slot = self.pause(run, slot).await?;
+                    slot = self.pause(run, slots, slot).await?;
                     timer.limit(process.send(&run.meter.granted())).await?;
                 }
                 Reply::Finished { fuel, peak_memory_bytes } if fuel <= limits.fuel => {
                     run.meter.record(fuel);
                     let (exit, output) = timer.limit(output::receive(&mut process, &limits, &run.output)).await?;
-                    let (wall_us, peak_memory_bytes) = (micros(timer.used), peak_memory_bytes.min(limits.memory_bytes));
+                    let (wall_us, peak_memory_bytes) =
+                        (micros(timer.used()), peak_memory_bytes.min(limits.memory_bytes));
                     return Ok(Ok(Execution { exit, fuel, output, wall_us, compile_us: 0, peak_memory_bytes }));
                 }
                 Reply::BadCode(reason) => return Ok(Err(printable(&reason))),
@@ -158,8 +203,17 @@ impl Sandbox {
         }
     }
 
+    fn priority(&self, run: &Run) -> Priority {
+        match (run.is_foreign, self.is_machine_busy.load(Ordering::Relaxed)) {
+            (false, _) => Priority::Own,
+            // Waiting for the kernel's rate limit would allow an idle machine only ten jobs per second.
+            (true, false) => Priority::Foreign,
+            (true, true) => Priority::ForeignAtOnce,
+        }
+    }
+
     /// Waits for more fuel. Meanwhile another run may use the slot.
-    async fn pause(&self, run: &Run, slot: Slot) -> Result<Slot, SandboxError> {
+    async fn pause(&self, run: &Run, slots: &Arc<Slots>, slot: Slot) -> Result<Slot, SandboxError> {
         let mut granted = std::pin::pin!(run.meter.wait_for_grant());
         let _parked = tokio::select! {
             biased;
@@ -169,7 +223,7 @@ impl Sandbox {
         drop(slot);
         granted.await;
         // The run is parked until it has a slot, which bounds the number of resumed runs in the queue.
-        self.slots.resume().await
+        slots.resume().await
     }
 }
 
@@ -190,31 +244,6 @@ fn request(run: &Run, code: &Code) -> Request {
             memory_bytes: data_bytes.saturating_add(WORKER_MEMORY_BYTES),
         },
     }))
-}
-
-/// A timeout that is shared by several steps, and does not count the time between them.
-struct Timer {
-    limit: Duration,
-    used: Duration,
-}
-
-impl Timer {
-    async fn limit<T>(&mut self, step: impl Future<Output = Result<T, SandboxError>>) -> Result<T, SandboxError> {
-        let started = Instant::now();
-        // `timeout` lets a step finish that is ready at once, so it alone would not stop a worker that keeps sending.
-        let result = match self.limit.checked_sub(self.used) {
-            Some(left) => timeout(left, step).await.ok(),
-            None => None,
-        };
-        self.used += started.elapsed();
-        result.unwrap_or_else(|| {
-            Err(SandboxError::Stopped(format!(
-                "the program ran longer than this host's limit of {:?}; split the input, or raise the host's \
-                 `tasks.wall_ms`",
-                self.limit
-            )))
-        })
-    }
 }
 
 fn micros(duration: Duration) -> u64 {

@@ -10,22 +10,23 @@ use tokio::time::Instant;
 use crate::error::SandboxError;
 use crate::queue::{Entered, Queue, Ticket};
 
-/// The execution slots and the runs that wait for one.
+/// A pool of execution slots and memory, and the runs that wait for them.
 pub(crate) struct Slots {
     state: Mutex<State>,
+    memory_bytes: u64,
     created: Instant,
 }
 
 struct State {
     queue: Queue,
     /// The channel on which each queued run receives its slot. The channel closes if the run is evicted.
-    waiters: BTreeMap<Ticket, oneshot::Sender<Slot>>,
+    waiters: BTreeMap<Ticket, oneshot::Sender<(Slot, Memory)>>,
 }
 
 impl Slots {
-    pub(crate) fn new(parallel: usize, waiting_max: usize) -> Arc<Self> {
-        let state = Mutex::new(State { queue: Queue::new(parallel, waiting_max), waiters: BTreeMap::new() });
-        Arc::new(Self { state, created: Instant::now() })
+    pub(crate) fn new(parallel: usize, waiting_max: usize, memory_bytes: u64) -> Arc<Self> {
+        let state = State { queue: Queue::new(parallel, waiting_max, memory_bytes), waiters: BTreeMap::new() };
+        Arc::new(Self { state: Mutex::new(state), memory_bytes, created: Instant::now() })
     }
 
     /// Returns the numbers of running and queued runs.
@@ -33,36 +34,74 @@ impl Slots {
         self.state().queue.counts()
     }
 
-    /// Waits for a slot. Fails if the queue is full, or if a run with higher priority evicts this one.
-    pub(crate) async fn acquire(self: &Arc<Self>, priority: SchedulingPriority) -> Result<Slot, SandboxError> {
-        self.wait(|queue, now_ms| queue.enter(now_ms, priority)).await
+    pub(crate) fn parallel(&self) -> usize {
+        self.state().queue.parallel()
+    }
+
+    /// Changes the number of slots. Runs that hold a slot keep it.
+    pub(crate) fn set_parallel(self: &Arc<Self>, parallel: usize) {
+        self.change(|state| state.queue.set_parallel(parallel));
+    }
+
+    /// Waits for a slot and for memory. A run that wants more memory than the pool has gets all of it.
+    ///
+    /// Fails if the queue is full, or if a run with higher priority evicts this one.
+    pub(crate) async fn acquire(
+        self: &Arc<Self>,
+        priority: SchedulingPriority,
+        memory_bytes: u64,
+    ) -> Result<(Slot, Memory), SandboxError> {
+        let bytes = memory_bytes.min(self.memory_bytes);
+        self.wait(bytes, |queue, now_ms| queue.enter(now_ms, priority, bytes)).await
     }
 
     /// Waits for a slot for a run that gave up its own. It goes ahead of all new runs, even if the queue is full.
     pub(crate) async fn resume(self: &Arc<Self>) -> Result<Slot, SandboxError> {
-        self.wait(Queue::resume).await
+        self.wait(0, Queue::resume).await.map(|(slot, _)| slot)
     }
 
     async fn wait(
         self: &Arc<Self>,
+        memory_bytes: u64,
         enter: impl FnOnce(&mut Queue, u64) -> Entered + Send,
-    ) -> Result<Slot, SandboxError> {
+    ) -> Result<(Slot, Memory), SandboxError> {
         let (sender, receiver) = oneshot::channel();
-        let _entry = {
-            let mut state = self.state();
-            match enter(&mut state.queue, self.now_ms()) {
-                Entered::Runs => return Ok(Slot(Arc::clone(self))),
-                Entered::Full => return Err(busy(state.queue.counts())),
-                Entered::Waits { ticket, displaced } => {
-                    if let Some(displaced) = displaced {
-                        state.waiters.remove(&displaced);
-                    }
-                    state.waiters.insert(ticket, sender);
-                    QueueEntry { ticket, slots: self }
+        let entered = self.change(|state| {
+            let entered = enter(&mut state.queue, self.now_ms());
+            if let Entered::Waits { ticket, displaced } = entered {
+                if let Some(displaced) = displaced {
+                    state.waiters.remove(&displaced);
                 }
+                state.waiters.insert(ticket, sender);
             }
+            entered
+        });
+        let _entry = match entered {
+            Entered::Runs => return Ok(self.grant(memory_bytes)),
+            Entered::Full => return Err(busy(self.counts())),
+            Entered::Waits { ticket, .. } => QueueEntry { ticket, slots: self },
         };
         receiver.await.map_err(|_| busy(self.counts()))
+    }
+
+    /// Changes the state, and then starts the queued runs that fit.
+    fn change<T>(self: &Arc<Self>, change: impl FnOnce(&mut State) -> T) -> T {
+        let (mut state, mut admitted) = (self.state(), Vec::new());
+        let result = change(&mut state);
+        while let Some((ticket, memory_bytes)) = state.queue.admit(self.now_ms()) {
+            admitted.push((state.waiters.remove(&ticket), memory_bytes));
+        }
+        drop(state);
+        for (sender, memory_bytes) in admitted {
+            // If the receiver is gone, the grant is dropped here and passes to the next run.
+            let grant = self.grant(memory_bytes);
+            drop(sender.map(|sender| sender.send(grant)));
+        }
+        result
+    }
+
+    fn grant(self: &Arc<Self>, bytes: u64) -> (Slot, Memory) {
+        (Slot(Arc::clone(self)), Memory { slots: Arc::clone(self), bytes })
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -83,29 +122,43 @@ fn busy((running, waiting): (usize, usize)) -> SandboxError {
 /// Removes a run from the queue when dropped.
 struct QueueEntry<'a> {
     ticket: Ticket,
-    slots: &'a Slots,
+    slots: &'a Arc<Slots>,
 }
 
 impl Drop for QueueEntry<'_> {
     fn drop(&mut self) {
-        let mut state = self.slots.state();
-        state.queue.withdraw(self.ticket);
-        state.waiters.remove(&self.ticket);
+        self.slots.change(|state| {
+            state.queue.withdraw(self.ticket);
+            state.waiters.remove(&self.ticket);
+        });
     }
 }
 
 /// One execution slot. Dropping it passes the slot to the next queued run.
 pub(crate) struct Slot(Arc<Slots>);
 
+impl Slot {
+    /// Returns whether more runs hold a slot than the pool now has slots.
+    pub(crate) fn is_surplus(&self) -> bool {
+        let state = self.0.state();
+        state.queue.counts().0 > state.queue.parallel()
+    }
+}
+
 impl Drop for Slot {
     fn drop(&mut self) {
-        let next = {
-            let mut state = self.0.state();
-            state.queue.leave(self.0.now_ms()).and_then(|ticket| state.waiters.remove(&ticket))
-        };
-        if let Some(sender) = next {
-            // If the receiver is gone, the slot is dropped here and passes to the next run.
-            drop(sender.send(Self(Arc::clone(&self.0))));
-        }
+        self.0.change(|state| state.queue.release(1, 0));
+    }
+}
+
+/// The memory that a run has reserved. It keeps this while it is paused.
+pub(crate) struct Memory {
+    slots: Arc<Slots>,
+    bytes: u64,
+}
+
+impl Drop for Memory {
+    fn drop(&mut self) {
+        self.slots.change(|state| state.queue.release(0, self.bytes));
     }
 }

@@ -37,8 +37,8 @@ impl Watchdog {
         let limit_ms = GRACE_MS + reported_fuel.saturating_add(PROGRESS_FUEL) / FUEL_PER_MS_MIN;
         loop {
             self.polls.tick().await;
-            let stat = self.pid.and_then(|pid| fs::read_to_string(format!("/proc/{pid}/stat")).ok());
-            if let Some(used_ms) = stat.as_deref().and_then(cpu_ms).filter(|used_ms| *used_ms > limit_ms) {
+            let cpu = self.pid.and_then(CpuUse::read);
+            if let Some(used_ms) = cpu.map(|cpu| cpu.used_ms).filter(|used_ms| *used_ms > limit_ms) {
                 return SandboxError::Stopped(format!(
                     "the program used {used_ms} ms of CPU time, but its {reported_fuel} fuel allows {limit_ms} ms; \
                      avoid very deep recursion, especially with exceptions"
@@ -48,11 +48,28 @@ impl Watchdog {
     }
 }
 
-/// Returns the sum of user and system time, which are fields 14 and 15 of `/proc/PID/stat`.
-fn cpu_ms(stat: &str) -> Option<u64> {
-    // Field 2 is a name in parentheses, which can contain any character.
-    let mut times = stat.rsplit_once(')')?.1.split_whitespace().skip(11).map(|field| field.parse::<u64>().ok());
-    Some(times.next()??.saturating_add(times.next()??).saturating_mul(TICK_MS))
+/// The CPU use of a process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct CpuUse {
+    /// The sum of user and system time.
+    pub(crate) used_ms: u64,
+    /// True if the process runs or waits for a core.
+    pub(crate) is_runnable: bool,
+}
+
+impl CpuUse {
+    pub(crate) fn read(pid: u32) -> Option<Self> {
+        Self::parse(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
+    }
+
+    /// Reads fields 3, 14 and 15 of `/proc/PID/stat`.
+    fn parse(stat: &str) -> Option<Self> {
+        // Field 2 is a name in parentheses, which can contain any character.
+        let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
+        let is_runnable = fields.next()? == "R";
+        let mut times = fields.skip(10).map(|field| field.parse::<u64>().ok());
+        Some(Self { used_ms: times.next()??.saturating_add(times.next()??).saturating_mul(TICK_MS), is_runnable })
+    }
 }
 
 #[cfg(test)]
@@ -61,7 +78,8 @@ mod tests {
 
     #[test]
     fn cpu_time_is_user_plus_system_time() {
-        assert_eq!(cpu_ms("7 (a) b) R 1 7 7 0 -1 4194304 90 0 0 0 120 3 55 66 39 19 1"), Some(1_230));
-        assert_eq!(cpu_ms("7 (a) R 1"), None);
+        let cpu = CpuUse::parse("7 (a) b) R 1 7 7 0 -1 4194304 90 0 0 0 120 3 55 66 39 19 1");
+        assert_eq!(cpu, Some(CpuUse { used_ms: 1_230, is_runnable: true }));
+        assert_eq!(CpuUse::parse("7 (a) R 1"), None);
     }
 }

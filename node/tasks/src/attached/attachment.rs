@@ -1,13 +1,15 @@
 //! The state of one attached agent: its declaration, work queue and log.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use mesh30k_api::agents::{AttachedRow, Declaration, LogRow};
-use mesh30k_ledger::types::{AccountId, AgentId, TimeMs};
+use mesh30k_api::reviews::{QUESTION_BYTES_MAX, ReviewRow};
+use mesh30k_ledger::types::{AccountId, AgentId, Hash, SpanMs, TimeMs};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::heartbeat::{AgentReport, MAX_DELAY_US};
 use mesh30k_runtime::clock;
-use mesh30k_tasks_core::attached::Worker;
+use mesh30k_tasks_core::attached::{LeaseId, Offer, OfferKind, WorkError, Worker};
+use mesh30k_types::skill::Skill;
 use serde::{Deserialize, Serialize};
 
 use super::supervision::Supervision;
@@ -26,11 +28,45 @@ pub(super) struct AttachedRegistration {
     pub(super) declared: Declaration,
 }
 
+/// Who offers a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// The agent's owner, as a trial. The node discards the state that the job saves.
+    Trial,
+    /// The agent's owner.
+    Owner,
+    /// The account that requested the task or authorised the event.
+    Account(AccountId),
+}
+
+/// What the node knows about an unfinished job, beyond its offer.
+struct OpenJob {
+    key: Hash,
+    origin: Origin,
+    asked: TimeMs,
+    /// Time of the offer, on the monotonic clock.
+    offered_us: u64,
+}
+
 pub(super) struct Attachment {
     pub(super) registration: AttachedRegistration,
     pub(super) worker: Worker,
     pub(super) supervision: Supervision,
     pub(super) log: VecDeque<LogRow>,
+    /// Why the resident program exited, until it polls again.
+    pub(super) failure: Option<String>,
+    jobs: BTreeMap<LeaseId, OpenJob>,
+    /// Hash of the last job's input, if that job was a trial task. An event of the owner that directly follows it with
+    /// the same input is the trial event.
+    last_trial: Option<Hash>,
+}
+
+impl Origin {
+    /// Returns the origin of a job from `caller`, or from the owner if there is no caller.
+    #[must_use]
+    pub fn of(caller: Option<AccountId>) -> Self {
+        caller.map_or(Self::Owner, Self::Account)
+    }
 }
 
 /// Truncates untrusted text to one log line and replaces control characters with spaces.
@@ -43,12 +79,68 @@ impl Attachment {
     pub(super) fn new(registration: AttachedRegistration, log: VecDeque<LogRow>) -> Self {
         let worker =
             Worker::new(usize::from(registration.declared.slots), registration.declared.lease_ms.saturating_mul(1_000));
-        Self { registration, worker, supervision: Supervision::default(), log }
+        let (supervision, jobs) = Default::default();
+        Self { registration, worker, supervision, log, failure: None, jobs, last_trial: None }
+    }
+
+    /// Queues a job.
+    pub(super) fn offer(&mut self, now_us: u64, id: LeaseId, offer: Offer, origin: Origin) -> Result<(), WorkError> {
+        let is_trial_event = (origin, offer.kind) == (Origin::Owner, OfferKind::Event)
+            && self.last_trial == Some(Hash::of(&offer.input));
+        let (key, trial) = (offer.key, (origin == Origin::Trial).then(|| Hash::of(&offer.input)));
+        self.worker.offer(now_us, id, offer)?;
+        self.last_trial = trial;
+        let origin = if is_trial_event { Origin::Trial } else { origin };
+        self.jobs.insert(id, OpenJob { key, origin, asked: TimeMs(clock::wall_ms()), offered_us: now_us });
+        Ok(())
+    }
+
+    pub(super) fn is_trial(&self, id: LeaseId) -> bool {
+        self.jobs.get(&id).is_some_and(|job| job.origin == Origin::Trial)
+    }
+
+    /// Logs the end of a job with its duration. Later calls for the same job do nothing.
+    pub(super) fn note_end(&mut self, now_us: u64, id: LeaseId, outcome: Result<usize, &WorkError>) {
+        let Some(job) = self.jobs.remove(&id) else { return };
+        let (key, took) = (job.key.short(), SpanMs(now_us.saturating_sub(job.offered_us) / 1_000));
+        self.note(&match outcome {
+            Ok(bytes) => format!("{key} done, {bytes} bytes in {took}"),
+            Err(WorkError::NoLease) => format!("{key} cancelled after {took}"),
+            Err(error) => format!("{key} failed after {took}: {error}"),
+        });
+    }
+
+    /// Returns whether a person answers this agent's jobs.
+    pub(super) fn is_person(&self) -> bool {
+        self.registration.declared.skill == Skill::Review
+    }
+
+    /// Returns the unfinished jobs as questions for a person. `owner` is the node's account.
+    pub(super) fn reviews(&self, owner: AccountId) -> Vec<ReviewRow> {
+        let (agent, declared) = (self.registration.agent, &self.registration.declared);
+        let row = |(id, offer): (LeaseId, &Offer)| {
+            let OpenJob { origin, asked, .. } = *self.jobs.get(&id)?;
+            let shown = offer.input.get(..QUESTION_BYTES_MAX).unwrap_or(&offer.input);
+            let target = offer.event.map(|event| TimeMs(event.at_us.unsigned_abs() / 1_000));
+            Some(ReviewRow {
+                id,
+                agent,
+                name: declared.name,
+                kind: offer.kind,
+                requester: Some(if let Origin::Account(account) = origin { account } else { owner }),
+                text: String::from_utf8_lossy(shown).into_owned(),
+                is_truncated: shown.len() < offer.input.len(),
+                asked,
+                deadline: target.into_iter().chain(declared.timeout_ms.map(|ms| asked.plus_ms(ms))).min(),
+            })
+        };
+        self.worker.unfinished().filter_map(row).collect()
     }
 
     pub(super) fn note(&mut self, text: &str) {
         let at = TimeMs(clock::wall_ms());
-        self.log.extend(text.lines().take(LOG_LINES_MAX).map(|line| LogRow { at, text: one_line(line) }));
+        let skipped = text.lines().count().saturating_sub(LOG_LINES_MAX);
+        self.log.extend(text.lines().skip(skipped).map(|line| LogRow { at, text: one_line(line) }));
         self.log.drain(..self.log.len().saturating_sub(LOG_LINES_MAX));
     }
 
@@ -76,6 +168,7 @@ impl Attachment {
             failed: record.failed,
             reliability_ppm: record.reliability_ppm(now_us),
             work_us: record.work_us(),
+            failure: self.failure.clone(),
         }
     }
 
@@ -92,5 +185,61 @@ impl Attachment {
         if !row.is_present {
             report.state = AgentState::Offline;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::types::Uftns;
+    use mesh30k_membership_core::agent_state::EnergySource;
+
+    use super::*;
+
+    fn person() -> Attachment {
+        let declared = Declaration {
+            name: "anna".parse().unwrap(),
+            skill: Skill::Review,
+            price_uftns: Uftns(0),
+            slots: 1,
+            lease_ms: 15_000,
+            timeout_ms: Some(600_000),
+            energy: EnergySource::Grid,
+            allow: Default::default(),
+        };
+        let registration = AttachedRegistration { agent: AgentId(1), token: Hash::ZERO, declared };
+        let mut it = Attachment::new(registration, VecDeque::new());
+        it.worker.on_heard(0);
+        it
+    }
+
+    #[test]
+    fn only_the_trial_task_and_its_event_are_trials() {
+        let mut it = person();
+        let jobs = [
+            (OfferKind::Trial, Origin::Trial, "hello", true),
+            (OfferKind::Event, Origin::Owner, "hello", true),
+            (OfferKind::Event, Origin::Owner, "hello", false),
+            (OfferKind::Trial, Origin::Trial, "hello", true),
+            (OfferKind::Event, Origin::Owner, "other", false),
+        ];
+        for (number, (kind, origin, input, is_trial)) in (1..).zip(jobs) {
+            it.offer(0, LeaseId(number), Offer::new(kind, Hash::ZERO, input.into()), origin).unwrap();
+            assert_eq!(it.is_trial(LeaseId(number)), is_trial, "job {number}");
+        }
+    }
+
+    #[test]
+    fn first_answer_completes_a_review() {
+        let (mut it, ids) = (person(), [LeaseId(1), LeaseId(2)]);
+        for id in ids {
+            it.offer(0, id, Offer::new(OfferKind::Event, Hash::ZERO, "?".into()), Origin::Owner).unwrap();
+            it.worker.lease(0).unwrap();
+        }
+        let terminal = |it: &mut Attachment, id| it.worker.finish(1, id, Ok(("terminal".into(), None))).is_ok();
+        let dashboard = |it: &mut Attachment, id| it.worker.settle(1, id, Ok("dashboard".into())).is_ok();
+        assert!(terminal(&mut it, ids[0]) && !dashboard(&mut it, ids[0]));
+        assert!(dashboard(&mut it, ids[1]) && !terminal(&mut it, ids[1]));
+        let outputs = ids.map(|id| it.worker.outcome(2, id).unwrap().unwrap().output);
+        assert_eq!(outputs, [b"terminal".to_vec(), b"dashboard".to_vec()]);
     }
 }

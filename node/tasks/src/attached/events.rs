@@ -9,7 +9,7 @@ use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::attached::{Offer, WorkError};
 use tokio::runtime::Handle;
 
-use super::Attached;
+use super::{Attached, Origin};
 
 struct EventPrograms {
     attached: Attached,
@@ -37,8 +37,9 @@ impl Programs for EventPrograms {
         self.attached.allows(agent, caller)
     }
 
-    fn offer(&self, EventWork { participant, input, target_us, cue }: EventWork) -> Result<(), Absence> {
-        let offered = self.attached.offer(participant.agent, Offer::of_event(participant.event, target_us, input));
+    fn offer(&self, EventWork { participant, caller, input, target_us, cue }: EventWork) -> Result<(), Absence> {
+        let (offer, origin) = (Offer::of_event(participant.event, target_us, input), Origin::of(caller));
+        let offered = self.attached.offer(participant.agent, offer, origin);
         let mut pending =
             offered.map_err(|error| if error == WorkError::Busy { Absence::Busy } else { Absence::NoProgram })?;
         let (arrival, _entered) = (self.arrival.clone(), self.runtime.enter());

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mesh30k_api::agents::{AttachedRow, LogRow};
+use mesh30k_api::reviews::ReviewRow;
 use mesh30k_api::work::{Job, SuperviseAnswer};
 use mesh30k_ledger::types::{AccountId, AgentId, Capabilities};
 use mesh30k_membership_core::agent_state::AgentState;
@@ -20,7 +21,7 @@ use mesh30k_tasks_core::attached::{Done, INPUT_BYTES_MAX, LeaseId, Offer, Usage,
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::attachment::{AttachedRegistration, Attachment};
+use super::attachment::{AttachedRegistration, Attachment, Origin, one_line};
 use super::supervision::Absence;
 use super::tokens::{TokenId, id_of};
 use crate::checkpoints::Checkpoints;
@@ -79,7 +80,7 @@ impl Attached {
     /// # Errors
     /// Returns [`WorkError::Absent`] if the agent is unavailable, [`WorkError::Busy`] if it is at capacity, or
     /// [`WorkError::Failed`] if the input is too large.
-    pub fn offer(&self, agent: AgentId, offer: Offer) -> Result<Pending, WorkError> {
+    pub fn offer(&self, agent: AgentId, offer: Offer, origin: Origin) -> Result<Pending, WorkError> {
         if offer.input.len() > INPUT_BYTES_MAX {
             let reason = format!("the input has {} bytes; the limit is {INPUT_BYTES_MAX}", offer.input.len());
             return Err(WorkError::Failed { reason, retry: false, exit_code: None });
@@ -88,7 +89,7 @@ impl Attached {
         // state and then save incorrect state.
         self.0.checkpoints.content(agent).ok_or(WorkError::Absent)?;
         let lease = LeaseId(self.0.next_lease.fetch_add(1, Ordering::Relaxed));
-        self.with(agent, |it| it.worker.offer(monotonic_us(), lease, offer)).ok_or(WorkError::Absent)??;
+        self.with(agent, |it| it.offer(monotonic_us(), lease, offer, origin)).ok_or(WorkError::Absent)??;
         self.0.changes.send_replace(());
         Ok(Pending { attached: self.clone(), agent, lease })
     }
@@ -101,7 +102,11 @@ impl Attached {
     /// Returns [`WorkError::Busy`] if the agent has too many concurrent polls.
     pub async fn next(&self, token: &str, wait: Duration) -> Result<Option<Job>, WorkError> {
         let (token, mut changes) = (id_of(token), self.0.changes.subscribe());
-        self.with_token(token, |it| it.worker.begin_poll().map(|()| it.supervision.on_poll())).transpose()?;
+        let begin = |it: &mut Attachment| {
+            it.failure = None;
+            it.worker.begin_poll().map(|()| it.supervision.on_poll())
+        };
+        self.with_token(token, begin).transpose()?;
         let poll = Poll { attached: self, token, is_answered: false };
         let lease = |it: &mut Attachment| {
             let (lease, offer) = it.worker.lease(monotonic_us())?;
@@ -144,24 +149,48 @@ impl Attached {
         lease: LeaseId,
         answer: Result<(Vec<u8>, Option<Usage>), WorkError>,
     ) -> Result<Offer, WorkError> {
-        let said = match &answer {
-            Ok((output, _)) => format!("done, {} bytes", output.len()),
-            Err(error) => format!("failed: {error}"),
-        };
+        let said = answer.as_ref().map(|(output, _)| output.len()).map_err(WorkError::clone);
         let finished = self.with(agent, |it| {
             let offer = it.worker.finish(monotonic_us(), lease, answer)?;
-            it.note(&format!("{} {said}", offer.key.short()));
+            it.note_end(monotonic_us(), lease, said.as_ref().copied());
             Ok(offer)
         });
         self.0.changes.send_replace(());
         finished.ok_or(WorkError::NoLease)?
     }
 
-    /// Saves an agent's state, blocking until it is on disk.
+    /// Returns the questions that wait for this node's human agents, oldest first.
+    #[must_use]
+    pub fn reviews(&self) -> Vec<ReviewRow> {
+        let mut rows: Vec<ReviewRow> =
+            self.agents().values().filter(|it| it.is_person()).flat_map(|it| it.reviews(self.0.owner)).collect();
+        rows.sort_by_key(|row| row.id);
+        rows
+    }
+
+    /// Completes a human agent's job on the owner's behalf. Returns `false` if the job has already ended.
+    #[must_use]
+    pub fn answer_review(&self, id: LeaseId, answer: Result<Vec<u8>, WorkError>) -> bool {
+        let (now_us, mut agents) = (monotonic_us(), self.agents());
+        let has_job = |it: &Attachment| it.is_person() && it.worker.unfinished().any(|(open, _)| open == id);
+        let Some(it) = agents.values_mut().find(|it| has_job(it)) else { return false };
+        let said = answer.as_ref().map(Vec::len).map_err(WorkError::clone);
+        let is_accepted = it.worker.settle(now_us, id, answer).is_ok();
+        if is_accepted {
+            it.note_end(now_us, id, said.as_ref().copied());
+            self.0.changes.send_replace(());
+        }
+        is_accepted
+    }
+
+    /// Saves an agent's state, blocking until it is on disk. The state of a trial is accepted and discarded.
     ///
     /// Returns `false` without saving if the lease has ended, because another instance of the program may be running by
     /// then.
     pub fn save_state(&self, agent: AgentId, lease: LeaseId, state: String) -> Result<bool, FileError> {
+        if self.with(agent, |it| it.is_trial(lease)) == Some(true) {
+            return Ok(self.beat(agent, lease, "").is_ok());
+        }
         self.0.checkpoints.set_state(agent, state, || self.beat(agent, lease, "").is_ok())
     }
 
@@ -178,12 +207,15 @@ impl Attached {
     }
 
     /// Handles a poll from the supervisor of a long-running program. `ended` is the exit reason if the program has
-    /// exited.
-    pub fn supervise(&self, agent: AgentId, ended: Option<&str>) -> Option<SuperviseAnswer> {
+    /// exited. `log` is its recent output.
+    pub fn supervise(&self, agent: AgentId, ended: Option<&str>, log: &str) -> Option<SuperviseAnswer> {
         self.with(agent, |it| {
             let now_us = monotonic_us();
+            it.note(log);
             if let Some(reason) = ended {
-                it.note(&format!("program exited: {reason}"));
+                let failure = one_line(&format!("program exited: {reason}"));
+                it.note(&failure);
+                it.failure = Some(failure);
                 it.worker.on_crash(now_us);
                 it.supervision.on_ended();
                 self.0.changes.send_replace(());
@@ -235,6 +267,12 @@ impl Attached {
         self.with(agent, |it| it.log.iter().cloned().collect()).unwrap_or_default()
     }
 
+    /// Returns the log that was saved when an agent was detached.
+    #[must_use]
+    pub fn saved_log(&self, agent: AgentId) -> Vec<LogRow> {
+        self.0.checkpoints.content(agent).map(|content| content.log.clone()).unwrap_or_default()
+    }
+
     /// Fills in the heartbeat reports of attached agents.
     ///
     /// An agent is reported offline if no program is attached to it or if its checkpoint is lost.
@@ -255,15 +293,34 @@ impl Attached {
         self.agents().values().map(|it| it.registration.clone()).collect()
     }
 
+    /// Saves the logs of the agents that are missing from `registrations`, which are about to be detached.
+    fn save_final_logs(&self, registrations: &[AttachedRegistration]) {
+        let mut logs: Vec<(AgentId, Vec<LogRow>)> = Vec::new();
+        for (agent, it) in self.agents().iter_mut() {
+            if registrations.iter().all(|registration| registration.token != it.registration.token) {
+                it.note("detached");
+                logs.push((*agent, it.log.iter().cloned().collect()));
+            }
+        }
+        for (agent, log) in logs {
+            if let Err(error) = self.0.checkpoints.save(agent, log) {
+                tracing::warn!(%agent, %error, "failed to save the log of a detached agent");
+            }
+        }
+    }
+
     /// Replaces the set of attached agents. New agents count as connected, because their programs are about to poll.
     pub(super) fn set_registrations(&self, registrations: &[AttachedRegistration]) {
+        self.save_final_logs(registrations);
         let mut agents = self.agents();
         agents.retain(|_, it| registrations.iter().any(|registration| registration.token == it.registration.token));
         for registration in registrations {
             if let Entry::Vacant(free) = agents.entry(registration.agent)
                 && let Some(attachment) = resume(registration, &self.0.checkpoints)
             {
-                free.insert(attachment).worker.on_heard(monotonic_us());
+                let it = free.insert(attachment);
+                it.worker.on_heard(monotonic_us());
+                it.note("attached");
             }
         }
         self.0.changes.send_replace(());
@@ -313,7 +370,12 @@ impl Pending {
 
 impl Drop for Pending {
     fn drop(&mut self) {
-        self.attached.with(self.agent, |it| it.worker.withdraw(self.lease));
+        self.attached.with(self.agent, |it| {
+            // A job that the agent completed is logged already. Any other job was lost or is now cancelled.
+            let error = it.worker.outcome(monotonic_us(), self.lease).and_then(Result::err);
+            it.note_end(monotonic_us(), self.lease, Err(&error.unwrap_or(WorkError::NoLease)));
+            it.worker.withdraw(self.lease);
+        });
     }
 }
 

@@ -7,6 +7,7 @@
 //! - [`AttachService`] attaches and detaches agents, and registers them on the ledger.
 //! - [`Attached`] queues work for each agent. [`Attached::offer`] returns a [`Pending`] result. The program leases the
 //!   job with [`Attached::next`], renews the lease while it runs, and completes it with [`Attached::finish`].
+//! - [`SavedAgents`] starts the agents that are saved in the data directory, and restarts them.
 //! - [`Tokens`] holds the owner token and the spending tokens, each of which has a spending limit.
 //!
 //! Registrations and tokens survive a node restart. An agent gets no work while its checkpoint is lost, and it can save
@@ -16,13 +17,15 @@ mod attachment;
 mod events;
 mod handle;
 mod replicator;
+mod saved;
 mod service;
 mod supervision;
 mod tokens;
 
-pub use attachment::one_line;
+pub use attachment::{Origin, one_line};
 pub use handle::{Attached, Pending};
 pub use replicator::{Repair, Replicator};
+pub use saved::SavedAgents;
 pub use service::{AttachError, AttachService};
 pub use supervision::Absence;
 pub use tokens::{TokenError, TokenId, Tokens, contains_token};

@@ -1,12 +1,15 @@
-//! API tokens: the owner token and spending tokens. A spending token can spend from the node's account, up to a limit.
+//! API tokens: the owner token, login tokens and spending tokens.
+//!
+//! A login token lets a browser act for the owner until it expires. A spending token can spend from the node's account,
+//! up to a limit.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use mesh30k_api::tokens::{OWNER_TOKEN_FILE, OwnerToken, TokenRequest, TokenRow};
-use mesh30k_ledger::types::{Hash, Uftns};
+use mesh30k_api::tokens::{LoginAnswer, OWNER_TOKEN_FILE, OwnerToken, TokenRequest, TokenRow};
+use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_types::agent_name::AgentName;
 
@@ -16,11 +19,18 @@ const SECRET_BYTES: usize = 24;
 const FILE: &str = "tokens.json";
 /// Maximum number of spending tokens.
 const TOKENS_MAX: usize = 256;
+const LOGINS_FILE: &str = "logins.json";
+/// Maximum number of login tokens. A new login replaces the oldest.
+const LOGINS_MAX: usize = 64;
+/// Lifetime of a login token: seven days.
+const LOGIN_MS: u64 = 7 * 24 * 3_600_000;
 
 /// The hash of a token. Tokens are looked up and compared by this hash.
 pub type TokenId = Hash;
 
 type Spenders = BTreeMap<TokenId, TokenRow>;
+/// The login tokens and their expiry times, oldest first.
+type Logins = Vec<(TokenId, TimeMs)>;
 
 /// An error from creating, revoking or charging a token.
 #[derive(Debug, thiserror::Error)]
@@ -42,12 +52,13 @@ pub enum TokenError {
     File(#[from] FileError),
 }
 
-/// The node's owner token and spending tokens. Agent tokens are stored separately. Clones share the same state.
+/// The node's owner, login and spending tokens. Agent tokens are stored separately. Clones share the same state.
 #[derive(Clone)]
 pub struct Tokens {
     folder: PathBuf,
     owner: TokenId,
     spenders: Arc<Mutex<Spenders>>,
+    logins: Arc<Mutex<Logins>>,
 }
 
 /// Generates a random token.
@@ -94,8 +105,9 @@ impl Tokens {
             }
         };
         let spenders = Arc::new(Mutex::new(private_file::load(&folder.join(FILE))?));
+        let logins = Arc::new(Mutex::new(private_file::load(&folder.join(LOGINS_FILE))?));
         let folder = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
-        Ok(Self { folder, owner: id_of(&owner.token), spenders })
+        Ok(Self { folder, owner: id_of(&owner.token), spenders, logins })
     }
 
     #[must_use]
@@ -107,6 +119,38 @@ impl Tokens {
     #[must_use]
     pub fn is_owner(&self, token: &str) -> bool {
         id_of(token) == self.owner
+    }
+
+    /// Returns whether `token` is a login token that has not expired.
+    #[must_use]
+    pub fn is_login(&self, token: &str, now: TimeMs) -> bool {
+        let id = id_of(token);
+        self.logins().iter().any(|(login, expires)| *login == id && now < *expires)
+    }
+
+    /// Creates a login token.
+    ///
+    /// # Errors
+    /// Returns [`TokenError`] if the token cannot be generated or saved.
+    pub fn log_in(&self, now: TimeMs) -> Result<LoginAnswer, TokenError> {
+        let login = LoginAnswer { token: fresh()?, expires: now.plus_ms(LOGIN_MS) };
+        let mut logins = self.logins();
+        if logins.len() >= LOGINS_MAX {
+            logins.remove(0);
+        }
+        logins.push((id_of(&login.token), login.expires));
+        private_file::save(&self.folder.join(LOGINS_FILE), &*logins)?;
+        Ok(login)
+    }
+
+    /// Revokes one login token, or all of them if `token` is `None`.
+    ///
+    /// # Errors
+    /// Returns [`TokenError`] if the change cannot be saved. It then lasts only until the node restarts.
+    pub fn log_out(&self, token: Option<&str>) -> Result<(), TokenError> {
+        let mut logins = self.logins();
+        logins.retain(|(login, _)| token.is_some_and(|token| id_of(token) != *login));
+        Ok(private_file::save(&self.folder.join(LOGINS_FILE), &*logins)?)
     }
 
     /// Returns the id of `token` if it is a spending token.
@@ -200,6 +244,10 @@ impl Tokens {
         Ok(())
     }
 
+    fn logins(&self) -> MutexGuard<'_, Logins> {
+        self.logins.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn spenders(&self) -> MutexGuard<'_, Spenders> {
         self.spenders.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -208,6 +256,19 @@ impl Tokens {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn logins_survive_restart_until_they_expire_or_are_revoked_or_replaced() {
+        let (dir, now) = (tempfile::tempdir().unwrap(), TimeMs(1));
+        let open = || Tokens::open(dir.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
+        let logins: Vec<LoginAnswer> = (0..=LOGINS_MAX).map(|_| open().log_in(now).unwrap()).collect();
+        let valid = |at| [0, 1, 2].map(|number| open().is_login(&logins[number].token, at));
+        assert_eq!((valid(now), valid(logins[1].expires)), ([false, true, true], [false; 3]));
+        open().log_out(Some(&logins[1].token)).unwrap();
+        assert_eq!(valid(now), [false, false, true]);
+        open().log_out(None).unwrap();
+        assert_eq!(valid(now), [false; 3]);
+    }
 
     #[test]
     fn limit_survives_restart_and_secret_is_not_stored() {

@@ -16,7 +16,7 @@ pub(crate) fn holders(roster: &Roster, agent: AgentId) -> Vec<NodeId> {
     let of_attached = || {
         let agent = roster.agents.get(&agent).filter(|it| it.capabilities.contains(Capabilities::ATTACHED))?;
         let sector = roster.sectors.get(&agent.cluster.sector)?;
-        let others = sector.nodes.iter().filter(|node| !sector.voters.contains(node) && roster.is_reachable(**node));
+        let others = sector.nodes.iter().filter(|node| !sector.voters.contains(node) && roster.is_connectable(**node));
         Some(sector.voters.iter().chain(others).copied().filter(|node| *node != agent.node).take(HOLDERS_MAX).collect())
     };
     of_attached().unwrap_or_default()

@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use mesh30k_api::resources::OfferState;
 use mesh30k_ledger::features::topology::NodeRecord;
 use mesh30k_ledger::operation::{Effect, Operation};
 use mesh30k_ledger::outcome::Outcome as TxOutcome;
@@ -34,7 +35,7 @@ use self::delivery::DeliveryBuilder;
 use self::run::{Outcome, Run, Terms};
 pub use self::runs::HostedPart;
 use self::runs::Runs;
-use crate::executor::Executor;
+use crate::executor::{Executor, Origin};
 use crate::refusal::TaskRefusal;
 use crate::seal::output_key;
 use crate::services::{Services, blocking, now};
@@ -54,6 +55,8 @@ const SILENCE_MAX_MS: u64 = 60_000;
 const KEEP: Duration = Duration::from_secs(3_600);
 /// Maximum number of deliveries of one result. Each new order encrypts the output again.
 const DELIVERIES_MAX: u32 = 4;
+/// A saturated host reports this many more queued jobs, because a job there waits for the owner's programs.
+const SATURATED_QUEUE: u32 = 16;
 
 /// Serves other nodes' orders.
 pub(crate) struct Host {
@@ -76,18 +79,20 @@ impl Host {
         mut blobs: Vec<BlobRef>,
     ) -> Result<HostOffer, TaskRefusal> {
         self.check_accepting()?;
+        let state = self.check_offering()?;
         blobs.truncate(MOUNTS_MAX);
         blobs.push(module);
         let (services, store) = (&self.services, self.services.blobs.clone());
         // Whether a module is compiled must not tell a requester what others run here.
         let (missing_bytes, has_module) =
             blocking(move || (store.missing_bytes(from, &blobs), store.missing_bytes(from, &[module]) == 0)).await;
-        let load = services.sandbox.load();
+        let load = services.sandbox.foreign_load();
         let queued = load.running.saturating_add(load.waiting);
         let rate = rate_under_load(self.base_rate()?, queued, load.slots);
         let quote = Quote { rate, expires: now().plus_ms(QUOTE_VALID_MS) };
         let quote = Signed::new(quote, &services.ledger.context(), &services.host_key.get());
         let is_compiled = has_module && services.sandbox.is_compiled(&module.hash);
+        let queued = queued.saturating_add(if state == OfferState::Saturated { SATURATED_QUEUE } else { 0 });
         Ok(HostOffer { quote, slots: load.slots, queued, missing_bytes, is_compiled })
     }
 
@@ -199,7 +204,7 @@ if payer == from.account && paid.receipt.report.host == services.me() && release
             )));
         }
         let run = Arc::new(Run::new(key, from.account, request.work.clone(), rate, terms));
-        runs.insert(&run, self.services.sandbox.load().slots)?;
+        runs.insert(&run, self.services.sandbox.foreign_load().slots, self.services.is_private())?;
         spawn("task-run", Arc::clone(self).supervise(Arc::clone(&run), request));
         Ok(run)
     }
@@ -211,6 +216,7 @@ if payer == from.account && paid.receipt.report.host == services.me() && release
         match &request.work {
             Work::Job(job) => {
                 self.executor.check_limits(job)?;
+                self.check_offering()?;
                 let key = services.host_key.get().public();
                 let quote = request.quote.filter(|quote| quote.is_signed_by(&key, &services.ledger.context()));
                 if !quote.is_some_and(|quote| quote.message.rate == offered && now() < quote.message.expires) {
@@ -277,7 +283,8 @@ if payer == from.account && paid.receipt.report.host == services.me() && release
         let me =
             services.node(services.me()).ok_or_else(|| TaskRefusal::Failed("the host is not registered".to_owned()))?;
         let priority = services.ledger.read(|state| query::standing(state, &order.slot.escrow, &me))?;
-        let finished = self.executor.run(order.run, &run.work, &inputs, run.meter.clone(), priority).await;
+        let finished =
+            self.executor.run(order.run, &run.work, &inputs, run.meter.clone(), Origin::Foreign(priority)).await;
         // A job's failure does not count against the agent, because any requester can send a job that fails.
         match (&finished, &run.work) {
             (Ok(_), Work::Job(_)) => services.arrival.note_outcome(order.agent, true),
@@ -296,6 +303,10 @@ if payer == from.account && paid.receipt.report.host == services.me() && release
         let mut funded = monotonic();
         loop {
             sleep(CHECK_EVERY).await;
+            // A machine that is only busy still gives each running job a whole core.
+            if self.services.resources.latest().offer.state == OfferState::Saturated {
+                run.starved_ms.fetch_add(CHECK_EVERY.as_millis() as u64, Ordering::Relaxed);
+            }
             let order = run.terms().order;
             let backing = self.services.ledger.read(|state| Backing::read(state, &order.slot.escrow));
             let covered =
@@ -357,6 +368,15 @@ if payer == from.account && paid.receipt.report.host == services.me() && release
         let disabled = || TaskRefusal::Declined("the host does not accept tasks (`tasks.enabled` is false)".to_owned());
         self.services.settings.enabled.then_some(()).ok_or_else(disabled)?;
         self.services.ledger.disk().refusal().map_or(Ok(()), |full| Err(TaskRefusal::Declined(full)))
+    }
+
+    /// Fails while the owner's settings allow no new jobs.
+    fn check_offering(&self) -> Result<OfferState, TaskRefusal> {
+        let offer = self.services.resources.latest().offer;
+        if offer.slots == 0 {
+            return Err(TaskRefusal::Unavailable(format!("paused by its owner's settings: {}", offer.reason)));
+        }
+        Ok(offer.state)
     }
 
     /// Returns the rate of this host when it is idle.

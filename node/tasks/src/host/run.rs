@@ -1,6 +1,6 @@
 //! One run on a host, from the first order until it is paid or abandoned.
 
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use mesh30k_blobs::Lease;
@@ -44,6 +44,8 @@ pub(super) struct Run {
     pub(super) delivery: tokio::sync::Mutex<Option<(Order, Delivery, Option<Lease>)>>,
     /// Number of deliveries so far.
     pub(super) deliveries: AtomicU32,
+    /// The time during which the owner's programs used every core, in milliseconds.
+    pub(super) starved_ms: AtomicU64,
     pub(super) started: TimeMs,
     pub(super) ended: OnceLock<TimeMs>,
     /// Cancelled when the host forgets the run.
@@ -62,6 +64,7 @@ impl Run {
             outcome: watch::Sender::new(None),
             delivery: tokio::sync::Mutex::default(),
             deliveries: AtomicU32::new(0),
+            starved_ms: AtomicU64::new(0),
             started: monotonic(),
             ended: OnceLock::new(),
             forgotten: CancellationToken::new(),
@@ -91,12 +94,16 @@ impl Run {
         if let Some(Ok((finished, _))) = &*self.outcome.borrow() { finished.output.blob().size } else { 0 }
     }
 
-    /// Returns the time that a job has occupied this host, in milliseconds. It includes compiling and pauses. Calls to
-    /// attached agents do not count, because a person may take hours.
+    /// Returns the time that a job has occupied this host, in milliseconds. It includes compiling and pauses, but not
+    /// the time while other programs used every core. Calls to attached agents do not count, because a person may
+    /// take hours.
     pub(super) fn occupied_ms(&self) -> u64 {
         match (&self.work, &*self.outcome.borrow()) {
             (Work::Call(_), _) | (_, Some(Err(TaskRefusal::Busy(_)))) => 0,
-            (Work::Job(_), _) => self.ended.get().copied().unwrap_or_else(monotonic).since_ms(self.started).max(1),
+            (Work::Job(_), _) => {
+                let wall_ms = self.ended.get().copied().unwrap_or_else(monotonic).since_ms(self.started);
+                wall_ms.saturating_sub(self.starved_ms.load(Ordering::Relaxed)).max(1)
+            }
         }
     }
 

@@ -49,8 +49,9 @@ impl Runs {
         self.runs.get(key).cloned()
     }
 
-    /// Adds a run if the limits allow it. `slots` is the number of jobs that the sandbox runs at once.
-    pub(super) fn insert(&mut self, run: &Arc<Run>, slots: u32) -> Result<(), TaskRefusal> {
+    /// Adds a run if the limits allow it. `slots` is the number of jobs that the sandbox runs at once. A private
+    /// mesh does not limit unpaid work, so that cancelling a task never locks a member out.
+    pub(super) fn insert(&mut self, run: &Arc<Run>, slots: u32, is_private: bool) -> Result<(), TaskRefusal> {
         let own = || self.runs.values().filter(|other| other.key.0 == run.key.0);
         let is_job = |run: &Run| matches!(run.work, Work::Job(_));
         let jobs = own().filter(|other| is_job(other) && other.ended.get().is_none()).count();
@@ -62,7 +63,7 @@ impl Runs {
             return Err(TaskRefusal::Busy("the host has too many runs in progress".to_owned()));
         }
         match self.credit.wait_ms(&run.account, monotonic()) {
-            wait_ms @ 1.. if is_job(run) => Err(TaskRefusal::Declined(format!(
+            wait_ms @ 1.. if is_job(run) && !is_private => Err(TaskRefusal::Declined(format!(
                 "account {} has left too much work on this host unpaid; try again in {}",
                 run.account,
                 SpanMs(wait_ms)

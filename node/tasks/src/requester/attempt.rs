@@ -5,8 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use mesh30k_blobs::Lease;
 use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReceipt, carbon_ug};
+use mesh30k_ledger::features::members::WorkTotals;
+use mesh30k_ledger::features::purpose::Purpose;
+use mesh30k_ledger::operation::RecordOwnWork;
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{Hash, SpanMs, Uftns};
+use mesh30k_ledger::types::{AgentId, Hash, SpanMs, Uftns};
 use mesh30k_sandbox::FuelMeter;
 use mesh30k_tasks_core::order::{RunId, Work};
 use mesh30k_tasks_core::record::{Accepted, Event};
@@ -19,7 +22,7 @@ use super::context::CallError;
 use super::funding::{Funding, HeldSlot};
 use super::remote_run::{AttemptError, RemoteRun};
 use super::survey::Target;
-use crate::executor::{DEFAULT_PRIORITY, Finished, Inputs};
+use crate::executor::{Finished, Inputs, Origin};
 use crate::refusal::TaskRefusal;
 use crate::services::blocking;
 use crate::verifier::FUEL_MARGIN;
@@ -41,6 +44,8 @@ pub(super) struct Attempt {
     pub(super) target: Target,
     /// The most fuel that a part of this task has used so far.
     pub(super) fuel_seen: u64,
+    /// True if no other candidate can run the part.
+    pub(super) is_last_host: bool,
     /// Set when the attempt starts to verify a receipt.
     pub(super) is_verifying: Arc<AtomicBool>,
 }
@@ -69,7 +74,7 @@ impl Attempt {
 
     async fn run_here(&self, id: RunId, inputs: &Inputs) -> Result<Obtained, AttemptError> {
         let (services, executor) = (&self.funding.context.services, &self.funding.context.executor);
-        let run = executor.run(id, &self.work, inputs, FuelMeter::unlimited(), DEFAULT_PRIORITY);
+        let run = executor.run(id, &self.work, inputs, FuelMeter::unlimited(), Origin::Own);
         let finished = match self.target.agent {
             None => run.await,
             Some(agent) => {
@@ -81,11 +86,21 @@ impl Attempt {
             }
         }?;
         self.note_run(0, finished.compile_us, finished.wall_us, finished.fuel);
-        let carbon_ug = services.node(services.me()).and_then(|me| {
-            carbon_ug(finished.energy.energy_mj, services.intensity_mg_per_kwh(&me).ok()?, me.renewable_ppm)
-        });
         let Finished { output, exit, fuel, usage, wall_us, energy, .. } = finished;
-        let (energy_mj, energy_method, carbon_ug) = (energy.energy_mj, energy.method, carbon_ug.unwrap_or(0));
+        let (energy_mj, energy_method) = (energy.energy_mj, energy.method);
+        let footprints = services.node(services.me()).and_then(|me| {
+            let intensity = services.intensity_mg_per_kwh(&me).ok()?;
+            carbon_ug(energy_mj, intensity, me.renewable_ppm).zip(carbon_ug(energy_mj, intensity, 0))
+        });
+        let (carbon_ug, location_ug) = footprints.unwrap_or_default();
+        self.funding.context.own_work.add(RecordOwnWork {
+            agent: self.target.agent.unwrap_or(AgentId(0)),
+            purpose: self.funding.task.submission.spec.options.purpose.unwrap_or(Purpose::GeneralResearch),
+            method: energy_method,
+            work: WorkTotals { parts: 1, fuel, energy_mj, carbon_ug },
+            wall_us,
+            location_ug,
+        });
         let run = PartRun { fuel, wall_us, energy_mj, energy_method, carbon_ug, usage, ..self.free_run() };
         Ok(Obtained::Free(PartResult { output: output.blob(), exit, run: Some(run) }, output))
     }
@@ -98,7 +113,7 @@ impl Attempt {
         let stdin = blocking(move || std::fs::read(stdin?.path()).ok()).await;
         let run = Box::new(RemoteRun::new(self.funding.clone(), self.target, id, self.work.clone()));
         let (Delivery { receipt, usage, output, fetch_us, compile_us }, slot) =
-            run.follow(stdin, self.fuel_seen).await?;
+            run.follow(stdin, self.fuel_seen, self.is_last_host).await?;
         self.note_run(fetch_us, compile_us, receipt.report.wall_us, receipt.report.fuel);
         let (output, is_verified) = match &self.work {
             Work::Job(job) if self.is_sampled(&receipt)? => (self.verify(job, inputs, &receipt).await?, true),
@@ -115,7 +130,7 @@ impl Attempt {
         let bond = account.map_or(Ok(Uftns::ZERO), |account| {
             context.services.ledger.read(|state| query::host_bond(state, &account))
         })?;
-        let verify = self.funding.task.submission.spec.options.verify;
+        let verify = self.funding.task.submission.verify();
         let check_ppm = context.memory.trust(report.host).check_ppm(verify, report.price, report.fuel, bond);
         Ok(getrandom::u64().unwrap_or(0) % CERTAIN_PPM < check_ppm)
     }
@@ -124,7 +139,7 @@ impl Attempt {
     async fn verify(&self, job: &Job, inputs: &Inputs, receipt: &TaskReceipt) -> Result<Lease, AttemptError> {
         let (context, report) = (&self.funding.context, &receipt.report);
         self.is_verifying.store(true, Ordering::Relaxed);
-        let own = context.executor.rerun(job, inputs, report.fuel.saturating_add(FUEL_MARGIN)).await;
+        let own = context.executor.rerun(job, inputs, report.fuel.saturating_add(FUEL_MARGIN), Origin::Own).await;
         let own = own.map_err(|error| TaskRefusal::Failed(format!("this node cannot verify the result: {error}")))?;
         let output = own.as_ref().map(|own| own.output.blob().hash);
         match own {

@@ -11,6 +11,7 @@ use mesh30k_runtime::lanes;
 use mesh30k_tasks_core::order::Work;
 
 use super::memory::Memory;
+use super::own_work::OwnWork;
 use crate::executor::Executor;
 use crate::refusal::TaskRefusal;
 use crate::services::{Services, blocking};
@@ -26,6 +27,7 @@ pub(super) struct Context {
     pub(super) executor: Arc<Executor>,
     pub(super) verifier: Arc<Verifier>,
     pub(super) memory: Memory,
+    pub(super) own_work: Arc<OwnWork>,
 }
 
 /// The reason why a call to another node has no useful answer.

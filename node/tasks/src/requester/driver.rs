@@ -148,8 +148,8 @@ impl Driver {
             match state {
                 PartState::Accepted { .. } | PartState::Paid { .. } => self.complete(part, None),
                 PartState::Waiting { .. } if !options.no_cache && options.escrow.is_none() => {
-                    let cached =
-                        task.submission.job(part).and_then(|job| context.memory.recall(&job.hash(), options.verify));
+                    let verify = task.submission.verify();
+                    let cached = task.submission.job(part).and_then(|job| context.memory.recall(&job.hash(), verify));
                     let stored = cached.and_then(|result| {
                         Some((context.services.blobs.get(context.services.me(), &result.output)?, result))
                     });
@@ -368,8 +368,11 @@ impl Driver {
             self.funding.task.log(Event::Placed { part, on, detail: format!("{why}{placement}") });
         }
         let (funding, is_verifying) = (self.funding.clone(), Arc::default());
+        let is_last_host =
+            !self.scheduler.candidates().iter().any(|it| it.id != on && self.failures.allows(part, it.id));
+        let fuel_seen = self.fuel_seen;
         let attempt =
-            Attempt { funding, part, work, target, fuel_seen: self.fuel_seen, is_verifying: Arc::clone(&is_verifying) };
+            Attempt { funding, part, work, target, fuel_seen, is_last_host, is_verifying: Arc::clone(&is_verifying) };
         let (stop, registration) = AbortHandle::new_pair();
         let attempt = Abortable::new(attempt.run(), registration);
         self.steps.push(attempt.map(move |outcome| Step::Attempted(part, on, outcome.ok())).boxed());

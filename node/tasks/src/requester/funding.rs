@@ -8,6 +8,7 @@ use mesh30k_ledger::features::escrow::EscrowStatus;
 use mesh30k_ledger::operation::{DeclarePurpose, EscrowCancel, EscrowOpen, Operation};
 use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::query;
+use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
 use mesh30k_ledger::types::{EscrowId, Hash, TimeMs, Uftns};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::funds::{ESCROW_MS, EscrowSize, Need, Step};
@@ -132,6 +133,8 @@ impl Funding {
             Step::Open(_) | Step::Short => {
                 let (needed, id) = (Uftns(need.least.0.saturating_add(reserve(need.least).0)), self.task.id().short());
                 let key = if self.task.record().mandate().is_some() { " --key KEY" } else { "" };
+                let is_job = self.task.submission.agents.is_none();
+                let local = if is_job { ", or run the task for free with --local" } else { "" };
                 return Err(FundingError::Short(match self.task.submission.spec.options.escrow {
                     Some(escrow) => format!("escrow {escrow} has no unpaid part that covers a price of {}", need.least),
                     None if needed > room => format!(
@@ -139,8 +142,8 @@ impl Funding {
                          continue with `mesh30k task retry {id} --max-cost AMOUNT{key}`"
                     ),
                     None => format!(
-                        "the next part costs at least {needed} plus fees, but account {payer} has {balance}; fund it and \
-                         run `mesh30k task retry {id}`, or run the task for free with --local"
+                        "the next part costs at least {needed} plus fees, but account {payer} has {balance}; \
+                         {HOW_TO_GET_FUNDS}; then run `mesh30k task retry {id}`{local}"
                     ),
                 }));
             }

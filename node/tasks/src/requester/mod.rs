@@ -12,6 +12,7 @@ mod error;
 mod funding;
 mod journal;
 mod memory;
+mod own_work;
 mod payment;
 mod proof;
 mod remote_run;
@@ -23,5 +24,4 @@ mod tasks;
 
 pub use error::TaskError;
 pub use task::Task;
-pub use tasks::FEE_RESERVE;
 pub(crate) use tasks::Tasks;

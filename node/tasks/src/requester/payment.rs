@@ -23,6 +23,7 @@ use tokio::time::sleep;
 use super::attempt::Obtained;
 use super::context::CallError;
 use super::funding::Funding;
+use crate::executor::Origin;
 use crate::refusal::TaskRefusal;
 use crate::seal::apply_to_blob;
 use crate::services::blocking;
@@ -223,7 +224,7 @@ impl Payment {
         let job = task.submission.job(self.part).ok_or_else(|| why.to_string())?;
         let inputs = context.executor.stored(&Work::Job(job.clone()), context.services.me()).await.map_err(failed)?;
         let own = tokio::select! {
-            own = context.executor.rerun(&job, &inputs, u64::MAX) => own.map_err(failed)?.ok_or_else(|| why.to_string())?,
+            own = context.executor.rerun(&job, &inputs, u64::MAX, Origin::Own) => own.map_err(failed)?.ok_or_else(|| why.to_string())?,
             () = task.cancelled() => return Err(why.to_string()),
         };
         if own.output.blob().hash != execution.receipt.report.output {
@@ -255,7 +256,7 @@ impl Payment {
     fn finish(&self, result: PartResult, output: Lease) {
         let (task, submission) = (&self.funding.task, &self.funding.task.submission);
         if let Some(job) = submission.job(self.part) {
-            self.funding.context.memory.remember(job.hash(), &result, submission.spec.options.verify, submission.at);
+            self.funding.context.memory.remember(job.hash(), &result, submission.verify(), submission.at);
         }
         task.outputs().insert(self.part, output);
         task.log(Event::Finished { part: self.part, result });

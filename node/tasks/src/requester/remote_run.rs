@@ -23,6 +23,11 @@ use crate::wire::{Delivery, RunRequest, TaskAnswer, TaskCall};
 
 /// Timeout of one request. It covers the host's wait for the escrow and its long poll.
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
+/// Timeout of a poll for a running job in a private mesh, whose machines often vanish without closing their connections.
+/// The host answers each poll after a second.
+const PRIVATE_POLL_TIMEOUT: Duration = Duration::from_secs(4);
+/// An order with at most this much input takes no longer to send than a poll.
+const SMALL_STDIN_BYTES: usize = 64 << 10;
 /// The shortest interval between two polls.
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 /// How long a host may fetch the inputs.
@@ -80,15 +85,17 @@ impl RemoteRun {
     }
 
     /// Orders the run and raises its limit as needed, until the host delivers. `fuel_seen` is the most fuel that a part of
-    /// this task has used so far.
+    /// this task has used so far. In a private mesh, the last host that can run the part may take any time, because its
+    /// owner's programs come first. A host on a public network is not trusted that far.
     pub(super) async fn follow(
         &self,
         stdin: Option<Vec<u8>>,
         fuel_seen: u64,
+        is_last_host: bool,
     ) -> Result<(Delivery, HeldSlot), AttemptError> {
         let services = &self.funding.context.services;
         let ticket = self.funding.context.ticket(self.host(), &self.work, TICKET_VALID);
-        let mut need = self.first_need(fuel_seen);
+        let (mut need, is_private) = (self.first_need(fuel_seen), services.is_private());
         let (started, mut heard) = (monotonic(), None);
         loop {
             let held = self.funding.acquire(need).await.map_err(AttemptError::Funding)?;
@@ -103,17 +110,23 @@ impl RemoteRun {
                 ticket: ticket.clone(),
                 stdin: stdin.clone(),
             }));
+            let is_small = stdin.as_ref().is_none_or(|stdin| stdin.len() <= SMALL_STDIN_BYTES);
+            let mut timeout = if is_private && is_small && !is_last_host { PRIVATE_POLL_TIMEOUT } else { CALL_TIMEOUT };
             let least = loop {
-                let (answer, pause) = (self.funding.context.call(self.host(), &call, CALL_TIMEOUT), sleep(POLL_PAUSE));
+                let (answer, pause) = (self.funding.context.call(self.host(), &call, timeout), sleep(POLL_PAUSE));
                 match answer.await {
                     Ok(TaskAnswer::Done(delivery)) => return Ok((self.check(&order, *delivery)?, held)),
                     Ok(TaskAnswer::NeedsFunds(least)) => break least,
+                    Ok(TaskAnswer::Running { .. }) if is_last_host && is_private => heard = Some(monotonic()),
                     Ok(TaskAnswer::Running { fuel }) => {
                         self.check_progress(
                             fuel.min(fuel_for(order.rate, order.limit)),
                             monotonic().since_ms(started),
                         )?;
                         heard = Some(monotonic());
+                        if is_private {
+                            timeout = PRIVATE_POLL_TIMEOUT;
+                        }
                     }
                     Ok(_) => return Err(CallError::unexpected_answer().into()),
                     Err(CallError::Unreachable(_) | CallError::Refused(TaskRefusal::Busy(_)))

@@ -10,12 +10,13 @@ use mesh30k_ledger::features::escrow::EscrowStatus;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, Capabilities, EscrowId, NodeId, Uftns};
 use mesh30k_membership_core::agent_state::AgentState;
-use mesh30k_membership_core::registry::Query;
+use mesh30k_membership_core::registry::{Query, Record};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_sandbox::check_module_header;
 use mesh30k_tasks_core::funds::EscrowSize;
+use mesh30k_tasks_core::placement::PlacementError;
 use mesh30k_tasks_core::record::{Event, Submission};
-use mesh30k_tasks_core::spec::{AgentQuery, MAX_COST_DEFAULT, Program, TaskSpec};
+use mesh30k_tasks_core::spec::{AgentQuery, MAX_COST_DEFAULT, Program, TaskSpec, Verify};
 use mesh30k_types::skill::Skill;
 
 use super::context::Context;
@@ -39,7 +40,12 @@ struct Seller {
 }
 
 /// Returns the submission of a task, without a token. `is_owner` is false if a spending token submits it.
-pub(super) async fn prepare(context: &Arc<Context>, spec: TaskSpec, is_owner: bool) -> Result<Submission, TaskError> {
+pub(super) async fn prepare(
+    context: &Arc<Context>,
+    mut spec: TaskSpec,
+    is_owner: bool,
+) -> Result<Submission, TaskError> {
+    spec.options.verify.get_or_insert(if context.services.is_private() { Verify::Never } else { Verify::Sampled });
     let (services, options) = (&context.services, &spec.options);
     if let Some(host) = options.hosts.iter().find(|host| services.node(**host).is_none()) {
         return Err(TaskError::NotFound(format!("node {host} is not registered; see `mesh30k mesh nodes`")));
@@ -50,7 +56,7 @@ pub(super) async fn prepare(context: &Arc<Context>, spec: TaskSpec, is_owner: bo
     let (agents, rate_max) = match &spec.program {
         Program::Wasm(_) => (None, services.reference_rate()?.0.saturating_mul(JOB_RATE_FACTOR)),
         Program::Agent(query) => {
-            let (agents, median) = resolve(context, *query, is_owner).await?;
+            let (agents, median) = resolve(context, *query, &options.hosts, is_owner).await?;
             (Some(agents), median.0.saturating_mul(AGENT_RATE_FACTOR))
         }
     };
@@ -122,14 +128,17 @@ fn lease_inputs_now(blobs: &Blobs, me: NodeId, spec: &TaskSpec) -> Result<Vec<Le
 /// Fills in the skill and the owner of a query, and returns it with the median price of the matching agents.
 ///
 /// A name that is used for the first time is pinned to its owner (trust on first use), so that another account cannot
-/// take over its tasks by attaching an agent with the same name.
+/// take over its tasks by attaching an agent with the same name. In a private mesh, all agents with that name form a pool
+/// instead. In both cases an agent on this node wins, unless `hosts` leaves this node out.
 async fn resolve(
     context: &Arc<Context>,
     mut query: AgentQuery,
+    hosts: &[NodeId],
     is_owner: bool,
 ) -> Result<(AgentQuery, Uftns), TaskError> {
     // A spending token must not choose what a short name means for the node's owner.
-    let may_pin = is_owner || query.owner.is_none();
+    let is_private = context.services.is_private();
+    let may_pin = !is_private && (is_owner || query.owner.is_none());
     query.owner = query.owner.or_else(|| context.memory.pinned(query.name?));
     let started = monotonic();
     let mut sellers = find_sellers(context, &query).await;
@@ -137,9 +146,12 @@ async fn resolve(
         tokio::time::sleep(AGENT_POLL).await;
         sellers = find_sellers(context, &query).await;
     }
-    if let Some(name) = query.name {
-        let (owners, own): (BTreeSet<_>, _) =
-            (sellers.iter().map(|seller| seller.owner).collect(), context.services.account());
+    let (own, may_run_here) = (context.services.account(), hosts.is_empty() || hosts.contains(&context.services.me()));
+    let mut owners: BTreeSet<_> = sellers.iter().map(|seller| seller.owner).collect();
+    if !may_run_here && owners.len() > 1 {
+        owners.remove(&own);
+    }
+    if let Some(name) = query.name.filter(|_| !is_private || owners.contains(&own)) {
         if owners.len() > 1 && !owners.contains(&own) {
             let names: Vec<_> = owners.iter().take(8).map(|owner| format!("{name}@{owner}")).collect();
             return Err(TaskError::Conflict(format!(
@@ -152,9 +164,7 @@ async fn resolve(
         sellers.retain(|seller| Some(seller.owner) == query.owner);
     }
     sellers.sort_by_key(|seller| seller.price);
-    let cheapest = sellers.first().ok_or_else(|| {
-        TaskError::NotFound(format!("no agent {query} is attached now; see `mesh30k mesh find --capability attached`"))
-    })?;
+    let Some(cheapest) = sellers.first() else { return Err(why_absent(context, &query).await) };
     if may_pin && query.name.is_some_and(|name| context.memory.pin(name, cheapest.owner)) {
         context.save_memory().await;
     }
@@ -166,14 +176,46 @@ async fn find_sellers(context: &Context, query: &AgentQuery) -> Vec<Seller> {
     let own = services.attached.rows().into_iter().filter(|row| row.is_present && query.matches(row.name, row.skill));
     let mut sellers: Vec<_> =
         own.map(|row| Seller { owner: services.account(), skill: row.skill, price: row.price_uftns }).collect();
-    let all = Query { capabilities: Capabilities::ATTACHED, n: usize::MAX, state: None, ..Query::default() };
-    let (records, registry, at) = (services.mesh.find(&all).await, services.mesh.registry(), services.mesh.now());
+    let records = find_records(context, query).await;
+    let (registry, at) = (services.mesh.registry(), services.mesh.now());
     sellers.extend(records.iter().filter_map(|record| {
         let (skill, owner) = (Skill::of(record.capabilities)?, services.node(record.host)?.account);
+        // A task for a frozen agent is accepted, and then fails with the details of the freeze.
         let is_attached = matches!(registry.state(record.agent, at)?, AgentState::Active | AgentState::Frozen);
-        let is_match = is_attached && record.host != services.me() && query.matches(record.name?, skill);
+        let is_match = is_attached && record.host != services.me();
         is_match.then_some(Seller { owner, skill, price: Uftns(record.price_uftns) })
     }));
     sellers.retain(|seller| query.owner.is_none_or(|owner| owner == seller.owner));
     sellers
+}
+
+/// Returns the agents in the registry that match a query, whatever their state.
+async fn find_records(context: &Context, query: &AgentQuery) -> Vec<Arc<Record>> {
+    let all = Query { capabilities: Capabilities::ATTACHED, n: usize::MAX, state: None, ..Query::default() };
+    let mut records = context.services.mesh.find(&all).await;
+    records.retain(|record| {
+        let account = || context.services.node(record.host).map(|node| node.account);
+        record.name.zip(Skill::of(record.capabilities)).is_some_and(|(name, skill)| query.matches(name, skill))
+            && (query.owner.is_none() || query.owner == account())
+    });
+    records
+}
+
+/// Explains why no agent that matches a query is available.
+pub(super) async fn why_absent(context: &Context, query: &AgentQuery) -> TaskError {
+    let (mesh, records) = (&context.services.mesh, find_records(context, query).await);
+    if let (Some(_), Some(needed), true) = (query.name, query.skill, records.is_empty()) {
+        let namesakes = find_records(context, &AgentQuery { skill: None, name: query.name, owner: query.owner }).await;
+        if let Some(skill) = namesakes.iter().find_map(|record| Skill::of(record.capabilities)) {
+            return TaskError::NotFound(format!(
+                "agent {query} has the skill `{skill}`, but this request needs an agent with the skill `{needed}`; see \
+                 `mesh30k mesh find --capability attached`"
+            ));
+        }
+    }
+    let what = if query.name.is_none() && query.skill.is_some() { "agent with the skill" } else { "agent" };
+    TaskError::NotFound(match PlacementError::inactive(&mesh.registry(), &records, mesh.now()) {
+        Some(reason) => format!("{query} is not available: {reason}"),
+        None => format!("no {what} {query} is attached now; see `mesh30k mesh find --capability attached`"),
+    })
 }

@@ -318,7 +318,7 @@ impl Survey {
     fn exclude(&mut self, error: &PlacementError) {
         if !self.is_forbidden {
             self.obstacle = Some(error.to_string());
-            self.is_forbidden = !matches!(error, PlacementError::NoActiveAgent { .. });
+            self.is_forbidden = !error.is_transient();
         }
     }
 }

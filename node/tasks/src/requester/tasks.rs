@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{AccountId, Hash, Uftns};
+use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
+use mesh30k_ledger::types::{AccountId, Hash};
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::record::Submission;
@@ -18,8 +19,9 @@ use super::context::Context;
 use super::error::TaskError;
 use super::journal::{EXTENSION, Journal};
 use super::memory::Memory;
+use super::own_work::OwnWork;
 use super::stored_task::StoredTask;
-use super::submission::{lease_inputs, prepare, supplied_escrow};
+use super::submission::{lease_inputs, prepare, supplied_escrow, why_absent};
 use super::task::Task;
 use crate::attached::TokenId;
 use crate::executor::Executor;
@@ -33,8 +35,6 @@ const TASKS_MAX: usize = 1_000;
 const PARTS_MAX: usize = 50_000;
 /// Outputs that no client has read are protected from eviction for this long after their task has ended.
 const UNREAD_MS: u64 = 7 * 24 * 3_600 * 1_000;
-/// A spending token is charged this much in advance for transaction fees.
-pub const FEE_RESERVE: Uftns = Uftns(10_000);
 
 /// The tasks of this node.
 pub(crate) struct Tasks {
@@ -55,7 +55,8 @@ impl Tasks {
     ) -> Result<Self, FileError> {
         let entries = DirBuilder::new().recursive(true).mode(0o700).create(dir).and_then(|()| fs::read_dir(dir));
         let paths = entries.map_err(|error| FileError::unwritten(dir, error))?.flatten().map(|entry| entry.path());
-        let context = Arc::new(Context { services, executor, verifier, memory: Memory::open(dir)? });
+        let (memory, own_work) = (Memory::open(dir)?, OwnWork::start(Arc::clone(&services)));
+        let context = Arc::new(Context { services, executor, verifier, memory, own_work });
         let mut tasks = BTreeMap::new();
         for path in paths.filter(|path| path.extension().is_some_and(|extension| extension == EXTENSION)) {
             match Journal::read(path.clone()) {
@@ -89,7 +90,7 @@ impl Tasks {
             submission.spec.options.escrow.map(|id| supplied_escrow(&self.context, &submission, id)).transpose()?;
         if let Some(token) = token {
             self.check_balance(&submission)?;
-            submission.token = Some((token, Uftns(submission.max_cost.0.saturating_add(FEE_RESERVE.0))));
+            submission.token = Some((token, self.context.services.token_charge(submission.max_cost)));
         }
         let (dir, tokens) = (self.dir.clone(), self.context.services.tokens.clone());
         let stored = blocking(move || {
@@ -131,6 +132,10 @@ impl Tasks {
         }
     }
 
+    pub(crate) async fn why_absent(&self, query: &AgentQuery) -> TaskError {
+        why_absent(&self.context, query).await
+    }
+
     pub(crate) fn pins(&self) -> Vec<(AgentName, AccountId)> {
         self.context.memory.pins()
     }
@@ -147,7 +152,7 @@ impl Tasks {
             return Ok(());
         }
         Err(TaskError::Funds(format!(
-            "this may cost {cost}, but the node's account holds only {balance}; fund it with `mesh30k ledger send AMOUNT {payer} --from KEY`"
+            "this may cost {cost}, but the node's account {payer} holds only {balance}; {HOW_TO_GET_FUNDS}"
         )))
     }
 
@@ -187,7 +192,7 @@ fn resume(task: Task) -> Task {
     let (submission, record) = (&stored.submission, stored.record().clone());
     for (part, result) in record.results() {
         if let Some(job) = submission.job(part) {
-            context.memory.remember(job.hash(), result, submission.spec.options.verify, submission.at);
+            context.memory.remember(job.hash(), result, submission.verify(), submission.at);
         }
     }
     let resumed = task.clone();

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use mesh30k_client::ApiClient;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -18,6 +19,8 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 pub struct Http {
     stream: TcpStream,
     host: SocketAddr,
+    /// The `Authorization` header line, or empty.
+    authorization: String,
     read: Vec<u8>,
 }
 
@@ -45,7 +48,16 @@ impl Http {
     pub async fn connect(host: SocketAddr) -> Result<Self> {
         let stream = TcpStream::connect(host).await.with_context(|| format!("cannot connect to {host}"))?;
         stream.set_nodelay(true)?;
-        Ok(Self { stream, host, read: Vec::new() })
+        Ok(Self { stream, host, authorization: String::new(), read: Vec::new() })
+    }
+
+    /// Connects to a node on this machine. POST requests carry its owner token.
+    ///
+    /// # Errors
+    /// Also fails if the token cannot be read.
+    pub async fn connect_as_owner(api: SocketAddr) -> Result<Self> {
+        let token = tokio::task::spawn_blocking(move || ApiClient::new(&api.to_string()).token()).await??;
+        Ok(Self { authorization: format!("Authorization: Bearer {token}\r\n"), ..Self::connect(api).await? })
     }
 
     /// Sends a POST request with a JSON body and waits for the response.
@@ -54,8 +66,9 @@ impl Http {
     /// Fails on a connection error, a malformed response or a timeout.
     pub async fn post(&mut self, path: &str, body: &str) -> Result<Answer> {
         let request = format!(
-            "POST {path} HTTP/1.1\r\nHost: {}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+            "POST {path} HTTP/1.1\r\nHost: {}\r\n{}Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
             self.host,
+            self.authorization,
             body.len()
         );
         self.exchange(&request).await

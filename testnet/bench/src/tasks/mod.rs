@@ -8,6 +8,7 @@
 //! | `blob` | the transfer of a large file between nodes | rsync over ssh |
 //! | `green` | the emissions with `--prefer green` | even placement |
 //! | `load` | event timing while all nodes run tasks | the idle mesh |
+//! | `owner` | the owner's program on every core, while the host runs foreign jobs | the idle mesh |
 //!
 //! Each benchmark measures the baseline and mesh30k in the same run, first with `--verify never` and then with the
 //! default verification. If the baseline is not installed, it says so and measures only mesh30k.
@@ -16,6 +17,7 @@ mod blob;
 mod green;
 mod load;
 mod map;
+mod owner;
 mod parts;
 mod report;
 mod sqlite;
@@ -93,6 +95,18 @@ pub enum TaskBench {
         #[command(flatten)]
         testbed: TestbedArgs,
     },
+    /// Measure how much other nodes' jobs slow a program that uses every core.
+    #[command(after_help = "Example: mesh30k-bench owner --rounds 3")]
+    Owner {
+        /// Number of runs in each state. The states alternate.
+        #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
+        rounds: u32,
+        /// Loop iterations of the owner's program on each core, in millions.
+        #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+        millions: u32,
+        #[command(flatten)]
+        testbed: TestbedArgs,
+    },
 }
 
 impl TaskBench {
@@ -111,6 +125,9 @@ impl TaskBench {
             Self::Blob { megabytes, testbed } => blob::run(&testbed.start(5, None, json)?, megabytes),
             Self::Green { parts_per_host, testbed } => green::run(&testbed.start(5, None, json)?, parts_per_host),
             Self::Load { cascades, agents, testbed } => load::run(&testbed.start(4, Some(agents), json)?, cascades),
+            Self::Owner { rounds, millions, testbed } => {
+                owner::run(&testbed.start_with(2, None, json, &owner::SETTINGS)?, rounds, millions)
+            }
         }
     }
 }

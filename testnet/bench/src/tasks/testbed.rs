@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use mesh30k_api::tasks::{TaskSpec, TaskStatus, Verify};
 use mesh30k_client::{ApiClient, in_parallel, tasks};
+use mesh30k_config::Layers;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::clock::monotonic_us;
 use mesh30k_sandbox::programs::TOOLBOX;
@@ -57,12 +58,28 @@ pub(super) struct Testbed {
 impl TestbedArgs {
     /// Starts a testnet. By default, it has just enough agents for every node to run jobs.
     pub(super) fn start(&self, nodes: usize, agents: Option<u32>, json: bool) -> Result<Testbed> {
+        self.start_with(nodes, agents, json, &[])
+    }
+
+    /// Like [`Self::start`], but overrides these settings on every node.
+    pub(super) fn start_with(
+        &self,
+        nodes: usize,
+        agents: Option<u32>,
+        json: bool,
+        settings: &[(&str, &str)],
+    ) -> Result<Testbed> {
         let agents = agents.unwrap_or(AGENTS_PER_NODE * u32::try_from(nodes)?);
         let program = program::mesh30k(self.program.as_deref())?;
         let stop = StopFlag::install().context("cannot install the Ctrl-C handler")?;
         let console = Console::new(json);
         let folder = Folder::of(self.dir.as_deref())?;
         let layout = Layout::create(&folder.path, Size::new(nodes, nodes.min(VALIDATORS), agents)?)?;
+        for (key, value) in settings {
+            for node in &layout.nodes {
+                fs::write(&node.config, Layers::new().file(&node.config)?.flag("bench", key, value)?.to_text()?)?;
+            }
+        }
         let started_us = monotonic_us();
         let mut fleet = Fleet::start_in(&layout, &program, ResourceProfile::Dedicated)?;
         let ready =
@@ -108,7 +125,7 @@ impl Testbed {
         let mut spec = tasks::wasm_task("toolbox.wasm", self.requester.put_blob_bytes(TOOLBOX)?, args, &inputs);
         spec.parts.iter_mut().enumerate().for_each(|(number, part)| part.args = vec![number.to_string()]);
         spec.options.hosts = hosts.to_vec();
-        spec.options.verify = verify;
+        spec.options.verify = Some(verify);
         spec.options.no_cache = true;
         Ok(spec)
     }
@@ -133,7 +150,7 @@ impl Testbed {
         let specs = self.hosts.iter().map(|host| {
             let mut spec = tasks::wasm_task("warm-up", module, args, &[stdin]);
             spec.options.hosts = vec![*host];
-            spec.options.verify = Verify::Always;
+            spec.options.verify = Some(Verify::Always);
             spec.options.no_cache = true;
             spec
         });

@@ -26,14 +26,14 @@ pub(crate) fn rotation_keeps_account(shell: &Shell) {
     assert_eq!(json(shell, &["key", "show", &old])["public_key"], before["public_key"]);
     // The new key can spend and the old one cannot. Both key names resolve to the same account.
     let bob = balance(shell, "bob");
-    json(shell, &["ledger", "send", "1", "bob", "--from", "alice"]);
+    json(shell, &["ledger", "send", "1", "bob", "--key", "alice"]);
     assert_eq!(balance(shell, "bob"), bob + 1_000_000);
-    refused(&shell.run(&["ledger", "send", "1", "bob", "--from", &old]), 4, "key");
+    refused(&shell.run(&["ledger", "send", "1", "bob", "--key", &old]), 4, "key");
     refused(&shell.run(&["key", "rotate", &old]), 4, "controlled by keys other than");
     // Rotate again, so that the account id derives from neither the current nor the previous key.
     json(shell, &["key", "rotate", "alice"]);
-    json(shell, &["ledger", "send", "1", "alice", "--from", "bob"]);
-    json(shell, &["ledger", "send", "1", "bob", "--from", "alice"]);
+    json(shell, &["ledger", "send", "1", "alice", "--key", "bob"]);
+    json(shell, &["ledger", "send", "1", "bob", "--key", "alice"]);
     refused(&shell.run(&["key", "rotate", "operator"]), 4, "it is an operator key");
     refused(&shell.run(&["key", "rotate", "bobb"]), 1, "did you mean bob?");
 }
@@ -51,7 +51,7 @@ pub(crate) fn interrupted_rotation_resumes(shell: &Shell, mesh: &TestMesh) {
     let public = |row: &Value| row["public_key"].as_str().unwrap().to_owned();
     let waiting = next();
     // The old key still signs, with a warning about the unfinished rotation.
-    let sent = shell.run(&["ledger", "send", "1", "alice", "--from", "bob"]);
+    let sent = shell.run(&["ledger", "send", "1", "alice", "--key", "bob"]);
     assert!(sent.code == Some(0) && sent.stderr.contains("key rotate bob"), "{sent:?}");
     let lock = store.lock_rotation().unwrap();
     refused(&shell.run(&["key", "rotate", "bob"]), 1, "another process");
@@ -70,10 +70,10 @@ pub(crate) fn interrupted_rotation_resumes(shell: &Shell, mesh: &TestMesh) {
         let height = mesh.height(1);
         if Some(height) >= row.height { Ok(()) } else { Err(height.to_string()) }
     });
-    refused(&shell.run(&["ledger", "send", "1", "alice", "--from", "bob"]), 4, "key rotate bob");
+    refused(&shell.run(&["ledger", "send", "1", "alice", "--key", "bob"]), 4, "key rotate bob");
     let done = json(shell, &["key", "rotate", "bob"]);
     assert_eq!((public(&done), &done["height"]), (hex::encode(told), &Value::Null), "the rotation is submitted once");
-    json(shell, &["ledger", "send", "1", "alice", "--from", "bob"]);
+    json(shell, &["ledger", "send", "1", "alice", "--key", "bob"]);
     assert_eq!(store.list().unwrap().iter().filter(|entry| entry.name.as_str().starts_with("bob")).count(), 3);
 }
 
@@ -96,7 +96,7 @@ pub(crate) fn file_timestamp_verifies(shell: &Shell, home: &Path, mesh: &TestMes
     fs::write(&file, "The mesh was ready at T!").unwrap();
     refused(&alone.run(&offline), 4, "the file was changed");
     // The receipt of an unrelated transaction is not a proof for the file.
-    let sent = json(shell, &["ledger", "send", "1", "bob", "--from", "alice"]);
+    let sent = json(shell, &["ledger", "send", "1", "bob", "--key", "alice"]);
     let receipt = shell.run(&["ledger", "receipt", sent["id"].as_str().unwrap()]).stdout;
     let proof = home.join("other.json");
     fs::write(&proof, receipt).unwrap();

@@ -14,7 +14,7 @@ pub(crate) fn batch_is_atomic(shell: &Shell, home: &Path) {
     let path = file.to_str().unwrap();
     let (bob, operator) = (balance(shell, "bob"), balance(shell, "operator"));
     fs::write(&file, "to,amount\nbob,12.5\nbobb,1\noperator,1.2345678\n").unwrap();
-    let pay = ["ledger", "pay", path, "--from", "alice"];
+    let pay = ["ledger", "pay", path, "--key", "alice"];
     let wrong = shell.run(&pay);
     refused(&wrong, 2, "line 4: amount `1.2345678` has more than six decimals");
     fs::write(&file, "to,amount\nbob,12.5\nbobb,1\n").unwrap();
@@ -33,13 +33,13 @@ pub(crate) fn batch_is_atomic(shell: &Shell, home: &Path) {
     fs::write(&file, r#"{"to":"bob","amount":"0.5"}"#).unwrap();
     json(shell, &pay);
     assert_eq!(balance(shell, "bob"), bob + 14_000_000);
-    refused(&shell.run(&["ledger", "pay", "nowhere.csv", "--from", "alice"]), 1, "nowhere.csv");
+    refused(&shell.run(&["ledger", "pay", "nowhere.csv", "--key", "alice"]), 1, "nowhere.csv");
 }
 
 /// Checks that a scheduled payment is reserved up front, paid automatically, and refunded when cancelled.
 pub(crate) fn schedule_and_cancel(shell: &Shell) {
     let (alice, bob) = (balance(shell, "alice"), balance(shell, "bob"));
-    let send = ["ledger", "send", "3", "bob", "--from", "alice", "--memo", "rent"];
+    let send = ["ledger", "send", "3", "bob", "--key", "alice", "--memo", "rent"];
     let soon = json(shell, &[&send[..], &["--at", "+4s"]].concat());
     let said = shown(shell, &[&send[..], &["--at", "2027-06-01T08:00Z", "--every", "4w", "--times", "12"]].concat());
     assert!(said.contains("12 times 3.000000 FTNS, every 28 d, the first to") && said.contains("2027-06-01 08:00"));

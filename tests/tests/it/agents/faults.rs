@@ -32,7 +32,7 @@ fn attach(node: ApiClient, name: &str, lease_ms: u64) -> (AgentId, ApiClient) {
 
 fn attach_at(node: ApiClient, name: &str, lease_ms: u64, skill: Skill, price_uftns: Uftns) -> (AgentId, ApiClient) {
     let (name, energy, allow) = (name.parse().unwrap(), EnergySource::Grid, Default::default());
-    let declared = Declaration { name, skill, price_uftns, slots: 1, lease_ms, energy, allow };
+    let declared = Declaration { name, skill, price_uftns, slots: 1, lease_ms, timeout_ms: None, energy, allow };
     let attached: AttachAnswer = node.as_owner().unwrap().post("/v1/agents", &declared).unwrap();
     (attached.agent, node.with_token(&attached.token))
 }
@@ -56,8 +56,8 @@ fn done(worker: &ApiClient, job: &Job, output: &str) -> u16 {
 }
 
 pub(super) fn tokens_are_scoped(mesh: &TestMesh) {
-    let (nobody, owner) = (client(mesh, 1), client(mesh, 1).as_owner().unwrap());
-    let [(_, own), (_, other)] = ["own", "other"].map(|name| attach(nobody.clone(), name, 60_000));
+    let (nobody, owner) = (client(mesh, 1).without_token(), client(mesh, 1));
+    let [(_, own), (_, other)] = ["own", "other"].map(|name| attach(owner.clone(), name, 60_000));
     let made: Value = owner.post("/v1/tokens", &json!({ "name": "spender", "limit_uftns": 1 })).unwrap();
     let spender = nobody.clone().with_token(made["token"].as_str().unwrap());
     for path in ["/v1/agents", "/v1/agents/own/detach", "/v1/agents/own/trial", "/v1/tokens"] {

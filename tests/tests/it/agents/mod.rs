@@ -3,6 +3,7 @@
 mod documented;
 mod faults;
 mod programs;
+mod saved;
 mod soak;
 
 use std::path::Path;

@@ -40,6 +40,7 @@ fn attached_programs_behave_like_local_ones() {
         stopped_program_gets_sigterm_then_sigkill(&host, signal);
     }
     allowlist_holds_for_tasks_and_councils(&mut mesh, &host, &remote);
+    super::saved::saved_agents_follow_their_node(&mut mesh, 2, &host.shell);
 }
 
 impl Host {

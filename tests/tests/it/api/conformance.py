@@ -76,11 +76,11 @@ def things_that_exist(tokens):
             conforms(path, {"items": described["schema"]}, [answer.json() for answer in answers if answer.ok])
 
 
-def the_stream():
+def the_stream(tokens):
     message = DESCRIPTION["components"]["schemas"]["LiveMessage"]
     missing = {kind["properties"]["event"]["const"] for kind in message["oneOf"]}
     deadline = time.monotonic() + TIMEOUT_S
-    with ask("/v1/live", stream=True) as stream:
+    with ask("/v1/live", tokens["owner"], stream=True) as stream:
         for line in stream.iter_lines(chunk_size=None):
             field, _, value = line.decode().partition(": ")
             if field == "event":
@@ -105,7 +105,7 @@ for problem in DESCRIPTION["components"]["schemas"]["Problem"]["properties"]["ty
     assert ask(problem).ok, f"{problem} is not explained"
 TOKENS = make_tokens()
 things_that_exist(TOKENS)
-the_stream()
+the_stream(TOKENS)
 made_up_requests(TOKENS)
 METRICS = ask("/metrics").text
 assert "mesh30k_panics_total{" not in METRICS, "something panicked; the node's log says where"

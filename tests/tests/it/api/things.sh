@@ -4,15 +4,15 @@
 soon() { for _ in $(seq 20); do "$@" && return; sleep 1; done; return 1; }
 paper=$(echo rain | sha256sum | cut -c 1-64)
 toolbox=$PROGRAMS/toolbox.wasm
-mesh30k ledger send 1 bob --from alice --json
-mesh30k ledger send 1 bob --from alice --at +1h --json
+mesh30k ledger send 1 bob --key alice --json
+mesh30k ledger send 1 bob --key alice --at +1h --json
 echo rain | mesh30k blob put --json
 mesh30k ledger balance alice --json
 mesh30k stake add 20 --role host --key alice --json
 mesh30k market publish "$paper" --key alice --json
 mesh30k market offer data rain --price 2 --content "$paper" --key alice --json | tee listing.json
 mesh30k market order "$(grep -oE '[0-9a-f]{64}' listing.json | head -n 1)" --max-price 2 --key bob --json
-mesh30k market auction open "$toolbox" --max-price 2 --bid-seconds 600 --open-seconds 600 --key alice --json
+mesh30k market auction open "$toolbox" --max-price 2 --bid-time 600s --reveal-time 600s --key alice --json
 mesh30k contribution claim research "$paper" 25 --key alice --json
 soon mesh30k task run "$toolbox" --text rain --json -- cat
 soon mesh30k event cascade --json

@@ -82,10 +82,10 @@ fn worker_obligation_is_shown(shell: &Shell, mesh: &TestMesh, book: &Value) {
     let missing = shell.run(&["carbon", "worker", "99"]);
     assert!(missing.code == Some(4) && missing.stderr.contains("node 99 is not on the ledger"), "{missing:?}");
     // Alice hosts nothing and holds no credits.
-    let hardware = ["carbon", "hardware", "--embodied", "350kg", "--hours", "35064", "--key", "alice"];
+    let hardware = ["carbon", "hardware", "--embodied", "350kg", "--lifetime", "4y", "--key", "alice"];
     let refused = shell.run(&hardware);
     assert!(refused.code == Some(4) && refused.stderr.contains("node"), "{refused:?}");
-    let odd = shell.run(&["carbon", "hardware", "--embodied", "0.5g", "--hours", "9", "--key", "alice"]);
+    let odd = shell.run(&["carbon", "hardware", "--embodied", "0.5g", "--lifetime", "9h", "--key", "alice"]);
     assert!(odd.code == Some(2) && odd.stderr.contains("whole grams"), "{odd:?}");
     let nothing = shell.run(&["carbon", "retire", "2.5g", "--key", "alice"]);
     assert!(nothing.code == Some(4) && nothing.stderr.contains("credits"), "{nothing:?}");

@@ -109,8 +109,8 @@ fn emergency_lends_quota_until_lifted(cast: &Cast<'_>) {
     cast.fails(4, &draw, "no emergency is active in BD");
 
     cast.fails(4, "carbon signal BD flood --key alice", "does not hold the oracle role");
-    cast.fails(2, "carbon signal BD flood --hours 200 --key alice", "200");
-    let said = cast.by_operators(2, "carbon signal BD flood --hours 48");
+    cast.fails(2, "carbon signal BD flood --duration 200h --key alice", "200");
+    let said = cast.by_operators(2, "carbon signal BD flood --duration 48h");
     assert!(said[0].contains("1 of 2 matching signals") && said[1].contains("in force until"), "{said:?}");
     let said = cast.done(&draw);
     assert!(said.contains("50 units of quota of 1 less urgent tasks"), "{said}");

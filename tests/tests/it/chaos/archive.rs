@@ -20,7 +20,7 @@ fn new_node_starts_from_exported_history() {
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::of(home.path(), &mesh);
     let paid: serde_json::Value =
-        serde_json::from_str(&ok(&shell, &["ledger", "send", "1", "bob", "--from", "alice", "--json"])).unwrap();
+        serde_json::from_str(&ok(&shell, &["ledger", "send", "1", "bob", "--key", "alice", "--json"])).unwrap();
     let id = paid["id"].as_str().unwrap().to_owned();
     mesh.pay(1);
     mesh.wait_caught_up(GONE, 1);

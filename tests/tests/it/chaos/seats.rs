@@ -28,7 +28,7 @@ fn new_validator_replaces_killed_founder() {
     });
     assert!(reason.contains("insufficient validator stake: 100.000000 FTNS required"), "{reason}");
     let account_key = mesh.node(NEW_VALIDATOR).data_dir.join("keys/account.key").display().to_string();
-    json(&shell, &["ledger", "send", "150", identity["account"].as_str().unwrap(), "--from", "alice"]);
+    json(&shell, &["ledger", "send", "150", identity["account"].as_str().unwrap(), "--key", "alice"]);
     json(&shell, &["stake", "add", "100", "--role", "validator", "--key", &account_key]);
     decide(&shell, &seat);
     wait_role(&mesh, NEW_VALIDATOR, "validator");
@@ -82,7 +82,7 @@ fn json(shell: &Shell, words: &[&str]) -> Value {
 
 /// Checks that a receipt verifies with only the genesis as the trust anchor, even after two validator-set changes.
 fn receipt_holds(mesh: &TestMesh, shell: &Shell, home: &Path) {
-    let paid = json(shell, &["ledger", "send", "1", "bob", "--from", "alice"]);
+    let paid = json(shell, &["ledger", "send", "1", "bob", "--key", "alice"]);
     let receipt = shell.run(&["ledger", "receipt", paid["id"].as_str().unwrap()]);
     std::fs::write(home.join("receipt.json"), receipt.stdout).unwrap();
     let genesis = mesh.layout().genesis_file().display().to_string();

@@ -72,7 +72,7 @@ def tasks_are_private_to_their_token(task, token, other):
 def owners_are_checked(token, host):
     (owner,) = (row["account"] for row in api(token, "mesh/nodes").json() if row["node"] == host)
     same(chat(token, model=f"smollm2@{owner}").model, f"smollm2@{owner}")
-    refused(404, "called smollm2@", token, model=f"smollm2@{api(token, 'budget').json()['account']}")
+    refused(404, "no agent smollm2@", token, model=f"smollm2@{api(token, 'budget').json()['account']}")
 
 
 def chats_are_idempotent_and_refusals_are_free():
@@ -83,7 +83,7 @@ def chats_are_idempotent_and_refusals_are_free():
     text, _, usage = chat(token, extra_headers=key, stream=True, stream_options={"include_usage": True})
     same((text.id, text.choices[0].delta.content, usage.usage), (reply.id, reply.choices[0].message.content, reply.usage))
     refused(409, "belongs to another request", token, extra_headers=key, seed=1)
-    refused(404, "called nobody", token, model="nobody")
+    refused(404, "no agent nobody", token, model="nobody")
     refused(400, "`n`", token, n=2)
     refused(403, "cross-origin", token, extra_headers={"Origin": "http://evil.example"})
     refused(401, "token", "guessed")

@@ -45,7 +45,7 @@ fn unreachable_node_exits_with_3() {
     let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let api = format!("http://127.0.0.1:{port}");
     let answer = Shell::new(home.path()).run(&["status", "--api", &api]);
-    says(&answer, 3, &[&api, "testnet up"]);
+    says(&answer, 3, &[&api, "mesh30k doctor"]);
 }
 
 #[test]
@@ -59,13 +59,13 @@ fn wrong_passphrase_is_rejected() {
     let shown: serde_json::Value = serde_json::from_str(&shown).unwrap();
     let account = shown["account"].as_str().unwrap();
     // The key is unlocked before the node is contacted. Nothing listens on port 1.
-    let send = ["ledger", "send", "1", account, "--from", "alice", "--keys", keys, "--api", "http://127.0.0.1:1"];
+    let send = ["ledger", "send", "1", account, "--key", "alice", "--keys", keys, "--api", "http://127.0.0.1:1"];
     says(&right.run(&send), 3, &["cannot reach a node"]);
     let wrong = Shell::new(home.path()).with("MESH30K_PASSPHRASE", "incorrect horse battery");
     says(&wrong.run(&send), 1, &["wrong passphrase for key alice"]);
     let none = Shell::new(home.path());
     says(&none.run(&send), 2, &["a passphrase is needed", "MESH30K_PASSPHRASE"]);
-    let typo = ["ledger", "send", "1", account, "--from", "alcie", "--keys", keys, "--api", "http://127.0.0.1:1"];
+    let typo = ["ledger", "send", "1", account, "--key", "alcie", "--keys", keys, "--api", "http://127.0.0.1:1"];
     says(&wrong.run(&typo), 1, &["there is no key named alcie", "did you mean alice?"]);
 }
 

@@ -83,7 +83,7 @@ fn ports_in_use(setup: &Setup) {
 
 fn refusals_of_the_ledger(setup: &Setup) {
     let bob = setup.mesh.account("bob").to_string();
-    let send = |amount: &str| setup.shell.run(&["ledger", "send", amount, &bob, "--from", "alice", "--json"]);
+    let send = |amount: &str| setup.shell.run(&["ledger", "send", amount, &bob, "--key", "alice", "--json"]);
     let balance = || {
         let row = setup.shell.run(&["ledger", "balance", "alice", "--json"]);
         serde_json::from_str::<AccountRow>(&row.stdout).unwrap().balance_uftns
@@ -126,7 +126,7 @@ fn still_works(setup: &Setup, after: &str) {
         assert_eq!(http(api, &request("/readyz", &api.to_string())).0, 200, "after {after}");
     }
     let bob = setup.mesh.account("bob").to_string();
-    let answer = setup.shell.run(&["ledger", "send", "0.5", &bob, "--from", "alice"]);
+    let answer = setup.shell.run(&["ledger", "send", "0.5", &bob, "--key", "alice"]);
     assert_eq!(answer.code, Some(0), "a payment after {after}: {answer:?}");
 }
 
@@ -144,12 +144,14 @@ fn garbage_at_api(setup: &Setup) {
     let to = setup.mesh.node(1).api;
     let staying: Vec<TcpStream> = (0..ATTACKERS).map(|seed| stranger(to, &garbage(seed))).collect();
     let body = "{\"hex\":\"".to_owned() + &"0".repeat(20 * 1_024 * 1_024);
-    let huge = post(to, "/v1/transactions", &body);
+    let token = setup.mesh.api(1).token().unwrap();
+    assert_eq!(http(to, &post(to, "guessed", "")).0, 401);
+    let huge = post(to, &token, &body);
     let half = stranger(to, &huge.as_bytes()[..1_000]);
     let (code, _) = http(to, &huge);
     assert!(code == 0 || code == 413, "20 MiB of transaction: {code}");
     for wrong in ["not json", "{}", "{\"hex\":\"zz\"}", "{\"hex\":\"00\",\"more\":1}", "{\"hex\":\"deadbeef\"}"] {
-        let (code, text) = http(to, &post(to, "/v1/transactions", wrong));
+        let (code, text) = http(to, &post(to, &token, wrong));
         assert!((400..500).contains(&code), "{wrong}: {code} {text}");
         let (_, problem) = text.split_once("\r\n\r\n").unwrap();
         let problem: mesh30k_api::problem::Problem = serde_json::from_str(problem).unwrap();
@@ -178,10 +180,10 @@ fn request(path: &str, host: &str) -> String {
     format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n")
 }
 
-fn post(to: SocketAddr, path: &str, body: &str) -> String {
+fn post(to: SocketAddr, token: &str, body: &str) -> String {
     format!(
-        "POST {path} HTTP/1.1\r\nHost: {to}\r\nConnection: close\r\nContent-Type: application/json\r\n\
-         Content-Length: {}\r\n\r\n{body}",
+        "POST /v1/transactions HTTP/1.1\r\nHost: {to}\r\nConnection: close\r\nAuthorization: Bearer {token}\r\n\
+         Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
         body.len()
     )
 }
@@ -203,7 +205,7 @@ fn answer_of(mut stream: TcpStream) -> (u16, String) {
 /// Fetches a receipt and state proofs from the mesh, stops the mesh, and verifies them offline.
 fn receipts(setup: Setup) {
     let bob = setup.mesh.account("bob").to_string();
-    let sent = setup.shell.run(&["ledger", "send", "2", &bob, "--from", "alice", "--json"]);
+    let sent = setup.shell.run(&["ledger", "send", "2", &bob, "--key", "alice", "--json"]);
     let id = serde_json::from_str::<TransactionRow>(&sent.stdout).unwrap().id.to_string();
     let receipt = setup.shell.run(&["ledger", "receipt", &id]).stdout;
     let (held, absent) = proofs_of_state(&setup, &bob);
@@ -251,10 +253,10 @@ fn proofs_of_state(setup: &Setup, bob: &str) -> (String, String) {
     };
     let proofs = (prove(bob, "held.json"), prove(&nobody, "absent.json"));
     let again = setup.shell.run(&["ledger", "prove", bob, "--out", text(&setup.home.join("held.json"))]);
-    says(&again, 1, &["cannot create"]);
-    says(&setup.shell.run(&["ledger", "prove", "--out", "x.json"]), 2, &["ACCOUNT"]);
-    says(&setup.shell.run(&["ledger", "prove", "--key", "6g", "--out", "x.json"]), 2, &["is not hexadecimal"]);
-    let outside = setup.shell.run(&["ledger", "prove", "--key", "6d74", "--out", "x.json"]);
+    says(&again, 2, &["already exists"]);
+    says(&setup.shell.run(&["ledger", "prove", "--out", "x.json"]), 2, &["no default key"]);
+    says(&setup.shell.run(&["ledger", "prove", "--state-key", "6g", "--out", "x.json"]), 2, &["is not hexadecimal"]);
+    let outside = setup.shell.run(&["ledger", "prove", "--state-key", "6d74", "--out", "x.json"]);
     says(&outside, 4, &["key 6d74 is not in the committed state"]);
     proofs
 }

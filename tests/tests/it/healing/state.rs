@@ -93,11 +93,11 @@ fn lost_disk_is_restored(mesh: &mut TestMesh, here: &Shell, there: &Shell) {
     assert_eq!(saying(&reports, &format!("node:{HOST} not responding")), 1, "{reports:?}");
 
     paste(here, block("node restore"));
-    fs::copy(here.home().join("restored/node.toml"), &mesh.node(HOST).config).unwrap();
+    fs::rename(here.home().join("restored"), &mesh.node(HOST).data_dir).unwrap();
     mesh.restart(HOST);
     assert_eq!(ask(mesh, HOST, "counter"), (last + 1).to_string(), "the backup has 1");
     only_counter(here);
-    assert!(!here.home().join("restored/signlog").exists(), "a restored validator is to sign nothing");
+    assert!(!mesh.node(HOST).data_dir.join("signlog").exists(), "a restored validator is to sign nothing");
     // The node is a sector voter, so it learns about leases only from its own Raft log.
     paste(here, "mesh30k heal global");
     mesh.pay(HOST);

@@ -94,12 +94,8 @@ fn unsuitable_machine_names_cause_and_fix() {
     says(&shell.run(&["node", "init", "--network", "net/network.json", "--dir", "mine"]), 0, &[]);
     let key = home.path().join("mine/keys/account.key");
     fs::set_permissions(&key, Permissions::from_mode(0o644)).unwrap();
-    says(
-        &shell.run(&["doctor", "--dir", "mine"]),
-        1,
-        &["FAIL keys key files are accessible to other users; run `chmod"],
-    );
-    says(&join(&[]), 1, &["key files are accessible to other users"]);
+    says(&shell.run(&["doctor", "--dir", "mine"]), 1, &["FAIL keys key files are open to other users; run `chmod"]);
+    says(&join(&[]), 1, &["key files are open to other users"]);
     fs::write(&key, "").unwrap();
     for answer in [join(&[]), shell.run(&["doctor", "--dir", "mine"])] {
         says(&answer, 1, &["account.key is damaged", "restore it"]);

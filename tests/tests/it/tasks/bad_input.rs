@@ -55,7 +55,7 @@ fn bad_paths_are_refused(user: &Requester) {
     assert_eq!(answer.stdout, "");
     user.exits(2, &format!("{TOOLBOX} --mount plain:/m/../etc -- true"), "without `.`, `..`");
     // Root may write anywhere, but nobody can create a directory below a file.
-    user.exits(MESH_FAILED, &format!("{TOOLBOX} --output secret/out -- true"), "secret/out");
+    user.exits(MESH_FAILED, &format!("{TOOLBOX} --out secret/out -- true"), "secret/out");
 }
 
 /// Reaching a limit is a result, so the host is paid for its work up to the limit.
@@ -67,7 +67,7 @@ fn limits_end_bombs(user: &Requester) {
 }
 
 fn program_cannot_leave_its_directories(user: &Requester) {
-    let mounted = format!("{TOOLBOX} --mount plain:/m --output results");
+    let mounted = format!("{TOOLBOX} --mount plain:/m --out results");
     assert_eq!(user.exits(1, &format!("{mounted} -- cat /m/../secret"), "").stdout, "");
     // New files outside /out exist only in the sandbox's memory, and mounted files cannot be changed.
     user.ok(&format!("{mounted} -- cp /m/file /out/../escaped"));

@@ -106,11 +106,11 @@ fn flights(rows: u32) -> (String, String) {
 fn files_go_in_and_out(user: &Requester) {
     let photos = [("a", &b"\x89first"[..]), ("b", b""), ("with space", b"third")];
     photos.iter().for_each(|(name, content)| user.write(&format!("photos/{name}.raw"), content));
-    user.ok(&format!("{TOOLBOX} --each photos --output small -- cp '{{}}' '/out/{{name}}.png'"));
+    user.ok(&format!("{TOOLBOX} --each photos --out small -- cp '{{}}' '/out/{{name}}.png'"));
     for (name, content) in photos {
         assert_eq!(user.read(&format!("small/{name}.png")), content, "{name}");
     }
-    user.ok(&format!("{TOOLBOX} --each photos --output later --detach -- cp '{{}}' '/out/{{name}}.gif'"));
+    user.ok(&format!("{TOOLBOX} --each photos --out later --detach -- cp '{{}}' '/out/{{name}}.gif'"));
     wait_until("a detached task has saved its last file", OUTCOME_TIMEOUT, || {
         std::fs::metadata(user.path("later/with space.gif")).map_err(|error| error.to_string())
     });

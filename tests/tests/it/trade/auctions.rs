@@ -24,7 +24,7 @@ fn kept(people: &People<'_>, key: &str) -> usize {
 /// Submits bids from nodes 1 to 3 and checks that their prices stay hidden. Returns the auction id.
 pub(crate) fn bids_are_sealed(people: &People<'_>) -> String {
     let open = ["market", "auction", "open", "toolbox.wasm", "--max-price", "2", "--key", "alice"];
-    let auction = made(&people.json(&[&open[..], &["--bid-seconds", "20", "--open-seconds", "20"]].concat()));
+    let auction = made(&people.json(&[&open[..], &["--bid-time", "20s", "--reveal-time", "20s"]].concat()));
     let bid = |price: &str, key: &str| {
         ["market", "auction", "bid", &auction, "--price", price, "--carbon", "1g", "--key", key].map(str::to_owned)
     };

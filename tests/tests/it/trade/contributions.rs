@@ -36,11 +36,14 @@ pub(crate) fn attested_work_is_paid(people: &People<'_>) {
     let paid = 25_000_000 + 25_000_000_u64 * 2_475 / 1_000_000;
     let shown = people.json(&["contribution", "show", &content]);
     assert_eq!(shown["record"]["paid"], paid, "{shown}");
-    let listed = people.json(&["contribution", "list", "--of", "alice"]);
+    let listed = people.json(&["contribution", "list", "--account", "alice"]);
     assert_eq!(listed["contributions"].as_array().unwrap().len(), 1, "{listed}");
     let research = listed["shares"].as_array().unwrap().iter().find(|row| row["kind"] == "research").unwrap();
     assert_eq!((&research["share"], &research["paid"]), (&150_000_000.into(), &paid.into()), "15 % of 1,000 FTNS");
-    assert_eq!(people.json(&["contribution", "list", "--of", "bob"])["contributions"].as_array().unwrap().len(), 0);
+    assert_eq!(
+        people.json(&["contribution", "list", "--account", "bob"])["contributions"].as_array().unwrap().len(),
+        0
+    );
 
     let alice = people.json(&["contribution", "reputation", "alice"]);
     let own = &alice["contents"][0];

@@ -151,16 +151,30 @@ const RARE_LABELS: &[&str] = &[
     "due: proposal vetoed",
 ];
 
+const fn of_price(price: &Price) -> &'static str {
+    match price {
+        Price { withheld: Uftns(1..), .. } => "credits withheld",
+        Price { royalty: Uftns(1..), .. } => "royalty set aside",
+        _ => "part released",
+    }
+}
+
 const fn of_effect(effect: &Effect) -> &'static str {
     match effect {
         Effect::Transferred(_) => "payment",
         Effect::EscrowOpened(_) => "escrow opened",
-        Effect::PartReleased(PartReleased { price: Price { withheld: Uftns(1..), .. }, .. }) => "credits withheld",
-        Effect::PartReleased(PartReleased { price: Price { royalty: Uftns(1..), .. }, .. }) => "royalty set aside",
-        Effect::PartReleased(_) => "part released",
+        Effect::PartReleased(PartReleased { price, .. }) => of_price(price),
         Effect::EscrowCancelled(_) => "escrow cancelled",
         Effect::EscrowDelegated(_) => "escrow delegated",
         Effect::HostRegistered(_) => "host registered",
+        Effect::InvitationCreated(_)
+        | Effect::InvitationRevoked(_)
+        | Effect::MemberAdmitted(_)
+        | Effect::MemberRemoved(_)
+        | Effect::ValidatorsSeated(_)
+        | Effect::ValidatorKeyRotated(_)
+        | Effect::OwnWorkRecorded(_)
+        | Effect::FaucetClaimed(_) => panic!("the driver's network is public and has no faucet; see `members::model`"),
         Effect::Proposed(_) => "proposed",
         Effect::Voted(_) => "voted",
         Effect::VersionSignalled(_) => "version signalled",
@@ -212,8 +226,7 @@ const fn of_effect(effect: &Effect) -> &'static str {
         Effect::AddressesChanged(_) => "addresses changed",
         Effect::Declared(Declared { in_force: false, .. }) => "declared",
         Effect::Declared(Declared { in_force: true, .. }) => "declared, at once in force",
-        Effect::Attested(Attested { in_force: false, .. }) => "attested",
-        Effect::Attested(Attested { in_force: true, .. }) => "attested, now in force",
+        Effect::Attested(Attested { in_force, .. }) => ["attested", "attested, now in force"][*in_force as usize],
     }
 }
 

@@ -1,10 +1,9 @@
 //! Accounting journal export: all token movements since genesis, derived by replaying the blocks.
 
 use mesh30k_ledger::execute::execute;
-use mesh30k_ledger::restart::restart;
+use mesh30k_ledger::restart::changes_of;
 use mesh30k_ledger::state::{ChangeSet, MemoryState};
 use mesh30k_ledger::types::Height;
-use mesh30k_ledger::validator_set_change::ValidatorSetChange;
 use mesh30k_ledger::{journal, query};
 
 use super::ArchiveError;
@@ -27,11 +26,9 @@ impl LedgerStore {
             let stored = self.block(height)?.ok_or(ArchiveError::NoBlock(height))?;
             // Only chain restarts are applied here. A validator-set change decided by vote takes effect when its block
             // is executed.
-            let ordered =
-                validator_set_changes.iter().filter(|handover| matches!(handover, ValidatorSetChange::Restart(_)));
+            let ordered = validator_set_changes.iter().filter(|handover| handover.restart_terms().is_some());
             for handover in ordered.filter(|handover| handover.last().height.next() == height) {
-                let (epoch, round) = handover.leads_to();
-                let changes = restart(&state, epoch, round, handover.validators())?;
+                let changes = changes_of(&state, handover)?;
                 state.apply(changes);
             }
             let done = execute(&state, &stored.block).map_err(|source| ArchiveError::Block { height, source })?;

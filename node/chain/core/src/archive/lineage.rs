@@ -115,7 +115,7 @@ impl HistoryVerifier {
         let has_few = certificate.signatures.len() < self.authority.validators().quorum();
         if has_few
             && self.authority.place() == place
-            && matches!(self.ahead.front(), Some(ValidatorSetChange::Restart(_)))
+            && self.ahead.front().is_some_and(|next| next.restart_terms().is_some())
         {
             self.pass()?;
         }

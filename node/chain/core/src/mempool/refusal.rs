@@ -34,7 +34,8 @@ pub enum MempoolError {
     /// The payer's balance does not cover this transaction in addition to its pending ones.
     #[error(
         "the fees of this transaction and {waiting} pending ones total {fees}, but the balance is {balance}; \
-         wait until some are final, or fund the account"
+         wait until some are final; {}",
+        mesh30k_ledger::rejection::HOW_TO_GET_FUNDS
     )]
     Unaffordable { waiting: usize, fees: Uftns, balance: Uftns },
     /// The transaction expires too far in the future.

@@ -3,9 +3,13 @@
 //! [`make_statement`] produces a validator's recovery statement, a signed record of its last blocks and votes.
 //! [`apply_restart`] applies the restart command that the operators build from those statements. The signed formats and
 //! their checks are in the `restart` module.
+//!
+//! A private mesh needs neither statements nor operators: one member calls [`recover_as_member`].
 
 mod apply;
+mod member;
 mod statement;
 
 pub use apply::{ApplyRestartError, apply_restart};
+pub use member::{MemberRecoveryError, recover_as_member};
 pub use statement::{StatementError, make_statement};

@@ -81,7 +81,7 @@ pub fn make_statement<F: SignFile>(
 }
 
 /// Executes the non-final blocks in the Raft log. Returns each block with an unsigned vote for its result.
-fn unfinal(store: &LedgerStore, log: &RaftLog, me: NodeId) -> Result<Vec<(Block, Vote)>, StatementError> {
+pub(super) fn unfinal(store: &LedgerStore, log: &RaftLog, me: NodeId) -> Result<Vec<(Block, Vote)>, StatementError> {
     let from = store.final_position()?.map_or(0, |at| at.index.saturating_add(1));
     let mut overlay = Overlay::new(store.clone());
     let mut found = Vec::new();

@@ -48,6 +48,7 @@ fn genesis() -> Genesis {
         pools: GenesisPools::default(),
         supply_cap: Uftns(1),
         roles: Vec::new(),
+        founder: None,
     }
 }
 

@@ -56,6 +56,7 @@ fn genesis(chain: &str) -> Genesis {
         pools: GenesisPools::default(),
         supply_cap: Uftns::ftns(1_000_000),
         roles: Vec::new(),
+        founder: None,
     }
 }
 

@@ -51,6 +51,7 @@ fn genesis() -> Genesis {
         pools: GenesisPools::default(),
         supply_cap: Uftns::ftns(1_000_000),
         roles: Vec::new(),
+        founder: None,
     }
 }
 

@@ -24,7 +24,7 @@ fn apply_rotation(hosted: &mut LedgerKeys, op: &RotateKey) {
         RotateKey::Agent { agent, key } => {
             hosted.agents.iter_mut().find(|(id, _)| id == agent).expect("an agent of this host").1 = *key;
         }
-        RotateKey::Account(_) => panic!("the account keeps its keys"),
+        RotateKey::Account(_) | RotateKey::Validator(_) => panic!("only host and agent keys rotate"),
     }
 }
 

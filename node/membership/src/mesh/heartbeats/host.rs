@@ -35,6 +35,8 @@ struct SectorHeartbeats {
     agents: BTreeSet<AgentId>,
     committed: u64,
     polls_uncommitted: u32,
+    /// The generation of the sector's Raft group that the sender reports to.
+    generation: u32,
 }
 
 struct Host {
@@ -102,6 +104,11 @@ impl Host {
                 heartbeat.committed = committed;
                 heartbeat.sender.on_committed(committed);
             }
+            let generation = self.sectors.version(*sector).generation();
+            if std::mem::replace(&mut heartbeat.generation, generation) != generation {
+                // A new group starts without heartbeats, so it would reject a delta.
+                heartbeat.sender.on_full_requested();
+            }
             if heartbeat.committed == 0 {
                 // If the first batch was lost while the mesh was forming, resend it before the next regular heartbeat.
                 heartbeat.polls_uncommitted = heartbeat.polls_uncommitted.saturating_add(1);
@@ -138,6 +145,7 @@ impl Host {
                 agents: BTreeSet::new(),
                 committed: 0,
                 polls_uncommitted: 0,
+                generation: self.sectors.version(sector).generation(),
             });
             match heartbeat.sender.observe(report) {
                 Ok(()) => {

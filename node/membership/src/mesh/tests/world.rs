@@ -266,6 +266,7 @@ fn genesis(nodes: u64) -> Genesis {
         pools: GenesisPools::default(),
         supply_cap: Uftns::ftns(1_000_000),
         roles: Vec::new(),
+        founder: None,
     }
 }
 

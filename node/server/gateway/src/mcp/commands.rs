@@ -32,7 +32,7 @@ impl Tool for Pay {
 
     async fn call(self, _: Upstream) -> Result<Value, GatewayError> {
         let amount = self.ftns.parse::<Uftns>().map_err(GatewayError::invalid)?.to_string();
-        Ok(user_command(&format!("ledger send {} {} --from KEY", amount.trim_end_matches(" FTNS"), self.to)))
+        Ok(user_command(&format!("ledger send {} {} --key KEY", amount.trim_end_matches(" FTNS"), self.to)))
     }
 }
 

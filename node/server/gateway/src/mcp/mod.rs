@@ -90,6 +90,8 @@ impl ServerHandler for Server {
 /// Serves one MCP request over HTTP. No session state is kept, even for older clients.
 pub(crate) async fn serve_http(node: Upstream, request: Request) -> Response {
     let config = StreamableHttpServerConfig::default().with_legacy_session_mode(false).with_json_response(true);
+    // The node's request guard has checked the host against `api.allowed_hosts`.
+    let config = config.disable_allowed_hosts();
     let sessions = Arc::new(NeverSessionManager::default());
     let service = StreamableHttpService::new(move || Ok(Server(node.clone())), sessions, config);
     Box::pin(service.handle(request)).await.into_response()

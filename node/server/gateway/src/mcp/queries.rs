@@ -33,7 +33,7 @@ impl Tool for Find {
         let shown = agents.iter().take(AGENTS_SHOWN).map(|row| {
             json!({
                 "name": row.name,
-                "skill": row.skill(),
+                "skill": row.skill,
                 "price_uftns": row.price_uftns,
                 "reliability_ppm": row.reliability_ppm,
                 "country": row.region,

@@ -136,6 +136,25 @@ impl Worker {
         self.end(now_us, id, answer.map(|(output, usage)| Done { output, usage, wall_us })).ok_or(WorkError::NoLease)
     }
 
+    /// Completes a queued or leased offer on behalf of the agent. The program then loses its lease, so only the first
+    /// answer counts.
+    ///
+    /// # Errors
+    /// Returns [`WorkError::NoLease`] if the offer is unknown or has ended.
+    pub fn settle(&mut self, now_us: u64, id: LeaseId, answer: Result<Vec<u8>, WorkError>) -> Result<(), WorkError> {
+        self.expire(now_us);
+        let (_, stage) = self.open.get(&id).ok_or(WorkError::NoLease)?;
+        let (Stage::Waiting { since_us } | Stage::Leased { since_us, .. }) = *stage;
+        let wall_us = now_us.saturating_sub(since_us);
+        self.end(now_us, id, answer.map(|output| Done { output, usage: None, wall_us }));
+        Ok(())
+    }
+
+    /// Iterates over the queued and leased offers, oldest first.
+    pub fn unfinished(&self) -> impl Iterator<Item = (LeaseId, &Offer)> {
+        self.open.iter().map(|(id, (offer, _))| (*id, offer))
+    }
+
     /// Returns the outcome of an offer, or `None` while it is queued or leased.
     pub fn outcome(&mut self, now_us: u64, id: LeaseId) -> Option<Result<Done, WorkError>> {
         self.expire(now_us);

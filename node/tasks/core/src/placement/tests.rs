@@ -76,7 +76,11 @@ fn frozen_and_quarantined_agents_are_skipped_and_the_freeze_is_named() {
     };
     assert_eq!(on(&[1, 2, 3]), Ok(vec![3]));
     assert_eq!(on(&[2, 3]), Err(PlacementError::Frozen(freeze)));
-    assert_eq!(on(&[2]), Err(PlacementError::NoActiveAgent { matching: 1 }));
+    assert_eq!(
+        on(&[2]),
+        Err(PlacementError::Inactive { agent: AgentId(1), host: NodeId(2), state: AgentState::Quarantined })
+    );
+    assert_eq!(on(&[9]), Err(PlacementError::NoAgent));
 }
 
 proptest! {

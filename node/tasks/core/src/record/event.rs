@@ -12,7 +12,7 @@ use crate::attached::Usage;
 use crate::funds::EscrowSize;
 use crate::order::Slot;
 use crate::schedule::CandidateId;
-use crate::spec::{AgentQuery, Program, TaskSpec};
+use crate::spec::{AgentQuery, Program, TaskSpec, Verify};
 use crate::status::{PartResult, Stage, TaskState};
 
 /// The first entry of a journal: the task, and what the node decided when it accepted the task.
@@ -33,6 +33,12 @@ pub struct Submission {
 }
 
 impl Submission {
+    /// Returns how the task is verified. The node fills this in when it accepts the task.
+    #[must_use]
+    pub fn verify(&self) -> Verify {
+        self.spec.options.verify.unwrap_or_default()
+    }
+
     /// Returns the job of a part. Returns `None` if the part does not exist or the task is for an agent.
     #[must_use]
     pub fn job(&self, part: u32) -> Option<Job> {

@@ -125,7 +125,9 @@ impl TaskRecord {
             Event::EscrowOpened { id } => {
                 self.funds.on_opened(&id);
                 let amount = Uftns(self.funds.locked().0.saturating_sub(locked.0));
-                self.note(at, None, Stage::Locked, format!("{amount} in escrow {id}"));
+                if !amount.is_zero() {
+                    self.note(at, None, Stage::Locked, format!("{amount} in escrow {id}"));
+                }
             }
             Event::EscrowSupplied { id, size, released } => self.funds.on_supplied(id, size, &released, at),
             Event::EscrowClosed { id } => {
@@ -294,7 +296,8 @@ impl TaskRecord {
         add(&mut self.bill.cost_uftns.0, cost.0);
         self.bill.paid_parts = self.bill.paid_parts.saturating_add(1);
         self.bill.verified_parts = self.bill.verified_parts.saturating_add(execution.is_verified.into());
-        let detail = format!("{cost} for node {} in transaction {tx}", execution.receipt.report.host);
+        let what = if cost.is_zero() { "free; receipt of".to_owned() } else { format!("{cost} for") };
+        let detail = format!("{what} node {} in transaction {tx}", execution.receipt.report.host);
         self.set(part, PartState::Paid { execution, tx, cost });
         self.note(at, Some(part), Stage::Paid, detail);
     }

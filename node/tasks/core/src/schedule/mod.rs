@@ -138,7 +138,7 @@ impl Scheduler {
         let earliest_ms = free().map(|placement| placement.finish_ms).min()?;
         free()
             .filter(|placement| placement.finish_ms <= nearly(earliest_ms))
-            .min_by_key(|it| (it.candidate.rate, it.candidate.mg_per_kwh, it.finish_ms))
+            .min_by_key(|it| (it.candidate.rate, it.candidate.mg_per_kwh, !it.candidate.is_local, it.finish_ms))
     }
 
     /// Records that a part was sent to a candidate.
@@ -222,7 +222,7 @@ impl fmt::Display for Placement {
         write!(formatter, "on node {}", id.host)?;
         id.agent.map_or(Ok(()), |agent| write!(formatter, ", agent {agent}"))?;
         write!(formatter, ", best of {}: predicted finish in {}, ", self.compared, SpanMs(self.finish_ms))?;
-        if is_local { formatter.write_str("free") } else { write!(formatter, "rate {rate}") }?;
+        if is_local || rate.is_zero() { formatter.write_str("free") } else { write!(formatter, "rate {rate}") }?;
         write!(formatter, ", {} g/kWh", mg_per_kwh / 1_000)
     }
 }

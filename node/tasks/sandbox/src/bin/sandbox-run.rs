@@ -34,7 +34,8 @@ fn main() -> ExitCode {
 fn run(args: &[String]) -> Result<u8> {
     let (dir, mut args) = args.split_first().map(|(dir, rest)| (Path::new(dir), rest)).ok_or(USAGE)?;
     let worker = vec![std::env::current_exe()?.into(), "sandbox-worker".into()];
-    let sandbox = Sandbox::new(SandboxSettings { worker, cache_dir: dir.join("cache"), parallel: 1 })?;
+    let settings = SandboxSettings { worker, cache_dir: dir.join("cache"), parallel: 1, foreign_memory_bytes: 0 };
+    let sandbox = Sandbox::new(settings)?;
     let (mut env, mut mounts, mut repeat) = (BTreeMap::new(), Vec::new(), 1);
     while let [option, value, rest @ ..] = args {
         match option.as_str() {
@@ -87,7 +88,8 @@ fn new_run(dir: &Path, args: &[String], env: BTreeMap<String, String>) -> Result
         waited_ms: 0,
     };
     let (output, timeout, meter) = (dir.join("archive"), Duration::from_secs(3_600), FuelMeter::unlimited());
-    Ok(Run { job, module, stdin, mounts: Vec::new(), files: BTreeMap::new(), output, priority, timeout, meter })
+    let (mounts, files) = (Vec::new(), BTreeMap::new());
+    Ok(Run { job, module, stdin, mounts, files, output, priority, is_foreign: false, timeout, meter })
 }
 
 fn hash_file(path: &Path) -> Result<BlobRef> {

@@ -77,7 +77,13 @@ pub(super) fn detach() -> io::Result<()> {
             unsafe { libc::close(fd) };
         }
     }
-    // A core dump would hold the job's data, and `RLIMIT_CORE` does not apply if dumps are piped to a program.
+    Ok(())
+}
+
+/// Forbids core dumps, which would hold the job's data. `RLIMIT_CORE` does not apply if dumps are piped to a program.
+///
+/// This also stops the node from opening the worker's files in `/proc` for writing.
+pub(super) fn hide() -> io::Result<()> {
     Ok(process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?)
 }
 

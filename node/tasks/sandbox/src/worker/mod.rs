@@ -37,8 +37,12 @@ pub fn main() -> ! {
 }
 
 fn serve() -> Result<(), SandboxError> {
+    crate::autogroup::enter();
     system::detach().map_err(SandboxError::cannot("prepare the sandbox worker"))?;
-    match channel::receive()? {
+    let request: Request = channel::receive()?;
+    #[cfg(target_os = "linux")]
+    system::hide().map_err(SandboxError::cannot("prepare the sandbox worker"))?;
+    match request {
         Request::Compile(request) => compile::serve(&request),
         Request::Execute(request) => execute::serve(*request),
     }

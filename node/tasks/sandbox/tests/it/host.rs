@@ -47,7 +47,8 @@ impl Host {
 
     pub(crate) fn start(dir: TempDir, worker: &[&str]) -> Self {
         let worker = worker.iter().map(OsString::from).collect();
-        let sandbox = Sandbox::new(SandboxSettings { worker, cache_dir: dir.path().join("cache"), parallel: 1 });
+        let cache_dir = dir.path().join("cache");
+        let sandbox = Sandbox::new(SandboxSettings { worker, cache_dir, parallel: 1, foreign_memory_bytes: 4 << 30 });
         Self { sandbox: sandbox.unwrap(), dir, runs: AtomicU32::new(0) }
     }
 
@@ -79,6 +80,7 @@ impl Host {
                 renewable_ppm: 0,
                 waited_ms: 0,
             },
+            is_foreign: false,
             timeout: Duration::from_secs(600),
             meter: FuelMeter::unlimited(),
         }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::{Command, Stdio};
 
-use mesh30k_sandbox::{FuelMeter, Run, SandboxError};
+use mesh30k_sandbox::{FuelMeter, Load, Run, SandboxError};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::host::{Host, WORKER, until};
@@ -54,6 +54,36 @@ async fn worker_is_confined_and_dies_with_its_future() {
         assert!(!fs::read_link(fd.unwrap().path()).unwrap().ends_with("leaked"));
     }
     drop(run);
+    until(|| stat(pid).is_empty()).await;
+}
+
+#[tokio::test]
+async fn foreign_workers_yield_to_the_owner() {
+    let (host, meters) = (observed_host(), [FuelMeter::unlimited(), FuelMeter::unlimited()]);
+    let foreign = |meter: &FuelMeter| Run { meter: meter.clone(), is_foreign: true, ..host.toolbox("loop") };
+    let used = |index: usize| meters[index].used();
+    host.run(host.toolbox("true")).await;
+    host.sandbox.offer(2, true);
+    let checks = async {
+        until(|| used(0) > 0 && used(1) > 0).await;
+        let pid = last_worker(&host);
+        if let Ok(autogroup) = fs::read_to_string(format!("/proc/{pid}/autogroup")) {
+            // Field 6 is the session.
+            assert!(stat(pid)[3] == pid.to_string() && autogroup.contains("nice 19"), "{autogroup}");
+        }
+        host.sandbox.offer(1, true);
+        until(|| host.sandbox.foreign_load() == Load { slots: 1, running: 1, waiting: 1 }).await;
+        assert_eq!(host.run(host.toolbox("echo own")).await.stdout, "own\n");
+        host.sandbox.offer(2, false);
+        let before = [used(0), used(1)];
+        until(|| used(0) > before[0] && used(1) > before[1]).await;
+        pid
+    };
+    let pid = tokio::select! {
+        result = host.sandbox.run(foreign(&meters[0])) => panic!("{result:?}"),
+        result = host.sandbox.run(foreign(&meters[1])) => panic!("{result:?}"),
+        pid = checks => pid,
+    };
     until(|| stat(pid).is_empty()).await;
 }
 

@@ -15,7 +15,7 @@ use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{Height, TxId};
 use mesh30k_ledger::validator_set_change::{ValidatorSetChange, needed_for_certificate};
 
-fn newcomer(genesis: &Genesis) -> LedgerStore {
+pub(super) fn newcomer(genesis: &Genesis) -> LedgerStore {
     let store = LedgerStore::new(Arc::new(MemDisk::new(FlushMode::Immediate).open()));
     store.replace_state(&genesis.initial_changes().unwrap(), None).unwrap();
     store

@@ -23,7 +23,7 @@ const fn plan() -> Plan {
 }
 
 /// Restarts stopped validators until `done` returns `true`. Each validator restarts in the current epoch of its ledger.
-async fn kept_running(scene: &mut Scene, most_ms: u64, done: impl Fn(&Scene) -> bool) {
+pub(super) async fn kept_running(scene: &mut Scene, most_ms: u64, done: impl Fn(&Scene) -> bool) {
     for _ in 0..most_ms / 20 {
         if done(scene) {
             return;

@@ -10,6 +10,7 @@ mod epochs;
 mod full_disk;
 mod injected_bugs;
 mod midnight;
+mod private_mesh;
 mod recovery;
 mod seeds;
 mod sim;

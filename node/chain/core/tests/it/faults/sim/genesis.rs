@@ -74,5 +74,6 @@ pub fn genesis(validators: u64, accounts: u64) -> Genesis {
         pools: GenesisPools::default(),
         supply_cap: Uftns(ENDOWMENT * 1_000),
         roles: Vec::new(),
+        founder: None,
     }
 }

@@ -13,7 +13,7 @@ use mesh30k_chain_core::{
 };
 use mesh30k_consensus::app::{AppSnapshot, Application, CapacityCheck, EntryPolicy, LogPosition, RestoreRefused};
 use mesh30k_consensus::finality::{
-    ChainTracker, FinalTip, Proposer, SignLog, SignLogExpectation, TrackerConfig, VoteAnswer, VoteKey,
+    ChainTracker, FinalTip, Proposer, SignLog, SignLogExpectation, TrackerConfig, VoteAnswer,
 };
 use mesh30k_consensus::group::GroupId;
 use mesh30k_consensus::raft::{Group, GroupSet, fixed_voters};
@@ -170,7 +170,10 @@ impl Process {
         let members: BTreeSet<u64> = seats.0.iter().map(|seat| seat.node.0).collect();
         let started = set.start(config, fixed_voters(members.clone()), Box::new(app)).await;
         let group = started.map_err(|error| format!("{error:?}"))?;
-        group.initialize(&members).await.map_err(|error| error.to_string())?;
+        // A member of a private mesh that has no seat follows the chain by block sync.
+        if members.contains(&me.0) {
+            group.initialize(&members).await.map_err(|error| error.to_string())?;
+        }
         let pool = Arc::new(Mutex::new(Mempool::default()));
         let validator =
             Validator::new(me, validator_key(me.0), common.genesis.context(), Arc::clone(&shared), sign_log);
@@ -189,8 +192,8 @@ impl Process {
 
     /// Returns whether this process's epoch has ended and its node is not in the next validator set.
     pub fn has_left(&self) -> bool {
-        let seated = |set: ValidatorSet| set.get(self.me).is_some();
-        self.is_epoch_over() && !query::validator_set(&self.store).is_ok_and(seated)
+        let stays = |set: ValidatorSet| set.get(self.me).is_some() || self.common.genesis.kind().is_private();
+        self.is_epoch_over() && !query::validator_set(&self.store).is_ok_and(stays)
     }
 
     fn net(&self) -> &Net {
@@ -480,13 +483,9 @@ pub fn open_sign_log(
     ink: SimFile,
     tip: &FinalTip,
 ) -> Result<Option<SignLog<SimFile>>, String> {
-    let forgetful = matches!(ink, SimFile::Forgetful);
-    let expected = if !forgetful && store.has_signed().map_err(|e| e.to_string())? {
-        let last = store.block(tip.height).map_err(|e| e.to_string())?.map(|stored| stored.certificate);
-        let own = last.filter(|certificate| certificate.signatures.iter().any(|one| one.node == me));
-        SignLogExpectation::Existing { at_least: own.map(|certificate| VoteKey::of(&certificate.vote_of(me))) }
-    } else {
-        SignLogExpectation::Fresh { first_epoch: Epoch(0) }
+    let expected = match ink {
+        SimFile::Forgetful => SignLogExpectation::Fresh { first_epoch: Epoch(0) },
+        SimFile::Kept(_) => store.expected_sign_log(me, tip).map_err(|e| e.to_string())?,
     };
     let log = SignLog::over(ink, validator_key(me.0).public(), expected).ok();
     if log.is_some() {

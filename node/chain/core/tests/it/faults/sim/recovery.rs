@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use mesh30k_chain_core::{LedgerStore, Restart, SignedRestart, SignedStatement, apply_restart, make_statement};
+use mesh30k_chain_core::{
+    LedgerStore, Restart, SignedRestart, SignedStatement, apply_restart, make_statement, recover_as_member,
+};
 use mesh30k_consensus::finality::HaltCause;
 use mesh30k_consensus::group::GroupId;
 use mesh30k_consensus::raft::{Durability, RaftLog};
@@ -52,6 +54,22 @@ impl World {
         let tip = store.final_tip().unwrap().unwrap();
         let mut sign_log = open_sign_log(node, &store, ink, &tip).unwrap().unwrap();
         make_statement(&store, &log, &mut sign_log, node, &validator_key(node.0)).unwrap()
+    }
+
+    /// Stops a node without losing its unsynced writes.
+    pub async fn stop_cleanly(&mut self, node: NodeId) {
+        self.hosts[&node].disk.flush();
+        self.crash(node).await;
+    }
+
+    /// Recovers a private mesh on a stopped member. Returns the number of retained blocks.
+    pub fn recover_alone(&self, node: NodeId) -> usize {
+        let store = self.stopped(node).store;
+        let retained = recover_as_member(&store, node, &validator_key(node.0)).unwrap();
+        self.hosts[&node].disk.flush();
+        let (epoch, validators) = (query::epoch(&store).unwrap(), query::validator_set(&store).unwrap());
+        self.common.truth.lock().unwrap().on_restart(epoch, validators);
+        retained.len()
     }
 
     /// Builds the restart command for these statements, signed by two of the three operators.

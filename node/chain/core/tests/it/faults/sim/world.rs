@@ -37,6 +37,8 @@ const HOUR_MS: i64 = 3_600_000;
 #[derive(Clone)]
 pub struct Common {
     pub genesis: Arc<Genesis>,
+    /// The number of hosts. Their ids start at 1.
+    hosts: u64,
     pub net: Net,
     pub truth: Arc<Mutex<Oracle>>,
     /// One signature cache for all nodes, to speed up the simulation.
@@ -56,9 +58,9 @@ impl Common {
         self.processes.lock().unwrap().get(&node).filter(|process| process.is_up()).cloned()
     }
 
-    /// Returns all validators except `me`.
+    /// Returns all hosts except `me`.
     pub fn others(&self, me: NodeId) -> Vec<NodeId> {
-        self.genesis.validators.0.iter().map(|seat| seat.node).filter(|node| *node != me).collect()
+        (1..=self.hosts).map(NodeId).filter(|node| *node != me).collect()
     }
 
     /// Makes a validator Byzantine from now on.
@@ -114,7 +116,11 @@ pub struct World {
 
 impl World {
     pub async fn start(seed: u64, plan: Plan) -> Self {
-        let genesis = Arc::new(super::genesis::genesis(plan.validators(), ACCOUNTS));
+        Self::of(seed, plan, super::genesis::genesis(plan.validators(), ACCOUNTS), plan.validators()).await
+    }
+
+    /// Starts `hosts` hosts, which need not be validators in the genesis.
+    pub async fn of(seed: u64, plan: Plan, genesis: Genesis, hosts: u64) -> Self {
         let honest = !plan.lying_disks;
         let truth = Oracle::new(genesis.context(), genesis.validators.clone(), honest);
         let common = Common {
@@ -127,7 +133,8 @@ impl World {
             order: Arc::default(),
             processes: Arc::default(),
             feed: Feed::default(),
-            genesis,
+            genesis: Arc::new(genesis),
+            hosts,
         };
         let host = || Host {
             disk: MemDisk::new(FlushMode::Manual),

@@ -1,0 +1,185 @@
+//! The definition of an agent. It comes from the options of `agent attach`, or from the file of a saved agent.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use mesh30k_api::agents::{DEFINITION_BYTES_MAX, Declaration};
+use mesh30k_ledger::types::{NetworkKind, Uftns};
+use mesh30k_membership_core::agent_state::EnergySource;
+use mesh30k_tasks_core::attached::{AllowList, Caller};
+use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::skill::Skill;
+use serde::{Deserialize, Serialize};
+
+use super::program::Program;
+use crate::exit::UsageError;
+use crate::files::read_text;
+
+/// Lease duration. If this process sends no heartbeat for this long, the node reassigns the agent's work.
+const LEASE_MS: u64 = 15_000;
+/// The default price on a public network. Agents in a private mesh are free by default.
+const PUBLIC_PRICE: Uftns = Uftns(10_000);
+pub(super) const TIMEOUT_S: u64 = 600;
+pub(super) const TIMEOUT_S_MAX: u64 = 604_800;
+const HEAD: &str = "# A saved agent. The node starts it, and restarts it when this file changes.\n\
+                    # The keys match the options of `mesh30k agent attach`.\n";
+
+/// What runs an agent's jobs, and on which terms.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Definition {
+    /// The program and its arguments.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) command: Vec<String>,
+    /// The program's working directory.
+    pub(super) directory: Option<PathBuf>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) resident: bool,
+    pub(super) model: Option<String>,
+    pub(super) server: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) person: bool,
+    pub(super) allow: Vec<Caller>,
+    pub(super) skill: Option<Skill>,
+    /// An amount of FTNS, as for `--price`.
+    pub(super) price: Option<String>,
+    pub(super) slots: u16,
+    pub(super) timeout_s: u64,
+    pub(super) energy: EnergySource,
+    /// Variables that the program gets in addition to those that it inherits.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) environment: BTreeMap<String, String>,
+}
+
+impl Default for Definition {
+    fn default() -> Self {
+        Self {
+            command: Vec::new(),
+            directory: None,
+            resident: false,
+            model: None,
+            server: None,
+            person: false,
+            allow: AllowList::default().0,
+            skill: None,
+            price: None,
+            slots: 1,
+            timeout_s: TIMEOUT_S,
+            energy: EnergySource::Grid,
+            environment: BTreeMap::new(),
+        }
+    }
+}
+
+impl Definition {
+    /// Reads the file of a saved agent.
+    pub(super) fn read(file: &Path) -> Result<Self> {
+        let text = read_text(file, DEFINITION_BYTES_MAX)?;
+        Self::parse(&text).map_err(|reason| UsageError(format!("{} is invalid: {reason}", file.display())).into())
+    }
+
+    /// Parses a definition. The error is one line, because `agent list` shows it.
+    fn parse(text: &str) -> Result<Self, String> {
+        let it: Self = toml::from_str(text).map_err(|error: toml::de::Error| {
+            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+            format!("line {}: {}", before.matches('\n').count() + 1, error.message().replace('\n', " "))
+        })?;
+        if [!it.command.is_empty(), it.model.is_some(), it.person].into_iter().filter(|is_set| *is_set).count() != 1 {
+            return Err("set exactly one of `command`, `model` and `person`".to_owned());
+        }
+        if it.resident && it.command.is_empty() {
+            return Err("`resident` needs a `command`".to_owned());
+        }
+        if !(1..=TIMEOUT_S_MAX).contains(&it.timeout_s) {
+            return Err(format!("`timeout_s` is {}, but must be between 1 and {TIMEOUT_S_MAX}", it.timeout_s));
+        }
+        Ok(it)
+    }
+
+    /// Returns the text of the agent's file. It pins the program's path, working directory and `PATH`, because the node
+    /// may start in another environment.
+    pub(super) fn to_file_text(&self) -> Result<String> {
+        let mut it = self.clone();
+        if let Some(path) = it.command.first_mut() {
+            let located = Program::locate(path)?;
+            *path = located.to_str().with_context(|| format!("{} is not valid UTF-8", located.display()))?.to_owned();
+            it.directory = Some(std::env::current_dir().context("cannot read the working directory")?);
+            it.environment.extend(std::env::var("PATH").ok().map(|folders| ("PATH".to_owned(), folders)));
+        }
+        let text = format!("{HEAD}{}", toml::to_string(&it)?);
+        if text.len() as u64 > DEFINITION_BYTES_MAX {
+            let bytes = text.len();
+            bail!(UsageError(format!(
+                "the definition has {bytes} bytes; the limit is {DEFINITION_BYTES_MAX}; move the command into a script"
+            )));
+        }
+        Ok(text)
+    }
+
+    pub(super) const fn timeout(&self) -> Duration {
+        Duration::from_secs(self.timeout_s)
+    }
+
+    pub(super) fn program(&self) -> Result<Option<Program>> {
+        let found = self.command.split_first().map(|(path, arguments)| Program::find(path, arguments)).transpose()?;
+        Ok(found.map(|program| program.with_environment(self.environment.clone())))
+    }
+
+    /// Returns what the node must know about the agent. `kind` selects the default price.
+    pub(super) fn declaration(&self, name: AgentName, kind: NetworkKind) -> Result<Declaration> {
+        let usual = self.model.as_ref().map(|_| Skill::Infer).or_else(|| self.person.then_some(Skill::Review));
+        let price = self.price.as_deref().map(str::parse::<Uftns>).transpose().context("invalid price")?;
+        Ok(Declaration {
+            name,
+            skill: self.skill.or(usual).unwrap_or_default(),
+            price_uftns: price.unwrap_or(if kind.is_private() { Uftns(0) } else { PUBLIC_PRICE }),
+            slots: self.slots,
+            lease_ms: LEASE_MS,
+            timeout_ms: (!self.resident).then_some(self.timeout_s.saturating_mul(1_000)),
+            energy: self.energy,
+            allow: AllowList(self.allow.clone()),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn saved_file_pins_the_program_and_keeps_its_arguments() {
+        let command = ["sh", "-c", "echo \"$1\" '''\n\\"].map(str::to_owned).to_vec();
+        let given = Definition { command, price: Some("0.5".to_owned()), ..Definition::default() };
+        let saved = Definition::parse(&given.to_file_text().unwrap()).unwrap();
+        assert!(Path::new(&saved.command[0]).is_absolute() && saved.environment.contains_key("PATH"), "{saved:?}");
+        assert_eq!((&saved.command[1..], &saved.price), (&given.command[1..], &given.price));
+        assert_eq!(saved.directory, std::env::current_dir().ok());
+    }
+
+    #[test]
+    fn invalid_file_is_explained_in_one_line() {
+        for (text, words) in [
+            ("", "exactly one of"),
+            ("person = true\nmodel = 'm'", "exactly one of"),
+            ("person = true\nresident = true", "needs a `command`"),
+            ("person = true\ntimeout_s = 0", "between 1 and"),
+            ("person = true\nalow = ['owner']", "line 2: unknown field `alow`"),
+            ("command = [", "line 1"),
+        ] {
+            let reason = Definition::parse(text).unwrap_err();
+            assert!(reason.contains(words) && !reason.contains('\n'), "{text}: {reason}");
+        }
+    }
+
+    #[test]
+    fn agents_are_free_by_default_only_in_a_private_mesh() {
+        let price = |text: &str, kind| {
+            Definition::parse(text).unwrap().declaration("a".parse().unwrap(), kind).unwrap().price_uftns
+        };
+        assert_eq!(price("person = true", NetworkKind::Public), PUBLIC_PRICE);
+        assert_eq!(price("person = true", NetworkKind::Private), Uftns(0));
+        assert_eq!(price("person = true\nprice = '2'", NetworkKind::Private), Uftns(2_000_000));
+    }
+}

@@ -1,0 +1,66 @@
+//! `mesh30k agent logs`: prints an agent's log, and follows it by polling.
+
+use std::thread;
+use std::time::Duration;
+
+use anyhow::Result;
+use mesh30k_api::agents::LogRow;
+use mesh30k_client::{ApiClient, ClientError};
+use mesh30k_types::agent_name::AgentName;
+
+use crate::output::{complete, json, line};
+use crate::session::Session;
+use crate::units;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Prints the log. With `--follow` and `--json`, it prints one object per line instead of one array.
+pub(super) fn run(session: &Session, owner: &ApiClient, name: AgentName, follows: bool) -> Result<()> {
+    let fetch = || owner.get::<Vec<LogRow>>(&format!("/v1/agents/{name}/log"));
+    let (mut shown, mut rows) = (Vec::new(), fetch()?);
+    if session.wants_json() && !follows {
+        return json(&rows);
+    }
+    loop {
+        for row in unseen(shown, &rows) {
+            let LogRow { at, text } = row;
+            if session.wants_json() {
+                json(row)?;
+            } else {
+                line(format!("{}:{:02}:{:02}Z  {text}", units::hour(*at), at.0 / 60_000 % 60, at.0 / 1_000 % 60));
+            }
+        }
+        if !follows {
+            return Ok(());
+        }
+        complete()?;
+        thread::sleep(POLL_INTERVAL);
+        shown = rows.clone();
+        rows = match fetch() {
+            // The node is restarting.
+            Err(ClientError::Unreachable { .. }) => rows,
+            Err(ClientError::Refused(problem)) if problem.status == 503 => rows,
+            fetched => fetched?,
+        };
+    }
+}
+
+/// Returns the rows that are not in `shown`. Equal rows are counted, because a program may repeat a line.
+fn unseen(mut shown: Vec<LogRow>, rows: &[LogRow]) -> Vec<&LogRow> {
+    let mut take = |row: &LogRow| shown.iter().position(|it| it == row).map(|at| shown.swap_remove(at));
+    rows.iter().filter(|row| take(row).is_none()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::types::TimeMs;
+
+    use super::*;
+
+    #[test]
+    fn each_line_is_printed_once_while_the_window_moves() {
+        let rows = |texts: &str| Vec::from_iter(texts.chars().map(|text| LogRow { at: TimeMs(1), text: text.into() }));
+        let now = rows("bbbc");
+        assert_eq!(String::from_iter(unseen(rows("abb"), &now).iter().map(|row| row.text.as_str())), "bc");
+    }
+}

@@ -1,0 +1,147 @@
+//! Runs an agent in this process: attaches it, serves its jobs, and detaches it on exit.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::sync_channel;
+use std::time::Duration;
+use std::{io, thread};
+
+use anyhow::{Context as _, Result};
+use mesh30k_api::agents::{AttachAnswer, AttachedRow};
+use mesh30k_api::work::Accepted;
+use mesh30k_client::ApiClient;
+use mesh30k_ledger::types::SpanMs;
+use mesh30k_types::agent_name::AgentName;
+
+use super::attempt::Backend;
+use super::definition::Definition;
+use super::model::Model;
+use super::person::Person;
+use super::resident::Resident;
+use super::serve::Server;
+use super::{print_answer, say, trial};
+use crate::output::line;
+use crate::session::Session;
+
+/// Timeout for registering an agent on the ledger.
+pub(super) const REGISTER_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Who started this process.
+pub(super) enum Parent {
+    /// A user, who sees the introduction and the trial with this input.
+    User { trial: Option<String> },
+    /// The node, for a saved agent. It closes stdin to stop the agent.
+    Node,
+}
+
+/// The reason why the agent stopped serving.
+enum End {
+    Stopped,
+    Detached,
+    Failed(anyhow::Error),
+}
+
+/// Returns an owner's client that can wait for a registration or a trial.
+pub(super) fn patient_owner(session: &Session, definition: &Definition) -> Result<ApiClient> {
+    Ok(session.client()?.with_new_timeout(definition.timeout() + REGISTER_TIMEOUT).as_owner()?)
+}
+
+/// Runs the saved agent that `file` defines.
+pub(super) fn run_saved(session: &Session, file: &Path) -> Result<()> {
+    let name: AgentName = file.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default().parse()?;
+    let definition = Definition::read(file)?;
+    let directory = definition.directory.clone().or_else(std::env::home_dir).unwrap_or_else(|| "/".into());
+    if !definition.command.is_empty() {
+        std::env::set_current_dir(&directory)
+            .with_context(|| format!("cannot enter the directory {}", directory.display()))?;
+    }
+    run(session, name, &definition, Parent::Node)
+}
+
+/// Serves until a signal arrives, the agent is detached, or the node that started this process stops.
+pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, parent: Parent) -> Result<()> {
+    let (client, owner) = (session.client()?, patient_owner(session, definition)?);
+    let declared = definition.declaration(name, owner.status()?.kind)?;
+    let backend = backend(session, definition, &parent)?;
+    let resident = definition.program()?.filter(|_| definition.resident);
+    // Only the first stop reason is kept.
+    let (end, ends) = sync_channel(1);
+    let attached: AttachAnswer = owner.post("/v1/agents", &declared)?;
+    crate::signal::on_signal(end.clone(), End::Stopped)?;
+    let server = Arc::new(Server {
+        client: client.with_token(&attached.token),
+        backend,
+        limit: SpanMs(definition.timeout_s.saturating_mul(1_000)),
+        prints_results: AtomicBool::new(false),
+        is_stopping: AtomicBool::new(false),
+    });
+    let shared = (session.clone(), owner.clone(), definition.clone(), Arc::clone(&server), end.clone());
+    thread::spawn(move || {
+        let (session, owner, definition, server, end) = shared;
+        match parent {
+            Parent::User { trial } => match introduce(&session, &owner, name, &definition, trial.as_deref()) {
+                Ok(()) => server.prints_results.store(true, Ordering::Relaxed),
+                Err(error) => drop(end.try_send(End::Failed(error))),
+            },
+            Parent::Node => {
+                let _ = io::copy(&mut io::stdin(), &mut io::sink());
+                drop(end.try_send(End::Stopped));
+            }
+        }
+    });
+    let (why, is_detached) = thread::scope(|scope| {
+        if let Some(program) = &resident {
+            scope.spawn(|| {
+                let it = Resident::new(program, owner.base(), &attached.token, declared.slots, &server.is_stopping);
+                drop(end.try_send(it.supervise().map_or_else(End::Failed, |()| End::Detached)));
+            });
+        } else {
+            for _ in 0..declared.slots {
+                scope.spawn(|| {
+                    server.serve();
+                    drop(end.try_send(End::Detached));
+                });
+            }
+        }
+        let why = ends.recv().unwrap_or(End::Stopped);
+        server.is_stopping.store(true, Ordering::Relaxed);
+        let detach = || server.client.post::<_, Accepted>("/v1/work/detach", &()).is_ok();
+        let is_detached = matches!(why, End::Detached) || detach();
+        (why, is_detached)
+    });
+    // Print only after the child processes have exited. Writing to a closed stdout terminates this process, which
+    // would skip their cleanup.
+    if is_detached {
+        say(session, format!("{name} is detached"));
+    }
+    if let End::Failed(error) = why { Err(error) } else { Ok(()) }
+}
+
+fn backend(session: &Session, definition: &Definition, parent: &Parent) -> Result<Box<dyn Backend>> {
+    if let Some(wanted) = &definition.model {
+        let model = Model::find(wanted, definition.server.as_deref(), definition.timeout())?;
+        say(session, format!("{wanted} is served at {}", model.server));
+        return Ok(Box::new(model));
+    }
+    Ok(match (definition.program()?, parent) {
+        (Some(program), _) => Box::new(program),
+        (None, Parent::User { .. }) => Box::new(Person::at_terminal()),
+        (None, Parent::Node) => Box::new(Person::without_terminal()),
+    })
+}
+
+fn introduce(
+    session: &Session,
+    owner: &ApiClient,
+    name: AgentName,
+    definition: &Definition,
+    input: Option<&str>,
+) -> Result<()> {
+    let row: AttachedRow = owner.get(&format!("/v1/agents/{name}"))?;
+    trial::introduce(session, owner, &row, definition, input)?;
+    print_answer(session, row, |_| {
+        line(format!("{name} is ready until Ctrl-C. In another terminal:"));
+        line(format!("  mesh30k task run {name} --text \"...\""));
+    })
+}

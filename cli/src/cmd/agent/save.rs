@@ -1,0 +1,99 @@
+//! `mesh30k agent attach --save`: writes an agent's definition to the data directory, where the node finds it.
+
+use std::path::Path;
+use std::time::Duration;
+use std::{fs, thread};
+
+use anyhow::{Context as _, Result, bail};
+use mesh30k_api::agents::{AttachedRow, SAVED_AGENTS_MAX, SavedRow, definition_file};
+use mesh30k_api::tokens::OwnerAnswer;
+use mesh30k_api::work::Accepted;
+use mesh30k_client::ApiClient;
+use mesh30k_ledger::types::Hash;
+use mesh30k_runtime::clock::monotonic;
+use mesh30k_runtime::private_file;
+use mesh30k_types::agent_name::AgentName;
+
+use super::definition::Definition;
+use super::runner::{REGISTER_TIMEOUT, patient_owner};
+use super::{print_answer, trial};
+use crate::exit::RefusedError;
+use crate::output::{line, note};
+use crate::session::Session;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Saves the agent and waits until the node runs it. If it cannot start or its trial fails, the previous definition is
+/// restored.
+pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, input: Option<&str>) -> Result<()> {
+    let (text, owner) = (definition.to_file_text()?, patient_owner(session, definition)?);
+    // Through a tunnel, the directory that the node names is on another machine.
+    if ApiClient::new(owner.base()).token().ok() != Some(owner.token()?) {
+        bail!(RefusedError(
+            "--save writes to the node's data directory; run it on the node's machine, as the user that runs the node"
+                .to_owned()
+        ));
+    }
+    let (saved, attached) = list(&owner)?;
+    if saved.iter().all(|row| row.name != name) {
+        if attached.iter().any(|row| row.name == name && row.is_present) {
+            bail!(RefusedError(format!(
+                "a program is already attached as {name}; choose another name or run `mesh30k agent detach {name}`"
+            )));
+        }
+        if saved.len() >= SAVED_AGENTS_MAX {
+            bail!(RefusedError(format!("a node can have at most {SAVED_AGENTS_MAX} saved agents; detach one first")));
+        }
+    }
+    let tokens = owner.get::<OwnerAnswer>("/v1/owner")?.directory;
+    let file = definition_file(tokens.parent().context("the node did not name its data directory")?, name);
+    let previous = fs::read(&file).ok();
+    private_file::replace(&file, text.as_bytes())?;
+    let revision = Hash::of(text.as_bytes());
+    let started = wait_until_attached(&owner, name, revision)
+        .and_then(|row| trial::introduce(session, &owner, &row, definition, input))
+        .and_then(|()| wait_until_attached(&owner, name, revision));
+    let row = started.inspect_err(|_| undo(&owner, name, &file, previous.as_deref()))?;
+    print_answer(session, row, |_| {
+        line(format!("{name} is ready and starts with the node. It is saved in {}.", file.display()));
+        line(format!("  mesh30k task run {name} --text \"...\""));
+    })
+}
+
+/// Returns the node's saved agents and its attached agents.
+pub(super) fn list(owner: &ApiClient) -> Result<(Vec<SavedRow>, Vec<AttachedRow>)> {
+    Ok((owner.get("/v1/saved-agents")?, owner.get("/v1/agents")?))
+}
+
+/// Waits until the node runs this revision of the file. The process of an earlier revision has detached by then.
+fn wait_until_attached(owner: &ApiClient, name: AgentName, revision: Hash) -> Result<AttachedRow> {
+    let begun = monotonic();
+    while Duration::from_millis(monotonic().since_ms(begun)) < REGISTER_TIMEOUT {
+        let (saved, attached) = list(owner)?;
+        if let Some(saved) = saved.into_iter().find(|row| row.name == name && row.revision == revision) {
+            if let Some(reason) = saved.failure {
+                bail!("the node cannot start {name}: {reason}");
+            }
+            if let Some(row) = attached.into_iter().find(|row| row.name == name && row.is_present) {
+                return Ok(row);
+            }
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+    bail!("the node did not start {name} within {} s; see `mesh30k status`", REGISTER_TIMEOUT.as_secs())
+}
+
+fn undo(owner: &ApiClient, name: AgentName, file: &Path, previous: Option<&[u8]>) {
+    let is_undone = match previous {
+        Some(bytes) => private_file::replace(file, bytes).is_ok(),
+        None => {
+            owner.post::<_, Accepted>(&format!("/v1/agents/{name}/detach"), &()).is_ok()
+                || fs::remove_file(file).is_ok()
+        }
+    };
+    note(match (is_undone, previous) {
+        (true, Some(_)) => format!("{name} keeps its previous definition."),
+        (true, None) => format!("{name} was not saved."),
+        (false, _) => format!("Check {}; the change to it could not be undone.", file.display()),
+    });
+}

@@ -1,0 +1,26 @@
+//! `mesh30k faucet`: claims the daily payment from the treasury.
+
+use anyhow::Result;
+use clap::Args;
+use mesh30k_ledger::operation::{ClaimFaucet, Operation};
+
+use crate::output::note;
+use crate::session::{NODE_KEY, Session};
+
+/// Get free FTNS for your first tasks, once a day.
+#[derive(Args)]
+#[command(after_help = "Example: mesh30k faucet")]
+pub(crate) struct Faucet {
+    /// Key of the receiving account, which must own a node.
+    #[arg(long, default_value = NODE_KEY)]
+    key: String,
+}
+
+impl Faucet {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        if !session.members().is_empty() {
+            note("Tasks are free in a private mesh. You need FTNS only for agents that have a price.");
+        }
+        session.execute_and_print(&self.key, Operation::ClaimFaucet(ClaimFaucet {}))
+    }
+}

@@ -1,0 +1,111 @@
+//! `mesh30k invite`: creates or revokes an invitation to a private mesh.
+
+use anyhow::{Result, anyhow, bail};
+use clap::Args;
+use mesh30k_api::members::{MemberList, MemberRow};
+use mesh30k_api::status::{AddressScope, Status};
+use mesh30k_ledger::features::members::{MAX_INVITATION_MS, MAX_MEMBERS};
+use mesh30k_ledger::keys::PublicKey;
+use mesh30k_ledger::operation::{CreateInvitation, Operation, RevokeInvitation};
+use mesh30k_ledger::signing::ChainContext;
+use mesh30k_ledger::types::SpanMs;
+use mesh30k_membership::private::{Contact, InvitationToken};
+use mesh30k_terminal::count;
+
+use super::member::{list_of, must_make_blocks};
+use crate::exit::UsageError;
+use crate::output::{json, line, note};
+use crate::session::{FINAL_TIMEOUT, OPERATOR_KEY, Session};
+use crate::when::Span;
+
+const HELP: &str = "Examples:
+  mesh30k invite
+  mesh30k invite --uses 10 --expires 7d
+  mesh30k invite --revoke 5e1f03c2
+
+Prints the token on stdout. Anyone who has it can join, so send it privately.";
+
+/// Print a token with which another machine can join this private mesh.
+#[derive(Args)]
+#[command(after_help = HELP)]
+pub(crate) struct Invite {
+    /// Make the new member an operator, who can invite, remove and freeze.
+    #[arg(long)]
+    admin: bool,
+    /// Number of machines that can join with the token.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=MAX_MEMBERS as i64))]
+    uses: u32,
+    /// Time until the token expires, at most 30 days.
+    #[arg(long, default_value = "24h", value_name = "DURATION")]
+    expires: Span,
+    /// Revoke an invitation, given its token or the id that `member list` shows.
+    #[arg(long, value_name = "ID", conflicts_with_all = ["admin", "uses", "expires"])]
+    revoke: Option<String>,
+}
+
+impl Invite {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        if self.expires.ms > MAX_INVITATION_MS {
+            bail!(UsageError(format!("--expires is {}, but must be at most 30 days", SpanMs(self.expires.ms))));
+        }
+        let (status, list) = list_of(session)?;
+        let operator = session.operator_key(OPERATOR_KEY, "")?;
+        must_make_blocks(&list.members)?;
+        if let Some(text) = &self.revoke {
+            let key = invitation_key(text, &list)?;
+            return session.done(operator, Operation::RevokeInvitation(RevokeInvitation { key }), "invitation revoked");
+        }
+        let mut secret = [0; 16];
+        getrandom::fill(&mut secret).map_err(|error| anyhow!("cannot get random bytes: {error}"))?;
+        let token = InvitationToken {
+            context: ChainContext { chain: status.chain.parse()?, genesis: status.genesis },
+            secret,
+            // The ledger measures the limit in block time, which may be behind this node's clock.
+            expires: session.now()?.plus_ms(self.expires.ms).min(status.final_time.plus_ms(MAX_INVITATION_MS)),
+            contacts: contacts(&status, &list.members),
+        };
+        if token.contacts.is_empty() {
+            bail!("no member has an address at which a new machine could reach it; run `mesh30k doctor`");
+        }
+        let (key, expires) = (token.secret_key().public(), token.expires);
+        let create = CreateInvitation { key, expires, uses: self.uses, is_admin: self.admin };
+        session.wallet(operator)?.execute(Operation::CreateInvitation(create), FINAL_TIMEOUT)?;
+        if session.wants_json() {
+            return json(&serde_json::json!({ "token": token.to_string(), "id": key, "expires": expires }));
+        }
+        line(&token);
+        let (machines, role) = (count(self.uses as usize, "machine"), if self.admin { " as an operator" } else { "" });
+        note(format_args!("This token admits {machines}{role} until {expires}. Run `mesh30k join TOKEN` there."));
+        Ok(())
+    }
+}
+
+/// Returns this node and other online members, each with the addresses at which a new machine may reach it.
+fn contacts(status: &Status, members: &[MemberRow]) -> Vec<Contact> {
+    let is_alone = status.addresses.iter().all(|row| row.scope == AddressScope::Machine);
+    let own = status.addresses.iter().filter(|row| is_alone || row.scope != AddressScope::Machine);
+    let own: Vec<String> = own.map(|row| row.address.clone()).collect();
+    let mut online: Vec<&MemberRow> = members.iter().filter(|member| member.is_online).collect();
+    online.sort_by_key(|member| (!member.is_self, !member.is_validator));
+    let contact = |member: &MemberRow| {
+        let texts = if member.is_self { &own } else { &member.addresses };
+        let addresses = texts.iter().filter_map(|text| text.parse().ok()).take(InvitationToken::ADDRESSES_MAX);
+        Some(Contact { peer: member.peer_id.parse().ok()?, addresses: addresses.collect() })
+    };
+    let contacts = online.into_iter().filter_map(contact).filter(|contact| !contact.addresses.is_empty());
+    contacts.take(InvitationToken::CONTACTS_MAX).collect()
+}
+
+/// Resolves a token, or a prefix of an open invitation's public key.
+fn invitation_key(text: &str, list: &MemberList) -> Result<PublicKey, UsageError> {
+    if InvitationToken::is_meant(text) {
+        let token = text.parse::<InvitationToken>().map_err(|error| UsageError(error.to_string()))?;
+        return Ok(token.secret_key().public());
+    }
+    let keys = list.invitations.iter().map(|invitation| invitation.key);
+    match keys.filter(|key| !text.is_empty() && key.to_string().starts_with(text)).collect::<Vec<_>>()[..] {
+        [key] => Ok(key),
+        [] => Err(UsageError(format!("no open invitation has the id `{text}`; see `mesh30k member list`"))),
+        _ => Err(UsageError(format!("several invitations start with `{text}`; give more of the id"))),
+    }
+}

@@ -1,0 +1,119 @@
+//! `mesh30k join TOKEN`: applies for membership of a private mesh.
+
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use mesh30k_config::{BootstrapNode, NetworkDescription, NetworkFile};
+use mesh30k_ledger::features::members::Application;
+use mesh30k_ledger::genesis::Genesis;
+use mesh30k_ledger::key_policy::KeyPolicy;
+use mesh30k_ledger::types::TimeMs;
+use mesh30k_membership::private::{Admission, Applicant, InvitationToken};
+use mesh30k_membership::probe::place_of;
+use mesh30k_runtime::clock::wall_ms;
+
+use super::launch::{Launch, Newcomer};
+use crate::diagnosis::State;
+use crate::exit::{RefusedError, UsageError};
+use crate::node_dir::NodeDir;
+
+/// Pause between attempts while no member can admit this machine.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// Makes this machine a member of the token's mesh, unless it is one. Returns its directory, and a network file with
+/// the token's addresses.
+pub(super) fn apply(launch: &Launch<'_>, token: &str) -> Result<(NodeDir, NetworkFile)> {
+    let token: InvitationToken = token.parse().map_err(|error| UsageError(format!("{error}")))?;
+    let folder = NodeDir::of(launch.node.dir.as_deref(), token.context.chain)?;
+    launch.screen.text(&format!("Joining {}", token.context.chain));
+    let known = folder.genesis()?;
+    if let Some(other) = known.as_ref().filter(|genesis| genesis.context() != token.context) {
+        bail!(folder.other_network(other));
+    }
+    let genesis = match known {
+        Some(genesis) if folder.holder().is_some() => genesis,
+        known => wait_for_admission(launch, &folder, &token, known)?,
+    };
+    let members = BootstrapNode { name: "members".to_owned(), addresses: token.addresses().collect() };
+    Ok((folder, NetworkFile::new(NetworkDescription::of(genesis, vec![members]))?))
+}
+
+/// Applies until a member decides or the token expires. `known` is the saved genesis if this machine has joined before.
+fn wait_for_admission(
+    launch: &Launch<'_>,
+    folder: &NodeDir,
+    token: &InvitationToken,
+    mut known: Option<Genesis>,
+) -> Result<Genesis> {
+    let (mut last_obstacle, mut has_new_keys) = (String::new(), false);
+    loop {
+        let obstacle = match apply_once(launch, folder, token)? {
+            Admission::Admitted(genesis) => {
+                launch.screen.finding(&State::Ok.of("invitation", "accepted"));
+                return Ok(*genesis);
+            }
+            Admission::Refused(reason) => bail!(RefusedError(reason)),
+            Admission::Removed if has_new_keys => {
+                bail!(RefusedError("the mesh refuses this machine's new keys".into()))
+            }
+            Admission::Removed => {
+                set_aside(launch, folder)?;
+                (known, has_new_keys) = (None, true);
+                continue;
+            }
+            Admission::OtherMesh if known.is_none() => bail!(RefusedError(
+                "the token's addresses now belong to another mesh; ask an operator for a new token".to_owned()
+            )),
+            Admission::Postponed(reason) => reason,
+            Admission::Unreachable | Admission::OtherMesh => {
+                let places: Vec<String> = token.addresses().filter_map(|address| place_of(&address)).collect();
+                format!(
+                    "no member of this mesh answers at {}; check that one is running and that this machine can reach it",
+                    places.join(", ")
+                )
+            }
+        };
+        // A member needs no admission, and its node finds the others when they return.
+        if let Some(genesis) = known.take() {
+            return Ok(genesis);
+        }
+        if TimeMs(wall_ms()) >= token.expires {
+            let expires = token.expires;
+            bail!(RefusedError(format!(
+                "the invitation expired at {expires}; ask an operator to run `mesh30k invite`"
+            )));
+        }
+        if obstacle != last_obstacle {
+            launch
+                .screen
+                .finding(&State::Wait.of("invitation", format!("{obstacle}. Retrying until {}", token.expires)));
+            last_obstacle = obstacle;
+        }
+        thread::sleep(RETRY_PAUSE);
+    }
+}
+
+fn apply_once(launch: &Launch<'_>, folder: &NodeDir, token: &InvitationToken) -> Result<Admission> {
+    let newcomer = launch.newcomer(folder)?;
+    let Newcomer { identity, registration, .. } = &newcomer;
+    let account_key = identity.account().public();
+    let account = KeyPolicy::single(account_key).account();
+    let node = registration.clone().sign(&token.context, &account, &identity.transport_key());
+    let application =
+        Application { name: launch.name.clone(), account_key, validator_key: identity.validator().public(), node };
+    let admit = application.sign(&token.context, &token.secret_key());
+    Applicant { token, transport: identity.transport()?, admit }.apply().context("contacting the mesh")
+}
+
+/// Renames the directory of a removed member, so that the machine joins with new keys and loses no file.
+fn set_aside(launch: &Launch<'_>, folder: &NodeDir) -> Result<()> {
+    let aside = folder.path().with_added_extension(format!("removed-{}", wall_ms() / 1_000));
+    std::fs::rename(folder.path(), &aside).with_context(|| format!("moving {}", folder.path().display()))?;
+    let reason = format!(
+        "this machine was removed earlier, so it joins as a new member; its old files are in {}",
+        aside.display()
+    );
+    launch.screen.finding(&State::Warn.of("node", reason));
+    Ok(())
+}

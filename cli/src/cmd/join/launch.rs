@@ -1,0 +1,179 @@
+//! The steps that `init` and `join` share: describing a new member, writing the node's directory and running the node.
+
+use std::io::IsTerminal as _;
+use std::sync::Arc;
+use std::thread;
+
+use anyhow::{Context as _, Result, bail};
+use mesh30k_config::datadir::DataDir;
+use mesh30k_config::{Config, Layers, NetworkFile, Origin};
+use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_ledger::features::topology::NodeRegistration;
+use mesh30k_ledger::key_policy::KeyPolicy;
+use mesh30k_ledger::types::{Hash, MemberName};
+
+use super::region::RegionChoice;
+use super::reporter::ProgressReporter;
+use super::screen::Screen;
+use crate::cmd::node::{self, NodeArgs};
+use crate::diagnosis::facts::{Disk, Keys, Port};
+use crate::diagnosis::{State, checks};
+use crate::exit::UsageError;
+use crate::joined::JoinedNode;
+use crate::node_dir::NodeDir;
+use crate::output::sentence;
+use crate::session::Session;
+
+/// Cap on the default number of built-in agents. A new node may host eight agents in total, so the rest are left for
+/// attached agents.
+const WORKERS_MAX: usize = 4;
+/// Maximum number of peers of a bootstrap node. Keeps peer sockets plus database files below the usual limit of 1,024
+/// file descriptors.
+const BOOTSTRAP_PEERS: usize = 512;
+
+/// The flags and the output of a command that runs a node in the foreground.
+pub(crate) struct Launch<'a> {
+    session: &'a Session,
+    pub(super) node: &'a NodeArgs,
+    /// The name with which this machine enters a private mesh.
+    pub(crate) name: MemberName,
+    is_bootstrap_node: bool,
+    pub(crate) screen: Screen,
+}
+
+/// A machine that is about to found or join a private mesh. Its data directory is locked until this is dropped.
+pub(crate) struct Newcomer {
+    pub(crate) identity: NodeIdentity,
+    /// The node publishes its addresses later, once it runs.
+    pub(crate) registration: NodeRegistration,
+    _data: DataDir,
+}
+
+impl<'a> Launch<'a> {
+    pub(crate) fn new(
+        session: &'a Session,
+        node: &'a NodeArgs,
+        name: Option<MemberName>,
+        is_bootstrap_node: bool,
+    ) -> Result<Self> {
+        let host = || MemberName::from_hostname(&rustix::system::uname().nodename().to_string_lossy());
+        let (name, screen) = (name.unwrap_or_else(host), Screen::open(session.wants_json())?);
+        Ok(Self { session, node, name, is_bootstrap_node, screen })
+    }
+
+    /// Creates the keys in `folder`, unless an earlier attempt has. Invalid flags fail here, before an invitation is used.
+    pub(crate) fn newcomer(&self, folder: &NodeDir) -> Result<Newcomer> {
+        let layers = self.node.over(node::with_environment(Layers::new())?)?;
+        let region = RegionChoice::of(&layers)?.region;
+        let data = DataDir::open(folder.path())?;
+        let identity = NodeIdentity::load_or_create(&data.keys())?;
+        let registration = NodeRegistration {
+            transport_key: identity.transport_key().public().0.to_vec(),
+            host_key: identity.host_keys().newest().host().public(),
+            store_id: Hash(data.store_id()),
+            addresses: Vec::new(),
+            region,
+        };
+        Ok(Newcomer { identity, registration, _data: data })
+    }
+
+    /// Saves the settings, and runs the node until Ctrl-C. Does nothing if the node is already running.
+    pub(crate) fn run(&self, folder: NodeDir, network: &NetworkFile) -> Result<()> {
+        let screen = &self.screen;
+        if let Some(pid) = folder.holder() {
+            let (state, outcome) = if self.changes_settings(&folder, network)? {
+                (State::Warn, "the new settings were not applied; stop the node, and run this command again")
+            } else {
+                (State::Ok, "nothing was changed")
+            };
+            screen.finding(&state.of("node", format!("already running as pid {pid}; {outcome}")));
+            return Ok(());
+        }
+        let settings = self.settings(&folder, network)?;
+        let config = self.config(&folder, settings.clone())?;
+        screen.pass(&checks::disk(&Disk::inspect(&config)?, None))?;
+        screen.pass(&checks::ports(&Port::inspect(&config, false)))?;
+        let account = KeyPolicy::single(folder.write(network, &settings)?.account().public()).account();
+        screen.pass(&checks::keys(&Keys::inspect(&config)))?;
+        if let Some(other) = JoinedNode::find().map(|joined| joined.folder).filter(|other| other.holder().is_some()) {
+            let reason = format!(
+                "other commands now use this node; to use the one in {} again, restart it",
+                other.path().display()
+            );
+            screen.finding(&State::Warn.of("node", reason));
+        }
+        let announced = JoinedNode { folder: folder.clone(), api: config.api.listen }.announce();
+        if let Err(error) = &announced {
+            let reason = format!("other commands cannot discover this node ({}); pass --api to them", sentence(error));
+            screen.finding(&State::Warn.of("node", reason));
+        }
+        let is_default_node = announced.is_ok() && !self.session.uses_other_node();
+        let reporter =
+            ProgressReporter { screen: screen.clone(), config: config.clone(), folder, account, is_default_node };
+        // The thread is detached, so that Ctrl-C does not wait for a running diagnosis.
+        thread::Builder::new().name("reporter".into()).spawn(move || reporter.run()).context("starting a thread")?;
+        node::run(&config, Arc::new(|_| {}))?;
+        screen.text("\nStopped. Run `mesh30k join` to resume.");
+        Ok(())
+    }
+
+    /// Returns whether the flags differ from the saved settings.
+    fn changes_settings(&self, folder: &NodeDir, network: &NetworkFile) -> Result<bool> {
+        let saved = folder.settings(network)?;
+        let (wanted, saved) = (self.node.over(saved.clone())?.finish()?, saved.finish()?);
+        Ok((self.is_bootstrap_node && !saved.p2p.relay)
+            || serde_json::to_value(wanted)? != serde_json::to_value(saved)?)
+    }
+
+    /// Returns the settings to write to the node's configuration file.
+    fn settings(&self, folder: &NodeDir, network: &NetworkFile) -> Result<Layers> {
+        let mut layers = self.node.settings(folder, network)?;
+        let region = RegionChoice::of(&self.node.over(node::with_environment(layers.clone())?)?)?;
+        self.screen.finding(&region.finding());
+        let workers = thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX);
+        let mut unless_set = vec![("agents.count", workers.to_string())];
+        unless_set.extend(region.time_zone.map(|_| ("node.region", region.region.to_string())));
+        if self.is_bootstrap_node {
+            layers = layers.flag("--bootstrap-node", "p2p.relay", "true")?;
+            layers = layers.flag("--bootstrap-node", "agents.count", "0")?;
+            unless_set.push(("p2p.max_peers", BOOTSTRAP_PEERS.to_string()));
+        }
+        for (key, value) in unless_set {
+            if layers.origin(key) == Origin::Default {
+                layers = layers.flag("join", key, &value)?;
+            }
+        }
+        Ok(layers)
+    }
+
+    /// Returns the effective configuration. Rejects settings that would stop other commands from finding the node.
+    fn config(&self, folder: &NodeDir, settings: Layers) -> Result<Config> {
+        let layers = self.node.over(node::with_environment(settings)?)?;
+        // On a terminal, log output would obscure the progress lines.
+        let is_quiet = layers.origin("log.level") == Origin::Default && std::io::stderr().is_terminal();
+        let mut config = layers.finish()?;
+        if is_quiet {
+            config.log.level = "error".to_owned();
+        }
+        if config.api.listen.port() == 0 {
+            bail!(UsageError(
+                "other commands cannot find an API on port 0; choose a fixed port with --api-listen".into()
+            ));
+        }
+        let (data, own) = (config.node.data_dir.as_path(), folder.path());
+        let [real_data, real_own] = [data, own].map(|path| path.canonicalize().unwrap_or_else(|_| path.to_owned()));
+        if real_data != real_own {
+            let (data, own) = (data.display(), own.display());
+            bail!(UsageError(format!(
+                "node.data_dir is {data}, but the node's directory is {own}; correct the setting or --dir"
+            )));
+        }
+        Ok(config)
+    }
+}
+
+impl Drop for Launch<'_> {
+    fn drop(&mut self) {
+        self.screen.flush();
+    }
+}

@@ -1,0 +1,207 @@
+//! `mesh30k node recover`: restarts a chain that has halted or lost its validator majority.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, bail};
+use clap::{Args, Subcommand};
+use mesh30k_chain::recovery::{self, NewSeats, Restart, SignedRestart, SignedStatement};
+use mesh30k_config::Config;
+use mesh30k_ledger::keys::PublicKey;
+use mesh30k_ledger::types::{NodeId, TimeMs};
+use mesh30k_runtime::clock::wall_ms;
+use serde::de::DeserializeOwned;
+
+use crate::cmd::node::layers;
+use crate::exit::UsageError;
+use crate::files::{check_new, create, read_json, replace};
+use crate::joined::NodePlace;
+use crate::output::{json, line};
+use crate::session::{OPERATOR_KEY, Session};
+use crate::when::{HOUR_MS, MINUTE_MS, Span};
+
+/// Maximum file size. It is large because a recovery command embeds its supporting certificates.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+
+/// Recover a chain that has halted or lost its validator majority. Stop the nodes, then run the subcommands `state`,
+/// `order`, `sign` and `apply`, in that order.
+#[derive(Subcommand)]
+pub(crate) enum Recover {
+    /// Step 1, on each surviving validator: write a signed statement of the validator's last blocks.
+    ///
+    /// After this step, the validator never votes again in the chain's current round. Recovery starts a new round.
+    #[command(after_help = "Example: mesh30k node recover state --config node.toml --out node-1.json")]
+    State {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// Output file, which must not exist yet.
+        #[arg(long, value_name = "FILE")]
+        out: PathBuf,
+    },
+    /// Step 2: build the recovery command from the validators' statements.
+    #[command(
+        after_help = "Example: mesh30k node recover order --config node.toml --statement node-1.json --statement node-2.json \
+                      --out order.json"
+    )]
+    Order(OrderArgs),
+    /// Step 3: sign the recovery command; repeat for each required operator.
+    #[command(after_help = "Example: mesh30k node recover sign order.json --key alice")]
+    Sign {
+        /// File with the recovery command.
+        file: PathBuf,
+        /// Operator key to sign with.
+        #[arg(long, default_value = OPERATOR_KEY)]
+        key: String,
+    },
+    /// Step 4, on every node: verify and apply the signed command, then start the node.
+    #[command(after_help = "Example: mesh30k node recover apply order.json --config node.toml")]
+    Apply {
+        /// File with the signed recovery command.
+        file: PathBuf,
+        #[command(flatten)]
+        node: NodeArgs,
+    },
+}
+
+/// Selects a stopped node by its configuration.
+#[derive(Args)]
+pub(crate) struct NodeArgs {
+    #[command(flatten)]
+    place: NodePlace,
+    /// Override a configuration key, taking precedence over the file and the environment; can be repeated.
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    settings: Vec<String>,
+}
+
+/// Arguments of `mesh30k node recover order`.
+#[derive(Args)]
+pub(crate) struct OrderArgs {
+    #[command(flatten)]
+    node: NodeArgs,
+    /// Statement written by `recover state`; repeat for each validator.
+    #[arg(long = "statement", value_name = "FILE", required = true)]
+    statements: Vec<PathBuf>,
+    /// Node ID of an old validator to keep; can be repeated [default: all validators with a statement]
+    #[arg(long, value_name = "NODE")]
+    keep: Vec<u64>,
+    /// Add a validator, given its node ID and validator key.
+    #[arg(long, value_name = "NODE=KEY")]
+    add: Vec<String>,
+    /// Time until the command expires, at most one week.
+    #[arg(long, default_value = "24h", value_parser = Span::within(MINUTE_MS, 168 * HOUR_MS))]
+    duration: Span,
+    /// Output file, which must not exist yet.
+    #[arg(long, value_name = "FILE")]
+    out: PathBuf,
+}
+
+impl Recover {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        match self {
+            Self::State { node, out } => {
+                check_new(&out)?;
+                let statement = recovery::state(&node.read()?)?;
+                create(&out, &serde_json::to_string_pretty(&statement)?)?;
+                let said = &statement.statement;
+                line(format!(
+                    "node {} is at final block {}, with {} blocks ordered after it; it will not vote in round \
+                     {} again",
+                    said.node,
+                    said.last_final.height,
+                    said.tail.len(),
+                    said.round
+                ));
+                line(format!("written to {}; next: mesh30k node recover order", out.display()));
+                Ok(())
+            }
+            Self::Order(args) => args.run(session),
+            Self::Sign { file, key } => sign(session, &file, &key),
+            Self::Apply { file, node } => {
+                let signed: SignedRestart = read(&file)?;
+                let tip = recovery::apply(&node.read()?, &signed)?;
+                line(format!(
+                    "this node will resume after block {} in epoch {}, round {}; start it: mesh30k node run \
+                     --config {}",
+                    tip.height,
+                    signed.command.epoch,
+                    signed.command.round,
+                    node.place.config_file()?.display()
+                ));
+                Ok(())
+            }
+        }
+    }
+}
+
+impl NodeArgs {
+    pub(crate) fn read(&self) -> Result<Config> {
+        Ok(layers(Some(&self.place.config_file()?), &self.settings)?.finish()?)
+    }
+}
+
+impl OrderArgs {
+    fn run(self, session: &Session) -> Result<()> {
+        check_new(&self.out)?;
+        let statements = self.statements.iter().map(|path| read(path)).collect::<Result<Vec<SignedStatement>>>()?;
+        let add = self.add.iter().map(|text| seat(text)).collect::<Result<_>>()?;
+        let seats = NewSeats { keep: self.keep.iter().copied().map(NodeId).collect(), add };
+        let until = TimeMs(wall_ms().saturating_add(self.duration.ms));
+        let order = recovery::order(&self.node.read()?, statements, &seats, until)?;
+        if order.validators.len() < 4 {
+            line(format!(
+                "note: {} validators tolerate no Byzantine fault and {} crash; add validators with --add, or \
+                 later through governance",
+                order.validators.len(),
+                if order.validators.len() < 3 { "no" } else { "at most one" }
+            ));
+        }
+        let unsigned = SignedRestart { command: order, signatures: Vec::new() };
+        create(&self.out, &serde_json::to_string_pretty(&unsigned)?)?;
+        describe(session, &unsigned)?;
+        line(format!("written to {}; next: mesh30k node recover sign {0}", self.out.display()));
+        Ok(())
+    }
+}
+
+/// Parses `NODE=KEY`, such as `7=<64 hex digits>`.
+fn seat(text: &str) -> Result<(NodeId, PublicKey)> {
+    let parts = text.split_once('=').and_then(|(node, key)| Some((node.parse().ok()?, key.parse().ok()?)));
+    let (node, key) = parts.ok_or_else(|| UsageError(format!("--add takes NODE=KEY, not `{text}`")))?;
+    Ok((NodeId(node), key))
+}
+
+fn sign(session: &Session, file: &Path, key: &str) -> Result<()> {
+    let mut signed: SignedRestart = read(file)?;
+    describe(session, &signed)?;
+    let secret = session.unlock(key)?;
+    if signed.signatures.iter().any(|one| one.key == secret.public()) {
+        bail!("{} is already signed by {key}", file.display());
+    }
+    signed.signatures.push(signed.command.sign(&secret));
+    replace(file, &serde_json::to_string_pretty(&signed)?)?;
+    line(format!(
+        "{} signatures; once there are enough, run on every node: mesh30k node recover apply {}",
+        signed.signatures.len(),
+        file.display()
+    ));
+    Ok(())
+}
+
+fn describe(session: &Session, signed: &SignedRestart) -> Result<()> {
+    let order: &Restart = &signed.command;
+    if session.wants_json() {
+        return json(signed);
+    }
+    let seats: Vec<String> = order.validators.0.iter().map(|seat| seat.node.to_string()).collect();
+    line(format!(
+        "chain {} resumes after final block {} ({})",
+        order.context.chain, order.base.height, order.base.block
+    ));
+    line(format!("in epoch {}, round {}, with validators {}", order.epoch, order.round, seats.join(", ")));
+    let said: Vec<String> = order.statements.iter().map(|one| one.statement.node.to_string()).collect();
+    line(format!("based on statements from validators {}; expires {}", said.join(", "), order.valid_until));
+    Ok(())
+}
+
+fn read<T: DeserializeOwned>(path: &Path) -> Result<T> {
+    read_json(path, FILE_BYTES_MAX, "a file written by `mesh30k node recover`")
+}

@@ -1,0 +1,79 @@
+//! Tests of `mesh30k service` with stand-ins for `systemctl`, `loginctl` and the node.
+#![cfg(target_os = "linux")]
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::ExitStatusExt as _;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use crate::{exit_and_output, mesh30k};
+
+/// Holds the lock of the data directory, as a node does.
+const NODE: &str = "exec 9>> 'my node/lock'; flock 9; echo $$ > 'my node/lock'; echo ready; exec sleep 60";
+const SYSTEMCTL: &str = r#"echo "$*" >> calls
+test "$2" != "$(cat fails)" || { echo 'Failed to connect to bus' >&2; exit 1; }
+case $2 in
+    restart) node > /dev/null 2>&1 & echo $! > pid ;;
+    show) echo "MainPID=$(cat pid)" ;;
+    disable) kill "$(cat pid)" ;;
+esac"#;
+
+/// Creates the stand-ins, and a node's directory whose API answers.
+fn prepare(home: &Path) {
+    fs::create_dir(home.join("bin")).unwrap();
+    for (name, script) in [("node", NODE), ("systemctl", SYSTEMCTL), ("loginctl", r#"echo "$*" >> calls"#)] {
+        let file = home.join("bin").join(name);
+        fs::write(&file, format!("#!/bin/sh\n{script}\n")).unwrap();
+        fs::set_permissions(file, fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    let api = TcpListener::bind("127.0.0.1:0").unwrap();
+    fs::create_dir(home.join("my node")).unwrap();
+    fs::write(home.join("my node/node.toml"), format!("[api]\nlisten = \"{}\"\n", api.local_addr().unwrap())).unwrap();
+    fs::write(home.join("my node/network.json"), "").unwrap();
+    std::thread::spawn(move || {
+        for mut stream in api.incoming().flatten() {
+            let _ = stream.read(&mut [0; 1_024]);
+            let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+        }
+    });
+}
+
+#[test]
+fn service_takes_over_the_node_and_leaves_nothing_behind() {
+    let temporary = tempfile::tempdir().unwrap();
+    let home = temporary.path();
+    prepare(home);
+    let path = format!("{}/bin:{}", home.display(), std::env::var("PATH").unwrap());
+    let service = |words: &[&str], fails: &str| {
+        fs::write(home.join("fails"), fails).unwrap();
+        let mut command = mesh30k(home, &["service"]);
+        command.args(words).args(["--user", "--dir", "my node"]).env("PATH", &path).env_remove("XDG_CONFIG_HOME");
+        exit_and_output(&command.output().unwrap())
+    };
+    let units = || Vec::from_iter(home.join(".config/systemd/user").read_dir().into_iter().flatten().flatten());
+
+    let mut terminal = Command::new("sh").arg("bin/node").current_dir(home).stdout(Stdio::piped()).spawn().unwrap();
+    terminal.stdout.as_mut().unwrap().read_exact(&mut [0; 6]).unwrap();
+    for (fails, words) in [("show-environment", "mesh30k join --dir"), ("enable", "Failed to connect")] {
+        let (code, _, error) = service(&["install"], fails);
+        assert!(code == Some(1) && error.contains(words), "{error}");
+        assert!(units().is_empty() && terminal.try_wait().unwrap().is_none());
+    }
+
+    for _ in 0..2 {
+        let (code, out, error) = service(&["install"], "");
+        assert!(code == Some(0) && out.contains("is running as pid"), "{out}{error}");
+    }
+    assert_eq!(terminal.wait().unwrap().signal(), Some(15));
+    let calls = fs::read_to_string(home.join("calls")).unwrap();
+    assert!(calls.matches("--user restart").count() == 1 && calls.contains("enable-linger"), "{calls}");
+    assert_eq!(fs::read_to_string(units()[0].path()).unwrap(), service(&["install", "--print"], "").1);
+
+    for command in ["uninstall", "uninstall", "status"] {
+        let (code, out, error) = service(&[command], "");
+        assert!(code == Some(0) && out.starts_with("No service") && units().is_empty(), "{out}{error}");
+    }
+}

@@ -1,0 +1,164 @@
+//! Admission of a machine that holds an invitation token.
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{InvitationRecord, MAX_MEMBERS, MemberRecord, add_operator};
+use crate::codec::encode;
+use crate::features::topology::register_host::create_node;
+use crate::features::topology::{NodeRecord, SignedRegistration};
+use crate::key_policy::KeyPolicy;
+use crate::keys::{PublicKey, SecretKey, Signature, verify};
+use crate::records::Tip;
+use crate::rejection::{Done, Limit, Rejection};
+use crate::signing::{ChainContext, Domain, signing_hash};
+use crate::state::{StateError, StateRead, keyspace, read_or_corrupt};
+use crate::types::{AccountId, Hash, MemberName, NodeId, TimeMs};
+use crate::working::{Call, ExecError, WorkingState};
+
+/// A machine's request to join a private mesh.
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+pub struct Application {
+    /// The preferred name. A name that is taken gets a suffix, such as `-2`.
+    pub name: MemberName,
+    /// The only key of the member's account.
+    pub account_key: PublicKey,
+    /// The key for signing headers and votes, used if the member becomes a validator.
+    pub validator_key: PublicKey,
+    /// The node's registration, signed for [`Application::account`].
+    pub node: SignedRegistration,
+}
+
+/// Admits an applicant to a private mesh. Any member may send it, because the invitation's signature authorises it.
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+pub struct AdmitMember {
+    pub application: Application,
+    /// The invitation's key.
+    pub invitation: PublicKey,
+    /// The signature of that key over the application.
+    pub signature: Signature,
+}
+
+/// A member was admitted.
+#[derive(
+    Debug, Clone, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
+#[error("{name} joined as node {node}")]
+pub struct MemberAdmitted {
+    pub node: NodeId,
+    /// The name that the member received.
+    pub name: MemberName,
+}
+
+impl Application {
+    /// Signs the application with the secret key from an invitation token.
+    #[must_use]
+    pub fn sign(self, context: &ChainContext, invitation: &SecretKey) -> AdmitMember {
+        let signature = invitation.sign(self.message(context).as_bytes());
+        AdmitMember { application: self, invitation: invitation.public(), signature }
+    }
+
+    /// Returns the applicant's account id.
+    #[must_use]
+    pub fn account(&self) -> AccountId {
+        KeyPolicy::single(self.account_key).account()
+    }
+
+    fn message(&self, context: &ChainContext) -> Hash {
+        signing_hash(Domain::Application, context, &encode(self))
+    }
+
+    fn check_keys(&self, members: &[MemberRecord]) -> Result<(), Rejection> {
+        if let Some(key) = [self.account_key, self.validator_key].into_iter().find(|key| !key.is_valid()) {
+            return Err(Rejection::BadKey(key));
+        }
+        if members.iter().any(|member| member.account_key == self.account_key) {
+            return Err(Rejection::AlreadyDone(Done::KeysInUse));
+        }
+        if members.iter().any(|member| member.validator_key == self.validator_key) {
+            return Err(Rejection::AlreadyDone(Done::ValidatorKeyInUse(self.validator_key)));
+        }
+        Ok(())
+    }
+
+    fn free_name(&self, members: &[MemberRecord]) -> MemberName {
+        let is_free = |name: &MemberName| members.iter().all(|member| member.name != *name);
+        let numbered = (2..=MAX_MEMBERS.saturating_add(1)).map(|number| self.name.numbered(number));
+        std::iter::once(self.name.clone()).chain(numbered).find(is_free).unwrap_or_else(|| self.name.clone())
+    }
+}
+
+impl AdmitMember {
+    /// Checks whether a block at time `now` would admit the applicant. Returns `Ok(Err(..))` with the reason if not.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read.
+    pub fn check(&self, state: &dyn StateRead, now: TimeMs) -> Result<Result<(), Rejection>, StateError> {
+        let tip: Tip = read_or_corrupt(state, keyspace::TIP)?;
+        match self.admit(&mut WorkingState::open(state, tip.height.next(), now)?) {
+            Ok(_) => Ok(Ok(())),
+            Err(ExecError::Rejected(rejection)) => Ok(Err(rejection)),
+            Err(ExecError::State(error)) => Err(error),
+        }
+    }
+
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, _: &Call<'_>) -> Result<MemberAdmitted, ExecError> {
+        self.admit(working)
+    }
+
+    fn admit(&self, working: &mut WorkingState<'_>) -> Result<MemberAdmitted, ExecError> {
+        working.must_be_private()?;
+        let (application, account, members) = (&self.application, self.application.account(), working.members()?);
+        let mut invitation = self.usable_invitation(working, &members)?;
+        if members.len() >= MAX_MEMBERS {
+            let (found, max) = (members.len() as u64, MAX_MEMBERS as u64);
+            return Err(Rejection::TooMany { what: Limit::Members, found, max }.into());
+        }
+        application.check_keys(&members)?;
+        let Application { account_key, validator_key, .. } = *application;
+        let policy = KeyPolicy::single(account_key);
+        // A former member's account still exists. A key that was rotated out must not regain control of it.
+        if *working.account_mut(&account)?.policy.get_or_insert_with(|| policy.clone()) != policy {
+            return Err(Rejection::AlreadyDone(Done::KeyRetired(account_key)).into());
+        }
+        let record = create_node(working, account, &application.node, true)?;
+        let (node, name, joined) = (record.id, application.free_name(&members), working.now);
+        working.write(NodeRecord::key(node), &record);
+        let member =
+            MemberRecord { node, name: name.clone(), account, account_key, validator_key, joined, is_leaving: false };
+        working.write(MemberRecord::key(node), &member);
+        invitation.uses_left = invitation.uses_left.saturating_sub(1);
+        invitation.admitted.push(node);
+        working.write(InvitationRecord::key(&self.invitation), &invitation);
+        if invitation.is_admin {
+            add_operator(working, account_key)?;
+        }
+        Ok(MemberAdmitted { node, name })
+    }
+
+    fn usable_invitation(
+        &self,
+        working: &WorkingState<'_>,
+        members: &[MemberRecord],
+    ) -> Result<InvitationRecord, ExecError> {
+        let invitation: InvitationRecord =
+            working.read(&InvitationRecord::key(&self.invitation))?.ok_or(Rejection::UnknownInvitation)?;
+        let message = self.application.message(&working.chain.context);
+        if !verify(&self.invitation, message.as_bytes(), &self.signature) {
+            return Err(Rejection::BadApplication.into());
+        }
+        // This check precedes the next two, so an applicant that retries after a lost answer learns that it succeeded.
+        let account = self.application.account();
+        if let Some(member) = members.iter().find(|member| member.account == account) {
+            return Err(Rejection::AlreadyMember(member.node).into());
+        }
+        if invitation.uses_left == 0 {
+            return Err(Rejection::InvitationUsedUp.into());
+        }
+        if working.now > invitation.expires {
+            return Err(Rejection::InvitationExpired(invitation.expires).into());
+        }
+        Ok(invitation)
+    }
+}

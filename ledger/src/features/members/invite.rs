@@ -1,0 +1,109 @@
+//! Creating and revoking invitations.
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{InvitationRecord, MAX_INVITATIONS, MAX_MEMBERS};
+use crate::keys::PublicKey;
+use crate::rejection::{Done, Field, Limit, Rejection, within};
+use crate::types::{PERIOD_MS, TimeMs};
+use crate::working::{Call, ExecError, WorkingState};
+
+/// Maximum lifetime of an invitation: 30 days.
+pub const MAX_INVITATION_MS: u64 = 30 * PERIOD_MS;
+
+/// Creates an invitation to a private mesh. Only an operator may send it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+pub struct CreateInvitation {
+    /// The public half of the invitation token's key.
+    pub key: PublicKey,
+    /// Expiry time, at most [`MAX_INVITATION_MS`] after the block.
+    pub expires: TimeMs,
+    /// Number of machines that may join, 1 to [`MAX_MEMBERS`].
+    pub uses: u32,
+    /// Whether those machines become operators.
+    pub is_admin: bool,
+}
+
+/// An invitation was created.
+#[derive(
+    Debug, Clone, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
+#[error("invitation {key} created, valid until {expires}")]
+pub struct InvitationCreated {
+    pub key: PublicKey,
+    /// Expiry time.
+    pub expires: TimeMs,
+}
+
+/// Revokes an invitation. Members that joined with it stay. Only an operator may send it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+pub struct RevokeInvitation {
+    /// The invitation's key.
+    pub key: PublicKey,
+}
+
+/// An invitation was revoked.
+#[derive(
+    Debug, Clone, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
+#[error("invitation {key} revoked")]
+pub struct InvitationRevoked {
+    pub key: PublicKey,
+}
+
+impl CreateInvitation {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<InvitationCreated, ExecError> {
+        let Self { key, expires, uses, is_admin } = *self;
+        let issuer = working.must_be_operator(&call.account)?.node;
+        within(Field::InvitationUses, u64::from(uses), 1, MAX_MEMBERS as u64)?;
+        let (time, latest) = (working.now, working.now.plus_ms(MAX_INVITATION_MS));
+        if expires <= time {
+            return Err(Rejection::DeadlinePassed { deadline: expires, time }.into());
+        }
+        if expires > latest {
+            return Err(Rejection::DeadlineTooFar { deadline: expires, latest }.into());
+        }
+        if !key.is_valid() {
+            return Err(Rejection::BadKey(key).into());
+        }
+        if working.get(&InvitationRecord::key(&key))?.is_some() {
+            return Err(Rejection::AlreadyDone(Done::InvitationExists).into());
+        }
+        make_room(working)?;
+        let record = InvitationRecord { key, issuer, expires, uses_left: uses, is_admin, admitted: Vec::new() };
+        working.write(InvitationRecord::key(&key), &record);
+        Ok(InvitationCreated { key, expires })
+    }
+}
+
+impl RevokeInvitation {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<InvitationRevoked, ExecError> {
+        working.must_be_operator(&call.account)?;
+        let key = InvitationRecord::key(&self.key);
+        working.get(&key)?.ok_or(Rejection::UnknownInvitation)?;
+        working.remove(key);
+        Ok(InvitationRevoked { key: self.key })
+    }
+}
+
+/// If the table is full, prunes the unusable invitation with the earliest expiry.
+fn make_room(working: &mut WorkingState<'_>) -> Result<(), ExecError> {
+    let all = working.invitations()?;
+    if all.len() < MAX_INVITATIONS {
+        return Ok(());
+    }
+    let full = Rejection::TooMany { what: Limit::Invitations, found: all.len() as u64, max: MAX_INVITATIONS as u64 };
+    let oldest = all.iter().filter(|old| !old.is_usable(working.now)).min_by_key(|old| old.expires).ok_or(full)?;
+    working.remove(InvitationRecord::key(&oldest.key));
+    Ok(())
+}

@@ -1,0 +1,33 @@
+//! Membership of a private mesh: invitations, admission, removal and the choice of validators.
+//!
+//! An operator stores an invitation's public key in the ledger and hands out the secret key as a token. The new machine
+//! signs its [`Application`] with that key, and any member submits it. The ledger orders the applications, so an
+//! invitation never admits more machines than it has uses.
+//!
+//! These invariants hold in a private mesh:
+//!
+//! - The members are exactly the registered nodes, and only their accounts can send transactions.
+//! - Every validator is a member, and the validators are the voters of every sector.
+//! - At least one member is an operator.
+//!
+//! A public network rejects all operations of this module.
+
+pub(crate) mod admit;
+mod invitation_record;
+pub(crate) mod invite;
+mod lookup;
+mod operators;
+pub(crate) mod own_work;
+mod record;
+pub(crate) mod remove;
+pub(crate) mod seat;
+mod usage;
+
+pub use admit::Application;
+pub use invitation_record::{InvitationRecord, MAX_INVITATIONS};
+pub use invite::MAX_INVITATION_MS;
+pub(crate) use operators::{add_operator, rotate_key};
+pub use record::{MAX_MEMBERS, MemberRecord};
+pub(crate) use remove::{complete_removals, expel};
+pub use seat::PRIVATE_VALIDATORS;
+pub use usage::{Usage, WorkTotals};

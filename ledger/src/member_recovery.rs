@@ -1,0 +1,108 @@
+//! Recovery of a private mesh by one surviving member, who becomes the only validator.
+//!
+//! The members and operators of a private mesh change, so the genesis cannot name who may recover it. Instead, a
+//! recovery carries a Merkle proof that its signer was a member after the base block, which the old validators
+//! certified. A light client can therefore verify it without the state, and an outsider cannot forge one.
+//!
+//! A removed member can still prove its membership at an old block. A node with state therefore also checks
+//! [`MemberRecovery::applies_to`], which fails once the node has seen the removal.
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::codec::encode;
+use crate::features::members::MemberRecord;
+use crate::finality::{Certificate, Commitment, Validator, ValidatorSet};
+use crate::keys::{SecretKey, Signature, verify};
+use crate::query;
+use crate::smt::{self, StateProof};
+use crate::state::{StateError, StateRead};
+use crate::types::{Hash, NodeId, TimeMs};
+use crate::validator_set_change::{BlockResult, RestartTerms};
+
+/// A chain restart that one member of a private mesh signed.
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+pub struct MemberRecovery {
+    /// Where the chain continues. The new validator set contains only `survivor`.
+    pub terms: RestartTerms,
+    /// The member that recovered the mesh, as recorded after the base block.
+    pub survivor: MemberRecord,
+    /// The commitment of the base block.
+    pub commitment: Commitment,
+    /// Proof that `survivor` is under the commitment's state root.
+    pub proof: StateProof,
+    /// The other validators of the old set. They stop being members.
+    pub removed: Vec<NodeId>,
+    /// The signature of the survivor's validator key over the terms.
+    pub signature: Signature,
+}
+
+impl MemberRecovery {
+    /// Builds and signs the recovery of `survivor`. `state` is the state after the base block, which `base` and
+    /// `commitment` certify. `retained` lists the later blocks to keep.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read.
+    pub fn sign(
+        state: &dyn StateRead,
+        (base, commitment): (Certificate, Commitment),
+        retained: Vec<BlockResult>,
+        survivor: MemberRecord,
+        key: &SecretKey,
+    ) -> Result<Self, StateError> {
+        let (old, validators) = (query::validator_set(state)?, seat_of(&survivor));
+        let epoch = query::epoch(state)?;
+        let terms = RestartTerms {
+            context: query::context(state)?,
+            base,
+            retained,
+            epoch: if validators == old { epoch } else { epoch.next() },
+            round: query::tip(state)?.round.next(),
+            new_chain: None,
+            validators,
+            // A member's recovery has no statements, and takes effect when it is signed.
+            statements: Hash::ZERO,
+            valid_until: TimeMs(0),
+        };
+        let proof = smt::prove(state, &MemberRecord::key(survivor.node))?;
+        let (removed, signature) = (others(&old, survivor.node), key.sign(terms.signing_hash().as_bytes()));
+        Ok(Self { terms, survivor, commitment, proof, removed, signature })
+    }
+
+    /// Returns whether a member signed this recovery, and it replaces exactly the validators `old` with that member.
+    /// The caller must verify the base block's certificate.
+    pub(crate) fn is_authorised(&self, old: &ValidatorSet) -> bool {
+        let Self { terms, survivor, commitment, proof, removed, signature } = self;
+        let (key, record) = (MemberRecord::key(survivor.node), encode(survivor));
+        commitment.hash() == terms.base.commitment
+            && proof.verify(&commitment.state_root, &key, Some(record.as_slice())).is_ok()
+            && !survivor.is_leaving
+            && terms.validators == seat_of(survivor)
+            && *removed == others(old, survivor.node)
+            && verify(&survivor.validator_key, terms.signing_hash().as_bytes(), signature)
+    }
+
+    /// Returns whether a node with this final state may follow the recovery. It may not if the recovery drops one of
+    /// its final blocks, or if it knows that the survivor was removed.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read.
+    pub fn applies_to(&self, state: &dyn StateRead) -> Result<bool, StateError> {
+        let tip = query::tip(state)?;
+        if tip.height < self.terms.base.height {
+            return Ok(true);
+        }
+        let is_tip = |kept: &BlockResult| (kept.height, kept.block) == (tip.height, tip.block);
+        let keeps_tip = is_tip(&BlockResult::of(&self.terms.base)) || self.terms.retained.iter().any(is_tip);
+        Ok(keeps_tip && query::member(state, self.survivor.node)?.is_some_and(|member| !member.is_leaving))
+    }
+}
+
+fn seat_of(member: &MemberRecord) -> ValidatorSet {
+    ValidatorSet(vec![Validator { node: member.node, key: member.validator_key, account: member.account }])
+}
+
+fn others(validators: &ValidatorSet, survivor: NodeId) -> Vec<NodeId> {
+    validators.0.iter().map(|seat| seat.node).filter(|node| *node != survivor).collect()
+}

@@ -1,0 +1,46 @@
+//! Queries about the members of a private mesh.
+
+use super::{Answer, State, list};
+use crate::features::members::{InvitationRecord, MAX_INVITATIONS, MAX_MEMBERS, MemberRecord, Usage};
+use crate::state::{keyspace, read};
+use crate::types::{AccountId, NetworkKind, NodeId};
+
+/// Returns whether the network is public or a private mesh.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn network_kind(state: State<'_>) -> Answer<NetworkKind> {
+    Ok(read(state, keyspace::KIND)?.unwrap_or_default())
+}
+
+/// Returns all members, ordered by node id. A public network has none.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn members(state: State<'_>) -> Answer<Vec<MemberRecord>> {
+    list(state, MemberRecord::PREFIX, &[], MAX_MEMBERS)
+}
+
+/// Looks up a member.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn member(state: State<'_>, node: NodeId) -> Answer<Option<MemberRecord>> {
+    read(state, &MemberRecord::key(node))
+}
+
+/// Returns the work that a member has hosted and requested. It is zero on a public network.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn usage(state: State<'_>, account: &AccountId) -> Answer<Usage> {
+    Ok(read(state, &Usage::key(account))?.unwrap_or_default())
+}
+
+/// Returns all stored invitations, ordered by key. Includes those that have expired or are used up.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn invitations(state: State<'_>) -> Answer<Vec<InvitationRecord>> {
+    list(state, InvitationRecord::PREFIX, &[], MAX_INVITATIONS)
+}

@@ -1,0 +1,94 @@
+//! Test private mesh. Machine `n` has the account key `key(n)` and the validator key `key(n + 50)`. Machine 1 is the
+//! founder.
+
+use super::{START, World, id_of, key, node_registration, transport_key};
+use mesh30k_ledger::features::escrow::EnergyMethod;
+use mesh30k_ledger::features::members::WorkTotals;
+use mesh30k_ledger::features::purpose::Purpose;
+use mesh30k_ledger::genesis::{Founder, Genesis};
+use mesh30k_ledger::keys::SecretKey;
+use mesh30k_ledger::operation::*;
+use mesh30k_ledger::query;
+use mesh30k_ledger::records::Regions;
+use mesh30k_ledger::types::{AgentId, ChainId, Hash, NodeId, PERIOD_MS};
+
+pub fn genesis() -> Genesis {
+    let founder = Founder {
+        name: "pc".parse().unwrap(),
+        account_key: key(1).public(),
+        validator_key: key(51).public(),
+        registration: node_registration(1),
+    };
+    Genesis::private(ChainId::new("lab").unwrap(), START, founder, Regions::default())
+}
+
+/// Returns a mesh in which machines 1 to `members` have joined in order, so that machine `n` is node `n`.
+pub fn mesh(members: u8) -> World {
+    let mut world = World::of(genesis());
+    for n in 2..=members {
+        world.must(&key(1), invite(&world, n.into(), 1, false));
+        world.must(&key(1), Operation::AdmitMember(application(&world, n, n.into())));
+    }
+    world
+}
+
+/// Returns the secret key of an invitation.
+pub fn token(number: u16) -> SecretKey {
+    SecretKey::from_seed(Hash::derive("test token", &[&number.to_le_bytes()]).0)
+}
+
+/// Creates an invitation that is valid for a day.
+pub fn invite(world: &World, number: u16, uses: u32, is_admin: bool) -> Operation {
+    let (key, expires) = (token(number).public(), world.now().plus_ms(PERIOD_MS));
+    Operation::CreateInvitation(CreateInvitation { key, expires, uses, is_admin })
+}
+
+pub fn revoke(number: u16) -> Operation {
+    Operation::RevokeInvitation(RevokeInvitation { key: token(number).public() })
+}
+
+/// Returns the application of machine `n`, signed with an invitation. Every machine asks for the name `pc`.
+pub fn application(world: &World, n: u8, invitation: u16) -> AdmitMember {
+    let node = node_registration(n).sign(&world.context, &id_of(&key(n)), &transport_key(n));
+    let (account_key, validator_key) = (key(n).public(), key(n + 50).public());
+    Application { name: "pc".parse().unwrap(), account_key, validator_key, node }
+        .sign(&world.context, &token(invitation))
+}
+
+pub fn admit(world: &World, n: u8, invitation: u16) -> Operation {
+    Operation::AdmitMember(application(world, n, invitation))
+}
+
+pub fn remove(node: u64) -> Operation {
+    Operation::RemoveMember(RemoveMember { node: NodeId(node) })
+}
+
+pub fn seat(nodes: &[u64]) -> Operation {
+    Operation::SeatValidators(SeatValidators { validators: nodes.iter().copied().map(NodeId).collect() })
+}
+
+pub fn claim() -> Operation {
+    Operation::ClaimFaucet(ClaimFaucet {})
+}
+
+pub const fn own_work() -> Operation {
+    Operation::RecordOwnWork(RecordOwnWork {
+        agent: AgentId(1),
+        purpose: Purpose::Education,
+        method: EnergyMethod::Fuel,
+        work: WorkTotals { parts: 2, fuel: 3, energy_mj: 4, carbon_ug: 5 },
+        wall_us: 6,
+        location_ug: 7,
+    })
+}
+
+/// Returns the node ids of the members.
+pub fn members(world: &World) -> Vec<u64> {
+    query::members(&world.state).unwrap().iter().map(|member| member.node.0).collect()
+}
+
+/// Returns a valid example of each operation that the public test scene cannot execute. The founder of `mesh(3)` may
+/// send any one of them after creating invitation 9.
+pub fn examples(world: &World) -> Vec<Operation> {
+    vec![invite(world, 10, 2, true), revoke(9), admit(world, 4, 9), remove(2), seat(&[1, 2, 3]), claim(), own_work()]
+}

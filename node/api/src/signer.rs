@@ -1,0 +1,62 @@
+//! `/signer`: commands that the dashboard asks its server to sign. No command can transfer funds or sign arbitrary
+//! bytes.
+//!
+//! `mesh30k dashboard --key` serves these routes, and so does a node of a private mesh, with its member's key.
+
+use mesh30k_arrival_core::event::EventId;
+use mesh30k_ledger::types::{Scope, SectorId};
+use serde::{Deserialize, Serialize};
+
+use crate::councils::CouncilRequest;
+
+/// Response of `GET /signer`. The response is null if the server has no keys.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SignerAnswer {
+    /// Base URL of the node that receives the commands.
+    pub node: String,
+    pub keys: Vec<SignerKey>,
+}
+
+/// A key that the server can sign with.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SignerKey {
+    pub name: String,
+    pub is_operator: bool,
+}
+
+/// Request body of `POST /signer/preview` and `POST /signer/execute`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CommandRequest {
+    /// Name of the signing key.
+    pub key: String,
+    pub order: DashboardCommand,
+}
+
+/// An action in the dashboard that needs a signature.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum DashboardCommand {
+    Vote { proposal: u64, choice: String },
+    Freeze { scope: Scope, reason: String, minutes: u16 },
+    Thaw { scope: Scope, reason: String },
+    Countersign { file: String },
+    Cascade { sector: Option<SectorId>, in_ms: Option<u32>, priority: u8 },
+    Council(CouncilRequest),
+}
+
+/// The preview or result of a command.
+#[derive(Debug, Default, Serialize)]
+pub struct Outcome {
+    pub said: String,
+    /// A partially signed command to pass to the next operator.
+    pub file: Option<String>,
+    /// Id of the council, if the command started one. Its answers arrive later.
+    pub council: Option<EventId>,
+}
+
+impl From<String> for Outcome {
+    fn from(said: String) -> Self {
+        Self { said, ..Self::default() }
+    }
+}

@@ -1,0 +1,47 @@
+//! Storage access for the recovery of a private mesh.
+
+use std::sync::{Arc, PoisonError};
+
+use mesh30k_consensus::finality::FinalTip;
+use mesh30k_consensus::group::GroupId;
+use mesh30k_consensus::raft::{Durability, LogError, RaftLog};
+use mesh30k_consensus::storage::{DurableCallback, StoreError, Table, WriteBatch};
+use mesh30k_ledger::state::ChangeSet;
+use mesh30k_ledger::validator_set_change::ValidatorSetChange;
+
+use super::set_changes::put_set_change;
+use super::{FinalBlock, LedgerStore, POSITION_KEY, put_block, put_changes, put_tip};
+
+impl LedgerStore {
+    /// Opens the log of a Raft group that is not running.
+    pub(crate) fn raft_log(&self, group: GroupId) -> Result<RaftLog, LogError> {
+        RaftLog::open(Arc::clone(&self.kv), group, Durability::Synced)
+    }
+
+    /// Writes the retained blocks, the recovery and its state changes in one batch, so that a crash leaves either all
+    /// of them or none.
+    pub(crate) fn write_recovery(
+        &self,
+        retained: &[FinalBlock<'_>],
+        recovery: &ValidatorSetChange,
+        changes: ChangeSet,
+    ) -> Result<(), StoreError> {
+        let (mut batch, mut all) = (WriteBatch::new(), ChangeSet::new());
+        for block in retained {
+            all.extend(block.changes.clone());
+            put_block(&mut batch, block.stored, block.transactions);
+            put_tip(&mut batch, &FinalTip::of(&block.stored.block.header, &block.stored.certificate));
+        }
+        all.extend(changes);
+        put_changes(&mut batch, &all);
+        put_set_change(&mut batch, recovery);
+        batch.delete(Table::Misc, POSITION_KEY.to_vec());
+        let _writing = self.commit.write().unwrap_or_else(PoisonError::into_inner);
+        self.cache.change(&all, || self.kv.write(&batch))
+    }
+
+    /// Calls `done` once all earlier writes are on disk.
+    pub fn flush(&self, done: DurableCallback) {
+        self.kv.flush(done);
+    }
+}

@@ -1,0 +1,24 @@
+//! The parts of the handle that a stalled or halted private mesh needs.
+
+use std::sync::atomic::Ordering;
+
+use mesh30k_runtime::clock;
+
+use super::LedgerHandle;
+
+impl LedgerHandle {
+    /// Returns the time since the last block became final on this node, or since the node started.
+    pub(crate) fn still_ms(&self) -> u64 {
+        clock::monotonic().0.saturating_sub(self.0.final_at_ms.load(Ordering::Relaxed))
+    }
+
+    /// Ends a halt after a recovery. The report is kept under another name.
+    pub(crate) fn clear_halt(&self) {
+        let path = &self.0.halt_path;
+        if self.0.halted.swap(None).is_some()
+            && let Err(error) = std::fs::rename(path, path.with_extension("json.before-recovery"))
+        {
+            tracing::error!(%error, path = %path.display(), "cannot rename the halt report; delete it and restart");
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! The request and answer files that `mesh30k recover` exchanges with the node.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use mesh30k_ledger::types::TimeMs;
+use mesh30k_runtime::clock;
+use mesh30k_runtime::private_file::{self, FileError};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::plan::RecoveryPlan;
+
+const REQUEST_FILE: &str = "recover-request.json";
+const ANSWER_FILE: &str = "recover-answer.json";
+/// Time that the command waits for an answer. The node ignores an older request, because nobody waits for it.
+const ANSWER_TIMEOUT_MS: u64 = 120_000;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Request {
+    /// The time of the request, which also identifies it.
+    pub(super) sent: TimeMs,
+    /// The plan that the user confirmed. `None` asks for a plan and changes nothing.
+    pub(super) confirmed: Option<RecoveryPlan>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Answer {
+    sent: TimeMs,
+    outcome: Result<RecoveryPlan, String>,
+}
+
+/// The reason why [`ask`] returned no plan.
+#[derive(Debug, thiserror::Error)]
+pub enum AskError {
+    /// The node refused, for the given reason.
+    #[error("{0}")]
+    Refused(String),
+    #[error("the node stopped before it answered; nothing was lost, so run `mesh30k recover` again")]
+    Stopped,
+    #[error("the node did not answer within {} s; restart it, and run `mesh30k recover` again", ANSWER_TIMEOUT_MS / 1_000)]
+    Timeout,
+    #[error(transparent)]
+    File(#[from] FileError),
+}
+
+/// Asks the node with the data directory `dir` for a recovery plan, or to carry out the plan `confirmed`. Blocks until
+/// the node answers or `is_running` returns `false`.
+///
+/// # Errors
+/// Returns an [`AskError`].
+pub fn ask(
+    dir: &Path,
+    confirmed: Option<RecoveryPlan>,
+    is_running: impl Fn() -> bool,
+) -> Result<RecoveryPlan, AskError> {
+    let (sent, started) = (TimeMs(clock::wall_ms()), clock::monotonic());
+    private_file::save(&dir.join(REQUEST_FILE), &Request { sent, confirmed })?;
+    let error = loop {
+        if let Some(answer) = take::<Answer>(&dir.join(ANSWER_FILE)).filter(|answer| answer.sent == sent) {
+            return answer.outcome.map_err(AskError::Refused);
+        }
+        if !is_running() {
+            break AskError::Stopped;
+        }
+        if clock::monotonic().since_ms(started) > ANSWER_TIMEOUT_MS {
+            break AskError::Timeout;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    };
+    // Withdraw the request, unless the node has already taken it.
+    fs::remove_file(dir.join(REQUEST_FILE)).ok();
+    Err(error)
+}
+
+/// Removes and returns the pending request, unless it has expired.
+pub(super) fn take_request(dir: &Path, now: TimeMs) -> Option<Request> {
+    take::<Request>(&dir.join(REQUEST_FILE)).filter(|request| now.0.abs_diff(request.sent.0) <= ANSWER_TIMEOUT_MS)
+}
+
+pub(super) fn answer(dir: &Path, sent: TimeMs, outcome: Result<RecoveryPlan, String>) -> Result<(), FileError> {
+    private_file::save(&dir.join(ANSWER_FILE), &Answer { sent, outcome })
+}
+
+/// Reads and deletes a file, so that its message is handled at most once.
+fn take<T: DeserializeOwned>(path: &Path) -> Option<T> {
+    let bytes = fs::read(path).ok()?;
+    fs::remove_file(path).ok()?;
+    serde_json::from_slice(&bytes).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn abandoned_request_is_never_carried_out() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(matches!(ask(dir.path(), None, || false), Err(AskError::Stopped)));
+        assert!(take_request(dir.path(), TimeMs(clock::wall_ms())).is_none());
+        for (now_ms, is_taken) in [(ANSWER_TIMEOUT_MS + 1, false), (1, true)] {
+            private_file::save(&dir.path().join(REQUEST_FILE), &Request { sent: TimeMs(0), confirmed: None }).unwrap();
+            assert_eq!(take_request(dir.path(), TimeMs(now_ms)).is_some(), is_taken);
+            assert!(take_request(dir.path(), TimeMs(1)).is_none(), "a request is taken once");
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! Chooses the bearer token for each request, and finds the owner token on the node's machine.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use mesh30k_api::problem::{Problem, UNAUTHORIZED};
+use mesh30k_api::tokens::{API_TOKEN_VARIABLE, OWNER_TOKEN_FILE, OwnerAnswer, OwnerToken};
+use ureq::RequestBuilder;
+use ureq::http::StatusCode;
+use ureq::typestate::{WithBody, WithoutBody};
+
+use crate::{Answer, ApiClient, ClientError};
+
+const OWNER_PATH: &str = "/v1/owner";
+
+/// Where a client gets its token.
+#[derive(Clone)]
+pub(crate) enum Credentials {
+    /// The client sends this token, or none.
+    Fixed(Option<String>),
+    /// The client looks up the owner token when it first needs it. Clones share the result.
+    Owner(Arc<Mutex<Option<String>>>),
+}
+
+/// Hides the token.
+impl fmt::Debug for Credentials {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(if matches!(self, Self::Fixed(_)) { "Fixed" } else { "Owner" })
+    }
+}
+
+impl ApiClient {
+    /// Returns a client that sends `token` as a bearer token with every request, and never the owner token.
+    #[must_use]
+    pub fn with_token(self, token: &str) -> Self {
+        Self { credentials: Credentials::Fixed(Some(token.to_owned())), ..self }
+    }
+
+    /// Returns a client that never sends a token.
+    #[must_use]
+    pub fn without_token(self) -> Self {
+        Self { credentials: Credentials::Fixed(None), ..self }
+    }
+
+    /// Looks up the owner token now, unless the client was given a token. Use this to fail before other work begins.
+    ///
+    /// # Errors
+    /// Same as [`Self::token`].
+    pub fn as_owner(&self) -> Result<Self, ClientError> {
+        self.token().map(|_| self.clone())
+    }
+
+    /// Returns the token that this client sends: the one that it was given, or else the owner token.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer, or if the token file is unreadable or belongs to another node.
+    pub fn token(&self) -> Result<String, ClientError> {
+        self.known_token().map_or_else(|| self.find_owner_token(), Ok)
+    }
+
+    /// Sends the GET request that `send` completes. Looks up the owner token only if the node asks for it.
+    pub(crate) fn send_get(
+        &self,
+        path: &str,
+        send: impl Fn(RequestBuilder<WithoutBody>) -> Answer,
+    ) -> Result<Answer, ClientError> {
+        self.retried(self.known_token(), |token| send(authorized(self.agent.get(self.url(path)), token)))
+    }
+
+    /// Sends the POST request that `send` completes. Looks up the owner token first, because a node does not read the
+    /// body of an unauthorised request.
+    pub(crate) fn send_post(
+        &self,
+        path: &str,
+        send: impl Fn(RequestBuilder<WithBody>) -> Answer,
+    ) -> Result<Answer, ClientError> {
+        self.retried(self.token_if_available()?, |token| send(authorized(self.agent.post(self.url(path)), token)))
+    }
+
+    /// Returns a POST request with the token, for a body that can be sent only once.
+    pub(crate) fn post_once(&self, path: &str) -> Result<RequestBuilder<WithBody>, ClientError> {
+        Ok(authorized(self.agent.post(self.url(path)), Some(&self.token()?)))
+    }
+
+    /// Like [`Self::token`], but fails only if the node is unreachable.
+    pub(crate) fn token_if_available(&self) -> Result<Option<String>, ClientError> {
+        match self.token() {
+            Err(error @ ClientError::Unreachable { .. }) => Err(error),
+            found => Ok(found.ok()),
+        }
+    }
+
+    /// Sends a request. After status 401, looks up the owner token, which a restart may have changed, and sends the
+    /// request again if the token is new.
+    fn retried(&self, token: Option<String>, send: impl Fn(Option<&str>) -> Answer) -> Result<Answer, ClientError> {
+        let answer = send(token.as_deref());
+        let is_unauthorized = answer.as_ref().is_ok_and(|answer| answer.status() == StatusCode::UNAUTHORIZED);
+        if !is_unauthorized || matches!(self.credentials, Credentials::Fixed(_)) {
+            return Ok(answer);
+        }
+        let found = self.find_owner_token()?;
+        Ok(if token.as_ref() == Some(&found) { answer } else { send(Some(&found)) })
+    }
+
+    fn known_token(&self) -> Option<String> {
+        match &self.credentials {
+            Credentials::Fixed(token) => token.clone(),
+            Credentials::Owner(cached) => cached.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+        }
+    }
+
+    /// Asks the node where its owner token is stored, and reads it if it belongs to this client's address.
+    fn find_owner_token(&self) -> Result<String, ClientError> {
+        let Credentials::Owner(cached) = &self.credentials else { return Err(no_token("this client sends none")) };
+        let directory = match self.read::<OwnerAnswer>(OWNER_PATH, self.agent.get(self.url(OWNER_PATH)).call()) {
+            Err(ClientError::Refused(problem)) if problem.status == 401 => {
+                return Err(no_token(&format!("{} is a proxy", self.base)));
+            }
+            answer => answer?.directory,
+        };
+        let path = directory.join(OWNER_TOKEN_FILE);
+        let owner = std::fs::read(&path)
+            .and_then(|bytes| Ok(serde_json::from_slice::<OwnerToken>(&bytes)?))
+            .map_err(|error| no_token(&format!("{} cannot be read ({error})", path.display())))?;
+        if !owner.is_for(&self.base) {
+            let (path, base) = (path.display(), &self.base);
+            return Err(no_token(&format!("{path} belongs to the node at {}, not to {base}", owner.api)));
+        }
+        *cached.lock().unwrap_or_else(PoisonError::into_inner) = Some(owner.token.clone());
+        Ok(owner.token)
+    }
+}
+
+fn authorized<B>(request: RequestBuilder<B>, token: Option<&str>) -> RequestBuilder<B> {
+    match token {
+        Some(token) => request.header("authorization", format!("Bearer {token}")),
+        None => request,
+    }
+}
+
+fn no_token(reason: &str) -> ClientError {
+    let detail = format!(
+        "this request needs a token, but {reason}; run this on the node's machine as the user that runs the node, or \
+         run `mesh30k token owner` there, set {API_TOKEN_VARIABLE} to its output and pass --api"
+    );
+    let (kind, title) = (UNAUTHORIZED.to_owned(), "Unauthorized".to_owned());
+    ClientError::Refused(Problem { kind, title, status: 401, detail })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::net::{SocketAddr, TcpListener};
+    use std::path::Path;
+
+    use serde_json::json;
+
+    use super::*;
+
+    fn write_token(folder: &Path, api: SocketAddr, token: &str) {
+        let owner = OwnerToken { api, token: token.to_owned() };
+        std::fs::write(folder.join(OWNER_TOKEN_FILE), serde_json::to_vec(&owner).unwrap()).unwrap();
+    }
+
+    /// Starts a node that names `folder` as its own. It echoes the token if that is the one in the folder.
+    #[expect(clippy::disallowed_methods, reason = "a thread of the tests")]
+    fn node(folder: &Path) -> SocketAddr {
+        let (listener, folder) = (TcpListener::bind("127.0.0.1:0").unwrap(), folder.to_owned());
+        let address = listener.local_addr().unwrap();
+        std::thread::spawn(move || {
+            for mut stream in listener.incoming().flatten() {
+                let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+                let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+                let token = head.iter().find_map(|line| line.strip_prefix("authorization: Bearer "));
+                let stored = std::fs::read_to_string(folder.join(OWNER_TOKEN_FILE)).unwrap();
+                let (status, body) = match token {
+                    _ if head[0].contains(OWNER_PATH) => (200, json!({ "directory": folder })),
+                    Some(token) if stored.contains(token) => (200, json!(token)),
+                    _ => (401, json!({ "type": "", "title": "", "status": 401, "detail": "refused" })),
+                };
+                write!(stream, "HTTP/1.1 {status} -\r\nConnection: close\r\n\r\n{body}").unwrap();
+            }
+        });
+        address
+    }
+
+    #[test]
+    fn owner_token_is_found_refreshed_and_sent_only_to_its_node() {
+        let folder = tempfile::tempdir().unwrap();
+        let (own, impostor) = (node(folder.path()), node(folder.path()));
+        let ask = |client: &ApiClient| client.get::<String>("/v1/tasks").map_err(|error| error.to_string());
+        let client = ApiClient::new(&own.to_string());
+        for token in ["first", "second"] {
+            write_token(folder.path(), own, token);
+            assert_eq!(ask(&client).unwrap(), token);
+        }
+        assert!(!format!("{client:?}").contains("second"));
+        assert!(ask(&ApiClient::new(&impostor.to_string())).unwrap_err().contains(API_TOKEN_VARIABLE));
+        for limited in [client.clone().without_token(), client.with_token("spender")] {
+            assert_eq!(ask(&limited).unwrap_err(), "refused");
+        }
+    }
+}

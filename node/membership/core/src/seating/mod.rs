@@ -1,0 +1,125 @@
+//! Validator selection for a private mesh.
+//!
+//! A private mesh has one validator or three. Two would be worse than one, because both would have to stay online.
+//! [`SeatPlanner`] decides when the set changes, and [`must_stay`] tells which members the mesh cannot lose now.
+//!
+//! A validator keeps its seat while it works, and does not get it back after it was replaced. The seats therefore move
+//! to the machines that stay up.
+
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesh30k_ledger::features::members::PRIVATE_VALIDATORS;
+use mesh30k_ledger::types::{NodeId, TimeMs};
+
+/// Time online before a member can get a seat. A new connection needs a moment until it carries gossip, and a new
+/// validator that misses the block that seats it stalls the ledger.
+pub const SETTLE_MS: u64 = 2_000;
+/// Time offline after which a spare member takes a validator's seat. A restart is shorter.
+pub const REPLACE_AFTER_MS: u64 = 30_000;
+/// Time offline after which a validator loses its seat although there is no spare. This needs a dependable member,
+/// which then continues as the only validator. A laptop would be worse than any two of three.
+pub const SHRINK_AFTER_MS: u64 = 300_000;
+/// Time online after which a reachable member is dependable. The only reachable member always is, because the mesh
+/// needs it anyway.
+pub const DEPENDABLE_AFTER_MS: u64 = 24 * 3_600_000;
+/// A longer pause between two observations means that this machine was asleep.
+const ASLEEP_MS: u64 = 120_000;
+/// Time online after which a reachable member takes the seat of a validator behind NAT.
+pub const PROMOTE_AFTER_MS: u64 = 60_000;
+
+/// A member, as one node sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Candidate {
+    pub node: NodeId,
+    pub is_validator: bool,
+    /// Whether the member is connected, has the recent blocks and is able to vote.
+    pub is_online: bool,
+    /// Whether other members can dial it.
+    pub is_reachable: bool,
+    /// Whether it will be removed as soon as it is no longer a validator.
+    pub is_leaving: bool,
+}
+
+/// Decides on changes of the validator set, from how long each member has been online or offline.
+#[derive(Debug, Default)]
+pub struct SeatPlanner {
+    /// Each member, and the time at which it last went online or offline.
+    members: BTreeMap<NodeId, (Candidate, TimeMs)>,
+    observed_at: TimeMs,
+}
+
+impl SeatPlanner {
+    /// Records the current state of all members. `now` must keep running while the machine sleeps.
+    pub fn observe(&mut self, now: TimeMs, members: &[Candidate]) {
+        if now.since_ms(std::mem::replace(&mut self.observed_at, now)) > ASLEEP_MS {
+            self.members.clear();
+        }
+        let since = |member: &Candidate| match self.members.get(&member.node) {
+            Some((before, since)) if before.is_online == member.is_online => *since,
+            _ => now,
+        };
+        self.members = members.iter().map(|member| (member.node, (*member, since(member)))).collect();
+    }
+
+    /// Returns the new validators in ascending order, or `None` if the set should stay. All of them are online.
+    #[must_use]
+    pub fn plan(&self, now: TimeMs) -> Option<Vec<NodeId>> {
+        let mut eligible: Vec<_> = self.members.values().filter(|(it, _)| it.is_online && !it.is_leaving).collect();
+        eligible.retain(|(it, since)| it.is_validator || now.since_ms(*since) >= SETTLE_MS);
+        let has_three = eligible.len() >= PRIVATE_VALIDATORS;
+        let must_shrink = !has_three && self.lost_validator(now, SHRINK_AFTER_MS);
+        eligible.sort_by_key(|member @ (it, since)| {
+            let is_chosen_alone = must_shrink && self.is_dependable(now, member);
+            (Reverse((is_chosen_alone, it.is_reachable, it.is_validator)), *since, it.node)
+        });
+        let best = eligible.first()?;
+        let is_short = self.lost_validator(now, REPLACE_AFTER_MS) || self.validators().count() < PRIVATE_VALIDATORS;
+        let must_change = self.validators().any(|(it, _)| it.is_leaving)
+            || (has_three && is_short)
+            || (must_shrink && self.is_dependable(now, best))
+            || self.has_better_spare(now);
+        let seats = if has_three { PRIVATE_VALIDATORS } else { 1 };
+        let chosen: BTreeSet<NodeId> = eligible.iter().take(seats).map(|(it, _)| it.node).collect();
+        must_change.then(|| chosen.into_iter().collect())
+    }
+
+    fn validators(&self) -> impl Iterator<Item = &(Candidate, TimeMs)> {
+        self.members.values().filter(|(member, _)| member.is_validator)
+    }
+
+    fn lost_validator(&self, now: TimeMs, for_ms: u64) -> bool {
+        self.validators().any(|(it, since)| !it.is_online && now.since_ms(*since) >= for_ms)
+    }
+
+    fn is_dependable(&self, now: TimeMs, (member, since): &(Candidate, TimeMs)) -> bool {
+        let is_only_relay = self.members.values().filter(|(it, _)| it.is_reachable).count() == 1;
+        member.is_reachable && (is_only_relay || now.since_ms(*since) >= DEPENDABLE_AFTER_MS)
+    }
+
+    fn has_better_spare(&self, now: TimeMs) -> bool {
+        let is_better = |(it, since): &(Candidate, TimeMs)| {
+            let is_spare = it.is_online && !it.is_validator && !it.is_leaving;
+            is_spare && it.is_reachable && now.since_ms(*since) >= PROMOTE_AFTER_MS
+        };
+        self.validators().all(|(it, _)| it.is_online)
+            && self.validators().any(|(it, _)| !it.is_reachable)
+            && self.members.values().any(is_better)
+    }
+}
+
+/// Returns the online members whose loss would stop the mesh: the validators of a bare majority, and the only member
+/// that can relay for the others.
+#[must_use]
+pub fn must_stay(members: &[Candidate]) -> Vec<NodeId> {
+    let online = || members.iter().filter(|member| member.is_online);
+    let seats = members.iter().filter(|member| member.is_validator).count();
+    let voting = online().filter(|member| member.is_validator).count();
+    let has_spare_vote = voting.saturating_sub(1).saturating_mul(2) > seats;
+    let has_one_relay = online().filter(|member| member.is_reachable).count() == 1 && online().count() > 2;
+    let is_needed = |it: &&Candidate| (it.is_validator && !has_spare_vote) || (it.is_reachable && has_one_relay);
+    online().filter(is_needed).map(|member| member.node).collect()
+}

@@ -1,0 +1,142 @@
+use proptest::prelude::*;
+
+use super::*;
+
+const SEATED_MS: u64 = SETTLE_MS + 1_000;
+
+/// A mesh in virtual time, whose ledger carries out every plan while a majority of the validators is online.
+#[derive(Default)]
+struct Mesh {
+    now: TimeMs,
+    planner: SeatPlanner,
+    members: Vec<Candidate>,
+    changes: usize,
+}
+
+impl Mesh {
+    /// Creates a mesh from one letter per member: `r` is reachable, `n` is behind NAT. Member 0 is the founder.
+    fn of(letters: &str) -> Self {
+        let member = |(id, letter)| Candidate {
+            node: NodeId(id),
+            is_validator: id == 0,
+            is_online: true,
+            is_reachable: letter == 'r',
+            is_leaving: false,
+        };
+        Self { members: (0..).zip(letters.chars()).map(member).collect(), ..Self::default() }
+    }
+
+    fn validators(&self) -> Vec<u64> {
+        self.members.iter().filter(|it| it.is_validator).map(|it| it.node.0).collect()
+    }
+
+    fn has_majority(&self) -> bool {
+        2 * self.members.iter().filter(|it| it.is_validator && it.is_online).count() > self.validators().len()
+    }
+
+    fn must_stay(&self) -> Vec<u64> {
+        must_stay(&self.members).iter().map(|node| node.0).collect()
+    }
+
+    /// Advances the time in steps of one second, and returns the validators.
+    fn run(&mut self, ms: u64) -> Vec<u64> {
+        for _ in 0..ms / 1_000 {
+            self.planner.observe(self.now, &self.members);
+            if let Some(plan) = self.planner.plan(self.now).filter(|_| self.has_majority()) {
+                let before = self.validators();
+                self.members.iter_mut().for_each(|it| it.is_validator = plan.contains(&it.node));
+                assert!(self.members.iter().all(|it| !it.is_validator || (it.is_online && !it.is_leaving)));
+                assert!(matches!(plan.len(), 1 | 3) && self.validators() != before, "{plan:?}");
+                self.changes += 1;
+            }
+            self.now = self.now.plus_ms(1_000);
+        }
+        self.validators()
+    }
+}
+
+#[test]
+fn third_member_brings_three_validators() {
+    assert_eq!(Mesh::of("r").run(SHRINK_AFTER_MS), [0]);
+    assert_eq!(Mesh::of("rr").run(SHRINK_AFTER_MS), [0]);
+    assert_eq!(Mesh::of("rnn").run(SEATED_MS), [0, 1, 2]);
+    assert_eq!(Mesh::of("rnrnr").run(SEATED_MS), [0, 2, 4]);
+}
+
+#[test]
+fn restart_keeps_seat_and_absence_loses_it_for_good() {
+    let mut mesh = Mesh::of("rrrr");
+    mesh.run(SEATED_MS);
+    mesh.members[0].is_online = false;
+    assert_eq!(mesh.run(REPLACE_AFTER_MS), [0, 1, 2]);
+    assert_eq!(mesh.run(1_000), [1, 2, 3]);
+    mesh.members[0].is_online = true;
+    assert_eq!(mesh.run(SHRINK_AFTER_MS), [1, 2, 3]);
+}
+
+#[test]
+fn without_spare_the_reachable_member_continues_alone() {
+    let mut mesh = Mesh::of("nrn");
+    mesh.run(SEATED_MS);
+    mesh.members[2].is_online = false;
+    assert_eq!((mesh.run(SHRINK_AFTER_MS), mesh.must_stay()), (vec![0, 1, 2], vec![0, 1]));
+    assert_eq!((mesh.run(1_000), mesh.must_stay()), (vec![1], vec![1]));
+    mesh.members[2].is_online = true;
+    assert_eq!(mesh.run(SEATED_MS), [0, 1, 2]);
+}
+
+#[test]
+fn laptops_keep_three_seats_until_one_has_stayed_up_for_a_day() {
+    let mut mesh = Mesh::of("rrr");
+    mesh.run(SEATED_MS);
+    mesh.members[0].is_online = false;
+    assert_eq!(mesh.run(DEPENDABLE_AFTER_MS / 2), [0, 1, 2]);
+    mesh.now = mesh.now.plus_ms(DEPENDABLE_AFTER_MS);
+    assert_eq!(mesh.run(DEPENDABLE_AFTER_MS / 2), [0, 1, 2], "time asleep must not count");
+    assert_eq!(mesh.run(DEPENDABLE_AFTER_MS), [1]);
+}
+
+#[test]
+fn only_three_reachable_members_can_lose_any_one() {
+    for (letters, needed) in [("r", &[0][..]), ("rr", &[0]), ("rnn", &[0]), ("rrn", &[]), ("rrr", &[])] {
+        let mut mesh = Mesh::of(letters);
+        mesh.run(SEATED_MS);
+        assert_eq!(mesh.must_stay(), needed, "{letters}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn seats_settle_on_the_best_online_members(
+        letters in "[rn]{1,7}",
+        steps in prop::collection::vec((0_usize..7, 0_u8..8, 0_u64..400), 0..20),
+    ) {
+        let mut mesh = Mesh::of(&letters);
+        for (place, action, seconds) in steps {
+            let member = &mut mesh.members[place % letters.len()];
+            match action {
+                0 => member.is_leaving = true,
+                1 => member.is_reachable ^= true,
+                _ => member.is_online ^= true,
+            }
+            mesh.run(seconds * 1_000);
+        }
+        mesh.run(SHRINK_AFTER_MS + 2_000);
+        let (changes, validators) = (mesh.changes, mesh.run(SHRINK_AFTER_MS));
+        prop_assert_eq!(mesh.changes, changes, "the set must not flap");
+        let eligible: Vec<_> = mesh.members.iter().filter(|it| it.is_online && !it.is_leaving).copied().collect();
+        if mesh.has_majority() && !eligible.is_empty() {
+            let reachable = || eligible.iter().filter(|it| it.is_reachable);
+            prop_assert!(mesh.members.iter().all(|it| !(it.is_validator && it.is_leaving)));
+            if eligible.len() >= 3 {
+                prop_assert_eq!((validators.len(), eligible.iter().filter(|it| it.is_validator).count()), (3, 3));
+                prop_assert_eq!(reachable().filter(|it| it.is_validator).count(), reachable().count().min(3));
+            }
+            for place in (0..letters.len()).filter(|place| !mesh.must_stay().contains(&(*place as u64))).collect::<Vec<_>>() {
+                let was_online = std::mem::replace(&mut mesh.members[place].is_online, false);
+                prop_assert!(mesh.has_majority(), "member {} was said to be free to leave", place);
+                mesh.members[place].is_online = was_online;
+            }
+        }
+    }
+}

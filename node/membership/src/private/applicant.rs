@@ -1,0 +1,119 @@
+//! The client that a new machine uses to apply for membership, before it has a node.
+
+use std::io;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use mesh30k_ledger::genesis::Genesis;
+use mesh30k_ledger::operation::AdmitMember;
+use mesh30k_p2p::{Control, Keypair, PeerId};
+
+use super::token::InvitationToken;
+use super::wire::{APPLY_TIMEOUT, Request, Response};
+use crate::probe::network_name;
+
+/// Timeout for connecting to a member and getting its first answer.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(4);
+/// Timeout for finding out who else answers at the members' addresses.
+const STRANGER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The result of one attempt to join.
+#[derive(Debug)]
+pub enum Admission {
+    /// This machine is a member. The genesis matches the token.
+    Admitted(Box<Genesis>),
+    /// The mesh refuses the invitation for good, for this reason.
+    Refused(String),
+    /// The invitation is valid, but these keys belong to a removed member. Apply with new keys.
+    Removed,
+    /// No member named in the token answered.
+    Unreachable,
+    /// Only nodes with other keys answer at the token's addresses.
+    OtherMesh,
+    /// A member answered, but cannot decide now, for this reason.
+    Postponed(String),
+}
+
+/// A machine that applies for membership.
+pub struct Applicant<'a> {
+    pub token: &'a InvitationToken,
+    /// The future node's transport key, which the application names.
+    pub transport: Keypair,
+    /// The application, signed with [`InvitationToken::secret_key`].
+    pub admit: AdmitMember,
+}
+
+impl Applicant<'_> {
+    /// Tries each member in the token once, the fastest first, and blocks until one admits this machine. Repeating an
+    /// attempt never uses the invitation twice.
+    ///
+    /// # Errors
+    /// Fails if a local resource, such as a file descriptor, is unavailable.
+    pub fn apply(&self) -> io::Result<Admission> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let admission = runtime.block_on(async {
+            let mut config = mesh30k_p2p::Config::new(network_name(&self.token.context), self.transport.clone(), 0);
+            (config.is_private, config.wanted_peers) = (true, 0);
+            let (control, _events) = mesh30k_p2p::spawn(config).map_err(io::Error::other)?;
+            let admission = self.ask_all(&control).await;
+            // Close the connections, or the members would take the node's first ones for duplicates.
+            control.shutdown().await;
+            Ok(admission)
+        });
+        // Do not wait for a hung DNS resolver.
+        runtime.shutdown_background();
+        admission
+    }
+
+    async fn ask_all(&self, control: &Control) -> Admission {
+        let mut checks = FuturesUnordered::new();
+        for contact in &self.token.contacts {
+            for address in &contact.addresses {
+                // The command queue is far longer than a token's list of addresses.
+                let _ = control.add_address(contact.peer, address.clone());
+            }
+            checks.push(async {
+                Request::Check.send(control, contact.peer, CONTACT_TIMEOUT).await.map(|_| contact.peer)
+            });
+        }
+        let mut admission = Admission::Unreachable;
+        while let Some(checked) = checks.next().await {
+            let Ok(peer) = checked else { continue };
+            match self.ask(control, peer).await {
+                // This member may not have the block with a new invitation yet, so ask the others too.
+                Ok(refused @ Admission::Refused(_)) => admission = refused,
+                Ok(decided) => return decided,
+                Err(_) if matches!(admission, Admission::Refused(_)) => {}
+                Err(reason) => admission = Admission::Postponed(reason),
+            }
+        }
+        match admission {
+            Admission::Unreachable if self.finds_only_strangers(control).await => Admission::OtherMesh,
+            admission => admission,
+        }
+    }
+
+    /// Returns whether other nodes have taken the places of all members in the token.
+    async fn finds_only_strangers(&self, control: &Control) -> bool {
+        let contacts = &self.token.contacts;
+        let dials = contacts.iter().flat_map(|contact| &contact.addresses).map(|address| control.dial(address.clone()));
+        let _ = tokio::time::timeout(STRANGER_TIMEOUT, join_all(dials)).await;
+        let found = control.guests();
+        found.len() >= contacts.len() && found.iter().all(|node| contacts.iter().all(|it| it.peer != node.peer))
+    }
+
+    async fn ask(&self, control: &Control, peer: PeerId) -> Result<Admission, String> {
+        let request = Request::Apply(Box::new(self.admit.clone()));
+        match request.send(control, peer, APPLY_TIMEOUT.saturating_add(CONTACT_TIMEOUT)).await? {
+            Response::Admitted(genesis) if genesis.context() == self.token.context && genesis.kind().is_private() => {
+                Ok(Admission::Admitted(genesis))
+            }
+            Response::Admitted(_) => Ok(Admission::Refused("the member belongs to another mesh".to_owned())),
+            Response::Refused(reason) => Ok(Admission::Refused(reason)),
+            Response::Removed { .. } => Ok(Admission::Removed),
+            Response::Member { .. } | Response::Unknown => Err("the member did not answer the application".to_owned()),
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Membership of a private mesh: admission by invitation, the choice of validators, and removal.
+//!
+//! 1. An operator records an invitation's public key on the ledger, and hands out its secret in an [`InvitationToken`].
+//! 2. The new machine signs its application with that secret. As an [`Applicant`], it sends the application to any
+//!    member named in the token, on the only lane that is open to guests.
+//! 3. That member submits the application to the ledger, which orders competing uses of one invitation. It then returns
+//!    the genesis, which the applicant checks against the hash in the token.
+//! 4. The new node starts and syncs like any other. The leader makes it a validator when the mesh needs one.
+//!
+//! A removed node receives no more blocks, so it cannot read of its removal on the ledger. It asks the members instead.
+//!
+//! See docs/guides/private-mesh.md and docs/adr/0069-private-meshes.md.
+
+mod applicant;
+mod removal;
+mod seating;
+mod server;
+mod token;
+mod validator_key;
+mod wire;
+
+use mesh30k_chain::LedgerHandle;
+use mesh30k_p2p::{AcceptError, Control};
+use mesh30k_runtime::lanes;
+use mesh30k_runtime::supervise::spawn_restarted;
+use tokio_util::sync::CancellationToken;
+
+pub use self::applicant::{Admission, Applicant};
+pub use self::removal::RemovalWatch;
+pub use self::seating::candidates;
+pub use self::token::{Contact, InvitationToken, TokenError};
+
+/// Starts the admission server, the choice of validators and the check for this node's removal.
+/// On a public network, nothing starts.
+///
+/// # Errors
+/// Fails if the admission lane already has a handler.
+pub fn start(ledger: &LedgerHandle, control: &Control, stop: &CancellationToken) -> Result<RemovalWatch, AcceptError> {
+    let removal = RemovalWatch::default();
+    if !ledger.genesis().kind().is_private() {
+        return Ok(removal);
+    }
+    let kept = (ledger.clone(), control.clone(), control.accept(lanes::ADMISSION)?, removal.clone(), stop.clone());
+    spawn_restarted("private-mesh", kept, |(ledger, control, inbox, removal, stop)| {
+        Box::pin(async {
+            tokio::select! {
+                () = stop.cancelled() => {}
+                () = server::serve(inbox, ledger) => {}
+                () = seating::run(ledger, control) => {}
+                () = validator_key::publish(ledger) => {}
+                () = removal.run(ledger, control) => {}
+            }
+        })
+    });
+    Ok(removal)
+}

@@ -1,0 +1,123 @@
+//! Keeps the validator set up to date. Every member watches the others, and the current leader submits the changes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::join_all;
+use mesh30k_chain::LedgerHandle;
+use mesh30k_ledger::operation::{Operation, SeatValidators};
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::types::{NodeId, TimeMs};
+use mesh30k_membership_core::seating::{Candidate, SeatPlanner};
+use mesh30k_p2p::Control;
+use mesh30k_runtime::{clock, shared_tick};
+
+use super::server::can_vote;
+use super::wire::{Request, Response};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which the leader asks the members of a settled mesh whether they can vote.
+const PROBE_EVERY_MS: u64 = 15_000;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A member that lacks more blocks is still syncing.
+const LAG_BLOCKS_MAX: u64 = 32;
+
+/// Returns all members. A member counts as online if it is this node or is connected to it.
+///
+/// # Errors
+/// Fails if the ledger state cannot be read.
+pub fn candidates(ledger: &LedgerHandle, control: &Control) -> Result<Vec<Candidate>, StateError> {
+    let (members, validators) =
+        ledger.read(|state| Ok::<_, StateError>((query::members(state)?, query::validator_set(state)?)))?;
+    let (roster, me) = (ledger.roster(), control.local_peer_id());
+    let candidates = members.iter().map(|member| Candidate {
+        node: member.node,
+        // A member that was restored from a backup no longer has the key of its seat.
+        is_validator: validators.get(member.node).is_some_and(|seat| seat.key == member.validator_key),
+        is_online: roster.peer_of(member.node).is_some_and(|peer| peer == me || control.is_connected(&peer)),
+        is_reachable: roster.is_reachable(member.node),
+        is_leaving: member.is_leaving,
+    });
+    Ok(candidates.collect())
+}
+
+/// Runs until the future is dropped.
+pub(super) async fn run(ledger: &LedgerHandle, control: &Control) {
+    let (planner, unfit) = (SeatPlanner::default(), BTreeSet::new());
+    let mut seating = Seating { ledger, control, planner, unfit, probed_at: clock::monotonic() };
+    loop {
+        shared_tick::sleep(POLL_INTERVAL).await;
+        if let Err(error) = seating.step().await {
+            tracing::error!(%error, "cannot read the members from the ledger");
+        }
+    }
+}
+
+struct Seating<'a> {
+    ledger: &'a LedgerHandle,
+    control: &'a Control,
+    planner: SeatPlanner,
+    /// Members that were connected at the last probe, but could not have voted.
+    unfit: BTreeSet<NodeId>,
+    probed_at: TimeMs,
+}
+
+impl Seating<'_> {
+    async fn step(&mut self) -> Result<(), StateError> {
+        let me = self.ledger.roster().node_of(&self.control.local_peer_id());
+        let plan = self.plan()?;
+        if me.is_none() || self.ledger.chain_status().leader != me {
+            self.unfit.clear();
+            return Ok(());
+        }
+        if plan.is_none() && self.unfit.is_empty() && clock::monotonic().since_ms(self.probed_at) < PROBE_EVERY_MS {
+            return Ok(());
+        }
+        // A set whose members cannot vote would stop the ledger, so probe before every change.
+        let probed = self.probe().await?;
+        if let Some(validators) = self.plan()?.filter(|plan| plan.iter().all(|node| probed.contains(node))) {
+            self.submit(validators).await;
+        }
+        Ok(())
+    }
+
+    fn plan(&mut self) -> Result<Option<Vec<NodeId>>, StateError> {
+        let (mut members, now) = (candidates(self.ledger, self.control)?, TimeMs(clock::wall_ms()));
+        members.iter_mut().for_each(|member| member.is_online &= !self.unfit.contains(&member.node));
+        self.planner.observe(now, &members);
+        Ok(self.planner.plan(now))
+    }
+
+    /// Asks the connected members whether they can vote, and returns those that it asked.
+    async fn probe(&mut self) -> Result<Vec<NodeId>, StateError> {
+        let online = candidates(self.ledger, self.control)?.into_iter().filter(|member| member.is_online);
+        let nodes: Vec<NodeId> = online.map(|member| member.node).collect();
+        let fit = join_all(nodes.iter().map(|node| self.is_fit(*node))).await;
+        self.unfit = nodes.iter().zip(fit).filter(|(_, is_fit)| !is_fit).map(|(node, _)| *node).collect();
+        self.probed_at = clock::monotonic();
+        Ok(nodes)
+    }
+
+    async fn is_fit(&self, node: NodeId) -> bool {
+        let Some(peer) = self.ledger.roster().peer_of(node) else { return false };
+        if peer == self.control.local_peer_id() {
+            return can_vote(self.ledger);
+        }
+        let needed = self.ledger.finals().borrow().height.0.saturating_sub(LAG_BLOCKS_MAX);
+        let answer = Request::Check.send(self.control, peer, PROBE_TIMEOUT).await;
+        matches!(answer, Ok(Response::Member { height, can_vote: true }) if height.0 >= needed)
+    }
+
+    async fn submit(&self, validators: Vec<NodeId>) {
+        tracing::info!(?validators, "changing the validators");
+        match self.ledger.wallet().execute(Operation::SeatValidators(SeatValidators { validators }), |_| {}).await {
+            Ok(executed) => {
+                if let Some(rejection) = executed.outcome.rejection() {
+                    tracing::warn!(%rejection, "the ledger rejected the change of validators");
+                }
+            }
+            Err(error) => tracing::warn!(%error, "cannot change the validators; will retry"),
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The admission server, which every member runs.
+
+use std::sync::Arc;
+
+use mesh30k_chain::LedgerHandle;
+use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::operation::{AdmitMember, Operation};
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::TimeMs;
+use mesh30k_p2p::{Inbox, PeerId, public_key_of};
+use mesh30k_runtime::{access, clock, roster, supervise};
+use tokio::sync::Semaphore;
+
+use super::wire::{APPLY_TIMEOUT, Request, Response};
+
+/// Maximum number of applications that wait for a block. Only a valid invitation can occupy a place.
+const PENDING_MAX: usize = 16;
+/// A node whose last block is older may not know a new invitation, so it leaves the decision to others. An idle ledger
+/// makes three blocks in this time.
+const CURRENT_MS: u64 = 15_000;
+const NO_QUORUM: &str = "the mesh cannot admit members now, because too few of its validators are online";
+
+/// Serves requests until the network shuts down.
+pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle) {
+    let pending = Arc::new(Semaphore::new(PENDING_MAX));
+    while let Some(mut inbound) = inbox.recv().await {
+        let Some(reply) = inbound.reply.take() else { continue };
+        let permit = match inbound.admit(&access::ADMISSION.quota) {
+            Ok(permit) => permit,
+            Err(over) => {
+                reply.refuse(&over.to_string());
+                continue;
+            }
+        };
+        let (ledger, pending) = (ledger.clone(), Arc::clone(&pending));
+        supervise::spawn("admission", async move {
+            let answer = match decode(&inbound.body, inbound.body.len()) {
+                Ok(Request::Check) => check(&ledger, &inbound.peer),
+                Ok(Request::Apply(admit)) => apply(&ledger, &inbound.peer, *admit, &pending).await,
+                Err(error) => Err(format!("the request is invalid ({error}); run the same version on both machines")),
+            };
+            drop(permit);
+            match answer {
+                Ok(response) => reply.send(encode(&response).into()),
+                Err(reason) => reply.refuse(&reason),
+            }
+        });
+    }
+}
+
+fn check(ledger: &LedgerHandle, peer: &PeerId) -> Result<Response, String> {
+    if ledger.roster().node_of(peer).is_some() {
+        return Ok(Response::Member { height: ledger.finals().borrow().height, can_vote: can_vote(ledger) });
+    }
+    if was_removed(ledger, peer)? { removed(ledger) } else { Ok(Response::Unknown) }
+}
+
+fn removed(ledger: &LedgerHandle) -> Result<Response, String> {
+    Ok(Response::Removed { round: ledger.read(query::tip).map_err(|error| error.to_string())?.round })
+}
+
+/// Returns whether this node votes, or would vote if it were a validator.
+pub(super) fn can_vote(ledger: &LedgerHandle) -> bool {
+    ledger.silent().or_else(|| ledger.halted()).or_else(|| ledger.disk().refusal()).is_none()
+        && ledger.outdated().is_none()
+        && !super::validator_key::is_outdated(ledger)
+}
+
+/// Returns whether this node's ledger records the removal of `peer`.
+pub(super) fn was_removed(ledger: &LedgerHandle, peer: &PeerId) -> Result<bool, String> {
+    let Some(key) = public_key_of(peer) else { return Ok(false) };
+    let node = ledger.read(|state| query::removed_node(state, &key)).map_err(|error| error.to_string())?;
+    Ok(node.is_some())
+}
+
+async fn apply(
+    ledger: &LedgerHandle,
+    peer: &PeerId,
+    admit: AdmitMember,
+    pending: &Semaphore,
+) -> Result<Response, String> {
+    let key = admit.application.node.registration.transport_key.clone();
+    if roster::peer_of(&key) != Some(*peer) {
+        return Ok(Response::Refused("the application was made for another machine".to_owned()));
+    }
+    let admitted = || Response::Admitted(Box::new(ledger.genesis().clone()));
+    // The roster follows the state a moment later, so read the state.
+    let is_member = || ledger.read(|state| query::node_of_transport(state, &key)).is_ok_and(|node| node.is_some());
+    if is_member() {
+        return Ok(admitted());
+    }
+    let now = TimeMs(clock::wall_ms());
+    if now.since_ms(ledger.finals().borrow().time) > CURRENT_MS {
+        return Err(NO_QUORUM.to_owned());
+    }
+    if let Err(rejection) = ledger.read(|state| admit.check(state, now)).map_err(|error| error.to_string())? {
+        return Ok(Response::Refused(rejection.to_string()));
+    }
+    if was_removed(ledger, peer)? {
+        return removed(ledger);
+    }
+    let _place = pending.try_acquire().map_err(|_| format!("{PENDING_MAX} other machines are joining"))?;
+    let executed = ledger.wallet().execute(Operation::AdmitMember(admit), |_| {});
+    let executed = tokio::time::timeout(APPLY_TIMEOUT, executed).await.map_err(|_| NO_QUORUM)?;
+    match executed.map(|executed| executed.outcome.rejection().cloned()) {
+        // An earlier attempt by the same applicant may have been executed first.
+        _ if is_member() => Ok(admitted()),
+        Ok(Some(rejection)) => Ok(Response::Refused(rejection.to_string())),
+        Ok(None) => Ok(admitted()),
+        Err(error) => Err(error.to_string()),
+    }
+}

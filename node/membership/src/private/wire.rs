@@ -1,0 +1,48 @@
+//! Messages of the admission lane.
+
+use std::time::Duration;
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::genesis::Genesis;
+use mesh30k_ledger::operation::AdmitMember;
+use mesh30k_ledger::types::{Height, Round};
+use mesh30k_p2p::{Control, PeerId};
+use mesh30k_runtime::lanes;
+
+/// Time that a member waits for an application to become final.
+pub(super) const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug, BorshSerialize, BorshDeserialize)]
+pub(super) enum Request {
+    /// Asks whether the sender is a member.
+    Check,
+    /// Applies for membership. Repeating an accepted application is harmless.
+    Apply(Box<AdmitMember>),
+}
+
+#[derive(Debug, BorshSerialize, BorshDeserialize)]
+pub(super) enum Response {
+    /// The sender of a check is a member, so it may learn the state of the answering node.
+    Member { height: Height, can_vote: bool },
+    /// The sender of a check is not a member.
+    Unknown,
+    /// The sender was removed from the mesh. Its keys can never join again. `round` counts the answering node's recoveries.
+    Removed { round: Round },
+    /// The applicant is a member.
+    Admitted(Box<Genesis>),
+    /// The ledger rejects the application, for this reason.
+    Refused(String),
+}
+
+impl Request {
+    /// Sends the request. An error is a sentence for the user, and means that a later attempt may succeed.
+    pub(super) async fn send(&self, control: &Control, peer: PeerId, timeout: Duration) -> Result<Response, String> {
+        let answer = control.request(peer, lanes::ADMISSION, encode(self).into(), timeout).await;
+        let answer = answer.map_err(|error| match error {
+            mesh30k_p2p::RequestError::Refused { reason } => reason,
+            other => other.to_string(),
+        })?;
+        decode(&answer, answer.len()).map_err(|error| format!("the member's answer is invalid: {error}"))
+    }
+}

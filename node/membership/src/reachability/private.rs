@@ -1,0 +1,201 @@
+//! Reachability in a private mesh.
+//!
+//! The witnesses are any directly connected members. A node is reachable if at least one of them can dial it, even if
+//! only from the same LAN, and it then publishes its interface addresses too. Members that cannot dial those addresses
+//! use a relay. A validator without any witness, such as a new founder, publishes its addresses unconfirmed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::join_all;
+use mesh30k_api::status::AddressScope;
+use mesh30k_ledger::features::topology::MAX_ADDRESSES;
+use mesh30k_ledger::query;
+use mesh30k_p2p::{PeerId, PeerInfo, ip_of, port_of, tcp_address};
+use mesh30k_runtime::shared_tick;
+use tokio::time::Instant;
+
+use super::interfaces::{LocalAddress, address_rows, local_addresses, scope_of, scope_of_address, scope_of_text};
+use super::port_mapping::{PortMapping, external_ip};
+use super::wire::{DialBackRequest, DialBackResponse};
+use super::{ASK_AGAIN, ASK_EVERY, ASK_SOON, DialBackClient, Reachability, WITNESSES};
+
+/// Directly connected members, by the scope of their addresses.
+type Witnesses = BTreeMap<AddressScope, Vec<PeerId>>;
+
+/// A port that the router forwards, and the resulting address if it is a public one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Forwarded {
+    mapping: PortMapping,
+    address: Option<String>,
+}
+
+impl DialBackClient {
+    /// Checks reachability every minute, and sooner if the addresses or the witnesses' networks change.
+    pub(super) async fn run_private(&self) {
+        let (mut forwarded, mut checked, mut due) = (None, None, Instant::now());
+        for turn in 0_usize.. {
+            let listening: Vec<String> = self.control.listen_addresses().iter().map(ToString::to_string).collect();
+            let witnesses = by_scope(self.control.peers(), turn);
+            let situation = Some((listening.clone(), witnesses.keys().copied().collect::<Vec<_>>()));
+            if checked != situation || due <= Instant::now() {
+                let local = local_addresses(&listening);
+                if let Some(finding) = self.check(&witnesses, &local, forwarded.as_ref()).await {
+                    let is_news = self.publish(finding);
+                    (checked, due) = (situation, Instant::now() + if is_news { ASK_AGAIN } else { ASK_EVERY });
+                    // The router may take a while, so it is asked only after the result has been published.
+                    let renewed = self.forward(&witnesses, &local, forwarded.as_ref()).await;
+                    if renewed != forwarded {
+                        (forwarded, checked) = (renewed, None);
+                        continue;
+                    }
+                }
+            }
+            let is_known = self.found.borrow().is_some();
+            shared_tick::sleep(if is_known { ASK_AGAIN } else { ASK_SOON }).await;
+        }
+    }
+
+    /// Returns `None` if nothing can be said yet.
+    async fn check(
+        &self,
+        witnesses: &Witnesses,
+        local: &[LocalAddress],
+        forwarded: Option<&Forwarded>,
+    ) -> Option<Reachability> {
+        if !self.announced.is_empty() {
+            return Some(Reachability { addresses: publishable(&self.announced, local), nat: None });
+        }
+        let ports: BTreeSet<u16> = self.control.listen_addresses().iter().filter_map(port_of).collect();
+        if ports.is_empty() {
+            return None;
+        }
+        let own = &self.control.listen_addresses().iter().filter_map(ip_of).collect::<Vec<_>>();
+        let findings = join_all(witnesses.iter().map(|(&scope, peers)| {
+            let mapped = forwarded.filter(|_| scope == AddressScope::Internet).map(|it| vec![it.mapping.external]);
+            let question = DialBackRequest::Ports(mapped.unwrap_or_else(|| ports.iter().copied().collect()));
+            async move {
+                let answers = join_all(peers.iter().map(|peer| self.ask(*peer, &question))).await;
+                let answers: Vec<DialBackResponse> = answers.into_iter().flatten().collect();
+                Some((scope, Reachability::of(&question, &answers, own)?))
+            }
+        }));
+        let findings: BTreeMap<AddressScope, Reachability> = findings.await.into_iter().flatten().collect();
+        if findings.is_empty() && !(witnesses.is_empty() && self.is_only_validator()) {
+            return None;
+        }
+        let unconfirmed = match forwarded.and_then(|it| it.address.clone()) {
+            Some(mapped) => Some(mapped),
+            None => self.published().into_iter().find(|address| scope_of_text(address) == AddressScope::Internet),
+        };
+        Some(conclude(findings, unconfirmed, local))
+    }
+
+    /// Requests or renews a port mapping, if this node is a validator or has members on the internet.
+    async fn forward(
+        &self,
+        witnesses: &Witnesses,
+        local: &[LocalAddress],
+        kept: Option<&Forwarded>,
+    ) -> Option<Forwarded> {
+        let is_wanted = self.ledger.chain_status().is_validator || witnesses.contains_key(&AddressScope::Internet);
+        let is_public = local.iter().any(|one| one.scope == AddressScope::Internet && one.ip.is_ipv4());
+        let on_lan = local.iter().find(|one| one.scope == AddressScope::Lan && one.ip.is_ipv4())?;
+        if !self.may_map_ports || !self.announced.is_empty() || is_public || !is_wanted {
+            return None;
+        }
+        let port = port_of(&on_lan.multiaddr.parse().ok()?)?;
+        let mapping = kept.map_or(PortMapping { internal: port, external: port }, |it| it.mapping).ask().await?;
+        let ip = external_ip().await.filter(|ip| scope_of(*ip) == AddressScope::Internet);
+        Some(Forwarded { mapping, address: ip.map(|ip| tcp_address(ip, mapping.external).to_string()) })
+    }
+
+    fn is_only_validator(&self) -> bool {
+        let validators = self.ledger.read(|state| query::validator_set(state));
+        self.ledger.chain_status().is_validator && validators.is_ok_and(|validators| validators.len() == 1)
+    }
+
+    /// Returns this node's addresses on the ledger.
+    fn published(&self) -> Vec<String> {
+        let roster = self.ledger.roster();
+        let own = roster.node_of(&self.control.local_peer_id()).and_then(|node| roster.nodes.get(&node));
+        own.map(|node| node.record.addresses.clone()).unwrap_or_default()
+    }
+}
+
+/// Picks a few witnesses from each scope. `turn` rotates among them.
+fn by_scope(peers: Vec<PeerInfo>, turn: usize) -> Witnesses {
+    let mut witnesses = Witnesses::new();
+    for peer in peers.into_iter().filter(|peer| !peer.is_relayed()) {
+        witnesses.entry(scope_of_address(&peer.address)).or_default().push(peer.peer);
+    }
+    for peers in witnesses.values_mut() {
+        let first = turn.checked_rem(peers.len()).unwrap_or(0);
+        peers.rotate_left(first);
+        peers.truncate(WITNESSES);
+    }
+    witnesses
+}
+
+/// Combines the findings of all scopes. `unconfirmed` is a public address, which is kept unless a witness on the
+/// internet could test it.
+fn conclude(
+    findings: BTreeMap<AddressScope, Reachability>,
+    unconfirmed: Option<String>,
+    local: &[LocalAddress],
+) -> Reachability {
+    let nat = findings.last_key_value().and_then(|(_, widest)| widest.nat);
+    let is_reached = findings.is_empty() || findings.values().any(|finding| !finding.addresses.is_empty());
+    let unconfirmed = unconfirmed.filter(|_| !findings.contains_key(&AddressScope::Internet));
+    let others: Vec<String> = findings.into_values().flat_map(|finding| finding.addresses).chain(unconfirmed).collect();
+    Reachability { addresses: if is_reached { publishable(&others, local) } else { Vec::new() }, nat }
+}
+
+/// Selects the addresses for the ledger: the widest ones, but always one on the LAN. A loopback address is used only if
+/// there is no other.
+fn publishable(others: &[String], local: &[LocalAddress]) -> Vec<String> {
+    let mut rows = address_rows(others, local);
+    if rows.iter().any(|row| row.scope != AddressScope::Machine) {
+        rows.retain(|row| row.scope != AddressScope::Machine);
+    }
+    if let Some(lan) = rows.iter().position(|row| row.scope == AddressScope::Lan).filter(|at| *at >= MAX_ADDRESSES) {
+        rows.swap(lan, MAX_ADDRESSES - 1);
+    }
+    rows.into_iter().take(MAX_ADDRESSES).map(|row| row.address).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::AddressScope::{Internet, Lan, Machine};
+    use super::*;
+
+    const LOOPBACK: &str = "127.0.0.1";
+    const HOME: &str = "192.168.1.5";
+    const PUBLIC: &str = "203.0.113.9";
+
+    fn at(ips: &[&str]) -> Vec<String> {
+        ips.iter().map(|ip| format!("/ip4/{ip}/tcp/7430")).collect()
+    }
+
+    fn published(findings: &[(AddressScope, &[&str])], unconfirmed: &[&str], interfaces: &[&str]) -> Vec<String> {
+        let findings = findings.iter().map(|(scope, ips)| (*scope, Reachability { addresses: at(ips), nat: None }));
+        let local = |ip: &&str| {
+            let ip = ip.parse().unwrap();
+            LocalAddress { multiaddr: tcp_address(ip, 7430).to_string(), ip, scope: scope_of(ip) }
+        };
+        let local: Vec<LocalAddress> = interfaces.iter().map(local).collect();
+        conclude(findings.collect(), at(unconfirmed).pop(), &local).addresses
+    }
+
+    #[test]
+    fn publishes_addresses_unless_no_witness_can_dial() {
+        let laptop = [HOME, LOOPBACK];
+        assert_eq!(published(&[], &[PUBLIC], &laptop), at(&[PUBLIC, HOME]), "a founder alone");
+        assert_eq!(published(&[(Internet, &[])], &[PUBLIC], &laptop), at(&[]), "behind NAT");
+        assert_eq!(published(&[(Internet, &[]), (Lan, &[HOME])], &[PUBLIC], &laptop), at(&[HOME]));
+        assert_eq!(published(&[(Internet, &[PUBLIC])], &[], &laptop), at(&[PUBLIC, HOME]), "a forwarded port");
+        assert_eq!(published(&[(Machine, &[LOOPBACK])], &[], &laptop), at(&[HOME]));
+        assert_eq!(published(&[(Machine, &[LOOPBACK])], &[], &[LOOPBACK]), at(&[LOOPBACK]));
+        let server = ["203.0.113.1", "203.0.113.2", "203.0.113.3", "203.0.113.4", HOME];
+        assert_eq!(published(&[], &[], &server), at(&[server[0], server[1], server[2], HOME]));
+    }
+}

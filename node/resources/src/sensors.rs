@@ -1,0 +1,75 @@
+//! Takes the readings of this machine.
+
+use std::path::{Path, PathBuf};
+use std::thread::available_parallelism;
+
+use mesh30k_api::resources::{Accelerator, Readings};
+use mesh30k_ledger::types::TimeMs;
+use sysinfo::{Component, Components, System};
+
+use crate::load::CpuTimes;
+use crate::system_files::SystemFiles;
+
+/// The shortest interval between two readings of anything but the load. Batteries and thermometers are slow to read.
+const SLOW_INTERVAL_MS: u64 = 9_000;
+/// Words in the labels of CPU thermometers. Others may be unconnected, or wake a device when they are read.
+const CPU_LABELS: [&str; 6] = ["coretemp", "k10temp", "zenpower", "cpu", "soc", "tdie"];
+
+/// The sources of the readings.
+pub(crate) struct Sensors {
+    files: SystemFiles,
+    data_dir: PathBuf,
+    thermometers: Vec<Component>,
+    cpu_times: Option<CpuTimes>,
+    slow_read: TimeMs,
+    readings: Readings,
+}
+
+impl Sensors {
+    /// Detects the hardware and takes the first readings. The load is unknown until the first [`Self::refresh`].
+    pub(crate) fn new(data_dir: PathBuf, now: TimeMs) -> Self {
+        let files = SystemFiles(PathBuf::from("/"));
+        let mut thermometers: Vec<Component> = Components::new_with_refreshed_list().into();
+        thermometers.retain(|it| CPU_LABELS.iter().any(|word| it.label().to_lowercase().contains(word)));
+        // On Linux, this respects the CPU affinity and the cgroup's CPU quota.
+        let cores = available_parallelism().map_or(1, |cores| u32::try_from(cores.get()).unwrap_or(u32::MAX));
+        let (cpu_times, mut accelerators) = (files.cpu_times(), files.accelerators());
+        if cfg!(all(target_os = "macos", target_arch = "aarch64")) {
+            accelerators.push(Accelerator { name: "Apple silicon GPU".to_owned(), memory_mib: None });
+        }
+        let machine_cores = cpu_times.map_or(0, |times| times.cores).max(cores);
+        let readings = Readings { cores, machine_cores, accelerators, ..Readings::default() };
+        let mut sensors = Self { files, data_dir, thermometers, cpu_times, slow_read: now, readings };
+        sensors.read_slow();
+        sensors
+    }
+
+    pub(crate) const fn readings(&self) -> &Readings {
+        &self.readings
+    }
+
+    /// Updates the readings. The load is the average since the previous call.
+    pub(crate) fn refresh(&mut self, now: TimeMs) {
+        let before = std::mem::replace(&mut self.cpu_times, self.files.cpu_times());
+        self.readings.load_millicores = self.cpu_times.zip(before).and_then(|(it, before)| it.load_millicores(&before));
+        if now.since_ms(self.slow_read) >= SLOW_INTERVAL_MS {
+            self.slow_read = now;
+            self.read_slow();
+        }
+    }
+
+    fn read_slow(&mut self) {
+        let (readings, mut system) = (&mut self.readings, System::new());
+        system.refresh_memory();
+        let memory_bytes = system.total_memory().min(self.files.memory_limit_bytes().unwrap_or(u64::MAX));
+        readings.memory_mib = memory_bytes >> 20;
+        readings.available_memory_mib = system.available_memory().min(memory_bytes) >> 20;
+        // The data directory may not exist yet.
+        let disk = self.data_dir.ancestors().chain([Path::new(".")]).find_map(|dir| rustix::fs::statvfs(dir).ok());
+        readings.disk_free_mib = disk.map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >> 20);
+        self.thermometers.iter_mut().for_each(Component::refresh);
+        let degrees = self.thermometers.iter().filter_map(Component::temperature);
+        readings.temperature_c = degrees.filter(|it| (1.0..125.0).contains(it)).map(|it| it as u32).max();
+        readings.battery = self.files.battery();
+    }
+}

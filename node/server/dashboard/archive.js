@@ -1,0 +1,44 @@
+// Reads a part's output archive. The format is defined by `OutputIndex` in the crate mesh30k-types.
+
+/** The tags of `Exit::Code` and `Exit::Trap`. The other variants have no fields. */
+const [CODE, TRAP] = [0, 1];
+
+/**
+ * Splits an archive into stdout, stderr and the output files, without copying their contents.
+ * @param {Blob} archive
+ * @returns {Promise<{ name: string, content: Blob }[]>}
+ */
+export async function unpack(archive) {
+  const length = new DataView(await archive.slice(0, 4).arrayBuffer()).getUint32(0, true);
+  const index = new DataView(await archive.slice(4, 4 + length).arrayBuffer());
+  let offset = 0;
+  const skip = (bytes) => (offset += bytes) - bytes;
+  const u32 = () => index.getUint32(skip(4), true);
+  const u64 = () => Number(index.getBigUint64(skip(8), true));
+  const text = (bytes = u32()) => new TextDecoder().decode(new Uint8Array(index.buffer, skip(bytes), bytes));
+  let end = 4 + length;
+  // The media type ensures that a browser never renders untrusted output as a page.
+  const entry = (name, bytes = u64()) => ({ name, content: archive.slice(end, (end += bytes), 'application/octet-stream') });
+
+  const exit = index.getUint8(skip(1));
+  if (exit === CODE) skip(1);
+  if (exit === TRAP) text();
+  const entries = [entry('stdout'), entry('stderr')];
+  for (let files = u32(); files > 0; files -= 1) entries.push(entry(`out/${text()}`));
+  return entries;
+}
+
+/**
+ * Returns up to `bytes` of the content as text, or null if it is binary.
+ * @param {Blob} content
+ */
+export async function preview(content, bytes) {
+  const start = await content.slice(0, bytes).arrayBuffer();
+  try {
+    // Streaming mode accepts a character that the limit has cut in two.
+    const text = new TextDecoder('utf-8', { fatal: true }).decode(start, { stream: content.size > bytes });
+    return text.includes('\0') ? null : text;
+  } catch {
+    return null;
+  }
+}

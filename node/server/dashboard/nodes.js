@@ -1,0 +1,104 @@
+// Nodes page and node view: the members of a private mesh, or the registered nodes of a public network.
+
+import { read } from './client.js';
+import { isPrivate, loadMembers, members, state, status } from './directory.js';
+import { poll } from './poll.js';
+import { onRoute, route, setHeading } from './router.js';
+import { badge, table } from './table.js';
+import { at, count, date, draw, energy, facts, mass, plural, say } from './text.js';
+
+/** The number of rows in a full page of `/v1/mesh/nodes`. */
+const PAGE = 16;
+/** `/v1/mesh/nodes` contacts every node that it lists, so a page is loaded once per visit. */
+const intervalMs = () => (isPrivate() ? 2000 : Infinity);
+const COUNTRIES = new Intl.DisplayNames('en', { type: 'region' });
+
+const country = (code) => (/^[A-Z]{2}$/.test(code) && code !== 'ZZ' ? COUNTRIES.of(code) ?? code : 'unknown');
+const reach = (row) => (row.is_reachable ? 'direct' : 'behind NAT');
+const carbon = (totals) => mass(totals.carbon_ug).join(' ');
+
+/** @param {Api['MemberRow']} row */
+const memberState = (row) => (row.is_leaving ? { text: 'leaving', severity: 'warn' } : row.is_online ? { text: 'online', severity: 'none' } : { text: 'offline', severity: row.must_stay ? 'fail' : 'wait' });
+/** @param {Api['NodeRow']} row */
+const nodeState = (row) => (row.version ? { text: 'online', severity: 'none' } : { text: 'no answer', severity: 'warn' });
+/** @param {Api['MemberRow']} row */
+const roles = (row) => [row.is_operator && 'operator', row.is_validator && 'validator'].filter(Boolean).join(', ') || 'member';
+
+const showMembers = table(at('member-list'), {
+  label: 'Members',
+  columns: [['Member'], ['State'], ['Roles', 'extra'], ['Reachability', 'extra'], ['Agents', 'number extra'], ['Work done', 'number'], ['Work requested', 'number extra']],
+  key: (/** @type {Api['MemberRow']} */ row) => row.node,
+  cells: (row) => [
+    { text: row.name, href: `#/nodes/${row.node}`, tags: [row.is_self && 'this node'], note: row.must_stay && 'must stay online' }, memberState(row), roles(row), reach(row), count(row.agents),
+    ...[row.usage.hosted, row.usage.requested].map((totals) => ({ text: plural(totals.parts, 'part'), note: carbon(totals) })),
+  ],
+});
+
+/** @type {number[]} */
+let validators = [];
+const showNodes = table(at('node-list'), {
+  label: 'Nodes',
+  columns: [['Node'], ['State'], ['Region', 'extra'], ['Reachability', 'extra'], ['Version', 'extra'], ['Sector', 'number extra'], ['Agents', 'number']],
+  key: (/** @type {Api['NodeRow']} */ row) => row.node,
+  cells: (row) => [
+    { text: `node ${row.node}`, href: `#/nodes/${row.node}`, tags: [row.node === state?.status.node && 'this node', validators.includes(row.node) && 'validator'] },
+    nodeState(row), country(row.region), reach(row), row.version ?? '–', String(row.sector ?? '–'), count(row.agents),
+  ],
+});
+
+async function loadNodes(from) {
+  const [rows, answer] = await Promise.all([read('/v1/mesh/nodes', '', `?from=${from}`), read('/v1/validators')]);
+  validators = answer.validators.map(({ node }) => node);
+  return rows;
+}
+
+poll(['nodes'], intervalMs, async (isCurrent) => {
+  await loadMembers();
+  [at('member-part').hidden, at('node-part').hidden] = [!isPrivate(), isPrivate()];
+  if (isPrivate()) {
+    say(at('nodes-sum'), `${count(members.filter((row) => row.is_online).length)} of ${plural(members.length, 'member')} online`);
+    return showMembers(members, ['No members are known yet.']);
+  }
+  const from = Number(route.query.get('from')) || 0;
+  const rows = await loadNodes(from);
+  if (!isCurrent()) return;
+  say(at('nodes-sum'), `This node is connected to ${plural((await status()).peers, 'other node')}.`);
+  showNodes(rows, ['There are no more nodes.'], String(from));
+  [at('nodes-first').hidden, at('nodes-next').hidden] = [!from, rows.length < PAGE];
+  at('nodes-next').href = `#/nodes?from=${(rows.at(-1)?.node ?? 0) + 1}`;
+});
+
+poll(['node'], intervalMs, async (isCurrent) => {
+  await loadMembers();
+  const member = members.find(({ node }) => String(node) === route.id);
+  const row = isPrivate() || !/^\d{1,9}$/.test(route.id) ? undefined : (await loadNodes(route.id)).find(({ node }) => String(node) === route.id);
+  if (!isCurrent()) return;
+  if (member) {
+    const { hosted, requested } = member.usage;
+    showOne(member.name, memberState(member), [
+      ['Node', member.node], ['Roles', roles(member)], ['Must stay online', member.must_stay ? 'yes, or the mesh stops' : 'no'], ['Reachability', reach(member)],
+      ['Region', country(member.region)], ['Joined', date(member.joined)],
+      ['Work done', plural(hosted.parts, 'part')], ['Energy used', energy(hosted.energy_mj)], ['Carbon emitted', carbon(hosted)],
+      ['Work requested', plural(requested.parts, 'part')], ['Carbon of requested work', carbon(requested)], ['Account', member.account],
+    ]);
+  } else if (row) {
+    showOne(`Node ${row.node}`, nodeState(row), [
+      ['Role', validators.includes(row.node) ? 'validator' : 'observer'], ['Reachability', reach(row)], ['Region', country(row.region)], ['Sector', row.sector],
+      ['Version', row.version], ['Account', row.account], ['Peer ID', row.peer_id],
+    ]);
+  } else throw new Error(`there is no node ${route.id}`);
+});
+
+function showOne(name, { text, severity }, rows) {
+  setHeading(name);
+  draw(at('node-badge'), text, () => badge(text, severity));
+  facts(at('peer-facts'), rows);
+  at('node-body').hidden = false;
+}
+
+onRoute(() => {
+  if (route.view !== 'node') return;
+  setHeading(`Node ${route.id}`);
+  draw(at('node-badge'), null, () => []);
+  at('node-body').hidden = true;
+});

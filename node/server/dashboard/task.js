@@ -1,0 +1,167 @@
+// Task view: state, result, parts, timeline and cost of one task.
+
+import { preview, unpack } from './archive.js';
+import { post, read, request } from './client.js';
+import { agentName, isPrivate, loadMembers, nodeName, withNames } from './directory.js';
+import { poll } from './poll.js';
+import { onRoute, route, setHeading } from './router.js';
+import { badge, table } from './table.js';
+import { cost, duration, stateOf } from './tasks.js';
+import { at, block, bytes, clock, count, date, delay, draw, element, energy, facts, mass, notice, plural, say, sentence, short, tokens } from './text.js';
+
+/** Larger outputs are fetched only on request. */
+const AUTOMATIC_BYTES = 8 << 20;
+const PREVIEW_BYTES = 64 << 10;
+const FILES_SHOWN = 100;
+const TIMELINE_SHOWN = 200;
+const SEVERITY = { done: 'none', failed: 'fail', refuted: 'fail', retried: 'warn' };
+
+/** @type {Api['TaskStatus'] | undefined} */
+let task;
+/** @type {Api['PartRow'][]} */
+let parts = [];
+let opened = '';
+
+/** @param {Api['Exit']} exit */
+function outcome(exit) {
+  if (typeof exit === 'string') return { text: exit.replaceAll('_', ' '), severity: 'fail' };
+  return 'code' in exit ? { text: exit.code ? `exit code ${exit.code}` : 'done', severity: exit.code ? 'warn' : 'none' } : { text: 'crashed', severity: 'fail', note: exit.trap };
+}
+
+const showParts = table(at('part-list'), {
+  label: 'Parts',
+  size: 10,
+  columns: [['Part'], ['State'], ['Ran on'], ['Time', 'number extra'], ['Cost', 'number extra money']],
+  key: (/** @type {Api['PartRow']} */ row) => row.part,
+  cells({ part, name, result }) {
+    const title = { text: `Part ${part}`, href: `#/tasks/${route.id}?part=${part}`, note: name };
+    if (!result) return [title, { text: task?.state === 'running' ? 'waiting' : 'no result', severity: 'wait' }, '–', '–', '–'];
+    const { run, exit } = result;
+    if (!run) return [title, outcome(exit), 'from the cache', '–', 'free'];
+    const host = { text: nodeName(run.host), href: `#/nodes/${run.host}`, note: run.agent !== null && agentName(run.agent), tags: [run.is_verified && 'verified'] };
+    return [title, outcome(exit), host, delay(run.wall_us), cost(run.cost_uftns)];
+  },
+});
+
+onRoute(() => {
+  if (route.view !== 'task') return;
+  if (route.id === opened) {
+    showResult();
+    return at('result').scrollIntoView({ block: 'nearest' });
+  }
+  [task, parts, opened] = [undefined, [], route.id];
+  at('task-body').hidden = at('task-cancel').hidden = at('task-retry').hidden = true;
+  for (const id of ['task-badge', 'result-body']) draw(at(id), null, () => []);
+  setHeading(`Task ${short(route.id)}`);
+});
+
+const refresh = poll(['task'], () => (task?.is_settled ? 5000 : 700), async (isCurrent) => {
+  const status = await read('/v1/tasks/{id}', route.id);
+  if (status.version === task?.version && isCurrent()) return setHeading(status.label || 'Task');
+  const [rows, timeline] = await Promise.all([read('/v1/tasks/{id}/parts', status.id), read('/v1/tasks/{id}/timeline', status.id), task ? null : loadMembers()]);
+  if (!isCurrent()) return;
+  [task, parts] = [status, rows];
+  show(status);
+  showParts(parts, ['This task has no parts.'], status.id);
+  showTimeline(timeline);
+  showResult();
+});
+
+/** @param {Api['TaskStatus']} task */
+function show(task) {
+  const [{ bill, state }, { text, severity }] = [task, stateOf(task)];
+  setHeading(task.label || 'Task');
+  draw(at('task-badge'), text, () => badge(text, severity));
+  at('task-body').hidden = false;
+  at('task-cancel').hidden = state !== 'running';
+  at('task-retry').hidden = state !== 'failed' && state !== 'cancelled';
+  at('task-reason').dataset.severity = state === 'failed' ? 'fail' : 'wait';
+  say(at('task-reason'), sentence(task.reason ?? ''));
+  facts(at('task-facts'), [
+    ['ID', short(task.id)],
+    ['Submitted', date(task.created)],
+    ['Duration', task.ended && duration(task)],
+    ['Parts done', `${count(task.parts_done)} of ${count(task.parts)}`],
+    ['From the cache', bill.cached_parts ? plural(bill.cached_parts, 'part') : null],
+    ['Cost', state === 'running' && !bill.cost_uftns ? 'nothing so far' : cost(bill.cost_uftns)],
+    ['Transaction fees', bill.fees_uftns ? tokens(bill.fees_uftns) : null],
+    ['Held in escrow', bill.locked_uftns ? tokens(bill.locked_uftns) : null],
+    ['Energy', energy(bill.energy_mj)],
+    ['Carbon', mass(bill.carbon_ug).join(' ')],
+    ['False receipts from', task.liars.map(nodeName).join(', ')],
+  ]);
+}
+
+/** Rewords a timeline entry for a private mesh, where members have names and nobody pays by default. */
+function reword(/** @type {Api['TimelineEntry']} */ entry) {
+  if (!isPrivate()) return entry;
+  const detail = entry.detail.replace(/^account (\w+) pays$/, 'submitted by $1').replace(/\b[0-9a-f]{64}\b/g, short);
+  return { ...entry, stage: entry.stage === 'paid' && detail.startsWith('free') ? 'recorded' : entry.stage, detail: withNames(detail) };
+}
+
+/** @param {Api['TimelineEntry'][]} timeline */
+function showTimeline(timeline) {
+  const shown = timeline.slice(0, TIMELINE_SHOWN).map(reword);
+  const list = at('timeline');
+  draw(list, task?.id, () => []);
+  shown.forEach(({ at: time, part, stage, detail }, place) => {
+    const item = list.children[place] ?? list.appendChild(element('li'));
+    item.dataset.severity = SEVERITY[stage] ?? 'wait';
+    draw(item, [time, part, stage, detail], () => [element('small', {}, clock(time * 1000)),
+      element('p', {}, element('b', {}, stage, part !== null && parts.length > 1 && `, part ${part}`), element('small', {}, detail))]);
+  });
+  say(at('timeline-more'), timeline.length > shown.length ? `${plural(timeline.length - shown.length, 'more entry', 'more entries')} not shown.` : '');
+}
+
+function showResult() {
+  if (!task) return;
+  const { id, state } = task;
+  const { part, result } = parts[Number(route.query.get('part'))] ?? parts[0] ?? {};
+  say(at('result-sum'), parts.length > 1 ? `part ${part}` : '');
+  draw(at('result-body'), [id, part, result?.output.hash ?? state], () => {
+    if (!result) return element('p', { class: 'hint' }, state === 'running' ? 'The result appears here when it is ready.' : 'There is no result.');
+    const box = element('div', { class: 'outputs' });
+    const button = element('button', { type: 'button' }, `Load the output (${bytes(result.output.size)})`);
+    async function load() {
+      box.replaceChildren(element('p', { class: 'hint' }, 'Loading…'));
+      try {
+        const entries = await unpack(await (await request(`/v1/tasks/${id}/parts/${part}/output?wait_ms=10000`)).blob());
+        const shown = entries.filter(({ name, content }) => name !== 'stderr' || content.size).slice(0, FILES_SHOWN);
+        const more = entries.length > FILES_SHOWN + 1 ? [element('p', { class: 'hint' }, 'Run “mesh30k task result” to get the other files.')] : [];
+        box.replaceChildren(...(await Promise.all(shown.map(output))), ...more);
+      } catch (error) {
+        box.replaceChildren(element('p', { class: 'hint' }, `Cannot load the output: ${error.message}.`), button);
+      }
+    }
+    button.addEventListener('click', load);
+    if (result.output.size > AUTOMATIC_BYTES) box.append(button);
+    else load();
+    return box;
+  });
+}
+
+/** @param {{ name: string, content: Blob }} entry */
+async function output({ name, content }) {
+  const isFile = name.startsWith('out/');
+  const text = isFile || !content.size ? null : await preview(content, PREVIEW_BYTES);
+  const note = !content.size ? 'empty' : `${bytes(content.size)}${isFile ? '' : text === null ? ', binary' : content.size > PREVIEW_BYTES ? `, first ${bytes(PREVIEW_BYTES)} shown` : ''}`;
+  const button = element('button', { type: 'button', 'aria-label': `Download ${name}` }, 'Download');
+  button.addEventListener('click', () => {
+    const href = URL.createObjectURL(content);
+    element('a', { href, download: name.split('/').at(-1) }).click();
+    setTimeout(() => URL.revokeObjectURL(href), 60000);
+  });
+  return element('div', {}, element('div', { class: 'file' }, element('h3', {}, name), element('small', {}, note), content.size > 0 && button), text && block(text));
+}
+
+/** @param {'/v1/tasks/{id}/cancel' | '/v1/tasks/{id}/retry'} path */
+function act(button, path) {
+  button.addEventListener('click', async () => {
+    button.disabled = true;
+    await post(path, {}, route.id).catch((error) => notice(sentence(error.message), 'fail'));
+    button.disabled = false;
+    refresh();
+  });
+}
+act(at('task-cancel'), '/v1/tasks/{id}/cancel');
+act(at('task-retry'), '/v1/tasks/{id}/retry');

@@ -1,0 +1,212 @@
+//! Authorisation: one middleware decides which tokens may call which route.
+//!
+//! A route that [`roles`] does not name needs the owner token or a login token, unless it is a GET route. The
+//! extractors in `bearer` tell a handler who is calling, and can narrow the access further.
+
+use std::sync::{Arc, OnceLock};
+
+use axum::Json;
+use axum::extract::{Request, State};
+use axum::http::{Method, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use mesh30k_ledger::types::TimeMs;
+use mesh30k_runtime::clock;
+use mesh30k_tasks::attached::Tokens;
+use serde_json::json;
+
+use super::bearer::{AGENT, OWNER, SPENDER, Scheme, token};
+use super::hosts::{AllowedHosts, is_remote};
+use super::problem::ApiError;
+use super::state::Member;
+
+/// The ways in which a client can qualify for a route.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    Anyone,
+    /// A request that shows no sign of a proxy.
+    Direct,
+    /// A request that shows no sign of a proxy, to a node that has none configured.
+    Local,
+    Owner,
+    /// A dashboard's login token.
+    Login,
+    Spender,
+    Agent,
+}
+
+/// Returns the roles that may send a request. Any one of them is enough.
+pub(super) fn roles(method: &Method, path: &str) -> &'static [Role] {
+    use Role::{Agent, Anyone, Direct, Local, Login, Owner, Spender};
+    let is_read = method == Method::GET || method == Method::HEAD;
+    let segments: Vec<&str> = path.split('/').skip(1).collect();
+    match (is_read, segments.as_slice()) {
+        (true, [""] | ["page", ..] | ["healthz"]) => &[Anyone],
+        // Local clients find the owner token here, so the route must also work when a proxy is configured.
+        (true, ["v1", "owner"]) => &[Direct],
+        // These routes issue tokens, which would outlive a login.
+        (_, ["v1", "tokens" | "logins", ..]) | (false, ["v1", "agents"]) => &[Owner],
+        (_, ["v1", "work", ..]) => &[Agent],
+        (_, ["mcp"] | ["openai", ..] | ["v1", "calls" | "budget", ..])
+        | (true, ["v1", "tasks" | "councils", ..])
+        | (false, ["v1", "councils", "own"] | ["v1", "tasks", _, "cancel"]) => &[Owner, Login, Spender],
+        (true, ["v1", "agents" | "saved-agents" | "checkpoints" | "reviews", ..])
+        | (true, ["v1", "blobs" | "conflicts" | "events", ..] | ["signer"])
+        | (false, _) => &[Owner, Login],
+        (true, _) => &[Local, Owner, Login, Spender, Agent],
+    }
+}
+
+/// Returns whether a dashboard may send this request to a node.
+#[must_use]
+pub fn is_open_to_dashboard(method: &Method, path: &str) -> bool {
+    roles(method, path).contains(&Role::Login)
+}
+
+/// Returns the kinds of token that a route needs. The list is empty if a local client needs none.
+pub(super) fn schemes(roles: &[Role]) -> Vec<Scheme> {
+    let all = [(Role::Owner, OWNER), (Role::Spender, SPENDER), (Role::Agent, AGENT)].into_iter();
+    all.filter(|(role, _)| roles.contains(role) && !roles.contains(&Role::Local)).map(|(_, scheme)| scheme).collect()
+}
+
+/// State of the [`authorize`] middleware.
+#[derive(Clone)]
+pub(super) struct Auth {
+    pub(super) tokens: Tokens,
+    pub(super) hosts: AllowedHosts,
+    pub(super) member: Arc<OnceLock<Member>>,
+}
+
+impl Auth {
+    fn check(&self, request: &Request) -> Result<(), ApiError> {
+        let (roles, token) = (roles(request.method(), request.uri().path()), token(request.headers()));
+        let has_role = |role: &Role| match role {
+            Role::Anyone => true,
+            Role::Direct => !is_remote(request),
+            Role::Local => !self.hosts.has_proxy() && !is_remote(request),
+            Role::Owner => self.tokens.is_owner(token),
+            Role::Login => self.tokens.is_login(token, TimeMs(clock::wall_ms())),
+            Role::Spender => self.tokens.spender(token).is_some(),
+            Role::Agent => self.member.get().is_some_and(|member| member.attached.agent_of(token).is_some()),
+        };
+        if roles.iter().any(has_role) {
+            return Ok(());
+        }
+        // Agent tokens are not loaded yet. Status 401 would make an attached program exit.
+        if roles == [Role::Agent] && self.member.get().is_none() {
+            return Err(ApiError::not_joined());
+        }
+        Err(refusal(roles, token.is_empty()))
+    }
+}
+
+fn refusal(roles: &[Role], is_missing: bool) -> ApiError {
+    let wanted: Vec<&str> = schemes(roles).iter().map(|scheme| scheme.token).collect();
+    let problem = if is_missing { "a token is required" } else { "the token is expired, unknown or of the wrong kind" };
+    ApiError::unauthorized(match roles {
+        [Role::Direct] => "this route answers only on the node's machine, and not through a proxy".to_owned(),
+        _ if wanted.is_empty() => format!(
+            "{problem}, because this node is behind a proxy; send any API token as `Authorization: Bearer TOKEN`, or \
+             log in with `mesh30k dashboard --url URL` on the node's machine"
+        ),
+        _ => format!("{problem}; send `Authorization: Bearer TOKEN` with {}", wanted.join(", or with ")),
+    })
+}
+
+/// Refuses an unauthorised request before its body is read.
+pub(super) async fn authorize(State(auth): State<Arc<Auth>>, request: Request, next: Next) -> Response {
+    if let Err(error) = auth.check(&request) {
+        if request.uri().path().starts_with("/openai/") {
+            // OpenAI clients show only errors in their own format.
+            let error =
+                json!({ "message": error.0.detail, "type": "invalid_request_error", "param": null, "code": null });
+            return (StatusCode::UNAUTHORIZED, Json(json!({ "error": error }))).into_response();
+        }
+        return error.into_response();
+    }
+    next.run(request).await
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::Body;
+    use mesh30k_api::tokens::{OWNER_TOKEN_FILE, OwnerToken, TokenRequest};
+    use mesh30k_ledger::types::Uftns;
+
+    use super::*;
+    use crate::server::routes;
+
+    /// The routes that are not in the route table.
+    const OTHER_ROUTES: [(&str, &str); 5] = [
+        ("post", "/mcp"),
+        ("get", "/openai/v1/models"),
+        ("post", "/openai/v1/chat/completions"),
+        ("get", "/signer"),
+        ("post", "/signer/execute"),
+    ];
+    const PROXIED: &[(&str, &str)] = &[("x-forwarded-for", "192.0.2.1")];
+
+    fn auth(folder: &tempfile::TempDir) -> Auth {
+        let tokens = Tokens::open(folder.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
+        Auth { tokens, hosts: AllowedHosts::default(), member: Arc::default() }
+    }
+
+    /// Returns every route that admits a request with `headers`, as `METHOD path`.
+    fn admitted(auth: &Auth, headers: &[(&str, &str)]) -> Vec<String> {
+        let all = routes().list.into_iter().map(|route| (route.method, route.path)).chain(OTHER_ROUTES);
+        let admitted = all.filter_map(|(method, path)| {
+            let method = method.to_uppercase();
+            let request = Request::builder().method(method.as_str()).uri(path.replace(['{', '}'], ""));
+            let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+            let request = request.header("host", "localhost").body(Body::empty()).unwrap();
+            auth.check(&request).is_ok().then(|| format!("{method} {path}"))
+        });
+        admitted.collect()
+    }
+
+    fn admitted_with(auth: &Auth, token: &str) -> Vec<String> {
+        admitted(auth, &[PROXIED[0], ("authorization", &format!("Bearer {token}"))])
+    }
+
+    #[test]
+    fn writes_and_task_data_need_a_token_on_loopback() {
+        let folder = tempfile::tempdir().unwrap();
+        let open = admitted(&auth(&folder), &[]);
+        assert!(open.contains(&"GET /v1/status".to_owned()));
+        let private = ["tasks", "calls", "blobs", "agents", "reviews", "councils", "events", "tokens"];
+        for route in open {
+            assert!(route.starts_with("GET ") && !route.contains("/openai") && !route.contains("/signer"), "{route}");
+            assert!(!private.iter().any(|name| route.contains(&format!(" /v1/{name}"))), "{route}");
+        }
+    }
+
+    #[test]
+    fn everything_but_liveness_needs_a_token_behind_a_proxy() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut auth = auth(&folder);
+        assert_eq!(admitted(&auth, PROXIED), ["GET /healthz"]);
+        assert_eq!(admitted_with(&auth, "guessed"), ["GET /healthz"]);
+        auth.hosts.hosts.push("mesh.example.org".to_owned());
+        assert_eq!(admitted(&auth, &[]), ["GET /v1/owner", "GET /healthz"]);
+    }
+
+    #[test]
+    fn spending_and_login_tokens_can_do_less_than_the_owner_token() {
+        let folder = tempfile::tempdir().unwrap();
+        let auth = auth(&folder);
+        let request = TokenRequest { name: "editor".parse().unwrap(), limit_uftns: Uftns(1) };
+        let mut writes = admitted_with(&auth, &auth.tokens.create(request).unwrap());
+        writes.retain(|route| route.starts_with("POST "));
+        writes.sort();
+        let wanted = ["/mcp", "/openai/v1/chat/completions", "/v1/calls", "/v1/councils/own", "/v1/tasks/{id}/cancel"];
+        assert_eq!(writes, wanted.map(|path| format!("POST {path}")));
+
+        let file = std::fs::read(folder.path().join(OWNER_TOKEN_FILE)).unwrap();
+        let owner = admitted_with(&auth, &serde_json::from_slice::<OwnerToken>(&file).unwrap().token);
+        let login = admitted_with(&auth, &auth.tokens.log_in(TimeMs(clock::wall_ms())).unwrap().token);
+        assert!(login.contains(&"POST /v1/tasks".to_owned()));
+        for route in ["POST /v1/agents", "POST /v1/logins", "POST /v1/tokens"].map(str::to_owned) {
+            assert!(owner.contains(&route) && !login.contains(&route), "{route}");
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Tracks whether each connection is idle or busy, in order to evict the least recently used one.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::body::{Body, Bytes, HttpBody};
+use hyper::body::{Frame, SizeHint};
+use tokio_util::sync::CancellationToken;
+
+/// The idle connections of a listener, in the order in which they became idle.
+#[derive(Default)]
+pub(super) struct IdleQueue {
+    last_position: AtomicU64,
+    connections: Mutex<BTreeMap<u64, CancellationToken>>,
+}
+
+impl IdleQueue {
+    /// Closes the connection that has been idle longest. Returns false if all connections are busy.
+    pub(super) fn evict_oldest(&self) -> bool {
+        let oldest = self.connections().pop_first();
+        oldest.map(|(_, evicted)| evicted.cancel()).is_some()
+    }
+
+    fn connections(&self) -> MutexGuard<'_, BTreeMap<u64, CancellationToken>> {
+        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The state of one connection.
+pub(super) struct Connection {
+    idle: Arc<IdleQueue>,
+    /// The connection's latest key in the idle queue. Keys are never reused.
+    position: AtomicU64,
+    evicted: CancellationToken,
+    stall_limit: Mutex<Duration>,
+}
+
+impl Connection {
+    /// Registers a new, idle connection.
+    pub(super) fn new(idle: &Arc<IdleQueue>, stall_limit: Duration) -> Arc<Self> {
+        let connection = Self {
+            idle: Arc::clone(idle),
+            position: AtomicU64::new(0),
+            evicted: CancellationToken::new(),
+            stall_limit: Mutex::new(stall_limit),
+        };
+        connection.enter_queue();
+        Arc::new(connection)
+    }
+
+    /// Returns a token that is cancelled when the connection must close.
+    pub(super) fn evicted(&self) -> CancellationToken {
+        self.evicted.clone()
+    }
+
+    /// Returns how long the client may stall the current request.
+    pub(super) fn stall_limit(&self) -> Duration {
+        *self.stall_limit.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Marks the connection as busy until the returned guard is dropped.
+    pub(super) fn begin_request(self: &Arc<Self>, stall_limit: Duration) -> Busy {
+        *self.stall_limit.lock().unwrap_or_else(PoisonError::into_inner) = stall_limit;
+        self.leave_queue();
+        Busy(Arc::clone(self))
+    }
+
+    fn enter_queue(&self) {
+        self.leave_queue();
+        let position = self.idle.last_position.fetch_add(1, Ordering::Relaxed) + 1;
+        self.position.store(position, Ordering::Relaxed);
+        self.idle.connections().insert(position, self.evicted());
+    }
+
+    fn leave_queue(&self) {
+        self.idle.connections().remove(&self.position.load(Ordering::Relaxed));
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.leave_queue();
+    }
+}
+
+/// Guard that protects a connection from eviction.
+pub(super) struct Busy(Arc<Connection>);
+
+impl Drop for Busy {
+    fn drop(&mut self) {
+        self.0.enter_queue();
+    }
+}
+
+/// A response body that keeps its connection busy until the body ends.
+pub(super) struct ResponseBody {
+    body: Body,
+    _busy: Busy,
+}
+
+impl ResponseBody {
+    pub(super) const fn new(body: Body, busy: Busy) -> Self {
+        Self { body, _busy: busy }
+    }
+}
+
+impl HttpBody for ResponseBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        Pin::new(&mut self.body).poll_frame(context)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

@@ -1,0 +1,144 @@
+//! The accept loop: a bounded number of HTTP/1 connections, with timeouts.
+//!
+//! A connection is *busy* from the end of a request's headers to the end of its response, and *idle* otherwise. At the
+//! limit, a new connection replaces the one that has been idle longest, so idle sockets cannot lock out `/healthz`.
+//! A busy connection times out only when the client stalls it, so long polls and streams can last.
+
+mod connection;
+mod stall;
+#[cfg(test)]
+mod tests;
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::{Service as _, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use mesh30k_runtime::telemetry::Metrics;
+use mesh30k_runtime::{open_files, supervise};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use self::connection::{Connection, IdleQueue, ResponseBody};
+use self::stall::StallTimeout;
+
+/// Maximum number of connections. It exceeds the sum of the limits on requests and streams.
+const CONNECTIONS_MAX: u32 = 4_096;
+/// Maximum size of a connection's read buffer, and therefore of a request's headers.
+const BUFFER_BYTES_MAX: usize = 128 << 10;
+/// Pause after a failed `accept`, which usually means that the process has no free file descriptor.
+const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+/// Time that requests in progress get to finish at shutdown.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
+
+/// The limits of one listener.
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    connections_max: u32,
+    /// Time within which an idle connection must send the complete headers of a request. It is twice the time for
+    /// which `ApiClient` reuses a connection, so the client never sends on one that is about to be closed.
+    idle: Duration,
+    /// Time for which a client may stop sending a request body or reading a response.
+    stall: Duration,
+    /// Replaces `stall` for blobs and task outputs. They need a token, and often pass through a slow pipe.
+    transfer_stall: Duration,
+}
+
+impl Limits {
+    /// Returns limits that leave at least half of the process's file descriptors for other uses.
+    pub(super) fn of_process() -> Self {
+        Self {
+            connections_max: u32::try_from(open_files::limit() / 2).unwrap_or(u32::MAX).clamp(1, CONNECTIONS_MAX),
+            idle: Duration::from_secs(30),
+            stall: Duration::from_secs(60),
+            transfer_stall: Duration::from_secs(3_600),
+        }
+    }
+
+    fn stall_of(&self, path: &str) -> Duration {
+        if path.starts_with("/v1/blobs") || path.ends_with("/output") { self.transfer_stall } else { self.stall }
+    }
+}
+
+/// Serves `app` until `stop` is cancelled. Counts the connections that it drops at the limit in `metrics`.
+pub(super) async fn serve(
+    listener: TcpListener,
+    app: Router,
+    limits: Limits,
+    metrics: Option<Metrics>,
+    stop: CancellationToken,
+) {
+    // The connections also stop if this future is dropped.
+    let stop = stop.child_token();
+    let _stops_on_drop = stop.clone().drop_guard();
+    let (slots, idle) = (Arc::new(Semaphore::new(limits.connections_max as usize)), Arc::new(IdleQueue::default()));
+    let accept = async {
+        loop {
+            let Ok((stream, _)) = listener.accept().await else {
+                idle.evict_oldest();
+                sleep(ACCEPT_RETRY).await;
+                continue;
+            };
+            if slots.available_permits() == 0 {
+                if let Some(metrics) = &metrics {
+                    metrics.count_drops("api_connections", 1);
+                }
+                if !idle.evict_oldest() {
+                    continue;
+                }
+            }
+            // After an eviction, this waits until the evicted socket is closed.
+            let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return };
+            let served = serve_one(stream, Connection::new(&idle, limits.stall), app.clone(), limits, stop.clone());
+            supervise::spawn("api-connection", async move {
+                served.await;
+                drop(slot);
+            });
+        }
+    };
+    tokio::select! {
+        biased;
+        () = stop.cancelled() => {}
+        () = accept => {}
+    }
+    drop(listener);
+    drop(slots.acquire_many(limits.connections_max).await);
+}
+
+async fn serve_one(
+    stream: TcpStream,
+    connection: Arc<Connection>,
+    app: Router,
+    limits: Limits,
+    stop: CancellationToken,
+) {
+    // With Nagle's algorithm, a streamed body would wait 40 ms for the acknowledgement of its headers.
+    let _ = stream.set_nodelay(true);
+    let (io, evicted) = (TokioIo::new(StallTimeout::new(stream, &connection)), connection.evicted());
+    let app = TowerToHyperService::new(app);
+    let service = service_fn(move |request: Request<Incoming>| {
+        let busy = connection.begin_request(limits.stall_of(request.uri().path()));
+        let response = app.call(request.map(|body| StallTimeout::new(body, &connection)));
+        async move { Ok::<_, Infallible>(response.await?.map(|body| ResponseBody::new(body, busy))) }
+    });
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(limits.idle).max_buf_size(BUFFER_BYTES_MAX);
+    let mut served = pin!(builder.serve_connection(io, service));
+    tokio::select! {
+        // An error concerns only this client.
+        _ = served.as_mut() => return,
+        () = evicted.cancelled() => return,
+        () = stop.cancelled() => {}
+    }
+    served.as_mut().graceful_shutdown();
+    let _ = timeout(SHUTDOWN_GRACE, served).await;
+}

@@ -1,0 +1,55 @@
+//! The route that lists the members of a private mesh.
+
+use axum::Json;
+use axum::extract::State;
+use mesh30k_api::members::{MemberList, MemberRow};
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
+use mesh30k_membership::private::candidates;
+use mesh30k_membership_core::seating::must_stay;
+
+use super::problem::ApiError;
+use super::state::ApiState;
+
+pub(super) async fn list(State(state): State<ApiState>) -> Result<Json<MemberList>, ApiError> {
+    let (ledger, internal) = (state.ledger(), |error: StateError| ApiError::internal(&error));
+    let now = ledger.finals().borrow().time;
+    let mut invitations = ledger.read(query::invitations).map_err(internal)?;
+    invitations.retain(|invitation| invitation.is_usable(now));
+    Ok(Json(MemberList { members: rows(&state).map_err(internal)?, invitations }))
+}
+
+/// Returns all members, as this node sees them.
+pub(super) fn rows(state: &ApiState) -> Result<Vec<MemberRow>, StateError> {
+    let (ledger, me) = (state.ledger(), state.node());
+    let (mut seen, roster) = (candidates(ledger, state.control())?, ledger.roster());
+    seen.iter_mut().for_each(|member| member.is_online &= !state.has_forked(member.node));
+    let needed = must_stay(&seen);
+    ledger.read(|state| {
+        let (operators, mut rows) = (query::operators(state)?, Vec::new());
+        for member in query::members(state)? {
+            let seen = seen.iter().find(|seen| seen.node == member.node);
+            // Both are missing for a moment while a member joins.
+            let (Some(seen), Some(node)) = (seen, roster.nodes.get(&member.node)) else { continue };
+            rows.push(MemberRow {
+                node: member.node,
+                name: member.name,
+                account: member.account,
+                peer_id: node.peer.to_string(),
+                addresses: node.record.addresses.clone(),
+                is_self: me == Some(member.node),
+                is_online: seen.is_online,
+                is_operator: operators.keys.contains(&member.account_key),
+                is_validator: seen.is_validator,
+                is_leaving: member.is_leaving,
+                is_reachable: seen.is_reachable,
+                must_stay: needed.contains(&member.node),
+                joined: member.joined,
+                region: node.record.region,
+                agents: roster.hosted_by(member.node).count(),
+                usage: query::usage(state, &member.account)?,
+            });
+        }
+        Ok(rows)
+    })
+}

@@ -1,0 +1,49 @@
+//! Routes for a person to read and answer review requests. They require the owner token.
+
+use axum::Json;
+use axum::extract::State;
+use mesh30k_api::reviews::{QUESTION_BYTES_MAX, ReviewAnswer, ReviewRow};
+use mesh30k_api::work::Accepted;
+use mesh30k_tasks_core::attached::{LeaseId, WorkError};
+
+use super::bearer::Owner;
+use super::extract::{Body, Segment};
+use super::problem::ApiError;
+use super::routes::Routes;
+use super::state::ApiState;
+
+pub(super) fn routes() -> Routes {
+    Routes::new().get("/v1/reviews", list, "List the questions that wait for this node's human agents").post(
+        "/v1/reviews/{id}",
+        answer,
+        "Answer or decline a question",
+    )
+}
+
+async fn list(State(state): State<ApiState>, _: Owner) -> Result<Json<Vec<ReviewRow>>, ApiError> {
+    Ok(Json(state.member()?.attached.reviews()))
+}
+
+async fn answer(
+    State(state): State<ApiState>,
+    _: Owner,
+    Segment(id): Segment<LeaseId>,
+    Body(body): Body<ReviewAnswer>,
+) -> Result<Json<Accepted>, ApiError> {
+    let outcome = match (body.answer, body.decline) {
+        (Some(text), false) if text.len() > QUESTION_BYTES_MAX => {
+            let bytes = text.len();
+            return Err(ApiError::too_large(format!(
+                "the answer has {bytes} bytes; the limit is {QUESTION_BYTES_MAX}"
+            )));
+        }
+        (Some(text), false) if !text.trim().is_empty() => Ok(text.into_bytes()),
+        (None, true) => {
+            Err(WorkError::Failed { reason: "the person skipped the task".to_owned(), retry: true, exit_code: None })
+        }
+        _ => return Err(ApiError::bad_request("set either `answer` to a non-empty text, or `decline` to true")),
+    };
+    let is_accepted = state.member()?.attached.answer_review(id, outcome);
+    let gone = || ApiError::conflict(format!("question {id} was already answered, was cancelled or has expired"));
+    is_accepted.then_some(Json(Accepted {})).ok_or_else(gone)
+}

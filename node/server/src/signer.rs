@@ -1,0 +1,53 @@
+//! The dashboard's signing routes on a node. In a private mesh, they sign with the member's key; see ADR 0057.
+
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use mesh30k_api::signer::{CommandRequest, Outcome, SignerAnswer, SignerKey};
+use mesh30k_client::ApiClient;
+use mesh30k_client::signer::{Signer, SignerError, Step};
+use mesh30k_client::wallet::Wallet;
+use mesh30k_ledger::keys::SecretKey;
+use mesh30k_ledger::query;
+
+use super::bearer::token;
+use super::extract::Body;
+use super::ledger::blocking;
+use super::problem::{ApiError, sentence};
+use super::state::ApiState;
+
+/// The name of the member's key, as in the CLI.
+const KEY_NAME: &str = "node";
+
+pub(super) fn routes() -> Router<ApiState> {
+    Router::new()
+        .route("/signer", get(keys))
+        .route("/signer/preview", post(|state, headers, body| handle(state, headers, body, Step::Preview)))
+        .route("/signer/execute", post(|state, headers, body| handle(state, headers, body, Step::Execute)))
+}
+
+async fn keys(State(state): State<ApiState>) -> Result<Json<Option<SignerAnswer>>, ApiError> {
+    let Some(key) = &state.access().member_key else { return Ok(Json(None)) };
+    let operators = state.ledger().read(|state| query::operators(state)).map_err(|error| ApiError::internal(&error))?;
+    let keys = vec![SignerKey { name: KEY_NAME.to_owned(), is_operator: operators.keys.contains(&key.public()) }];
+    Ok(Json(Some(SignerAnswer { node: format!("http://{}", state.access().address), keys })))
+}
+
+/// Runs the same code as `mesh30k dashboard --key`. That code calls this node's API with the caller's token.
+async fn handle(
+    State(state): State<ApiState>,
+    headers: HeaderMap,
+    Body(request): Body<CommandRequest>,
+    step: Step,
+) -> Result<Json<Outcome>, ApiError> {
+    let Some(key) = state.access().member_key.as_ref().filter(|_| request.key == KEY_NAME) else {
+        return Err(ApiError::refused("this node cannot sign with that key; run `mesh30k dashboard --key NAME`"));
+    };
+    let key = SecretKey::from_seed(key.to_seed());
+    let client = ApiClient::new(&state.access().address.to_string()).with_token(token(&headers));
+    let handled = blocking(move || -> Result<Outcome, SignerError> {
+        Signer { name: request.key, wallet: Wallet::open(client, key)? }.handle(request.order, step)
+    });
+    handled.await?.map(Json).map_err(|error| ApiError::refused(sentence(&error)))
+}

@@ -1,0 +1,212 @@
+//! Supervisor of saved agents: the files `agents/NAME.toml` in the node's data directory.
+//!
+//! The node runs one `mesh30k agent run FILE` process per file. It restarts the process with exponential backoff when
+//! it exits, and at once when the file changes. Only that process parses the file, so a bad definition cannot stop the
+//! node. No API route writes these files, because a token must not allow running commands.
+//!
+//! The process stops when its stdin is closed. The kernel closes the pipe even if the node is killed with SIGKILL.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read as _};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use mesh30k_api::agents::{DEFINITION_BYTES_MAX, SAVED_AGENTS_DIR, SAVED_AGENTS_MAX, SavedRow, definition_file};
+use mesh30k_api::tokens::API_TOKEN_VARIABLE;
+use mesh30k_ledger::types::{Hash, TimeMs};
+use mesh30k_runtime::clock::{monotonic, wall_ms};
+use mesh30k_runtime::shared_tick;
+use mesh30k_runtime::supervise::{Backoff, spawn, spawn_blocking, spawn_restarted};
+use mesh30k_types::agent_name::AgentName;
+use tokio::io::AsyncReadExt as _;
+use tokio::process::{Child, ChildStderr, Command};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::attachment::one_line;
+
+/// Interval between checks for new, changed and deleted files.
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for an agent's process to stop before it is killed. It gives its own program 5 s.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Number of bytes kept from the end of the process's stderr. The last line explains a failure.
+const STDERR_TAIL_BYTES: usize = 2 << 10;
+
+/// A handle to the supervisor of saved agents. Clones share the same state.
+#[derive(Clone)]
+pub struct SavedAgents(Arc<Shared>);
+
+struct Shared {
+    data_dir: PathBuf,
+    api: SocketAddr,
+    rows: Mutex<BTreeMap<AgentName, SavedRow>>,
+    stop: CancellationToken,
+}
+
+impl SavedAgents {
+    /// Starts the saved agents in `data_dir`, and keeps them running until `stop` is cancelled.
+    #[must_use]
+    pub fn start(data_dir: &Path, api: SocketAddr, stop: &CancellationToken) -> Self {
+        let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
+        let saved = Self(Arc::new(Shared { data_dir, api, rows: Mutex::default(), stop: stop.clone() }));
+        let tasks: BTreeMap<AgentName, JoinHandle<()>> = BTreeMap::new();
+        spawn_restarted("saved-agents", (saved.clone(), tasks), |(saved, tasks)| Box::pin(saved.scan(tasks)));
+        saved
+    }
+
+    /// Returns the saved agents, sorted by name.
+    #[must_use]
+    pub fn rows(&self) -> Vec<SavedRow> {
+        let rows: Vec<SavedRow> = self.lock().values().cloned().collect();
+        rows.into_iter().filter(|row| row.file.is_file()).collect()
+    }
+
+    /// Deletes an agent's definition, which stops its process. Returns `false` if the agent was not saved.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be deleted.
+    pub fn remove(&self, name: AgentName) -> io::Result<bool> {
+        match fs::remove_file(definition_file(&self.0.data_dir, name)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+            removed => removed.map(|()| true),
+        }
+    }
+
+    async fn scan(&self, tasks: &mut BTreeMap<AgentName, JoinHandle<()>>) {
+        while self.0.stop.run_until_cancelled(shared_tick::sleep(SCAN_INTERVAL)).await.is_some() {
+            let folder = self.0.data_dir.join(SAVED_AGENTS_DIR);
+            let names = spawn_blocking("saved-agent-files", move || names_in(&folder)).await.unwrap_or_default();
+            tasks.retain(|_, task| !task.is_finished());
+            for name in names {
+                if tasks.len() < SAVED_AGENTS_MAX {
+                    tasks.entry(name).or_insert_with(|| spawn("saved-agent", self.clone().keep_running(name)));
+                }
+            }
+        }
+    }
+
+    /// Runs one agent until its file is deleted or the node stops.
+    async fn keep_running(self, name: AgentName) {
+        let file = definition_file(&self.0.data_dir, name);
+        let (mut backoff, mut row) = (Backoff::default(), None::<SavedRow>);
+        while let Some(revision) = self.revision(&file).await {
+            let mut now = row.take().filter(|row| row.revision == revision).unwrap_or_else(|| {
+                backoff = Backoff::default();
+                SavedRow { name, file: file.clone(), revision, is_running: true, failure: None, failed_at: None }
+            });
+            self.lock().insert(name, SavedRow { is_running: true, ..now.clone() });
+            let Some(reason) = self.run(&file, revision).await else { continue };
+            if now.failure.as_ref() != Some(&reason) {
+                tracing::warn!(agent = %name, reason = reason.as_str(), "saved agent stopped");
+                (now.failure, now.failed_at) = (Some(reason), Some(TimeMs(wall_ms())));
+            }
+            self.lock().insert(name, SavedRow { is_running: false, ..now.clone() });
+            row = Some(now);
+            let pause = backoff.after_crash(monotonic());
+            // A changed file ends the pause early.
+            let _ = timeout(pause, self.changed(&file, revision)).await;
+        }
+        self.lock().remove(&name);
+    }
+
+    /// Runs the agent's process once. Returns why it exited, or `None` if the supervisor stopped it.
+    async fn run(&self, file: &Path, revision: Hash) -> Option<String> {
+        let mut command = Command::new(own_program());
+        command.arg0("mesh30k").args(["agent", "run"]).arg(file).env("MESH30K_API", format!("http://{}", self.0.api));
+        // An inherited token is meant for another node, and would replace this node's owner token.
+        command.env_remove(API_TOKEN_VARIABLE);
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).process_group(0);
+        let mut child = match command.spawn() {
+            Ok(child) => child,
+            Err(error) => return Some(format!("cannot start the agent's process: {error}")),
+        };
+        let (stdin, stderr) = (child.stdin.take(), child.stderr.take());
+        let mut exit = Box::pin(exit_reason(&mut child, stderr));
+        tokio::select! {
+            reason = &mut exit => return self.revision(file).await.filter(|now| *now == revision).map(|_| reason),
+            () = self.changed(file, revision) => {}
+        }
+        drop(stdin);
+        let has_exited = timeout(STOP_TIMEOUT, exit).await.is_ok();
+        if !has_exited {
+            // This fails only if the process has just exited. The reapers of its programs clean up either way.
+            let _ = child.kill().await;
+        }
+        None
+    }
+
+    /// Returns when the file is changed or deleted, or the node stops.
+    async fn changed(&self, file: &Path, revision: Hash) {
+        while self.revision(file).await == Some(revision) {
+            self.0.stop.run_until_cancelled(shared_tick::sleep(SCAN_INTERVAL)).await;
+        }
+    }
+
+    /// Returns the hash of the file's content, or `None` if its agent must not run.
+    async fn revision(&self, file: &Path) -> Option<Hash> {
+        let file = file.to_owned();
+        let revision = spawn_blocking("saved-agent-files", move || revision_of(&file)).await.ok()?;
+        revision.filter(|_| !self.0.stop.is_cancelled())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<AgentName, SavedRow>> {
+        self.0.rows.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns the path of this program. On Linux, it stays valid after `mesh30k update` replaces the file.
+fn own_program() -> PathBuf {
+    if cfg!(target_os = "linux") { "/proc/self/exe".into() } else { std::env::current_exe().unwrap_or_default() }
+}
+
+/// Lists the agents that have a definition in `folder`. Ignores other files, such as an editor's backups.
+fn names_in(folder: &Path) -> Vec<AgentName> {
+    let files = fs::read_dir(folder).into_iter().flatten().flatten().filter(|entry| entry.path().is_file());
+    files.filter_map(|entry| entry.file_name().to_str()?.strip_suffix(".toml")?.parse().ok()).collect()
+}
+
+fn revision_of(file: &Path) -> Option<Hash> {
+    file.is_file().then(|| {
+        let mut bytes = Vec::new();
+        // If the file is unreadable or too large, the agent's process reports that.
+        let _ = File::open(file).and_then(|file| file.take(DEFINITION_BYTES_MAX + 1).read_to_end(&mut bytes));
+        Hash::of(&bytes)
+    })
+}
+
+/// Waits for the process to exit. Returns its error message, or else its exit status.
+async fn exit_reason(child: &mut Child, stderr: Option<ChildStderr>) -> String {
+    let (mut tail, mut bytes) = (Vec::new(), vec![0; STDERR_TAIL_BYTES]);
+    if let Some(mut stderr) = stderr {
+        while let Ok(count @ 1..) = stderr.read(&mut bytes).await {
+            tail.extend(bytes.iter().take(count).copied());
+            tail.drain(..tail.len().saturating_sub(STDERR_TAIL_BYTES));
+        }
+    }
+    let status = child.wait().await.map_or_else(|error| error.to_string(), |status| status.to_string());
+    let tail = String::from_utf8_lossy(&tail);
+    let error = tail.lines().rev().find_map(|line| line.strip_prefix("mesh30k: "));
+    error.map_or_else(|| format!("the agent's process ended ({status})"), one_line)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_definition_files_are_agents() {
+        let folder = tempfile::tempdir().unwrap();
+        for file in ["qwen3.5:8b.toml", "poet.toml~", "poet.part", ".poet.toml", "two words.toml"] {
+            fs::write(folder.path().join(file), "").unwrap();
+        }
+        fs::create_dir(folder.path().join("folder.toml")).unwrap();
+        assert_eq!(names_in(folder.path()), ["qwen3.5:8b".parse::<AgentName>().unwrap()]);
+        assert_eq!(revision_of(&folder.path().join("folder.toml")), None);
+        assert!(names_in(&folder.path().join("missing")).is_empty());
+    }
+}

@@ -1,0 +1,143 @@
+//! Sans-IO deadlines that close connections in a private mesh.
+//!
+//! A connection is closed when a guest has stayed too long, when its peer has joined or left the mesh, or when a member
+//! has stopped answering pings. None of these is a violation, so the peer may reconnect at once.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use libp2p::PeerId;
+use libp2p::swarm::ConnectionId;
+
+use crate::clock::Instant;
+use crate::table::OWN_STALL;
+
+/// Time for which a newly admitted peer keeps its guest connection, so that it receives the admission's response.
+const ADMISSION_GRACE: Duration = Duration::from_secs(5);
+/// Time for which a removed member keeps its connection, so that gossip can bring it the block that removes it. Lanes
+/// and relays refuse it immediately.
+const REMOVAL_GRACE: Duration = Duration::from_millis(500);
+
+/// The reason why a connection is closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Expiry {
+    /// The guest's time is over, or the peer has joined or left the mesh.
+    Membership,
+    /// The peer has stopped answering pings.
+    Silence,
+}
+
+#[derive(Debug)]
+struct Watched {
+    peer: PeerId,
+    is_guest: bool,
+    has_applied: bool,
+    close_at: Option<Instant>,
+    /// `None` for a guest's connection and for a relayed one.
+    silent_at: Option<Instant>,
+}
+
+/// The deadlines of all connections.
+#[derive(Debug, Default)]
+pub(crate) struct Deadlines(BTreeMap<ConnectionId, Watched>);
+
+impl Deadlines {
+    /// Records a connection. `guest_until` is `None` for a member's connection.
+    pub(crate) fn established(&mut self, id: ConnectionId, peer: PeerId, guest_until: Option<Instant>) {
+        let is_guest = guest_until.is_some();
+        self.0.insert(id, Watched { peer, is_guest, has_applied: false, close_at: guest_until, silent_at: None });
+    }
+
+    pub(crate) fn closed(&mut self, id: ConnectionId) {
+        self.0.remove(&id);
+    }
+
+    /// Records that a peer has opened a lane for guests.
+    pub(crate) fn applied(&mut self, peer: PeerId) {
+        self.0.values_mut().filter(|one| one.peer == peer).for_each(|one| one.has_applied = true);
+    }
+
+    /// Records an answered ping. The next answer is due at `silent_at`.
+    pub(crate) fn answered(&mut self, id: ConnectionId, silent_at: Instant) {
+        if let Some(one) = self.0.get_mut(&id) {
+            one.silent_at = Some(silent_at);
+        }
+    }
+
+    /// Schedules the end of each connection whose peer has changed between guest and member.
+    pub(crate) fn reclassify(&mut self, now: Instant, is_guest: impl Fn(&PeerId) -> bool) {
+        for one in self.0.values_mut().filter(|one| one.is_guest != is_guest(&one.peer)) {
+            let at = match (one.is_guest, one.has_applied) {
+                (true, true) => now + ADMISSION_GRACE,
+                (true, false) => now,
+                (false, _) => now + REMOVAL_GRACE,
+            };
+            one.close_at = Some(one.close_at.map_or(at, |earlier| earlier.min(at)));
+        }
+    }
+
+    /// Removes and returns the connections to close. If this process was paused, silent peers get `silence` more time.
+    pub(crate) fn due(&mut self, now: Instant, silence: Duration) -> Vec<(ConnectionId, Expiry)> {
+        let mut due = Vec::new();
+        for (id, one) in &mut self.0 {
+            if one.silent_at.is_some_and(|at| now.saturating_duration_since(at) > OWN_STALL) {
+                one.silent_at = Some(now + silence);
+            }
+            if one.close_at.is_some_and(|at| at <= now) {
+                due.push((*id, Expiry::Membership));
+            } else if one.silent_at.is_some_and(|at| at <= now) {
+                due.push((*id, Expiry::Silence));
+            }
+        }
+        due.iter().for_each(|(id, _)| self.closed(*id));
+        due
+    }
+
+    pub(crate) fn next_wakeup(&self) -> Option<Instant> {
+        self.0.values().flat_map(|one| [one.close_at, one.silent_at]).flatten().min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clock;
+
+    const SILENCE: Duration = Duration::from_secs(7);
+    const LIFETIME: Duration = Duration::from_secs(30);
+
+    #[test]
+    fn connection_ends_when_its_peer_changes_sides() {
+        // Columns: was a guest, has applied, is a guest now, time until the connection closes.
+        for (was_guest, has_applied, is_guest, after) in [
+            (true, true, true, Some(LIFETIME)),
+            (true, true, false, Some(ADMISSION_GRACE)),
+            (true, false, false, Some(Duration::ZERO)),
+            (false, true, true, Some(REMOVAL_GRACE)),
+            (false, false, false, None),
+        ] {
+            let (t, peer, id) = (clock::now(), PeerId::random(), ConnectionId::new_unchecked(1));
+            let mut deadlines = Deadlines::default();
+            deadlines.established(id, peer, was_guest.then(|| t + LIFETIME));
+            if has_applied {
+                deadlines.applied(peer);
+            }
+            deadlines.reclassify(t, |_| is_guest);
+            deadlines.reclassify(t + REMOVAL_GRACE / 2, |_| is_guest);
+            assert_eq!(deadlines.next_wakeup(), after.map(|after| t + after));
+            assert_eq!(deadlines.due(t + LIFETIME, SILENCE).len(), usize::from(after.is_some()));
+            assert_eq!(deadlines.next_wakeup(), None);
+        }
+    }
+
+    #[test]
+    fn silence_closes_connection_unless_this_process_was_paused() {
+        let (t, id) = (clock::now(), ConnectionId::new_unchecked(1));
+        let mut deadlines = Deadlines::default();
+        deadlines.established(id, PeerId::random(), None);
+        deadlines.answered(id, t + SILENCE);
+        let woke = t + 2 * SILENCE;
+        assert_eq!(deadlines.due(woke, SILENCE), []);
+        assert_eq!(deadlines.due(woke + SILENCE, SILENCE), [(id, Expiry::Silence)]);
+    }
+}

@@ -1,0 +1,148 @@
+// node console.test.js PROGRAM: creates a private mesh of one machine, and uses it directly and behind nginx.
+
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { after, test } from 'node:test';
+import { ROOT, eventually, isAccessible, launch, newWindow, shows } from './browser.js';
+import { freePort, machine } from './machine.js';
+import { NGINX, proxy } from './nginx.js';
+
+const [program] = process.argv.slice(2);
+const port = await freePort();
+const outside = `http://mesh.test:${port}`;
+const settings = { MESH30K_API_ALLOWED_HOSTS: 'mesh.test' };
+const [browser, ana] = await Promise.all([launch(), machine(program, 'ana', ['init', 'lab'], settings)]);
+const stopProxy = NGINX && (await proxy(ana.home, port, ana.api));
+after(() => browser.close().finally(() => [stopProxy?.(), ana.end()]));
+if (!NGINX) console.error('NOT TESTED: the dashboard behind a reverse proxy; nginx is not installed (apt-get install nginx-light)');
+
+ana.start('agent', 'attach', 'shout', '--no-trial', '--', 'tr', 'a-z', 'A-Z');
+ana.start('agent', 'attach', '--person', 'judge', '--no-trial');
+
+const token = async () => (await ana.login()).split('token=')[1];
+const click = (page, name, role = 'button') => page.getByRole(role, { name, exact: true }).click();
+const visit = (page, name) => page.getByRole('navigation').getByRole('link', { name }).click();
+
+/** Finds an agent by name, and submits a task from its page. */
+async function call(page, name, text) {
+  await visit(page, 'Agents');
+  await page.getByLabel('Search agents').fill(name.slice(1, 4));
+  await shows(page, '#agent-list tbody', new RegExp(`^${name}(up|slow)`));
+  await click(page, name, 'link');
+  await click(page, 'New task…');
+  await page.getByLabel('Input').fill(text);
+  await click(page, 'Submit');
+  await page.waitForURL(/#\/tasks\/\w{64}$/);
+}
+
+/** Calls a program, answers a review, and cancels a task. */
+async function work(page, word) {
+  await call(page, 'shout', `<b>${word}</b>\nline 2`);
+  await shows(page, '#result .block', new RegExp(`^<B>${word.toUpperCase()}</B>\nLINE 2$`));
+  await shows(page, '#task-facts', /Costfree/);
+  await page.reload();
+  await shows(page, '#timeline', /^[\d:]+queuedsubmitted by ana.*on ana.*done/);
+  assert.match(await page.title(), /^shout · /);
+
+  await call(page, 'judge', `Is <i>${word}</i> fine?`);
+  await shows(page, '#review-count', /^1/);
+  await visit(page, 'Tasks');
+  await shows(page, '.review .block', new RegExp(`Is <i>${word}</i> fine`));
+  await page.getByLabel('Your answer').fill('Yes');
+  await page.waitForResponse(/v1\/reviews$/);
+  await page.keyboard.type(', ship it');
+  await click(page, 'Send answer');
+  await page.locator('#reviews').waitFor({ state: 'hidden' });
+  await page.goBack();
+  await shows(page, '#result .block', /^Yes, ship it/);
+
+  await call(page, 'judge', 'Never mind');
+  await click(page, 'Cancel task');
+  await shows(page, '#task-badge', /cancelled/);
+  await page.locator('#review-count').waitFor({ state: 'hidden' });
+}
+
+const direct = await newWindow(browser);
+
+test('tasks are submitted, read, reviewed and cancelled', async () => {
+  const page = await direct.open(`${ana.api}/#/nodes?token=${await token()}`);
+  await shows(page, '#member-list tbody', /^anathis node.*onlineoperator, validator/);
+  assert.equal(page.url(), `${ana.api}/#/nodes`);
+  await visit(page, 'Overview');
+  await shows(page, '#overview-sum', /^Private mesh/);
+  await shows(page, '#nodes-tile', /1 of 1ana must stay online/);
+  await work(page, 'direct');
+  assert.deepEqual(direct.complaints, []);
+});
+
+test('a WebAssembly program returns binary output unchanged', async () => {
+  const [page] = direct.context.pages();
+  const buffer = Buffer.from(Array.from({ length: 256 }, (_, byte) => byte));
+  await visit(page, 'Tasks');
+  await click(page, 'New task…');
+  await page.getByLabel('Run a WebAssembly program').check();
+  await page.getByLabel('Program', { exact: true }).setInputFiles(`${ROOT}node/tasks/sandbox/programs/toolbox.wasm`);
+  await page.getByLabel('Arguments').fill('"cat"');
+  await page.getByLabel('Or a file').setInputFiles({ name: 'bytes', mimeType: 'application/octet-stream', buffer });
+  await isAccessible(page);
+  await click(page, 'Submit');
+  await shows(page, '#result', /stdout256 B, binary/);
+  const [download] = await Promise.all([page.waitForEvent('download'), click(page, 'Download stdout')]);
+  assert.deepEqual(readFileSync(await download.path()), buffer);
+});
+
+test('behind nginx under a path, everything requires a login and works', { skip: !NGINX }, async () => {
+  const screen = await newWindow(browser);
+  const page = await screen.open(`${outside}/mesh/#/nodes`);
+  await page.getByLabel('Or paste the URL or its token').fill('wrong');
+  await click(page, 'Log in');
+  await shows(page, '#login-said', /does not accept/);
+  await isAccessible(page);
+  await page.getByLabel('Or paste the URL or its token').fill(await ana.login('--url', `${outside}/mesh/`));
+  await click(page, 'Log in');
+  await shows(page, '#member-list', /ana/);
+  await work(page, 'proxied');
+  await click(page, 'Log out');
+  await page.locator('body[data-locked] #login').waitFor();
+  assert.deepEqual(screen.requests.filter((url) => !url.startsWith(`${outside}/mesh/`)), []);
+  assert.deepEqual(screen.complaints.filter((text) => !text.includes('status of 401')), []);
+  await page.close();
+});
+
+test('a member votes, freezes and thaws after logging in', async () => {
+  const page = await direct.open(`${ana.api}/#/governance?token=${await token()}`);
+  await ana.run('gov', 'propose', 'More time', 'hold_margin_ms=250');
+  await click(page, 'Vote on 1');
+  await page.getByLabel('Choice').selectOption('yes');
+  await page.click('#order-go');
+  await shows(page, '#votes', /100\s%\syes/);
+  for (const [button, health] of [['Freeze…', /^Frozen/], ['Thaw…', /^(?!Frozen)/]]) {
+    await click(page, button);
+    await page.getByLabel('Reason').fill('A drill');
+    await page.click('#order-go');
+    await shows(page, '#health', health);
+    await page.locator('#order').waitFor({ state: 'hidden' });
+  }
+  await page.close();
+});
+
+test('every page is accessible and fits a phone', async () => {
+  const [page] = direct.context.pages();
+  const task = new URL(page.url()).hash;
+  await call(page, 'judge', 'One more question');
+  const views = [
+    ['#/', '#recent', /toolbox/], ['#/nodes', '#meters', /Memory/], ['#/nodes/1', '#node-agents', /shout/], ['#/agents', '#agent-list', /judge/],
+    ['#/agents/shout', '#log', /\w/], ['#/tasks', '#reviews', /One more/], [task, '#result', /stdout/], ['#/events', '#event-body', /\w/],
+    ['#/governance', '#validator-facts', /ana/],
+  ];
+  for (const [hash, selector, words] of views) {
+    await page.setViewportSize({ width: 1440, height: 900 });
+    await page.goto(`${ana.api}/${hash}`);
+    await shows(page, selector, words);
+    assert.equal(await page.evaluate(() => document.activeElement.tagName), 'H1', hash);
+    await isAccessible(page);
+    await page.setViewportSize({ width: 360, height: 740 });
+    await eventually(async () => assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, hash), 5000);
+  }
+  assert.deepEqual(direct.complaints, []);
+});

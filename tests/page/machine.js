@@ -1,0 +1,39 @@
+// Helpers that run one member of a private mesh, with the commands that a user types.
+
+import assert from 'node:assert/strict';
+import { execFile, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { createServer } from 'node:net';
+import { tmpdir } from 'node:os';
+import { promisify } from 'node:util';
+import { eventually } from './browser.js';
+
+export async function freePort() {
+  const server = createServer().listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  const { port } = server.address();
+  await once(server.close(), 'close');
+  return port;
+}
+
+/** Starts a node with `words` (`init MESH` or `join TOKEN`) in a new home directory, and waits until it is ready. */
+export async function machine(program, name, words, settings = {}) {
+  const home = mkdtempSync(`${tmpdir()}/mesh30k-${name}-`);
+  const env = { PATH: process.env.PATH, HOME: home, ...settings };
+  const children = [];
+  const start = (...args) => children[children.push(spawn(program, args, { env, stdio: ['pipe', 'pipe', 'pipe'] })) - 1];
+  const run = async (...args) => (await promisify(execFile)(program, args, { env })).stdout.trim();
+  function end() {
+    children.forEach((child) => child.kill('SIGKILL'));
+    rmSync(home, { recursive: true, force: true, maxRetries: 5 });
+  }
+  process.on('exit', end);
+
+  const api = `127.0.0.1:${await freePort()}`;
+  const node = start(...words, '--name', name, '--region', 'KE', '--listen', `/ip4/127.0.0.1/tcp/${await freePort()}`, '--api-listen', api);
+  let said = '';
+  for (const stream of [node.stdout, node.stderr]) stream.on('data', (text) => { said += text; });
+  await eventually(() => assert.match(said, /Ctrl-C stops the node/));
+  return { api: `http://${api}`, home, start, run, end, login: async (...flags) => JSON.parse(await run('--json', 'dashboard', ...flags)).url };
+}

@@ -1,0 +1,55 @@
+//! Everyday commands without flags, and moving and restoring a member's directory.
+
+use std::fs;
+
+use mesh30k_tests::cli::unwrapped;
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+
+use super::Member;
+
+#[track_caller]
+fn says(member: &Member, command: &str, code: i32, parts: &[&str]) {
+    let answer = member.shell.run(&command.split(' ').collect::<Vec<_>>());
+    let said = unwrapped(&format!("{}\n{}", answer.stdout, answer.stderr));
+    assert!(answer.code == Some(code) && parts.iter().all(|part| said.contains(part)), "{command}: {answer:?}");
+}
+
+#[test]
+fn members_need_no_keys_and_survive_move_and_restore() {
+    let mut ana = Member::init("ana");
+    for command in ["freeze --reason drill --duration 1.5h", "thaw --reason over", "ledger balance", "why", "doctor"] {
+        ana.shell.run_ok(command);
+    }
+    says(&ana, "log", 0, &["frozen", "thawed", "(drill): over"]);
+    says(&ana, "invite --expires 40d", 2, &["at most 30 days"]);
+    says(&ana, "invite --expires 30d", 0, &["This token admits"]);
+    says(&ana, "join --agents 7", 0, &["warn node already running", "not applied"]);
+    says(&ana, "node backup --out alone.backup", 0, &["cannot bring the mesh back"]);
+
+    // The mesh makes blocks only if its single validator still signs after the move.
+    ana.node = None;
+    fs::rename(ana.dir(), ana.shell.home().join("moved")).unwrap();
+    says(&ana, "status", 2, &["no longer exists", "mesh30k join --dir NEW"]);
+    ana.node = Some(ana.shell.start(&["join", "--dir", "moved"]));
+    ana.wait_ready();
+    let (ben, mut cleo) = (ana.add("ben"), ana.add("cleo"));
+    cleo.wait_validators(3);
+    says(&ben, "freeze --reason drill", 4, &["not an operator", "(ana)"]);
+    says(&ben, "member remove cleo", 4, &["not an operator", "(ana)"]);
+    says(&ben, "event council why", 4, &["--own"]);
+    let account = |name: &str| ben.shell.run_ok(&format!("ledger balance {name}")).split(' ').next().map(str::to_owned);
+    assert_eq!(account("ana"), account("node:1"));
+
+    cleo.shell.run_ok("node backup --out cleo.backup");
+    cleo.node = None;
+    fs::remove_dir_all(cleo.dir()).unwrap();
+    says(&cleo, "node restore cleo.backup", 0, &["mesh30k join --dir"]);
+    cleo.resume();
+    cleo.wait_ready();
+    let identity: serde_json::Value = serde_json::from_str(&cleo.shell.run_ok("node identity --json")).unwrap();
+    wait_until("the restored member is seated with its new key", OUTCOME_TIMEOUT, || {
+        let seats = ben.api().validators().map_err(|error| error.to_string())?.validators;
+        let is_seated = seats.iter().any(|seat| identity["validator_key"] == seat.validator_key.to_string());
+        if is_seated { Ok(()) } else { Err(cleo.node.as_ref().unwrap().said()) }
+    });
+}

@@ -1,0 +1,77 @@
+//! Three members on one machine, which are killed and restarted.
+
+use std::time::Duration;
+
+use mesh30k_tests::wait::Stopwatch;
+
+use super::{Member, three_members};
+
+/// Kills each member in turn while another one runs a task. Returns the times from each kill until that task and a new
+/// one have finished.
+fn kill_each(members: &mut [Member; 3]) -> [Duration; 3] {
+    [0, 1, 2].map(|round| {
+        let [victim, requester, _] = members;
+        let input: String = (0..12).map(|line| format!("{round}-{line}\n")).collect();
+        std::fs::write(requester.shell.home().join("lines"), &input).unwrap();
+        let task = "exec mesh30k task run toolbox.wasm --input lines --split lines --part-size 4 --remote -- spin 1000";
+        let running = requester.shell.paste("running", task);
+        running.wait_for(&format!("{round}-0"));
+        victim.node = None;
+        let killed = Stopwatch::start();
+        requester.run_remote_task(&format!("after-{round}"));
+        let output = running.ended();
+        let took = killed.elapsed();
+        assert_eq!((output.code, &output.stdout), (Some(0), &input), "{output:?}");
+        eprintln!("both tasks had finished {took:.1?} after {} was killed", victim.name);
+        victim.resume();
+        victim.wait_ready();
+        members.iter().for_each(|member| member.wait_validators(3));
+        members.rotate_left(1);
+        took
+    })
+}
+
+#[test]
+fn any_one_of_three_can_leave_and_all_can_restart() {
+    let mut members = three_members();
+    members[0].wait_members("nobody must stay", |members| members.iter().all(|member| !member.must_stay));
+    kill_each(&mut members);
+    members[..2]
+        .iter()
+        .for_each(|member| drop(member.shell.run_ok("agent attach shout --save --no-trial -- tr a-z A-Z")));
+
+    let height = members[0].api().status().unwrap().final_height;
+    members.iter_mut().for_each(|member| member.node = None);
+    let [ana, ben, cleo] = &mut members;
+    cleo.resume();
+    cleo.wait_members("it is alone", |members| members.iter().filter(|member| member.is_online).count() == 1);
+    assert!(cleo.shell.run_ok("status").contains("ana or ben"));
+    ben.resume();
+    [&*ben, &*cleo].iter().for_each(|member| member.wait_ready());
+    cleo.run_remote_task("morning");
+    assert_eq!(cleo.shell.run_ok("task run shout --text pool"), "POOL", "ben's agent must stand in for ana's");
+    ana.resume();
+    ana.wait_ready();
+    ana.run_remote_task("back");
+    assert!(ana.api().status().unwrap().final_height > height);
+}
+
+#[test]
+#[ignore = "checks timings: make soak"]
+fn failover_takes_less_than_ten_seconds() {
+    let times = kill_each(&mut three_members());
+    assert!(times.iter().all(|took| *took < Duration::from_secs(10)), "{times:?}");
+}
+
+#[test]
+#[ignore = "waits for the seat to move: make soak"]
+fn spare_replaces_a_lost_validator_and_admits_without_the_founder() {
+    let [ana, ben, cleo] = three_members();
+    let (token, mut dan) = (ana.invite(""), Member::new("dan"));
+    drop(ana);
+    dan.start("join", &token);
+    dan.wait_ready();
+    dan.wait_validators(3);
+    drop(ben);
+    cleo.run_remote_task("still");
+}

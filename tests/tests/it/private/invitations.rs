@@ -1,0 +1,106 @@
+//! A mesh of one machine, and the ways in which an invitation can fail.
+
+use mesh30k_tests::cli::{CommandOutput, unwrapped};
+use rustix::process::Signal;
+
+use super::{MESH, Member};
+
+#[track_caller]
+fn fails(output: &CommandOutput, code: i32, words: &str) {
+    assert!(output.code == Some(code) && unwrapped(&output.stderr).contains(words), "`{words}`: {output:?}");
+}
+
+impl Member {
+    /// Runs `init` or `join`, and waits until it exits.
+    fn attempt(&mut self, command: &str, argument: &str) -> CommandOutput {
+        self.start(command, argument);
+        self.node.take().unwrap().ended()
+    }
+}
+
+#[test]
+fn one_machine_is_a_complete_mesh() {
+    let mut ana = Member::init("ana");
+    ana.prints("status", "private mesh");
+    ana.prints("status", "ana must stay online");
+    assert_eq!(ana.shell.run_ok("task run builtin:toolbox --text one -- upper"), "ONE");
+    ana.shell.run_ok("agent attach shout --save -- tr a-z A-Z");
+    assert_eq!(ana.shell.run_ok("task run shout --text two"), "TWO");
+    ana.shell.run_ok("event cascade");
+    assert!(ana.shell.run_ok("event council ready?").contains("READY?"));
+    ana.shell.run_ok("gov propose margin hold_margin_ms=7");
+    ana.shell.run_ok("gov vote 1 yes");
+    ana.prints("gov parameters", "hold_margin_ms 7");
+    ana.shell.run_ok("freeze --reason drill");
+    fails(&ana.shell.run(&["task", "run", "shout", "--text", "three"]), 125, "drill");
+    ana.shell.run_ok("thaw --reason done");
+    ana.wait_members("own work is counted", |members| members[0].usage.hosted.parts == 2);
+
+    assert!(ana.shell.run_ok(&format!("init {MESH}")).contains("already running"));
+    let genesis = ana.api().status().unwrap().genesis;
+    ana.node = None;
+    ana.start("init", MESH);
+    ana.wait_ready();
+    assert_eq!(ana.api().status().unwrap().genesis, genesis, "a second `init` must not replace the mesh");
+    assert_eq!(ana.shell.run_ok("task run shout --text four"), "FOUR", "a saved agent starts with the node");
+}
+
+#[test]
+fn bad_tokens_are_refused_and_a_race_has_one_winner() {
+    let (ana, mut other) = (Member::init("ana"), Member::init("other"));
+    let (expired, revoked, token) = (ana.invite("--expires 2s"), ana.invite(""), ana.invite(""));
+    ana.shell.run_ok(&format!("invite --revoke {revoked}"));
+    let mut late = Member::new("late");
+    fails(&late.attempt("join", &token[..token.len() - 1]), 2, "incomplete or damaged");
+    fails(&late.attempt("join", &revoked), 4, "revoked");
+    let outdated = other.invite("");
+    other.node = None;
+    fails(&other.attempt("join", &token), 2, "belongs to another network");
+    std::fs::remove_dir_all(other.dir()).unwrap();
+    other.start("init", MESH);
+    other.wait_ready();
+    fails(&late.attempt("join", &outdated), 4, "belong to another mesh");
+    drop(other);
+
+    // Both applicants wait for the sleeping founder, so their applications arrive together.
+    ana.node.as_ref().unwrap().signal(Signal::STOP);
+    let mut racers = ["ben", "cleo"].map(Member::new);
+    racers.iter_mut().for_each(|racer| racer.start("join", &token));
+    racers.iter().for_each(|racer| racer.node.as_ref().unwrap().wait_for("no member of this mesh answers"));
+    ana.node.as_ref().unwrap().signal(Signal::CONT);
+    let admitted = ana.wait_members("a winner", |members| members.len() == 2).remove(1).name;
+    racers.sort_by_key(|racer| racer.name != admitted.as_str());
+    let [mut winner, loser] = racers;
+    fails(&loser.node.unwrap().ended(), 4, "used");
+    winner.wait_ready();
+    fails(&late.attempt("join", &token), 4, "used");
+    fails(&late.attempt("join", &expired), 4, "expired");
+    fails(&winner.shell.run(&["invite"]), 4, "operator");
+
+    // The same command resumes the node, although its token is used up.
+    winner.node = None;
+    winner.start("join", &token);
+    winner.wait_ready();
+    winner.run_remote_task("free");
+    let members = ana.wait_members("the work is counted", |members| members[1].usage.requested.parts == 1);
+    assert_eq!((members.len(), members[0].usage.hosted.parts), (2, 1));
+}
+
+#[test]
+fn second_operator_removes_founder_who_can_return_by_invitation() {
+    let (mut ana, mut ben) = (Member::init("ana"), Member::new("ben"));
+    fails(&ana.shell.run(&["member", "remove", "ana"]), 4, "last");
+    ben.start("join", &ana.invite("--admin"));
+    ben.wait_ready();
+    ben.shell.run_ok("member remove ana");
+    fails(&ana.node.take().unwrap().ended(), 4, "was removed");
+    ana.resume();
+    fails(&ana.node.take().unwrap().ended(), 4, "was removed");
+
+    ana.start("join", &ben.invite(""));
+    ana.wait_ready();
+    ana.run_remote_task("again");
+    fails(&ana.shell.run(&["freeze", "--reason", "coup"]), 4, "not an operator");
+    ben.shell.run_ok("freeze --reason drill");
+    ana.prints("status", "drill");
+}
