@@ -171,11 +171,12 @@ fn quarantined_agent_is_not_called(mesh: &TestMesh, host: u32, liar: AgentId) {
 fn faults_are_named(mesh: &mut TestMesh, shell: &Shell, convener: u32, doomed: u32, liar: AgentId) {
     let attached = shell.run_ok(&format!("agent attach eve --manual --json --api {}", mesh.api(convener).base()));
     let attached: AttachAnswer = serde_json::from_str(&attached).unwrap();
-    let eve = ApiClient::new(mesh.api(convener).base()).with_token(&attached.token);
+    let owner = ApiClient::new(mesh.api(convener).base());
+    let eve = owner.clone().with_token(&attached.token);
     let request =
         CouncilRequest { question: "fail ada".to_owned(), in_us: Some(8_000_000), ..CouncilRequest::default() };
     let agents = wait_until("five programs are free", TIMEOUT, || {
-        let agents = councils::plan(&mesh.api(convener), &request).map_err(|error| error.to_string())?.agents;
+        let agents = councils::plan(&owner, &request).map_err(|error| error.to_string())?.agents;
         if agents.len() == 5 { Ok([agents, vec![liar]].concat()) } else { Err(format!("{agents:?}")) }
     });
     let id = councils::convene(&mesh.wallet("operator", convener), None, &CouncilRequest { agents, ..request })
@@ -186,12 +187,12 @@ fn faults_are_named(mesh: &mut TestMesh, shell: &Shell, convener: u32, doomed: u
         |verb: &str, output: &str| eve.post(&format!("/v1/work/{}/{verb}", job.lease), &json!({ "output": output }));
     assert_eq!([refusal(say("done", "first")), refusal(say("ready", "second"))], [None, Some(409)]);
     let sealed = wait_until("the list is closed", TIMEOUT, || {
-        let report: CouncilReport = mesh.api(convener).get(&format!("/v1/councils/{id}")).unwrap();
+        let report: CouncilReport = owner.get(&format!("/v1/councils/{id}")).unwrap();
         if report.transcript.commitments.is_empty() { Err(format!("{:?}", report.members)) } else { Ok(report) }
     });
     assert_eq!(sealed.groups, []);
     mesh.kill(doomed);
-    let report = councils::wait(&mesh.api(convener), id).unwrap();
+    let report = councils::wait(&owner, id).unwrap();
     let states = [
         MemberState::Revealed,
         MemberState::Committed,

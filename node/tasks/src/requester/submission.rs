@@ -129,15 +129,15 @@ fn lease_inputs_now(blobs: &Blobs, me: NodeId, spec: &TaskSpec) -> Result<Vec<Le
 ///
 /// A name that is used for the first time is pinned to its owner (trust on first use), so that another account cannot
 /// take over its tasks by attaching an agent with the same name. In a private mesh, all agents with that name form a pool
-/// instead. In both cases an agent on this node wins, unless `hosts` leaves this node out.
+/// instead. An agent on this node wins in both cases, except in a private mesh if `hosts` leaves this node out.
 async fn resolve(
     context: &Arc<Context>,
     mut query: AgentQuery,
     hosts: &[NodeId],
     is_owner: bool,
 ) -> Result<(AgentQuery, Uftns), TaskError> {
-    // A spending token must not choose what a short name means for the node's owner.
     let is_private = context.services.is_private();
+    // A spending token must not choose what a short name means for the node's owner.
     let may_pin = !is_private && (is_owner || query.owner.is_none());
     query.owner = query.owner.or_else(|| context.memory.pinned(query.name?));
     let started = monotonic();
@@ -148,7 +148,7 @@ async fn resolve(
     }
     let (own, may_run_here) = (context.services.account(), hosts.is_empty() || hosts.contains(&context.services.me()));
     let mut owners: BTreeSet<_> = sellers.iter().map(|seller| seller.owner).collect();
-    if !may_run_here && owners.len() > 1 {
+    if is_private && !may_run_here && owners.len() > 1 {
         owners.remove(&own);
     }
     if let Some(name) = query.name.filter(|_| !is_private || owners.contains(&own)) {
