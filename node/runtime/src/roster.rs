@@ -109,7 +109,7 @@ impl Roster {
         self.by_peer.get(peer).copied()
     }
 
-    /// Returns whether a node has left for good. A node that registered after the last block known here has not.
+    /// Returns whether a node was deregistered. It is `false` for a node that this roster does not know yet.
     #[must_use]
     pub fn is_removed(&self, node: NodeId) -> bool {
         node < self.next_node && !self.nodes.contains_key(&node)

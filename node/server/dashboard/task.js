@@ -92,7 +92,7 @@ function show(task) {
   ]);
 }
 
-/** Rewords a timeline entry for a private mesh, where members have names and nobody pays by default. */
+/** Rewords a timeline entry for a private mesh, where members have names and tasks are free by default. */
 function reword(/** @type {Api['TimelineEntry']} */ entry) {
   if (!isPrivate()) return entry;
   const detail = entry.detail.replace(/^account (\w+) pays$/, 'submitted by $1').replace(/\b[0-9a-f]{64}\b/g, short);

@@ -24,7 +24,7 @@ const STRANGER_TIMEOUT: Duration = Duration::from_secs(1);
 pub enum Admission {
     /// This machine is a member. The genesis matches the token.
     Admitted(Box<Genesis>),
-    /// The mesh refuses the invitation for good, for this reason.
+    /// The mesh refuses the invitation for this reason. A retry cannot succeed.
     Refused(String),
     /// The invitation is valid, but these keys belong to a removed member. Apply with new keys.
     Removed,

@@ -164,7 +164,7 @@ fn unheard() -> Alert {
 fn outage(Outage { nodes, names, agents, blocks_finality, .. }: &Outage) -> Option<Alert> {
     if !names.is_empty() {
         let names: Vec<&str> = names.iter().map(MemberName::as_str).collect();
-        let message = format!("members offline: {}; they rejoin by themselves when they return", names.join(", "));
+        let message = format!("members offline: {}; they rejoin automatically when they return", names.join(", "));
         return Some(Alert::new(Kind::Down, Warn, &message).with_command("mesh30k member list"));
     }
     let mut named: Vec<String> = nodes.iter().take(ALERTS_PER_KIND_MAX).map(NodeId::to_string).collect();

@@ -1,4 +1,4 @@
-//! `mesh30k recover` after the validator majority of a private mesh is lost for good.
+//! `mesh30k recover` after the validator majority of a private mesh is permanently lost.
 
 use mesh30k_tests::cli::unwrapped;
 
