@@ -3,10 +3,10 @@
 #
 #   .tools/replay-data.sh FOLDER     FOLDER holds latency-seattle, latency-planetlab, latency-cities, latency-aws,
 #                                    churn-tor, workload-azure-llm, workload-cluster, carbon-hourly-us, carbon-annual-owid,
-#                                    carbon-annual-electricitymaps and countries
+#                                    carbon-annual-electricitymaps, countries and governance-daostack
 #
 # Output: testnet/emulator/data/{seattle,planetlab,cities,aws}.csv.gz, testnet/sim/data/{churn,arrivals}.csv.gz,
-# ledger/data/{carbon_intensity,countries}.csv, ledger/odbl/data/zones.csv,
+# ledger/data/{carbon_intensity,countries}.csv, ledger/odbl/data/zones.csv, ledger/tests/data/daostack.csv.gz,
 # testnet/data/{carbon_hourly_us,llm_requests,cluster_jobs}.csv.gz. Formats, sources and licences: see the README.md next to each.
 # A sample takes every k-th row in source order, so it favours no kind of link.
 set -euo pipefail
@@ -119,6 +119,16 @@ zones() {
         "$from/carbon-annual-electricitymaps/zones_2021_2023.csv" | sort
 }
 
+# One row per proposal, with its votes in the last column. awk copies the amounts as text, because they exceed 64 bits.
+daostack() {
+    echo "proposal,execution_state,winning_outcome,required_pct,votes_for,votes_against,total_reputation,votes"
+    awk -F, 'FNR == 1 { next }
+        NR == FNR { votes[$1] = votes[$1] (votes[$1] == "" ? "" : " ") ($4 == "Pass" ? "+" : "-") $5; next }
+        { print $1 "," $9 "," $10 "," $11 "," $12 "," $13 "," $16 "," votes[$1] }' \
+        <(gzip -dc "$from/governance-daostack/votes.csv.gz" | tr -d '\r') \
+        <(gzip -dc "$from/governance-daostack/proposals.csv.gz" | tr -d '\r')
+}
+
 seattle | gzip -9n >"$root/testnet/emulator/data/seattle.csv.gz"
 planetlab | gzip -9n >"$root/testnet/emulator/data/planetlab.csv.gz"
 cities | gzip -9n >"$root/testnet/emulator/data/cities.csv.gz"
@@ -128,6 +138,7 @@ arrival_gaps | gzip -9n >"$root/testnet/sim/data/arrivals.csv.gz"
 carbon_intensity >"$root/ledger/data/carbon_intensity.csv"
 countries >"$root/ledger/data/countries.csv"
 zones >"$root/ledger/odbl/data/zones.csv"
+daostack | gzip -9n >"$root/ledger/tests/data/daostack.csv.gz"
 cluster_jobs | gzip -9n >"$root/testnet/data/cluster_jobs.csv.gz"
 install -m 644 "$from/workload-azure-llm/conv_first70pct.csv.gz" "$root/testnet/data/llm_requests.csv.gz"
 install -m 644 "$from/carbon-hourly-us/hourly_2022_jan_aug_6ba.csv.gz" "$root/testnet/data/carbon_hourly_us.csv.gz"

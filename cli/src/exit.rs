@@ -2,8 +2,8 @@
 
 use mesh30k_client::ClientError;
 use mesh30k_client::events::EventsError;
-use mesh30k_client::freeze_command::SignatureError;
 use mesh30k_client::operations::OperationError;
+use mesh30k_client::transaction_file::FileError;
 use mesh30k_client::wallet::WalletError;
 
 /// The documented exit codes. In addition, a crashed node exits with
@@ -89,11 +89,12 @@ impl ExitCode {
         if let Some(error) = cause.downcast_ref::<EventsError>() {
             return Self::of_event(error);
         }
-        if let Some(error) = cause.downcast_ref::<SignatureError>() {
-            return if let SignatureError::Client(error) = error {
-                Self::of_client(error)
-            } else {
-                Some(Self::Refused)
+        if let Some(error) = cause.downcast_ref::<FileError>() {
+            return match error {
+                FileError::Client(error) => Self::of_client(error),
+                FileError::SshAgent(_) => None,
+                FileError::Malformed(_) => Some(Self::Usage),
+                _ => Some(Self::Refused),
             };
         }
         match cause.downcast_ref::<OperationError>()? {
@@ -108,7 +109,7 @@ impl ExitCode {
         match error {
             EventsError::Client(error) | EventsError::Lost { source: error, .. } => Self::of_client(error),
             EventsError::TooSoon { .. } => Some(Self::Refused),
-            EventsError::NoSummary { .. } | EventsError::NoRandomness(_) => None,
+            EventsError::NoSummary { .. } | EventsError::NoRandomness(_) | EventsError::SshAgent(_) => None,
         }
     }
 
@@ -124,7 +125,10 @@ impl ExitCode {
         match error {
             WalletError::Client(error) => Self::of_client(error),
             WalletError::Rejected { .. } => Some(Self::Refused),
-            WalletError::Chain(_) | WalletError::Randomness(_) | WalletError::NotFinal { .. } => None,
+            WalletError::Chain(_)
+            | WalletError::Randomness(_)
+            | WalletError::SshAgent(_)
+            | WalletError::NotFinal { .. } => None,
         }
     }
 }

@@ -4,7 +4,7 @@
 //! stay on the client: transactions and operator commands are signed locally.
 //!
 //! - `cmd` has one module per top-level command.
-//! - `session` holds the global flags, finds the node to query and unlocks keys.
+//! - `session` holds the global flags, finds the node to query, unlocks keys and submits transactions.
 //! - `output` and `screen` format results, and `exit` maps errors to exit codes.
 //! - `diagnosis` implements the checks of `doctor` and `join`.
 //! - `say` translates English sentences into commands.
@@ -23,6 +23,7 @@ mod joined;
 mod member_names;
 mod node_dir;
 mod output;
+mod parameter_values;
 mod payments;
 mod say;
 mod screen;
@@ -30,13 +31,14 @@ mod session;
 mod signal;
 mod spreadsheet;
 mod units;
+mod voters;
 mod when;
 
 use std::io::ErrorKind;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use exit::ExitCode;
-use session::{Session, SessionArgs};
+use session::{Session, SessionArgs, WithMode};
 
 /// Run a mesh30k node, attach agents, and use the mesh.
 #[derive(Parser)]
@@ -51,7 +53,7 @@ struct Cli {
     #[command(flatten)]
     session: SessionArgs,
     #[command(subcommand)]
-    command: Command,
+    command: WithMode<Command>,
 }
 
 #[derive(Subcommand)]
@@ -89,7 +91,7 @@ enum Command {
     /// Create, run and configure a node.
     #[command(subcommand)]
     Node(cmd::node::Node),
-    /// Create, list and rotate encrypted signing keys.
+    /// Create, add, list and rotate signing keys.
     #[command(subcommand)]
     Key(cmd::key::Key),
     /// Run or simulate a local test network.
@@ -122,6 +124,9 @@ enum Command {
     /// Check balances, send payments and verify receipts.
     #[command(subcommand)]
     Ledger(cmd::ledger::Ledger),
+    /// Show, sign and submit transaction files (offline and multisig).
+    #[command(subcommand)]
+    Tx(cmd::tx::Tx),
     /// Get free FTNS for your first tasks, once a day.
     Faucet(cmd::faucet::Faucet),
     /// Report carbon emissions; manage credits and climate emergencies.
@@ -198,7 +203,8 @@ fn main() -> std::process::ExitCode {
     }
 }
 
-fn run(command: Command, session: Session) -> anyhow::Result<()> {
+fn run(WithMode { command, mode }: WithMode<Command>, session: Session) -> anyhow::Result<()> {
+    let session = session.with_mode(mode);
     match command {
         Command::Status(command) => command.run(&session),
         Command::Top(command) => command.run(&session),
@@ -227,6 +233,7 @@ fn run(command: Command, session: Session) -> anyhow::Result<()> {
         Command::Report(command) => command.run(&session),
         Command::Say(command) => command.run(&session),
         Command::Ledger(command) => command.run(&session),
+        Command::Tx(command) => command.run(&session),
         Command::Faucet(command) => command.run(&session),
         Command::Carbon(command) => command.run(&session),
         Command::Market(command) => command.run(&session),
@@ -243,7 +250,8 @@ fn run(command: Command, session: Session) -> anyhow::Result<()> {
         Command::Recover(command) => command.run(&session),
         Command::Heal(command) => command.run(&session),
         Command::Task(command) => command.run(&session),
-    }
+    }?;
+    session.check_file_is_written()
 }
 
 #[cfg(test)]

@@ -1,5 +1,8 @@
 //! Context shared by all commands: the node to query, the output format and the keystore.
 
+mod submit;
+mod write_mode;
+
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -12,21 +15,23 @@ use mesh30k_api::members::{MemberList, MemberRow};
 use mesh30k_api::stakes::StakeAnswer;
 use mesh30k_api::tokens::API_TOKEN_VARIABLE;
 use mesh30k_client::ApiClient;
+use mesh30k_client::signing_key::SigningKey;
+use mesh30k_client::ssh_agent::SshAgentKey;
 use mesh30k_client::wallet::Wallet;
 use mesh30k_config::running;
 use mesh30k_keys::identity::read_account_key;
-use mesh30k_keys::keystore::{KeyName, Keystore, KeystoreError, PASSPHRASE_VARIABLE, Passphrase};
+use mesh30k_keys::keystore::{KeyKind, KeyName, Keystore, KeystoreError, PASSPHRASE_VARIABLE, Passphrase};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
-use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::types::{AccountId, NodeId, SpanMs, TimeMs};
 use mesh30k_types::agent_name::AgentName;
 
+pub(crate) use self::write_mode::{WithMode, WriteMode};
 use crate::exit::{RefusedError, UsageError};
 use crate::failover;
 use crate::joined::JoinedNode;
 use crate::node_dir::NodeDir;
-use crate::output::{json, line, note, or_dash};
+use crate::output::note;
 
 /// Global flags.
 #[derive(Args, Clone, Debug)]
@@ -55,13 +60,17 @@ pub(crate) struct Session {
     client: OnceLock<ApiClient>,
     /// The members of a private mesh, fetched on first use.
     members: OnceLock<Vec<MemberRow>>,
+    mode: WriteMode,
+    /// Set once the file of `--offline` is written.
+    written: OnceLock<()>,
 }
 
 impl SessionArgs {
     /// Looks up the running local testnet, if there is one.
     pub(crate) fn open(self) -> Session {
         let testnet = running::find();
-        Session { args: self, testnet, client: OnceLock::new(), members: OnceLock::new() }
+        let (client, members, written) = Default::default();
+        Session { args: self, testnet, client, members, mode: WriteMode::Send, written }
     }
 }
 
@@ -189,21 +198,30 @@ impl Session {
         Ok(Passphrase::find(file.as_deref(), std::env::var(PASSPHRASE_VARIABLE).ok())?)
     }
 
-    /// Unlocks the key called `name`. `name` can also be the path of a node's unencrypted `account.key`.
-    pub(crate) fn unlock(&self, name: &str) -> Result<SecretKey> {
+    /// Unlocks the key called `name`, or finds it in ssh-agent. `name` can also be the path of a node's unencrypted
+    /// `account.key`.
+    pub(crate) fn unlock(&self, name: &str) -> Result<SigningKey> {
         Ok(self.unlock_with_account(name)?.0)
     }
 
     /// Like [`Self::unlock`], but also returns the key's account.
-    fn unlock_with_account(&self, name: &str) -> Result<(SecretKey, AccountId)> {
+    fn unlock_with_account(&self, name: &str) -> Result<(SigningKey, AccountId)> {
+        // Every signature needs a key from here, so a command that bypasses `submit` cannot ignore these options.
+        let refusal = "this command must sign at once, so it cannot be used with --dry-run or --offline";
+        ensure!(self.mode == WriteMode::Send, UsageError(refusal.into()));
         if let Some(path) = self.key_file(name)? {
             let key = read_account_key(&path)?;
             let account = KeyPolicy::single(key.public()).account();
-            return Ok((key, account));
+            return Ok((key.into(), account));
         }
         let name: KeyName = name.parse()?;
         let keystore = self.keystore()?;
-        keystore.show(&name)?;
+        let entry = keystore.show(&name)?;
+        match entry.kind {
+            KeyKind::Encrypted => {}
+            KeyKind::SshAgent => return Ok((SigningKey::SshAgent(SshAgentKey::find(entry.public()?)?), entry.account)),
+            KeyKind::WatchOnly | KeyKind::Multisig => return Err(entry.no_secret().into()),
+        }
         if keystore.waiting(&name)?.is_some() {
             note(format_args!(
                 "The rotation of key {name} is unfinished; run `mesh30k key rotate {name}` to resume it."
@@ -211,7 +229,17 @@ impl Session {
         }
         let passphrase = self.passphrase(&format!("Passphrase for key {name}: "))?;
         let opened = keystore.unlock(&name, &passphrase)?;
-        Ok((SecretKey::from_seed(*opened.seed()), opened.account()))
+        Ok((SecretKey::from_seed(*opened.seed()).into(), opened.account()))
+    }
+
+    /// Returns the account and the public keys of a key as accepted by [`Self::unlock`], without unlocking it.
+    pub(crate) fn sender(&self, name: &str) -> Result<(AccountId, KeyPolicy)> {
+        if let Some(path) = self.key_file(name)? {
+            let policy = KeyPolicy::single(read_account_key(&path)?.public());
+            return Ok((policy.account(), policy));
+        }
+        let entry = self.keystore()?.show(&name.parse()?)?;
+        Ok((entry.account, entry.policy))
     }
 
     /// Resolves `text` to a key file if it is a path or [`NODE_KEY`].
@@ -265,7 +293,7 @@ impl Session {
         if let Some(path) = self.key_file(name)? {
             return Ok(read_account_key(&path)?.public());
         }
-        Ok(PublicKey(self.keystore()?.show(&name.parse()?)?.public))
+        Ok(self.keystore()?.show(&name.parse()?)?.public()?)
     }
 
     /// Like [`Self::public`], but also accepts a member's name.
@@ -318,27 +346,6 @@ impl Session {
             ))
         );
         Ok(NODE_KEY)
-    }
-
-    /// Executes an operation signed by `key`. Prints `what`, the IDs of any created records, and the block height.
-    pub(crate) fn done(&self, key: &str, op: Operation, what: &str) -> Result<()> {
-        let row = self.wallet(key)?.execute(op, FINAL_TIMEOUT)?;
-        if self.wants_json() {
-            return json(&row);
-        }
-        let made = row.created.iter().map(|id| format!(" {id}")).collect::<String>();
-        line(format!("{what}{made}: final in block {}", or_dash(row.height)));
-        Ok(())
-    }
-
-    /// Executes an operation signed by `key`, and prints the ledger's description of the result.
-    pub(crate) fn execute_and_print(&self, key: &str, op: Operation) -> Result<()> {
-        let row = self.wallet(key)?.execute(op, FINAL_TIMEOUT)?;
-        if self.wants_json() {
-            return json(&row);
-        }
-        line(format!("{}: final in block {}", row.outcome.unwrap_or_default(), or_dash(row.height)));
-        Ok(())
     }
 
     /// Returns the directory of a key, given its name or path as accepted by [`Self::unlock`].

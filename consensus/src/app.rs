@@ -23,7 +23,8 @@ impl fmt::Display for LogPosition {
 }
 
 /// Decides whether this member accepts an entry from the leader. The error message is sent back to the leader. The
-/// check runs for each incoming entry, on any async task, so it must not block.
+/// check runs for each new entry, even if the leader reports it as committed. It runs on any async task, so it must not
+/// block.
 pub type EntryPolicy = Arc<dyn Fn(&[u8]) -> Result<(), String> + Send + Sync>;
 
 /// Backpressure check: returns whether [`Application::apply`] may be called now. Called on the group's task before each

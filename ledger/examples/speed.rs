@@ -77,6 +77,7 @@ fn genesis(accounts: u64) -> Genesis {
         supply_cap: Uftns::ftns(1_000_000_000_000),
         roles: Vec::new(),
         founder: None,
+        constitution: Default::default(),
     }
 }
 

@@ -5,7 +5,6 @@ use crate::finality::{Certificate, CertificateError, ValidatorSet};
 use crate::genesis::Genesis;
 use crate::keys::verify;
 use crate::member_recovery::MemberRecovery;
-use crate::operators::Operators;
 use crate::signing::ChainContext;
 use crate::types::{Epoch, Height, Round};
 use crate::validator_set_change::{
@@ -17,8 +16,8 @@ use crate::validator_set_change::{
 #[derive(Debug, Clone)]
 pub struct Authority {
     context: ChainContext,
-    /// The operators who may restart the chain. `None` in a private mesh, whose genesis operator may have left.
-    operators: Option<Operators>,
+    /// A member recovers a private mesh, and the operators restart a public network.
+    is_private: bool,
     epoch: Epoch,
     round: Round,
     validators: ValidatorSet,
@@ -63,7 +62,7 @@ impl Authority {
     pub fn of(genesis: &Genesis) -> Self {
         Self {
             context: genesis.context(),
-            operators: (!genesis.kind().is_private()).then(|| genesis.operators.clone()),
+            is_private: genesis.kind().is_private(),
             epoch: Epoch(0),
             round: Round(0),
             validators: genesis.validators.clone(),
@@ -188,13 +187,13 @@ impl Authority {
             let (epoch, round) = (terms.epoch, terms.round);
             return Err(ValidatorSetChangeError::Sequence { epoch, round, expected_epoch, expected_round });
         }
-        check_signers()?;
         let base = terms.base.height;
         self.check_base(&terms.base).map_err(|_| ValidatorSetChangeError::Base(base))?;
         // A restart must not revert blocks retained by an earlier restart.
         if self.last.as_ref().is_some_and(|last| base < last.block.height) {
             return Err(ValidatorSetChangeError::Base(base));
         }
+        check_signers()?;
         let mut height = base;
         for retained in &terms.retained {
             height = height.next();
@@ -236,7 +235,7 @@ impl Authority {
     }
 
     fn check_survivor(&self, recovery: &MemberRecovery) -> Result<(), ValidatorSetChangeError> {
-        if self.operators.is_some() {
+        if !self.is_private {
             return Err(ValidatorSetChangeError::NetworkKind);
         }
         if !recovery.is_authorised(&self.validators) {
@@ -245,10 +244,14 @@ impl Authority {
         Ok(())
     }
 
-    /// Verifies the operator signatures. Every signature must be valid, even beyond the threshold. Otherwise anyone
-    /// could alter a proof by appending invalid signatures (malleability).
+    /// Verifies that the operators at the base block signed. Every signature must be valid, even beyond the threshold.
+    /// Otherwise anyone could alter a proof by appending invalid signatures (malleability).
     fn check_operators(&self, signed: &SignedRestartTerms) -> Result<(), ValidatorSetChangeError> {
-        let operators = self.operators.as_ref().ok_or(ValidatorSetChangeError::NetworkKind)?;
+        if self.is_private {
+            return Err(ValidatorSetChangeError::NetworkKind);
+        }
+        let base = &signed.terms.base;
+        let operators = signed.operators.verify(base).ok_or(ValidatorSetChangeError::UnprovenOperators(base.height))?;
         let (found, threshold) = (signed.signatures.len(), operators.threshold);
         if found < usize::from(threshold.max(1)) {
             return Err(ValidatorSetChangeError::TooFewOperators { found, threshold });

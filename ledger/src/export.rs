@@ -21,12 +21,18 @@ use crate::features::emission::{
 };
 use crate::features::escrow::{Escrow, MandateRecord};
 use crate::features::faucet::{FaucetPeriod, FaucetRecord};
-use crate::features::freeze::FreezeRecord;
-use crate::features::governance::{Proposal, RoleRecord, VoteRecord};
+use crate::features::freeze::{FreezeBar, FreezeRecord};
+use crate::features::governance::canary::CanaryRecord;
+use crate::features::governance::count::Count;
+use crate::features::governance::delegation::Delegations;
+use crate::features::governance::emergency::Suspension;
+use crate::features::governance::kinds::treasury::Spending;
+use crate::features::governance::{Constitution, Finding, Proposal, TermRecord, VoteRecord};
 use crate::features::grants::{GrantPeriod, GrantRecord};
 use crate::features::market::{ListingRecord, OrderRecord};
 use crate::features::members::{InvitationRecord, MemberRecord, Usage};
 use crate::features::payments::ScheduleRecord;
+use crate::features::policy::Denial;
 use crate::features::pricing::AllowanceRecord;
 use crate::features::purpose::PurposeRecord;
 use crate::features::quota::{QuotaDraw, QuotaOffer, QuotaRecord};
@@ -285,8 +291,21 @@ forms! {
     keyspace::OPERATORS => "operators": Operators,
     Proposal::PREFIX => "proposal": Proposal,
     VoteRecord::PREFIX => "vote": VoteRecord,
-    RoleRecord::PREFIX => "role": RoleRecord,
-    FreezeRecord::PREFIX => "freeze": FreezeRecord,
+    Proposal::UNSETTLED => "unsettled_proposal": (crate::types::ProposalId, crate::types::Height),
+    Count::PREFIX => "count": Count,
+    Finding::PREFIX => "finding": Finding,
+    Delegations::PREFIX => "delegations": Delegations,
+    Delegations::DELEGATORS => "delegator": crate::types::TimeMs,
+    TermRecord::ROLES => "role": TermRecord,
+    TermRecord::VALIDATORS => "validator_term": TermRecord,
+    Constitution::KEY => "constitution": Constitution,
+    Spending::KEY => "treasury_spending": Spending,
+    CanaryRecord::RUNNING => "running_canary": CanaryRecord,
+    CanaryRecord::DECIDED => "decided_canary": CanaryRecord,
+    FreezeRecord::PREFIX => "freezes": Vec<FreezeRecord>,
+    FreezeBar::PREFIX => "freeze_bar": FreezeBar,
+    Suspension::PREFIX => "guardian_suspension": Suspension,
+    Denial::PREFIX => "denial": Denial,
     NodeRecord::PREFIX => "node": NodeRecord,
     RetiredHostKeys::PREFIX => "retired_host_keys": RetiredHostKeys,
     HardwareRecord::PREFIX => "hardware": HardwareRecord,

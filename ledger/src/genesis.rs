@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use crate::codec::encode;
 use crate::features::emission::{PeriodRecord, RewardIntervalRecord};
-use crate::features::governance::{ElectedRole, RoleRecord, TERM_MS};
+use crate::features::governance::{Constitution, ElectedRole, MAX_HOLDERS, Office, TermRecord};
 use crate::features::members::MemberRecord;
 use crate::features::topology::{NodeRecord, NodeRegistration, Service, index};
 use crate::features::upgrades::ProtocolRecord;
@@ -21,6 +21,7 @@ use crate::key_policy::KeyPolicy;
 use crate::operators::Operators;
 use crate::parameters::{Parameter, Parameters};
 use crate::records::{Account, Counters, Due, Globals, Holding, Quarter, Regions, Tip, Totals};
+use crate::rejection::Rejection;
 use crate::signing::ChainContext;
 use crate::smt;
 use crate::state::{ChangeSet, MemoryState, StateError, keyspace};
@@ -46,6 +47,9 @@ pub struct Genesis {
     /// Parameters that differ from their defaults.
     #[serde(default)]
     pub parameters: Parameters,
+    /// The limits that no vote can change.
+    #[serde(default)]
+    pub constitution: Constitution,
     /// Carbon intensities and the access list.
     pub regions: Regions,
     /// Initial balances of the pools.
@@ -123,8 +127,10 @@ pub enum GenesisError {
     NodeTwice(NodeId),
     #[error("node {node}: {reason}")]
     Node { node: NodeId, reason: String },
-    #[error("{parameter} is {found}, the allowed range is {min} to {max}")]
-    Parameter { parameter: Parameter, found: u64, min: u64, max: u64 },
+    #[error(transparent)]
+    Parameter(Rejection),
+    #[error("the {0} role has more than {MAX_HOLDERS} holders")]
+    RoleHolders(ElectedRole),
     #[error("balances and pools add up to more than the supply cap of {0}")]
     Supply(Uftns),
     #[error("a private mesh must start with one node, which is its only validator and its only operator")]
@@ -184,8 +190,7 @@ impl Genesis {
             Counters { next_node, next_agent: AgentId(1), next_proposal: ProposalId(1), next_sector: SectorId(0) };
         let ends = self.time.plus_ms(self.parameters.get(Parameter::DividendQuarterMs));
         let quarter = Quarter { ends, low: totals.balances, ..Quarter::default() };
-        let (open_votes, frozen_since) = (Vec::new(), None);
-        let globals = Globals { totals, counters, open_votes, frozen_since, frozen_ms: 0, quarter };
+        let globals = Globals { totals, counters, snapshots: None, frozen_since: None, frozen_ms: 0, quarter };
         put(keyspace::due(ends, &Due::QuarterEnds), encode(&()));
         put(keyspace::GLOBALS.to_vec(), encode(&globals));
         put(keyspace::CONTEXT.to_vec(), encode(&self.context()));
@@ -204,9 +209,12 @@ impl Genesis {
         if let Some(&version) = self.parameters.0.get(&Parameter::ProtocolVersion) {
             put(ProtocolRecord::KEY.to_vec(), encode(&ProtocolRecord { version, ..ProtocolRecord::default() }));
         }
-        for entry in &self.roles {
-            let record = RoleRecord { since: self.time, until: self.time.plus_ms(TERM_MS) };
-            put(RoleRecord::key(entry.role, &entry.account), encode(&record));
+        put(Constitution::KEY.to_vec(), encode(&self.constitution));
+        for (office, term) in self.first_terms() {
+            put(TermRecord::key(office), encode(&term));
+            if let Some(at) = term.election_at {
+                put(keyspace::due(at, &Due::Election(office)), encode(&()));
+            }
         }
         if let Some(founder) = self.founding_member()? {
             put(keyspace::KIND.to_vec(), encode(&self.kind()));
@@ -216,6 +224,29 @@ impl Genesis {
         let tip = Tip { height: Height(0), block: self.hash(), time: self.time, state_root, round: Round(0) };
         changes.insert(keyspace::TIP.to_vec(), Some(encode(&tip)));
         Ok(changes)
+    }
+
+    /// Returns the staggered first terms of the role holders and the validators.
+    fn first_terms(&self) -> Vec<(Office, TermRecord)> {
+        let holders = |role: &ElectedRole| -> Vec<Office> {
+            let entries = self.roles.iter().filter(|entry| entry.role == *role);
+            entries.map(|entry| Office::Role(entry.role, entry.account)).collect()
+        };
+        let roles = ElectedRole::ALL.iter().map(holders);
+        if self.kind().is_private() {
+            return roles.flatten().map(|office| (office, TermRecord::unlimited(self.time))).collect();
+        }
+        let validators: Vec<_> = self.validators.0.iter().map(|seat| Office::Validator(seat.node)).collect();
+        let mut terms = Vec::new();
+        for offices in roles.chain([validators]) {
+            let mut ends = Vec::new();
+            for office in &offices {
+                let term = TermRecord::staggered(self.time, offices.len(), &ends, &self.parameters);
+                ends.extend(term.until);
+                terms.push((*office, term));
+            }
+        }
+        terms
     }
 
     fn pool_totals(&self) -> Result<Totals, GenesisError> {
@@ -252,13 +283,11 @@ impl Genesis {
             }
         }
         self.check_nodes()?;
-        for (parameter, found) in self.parameters.all() {
-            let (min, max) = parameter.bounds();
-            if !parameter.allows(found) {
-                return Err(GenesisError::Parameter { parameter, found, min, max });
-            }
+        let holders = |role: &ElectedRole| self.roles.iter().filter(|entry| entry.role == *role).count();
+        if let Some(role) = ElectedRole::ALL.iter().find(|role| holders(role) > MAX_HOLDERS) {
+            return Err(GenesisError::RoleHolders(*role));
         }
-        Ok(())
+        self.parameters.check(&self.constitution).map_err(GenesisError::Parameter)
     }
 
     fn check_nodes(&self) -> Result<(), GenesisError> {

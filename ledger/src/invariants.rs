@@ -233,7 +233,7 @@ fn held(key: &[u8], value: &[u8]) -> Result<Amounts, StateError> {
     }
     if key.starts_with(ScheduleRecord::PREFIX) {
         let schedule: ScheduleRecord = decode_record(key, value)?;
-        return Ok(locked(schedule.amount.0.saturating_mul(u64::from(schedule.left))));
+        return Ok(locked(schedule.locked().0));
     }
     if key.starts_with(ContentRecord::PREFIX) {
         return Ok(locked(decode_record::<ContentRecord>(key, value)?.earned.0));
@@ -290,7 +290,7 @@ mod tests {
     /// Returns a schedule record that locks `amount`.
     fn set_aside(amount: u64) -> (Vec<u8>, Option<Vec<u8>>) {
         let record = ScheduleRecord {
-            from: AccountId([1; 20]),
+            from: Some(AccountId([1; 20])),
             to: AccountId([2; 20]),
             amount: Uftns(amount),
             left: 1,

@@ -69,6 +69,7 @@
 //!     pools: Default::default(),
 //!     roles: Vec::new(),
 //!     founder: None,
+//!     constitution: Default::default(),
 //! };
 //! let context = genesis.context();
 //! let mut state = MemoryState::new();
@@ -140,6 +141,7 @@ pub mod merkle;
 pub mod mmr;
 pub mod operation;
 pub mod operators;
+pub mod operators_proof;
 pub mod outcome;
 pub mod parameters;
 pub mod query;

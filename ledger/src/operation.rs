@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::features::accounts::rotate_key::KeysRotated;
+use crate::features::governance::canary;
 use crate::features::purpose::operations::PurposeJudged;
 use crate::features::*;
 use crate::types::AccountId;
@@ -82,8 +83,8 @@ operations! {
     escrow::open::EscrowOpen(open), "escrow open", open.mandate.as_ref().map_or(0, escrow::Mandate::weight).saturating_add(10) => EscrowOpened { escrow };
     escrow::release::EscrowRelease(_), "escrow release", 30 => PartReleased;
     topology::register_host::RegisterHost(batch), "register host", (batch.agents.len() as u64).saturating_mul(15).saturating_add(30) => HostRegistered { node };
-    governance::propose::Propose(_), "propose", 50 => Proposed { proposal };
-    governance::vote::Vote(_), "vote", 5 => Voted;
+    governance::propose::Propose(propose), "propose", propose.weight() => Proposed { proposal };
+    governance::vote::Vote(vote), "vote", vote.weight() => Voted;
     freeze::operations::Freeze(_), "freeze", 5 => Frozen;
     freeze::operations::Thaw(_), "thaw", 5 => Thawed;
     payments::schedule::Schedule(_), "schedule", 20 => Scheduled { schedule };
@@ -140,6 +141,12 @@ operations! {
     members::seat::SeatValidators(_), "seat validators", 20 => ValidatorsSeated, ValidatorKeyRotated;
     faucet::claim::ClaimFaucet(_), "claim faucet", 10 => FaucetClaimed;
     members::own_work::RecordOwnWork(_), "record own work", 10 => OwnWorkRecorded;
+    governance::propose::WithdrawProposal(_), "withdraw proposal", 20 => ProposalWithdrawn;
+    governance::delegation::DelegateVotes(delegation), "delegate votes", delegation.weight() => VotesDelegated;
+    governance::findings::AttachFinding(finding), "attach finding", finding.weight() => FindingAttached;
+    governance::guardians::CancelProposal(_), "cancel proposal", 20 => GuardianSignalled;
+    governance::emergency::EnactProposal(_), "enact proposal", 20;
+    canary::report::ReportCanary(_), "report canary", 10 => CanaryReported;
 }
 
 impl Operation {
@@ -158,6 +165,9 @@ impl Operation {
     #[must_use]
     pub const fn passes_global_freeze(&self) -> bool {
         matches!(self, Self::Propose(_) | Self::Vote(_) | Self::SignalVersion(_) | Self::Freeze(_) | Self::Thaw(_))
+            || matches!(self, Self::ReportCanary(_))
+            || matches!(self, Self::WithdrawProposal(_) | Self::DelegateVotes(_) | Self::AttachFinding(_))
+            || matches!(self, Self::CancelProposal(_) | Self::EnactProposal(_))
             || matches!(self, Self::CreateInvitation(_) | Self::RevokeInvitation(_))
             || matches!(self, Self::AdmitMember(_) | Self::RemoveMember(_) | Self::SeatValidators(_))
             || matches!(self, Self::RotateKey(RotateKey::Validator(_)))

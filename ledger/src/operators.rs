@@ -1,4 +1,4 @@
-//! The operator keys, which authorise freezes and thaws. In a private mesh they change, so read them from the state.
+//! The operator keys, which authorise freezes and thaws. They can change, so read them from the state.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;

@@ -1,5 +1,7 @@
 //! Ledger parameters: bounded integer settings that only a governance vote can change.
 
+mod class;
+
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use std::collections::BTreeMap;
@@ -48,7 +50,7 @@ macro_rules! parameters {
 parameters! {
     /// Minimum fee per unit of transaction weight, in uFTNS. The actual fee rises when blocks exceed
     /// `target_block_weight`.
-    BaseFee, "base_fee_uftns", 1, 0..=1_000_000;
+    BaseFee, "base_fee_uftns", 1, 0..=1_000;
     /// Reference price of one unit of work (one million fuel), in uFTNS. Hosts derive their default rate from it,
     /// and it caps the price of units that quota covers.
     TaskUnitPrice, "task_unit_price_uftns", 1, 0..=1_000_000_000;
@@ -62,9 +64,11 @@ parameters! {
     VotingMs, "voting_ms", 5_000, 1_000..=2_592_000_000;
     /// Delay between a proposal passing and its execution, in ms of block time.
     TimelockMs, "timelock_ms", 2_000, 0..=2_592_000_000;
-    /// Share of the total voting weight that must vote for a proposal to pass, in ppm.
-    QuorumPpm, "quorum_ppm", 200_000, 10_000..=900_000;
-    /// Deposit for opening a proposal, in uFTNS. It is refunded unless the proposal is vetoed.
+    /// Share of all voting power that must vote for a proposal to pass, in ppm. The maximum lets two thirds of the power
+    /// decide alone.
+    QuorumPpm, "quorum_ppm", 200_000, 10_000..=600_000;
+    /// Deposit for opening a proposal, in uFTNS. It is forfeited if the vote misses the quorum or less than a tenth
+    /// votes yes. A deposit never exceeds 0.1 % of all voting power.
     ProposalDeposit, "proposal_deposit_uftns", 1_000_000, 0..=1_000_000_000_000;
     /// Safety margin added to the time for which agents hold their results before an event's target time, in ms.
     HoldMarginMs, "hold_margin_ms", 0, 0..=60_000;
@@ -86,8 +90,9 @@ parameters! {
     GreenPpm, "green_ppm", 150_000, 0..=1_000_000;
     /// Block weight at which the base fee is stable. The default equals 500 transfers.
     TargetBlockWeight, "target_block_weight", 7_500, 100..=100_000_000;
-    /// Maximum fee per unit of transaction weight, in uFTNS.
-    BaseFeeMax, "base_fee_max_uftns", 100, 0..=1_000_000_000;
+    /// Maximum fee per unit of transaction weight, in uFTNS. Its upper bound keeps the fee of any proposal, vote or thaw
+    /// below 1 FTNS.
+    BaseFeeMax, "base_fee_max_uftns", 100, 0..=1_000;
     /// Unbonding period, during which withdrawn stake can still be slashed, in ms of block time.
     UnbondingMs, "unbonding_ms", 604_800_000, 1_000..=2_592_000_000;
     /// Share of a validator's stake that is slashed for equivocation, in ppm. A false receipt costs the whole host bond.
@@ -171,6 +176,11 @@ parameters! {
     FaucetAmount, "faucet_amount_uftns", 0, 0..=1_000_000_000_000;
     /// Maximum total that the faucet pays from the treasury per day of block time, in uFTNS.
     FaucetPerPeriod, "faucet_per_period_uftns", 0, 0..=1_000_000_000_000_000;
+    /// Term of office of oracles, reviewers, guardians and validators, in ms of block time. A first term is shortened by
+    /// up to half, to stagger the terms.
+    TermMs, "term_ms", 7_776_000_000, 10_000..=63_244_800_000;
+    /// Maximum number of consecutive terms in one office. A break of one term resets the count.
+    MaxConsecutiveTerms, "max_consecutive_terms", 3, 1..=100;
 }
 
 /// Error parsing a parameter name.

@@ -1,17 +1,28 @@
 //! Read-only queries of the ledger state, used by nodes, the API and the CLI.
 
+mod canaries;
 mod carbon_report;
 mod earnings;
+mod governance;
 mod intensity;
 mod members;
+mod safety;
+mod simulation;
 mod tasks;
 mod trade;
 mod upgrades;
 
+pub use canaries::{SectorCanary, canary, running_canaries, sector_canaries};
 pub use carbon_report::{CarbonReport, FundCheck, IntensityPoint, Use, UseKey, UseRow};
 pub use earnings::{AutomaticRewards, HostingReward, ValidatorReward, grant, own_pay};
+pub use governance::{
+    constitution, delegations, delegators, effective_vote, findings, holders, proposal_deposit, proposals, tally,
+    terms, treasury_allowance, unsettled_proposals, validator_term, votes, voting_power,
+};
 pub use intensity::{IntensityBasis, IntensityInForce, intensity};
 pub use members::{invitations, member, members, network_kind, usage};
+pub use safety::{freeze, freeze_bars, freezes, policy};
+pub use simulation::{Simulation, simulate_proposal};
 pub use tasks::{host_bond, is_jailed, is_slashable_receipt, locked_for_work, needed_reserve, quota_price, standing};
 pub use trade::{FilteredList, auctions, contents_of, contributions, emission, quota_draws_by_task, savings};
 pub use upgrades::{pending_upgrade, protocol};
@@ -26,8 +37,7 @@ use crate::features::dividends::DividendRecord;
 use crate::features::emergency::EmergencyRecord;
 use crate::features::emission::{ContributionRecord, EarningsRecord, PeriodRecord, RewardIntervalRecord};
 use crate::features::escrow::{Escrow, MandateRecord};
-use crate::features::freeze::FreezeRecord;
-use crate::features::governance::{ElectedRole, MAX_HOLDERS, Proposal, RoleRecord, VoteRecord};
+use crate::features::governance::{ElectedRole, Office, Proposal, TermRecord, VoteRecord};
 use crate::features::market::{ListingRecord, OrderRecord};
 use crate::features::payments::ScheduleRecord;
 use crate::features::purpose::PurposeRecord;
@@ -46,8 +56,8 @@ use crate::records::{Account, Globals, Regions, Tip, Totals};
 use crate::signing::ChainContext;
 use crate::state::{StateError, StateRead, decode_record, keyspace, read, read_or_corrupt};
 use crate::types::{
-    AccountId, AgentId, Capabilities, ClusterId, Epoch, EscrowId, Hash, NodeId, ProposalId, Region, Scope, SectorId,
-    TimeMs, TxId,
+    AccountId, AgentId, Capabilities, ClusterId, Epoch, EscrowId, Hash, NodeId, ProposalId, Region, SectorId, TimeMs,
+    TxId,
 };
 
 type Answer<T> = Result<T, StateError>;
@@ -136,13 +146,13 @@ singles! {
     epoch: Epoch = keyspace::EPOCH;
     /// Returns the current validator set.
     validator_set: ValidatorSet = keyspace::VALIDATORS;
-    /// Returns the current operator keys. In a private mesh they differ from those in the genesis.
+    /// Returns the current operator keys. They may differ from those in the genesis.
     operators: Operators = keyspace::OPERATORS;
     /// Returns the current parameters.
     parameters: Parameters = keyspace::PARAMETERS;
     /// Returns the regional tables: carbon intensities, access list and vulnerable list.
     regions: Regions = keyspace::REGIONS;
-    /// Returns the chain-wide totals, counters and open votes.
+    /// Returns the chain-wide totals and counters.
     globals: Globals = keyspace::GLOBALS;
     /// Returns the current validator reward interval.
     reward_interval: RewardIntervalRecord = RewardIntervalRecord::KEY;
@@ -242,7 +252,7 @@ lookups! {
     /// Looks up the oracle reports on a region's grid intensity.
     reported_intensity(region: Region) -> IntensityRecord = IntensityRecord::key(region);
     /// Looks up an account's term in a role.
-    role(role: ElectedRole, account: &AccountId) -> RoleRecord = RoleRecord::key(role, account);
+    role(role: ElectedRole, account: &AccountId) -> TermRecord = TermRecord::key(Office::Role(role, *account));
     /// Looks up a proposal.
     proposal(id: ProposalId) -> Proposal = Proposal::key(id);
     /// Looks up an account's vote on a proposal.
@@ -263,8 +273,6 @@ lookups! {
     sector(id: SectorId) -> SectorRecord = SectorRecord::key(id);
     /// Looks up a cluster.
     cluster(id: ClusterId) -> ClusterRecord = ClusterRecord::key(id);
-    /// Looks up a freeze by its exact scope.
-    freeze(scope: &Scope) -> FreezeRecord = FreezeRecord::key(scope);
 }
 
 /// Returns the current value of a parameter.
@@ -316,22 +324,6 @@ pub fn next_nonce(state: State<'_>, id: &AccountId) -> Answer<u64> {
     Ok(account(state, id)?.map_or(0, |account| account.nonce))
 }
 
-/// Returns up to `limit` proposals, ordered by id.
-///
-/// # Errors
-/// Fails if the state cannot be read.
-pub fn proposals(state: State<'_>, limit: usize) -> Answer<Vec<Proposal>> {
-    list(state, Proposal::PREFIX, &[], limit)
-}
-
-/// Returns up to `limit` votes on a proposal, ordered by account id.
-///
-/// # Errors
-/// Fails if the state cannot be read.
-pub fn votes(state: State<'_>, id: ProposalId, limit: usize) -> Answer<Vec<(AccountId, VoteRecord)>> {
-    owned(state, &keyspace::key(VoteRecord::PREFIX, &[&id.0.to_be_bytes()]), &[], limit)
-}
-
 /// Returns all outstanding emergency quota draws.
 ///
 /// # Errors
@@ -370,15 +362,6 @@ pub fn bonds(state: State<'_>, from: &AccountId, limit: usize) -> Answer<Vec<(Ac
 /// Fails if the state cannot be read.
 pub fn schedules(state: State<'_>, from: &Hash, limit: usize) -> Answer<Vec<(Hash, ScheduleRecord)>> {
     named(state, ScheduleRecord::PREFIX, &ScheduleRecord::key(from), limit)
-}
-
-/// Returns the holders of a role with their terms of office, ordered by account id. Includes expired terms that have
-/// not been pruned yet.
-///
-/// # Errors
-/// Fails if the state cannot be read.
-pub fn terms(state: State<'_>, role: ElectedRole) -> Answer<Vec<(AccountId, RoleRecord)>> {
-    owned(state, &RoleRecord::keys_of(role), &[], MAX_HOLDERS)
 }
 
 /// Returns all nodes, ordered by id.
@@ -454,14 +437,6 @@ pub fn clusters(state: State<'_>, sector: SectorId) -> Answer<Vec<ClusterRecord>
 /// Fails if the state cannot be read.
 pub fn sector_voters(state: State<'_>, id: SectorId) -> Answer<Vec<NodeId>> {
     Ok(sector(state, id)?.map(|sector| sector.voters).unwrap_or_default())
-}
-
-/// Returns all active freezes.
-///
-/// # Errors
-/// Fails if the state cannot be read.
-pub fn freezes(state: State<'_>) -> Answer<Vec<FreezeRecord>> {
-    list(state, FreezeRecord::PREFIX, &[], LIST_MAX)
 }
 
 /// Returns the time of the next scheduled action. The proposer creates a block then, even without transactions.

@@ -18,8 +18,8 @@ use crate::types::Contribution;
 use crate::types::ElectedRole;
 use crate::types::StakeRole;
 use crate::types::{
-    AccountId, AgentId, Capabilities, CarbonMass, ChainId, EscrowId, Hash, NodeId, ProposalId, Scope, SectorId, TimeMs,
-    Uftns,
+    AccountId, AgentId, Capabilities, CarbonMass, ChainId, EscrowId, Hash, NodeId, PolicyTarget, ProposalId, Scope,
+    SectorId, TimeMs, Topic, Uftns,
 };
 
 /// The advice that ends every error about missing funds, in the ledger and elsewhere.
@@ -88,7 +88,7 @@ rejections! {
         /// The payer cannot afford the fee.
         15 "fee_unaffordable" FeeUnaffordable { fee: Uftns, balance: Uftns }
             => "fee of {fee} exceeds the balance of {balance}; {}", HOW_TO_GET_FUNDS;
-        /// An operator has frozen the network, or the sector, cluster or agent involved.
+        /// The network is frozen, or the sector, cluster or agent involved is.
         16 "frozen" Frozen { scope: Scope, until: TimeMs }
             => "{scope} is frozen until {until}; retry after the freeze ends";
         /// A number, length or count is outside its allowed range.
@@ -160,7 +160,7 @@ rejections! {
         /// No node has this id, or the node was not a validator in the given epoch.
         39 "unknown_node" UnknownNode(node: NodeId)
             => "node {node} was not found; check the node id";
-        /// Only a voter of a sector may submit its attestation.
+        /// Only a voter of a sector may submit its attestation or report on its canary.
         40 "not_voter" NotVoter { node: NodeId, sector: SectorId }
             => "node {node} is not a voter in sector {sector}; submit this from one of the sector's voters";
         /// No agent has this id.
@@ -191,9 +191,18 @@ rejections! {
         /// The proposal sets a parameter more than once.
         49 "parameter_twice" ParameterTwice(parameter: Parameter)
             => "duplicate parameter {parameter}; set each parameter once";
-        /// The account or the network has too many open proposals.
-        50 "too_many_proposals" TooManyProposals { open: u64, max: u64 }
-            => "{open} proposals are open and the limit is {max}; wait until a vote ends";
+        /// A canary may change only tunable parameters, never a safety or money parameter.
+        140 "not_tunable" NotTunable(parameter: Parameter)
+            => "{parameter} cannot differ between sectors; propose the change without a canary";
+        /// A canary must leave at least one sector unchanged.
+        141 "canary_covers_mesh" CanaryCoversMesh { sectors: u64 }
+            => "the canary names every sector of the mesh ({sectors}); name fewer, or propose the change without a canary";
+        /// A sector runs one canary at a time.
+        142 "canary_overlaps" CanaryOverlaps { sector: SectorId, proposal: ProposalId }
+            => "sector {sector} runs the canary of proposal {proposal}; name other sectors, or wait until it ends";
+        /// Voters report on a canary only after its measurement ends.
+        143 "canary_measuring" CanaryMeasuring { proposal: ProposalId, until: TimeMs }
+            => "the canary of proposal {proposal} is measured until {until}; report after that";
         /// No proposal has this id.
         51 "unknown_proposal" UnknownProposal(proposal: ProposalId)
             => "proposal {proposal} does not exist; check the id";
@@ -203,10 +212,10 @@ rejections! {
         /// The proposal's voting period is over.
         53 "voting_ended" VotingEnded { proposal: ProposalId, at: TimeMs }
             => "voting ended on proposal {proposal} at {at}; it accepts no more votes";
-        /// The account had no funds, or was not a member of the private mesh, when the proposal was opened.
+        /// The account has held no funds since the proposal opened, or was not a member of the private mesh then.
         54 "no_voting_power" NoVotingPower(account: AccountId)
             => "account {account} has no voting power; \
-                only the funds (in a private mesh, the members) at the opening of the proposal count";
+                only funds held (in a private mesh, members) since the opening of the proposal count";
         /// Too few operators signed a freeze or thaw.
         55 "not_enough_operators" NotEnoughOperators { found: u64, threshold: u64 }
             => "this command requires {threshold} operator signatures but has {found}; add the missing signatures";
@@ -346,6 +355,64 @@ rejections! {
         /// The treasury holds less than one claim.
         100 "faucet_empty" FaucetEmpty { amount: Uftns, treasury: Uftns }
             => "the faucet pays {amount}, but the treasury holds only {treasury}; ask someone for a transfer";
+        /// The proposed parameter values contradict each other, or the values that stay.
+        101 "parameter_conflict" ParameterConflict { parameter: Parameter, found: u64, min: u64, other: Parameter }
+            => "{parameter} would be {}, but {other} needs it to be at least {}; change both in one proposal",
+               parameter.format_value(found), parameter.format_value(min);
+        /// The treasury holds less than the proposal pays.
+        102 "treasury_short" TreasuryShort { needed: Uftns, treasury: Uftns }
+            => "the payment is {needed}, but the treasury holds only {treasury}; propose a smaller amount";
+        /// Other ordinary proposals have used the treasury's quarterly limit since this one opened.
+        103 "treasury_limit" TreasuryLimit { needed: Uftns, left: Uftns }
+            => "the payment is {needed}, but only {left} of the quarterly limit is left; \
+                propose it again, and it will open on the constitutional track";
+        /// Only a vote can stop a stream from the treasury.
+        104 "treasury_stream" TreasuryStream
+            => "the treasury pays this schedule; to stop it, run `mesh30k gov revert` on its proposal";
+        /// An election or an emergency act cannot be withdrawn.
+        105 "not_withdrawable" NotWithdrawable(proposal: ProposalId)
+            => "proposal {proposal} is an election or an emergency act, so it cannot be withdrawn; vote on it instead";
+        /// Guardians can cancel a proposal only between its passing and its execution.
+        106 "not_queued" NotQueued(proposal: ProposalId)
+            => "proposal {proposal} is not queued; guardians can cancel it only after it passes and before it executes";
+        /// Guardians cannot cancel a proposal that changes the guardians, or ends a freeze or a denial.
+        107 "not_cancelable" NotCancelable(proposal: ProposalId)
+            => "proposal {proposal} changes the guardians or ends a freeze or a denial, so guardians cannot cancel it";
+        /// The delegate already delegates to the sender, directly or through others.
+        108 "delegation_cycle" DelegationCycle { to: AccountId, topic: Topic }
+            => "delegating the topic {topic} to {to} would form a cycle; choose a delegate that does not lead back to you";
+        /// The chain of delegates would be too long.
+        109 "delegation_too_deep" DelegationTooDeep { to: AccountId, max: u64 }
+            => "delegating to {to} would form a chain of more than {max} delegations; delegate closer to its end";
+        /// Each member of a private mesh votes in person.
+        110 "no_delegation" NoDelegation
+            => "a private mesh has no delegation; vote with `mesh30k gov vote`";
+        /// The holder has served the maximum number of consecutive terms.
+        111 "term_limit" TermLimit { max: u64, eligible_at: TimeMs }
+            => "the candidate has served {max} consecutive terms and is not eligible before {eligible_at}; \
+                propose another candidate";
+        /// The holder's term is not yet open for re-election.
+        112 "in_office" InOffice { until: TimeMs, election_at: TimeMs }
+            => "the candidate is in office until {until}; the election opens automatically at {election_at}";
+        /// A validator cannot unbond its validator stake while it is seated.
+        113 "still_seated" StillSeated(node: NodeId)
+            => "node {node} is a validator, so its stake stays bonded; first run `mesh30k gov unseat {node}`";
+        /// A voted thaw bars operators and guardians from freezing the scope for a time.
+        130 "freeze_barred" FreezeBarred { scope: Scope, proposal: ProposalId, until: TimeMs }
+            => "after the thaw by proposal {proposal}, only a vote can freeze {scope} until {until}; \
+                propose one with `mesh30k gov freeze`";
+        /// Operators cannot thaw a freeze that the voters or the guardians ordered.
+        131 "frozen_by_proposal" FrozenByProposal { scope: Scope, proposal: ProposalId }
+            => "proposal {proposal} froze {scope}, so operators cannot thaw it; propose a thaw with `mesh30k gov thaw`";
+        /// The safety policy denies the module, agent or skill.
+        132 "denied" Denied { target: PolicyTarget, proposal: ProposalId }
+            => "the safety policy denies {target}; see `mesh30k gov show {proposal}` for proposal {proposal}";
+        /// Guardians can enact only a freeze or a denial.
+        133 "not_enactable" NotEnactable(proposal: ProposalId)
+            => "proposal {proposal} is neither a freeze nor a denial, so guardians cannot enact it; vote on it instead";
+        /// The guardian signed an emergency act that the voters did not ratify.
+        134 "guardian_suspended" GuardianSuspended { proposal: ProposalId, until: TimeMs }
+            => "this guardian enacted proposal {proposal}, which was not ratified; it can enact again at {until}";
     }
 }
 

@@ -54,6 +54,8 @@ pub enum Domain {
     Mandate,
     FalseReceipt,
     Application,
+    Complaint,
+    RaftVote,
 }
 
 impl Domain {
@@ -81,6 +83,8 @@ impl Domain {
             Self::Mandate => "mesh30k mandate v1",
             Self::FalseReceipt => "mesh30k false receipt v1",
             Self::Application => "mesh30k member application v1",
+            Self::Complaint => "mesh30k complaint v1",
+            Self::RaftVote => "mesh30k raft vote v1",
         }
     }
 }

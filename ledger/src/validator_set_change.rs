@@ -8,7 +8,10 @@ use crate::codec::encode;
 use crate::finality::{Certificate, Header, ValidatorSet};
 use crate::keys::PublicKey;
 use crate::member_recovery::MemberRecovery;
+use crate::operators_proof::OperatorsProof;
+use crate::query;
 use crate::signing::{ChainContext, Domain, KeyedSignature, signing_hash};
+use crate::state::{StateError, StateRead};
 use crate::types::{BlockId, ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs};
 
 /// Maximum size of an encoded validator-set change, in bytes.
@@ -74,6 +77,8 @@ pub struct BlockResult {
 pub struct SignedRestartTerms {
     /// The signed terms.
     pub terms: RestartTerms,
+    /// The operators after the base block. Only they may sign.
+    pub operators: Box<OperatorsProof>,
     pub signatures: Vec<KeyedSignature>,
 }
 
@@ -93,9 +98,11 @@ pub enum ValidatorSetChangeError {
     Sequence { epoch: Epoch, round: Round, expected_epoch: Epoch, expected_round: Round },
     #[error("the new validator set is empty, unsorted, unchanged or has a duplicate key")]
     Validators,
-    #[error("{found} genesis operators signed the restart, {threshold} are needed")]
+    #[error("the restart does not prove who the operators were after its base block {0}")]
+    UnprovenOperators(Height),
+    #[error("{found} operators signed the restart, {threshold} are needed")]
     TooFewOperators { found: usize, threshold: u8 },
-    #[error("the signature of {0} is invalid, out of order, or not from a genesis operator")]
+    #[error("the signature of {0} is invalid, out of order, or not from an operator at the base block")]
     Signature(PublicKey),
     #[error("only a member can recover a private mesh, and only the operators can restart a public network")]
     NetworkKind,
@@ -134,6 +141,21 @@ impl RestartTerms {
     #[must_use]
     pub fn lists_result(&self, result: &BlockResult) -> bool {
         BlockResult::of(&self.base) == *result || self.retained.contains(result)
+    }
+}
+
+impl SignedRestartTerms {
+    /// Returns whether a node with this final state may follow the restart. From the base block on, it may only if
+    /// enough of its current operators signed. Otherwise replaced operators could restart from a block of their time.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read.
+    pub fn applies_to(&self, state: &dyn StateRead) -> Result<bool, StateError> {
+        if query::tip(state)?.height < self.terms.base.height {
+            return Ok(true);
+        }
+        let current = query::operators(state)?;
+        Ok(current.count_valid(&self.terms.signing_hash(), &self.signatures) >= usize::from(current.threshold))
     }
 }
 

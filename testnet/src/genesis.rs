@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, anyhow};
 use mesh30k_ledger::features::faucet;
-use mesh30k_ledger::features::governance::ElectedRole;
+use mesh30k_ledger::features::governance::{Constitution, ElectedRole};
 use mesh30k_ledger::features::topology::NodeRegistration;
 use mesh30k_ledger::finality::{Validator, ValidatorSet};
 use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode, GenesisPools, GenesisRole};
@@ -21,10 +21,12 @@ use crate::size::Size;
 pub const CHAIN: &str = "mesh30k-local";
 /// Agents per sector. The default 600 agents on 8 nodes form two sectors of four nodes.
 const SECTOR_CAPACITY: u64 = 300;
-/// Voting period in milliseconds: long enough to observe, but short enough for the demo.
+/// Initial voting period in milliseconds, short enough for the demo and for tests. The demo's vote lengthens it.
 const VOTING_MS: u64 = 5_000;
-/// Delay before a passed proposal takes effect, in milliseconds.
+/// Initial delay before a passed proposal takes effect, in milliseconds.
 const TIMELOCK_MS: u64 = 2_000;
+/// The treasury limit: a tenth of the treasury, so that users can try payments on both tracks.
+const TREASURY_LIMIT: Uftns = Uftns::ftns(1_000);
 /// Maximum number of registrations that a validator sponsors per minute. It is high because all local nodes start at
 /// once.
 const SPONSORED_PER_MINUTE: u64 = 1_000;
@@ -63,7 +65,7 @@ pub struct Person {
     pub region: Option<Region>,
 }
 
-/// Builds a genesis in which `operator` is the only key that can freeze and thaw.
+/// Builds a genesis in which `operator` is the only operator, and the users are the guardians.
 ///
 /// # Errors
 /// Fails if an embedded table cannot be read or the genesis is inconsistent.
@@ -89,11 +91,14 @@ pub fn compose(
         registration: founder.registration.clone(),
         renewable_ppm: 0,
     });
-    // On a local testnet, every genesis validator is also an oracle, a reviewer and a guardian.
+    // On a local testnet, every genesis validator is also an oracle and a reviewer.
     let roles = founders.iter().flat_map(|founder| {
         let account = KeyPolicy::single(founder.account).account();
-        [ElectedRole::Oracle, ElectedRole::Reviewer, ElectedRole::Guardian].map(|role| GenesisRole { role, account })
+        [ElectedRole::Oracle, ElectedRole::Reviewer].map(|role| GenesisRole { role, account })
     });
+    // The guardians' keys have names, because guardians must type their commands before the timelock ends.
+    let guardians = users.iter().map(|user| KeyPolicy::single(user.key).account());
+    let roles = roles.chain(guardians.map(|account| GenesisRole { role: ElectedRole::Guardian, account }));
     let genesis = Genesis {
         chain: ChainId::new(CHAIN).map_err(|error| anyhow!("{error}"))?,
         time,
@@ -107,6 +112,8 @@ pub fn compose(
         supply_cap: SUPPLY_CAP,
         roles: roles.collect(),
         founder: None,
+        // The default floors are the lowest, so that a vote can choose any pace.
+        constitution: Constitution { treasury_limit: TREASURY_LIMIT, ..Constitution::default() },
     };
     genesis.initial_changes().context("the local testnet's genesis is invalid")?;
     Ok(genesis)
@@ -168,8 +175,8 @@ mod tests {
     }
 
     fn example(agents: u32) -> Genesis {
-        let users =
-            [Person { key: key(51), region: None }, Person { key: key(52), region: Some(region("BD").unwrap()) }];
+        let person = |(seed, (_, place))| Person { key: key(seed), region: Some(region(place).unwrap()) };
+        let users: Vec<Person> = (51..).zip(crate::layout::USERS).map(person).collect();
         compose(TimeMs(1), &[founder(1), founder(2)], key(50), &users, Size::new(1, 1, agents).unwrap()).unwrap()
     }
 

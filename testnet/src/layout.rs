@@ -35,8 +35,8 @@ use crate::size::Size;
 
 /// Name of the operator key, which signs freezes, thaws and events.
 pub const OPERATOR: &str = "operator";
-/// Names and regions of the test users. Bob's region is on the access list; Alice's is not.
-pub const USERS: [(&str, &str); 2] = [("alice", "DE"), ("bob", "BD")];
+/// Names and regions of the test users. They are also the guardians. Only Bob's region is on the access list.
+pub const USERS: [(&str, &str); 3] = [("alice", "DE"), ("bob", "BD"), ("carol", "DE")];
 /// Grid regions assigned to the nodes in round-robin order: large countries from all continents.
 const REGIONS: [&str; 20] = [
     "US", "DE", "KE", "IN", "BR", "JP", "ZA", "FR", "GB", "AU", "SE", "MX", "NG", "PL", "CA", "ID", "EG", "ES", "KR",

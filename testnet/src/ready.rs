@@ -211,6 +211,7 @@ mod tests {
             not_ready: not_ready.iter().map(|&reason| reason.to_owned()).collect(),
             warnings: Vec::new(),
             freezes: Vec::new(),
+            offenders: Vec::new(),
             peak_rss_kib: 0,
         })
     }

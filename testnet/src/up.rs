@@ -10,6 +10,7 @@ use mesh30k_config::running::{self, AnnouncementGuard, RunningNode, RunningTestn
 use mesh30k_runtime::clock::{monotonic_us, wall_ms};
 use mesh30k_terminal::{Console, grouped};
 
+use crate::demo::vote::VotingTimes;
 use crate::demo::{DemoContext, cascades, closing, forming, freeze, grid_job, stalls, task, vote};
 use crate::launcher::Fleet;
 use crate::layout::Layout;
@@ -25,6 +26,8 @@ const KEPT_RUNS: usize = 2;
 const NODES: usize = 8;
 const VALIDATORS: usize = 4;
 const AGENTS: u32 = 600;
+/// The default voting period and timelock after the demo, long enough to type a vote or a cancellation.
+const VOTING_TIMES: VotingTimes = VotingTimes { voting_ms: 120_000, timelock_ms: 30_000 };
 /// Interval between checks of the node processes.
 const WATCH_PACE: Duration = Duration::from_secs(1);
 
@@ -37,6 +40,10 @@ pub struct UpOptions {
     pub agents: Option<u32>,
     /// Number of validators. Defaults to 4, or to the number in the existing testnet.
     pub validators: Option<usize>,
+    /// Voting period after the demo, in milliseconds. Defaults to 2 minutes. Only a new testnet accepts it.
+    pub voting_ms: Option<u64>,
+    /// Timelock after the demo, in milliseconds. Defaults to 30 seconds. Only a new testnet accepts it.
+    pub timelock_ms: Option<u64>,
     /// Whether to exit after the demo. The command then fails if any step failed.
     pub once: bool,
     /// Whether to print the report as JSON on the last line of stdout. Text output then goes to stderr.
@@ -55,6 +62,14 @@ impl UpOptions {
         let nodes = self.nodes.unwrap_or(NODES);
         let validators = self.validators.unwrap_or(VALIDATORS.min(nodes));
         Ok(Size::new(nodes, validators, self.agents.unwrap_or(AGENTS))?)
+    }
+
+    /// Returns the voting times that the demo's vote sets, or `None` if the testnet stops after the demo.
+    fn voting_times(&self) -> Option<VotingTimes> {
+        (!self.once).then(|| VotingTimes {
+            voting_ms: self.voting_ms.unwrap_or(VOTING_TIMES.voting_ms),
+            timelock_ms: self.timelock_ms.unwrap_or(VOTING_TIMES.timelock_ms),
+        })
     }
 
     /// Returns true if every size option that was given matches `size`.
@@ -93,6 +108,13 @@ pub fn run(options: &UpOptions) -> Result<()> {
         bail!(
             "the testnet in {} has {nodes} nodes, {validators} validators and {agents} agents; omit --nodes, \
              --validators and --agents to resume it, or choose another --dir",
+            dir.display()
+        );
+    }
+    if is_resumed && options.voting_ms.or(options.timelock_ms).is_some() {
+        bail!(
+            "the testnet in {} already exists; omit --voting and --timelock to resume it, and change them with \
+             `mesh30k gov propose`",
             dir.display()
         );
     }
@@ -203,7 +225,7 @@ fn drive(job: &Job<'_>, layout: &Layout, fleet: &mut Fleet, console: &Console, s
         console.text("Resumed the existing testnet; skipping the demo.");
         initial_report(layout.size, &ready)
     } else {
-        run_demo(&DemoContext::open(layout, console, stop)?, fleet, &ready)?
+        run_demo(&DemoContext::open(layout, console, stop)?, fleet, &ready, options.voting_times())?
     };
     if options.json {
         console.report(&serde_json::to_string(&report)?);
@@ -232,7 +254,7 @@ fn initial_report(size: Size, ready: &Ready) -> Report {
 }
 
 /// Runs all demo steps. A failed step is recorded and the demo continues; only a node exit or Ctrl-C aborts it.
-fn run_demo(stage: &DemoContext<'_>, fleet: &mut Fleet, ready: &Ready) -> Result<Report> {
+fn run_demo(stage: &DemoContext<'_>, fleet: &mut Fleet, ready: &Ready, times: Option<VotingTimes>) -> Result<Report> {
     let mut report = initial_report(stage.layout.size, ready);
     let console = stage.console;
     console.text(&format!("The mesh was ready after {}.{} s.", report.ready_ms / 1_000, report.ready_ms % 1_000 / 100));
@@ -256,7 +278,7 @@ fn run_demo(stage: &DemoContext<'_>, fleet: &mut Fleet, ready: &Ready) -> Result
 
     console.heading("3  Run a program on other nodes, and catch a lying host");
     // Open the vote now, so that its voting period overlaps with the task.
-    let open = vote::open(stage);
+    let open = vote::open(stage, times);
     report.task = step(stage, fleet, &mut report, "task", task::TaskRun::failures, || task::run(stage))?;
 
     console.heading("4  Change a network parameter by vote");
@@ -427,6 +449,8 @@ mod tests {
             nodes: Some(2),
             agents: Some(4),
             validators: Some(3),
+            voting_ms: None,
+            timelock_ms: None,
             once: true,
             json: true,
             dir: Some(dir.clone()),

@@ -84,12 +84,59 @@ test('voting works and HTML in the title is escaped', async () => {
   await page.getByRole('button', { name: 'Vote on 1' }).click();
   await page.getByLabel('Sign as').selectOption('alice');
   await page.getByLabel('Choice').selectOption('no');
-  await shows(page, '#order-said', /hold_margin_ms.*40Key alice votes no/);
+  await page.getByLabel('Reason').fill('Too short');
+  await shows(page, '#order-said', /hold_margin_ms.*40.*Key alice votes no.*The fee is/);
   await page.click('#order-go');
-  await shows(page, '#votes', /\d+ % no/);
-  const { yes, no } = await net.get('/v1/proposals/1');
+  await shows(page, '#votes', /\d+ % no.*would be rejected now.*alice: no/);
+  const { yes, no } = (await net.get('/v1/proposals/1')).tally;
   assert.ok(no > 0 && yes === 0);
+  assert.equal((await net.get('/v1/proposals/1/votes'))[0].reason, 'Too short');
   await isAccessible(page);
+});
+
+/** Fills in a dialog as alice, and confirms it once the preview matches. */
+async function confirm(button, fields, preview) {
+  await page.getByRole('button', { name: button }).click();
+  await page.getByLabel('Sign as').selectOption('alice');
+  for (const [name, value] of Object.entries(fields)) {
+    const field = page.locator(`#order [name=${name}]`);
+    await (name === 'topic' ? field.selectOption(value) : field.fill(value));
+  }
+  await shows(page, '#order-said', preview);
+  await page.click('#order-go');
+  await page.locator('#order').waitFor({ state: 'hidden' });
+}
+
+test('proposals are previewed, opened and shown with their details', async () => {
+  await page.getByRole('button', { name: 'Propose a payment…' }).click();
+  for (const [label, value] of [['Title', 'Too much'], ['Account', 'operator'], ['FTNS', '9000000000000']]) {
+    await page.locator('#order').getByLabel(label, { exact: true }).fill(value);
+  }
+  await shows(page, '#order-said[data-severity=fail]', /treasury/i);
+  assert.ok(await page.isDisabled('#order-go'));
+  await isAccessible(page);
+  await page.keyboard.press('Escape');
+
+  await confirm('Propose parameters…', { title: 'Margin', changes: 'hold_margin_ms=50' }, /hold_margin_ms.*Proposal 1 changes the same thing/);
+  await confirm('Propose a payment…', { title: 'Audit', account: 'operator', amount: '1.5' }, /1\.50* FTNS.*ordinary track/);
+  await confirm('Propose text…', { title: 'Charter', description: '<b>Be kind</b>\nAlways\u202e' }, /deposits up to/);
+  await shows(page, '#votes', /4\. Charter.*3\. Audit.*2\. Margin/);
+
+  // On a local testnet, the validators are the reviewers.
+  await net.run('gov', 'review', '4', 'concerns', '<i>Vague</i>', '--key', `${net.nodes[0].data_dir}/keys/account.key`);
+  await page.getByText('Details of proposal 4').click();
+  await shows(page, '#votes', /ProposeraliceTrackordinary.*Quorum.*Turnout.*Deadline.*<b>Be kind<\/b>\nAlways\\u202econcerns.*<i>Vague<\/i>/);
+  await isAccessible(page);
+});
+
+test('a delegate votes for a key until the delegation is revoked', async () => {
+  await confirm('Delegate…', { account: 'operator', topic: 'general' }, /votes for key alice on the topic general/);
+  await shows(page, '#delegation-facts', /alicegeneral to operator/);
+  await net.run('gov', 'vote', '4', 'yes', '--key', 'operator');
+  await shows(page, '#votes', /alice: yes through operator/);
+  await confirm('Revoke…', { topic: 'general' }, /No delegate votes for key alice/);
+  await shows(page, '#delegation-facts', /alicenot delegated/);
+  await eventually(async () => assert.doesNotMatch(await page.textContent('#votes'), /through operator/));
   await visit('Overview');
 });
 

@@ -146,7 +146,7 @@ impl Payer {
         // Vary the amounts, so that the balances reveal it if two payments are confused.
         let amount = 1 + self.next_nonce % 97;
         let transfer = Transfer { to: self.client.to, amount: Uftns(amount), memo: String::new() };
-        let signed = self.client.wallet.sign(self.next_nonce, Operation::Transfer(transfer));
+        let signed = self.client.wallet.sign(self.next_nonce, Operation::Transfer(transfer)).expect("it signs");
         self.next_nonce += 1;
         self.payments.push(Payment {
             id: signed.id(),

@@ -39,7 +39,7 @@ pub fn toolbox_task(owner: &ApiClient, args: &[&str], inputs: &[impl AsRef<[u8]>
 pub fn submit(payer: &Wallet, mut spec: TaskSpec) -> Result<Hash, ClientError> {
     let owner = payer.client().as_owner()?;
     let node = owner.worker(owner.status()?.node.expect("a registered node"))?;
-    spec.options.mandate = Some(payer.mandate(node.account, spec.id, MAX_COST_DEFAULT));
+    spec.options.mandate = Some(payer.mandate(node.account, spec.id, MAX_COST_DEFAULT).expect("a secret key signs"));
     Ok(owner.submit_task(&spec)?.id)
 }
 

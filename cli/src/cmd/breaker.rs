@@ -65,7 +65,7 @@ impl Breaker {
 impl BreakerArgs {
     fn give(self, session: &Session, open_for_ms: u64) -> Result<HealthReport> {
         let wallet = session.operator_wallet(&self.key)?;
-        let order = wallet.order(BreakerCommand { scope: self.scope, reason: self.reason, open_for_ms });
+        let order = wallet.order(BreakerCommand { scope: self.scope, reason: self.reason, open_for_ms })?;
         Ok(wallet.client().send_breaker_command(&order)?)
     }
 }

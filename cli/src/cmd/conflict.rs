@@ -92,7 +92,7 @@ impl Conflict {
                     Decision::Release => ConflictDecision::Released,
                 };
                 let wallet = session.operator_wallet(&key)?;
-                let order = wallet.order(ResolveCommand { conflict: id, verdict, reason });
+                let order = wallet.order(ResolveCommand { conflict: id, verdict, reason })?;
                 show(session, &wallet.client().post("/v1/conflicts/resolutions", &order)?)
             }
             Self::Verify { sector } => verify(session, sector),

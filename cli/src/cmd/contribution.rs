@@ -204,7 +204,8 @@ fn reputation(session: &Session, account: &str) -> Result<()> {
     }
     print_rewards(&answer.pay, answer.time);
     for role in &answer.roles {
-        line(format!("  {} until {}", role.role, utc(role.term.until)));
+        let until = role.term.until.map(|until| format!(" until {}", utc(until))).unwrap_or_default();
+        line(format!("  {}{until}", role.role));
     }
     if !answer.contents.is_empty() {
         content_table(&answer.contents);

@@ -80,7 +80,7 @@ impl Dashboard {
             .with_context(|| format!("cannot listen on port {port}; choose another with --port"))?;
         let wallets =
             self.key.iter().map(|name| Ok((name.clone(), session.operator_wallet(name)?))).collect::<Result<_>>()?;
-        let server = Server::new(listener, &session.client()?, wallets)?;
+        let server = Server::new(listener, &session.client()?, wallets, &session.open_files()?)?;
         let warning = format!(
             "Anyone with this URL can act as the node's owner and sign as {}. Press Ctrl-C to stop.",
             self.key.join(", ")

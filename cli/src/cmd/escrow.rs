@@ -11,7 +11,7 @@ use mesh30k_terminal::count;
 
 use crate::cmd::task::source::Source;
 use crate::output::{json, line, note};
-use crate::session::{FINAL_TIMEOUT, NODE_KEY, Session};
+use crate::session::{NODE_KEY, Session};
 use crate::units::utc;
 use crate::when::{MINUTE_MS, Span};
 
@@ -59,7 +59,7 @@ pub(crate) struct OpenArgs {
     #[arg(long)]
     reserve: Option<Uftns>,
     /// Purpose of the work; `mesh30k carbon purpose declare --help` lists the values [default: general-research]
-    #[arg(long)]
+    #[arg(long, conflicts_with = "offline")]
     purpose: Option<Purpose>,
     /// Time until the escrow expires and unpaid parts are refunded.
     #[arg(long, default_value = "48h", value_parser = Span::within(MINUTE_MS, MAX_ESCROW_MS))]
@@ -83,10 +83,9 @@ impl Escrow {
 
 fn open(session: &Session, args: &OpenArgs) -> Result<()> {
     let (module, capability) = Source::parse(session, &args.program)?.escrow_terms(session)?;
-    let wallet = session.wallet(&args.key)?;
     let reserve_per_part = match args.reserve {
         Some(reserve) => reserve,
-        None => advised_reserve(wallet.client(), &wallet.account(), args.amount, &module)?,
+        None => advised_reserve(&session.client()?, &session.sender(&args.key)?.0, args.amount, &module)?,
     };
     let open = EscrowOpen {
         task: random_id(),
@@ -95,15 +94,20 @@ fn open(session: &Session, args: &OpenArgs) -> Result<()> {
         parts: args.parts,
         amount_per_part: args.amount,
         reserve_per_part,
-        release_deadline: wallet.now().plus_ms(args.duration.ms),
+        release_deadline: session.now()?.plus_ms(args.duration.ms),
         mandate: None,
     };
     let locked = open.total().unwrap_or(Uftns::ZERO);
-    let row = wallet.execute(Operation::EscrowOpen(open), FINAL_TIMEOUT)?;
+    let Some(row) = session.submit(&args.key, Operation::EscrowOpen(open))? else {
+        if args.purpose.is_some() {
+            note("The purpose is declared in a second transaction, which this dry run does not cover.");
+        }
+        return Ok(());
+    };
     let escrow: EscrowId = row.created.first().context("the node did not report the escrow's id")?.parse()?;
     let cancel = format!("mesh30k escrow cancel {escrow} --key {}", args.key);
     if let Some(purpose) = args.purpose {
-        let declared = wallet.execute(Operation::DeclarePurpose(DeclarePurpose { escrow, purpose }), FINAL_TIMEOUT);
+        let declared = session.submit(&args.key, Operation::DeclarePurpose(DeclarePurpose { escrow, purpose }));
         declared.with_context(|| format!("the escrow is open without a purpose (to get a refund, run `{cancel}`)"))?;
     }
     if session.wants_json() {

@@ -239,7 +239,7 @@ impl Event {
             Self::Session { holder, duration, key } => {
                 let holder = session.public_or_member(&holder)?;
                 let lasts = Duration::from_millis(duration.ms);
-                json(&events::open_session(&session.operator_wallet(&key)?, holder, lasts))
+                json(&events::open_session(&session.operator_wallet(&key)?, holder, lasts)?)
             }
             Self::Council(council) => council.run(session),
             Self::Verify { file } => council::verify(session, &file),

@@ -60,13 +60,13 @@ impl Heal {
         let nonce =
             getrandom::u64().map_err(|error| anyhow!("cannot get random bytes from the operating system: {error}"))?;
         let mut report: HealReport =
-            client.post("/v1/heal", &wallet.order(HealCommand { scope: self.target, nonce }))?;
+            client.post("/v1/heal", &wallet.order(HealCommand { scope: self.target, nonce })?)?;
         // The node suggests which circuit breakers to close, but is not trusted. Sign commands only for breakers within
         // the requested scope.
         for scope in std::mem::take(&mut report.closable).into_iter().filter(|scope| is_within(*scope, self.target)) {
             let order =
                 BreakerCommand { scope, reason: "closed by heal: its hosts are responding".to_owned(), open_for_ms: 0 };
-            let step = match client.send_breaker_command(&wallet.order(order)) {
+            let step = match client.send_breaker_command(&wallet.order(order)?) {
                 Ok(_) => HealStep::new(HealAction::Reset, scope, HealOutcome::Repaired, "most hosts respond; closed"),
                 Err(error) => HealStep::new(HealAction::Reset, scope, HealOutcome::Failed, error.to_string()),
             };

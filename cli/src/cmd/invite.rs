@@ -15,7 +15,7 @@ use mesh30k_terminal::count;
 use super::member::{list_of, must_make_blocks};
 use crate::exit::UsageError;
 use crate::output::{json, line, note};
-use crate::session::{FINAL_TIMEOUT, OPERATOR_KEY, Session};
+use crate::session::{OPERATOR_KEY, Session};
 use crate::when::Span;
 
 const HELP: &str = "Examples:
@@ -69,7 +69,9 @@ impl Invite {
         }
         let (key, expires) = (token.secret_key().public(), token.expires);
         let create = CreateInvitation { key, expires, uses: self.uses, is_admin: self.admin };
-        session.wallet(operator)?.execute(Operation::CreateInvitation(create), FINAL_TIMEOUT)?;
+        if session.submit(operator, Operation::CreateInvitation(create))?.is_none() {
+            return Ok(());
+        }
         if session.wants_json() {
             return json(&serde_json::json!({ "token": token.to_string(), "id": key, "expires": expires }));
         }

@@ -1,17 +1,19 @@
 //! `mesh30k key`: manages users' signing keys.
 
+mod add;
 mod rotate;
 
 use anyhow::Result;
 use clap::Subcommand;
-use mesh30k_keys::keystore::{Kdf, KeyEntry, KeyName};
+use mesh30k_keys::keystore::{Kdf, KeyEntry, KeyKind, KeyName};
+use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
 use serde::Serialize;
 
-use crate::output::{json, line, table};
+use crate::output::{json, line, or_dash, table};
 use crate::session::Session;
 
-/// Create, list and rotate encrypted signing keys.
+/// Create, add, list and rotate signing keys.
 #[derive(Subcommand)]
 pub(crate) enum Key {
     /// Create a key, encrypted with a passphrase.
@@ -20,6 +22,13 @@ pub(crate) enum Key {
         /// Key name: letters, digits and dashes.
         name: String,
     },
+    /// Add a key in ssh-agent, a watch-only key or a multisig account; no secret is stored.
+    #[command(
+        after_help = "Examples:\n  mesh30k key add token --ssh-agent id_ed25519.pub\n  mesh30k key add cold --watch \
+                            3b6a27bcceb6a42d62a3a8d02a6f0d73653215771de243a63ac048a18b59da29\n  \
+                            mesh30k key add team --multisig alice,bob,cold --threshold 2"
+    )]
+    Add(add::AddArgs),
     /// List keys; no passphrase is needed.
     #[command(after_help = "Example: mesh30k key list")]
     List,
@@ -40,8 +49,13 @@ pub(crate) enum Key {
 #[derive(Serialize)]
 struct KeyRow {
     name: String,
+    kind: KeyKind,
     account: String,
-    public_key: String,
+    /// Absent for a multisig account.
+    public_key: Option<PublicKey>,
+    /// Present only for a multisig account.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    policy: Option<KeyPolicy>,
 }
 
 impl Key {
@@ -54,13 +68,14 @@ impl Key {
                 keystore.create(&name, &passphrase, Kdf::standard())?;
                 show(session, &keystore.show(&name)?)
             }
+            Self::Add(args) => show(session, &args.run(session)?),
             Self::List => {
                 let rows: Vec<KeyRow> = keystore.list()?.iter().map(row).collect();
                 if session.wants_json() {
                     return json(&rows);
                 }
-                let rows = rows.into_iter().map(|row| vec![row.name, row.account, row.public_key]).collect();
-                table(&["name", "account", "public key"], &[], rows);
+                let cells = |row: KeyRow| vec![row.name, row.account, row.kind.to_string(), or_dash(row.public_key)];
+                table(&["name", "account", "kind", "public key"], &[], rows.into_iter().map(cells).collect());
                 Ok(())
             }
             Self::Rotate { name } => rotate::rotate(session, &keystore, &name.parse()?),
@@ -73,7 +88,9 @@ fn row(entry: &KeyEntry) -> KeyRow {
     KeyRow {
         name: entry.name.to_string(),
         account: entry.account.to_string(),
-        public_key: PublicKey(entry.public).to_string(),
+        kind: entry.kind,
+        public_key: entry.public().ok(),
+        policy: Some(entry.policy.clone()).filter(|_| entry.kind == KeyKind::Multisig),
     }
 }
 
@@ -84,6 +101,11 @@ fn show(session: &Session, entry: &KeyEntry) -> Result<()> {
     }
     line(row.name);
     line(format!("  account     {}", row.account));
-    line(format!("  public key  {}", row.public_key));
+    entry.policy.keys.iter().for_each(|key| line(format!("  public key  {key}")));
+    match entry.kind {
+        KeyKind::Encrypted => {}
+        KeyKind::Multisig => line(format!("  kind        multisig, {} must sign", entry.policy.threshold)),
+        kind => line(format!("  kind        {kind}")),
+    }
     Ok(())
 }

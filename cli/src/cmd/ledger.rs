@@ -21,7 +21,7 @@ use crate::cmd::node::recover::NodeArgs;
 use crate::cmd::prove::{ProveArgs, verify};
 use crate::files::create_with;
 use crate::output::{json, line, or_dash, table};
-use crate::session::{FINAL_TIMEOUT, NODE_KEY, Names, Session};
+use crate::session::{NODE_KEY, Names, Session};
 
 /// Check balances, send payments and verify receipts.
 #[derive(Subcommand)]
@@ -212,7 +212,7 @@ fn balance(session: &Session, account: &str) -> Result<()> {
 
 fn send(session: &Session, order: schedule::PaymentSpec<'_>) -> Result<()> {
     let schedule::PaymentSpec { from, to, amount, memo } = order;
-    let row = session.wallet(from)?.execute(Operation::Transfer(Transfer { to, amount, memo }), FINAL_TIMEOUT)?;
+    let Some(row) = session.submit(from, Operation::Transfer(Transfer { to, amount, memo }))? else { return Ok(()) };
     if session.wants_json() {
         return json(&row);
     }

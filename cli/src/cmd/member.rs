@@ -14,7 +14,7 @@ use mesh30k_terminal::grouped;
 
 use crate::exit::{RefusedError, UsageError};
 use crate::output::{from_now, json, line, note, table};
-use crate::session::{FINAL_TIMEOUT, NODE_KEY, OPERATOR_KEY, Session};
+use crate::session::{NODE_KEY, OPERATOR_KEY, Session};
 use crate::units::carbon;
 
 /// Time to wait for a validator's seat to move, which completes its removal.
@@ -123,7 +123,10 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<()> {
     let key = if is_own { NODE_KEY } else { session.operator_key(OPERATOR_KEY, "")? };
     must_make_blocks(members)?;
     let (name, client, began) = (&member.name, session.client()?, monotonic());
-    let executed = session.wallet(key)?.execute(Operation::RemoveMember(RemoveMember { node }), FINAL_TIMEOUT);
+    let executed = session.submit(key, Operation::RemoveMember(RemoveMember { node }));
+    if matches!(executed, Ok(None)) {
+        return Ok(());
+    }
     // A node that removes itself is disconnected and stops, possibly before it can confirm the transaction.
     let is_gone = || match client.get::<MemberList>("/v1/members") {
         Ok(list) => list.members.iter().all(|member| member.node != node),

@@ -298,10 +298,10 @@ fn delay(us: Option<u64>) -> String {
 
 /// Formats a freeze with its scope, end time and reason.
 fn frozen_line(row: &FreezeRow) -> String {
-    let FreezeRow { scope, reason, until, recorded } = row;
+    let FreezeRow { scope, by, reason, until, recorded } = row;
     let ends = from_now(TimeMs(wall_ms()), *until);
     let noted = if *recorded { "" } else { " (not on the ledger yet)" };
-    format!("FROZEN: {scope} until {until}, {ends}: {reason}{noted}")
+    format!("FROZEN: {scope} until {until}, {ends}, by {by}: {reason}{noted}")
 }
 
 /// Returns a "FROZEN" label if `scope` is frozen, and otherwise an empty string.
@@ -379,10 +379,11 @@ mod tests {
     #[test]
     fn freezes_show_readable_end_time() {
         let (scope, until) = (Scope::Sector(SectorId(1)), TimeMs(1_797_726_330_794));
-        let freeze = FreezeRow { scope, reason: "drill".into(), until, recorded: false };
+        let by = mesh30k_ledger::features::freeze::Freezer::Operators;
+        let freeze = FreezeRow { scope, by, reason: "drill".into(), until, recorded: false };
         let said = frozen_line(&freeze);
         assert!(said.starts_with("FROZEN: sector:1 until 2026-12-20 00:25:30 UTC, "), "{said}");
-        assert!(said.ends_with(": drill (not on the ledger yet)"), "{said}");
+        assert!(said.ends_with("by operators: drill (not on the ledger yet)"), "{said}");
         let tree = MeshTree { freezes: vec![freeze], ..MeshTree::default() };
         assert_eq!(mark(&tree, scope), ", FROZEN until 2026-12-20 00:25:30 UTC");
         assert_eq!(mark(&tree, Scope::Sector(SectorId(0))), "");

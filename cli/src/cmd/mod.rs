@@ -7,6 +7,8 @@
 //! Conventions:
 //! - Results go to stdout, as text or, with `--json`, as JSON. Progress and hints go to stderr.
 //! - Output goes through the `output` module, which escapes control characters in untrusted text.
+//! - Ledger writes go through `Session::submit`. List the command in `session::write_mode`, which gives it `--dry-run`
+//!   and `--offline`.
 //! - Commands return errors instead of exiting. The `exit` module maps each error to an exit code.
 
 pub(crate) mod agent;
@@ -48,5 +50,6 @@ pub(crate) mod task;
 pub(crate) mod testnet;
 pub(crate) mod token;
 pub(crate) mod top;
+pub(crate) mod tx;
 pub(crate) mod update;
 pub(crate) mod why;

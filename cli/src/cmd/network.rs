@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use mesh30k_config::{NetworkDescription, NetworkFile, NetworkFileError};
-use mesh30k_ledger::parameters::Parameter;
+use mesh30k_ledger::features::governance::ParameterChange;
 use mesh30k_ledger::types::{ChainId, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
 
@@ -24,6 +24,7 @@ use self::introduction::{Introduce, Introduction};
 use crate::exit::{RefusedError, UsageError};
 use crate::files::{create, replace};
 use crate::output::{line, note};
+use crate::parameter_values;
 use crate::session::{OPERATOR_KEY, Session};
 use crate::when::When;
 
@@ -34,7 +35,9 @@ pub(crate) enum Network {
     #[command(subcommand)]
     Introduce(Introduce),
     /// Create the network file of a new network; add the founders afterwards with `network add`.
-    #[command(after_help = "Example: mesh30k network new harbour-1 --threshold 2 --set voting_ms=172800000")]
+    #[command(
+        after_help = "Example: mesh30k network new harbour-1 --threshold 2 --set voting_ms=2d --treasury-limit 20000"
+    )]
     New(New),
     /// Add founders and bootstrap nodes from their introduction files.
     #[command(after_help = "Example: mesh30k network add network.json ana.json dan.json")]
@@ -92,13 +95,15 @@ pub(crate) struct New {
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(2..=15))]
     threshold: u8,
     /// Set a ledger parameter; can be repeated. For example, `faucet_amount_uftns=0` disables the faucet.
-    #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parameter)]
-    parameters: Vec<(Parameter, u64)>,
+    #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parameter_values::change)]
+    parameters: Vec<ParameterChange>,
     /// Output file.
     #[arg(long, value_name = "FILE", default_value = "network.json")]
     out: PathBuf,
     #[command(flatten)]
     terms: EditionArgs,
+    #[command(flatten)]
+    limits: founding::Limits,
 }
 
 #[derive(Args)]
@@ -161,7 +166,7 @@ impl Network {
 
 impl New {
     fn run(self, session: &Session, now: TimeMs) -> Result<()> {
-        let mut network = founding::begin(self.chain, now, self.threshold, &self.parameters)?;
+        let mut network = founding::begin(self.chain, now, self.threshold, &self.parameters, &self.limits)?;
         self.terms.apply(&mut network, now)?;
         let file = NetworkFile::new(network)?;
         create(&self.out, &file.to_json())?;
@@ -235,7 +240,7 @@ fn sign(session: &Session, path: &Path, key: &str, offline: bool) -> Result<()> 
         let confirmed = checkpoint::confirm(session, file.genesis(), &checkpoint);
         confirmed.context("your node cannot confirm the trusted checkpoint (use --offline to skip this check)")?;
     }
-    file.sign(&session.unlock(key)?)?;
+    file.add_signature(session.unlock(key)?.sign(&file.signing_hash())?)?;
     replace(path, &file.to_json())?;
     show::progress(session, &file, path)
 }
@@ -276,12 +281,4 @@ fn check_genesis(file: &NetworkFile) -> Result<()> {
 fn pair(text: &str) -> Result<(String, String)> {
     let (name, value) = text.split_once('=').context("expected NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
-}
-
-fn parameter(text: &str) -> Result<(Parameter, u64)> {
-    let (name, value) = pair(text)?;
-    let parameter: Parameter = name.parse()?;
-    let (min, max) = parameter.bounds();
-    let value = super::gov::parameter_value(parameter, &value).filter(|value| parameter.allows(*value));
-    Ok((parameter, value.with_context(|| format!("{parameter} must be a whole number from {min} to {max}"))?))
 }

@@ -10,7 +10,7 @@ use mesh30k_ledger::types::{EscrowId, Hash, Uftns};
 
 use super::market::capability;
 use crate::output::{json, line, or_dash, table};
-use crate::session::{FINAL_TIMEOUT, NODE_KEY, Session};
+use crate::session::{NODE_KEY, Session};
 
 /// Lend, sell or reserve compute quota.
 #[derive(Subcommand)]
@@ -135,7 +135,7 @@ fn show(session: &Session, account: &str) -> Result<()> {
 }
 
 fn draw(session: &Session, escrow: EscrowId, units: u64, key: &str) -> Result<()> {
-    let row = session.wallet(key)?.execute(Operation::DrawQuota(DrawQuota { escrow, units }), FINAL_TIMEOUT)?;
+    let Some(row) = session.submit(key, Operation::DrawQuota(DrawQuota { escrow, units }))? else { return Ok(()) };
     if session.wants_json() {
         return json(&row);
     }

@@ -57,7 +57,7 @@ impl Say {
             !needs_own_key || session.account(NODE_KEY).is_ok(),
             UsageError("no node has joined from this machine; specify your key with --key".into())
         );
-        if let crate::Command::Freeze(freeze) = &command {
+        if let crate::Command::Freeze(freeze) = &command.command {
             note(format_args!("The freeze lasts {} unless it is thawed earlier.", freeze.span()));
         }
         ensure!(!meaning.writes || self.yes || is_confirmed("Run it?")?, "nothing was run; answer y, or add --yes");

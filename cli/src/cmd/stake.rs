@@ -8,7 +8,7 @@ use mesh30k_ledger::operation::{Bond, Operation, Unbond};
 use mesh30k_ledger::types::{AccountId, TimeMs, Uftns};
 
 use crate::output::{json, line, or_dash, table};
-use crate::session::{FINAL_TIMEOUT, NODE_KEY, Session};
+use crate::session::{NODE_KEY, Session};
 use crate::units::utc;
 use crate::when::Span;
 use anyhow::Result;
@@ -74,12 +74,11 @@ impl Stake {
 
 fn add(session: &Session, args: &StakeArgs) -> Result<()> {
     let StakeArgs { amount, role, key } = args;
-    let wallet = session.wallet(key)?;
-    let row = wallet.execute(Operation::Bond(Bond { role: *role, amount: *amount }), FINAL_TIMEOUT)?;
+    let Some(row) = session.submit(key, Operation::Bond(Bond { role: *role, amount: *amount }))? else { return Ok(()) };
     if session.wants_json() {
         return json(&row);
     }
-    let answer = fetch(session, &wallet.account().to_string())?;
+    let answer = fetch(session, &session.sender(key)?.0.to_string())?;
     let bonded = answer.stake.record.bonded.get(role).copied().unwrap_or_default();
     line(format!("{amount} bonded, {bonded} as {role} in total: final in block {}", or_dash(row.height)));
     Ok(())
@@ -87,12 +86,13 @@ fn add(session: &Session, args: &StakeArgs) -> Result<()> {
 
 fn withdraw(session: &Session, args: &StakeArgs) -> Result<()> {
     let StakeArgs { amount, role, key } = args;
-    let wallet = session.wallet(key)?;
-    let row = wallet.execute(Operation::Unbond(Unbond { role: *role, amount: *amount }), FINAL_TIMEOUT)?;
+    let Some(row) = session.submit(key, Operation::Unbond(Unbond { role: *role, amount: *amount }))? else {
+        return Ok(());
+    };
     if session.wants_json() {
         return json(&row);
     }
-    let answer = fetch(session, &wallet.account().to_string())?;
+    let answer = fetch(session, &session.sender(key)?.0.to_string())?;
     // The newest unbonding entry is the one that ends last.
     let until = answer.stake.record.unbonding.iter().map(|part| part.until).max();
     line(format!("{amount} unbonding: final in block {}", or_dash(row.height)));

@@ -7,16 +7,23 @@ use clap::Args;
 use mesh30k_api::events::EventReport;
 use mesh30k_api::live::LiveState;
 use mesh30k_api::mesh::StatisticsRow;
+use mesh30k_api::proposals::{ProposalPage, ProposalsQuery, voter_list};
 use mesh30k_api::reviews::ReviewRow;
+use mesh30k_api::tuning::Suggestions;
+use mesh30k_client::ApiClient;
+use mesh30k_ledger::types::AccountId;
 use mesh30k_terminal::{Line, Tone, count};
 
 use crate::output::json;
-use crate::screen::{self, AgentCounts, Summary};
+use crate::screen::{self, AgentCounts, Summary, governance};
 use crate::session::Session;
+use crate::voters::Voters;
 
 /// Timeout for fetching agent counts. It is short so that the status still appears when the node is waiting for
 /// unreachable peers.
 const AGENT_COUNTS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of proposals that are listed as needing a vote. The rest are summarised as a count.
+const NEEDED_VOTES_MAX: usize = 50;
 
 /// Show the node's status, alerts and suggested fixes.
 #[derive(Args)]
@@ -32,7 +39,7 @@ impl Status {
         if session.wants_json() {
             return json(&client.status()?);
         }
-        let state: LiveState = client.get("/v1/live/state")?;
+        let mut state: LiveState = client.get("/v1/live/state")?;
         let columns = screen::columns();
         screen::headline(&state.status).fold(columns).iter().for_each(Line::print);
         screen::alerts(&state.status.alerts, columns).iter().for_each(Line::print);
@@ -44,9 +51,11 @@ impl Status {
         let is_private = state.status.kind.is_private();
         let members = if is_private { session.members() } else { &[] };
         let agent_counts = counts.first().map(AgentCounts::from);
+        let attention = governance_lines(session, &client, &mut state, columns);
         let summary = Summary { state: &state, agent_counts, events: &events, members };
         Line::default().print();
         summary.lines(columns).iter().for_each(Line::print);
+        attention.iter().for_each(Line::print);
         // Only the node's owner may list the reviews.
         let reviews: Vec<ReviewRow> =
             if is_private { client.get("/v1/reviews").unwrap_or_default() } else { Vec::new() };
@@ -56,4 +65,46 @@ impl Status {
         }
         Ok(())
     }
+}
+
+/// Renders the votes, seats and suggestions that need attention. Removes those proposals from `state`, so that each appears once.
+fn governance_lines(session: &Session, client: &ApiClient, state: &mut LiveState, columns: usize) -> Vec<Line> {
+    let (now, voters) = (state.status.clock.max(state.status.final_time), Voters::own(session));
+    let mut lines = Vec::new();
+    if !state.proposals.is_empty() {
+        let (accounts, limit) = (Some(voter_list(&voters.accounts())), Some(NEEDED_VOTES_MAX));
+        match client.proposals(&ProposalsQuery { needs_vote: true, voters: accounts, limit, ..Default::default() }) {
+            Ok(needed) => {
+                let names = session.names();
+                let name = |account: &AccountId| voters.name(account).map_or_else(|| names.of(account), str::to_owned);
+                lines = governance::needed_votes(&needed, &name, now, columns);
+                remove_listed(state, &needed);
+            }
+            Err(error) => {
+                let text = format!("cannot list the proposals that need your vote: {error}");
+                lines = screen::label(Tone::Warn, "to vote").paragraph(Tone::Plain, &text, columns);
+            }
+        }
+    }
+    // A private mesh has no terms, and chooses its validators automatically.
+    if !state.status.kind.is_private() {
+        let validators = client.validators().map(|answer| answer.validators).unwrap_or_default();
+        lines.extend(governance::seats(&validators, &client.roles().unwrap_or_default(), now, columns));
+    }
+    let suggestions: Suggestions = client.get("/v1/suggestions").unwrap_or_default();
+    if let Some(draft) = suggestions.draft.filter(|draft| draft.proposed_as.is_none()) {
+        let text = format!("{} has worsened; run `mesh30k gov suggest`", draft.metric);
+        lines.extend(screen::label(Tone::Warn, "tuning").paragraph(Tone::Plain, &text, columns));
+    }
+    if !lines.is_empty() {
+        lines.insert(0, Line::default());
+    }
+    lines
+}
+
+fn remove_listed(state: &mut LiveState, listed: &ProposalPage) {
+    let unsettled = state.more_proposals.saturating_add(state.proposals.len() as u64);
+    state.proposals.retain(|row| listed.proposals.iter().all(|other| other.proposal != row.proposal));
+    let shown = (state.proposals.len() + listed.proposals.len()) as u64;
+    state.more_proposals = unsettled.saturating_sub(shown).saturating_sub(listed.more);
 }

@@ -10,9 +10,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use mesh30k_api::status::Status;
+use mesh30k_client::transaction_file::OpenFiles;
 use mesh30k_client::wallet::Wallet;
 use mesh30k_client::{ApiClient, ClientError, in_parallel};
 use mesh30k_config::running::{self, RunningTestnet};
+use mesh30k_ledger::parameters::Parameter;
 use mesh30k_testnet::layout::{Layout, OPERATOR, USERS};
 use mesh30k_testnet::sim::{self, Scenario, SimOptions, StrategyKind};
 use mesh30k_testnet::up::{self, UpOptions};
@@ -21,7 +23,9 @@ use serde::Serialize;
 use self::replay::Replay;
 use super::dashboard::Server;
 use crate::output::{json, line, note, or_dash, sentence, table};
+use crate::parameter_values::duration;
 use crate::session::Session;
+use crate::when::Span;
 
 /// Timeout for the driver (the `testnet up` process) to stop its nodes and exit.
 const DOWN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -69,6 +73,12 @@ pub(crate) struct UpArgs {
     /// Number of validator nodes [default: 4]
     #[arg(long)]
     validators: Option<usize>,
+    /// Voting period of proposals after the demo [default: 2m]
+    #[arg(long, value_name = "DURATION", value_parser = duration(Parameter::VotingMs), conflicts_with = "once")]
+    voting: Option<Span>,
+    /// Delay between a proposal passing and taking effect, after the demo [default: 30s]
+    #[arg(long, value_name = "DURATION", value_parser = duration(Parameter::TimelockMs), conflicts_with = "once")]
+    timelock: Option<Span>,
     /// Run the demo once and exit; the exit code is 0 only if every step passed.
     #[arg(long)]
     once: bool,
@@ -128,6 +138,8 @@ impl Testnet {
                 nodes: args.nodes,
                 agents: args.agents,
                 validators: args.validators,
+                voting_ms: args.voting.map(|span| span.ms),
+                timelock_ms: args.timelock.map(|span| span.ms),
                 once: args.once,
                 json: session.wants_json(),
                 dir: args.dir,
@@ -158,7 +170,8 @@ fn dashboard(layout: &Layout) -> Result<String> {
     let client = ApiClient::new(&layout.nodes.first().context("the network has no nodes")?.api_url());
     let names = [OPERATOR].into_iter().chain(USERS.map(|(name, _)| name));
     let wallets = names.map(|name| Ok((name.to_owned(), Wallet::open(client.clone(), layout.unlock(name)?)?)));
-    let server = Server::new(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?, &client, wallets.collect::<Result<_>>()?)?;
+    let (listener, open_files) = (TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?, OpenFiles::beside(&layout.keys_dir()));
+    let server = Server::new(listener, &client, wallets.collect::<Result<_>>()?, &open_files)?;
     let url = server.url().to_owned();
     thread::spawn(|| server.run().unwrap_or_else(|error| note(sentence(&error))));
     Ok(url)

@@ -64,9 +64,10 @@ pub(crate) fn pause(status: &Status) -> Option<&String> {
     status.not_ready.iter().find(|reason| reason.starts_with(PAUSED))
 }
 
-fn freeze(FreezeRow { scope, reason, until, .. }: &FreezeRow) -> Finding {
-    let advice = format!("an operator can end the freeze with `mesh30k thaw --scope {scope} --reason TEXT`");
-    State::Warn.of("freeze", format!("scope {scope} is frozen until {until} ({reason}); {advice}"))
+fn freeze(row: &FreezeRow) -> Finding {
+    let FreezeRow { scope, by, reason, until, .. } = row;
+    let advice = format!("to end the freeze, run `{}`", row.thaw_command());
+    State::Warn.of("freeze", format!("scope {scope} is frozen until {until} ({reason}), by {by}; {advice}"))
 }
 
 /// Returns whether the node has the peers that it needs. The only validator of a mesh needs none.

@@ -5,11 +5,15 @@
 //!
 //! - This module renders the headline and the alerts with their suggested fixes.
 //! - `summary` renders the node's state by topic.
+//! - `governance` renders the votes and seats that need attention.
 //! - `agent_counts` counts agents by state.
 //!
 //! Printed text is wrapped at 80 columns. Suggested commands are never wrapped, so that they can be copied.
 
 mod agent_counts;
+#[cfg(test)]
+pub(crate) mod fixtures;
+pub(crate) mod governance;
 mod summary;
 
 use mesh30k_api::alerts::{Alert, Severity};
@@ -22,6 +26,7 @@ pub(crate) use summary::{Summary, Topic};
 
 const COLUMNS: usize = 80;
 const LABEL_COLUMNS: usize = 9;
+const FIELD_COLUMNS: usize = 13;
 
 /// Returns the maximum width of printed output.
 pub(crate) fn columns() -> usize {
@@ -30,6 +35,16 @@ pub(crate) fn columns() -> usize {
 
 pub(crate) fn label(tone: Tone, text: &str) -> Line {
     tone.of(format!("{text:<LABEL_COLUMNS$}"))
+}
+
+/// Renders the name of a record's field, indented below the record's heading.
+pub(crate) fn field_label(name: &str) -> Line {
+    Tone::Dim.of(format!("  {name:<FIELD_COLUMNS$}"))
+}
+
+/// Renders a record's field with wrapped text. Renders nothing if the text is empty.
+pub(crate) fn field(name: &str, text: &str, columns: usize) -> Vec<Line> {
+    field_label(name).paragraph(Tone::Plain, text, columns)
 }
 
 /// Renders a suggested command. It is never wrapped, so that it can be copied.

@@ -4,13 +4,13 @@ use mesh30k_api::event_log::{Change, ChangeKind};
 use mesh30k_api::events::EventReport;
 use mesh30k_api::live::LiveState;
 use mesh30k_api::members::MemberRow;
-use mesh30k_api::proposals::ProposalRow;
 use mesh30k_api::status::{BackgroundJobRow, BackgroundJobState, Reachability};
 use mesh30k_ledger::features::upgrades::PendingUpgrade;
 use mesh30k_ledger::types::{NodeId, TimeMs, Uftns};
 use mesh30k_membership_core::health::Mode;
 use mesh30k_terminal::{Line, Tone, count, grouped, millis, percent};
 
+use super::governance::proposal_sentence;
 use super::{AgentCounts, label};
 use crate::diagnosis::checks::pause;
 use crate::output::{from_now, or_dash};
@@ -106,7 +106,7 @@ impl Summary<'_> {
     }
 
     fn sentences(&self, topic: Topic) -> (&'static str, Vec<String>) {
-        let LiveState { status, proposals, event_log, .. } = self.state;
+        let LiveState { status, event_log, .. } = self.state;
         match topic {
             Topic::Node => ("node", self.node()),
             Topic::Earned => ("earned", self.earned()),
@@ -126,7 +126,7 @@ impl Summary<'_> {
             Topic::Event => ("event", self.last_event().map(|event| self.event(event)).into_iter().collect()),
             Topic::Targets if status.kind.is_private() => ("SLOs", Vec::new()),
             Topic::Targets => ("SLOs", status.slis.sentences()),
-            Topic::Votes => ("votes", proposals.iter().rev().take(NEWEST).map(|row| self.proposal(row)).collect()),
+            Topic::Votes => ("votes", self.proposals()),
             Topic::Changes => ("changes", event_log.iter().take(NEWEST).map(|change| self.change(change)).collect()),
             Topic::Note => ("note", vec![status.replay.clone()]),
         }
@@ -254,13 +254,13 @@ impl Summary<'_> {
         format!("{service}, {breakers} open, {open} open")
     }
 
-    fn proposal(&self, row: &ProposalRow) -> String {
-        let ProposalRow { proposal, title, status, .. } = row;
-        if status != "Active" {
-            return format!("{proposal} “{title}”: {status}");
-        }
-        let (yes, no) = (percent(row.yes, row.total), percent(row.no.saturating_add(row.veto), row.total));
-        format!("{proposal} “{title}”: {yes} yes, {no} no, ends {}", self.when(row.voting_ends))
+    /// Lists the best supported unsettled proposals.
+    fn proposals(&self) -> Vec<String> {
+        let LiveState { proposals, more_proposals, now_us, .. } = self.state;
+        let shown = proposals.iter().take(NEWEST).map(|row| proposal_sentence(row, instant(*now_us)));
+        let more = more_proposals.saturating_add(proposals.len().saturating_sub(NEWEST) as u64);
+        let more = (more > 0).then(|| format!("{} more; see `mesh30k gov list --unsettled`", grouped(more)));
+        shown.chain(more).collect()
     }
 }
 

@@ -14,10 +14,12 @@ use crate::{exit_and_output, mesh30k};
 #[test]
 fn proposal_title_cannot_inject_escape_sequences() {
     let title = "Keep waves short  hold_margin_ms: 2000 -> 41\u{1b}[8m\n  9  \u{202e}all is well";
-    let proposal = json!([{
-        "proposal": 1, "status": "active", "title": title, "changes": ["hold_margin_ms: 2000 -> 0"], "reason": null,
-        "yes": 0, "no": 0, "abstain": 0, "veto": 0, "total": 0, "voting_ends": 0, "has_equal_votes": false,
-    }]);
+    let proposal = json!({"more": 0, "proposals": [{
+        "proposal": 1, "status": "Active", "title": title, "changes": ["hold_margin_ms: 2000 -> 0"],
+        "track": "ordinary", "topic": "technical", "is_tally_complete": true, "total_power": 0, "quorum": 1,
+        "tally": {"voters": 0, "yes": 0, "no": 0, "abstain": 0, "yes_bonus": 0, "no_bonus": 0},
+        "voting_ends": 0, "is_extended": false, "has_equal_votes": false,
+    }]});
     let node = FakeNode::start(vec![("/v1/proposals", proposal)]);
     let home = tempfile::tempdir().unwrap();
     let (code, shown, errors) =
@@ -27,7 +29,7 @@ fn proposal_title_cannot_inject_escape_sequences() {
     let (_, shown, _) =
         exit_and_output(&mesh30k(home.path(), &["gov", "list", "--json", "--api", &node.api]).output().unwrap());
     assert!(!shown.contains(['\u{1b}', '\u{202e}']));
-    assert_eq!(serde_json::from_str::<Value>(&shown).unwrap()[0]["title"], title);
+    assert_eq!(serde_json::from_str::<Value>(&shown).unwrap()["proposals"][0]["title"], title);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod action;
 mod admission;
+mod split_order;
 
 use std::collections::{BTreeMap, VecDeque};
 

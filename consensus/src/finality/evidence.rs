@@ -8,6 +8,8 @@ use mesh30k_ledger::finality::{Certificate, Commitment, Equivocation, Header, Si
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{Height, NodeId};
 
+use super::complaint::{SignedComplaint, Suspension, complaints_needed};
+use super::sign_log::VoteKey;
 use super::suspects::HeaderKey;
 use super::vote_set::Subject;
 
@@ -15,7 +17,7 @@ use super::vote_set::Subject;
 /// set.
 pub const MAX_EVIDENCE_BYTES: usize = 64 * 1024;
 
-/// Evidence of equivocation or diverging execution, including the signed messages needed to verify it.
+/// Evidence of misbehaviour or diverging execution, including the signed messages needed to verify it.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Evidence {
     /// Two different votes by one validator for the same (phase, epoch, round, height).
@@ -40,6 +42,26 @@ pub enum Evidence {
     ConflictingFinals { first: Certificate, second: Certificate },
     /// A split vote: no result at this height can reach a quorum any more.
     NoQuorum { votes: Vec<SignedVote> },
+    /// Concurrent complaints about one validator by a majority of the others.
+    Complaints { complaints: Vec<SignedComplaint> },
+    /// Two blocks by one proposer at one height, in any terms, each with another validator's vote.
+    SplitOrder { first: Box<VotedHeader>, second: Box<VotedHeader> },
+}
+
+/// A header with a vote for its block. An honest validator votes only for a block that Raft has committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct VotedHeader {
+    pub header: SignedHeader,
+    pub vote: SignedVote,
+}
+
+impl VotedHeader {
+    /// Returns whether the vote is for this block, and not by its proposer.
+    pub(super) fn is_matching(&self) -> bool {
+        let (header, vote) = (&self.header.header, &self.vote.vote);
+        (vote.epoch, vote.round, vote.height, vote.block) == (header.epoch, header.round, header.height, header.id())
+            && vote.validator != header.proposer
+    }
 }
 
 /// Indicates whether evidence is conclusive on its own.
@@ -51,6 +73,8 @@ pub enum Proof {
     /// memory error can also cause a wrong result, so a validator is penalised only after two independent re-executions
     /// confirm the fault.
     NeedsExecution,
+    /// The signatures are valid, but the evidence relies on the word of other validators. It never costs stake.
+    Testimony,
 }
 
 /// The result of verifying evidence.
@@ -74,6 +98,9 @@ pub enum EvidenceError {
     /// The messages do not conflict.
     #[error("invalid evidence: {what} do not conflict")]
     NoContradiction { what: &'static str },
+    /// The complaints are too few or unrelated.
+    #[error("invalid evidence: {needed} different validators must complain about one validator at the same time")]
+    TooFewComplaints { needed: usize },
 }
 
 impl From<Equivocation> for Evidence {
@@ -103,8 +130,18 @@ impl Evidence {
                 let both = |node| Some(Equivocation::Votes { first: of(first, node)?, second: of(second, node)? });
                 nodes.filter_map(both).collect()
             }
-            Self::RefutedVote { .. } | Self::RefutedCertificate { .. } | Self::NoQuorum { .. } => Vec::new(),
+            Self::RefutedVote { .. }
+            | Self::RefutedCertificate { .. }
+            | Self::NoQuorum { .. }
+            | Self::Complaints { .. }
+            | Self::SplitOrder { .. } => Vec::new(),
         }
+    }
+
+    /// Returns the suspension from leadership that this evidence establishes, if it consists of complaints.
+    #[must_use]
+    pub fn suspension(&self) -> Option<Suspension> {
+        if let Self::Complaints { complaints } = self { Suspension::of(complaints) } else { None }
     }
 
     pub fn height(&self) -> Height {
@@ -115,6 +152,8 @@ impl Evidence {
             Self::RefutedCertificate { certificate, .. } => Subject::of_certificate(certificate).height,
             Self::ConflictingFinals { first, .. } => Subject::of_certificate(first).height,
             Self::NoQuorum { votes } => votes.first().map_or(Height(0), |vote| vote.vote.height),
+            Self::Complaints { .. } => self.suspension().map_or(Height(0), |upheld| upheld.complaint.height),
+            Self::SplitOrder { first, .. } => first.vote.vote.height,
         }
     }
 
@@ -149,6 +188,8 @@ impl Evidence {
             }
             Self::ConflictingFinals { first, second } => conflicting_finals(first, second, set, context),
             Self::NoQuorum { votes } => no_quorum(votes, set, context),
+            Self::Complaints { complaints } => upheld(complaints, set, context),
+            Self::SplitOrder { first, second } => split_order(first, second, set, context),
         }
     }
 }
@@ -216,6 +257,38 @@ fn no_quorum(votes: &[SignedVote], set: &ValidatorSet, context: &ChainContext) -
     let silent = set.len().saturating_sub(votes.len());
     contradiction(most.unwrap_or(0).saturating_add(silent) < set.quorum(), WHAT)?;
     Ok(Finding { culprits: Vec::new(), proof: Proof::NeedsExecution })
+}
+
+fn upheld(
+    complaints: &[SignedComplaint],
+    set: &ValidatorSet,
+    context: &ChainContext,
+) -> Result<Finding, EvidenceError> {
+    let needed = complaints_needed(set.len());
+    let suspension = Suspension::of(complaints).filter(|_| complaints.len() >= needed);
+    let accused = suspension.ok_or(EvidenceError::TooFewComplaints { needed })?.complaint.accused;
+    if !complaints.iter().all(|signed| signed.is_valid(set, context)) {
+        return Err(EvidenceError::Unsigned { what: "a complaint" });
+    }
+    Ok(Finding { culprits: vec![accused], proof: Proof::Testimony })
+}
+
+fn split_order(
+    first: &VotedHeader,
+    second: &VotedHeader,
+    set: &ValidatorSet,
+    context: &ChainContext,
+) -> Result<Finding, EvidenceError> {
+    const WHAT: &str = "the two blocks and their votes";
+    for voted in [first, second] {
+        signed_header(&voted.header, set, context)?;
+        signed_vote(&voted.vote, set, context)?;
+        related(voted.is_matching(), WHAT)?;
+    }
+    let (one, other, proposer) = (&first.vote.vote, &second.vote.vote, first.header.header.proposer);
+    related(second.header.header.proposer == proposer && VoteKey::of(one) == VoteKey::of(other), WHAT)?;
+    contradiction(one.block != other.block && one.validator != other.validator, WHAT)?;
+    Ok(Finding { culprits: vec![proposer], proof: Proof::Testimony })
 }
 
 /// Verifies that the vote is for this chain and signed by a validator in the set.

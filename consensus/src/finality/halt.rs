@@ -74,7 +74,14 @@ impl HaltReport {
         at: &HaltContext<'_>,
     ) -> Self {
         let (final_height, final_block) = at.last_final;
-        let sentence = sentence(cause, height, &culprits, final_height, at.reporter);
+        let (what, next) = match evidence.iter().find_map(proposer_of_other_block) {
+            Some(proposer) => explain_split_order(height, proposer),
+            None => explain(cause, height, &culprits, at.reporter),
+        };
+        let sentence = format!(
+            "The chain is halted here after final block {final_height}: {what}; {next} For the recovery procedure, see \
+             `{RECOVER_COMMAND}` and docs/guides/recovery.md."
+        );
         let evidence_hex = evidence.iter().take(MAX_REPORT_EVIDENCE).map(|one| to_hex(&one.encode())).collect();
         Self {
             cause,
@@ -128,13 +135,22 @@ impl HaltLatch {
     }
 }
 
-fn sentence(
-    cause: HaltCause,
-    height: Height,
-    culprits: &[NodeId],
-    final_height: Height,
-    reporter: Option<NodeId>,
-) -> String {
+/// Returns the proposer of the block that this node executed, if the evidence shows that another block was certified.
+fn proposer_of_other_block(evidence: &Evidence) -> Option<NodeId> {
+    let Evidence::RefutedCertificate { certificate, header, .. } = evidence else { return None };
+    (certificate.block != header.id()).then_some(header.proposer)
+}
+
+fn explain_split_order(height: Height, proposer: NodeId) -> (String, &'static str) {
+    let what = format!(
+        "this node executed a block {height} from validator {proposer}, but a different block was certified, so the \
+         validators were given different logs (a split order)"
+    );
+    (what, "the chain continues while the other validators have a quorum. Otherwise the operators must restart it.")
+}
+
+/// Returns the cause of a halt and the next step.
+fn explain(cause: HaltCause, height: Height, culprits: &[NodeId], reporter: Option<NodeId>) -> (String, &'static str) {
     let this = reporter.map_or_else(|| "this node".to_owned(), |node| format!("this node ({node})"));
     let named = names(culprits);
     let what = match cause {
@@ -178,10 +194,7 @@ fn sentence(
              operators can restart the chain in a new round that leaves the block out."
         }
     };
-    format!(
-        "The chain is halted here after final block {final_height}: {what}; {next} For the recovery procedure, see \
-         `{RECOVER_COMMAND}` and docs/guides/recovery.md."
-    )
+    (what, next)
 }
 
 fn names(nodes: &[NodeId]) -> String {

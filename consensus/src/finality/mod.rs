@@ -25,6 +25,7 @@
 //! - A misbehaving validator is identified only if the evidence reaches at least one honest node.
 
 pub mod chain;
+pub mod complaint;
 pub mod evidence;
 pub mod halt;
 mod mistake;

@@ -19,6 +19,8 @@ pub(super) enum Offence {
     DoubleHeader,
     /// A vote whose execution result differs from this node's result.
     RefutedVote,
+    /// Two blocks at one height that different validators have voted for.
+    SplitOrder,
 }
 
 /// The position of a header: (height, epoch, round, term, proposer). A proposer may sign at most one header per
@@ -59,6 +61,11 @@ impl Suspects {
             self.headers.pop_first();
         }
         None
+    }
+
+    /// Returns the stored headers at a height.
+    pub(super) fn headers_at(&self, height: Height) -> impl Iterator<Item = SignedHeader> {
+        self.headers.values().copied().filter(move |signed| signed.header.height == height)
     }
 
     /// Records an offence. Returns whether it is the validator's first of this kind.

@@ -1,31 +1,25 @@
-//! Validation of the vote and term in incoming frames. openraft trusts every vote that it receives, so forged votes
-//! must be rejected here.
+//! Stateless validation of incoming requests. An honest member never sends a request that fails these checks.
 
+use openraft::EntryPayload;
+use openraft::raft::AppendEntriesRequest;
 use openraft::type_config::AsyncRuntime;
 
 use crate::group::MemberId;
 use crate::raft::frame::Request;
-use crate::raft::type_config::Vote;
+use crate::raft::type_config::{LogId, RaftConfig};
+use crate::transport::MAX_ENTRY_BYTES;
 
-/// Maximum amount by which a received term may exceed the local term.
-///
-/// The limit does not affect honest members: a group that holds an election every four seconds needs two years to
-/// advance this far. The limit stops an attacker from exhausting the 64-bit term numbers. That attack would now take a
-/// trillion frames, each with a disk write.
-pub(crate) const TERM_JUMP_MAX: u64 = 1 << 24;
+/// Maximum log index in a request. It leaves enough indices for later entries, so that no arithmetic overflows.
+const INDEX_MAX: u64 = u64::MAX / 2;
 
-/// Checks that a request's vote belongs to its sender and fits the request type. A candidate may request votes only for
-/// itself. Only a leader may send entries, snapshots or leadership transfers.
+/// Checks that a request's vote belongs to its sender and fits the request type, and that its log ids are possible. A
+/// candidate may request votes only for itself. Only a leader may send entries, snapshots or leadership transfers.
 ///
 /// # Errors
 /// Returns the error message for the sender.
-pub(crate) fn check_request<RT: AsyncRuntime>(
-    request: &Request<RT>,
-    from: MemberId,
-    own_term: u64,
-) -> Result<(), String> {
+pub(crate) fn check_request<RT: AsyncRuntime>(request: &Request<RT>, from: MemberId) -> Result<(), String> {
     let (vote, is_candidate) = (request.vote(), matches!(request, Request::Vote(_) | Request::PreVote(_)));
-    let named = vote.leader_id.voted_for;
+    let (term, named) = (vote.leader_id.term, vote.leader_id.voted_for);
     if named != from {
         return Err(format!("node {from} sent a request with a vote for node {named}"));
     }
@@ -34,20 +28,52 @@ pub(crate) fn check_request<RT: AsyncRuntime>(
              leader must send a committed vote"
             .to_owned());
     }
-    check_term(vote, own_term)
+    match request {
+        Request::Vote(asked) | Request::PreVote(asked) => match asked.last_log_id {
+            Some(last) if last.leader_id.term >= term => {
+                Err(format!("the candidate for term {term} claims to have entry {last} already"))
+            }
+            _ => Ok(()),
+        },
+        Request::Append(append) => check_append(append),
+        Request::Snapshot { meta, .. } => {
+            let last = meta.last_log_id.ok_or("the snapshot has no log position")?;
+            let membership = *meta.last_membership.log_id();
+            if membership.is_none_or(|id| id > last || id.index > last.index) {
+                return Err(format!("the membership of the snapshot at {last} is not among its entries"));
+            }
+            check_id(last, term)
+        }
+        Request::TransferLeader(_) => Ok(()),
+    }
 }
 
-/// Checks that a vote's term is plausible. Otherwise a peer could jump to the maximum term, after which no election is
-/// possible.
-///
-/// # Errors
-/// Returns the error message for the sender.
-pub(crate) fn check_term(vote: &Vote, own_term: u64) -> Result<(), String> {
-    let (term, last) = (vote.leader_id.term, own_term.saturating_add(TERM_JUMP_MAX));
-    if term > last {
-        return Err(format!(
-            "term {term} is too high: this member is in term {own_term} and accepts terms up to {last}"
-        ));
+fn check_append<RT: AsyncRuntime>(append: &AppendEntriesRequest<RaftConfig<RT>>) -> Result<(), String> {
+    let (term, mut prev) = (append.vote.leader_id.term, append.prev_log_id);
+    prev.map_or(Ok(()), |prev| check_id(prev, term))?;
+    for entry in &append.entries {
+        let id = entry.log_id;
+        check_id(id, term)?;
+        if id.index != prev.map_or(0, |prev| prev.index + 1) || Some(id) < prev {
+            return Err(format!("entry {id} does not follow the previous entry"));
+        }
+        if id.index == 0 && !matches!(entry.payload, EntryPayload::Membership(_)) {
+            return Err("the first entry of the log is not a membership".to_owned());
+        }
+        if let EntryPayload::Normal(bytes) = &entry.payload
+            && bytes.0.len() > MAX_ENTRY_BYTES
+        {
+            return Err(format!("entry {id} has {bytes}; the limit is {MAX_ENTRY_BYTES}"));
+        }
+        prev = Some(id);
+    }
+    Ok(())
+}
+
+/// Checks that the leader of `term` can have an entry with this id. Term 0 has only the initial membership, at index 0.
+fn check_id(id: LogId, term: u64) -> Result<(), String> {
+    if id.leader_id.term > term || id.index > INDEX_MAX || (id.index == 0) != (id.leader_id.term == 0) {
+        return Err(format!("the leader of term {term} cannot have entry {id}"));
     }
     Ok(())
 }
@@ -55,37 +81,36 @@ pub(crate) fn check_term(vote: &Vote, own_term: u64) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use openraft::impls::TokioRuntime;
-    use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
+    use openraft::raft::{TransferLeaderRequest, VoteRequest};
 
     use super::*;
+    use crate::app::LogPosition;
     use crate::raft::Opaque;
-    use crate::raft::type_config::SnapshotMeta;
+    use crate::raft::type_config::{SnapshotMeta, StoredMembership, Vote, log_id};
 
     /// Returns one request of each kind with this vote. The flag is `true` for the kinds that a candidate sends.
     fn requests(vote: Vote) -> [(Request<TokioRuntime>, bool); 5] {
         let append = AppendEntriesRequest { vote, prev_log_id: None, entries: vec![], leader_commit: None };
+        let last_log_id = Some(log_id(LogPosition { term: 1, index: 1 }));
+        let meta =
+            SnapshotMeta { last_log_id, last_membership: StoredMembership::new(last_log_id, Default::default()) };
         [
             (Request::Vote(VoteRequest::new(vote, None)), true),
             (Request::PreVote(VoteRequest::new(vote, None)), true),
             (Request::Append(append), false),
-            (Request::Snapshot { vote, meta: SnapshotMeta::default(), bytes: Opaque::default() }, false),
+            (Request::Snapshot { vote, meta, bytes: Opaque::default() }, false),
             (Request::TransferLeader(TransferLeaderRequest::new(vote, 2, None)), false),
         ]
     }
 
     #[test]
-    fn rejects_forged_votes_and_implausible_terms() {
-        let admitted = |vote: Vote, from| requests(vote).map(|(request, _)| check_request(&request, from, 7).is_ok());
+    fn rejects_forged_votes() {
+        let admitted = |vote: Vote, from| requests(vote).map(|(request, _)| check_request(&request, from).is_ok());
         let candidates = requests(Vote::new(1, 1)).map(|(_, is_candidate)| is_candidate);
         assert_eq!(admitted(Vote::new(8, 3), 3), candidates);
         assert_eq!(admitted(Vote::new_committed(8, 3), 3), candidates.map(|is_candidate| !is_candidate));
-        for vote in
-            [Vote::new(8, 4), Vote::new_committed(8, 4), Vote::new(u64::MAX, 3), Vote::new_committed(u64::MAX, 3)]
-        {
+        for vote in [Vote::new(8, 4), Vote::new_committed(8, 4)] {
             assert_eq!(admitted(vote, 3), [false; 5], "{vote}");
         }
-        assert!(check_term(&Vote::new(7 + TERM_JUMP_MAX, 3), 7).is_ok());
-        assert!(check_term(&Vote::new(8 + TERM_JUMP_MAX, 3), 7).is_err());
-        assert!(check_term(&Vote::new(u64::MAX, 3), u64::MAX).is_ok(), "the limit does not overflow");
     }
 }

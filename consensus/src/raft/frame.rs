@@ -1,9 +1,9 @@
 //! Wire format of Raft requests and responses.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mesh30k_ledger::keys::Signature;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
@@ -13,8 +13,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::group::{MemberId, StoreId};
-use crate::raft::Opaque;
 use crate::raft::type_config::{RaftConfig, SnapshotMeta, Vote};
+use crate::raft::{Opaque, Proof};
 
 /// Frame format version. Frames with any other version are rejected.
 const FRAME_VERSION: u8 = 1;
@@ -29,23 +29,17 @@ pub fn accept_any_peer() -> PeerCheck {
     Arc::new(|_, _| Ok(()))
 }
 
-/// Returns whether a member is a voter. The code that starts the group supplies this check. It is called for every
-/// request, so the voter set may change while the group runs.
-pub type VoterCheck = Arc<dyn Fn(MemberId) -> bool + Send + Sync>;
-
-/// Returns a check for a fixed set of voters.
-#[must_use]
-pub fn fixed_voters(voters: impl IntoIterator<Item = MemberId>) -> VoterCheck {
-    let voters: BTreeSet<MemberId> = voters.into_iter().collect();
-    Arc::new(move |member| voters.contains(&member))
-}
-
 /// The sender's member id and data directory id. They precede the body of every request and response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sender {
     pub(crate) member: MemberId,
     pub(crate) store_id: StoreId,
 }
+
+/// The body of a request frame: the request, and the proof of the sender's term or election.
+pub(crate) type RequestBody<RT> = (Request<RT>, Option<Proof>);
+/// The body of a response frame: the response, the proof of the responder's term, and its signed vote or pre-vote.
+pub(crate) type ResponseBody<RT> = (Response<RT>, Option<Proof>, Option<Signature>);
 
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
@@ -81,12 +75,13 @@ pub(crate) enum Response<RT: AsyncRuntime> {
 }
 
 impl<RT: AsyncRuntime> Response<RT> {
-    /// Returns the responder's Raft vote. The requester must adopt it if it is higher than its own.
-    pub(crate) const fn vote(&self) -> Option<&Vote> {
+    /// Returns the responder's Raft vote if it rejects a request that had the vote `asked`. The requester must adopt
+    /// that vote if it is higher than its own.
+    pub(crate) fn rejecting_vote(&mut self, asked: &Vote) -> Option<&mut Vote> {
         match self {
-            Self::Vote(response) | Self::PreVote(response) => Some(&response.vote),
+            Self::Vote(response) | Self::PreVote(response) => (!response.vote_granted).then_some(&mut response.vote),
             Self::Append(AppendEntriesResponse::HigherVote(vote)) => Some(vote),
-            Self::Snapshot(response) => Some(&response.vote),
+            Self::Snapshot(response) => (response.vote != *asked).then_some(&mut response.vote),
             Self::Append(_) | Self::TransferLeader(_) | Self::Refused(_) => None,
         }
     }

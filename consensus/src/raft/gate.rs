@@ -5,59 +5,66 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
-use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
 use openraft::type_config::AsyncRuntime;
+use openraft::{EmptyNode, EntryPayload, Membership};
 
 use crate::app::EntryPolicy;
 use crate::group::{GroupId, MemberId};
+use crate::raft::OffenceKind;
+use crate::raft::elections::Elections;
 use crate::raft::frame::Request;
-use crate::raft::type_config::{RaftConfig, Vote};
+use crate::raft::log_check::Local;
+use crate::raft::type_config::{Entry, RaftConfig, Vote};
 
 /// Filters requests before they reach Raft.
 ///
 /// If the application's policy rejects an entry, the gate drops the append that contains it. It also drops all further
 /// appends from that leader in that term, including heartbeats. Raft treats this as message loss, which is always safe.
 /// If a majority of the members drop the leader's messages, they elect a new leader and the entry is discarded.
-/// Committed entries always pass, because a majority has accepted them.
+/// The leader's commit index does not exempt an entry, because the leader may lie about it. A membership that the ledger
+/// has not named is treated in the same way.
 ///
 /// A member becomes read-only when its disk is nearly full. The gate then rejects requests that require a write. A
 /// read-only leader is exempt, because it must still vote for a successor, and a vote takes only a few bytes.
-///
-/// With `refuse_term`, the member can also reject all requests from the current leader for the rest of the term.
 pub(crate) struct Gate {
     group: GroupId,
     entry_policy: Option<EntryPolicy>,
     refused: Mutex<Option<Refused>>,
-    /// Requests from the leader of this term are rejected. [`NO_TERM`] disables the check.
-    refused_term: AtomicU64,
     heard: AtomicU64,
     read_only: AtomicBool,
+    /// Held from the check of a leader's request against the local log until Raft has queued the request.
+    pub(crate) order: futures::lock::Mutex<()>,
 }
-
-/// Sentinel term. Term 0 never has a leader, because the first election is for term 1.
-const NO_TERM: u64 = 0;
 
 struct Refused {
     leader: Vote,
-    index: u64,
-    entry: Bytes,
+    entry: Entry,
+    reason: String,
+}
+
+/// An entry that the application's [`EntryPolicy`] rejects.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RefusedEntry {
+    /// The elected leader that sent the entry.
+    pub leader: MemberId,
+    /// The leader's term.
+    pub term: u64,
+    pub entry: Bytes,
+    /// The policy's error message.
+    pub reason: String,
 }
 
 impl Gate {
-    pub(crate) const fn new(group: GroupId, entry_policy: Option<EntryPolicy>) -> Self {
+    pub(crate) fn new(group: GroupId, entry_policy: Option<EntryPolicy>) -> Self {
         Self {
             group,
             entry_policy,
             refused: Mutex::new(None),
-            refused_term: AtomicU64::new(NO_TERM),
             heard: AtomicU64::new(0),
             read_only: AtomicBool::new(false),
+            order: futures::lock::Mutex::new(()),
         }
-    }
-
-    pub(crate) fn refuse_term(&self, term: Option<u64>) {
-        self.refused_term.store(term.unwrap_or(NO_TERM), Ordering::Relaxed);
     }
 
     /// Returns the number of appends and heartbeats admitted since startup.
@@ -98,44 +105,59 @@ impl Gate {
         Ok(())
     }
 
-    /// Checks that this member has not blocked the leader's term with `refuse_term`.
-    pub(crate) fn follows(&self, leader: &Vote) -> Result<(), String> {
-        let term = leader.leader_id().term;
-        if term != NO_TERM && term == self.refused_term.load(Ordering::Relaxed) {
-            return Err(format!("this member rejects all requests from the leader of term {term}"));
-        }
-        Ok(())
+    pub(crate) fn refused_entry(&self) -> Option<RefusedEntry> {
+        let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let Refused { leader: Vote { leader_id, .. }, entry, reason } = refused.as_ref()?;
+        let EntryPayload::Normal(bytes) = &entry.payload else { return None };
+        let (leader, term) = (leader_id.voted_for, leader_id.term);
+        Some(RefusedEntry { leader, term, entry: bytes.0.clone(), reason: reason.clone() })
     }
 
     /// Checks whether an append may be passed to Raft.
     ///
     /// # Errors
     /// Returns the error message for the leader.
-    pub(crate) fn admit<RT: AsyncRuntime>(&self, append: &AppendEntriesRequest<RaftConfig<RT>>) -> Result<(), String> {
-        self.follows(&append.vote)?;
-        self.admit_entries(append)?;
+    pub(crate) fn admit<RT: AsyncRuntime>(
+        &self,
+        append: &AppendEntriesRequest<RaftConfig<RT>>,
+        local: &Local,
+        elections: &Elections,
+    ) -> Result<(), String> {
+        let check = |entry: &Entry| match (&entry.payload, &self.entry_policy) {
+            _ if local.has(&entry.log_id) || Some(entry.log_id.index) <= local.committed.map(|id| id.index) => Ok(()),
+            (EntryPayload::Normal(bytes), Some(entry_policy)) => entry_policy(&bytes.0),
+            (EntryPayload::Membership(membership), _) => admit_membership(membership, &append.vote, local, elections),
+            (EntryPayload::Normal(_) | EntryPayload::Blank, _) => Ok(()),
+        };
+        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = refused.as_ref().filter(|known| known.leader == append.vote) {
+            check(&known.entry)?;
+        }
+        *refused = None;
+        for entry in &append.entries {
+            if let Err(reason) = check(entry) {
+                tracing::warn!(group = %self.group, index = entry.log_id.index, "rejected entry from leader: {reason}");
+                *refused = Some(Refused { leader: append.vote, entry: entry.clone(), reason: reason.clone() });
+                return Err(reason);
+            }
+        }
         self.heard.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
+}
 
-    fn admit_entries<RT: AsyncRuntime>(&self, append: &AppendEntriesRequest<RaftConfig<RT>>) -> Result<(), String> {
-        let Some(entry_policy) = &self.entry_policy else { return Ok(()) };
-        let committed = append.leader_commit.as_ref().map(|id| id.index);
-        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) =
-            refused.as_ref().filter(|known| known.leader == append.vote && Some(known.index) > committed)
-        {
-            entry_policy(&known.entry)?;
+/// Checks a membership from `leader`, and suspends the leader if no honest member could have sent it.
+pub(crate) fn admit_membership(
+    membership: &Membership<MemberId, EmptyNode>,
+    leader: &Vote,
+    local: &Local,
+    elections: &Elections,
+) -> Result<(), String> {
+    let (member, term) = (leader.leader_id.voted_for, leader.leader_id.term);
+    local.check_membership(membership, &elections.electorate).map_err(|refused| {
+        if refused.is_offence {
+            return elections.suspend(member, OffenceKind::InvalidMembership, term, refused.reason);
         }
-        *refused = None;
-        for entry in append.entries.iter().filter(|entry| Some(entry.log_id.index) > committed) {
-            let EntryPayload::Normal(bytes) = &entry.payload else { continue };
-            if let Err(sentence) = entry_policy(&bytes.0) {
-                tracing::warn!(group = %self.group, index = entry.log_id.index, "rejected entry from leader: {sentence}");
-                *refused = Some(Refused { leader: append.vote, index: entry.log_id.index, entry: bytes.0.clone() });
-                return Err(sentence);
-            }
-        }
-        Ok(())
-    }
+        refused.reason
+    })
 }

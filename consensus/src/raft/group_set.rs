@@ -10,8 +10,8 @@ use openraft::type_config::AsyncRuntime;
 
 use crate::app::Application;
 use crate::group::{GroupId, MemberId, StoreId};
-use crate::raft::frame::{PeerCheck, Sender, VoterCheck};
-use crate::raft::{Group, GroupConfig, GroupError, STEP_DOWN_MAX, serve};
+use crate::raft::frame::{PeerCheck, Sender};
+use crate::raft::{Electorate, Group, GroupConfig, GroupError, STEP_DOWN_MAX, serve};
 use crate::storage::{KvStore, ScanLimit, StoreError, Table, WriteBatch};
 use crate::transport::{RaftLane, Transport};
 
@@ -72,14 +72,14 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
         }
     }
 
-    /// Starts a group. It accepts requests only from members that pass the `voters` check.
+    /// Starts a group. It accepts requests only from the voters of `electorate`.
     ///
     /// # Errors
     /// Returns [`GroupError::Running`] if the group is already running, or any error from [`Group::start`].
     pub async fn start(
         &self,
         config: GroupConfig,
-        voters: VoterCheck,
+        electorate: Electorate,
         app: Box<dyn Application>,
     ) -> Result<Group<RT>, GroupError> {
         let group = config.id;
@@ -89,7 +89,7 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
         }
         let shared = &self.config;
         let (store, transport) = (Arc::clone(&shared.store), Arc::clone(&shared.transport));
-        let started = Group::start(config, store, transport, Arc::clone(&shared.check), voters, app).await;
+        let started = Group::start(config, store, transport, Arc::clone(&shared.check), electorate, app).await;
         self.write(|groups| match &started {
             Ok(running) => groups.insert(group, Slot::Running(running.clone())),
             Err(_) => groups.remove(&group),

@@ -16,13 +16,17 @@ use openraft::{ChangeMembers, Instant as _, Raft};
 
 use crate::app::{Application, LogPosition};
 use crate::group::{GroupId, MemberId};
-use crate::raft::frame::{PeerCheck, Sender, VoterCheck};
+use crate::raft::elections::Elections;
+use crate::raft::frame::{PeerCheck, Sender};
 use crate::raft::gate::Gate;
+use crate::raft::log_check::LEARNERS_MAX;
 use crate::raft::network::Network;
+use crate::raft::serve::Server;
 use crate::raft::step_down::{TAKEOVER_TIMEOUT, TransferTarget, next_leader};
 use crate::raft::type_config::{RaftConfig, position};
 use crate::raft::{
-    GroupConfig, GroupError, Leadership, LeadershipWatch, LogStore, Opaque, ProposeError, RaftLog, StateMachine, serve,
+    Electorate, GroupConfig, GroupError, Leadership, LeadershipWatch, LogStore, Offence, OffenceKind, Opaque, Proof,
+    ProposeError, RaftLog, RefusedEntry, Stage, StateMachine,
 };
 use crate::storage::KvStore;
 use crate::transport::{MAX_ENTRY_BYTES, RaftLane, Transport};
@@ -45,7 +49,7 @@ pub struct Group<RT: AsyncRuntime> {
     raft: Raft<RaftConfig<RT>, StateMachine<RT>>,
     machine: StateMachine<RT>,
     check: PeerCheck,
-    voters: VoterCheck,
+    elections: Arc<Elections>,
     gate: Arc<Gate>,
     in_flight: Arc<AtomicUsize>,
 }
@@ -57,7 +61,7 @@ impl<RT: AsyncRuntime> Clone for Group<RT> {
             raft: self.raft.clone(),
             machine: self.machine.clone(),
             check: Arc::clone(&self.check),
-            voters: Arc::clone(&self.voters),
+            elections: Arc::clone(&self.elections),
             gate: Arc::clone(&self.gate),
             in_flight: Arc::clone(&self.in_flight),
         }
@@ -75,7 +79,7 @@ impl Drop for InFlightSlot<'_> {
 
 impl<RT: AsyncRuntime> Group<RT> {
     /// Opens the group's log, replays the entries known to be committed and starts Raft. The group accepts requests
-    /// only from members that pass the `voters` check.
+    /// only from the voters of `electorate`.
     ///
     /// # Errors
     /// Returns [`GroupError`] if the configuration is invalid, the log is corrupt or the store fails.
@@ -84,7 +88,7 @@ impl<RT: AsyncRuntime> Group<RT> {
         store: Arc<dyn KvStore>,
         transport: Arc<dyn Transport>,
         check: PeerCheck,
-        voters: VoterCheck,
+        electorate: Electorate,
         app: Box<dyn Application>,
     ) -> Result<Self, GroupError> {
         let group = config.id;
@@ -92,16 +96,26 @@ impl<RT: AsyncRuntime> Group<RT> {
         let openraft_config = Arc::new(config.openraft()?);
         let log = RaftLog::open(Arc::clone(&store), group, config.durability).map_err(log_error)?;
         let gate = Arc::new(Gate::new(group, app.entry_policy()));
+        let started_at = RaftConfig::<RT>::now();
+        let clock = Box::new(move || started_at.elapsed());
+        let elections = Arc::new(Elections::open(&config, electorate, Arc::clone(&store), clock).map_err(log_error)?);
         let machine = StateMachine::open(store, group, app).map_err(log_error)?;
         let me = Sender { member: config.me, store_id: config.store_id };
         let append_ttl = Duration::from_millis(config.timing.election_max_ms);
-        let network =
-            Network::<RT> { group, me, transport, check: Arc::clone(&check), append_ttl, runtime: PhantomData };
+        let network = Network::<RT> {
+            group,
+            me,
+            transport,
+            check: Arc::clone(&check),
+            elections: Arc::clone(&elections),
+            append_ttl,
+            runtime: PhantomData,
+        };
         let log = LogStore::<RT>::new(Arc::new(log));
         let log = if machine.may_wait() { log.hide_committed() } else { log };
         let started = Raft::new(config.me, openraft_config, network, log, machine.clone()).await;
         let raft = started.map_err(|e| GroupError::Stopped { group, reason: e.to_string() })?;
-        Ok(Self { config, raft, machine, check, voters, gate, in_flight: Arc::new(AtomicUsize::new(0)) })
+        Ok(Self { config, raft, machine, check, elections, gate, in_flight: Arc::new(AtomicUsize::new(0)) })
     }
 
     #[must_use]
@@ -163,8 +177,8 @@ impl<RT: AsyncRuntime> Group<RT> {
     /// Handles a request from member `from`, which the transport has authenticated.
     pub async fn handle(&self, from: MemberId, lane: RaftLane, request: &[u8]) -> Bytes {
         let me = Sender { member: self.config.me, store_id: self.config.store_id };
-        let Self { raft, machine, gate, check, voters, .. } = self;
-        serve::serve(&serve::ServeContext { raft, machine, gate, check, voters }, me, from, lane, request).await
+        let Self { raft, machine, gate, check, elections, .. } = self;
+        Server { raft, machine, gate, check, elections }.serve(me, from, lane, request).await
     }
 
     /// Returns the current term and leader.
@@ -247,8 +261,8 @@ impl<RT: AsyncRuntime> Group<RT> {
     /// Transfers leadership if this node is the leader, and waits until another node leads. Returns `true` if this node
     /// is no longer the leader.
     ///
-    /// The target is the most up-to-date voter that responded recently. If that voter does not take over, the next one
-    /// is tried. The call gives up after `within`, or immediately if no voter has responded recently.
+    /// The target is the most up-to-date voter that responded recently and is not suspended. If that voter does not take
+    /// over, the next one is tried. The call gives up after `within`, or immediately if there is no such voter.
     pub async fn step_down(&self, within: Duration) -> bool {
         if !self.is_leader() {
             return true;
@@ -279,7 +293,10 @@ impl<RT: AsyncRuntime> Group<RT> {
         let metrics = receiver.borrow_watched();
         let (matched, heard) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
         let lease = Duration::from_millis(self.config.timing.election_max_ms);
-        let others = metrics.membership_config.voter_ids().filter(|member| *member != self.config.me);
+        let others = metrics
+            .membership_config
+            .voter_ids()
+            .filter(|member| *member != self.config.me && !self.is_suspended(*member));
         next_leader(others.map(|member| TransferTarget {
             member,
             matched: matched.get(&member).and_then(Option::as_ref).map(|id| id.index),
@@ -297,12 +314,57 @@ impl<RT: AsyncRuntime> Group<RT> {
         }
     }
 
-    /// Rejects all further appends and snapshots from the leader of `term`. `None` clears the setting.
+    /// Returns the voters that have asked this member for a pre-vote within the last five election timeouts. They are
+    /// running, but follow no leader.
+    #[must_use]
+    pub fn leaderless_voters(&self) -> Vec<MemberId> {
+        self.elections.conduct(|conduct, now| conduct.leaderless(now))
+    }
+
+    /// Suspends a voter: this member neither votes for it nor follows it for [`SUSPENSION`](super::SUSPENSION), doubled
+    /// for each earlier offence. Does nothing while the voter is already suspended. A leader that suspends itself must
+    /// also [step down](Self::step_down).
+    pub fn suspend(&self, member: MemberId, kind: OffenceKind, term: u64, evidence: String) {
+        self.elections.suspend(member, kind, term, evidence);
+    }
+
+    /// Continues a suspension after a restart or from an earlier group. The group does not store offences.
+    pub fn resume_suspension(&self, offence: Offence) {
+        if self.elections.electorate.voters().contains_key(&offence.member) {
+            self.elections.conduct(|conduct, now| conduct.resume(now, offence));
+        }
+    }
+
+    /// Returns the latest offence of each voter, including those whose suspension has ended.
+    #[must_use]
+    pub fn offences(&self) -> Vec<Offence> {
+        self.elections.conduct(|conduct, now| conduct.offences(now))
+    }
+
+    /// Returns whether a voter has a suspension that has not ended.
+    #[must_use]
+    pub fn is_suspended(&self, member: MemberId) -> bool {
+        self.elections.conduct(|conduct, now| conduct.is_suspended(now, member))
+    }
+
+    /// Returns the entry that the application's policy has rejected, until this member accepts another append.
+    #[must_use]
+    pub fn refused_entry(&self) -> Option<RefusedEntry> {
+        self.gate.refused_entry()
+    }
+
+    /// Returns the votes that elected the current leader, if this member has them.
     ///
-    /// If enough members do this that the leader loses its majority, they elect a new leader. Otherwise only the
-    /// rejecting members are affected: they fall behind until the next term.
-    pub fn refuse_term(&self, term: Option<u64>) {
-        self.gate.refuse_term(term);
+    /// On the leader, the result is `None` if voters or keys have changed and the votes are no longer a majority. A new
+    /// or returning member would not follow that leader, so the caller must restart the group, which ends the term.
+    #[must_use]
+    pub fn election_proof(&self) -> Option<Proof> {
+        let Leadership { term, leader, is_leader } = self.leadership();
+        if is_leader {
+            return Some(self.elections.own_proof(Stage::Vote, term)).filter(|proof| self.elections.is_valid(proof));
+        }
+        let elects = |proof: &Proof| (proof.stage, proof.term, Some(proof.candidate)) == (Stage::Vote, term, leader);
+        self.elections.highest().filter(elects)
     }
 
     /// Returns the number of appends and heartbeats accepted since startup. If the value changes between two calls,
@@ -320,11 +382,23 @@ impl<RT: AsyncRuntime> Group<RT> {
         self.raft.runtime_config().elect(!read_only);
     }
 
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        self.gate.is_read_only()
+    }
+
     /// Adds a non-voting member and waits until it has caught up. Must be called on the leader.
     ///
     /// # Errors
     /// Returns [`GroupError::NotLeader`], [`GroupError::Membership`] or [`GroupError::Stopped`].
     pub async fn add_learner(&self, learner: MemberId) -> Result<(), GroupError> {
+        // An earlier leader may have filled the learner list. One more learner would get this leader suspended.
+        let membership = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
+        let learners: BTreeSet<MemberId> = membership.membership().learner_ids().collect();
+        if learners.len() >= LEARNERS_MAX {
+            let removed = self.raft.change_membership(ChangeMembers::RemoveNodes(learners), false).await;
+            removed.map_err(|e| self.change_error(e))?;
+        }
         let added = self.raft.add_learner(learner, EmptyNode::new(), true).await;
         added.map(drop).map_err(|e| self.change_error(e))
     }

@@ -16,15 +16,18 @@ use openraft::raft::{
 use openraft::type_config::{AsyncRuntime, TypeConfigExt};
 
 use crate::group::{GroupId, MemberId};
-use crate::raft::Opaque;
-use crate::raft::claim::check_term;
-use crate::raft::frame::{PeerCheck, Request, Response, Sender, decode, encode};
+use crate::raft::elections::Elections;
+use crate::raft::frame::{PeerCheck, Request, Response, ResponseBody, Sender, decode, encode};
 use crate::raft::type_config::{RaftConfig, Snapshot, Vote};
+use crate::raft::{OffenceKind, Opaque, Proof, Stage};
 use crate::transport::{RaftLane, Transport, TransportError};
 
 /// Minimum assumed bandwidth between members. Each request's timeout is extended by the time needed to send its frame
 /// at this rate.
 const SLOWEST_BYTES_PER_S: u64 = 1_024 * 1_024;
+/// Maximum number of consecutive conflict responses. The binary search for a follower's last matching entry needs fewer.
+/// Further conflicts cause a backoff, so that a follower cannot make the leader resend entries in a tight loop.
+const CONFLICTS_MAX: u32 = 64;
 
 /// Creates one client per target and lane.
 pub(crate) struct Network<RT> {
@@ -32,6 +35,7 @@ pub(crate) struct Network<RT> {
     pub(crate) me: Sender,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) check: PeerCheck,
+    pub(crate) elections: Arc<Elections>,
     /// Timeout for an append, excluding transfer time. openraft's default is the heartbeat interval, which is too short
     /// for an intercontinental link or a briefly busy disk.
     pub(crate) append_ttl: Duration,
@@ -47,7 +51,12 @@ pub(crate) struct Client<RT> {
     lane: RaftLane,
     transport: Arc<dyn Transport>,
     check: PeerCheck,
+    elections: Arc<Elections>,
     append_ttl: Duration,
+    /// This leader's vote, if the peer accepted the previous request. The next append then needs no proof.
+    accepted: Option<Vote>,
+    /// Number of consecutive conflict responses.
+    conflicts: u32,
     /// The last error message logged for this peer. Used to avoid logging the same error repeatedly.
     refusal: String,
     runtime: PhantomData<fn() -> RT>,
@@ -62,7 +71,10 @@ impl<RT> Network<RT> {
             lane,
             transport: Arc::clone(&self.transport),
             check: Arc::clone(&self.check),
+            elections: Arc::clone(&self.elections),
             append_ttl: self.append_ttl,
+            accepted: None,
+            conflicts: 0,
             refusal: String::new(),
             runtime: PhantomData,
         }
@@ -95,7 +107,8 @@ impl<RT: AsyncRuntime> Client<RT> {
         request: &Request<RT>,
         ttl: Duration,
     ) -> Result<Response<RT>, Failure<RT>> {
-        let frame = encode(self.me, request).map_err(|e| RPCError::Network(NetworkError::from_string(e)))?;
+        let body = (request, self.proof_for(request));
+        let frame = encode(self.me, &body).map_err(|e| RPCError::Network(NetworkError::from_string(e)))?;
         let ttl = ttl + Duration::from_micros(frame.len() as u64 * 1_000_000 / SLOWEST_BYTES_PER_S);
         let sent = self.transport.call(self.target, self.group, lane, frame, ttl);
         let answer = match RaftConfig::<RT>::timeout(ttl, sent).await {
@@ -109,7 +122,7 @@ impl<RT: AsyncRuntime> Client<RT> {
                 return Err(RPCError::Unreachable(Unreachable::from_string(reason)));
             }
         };
-        let (sender, response) = match decode::<Response<RT>>(&answer) {
+        let (sender, body) = match decode::<ResponseBody<RT>>(&answer) {
             Ok(decoded) => decoded,
             Err(reason) => return Err(self.refused(format!("invalid response: {reason}"))),
         };
@@ -121,15 +134,65 @@ impl<RT: AsyncRuntime> Client<RT> {
         if let Err(sentence) = (self.check)(sender.member, &sender.store_id) {
             return Err(self.refused(sentence));
         }
-        if let Some(vote) = response.vote()
-            && let Err(sentence) = check_term(vote, request.vote().leader_id.term)
-        {
-            return Err(self.refused(sentence));
+        self.verify(request, body).map_err(|sentence| self.refused(sentence))
+    }
+
+    fn proof_for(&mut self, request: &Request<RT>) -> Option<Proof> {
+        let (vote, accepted) = (*request.vote(), self.accepted.take());
+        match request {
+            Request::Vote(_) | Request::PreVote(_) => self.elections.highest(),
+            Request::Append(_) if accepted == Some(vote) => None,
+            Request::Append(_) | Request::Snapshot { .. } => {
+                Some(self.elections.own_proof(Stage::Vote, vote.leader_id.term))
+            }
+            Request::TransferLeader(_) => Some(self.elections.resign(vote.leader_id.term)),
         }
-        match response {
-            Response::Refused(sentence) => Err(self.refused(sentence)),
-            response => Ok(response),
+    }
+
+    /// Checks everything in a response that openraft would believe.
+    fn verify(&mut self, request: &Request<RT>, body: ResponseBody<RT>) -> Result<Response<RT>, String> {
+        let ((mut response, proof, grant), asked) = (body, *request.vote());
+        let (term, peer, elections) = (asked.leader_id.term, self.target, &self.elections);
+        let invalid = |what: &str| {
+            let evidence = format!("node {peer} responded to the leader of term {term} with {what}");
+            Err(elections.suspend(peer, OffenceKind::InvalidFrame, term, evidence))
+        };
+        if let Some(vote) = response.rejecting_vote(&asked) {
+            let (reported, candidate) = (vote.leader_id.term, vote.leader_id.voted_for);
+            if asked.committed && reported <= term {
+                return invalid("a rejection that has no higher term");
+            }
+            let own_term = term.saturating_sub(matches!(request, Request::PreVote(_)).into());
+            elections.check_reported(reported, peer, own_term, proof.as_ref())?;
+            // Only the term is proven. A committed vote would install a leader, and a vote for this member would make
+            // it a candidate.
+            *vote = Vote::new(reported, if candidate == self.me.member { peer } else { candidate });
+            return Ok(response);
         }
+        match (request, &mut response) {
+            (_, Response::Refused(sentence)) => return Err(std::mem::take(sentence)),
+            (Request::PreVote(_), Response::PreVote(_)) => elections.on_grant(Stage::PreVote, term, peer, grant)?,
+            (Request::Vote(_), Response::Vote(granted)) => {
+                elections.on_grant(Stage::Vote, term, peer, grant)?;
+                granted.vote = asked;
+            }
+            (Request::Append(append), Response::Append(appended)) => match appended {
+                AppendEntriesResponse::PartialSuccess(_) => return invalid("a partial success"),
+                AppendEntriesResponse::Conflict if append.prev_log_id.is_none() => {
+                    return invalid("a conflict before the first entry");
+                }
+                AppendEntriesResponse::Conflict if self.conflicts >= CONFLICTS_MAX => {
+                    return Err(format!("node {peer} reported more than {CONFLICTS_MAX} log conflicts in a row"));
+                }
+                _ => {
+                    self.conflicts = if appended.is_conflict() { self.conflicts + 1 } else { 0 };
+                    elections.conduct(|conduct, now| conduct.on_led(now));
+                    self.accepted = Some(asked);
+                }
+            },
+            _ => {}
+        }
+        Ok(response)
     }
 
     fn refused(&mut self, sentence: String) -> Failure<RT> {
@@ -154,11 +217,7 @@ impl<RT: AsyncRuntime> RaftNetworkV2<RaftConfig<RT>> for Client<RT> {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<RaftConfig<RT>>, Failure<RT>> {
         let ttl = if self.lane == RaftLane::Append { self.append_ttl } else { option.soft_ttl() };
-        let is_from_the_start = rpc.prev_log_id.is_none();
         match self.call(self.lane, RPCTypes::AppendEntries, &Request::Append(rpc), ttl).await? {
-            // A conflict response is invalid if the append had no previous log id. Reject it, because openraft would
-            // panic.
-            Response::Append(AppendEntriesResponse::Conflict) if is_from_the_start => Err(self.mismatch()),
             Response::Append(response) => Ok(response),
             _ => Err(self.mismatch()),
         }

@@ -1,111 +1,222 @@
 //! Server side of Raft RPCs: validates and dispatches incoming requests.
 
+use std::pin::pin;
+use std::task::Poll;
+
 use bytes::Bytes;
-use openraft::Raft;
+use mesh30k_ledger::keys::Signature;
 use openraft::async_runtime::WatchReceiver;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+};
 use openraft::type_config::AsyncRuntime;
+use openraft::{Instant as _, Raft};
 
 use crate::group::MemberId;
 use crate::raft::claim::check_request;
-use crate::raft::frame::{PeerCheck, Request, Response, Sender, VoterCheck, decode, encode};
-use crate::raft::gate::Gate;
-use crate::raft::type_config::{RaftConfig, Snapshot, position};
-use crate::raft::{Leadership, StateMachine};
+use crate::raft::elections::Elections;
+use crate::raft::frame::{PeerCheck, Request, RequestBody, Response, ResponseBody, Sender, decode, encode};
+use crate::raft::gate::{Gate, admit_membership};
+use crate::raft::log_check::Local;
+use crate::raft::type_config::{RaftConfig, Snapshot, Vote, position};
+use crate::raft::{Leadership, OffenceKind, Proof, Stage, StateMachine};
 use crate::transport::RaftLane;
 
-/// The parts of a group that are needed to serve a request.
-pub(crate) struct ServeContext<'a, RT: AsyncRuntime> {
+/// Maximum number of entries that one snapshot may skip. A leader could otherwise use up all log indices.
+const SKIPPED_MAX: u64 = 1 << 32;
+
+/// The parts of a group that are needed to serve a request. Errors are messages for the sender.
+pub(crate) struct Server<'a, RT: AsyncRuntime> {
     pub(crate) raft: &'a Raft<RaftConfig<RT>, StateMachine<RT>>,
     pub(crate) machine: &'a StateMachine<RT>,
     pub(crate) gate: &'a Gate,
     /// Validates the sender's data directory id.
     pub(crate) check: &'a PeerCheck,
-    pub(crate) voters: &'a VoterCheck,
+    pub(crate) elections: &'a Elections,
 }
 
-/// Serves one request frame from `from`. Never fails: errors are returned as a refusal with a message.
-pub(crate) async fn serve<RT: AsyncRuntime>(
-    answering: &ServeContext<'_, RT>,
-    me: Sender,
-    from: MemberId,
-    lane: RaftLane,
-    frame: &[u8],
-) -> Bytes {
-    let here = Leadership::of(&answering.raft.server_metrics().borrow_watched());
-    let admitted = admit(answering, here.term, from, lane, frame)
-        .and_then(|request| answering.gate.check_writable(&request, me.member, here.is_leader).map(|()| request));
-    let response = match admitted {
-        Ok(request) => answer(answering, request).await,
-        Err(sentence) => Response::Refused(sentence),
-    };
-    reply(me, &response)
-}
-
-/// Encodes an error response. Used when a request is for a group that is not running.
+/// Encodes an error response.
 pub(crate) fn refuse<RT: AsyncRuntime>(me: Sender, sentence: String) -> Bytes {
-    reply::<RT>(me, &Response::Refused(sentence))
+    reply::<RT>(me, &(Response::Refused(sentence), None, None))
 }
 
-fn reply<RT: AsyncRuntime>(me: Sender, response: &Response<RT>) -> Bytes {
+fn reply<RT: AsyncRuntime>(me: Sender, body: &ResponseBody<RT>) -> Bytes {
     // If encoding fails, send an empty response. The requester rejects it as invalid.
-    encode(me, response).unwrap_or_default()
+    encode(me, body).unwrap_or_default()
 }
 
-fn admit<RT: AsyncRuntime>(
-    answering: &ServeContext<'_, RT>,
-    own_term: u64,
-    from: MemberId,
-    lane: RaftLane,
-    frame: &[u8],
-) -> Result<Request<RT>, String> {
-    // Check the sender before decoding the frame, because any registered node can send requests. Learners need no
-    // exception, because they never send requests.
-    if !(answering.voters)(from) {
-        return Err(format!("node {from} is not a voter in this group"));
+impl<RT: AsyncRuntime> Server<'_, RT> {
+    /// Serves one request frame from `from`. Never fails: errors are returned as a refusal with a message.
+    pub(crate) async fn serve(&self, me: Sender, from: MemberId, lane: RaftLane, frame: &[u8]) -> Bytes {
+        self.answer(from, lane, frame).await.map_or_else(|sentence| refuse::<RT>(me, sentence), |body| reply(me, &body))
     }
-    let limit = lane.max_request_bytes();
-    if frame.len() > limit {
-        return Err(format!("request of {} bytes; the limit on this lane is {limit}", frame.len()));
-    }
-    let (sender, request) = decode::<Request<RT>>(frame)?;
-    if sender.member != from {
-        return Err(format!("node {from} claims to be node {}", sender.member));
-    }
-    (answering.check)(sender.member, &sender.store_id)?;
-    check_request(&request, from, own_term)?;
-    let fits = match &request {
-        Request::Vote(_) | Request::PreVote(_) | Request::TransferLeader(_) => lane == RaftLane::Vote,
-        Request::Append(append) => lane == RaftLane::Append || (lane == RaftLane::Vote && append.entries.is_empty()),
-        Request::Snapshot { .. } => lane == RaftLane::Snapshot,
-    };
-    if fits { Ok(request) } else { Err(format!("this type of request is not allowed on the {lane:?} lane")) }
-}
 
-async fn answer<RT: AsyncRuntime>(answering: &ServeContext<'_, RT>, request: Request<RT>) -> Response<RT> {
-    let ServeContext { raft, machine, gate, .. } = answering;
-    let answered = match request {
-        Request::Vote(vote) => raft.vote(vote).await.map(Response::Vote).map_err(|e| e.to_string()),
-        Request::PreVote(vote) => raft.pre_vote(vote).await.map(Response::PreVote).map_err(|e| e.to_string()),
-        Request::Append(append) => match gate.admit(&append) {
-            Ok(()) => raft.append_entries(append).await.map(Response::Append).map_err(|e| e.to_string()),
-            Err(sentence) => Err(sentence),
-        },
-        Request::TransferLeader(transfer) => {
-            raft.handle_transfer_leader(transfer).await.map(Response::TransferLeader).map_err(|e| e.to_string())
-        }
-        Request::Snapshot { vote, meta, bytes } => {
-            let admitted = gate.follows(&vote).and_then(|()| match meta.last_log_id.as_ref().map(position) {
-                Some(at) => machine.admits(at, &bytes.0).map_err(|e| e.to_string()),
-                None => Err("the snapshot has no log position".to_owned()),
-            });
-            match admitted {
-                Ok(()) => {
-                    let installed = raft.install_full_snapshot(vote, Snapshot { meta, snapshot: bytes.0 }).await;
-                    installed.map(Response::Snapshot).map_err(|e| e.to_string())
-                }
-                Err(sentence) => Err(sentence),
+    async fn answer(&self, from: MemberId, lane: RaftLane, frame: &[u8]) -> Result<ResponseBody<RT>, String> {
+        let (request, proof) = self.admit(from, lane, frame)?;
+        let here = Leadership::of(&self.raft.server_metrics().borrow_watched());
+        self.gate.check_writable(&request, self.elections.me, here.is_leader)?;
+        let (asked, proof) = (*request.vote(), proof.as_ref());
+        let (mut response, grant) = match request {
+            Request::Vote(request) => {
+                let (response, grant) = self.vote(Stage::Vote, request, here.term, proof).await?;
+                (Response::Vote(response), grant)
             }
+            Request::PreVote(request) => {
+                let (response, grant) = self.vote(Stage::PreVote, request, here.term, proof).await?;
+                (Response::PreVote(response), grant)
+            }
+            Request::Append(append) => (Response::Append(self.append(append, proof).await?), None),
+            Request::Snapshot { vote, meta, bytes } => {
+                (Response::Snapshot(self.install(vote, Snapshot { meta, snapshot: bytes.0 }, proof).await?), None)
+            }
+            Request::TransferLeader(transfer) => (self.transfer(transfer, proof).await?, None),
+        };
+        let proof = response.rejecting_vote(&asked).and_then(|_| self.elections.highest());
+        Ok((response, proof, grant))
+    }
+
+    fn admit(&self, from: MemberId, lane: RaftLane, frame: &[u8]) -> Result<RequestBody<RT>, String> {
+        // Check the sender before decoding the frame, because any registered node can send requests. Learners need no
+        // exception, because they never send requests.
+        if !self.elections.electorate.voters().contains_key(&from) {
+            return Err(format!("node {from} is not a voter in this group"));
         }
-    };
-    answered.unwrap_or_else(Response::Refused)
+        let limit = lane.max_request_bytes();
+        if frame.len() > limit {
+            return Err(format!("request of {} bytes; the limit on this lane is {limit}", frame.len()));
+        }
+        let (sender, (request, proof)) = decode::<RequestBody<RT>>(frame)?;
+        if sender.member != from {
+            return Err(format!("node {from} claims to be node {}", sender.member));
+        }
+        (self.check)(sender.member, &sender.store_id)?;
+        let term = request.vote().leader_id.term;
+        check_request(&request, from).map_err(|e| self.elections.suspend(from, OffenceKind::InvalidFrame, term, e))?;
+        let fits = match &request {
+            Request::Vote(_) | Request::PreVote(_) | Request::TransferLeader(_) => lane == RaftLane::Vote,
+            Request::Append(append) => {
+                lane == RaftLane::Append || (lane == RaftLane::Vote && append.entries.is_empty())
+            }
+            Request::Snapshot { .. } => lane == RaftLane::Snapshot,
+        };
+        if fits {
+            Ok((request, proof))
+        } else {
+            Err(format!("this type of request is not allowed on the {lane:?} lane"))
+        }
+    }
+
+    async fn vote(
+        &self,
+        stage: Stage,
+        mut request: VoteRequest<RaftConfig<RT>>,
+        own_term: u64,
+        proof: Option<&Proof>,
+    ) -> Result<(VoteResponse<RaftConfig<RT>>, Option<Signature>), String> {
+        let (term, candidate) = (request.vote.leader_id.term, request.vote.leader_id.voted_for);
+        if stage == Stage::PreVote {
+            self.elections.conduct(|conduct, now| conduct.on_pre_vote(now, candidate));
+        }
+        self.elections.check_candidate(stage, (term, candidate), own_term, proof)?;
+        // The flag overrides the leader's lease, so it needs the leader's consent.
+        request.leadership_transfer &= self.elections.follows_resignation(term);
+        let response = if stage == Stage::PreVote {
+            let read = self.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified()));
+            let (own, voted_at) = read.await.map_err(|e| e.to_string())?;
+            let vote_age = voted_at.filter(|_| !own.committed).map(|at| at.elapsed());
+            self.elections.check_election_over(term, own.leader_id.term, vote_age)?;
+            self.raft.pre_vote(request).await.map_err(|e| e.to_string())?
+        } else if self.elections.has_voted(term, candidate) {
+            // Raft would restart its election timer, so repeated requests could postpone the next election indefinitely.
+            VoteResponse { vote: request.vote, vote_granted: true, last_log_id: None }
+        } else {
+            self.raft.vote(request).await.map_err(|e| e.to_string())?
+        };
+        let grant = response.vote_granted.then(|| self.elections.grant(stage, term, candidate)).transpose()?;
+        Ok((response, grant))
+    }
+
+    async fn local(&self) -> Result<Local, String> {
+        self.raft.with_raft_state(Local::of::<RT>).await.map_err(|e| e.to_string())
+    }
+
+    /// Checks that this member follows the sender of `vote`. Raft stores a leader's vote only after this check, so the
+    /// stored vote needs no further proof, even after a restart.
+    fn check_leader(&self, vote: &Vote, local: &Local, proof: Option<&Proof>) -> Result<(), String> {
+        let (term, leader) = (vote.leader_id.term, vote.leader_id.voted_for);
+        self.elections.check_may_lead(leader, term)?;
+        if *vote != local.vote {
+            self.elections.check_elected(term, leader, proof)?;
+        }
+        Ok(())
+    }
+
+    async fn append(
+        &self,
+        mut append: AppendEntriesRequest<RaftConfig<RT>>,
+        proof: Option<&Proof>,
+    ) -> Result<AppendEntriesResponse<RaftConfig<RT>>, String> {
+        let order = self.gate.order.lock().await;
+        let local = self.local().await?;
+        // Raft would reject an old term too, but would still use its commit index.
+        if append.vote.leader_id.term < local.vote.leader_id.term {
+            return Ok(AppendEntriesResponse::HigherVote(local.vote));
+        }
+        self.check_leader(&append.vote, &local, proof)?;
+        local.fit(&mut append)?;
+        self.gate.admit(&append, &local, self.elections)?;
+        self.elections.conduct(|conduct, now| conduct.on_led(now));
+        // The first poll queues the request. Later heartbeats must not wait here until its entries are on disk.
+        let mut appended = pin!(self.raft.append_entries(append));
+        let early = futures::poll!(appended.as_mut());
+        drop(order);
+        let response = match early {
+            Poll::Ready(response) => response,
+            Poll::Pending => appended.await,
+        };
+        response.map_err(|e| e.to_string())
+    }
+
+    async fn install(
+        &self,
+        vote: Vote,
+        snapshot: Snapshot,
+        proof: Option<&Proof>,
+    ) -> Result<SnapshotResponse<RaftConfig<RT>>, String> {
+        let _order = self.gate.order.lock().await;
+        let local = self.local().await?;
+        if vote.leader_id.term < local.vote.leader_id.term {
+            return Ok(SnapshotResponse::new(local.vote));
+        }
+        self.check_leader(&vote, &local, proof)?;
+        // Raft ignores a snapshot that is not newer than the committed entries.
+        if let Some(last) = snapshot.meta.last_log_id.filter(|last| Some(*last) > local.committed) {
+            if let Some(committed) = local.committed.filter(|committed| last.index <= committed.index) {
+                return Err(format!("the snapshot at {last} conflicts with the committed entry {committed}"));
+            }
+            let skipped = last.index - local.committed.map_or(0, |committed| committed.index);
+            if skipped > SKIPPED_MAX {
+                return Err(format!("the snapshot at {last} skips {skipped} entries; the limit is {SKIPPED_MAX}"));
+            }
+            admit_membership(snapshot.meta.last_membership.membership(), &vote, &local, self.elections)?;
+            self.machine.admits(position(&last), &snapshot.snapshot).map_err(|e| e.to_string())?;
+        }
+        self.raft.install_full_snapshot(vote, snapshot).await.map_err(|e| e.to_string())
+    }
+
+    /// Serves a leadership transfer. A suspended leader may send one too, because it only gives up its role.
+    async fn transfer(
+        &self,
+        transfer: TransferLeaderRequest<RaftConfig<RT>>,
+        proof: Option<&Proof>,
+    ) -> Result<Response<RT>, String> {
+        let leader = transfer.from_leader().leader_id;
+        // The target begins the next term, and must be able to prove that term to the other members.
+        self.elections.check_elected(
+            leader.term,
+            leader.voted_for,
+            proof.filter(|proof| proof.resignation.is_some()),
+        )?;
+        self.raft.handle_transfer_leader(transfer).await.map(Response::TransferLeader).map_err(|e| e.to_string())
+    }
 }

@@ -67,6 +67,13 @@ groups:
         annotations:
           summary: The ledger has not acted on evidence of validator misbehaviour.
           runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshevidenceunsettled"
+      - alert: MeshOffender
+        expr: mesh30k_raft_offenders > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A validator or sector voter misbehaves.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshoffender"
       - alert: MeshArrivalLate
         expr: >-
           increase(mesh30k_arrival_release_error_seconds_bucket{le="0.05"}[15m])

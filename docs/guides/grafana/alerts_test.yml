@@ -111,6 +111,18 @@ tests:
               runbook_url: /guides/monitoring.html#meshevidenceunsettled
   - interval: 1m
     input_series:
+      - { series: 'mesh30k_raft_offenders', values: 0x59 1x59 }
+    alert_rule_test:
+      - { alertname: MeshOffender, eval_time: 59m }
+      - alertname: MeshOffender
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: A validator or sector voter misbehaves.
+              runbook_url: /guides/monitoring.html#meshoffender
+  - interval: 1m
+    input_series:
       - { series: 'mesh30k_arrival_release_error_seconds_bucket{le="0.05"}', values: 0+99x59 5841+80x59 }
       - { series: 'mesh30k_arrival_release_error_seconds_count', values: 0+100x59 5900+100x59 }
     alert_rule_test:

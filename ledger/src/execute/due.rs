@@ -1,7 +1,8 @@
 //! Scheduled actions. Before its transactions, each block runs the due actions, earliest first.
 
 use crate::features::escrow::{MandateRecord, close};
-use crate::features::governance::proposals;
+use crate::features::governance::canary;
+use crate::features::governance::{elections, lifecycle};
 use crate::features::market::listing;
 use crate::features::payments::schedule;
 use crate::features::staking::bond;
@@ -44,8 +45,11 @@ pub(crate) fn run(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, State
 
 fn run_action(working: &mut WorkingState<'_>, due: &Due, events: &mut Vec<DueEvent>) -> Result<(), ExecError> {
     match due {
-        Due::VotingEnds(proposal) => proposals::count(working, *proposal, events),
-        Due::Execute(proposal) => proposals::execute(working, *proposal, events),
+        Due::InterimCount(proposal) => lifecycle::count_interim(working, *proposal),
+        Due::Election(office) => elections::open(working, *office, events),
+        Due::VotingEnds(proposal) => lifecycle::count_final(working, *proposal, events),
+        Due::Execute(proposal) => lifecycle::execute(working, *proposal, events),
+        Due::DecideCanary(proposal) => canary::rollout::decide(working, *proposal, events),
         Due::EscrowDeadline(escrow) => close::expire(working, escrow, events),
         Due::FreezeEnds(scope) => freeze::operations::expire(working, scope, events),
         Due::Payment(schedule) => schedule::pay_due(working, schedule, events),

@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 
 use crate::block::{MAX_BLOCK_WEIGHT, MAX_TRANSACTIONS};
-use crate::features::freeze::FreezeRecord;
 use crate::features::grants;
 use crate::key_policy::KeyPolicy;
 use crate::operation::Operation;
@@ -238,6 +237,5 @@ pub(crate) fn not_frozen(working: &WorkingState<'_>, op: &Operation) -> Result<(
     if op.passes_global_freeze() || working.globals().frozen_since.is_none() {
         return Ok(());
     }
-    let freeze: crate::features::freeze::FreezeRecord = working.must_read(&FreezeRecord::key(&Scope::Global))?;
-    Err(Rejection::Frozen { scope: Scope::Global, until: freeze.until }.into())
+    working.must_not_be_frozen(Scope::Global)
 }

@@ -4,8 +4,8 @@
 //! vote on. It never writes to storage itself. The steps are:
 //!
 //! 1. Check the protocol version, the header, the transaction root and all signatures.
-//! 2. Pay the validators if a period or epoch has ended, remove former validators that are leaving a private mesh,
-//!    and run the scheduled actions that are due.
+//! 2. Pay the validators if a period or epoch has ended. In a new epoch, update the validators' terms and remove former
+//!    validators that are leaving a private mesh. Then run the scheduled actions that are due.
 //! 3. For each transaction, check keys, expiry and nonce, charge the fee, and apply the operation. A rejected operation
 //!    is rolled back, but its fee stays charged.
 //! 4. Adjust the base fee. Pay the proposer, and pay hosting rewards and dividends to the modified accounts.
@@ -22,12 +22,14 @@ mod preflight;
 
 pub use due::MAX_DUE_PER_BLOCK;
 pub use oracle::{SignatureOracle, Zip215};
-pub use preflight::{Assessment, Selection, Urgency, assess, check, count_signed, invalid_signatures, select, urgency};
+pub use preflight::{
+    Assessment, Selection, Urgency, assess, check, count_signed, invalid_signatures, select, simulate, urgency,
+};
 
 use crate::block::{Block, MAX_BLOCK_WEIGHT, MAX_TRANSACTIONS};
 use crate::features::dividends::DividendRecord;
 use crate::features::emission::{PeriodRecord, RewardIntervalRecord};
-use crate::features::governance::proposals;
+use crate::features::governance::{TermRecord, lifecycle, terms};
 use crate::features::members::{self, MemberRecord};
 use crate::features::upgrades::{self, NEWEST_VERSION, Outdated};
 use crate::features::validators::{epochs, seats};
@@ -185,15 +187,7 @@ pub fn apply(state: &dyn StateRead, block: &Block, oracle: &dyn SignatureOracle)
     let mut digester = Digester::new();
     let digests: Vec<Digests> = block.transactions.iter().map(|signed| digester.digests(signed)).collect();
     check_transactions(block, &digests, oracle)?;
-    let epoch_begins = epochs::note(&mut working)?;
-    let mut due = Vec::new();
-    let turned = emission::advance(&mut working, epoch_begins, &mut due);
-    turned.map_err(|stop| stop.into_state_error(RewardIntervalRecord::KEY))?;
-    if epoch_begins {
-        members::complete_removals(&mut working).map_err(|stop| stop.into_state_error(MemberRecord::PREFIX))?;
-    }
-    working.commit();
-    due.extend(due::run(&mut working)?);
+    let mut due = begin_block(&mut working)?;
     working.fetch(block.transactions.iter().flat_map(|signed| signed.tx.accounts()))?;
     let mut outcomes = Vec::with_capacity(block.transactions.len());
     let mut transactions = Vec::with_capacity(block.transactions.len());
@@ -217,6 +211,21 @@ pub fn apply(state: &dyn StateRead, block: &Block, oracle: &dyn SignatureOracle)
     Ok(Applied { changes: finish(working)?, outcomes, due, transactions })
 }
 
+/// Runs everything that precedes a block's transactions, and returns its events.
+fn begin_block(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, StateError> {
+    let epoch_begins = epochs::note(working)?;
+    let mut due = Vec::new();
+    let turned = emission::advance(working, epoch_begins, &mut due);
+    turned.map_err(|stop| stop.into_state_error(RewardIntervalRecord::KEY))?;
+    if epoch_begins {
+        members::complete_removals(working).map_err(|stop| stop.into_state_error(MemberRecord::PREFIX))?;
+        terms::follow_validators(working).map_err(|stop| stop.into_state_error(TermRecord::VALIDATORS))?;
+    }
+    working.commit();
+    due.extend(due::run(working)?);
+    Ok(due)
+}
+
 /// Pays the proposer's share of the fees. If the proposer is jailed, the share goes to the treasury.
 fn pay_proposer(working: &mut WorkingState<'_>, account: &AccountId) -> Result<(), StateError> {
     let fees = working.take_proposer_fees();
@@ -235,7 +244,7 @@ fn pay_proposer(working: &mut WorkingState<'_>, account: &AccountId) -> Result<(
 
 /// Checks the invariants and returns all changes of the block.
 fn finish(mut working: WorkingState<'_>) -> Result<ChangeSet, BlockError> {
-    proposals::set_snapshot_weights(&mut working)?;
+    lifecycle::update_snapshots(&mut working)?;
     working.commit();
     let totals = [working.opening(), &working.globals().totals];
     invariants::check_block(working.base(), totals, working.moved(), working.committed_records())?;

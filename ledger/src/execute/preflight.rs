@@ -1,15 +1,19 @@
-//! Transaction validation before execution: mempool admission and selection for a block.
+//! Transaction validation before execution: mempool admission, dry runs and selection for a block.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 
 use crate::block::{MAX_BLOCK_BYTES, MAX_BLOCK_WEIGHT, MAX_TRANSACTIONS};
-use crate::execute::{SignatureOracle, envelope};
+use crate::execute::{SignatureOracle, begin_block, envelope};
+use crate::features::governance::Proposal;
+use crate::key_policy::KeyPolicy;
 use crate::keys::{PublicKey, Signature};
-use crate::operation::Operation;
+use crate::operation::{Effect, Operation};
+use crate::outcome::Outcome;
 use crate::rejection::Rejection;
+use crate::signing::KeyedSignature;
 use crate::state::{StateError, StateRead};
-use crate::transaction::{Digester, Digests, SignedTransaction};
+use crate::transaction::{Digester, Digests, SignedTransaction, Transaction};
 use crate::types::{AccountId, Hash, TimeMs, Uftns};
 use crate::working::{Call, ExecError, WorkingState};
 
@@ -27,6 +31,9 @@ pub struct Selection {
 
 /// Bytes reserved for the header and the encoding of the transaction list.
 const HEADER_RESERVE_BYTES: usize = 4_096;
+/// A vote is urgent only if the voter holds `1 / URGENT_VOTERS_MAX` of all voting power. Otherwise dust accounts could
+/// fill every block with urgent votes. A third of the power can fill only a third of a block.
+const URGENT_VOTERS_MAX: u64 = MAX_TRANSACTIONS as u64;
 
 /// Checks whether the next block would accept a transaction at time `now`: chain, size, signatures, expiry, account,
 /// nonce, global freeze and fee. Returns `Ok(Err(..))` with the reason if it would not.
@@ -45,17 +52,42 @@ pub fn check(
     Ok(verdict.and_then(|()| check_signatures(signed, &digests.message, oracle)))
 }
 
+/// Returns the outcome that an unsigned transaction would have at time `now`, if `signers` signed it. `policy` is as in
+/// [`SignedTransaction::policy`]. The state is not changed, and scheduled actions that are due are not run.
+///
+/// A transaction that the mempool would refuse is reported as rejected without a fee.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn simulate(
+    state: &dyn StateRead,
+    now: TimeMs,
+    tx: Transaction,
+    policy: Option<KeyPolicy>,
+    signers: &[PublicKey],
+) -> Result<Outcome, StateError> {
+    // Execution only looks at the keys. Signatures are verified in a separate step, which a dry run omits.
+    let placeholder = |key: &PublicKey| KeyedSignature { key: *key, signature: Signature([0; 64]) };
+    let signatures = signers.iter().collect::<BTreeSet<_>>().into_iter().map(placeholder).collect();
+    let signed = SignedTransaction { tx, signatures, sponsor_signatures: Vec::new(), policy };
+    let (mut working, digests) = (open(state, now)?, signed.digests());
+    match admit(&working, &signed, &digests)? {
+        Ok(()) => envelope::run(&mut working, &signed, digests.id),
+        Err(rejection) => Ok(Outcome::Rejected { fee: Uftns::ZERO, rejection }),
+    }
+}
+
 /// Priority class of a transaction, from lowest to highest. Urgent transactions get space in every queue and go first
 /// in a block.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
     #[default]
     None,
-    /// A valid governance vote.
+    /// A valid vote with at least 0.1 % of all voting power, or a guardian's signal with a future nonce.
     Vote,
     /// Evidence of an offence that has not been punished yet.
     Evidence,
-    /// A freeze or thaw command from the operators.
+    /// A freeze or thaw command from the operators, or a guardian's signal.
     Order,
 }
 
@@ -65,6 +97,7 @@ impl Urgency {
     pub const fn claimed_by(op: &Operation) -> Self {
         match op {
             Operation::Freeze(_) | Operation::Thaw(_) => Self::Order,
+            Operation::CancelProposal(_) | Operation::EnactProposal(_) => Self::Order,
             Operation::ProveEquivocation(_) => Self::Evidence,
             Operation::Vote(_) => Self::Vote,
             _ => Self::None,
@@ -144,7 +177,15 @@ pub fn urgency(state: &dyn StateRead, now: TimeMs, signed: &SignedTransaction) -
         return Ok(urgency);
     }
     let call = Call { account: tx.account, id: signed.id(), sponsor: tx.sponsor, signatures: &signed.signatures };
-    match tx.op.apply(&mut open(state, now)?, &call) {
+    let mut working = open(state, now)?;
+    let next_nonce = working.peek_account(&tx.account)?.map_or(0, |account| account.nonce);
+    match tx.op.apply(&mut working, &call) {
+        Ok(Effect::Voted(voted)) => {
+            let total_power = working.must_read::<Proposal>(&Proposal::key(voted.proposal))?.total_power;
+            Ok(if voted.weight.0 >= total_power.div_ceil(URGENT_VOTERS_MAX) { urgency } else { Urgency::None })
+        }
+        // The mempool does not limit the highest class, so a guardian gets it for one transaction at a time.
+        Ok(Effect::GuardianSignalled(_)) if tx.nonce != next_nonce => Ok(Urgency::Vote),
         Ok(_) => Ok(urgency),
         Err(ExecError::Rejected(_)) => Ok(Urgency::None),
         Err(ExecError::State(error)) => Err(error),
@@ -200,6 +241,9 @@ pub fn select(
     oracle: &dyn SignatureOracle,
 ) -> Result<Selection, StateError> {
     let mut working = open(state, now)?;
+    // A scheduled action can invalidate a candidate, for example by replacing the operators that signed it. A block with
+    // that candidate would be invalid, and so would every retry.
+    begin_block(&mut working)?;
     working.fetch(candidates.iter().flat_map(|signed| signed.tx.accounts()))?;
     let (mut selection, mut digester) = (Selection::default(), Digester::new());
     let (mut room, mut weight_room) = (MAX_BLOCK_BYTES.saturating_sub(HEADER_RESERVE_BYTES), MAX_BLOCK_WEIGHT);

@@ -6,7 +6,7 @@
 //! - Tokens: [`payments`], [`emission`], [`dividends`], [`grants`], [`faucet`].
 //! - Paid work: [`escrow`], [`pricing`], [`quota`], [`purpose`], [`auction`], [`market`], [`content`], [`reputation`].
 //! - Membership: [`accounts`], [`members`], [`topology`], [`validators`], [`staking`].
-//! - Control: [`governance`], [`freeze`], [`upgrades`].
+//! - Control: [`governance`], [`freeze`], [`policy`], [`upgrades`].
 //! - Climate: [`carbon`], [`emergency`].
 //!
 //! Operations write to a state overlay. If an operation is rejected, the executor rolls back all of its writes, so an
@@ -28,6 +28,7 @@ pub mod grants;
 pub mod market;
 pub mod members;
 pub mod payments;
+pub mod policy;
 pub mod pricing;
 pub mod purpose;
 pub mod quota;

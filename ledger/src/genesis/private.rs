@@ -2,6 +2,7 @@
 
 use super::{Genesis, GenesisAccount, GenesisError, GenesisNode, GenesisPools};
 use crate::features::faucet;
+use crate::features::governance::Constitution;
 use crate::features::members::MemberRecord;
 use crate::features::topology::NodeRegistration;
 use crate::finality::{Validator, ValidatorSet};
@@ -14,6 +15,15 @@ use crate::types::{ChainId, MemberName, NetworkKind, NodeId, PERIOD_MS, TimeMs, 
 
 /// The whole supply of a private mesh. It starts in the treasury, and members get their share from the faucet.
 const TREASURY: Uftns = Uftns::ftns(1_000_000_000);
+
+/// A simple majority may pay 5 % of the treasury per quarter. Members are often asleep, so every vote leaves them at
+/// least an hour. A vote still ends as soon as its result is certain.
+const CONSTITUTION: Constitution = Constitution {
+    treasury_limit: Uftns::ftns(50_000_000),
+    min_quorum_ppm: 200_000,
+    min_voting_ms: 3_600_000,
+    min_timelock_ms: 0,
+};
 
 /// The parameters that are 0 in a private mesh: charges, defences against Sybil attacks, rewards and delays.
 const ZERO: [Parameter; 23] = [
@@ -73,6 +83,7 @@ impl Genesis {
             accounts: vec![GenesisAccount { policy, balance: Uftns::ZERO, region: None }],
             operators: Operators { threshold: 1, keys: vec![account_key] },
             parameters: Parameters(ZERO.into_iter().map(|parameter| (parameter, 0)).chain(others).collect()),
+            constitution: CONSTITUTION,
             regions,
             pools: GenesisPools { treasury: TREASURY, ..GenesisPools::default() },
             supply_cap: TREASURY,

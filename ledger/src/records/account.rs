@@ -24,7 +24,7 @@ pub struct Account {
     pub region_attested: bool,
     /// Height of the block that last changed the voting weight.
     pub weight_since: Height,
-    /// History of voting weights, in ascending order of height. It reaches back to the oldest open proposal.
+    /// The lowest voting weights since the snapshots of unsettled proposals. Heights and weights both ascend.
     pub checkpoints: Vec<WeightHistoryEntry>,
     /// Minimum holdings in the quarter, which determine dividends.
     pub holding: Holding,
@@ -32,12 +32,15 @@ pub struct Account {
     pub hosted: Vec<HostedWork>,
 }
 
-/// A voting-weight history entry, valid from its block until the next entry.
+/// Maximum length of an account's voting-weight history.
+const MAX_CHECKPOINTS: usize = 32;
+
+/// A voting-weight history entry. It applies to snapshots from its height until that of the next entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct WeightHistoryEntry {
     /// Height from which this weight applies.
     pub since: Height,
-    /// Free balance plus stake.
+    /// The lowest free balance plus stake from such a snapshot until the last change of the account.
     pub weight: Uftns,
 }
 
@@ -54,34 +57,45 @@ impl Account {
         Uftns(self.balance.0.saturating_add(self.stake.0))
     }
 
-    /// Returns the voting weight at the end of a block. The result is accurate only for heights since the oldest open
-    /// proposal's snapshot.
+    /// Returns the lowest voting weight at the end of any block since `snapshot`, or the current weight if that is lower.
+    ///
+    /// `snapshot` must belong to an unsettled proposal. With more than 32 such snapshots, the result may be too low, but
+    /// it is never too high.
     #[must_use]
-    pub fn weight_at(&self, height: Height) -> Uftns {
-        if self.weight_since <= height {
+    pub fn lowest_weight_since(&self, snapshot: Height) -> Uftns {
+        if self.weight_since <= snapshot {
             return self.weight();
         }
-        let checkpoint = self.checkpoints.iter().rev().find(|checkpoint| checkpoint.since <= height);
-        checkpoint.map_or(Uftns::ZERO, |checkpoint| checkpoint.weight)
+        let checkpoint = self.checkpoints.iter().rev().find(|checkpoint| checkpoint.since <= snapshot);
+        checkpoint.map_or(Uftns::ZERO, |checkpoint| checkpoint.weight.min(self.weight()))
     }
 
-    /// Updates the voting-weight history. Call it before changing the weight at `height`. Saves the previous weight if
-    /// an open proposal needs it, and prunes obsolete entries.
-    pub(crate) fn checkpoint(&mut self, height: Height, oldest: Option<Height>, newest: Option<Height>) {
+    /// Updates the voting-weight history. Call it before changing the weight at `height`, with [`Globals::snapshots`].
+    ///
+    /// [`Globals::snapshots`]: crate::records::Globals::snapshots
+    pub(crate) fn checkpoint(&mut self, height: Height, snapshots: Option<(Height, Height)>) {
         if self.weight_since == height {
             return;
         }
-        let (Some(oldest), Some(newest)) = (oldest, newest) else {
-            self.checkpoints.clear();
-            self.weight_since = height;
-            return;
-        };
-        if self.weight_since <= newest {
-            self.checkpoints.push(WeightHistoryEntry { since: self.weight_since, weight: self.weight() });
+        let (since, weight) = (std::mem::replace(&mut self.weight_since, height), self.weight());
+        let Some((oldest, newest)) = snapshots else { return self.checkpoints.clear() };
+        // The weight that ends now is the new minimum for every entry that is not lower.
+        let lower = self.checkpoints.partition_point(|entry| entry.weight < weight);
+        let since = self.checkpoints.drain(lower..).next().map_or(since, |entry| entry.since);
+        if since <= newest {
+            self.checkpoints.push(WeightHistoryEntry { since, weight });
         }
         let useful = self.checkpoints.iter().rposition(|checkpoint| checkpoint.since <= oldest).unwrap_or(0);
         self.checkpoints.drain(..useful);
-        self.weight_since = height;
+        if self.checkpoints.len() > MAX_CHECKPOINTS {
+            // Drop the smallest increase. Dust that an attacker sends is dropped first, and costs the account only dust.
+            let pairs = self.checkpoints.iter().zip(self.checkpoints.iter().enumerate().skip(1));
+            let smallest =
+                pairs.map(|(before, (at, entry))| (entry.weight.0.saturating_sub(before.weight.0), at)).min();
+            if let Some((_, at)) = smallest {
+                self.checkpoints.remove(at);
+            }
+        }
     }
 }
 

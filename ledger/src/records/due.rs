@@ -3,12 +3,16 @@
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
 
-use crate::types::{AccountId, EscrowId, Hash, ProposalId, Scope};
+use crate::types::{AccountId, EscrowId, Hash, Office, ProposalId, Scope};
 
 /// A scheduled action in the due queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Due {
+    /// Count the votes on a proposal before the last tenth of its voting period.
+    InterimCount(ProposalId),
+    /// Open the election at the end of a term of office.
+    Election(Office),
     /// End the voting on a proposal and tally it.
     VotingEnds(ProposalId),
     /// Execute a passed proposal.
@@ -33,4 +37,6 @@ pub enum Due {
     ListingEnds(Hash),
     /// Remove an expired mandate's record.
     MandateExpires(Hash),
+    /// Widen a canary or roll it back, if its result is certain.
+    DecideCanary(ProposalId),
 }

@@ -14,8 +14,8 @@ pub struct Globals {
     pub totals: Totals,
     /// Id counters.
     pub counters: Counters,
-    /// Proposals that are open for voting, oldest first.
-    pub open_votes: Vec<OpenVote>,
+    /// The snapshot heights of the oldest unsettled proposal and of the newest proposal. `None` if all are settled.
+    pub snapshots: Option<(Height, Height)>,
     /// Start of the current global freeze, if there is one.
     pub frozen_since: Option<TimeMs>,
     /// Total duration of all past global freezes, in ms.
@@ -66,30 +66,21 @@ pub struct Counters {
     pub next_sector: SectorId,
 }
 
-/// An open proposal and the height of its voting-weight snapshot.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
-pub struct OpenVote {
-    pub proposal: ProposalId,
-    /// Height of the block that opened the proposal. Balances at this height determine voting weight.
-    pub snapshot: Height,
-}
-
 impl Globals {
     /// Returns the cumulative global freeze time up to `now`, including a current freeze.
     #[must_use]
     pub fn frozen_ms_at(&self, now: TimeMs) -> u64 {
         self.frozen_ms.saturating_add(self.frozen_since.map_or(0, |since| now.since_ms(since)))
     }
-
-    /// Returns the lowest and highest snapshot heights of the open proposals.
-    #[must_use]
-    pub fn snapshots(&self) -> (Option<Height>, Option<Height>) {
-        let heights = self.open_votes.iter().map(|open| open.snapshot);
-        (heights.clone().min(), heights.max())
-    }
 }
 
 impl Totals {
+    /// Returns all voting power on a public network: balances plus stakes.
+    #[must_use]
+    pub const fn voting_power(&self) -> Uftns {
+        Uftns(self.balances.0.saturating_add(self.stakes.0))
+    }
+
     /// Returns the sum of all categories.
     #[must_use]
     pub fn held(&self) -> u128 {

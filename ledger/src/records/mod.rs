@@ -9,7 +9,7 @@ mod tip;
 
 pub use account::{Account, HostedWork, WeightHistoryEntry};
 pub use due::Due;
-pub use globals::{Counters, Globals, OpenVote, Totals};
+pub use globals::{Counters, Globals, Totals};
 pub use holding::{Holding, Quarter};
 pub use regions::{Regions, TableSource};
 pub use tip::Tip;

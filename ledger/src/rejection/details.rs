@@ -5,7 +5,9 @@ use super::macros::tagged_enum;
 use crate::keys::PublicKey;
 use crate::types::Declaration;
 use crate::types::EnergySource;
-use crate::types::{AccountId, AgentId, Epoch, EscrowId, Hash, NodeId, Region, SpanMs, TimeMs};
+use crate::types::{
+    AccountId, AgentId, Epoch, EscrowId, Hash, NodeId, PolicyTarget, ProposalId, Region, SectorId, SpanMs, TimeMs,
+};
 
 tagged_enum! {
     /// The value that is out of range in an `out_of_bounds` rejection.
@@ -55,6 +57,13 @@ tagged_enum! {
         42 ProtocolVersion => "the protocol version";
         43 Validators => "the number of validators";
         44 InvitationUses => "the number of uses of the invitation";
+        45 Finding => "the length of the finding in bytes";
+        46 TableEntries => "the number of table entries";
+        70 MetricValue => "the value of the metric";
+        71 CanaryDuration => "the duration of the canary in ms";
+        72 CanarySectors => "the number of sectors in the canary";
+        73 Canaries => "the number of running canaries";
+        74 FreezeDuration => "the duration of the freeze in ms";
     }
 }
 
@@ -80,6 +89,13 @@ tagged_enum! {
         16 ValidatorAccount(account: AccountId)
             => "account {account} does not belong to a validator; sign with a validator's account";
         17 Validator(node: NodeId) => "node {node} is not a validator; check the node id";
+        18 Delegate(account: AccountId) => "account {account} has never been used, so it cannot vote; check the address";
+        19 Delegation => "this account has no such delegation; `mesh30k gov delegations` lists them";
+        20 Stream(proposal: ProposalId) => "proposal {proposal} has no running treasury stream";
+        30 Canary { proposal: ProposalId, sector: SectorId }
+            => "proposal {proposal} has no running canary in sector {sector}; it may already be decided";
+        70 Denial(target: PolicyTarget) => "{target} is not denied; `mesh30k gov policy` lists the denials";
+        71 MemberKey(key: PublicKey) => "key {key} belongs to no member; an operator must be a member of the mesh";
     }
 }
 
@@ -92,6 +108,7 @@ tagged_enum! {
         4 Listing => "the listing";
         5 Schedule => "the schedule";
         6 QuotaOffer => "the quota offer";
+        7 Proposal => "the proposal";
     }
 }
 
@@ -144,6 +161,12 @@ tagged_enum! {
         35 MemberLeaving(node: NodeId) => "node {node} is already leaving the mesh";
         36 ValidatorsChanging => "a change of validators is already pending; retry in the next epoch";
         37 ValidatorsSeated => "these members are already the validators";
+        38 ProposalSettled(proposal: ProposalId) => "proposal {proposal} is already settled";
+        39 GuardianSignalled => "this guardian has already signalled; the other guardians must do the same";
+        60 CanaryReported => "this node has already reported on the canary for this sector";
+        70 Denied(proposal: ProposalId) => "proposal {proposal} has already denied this";
+        71 Enacted(proposal: ProposalId) => "the guardians have already enacted this with proposal {proposal}";
+        72 OperatorListed => "duplicate operator key; list each key once";
     }
 }
 
@@ -165,6 +188,7 @@ tagged_enum! {
         11 Members => "the mesh is full; remove a member first";
         12 Invitations => "too many invitations are open; revoke one, or wait until one expires";
         13 Operators => "the mesh has too many operators; remove one, or use an invitation without `--admin`";
+        70 Denials => "the safety policy is full; lift a denial first";
     }
 }
 

@@ -42,7 +42,13 @@ impl Place {
     }
 
     fn get(&self, key: &[u8]) -> Option<&[u8]> {
-        self.records().iter().find(|record| record.key() == key).map(Record::value)
+        self.records_from(key).first().filter(|record| record.key() == key).map(Record::value)
+    }
+
+    /// Returns the records at or after `start`. A group can be large, for example all delegators of one account.
+    fn records_from(&self, start: &[u8]) -> &[Record] {
+        let records = self.records();
+        records.get(records.partition_point(|record| record.key() < start)..).unwrap_or_default()
     }
 
     fn put(&mut self, record: Record) {
@@ -139,8 +145,7 @@ impl MemoryState {
 
     /// Iterates in key order over the entries at or after `start`.
     fn entries_from<'a>(&'a self, start: &'a [u8]) -> impl Iterator<Item = &'a Record> {
-        let places = self.0.values_from(place_of(start));
-        places.flat_map(Place::records).filter(move |record| record.key() >= start)
+        self.0.values_from(place_of(start)).flat_map(move |place| place.records_from(start))
     }
 }
 

@@ -1,6 +1,6 @@
 //! A view of the final state with the changes of non-final blocks on top.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -95,6 +95,9 @@ impl<S: StateRead> StateRead for Overlay<S> {
 }
 
 /// Scans a base state merged with change sets. Later layers take precedence.
+///
+/// Reads every source a page at a time, so the cost depends on `limit` and on the deleted keys that are skipped, but not
+/// on the size of the layers. Counting votes makes thousands of one-entry scans per block.
 pub(crate) fn merged_scan(
     base: &dyn StateRead,
     layers: &[&ChangeSet],
@@ -102,19 +105,52 @@ pub(crate) fn merged_scan(
     from: &[u8],
     limit: usize,
 ) -> Result<Vec<Entry>, StateError> {
-    let start = prefix.max(from);
-    let mut changed: BTreeMap<&[u8], Option<&Vec<u8>>> = BTreeMap::new();
-    for layer in layers {
-        let range = layer.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
-        changed.extend(
-            range.take_while(|(key, _)| key.starts_with(prefix)).map(|(key, value)| (key.as_slice(), value.as_ref())),
-        );
+    let (mut entries, mut start, mut page) = (Vec::new(), prefix.max(from).to_vec(), limit);
+    while entries.len() < limit {
+        let below = base.scan(prefix, &start, page)?;
+        // The last key up to which every source has been read. `None` if all are exhausted.
+        let mut horizon = below.last().filter(|_| below.len() == page).map(|(key, _)| key.clone());
+        let mut merged: ChangeSet = below.into_iter().map(|(key, value)| (key, Some(value))).collect();
+        for layer in layers {
+            let range = layer.range::<[u8], _>((Bound::Included(start.as_slice()), Bound::Unbounded));
+            let changes: Vec<_> = range.take_while(|(key, _)| key.starts_with(prefix)).take(page).collect();
+            let last = changes.last().filter(|_| changes.len() == page).map(|(key, _)| (*key).clone());
+            horizon = horizon.into_iter().chain(last).min();
+            merged.extend(changes.into_iter().map(|(key, value)| (key.clone(), value.clone())));
+        }
+        let known = merged.into_iter().take_while(|(key, _)| horizon.as_ref().is_none_or(|last| key <= last));
+        entries.extend(known.filter_map(|(key, value)| Some((key, value?))));
+        let Some(last) = horizon else { break };
+        (start, page) = ([last.as_slice(), &[0]].concat(), page.saturating_mul(2));
     }
-    // Fetch extra entries, because each change may hide one entry of the base state.
-    let wanted = limit.saturating_add(changed.len());
-    let below = base.scan(prefix, from, wanted)?;
-    let mut merged: BTreeMap<Vec<u8>, Vec<u8>> =
-        below.into_iter().filter(|(key, _)| !changed.contains_key(key.as_slice())).collect();
-    merged.extend(changed.into_iter().filter_map(|(key, value)| Some((key.to_vec(), value?.clone()))));
-    Ok(merged.into_iter().take(limit).collect())
+    entries.truncate(limit);
+    Ok(entries)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::{btree_map, vec};
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::state::MemoryState;
+
+    proptest! {
+        /// Half of the changes are deletions, so many scans need several pages.
+        #[test]
+        fn merged_scan_equals_scan_of_applied_layers(
+            layers in vec(btree_map(vec(0..3_u8, 0..4), proptest::option::of(vec(any::<u8>(), 1)), 0..30), 1..5),
+            prefix in vec(0..3_u8, 0..2),
+            from in vec(0..3_u8, 0..3),
+            limit in prop_oneof![0_usize..6, Just(usize::MAX)],
+        ) {
+            let (first, rest) = layers.split_first().unwrap();
+            let mut base = MemoryState::new();
+            base.apply(first.clone());
+            let mut applied = base.clone();
+            rest.iter().for_each(|layer| applied.apply(layer.clone()));
+            let merged = merged_scan(&base, &rest.iter().collect::<Vec<_>>(), &prefix, &from, limit);
+            prop_assert_eq!(merged, applied.scan(&prefix, &from, limit));
+        }
+    }
 }

@@ -72,9 +72,9 @@ impl WorkingState<'_> {
         reward: Uftns,
         to: &AccountId,
     ) -> Result<(), ExecError> {
-        let (height, (oldest, newest)) = (self.height, self.globals().snapshots());
+        let (height, snapshots) = (self.height, self.globals().snapshots);
         let account = self.account_mut(id)?;
-        account.checkpoint(height, oldest, newest);
+        account.checkpoint(height, snapshots);
         account.stake = account.stake.checked_sub(amount).ok_or(Rejection::AmountOverflow)?;
         let burned = amount.checked_sub(reward).ok_or(Rejection::AmountOverflow)?;
         let totals = &mut self.globals_mut().totals;

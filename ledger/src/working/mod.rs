@@ -62,6 +62,8 @@ pub(crate) struct WorkingState<'a> {
     tx: Layer,
     accounts: Accounts,
     proposer_fees: Uftns,
+    /// Number of steps that this block has spent on counting votes.
+    pub(crate) count_steps: usize,
     /// Totals before the block.
     opening: Totals,
 }
@@ -94,8 +96,15 @@ impl<'a> WorkingState<'a> {
             tx: layer,
             accounts: Accounts::default(),
             proposer_fees: Uftns::ZERO,
+            count_steps: 0,
             opening,
         })
+    }
+
+    /// Opens an empty block after the tip, at the tip's time. Queries use it to run the ledger's own rules.
+    pub(crate) fn after_tip(base: &'a dyn StateRead) -> Result<Self, StateError> {
+        let tip: Tip = read_or_corrupt(base, keyspace::TIP)?;
+        Self::open(base, tip.height.next(), tip.time)
     }
 
     /// Commits the changes since the last commit or abort.
@@ -203,6 +212,22 @@ impl<'a> WorkingState<'a> {
         merged_scan(self.base, &[&self.block.raw, &self.tx.raw], prefix, &[], limit)
     }
 
+    /// Lists up to `limit` records whose key is `prefix` plus an account id, starting after the id `after`.
+    pub(crate) fn scan_owned<T: BorshDeserialize + BorshSerialize>(
+        &self,
+        prefix: &[u8],
+        after: Option<AccountId>,
+        limit: usize,
+    ) -> Result<Vec<(AccountId, T)>, StateError> {
+        let from = after.map(|account| keyspace::key(prefix, &[&account.0, &[0]])).unwrap_or_default();
+        let entries = merged_scan(self.base, &[&self.block.raw, &self.tx.raw], prefix, &from, limit)?;
+        let record = |(key, value): &Entry| {
+            let account = decode_record(key, key.strip_prefix(prefix).unwrap_or_default())?;
+            Ok((account, decode_record(key, value)?))
+        };
+        entries.iter().map(record).collect()
+    }
+
     pub(crate) fn schedule(&mut self, at: TimeMs, due: &Due) {
         self.write(keyspace::due(at, due), &());
     }
@@ -253,22 +278,22 @@ impl<'a> WorkingState<'a> {
     pub(crate) fn credit(&mut self, id: &AccountId, amount: Uftns) -> Result<(), ExecError> {
         let totals = &mut self.tx.globals.totals;
         totals.balances = totals.balances.checked_add(amount).ok_or(Rejection::AmountOverflow)?;
-        let (height, (oldest, newest)) = (self.height, self.tx.globals.snapshots());
+        let (height, snapshots) = (self.height, self.tx.globals.snapshots);
         let account = self.account_mut(id)?;
-        account.checkpoint(height, oldest, newest);
+        account.checkpoint(height, snapshots);
         account.balance = account.balance.checked_add(amount).ok_or(Rejection::AmountOverflow)?;
         Ok(())
     }
 
     /// Subtracts from an account's balance, or rejects an overdraft.
     pub(crate) fn debit(&mut self, id: &AccountId, amount: Uftns) -> Result<(), ExecError> {
-        let (height, (oldest, newest)) = (self.height, self.tx.globals.snapshots());
+        let (height, snapshots) = (self.height, self.tx.globals.snapshots);
         // If the debit is rejected, the rollback also removes an account created here.
         let account = self.account_mut(id)?;
         let balance = account.balance;
         let overdrawn = || Rejection::Overdrawn { needed: amount, balance };
         let rest = balance.checked_sub(amount).ok_or_else(overdrawn)?;
-        account.checkpoint(height, oldest, newest);
+        account.checkpoint(height, snapshots);
         account.balance = rest;
         let totals = &mut self.tx.globals.totals;
         totals.balances = totals.balances.checked_sub(amount).ok_or_else(overdrawn)?;
@@ -276,8 +301,7 @@ impl<'a> WorkingState<'a> {
     }
 
     pub(crate) fn save_voting_weight(&self, account: &mut Account) {
-        let (oldest, newest) = self.tx.globals.snapshots();
-        account.checkpoint(self.height, oldest, newest);
+        account.checkpoint(self.height, self.tx.globals.snapshots);
     }
 
     /// Charges a fee. Half is burned (rounded up) and half is collected for the proposer.

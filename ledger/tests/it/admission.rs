@@ -61,8 +61,8 @@ fn only_executable_transactions_are_urgent() {
     assert_eq!(urgency(&world, &operator(), freeze.clone()), Urgency::Order);
     assert_eq!(urgency(&world, &bob(), freeze), Urgency::None, "bob is no operator");
     let kind = ProposalKind::Parameter(vec![ParameterChange { parameter: Parameter::HoldMarginMs, value: 40 }]);
-    world.must(&alice(), Operation::Propose(Propose { title: "a change".into(), kind }));
-    let vote = |proposal| Operation::Vote(Vote { proposal: ProposalId(proposal), choice: Choice::Yes });
+    world.must(&alice(), Operation::Propose(Propose::new("a change", kind)));
+    let vote = |proposal| Operation::Vote(Vote::new(ProposalId(proposal), Choice::Yes));
     assert_eq!(urgency(&world, &bob(), vote(1)), Urgency::Vote);
     assert_eq!(urgency(&world, &bob(), vote(2)), Urgency::None, "there is no such proposal");
     assert_eq!(urgency(&world, &bob(), pay(&alice(), 1)), Urgency::None);

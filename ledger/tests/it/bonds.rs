@@ -52,8 +52,11 @@ fn unbonding_releases_stake_after_delay() {
 fn double_vote_slashes_validator() {
     let mut world = World::new();
     let offender = id_of(&key(2));
-    world.one(&key(2), bond(1_000_001));
-    world.one(&key(2), unbond(950_000));
+    world.must(&key(2), bond(1_000_001));
+    // Only a former validator can unbond. It stays slashable for its earlier offences.
+    world.pass(crate::seats::seat(2, None));
+    world.run(10, vec![]);
+    world.must(&key(2), unbond(950_000));
     let (reporter, burned) = (world.balance(&id_of(&bob())), query::totals(&world.state).unwrap().burned);
     let evidence = two_votes(world.context, 2, 9);
     let outcome = world.one(&bob(), prove(evidence));
@@ -74,7 +77,13 @@ fn double_vote_slashes_validator() {
     // The amount slashed from the unbonding stake is not returned.
     world.run(WEEK_MS, vec![]);
     assert_eq!(query::account(&world.state, &offender).unwrap().unwrap().stake, Uftns::ZERO);
-    // The offender is jailed even when it has no stake left to slash.
+}
+
+#[test]
+fn offender_without_stake_is_jailed_for_each_offence() {
+    let mut world = World::new();
+    world.must(&bob(), prove(two_votes(world.context, 2, 9)));
+    let jailed_until = world.now().plus_ms(JAIL_MS);
     let bare = world.one(&alice(), prove(two_headers(world.context, 2, 10)));
     let Outcome::Executed { effect: Effect::Slashed(Slashed { amount, reward, jailed_until: until, .. }), .. } = bare
     else {

@@ -15,6 +15,7 @@ use mesh30k_ledger::finality::{Certificate, Equivocation, Header, SignedVote, Vo
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::operation::*;
+use mesh30k_ledger::operators_proof::OperatorsProof;
 use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
@@ -76,11 +77,8 @@ fn operations(world: &World) -> Vec<(&'static str, Operation)> {
         ),
         ("escrow_release", Operation::EscrowRelease(EscrowRelease { escrow: Hash::of(b"e"), receipt })),
         ("register_host", register(Some(node_registration(5)), agents(0..2))),
-        ("propose", Operation::Propose(Propose { title: "more".into(), kind: ProposalKind::Parameter(vec![change]) })),
-        (
-            "vote",
-            Operation::Vote(mesh30k_ledger::operation::Vote { proposal: ProposalId(3), choice: Choice::NoWithVeto }),
-        ),
+        ("propose", Operation::Propose(Propose::new("more", ProposalKind::Parameter(vec![change])))),
+        ("vote", Operation::Vote(mesh30k_ledger::operation::Vote::new(ProposalId(3), Choice::Abstain))),
         (
             "freeze",
             Operation::Freeze(Freeze { scope: Scope::Cluster(cluster), reason: "drill".into(), until: TimeMs(11) }),
@@ -94,6 +92,7 @@ fn operations(world: &World) -> Vec<(&'static str, Operation)> {
     .chain(quota_operations())
     .chain(order_operations())
     .chain(escrow_operations(world))
+    .chain(crate::governance::examples::encodings())
     .collect()
 }
 
@@ -102,7 +101,7 @@ fn later_operations(world: &World) -> Vec<(&'static str, Operation)> {
     let vote = |block: &[u8]| common::vote(world.context, 2, 7, block).sign(&key(52));
     let role = RoleChange { role: ElectedRole::Reviewer, account: to, appointed: true };
     let import = CreditImport { to, amount_ug: 9, source: "x".into() };
-    let propose = |kind| Operation::Propose(Propose { title: "a".into(), kind });
+    let propose = |kind| Operation::Propose(Propose::new("a", kind));
     vec![
         (
             "schedule",
@@ -288,7 +287,7 @@ fn state_receipt(world: &World, receipt: &Receipt) -> StateReceipt {
     StateReceipt::build(&world.state, &key, receipt.finality.clone()).unwrap()
 }
 
-fn handover(receipt: &Receipt) -> ValidatorSetChange {
+fn handover(world: &World, receipt: &Receipt) -> ValidatorSetChange {
     let base = receipt.finality.certificate.clone();
     let retained = vec![BlockResult { height: Height(2), block: Hash::of(b"block"), commitment: Hash::of(b"result") }];
     let terms = RestartTerms {
@@ -304,7 +303,8 @@ fn handover(receipt: &Receipt) -> ValidatorSetChange {
     };
     let signature = operator().sign(terms.signing_hash().as_bytes());
     let signatures = vec![KeyedSignature { key: operator().public(), signature }];
-    ValidatorSetChange::Restart(SignedRestartTerms { terms, signatures })
+    let operators = Box::new(OperatorsProof::build(&world.state, receipt.finality.commitment).unwrap());
+    ValidatorSetChange::Restart(SignedRestartTerms { terms, operators, signatures })
 }
 
 #[test]
@@ -332,7 +332,7 @@ fn golden_bytes() {
     line("outcome", encode(&receipt.outcome));
     line("receipt", encode(&receipt));
     line("state_receipt", encode(&state_receipt(&world, &receipt)));
-    line("handover", encode(&handover(&receipt)));
+    line("handover", encode(&handover(&world, &receipt)));
     line("genesis", encode(&world.genesis));
     line("genesis.hash", encode(&world.genesis.hash()));
     line("account", id_of(&alice()).to_string().into_bytes());
@@ -389,7 +389,7 @@ fn decoding_rejects_truncated_and_trailing_bytes() {
     strict(&receipt.outcome);
     strict(&receipt);
     strict(&state_receipt(&world, &receipt));
-    strict(&handover(&receipt));
+    strict(&handover(&world, &receipt));
     strict(&world.genesis);
 }
 
@@ -418,7 +418,7 @@ fn canonical_all(bytes: &[u8]) {
 }
 
 /// The number of example operations that the property tests below choose from.
-const KINDS: usize = 61;
+const KINDS: usize = 76;
 
 #[test]
 fn corruption_test_covers_every_example() {

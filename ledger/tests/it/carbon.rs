@@ -2,7 +2,7 @@
 
 use crate::common::{World, alice, bob, id_of, key, operator, region};
 use mesh30k_ledger::features::governance::{
-    Choice, CreditImport, ElectedRole, ProposalKind, ProposalStatus, RoleChange, TERM_MS,
+    Choice, CreditImport, ElectedRole, ProposalKind, ProposalStatus, RoleChange,
 };
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{
@@ -10,6 +10,7 @@ use mesh30k_ledger::operation::{
     TransferCredits, Vote,
 };
 use mesh30k_ledger::outcome::Outcome;
+use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::types::{Hash, ProposalId};
@@ -107,11 +108,11 @@ fn rejects_self_attestation_and_invalid_savings() {
 }
 
 fn pass(world: &mut World, kind: ProposalKind) -> ProposalStatus {
-    let opened = world.one(&alice(), Operation::Propose(Propose { title: "by vote".into(), kind }));
+    let opened = world.one(&alice(), Operation::Propose(Propose::new("by vote", kind)));
     let Outcome::Executed { effect: Effect::Proposed(Proposed { proposal, .. }), .. } = opened else {
         panic!("{opened:?}")
     };
-    assert!(world.one(&alice(), Operation::Vote(Vote { proposal, choice: Choice::Yes })).is_executed());
+    assert!(world.one(&alice(), Operation::Vote(Vote::new(proposal, Choice::Yes))).is_executed());
     world.run(5_000, vec![]);
     world.run(2_000, vec![]);
     status(world, proposal)
@@ -131,9 +132,9 @@ fn roles_follow_votes_and_expire() {
     assert!(report(&mut world, &bob(), 1).is_executed());
     assert_eq!(pass(&mut world, change(false)), ProposalStatus::Executed);
     assert!(!report(&mut world, &bob(), 1).is_executed());
-    assert_eq!(pass(&mut world, change(false)), ProposalStatus::Failed, "who holds no office loses none");
+    assert_eq!(world.refusal(&alice(), Operation::Propose(Propose::new("again", change(false)))), "missing_role");
     assert!(report(&mut world, &key(1), 1).is_executed());
-    world.run(TERM_MS, vec![]);
+    world.run(query::parameter(&world.state, Parameter::TermMs).unwrap(), vec![]);
     assert!(!report(&mut world, &key(1), 1).is_executed(), "terms end by themselves");
 }
 
@@ -146,7 +147,7 @@ fn credits_are_imported_by_vote() {
     assert_eq!(pass(&mut world, import(700, "registry X, 1 to 7")), ProposalStatus::Executed);
     assert_eq!(query::credits(&world.state, &id_of(&operator())).unwrap().unwrap().held_ug, 700);
     for kind in [import(0, "x"), import(1, "")] {
-        let refused = world.one(&alice(), Operation::Propose(Propose { title: "x".into(), kind }));
+        let refused = world.one(&alice(), Operation::Propose(Propose::new("x", kind)));
         assert!(matches!(refused.rejection(), Some(Rejection::OutOfBounds { .. })));
     }
 }

@@ -20,8 +20,6 @@ const DEPOSIT: i128 = 1_000_000;
 struct Auditor {
     balances: BTreeMap<AccountId, i128>,
     escrows: Vec<(u64, AccountId, i128)>,
-    deposits: Vec<(u64, AccountId)>,
-    open_by: BTreeMap<AccountId, u32>,
     burned: i128,
     proposer: i128,
 }
@@ -36,12 +34,6 @@ impl Auditor {
         self.escrows = later;
         for (_, owner, amount) in due {
             *self.balance(owner) += amount;
-        }
-        let (due, later): (Vec<_>, Vec<_>) = std::mem::take(&mut self.deposits).into_iter().partition(|d| d.0 <= now);
-        self.deposits = later;
-        for (_, owner) in due {
-            *self.balance(owner) += DEPOSIT;
-            *self.open_by.entry(owner).or_default() -= 1;
         }
     }
 
@@ -90,13 +82,11 @@ impl Auditor {
                 true
             }
             Action::Propose => {
-                let own = self.open_by.get(&from).copied().unwrap_or(0);
-                if !self.fee(from, 60) || own >= 3 || self.deposits.len() >= 20 || *self.balance(from) < DEPOSIT {
+                if !self.fee(from, 61) || *self.balance(from) < DEPOSIT {
                     return false;
                 }
+                // No account votes, so the deposit is never refunded.
                 *self.balance(from) -= DEPOSIT;
-                *self.open_by.entry(from).or_default() += 1;
-                self.deposits.push((now + 5_000, from));
                 true
             }
         }
@@ -134,7 +124,7 @@ fn operation(action: &Action, people: &[SecretKey], now: u64) -> Operation {
         }),
         Action::Propose => {
             let change = ParameterChange { parameter: Parameter::HoldMarginMs, value: 1 };
-            Operation::Propose(Propose { title: "t".into(), kind: ProposalKind::Parameter(vec![change]) })
+            Operation::Propose(Propose::new("t", ProposalKind::Parameter(vec![change])))
         }
     }
 }

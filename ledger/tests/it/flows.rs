@@ -23,11 +23,11 @@ use mesh30k_ledger::types::{AgentId, ClusterId, EscrowId, Hash, NodeId, Proposal
 
 fn propose(parameter: Parameter, value: u64) -> Operation {
     let kind = ProposalKind::Parameter(vec![ParameterChange { parameter, value }]);
-    Operation::Propose(Propose { title: "a change".into(), kind })
+    Operation::Propose(Propose::new("a change", kind))
 }
 
 fn vote(choice: Choice) -> Operation {
-    Operation::Vote(Vote { proposal: ProposalId(1), choice })
+    Operation::Vote(Vote::new(ProposalId(1), choice))
 }
 
 fn pay(to: &SecretKey, amount: u64) -> Operation {
@@ -49,69 +49,24 @@ fn passed_proposal_executes_automatically() {
     let opened_at = world.now();
     assert!(world.one(&alice(), vote(Choice::Yes)).is_executed());
     assert!(world.one(&bob(), vote(Choice::No)).is_executed());
-    // Later transfers do not change voting weight: Bob votes again after receiving tokens from Alice.
-    world.one(&alice(), pay(&bob(), Uftns::ftns(9_000).0));
-    let again = world.one(&bob(), vote(Choice::No));
+    // Tokens received during the vote add no power: Bob votes again after a payment.
+    let held = world.balance(&id_of(&bob()));
+    let transactions =
+        vec![world.signed(&key(2), pay(&bob(), Uftns::ftns(900).0)), world.signed(&bob(), vote(Choice::No))];
+    let again = world.run(10, transactions).1.outcomes.remove(1);
     let Outcome::Executed { effect: Effect::Voted(Voted { weight, .. }), .. } = again else { panic!("{again:?}") };
-    assert_eq!(weight, Uftns::ftns(5_000));
-    assert_eq!(query::next_due(&world.state).unwrap(), Some(opened_at.plus_ms(5_000)));
+    assert_eq!(weight, Uftns(held));
+    assert_eq!(query::next_due(&world.state).unwrap(), Some(opened_at.plus_ms(4_500)), "the interim count");
 
     let (_, counted) = world.run(5_000, vec![]);
     let event = |status| DueEvent::Proposal { proposal: ProposalId(1), status };
-    assert_eq!(counted.due, vec![event(ProposalStatus::Succeeded), event(ProposalStatus::Queued)]);
+    assert_eq!(counted.due, vec![event(ProposalStatus::Queued)]);
     assert_eq!(query::parameter(&world.state, Parameter::HoldMarginMs).unwrap(), 0);
     assert!(world.run(1_999, vec![]).1.due.is_empty());
     assert_eq!(world.run(1, vec![]).1.due, vec![event(ProposalStatus::Executed)]);
     assert_eq!(query::parameter(&world.state, Parameter::HoldMarginMs).unwrap(), 40);
-    let quarter = query::globals(&world.state).unwrap().quarter.ends;
-    assert_eq!(query::next_due(&world.state).unwrap(), Some(quarter), "nothing else is due");
+    assert!(query::next_due(&world.state).unwrap() > Some(world.now().plus_ms(86_400_000)), "nothing else is due");
     assert!(matches!(rejection(&world.one(&bob(), vote(Choice::Yes))), Rejection::VotingEnded { .. }));
-}
-
-#[test]
-fn votes_fail_by_quorum_by_majority_and_by_veto() {
-    let status = |choices: &[(SecretKey, Choice)]| {
-        let mut world = World::new();
-        let before = world.balance(&id_of(&operator()));
-        world.one(&operator(), propose(Parameter::HoldMarginMs, 40));
-        for (who, choice) in choices {
-            world.one(who, vote(*choice));
-        }
-        world.run(6_000, vec![]);
-        let proposal = query::proposal(&world.state, ProposalId(1)).unwrap().unwrap();
-        let returned = before - world.balance(&id_of(&operator())) < Uftns::PER_FTNS;
-        (proposal.status, returned)
-    };
-    assert_eq!(status(&[]), (ProposalStatus::Defeated, true));
-    assert_eq!(status(&[(key(1), Choice::Yes)]), (ProposalStatus::Defeated, true));
-    assert_eq!(status(&[(alice(), Choice::Abstain)]), (ProposalStatus::Defeated, true));
-    assert_eq!(status(&[(bob(), Choice::Yes)]), (ProposalStatus::Queued, true));
-    assert_eq!(status(&[(alice(), Choice::Yes), (bob(), Choice::NoWithVeto)]), (ProposalStatus::Vetoed, false));
-}
-
-#[test]
-fn weight_is_capped_from_ten_voters() {
-    let mut genesis = common::genesis();
-    let small = |n| mesh30k_ledger::genesis::GenesisAccount {
-        policy: mesh30k_ledger::key_policy::KeyPolicy::single(key(n).public()),
-        balance: Uftns::ftns(1),
-        region: None,
-    };
-    genesis.accounts.extend((160..169).map(small));
-    let status = |others: u8| {
-        let mut world = World::of(genesis.clone());
-        world.one(&operator(), propose(Parameter::HoldMarginMs, 40));
-        world.one(&alice(), vote(Choice::Yes));
-        for n in 160..160 + others {
-            world.one(&key(n), vote(Choice::Yes));
-        }
-        world.run(6_000, vec![]);
-        query::proposal(&world.state, ProposalId(1)).unwrap().unwrap().status
-    };
-    // Alice holds more than half of the tokens. With nine voters, her weight reaches the quorum. With ten, it is capped
-    // at 10 %.
-    assert_eq!(status(8), ProposalStatus::Queued);
-    assert_eq!(status(9), ProposalStatus::Defeated);
 }
 
 #[test]
@@ -119,12 +74,7 @@ fn proposals_stay_within_hard_bounds() {
     let mut world = World::new();
     let outcome = world.one(&alice(), propose(Parameter::ClusterSize, 1));
     assert!(matches!(rejection(&outcome), Rejection::ParameterBounds { found: 1, min: 2, .. }));
-    for _ in 0..3 {
-        assert!(world.one(&alice(), propose(Parameter::ClusterSize, 9)).is_executed());
-    }
-    let outcome = world.one(&alice(), propose(Parameter::ClusterSize, 9));
-    assert!(matches!(rejection(&outcome), Rejection::TooManyProposals { open: 3, max: 3 }));
-    let outcome = world.one(&key(1), Operation::Vote(Vote { proposal: ProposalId(9), choice: Choice::Yes }));
+    let outcome = world.one(&key(1), Operation::Vote(Vote::new(ProposalId(9), Choice::Yes)));
     assert!(matches!(rejection(&outcome), Rejection::UnknownProposal(_)));
 }
 

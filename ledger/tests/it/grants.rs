@@ -91,9 +91,9 @@ fn grant_cannot_be_spent_except_on_fees() {
     assert!(matches!(for_another.rejection(), Some(Rejection::FeeUnaffordable { balance: Uftns(0), .. })));
     assert_eq!(grant(&world, 5), STARTER);
     let kind = ProposalKind::Parameter(vec![ParameterChange { parameter: Parameter::HoldMarginMs, value: 1 }]);
-    world.must(&alice(), Operation::Propose(Propose { title: "a change".into(), kind }));
+    world.must(&alice(), Operation::Propose(Propose::new("a change", kind)));
     let overdrawn = Rejection::Overdrawn { needed: Uftns(1), balance: Uftns::ZERO };
-    let vote = Operation::Vote(Vote { proposal: ProposalId(1), choice: Choice::Yes });
+    let vote = Operation::Vote(Vote::new(ProposalId(1), Choice::Yes));
     for (op, why) in [
         (pay(1, 1), overdrawn),
         (Operation::Bond(Bond { role: StakeRole::Host, amount: Uftns(1) }), overdrawn),

@@ -8,10 +8,13 @@ use mesh30k_ledger::authority::{Authority, AuthorityError};
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::execute::Execution;
+use mesh30k_ledger::features::governance::{ProposalKind, ProposalStatus};
 use mesh30k_ledger::finality::{Certificate, CertificateError, Validator, ValidatorSet};
 use mesh30k_ledger::finality_proof::{FinalityProof, FinalityProofError};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{Operation, Transfer};
+use mesh30k_ledger::operators::Operators;
+use mesh30k_ledger::operators_proof::OperatorsProof;
 use mesh30k_ledger::query;
 use mesh30k_ledger::receipt::Receipt;
 use mesh30k_ledger::restart::restart;
@@ -43,12 +46,12 @@ fn new_validators() -> ValidatorSet {
     ValidatorSet(vec![seat(1, 51), seat(2, 52), seat(3, 63)])
 }
 
-fn sign(terms: RestartTerms, signers: &[SecretKey]) -> ValidatorSetChange {
+fn sign(terms: RestartTerms, operators: &OperatorsProof, signers: &[SecretKey]) -> ValidatorSetChange {
     let message = terms.signing_hash();
     let one = |key: &SecretKey| KeyedSignature { key: key.public(), signature: key.sign(message.as_bytes()) };
     let mut signatures: Vec<_> = signers.iter().map(one).collect();
     signatures.sort_by_key(|one| one.key);
-    ValidatorSetChange::Restart(SignedRestartTerms { terms, signatures })
+    ValidatorSetChange::Restart(SignedRestartTerms { terms, operators: Box::new(operators.clone()), signatures })
 }
 
 /// A chain that recovered from the loss of validators 3 and 4. Block 2 is certified. Block 3 has only two votes, but
@@ -56,6 +59,8 @@ fn sign(terms: RestartTerms, signers: &[SecretKey]) -> ValidatorSetChange {
 struct Recovered {
     world: World,
     terms: RestartTerms,
+    /// The operators after blocks 2, 3 and 4.
+    operators: [OperatorsProof; 3],
     /// A receipt from block 3.
     kept: Receipt,
     /// The finality proof of block 4.
@@ -68,8 +73,10 @@ impl Recovered {
         world.run(10, pay(&world, 1));
         let (second, executed) = world.run(10, pay(&world, 2));
         let base = world.certify(&second, &executed);
+        let at_base = OperatorsProof::build(&world.state, executed.commitment).unwrap();
         let (third, executed) = world.run(10, pay(&world, 3));
         let certificate = world.certify_by(&[1, 2], &third, &executed);
+        let at_kept = OperatorsProof::build(&world.state, executed.commitment).unwrap();
         let terms = RestartTerms {
             context: world.context,
             base,
@@ -81,7 +88,7 @@ impl Recovered {
             statements: Hash::of(b"last words"),
             valid_until: TimeMs(9),
         };
-        let validator_set_changes = vec![sign(terms.clone(), &[operator()])];
+        let validator_set_changes = vec![sign(terms.clone(), &at_base, &[operator()])];
         let (header, commitment) = (third.header, executed.commitment);
         let finality =
             FinalityProof { header, commitment, certificate, validator_set_changes: validator_set_changes.clone() };
@@ -92,7 +99,8 @@ impl Recovered {
         let certificate = world.certify_by(&[1, 2], &fourth, &executed);
         let (header, commitment) = (fourth.header, executed.commitment);
         let after = FinalityProof { header, commitment, certificate, validator_set_changes };
-        Self { world, terms, kept, after }
+        let operators = [at_base, at_kept, OperatorsProof::build(&world.state, commitment).unwrap()];
+        Self { world, terms, operators, kept, after }
     }
 
     fn receipt_of(&self, key: &[u8]) -> StateReceipt {
@@ -119,7 +127,7 @@ impl Recovered {
     fn refused(&self, change: impl Fn(&mut RestartTerms), signers: &[SecretKey]) -> ValidatorSetChangeError {
         let mut terms = self.terms.clone();
         change(&mut terms);
-        handover_error(self.led(vec![sign(terms, signers)]))
+        handover_error(self.led(vec![sign(terms, &self.operators[0], signers)]))
     }
 }
 
@@ -256,7 +264,7 @@ fn genesis_suffices_after_recovery() {
 #[test]
 fn restart_needs_operator_signatures_and_valid_terms() {
     let recovered = Recovered::new();
-    let good = sign(recovered.terms.clone(), &[operator()]);
+    let good = sign(recovered.terms.clone(), &recovered.operators[0], &[operator()]);
     assert_eq!(recovered.led(vec![good.clone()]), Ok(()));
     let refused = |change: &dyn Fn(&mut RestartTerms)| recovered.refused(change, &[operator()]);
 
@@ -264,9 +272,12 @@ fn restart_needs_operator_signatures_and_valid_terms() {
     assert_eq!(none, ValidatorSetChangeError::TooFewOperators { found: 0, threshold: 1 });
     let validators: Vec<_> = (51..=54).map(key).collect();
     assert!(matches!(recovered.refused(|_| {}, &validators), ValidatorSetChangeError::Signature(_)));
-    let ValidatorSetChange::Restart(SignedRestartTerms { terms, signatures }) = good.clone() else { panic!() };
+    let ValidatorSetChange::Restart(SignedRestartTerms { terms, operators, signatures }) = good.clone() else {
+        panic!()
+    };
     let twice = ValidatorSetChange::Restart(SignedRestartTerms {
         terms,
+        operators,
         signatures: [signatures.clone(), signatures].concat(),
     });
     assert!(matches!(handover_error(recovered.led(vec![twice])), ValidatorSetChangeError::Signature(_)));
@@ -333,8 +344,13 @@ fn second_recovery_builds_on_first() {
         round: Round(2),
         ..recovered.terms.clone()
     };
-    let validator_set_changes =
-        |terms: &RestartTerms| vec![sign(recovered.terms.clone(), &[operator()]), sign(terms.clone(), &[operator()])];
+    let validator_set_changes = |terms: &RestartTerms| {
+        let signed = |terms: &RestartTerms| {
+            let operators = recovered.operators.iter().find(|proof| proof.verify(&terms.base).is_some());
+            sign(terms.clone(), operators.unwrap(), &[operator()])
+        };
+        vec![signed(&recovered.terms), signed(terms)]
+    };
     let authority = Authority::led_by(&genesis(), &validator_set_changes(&second)).unwrap();
     assert_eq!(authority.place(), (Epoch(1), Round(2)));
     // A second recovery may start before the new validators certify anything. It must resume from the last block
@@ -347,6 +363,57 @@ fn second_recovery_builds_on_first() {
         below,
         AuthorityError::ValidatorSetChange { number: 2, source: ValidatorSetChangeError::Base(Height(2)) }
     );
+}
+
+/// Runs an empty block, and returns the terms of a restart from it with the proof of its operators.
+fn restart_here(world: &mut World) -> (RestartTerms, OperatorsProof) {
+    let (block, executed) = world.run(10, Vec::new());
+    let terms = RestartTerms {
+        context: world.context,
+        base: world.certify(&block, &executed),
+        retained: Vec::new(),
+        epoch: Epoch(1),
+        round: Round(1),
+        new_chain: None,
+        validators: new_validators(),
+        statements: Hash::ZERO,
+        valid_until: TimeMs(9),
+    };
+    (terms, OperatorsProof::build(&world.state, executed.commitment).unwrap())
+}
+
+#[test]
+fn restart_follows_replacement_of_operators() {
+    let mut world = World::new();
+    let (early, old) = restart_here(&mut world);
+    let unaware = world.state.clone();
+    let elected = Operators { threshold: 2, keys: vec![alice().public(), bob().public()] };
+    assert_eq!(world.pass(ProposalKind::Operators(elected)).status, ProposalStatus::Executed);
+    let (late, new) = restart_here(&mut world);
+    let verify = |change: &ValidatorSetChange| Authority::of(&genesis()).pass(change);
+    let applies = |change: &ValidatorSetChange, state: &dyn StateRead| {
+        let ValidatorSetChange::Restart(signed) = change else { panic!() };
+        signed.applies_to(state).unwrap()
+    };
+
+    let good = sign(late.clone(), &new, &[alice(), bob()]);
+    assert_eq!(verify(&good), Ok(()));
+    assert!(applies(&good, &world.state) && applies(&good, &unaware));
+    let few = ValidatorSetChangeError::TooFewOperators { found: 1, threshold: 2 };
+    assert_eq!(verify(&sign(late.clone(), &new, &[alice()])), Err(few));
+    let replaced = ValidatorSetChangeError::Signature(operator().public());
+    assert_eq!(verify(&sign(late.clone(), &new, &[alice(), operator()])), Err(replaced));
+    let renamed = OperatorsProof { operators: old.operators.clone(), ..new.clone() };
+    let rerooted = OperatorsProof { commitment: new.commitment, ..old.clone() };
+    for forged in [&old, &renamed, &rerooted] {
+        let unproven = ValidatorSetChangeError::UnprovenOperators(late.base.height);
+        assert_eq!(verify(&sign(late.clone(), forged, &[operator()])), Err(unproven));
+    }
+
+    // Only a state that contains the replacement exposes a restart from an earlier block.
+    let stale = sign(early, &old, &[operator()]);
+    assert_eq!(verify(&stale), Ok(()));
+    assert!(applies(&stale, &unaware) && !applies(&stale, &world.state));
 }
 
 proptest! {

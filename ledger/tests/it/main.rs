@@ -30,6 +30,7 @@ mod export;
 mod false_receipts;
 mod fees;
 mod flows;
+mod governance;
 mod grants;
 mod hosts;
 mod light_client;

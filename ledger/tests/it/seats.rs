@@ -5,9 +5,7 @@ use crate::common::{World, alice, genesis, id_of, key, node_registration, operat
 use mesh30k_ledger::authority::Authority;
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::execute::{BlockError, execute};
-use mesh30k_ledger::features::governance::{
-    Choice, Majority, ProposalKind, ProposalStatus, SeatChange, Tally, verdict,
-};
+use mesh30k_ledger::features::governance::{Choice, Proposal, ProposalKind, ProposalStatus, SeatChange, Tally};
 use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::features::validators::{MAX_SEATS, ends_epoch};
 use mesh30k_ledger::finality::{Header, ValidatorSet};
@@ -44,11 +42,11 @@ pub fn seat(node: u64, by: Option<&SecretKey>) -> ProposalKind {
 }
 
 fn voted(world: &mut World, kind: ProposalKind) -> ProposalId {
-    let opened = world.one(&alice(), Operation::Propose(Propose { title: "a seat".into(), kind }));
+    let opened = world.one(&alice(), Operation::Propose(Propose::new("a seat", kind)));
     let Outcome::Executed { effect: Effect::Proposed(Proposed { proposal, .. }), .. } = opened else {
         panic!("{opened:?}")
     };
-    world.must(&alice(), Operation::Vote(Vote { proposal, choice: Choice::Yes }));
+    world.must(&alice(), Operation::Vote(Vote::new(proposal, Choice::Yes)));
     proposal
 }
 
@@ -58,6 +56,11 @@ pub fn passed(world: &mut World, kind: ProposalKind) -> ProposalStatus {
     world.run(VOTING_MS, vec![]);
     world.run(TIMELOCK_MS, vec![]);
     status(world, proposal)
+}
+
+/// Returns the code of the rejection with which the ledger refuses to open a proposal.
+fn refused(world: &mut World, kind: ProposalKind) -> &'static str {
+    world.refusal(&alice(), Operation::Propose(Propose::new("a seat", kind)))
 }
 
 fn status(world: &World, id: ProposalId) -> ProposalStatus {
@@ -155,14 +158,13 @@ fn last_block_of_epoch_proves_change() {
 }
 
 #[test]
-fn invalid_seat_changes_fail() {
+fn invalid_seat_changes_are_refused() {
     let mut world = world();
-    assert_eq!(passed(&mut world, seat(5, Some(&key(55)))), ProposalStatus::Failed, "no such node");
-    assert_eq!(passed(&mut world, seat(9, None)), ProposalStatus::Failed, "it has no seat");
-    assert_eq!(passed(&mut world, seat(4, None)), ProposalStatus::Failed, "three would be left");
+    assert_eq!(refused(&mut world, seat(5, Some(&key(55)))), "unknown_node");
+    assert_eq!(refused(&mut world, seat(9, None)), "unknown", "it has no seat");
     world.must(&key(4), Operation::Bond(Bond { role: StakeRole::Validator, amount: Uftns::ftns(100) }));
-    assert_eq!(passed(&mut world, seat(4, Some(&key(51)))), ProposalStatus::Failed, "the key of node 1");
-    assert_eq!(passed(&mut world, seat(3, Some(&key(60)))), ProposalStatus::Failed, "no bond");
+    assert_eq!(refused(&mut world, seat(4, Some(&key(51)))), "already_done", "the key of node 1");
+    assert_eq!(refused(&mut world, seat(3, Some(&key(60)))), "bond_too_small");
     assert_eq!(set(&world).0, Epoch(0));
     // Replace an existing validator's key.
     assert_eq!(passed(&mut world, seat(4, Some(&key(60)))), ProposalStatus::Executed);
@@ -221,24 +223,27 @@ fn validator_set_is_capped_at_twenty_one() {
         );
         assert!(world.sponsored(&key(n), register(Some(node_registration(n)), vec![]), 1).is_executed());
         world.must(&key(n), Operation::Bond(Bond { role: StakeRole::Validator, amount: Uftns::ftns(100) }));
-        let wanted = if usize::from(n) <= MAX_SEATS { ProposalStatus::Executed } else { ProposalStatus::Failed };
-        assert_eq!(passed(&mut world, seat(n.into(), Some(&SecretKey::from_seed(Hash::of(&[n]).0)))), wanted);
+        let kind = seat(n.into(), Some(&SecretKey::from_seed(Hash::of(&[n]).0)));
+        if usize::from(n) <= MAX_SEATS {
+            assert_eq!(passed(&mut world, kind), ProposalStatus::Executed);
+        } else {
+            assert_eq!(refused(&mut world, kind), "too_many");
+        }
         world.run(10, vec![]);
     }
     assert_eq!(set(&world).1.len(), MAX_SEATS);
 }
 
-proptest! {
-    /// The majority is two thirds of the yes, no and veto votes. Abstentions count only towards the quorum.
-    #[test]
-    fn seat_change_needs_two_thirds_majority(yes in 0..1_000_u64, no in 0..1_000_u64, abstain in 0..1_000_u64) {
-        let tally = Tally { owned: [yes, no, abstain, 0], capped: [0; 4], voters: 3 };
-        let (status, _) = verdict(&tally, Uftns(1), 0, Majority::TwoThirds);
-        let passes = yes > 0 && 3 * yes >= 2 * (yes + no);
-        prop_assert_eq!(status == ProposalStatus::Succeeded, passes, "{:?}", tally);
-        let (simple, _) = verdict(&tally, Uftns(1), 0, Majority::Simple);
-        prop_assert!(simple == ProposalStatus::Succeeded || !passes);
-    }
+/// The majority is two thirds of the yes and no votes. Abstentions count only towards the quorum.
+#[test]
+fn seat_change_needs_two_thirds_majority() {
+    let mut world = world();
+    let id = voted(&mut world, seat(4, None));
+    let proposal = Proposal { total_power: 1, ..world.proposal(id) };
+    proptest!(|(yes in 0..30_u64, no in 0..30_u64, abstain in 0..1_000_u64)| {
+        let tally = Tally { yes, no, abstain, ..Tally::default() };
+        prop_assert_eq!(proposal.verdict(&tally).is_ok(), yes > 0 && 3 * yes >= 2 * (yes + no));
+    });
 }
 
 #[test]
@@ -246,8 +251,10 @@ fn unreachable_node_gets_no_seat() {
     let mut world = world();
     candidate(&mut world, 5);
     let moved = || Operation::ChangeAddresses(ChangeAddresses { addresses: vec!["/ip4/192.0.2.5/tcp/7430".into()] });
+    let opened_before = voted(&mut world, seat(5, Some(&key(55))));
     world.must(&key(5), moved());
-    assert_eq!(passed(&mut world, seat(5, Some(&key(55)))), ProposalStatus::Failed);
+    assert_eq!(refused(&mut world, seat(5, Some(&key(55)))), "node_unreachable");
+    assert_eq!(world.execute(opened_before), ProposalStatus::Failed);
     assert!(world.sponsored(&key(5), moved(), 1).is_executed());
     assert_eq!(passed(&mut world, seat(5, Some(&key(55)))), ProposalStatus::Executed);
 }

@@ -40,7 +40,7 @@ fn pending(world: &World) -> Option<PendingUpgrade> {
 
 /// Returns an operation that version 1 accepts and version 2 rejects.
 fn hidden_title() -> Operation {
-    Operation::Propose(Propose { title: "harmless\u{1b}[8m".into(), kind: upgrade(1) })
+    Operation::Propose(Propose::new("harmless\u{1b}[8m", upgrade(1)))
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use mesh30k_ledger::features::auction::CalibrationRecord;
 use mesh30k_ledger::features::content::{ContentRecord, Impact};
-use mesh30k_ledger::features::governance::{ElectedRole, RoleRecord};
+use mesh30k_ledger::features::governance::{ElectedRole, TermRecord};
 use mesh30k_ledger::features::reputation::ReputationRecord;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
@@ -74,7 +74,7 @@ pub struct ReputationAnswer {
 pub struct AccountRoleRow {
     pub role: ElectedRole,
     /// Start and end of the term of office.
-    pub term: RoleRecord,
+    pub term: TermRecord,
 }
 
 /// An account's ownership share in one piece of content.

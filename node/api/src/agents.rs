@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, TimeMs, Uftns};
 use mesh30k_membership_core::agent_state::EnergySource;
 use mesh30k_tasks_core::attached::AllowList;
 use mesh30k_tasks_core::attached::payload::{self, PayloadError};
 use mesh30k_types::agent_name::AgentName;
-use mesh30k_types::skill::Skill;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

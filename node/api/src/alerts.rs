@@ -53,7 +53,7 @@ pub enum AlertKind {
     Unpaid,
     /// A background job could not get its transaction onto the ledger.
     BackgroundJob,
-    /// A validator is not voting.
+    /// A validator is not voting, or a validator or sector voter misbehaves.
     Validator,
     /// Cluster leads or coordinators are missing.
     Mesh,

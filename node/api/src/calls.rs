@@ -6,10 +6,10 @@
 use std::fmt;
 use std::str::FromStr;
 
+use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, TxId, Uftns};
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_types::agent_name::AgentName;
-use mesh30k_types::skill::Skill;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -48,8 +48,10 @@ pub struct LiveState {
     pub transactions: u64,
     /// Same as `GET /v1/earnings`. Absent until the node is registered.
     pub earnings: Option<Earnings>,
-    /// The unsettled proposals from `GET /v1/proposals`, newest last.
+    /// The first rows of `GET /v1/proposals?unsettled=true`, best supported first.
     pub proposals: Vec<ProposalRow>,
+    /// Number of unsettled proposals that `proposals` omits.
+    pub more_proposals: u64,
     /// Same as `GET /v1/accounts/{id}` for the node's own account. Absent until the account exists.
     pub account: Option<AccountRow>,
 }

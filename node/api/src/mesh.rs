@@ -1,11 +1,11 @@
 //! `/v1/mesh`: sectors, clusters and agents. Status and latency come from each sector's agent registry.
 
+use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AccountId, AgentClass, AgentId, ClusterId, NodeId, Region, Scope, SectorId};
 use mesh30k_membership_core::agent_state::EnergySource;
 use mesh30k_membership_core::impedance::Bottleneck;
 use mesh30k_membership_core::registry::Extreme;
 use mesh30k_types::agent_name::AgentName;
-use mesh30k_types::skill::Skill;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

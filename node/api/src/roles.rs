@@ -14,6 +14,8 @@ pub struct RoleHolderRow {
     pub node: Option<NodeId>,
     /// Start of the term of office.
     pub since: TimeMs,
-    /// End of the term of office.
-    pub until: TimeMs,
+    /// End of the term of office. Absent in a private mesh, which has no terms.
+    pub until: Option<TimeMs>,
+    /// Number of consecutive terms, including this one.
+    pub consecutive_terms: u32,
 }

@@ -1,10 +1,11 @@
-//! `/signer`: commands that the dashboard asks its server to sign. No command can transfer funds or sign arbitrary
-//! bytes.
+//! `/signer`: commands that the dashboard asks its server to sign. No command can transfer the signer's funds or
+//! sign arbitrary bytes.
 //!
 //! `mesh30k dashboard --key` serves these routes, and so does a node of a private mesh, with its member's key.
 
 use mesh30k_arrival_core::event::EventId;
-use mesh30k_ledger::types::{Scope, SectorId};
+use mesh30k_ledger::features::governance::{Choice, Topic};
+use mesh30k_ledger::types::{AccountId, Scope, SectorId};
 use serde::{Deserialize, Serialize};
 
 use crate::councils::CouncilRequest;
@@ -21,6 +22,7 @@ pub struct SignerAnswer {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SignerKey {
     pub name: String,
+    pub account: AccountId,
     pub is_operator: bool,
 }
 
@@ -37,12 +39,29 @@ pub struct CommandRequest {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum DashboardCommand {
-    Vote { proposal: u64, choice: String },
+    Propose { title: String, description: String, change: ProposedChange },
+    Vote { proposal: u64, choice: Choice, reason: String },
+    Delegate { to: String, topic: Option<Topic> },
+    Undelegate { topic: Option<Topic> },
     Freeze { scope: Scope, reason: String, minutes: u16 },
     Thaw { scope: Scope, reason: String },
     Countersign { file: String },
     Cascade { sector: Option<SectorId>, in_ms: Option<u32>, priority: u8 },
     Council(CouncilRequest),
+}
+
+/// The kinds of proposal that the dashboard can open. Values are the text that the user typed.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum ProposedChange {
+    Text,
+    /// `NAME=VALUE` pairs. Each value is an integer in the parameter's unit.
+    Parameters(Vec<String>),
+    /// A treasury payment of `amount` FTNS to the address `to`.
+    Payment {
+        to: String,
+        amount: String,
+    },
 }
 
 /// The preview or result of a command.

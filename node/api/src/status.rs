@@ -1,7 +1,7 @@
 //! `GET /v1/status`: a node's state and its background jobs.
 
 use mesh30k_ledger::features::upgrades::PendingUpgrade;
-use mesh30k_ledger::types::{Hash, Height, MemberName, NetworkKind, NodeId, TimeMs};
+use mesh30k_ledger::types::{Hash, Height, MemberName, NetworkKind, NodeId, SectorId, TimeMs};
 use mesh30k_membership_core::conflict::ConflictCounts;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -90,8 +90,30 @@ pub struct Status {
     /// Active freezes.
     #[serde(default)]
     pub freezes: Vec<FreezeRow>,
+    /// Validators and sector voters that this node knows to misbehave.
+    #[serde(default)]
+    pub offenders: Vec<OffenderRow>,
     /// Peak resident memory of the process, in KiB.
     pub peak_rss_kib: u64,
+}
+
+/// A validator or sector voter that misbehaves.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OffenderRow {
+    pub node: NodeId,
+    /// The sector in whose Raft group the node misbehaves. Absent for a validator.
+    pub sector: Option<SectorId>,
+    /// `stalled`, `censored`, `invalid-entry`, `unproven-term`, `invalid-membership`, `invalid-frame`, `jailed`,
+    /// `equivocation`, `split-order` or `clock`.
+    pub kind: String,
+    /// What the node did, as a phrase without a subject.
+    pub description: String,
+    /// Number of offences, including this one.
+    pub count: u32,
+    /// The node may not lead until this time, in Unix milliseconds. Absent if it is not suspended.
+    pub suspended_until: Option<TimeMs>,
+    /// A summary of the evidence. `GET /v1/evidence` has the signed messages.
+    pub evidence: String,
 }
 
 /// An address at which a node may be dialled.
@@ -177,6 +199,8 @@ pub enum BackgroundJob {
     Intensity,
     /// Rotation of the node's host key and its agents' keys.
     Keys,
+    /// A sector voter's report on a canary.
+    Canary,
 }
 
 impl BackgroundJob {
@@ -187,6 +211,7 @@ impl BackgroundJob {
             Self::Attestation => "attestation",
             Self::Intensity => "intensity",
             Self::Keys => "keys",
+            Self::Canary => "canary",
         }
     }
 }

@@ -1,5 +1,7 @@
 //! `/v1/transactions`: submitting signed transactions and reading their results.
 
+use mesh30k_ledger::key_policy::KeyPolicy;
+use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{AccountId, Hash, Height, Uftns};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -33,6 +35,33 @@ pub struct TransactionRow {
     pub created: Vec<String>,
 }
 
+/// Request body of `POST /v1/transactions/simulate`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DryRunBody {
+    /// The canonical encoding of the unsigned transaction, as hexadecimal.
+    pub hex: String,
+    /// The keys that are assumed to sign. At most 32.
+    pub signers: Vec<PublicKey>,
+    /// The key policy of a multisig account that has not sent a transaction yet.
+    pub policy: Option<KeyPolicy>,
+}
+
+/// Response of `POST /v1/transactions/simulate`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct DryRunRow {
+    /// Height of the block whose state was used.
+    pub height: Height,
+    /// True if the transaction would be executed successfully.
+    pub succeeded: bool,
+    /// The effect, or the reason for rejection.
+    pub outcome: String,
+    /// The stable error code, such as `overdrawn`, if the transaction would be rejected.
+    pub rejection_code: Option<String>,
+    /// The fee that would be paid.
+    pub fee_uftns: Uftns,
+}
+
 /// One row of `GET /v1/accounts/{id}/history`: a transaction sent by the account, or a payment to it.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct HistoryRow {
@@ -40,6 +69,8 @@ pub struct HistoryRow {
     pub transaction: TransactionRow,
     /// The signing account.
     pub account: AccountId,
+    /// The nonce of the signing account that the transaction used.
+    pub nonce: u64,
     /// Name of the operation, such as `transfer`.
     pub operation: String,
     /// Payment details, if the transaction is a payment.

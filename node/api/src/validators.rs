@@ -1,7 +1,7 @@
 //! `/v1/validators`: the validator set.
 
 use mesh30k_ledger::keys::PublicKey;
-use mesh30k_ledger::types::{AccountId, Epoch, NodeId, Uftns};
+use mesh30k_ledger::types::{AccountId, Epoch, NodeId, TimeMs, Uftns};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -28,4 +28,6 @@ pub struct ValidatorRow {
     pub validator_key: PublicKey,
     /// Amount that the account has bonded as validator stake.
     pub bonded_uftns: Uftns,
+    /// End of the validator's term, after which it serves until a successor is seated. Absent in a private mesh.
+    pub term_ends: Option<TimeMs>,
 }

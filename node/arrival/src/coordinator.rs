@@ -49,7 +49,7 @@ impl Coordinator {
         // votes or hosts agents.
         for sector in topology.kept().iter().copied().filter(|sector| view.coordinator(*sector) == me) {
             let own = self.sectors.entry(sector).or_insert_with(|| Coordinated {
-                machine: ParentMachine::new(Scope::Sector(sector), context.rules.params),
+                machine: ParentMachine::new(Scope::Sector(sector), context.rules.params_in(sector)),
                 subscribers: BTreeMap::new(),
                 uncounted: BTreeMap::new(),
             });
@@ -62,7 +62,7 @@ impl Coordinator {
     }
 
     pub(super) fn on_rules(&mut self, context: &Context) {
-        self.sectors.values_mut().for_each(|sector| sector.machine.set_params(context.rules.params));
+        self.sectors.iter_mut().for_each(|(sector, own)| own.machine.set_params(context.rules.params_in(*sector)));
     }
 
     /// Returns whether this node coordinated the sector at the last refresh.
@@ -113,9 +113,11 @@ impl Coordinator {
             DownMessage::Prepare(prepare) => {
                 let enrolments = context.topology.enrol(&prepare.event.event, Level::ClustersOf(sector));
                 let actions = own.machine.on_prepare(now.mesh, prepare, &enrolments);
+                let canary = context.rules.measured_canary(sector, now.mesh);
                 // A duplicate prepare message produces no actions and no summary.
-                let dispatched =
-                    DispatchedEvent::new(&prepare.event.event, prepare.sent_at).filter(|_| !actions.is_empty());
+                let dispatched = DispatchedEvent::new(&prepare.event.event, prepare.sent_at)
+                    .filter(|_| !actions.is_empty())
+                    .map(|dispatched| dispatched.during(canary));
                 own.uncounted.extend(dispatched.map(|dispatched| (prepare.event.event.id, dispatched)));
                 actions
             }

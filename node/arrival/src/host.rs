@@ -15,7 +15,7 @@ use mesh30k_arrival_core::event::{AnswerBody, EventId, HostMessage, HostReply, S
 use mesh30k_arrival_core::hosted::{Emulation, HostedAction, HostedAgent, HostedAgents};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::signing::ChainContext;
-use mesh30k_ledger::types::{AgentId, ClusterId, Hash, NodeId, Scope};
+use mesh30k_ledger::types::{AgentId, Capabilities, ClusterId, Hash, NodeId, Scope};
 use mesh30k_membership_core::lead::Tenure;
 use mesh30k_types::time::TimeUs;
 
@@ -97,11 +97,12 @@ impl Host {
         self.list = wanted;
     }
 
-    /// Pauses and resumes agents according to the active freezes.
+    /// Pauses and resumes agents according to the active freezes and the safety policy.
     pub(super) fn apply_freezes(&mut self, context: &Context, now: &Now) {
-        let is_frozen = |agent, cluster| context.freezes.is_frozen(agent, cluster, now.mesh);
-        let change = self.agents.set_frozen(is_frozen);
-        self.frozen = self.list.values().filter(|a| is_frozen(a.agent, a.cluster)).map(|a| a.agent).collect();
+        let is_stopped =
+            |a: &&HostedAgent| context.freezes.is_stopped(a.agent, Capabilities(a.capabilities), a.cluster, now.mesh);
+        self.frozen = self.list.values().filter(is_stopped).map(|a| a.agent).collect();
+        let change = self.agents.set_frozen(|agent, _| self.frozen.contains(&agent));
         if let Some((order, _)) = context.freezes.last_command
             && (change.paused > 0 || change.resumed > 0)
         {
@@ -364,7 +365,7 @@ fn sleep_until(context: &Context, wall_us: i64) {
 }
 
 /// Computes an agent's context hash from the chain and the current rules. Two hosts get the same hash if they have
-/// applied the same governance decisions.
+/// applied the same governance decisions. It leaves out canaries, so that sectors do not conflict while one runs.
 pub(super) fn context_hash(chain: &ChainContext, rules: &Rules) -> Hash {
     let params = [rules.params.arm_probability.to_le_bytes(), rules.params.hold_margin_us.to_le_bytes()].concat();
     Hash::derive("mesh30k agent context v1", &[&encode(chain), &encode(&rules.operators), &params])

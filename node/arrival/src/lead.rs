@@ -83,7 +83,7 @@ impl Lead {
 
     fn hold(&mut self, context: &Context, now: &Now, cluster: ClusterId, tenure: Tenure, moved: bool) -> bool {
         let known = self.clusters.contains_key(&cluster);
-        let machine = || LeadMachine::new(cluster, context.rules.anchor, context.rules.params);
+        let machine = || LeadMachine::new(cluster, context.rules.anchor, context.rules.params_in(cluster.sector));
         let led = self.clusters.entry(cluster).or_insert_with(|| LedCluster::new(machine(), tenure));
         let returned = led.parked_us.take().is_some();
         led.tenure = tenure;
@@ -95,8 +95,8 @@ impl Lead {
 
     /// Applies changed rules and sends new lead-time reports immediately, without waiting for the report timer.
     pub(super) fn on_rules(&mut self, context: &mut Context, now: &Now) {
-        for led in self.clusters.values_mut() {
-            led.machine_mut().set_params(context.rules.params);
+        for (cluster, led) in &mut self.clusters {
+            led.machine_mut().set_params(context.rules.params_in(cluster.sector));
             led.machine_mut().set_anchor(context.rules.anchor);
         }
         let report = |(cluster, led): (_, &LedCluster)| (cluster, Box::new(led.machine().lead_time_report(now.mesh)));
@@ -107,14 +107,14 @@ impl Lead {
         self.send_reports(context);
     }
 
-    /// Excludes frozen and quarantined agents from events.
+    /// Excludes frozen, denied and quarantined agents from events.
     pub(super) fn apply_freezes(&mut self, context: &Context, now: &Now) {
         for (cluster, led) in &mut self.clusters {
-            let agents = context.topology.agents_of(*cluster).into_iter().map(|link| link.agent);
-            let is_out = |agent: &AgentId| {
-                context.quarantined.contains(agent) || context.freezes.is_frozen(*agent, *cluster, now.mesh)
-            };
-            let out: BTreeSet<AgentId> = agents.filter(is_out).collect();
+            let out = context.topology.records_of(*cluster).filter(|agent| {
+                context.quarantined.contains(&agent.id)
+                    || context.freezes.is_stopped(agent.id, agent.capabilities, *cluster, now.mesh)
+            });
+            let out: BTreeSet<AgentId> = out.map(|agent| agent.id).collect();
             led.machine_mut().set_frozen(out);
         }
     }

@@ -67,9 +67,8 @@ impl Orchestrator {
     }
 
     pub(super) fn on_rules(&mut self, context: &Context) {
-        let params = context.rules.params;
-        self.mesh.set_params(params);
-        self.planners.values_mut().for_each(|planner| planner.set_params(params));
+        self.mesh.set_params(context.rules.planning_params(None));
+        self.planners.iter_mut().for_each(|(sector, planner)| planner.set_params(context.rules.params_in(*sector)));
     }
 
     /// Handles a roster change.
@@ -83,7 +82,7 @@ impl Orchestrator {
         self.planners.retain(|sector, _| sectors.contains(sector));
         self.mesh.retain_children(|child| matches!(child, Scope::Sector(sector) if sectors.contains(&sector)));
         for sector in sectors {
-            let planner = || ParentMachine::new(Scope::Global, context.rules.params);
+            let planner = || ParentMachine::new(Scope::Global, context.rules.params_in(sector));
             self.planners.entry(sector).or_insert_with(planner);
         }
     }
@@ -171,7 +170,11 @@ impl Orchestrator {
             return Err(EventError::EmptySet);
         }
         let freezes = &context.freezes;
-        if context.topology.selected(&event.event).all(|a| freezes.is_frozen(a.id, a.cluster, now.mesh)) {
+        if context
+            .topology
+            .selected(&event.event)
+            .all(|a| freezes.is_stopped(a.id, a.capabilities, a.cluster, now.mesh))
+        {
             return Err(EventError::Frozen { agents });
         }
         check_health(context, &event, agents)?;

@@ -39,7 +39,7 @@ pub(super) struct Router {
 impl Router {
     pub(super) fn new(context: Context, host: Host) -> Self {
         let mut router = Self {
-            orchestrator: Orchestrator::new(context.rules.params),
+            orchestrator: Orchestrator::new(context.rules.planning_params(None)),
             coordinator: Coordinator::default(),
             lead: Lead::default(),
             convener: Convener::default(),

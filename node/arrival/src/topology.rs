@@ -83,7 +83,7 @@ impl Topology {
         u32::try_from(machines).unwrap_or(u32::MAX)
     }
 
-    fn records_of(&self, cluster: ClusterId) -> impl Iterator<Item = &AgentRecord> {
+    pub(super) fn records_of(&self, cluster: ClusterId) -> impl Iterator<Item = &AgentRecord> {
         let agents = self.roster.clusters.get(&cluster).map(|record| record.agents.as_slice()).unwrap_or_default();
         agents.iter().filter_map(|agent| self.roster.agents.get(agent))
     }

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mesh30k_arrival_core::event::ArrivalParams;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
-use mesh30k_ledger::parameters::Parameter;
-use mesh30k_ledger::query;
+use mesh30k_ledger::parameters::{Parameter, Parameters};
+use mesh30k_ledger::query::{self, SectorCanary};
 use mesh30k_ledger::state::{StateError, StateRead};
-use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
+use mesh30k_ledger::types::{ClusterId, NodeId, ProposalId, SectorId};
 use mesh30k_membership_core::health::HealthView;
 use mesh30k_membership_core::lead::{LeaseError, Tenure};
 use mesh30k_membership_core::sli::EventOutcome;
@@ -78,8 +78,10 @@ impl Link for P2pLink {
 pub struct Rules {
     /// Keys that may start events.
     pub operators: Vec<PublicKey>,
-    /// Parameters for arrival synchronisation.
+    /// The mesh-wide parameters for arrival synchronisation.
     pub params: ArrivalParams,
+    /// The sectors that run a canary, and therefore use other parameters.
+    pub canaries: BTreeMap<SectorId, SectorCanary>,
     /// The node whose clock is the source of mesh time.
     pub anchor: NodeId,
 }
@@ -90,15 +92,38 @@ impl Rules {
     /// # Errors
     /// Fails if the state cannot be read.
     pub fn read(state: &dyn StateRead) -> Result<Self, StateError> {
-        let p_ppm = query::parameter(state, Parameter::ArrivalPpm)?;
-        let margin_ms = query::parameter(state, Parameter::HoldMarginMs)?;
         let validators = query::validator_set(state)?;
         Ok(Self {
             operators: query::operators(state)?.keys,
-            params: ArrivalParams::from_ledger(p_ppm, margin_ms),
+            params: arrival_params(&query::parameters(state)?),
+            canaries: query::sector_canaries(state)?,
             anchor: validators.0.first().map_or(NodeId(0), |validator| validator.node),
         })
     }
+
+    /// Returns the parameters in force in a sector.
+    pub(super) fn params_in(&self, sector: SectorId) -> ArrivalParams {
+        self.canaries.get(&sector).map_or(self.params, |canary| arrival_params(&canary.parameters))
+    }
+
+    /// Returns the parameters for planning an event in one sector, or in several if `sector` is `None`. Several sectors
+    /// share one target time, so their plan allows for the largest hold margin.
+    pub(super) fn planning_params(&self, sector: Option<SectorId>) -> ArrivalParams {
+        if let Some(sector) = sector {
+            return self.params_in(sector);
+        }
+        let margins_us = self.canaries.keys().map(|sector| self.params_in(*sector).hold_margin_us);
+        ArrivalParams { hold_margin_us: margins_us.fold(self.params.hold_margin_us, i64::max), ..self.params }
+    }
+
+    /// Returns the proposal whose canary is being measured in a sector at `now`.
+    pub(super) fn measured_canary(&self, sector: SectorId, now: TimeUs) -> Option<ProposalId> {
+        self.canaries.get(&sector).filter(|canary| now.to_ms() < canary.ends_at).map(|canary| canary.proposal)
+    }
+}
+
+fn arrival_params(parameters: &Parameters) -> ArrivalParams {
+    ArrivalParams::from_ledger(parameters.get(Parameter::ArrivalPpm), parameters.get(Parameter::HoldMarginMs))
 }
 
 /// Returns the host key that is currently registered on the ledger.
@@ -151,7 +176,28 @@ impl ArrivalClock {
 
 #[cfg(test)]
 mod tests {
+    use mesh30k_ledger::types::TimeMs;
+
     use super::*;
+
+    #[test]
+    fn canary_applies_only_to_its_sector_and_plans_allow_for_it() {
+        let canary = |margin_ms| SectorCanary {
+            proposal: ProposalId(7),
+            ends_at: TimeMs(5),
+            parameters: Parameters([(Parameter::HoldMarginMs, margin_ms)].into()),
+        };
+        let rules = Rules {
+            operators: Vec::new(),
+            params: ArrivalParams::from_ledger(990_000, 20),
+            canaries: [(SectorId(1), canary(0)), (SectorId(2), canary(90))].into(),
+            anchor: NodeId(1),
+        };
+        let planned = [Some(0), Some(1), Some(2), None].map(|sector| rules.planning_params(sector.map(SectorId)));
+        assert_eq!(planned.map(|params| params.hold_margin_us), [20_000, 0, 90_000, 90_000]);
+        let measured = |sector, now_us| rules.measured_canary(SectorId(sector), TimeUs(now_us));
+        assert_eq!([measured(1, 4_000), measured(1, 5_000), measured(0, 4_000)], [Some(ProposalId(7)), None, None]);
+    }
 
     #[test]
     fn mesh_time_converts_to_wall_clock() {

@@ -1,7 +1,7 @@
-//! The validator's response to a leader that censors transactions.
+//! The validator's response to a leader that stalls, censors or breaks the Raft protocol.
 
-use mesh30k_chain_core::LeaderAction;
 use mesh30k_consensus::raft::STEP_DOWN_MAX;
+use mesh30k_ledger::finality::SignedHeader;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::supervise;
 
@@ -10,47 +10,33 @@ use super::submission;
 use super::wire::ValidatorNotice;
 
 impl ValidatorDriver {
-    /// Runs a censorship check, forwards the omitted transactions to the leader and performs the resulting actions.
+    /// Runs a censorship check if one is due, and performs its side effects.
     pub(super) fn check_leader(&self) {
-        let leadership = self.group.leadership();
-        let censorship_check = self.shared.check_leader(
-            leadership,
-            self.group.heard(),
-            self.ledger.shared_pool(),
-            self.ledger.signatures(),
-        );
-        let censorship_check = match censorship_check {
-            Ok(censorship_check) => censorship_check,
-            Err(error) => super::stop_process(&error),
-        };
-        let leader = leadership.leader.map(NodeId);
-        if let Some(peer) = leader.and_then(|leader| self.peers.peer_of(leader)) {
-            submission::send(&self.control, self.control.local_peer_id(), &[peer], censorship_check.left_out.into());
+        let check = self.validator.check_leader(&self.group, self.ledger.shared_pool(), self.ledger.signatures());
+        let Some(check) = check.unwrap_or_else(|error| super::stop_process(&error)) else { return };
+        if check.steps_down {
+            let group = self.group.clone();
+            supervise::spawn("step-down", async move { group.step_down(STEP_DOWN_MAX).await });
         }
-        for action in censorship_check.actions {
-            self.answer_leader(leader, action);
+        if let Some(peer) = self.group.leader().and_then(|leader| self.peers.peer_of(NodeId(leader))) {
+            submission::send(&self.control, self.control.local_peer_id(), &[peer], check.left_out.into());
         }
+        let metrics = &self.ledger.metrics().conduct;
+        for signed in check.complaints {
+            metrics.complaints.inc();
+            self.broadcast(&ValidatorNotice::Complaint(Box::new(signed)));
+        }
+        for evidence in &check.suspensions {
+            metrics.recalls.inc();
+            tokio::task::block_in_place(|| self.ledger.keep_evidence(evidence));
+        }
+        self.ledger.resume_suspensions();
+        self.send_disputed(check.disputed);
     }
 
-    fn answer_leader(&self, leader: Option<NodeId>, action: LeaderAction) {
-        let metrics = self.ledger.metrics();
-        match action {
-            LeaderAction::Complain(complaint) => {
-                metrics.conduct.complaints.inc();
-                self.broadcast(&ValidatorNotice::Complaint(complaint));
-            }
-            LeaderAction::Depose { term, complaints } => {
-                metrics.conduct.recalls.inc();
-                let leader = leader.unwrap_or_default();
-                tracing::warn!(
-                    "deposing validator {leader}, the leader of term {term}: {complaints} validators report \
-                     that it censors valid transactions"
-                );
-                let group = self.group.clone();
-                supervise::spawn("step-down", async move { group.step_down(STEP_DOWN_MAX).await });
-            }
-            LeaderAction::Refuse { term } => self.group.refuse_term(Some(term)),
-            LeaderAction::Follow => self.group.refuse_term(None),
+    pub(super) fn send_disputed(&self, header: Option<SignedHeader>) {
+        if let Some(header) = header {
+            self.broadcast(&ValidatorNotice::DisputedHeader(Box::new(header)));
         }
     }
 }

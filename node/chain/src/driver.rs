@@ -21,7 +21,7 @@ use super::handle::LedgerHandle;
 use super::peers::Peers;
 use super::wire::{SyncAnswer, SyncRequest, ValidatorNotice};
 
-/// Maximum size of a vote or complaint message, in bytes.
+/// Maximum size of a vote, complaint or header message, in bytes.
 const NOTICE_BYTES_MAX: usize = 1_024;
 /// Timeout of a vote request.
 const VOTES_TIMEOUT: Duration = Duration::from_millis(500);
@@ -110,7 +110,10 @@ impl ValidatorDriver {
                 }
                 self.shared.core().push(|tracker| tracker.on_vote(now(), from, *vote));
             }
-            ValidatorNotice::Complaint(complaint) => self.shared.core().censorship.on_complaint(from, complaint),
+            ValidatorNotice::Complaint(signed) => self.shared.core().on_complaint(now(), from, *signed),
+            ValidatorNotice::DisputedHeader(signed) => {
+                self.shared.core().push(|tracker| tracker.on_header(now(), from, *signed));
+            }
         }
     }
 
@@ -143,6 +146,9 @@ impl ValidatorDriver {
             }
             Effect::Halt(report) => {
                 tracing::error!(sentence = %report.sentence, "the chain is halted on this node");
+                // Do not wait for the next check: the other validators soon forget the votes at this height.
+                let disputed = self.shared.core().tracker.disputed_header();
+                self.send_disputed(disputed);
                 self.ledger.halt(&report);
             }
         }

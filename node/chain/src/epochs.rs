@@ -9,7 +9,7 @@ use std::time::Duration;
 use mesh30k_chain_core::{Core, Hooks, LedgerApp, RecoveryFollower, SharedCore, Validator};
 use mesh30k_consensus::finality::{ChainTracker, FinalTip, HaltReport, Observer, Proposer, TrackerConfig};
 use mesh30k_consensus::group::GroupId;
-use mesh30k_consensus::raft::{GroupSet, STEP_DOWN_MAX, fixed_voters};
+use mesh30k_consensus::raft::{Electorate, GroupSet, STEP_DOWN_MAX};
 use mesh30k_ledger::features::upgrades::Outdated;
 use mesh30k_ledger::finality::ValidatorSet;
 use mesh30k_ledger::keys::SecretKey;
@@ -205,6 +205,8 @@ impl Epochs {
         let (context, store) = (self.ledger.context(), self.ledger.store().clone());
         let members: BTreeSet<u64> = validators.0.iter().map(|seat| seat.node.0).collect();
         let validator_count = validators.len();
+        let keys = validators.0.iter().map(|seat| (seat.node.0, seat.key));
+        let electorate = Electorate::fixed(context, self.key.clone(), keys);
         let mut tracker = ChainTracker::new(TrackerConfig { context, validators, epoch, round, own: Some(me) }, tip);
         let log = open_sign_log(&self.sign_log, &store, me, &self.key, &tip)?;
         if log.is_err() {
@@ -225,13 +227,14 @@ impl Epochs {
         let groups = groups.of(me)?;
         let id = GroupId::global(epoch.0, round.0);
         // Each validator set has its own Raft group.
-        let (voters, app) = (fixed_voters(members.clone()), LedgerApp::new(Arc::clone(&shared), store));
-        let group = groups.start(groups.preset(id), voters, Box::new(app)).await?;
+        let app = LedgerApp::new(Arc::clone(&shared), store);
+        let group = groups.start(groups.preset(id), electorate, Box::new(app)).await?;
         self.ledger.set_evidence_turn(me, validator_count);
         let side =
             ValidatorSide { shared: Arc::clone(&shared), group: group.clone(), vote_tracker: Default::default() };
         self.ledger.set_validator(Some(side));
         self.ledger.set_silent(silent.as_deref());
+        self.ledger.resume_suspensions();
         let initializer = group.clone();
         supervise::spawn_critical("validators", async move {
             if let Err(error) = initializer.initialize(&members).await {

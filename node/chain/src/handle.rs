@@ -4,9 +4,11 @@ mod checkpoint;
 pub(crate) mod evidence;
 mod evidence_gossip;
 mod intake;
+mod offenders;
 mod proofs;
 mod recovery;
 mod replay;
+mod stall;
 mod waiting;
 mod wallet;
 
@@ -46,7 +48,6 @@ use super::evidence::EvidenceStore;
 use super::halt;
 use super::missed_votes::MissedVoteTracker;
 use super::recent::RecentFinals;
-use super::stall_diagnostics::Progress;
 use super::submission::Outbox;
 use super::submission_queue::SubmissionQueue;
 use super::wire::{ANNOUNCED_BLOCK_BYTES_MAX, ANNOUNCED_BLOCK_TRANSACTIONS_MAX, Announcement};
@@ -267,18 +268,6 @@ impl LedgerHandle {
             halted: self.halted(),
             pool: self.pool().len(),
         }
-    }
-
-    /// Returns a diagnostic message if the chain has stalled, or appears stalled because of clock skew. The message
-    /// gives the cause and the remedy.
-    #[must_use]
-    pub fn stalled(&self) -> Option<String> {
-        let FinalBlockTip { height, time: block_time, .. } = *self.0.finals.borrow();
-        let (still_ms, kind) = (self.still_ms(), self.genesis().kind());
-        let is_waiting = self.halted().is_some() || self.disk().is_read_only();
-        let has_advanced = height > self.0.height_at_start;
-        let progress = Progress { now: TimeMs(clock::wall_ms()), height, block_time, still_ms, has_advanced };
-        progress.complaint(kind).filter(|_| !is_waiting && self.outdated().is_none())
     }
 
     /// Returns the reason for the halt, if the chain is halted.

@@ -276,7 +276,7 @@ impl ObserverDriver {
         match self.ledger.read(|state| shown.contradicts(state)) {
             Ok(false) => {}
             Ok(true) => {
-                tracing::warn!(%from, "ignoring a recovery that drops a final block or comes from a removed member");
+                tracing::warn!(%from, "ignoring a recovery that drops a final block or whose signers were removed");
                 return Vec::new();
             }
             Err(error) => super::stop_process(&error),

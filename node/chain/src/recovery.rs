@@ -62,7 +62,7 @@ pub enum RecoveryError {
     /// The restart command is inconsistent.
     #[error(transparent)]
     Refused(#[from] RestartRefused),
-    /// The restart command could not be applied.
+    /// The restart command could not be prepared or applied.
     #[error(transparent)]
     Obey(#[from] ApplyRestartError),
     #[error("{path} cannot be {action}")]
@@ -106,7 +106,7 @@ pub fn state(config: &Config) -> Result<SignedStatement, RecoveryError> {
     let tip = store.final_tip()?.ok_or(StatementError::NothingFinal)?;
     let sign_log = open_sign_log(&stopped.data.sign_log(), store, me, &key, &tip)?;
     let mut sign_log = sign_log.map_err(|_| RecoveryError::NoSignLog)?;
-    let statement = make_statement(store, &log, &mut sign_log, me, &key)?;
+    let statement = make_statement(store, &log, &mut sign_log, me, &key, TimeMs(clock::wall_ms()))?;
     stopped.sync()?;
     Ok(statement)
 }
@@ -122,7 +122,7 @@ pub struct NewSeats {
 
 /// Builds a restart command from validators' statements. The command has no effect until the operators sign it.
 ///
-/// Any node can build the command if its ledger is as recent as the statements.
+/// Any node can build the command if its ledger is at the base block, or if the statements contain the missing blocks.
 ///
 /// # Errors
 /// Returns [`RecoveryError`] if the statements or the new validator set are invalid, or the database cannot be read.
@@ -131,7 +131,7 @@ pub fn order(
     statements: Vec<SignedStatement>,
     seats: &NewSeats,
     valid_until: TimeMs,
-) -> Result<Restart, RecoveryError> {
+) -> Result<SignedRestart, RecoveryError> {
     let stopped = Stopped::open_public(config)?;
     let store = &stopped.store;
     let old = query::validator_set(store)?;
@@ -145,7 +145,8 @@ pub fn order(
     new.sort_unstable_by_key(|seat| seat.node);
     let at = (query::epoch(store)?, query::tip(store)?.round);
     let context = query::context(store)?;
-    Ok(Restart::compose(context, statements, &old, ValidatorSet(new), at, valid_until)?)
+    let command = Restart::compose(context, statements, &old, ValidatorSet(new), at, valid_until)?;
+    Ok(SignedRestart::unsigned(store, command)?)
 }
 
 /// Applies a signed restart command, and renames the halt report if there is one.

@@ -55,7 +55,7 @@ pub(crate) enum SnapshotSyncError {
     CheckpointMismatch(#[from] CheckpointError),
     #[error("the snapshot was certified by a validator set older than the trusted checkpoint")]
     BeforeCheckpoint,
-    #[error("the peer's chain has a recovery that drops a final block or comes from a removed member")]
+    #[error("the peer's chain has a recovery that drops a final block or whose signers were removed")]
     Recovery,
     #[error("ledger storage failed: {0}")]
     Storage(String),

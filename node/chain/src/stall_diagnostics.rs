@@ -1,11 +1,11 @@
 //! Stall diagnostics: explains why the chain has stalled, or only appears to because a clock is wrong.
 
 use mesh30k_consensus::finality::halt::RECOVER_COMMAND;
-use mesh30k_ledger::types::{Height, NetworkKind, SpanMs, TimeMs};
+use mesh30k_ledger::types::{Height, NetworkKind, NodeId, SpanMs, TimeMs};
 
 /// If no block arrives for this many ms, the chain is considered not to be advancing. Equals three idle block
 /// intervals.
-const NO_PROGRESS_MS: u64 = 15_000;
+pub(crate) const NO_PROGRESS_MS: u64 = 15_000;
 /// If no block arrives for this many ms, a stall is reported. Equals twelve idle block intervals.
 const STALLED_MS: u64 = 60_000;
 /// Maximum clock skew between block time and the local clock, in ms. Validators enforce the same limit.
@@ -26,10 +26,28 @@ pub(crate) struct Progress {
     pub(crate) has_advanced: bool,
 }
 
+/// What a node knows about the block that does not become final.
+#[derive(Clone, Debug)]
+pub(crate) enum Blocker {
+    /// The node has evidence of a split order.
+    SplitOrder { proposer: NodeId, height: Height },
+    /// The block lacks the votes of these validators.
+    MissingVotes { proposer: NodeId, height: Height, missing: Vec<NodeId> },
+}
+
 impl Progress {
     /// Returns a message with the problem and its remedy, or `None` if the chain is healthy.
-    pub(crate) fn complaint(&self, kind: NetworkKind) -> Option<String> {
+    pub(crate) fn complaint(&self, kind: NetworkKind, blocker: Option<&Blocker>) -> Option<String> {
         let Self { now, height, block_time, still_ms, has_advanced } = *self;
+        let command = if kind.is_private() { "mesh30k recover" } else { RECOVER_COMMAND };
+        if let Some(Blocker::SplitOrder { proposer, height }) = blocker {
+            return Some(format!(
+                "no block has become final on this node for {}: validator {proposer} gave the validators different \
+                 blocks at height {height} (a split order), so too few of them agree; recover the chain without \
+                 validator {proposer}, see `{command}` and docs/guides/recovery.md",
+                SpanMs(still_ms)
+            ));
+        }
         let (ahead_ms, behind_ms) = (block_time.0.saturating_sub(now.0), now.0.saturating_sub(block_time.0));
         if height.0 == 0 {
             return (still_ms > STALLED_MS).then(|| {
@@ -59,12 +77,12 @@ impl Progress {
             });
         }
         if still_ms > STALLED_MS {
-            let command = if kind.is_private() { "mesh30k recover" } else { RECOVER_COMMAND };
             return Some(format!(
                 "no block has become final on this node for {}, and the last is block {height}: fewer than \
-                 two thirds of the validators are reachable and in agreement; if the others are lost \
+                 two thirds of the validators are reachable and in agreement{}; if the others are lost \
                  permanently, see `{command}` and docs/guides/recovery.md",
-                SpanMs(still_ms)
+                SpanMs(still_ms),
+                blocker.and_then(missing_votes).unwrap_or_default()
             ));
         }
         (behind_ms > STALLED_MS).then(|| {
@@ -80,6 +98,18 @@ impl Progress {
     }
 }
 
+/// Describes the missing votes. A leader can split the order without signing two blocks, by withholding one from a
+/// follower. It must then also withhold its own vote.
+fn missing_votes(blocker: &Blocker) -> Option<String> {
+    let Blocker::MissingVotes { proposer, height, missing } = blocker else { return None };
+    let names: Vec<String> = missing.iter().map(ToString::to_string).collect();
+    let mut text = format!(". Block {height} lacks the votes of validators {}", names.join(", "));
+    if missing.contains(proposer) {
+        text += &format!(". If they are running, its proposer, validator {proposer}, may have split the order");
+    }
+    Some(text)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -89,20 +119,32 @@ mod tests {
     fn complaint(block_ahead_ms: i64, still_ms: u64) -> Option<String> {
         let now = TimeMs(100 * HOUR_MS);
         let block_time = TimeMs(now.0.saturating_add_signed(block_ahead_ms));
-        Progress { now, height: Height(7), block_time, still_ms, has_advanced: true }.complaint(NetworkKind::Public)
+        let progress = Progress { now, height: Height(7), block_time, still_ms, has_advanced: true };
+        progress.complaint(NetworkKind::Public, None)
     }
 
     #[test]
     fn missing_blocks_are_not_blamed_on_clock() {
         let started = |height, still_ms, has_advanced| {
             Progress { now: TimeMs(HOUR_MS), height: Height(height), block_time: TimeMs(0), still_ms, has_advanced }
-                .complaint(NetworkKind::Public)
+                .complaint(NetworkKind::Public, None)
         };
         for said in [started(7, 1_000, false), started(7, 59_000, false), started(7, 20_000, true)] {
             assert!(said.as_ref().unwrap().ends_with("the chain has stalled"), "{said:?}");
         }
         assert_eq!(started(0, 59_000, false), None);
         assert!(started(0, 61_000, false).unwrap().contains("no block after 1 min 1 s"));
+    }
+
+    #[test]
+    fn split_order_is_blamed_on_proposer() {
+        let (now, proposer, height) = (TimeMs(HOUR_MS), NodeId(4), Height(8));
+        let progress = Progress { now, height: Height(7), block_time: now, still_ms: 61_000, has_advanced: true };
+        let message = |blocker| progress.complaint(NetworkKind::Public, Some(&blocker)).unwrap();
+        let split = message(Blocker::SplitOrder { proposer, height });
+        assert!(split.contains("without validator 4") && !split.contains("reachable"), "{split}");
+        let missing = |node| message(Blocker::MissingVotes { proposer, height, missing: vec![NodeId(2), node] });
+        assert!(missing(proposer).contains("validator 4, may have split") && !missing(NodeId(3)).contains("split"));
     }
 
     #[test]

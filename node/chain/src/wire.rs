@@ -1,9 +1,10 @@
 //! Wire messages of the ledger protocols.
 
 use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_chain_core::{Complaint, ValidatorSetProof};
+use mesh30k_chain_core::ValidatorSetProof;
+use mesh30k_consensus::finality::complaint::SignedComplaint;
 use mesh30k_ledger::block::Block;
-use mesh30k_ledger::finality::{Certificate, Header, SignedVote};
+use mesh30k_ledger::finality::{Certificate, Header, SignedHeader, SignedVote};
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{Epoch, Hash, Height, Round, TxId};
 use mesh30k_runtime::lanes;
@@ -91,9 +92,10 @@ pub enum SyncAnswer {
 pub enum ValidatorNotice {
     /// The sender's vote on a block.
     Vote(Box<SignedVote>),
-    /// A complaint that the leader censors transactions. It is unsigned, so it is attributed to the sending peer and
-    /// cannot be relayed.
-    Complaint(Complaint),
+    /// The sender's complaint about another validator.
+    Complaint(Box<SignedComplaint>),
+    /// The header of a block that the sender has executed, although another validator has voted for a different one.
+    DisputedHeader(Box<SignedHeader>),
 }
 
 /// A message on the `tx` lane. It is sent one-way, or as a request if a response is expected.

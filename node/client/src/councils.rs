@@ -1,10 +1,8 @@
 //! Client workflow for councils: plan, convene, wait for the report and verify the transcript.
 
 use mesh30k_api::councils::{CouncilPlan, CouncilReport, CouncilRequest};
-use mesh30k_api::transactions::HexBody;
 use mesh30k_arrival_core::council::Transcript;
 use mesh30k_arrival_core::event::{EventId, Session};
-use mesh30k_ledger::codec::encode;
 
 use crate::ApiClient;
 use crate::events::EventsError;
@@ -36,11 +34,7 @@ pub fn convene(
     let mut nonce = [0; 32];
     getrandom::fill(&mut nonce).map_err(|error| EventsError::NoRandomness(error.to_string()))?;
     let event = plan(wallet.client(), request)?.event(&request.question, &nonce);
-    let signed = match session {
-        Some(session) => event.sign_by_session(wallet.context(), wallet.key(), session),
-        None => event.sign(wallet.context(), wallet.key()),
-    };
-    Ok(wallet.client().post("/v1/councils", &HexBody { hex: hex::encode(encode(&signed)) })?)
+    Ok(wallet.client().post("/v1/councils", &wallet.event(event, session)?)?)
 }
 
 /// Convenes a council of the node's own attached agents and returns without waiting for answers.

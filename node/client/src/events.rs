@@ -6,17 +6,16 @@ use std::time::Duration;
 
 use mesh30k_api::events::{EventAccepted, EventReport, PlanAnswer, PlanRequest, Until};
 use mesh30k_api::harness::ReleaseRow;
-use mesh30k_api::transactions::HexBody;
 use mesh30k_arrival_core::event::{
     ClassSet, DEFAULT_CONFIDENCE_PPM, Event, EventId, EventKind, Reach, SUMMARY_AFTER, Session, Strategy,
 };
-use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{AgentClass, AgentId, Scope, SectorId, SpanMs};
 use mesh30k_membership_core::registry::Capabilities;
 use mesh30k_types::time::MeshTimeUs;
 
 use crate::clock::wall_us;
+use crate::ssh_agent::SshAgentError;
 use crate::wallet::Wallet;
 use crate::{ApiClient, ClientError, in_parallel};
 
@@ -42,6 +41,9 @@ pub enum EventsError {
     /// A request to the node failed.
     #[error(transparent)]
     Client(#[from] ClientError),
+    /// The key is in ssh-agent, which did not sign.
+    #[error(transparent)]
+    SshAgent(#[from] SshAgentError),
     /// The requested T is too soon.
     #[error(
         "insufficient lead time: needs {needs_ms} ms, has {has_ms} ms; the earliest feasible T is {earliest}, \
@@ -262,25 +264,25 @@ pub fn start(wallet: &Wallet, order: &EventRequest) -> Result<Started, EventsErr
 fn start_once(wallet: &Wallet, order: &EventRequest, slack_us: i64) -> Result<Started, EventsError> {
     let plan = plan(wallet.client(), order)?;
     let at_us = order.target_us(&plan, slack_us)?;
-    let event = order.event(at_us, &plan)?;
-    let signed = match order.session {
-        Some(session) => event.sign_by_session(wallet.context(), wallet.key(), session),
-        None => event.sign(wallet.context(), wallet.key()),
-    };
+    let signed = wallet.event(order.event(at_us, &plan)?, order.session)?;
     let goes = matches!(order.when, When::In { if_near: IfTooSoon::Go, .. })
         || order.confidence_ppm.is_some_and(|ppm| ppm < DEFAULT_CONFIDENCE_PPM);
     let path = if goes { "/v1/events?force=true" } else { "/v1/events" };
-    let accepted: EventAccepted = wallet.client().post(path, &HexBody { hex: hex::encode(encode(&signed)) })?;
+    let accepted: EventAccepted = wallet.client().post(path, &signed)?;
     Ok(Started { id: accepted.id, plan, at_us })
 }
 
 /// Grants `key` a session that lets it start events. The session expires after `lasts`, and each event's T must fall
 /// before then. The wallet's key must be an operator key.
-#[must_use]
-pub fn open_session(wallet: &Wallet, key: PublicKey, lasts: Duration) -> Session {
+///
+/// # Errors
+/// Fails if ssh-agent does not sign.
+pub fn open_session(wallet: &Wallet, key: PublicKey, lasts: Duration) -> Result<Session, SshAgentError> {
     let until = wallet.now().plus_ms(u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX));
     let until_us = i64::try_from(until.0.saturating_mul(1_000)).unwrap_or(i64::MAX);
-    Session::grant(wallet.context(), wallet.key(), key, MeshTimeUs(until_us))
+    let (operator, expires) = (wallet.key().public(), MeshTimeUs(until_us));
+    let signature = wallet.key().sign(&Session::signing_hash(wallet.context(), operator, key, expires))?.signature;
+    Ok(Session { operator, key, expires, signature })
 }
 
 /// Returns the current report of an event.

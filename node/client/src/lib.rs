@@ -3,7 +3,9 @@
 //! - [`ApiClient`] sends individual requests. The `mesh30k-api` crate defines the request and response types.
 //! - [`wallet`] and [`events`] implement workflows that take several requests. They sign locally, so secret keys never
 //!   reach the node.
-//! - [`signer`] carries out the dashboard's commands, and [`freeze_command`] collects operators' signatures.
+//! - [`signer`] carries out the dashboard's commands.
+//! - [`transaction_file`] implements dry runs, offline signing and the collection of several signatures.
+//! - [`signing_key`] signs with a secret key or through [`ssh_agent`].
 //! - [`tasks`] submits tasks and reads their results.
 //!
 //! # Example
@@ -28,12 +30,14 @@ mod clock;
 pub mod councils;
 mod credentials;
 pub mod events;
-pub mod freeze_command;
 mod live;
 pub mod operations;
 mod paths;
 pub mod signer;
+pub mod signing_key;
+pub mod ssh_agent;
 pub mod tasks;
+pub mod transaction_file;
 pub mod wallet;
 
 use std::net::IpAddr;

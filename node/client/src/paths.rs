@@ -5,6 +5,7 @@ use mesh30k_api::auctions::AuctionAnswer;
 use mesh30k_api::blocks::BlockRow;
 use mesh30k_api::carbon::{CreditsAnswer, DeclarationsAnswer, EmergencyRow, SavingsAnswer, WorkerAnswer};
 use mesh30k_api::contributions::ContributionRow;
+use mesh30k_api::delegations::Delegations;
 use mesh30k_api::escrows::EscrowAnswer;
 use mesh30k_api::event_log::Change;
 use mesh30k_api::events::EventReport;
@@ -13,8 +14,10 @@ use mesh30k_api::listings::ListingRow;
 use mesh30k_api::mesh::MeshTree;
 use mesh30k_api::nodes::NodeRow;
 use mesh30k_api::orders::OrderAnswer;
-use mesh30k_api::parameters::ParameterRow;
-use mesh30k_api::proposals::ProposalRow;
+use mesh30k_api::parameters::{ConstitutionAnswer, ParameterRow};
+use mesh30k_api::proposals::{
+    BallotRow, ProposalDetail, ProposalPage, ProposalSimulation, ProposalsQuery, SimulateProposal, voter_list,
+};
 use mesh30k_api::quotas::{QuotaOfferRow, QuotaRow};
 use mesh30k_api::roles::RoleHolderRow;
 use mesh30k_api::status::Status;
@@ -22,6 +25,7 @@ use mesh30k_api::transactions::{HexBody, TransactionRow};
 use mesh30k_api::validators::ValidatorsAnswer;
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::features::content::ContentRecord;
+use mesh30k_ledger::features::governance::ProposalKind;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::receipt::Receipt;
@@ -104,13 +108,43 @@ impl ApiClient {
     }
 
     /// `GET /v1/proposals`.
-    pub fn proposals(&self) -> Result<Vec<ProposalRow>, ClientError> {
-        self.get("/v1/proposals")
+    pub fn proposals(&self, query: &ProposalsQuery) -> Result<ProposalPage, ClientError> {
+        let ProposalsQuery { before, limit, unsettled, offset, voters, needs_vote } = query;
+        let mut path = format!("/v1/proposals?unsettled={unsettled}&needs_vote={needs_vote}&offset={offset}");
+        path.extend(before.map(|before| format!("&before={before}")));
+        path.extend(limit.map(|limit| format!("&limit={limit}")));
+        path.extend(voters.as_ref().map(|voters| format!("&voters={voters}")));
+        self.get(&path)
     }
 
     /// `GET /v1/proposals/{id}`.
-    pub fn proposal(&self, id: ProposalId) -> Result<ProposalRow, ClientError> {
-        self.get(&format!("/v1/proposals/{id}"))
+    pub fn proposal(&self, id: ProposalId) -> Result<ProposalDetail, ClientError> {
+        self.proposal_for(id, &[])
+    }
+
+    /// Like [`Self::proposal`], and also reports how the power of each of `voters` votes.
+    pub fn proposal_for(&self, id: ProposalId, voters: &[AccountId]) -> Result<ProposalDetail, ClientError> {
+        self.get(&format!("/v1/proposals/{id}?voters={}", voter_list(voters)))
+    }
+
+    /// `GET /v1/proposals/{id}/votes`.
+    pub fn votes(&self, id: ProposalId) -> Result<Vec<BallotRow>, ClientError> {
+        self.get(&format!("/v1/proposals/{id}/votes"))
+    }
+
+    /// `POST /v1/proposals/simulate`.
+    pub fn simulate_proposal(&self, kind: ProposalKind) -> Result<ProposalSimulation, ClientError> {
+        self.post("/v1/proposals/simulate", &SimulateProposal { kind })
+    }
+
+    /// `GET /v1/delegations/{account}`.
+    pub fn delegations(&self, account: &AccountId) -> Result<Delegations, ClientError> {
+        self.get(&format!("/v1/delegations/{account}"))
+    }
+
+    /// `GET /v1/constitution`.
+    pub fn constitution(&self) -> Result<ConstitutionAnswer, ClientError> {
+        self.get("/v1/constitution")
     }
 
     /// `GET /v1/parameters`.

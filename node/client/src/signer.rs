@@ -1,16 +1,18 @@
 //! Previews and executes dashboard commands with one unlocked key, in the same way as the matching CLI commands.
 
+mod governance;
+
 use std::time::Duration;
 
 use mesh30k_api::signer::{DashboardCommand, Outcome};
 use mesh30k_arrival_core::event::Strategy;
-use mesh30k_ledger::features::governance::{Choice, ChoiceError, ProposalStatus};
+use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::operation::{Freeze, Operation, Thaw, Vote};
-use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{Height, ProposalId, SectorId, visible};
+use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
+use mesh30k_ledger::types::{Height, ProposalId, SectorId};
 
 use crate::events::{self, EventRequest, EventsError, IfTooSoon, When};
-use crate::freeze_command::{self, SignatureError, VALID_MINUTES};
+use crate::transaction_file::{DraftOptions, Fate, FileError, OpenFiles, TransactionFile};
 use crate::wallet::{Wallet, WalletError};
 use crate::{ClientError, councils};
 
@@ -28,15 +30,14 @@ pub enum SignerError {
     #[error(transparent)]
     Events(#[from] EventsError),
     #[error(transparent)]
-    Signature(#[from] SignatureError),
+    File(#[from] FileError),
     #[error("key {0} is not an operator key; ask an operator to do this")]
     NotOperator(String),
     #[error("this file is not a freeze or thaw command")]
     NotACommand,
-    #[error(transparent)]
-    Choice(#[from] ChoiceError),
-    #[error("voting on proposal {0} has ended")]
-    VotingEnded(ProposalId),
+    /// A value is malformed, or the ledger would reject the command.
+    #[error("{0}")]
+    Invalid(String),
 }
 
 type Result<T> = std::result::Result<T, SignerError>;
@@ -45,6 +46,8 @@ type Result<T> = std::result::Result<T, SignerError>;
 pub struct Signer {
     pub name: String,
     pub wallet: Wallet,
+    /// The record of transaction files, for warnings about a reused nonce. A node has none.
+    pub open_files: Option<OpenFiles>,
 }
 
 /// Whether to preview or execute a command. The two modes share all code except the last step, so the preview is
@@ -65,28 +68,31 @@ impl Signer {
         Ok(self.wallet.client().operators()?.keys.contains(&self.wallet.key().public()))
     }
 
-    /// Previews or executes a command. Every command except a vote needs an operator key.
+    /// Previews or executes a command. Any key can propose, vote and delegate. The rest needs an operator key.
     ///
     /// # Errors
     /// Fails if the command is invalid or the node refuses it.
     pub fn handle(&self, order: DashboardCommand, step: Step) -> Result<Outcome> {
-        if !matches!(order, DashboardCommand::Vote { .. }) && !self.is_operator()? {
+        use DashboardCommand::{Delegate, Propose, Undelegate};
+        let is_for_all =
+            matches!(order, Propose { .. } | DashboardCommand::Vote { .. } | Delegate { .. } | Undelegate { .. });
+        if !is_for_all && !self.is_operator()? {
             return Err(SignerError::NotOperator(self.name.clone()));
         }
-        let now = self.wallet.now();
-        let draft = |op| freeze_command::draft(&self.wallet, op, now.plus_ms(VALID_MINUTES * MINUTE_MS));
+        let start = |op| self.sign(self.draft(op, DraftOptions::default())?, true, step);
         match order {
-            DashboardCommand::Vote { proposal, choice } => self.vote(ProposalId(proposal), choice.parse()?, step),
+            Propose { title, description, change } => self.propose(title, description, change, step),
+            DashboardCommand::Vote { proposal, choice, reason } => {
+                self.vote(Vote { proposal: ProposalId(proposal), choice, reason }, step)
+            }
+            Delegate { to, topic } => self.delegate(Some(&to), topic, step),
+            Undelegate { topic } => self.delegate(None, topic, step),
             DashboardCommand::Freeze { scope, reason, minutes } => {
-                let until = now.plus_ms(u64::from(minutes) * MINUTE_MS);
-                self.sign(draft(Operation::Freeze(Freeze { scope, reason, until }))?, step)
+                let until = self.wallet.now().plus_ms(u64::from(minutes) * MINUTE_MS);
+                start(Operation::Freeze(Freeze { scope, reason, until }))
             }
-            DashboardCommand::Thaw { scope, reason } => {
-                self.sign(draft(Operation::Thaw(Thaw { scope, reason }))?, step)
-            }
-            DashboardCommand::Countersign { file } => {
-                self.sign(serde_json::from_str(&file).map_err(|_| SignerError::NotACommand)?, step)
-            }
+            DashboardCommand::Thaw { scope, reason } => start(Operation::Thaw(Thaw { scope, reason })),
+            DashboardCommand::Countersign { file } => self.countersign(&file, step),
             DashboardCommand::Cascade { sector, in_ms, priority } => self.cascade(sector, in_ms, priority, step),
             DashboardCommand::Council(request) if step == Step::Preview => {
                 let plan = councils::plan(self.wallet.client(), &request)?;
@@ -104,40 +110,53 @@ impl Signer {
         }
     }
 
-    fn vote(&self, proposal: ProposalId, choice: Choice, step: Step) -> Result<Outcome> {
-        let (name, row) = (&self.name, self.wallet.client().proposal(proposal)?);
-        if row.status != ProposalStatus::Active.to_string() {
-            return Err(SignerError::VotingEnded(proposal));
-        }
-        if step == Step::Preview {
-            let changes: String = row.changes.iter().map(|change| format!("{}\n", visible(change))).collect();
-            return Ok(format!(
-                "{changes}Key {name} votes {choice} on proposal {proposal}. You can change the vote until \
-                 voting ends."
-            )
-            .into());
-        }
-        let row = self.wallet.execute(Operation::Vote(Vote { proposal, choice }), FINAL_TIMEOUT)?;
-        Ok(format!("Voted {choice} on proposal {proposal}: final in block {}.", block(row.height)).into())
+    fn draft(&self, op: Operation, options: DraftOptions) -> Result<TransactionFile> {
+        let policy = KeyPolicy::single(self.wallet.key().public());
+        Ok(TransactionFile::draft(self.wallet.client(), self.wallet.account(), &policy, op, options)?)
     }
 
-    fn sign(&self, mut order: SignedTransaction, step: Step) -> Result<Outcome> {
-        let what = freeze_command::describe(&order.tx.op).ok_or(SignerError::NotACommand)?;
-        let missing = freeze_command::add_signature(&self.wallet, &mut order)?;
-        let terms = freeze_command::terms(&order.tx);
-        match (step, missing) {
-            (Step::Preview, 0) => Ok(format!("{what}\nIt takes effect as soon as you sign.\n{terms}").into()),
-            (Step::Preview, _) => Ok(format!(
-                "{what}\nAfter your signature, {missing} more must sign. You will get a file to pass to \
-                     the next operator.\n{terms}"
-            )
-            .into()),
-            (Step::Execute, 0) => self.submit(&order).map(Outcome::from),
-            (Step::Execute, _) => Ok(Outcome {
-                file: Some(freeze_command::text(&order)),
-                ..freeze_command::lacking(&order, missing).into()
-            }),
+    /// Signs a received file. It must be a freeze or thaw, because any other transaction could move the signer's funds.
+    fn countersign(&self, text: &str, step: Step) -> Result<Outcome> {
+        let mut file = match TransactionFile::parse(text) {
+            Ok(file) if file.transaction().op.needs_operators() => file,
+            Ok(_) | Err(FileError::Malformed(_)) => return Err(SignerError::NotACommand),
+            Err(error) => return Err(error.into()),
+        };
+        let fate = file.fate(self.wallet.client())?;
+        if fate != Fate::Open {
+            return Err(FileError::Closed(fate).into());
         }
+        file.refresh_signers(self.wallet.client())?;
+        let is_own = self.open_files.as_ref().is_some_and(|files| files.contains(file.transaction()));
+        self.sign(file, is_own, step)
+    }
+
+    /// Signs a freeze or thaw, and submits it if it is then complete.
+    fn sign(&self, mut file: TransactionFile, may_pay: bool, step: Step) -> Result<Outcome> {
+        let key = self.wallet.key();
+        file.check_signer(&key.public(), may_pay, self.wallet.now())?;
+        let missing = file.missing_with(Some(key.public()));
+        if step == Step::Preview {
+            let Transaction { valid_until, account, .. } = file.transaction();
+            let mut lines = file.describe();
+            lines.push(match missing {
+                0 => "It takes effect as soon as you sign.".to_owned(),
+                _ => format!(
+                    "After your signature, {missing} more must sign. You will get a file to pass to the next operator."
+                ),
+            });
+            lines.push(format!("The command is valid until {valid_until}; account {account} pays its fee."));
+            lines.extend(self.open_files.iter().flat_map(|files| files.conflicts(file.transaction())));
+            return Ok(lines.join("\n").into());
+        }
+        file.sign(key)?;
+        if missing == 0 {
+            return self.submit(file.signed()).map(Outcome::from);
+        }
+        let mut lines = vec![file.progress()];
+        let name = "a file from the dashboard";
+        lines.extend(self.open_files.iter().flat_map(|files| files.remember(file.transaction(), name)));
+        Ok(Outcome { file: Some(file.text()), ..lines.join("\n").into() })
     }
 
     fn submit(&self, order: &SignedTransaction) -> Result<String> {

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use mesh30k_api::accounts::AccountRow;
 use mesh30k_api::transactions::{HexBody, TransactionRow};
+use mesh30k_arrival_core::event::{Event, Session};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::escrow::{Mandate, MandateTerms};
 use mesh30k_ledger::key_policy::KeyPolicy;
-use mesh30k_ledger::keys::SecretKey;
+use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
@@ -15,6 +16,8 @@ use mesh30k_ledger::types::{AccountId, ChainId, Hash, Height, SpanMs, TimeMs, Tx
 use mesh30k_types::command::{OperatorCommand, SignedCommand};
 
 use crate::clock::wall_ms;
+use crate::signing_key::SigningKey;
+use crate::ssh_agent::SshAgentError;
 use crate::{ApiClient, ClientError};
 
 /// Validity period of a signed transaction.
@@ -38,6 +41,9 @@ pub enum WalletError {
     /// A request to the node failed.
     #[error(transparent)]
     Client(#[from] ClientError),
+    /// The key is in ssh-agent, which did not sign.
+    #[error(transparent)]
+    SshAgent(#[from] SshAgentError),
     /// The node reported an invalid chain id.
     #[error("the node reported an invalid chain id `{0}`")]
     Chain(String),
@@ -55,7 +61,7 @@ pub enum WalletError {
 /// A signing key, its account and a client for one node.
 pub struct Wallet {
     client: ApiClient,
-    key: SecretKey,
+    key: SigningKey,
     context: ChainContext,
     account: AccountId,
     behind_ms: u64,
@@ -66,7 +72,8 @@ impl Wallet {
     ///
     /// # Errors
     /// Fails if the request to the node fails.
-    pub fn open(client: ApiClient, key: SecretKey) -> Result<Self, WalletError> {
+    pub fn open(client: ApiClient, key: impl Into<SigningKey>) -> Result<Self, WalletError> {
+        let key: SigningKey = key.into();
         let account = KeyPolicy::single(key.public()).account();
         Self::of_account(client, key, account)
     }
@@ -76,18 +83,30 @@ impl Wallet {
     ///
     /// # Errors
     /// Fails if the request fails or the node reports an invalid chain id.
-    pub fn of_account(client: ApiClient, key: SecretKey, account: AccountId) -> Result<Self, WalletError> {
+    pub fn of_account(client: ApiClient, key: impl Into<SigningKey>, account: AccountId) -> Result<Self, WalletError> {
         let status = client.status()?;
         let chain = ChainId::new(&status.chain).map_err(|_| WalletError::Chain(status.chain.clone()))?;
         let context = ChainContext { chain, genesis: status.genesis };
         let behind_ms = status.clock.since_ms(TimeMs(wall_ms())).min(BEHIND_MS_MAX);
-        Ok(Self { client, key, context, account, behind_ms })
+        Ok(Self { client, key: key.into(), context, account, behind_ms })
     }
 
     /// Signs an operator command and returns it as a request body.
-    #[must_use]
-    pub fn order<T: OperatorCommand>(&self, order: T) -> HexBody {
-        HexBody { hex: hex::encode(encode(&SignedCommand::sign(order, self.now(), &self.context, &self.key))) }
+    ///
+    /// # Errors
+    /// Fails if ssh-agent does not sign.
+    pub fn order<T: OperatorCommand>(&self, order: T) -> Result<HexBody, SshAgentError> {
+        let (issued, operator) = (self.now(), self.key.public());
+        let mut command = SignedCommand { order, issued, operator, signature: Signature([0; 64]) };
+        command.signature = self.key.sign(&command.id(&self.context))?.signature;
+        Ok(HexBody { hex: hex::encode(encode(&command)) })
+    }
+
+    /// Signs an event and returns it as a request body. `session` authorises a key that is not an operator key.
+    pub(crate) fn event(&self, mut event: Event, session: Option<Session>) -> Result<HexBody, SshAgentError> {
+        event.origin = self.key.public();
+        let signature = self.key.sign(&event.signing_hash(&self.context))?.signature;
+        Ok(HexBody { hex: hex::encode(encode(&event.with_signature(&self.context, session, signature))) })
     }
 
     /// Returns how far the local clock is behind the node's clock, in milliseconds.
@@ -115,7 +134,7 @@ impl Wallet {
 
     /// Returns the signing key.
     #[must_use]
-    pub const fn key(&self) -> &SecretKey {
+    pub const fn key(&self) -> &SigningKey {
         &self.key
     }
 
@@ -134,17 +153,28 @@ impl Wallet {
     }
 
     /// Signs `op` with the given nonce without submitting it.
-    #[must_use]
-    pub fn sign(&self, nonce: u64, op: Operation) -> SignedTransaction {
+    ///
+    /// # Errors
+    /// Fails if ssh-agent does not sign.
+    pub fn sign(&self, nonce: u64, op: Operation) -> Result<SignedTransaction, SshAgentError> {
         let valid_until = self.now().plus_ms(VALIDITY_MS);
-        Transaction::new(&self.context, self.account, nonce, valid_until, FEE_LIMIT_DEFAULT, op).sign(&[&self.key])
+        self.signed(Transaction::new(&self.context, self.account, nonce, valid_until, FEE_LIMIT_DEFAULT, op))
+    }
+
+    fn signed(&self, tx: Transaction) -> Result<SignedTransaction, SshAgentError> {
+        let signatures = vec![self.key.sign(&tx.signing_hash())?];
+        Ok(SignedTransaction { signatures, ..tx.sign(&[]) })
     }
 
     /// Signs a mandate that lets `spender` pay up to `limit` from this account for one task, for seven days.
-    #[must_use]
-    pub fn mandate(&self, spender: AccountId, task: Hash, limit: Uftns) -> Mandate {
+    ///
+    /// # Errors
+    /// Fails if ssh-agent does not sign.
+    pub fn mandate(&self, spender: AccountId, task: Hash, limit: Uftns) -> Result<Mandate, SshAgentError> {
         let expires = self.now().plus_ms(MANDATE_VALIDITY_MS);
-        MandateTerms { payer: self.account, spender, task, limit, expires }.sign(&self.context, &[&self.key])
+        let terms = MandateTerms { payer: self.account, spender, task, limit, expires };
+        let signatures = vec![self.key.sign(&terms.id(&self.context))?];
+        Ok(Mandate { terms, signatures })
     }
 
     /// Executes `op` at most once and waits until it is final.
@@ -156,10 +186,13 @@ impl Wallet {
     /// Fails if the node refuses the transaction, the ledger rejects it, or it is not final within `timeout`.
     pub fn execute(&self, op: Operation, timeout: Duration) -> Result<TransactionRow, WalletError> {
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-        let deadline_ms = wall_ms().saturating_add(timeout_ms);
+        let mut deadline_ms = wall_ms().saturating_add(timeout_ms);
         let mut account = self.row()?;
         loop {
+            let began_ms = wall_ms();
             let signed = self.sign_salted(account.pending_nonce, op.clone())?;
+            // The time that the user takes to confirm a signature in ssh-agent does not count.
+            deadline_ms = deadline_ms.saturating_add(wall_ms().saturating_sub(began_ms));
             let (id, nonce) = (signed.id(), signed.tx.nonce);
             if let Err(error) = self.submit(&signed) {
                 let is_refused = matches!(&error, WalletError::Client(ClientError::Refused(problem))
@@ -198,7 +231,7 @@ impl Wallet {
         let salt = getrandom::u64().map_err(|error| WalletError::Randomness(error.to_string()))?;
         let valid_until = self.now().plus_ms(VALIDITY_MS + salt % SALT_MS);
         let fee_limit = Uftns(FEE_LIMIT_DEFAULT.0 - salt / SALT_MS % SALT_UFTNS);
-        Ok(Transaction::new(&self.context, self.account, nonce, valid_until, fee_limit, op).sign(&[&self.key]))
+        Ok(self.signed(Transaction::new(&self.context, self.account, nonce, valid_until, fee_limit, op))?)
     }
 
     /// Returns whether transaction `id` is certainly in none of the blocks above `after`, up to `last`. A node that
@@ -208,13 +241,31 @@ impl Wallet {
             && (after.next().0..=last.0).all(|height| self.client.block(Height(height)).is_ok())
     }
 
+    /// Calls [`ApiClient::submit`] on the wallet's node.
+    ///
+    /// # Errors
+    /// Fails if the node refuses the transaction.
+    pub fn submit(&self, signed: &SignedTransaction) -> Result<TransactionRow, WalletError> {
+        self.client.submit(signed)
+    }
+
+    /// Calls [`ApiClient::wait_final`] on the wallet's node.
+    ///
+    /// # Errors
+    /// Fails if the ledger rejected the transaction or it is not final within `timeout`.
+    pub fn wait_final(&self, id: TxId, timeout: Duration) -> Result<TransactionRow, WalletError> {
+        self.client.wait_final(id, timeout)
+    }
+}
+
+impl ApiClient {
     /// Submits a signed transaction and returns once the node has accepted it.
     ///
     /// # Errors
     /// Fails if the node refuses the transaction.
     pub fn submit(&self, signed: &SignedTransaction) -> Result<TransactionRow, WalletError> {
         let body = HexBody { hex: hex::encode(signed.to_bytes()) };
-        Ok(self.client.post("/v1/transactions", &body)?)
+        Ok(self.post("/v1/transactions", &body)?)
     }
 
     /// Waits until a transaction is final.
@@ -223,11 +274,52 @@ impl Wallet {
     /// Fails if the ledger rejected the transaction or it is not final within `timeout`.
     pub fn wait_final(&self, id: TxId, timeout: Duration) -> Result<TransactionRow, WalletError> {
         let waited_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-        let row: TransactionRow = self.client.get(&format!("/v1/transactions/{id}?wait_ms={waited_ms}"))?;
+        let row: TransactionRow = self.get(&format!("/v1/transactions/{id}?wait_ms={waited_ms}"))?;
         match (row.status.as_str(), row.succeeded) {
             ("final", Some(true)) => Ok(row),
             ("final", _) => Err(WalletError::Rejected { id, reason: row.outcome.unwrap_or_default() }),
             (status, _) => Err(WalletError::NotFinal { id, status: status.to_owned(), waited_ms }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::features::governance::{
+        Assessment, CarbonTableChange, Choice, MAX_DESCRIPTION_BYTES, MAX_FINDING_BYTES, MAX_TITLE_BYTES,
+        MAX_VOTE_REASON_BYTES, ProposalKind,
+    };
+    use mesh30k_ledger::operation::{AttachFinding, DelegateVotes, MAX_REASON_BYTES, Propose, Thaw, Vote};
+    use mesh30k_ledger::parameters::Parameter;
+    use mesh30k_ledger::types::{ProposalId, Region, Scope};
+
+    use super::*;
+
+    /// Otherwise one vote could raise the fee until no wallet can pay for the vote that lowers it again.
+    #[test]
+    fn default_fee_limit_covers_governance_at_the_highest_legal_base_fee() {
+        let text = |bytes| "x".repeat(bytes);
+        let regions = (b'A'..=b'Z').flat_map(|a| (b'A'..=b'Z').filter_map(move |b| Region::new([a, b]).ok()));
+        // The largest kind of proposal, with more entries than the ledger accepts.
+        let kind = ProposalKind::CarbonTables(CarbonTableChange {
+            source: text(MAX_TITLE_BYTES),
+            intensities: regions.clone().map(|region| (region, Some(1))).collect(),
+            access: regions.clone().map(|region| (region, true)).collect(),
+            vulnerable: regions.map(|region| (region, true)).collect(),
+        });
+        let (title, description, proposal) = (text(MAX_TITLE_BYTES), text(MAX_DESCRIPTION_BYTES), ProposalId(1));
+        let (account, assessment) = (AccountId([1; 20]), Assessment::Sound);
+        let context = ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash::ZERO };
+        let base_fee = Uftns(Parameter::BaseFee.bounds().1.max(Parameter::BaseFeeMax.bounds().1));
+        for op in [
+            Operation::Propose(Propose { title, description, kind, not_before: Some(TimeMs(1)) }),
+            Operation::Vote(Vote { proposal, choice: Choice::Yes, reason: text(MAX_VOTE_REASON_BYTES) }),
+            Operation::DelegateVotes(DelegateVotes { to: Some(account), topic: None }),
+            Operation::AttachFinding(AttachFinding { proposal, assessment, text: text(MAX_FINDING_BYTES) }),
+            Operation::Thaw(Thaw { scope: Scope::Global, reason: text(MAX_REASON_BYTES) }),
+        ] {
+            let tx = Transaction::new(&context, account, 0, TimeMs(0), FEE_LIMIT_DEFAULT, op);
+            assert!(tx.fee(base_fee).0 <= FEE_LIMIT_DEFAULT.0 - SALT_UFTNS, "{}: {}", tx.op.name(), tx.fee(base_fee));
         }
     }
 }

@@ -1,7 +1,8 @@
 //! The ledger interface that the mesh service uses. It is a trait so that the service can be tested without a chain.
 
 use mesh30k_chain::{FinalBlockTip, LedgerHandle, SubmitError, TxStatus};
-use mesh30k_ledger::features::freeze::FreezeRecord;
+use mesh30k_ledger::features::freeze::{FreezeBar, FreezeRecord};
+use mesh30k_ledger::features::policy::Policy;
 use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::query;
 use mesh30k_ledger::signing::ChainContext;
@@ -28,6 +29,18 @@ pub trait MeshLedger: Send + Sync + 'static {
     /// # Errors
     /// Fails if the ledger state cannot be read.
     fn freezes(&self) -> Result<Vec<FreezeRecord>, StateError>;
+
+    /// Returns the bars that voted thaws have left.
+    ///
+    /// # Errors
+    /// Fails if the ledger state cannot be read.
+    fn freeze_bars(&self) -> Result<Vec<FreezeBar>, StateError>;
+
+    /// Returns the safety policy.
+    ///
+    /// # Errors
+    /// Fails if the ledger state cannot be read.
+    fn policy(&self) -> Result<Policy, StateError>;
 
     /// Returns whether a transaction is in a final block, regardless of its outcome.
     ///
@@ -70,6 +83,14 @@ impl MeshLedger for LedgerHandle {
 
     fn freezes(&self) -> Result<Vec<FreezeRecord>, StateError> {
         self.read(|state| query::freezes(state))
+    }
+
+    fn freeze_bars(&self) -> Result<Vec<FreezeBar>, StateError> {
+        self.read(|state| query::freeze_bars(state))
+    }
+
+    fn policy(&self) -> Result<Policy, StateError> {
+        self.read(|state| query::policy(state))
     }
 
     fn is_recorded(&self, id: &TxId) -> Result<bool, StateError> {

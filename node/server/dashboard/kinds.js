@@ -1,6 +1,8 @@
 // The commands that the dialog offers. Each lists its form fields and derives three things from their values: a description of
 // the effect, the request for the dashboard server, and the arguments of the equivalent CLI command.
 
+import { signer } from './client.js';
+import { members } from './directory.js';
 import { agentsIn } from './mesh.js';
 import { plural, span } from './text.js';
 
@@ -8,8 +10,23 @@ const agents = (scope) => plural(agentsIn(scope), 'agent');
 const flag = (name, value) => (value ? [name, value] : []);
 const number = (text) => (text ? Number(text) : null);
 const sector = (scope) => scope.split(':')[1];
-/** A value that starts with a hyphen would be parsed as a flag. */
-const why = (reason) => (reason.startsWith('-') ? [`--reason=${reason}`] : ['--reason', reason || 'WHY']);
+/** A value that starts with a hyphen would be parsed as a flag. The command must also fit on one line. */
+const textFlag = (name, text) => (text.startsWith('-') ? [`${name}=${text}`] : flag(name, text)).map((word) => word.replace(/\s+/g, ' '));
+const why = (reason) => textFlag('--reason', reason || 'WHY');
+const positional = (text, placeholder) => text.replace(/^-/, ' -') || placeholder;
+const pairs = (changes) => changes.split(/[\s,]+/).filter(Boolean);
+/** Resolves the name of a key or a member. Other text is returned unchanged. */
+const address = (text) => [...(signer?.keys ?? []), ...members].find(({ name }) => name === text.trim())?.account ?? text.trim();
+
+/** A kind of proposal. `change` and `words` cover only what is specific to the kind. */
+const proposalKind = ({ title, fields, effect, change, words }) => ({
+  title,
+  fields: ['title', ...fields, 'description'],
+  isForAll: true,
+  effect: () => effect,
+  order: (values) => ({ propose: { title: values.title, description: values.description, change: change(values) } }),
+  words: (values) => ['gov', ...words(values), ...textFlag('--description', values.description)],
+});
 
 export const KINDS = {
   freeze: {
@@ -33,15 +50,53 @@ export const KINDS = {
     fields: ['file'],
     effect: () => 'Sign a freeze or thaw that another operator has started. It takes effect with the last required signature.',
     order: async ({ file }) => ({ countersign: { file: await file.slice(0, 1 << 20).text() } }),
-    words: ({ verb, file }) => [verb, '--sign', file.name || `${verb}.json`],
+    words: ({ verb, file }) => ['tx', 'sign', file.name || `${verb}.json`],
   },
   vote: {
     title: 'Vote',
-    fields: ['choice'],
+    fields: ['choice', 'reason'],
+    isReasonOptional: true,
     isForAll: true,
     effect: ({ about }) => about,
-    order: ({ proposal, choice }) => ({ vote: { proposal: number(proposal), choice } }),
-    words: ({ proposal, choice }) => ['gov', 'vote', proposal, choice || 'CHOICE'],
+    order: ({ proposal, choice, reason }) => ({ vote: { proposal: number(proposal), choice, reason } }),
+    words: ({ proposal, choice, reason }) => ['gov', 'vote', proposal, choice || 'CHOICE', ...textFlag('--reason', reason)],
+  },
+  parameters: proposalKind({
+    title: 'Propose parameters',
+    fields: ['changes'],
+    effect: 'If the vote passes, the ledger sets these parameters together. Give each value as a whole number, in the unit that ends its name.',
+    change: ({ changes }) => ({ parameters: pairs(changes) }),
+    words: ({ title, changes }) => ['propose', positional(title, 'TITLE'), ...pairs(changes || 'NAME=VALUE')],
+  }),
+  payment: proposalKind({
+    title: 'Propose a payment',
+    fields: ['account', 'amount'],
+    effect: 'If the vote passes, the treasury pays this amount to the account.',
+    change: ({ account, amount }) => ({ payment: { to: address(account), amount } }),
+    words: ({ title, account, amount }) => ['pay', amount || 'AMOUNT', account || 'ACCOUNT', ...textFlag('--title', title)],
+  }),
+  text: proposalKind({
+    title: 'Propose text',
+    fields: [],
+    effect: 'The vote records a decision, and changes nothing else on the ledger.',
+    change: () => 'text',
+    words: ({ title }) => ['text', positional(title, 'TITLE')],
+  }),
+  delegate: {
+    title: 'Delegate',
+    fields: ['account', 'topic'],
+    isForAll: true,
+    effect: () => 'The account votes with your power, but cannot spend your funds. Your own vote on a proposal overrides it.',
+    order: ({ account, topic }) => ({ delegate: { to: address(account), topic: topic || null } }),
+    words: ({ account, topic }) => ['gov', 'delegate', account || 'ACCOUNT', ...flag('--topic', topic)],
+  },
+  undelegate: {
+    title: 'Revoke a delegation',
+    fields: ['topic'],
+    isForAll: true,
+    effect: () => 'The delegate no longer votes with your power, even on proposals that are already open.',
+    order: ({ topic }) => ({ undelegate: { topic: topic || null } }),
+    words: ({ topic }) => ['gov', 'undelegate', ...flag('--topic', topic)],
   },
   cascade: {
     title: 'Start an event',
@@ -57,6 +112,6 @@ export const KINDS = {
     effect: () => 'Attached agents answer independently. All answers are revealed at the same time, so no agent can copy another.',
     order: ({ question, sample, lead }) => ({ council: { question, sample: number(sample), in_us: number(lead * 1000) } }),
     words: ({ question, sample, lead }) =>
-      ['event', 'council', question.replace(/^-/, ' -') || 'QUESTION', '--sample', sample, ...flag('--in', lead && `${lead}ms`)],
+      ['event', 'council', positional(question, 'QUESTION'), '--sample', sample, ...flag('--in', lead && `${lead}ms`)],
   },
 };

@@ -19,7 +19,7 @@ let previewed;
 /** Incremented on every change, so that stale responses can be ignored. */
 let turn = 0;
 /** Number of operator signatures required. */
-let threshold = 0;
+let threshold = 1;
 
 /** False behind a reverse proxy. The command then runs on the node's machine, where the CLI finds the node by itself. */
 const isLocal = location.pathname === '/' && ['127.0.0.1', 'localhost', '[::1]'].includes(location.hostname);
@@ -38,6 +38,7 @@ export function ask(data) {
     field.disabled = field.name === 'key' ? !keys().length : !kind().fields.includes(field.name);
     field.parentElement.hidden = field.disabled || (field.name === 'key' && isPrivate() && keys().length === 1);
   }
+  form.elements.reason.required = !kind().isReasonOptional;
   say(at('order-title'), kind().title);
   say(at('order-how'), keys().length ? 'Equivalent command:'
     : 'No signing key is available for this. Open the URL that “mesh30k dashboard --key NAME” prints, or run this command on the machine that has your key:');
@@ -46,19 +47,21 @@ export function ask(data) {
   update();
   if (!dialog.open) dialog.showModal();
   (form.querySelector('[required]:enabled') ?? form.querySelector('[name]:enabled')).focus();
-  if (kind().isJoint && !threshold) learnThreshold();
+  if (kind().isJoint) learnThreshold();
 }
 
+/** A vote can change the threshold, so it is read whenever the dialog opens. */
 async function learnThreshold() {
-  threshold = await read('/v1/genesis').then((genesis) => genesis.operators.threshold, () => 0);
-  if (threshold > 1 && !at('order-fields').disabled) update();
+  const before = threshold;
+  threshold = await read('/v1/operators').then((operators) => operators.threshold, () => before);
+  if (threshold !== before && !at('order-fields').disabled) update();
 }
 
 function update() {
   const values = { ...given, ...Object.fromEntries(new FormData(form)) };
   const [isJoint, isComplete] = [kind().isJoint && threshold > 1, !form.querySelector(':invalid')];
   const key = values.key ?? (kind().isForAll ? 'node' : null);
-  const line = command(...kind().words(values), ...(isJoint ? ['--out', `${given.order}.json`] : []), ...(key ? ['--key', key] : []),
+  const line = command(...kind().words(values), ...(isJoint ? ['--offline', `${given.order}.json`] : []), ...(key ? ['--key', key] : []),
     ...(isLocal ? ['--api', signer?.node ?? location.origin] : []));
   say(at('order-effect'), kind().effect(values) + (isJoint ? ` ${threshold} operators must sign.` : ''));
   draw(at('order-command'), line, () => commandLine(line));

@@ -30,8 +30,8 @@ export function show() {
   if (event?.state === 'complete') tile('events-tile', percent(event.estimated_within_10ms, event.enrolled), `within 10 ms, ${span((now - event.at_us) / 1e6)} ago`);
   else tile('events-tile', '–', !isLoggedIn() ? 'log in to see events' : event?.state ?? 'none yet');
   const [open, newest] = [state.proposals.filter((row) => row.status === 'Active').length, proposals?.[0]];
-  if (open || !newest) tile('votes-tile', count(open), open ? 'open for voting' : 'no proposals yet');
-  else tile('votes-tile', count(proposals?.length), `latest: ${outcome(newest)[0]}`);
+  if (open || !newest) tile('votes-tile', `${count(open)}${state.more_proposals ? '+' : ''}`, open ? 'open for voting' : 'no proposals yet');
+  else tile('votes-tile', count(newest.proposal), `latest: ${outcome(newest)[0]}`);
 }
 
 onRoute(show);

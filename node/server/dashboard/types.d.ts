@@ -10,7 +10,7 @@ type Posted<P extends keyof Paths> =
   Paths[P] extends { post: { requestBody: { content: { 'application/json': infer T } } } } ? T : {};
 
 /** Signer of `mesh30k dashboard`. `keys` is empty without a valid token. */
-interface Signer { node: string; keys: { name: string; is_operator: boolean }[] }
+interface Signer { node: string; keys: { name: string; account: string; is_operator: boolean }[] }
 interface Outcome { said: string; file: string | null; council: string | null }
 
 interface World { width: number; height: number; countries: Record<string, { middle: number[]; dots: number[] }> }

@@ -1,20 +1,30 @@
-// Governance page: proposals with their tallies, validators and parameters.
+// Governance page: proposals with their tallies, delegation, validators and parameters.
 
-import { read } from './client.js';
-import { isPrivate, loadMembers, nodeName, nowMs, status } from './directory.js';
+import { read, signer } from './client.js';
+import { accountName, isPrivate, loadMembers, nodeName, nowMs, state, status } from './directory.js';
 import { poll } from './poll.js';
 import { route } from './router.js';
 import { badge, empty, table } from './table.js';
-import { at, count, draw, element, facts, percent, say, sentence, shape, span } from './text.js';
+import { at, block, count, date, draw, element, facts, percent, plural, say, sentence, shape, span, tokens } from './text.js';
 
 const PAGE = 10;
+/** The most proposals and voters that one request may name. */
+const [PAGE_MAX, VOTERS_MAX] = [200, 8];
 const OUTCOMES = {
-  Active: ['open', 'frozen'], Succeeded: ['passed', 'none'], Queued: ['passed', 'none'], Executed: ['in effect', 'none'],
-  Defeated: ['rejected', 'wait'], Vetoed: ['vetoed', 'warn'], Failed: ['failed', 'fail'],
+  Active: ['open', 'frozen'], Queued: ['passed', 'none'], Canary: ['on trial', 'frozen'], Executed: ['in effect', 'none'],
+  Defeated: ['rejected', 'wait'], Withdrawn: ['withdrawn', 'wait'], Canceled: ['cancelled', 'warn'], Failed: ['failed', 'fail'],
+  RolledBack: ['rolled back', 'warn'],
 };
+const MAJORITIES = { ordinary: 'more yes than no', emergency: 'more yes than no', constitutional: 'two thirds' };
+const ASSESSMENTS = { sound: 'none', concerns: 'warn', unsafe: 'fail' };
 
-/** @type {Api['ProposalRow'][] | undefined} All proposals, newest first. */
+const keys = signer?.keys.slice(0, VOTERS_MAX) ?? [];
+const nameOf = (account) => (isPrivate() ? null : keys.find((key) => key.account === account)?.name) ?? accountName(account);
+
+/** @type {Api['ProposalRow'][] | undefined} The latest proposals and the best supported open ones, newest first. */
 export let proposals;
+/** @type {Map<number, Api['ProposalDetail'] | null>} The proposals whose details are expanded. Null until they are loaded. */
+const expanded = new Map();
 /** @type {Api['ParameterRow'][]} */
 let parameters = [];
 let limit = PAGE;
@@ -22,22 +32,32 @@ let limit = PAGE;
 /** @param {Api['ProposalRow']} row */
 export const outcome = ({ status }) => OUTCOMES[status] ?? [status, 'wait'];
 
-function render() {
-  if (!proposals) return;
-  const shown = proposals.filter((row, place) => place < limit || row.status === 'Active');
-  at('votes-more').hidden = shown.length === proposals.length;
+/** @param {Api['ProposalRow'][]} shown */
+function render(shown) {
   // Update the tally and time in place, so that the vote button is not replaced.
   draw(at('votes'), shown.map((row) => [row.proposal, row.status, row.changes]),
-    () => (shown.length ? shown.map(article) : empty('No proposals yet. To propose a change to a parameter, run:', 'mesh30k gov propose TITLE NAME=VALUE')));
+    () => (shown.length ? shown.map(article) : empty('No proposals yet. Use the buttons above, or run:', 'mesh30k gov propose TITLE NAME=VALUE')));
   shown.forEach((row, place) => {
-    const [bar, shares, left] = at('votes').children[place].querySelectorAll('svg, p > span');
-    const parts = Object.entries({ yes: row.yes, no: row.no, veto: row.veto, abstain: row.abstain }).filter(([, weight]) => weight);
-    draw(bar, parts, () => stack(parts, row.total));
-    const cast = parts.map(([name, weight]) => `${percent(weight, row.total)} ${name}`).join(', ');
-    say(shares, cast ? `${cast} (of total voting power)` : row.status === 'Active' ? 'No votes yet' : 'No votes');
-    const isPending = ['Succeeded', 'Queued'].includes(row.status);
-    say(left, row.status === 'Active' ? `Ends in ${span((row.voting_ends - nowMs()) / 1e3)}` : isPending ? 'Waiting to take effect' : sentence(row.reason ?? ''));
+    const node = at('votes').children[place];
+    const [bar, shares, left, own] = node.querySelectorAll('svg, :scope > div > p > span');
+    const { yes, no, abstain } = row.tally;
+    const parts = Object.entries({ yes, no, abstain }).filter(([, weight]) => weight);
+    draw(bar, parts, () => stack(parts, row.total_power));
+    const cast = parts.map(([name, weight]) => `${percent(weight, row.total_power)} ${name}`).join(', ');
+    say(shares, cast ? `${row.is_tally_complete ? '' : 'At least '}${cast} (of total voting power)` : row.status === 'Active' ? 'No votes yet' : 'No votes');
+    say(left, progress(row));
+    say(own, (row.voters ?? []).filter(({ choice }) => choice)
+      .map(({ account, choice, delegate }) => `${nameOf(account)}: ${choice}${delegate ? ` through ${nameOf(delegate)}` : ''}`).join(', '));
+    if (expanded.has(row.proposal)) showDetails(node, row);
   });
+}
+
+/** @param {Api['ProposalRow']} row */
+function progress({ status, voting_ends: ends, executes_at: executes, forecast, reason }) {
+  if (status === 'Queued') return executes && executes > nowMs() ? `Takes effect in ${span((executes - nowMs()) / 1e3)}` : 'Waiting to take effect';
+  if (status !== 'Active') return sentence(reason ?? '');
+  const now = !forecast ? '' : forecast.passes ? ' It would pass now.' : ` It would be rejected now: ${forecast.reason}.`;
+  return `Ends in ${span((ends - nowMs()) / 1e3)}.${now}`;
 }
 
 /** @param {Api['ProposalRow']} row */
@@ -45,11 +65,40 @@ function article(row) {
   const { proposal, title, changes, status } = row;
   const button = { 'data-order': 'vote', 'data-proposal': proposal, 'data-about': `Proposal ${proposal}, which its author calls “${title}”.`, 'aria-label': `Vote on ${proposal}` };
   const [word, severity] = outcome(row);
+  const details = element('details', { open: expanded.has(proposal) && '' },
+    element('summary', {}, `Details of proposal ${proposal}`), element('dl', { class: 'facts' }), element('div', { class: 'about' }));
+  details.addEventListener('toggle', () => {
+    if (details.open) expanded.set(proposal, expanded.get(proposal) ?? null);
+    else expanded.delete(proposal);
+    reload();
+  });
   return element('article', { class: 'vote' },
     element('div', {}, element('h3', {}, `${proposal}. ${title}`), badge(word, severity)),
     ...changes.map((change) => element('p', { class: 'hint' }, change)),
     shape('svg', { viewBox: '0 0 100 6', preserveAspectRatio: 'none', 'aria-hidden': 'true' }),
-    element('div', {}, element('p', {}, element('span'), element('span', { class: 'hint' })), status === 'Active' ? element('button', button, 'Vote…') : null));
+    element('div', {}, element('p', {}, element('span'), element('span', { class: 'hint' }), element('span', { class: 'hint' })),
+      status === 'Active' ? element('button', button, 'Vote…') : null),
+    details);
+}
+
+/** @param {Api['ProposalRow']} row */
+function showDetails(node, row) {
+  const { proposer, track, topic, tally, quorum, total_power: total, voting_ends: ends, executes_at: executes } = row;
+  const power = (weight) => `${row.has_equal_votes ? plural(weight, 'vote') : tokens(weight)} (${percent(weight, total)})`;
+  const turnout = tally.yes + tally.no + tally.abstain;
+  facts(node.querySelector('dl'), [
+    ['Proposer', proposer ? nameOf(proposer) : 'the ledger, because a term ends'],
+    ['Track', `${track}: needs ${MAJORITIES[track]}`], ['Topic', topic], ['Quorum', power(quorum)],
+    ['Turnout', `${power(turnout)}, ${turnout >= quorum ? 'meets' : 'below'} the quorum`],
+    ['Deadline', `${date(ends)}${row.is_extended ? ', extended after a late swing' : ''}`],
+    [row.status === 'Active' ? 'Earliest execution' : 'Execution', executes && date(executes)],
+  ]);
+  const detail = expanded.get(row.proposal);
+  draw(node.querySelector('.about'), detail && [detail.description, detail.findings], () => detail && [
+    detail.description && block(detail.description),
+    ...detail.findings.flatMap(({ reviewer, assessment, text }) => [
+      element('p', {}, badge(assessment, ASSESSMENTS[assessment]), ` Finding of reviewer ${nameOf(reviewer)}`), text && block(text)]),
+  ]);
 }
 
 function stack(parts, total) {
@@ -66,7 +115,7 @@ const showParameters = table(at('parameter-list'), {
   size: 8,
   columns: [['Name'], ['Value', 'number'], ['Allowed range', 'number extra']],
   key: (/** @type {Api['ParameterRow']} */ row) => row.name,
-  cells: ({ name, value, min, max }) => [name, count(value), max > Number.MAX_SAFE_INTEGER ? `from ${count(min)}` : `${count(min)} to ${count(max)}`],
+  cells: ({ name, description, value, min, max }) => [{ text: name, note: description }, count(value), max > Number.MAX_SAFE_INTEGER ? `from ${count(min)}` : `${count(min)} to ${count(max)}`],
 });
 
 function searchParameters() {
@@ -74,9 +123,31 @@ function searchParameters() {
   showParameters(parameters.filter(({ name }) => name.includes(text)), ['No parameter matches this search.'], text);
 }
 
-poll(['governance', 'overview'], () => (route.view === 'overview' ? 5000 : 1000), async () => {
-  [proposals] = await Promise.all([read('/v1/proposals').then((rows) => rows.reverse()), status()]);
-  render();
+const reload = poll(['governance', 'overview'], () => (route.view === 'overview' ? 5000 : 1000), async () => {
+  const voters = keys.length ? `&voters=${keys.map(({ account }) => account).join(',')}` : '';
+  const [page] = await Promise.all([read('/v1/proposals', '', `?limit=${limit}${voters}`), status()]);
+  // Many new proposals must not hide an older one that has support.
+  const oldest = page.proposals.at(-1)?.proposal ?? 0;
+  const older = (state?.proposals ?? []).filter(({ proposal }) => proposal < oldest).sort((one, other) => other.proposal - one.proposal);
+  proposals = [...page.proposals, ...older];
+  for (const id of route.view === 'governance' ? [...expanded.keys()] : []) {
+    const detail = await read('/v1/proposals/{id}', id);
+    if (expanded.has(id)) expanded.set(id, detail);
+  }
+  at('votes-more').hidden = !page.more || limit >= PAGE_MAX;
+  render(proposals);
+});
+poll(['governance'], () => 2000, async () => {
+  at('delegation').hidden = (await status()).kind === 'private';
+  if (at('delegation').hidden) return;
+  const answers = await Promise.all(keys.map(({ account }) => read('/v1/delegations/{account}', account)));
+  facts(at('delegation-facts'), answers.map(({ account, topics }) => {
+    const delegates = [...new Set(topics.flatMap(({ delegate }) => delegate ?? []))].map((to) => {
+      const own = topics.filter(({ delegate }) => delegate === to).map(({ topic }) => topic);
+      return `${own.length === topics.length ? 'all topics' : own.join(', ')} to ${nameOf(to)}`;
+    });
+    return [nameOf(account), delegates.join('; ') || 'not delegated'];
+  }));
 });
 poll(['governance'], () => 10000, async () => {
   const [rows, { validators, quorum, next, epoch }] = await Promise.all([read('/v1/parameters'), read('/v1/validators'), loadMembers()]);
@@ -92,5 +163,5 @@ poll(['governance'], () => 10000, async () => {
 at('parameter-search').addEventListener('input', searchParameters);
 at('votes-more').addEventListener('click', () => {
   limit += PAGE;
-  render();
+  reload();
 });

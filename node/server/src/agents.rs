@@ -7,11 +7,11 @@ use mesh30k_api::agents::{
 };
 use mesh30k_api::earnings::AgentEarnings;
 use mesh30k_api::work::Accepted;
+use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_tasks::attached::{AttachError, Origin};
 use mesh30k_tasks_core::attached::{Offer, OfferKind, Usage};
 use mesh30k_types::agent_name::AgentName;
-use mesh30k_types::skill::Skill;
 use schemars::JsonSchema;
 use serde::Deserialize;
 

@@ -1,95 +1,65 @@
-//! Governance routes: proposals, parameters, validators, roles and freezes.
+//! Governance routes: proposals, parameters, validators and roles.
+
+mod pages;
+mod proposals;
+mod ranking;
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::freezes::FreezeRow;
-use mesh30k_api::parameters::ParameterRow;
-use mesh30k_api::proposals::{BallotRow, ProposalRow};
+use mesh30k_api::parameters::{ConstitutionAnswer, ParameterRow};
 use mesh30k_api::roles::RoleHolderRow;
 use mesh30k_api::validators::{ValidatorRow, ValidatorsAnswer};
-use mesh30k_ledger::features::governance::{ElectedRole, Proposal, ProposalStatus};
+use mesh30k_ledger::features::governance::{Constitution, ElectedRole};
 use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::finality::Validator;
 use mesh30k_ledger::operators::Operators;
-use mesh30k_ledger::parameters::{Parameter, Parameters};
+use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{NetworkKind, ProposalId, Scope};
-use std::collections::BTreeSet;
 
-use super::extract::Segment;
+pub(super) use self::proposals::{detail, unsettled};
+pub(super) use self::ranking::RankingCache;
 use super::problem::ApiError;
+use super::routes::Routes;
+use super::safety;
 use super::state::ApiState;
 
-/// Maximum number of proposals listed.
-const PROPOSAL_ROWS_MAX: usize = 1_000;
-/// Maximum number of votes listed per proposal.
-const BALLOT_ROWS_MAX: usize = 100_000;
-/// Maximum number of proposals in the live stream. The stream shows only proposals that are open for voting or awaiting
-/// execution.
-const UNSETTLED_ROWS_MAX: usize = 8;
-
-pub(super) async fn proposals(State(state): State<ApiState>) -> Result<Json<Vec<ProposalRow>>, ApiError> {
-    rows(&state, |_| true).map(Json)
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .get("/v1/proposals", proposals::list, "List proposals and their tallies")
+        .post("/v1/proposals/simulate", proposals::simulate, "Show what a proposal would change if executed now")
+        .get("/v1/proposals/{id}", proposals::show, "Get a proposal")
+        .get("/v1/proposals/{id}/votes", proposals::votes, "List the votes on a proposal")
+        .get("/v1/delegations/{account}", proposals::delegations, "List an account's delegates and delegators")
+        .get("/v1/parameters", parameters, "List the current parameters")
+        .get("/v1/constitution", constitution, "Get the limits that no vote can change")
+        .get("/v1/freezes", safety::freezes, "List active freezes")
+        .get("/v1/policy", safety::policy, "List the denied modules, agents and skills")
+        .get("/v1/roles", roles, "List role holders")
+        .get("/v1/operators", operators, "Get the current operator keys")
+        .get("/v1/validators", validators, "List validators")
 }
 
-/// Returns the newest proposals that are open for voting or awaiting execution.
-pub(super) fn unsettled(state: &ApiState) -> Result<Vec<ProposalRow>, ApiError> {
-    let is_unsettled = |proposal: &Proposal| {
-        matches!(proposal.status, ProposalStatus::Active | ProposalStatus::Succeeded | ProposalStatus::Queued)
-    };
-    let mut rows = rows(state, is_unsettled)?;
-    Ok(rows.split_off(rows.len().saturating_sub(UNSETTLED_ROWS_MAX)))
-}
-
-fn rows(state: &ApiState, wanted: impl Fn(&Proposal) -> bool) -> Result<Vec<ProposalRow>, ApiError> {
-    let read = state
-        .ledger()
-        .read(|state| Ok::<_, StateError>((query::proposals(state, PROPOSAL_ROWS_MAX)?, query::parameters(state)?)));
-    let (proposals, parameters) = read.map_err(|error| ApiError::internal(&error))?;
-    let kind = state.ledger().genesis().kind();
-    Ok(proposals.iter().filter(|proposal| wanted(proposal)).map(|proposal| row(proposal, &parameters, kind)).collect())
-}
-
-pub(super) async fn proposal(
-    State(state): State<ApiState>,
-    Segment(id): Segment<ProposalId>,
-) -> Result<Json<ProposalRow>, ApiError> {
-    let read =
-        state.ledger().read(|state| Ok::<_, StateError>((query::proposal(state, id)?, query::parameters(state)?)));
-    let (proposal, parameters) = read.map_err(|error| ApiError::internal(&error))?;
-    let proposal = proposal.ok_or_else(|| ApiError::not_found(format!("there is no proposal {id}")))?;
-    Ok(Json(row(&proposal, &parameters, state.ledger().genesis().kind())))
-}
-
-pub(super) async fn votes(
-    State(state): State<ApiState>,
-    Segment(id): Segment<ProposalId>,
-) -> Result<Json<Vec<BallotRow>>, ApiError> {
-    let read = state
-        .ledger()
-        .read(|state| query::proposal(state, id)?.map(|_| query::votes(state, id, BALLOT_ROWS_MAX)).transpose());
-    let votes = read.map_err(|error| ApiError::internal(&error))?;
-    let votes = votes.ok_or_else(|| ApiError::not_found(format!("there is no proposal {id}")))?;
-    let rows = votes.into_iter().map(|(account, vote)| BallotRow {
-        account,
-        choice: vote.choice.to_string(),
-        weight: vote.weight.0,
-    });
-    Ok(Json(rows.collect()))
-}
-
-pub(super) async fn parameters(State(state): State<ApiState>) -> Result<Json<Vec<ParameterRow>>, ApiError> {
+async fn parameters(State(state): State<ApiState>) -> Result<Json<Vec<ParameterRow>>, ApiError> {
     let parameters =
         state.ledger().read(|state| query::parameters(state)).map_err(|error| ApiError::internal(&error))?;
-    Ok(Json(parameters.all().map(|(parameter, value)| parameter_row(parameter, value)).collect()))
+    let constitution = &state.ledger().genesis().constitution;
+    Ok(Json(parameters.all().map(|(parameter, value)| parameter_row(parameter, value, constitution)).collect()))
 }
 
-pub(super) async fn operators(State(state): State<ApiState>) -> Result<Json<Operators>, ApiError> {
+async fn constitution(State(state): State<ApiState>) -> Result<Json<ConstitutionAnswer>, ApiError> {
+    let answer = state.ledger().read(|state| {
+        let (constitution, treasury_allowance_uftns) = (query::constitution(state)?, query::treasury_allowance(state)?);
+        Ok::<_, StateError>(ConstitutionAnswer { constitution, treasury_allowance_uftns })
+    });
+    answer.map(Json).map_err(|error| ApiError::internal(&error))
+}
+
+async fn operators(State(state): State<ApiState>) -> Result<Json<Operators>, ApiError> {
     state.ledger().read(|state| query::operators(state)).map(Json).map_err(|error| ApiError::internal(&error))
 }
 
-pub(super) async fn validators(State(state): State<ApiState>) -> Result<Json<ValidatorsAnswer>, ApiError> {
+async fn validators(State(state): State<ApiState>) -> Result<Json<ValidatorsAnswer>, ApiError> {
     let answer = state.ledger().read(|state| {
         let (now, next) = (query::validator_set(state)?, query::next_validator_set(state)?);
         let row = |seat: &Validator| {
@@ -100,6 +70,7 @@ pub(super) async fn validators(State(state): State<ApiState>) -> Result<Json<Val
                 account: seat.account,
                 validator_key: seat.key,
                 bonded_uftns,
+                term_ends: query::validator_term(state, seat.node)?.and_then(|term| term.until),
             })
         };
         Ok::<_, StateError>(ValidatorsAnswer {
@@ -112,35 +83,17 @@ pub(super) async fn validators(State(state): State<ApiState>) -> Result<Json<Val
     answer.map(Json).map_err(|error| ApiError::internal(&error))
 }
 
-pub(super) async fn freezes(State(state): State<ApiState>) -> Result<Json<Vec<FreezeRow>>, ApiError> {
-    Ok(Json(in_force(&state)?))
-}
-
-/// Returns the active freezes on this node, including those not yet recorded on the ledger.
-pub(super) fn in_force(state: &ApiState) -> Result<Vec<FreezeRow>, ApiError> {
-    let recorded = state.ledger().read(|state| query::freezes(state)).map_err(|error| ApiError::internal(&error))?;
-    let recorded: BTreeSet<Scope> = recorded.iter().map(|freeze| freeze.scope).collect();
-    let mesh = &state.member()?.mesh;
-    let in_force = mesh.freezes().view().list(mesh.now());
-    let rows = in_force.into_iter().map(|frozen| FreezeRow {
-        scope: frozen.scope,
-        reason: frozen.reason,
-        until: frozen.until,
-        recorded: recorded.contains(&frozen.scope),
-    });
-    Ok(rows.collect())
-}
-
 /// Lists the current role holders.
-pub(super) async fn roles(State(state): State<ApiState>) -> Result<Json<Vec<RoleHolderRow>>, ApiError> {
+async fn roles(State(state): State<ApiState>) -> Result<Json<Vec<RoleHolderRow>>, ApiError> {
     let read = state.ledger().read(|state| {
         let now = query::tip(state)?.time;
         let mut rows = Vec::new();
         for role in [ElectedRole::Oracle, ElectedRole::Reviewer, ElectedRole::Guardian] {
             for (account, term) in query::terms(state, role)? {
-                if now < term.until {
+                if term.is_running(now) {
                     let node = query::node_of_account(state, &account)?;
-                    rows.push(RoleHolderRow { role, account, node, since: term.since, until: term.until });
+                    let (since, until, consecutive_terms) = (term.since, term.until, term.consecutive);
+                    rows.push(RoleHolderRow { role, account, node, since, until, consecutive_terms });
                 }
             }
         }
@@ -149,27 +102,18 @@ pub(super) async fn roles(State(state): State<ApiState>) -> Result<Json<Vec<Role
     Ok(Json(read.map_err(|error| ApiError::internal(&error))?))
 }
 
-fn parameter_row(parameter: Parameter, value: u64) -> ParameterRow {
-    let (min, max) = parameter.bounds();
-    ParameterRow { name: parameter.name().to_owned(), value, min, max }
-}
-
-fn row(proposal: &Proposal, in_force: &Parameters, kind: NetworkKind) -> ProposalRow {
-    // A parameter's previous value is unknown once the proposal has been executed.
-    let before = (proposal.status != ProposalStatus::Executed).then_some(in_force);
-    let [yes, no, abstain, veto] = proposal.tally.counted();
-    ProposalRow {
-        proposal: proposal.id.0,
-        status: proposal.status.to_string(),
-        title: proposal.title.clone(),
-        changes: proposal.kind.sentences(before),
-        yes,
-        no,
-        abstain,
-        veto,
-        total: proposal.snapshot_weight.0,
-        has_equal_votes: kind.is_private(),
-        voting_ends: proposal.voting_ends,
-        reason: proposal.reason.map(|reason| reason.to_string()),
+fn parameter_row(parameter: Parameter, value: u64, constitution: &Constitution) -> ParameterRow {
+    let (min, max) = constitution.bounds(parameter);
+    ParameterRow {
+        name: parameter.name().to_owned(),
+        description: parameter.description().to_owned(),
+        value,
+        readable: parameter.format_value(value),
+        min,
+        max,
+        floor: (min > parameter.bounds().0).then_some(min),
+        track: parameter.track(),
+        topic: parameter.topic(),
+        is_tunable: parameter.is_tunable(),
     }
 }

@@ -142,8 +142,8 @@ fn submit_problem(error: &SubmitError) -> ApiError {
 
 fn freeze_problem(error: &FreezeError) -> ApiError {
     match error {
-        FreezeError::Order(_) => ApiError::refused(sentence(error)),
-        FreezeError::NotRecorded(_) => ApiError::conflict(sentence(error)),
+        FreezeError::Order(_) | FreezeError::Barred(_) => ApiError::refused(sentence(error)),
+        FreezeError::NotRecorded(_) | FreezeError::NotThawed(_) => ApiError::conflict(sentence(error)),
         FreezeError::State(_) => ApiError::internal(error),
     }
 }
@@ -222,6 +222,7 @@ fn history_rows(ledger: &LedgerHandle, account: &AccountId, limit: usize) -> Res
             rows.push(HistoryRow {
                 transaction: transaction_row(signed.id(), TxStatus::Final(height, outcome)),
                 account: signed.tx.account,
+                nonce: signed.tx.nonce,
                 operation: signed.tx.op.name().to_owned(),
                 payment: payment_row(&signed.tx.op, &signed.tx.account, account),
             });

@@ -11,8 +11,8 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::extract::Params;
-use super::gov::in_force;
 use super::problem::ApiError;
+use super::safety::in_force;
 use super::state::ApiState;
 
 /// Default number of agents listed.

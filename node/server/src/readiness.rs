@@ -155,7 +155,7 @@ fn about(kind: Kind, sentences: impl IntoIterator<Item = String>) -> Vec<Reporte
 fn own_account(state: &dyn StateRead, id: AccountId) -> Result<OwnAccount, StateError> {
     let mut roles = Vec::new();
     for role in [ElectedRole::Oracle, ElectedRole::Reviewer, ElectedRole::Guardian] {
-        roles.extend(query::role(state, role, &id)?.map(|term| (role, term.until)));
+        roles.extend(query::role(state, role, &id)?.and_then(|term| Some((role, term.until?))));
     }
     let balance = query::account(state, &id)?.unwrap_or_default().balance;
     let funds = Uftns(balance.0.saturating_add(query::grant(state, &id)?.0));

@@ -104,7 +104,7 @@ fn reputation_of(state: &dyn StateRead, account: AccountId) -> Result<Reputation
     let mut roles = Vec::new();
     for role in [ElectedRole::Oracle, ElectedRole::Reviewer, ElectedRole::Guardian] {
         let term = query::role(state, role, &account)?;
-        roles.extend(term.filter(|term| time < term.until).map(|term| AccountRoleRow { role, term }));
+        roles.extend(term.filter(|term| term.is_running(time)).map(|term| AccountRoleRow { role, term }));
     }
     Ok(ReputationAnswer {
         account,

@@ -61,13 +61,14 @@ fn created(outcome: &Outcome) -> Vec<String> {
 mod tests {
     use mesh30k_ledger::operation::{Effect, Proposed, TransferItem};
     use mesh30k_ledger::rejection::Rejection;
-    use mesh30k_ledger::types::{Hash, ProposalId, TimeMs};
+    use mesh30k_ledger::types::{Hash, ProposalId, TimeMs, Track};
 
     use super::*;
 
     #[test]
     fn row_has_created_ids_or_rejection_reason() {
-        let effect = Effect::Proposed(Proposed { proposal: ProposalId(3), voting_ends: TimeMs(9) });
+        let proposed = Proposed { proposal: ProposalId(3), track: Track::Ordinary, voting_ends: TimeMs(9) };
+        let effect = Effect::Proposed(proposed);
         let outcome = Outcome::Executed { fee: Uftns(60), effect };
         let row = transaction_row(Hash::ZERO, TxStatus::Final(Height(7), outcome));
         assert_eq!((row.created, row.succeeded, row.height), (vec!["3".to_owned()], Some(true), Some(Height(7))));

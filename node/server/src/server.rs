@@ -18,8 +18,8 @@ use super::problem::ApiError;
 use super::routes::Routes;
 use super::state::ApiState;
 use super::{
-    agents, calls, carbon, dashboard, events, gov, harness, health, ledger, live, market, mesh, proofs, reputation,
-    reserve, signer, stakes, status, tasks, tokens, trade, work,
+    agents, calls, carbon, dashboard, dry_run, events, gov, harness, health, ledger, live, market, mesh, proofs,
+    reputation, reserve, signer, stakes, status, tasks, tokens, trade, work,
 };
 
 /// Maximum size of a request body.
@@ -55,11 +55,13 @@ pub(super) fn routes() -> Routes {
         .merge(super::blobs::routes())
         .merge(super::conflicts::routes())
         .merge(event_routes())
+        .merge(gov::routes())
         .merge(health::routes())
         .merge(ledger_routes())
         .merge(super::heal::routes())
         .merge(market_routes())
         .merge(super::report::routes())
+        .merge(super::tuning::routes())
         .merge(tasks::routes())
         .get("/v1/openapi.json", super::openapi::serve, "Get this OpenAPI description")
         .get("/problems/{name}", super::problem::explain, "Explain a problem type")
@@ -97,6 +99,7 @@ fn ledger_routes() -> Routes {
         .get("/v1/genesis", ledger::genesis, "Get the genesis")
         .post("/v1/transactions", ledger::submit, "Submit a signed transaction")
         .post("/v1/transactions/batch", ledger::submit_batch, "Submit a batch of independent transactions")
+        .post("/v1/transactions/simulate", dry_run::simulate, "Simulate an unsigned transaction (dry run)")
         .get("/v1/transactions/{id}", ledger::transaction, "Get a transaction's status and result")
         .get("/v1/accounts/{id}", ledger::account, "Get an account")
         .get("/v1/accounts/{id}/history", ledger::history, "List an account's transactions")
@@ -107,14 +110,6 @@ fn ledger_routes() -> Routes {
         .get("/v1/proofs/keys/{key}", proofs::key, "Prove the value of a state key, given in hexadecimal")
         .get("/v1/blocks/{height}", ledger::block, "Get a final block")
         .get("/v1/evidence", ledger::evidence, "List evidence against validators")
-        .get("/v1/proposals", gov::proposals, "List proposals and their tallies")
-        .get("/v1/proposals/{id}", gov::proposal, "Get a proposal")
-        .get("/v1/proposals/{id}/votes", gov::votes, "List the votes on a proposal")
-        .get("/v1/parameters", gov::parameters, "List the current parameters")
-        .get("/v1/freezes", gov::freezes, "List active freezes")
-        .get("/v1/roles", gov::roles, "List role holders")
-        .get("/v1/operators", gov::operators, "Get the current operator keys")
-        .get("/v1/validators", gov::validators, "List validators")
         .get("/v1/stakes", stakes::stakes, "List accounts that have bonded stake")
         .get("/v1/stakes/{owner}", stakes::stake, "Get an account's stake")
         .get("/v1/schedules", stakes::schedules, "List scheduled payments")

@@ -8,6 +8,7 @@ use mesh30k_api::signer::{CommandRequest, Outcome, SignerAnswer, SignerKey};
 use mesh30k_client::ApiClient;
 use mesh30k_client::signer::{Signer, SignerError, Step};
 use mesh30k_client::wallet::Wallet;
+use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::query;
 
@@ -30,7 +31,8 @@ pub(super) fn routes() -> Router<ApiState> {
 async fn keys(State(state): State<ApiState>) -> Result<Json<Option<SignerAnswer>>, ApiError> {
     let Some(key) = &state.access().member_key else { return Ok(Json(None)) };
     let operators = state.ledger().read(|state| query::operators(state)).map_err(|error| ApiError::internal(&error))?;
-    let keys = vec![SignerKey { name: KEY_NAME.to_owned(), is_operator: operators.keys.contains(&key.public()) }];
+    let (account, is_operator) = (KeyPolicy::single(key.public()).account(), operators.keys.contains(&key.public()));
+    let keys = vec![SignerKey { name: KEY_NAME.to_owned(), account, is_operator }];
     Ok(Json(Some(SignerAnswer { node: format!("http://{}", state.access().address), keys })))
 }
 
@@ -47,7 +49,7 @@ async fn handle(
     let key = SecretKey::from_seed(key.to_seed());
     let client = ApiClient::new(&state.access().address.to_string()).with_token(token(&headers));
     let handled = blocking(move || -> Result<Outcome, SignerError> {
-        Signer { name: request.key, wallet: Wallet::open(client, key)? }.handle(request.order, step)
+        Signer { name: request.key, wallet: Wallet::open(client, key)?, open_files: None }.handle(request.order, step)
     });
     handled.await?.map(Json).map_err(|error| ApiError::refused(sentence(&error)))
 }

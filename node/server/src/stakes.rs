@@ -124,7 +124,7 @@ fn schedules_of(state: &dyn StateRead, page: &SchedulePage) -> Result<SchedulesP
     let mut found = query::schedules(state, &from, SCANNED_MAX + 1)?;
     let mut next = found.get(SCANNED_MAX).map(|(name, _)| *name);
     found.truncate(SCANNED_MAX);
-    found.retain(|(_, record)| page.account.is_none_or(|account| account == record.from || account == record.to));
+    found.retain(|(_, record)| page.account.is_none_or(|account| Some(account) == record.from || account == record.to));
     if let Some((name, _)) = found.get(ROWS_MAX) {
         next = Some(*name);
     }

@@ -23,6 +23,7 @@ use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_tasks::TaskHandle;
 use mesh30k_tasks::attached::{AttachService, Attached, SavedAgents, Tokens};
 
+use super::gov::RankingCache;
 use super::hosts::AllowedHosts;
 use super::live::LiveHub;
 use super::problem::ApiError;
@@ -91,17 +92,21 @@ pub struct ApiParts {
 
 /// Shared state of the API handlers. Clones share the same state.
 #[derive(Clone)]
-pub struct ApiState(Arc<ApiParts>);
+pub struct ApiState(Arc<ApiParts>, RankingCache);
 
 impl ApiState {
     /// Creates the state from its parts.
     #[must_use]
     pub fn new(parts: ApiParts) -> Self {
-        Self(Arc::new(parts))
+        Self(Arc::new(parts), RankingCache::default())
     }
 
     pub(super) fn ledger(&self) -> &LedgerHandle {
         &self.0.ledger
+    }
+
+    pub(super) const fn ranking(&self) -> &RankingCache {
+        &self.1
     }
 
     pub(super) fn control(&self) -> &Control {

@@ -17,8 +17,9 @@ use mesh30k_runtime::disk::DiskReading;
 use mesh30k_runtime::telemetry::CONTENT_TYPE;
 
 use super::alerts::{ReportedProblem, alerts};
-use super::gov::in_force;
+use super::offenders::offenders;
 use super::problem::ApiError;
+use super::safety::in_force;
 use super::state::ApiState;
 
 /// Liveness probe. Always succeeds.
@@ -38,6 +39,7 @@ pub(super) async fn ready(State(state): State<ApiState>) -> Result<String, ApiEr
 
 /// Returns the node's metrics followed by libp2p's, in the Prometheus text format.
 pub(super) async fn metrics(State(state): State<ApiState>) -> Result<UseApi<Response, String>, ApiError> {
+    state.metrics().conduct.offenders.set(i64::try_from(offenders(&state).len()).unwrap_or(i64::MAX));
     let text = state.metrics().encode(Some(state.control().registry())).map_err(|error| ApiError::internal(&error))?;
     Ok(([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response().into())
 }
@@ -90,6 +92,7 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         // `in_force` fails if the node is unregistered or the ledger state is unreadable. The error can be ignored,
         // because other status fields report both cases.
         freezes: in_force(state).unwrap_or_default(),
+        offenders: offenders(state),
         peak_rss_kib: peak_rss_kib(),
     };
     Status { alerts: alerts(&status, &alert_inputs), ..status }

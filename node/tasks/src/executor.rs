@@ -9,7 +9,7 @@ use futures::future::try_join_all;
 use mesh30k_blobs::{BlobError, Lease, Ticket};
 use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::features::purpose::{Purpose, SchedulingPriority};
-use mesh30k_ledger::types::{AgentClass, AgentId, Hash, NodeId};
+use mesh30k_ledger::types::{AgentClass, AgentId, Hash, NodeId, Skill};
 use mesh30k_runtime::telemetry::TaskOutcome;
 use mesh30k_sandbox::energy::Energy;
 use mesh30k_sandbox::{FuelMeter, Run};
@@ -19,7 +19,6 @@ use mesh30k_tasks_core::placement::PlacementError;
 use mesh30k_types::blob::{TREE_BYTES_MAX, Tree};
 use mesh30k_types::job::Job;
 use mesh30k_types::output::{Exit, archive};
-use mesh30k_types::skill::Skill;
 
 use crate::attached;
 use crate::meter::EnergyMeter;
@@ -134,8 +133,8 @@ impl Executor {
         origin: Origin,
     ) -> Result<Finished, TaskRefusal> {
         let finished = match work {
-            Work::Job(job) => self.run_job(job, inputs, meter, origin).await,
-            Work::Call(call) => self.call_agent(id, call, inputs).await,
+            Work::Job(job) => self.unless_denied(work.module(), self.run_job(job, inputs, meter, origin)).await,
+            Work::Call(call) => self.unless_denied(work.module(), self.call_agent(id, call, inputs)).await,
         };
         let (outcome, wall_us, energy_mj) = match &finished {
             Ok(Finished { exit: Exit::Code(0), wall_us, energy, .. }) => {
@@ -160,7 +159,7 @@ impl Executor {
         loop {
             let meter = FuelMeter::new(fuel_max);
             tokio::select! {
-                finished = self.run_job(job, inputs, meter.clone(), origin) => {
+                finished = self.unless_denied(job.module.hash, self.run_job(job, inputs, meter.clone(), origin)) => {
                     if !matches!(finished, Err(TaskRefusal::Busy(_))) {
                         return finished.map(Some);
                     }
@@ -196,20 +195,46 @@ impl Executor {
         Ok(())
     }
 
-    /// Returns a refusal that names the freeze if the agent is frozen.
-    pub(crate) fn check_not_frozen(&self, agent: AgentId) -> Result<(), TaskRefusal> {
+    /// Returns the freeze or the denial that stops an agent from working, if any.
+    pub(crate) fn check_agent(&self, agent: AgentId) -> Result<(), PlacementError> {
         let mesh = &self.services.mesh;
-        let cluster = mesh.roster().agents.get(&agent).map(|record| record.cluster);
-        let freeze = cluster.and_then(|cluster| mesh.freezes().view().active().why(agent, cluster, mesh.now()));
-        freeze.map_or(Ok(()), |it| Err(TaskRefusal::Unavailable(PlacementError::Frozen(it).to_string())))
+        let (roster, view) = (mesh.roster(), mesh.freezes().view());
+        let Some(record) = roster.agents.get(&agent) else { return Ok(()) };
+        let denied = view.policy().of_agent(agent, record.capabilities).map(PlacementError::Denied);
+        let frozen = || view.active().why(agent, record.cluster, mesh.now()).map(PlacementError::Frozen);
+        denied.or_else(frozen).map_or(Ok(()), Err)
     }
 
-    /// The kill switch: returns once the agent is frozen.
-    pub(crate) async fn frozen(&self, agent: AgentId) -> TaskRefusal {
+    /// Returns the denial of a module, or of the skill that the hash stands for, if any.
+    pub(crate) fn check_module(&self, module: Hash) -> Result<(), PlacementError> {
+        let denial = self.services.mesh.freezes().view().policy().of_module(module);
+        denial.map_or(Ok(()), |denial| Err(PlacementError::Denied(denial)))
+    }
+
+    /// The kill switch for an agent: returns once it is frozen or denied.
+    pub(crate) async fn stopped(&self, agent: AgentId) -> TaskRefusal {
+        self.first_refusal(|| self.check_agent(agent)).await
+    }
+
+    /// The kill switch for a module: drives `run`, unless the module is or becomes denied.
+    async fn unless_denied<T>(
+        &self,
+        module: Hash,
+        run: impl Future<Output = Result<T, TaskRefusal>>,
+    ) -> Result<T, TaskRefusal> {
+        tokio::select! {
+            biased;
+            refusal = self.first_refusal(|| self.check_module(module)) => Err(refusal),
+            finished = run => finished,
+        }
+    }
+
+    /// Repeats `check` whenever the freezes or the policy change, until it fails.
+    async fn first_refusal(&self, check: impl Fn() -> Result<(), PlacementError>) -> TaskRefusal {
         let mut changes = self.services.mesh.freezes().watch();
         loop {
-            if let Err(refusal) = self.check_not_frozen(agent) {
-                return refusal;
+            if let Err(obstacle) = check() {
+                return obstacle.into();
             }
             if let Ok(Err(_)) = tokio::time::timeout(FREEZE_CHECK, changes.changed()).await {
                 return TaskRefusal::Unavailable("the node is shutting down".to_owned());

@@ -143,7 +143,7 @@ impl TaskHandle {
                 Ok(permit) => {
                     let handle = self.clone();
                     spawn("task-request", async move {
-                        let answer = handle.answer(peer, &body).await.unwrap_or_else(|refusal| {
+                        let answer = Box::pin(handle.answer(peer, &body)).await.unwrap_or_else(|refusal| {
                             tracing::debug!(%peer, %refusal, "task request refused");
                             TaskAnswer::Refused(refusal)
                         });

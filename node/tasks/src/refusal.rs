@@ -6,6 +6,7 @@ use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::AgentId;
 use mesh30k_sandbox::SandboxError;
 use mesh30k_tasks_core::attached::WorkError;
+use mesh30k_tasks_core::placement::PlacementError;
 
 /// The reason why a host does not deliver a part. The variant tells the requester what to do next.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, thiserror::Error)]
@@ -41,6 +42,12 @@ impl TaskRefusal {
             WorkError::Failed { reason, exit_code: Some(code @ 1..), .. } => Self::Exited { code, stderr: reason },
             WorkError::Failed { .. } => Self::Invalid(text),
         }
+    }
+}
+
+impl From<PlacementError> for TaskRefusal {
+    fn from(obstacle: PlacementError) -> Self {
+        Self::Unavailable(obstacle.to_string())
     }
 }
 

@@ -5,7 +5,7 @@
 //! - [`time`]: mesh time and an agent's local time as distinct types, so that they cannot be mixed up.
 //! - [`wire`]: the envelope of mesh messages, with hybrid logical clocks and duplicate detection.
 //! - [`command`]: operator commands that are signed for one chain, expire, and cannot be replayed.
-//! - [`agent_name`] and [`skill`]: how an attached agent is addressed, and which kind of work it accepts.
+//! - [`agent_name`]: how an attached agent is addressed.
 //! - [`blob`], [`job`] and [`output`]: content-addressed files, a sandboxed run over them, and its result.
 //!
 //! A type belongs here only if two of those crates need it and neither owns it.
@@ -26,7 +26,6 @@ pub mod blob;
 pub mod command;
 pub mod job;
 pub mod output;
-pub mod skill;
 #[doc(hidden)]
 pub mod test_support;
 pub mod time;

@@ -94,7 +94,7 @@ pub fn run(stage: &DemoContext<'_>) -> Result<FreezeDrill> {
 fn send(operator: &Wallet, order: Operation) -> Result<(i64, TxId)> {
     let nonce = operator.row()?.next_nonce;
     let signed_us = wall_us();
-    let signed = operator.sign(nonce, order);
+    let signed = operator.sign(nonce, order)?;
     operator.submit(&signed)?;
     Ok((signed_us, signed.id()))
 }

@@ -1,14 +1,18 @@
 //! Demo step 4: passes a governance proposal and checks that it changes the mesh's behaviour.
+//!
+//! A testnet starts with a voting period of seconds, so that the demo is quick. If the testnet keeps running, the same
+//! proposal lengthens the period, so that a person has time to type a vote.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use mesh30k_api::proposals::ProposalRow;
 use mesh30k_api::reserve::ReserveAnswer;
-use mesh30k_ledger::features::governance::{Choice, ParameterChange, ProposalKind};
+use mesh30k_ledger::features::governance::{Choice, ParameterChange, ProposalKind, ProposalStatus};
 use mesh30k_ledger::operation::{Operation, Propose, Vote};
 use mesh30k_ledger::parameters::Parameter;
-use mesh30k_ledger::types::{Hash, ProposalId, Uftns};
+use mesh30k_ledger::types::{Hash, ProposalId, SpanMs, TimeMs, Uftns};
+use mesh30k_runtime::clock::wall_ms;
 use mesh30k_terminal::percent;
 use serde::Serialize;
 
@@ -18,10 +22,17 @@ use super::DemoContext;
 const QUOTED_PRICE: Uftns = Uftns(1_000_000);
 /// Timeout for a proposal or vote to become final.
 const FINAL_TIMEOUT: Duration = Duration::from_secs(15);
-/// Maximum number of polls while waiting for the voting period and timelock.
-const EXECUTED_POLLS: u32 = 150;
+/// Time to keep waiting after the proposal's execution time, in milliseconds.
+const EXECUTED_GRACE_MS: u64 = 25_000;
 /// Polling interval.
-const PACE: Duration = Duration::from_millis(200);
+const POLL: Duration = Duration::from_millis(200);
+
+/// The voting period and the timelock for proposals after the demo.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VotingTimes {
+    pub voting_ms: u64,
+    pub timelock_ms: u64,
+}
 
 /// A proposal whose voting period is still open.
 #[derive(Clone, Debug)]
@@ -30,6 +41,7 @@ pub struct OpenVote {
     from_ppm: u64,
     to_ppm: u64,
     premium_before: Uftns,
+    times: Option<VotingTimes>,
 }
 
 /// The results of the vote step.
@@ -67,29 +79,34 @@ impl VoteRun {
     }
 }
 
-/// Submits Alice's proposal and yes votes from Alice, Bob and the operator. Returns while voting is still open.
+/// Submits Alice's proposal and yes votes from Alice, Bob and the operator. Returns while voting is still open. The
+/// proposal also sets `times`, if they are given.
 ///
 /// # Errors
 /// Fails if the proposal or a vote is rejected or is not final before the timeout.
-pub fn open(stage: &DemoContext<'_>) -> Result<OpenVote> {
+pub fn open(stage: &DemoContext<'_>, times: Option<VotingTimes>) -> Result<OpenVote> {
     let parameters = stage.alice.client().parameters()?;
     // The change stays in effect after the demo, so use a parameter that cannot slow down or break the testnet.
     let parameter = Parameter::PremiumPpm;
     let from_ppm = parameters.iter().find(|row| row.name == parameter.name()).map_or(0, |row| row.value);
     let to_ppm = from_ppm / 2;
     let premium_before = premium(stage)?;
-    let kind = ProposalKind::Parameter(vec![ParameterChange { parameter, value: to_ppm }]);
-    let title = "halve the premium on task prices".to_owned();
-    let row = stage.alice.execute(Operation::Propose(Propose { title, kind }), FINAL_TIMEOUT)?;
+    let mut changes = vec![ParameterChange { parameter, value: to_ppm }];
+    if let Some(VotingTimes { voting_ms, timelock_ms }) = times {
+        changes.push(ParameterChange { parameter: Parameter::VotingMs, value: voting_ms });
+        changes.push(ParameterChange { parameter: Parameter::TimelockMs, value: timelock_ms });
+    }
+    let propose = Propose::new("halve the premium on task prices", ProposalKind::Parameter(changes));
+    let row = stage.alice.execute(Operation::Propose(propose), FINAL_TIMEOUT)?;
     let created = row.created.first().and_then(|text| text.parse().ok());
     let created =
         created.with_context(|| format!("transaction {} did not return a proposal id: {:?}", row.id, row.created))?;
     let proposal = ProposalId(created);
     for voter in [&stage.alice, &stage.bob, &stage.operator] {
         stage.stop.check()?;
-        voter.execute(Operation::Vote(Vote { proposal, choice: Choice::Yes }), FINAL_TIMEOUT)?;
+        voter.execute(Operation::Vote(Vote::new(proposal, Choice::Yes)), FINAL_TIMEOUT)?;
     }
-    Ok(OpenVote { proposal, from_ppm, to_ppm, premium_before })
+    Ok(OpenVote { proposal, from_ppm, to_ppm, premium_before, times })
 }
 
 /// Waits until the proposal is executed and prints its effect.
@@ -100,13 +117,13 @@ pub fn close(stage: &DemoContext<'_>, vote: &OpenVote) -> Result<VoteRun> {
     let row = executed(stage, vote.proposal)?;
     let premium_after = premium(stage)?;
     let run = VoteRun {
-        executed: row.status == "Executed",
+        executed: row.status == ProposalStatus::Executed,
         proposal: row.proposal,
-        yes_uftns: row.yes,
-        total_uftns: row.total,
+        yes_uftns: row.tally.yes,
+        total_uftns: row.total_power,
         premium_before_uftns: vote.premium_before.0,
         premium_after_uftns: premium_after.0,
-        status: row.status,
+        status: row.status.to_string(),
         behaviour_changed: premium_after < vote.premium_before,
     };
     let console = stage.console;
@@ -124,21 +141,23 @@ pub fn close(stage: &DemoContext<'_>, vote: &OpenVote) -> Result<VoteRun> {
         percent(run.yes_uftns, run.total_uftns),
         vote.premium_before
     ));
+    if let Some(VotingTimes { voting_ms, timelock_ms }) = vote.times.filter(|_| run.executed) {
+        let (voting, timelock) = (SpanMs(voting_ms), SpanMs(timelock_ms));
+        console.text(&format!("The proposal also set the voting period to {voting} and the timelock to {timelock}."));
+    }
     Ok(run)
 }
 
-/// Polls until the proposal has a terminal status, up to the poll limit. Returns its latest state.
+/// Polls until the proposal is settled or overdue. Returns its latest state.
 fn executed(stage: &DemoContext<'_>, proposal: ProposalId) -> Result<ProposalRow> {
-    let path = format!("/v1/proposals/{proposal}");
-    let mut row: ProposalRow = stage.alice.client().get(&path)?;
-    for _ in 0..EXECUTED_POLLS {
-        if !matches!(row.status.as_str(), "Active" | "Succeeded" | "Queued") {
-            break;
+    loop {
+        let row = stage.alice.client().proposal(proposal)?.row;
+        let deadline = row.executes_at.unwrap_or(row.voting_ends).plus_ms(EXECUTED_GRACE_MS);
+        if row.status.is_settled() || TimeMs(wall_ms()) > deadline {
+            return Ok(row);
         }
-        stage.stop.pause(PACE)?;
-        row = stage.alice.client().get(&path)?;
+        stage.stop.pause(POLL)?;
     }
-    Ok(row)
 }
 
 /// Returns the current premium on [`QUOTED_PRICE`] for a requester who is not on the access list.

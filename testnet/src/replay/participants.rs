@@ -2,7 +2,7 @@
 //! synthetic and derived from names and the seed.
 
 use mesh30k_ledger::features::escrow::EnergyMethod;
-use mesh30k_ledger::features::governance::ElectedRole;
+use mesh30k_ledger::features::governance::{Constitution, ElectedRole};
 use mesh30k_ledger::features::purpose::Purpose;
 use mesh30k_ledger::features::topology::NodeRegistration;
 use mesh30k_ledger::finality::{Validator, ValidatorSet};
@@ -161,6 +161,7 @@ impl Participants {
             supply_cap: Uftns::ftns(1_000_000_000),
             roles: self.officers.iter().flat_map(role).collect(),
             founder: None,
+            constitution: Constitution::default(),
         })
     }
 }

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use borsh::BorshSerialize;
-use mesh30k_chain_core::{Complaint, Restart, SignedRestart, SignedStatement, Statement, TailBlock};
+use mesh30k_chain_core::{Restart, SignedRestart, SignedStatement, Statement, TailBlock};
 use mesh30k_consensus::finality::Evidence;
+use mesh30k_consensus::finality::complaint::Complaint;
 use mesh30k_consensus::finality::snapshot::Pair;
+use mesh30k_consensus::raft::OffenceKind;
 use mesh30k_fuzz::common::{key, mesh, operator, vote};
 use mesh30k_fuzz::files::ARCHIVE;
 use mesh30k_fuzz::operations::{FOUNDER, PRIVATE, Step};
@@ -16,6 +18,7 @@ use mesh30k_fuzz::{lanes, orders, raft, scene, sign_log, snapshot};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::export::export;
 use mesh30k_ledger::finality::SignedHeader;
+use mesh30k_ledger::operators_proof::OperatorsProof;
 use mesh30k_ledger::restore::belongs_in_snapshot;
 use mesh30k_ledger::state::StateRead as _;
 use mesh30k_ledger::types::{ClusterId, Epoch, Hash, Height, NodeId, Round, SectorId, TimeMs};
@@ -155,7 +158,6 @@ fn restarts() -> Vec<Input> {
             epoch: Epoch(0),
             round: Round(0),
             last_final: certified.certificate.clone(),
-            log_end: (1, 2),
             tail: if n == 1 { vec![tail] } else { Vec::new() },
         };
         let signature = key(50 + n).sign(statement.signing_hash().as_bytes());
@@ -173,7 +175,8 @@ fn restarts() -> Vec<Input> {
         valid_until: TimeMs(u64::MAX),
     };
     let signatures = vec![order.sign(&operator())];
-    let signed = SignedRestart { command: order, signatures };
+    let operators = OperatorsProof::build(&world.state, certified.execution.commitment).expect("it can be read");
+    let signed = SignedRestart { command: order, operators, signatures };
     let json = |text: String, kind: u8| [&[kind], text.as_bytes()].concat();
     let text = serde_json::to_string(&signed).expect("it can be written");
     let word = serde_json::to_string(&said(1)).expect("it can be written");
@@ -228,7 +231,10 @@ fn messages() -> Vec<Input> {
     };
     let blocks = ledger::SyncAnswer::Blocks(vec![(certified.block.clone(), certified.certificate.clone())]);
     let ask = ledger::SyncRequest::Blocks { from: Height(1), to: Height(2) };
-    let complaint = ledger::ValidatorNotice::Complaint(Complaint { epoch: Epoch(0), round: Round(0), term: 3 });
+    let (accuser, accused, offence, height) = (NodeId(2), NodeId(1), OffenceKind::Stalled, Height(1));
+    let complaint =
+        Complaint { epoch: Epoch(0), accuser, accused, kind: offence, count: 1, term: 3, height, time: TimeMs(9) };
+    let complaint = ledger::ValidatorNotice::Complaint(Box::new(complaint.sign(&world.context, &key(52))));
     let submit = ledger::TxMessage::Submit(vec![certified.block.transactions[0].clone()]);
     let cluster = ClusterId { sector: SectorId(1), index: 2 };
     let batch = HostBatch {
@@ -249,7 +255,9 @@ fn messages() -> Vec<Input> {
     };
     let notice = sectors::ControlNotice::Batch { sector: SectorId(1), batch: batch.clone() };
     let coordinator = sectors::Coordinator { term: 4, node: NodeId(1) };
-    let leads = sectors::SectorGossip::Leads { sector: SectorId(1), coordinator };
+    let votes = vec![(NodeId(1), mesh30k_ledger::keys::Signature([7; 64]))];
+    let claim = sectors::CoordinatorClaim { coordinator, votes };
+    let leads = sectors::SectorGossip::Leads { sector: SectorId(1), claim };
     vec![
         kind("ledger_wire", "announcement", 0, &announcement),
         kind("ledger_wire", "ask-blocks", 1, &ask),

@@ -144,7 +144,6 @@ pub fn restart(bytes: &[u8]) {
         validators: &world.genesis.validators,
         certifiers: &world.genesis.validators,
         at: (Epoch(0), Round(0)),
-        operators: &world.genesis.operators,
         halted: None,
         now: world.now(),
     };

@@ -8,7 +8,7 @@ use std::time::Duration;
 use mesh30k_client::ApiClient;
 use mesh30k_testnet::ports::Ports;
 use mesh30k_testnet::process::NodeProcess;
-use mesh30k_tests::cli::{Background, Shell};
+use mesh30k_tests::cli::{Background, Shell, unwrapped};
 use mesh30k_tests::program::program;
 use mesh30k_tests::wait::wait_until;
 
@@ -84,7 +84,7 @@ fn found(operators @ [ana, ben, cem]: &[Person; 3], validators: &[Person]) {
         validator.run_ok(&format!("network introduce validator {name} --dir node --address {address} --region KE"));
     }
     validators.iter().chain([ben, cem]).for_each(|person| person.hands(&format!("{}.json", person.name), ana));
-    ana.run_ok("network new harbour-1 --set voting_ms=172800000");
+    ana.run_ok("network new harbour-1 --set voting_ms=2d --treasury-limit 20000");
     ana.run_ok("network add network.json ana.json ben.json cem.json dan.json eva.json fay.json");
     ana.fails("network sign network.json", "needs 4 validators");
     ana.run_ok("network add network.json gus.json");
@@ -92,23 +92,30 @@ fn found(operators @ [ana, ben, cem]: &[Person; 3], validators: &[Person]) {
     ana.fails("node init --network network.json --dir node", "1 of the 2 signatures");
     ana.hands("network.json", ben);
     let shown = ben.run_ok("network show network.json");
-    assert!(shown.contains("172800000") && shown.lines().all(|line| line.len() <= 80), "{shown}");
+    assert!(shown.lines().all(|line| line.len() <= 80), "{shown}");
+    for setting in ["voting_ms 2 d", "per 90 days 20000.000000 FTNS", "minimum voting_ms 1 d"] {
+        assert!(unwrapped(&shown).contains(setting), "{setting}: {shown}");
+    }
     assert!(ben.run_ok("network sign network.json").contains("ready to be published"));
     validators.iter().for_each(|validator| ben.hands("network.json", validator));
 }
 
 fn freeze_and_thaw([ana, ben, cem]: &[Person; 3], validators: &[Person], api: &str) {
     ana.fails(&format!("freeze --reason drill {api}"), "2 operators must sign");
-    ana.run_ok(&format!("freeze --reason drill --out freeze.json {api}"));
-    assert!(ana.run_ok(&format!("freeze --sign freeze.json {api}")).contains("Not in force"), "she counts once");
+    ana.run_ok(&format!("freeze --reason drill --offline freeze.json {api}"));
+    ana.run_ok("tx sign freeze.json --yes");
+    assert!(ana.run_ok("tx sign freeze.json --yes").contains("1 more must sign"), "she counts once");
+    ana.fails(&format!("tx submit freeze.json {api}"), "1 more must sign");
     ana.hands("freeze.json", ben);
-    ben.fails(&format!("thaw --sign freeze.json {api}"), "not a thaw");
-    assert!(ben.run_ok(&format!("freeze --sign freeze.json {api}")).contains("global frozen"));
+    ben.run_ok(&format!("tx sign freeze.json --yes {api}"));
+    assert!(ben.run_ok(&format!("tx submit freeze.json {api}")).contains("global frozen"));
     validators.iter().for_each(|validator| validator.sees_freezes(1));
-    cem.run_ok(&format!("thaw --reason over --out thaw.json {api}"));
+    cem.run_ok(&format!("thaw --reason over --offline thaw.json {api}"));
+    cem.run_ok("tx sign thaw.json --yes");
     cem.hands("thaw.json", ana);
-    assert!(ana.run_ok(&format!("thaw --sign thaw.json {api}")).contains("global thawed"));
-    ben.fails(&format!("freeze --sign freeze.json {api}"), "was already executed");
+    ana.run_ok("tx sign thaw.json --yes");
+    assert!(ana.run_ok(&format!("tx submit thaw.json {api}")).contains("global thawed"));
+    ben.fails(&format!("tx sign freeze.json --yes {api}"), "was already executed");
     validators.iter().for_each(|validator| validator.sees_freezes(0));
 }
 

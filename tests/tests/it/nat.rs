@@ -195,8 +195,11 @@ fn nodes_behind_nat_join_work_and_reconnect() {
     network.sleeps(&mut restricted, Duration::ZERO);
 
     for (order, freezes) in [("freeze", 1), ("thaw", 0)] {
-        network.servers[1].run_ok(&format!("{order} --reason drill --out ../{order}.json"));
-        network.servers[2].run_ok(&format!("{order} --sign ../{order}.json"));
+        network.servers[1].run_ok(&format!("{order} --reason drill --offline ../{order}.json"));
+        for server in &network.servers[1..=2] {
+            server.run_ok(&format!("tx sign ../{order}.json --yes"));
+        }
+        network.servers[2].run_ok(&format!("tx submit ../{order}.json"));
         symmetric.wait_for(order, |status| status.freezes.len() == freezes);
     }
 }

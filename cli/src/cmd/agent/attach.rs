@@ -3,11 +3,11 @@
 use anyhow::Result;
 use clap::{ArgGroup, Args};
 use mesh30k_api::agents::{AttachAnswer, AttachedRow, Declaration};
+use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_membership_core::agent_state::EnergySource;
 use mesh30k_tasks_core::attached::Caller;
 use mesh30k_types::agent_name::{AgentName, NAME_BYTES_MAX};
-use mesh30k_types::skill::Skill;
 
 use super::definition::{Definition, TIMEOUT_S, TIMEOUT_S_MAX};
 use super::model::short_name;

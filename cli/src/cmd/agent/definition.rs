@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use mesh30k_api::agents::{DEFINITION_BYTES_MAX, Declaration};
+use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{NetworkKind, Uftns};
 use mesh30k_membership_core::agent_state::EnergySource;
 use mesh30k_tasks_core::attached::{AllowList, Caller};
 use mesh30k_types::agent_name::AgentName;
-use mesh30k_types::skill::Skill;
 use serde::{Deserialize, Serialize};
 
 use super::program::Program;

@@ -13,6 +13,7 @@ use std::{env, thread};
 use anyhow::Result;
 use mesh30k_api::tokens::API_TOKEN_VARIABLE;
 use mesh30k_api::work::{DoneRequest, FailRequest, STATE_BYTES_MAX, STDERR_BYTES_MAX};
+use mesh30k_client::ssh_agent::SOCKET_VARIABLE;
 use mesh30k_keys::keystore::PASSPHRASE_VARIABLE;
 use mesh30k_runtime::supervise::die_with_parent;
 use mesh30k_tasks::attached::contains_token;
@@ -136,7 +137,7 @@ impl Program {
         let mut words = self.wrapper.iter().copied().chain(own);
         let mut command = Command::new(words.next().unwrap_or_default());
         command.args(words).env_remove(PASSPHRASE_VARIABLE).env_remove(TOKEN_VARIABLE).process_group(0);
-        command.env_remove(API_TOKEN_VARIABLE);
+        command.env_remove(API_TOKEN_VARIABLE).env_remove(SOCKET_VARIABLE);
         for (name, _) in env::vars_os().filter(|(_, value)| contains_token(&value.to_string_lossy())) {
             command.env_remove(name);
         }

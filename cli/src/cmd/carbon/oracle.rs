@@ -9,7 +9,7 @@ use mesh30k_ledger::types::{Region, decimal};
 
 use crate::exit::UsageError;
 use crate::output::{from_now, json, line, or_dash};
-use crate::session::{FINAL_TIMEOUT, NODE_KEY, Names, Session};
+use crate::session::{NODE_KEY, Names, Session};
 use crate::units;
 use crate::when::{MINUTE_MS, Span};
 use anyhow::Result;
@@ -52,7 +52,7 @@ pub(super) fn signal(session: &Session, args: &SignalArgs) -> Result<()> {
     };
     let until = (!args.lift).then(|| now.plus_ms(args.duration.ms));
     let op = SignalEmergency { region: args.region, kind: kind.clone(), until };
-    let row = session.wallet(&args.key)?.execute(Operation::SignalEmergency(op), FINAL_TIMEOUT)?;
+    let Some(row) = session.submit(&args.key, Operation::SignalEmergency(op))? else { return Ok(()) };
     if session.wants_json() {
         return json(&row);
     }

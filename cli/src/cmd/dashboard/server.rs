@@ -14,6 +14,7 @@ use axum::{Json, Router};
 use mesh30k_api::signer::{CommandRequest, SignerAnswer, SignerKey};
 use mesh30k_client::ApiClient;
 use mesh30k_client::signer::{Signer, Step};
+use mesh30k_client::transaction_file::OpenFiles;
 use mesh30k_client::wallet::Wallet;
 use serde_json::json;
 
@@ -45,14 +46,22 @@ struct DashboardState {
 type Shared = State<Arc<DashboardState>>;
 
 impl Server {
-    pub(crate) fn new(listener: TcpListener, client: &ApiClient, wallets: Vec<(String, Wallet)>) -> Result<Self> {
+    pub(crate) fn new(
+        listener: TcpListener,
+        client: &ApiClient,
+        wallets: Vec<(String, Wallet)>,
+        open_files: &OpenFiles,
+    ) -> Result<Self> {
         let node = client.base().strip_prefix("http://").filter(|rest| rest.contains(':') && !rest.contains('/'));
         let node = node.ok_or_else(|| {
             UsageError(format!("with --key, --api must have the form http://HOST:PORT, but is {}", client.base()))
         })?;
-        let signers: Vec<Signer> = wallets.into_iter().map(|(name, wallet)| Signer { name, wallet }).collect();
-        let describe =
-            |signer: &Signer| Ok(SignerKey { name: signer.name.clone(), is_operator: signer.is_operator()? });
+        let signer = |(name, wallet)| Signer { name, wallet, open_files: Some(open_files.clone()) };
+        let signers: Vec<Signer> = wallets.into_iter().map(signer).collect();
+        let describe = |signer: &Signer| {
+            let (name, account) = (signer.name.clone(), signer.wallet.account());
+            Ok(SignerKey { name, account, is_operator: signer.is_operator()? })
+        };
         let keys = signers.iter().map(describe).collect::<Result<_>>()?;
         let mut token = [0; TOKEN_BYTES];
         getrandom::fill(&mut token)

@@ -56,12 +56,14 @@ fn argument(arg: &Arg) -> [String; 2] {
 fn parameters() -> String {
     let row = |parameter: &Parameter| {
         let (name, default, (min, max)) = (parameter.name(), parameter.default_value(), parameter.bounds());
-        [format!("`{name}`"), default.to_string(), format!("{min} to {max}"), escape(parameter.description())]
+        let [default, min, max] = [default, min, max].map(|value| parameter.format_value(value));
+        let (track, description) = (parameter.track().to_string(), escape(parameter.description()));
+        [format!("`{name}`"), default, format!("{min} to {max}"), track, description]
     };
     format!(
-        "The genesis sets these parameters, and only a vote changes them. The defaults below are those of a local \
-         testnet. Run `mesh30k gov parameters` for the values on your network.\n\n{}",
-        table(["name", "default", "range", "description"], Parameter::ALL.iter().map(row))
+        "The genesis sets these parameters, and only a vote changes them. A network's genesis may override \
+         the defaults below. Run `mesh30k gov parameters` for the values on your network.\n\n{}",
+        table(["name", "default", "range", "track", "description"], Parameter::ALL.iter().map(row))
     )
 }
 

@@ -1,13 +1,94 @@
-//! `mesh30k gov appoint | dismiss | import-credits | roles`: proposals for roles and credit imports.
+//! The arguments of the proposing commands, and the proposal that each one builds.
 
-use mesh30k_ledger::features::governance::{CreditImport, ElectedRole, ProposalKind, RoleChange};
-use mesh30k_ledger::types::CarbonMass;
+use std::collections::BTreeMap;
 
-use crate::output::{json, line, or_dash, table};
-use crate::session::{NODE_KEY, Session};
-use crate::units::utc;
-use anyhow::Result;
-use clap::Args;
+use anyhow::{Result, ensure};
+use clap::{ArgGroup, Args};
+use mesh30k_ledger::features::freeze::{FreezeChange, MAX_VOTED_FREEZE_MS};
+use mesh30k_ledger::features::governance::{
+    Canary, CarbonTableChange, CreditImport, ElectedRole, Metric, ParameterChange, ProposalKind, RoleChange, Stream,
+    TreasuryPayment,
+};
+use mesh30k_ledger::features::policy::PolicyChange;
+use mesh30k_ledger::types::{CarbonMass, PolicyTarget, Region, Scope, SectorId, Uftns, decimal};
+
+use super::proposing::{Details, Proposer};
+use crate::exit::UsageError;
+use crate::parameter_values;
+use crate::session::Session;
+use crate::when::{SECOND_MS, Span};
+
+/// Arguments of `mesh30k gov propose`.
+#[derive(Args)]
+pub(crate) struct ParameterArgs {
+    /// One-line title of the proposal.
+    title: String,
+    /// Parameters and their new values, such as 3d, 100FTNS or 33.4%; `mesh30k gov parameters` lists the names.
+    #[arg(required = true, value_name = "NAME=VALUE", value_parser = parameter_values::change)]
+    changes: Vec<ParameterChange>,
+    /// Try the values on these sectors first. The ledger then widens or rolls back the change automatically.
+    #[arg(long, value_name = "SECTORS", value_delimiter = ',', requires_all = ["metric", "bound"])]
+    canary: Vec<SectorId>,
+    /// Metric that judges the canary: arrival_rate_ppm, quorum_rate_ppm or cascade_p95_ms.
+    #[arg(long, requires = "canary")]
+    metric: Option<Metric>,
+    /// Worst acceptable value of the metric, such as 99% or 800ms.
+    #[arg(long, value_name = "VALUE", requires = "canary")]
+    bound: Option<String>,
+    /// Time for which the canary runs.
+    #[arg(long, value_name = "DURATION", default_value = "1h", requires = "canary")]
+    duration: Span,
+    #[command(flatten)]
+    details: Details,
+}
+
+impl ParameterArgs {
+    pub(super) fn run(self, session: &Session) -> Result<()> {
+        let Self { title, changes, canary, metric, bound, duration, details } = self;
+        // If the user omits the title, the first change takes its place and would be missing from the proposal.
+        ensure!(
+            !title.contains('=') || title.contains(' '),
+            UsageError(format!("the title `{title}` looks like a change; put a title before the first NAME=VALUE"))
+        );
+        let kind = match metric.zip(bound) {
+            Some((metric, bound)) => ProposalKind::Canary(Canary {
+                changes,
+                sectors: canary.into_iter().collect(),
+                metric,
+                bound: parameter_values::in_unit_of(metric.name(), &bound).map_err(UsageError)?,
+                duration_ms: duration.ms,
+            }),
+            None => ProposalKind::Parameter(changes),
+        };
+        details.open(session, title, kind).map(drop)
+    }
+}
+
+/// Arguments of `mesh30k gov pay`.
+#[derive(Args)]
+pub(crate) struct PayArgs {
+    /// Total amount, in FTNS.
+    amount: Uftns,
+    /// Recipient: an address (ftns1...), node:N, a key name or a member name.
+    to: String,
+    /// Split the amount into this number of payments.
+    #[arg(long, value_name = "N", requires = "every")]
+    payments: Option<u32>,
+    /// Interval between the payments.
+    #[arg(long, value_name = "DURATION", requires = "payments")]
+    every: Option<Span>,
+    #[command(flatten)]
+    by: Proposer,
+}
+
+impl PayArgs {
+    pub(super) fn run(self, session: &Session) -> Result<()> {
+        let Self { amount, to: named, payments, every, by } = self;
+        let stream = payments.zip(every).map(|(payments, every)| Stream { payments, every_ms: every.ms });
+        let payment = TreasuryPayment { to: session.account(&named)?, amount, stream };
+        by.propose(session, format!("pay {amount} from the treasury to {named}"), ProposalKind::Treasury(payment))
+    }
+}
 
 /// Arguments of `mesh30k gov appoint` and `mesh30k gov dismiss`.
 #[derive(Args)]
@@ -16,12 +97,156 @@ pub(crate) struct RoleArgs {
     role: ElectedRole,
     /// An address (ftns1...), node:N, a key name or a member name.
     account: String,
-    /// One-line title of the proposal [default: a description of the change]
+    #[command(flatten)]
+    by: Proposer,
+}
+
+impl RoleArgs {
+    pub(super) fn run(self, session: &Session, appointed: bool) -> Result<()> {
+        let Self { role, account: named, by } = self;
+        let change = RoleChange { role, account: session.account(&named)?, appointed };
+        let verb = if appointed { "appoint" } else { "dismiss" };
+        by.propose(session, format!("{verb} {named} as {role}"), ProposalKind::Role(change))
+    }
+}
+
+/// The option with which a guardian proposes on the emergency track.
+#[derive(Args)]
+struct Urgency {
+    /// Also send your signal, as a guardian, to put the change in force at once; it lapses unless the vote passes.
     #[arg(long)]
-    title: Option<String>,
-    /// Key that submits the proposal and pays the deposit.
-    #[arg(long, default_value = NODE_KEY)]
-    key: String,
+    emergency: bool,
+}
+
+impl Urgency {
+    fn propose(&self, session: &Session, by: Proposer, summary: String, kind: ProposalKind) -> Result<()> {
+        if self.emergency { by.propose_and_enact(session, summary, kind) } else { by.propose(session, summary, kind) }
+    }
+}
+
+/// Arguments of `mesh30k gov thaw`.
+#[derive(Args)]
+pub(crate) struct ThawArgs {
+    /// Scope: global, sector:N, cluster:N-M or agent:N.
+    #[arg(long, default_value = "global")]
+    scope: Scope,
+    #[command(flatten)]
+    by: Proposer,
+}
+
+impl ThawArgs {
+    pub(super) fn run(self, session: &Session) -> Result<()> {
+        self.by.propose(session, format!("thaw {}", self.scope), ProposalKind::Thaw(self.scope))
+    }
+}
+
+/// Arguments of `mesh30k gov freeze`.
+#[derive(Args)]
+pub(crate) struct FreezeArgs {
+    /// End the freeze automatically this long after it takes effect, at most 30 days.
+    #[arg(long, value_name = "DURATION", default_value = "1d")]
+    #[arg(value_parser = Span::within(SECOND_MS, MAX_VOTED_FREEZE_MS))]
+    duration: Span,
+    #[command(flatten)]
+    urgency: Urgency,
+    #[command(flatten)]
+    target: ThawArgs,
+}
+
+impl FreezeArgs {
+    pub(super) fn run(self, session: &Session) -> Result<()> {
+        let Self { duration, urgency, target: ThawArgs { scope, by } } = self;
+        let kind = ProposalKind::Freeze(FreezeChange { scope, duration_ms: duration.ms });
+        urgency.propose(session, by, format!("freeze {scope} for {duration}"), kind)
+    }
+}
+
+/// Arguments of `mesh30k gov allow`.
+#[derive(Args)]
+pub(crate) struct PolicyArgs {
+    /// module:HASH, agent:N or skill:NAME.
+    target: PolicyTarget,
+    #[command(flatten)]
+    by: Proposer,
+}
+
+impl PolicyArgs {
+    pub(super) fn allow(self, session: &Session) -> Result<()> {
+        let Self { target, by } = self;
+        by.propose(session, format!("allow {target}"), ProposalKind::Policy(PolicyChange { target, denied: false }))
+    }
+}
+
+/// Arguments of `mesh30k gov deny`.
+#[derive(Args)]
+pub(crate) struct DenyArgs {
+    #[command(flatten)]
+    urgency: Urgency,
+    #[command(flatten)]
+    policy: PolicyArgs,
+}
+
+impl DenyArgs {
+    pub(super) fn run(self, session: &Session) -> Result<()> {
+        let Self { urgency, policy: PolicyArgs { target, by } } = self;
+        let summary = format!("deny {target}");
+        urgency.propose(session, by, summary, ProposalKind::Policy(PolicyChange { target, denied: true }))
+    }
+}
+
+/// Arguments of `mesh30k gov carbon-tables`.
+#[derive(Args)]
+#[command(group = ArgGroup::new("changes").required(true).multiple(true))]
+pub(crate) struct CarbonTableArgs {
+    /// The data set that the values come from.
+    #[arg(long)]
+    source: String,
+    /// Set a region's grid intensity in grams of CO2e per kWh, or remove it with REGION=none; can be repeated.
+    #[arg(long, group = "changes", value_name = "REGION=GRAMS", value_parser = intensity)]
+    intensity: Vec<(Region, Option<u32>)>,
+    /// Add a region to the access list or remove it; can be repeated.
+    #[arg(long, group = "changes", value_name = "REGION=yes|no", value_parser = membership)]
+    access: Vec<(Region, bool)>,
+    /// Add a region to the list of climate-vulnerable regions or remove it; can be repeated.
+    #[arg(long, group = "changes", value_name = "REGION=yes|no", value_parser = membership)]
+    vulnerable: Vec<(Region, bool)>,
+    #[command(flatten)]
+    by: Proposer,
+}
+
+impl CarbonTableArgs {
+    pub(super) fn run(self, session: &Session) -> Result<()> {
+        let change = CarbonTableChange {
+            source: self.source,
+            intensities: BTreeMap::from_iter(self.intensity),
+            access: BTreeMap::from_iter(self.access),
+            vulnerable: BTreeMap::from_iter(self.vulnerable),
+        };
+        self.by.propose(session, "update the carbon tables".to_owned(), ProposalKind::CarbonTables(change))
+    }
+}
+
+fn region_and_value(text: &str) -> Result<(Region, &str), String> {
+    let (region, value) = text.split_once('=').ok_or("expected a region, `=` and a value")?;
+    Ok((region.parse::<Region>().map_err(|error| error.to_string())?, value))
+}
+
+/// Parses `REGION=GRAMS` into milligrams per kWh, and `REGION=none` into `None`.
+fn intensity(text: &str) -> Result<(Region, Option<u32>), String> {
+    let (region, grams) = region_and_value(text)?;
+    if grams == "none" {
+        return Ok((region, None));
+    }
+    let mg = decimal(grams, 3).ok().and_then(|mg| u32::try_from(mg).ok());
+    Ok((region, Some(mg.ok_or("expected grams per kWh with at most three decimals, such as 369.5, or `none`")?)))
+}
+
+fn membership(text: &str) -> Result<(Region, bool), String> {
+    match region_and_value(text)? {
+        (region, "yes") => Ok((region, true)),
+        (region, "no") => Ok((region, false)),
+        _ => Err("expected `yes` or `no` after the region".to_owned()),
+    }
 }
 
 /// Arguments of `mesh30k gov import-credits`.
@@ -34,42 +259,33 @@ pub(crate) struct ImportArgs {
     /// Name of the external carbon registry and the credits' serial numbers, at most 200 bytes.
     #[arg(long)]
     source: String,
-    /// One-line title of the proposal [default: a description of the change]
-    #[arg(long)]
-    title: Option<String>,
-    /// Key that submits the proposal and pays the deposit.
-    #[arg(long, default_value = NODE_KEY)]
-    key: String,
+    #[command(flatten)]
+    by: Proposer,
 }
 
-pub(super) fn role(session: &Session, args: RoleArgs, appointed: bool) -> Result<()> {
-    let RoleArgs { role, account: named, title, key } = args;
-    let account = session.account(&named)?;
-    let verb = if appointed { "appoint" } else { "dismiss" };
-    let title = title.unwrap_or_else(|| format!("{verb} {named} as {role}"));
-    super::open(session, title, ProposalKind::Role(RoleChange { role, account, appointed }), &key)
-}
-
-pub(super) fn import_credits(session: &Session, args: ImportArgs) -> Result<()> {
-    let ImportArgs { amount, to: named, source, title, key } = args;
-    let to = session.account(&named)?;
-    let title = title.unwrap_or_else(|| format!("import {amount} of carbon credits for {named}"));
-    super::open(session, title, ProposalKind::CreditImport(CreditImport { to, amount_ug: amount.0, source }), &key)
-}
-
-pub(super) fn roles(session: &Session) -> Result<()> {
-    let rows = session.client()?.roles()?;
-    if session.wants_json() {
-        return json(&rows);
+impl ImportArgs {
+    pub(super) fn run(self, session: &Session) -> Result<()> {
+        let Self { amount, to: named, source, by } = self;
+        let import = CreditImport { to: session.account(&named)?, amount_ug: amount.0, source };
+        by.propose(
+            session,
+            format!("import {amount} of carbon credits for {named}"),
+            ProposalKind::CreditImport(import),
+        )
     }
-    if rows.is_empty() {
-        line("No account holds a role.");
-        return Ok(());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_carbon_table_entries() {
+        let kenya: Region = "KE".parse().unwrap();
+        assert_eq!([intensity("KE=69.5"), intensity("KE=none")], [Ok((kenya, Some(69_500))), Ok((kenya, None))]);
+        assert_eq!([membership("KE=yes"), membership("KE=no")], [Ok((kenya, true)), Ok((kenya, false))]);
+        for invalid in ["KE", "Kenya=1", "KE=", "KE=-1", "KE=0.0001", "KE=5000000"] {
+            assert!(intensity(invalid).is_err() && membership(invalid).is_err(), "{invalid}");
+        }
     }
-    let cells = rows
-        .into_iter()
-        .map(|row| vec![row.role.to_string(), row.account.to_string(), or_dash(row.node), utc(row.until)])
-        .collect();
-    table(&["role", "account", "node", "until"], &[2], cells);
-    Ok(())
 }

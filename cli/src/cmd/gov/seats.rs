@@ -1,12 +1,17 @@
-//! `mesh30k gov seat | unseat | validators`: lists the validator set and proposes changes to it.
+//! `mesh30k gov seat | unseat | validators | operators`: lists the validators and operators, and proposes changes.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Args;
 use mesh30k_ledger::features::governance::{ProposalKind, SeatChange};
+use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
+use mesh30k_ledger::operators::Operators;
 
-use crate::output::{json, line, table};
-use crate::session::{NODE_KEY, Session};
+use super::proposing::Proposer;
+use crate::exit::UsageError;
+use crate::output::{json, line, or_dash, table};
+use crate::session::Session;
+use crate::units::utc;
 
 /// Arguments of `mesh30k gov seat`.
 #[derive(Args)]
@@ -19,6 +24,14 @@ pub(crate) struct SeatArgs {
     by: Proposer,
 }
 
+impl SeatArgs {
+    pub(super) fn run(self, session: &Session) -> Result<()> {
+        let node = session.node(&self.node)?;
+        let kind = ProposalKind::Seat(SeatChange { node, key: Some(self.validator_key) });
+        self.by.propose(session, format!("add node {node} as a validator"), kind)
+    }
+}
+
 /// Arguments of `mesh30k gov unseat`.
 #[derive(Args)]
 pub(crate) struct UnseatArgs {
@@ -28,28 +41,62 @@ pub(crate) struct UnseatArgs {
     by: Proposer,
 }
 
+impl UnseatArgs {
+    pub(super) fn run(self, session: &Session) -> Result<()> {
+        let node = session.node(&self.node)?;
+        let kind = ProposalKind::Seat(SeatChange { node, key: None });
+        self.by.propose(session, format!("remove node {node} as a validator"), kind)
+    }
+}
+
+/// Arguments of `mesh30k gov operators`.
 #[derive(Args)]
-struct Proposer {
-    /// One-line title of the proposal [default: a description of the change]
+pub(crate) struct OperatorArgs {
+    /// Add an operator: a public key in hexadecimal, a key name or a member name; can be repeated.
+    #[arg(long, value_name = "KEY")]
+    add: Vec<String>,
+    /// Remove an operator, named in the same way; can be repeated.
+    #[arg(long, value_name = "KEY")]
+    remove: Vec<String>,
+    /// Number of operator signatures required [default: unchanged]
     #[arg(long)]
-    title: Option<String>,
-    /// Key that submits the proposal and pays the deposit.
-    #[arg(long, default_value = NODE_KEY)]
-    key: String,
+    threshold: Option<u8>,
+    #[command(flatten)]
+    by: Proposer,
 }
 
-pub(super) fn seat(session: &Session, args: SeatArgs) -> Result<()> {
-    let SeatArgs { node, validator_key, by } = args;
-    let node = session.node(&node)?;
-    let title = by.title.unwrap_or_else(|| format!("add node {node} as a validator"));
-    super::open(session, title, ProposalKind::Seat(SeatChange { node, key: Some(validator_key) }), &by.key)
+impl OperatorArgs {
+    pub(super) fn run(self, session: &Session) -> Result<()> {
+        let mut operators = session.client()?.operators()?;
+        if self.add.is_empty() && self.remove.is_empty() && self.threshold.is_none() {
+            return list_operators(session, &operators);
+        }
+        let public = |name: &str| name.parse::<PublicKey>().or_else(|_| session.public_or_member(name));
+        for name in &self.remove {
+            let key = public(name)?;
+            let unknown = || UsageError(format!("{name} is not an operator; `mesh30k gov operators` lists them"));
+            ensure!(operators.keys.contains(&key), unknown());
+            operators.keys.retain(|other| *other != key);
+        }
+        for name in &self.add {
+            let key = public(name)?;
+            ensure!(!operators.keys.contains(&key), UsageError(format!("{name} is already an operator")));
+            operators.keys.push(key);
+        }
+        operators.threshold = self.threshold.unwrap_or(operators.threshold);
+        self.by.propose(session, "change the operators".to_owned(), ProposalKind::Operators(operators))
+    }
 }
 
-pub(super) fn unseat(session: &Session, args: UnseatArgs) -> Result<()> {
-    let UnseatArgs { node, by } = args;
-    let node = session.node(&node)?;
-    let title = by.title.unwrap_or_else(|| format!("remove node {node} as a validator"));
-    super::open(session, title, ProposalKind::Seat(SeatChange { node, key: None }), &by.key)
+fn list_operators(session: &Session, operators: &Operators) -> Result<()> {
+    if session.wants_json() {
+        return json(operators);
+    }
+    line(format!("{} of {} operators must sign", operators.threshold, operators.keys.len()));
+    let names = session.names();
+    let cells = |key: &PublicKey| vec![names.of(&KeyPolicy::single(*key).account()), key.to_string()];
+    table(&["operator", "public key"], &[], operators.keys.iter().map(cells).collect());
+    Ok(())
 }
 
 pub(super) fn validators(session: &Session) -> Result<()> {
@@ -61,9 +108,9 @@ pub(super) fn validators(session: &Session) -> Result<()> {
     if session.members().is_empty() {
         let cells = answer.validators.iter().map(|row| {
             let (bonded, key) = (row.bonded_uftns.to_string(), row.validator_key.to_string());
-            vec![row.node.to_string(), row.account.to_string(), bonded, key]
+            vec![row.node.to_string(), row.account.to_string(), bonded, or_dash(row.term_ends.map(utc)), key]
         });
-        table(&["node", "account", "bonded", "validator key"], &[0, 2], cells.collect());
+        table(&["node", "account", "bonded", "term ends", "validator key"], &[0, 2], cells.collect());
     } else {
         let cells =
             answer.validators.iter().map(|row| vec![session.node_label(row.node), row.validator_key.to_string()]);

@@ -1,9 +1,9 @@
 //! `mesh30k key rotate`: replaces an account's key on the ledger and in the keystore. An interrupted rotation loses no
 //! key and can be resumed.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use mesh30k_client::wallet::Wallet;
-use mesh30k_keys::keystore::{KeyName, Keystore};
+use mesh30k_keys::keystore::{KeyKind, KeyName, Keystore};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::operation::{Operation, RotateKey};
@@ -48,7 +48,8 @@ struct Rotated {
 
 pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> Result<()> {
     let entry = keystore.show(name)?;
-    let (client, old) = (session.client()?, PublicKey(entry.public));
+    ensure!(entry.kind == KeyKind::Encrypted, entry.no_secret());
+    let (client, old) = (session.client()?, entry.public()?);
     let lock = keystore.lock_rotation()?;
     let keys = client.account_keys(&entry.account)?;
     if keys.operators.contains(&old) {
@@ -58,7 +59,7 @@ pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> 
         ))
         .into());
     }
-    let waiting = keystore.waiting(name)?.map(|next| PublicKey(next.public));
+    let waiting = keystore.waiting(name)?.map(|next| next.public()).transpose()?;
     let step = step(keys.policy.as_ref(), old, waiting);
     if step == Step::Neither {
         return Err(RefusedError(format!(
@@ -67,6 +68,13 @@ pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> 
         ))
         .into());
     }
+    if session.is_dry_run() {
+        // A dry run must not create the new key. The effect and the fee are the same for any other key.
+        let placeholder = SecretKey::from_seed(old.0).public();
+        let op = Operation::RotateKey(RotateKey::Account(KeyPolicy::single(placeholder)));
+        return session.submit(name.as_str(), op).map(drop);
+    }
+    session.warn_of_open_files(name.as_str())?;
     let passphrase = session.passphrase(&format!("Passphrase for key {name}: "))?;
     // Write the new key to disk before submitting it.
     let next = keystore.next(&lock, name, &passphrase)?;

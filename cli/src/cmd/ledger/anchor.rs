@@ -16,8 +16,8 @@ use serde::Serialize;
 use crate::cmd::prove;
 use crate::exit::{RefusedError, UsageError};
 use crate::files::create;
-use crate::output::{json, line};
-use crate::session::{FINAL_TIMEOUT, NODE_KEY, Session};
+use crate::output::{json, line, note};
+use crate::session::{NODE_KEY, Session};
 
 /// Prefix of the hash in the transaction's memo.
 const MEMO_PREFIX: &str = "file blake3:";
@@ -30,7 +30,7 @@ pub(crate) struct TimestampArgs {
     /// File to timestamp; only its hash leaves this machine.
     file: PathBuf,
     /// Check the file against its proof instead of submitting a transaction.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["dry_run", "offline"])]
     check: bool,
     /// Key that signs and pays the fee.
     #[arg(long, default_value = NODE_KEY, conflicts_with = "check")]
@@ -81,12 +81,16 @@ fn write(session: &Session, file: &Path, hash: Hash, key: &str, proof: PathBuf) 
         ))
         .into());
     }
-    let wallet = session.wallet(key)?;
     // A transfer to the sender's own account costs only the fee.
-    let transfer = Transfer { to: wallet.account(), amount: Uftns(1), memo: memo(&hash) };
-    let row = wallet.execute(Operation::Transfer(transfer), FINAL_TIMEOUT)?;
+    let transfer = Transfer { to: session.sender(key)?.0, amount: Uftns(1), memo: memo(&hash) };
+    let Some(row) = session.submit(key, Operation::Transfer(transfer))? else {
+        if session.is_offline() {
+            note(format_args!("Afterwards, save the proof: mesh30k ledger receipt ID > {}", proof.display()));
+        }
+        return Ok(());
+    };
     let again = || format!("the hash is on the ledger; fetch the proof with `mesh30k ledger receipt {}`", row.id);
-    let receipt: Receipt = wallet.client().receipt(&row.id).with_context(again)?;
+    let receipt: Receipt = session.client()?.receipt(&row.id).with_context(again)?;
     create(&proof, &(serde_json::to_string(&receipt)? + "\n")).with_context(again)?;
     let done = anchored(file, hash, &receipt, proof);
     if session.wants_json() {

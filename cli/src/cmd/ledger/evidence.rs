@@ -41,6 +41,8 @@ const fn sort(sort: EvidenceKind) -> &'static str {
         EvidenceKind::RefutedCertificate => "a certified result that contradicts local execution",
         EvidenceKind::ConflictingFinals => "two certificates at one height",
         EvidenceKind::NoQuorum => "split votes with no quorum",
+        EvidenceKind::Complaints => "complaints by a majority of the other validators",
+        EvidenceKind::SplitOrder => "different blocks given to different validators",
     }
 }
 

@@ -2,18 +2,17 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use clap::Args;
 use mesh30k_client::wallet::WalletError;
 use mesh30k_ledger::operation::{BatchTransfer, Operation, TransferItem};
 use mesh30k_ledger::types::Uftns;
-use serde::Serialize;
 
 use crate::exit::UsageError;
 use crate::files::read_text;
 use crate::output::{json, line, or_dash, table};
 use crate::payments::{self, BadLines, Payment};
-use crate::session::{FINAL_TIMEOUT, NODE_KEY, Session};
+use crate::session::{NODE_KEY, Session};
 
 /// Maximum file size: at least four times the size of a file with 1,000 payments.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -27,16 +26,6 @@ pub(crate) struct PayArgs {
     /// Key that signs and pays.
     #[arg(long, default_value = NODE_KEY)]
     key: String,
-    /// Show the payments without sending them.
-    #[arg(long)]
-    dry_run: bool,
-}
-
-#[derive(Serialize)]
-struct Planned {
-    line: usize,
-    to: String,
-    amount_uftns: Uftns,
 }
 
 pub(super) fn pay(session: &Session, args: &PayArgs) -> Result<()> {
@@ -46,15 +35,16 @@ pub(super) fn pay(session: &Session, args: &PayArgs) -> Result<()> {
     let transfers = resolve(session, &payments).map_err(wrong)?;
     let total = transfers.iter().try_fold(Uftns::ZERO, |sum, item| sum.checked_add(item.amount));
     let total = total.ok_or_else(|| UsageError(format!("{}: the total exceeds the maximum amount", path.display())))?;
-    if args.dry_run {
-        return plan(session, &payments, &transfers, total);
+    if session.is_dry_run() && !session.wants_json() {
+        print_plan(&payments, &transfers, total);
     }
     let count = transfers.len();
-    let wallet = session.wallet(&args.key)?;
-    let row = match wallet.execute(Operation::BatchTransfer(BatchTransfer { transfers }), FINAL_TIMEOUT) {
-        Err(error @ WalletError::Rejected { .. }) => return Err(error).context("no payment was made"),
-        other => other?,
-    };
+    let submitted = session.submit(&args.key, Operation::BatchTransfer(BatchTransfer { transfers }));
+    let submitted = submitted.map_err(|error| {
+        let is_rejected = matches!(error.downcast_ref(), Some(WalletError::Rejected { .. }));
+        if is_rejected { error.context("no payment was made") } else { error }
+    });
+    let Some(row) = submitted? else { return Ok(()) };
     if session.wants_json() {
         return json(&row);
     }
@@ -74,19 +64,10 @@ fn resolve(session: &Session, payments: &[Payment]) -> Result<Vec<TransferItem>,
     if bad_lines.is_empty() { Ok(transfers) } else { Err(bad_lines) }
 }
 
-fn plan(session: &Session, payments: &[Payment], transfers: &[TransferItem], total: Uftns) -> Result<()> {
+fn print_plan(payments: &[Payment], transfers: &[TransferItem], total: Uftns) {
     let rows = payments.iter().zip(transfers);
-    if session.wants_json() {
-        let planned = rows.map(|(payment, item)| Planned {
-            line: payment.line,
-            to: item.to.to_string(),
-            amount_uftns: item.amount,
-        });
-        return json(&planned.collect::<Vec<_>>());
-    }
     let cells =
         rows.map(|(payment, item)| vec![payment.line.to_string(), item.to.to_string(), item.amount.to_string()]);
     table(&["line", "to", "amount"], &[0, 2], cells.collect());
     line(format!("{total} in {} payments; nothing was paid.", transfers.len()));
-    Ok(())
 }

@@ -6,7 +6,7 @@ use mesh30k_ledger::types::{AccountId, Hash, Uftns};
 
 use crate::exit::UsageError;
 use crate::output::{json, line, or_dash, table};
-use crate::session::{FINAL_TIMEOUT, NODE_KEY, Session};
+use crate::session::{NODE_KEY, Session};
 use crate::units::utc;
 use crate::when::{Span, When};
 use anyhow::Result;
@@ -72,14 +72,13 @@ pub(super) fn set(session: &Session, order: PaymentSpec<'_>, at: When, timing: &
     let every_ms = timing.every.map_or(0, |span| span.ms);
     let total = amount.checked_mul(u64::from(times));
     let total = total.ok_or_else(|| UsageError(format!("{times} times {amount} exceeds the maximum amount")))?;
-    let wallet = session.wallet(from)?;
     let now = session.now()?;
     let first_at = at.resolve_at(now);
     if first_at <= now {
         return Err(UsageError(format!("{} is in the past; the ledger's time is {}", utc(first_at), utc(now))).into());
     }
     let op = ScheduleOperation { to, amount, times, first_at, every_ms, memo };
-    let row = wallet.execute(Operation::Schedule(op), FINAL_TIMEOUT)?;
+    let Some(row) = session.submit(from, Operation::Schedule(op))? else { return Ok(()) };
     if session.wants_json() {
         return json(&row);
     }
@@ -139,7 +138,7 @@ fn cells(row: ScheduleRow) -> Vec<String> {
         record.amount.to_string(),
         record.left.to_string(),
         or_dash(every),
-        record.from.to_string(),
+        record.from.map_or_else(|| "treasury".into(), |from| from.to_string()),
         record.to.to_string(),
         record.memo,
         schedule.to_string(),

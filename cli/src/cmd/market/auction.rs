@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use mesh30k_api::auctions::{AuctionAnswer, AuctionRow, BidRow};
 use mesh30k_client::ClientError;
 use mesh30k_client::tasks::{advised_reserve, random_id};
-use mesh30k_client::wallet::{Wallet, WalletError};
+use mesh30k_client::wallet::WalletError;
 use mesh30k_ledger::features::auction::AuctionRecord;
 use mesh30k_ledger::features::escrow::EscrowStatus;
 use mesh30k_ledger::operation::{OpenAuction, Operation};
@@ -19,7 +19,7 @@ use crate::bids::{BidStore, StoredBid};
 use crate::cmd::task::source::Source;
 use crate::exit::UsageError;
 use crate::output::{from_now, json, line, or_dash, percent, table};
-use crate::session::{FINAL_TIMEOUT, NODE_KEY, Names, Session};
+use crate::session::{NODE_KEY, Names, Session};
 use crate::units;
 use crate::when::{HOUR_MS, MINUTE_MS, SECOND_MS, Span};
 
@@ -303,9 +303,8 @@ fn bid(session: &Session, args: &BidArgs) -> Result<()> {
         let most = seen.record.max_price;
         return Err(UsageError(format!("--price is {price}, this auction takes 0.000001 FTNS to {most}")).into());
     }
-    let wallet = session.wallet(key)?;
     let folder = BidStore::beside(&session.key_folder(key)?);
-    let bidder = wallet.account();
+    let bidder = session.sender(key)?.0;
     let path = folder.path(auction, &bidder);
     let (kept, is_new) = match folder.find(auction, &bidder)? {
         // Sent before, and perhaps never final: the same bid is sealed again.
@@ -318,16 +317,18 @@ fn bid(session: &Session, args: &BidArgs) -> Result<()> {
         }
         None => (StoredBid::new(*auction, bidder, *price, carbon.0)?, true),
     };
+    let is_new = is_new && !session.is_dry_run();
     if is_new {
         folder.keep(&kept)?;
     }
-    let row = match wallet.execute(Operation::SealBid(kept.seal()), FINAL_TIMEOUT) {
-        Ok(row) => row,
+    let row = match session.submit(key, Operation::SealBid(kept.seal())) {
+        Ok(Some(row)) => row,
+        Ok(None) => return Ok(()),
         Err(error) => {
-            if is_new && is_refused(&error) && !is_sealed(&wallet, &kept)? {
+            if is_new && is_refused(&error) && !is_sealed(session, &kept)? {
                 folder.forget(&kept)?;
             }
-            return Err(error.into());
+            return Err(error);
         }
     };
     if session.wants_json() {
@@ -343,13 +344,17 @@ fn bid(session: &Session, args: &BidArgs) -> Result<()> {
 }
 
 /// Whether a transaction certainly did nothing.
-const fn is_refused(error: &WalletError) -> bool {
-    matches!(error, WalletError::Rejected { .. } | WalletError::Client(ClientError::Refused(_)))
+fn is_refused(error: &anyhow::Error) -> bool {
+    // Any other kind of error, such as a wrong passphrase, occurs before the transaction is sent.
+    error.downcast_ref::<WalletError>().is_none_or(|error| {
+        use WalletError::{Client, Rejected, SshAgent};
+        matches!(error, Rejected { .. } | SshAgent(_) | Client(ClientError::Refused(_)))
+    })
 }
 
 /// Whether the ledger has this very bid.
-fn is_sealed(wallet: &Wallet, kept: &StoredBid) -> Result<bool> {
-    let answer = wallet.client().auction(&kept.auction)?;
+fn is_sealed(session: &Session, kept: &StoredBid) -> Result<bool> {
+    let answer = session.client()?.auction(&kept.auction)?;
     Ok(answer.record.bids.get(&kept.bidder).is_some_and(|bid| bid.sealed == kept.seal().sealed))
 }
 
@@ -360,7 +365,7 @@ fn reveal(session: &Session, auction: &Hash, wait: bool, key: &str) -> Result<()
     if wait {
         wait_until_opening(session, &seen.record)?;
     }
-    let row = session.wallet(key)?.execute(Operation::OpenBid(kept.open()), FINAL_TIMEOUT)?;
+    let Some(row) = session.submit(key, Operation::OpenBid(kept.open()))? else { return Ok(()) };
     folder.forget(&kept)?;
     if session.wants_json() {
         return json(&row);

@@ -1,9 +1,10 @@
 //! Builds the genesis of a public network from default values and the founders' introduction files. Performs no I/O.
 
 use anyhow::{Result, ensure};
+use clap::Args;
 use mesh30k_config::NetworkDescription;
 use mesh30k_ledger::features::faucet;
-use mesh30k_ledger::features::governance::ElectedRole;
+use mesh30k_ledger::features::governance::{Constitution, ElectedRole, ParameterChange};
 use mesh30k_ledger::finality::{Validator, ValidatorSet};
 use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode, GenesisPools, GenesisRole};
 use mesh30k_ledger::key_policy::KeyPolicy;
@@ -15,6 +16,9 @@ use mesh30k_ledger::types::{AccountId, ChainId, NodeId, TimeMs, Uftns};
 use mesh30k_runtime::roster::peer_of;
 
 use super::introduction::{Introduction, Role};
+use crate::exit::UsageError;
+use crate::parameter_values::{duration, value};
+use crate::when::Span;
 
 const DAY_MS: u64 = 86_400_000;
 /// Ledger parameter overrides for a public network.
@@ -37,14 +41,60 @@ const POOLS: GenesisPools = GenesisPools {
     carbon_pool: Uftns::ftns(10_000),
 };
 const SUPPLY_CAP: Uftns = Uftns::ftns(1_000_000_000);
+/// The default constitution. The treasury limit is 5 % of the treasury.
+const CONSTITUTION: Constitution = Constitution {
+    treasury_limit: Uftns(POOLS.treasury.0 / 20),
+    min_quorum_ppm: 200_000,
+    min_voting_ms: DAY_MS,
+    min_timelock_ms: DAY_MS,
+};
 
-/// Creates a network without founders.
+/// The options of `network new` that set the constitution.
+#[derive(Args, Default)]
+#[command(next_help_heading = "Limits that no vote can change")]
+pub(super) struct Limits {
+    /// The most that a simple majority may pay from the treasury in 90 days, in FTNS; more needs two thirds [default:
+    /// 5% of the treasury]
+    #[arg(long, value_name = "FTNS")]
+    pub(super) treasury_limit: Option<Uftns>,
+    /// Lowest quorum that a vote may set [default: 20%, or the initial quorum if that is lower]
+    #[arg(long, value_name = "PERCENT", value_parser = |text: &str| value(Parameter::QuorumPpm, text))]
+    pub(super) min_quorum: Option<u64>,
+    /// Shortest voting period that a vote may set [default: 1d, or the initial period if that is shorter]
+    #[arg(long, value_name = "DURATION", value_parser = duration(Parameter::VotingMs))]
+    pub(super) min_voting: Option<Span>,
+    /// Shortest timelock that a vote may set [default: 1d, or the initial timelock if that is shorter]
+    #[arg(long, value_name = "DURATION", value_parser = duration(Parameter::TimelockMs))]
+    pub(super) min_timelock: Option<Span>,
+}
+
+impl Limits {
+    /// Fills in the defaults. A default floor never exceeds the parameter's initial value.
+    fn constitution(&self, parameters: &Parameters) -> Constitution {
+        let floor =
+            |given: Option<u64>, parameter, default: u64| given.unwrap_or(default.min(parameters.get(parameter)));
+        let (voting_ms, timelock_ms) = (self.min_voting.map(|span| span.ms), self.min_timelock.map(|span| span.ms));
+        Constitution {
+            treasury_limit: self.treasury_limit.unwrap_or(CONSTITUTION.treasury_limit),
+            min_quorum_ppm: floor(self.min_quorum, Parameter::QuorumPpm, CONSTITUTION.min_quorum_ppm),
+            min_voting_ms: floor(voting_ms, Parameter::VotingMs, CONSTITUTION.min_voting_ms),
+            min_timelock_ms: floor(timelock_ms, Parameter::TimelockMs, CONSTITUTION.min_timelock_ms),
+        }
+    }
+}
+
+/// Creates a network without founders. Fails if the parameters contradict each other or the limits.
 pub(super) fn begin(
     chain: ChainId,
     time: TimeMs,
     threshold: u8,
-    set: &[(Parameter, u64)],
+    set: &[ParameterChange],
+    limits: &Limits,
 ) -> Result<NetworkDescription> {
+    let set = set.iter().map(|change| (change.parameter, change.value));
+    let parameters = Parameters(PARAMETERS.into_iter().chain(set).collect());
+    let constitution = limits.constitution(&parameters);
+    parameters.check(&constitution).map_err(|reason| UsageError(format!("{reason}; change the value with --set")))?;
     let genesis = Genesis {
         chain,
         time,
@@ -52,12 +102,13 @@ pub(super) fn begin(
         nodes: Vec::new(),
         accounts: Vec::new(),
         operators: Operators { threshold, keys: Vec::new() },
-        parameters: Parameters(PARAMETERS.iter().chain(set).copied().collect()),
+        parameters,
         regions: tables::regions()?,
         pools: POOLS,
         supply_cap: SUPPLY_CAP,
         roles: Vec::new(),
         founder: None,
+        constitution,
     };
     Ok(NetworkDescription::of(genesis, Vec::new()))
 }
@@ -79,7 +130,7 @@ pub(super) fn add(network: &mut NetworkDescription, introduction: &Introduction)
             let node = NodeId(genesis.nodes.len() as u64);
             genesis.validators.0.push(Validator { node, key: *validator_key, account });
             // Validators hold these roles for the first term, until governance appoints others.
-            let roles = [ElectedRole::Oracle, ElectedRole::Reviewer, ElectedRole::Guardian];
+            let roles = [ElectedRole::Oracle, ElectedRole::Reviewer];
             genesis.roles.extend(roles.map(|role| GenesisRole { role, account }));
         }
         Role::Bootstrap { .. } => {}
@@ -96,9 +147,13 @@ fn add_founder(network: &mut NetworkDescription, name: &str, key: PublicKey) -> 
     );
     ensure!(key.is_valid(), "{key} is not a valid Ed25519 key");
     ensure!(!network.founders.contains_key(&key), "key {key} belongs to an existing founder");
-    network.founders.insert(key, name.to_owned());
     let policy = KeyPolicy::single(key);
     let account = policy.account();
+    // Each person is a guardian once, even if they are both an operator and a validator.
+    if !network.founders.values().any(|known| known == name) {
+        network.genesis.roles.push(GenesisRole { role: ElectedRole::Guardian, account });
+    }
+    network.founders.insert(key, name.to_owned());
     network.genesis.accounts.push(GenesisAccount { policy, balance: FOUNDER_BALANCE, region: None });
     Ok(account)
 }

@@ -8,6 +8,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
+use mesh30k_api::proposals::{ProposalPage, ProposalsQuery};
+use mesh30k_client::ApiClient;
 use mesh30k_config::{NetworkDescription, NetworkFile};
 use mesh30k_ledger::types::Hash;
 
@@ -21,6 +23,7 @@ use crate::session::Session;
 /// The dashboard's style sheet. Its first rule defines the colours and font.
 const NODE_STYLE: &str = include_str!("../../../../node/server/dashboard/style.css");
 const ICON: &str = include_str!("../../../../node/server/dashboard/icon.svg");
+const PROPOSALS_SHOWN: usize = 5;
 /// Marker that identifies a generated page. An `index.html` without it is never overwritten.
 const MARK: &str = "content=\"mesh30k network page\"";
 
@@ -53,7 +56,7 @@ impl Page {
             nodes: client.nodes()?,
             validators: client.validators()?.validators.iter().map(|seat| seat.node).collect(),
             report: client.get("/v1/report")?,
-            proposals: client.proposals()?,
+            proposals: proposals(&client)?,
         };
         let style =
             [NODE_STYLE.split_inclusive('}').next().unwrap_or_default(), include_str!("page/network.css")].join("\n");
@@ -88,4 +91,11 @@ impl Page {
         );
         Ok(Some(file.description().clone()))
     }
+}
+
+/// Fetches the best supported unsettled proposals, or the newest ones if all are settled.
+fn proposals(client: &ApiClient) -> Result<ProposalPage> {
+    let query = |unsettled| ProposalsQuery { unsettled, limit: Some(PROPOSALS_SHOWN), ..ProposalsQuery::default() };
+    let unsettled = client.proposals(&query(true))?;
+    Ok(if unsettled.proposals.is_empty() { client.proposals(&query(false))? } else { unsettled })
 }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_config::NetworkDescription;
+use mesh30k_ledger::features::governance::ElectedRole;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::AccountId;
@@ -18,11 +19,12 @@ const OPERATORS_MIN: usize = 3;
 /// Placeholder name for keys that belong to no named founder. All such keys count as one person.
 const UNNAMED: &str = "an unnamed founder";
 
-/// One founder's operator keys, validator seats and voting power.
+/// One founder's operator keys, validator seats, guardian roles and voting power.
 #[derive(Debug, Default)]
 pub(super) struct Power {
     pub(super) operator_keys: usize,
     pub(super) seats: usize,
+    pub(super) guardians: usize,
     pub(super) votes_ppm: u64,
 }
 
@@ -35,6 +37,8 @@ pub(super) enum PowerError {
     Freezes(String),
     #[error("without {0} the other operators could not thaw the network; add an operator")]
     Blocks(String),
+    #[error("{0} alone holds two thirds of the guardian roles, and could cancel proposals; appoint other guardians")]
+    Cancels(String),
     #[error("{0} alone could stop the chain; add validators run by other people")]
     Stops(String),
     #[error(
@@ -58,6 +62,9 @@ pub(super) fn by_founder(network: &NetworkDescription) -> BTreeMap<&str, Power> 
     for seat in &genesis.validators.0 {
         powers.entry(owner(seat.account)).or_default().seats += 1;
     }
+    for guardian in genesis.roles.iter().filter(|held| held.role == ElectedRole::Guardian) {
+        powers.entry(owner(guardian.account)).or_default().guardians += 1;
+    }
     let total: u128 = genesis.accounts.iter().map(|account| u128::from(account.balance.0)).sum();
     for account in &genesis.accounts {
         let share_ppm = (u128::from(account.balance.0) * 1_000_000).div_ceil(total.max(1));
@@ -76,7 +83,8 @@ pub(super) fn check(network: &NetworkDescription) -> Result<(), PowerError> {
     at_least("operators", operators, OPERATORS_MIN.max(threshold + 1))?;
     at_least("validators", validators, VALIDATORS_MIN)?;
     at_least("people with bootstrap nodes", hosts.len(), 2)?;
-    by_founder(network).into_iter().try_for_each(|(name, Power { operator_keys, seats, votes_ppm })| {
+    let all_guardians = genesis.roles.iter().filter(|held| held.role == ElectedRole::Guardian).count();
+    by_founder(network).into_iter().try_for_each(|(name, Power { operator_keys, seats, guardians, votes_ppm })| {
         let name = name.to_owned();
         if operator_keys >= threshold {
             Err(PowerError::Freezes(name))
@@ -88,6 +96,8 @@ pub(super) fn check(network: &NetworkDescription) -> Result<(), PowerError> {
             // A founder who reaches the quorum alone can pass a proposal if no one else votes. A founder with half of
             // the voting power can always pass one.
             Err(PowerError::Passes { name, votes_ppm, quorum_ppm })
+        } else if guardians > 0 && guardians * 3 >= all_guardians * 2 {
+            Err(PowerError::Cancels(name))
         } else {
             Ok(())
         }

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::power;
 use crate::output::{json, line, or_dash, percent, table};
+use crate::parameter_values;
 use crate::session::Session;
 use crate::units::ftns;
 
@@ -44,17 +45,20 @@ pub(super) fn whole(session: &Session, file: &NetworkFile) -> Result<()> {
     network.pages.iter().for_each(|(name, url)| field("page", format!("{name}: {url}")));
     line("");
     let founders = power::by_founder(network).into_iter().map(|(name, power)| {
-        vec![name.to_owned(), power.operator_keys.to_string(), power.seats.to_string(), percent(power.votes_ppm)]
+        let [keys, seats, guardians] = [power.operator_keys, power.seats, power.guardians].map(|n| n.to_string());
+        vec![name.to_owned(), keys, seats, guardians, percent(power.votes_ppm)]
     });
-    table(&["founder", "operator keys", "validators", "votes"], &[1, 2, 3], founders.collect());
+    table(&["founder", "operator keys", "validators", "guardians", "votes"], &[1, 2, 3, 4], founders.collect());
     line("");
     let dialled = |address: &String| address.split("/p2p/").next().unwrap_or_default().to_owned();
     let nodes = network.bootstrap.iter();
     let addresses = nodes.flat_map(|node| node.addresses.iter().map(|one| vec![node.name.clone(), dialled(one)]));
     table(&["bootstrap", "address"], &[], addresses.collect());
     line("");
-    let parameters = genesis.parameters.0.iter().map(|(name, value)| vec![name.to_string(), value.to_string()]);
+    let parameters = genesis.parameters.0.iter().map(|(name, value)| vec![name.to_string(), name.format_value(*value)]);
     table(&["parameter", "value"], &[1], parameters.collect());
+    line("");
+    table(&["fixed limit", "value"], &[1], parameter_values::limits(&genesis.constitution));
     Ok(())
 }
 

@@ -1,10 +1,13 @@
 //! Tests of the rules for founding a network and of network file verification.
 
+use mesh30k_ledger::features::governance::{Constitution, ElectedRole};
 use mesh30k_ledger::features::topology::NodeRegistration;
 use mesh30k_ledger::keys::SecretKey;
+use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{Hash, Uftns};
 use serde_json::{Value, json};
 
+use super::founding::Limits;
 use super::introduction::Role;
 use super::power::PowerError;
 use super::*;
@@ -30,7 +33,7 @@ fn validator(name: char, seed: u8) -> Introduction {
 /// Creates a network. Each letter in `operators` and `validators` is the name of one founder. Key seeds start at 1 for
 /// operators and at 20 for validators.
 fn founded(threshold: u8, operators: &str, validators: &str) -> NetworkDescription {
-    let mut network = founding::begin("test".parse().unwrap(), START, threshold, &[]).unwrap();
+    let mut network = founding::begin("test".parse().unwrap(), START, threshold, &[], &Limits::default()).unwrap();
     for (name, seed) in operators.chars().zip(1..) {
         let operator = Introduction { name: name.into(), role: Role::Operator { key: key(seed).public() } };
         founding::add(&mut network, &operator).unwrap();
@@ -147,4 +150,29 @@ fn successor_needs_later_edition_and_known_operators() {
     let mut usurped = next;
     usurped.genesis.operators.keys = vec![key(8).public(), key(9).public()];
     assert!(matches!(signed(usurped, &[8, 9]).check_successor_of(&known), Err(NetworkFileError::Foreign { .. })));
+}
+
+#[test]
+fn default_floors_follow_shorter_initial_values() {
+    let begin = |set: &[&str], limits| {
+        let set: Vec<_> = set.iter().map(|text| parameter_values::change(text).unwrap()).collect();
+        founding::begin("test".parse().unwrap(), START, 2, &set, &limits).map(|network| network.genesis.constitution)
+    };
+    let (treasury_limit, day_ms) = (Uftns::ftns(50_000), 86_400_000);
+    let safe = Constitution { treasury_limit, min_quorum_ppm: 200_000, min_voting_ms: day_ms, min_timelock_ms: day_ms };
+    assert_eq!(begin(&[], Limits::default()).unwrap(), safe);
+    let quick = begin(&["voting_ms=1h", "quorum_ppm=15%"], Limits::default()).unwrap();
+    assert_eq!(quick, Constitution { min_quorum_ppm: 150_000, min_voting_ms: 3_600_000, ..safe });
+    let contradiction = begin(&["quorum_ppm=15%"], Limits { min_quorum: Some(300_000), ..Limits::default() });
+    assert!(contradiction.unwrap_err().to_string().contains("quorum_ppm"));
+}
+
+#[test]
+fn each_founder_is_one_guardian() {
+    let network = founded(2, "abc", "adef");
+    assert!(power::by_founder(&network).values().all(|power| power.guardians == 1));
+    let mut captured = seven();
+    let first = captured.genesis.roles[0];
+    captured.genesis.roles.retain(|held| held.role != ElectedRole::Guardian || *held == first);
+    assert_eq!(power::check(&captured), Err(PowerError::Cancels("a".into())));
 }

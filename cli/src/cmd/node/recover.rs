@@ -145,7 +145,8 @@ impl OrderArgs {
         let add = self.add.iter().map(|text| seat(text)).collect::<Result<_>>()?;
         let seats = NewSeats { keep: self.keep.iter().copied().map(NodeId).collect(), add };
         let until = TimeMs(wall_ms().saturating_add(self.duration.ms));
-        let order = recovery::order(&self.node.read()?, statements, &seats, until)?;
+        let unsigned = recovery::order(&self.node.read()?, statements, &seats, until)?;
+        let order = &unsigned.command;
         if order.validators.len() < 4 {
             line(format!(
                 "note: {} validators tolerate no Byzantine fault and {} crash; add validators with --add, or \
@@ -154,7 +155,6 @@ impl OrderArgs {
                 if order.validators.len() < 3 { "no" } else { "at most one" }
             ));
         }
-        let unsigned = SignedRestart { command: order, signatures: Vec::new() };
         create(&self.out, &serde_json::to_string_pretty(&unsigned)?)?;
         describe(session, &unsigned)?;
         line(format!("written to {}; next: mesh30k node recover sign {0}", self.out.display()));
@@ -176,7 +176,7 @@ fn sign(session: &Session, file: &Path, key: &str) -> Result<()> {
     if signed.signatures.iter().any(|one| one.key == secret.public()) {
         bail!("{} is already signed by {key}", file.display());
     }
-    signed.signatures.push(signed.command.sign(&secret));
+    signed.signatures.push(secret.sign(&signed.command.signing_hash())?);
     replace(file, &serde_json::to_string_pretty(&signed)?)?;
     line(format!(
         "{} signatures; once there are enough, run on every node: mesh30k node recover apply {}",

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Args;
 use mesh30k_chain::offences::offences;
 use mesh30k_ledger::finality::{SignedMessageKind, SigningSlot};
@@ -12,7 +12,7 @@ use mesh30k_ledger::operation::{Operation, ProveEquivocation};
 use crate::exit::UsageError;
 use crate::files::read_text;
 use crate::output::{json, line, note, or_dash, sentence};
-use crate::session::{FINAL_TIMEOUT, NODE_KEY, Session};
+use crate::session::{NODE_KEY, Session};
 
 /// Maximum file size, enough for a halt report with all its evidence.
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -30,12 +30,16 @@ pub(crate) struct ProveArgs {
 pub(super) fn prove(session: &Session, args: &ProveArgs) -> Result<()> {
     let found = offences(read_text(&args.file, FILE_BYTES_MAX)?.as_bytes());
     let found = found.map_err(|error| UsageError(format!("{}: {}", args.file.display(), sentence(&error.into()))))?;
-    let wallet = session.wallet(&args.key)?;
-    let (mut rows, mut failures) = (Vec::new(), Vec::new());
+    ensure!(
+        found.len() <= 1 || !session.is_offline(),
+        UsageError(format!("--offline writes one transaction, but the evidence proves {} offences", found.len()))
+    );
+    let (count, mut rows, mut failures) = (found.len(), Vec::new(), Vec::new());
     for offence in found {
         let said = describe_offence(&offence.place());
-        match wallet.execute(Operation::ProveEquivocation(ProveEquivocation(Box::new(offence))), FINAL_TIMEOUT) {
-            Ok(row) => {
+        match session.submit(&args.key, Operation::ProveEquivocation(ProveEquivocation(Box::new(offence)))) {
+            Ok(None) => {}
+            Ok(Some(row)) => {
                 if !session.wants_json() {
                     let outcome = row.outcome.clone().unwrap_or_default();
                     line(format!("{said}: {outcome}; final in block {}", or_dash(row.height)));
@@ -44,14 +48,14 @@ pub(super) fn prove(session: &Session, args: &ProveArgs) -> Result<()> {
             }
             // Continue after an error. One offence may already have been slashed, and the others should still be
             // submitted.
-            Err(error) => failures.push(anyhow::Error::from(error).context(said)),
+            Err(error) => failures.push(error.context(said)),
         }
     }
-    if rows.is_empty() && !failures.is_empty() {
+    if failures.len() == count && count > 0 {
         return Err(failures.swap_remove(0));
     }
     failures.iter().for_each(|failure| note(sentence(failure)));
-    if session.wants_json() { json(&rows) } else { Ok(()) }
+    if session.wants_json() && !rows.is_empty() { json(&rows) } else { Ok(()) }
 }
 
 fn describe_offence(place: &SigningSlot) -> String {

@@ -23,7 +23,7 @@ pub(super) fn mandate(wallet: &Wallet, task: Hash, max_cost: Uftns) -> Result<Op
     let spender = node_account(wallet.client())?;
     // The limit also counts money that is locked but will be refunded.
     let limit = Uftns(max_cost.0.saturating_mul(2));
-    Ok((spender != wallet.account()).then(|| wallet.mandate(spender, task, limit)))
+    Ok((spender != wallet.account()).then(|| wallet.mandate(spender, task, limit)).transpose()?)
 }
 
 /// Makes the node the manager of `escrow`, unless it can already pay from it.

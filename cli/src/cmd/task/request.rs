@@ -143,6 +143,7 @@ impl Request {
         spec.parts = self.input.store(&client, &mut spec.program, &self.args)?;
         spec.check()?;
         if let Some(escrow) = self.payment.escrow {
+            self.payment.key.iter().try_for_each(|key| session.warn_of_open_files(key))?;
             payer::delegate(&client, wallet.as_ref(), escrow)?;
         } else if let Some(wallet) = &wallet {
             spec.options.mandate = payer::mandate(wallet, spec.id, self.payment.max_cost.unwrap_or(MAX_COST_DEFAULT))?;

@@ -15,7 +15,8 @@ fn state(alerts: &Value) -> Input {
         "final_height": 9, "final_time": 0, "clock": 0, "ordered_height": 9, "mempool": 0, "hosted_agents": 2, "background_jobs": [], "replay": "",
         "disk": {"state": "writable", "free_bytes": 0, "total_bytes": 0}, "not_ready": [], "peak_rss_kib": 0, "alerts": alerts,
     });
-    let state = json!({"now_us": 0, "next_target_us": 9_000_000, "status": status, "transactions": 0, "proposals": [], "event_log": []});
+    let state = json!({"now_us": 0, "next_target_us": 9_000_000, "status": status, "transactions": 0,
+        "proposals": [], "more_proposals": 0, "event_log": []});
     Input::State(from_value(state).unwrap())
 }
 

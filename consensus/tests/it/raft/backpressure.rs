@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use mesh30k_consensus::app::{AppSnapshot, Application, CapacityCheck, LogPosition, RestoreRefused};
 use mesh30k_consensus::group::{GroupId, StoreId};
-use mesh30k_consensus::raft::{Group, GroupSet, GroupSetConfig, accept_any_peer, fixed_voters};
+use mesh30k_consensus::raft::{Group, GroupSet, GroupSetConfig, accept_any_peer};
 use mesh30k_consensus::storage::{FlushMode, KvStore, MemDisk};
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
 
+use crate::raft::keys::electorate;
 use crate::raft::recorder::{History, Keeps, Recorder};
 use crate::raft::sim::net::Net;
 
@@ -70,7 +71,7 @@ async fn start(disk: &MemDisk, has_room: bool) -> Run {
     let app = Narrow { recorder, has_room: Arc::clone(&has_room) };
     let (transport, check) = (Net::new(1).port(1), accept_any_peer());
     let set = GroupSet::new(GroupSetConfig { me: 1, store_id: StoreId([1; 32]), store, transport, check });
-    let started = set.start(set.preset(GROUP), fixed_voters([1]), Box::new(app));
+    let started = set.start(set.preset(GROUP), electorate(1, [1]), Box::new(app));
     let group = SimRuntime::timeout(START_MAX, started).await;
     let group = group.unwrap_or_else(|_| panic!("the group waits for room before it runs")).unwrap();
     Run { set, group, applied, has_room }

@@ -5,13 +5,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mesh30k_consensus::group::{GroupId, StoreId};
-use mesh30k_consensus::raft::{
-    Group, GroupError, GroupSet, GroupSetConfig, LogError, Retention, accept_any_peer, fixed_voters,
-};
+use mesh30k_consensus::raft::{Group, GroupError, GroupSet, GroupSetConfig, LogError, Retention, accept_any_peer};
 use mesh30k_consensus::storage::{FlushMode, KvStore, MemDisk, ScanLimit, Table};
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
 
+use crate::raft::keys::electorate;
 use crate::raft::recorder::{History, Keeps, Recorder};
 use crate::raft::sim::net::Net;
 
@@ -24,7 +23,7 @@ async fn start(disk: &MemDisk) -> Result<(GroupSet<SimRuntime>, Group<SimRuntime
     let set = GroupSet::new(GroupSetConfig { me: 1, store_id: StoreId([1; 32]), store, transport, check });
     let mut config = set.preset(GROUP);
     config.retention = Retention { snapshot_every: 4, keep: 2, purge_batch: 1 };
-    let group = set.start(config, fixed_voters([1]), Box::new(app)).await?;
+    let group = set.start(config, electorate(1, [1]), Box::new(app)).await?;
     Ok((set, group))
 }
 

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mesh30k_consensus::group::{GroupId, MemberId, StoreId};
-use mesh30k_consensus::raft::{Group, GroupError, GroupSet, GroupSetConfig, PeerCheck, ProposeError, fixed_voters};
+use mesh30k_consensus::raft::{Group, GroupError, GroupSet, GroupSetConfig, PeerCheck, ProposeError};
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_consensus::transport::{MAX_ENTRY_BYTES, RaftLane};
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
 
+use crate::raft::keys::electorate;
 use crate::raft::recorder::{Keeps, Recorder};
 use crate::raft::wire::Wire;
 
@@ -46,7 +47,7 @@ async fn three(wiped: Option<MemberId>) -> (Vec<Group<SimRuntime>>, Sets, Arc<Mu
         let app = Recorder::open(store, Keeps::Nothing, Arc::default());
         let mut config = set.preset(GROUP);
         config.retention.snapshot_every = 10;
-        groups.push(set.start(config, fixed_voters(1..=3), Box::new(app)).await.unwrap());
+        groups.push(set.start(config, electorate(config.me, 1..=3), Box::new(app)).await.unwrap());
     }
     (groups, sets, last)
 }
@@ -131,7 +132,7 @@ fn claim(from: u8, term: u64, leader: u8) -> Vec<u8> {
         frame.push(rest as u8 | 0x80);
         rest >>= 7;
     }
-    frame.extend([rest as u8, 1, leader, 1, 0, 0, 0]);
+    frame.extend([rest as u8, 1, leader, 1, 0, 0, 0, 0]);
     frame
 }
 
@@ -148,8 +149,9 @@ fn ignores_non_voters_and_forged_leader_claims() {
         for (from, term, named, because) in [
             (node_on_the_ledger, u64::MAX, node_on_the_ledger, "node 5 is not a voter in this group"),
             (node_on_the_ledger, term + 1, voter, "node 5 is not a voter in this group"),
+            (voter, term + 1, voter, "without the 2 valid signatures"),
+            (voter, u64::MAX, voter, "without the 2 valid signatures"),
             (voter, term + 1, node_on_the_ledger, "sent a request with a vote for node 5"),
-            (voter, u64::MAX, voter, "is too high"),
         ] {
             let answer = set.handle(from.into(), GROUP, RaftLane::Vote, &claim(from, term, named)).await;
             let answer = String::from_utf8_lossy(&answer).into_owned();
@@ -157,11 +159,6 @@ fn ignores_non_voters_and_forged_leader_claims() {
         }
         SimRuntime::sleep(Duration::from_secs(5)).await;
         assert_eq!((follower.leader(), follower.term()), (Some(leads), term));
-        // Control case: a voter that names itself as leader is accepted. This shows that the frames above were
-        // well-formed.
-        set.handle(voter.into(), GROUP, RaftLane::Vote, &claim(voter, term + 1, voter)).await;
-        SimRuntime::sleep(Duration::from_millis(10)).await;
-        assert_eq!(follower.term(), term + 1);
     });
 }
 
@@ -183,7 +180,7 @@ fn invalid_proposals_and_starts_return_specific_errors() {
 
         let set = sets.lock().unwrap()[0].clone();
         let app = Recorder::open(Arc::new(MemDisk::new(FlushMode::Immediate).open()), Keeps::Nothing, Arc::default());
-        let again = set.start(set.preset(GROUP), fixed_voters(1..=3), Box::new(app)).await.map(|_| ());
+        let again = set.start(set.preset(GROUP), electorate(1, 1..=3), Box::new(app)).await.map(|_| ());
         assert_eq!(again, Err(GroupError::Running { group: GROUP }));
 
         let mut watch = follower.watch();

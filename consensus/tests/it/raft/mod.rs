@@ -2,8 +2,10 @@
 #![allow(unreachable_pub)]
 
 mod backpressure;
+mod byzantine;
 mod corruption;
 mod frames;
+mod keys;
 #[cfg(feature = "rocksdb")]
 mod newest_log;
 mod paused;

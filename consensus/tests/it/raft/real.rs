@@ -6,13 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_consensus::group::{GroupId, MemberId, StoreId};
-use mesh30k_consensus::raft::{
-    Group, GroupSet, GroupSetConfig, ProposeError, RaftConfig, accept_any_peer, fixed_voters,
-};
+use mesh30k_consensus::raft::{Group, GroupSet, GroupSetConfig, ProposeError, RaftConfig, accept_any_peer};
 use mesh30k_consensus::storage::{RocksStore, StoreError, abort_on_fatal};
 use openraft::impls::TokioRuntime;
 use openraft::type_config::{AsyncRuntime, TypeConfigExt};
 
+use crate::raft::keys::electorate;
 use crate::raft::recorder::{Keeps, Recorder};
 use crate::raft::wire::{Sets, Wire};
 
@@ -38,7 +37,7 @@ async fn start(folder: &Path) -> Run {
             // therefore persists its state.
             let keeps = if id == GROUPS[0] { Keeps::State { lag: 3 } } else { Keeps::Nothing };
             let app = Recorder::open(store.clone(), keeps, Arc::default());
-            let group = set.start(set.preset(id), fixed_voters(1..=3), Box::new(app)).await.unwrap();
+            let group = set.start(set.preset(id), electorate(set.preset(id).me, 1..=3), Box::new(app)).await.unwrap();
             group.initialize(&BTreeSet::from([1, 2, 3])).await.unwrap();
         }
     }

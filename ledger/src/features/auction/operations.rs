@@ -13,7 +13,7 @@ use crate::outcome::DueEvent;
 use crate::parameters::Parameter;
 use crate::records::Due;
 use crate::rejection::{Done, Field, Missing, Owned, Rejection, SelfAction, within};
-use crate::types::{AccountId, Capabilities, EscrowId, Hash, TimeMs, Uftns};
+use crate::types::{AccountId, Capabilities, EscrowId, Hash, PolicyTarget, TimeMs, Uftns};
 use crate::working::{Call, ExecError, WorkingState};
 
 /// Bids of one auction, at most.
@@ -149,6 +149,7 @@ impl OpenAuction {
         if self.release_deadline > latest {
             return Err(Rejection::DeadlineTooFar { deadline: self.release_deadline, latest }.into());
         }
+        working.must_be_allowed(PolicyTarget::of_module(self.module))?;
         let locked = self.max_price.checked_add(self.reserve).ok_or(Rejection::AmountOverflow)?;
         let terms = check_reserve(working, &call.account, self.max_price, self.reserve, &self.module)?;
         working.lock(&call.account, locked)?;

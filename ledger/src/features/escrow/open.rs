@@ -8,7 +8,7 @@ use super::reserve::check_reserve;
 use super::{Escrow, EscrowStatus, MAX_ESCROW_MS, MAX_PARTS, Mandate, mandate_record};
 use crate::records::Due;
 use crate::rejection::{Field, Rejection, within};
-use crate::types::{Capabilities, EscrowId, Hash, TimeMs, Uftns};
+use crate::types::{Capabilities, EscrowId, Hash, PolicyTarget, TimeMs, Uftns};
 use crate::working::{Call, ExecError, WorkingState};
 
 /// Opens an escrow that locks `parts` times (`amount_per_part` + `reserve_per_part`). The escrow id is this
@@ -63,6 +63,7 @@ impl EscrowOpen {
 
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<EscrowOpened, ExecError> {
         self.capability.must_be_one()?;
+        working.must_be_allowed(PolicyTarget::of_module(self.module))?;
         within(Field::Parts, u64::from(self.parts), 1, u64::from(MAX_PARTS))?;
         let (deadline, time) = (self.release_deadline, working.now);
         if deadline <= time {

@@ -13,7 +13,6 @@ use crate::features::carbon::report_intensity::{in_force, min_accepted_intensity
 use crate::features::carbon::retirement::withhold;
 use crate::features::content::royalty::{royalty_ppm, worked};
 use crate::features::emission::count_work;
-use crate::features::freeze::FreezeRecord;
 use crate::features::market::order::{check_seller, fee, part_paid};
 use crate::features::market::order_of;
 use crate::features::members::WorkTotals;
@@ -183,9 +182,7 @@ fn check_part(working: &WorkingState<'_>, escrow: &Escrow, report: &TaskReport) 
 fn check_thawed(working: &WorkingState<'_>, agent: &AgentRecord) -> Result<(), ExecError> {
     let ClusterId { sector, .. } = agent.cluster;
     for scope in [Scope::Sector(sector), Scope::Cluster(agent.cluster), Scope::Agent(agent.id)] {
-        if let Some(freeze) = working.read::<FreezeRecord>(&FreezeRecord::key(&scope))? {
-            return Err(Rejection::Frozen { scope, until: freeze.until }.into());
-        }
+        working.must_not_be_frozen(scope)?;
     }
     Ok(())
 }

@@ -1,8 +1,11 @@
 //! Stateless verification of freeze and thaw commands. Nodes apply these commands on receipt, without waiting for a
 //! block.
 
-use super::operations::{MAX_FREEZE_MS, MAX_REASON_BYTES};
-use crate::keys::verify;
+use std::collections::BTreeSet;
+
+use super::MAX_FREEZE_MS;
+use super::operations::MAX_REASON_BYTES;
+use crate::keys::{PublicKey, verify};
 use crate::operation::Operation;
 use crate::operators::Operators;
 use crate::signing::ChainContext;
@@ -19,6 +22,16 @@ pub struct FreezeCommand {
     pub reason: String,
     /// End of the freeze, or `None` for a thaw.
     pub until: Option<TimeMs>,
+    /// The keys that signed the command.
+    pub signers: BTreeSet<PublicKey>,
+}
+
+impl FreezeCommand {
+    /// Returns whether enough of these operators signed the command. It is `false` once a vote has replaced the signers.
+    #[must_use]
+    pub fn is_signed_by(&self, operators: &Operators) -> bool {
+        operators.keys.iter().filter(|key| self.signers.contains(key)).count() >= usize::from(operators.threshold)
+    }
 }
 
 /// The reason a freeze or thaw command is rejected.
@@ -111,5 +124,6 @@ pub fn verify_freeze_command(
     if !signatures.iter().all(|keyed| verify(&keyed.key, hash.as_bytes(), &keyed.signature)) {
         return Err(FreezeCommandError::BadSignature);
     }
-    Ok(FreezeCommand { id: tx.id(), scope, reason: reason.clone(), until })
+    let signers = signatures.iter().map(|keyed| keyed.key).collect();
+    Ok(FreezeCommand { id: tx.id(), scope, reason: reason.clone(), until, signers })
 }

@@ -4,18 +4,14 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::FreezeRecord;
-use crate::features::topology::{AgentRecord, ClusterRecord, SectorRecord};
+use super::{FreezeRecord, Freezer, MAX_FREEZE_MS, voted};
 use crate::outcome::DueEvent;
-use crate::records::Due;
 use crate::rejection::{Field, Rejection, within};
 use crate::types::{Scope, TimeMs};
 use crate::working::{Call, ExecError, WorkingState};
 
 /// Maximum length of a reason, in bytes.
 pub const MAX_REASON_BYTES: usize = 256;
-/// Maximum duration of a freeze: 72 hours.
-pub const MAX_FREEZE_MS: u64 = 72 * 3_600 * 1_000;
 
 /// Freezes a part of the mesh until a given time.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
@@ -28,7 +24,7 @@ pub struct Freeze {
     pub until: TimeMs,
 }
 
-/// Lifts a freeze. The scope must exactly match the frozen scope.
+/// Lifts the operators' freeze. The scope must exactly match the frozen scope.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Thaw {
     /// The scope, exactly as it was frozen.
@@ -80,7 +76,8 @@ pub struct Thawed {
 impl Freeze {
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Frozen, ExecError> {
         check_command(working, call, &self.reason)?;
-        check_scope(working, &self.scope)?;
+        working.must_know_scope(&self.scope)?;
+        working.must_not_be_barred(self.scope)?;
         let (deadline, time, latest) = (self.until, working.now, working.now.plus_ms(MAX_FREEZE_MS));
         if deadline <= time {
             return Err(Rejection::DeadlinePassed { deadline, time }.into());
@@ -88,53 +85,37 @@ impl Freeze {
         if deadline > latest {
             return Err(Rejection::DeadlineTooFar { deadline, latest }.into());
         }
-        let key = FreezeRecord::key(&self.scope);
-        let before: Option<FreezeRecord> = working.read(&key)?;
-        let since = before.map_or(time, |freeze| freeze.since);
-        let record =
-            FreezeRecord { scope: self.scope, reason: self.reason.clone(), since, until: self.until, order: call.id };
-        working.write(key, &record);
-        working.schedule(self.until, &Due::FreezeEnds(self.scope));
-        if self.scope == Scope::Global {
-            working.globals_mut().frozen_since = Some(since);
-        }
-        Ok(Frozen { scope: self.scope, until: self.until })
+        let (scope, until) = (self.scope, self.until);
+        working.impose_freeze(FreezeRecord { scope, by: Freezer::Operators, reason: self.reason.clone(), until })?;
+        Ok(Frozen { scope, until })
     }
 }
 
 impl Thaw {
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Thawed, ExecError> {
         check_command(working, call, &self.reason)?;
-        if working.get(&FreezeRecord::key(&self.scope))?.is_none() {
-            return Err(Rejection::NotFrozen(self.scope).into());
+        let scope = self.scope;
+        if working.lift_freezes(&scope, |freeze| freeze.by == Freezer::Operators)?.is_empty() {
+            let proposal = working.freezes(&scope)?.iter().find_map(|freeze| freeze.by.proposal());
+            let by_proposal = |proposal| Rejection::FrozenByProposal { scope, proposal };
+            return Err(proposal.map_or(Rejection::NotFrozen(scope), by_proposal).into());
         }
-        lift(working, &self.scope);
-        Ok(Thawed { scope: self.scope })
+        Ok(Thawed { scope })
     }
 }
 
-/// Lifts an expired freeze, unless it has been renewed.
+/// Lifts the expired freezes of a scope.
 pub(crate) fn expire(
     working: &mut WorkingState<'_>,
     scope: &Scope,
     events: &mut Vec<DueEvent>,
 ) -> Result<(), ExecError> {
-    let freeze: Option<FreezeRecord> = working.read(&FreezeRecord::key(scope))?;
-    if freeze.is_some_and(|freeze| freeze.until <= working.now) {
-        lift(working, scope);
+    let now = working.now;
+    let expired = working.lift_freezes(scope, |freeze| freeze.until <= now)?;
+    if !expired.is_empty() && working.freezes(scope)?.is_empty() {
         events.push(DueEvent::FreezeEnded { scope: *scope });
     }
-    Ok(())
-}
-
-fn lift(working: &mut WorkingState<'_>, scope: &Scope) {
-    working.remove(FreezeRecord::key(scope));
-    if *scope == Scope::Global {
-        let now = working.now;
-        let globals = working.globals_mut();
-        globals.frozen_ms = globals.frozen_ms_at(now);
-        globals.frozen_since = None;
-    }
+    Ok(voted::prune_bar(working, scope)?)
 }
 
 fn check_command(working: &WorkingState<'_>, call: &Call<'_>, reason: &str) -> Result<(), Rejection> {
@@ -147,14 +128,4 @@ fn check_command(working: &WorkingState<'_>, call: &Call<'_>, reason: &str) -> R
         return Err(Rejection::NotEnoughOperators { found: signed, threshold });
     }
     Ok(())
-}
-
-fn check_scope(working: &WorkingState<'_>, scope: &Scope) -> Result<(), ExecError> {
-    let exists = match scope {
-        Scope::Global => true,
-        Scope::Sector(sector) => working.read::<SectorRecord>(&SectorRecord::key(*sector))?.is_some(),
-        Scope::Cluster(cluster) => working.read::<ClusterRecord>(&ClusterRecord::key(*cluster))?.is_some(),
-        Scope::Agent(agent) => working.read::<AgentRecord>(&AgentRecord::key(*agent))?.is_some(),
-    };
-    if exists { Ok(()) } else { Err(Rejection::UnknownScope(*scope).into()) }
 }

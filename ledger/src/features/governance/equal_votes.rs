@@ -1,64 +1,56 @@
 //! Voting in a private mesh. Each member has one vote, and voting ends as soon as the result is certain.
 //!
-//! The electorate is the members at the end of the block that opens the proposal, minus those removed since. Weights
-//! count votes instead of uFTNS.
+//! The electorate is the members at the end of the block that opens the proposal, minus those removed since.
 
-use super::{Choice, Majority, Proposal, VoteRecord, verdict};
+use super::count::Count;
+use super::{Choice, Proposal, VoteRecord, lifecycle};
 use crate::features::members::MemberRecord;
-use crate::parameters::Parameter;
 use crate::records::Due;
-use crate::state::{StateError, keyspace};
-use crate::types::{AccountId, Uftns};
-use crate::working::{ExecError, WorkingState};
+use crate::state::StateError;
+use crate::working::WorkingState;
+
+/// Maximum number of unsettled proposals whose electorate is updated when a member is removed.
+const MAX_UPDATED: usize = 1_000;
 
 /// Returns the number of members that may vote on a new proposal.
-pub(super) fn electorate(working: &WorkingState<'_>) -> Result<Uftns, StateError> {
-    Ok(Uftns(working.members()?.iter().filter(|member| member.may_vote(working.now)).count() as u64))
+pub(super) fn electorate(working: &WorkingState<'_>) -> Result<u64, StateError> {
+    Ok(working.members()?.iter().filter(|member| member.may_vote(working.now)).count() as u64)
 }
 
-/// Returns a member's weight: 1 if it belongs to the proposal's electorate, otherwise 0.
-pub(super) fn weight(working: &WorkingState<'_>, proposal: &Proposal, voter: &AccountId) -> Result<Uftns, ExecError> {
-    Ok(Uftns(working.must_be_member(voter)?.may_vote(proposal.opened_at).into()))
-}
-
-/// Ends the voting now if the missing votes cannot change the result. The next block then counts the votes. The caller
-/// writes the proposal.
-pub(super) fn end_if_certain(working: &mut WorkingState<'_>, proposal: &mut Proposal) {
-    let (total, quorum_ppm) = (proposal.snapshot_weight, working.parameter(Parameter::QuorumPpm));
-    let missing = Uftns(total.0.saturating_sub(proposal.tally.voters));
-    let result_with = |choice, votes: Uftns| {
-        let mut tally = proposal.tally;
-        tally.change(choice, votes, votes.0, true);
-        verdict(&tally, total, quorum_ppm, Majority::Simple).0
+/// Ends the voting now if the missing votes cannot change the result. The next block then counts the votes.
+pub(super) fn end_if_certain(working: &mut WorkingState<'_>, proposal: &mut Proposal) -> Result<(), StateError> {
+    // The number of members bounds this count.
+    let (mut count, mut steps) = (Count::default(), usize::MAX);
+    count.run(working, proposal, &mut steps)?;
+    let missing = proposal.total_power.saturating_sub(count.tally.turnout());
+    let passes_with = |choice, votes| {
+        let mut tally = count.tally;
+        tally.add(choice, votes, 0);
+        proposal.verdict(&tally).is_ok()
     };
-    let result = result_with(Choice::Abstain, Uftns::ZERO);
-    if [Choice::Yes, Choice::No].into_iter().all(|choice| result_with(choice, missing) == result) {
-        let due = Due::VotingEnds(proposal.id);
-        working.remove(keyspace::due(proposal.voting_ends, &due));
+    let passes = passes_with(Choice::Abstain, 0);
+    if Choice::ALL.iter().all(|choice| passes_with(*choice, missing) == passes) {
+        lifecycle::unschedule(working, proposal);
         proposal.voting_ends = working.now;
-        working.schedule(proposal.voting_ends, &due);
+        proposal.was_passing = Some(passes);
+        working.schedule(proposal.voting_ends, &Due::VotingEnds(proposal.id));
+        working.store_proposal(proposal);
     }
+    Ok(())
 }
 
 /// Takes a removed member out of the electorate of every open proposal, and discards its votes.
 pub(crate) fn withdraw(working: &mut WorkingState<'_>, member: &MemberRecord) -> Result<(), StateError> {
-    for open in working.globals().open_votes.clone() {
-        let key = Proposal::key(open.proposal);
-        let mut proposal: Proposal = working.must_read(&key)?;
+    for (id, snapshot) in lifecycle::unsettled(working, MAX_UPDATED)? {
+        let mut proposal: Proposal = working.must_read(&Proposal::key(id))?;
         // The electorate of a proposal from this block has not been counted yet.
-        let is_running = open.snapshot < working.height && working.now < proposal.voting_ends;
-        if !is_running || !member.may_vote(proposal.opened_at) {
-            continue;
+        let is_running = snapshot < working.height && proposal.must_be_open(working.now).is_ok();
+        if is_running && member.may_vote(proposal.opened_at) {
+            working.remove(VoteRecord::key(id, &member.account));
+            proposal.total_power = proposal.total_power.saturating_sub(1);
+            working.store_proposal(&proposal);
+            end_if_certain(working, &mut proposal)?;
         }
-        let vote_key = VoteRecord::key(open.proposal, &member.account);
-        if let Some(vote) = working.read::<VoteRecord>(&vote_key)? {
-            proposal.tally.change(vote.choice, vote.weight, vote.weight.0, false);
-            proposal.tally.voters = proposal.tally.voters.saturating_sub(1);
-            working.remove(vote_key);
-        }
-        proposal.snapshot_weight = Uftns(proposal.snapshot_weight.0.saturating_sub(1));
-        end_if_certain(working, &mut proposal);
-        working.write(key, &proposal);
     }
     Ok(())
 }

@@ -1,29 +1,46 @@
-//! Opening a proposal.
+//! Opening and withdrawing a proposal.
+//!
+//! The number of open proposals is not limited, so spam cannot displace a real proposal. A deposit deters spam instead.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{MAX_TITLE_BYTES, Proposal, ProposalKind, ProposalStatus, Tally};
+use super::{
+    MAX_DESCRIPTION_BYTES, MAX_TITLE_BYTES, Proposal, ProposalKind, ProposalStatus, Rules, Tally, Track, lifecycle,
+    text,
+};
+use crate::codec::encode;
 use crate::features::upgrades;
 use crate::parameters::Parameter;
-use crate::records::{Due, OpenVote};
-use crate::rejection::{Field, Rejection, within};
-use crate::types::{AccountId, ProposalId, TimeMs, Uftns};
+use crate::records::Totals;
+use crate::rejection::{Field, Owned, Rejection, within};
+use crate::state::StateError;
+use crate::types::{AccountId, PERIOD_MS, ProposalId, Scope, TimeMs, Uftns};
 use crate::working::{Call, ExecError, WorkingState};
 
-/// Maximum number of proposals open for voting at once.
-pub const MAX_OPEN: usize = 20;
-/// Maximum number of open proposals per account.
-pub const MAX_OPEN_PER_ACCOUNT: usize = 3;
+/// Maximum time from opening to the execution time that a proposer may ask for: one year.
+const MAX_DELAY_MS: u64 = 365 * PERIOD_MS;
 
-/// Opens a proposal for voting. The deposit is refunded unless the proposal is vetoed.
+/// Opens a proposal for voting. It is rejected if the change would fail today.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Propose {
-    /// The title, at most [`MAX_TITLE_BYTES`](crate::features::governance::MAX_TITLE_BYTES) bytes.
+    /// The title, 1 to 200 bytes.
     pub title: String,
+    /// The reasons for the change, at most 4,096 bytes.
+    #[serde(default)]
+    pub description: String,
     /// The change to execute automatically if the proposal passes.
     pub kind: ProposalKind,
+    /// The earliest time of execution, at most a year ahead. The timelock applies in any case.
+    #[serde(default)]
+    pub not_before: Option<TimeMs>,
+}
+
+/// Withdraws the sender's own proposal before it executes. During the vote, this costs half of the deposit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+pub struct WithdrawProposal {
+    pub proposal: ProposalId,
 }
 
 /// A proposal was opened.
@@ -40,67 +57,136 @@ pub struct Propose {
     Deserialize,
     JsonSchema,
 )]
-#[error("proposal {proposal} opened, voting ends at {voting_ends}")]
+#[error("proposal {proposal} opened on the {track} track, voting ends at {voting_ends}")]
 pub struct Proposed {
     pub proposal: ProposalId,
+    pub track: Track,
     /// Time at which voting ends.
     pub voting_ends: TimeMs,
 }
 
+/// A proposal was withdrawn.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
+#[error("proposal {proposal} withdrawn, {forfeited} of the deposit forfeited")]
+pub struct ProposalWithdrawn {
+    pub proposal: ProposalId,
+    /// The part of the deposit that went to the treasury.
+    pub forfeited: Uftns,
+}
+
 impl Propose {
+    /// Returns a proposal without a description, which executes as soon as possible.
+    #[must_use]
+    pub fn new(title: impl Into<String>, kind: ProposalKind) -> Self {
+        Self { title: title.into(), description: String::new(), kind, not_before: None }
+    }
+
+    pub(crate) fn weight(&self) -> u64 {
+        text::weight(encode(self).len()).saturating_add(50)
+    }
+
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Proposed, ExecError> {
         within(Field::Title, self.title.len() as u64, 1, MAX_TITLE_BYTES as u64)?;
+        within(Field::About, self.description.len() as u64, 0, MAX_DESCRIPTION_BYTES as u64)?;
         if let Some(control) = self.title.chars().find(|letter| letter.is_control())
             && upgrades::protocol(working)?.version >= upgrades::PLAIN_TITLES
         {
             return Err(Rejection::ControlInTitle(control.into()).into());
         }
-        self.kind.check()?;
-        if working.kind().is_private() && matches!(self.kind, ProposalKind::Seat(_)) {
-            return Err(Rejection::ValidatorsAutomatic.into());
+        let latest = working.now.plus_ms(MAX_DELAY_MS);
+        if let Some(deadline) = self.not_before.filter(|time| *time > latest) {
+            return Err(Rejection::DeadlineTooFar { deadline, latest }.into());
         }
-        self.open(working, call.account)
+        let mut proposal = self.draft(working)?;
+        proposal.proposer = Some(call.account);
+        proposal.deposit = self.deposit(working, &call.account)?;
+        working.debit(&call.account, proposal.deposit)?;
+        lifecycle::open(working, &proposal)?;
+        Ok(Proposed { proposal: proposal.id, track: proposal.track, voting_ends: proposal.voting_ends })
     }
 
-    fn open(&self, working: &mut WorkingState<'_>, proposer: AccountId) -> Result<Proposed, ExecError> {
-        let open_votes = working.globals().open_votes.clone();
-        let mut own = 0_usize;
-        for open in &open_votes {
-            let proposal: Proposal = working.must_read(&Proposal::key(open.proposal))?;
-            own = own.saturating_add(usize::from(proposal.proposer == proposer));
+    /// Returns the proposer's deposit. Accounts cannot pool their funds during a global freeze, so a proposal to end it
+    /// takes at most half of the proposer's balance. To deter spam, it still takes a hundredth of the usual deposit.
+    fn deposit(&self, working: &WorkingState<'_>, proposer: &AccountId) -> Result<Uftns, StateError> {
+        let usual = deposit(working.parameter(Parameter::ProposalDeposit), &working.globals().totals);
+        if working.globals().frozen_since.is_none() || self.kind != ProposalKind::Thaw(Scope::Global) {
+            return Ok(usual);
         }
-        for (open, max) in [(open_votes.len(), MAX_OPEN), (own, MAX_OPEN_PER_ACCOUNT)] {
-            if open >= max {
-                return Err(Rejection::TooManyProposals { open: open as u64, max: max as u64 }.into());
-            }
-        }
-        let deposit = Uftns(working.parameter(Parameter::ProposalDeposit));
-        let voting_ends = working.now.plus_ms(working.parameter(Parameter::VotingMs));
-        working.debit(&proposer, deposit)?;
-        let (snapshot, opened_at) = (working.height, working.now);
-        let globals = working.globals_mut();
-        globals.totals.deposits = globals.totals.deposits.checked_add(deposit).ok_or(Rejection::AmountOverflow)?;
-        let id = globals.counters.next_proposal;
-        globals.counters.next_proposal = id.next();
-        globals.open_votes.push(OpenVote { proposal: id, snapshot });
-        let proposal = Proposal {
-            id,
-            proposer,
+        let balance = working.peek_account(proposer)?.map_or(0, |account| account.balance.0);
+        Ok(Uftns(balance.div_ceil(2).max(usual.0.div_ceil(100))).min(usual))
+    }
+
+    /// Checks the change, and returns the next proposal without a proposer or a deposit. Writes nothing.
+    pub(crate) fn draft(&self, working: &WorkingState<'_>) -> Result<Proposal, ExecError> {
+        self.kind.check(working)?;
+        let rules = Rules::of(&working.chain.parameters);
+        Ok(Proposal {
+            id: working.globals().counters.next_proposal,
+            proposer: None,
             title: self.title.clone(),
+            description: self.description.clone(),
             kind: self.kind.clone(),
-            deposit,
-            opened_at,
-            snapshot,
+            track: self.kind.track(working)?,
+            rules,
+            deposit: Uftns::ZERO,
+            opened_at: working.now,
+            snapshot: working.height,
             // Set at the end of the block.
-            snapshot_weight: Uftns::ZERO,
-            voting_ends,
+            total_power: 0,
+            voting_ends: working.now.plus_ms(rules.voting_ms),
+            was_passing: None,
+            is_extended: false,
+            not_before: self.not_before,
             executes_at: None,
             status: ProposalStatus::Active,
             tally: Tally::default(),
             reason: None,
-        };
-        working.write(Proposal::key(id), &proposal);
-        working.schedule(voting_ends, &Due::VotingEnds(id));
-        Ok(Proposed { proposal: id, voting_ends })
+            guardians: std::collections::BTreeSet::new(),
+            undo: None,
+        })
+    }
+}
+
+/// Returns the deposit for a new proposal. It is at most 0.1 % of all voting power, so that no value of the parameter
+/// can prevent proposing.
+pub(crate) fn deposit(parameter_uftns: u64, totals: &Totals) -> Uftns {
+    Uftns(parameter_uftns.min(totals.voting_power().0.div_euclid(1_000)))
+}
+
+impl WithdrawProposal {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<ProposalWithdrawn, ExecError> {
+        let mut proposal = working.proposal(self.proposal)?;
+        // An election has no author, and an emergency act belongs to the guardians and the voters.
+        let author = proposal.proposer.filter(|_| proposal.track != Track::Emergency);
+        let owner = author.ok_or(Rejection::NotWithdrawable(proposal.id))?;
+        if owner != call.account {
+            return Err(Rejection::NotOwner { what: Owned::Proposal, owner }.into());
+        }
+        let mut forfeited = Uftns::ZERO;
+        if proposal.status != ProposalStatus::Queued {
+            proposal.must_be_open(working.now)?;
+            forfeited = Uftns(proposal.deposit.0.div_ceil(2));
+            lifecycle::release_deposit(working, &proposal, forfeited)?;
+            lifecycle::unschedule(working, &proposal);
+            proposal.voting_ends = working.now;
+        }
+        lifecycle::settle(working, &mut proposal, ProposalStatus::Withdrawn, None, &mut Vec::new())?;
+        Ok(ProposalWithdrawn { proposal: proposal.id, forfeited })
     }
 }

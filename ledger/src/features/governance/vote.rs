@@ -1,19 +1,22 @@
-//! Voting on a proposal.
+//! Voting on a proposal. A vote only stores a record; `count` adds the records up.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Choice, Proposal, ProposalStatus, VoteRecord, equal_votes};
-use crate::rejection::Rejection;
+use super::{Choice, MAX_VOTE_REASON_BYTES, VoteRecord, delegation, equal_votes, power, text};
+use crate::rejection::{Field, Rejection, within};
 use crate::types::{NetworkKind, ProposalId, Uftns};
 use crate::working::{Call, ExecError, WorkingState};
 
-/// Votes on a proposal. A later vote from the same account replaces this one. In a private mesh, a veto counts as a no.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Votes on a proposal. It replaces the account's earlier vote, and overrides the vote of its delegate.
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Vote {
     pub proposal: ProposalId,
     pub choice: Choice,
+    /// An optional explanation, at most 500 bytes.
+    #[serde(default)]
+    pub reason: String,
 }
 
 /// A vote was recorded.
@@ -30,48 +33,47 @@ pub struct Vote {
     Deserialize,
     JsonSchema,
 )]
-#[error("vote on proposal {proposal} recorded with weight {}", network.format_weight(weight.0))]
+#[error("vote on proposal {proposal} recorded with own power {}", network.format_weight(weight.0))]
 pub struct Voted {
     pub proposal: ProposalId,
-    /// The voting weight, before the per-voter cap is applied.
+    /// The voter's own power at the time of voting, without bonus or delegated power.
     pub weight: Uftns,
-    /// The kind of network, which determines the unit of the weight.
+    /// The kind of network, which determines the unit of the power.
     pub network: NetworkKind,
 }
 
 impl Vote {
+    /// Returns a vote without a reason.
+    #[must_use]
+    pub const fn new(proposal: ProposalId, choice: Choice) -> Self {
+        Self { proposal, choice, reason: String::new() }
+    }
+
+    pub(crate) const fn weight(&self) -> u64 {
+        text::weight(self.reason.len()).saturating_add(5)
+    }
+
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Voted, ExecError> {
-        let key = Proposal::key(self.proposal);
-        let mut proposal: Proposal = working.read(&key)?.ok_or(Rejection::UnknownProposal(self.proposal))?;
-        if proposal.status != ProposalStatus::Active || working.now >= proposal.voting_ends {
-            return Err(Rejection::VotingEnded { proposal: self.proposal, at: proposal.voting_ends }.into());
-        }
+        within(Field::Reason, self.reason.len() as u64, 0, MAX_VOTE_REASON_BYTES as u64)?;
+        let (mut proposal, voter) = (working.proposal(self.proposal)?, &call.account);
+        proposal.must_be_open(working.now)?;
         if working.height <= proposal.snapshot {
             return Err(Rejection::VotingNotStarted(self.proposal).into());
         }
-        let is_private = working.kind().is_private();
-        let (choice, weight) = if is_private {
-            // A veto would let one of three members overrule the other two.
-            let choice = if self.choice == Choice::NoWithVeto { Choice::No } else { self.choice };
-            (choice, equal_votes::weight(working, &proposal, &call.account)?)
-        } else {
-            (self.choice, working.account(&call.account)?.unwrap_or_default().weight_at(proposal.snapshot))
+        let own = power::own(working, &proposal, voter)?;
+        if own == 0 && delegation::next_delegator(working, proposal.kind.topic(), voter, None)?.is_none() {
+            return Err(Rejection::NoVotingPower(*voter).into());
+        }
+        let key = VoteRecord::key(self.proposal, voter);
+        // Keep the bonus of the first vote, so that voting again changes only the choice.
+        let bonus_ppm = match working.read::<VoteRecord>(&key)? {
+            Some(earlier) => earlier.bonus_ppm,
+            None => power::bonus_ppm(working, &proposal, voter)?,
         };
-        if weight.is_zero() {
-            return Err(Rejection::NoVotingPower(call.account).into());
+        working.write(key, &VoteRecord { choice: self.choice, reason: self.reason.clone(), bonus_ppm });
+        if working.kind().is_private() {
+            equal_votes::end_if_certain(working, &mut proposal)?;
         }
-        let cap = proposal.snapshot_weight.0.div_ceil(10);
-        let vote_key = VoteRecord::key(self.proposal, &call.account);
-        match working.read::<VoteRecord>(&vote_key)? {
-            Some(before) => proposal.tally.change(before.choice, before.weight, cap, false),
-            None => proposal.tally.voters = proposal.tally.voters.saturating_add(1),
-        }
-        proposal.tally.change(choice, weight, cap, true);
-        working.write(vote_key, &VoteRecord { choice, weight });
-        if is_private {
-            equal_votes::end_if_certain(working, &mut proposal);
-        }
-        working.write(key, &proposal);
-        Ok(Voted { proposal: self.proposal, weight, network: working.kind() })
+        Ok(Voted { proposal: self.proposal, weight: Uftns(own), network: working.kind() })
     }
 }

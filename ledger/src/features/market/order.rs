@@ -19,7 +19,7 @@ use crate::features::topology::NodeRecord;
 use crate::parameters::Parameter;
 use crate::records::Due;
 use crate::rejection::{Done, Field, Limit, Mismatch, Missing, Owned, Rejection, SelfAction, within};
-use crate::types::{AccountId, AgentId, EscrowId, Hash, TimeMs, Uftns};
+use crate::types::{AccountId, AgentId, EscrowId, Hash, PolicyTarget, TimeMs, Uftns};
 use crate::working::{Call, ExecError, WorkingState};
 
 /// Orders of one listing that are open at once, at most.
@@ -157,6 +157,10 @@ impl PlaceOrder {
             // Content has no footprint and pays no premium.
             None => ChargeTerms::default(),
         };
+        working.must_be_allowed(self.work.into_iter().flat_map(|work| PolicyTarget::of_module(work.module)))?;
+        if let ListingKind::Agent(agent) = record.kind {
+            working.must_be_allowed([PolicyTarget::Agent(agent)])?;
+        }
         working.lock(&call.account, locked)?;
         let escrow = self.escrow(working, call, &record, (parts, locked), terms);
         working.write(Escrow::key(&call.id), &escrow);

@@ -26,7 +26,7 @@ mod usage;
 pub use admit::Application;
 pub use invitation_record::{InvitationRecord, MAX_INVITATIONS};
 pub use invite::MAX_INVITATION_MS;
-pub(crate) use operators::{add_operator, rotate_key};
+pub(crate) use operators::{add_operator, check_operator_keys, revoke_invitations_except, rotate_key};
 pub use record::{MAX_MEMBERS, MemberRecord};
 pub(crate) use remove::{complete_removals, expel};
 pub use seat::PRIVATE_VALIDATORS;

@@ -3,12 +3,12 @@
 //! A block caches the operator keys, and a rollback does not restore that cache. An operation must therefore call these
 //! functions last, when it can no longer be rejected.
 
-use super::MemberRecord;
+use super::{InvitationRecord, MemberRecord};
 use crate::key_policy::KeyPolicy;
 use crate::keys::PublicKey;
 use crate::operators::MAX_OPERATORS;
-use crate::rejection::{Done, Field, Limit, Rejection, within};
-use crate::state::keyspace;
+use crate::rejection::{Done, Field, Limit, Missing, Rejection, within};
+use crate::state::{StateError, keyspace};
 use crate::types::AccountId;
 use crate::working::{ExecError, WorkingState};
 
@@ -50,6 +50,26 @@ pub(crate) fn rotate_key(
     if working.is_operator(&member) {
         remove_operator(working, &member.account_key);
         add_operator(working, key)?;
+    }
+    Ok(())
+}
+
+/// Rejects a key that is not the account key of a member, or whose member is leaving.
+pub(crate) fn check_operator_keys(working: &WorkingState<'_>, keys: &[PublicKey]) -> Result<(), ExecError> {
+    let members = working.members()?;
+    let is_member = |key: &PublicKey| members.iter().any(|member| member.account_key == *key && !member.is_leaving);
+    let unknown = keys.iter().find(|key| !is_member(key));
+    unknown.map_or(Ok(()), |key| Err(Rejection::Unknown(Missing::MemberKey(*key)).into()))
+}
+
+/// Revokes the invitations of all members but those with these keys. Otherwise a replaced operator could join again
+/// with its own admin invitation.
+pub(crate) fn revoke_invitations_except(working: &mut WorkingState<'_>, keys: &[PublicKey]) -> Result<(), StateError> {
+    let members = working.members()?;
+    for invitation in working.invitations()? {
+        if !members.iter().any(|member| member.node == invitation.issuer && keys.contains(&member.account_key)) {
+            working.remove(InvitationRecord::key(&invitation.key));
+        }
     }
     Ok(())
 }

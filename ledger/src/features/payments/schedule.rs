@@ -116,7 +116,7 @@ impl Schedule {
         let locked = self.total().ok_or(Rejection::AmountOverflow)?;
         working.lock(&call.account, locked)?;
         let record = ScheduleRecord {
-            from: call.account,
+            from: Some(call.account),
             to: self.to,
             amount: self.amount,
             left: self.times,
@@ -135,10 +135,11 @@ impl Unschedule {
         let key = ScheduleRecord::key(&self.schedule);
         let unknown = Rejection::Unknown(Missing::Schedule(self.schedule));
         let record: ScheduleRecord = working.read(&key)?.ok_or(unknown)?;
-        if record.from != call.account {
-            return Err(Rejection::NotOwner { what: Owned::Schedule, owner: record.from }.into());
+        let owner = record.from.ok_or(Rejection::TreasuryStream)?;
+        if owner != call.account {
+            return Err(Rejection::NotOwner { what: Owned::Schedule, owner }.into());
         }
-        let returned = record.amount.checked_mul(u64::from(record.left)).ok_or(Rejection::AmountOverflow)?;
+        let returned = record.locked();
         working.unlock(&call.account, returned)?;
         working.remove(key);
         Ok(Unscheduled { schedule: self.schedule, returned })
@@ -162,7 +163,8 @@ pub(crate) fn pay_due(working: &mut WorkingState<'_>, id: &Hash, events: &mut Ve
     }
     // Count from the planned time, so that delays do not accumulate.
     record.next_at = record.next_at.plus_ms(record.every_ms);
-    working.schedule(record.next_at, &Due::Payment(*id));
+    // A late payment goes to the back of the queue. Otherwise a backlog of payments would delay all later actions.
+    working.schedule(record.next_at.max(working.now), &Due::Payment(*id));
     working.write(key, &record);
     Ok(())
 }

@@ -10,8 +10,8 @@ use crate::types::{AccountId, Hash, TimeMs, Uftns};
 /// The remaining payments of a schedule. Their funds are locked.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ScheduleRecord {
-    /// The payer, who may cancel the schedule.
-    pub from: AccountId,
+    /// The payer, who may cancel the schedule. `None` if the treasury pays, which only a vote can stop.
+    pub from: Option<AccountId>,
     /// The recipient.
     pub to: AccountId,
     /// Amount per payment.
@@ -28,6 +28,12 @@ pub struct ScheduleRecord {
 impl ScheduleRecord {
     /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"cp";
+
+    /// Returns the funds that are still locked.
+    #[must_use]
+    pub fn locked(&self) -> Uftns {
+        Uftns(self.amount.0.saturating_mul(self.left.into()))
+    }
 
     pub(crate) fn key(id: &Hash) -> Vec<u8> {
         key(Self::PREFIX, &[&id.0])

@@ -5,10 +5,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{BondRecord, StakeRole, Unbonding};
+use crate::finality::ValidatorSet;
 use crate::outcome::DueEvent;
 use crate::parameters::Parameter;
 use crate::records::Due;
 use crate::rejection::{Limit, Rejection};
+use crate::state::keyspace;
 use crate::types::{AccountId, TimeMs, Uftns};
 use crate::working::{Call, ExecError, WorkingState};
 
@@ -24,7 +26,8 @@ pub struct Bond {
     pub amount: Uftns,
 }
 
-/// Starts unbonding stake. It remains slashable during the unbonding period and then returns to the balance.
+/// Starts unbonding stake. It remains slashable during the unbonding period and then returns to the balance. A
+/// validator cannot unbond its validator stake while it is seated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Unbond {
     /// The role that the stake is bonded for.
@@ -97,6 +100,14 @@ impl Unbond {
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<UnbondingBegan, ExecError> {
         if self.amount.is_zero() {
             return Err(Rejection::ZeroAmount.into());
+        }
+        if self.role == StakeRole::Validator {
+            // The next set may have been chosen in this block.
+            let next: Option<ValidatorSet> = working.read(keyspace::NEXT_VALIDATORS)?;
+            let mut seats = working.chain.validators.0.iter().chain(next.iter().flat_map(|next| &next.0));
+            if let Some(seat) = seats.find(|seat| seat.account == call.account) {
+                return Err(Rejection::StillSeated(seat.node).into());
+            }
         }
         let key = BondRecord::key(&call.account);
         let mut record: BondRecord = working.read(&key)?.unwrap_or_default();

@@ -23,7 +23,7 @@ pub use registration::{
     AgentRegistration, MAX_ADDRESS_BYTES, MAX_ADDRESSES, MAX_TRANSPORT_KEY_BYTES, NodeRegistration, SignedRegistration,
 };
 pub use retired_host_keys::{MAX_RETIRED_HOST_KEYS, RetiredHostKeys};
-pub use service::{PROVEN_DAYS, Service};
+pub use service::{PROVEN_DAYS, REPUTATION_DAYS, Service};
 pub use sponsorship::Sponsorship;
 pub use voters::SECTOR_VOTERS;
 pub(crate) use voters::follow_validators;

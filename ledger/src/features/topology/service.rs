@@ -13,10 +13,13 @@ use crate::working::{ExecError, WorkingState};
 /// hosts and is preferred as a sector voter.
 pub const PROVEN_DAYS: u32 = 3;
 
+/// Number of days online at which a host has its full voting bonus.
+pub const REPUTATION_DAYS: u32 = 100;
+
 /// A host's liveness and reachability, as reported by its sector's voters and its sponsoring validator.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct Service {
-    /// Number of days online, capped at [`PROVEN_DAYS`].
+    /// Number of days online, capped at [`REPUTATION_DAYS`].
     pub days: u32,
     /// The last day on which the host was online or submitted a registration, in days since 1970.
     pub seen: u64,
@@ -68,7 +71,7 @@ pub(super) fn note(
         return Ok(LivenessResult::Stays);
     }
     if !is_away {
-        node.service.days = node.service.days.saturating_add(1).min(PROVEN_DAYS);
+        node.service.days = node.service.days.saturating_add(1).min(REPUTATION_DAYS);
         grants::refill(working, &node.account)?;
         mark_online(working, &mut node, period)?;
         working.write(NodeRecord::key(id), &node);

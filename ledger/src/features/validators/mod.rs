@@ -6,4 +6,4 @@ pub(crate) mod seats;
 
 pub use epoch_record::EpochRecord;
 pub use epochs::MAX_EPOCHS;
-pub use seats::{MAX_SEATS, MIN_SEATS, ends_epoch, next_validators};
+pub use seats::{BYZANTINE_SEATS, MAX_SEATS, MIN_SEATS, ends_epoch, next_validators};

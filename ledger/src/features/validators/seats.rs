@@ -1,22 +1,19 @@
-//! Validator-set changes by vote. Seats are added or removed one at a time, between two blocks.
+//! Validator-set changes. One seat changes at a time, between two blocks.
 //!
 //! A passed proposal records the *next* set. The following block names that set in its header and is the last block of
 //! its epoch. Its certificate, signed by the old set, proves the change to all nodes. The new set proposes and
 //! certifies the block after that.
 
 use crate::codec::{CodecError, decode};
-use crate::features::governance::SeatChange;
-use crate::features::staking::{BondRecord, StakeRole};
-use crate::features::topology::{self, NodeRecord};
-use crate::finality::{Validator, ValidatorSet};
-use crate::parameters::Parameter;
-use crate::rejection::{Done, Field, Limit, Missing, Rejection};
+use crate::features::topology;
+use crate::finality::ValidatorSet;
 use crate::state::{ChangeSet, StateError, keyspace};
-use crate::types::Uftns;
-use crate::working::{ExecError, WorkingState};
+use crate::working::WorkingState;
 
-/// Minimum number of validators. Four is the smallest set that tolerates one Byzantine validator.
-pub const MIN_SEATS: usize = 4;
+/// Minimum number of validators that a vote may leave. It allows removing a Byzantine validator from a set of four.
+pub const MIN_SEATS: usize = 3;
+/// Size of the smallest validator set that tolerates one Byzantine validator.
+pub const BYZANTINE_SEATS: usize = 4;
 /// Maximum number of validators.
 pub const MAX_SEATS: usize = 21;
 
@@ -41,58 +38,6 @@ pub fn next_validators(changes: &ChangeSet) -> Result<Option<ValidatorSet>, Code
 /// Returns whether a validator-set change is pending.
 pub(crate) fn is_changing(working: &WorkingState<'_>) -> Result<bool, StateError> {
     Ok(working.get(keyspace::NEXT_VALIDATORS)?.is_some())
-}
-
-/// Validates a validator change and stores the result as the next validator set.
-pub(crate) fn change(working: &mut WorkingState<'_>, change: &SeatChange) -> Result<(), ExecError> {
-    let mut seats = working.chain.validators.0.clone();
-    let found = seats.binary_search_by_key(&change.node, |seat| seat.node);
-    match (change.key, found) {
-        (None, Err(_)) => {
-            return Err(Rejection::Unknown(Missing::Validator(change.node)).into());
-        }
-        (None, Ok(place)) => {
-            seats.remove(place);
-            if seats.len() < MIN_SEATS {
-                let found = seats.len() as u64;
-                let (min, max) = (MIN_SEATS as u64, MAX_SEATS as u64);
-                return Err(Rejection::OutOfBounds { field: Field::Validators, found, min, max }.into());
-            }
-        }
-        (Some(key), found) => {
-            let node: NodeRecord =
-                working.read(&NodeRecord::key(change.node))?.ok_or(Rejection::UnknownNode(change.node))?;
-            working.must_not_be_jailed(&node.account)?;
-            must_be_bonded(working, &node)?;
-            if !node.service.is_reachable {
-                return Err(Rejection::NodeUnreachable(node.id).into());
-            }
-            let seat = Validator { node: node.id, key, account: node.account };
-            if seats.iter().any(|other| other.key == key) {
-                return Err(Rejection::AlreadyDone(Done::ValidatorKeyInUse(key)).into());
-            }
-            match found {
-                Ok(place) => seats.splice(place..=place, [seat]).for_each(drop),
-                Err(place) => seats.insert(place, seat),
-            }
-            if seats.len() > MAX_SEATS {
-                let (what, found, max) = (Limit::Validators, seats.len() as u64, MAX_SEATS as u64);
-                return Err(Rejection::TooMany { what, found, max }.into());
-            }
-        }
-    }
-    working.write(keyspace::NEXT_VALIDATORS.to_vec(), &ValidatorSet(seats));
-    Ok(())
-}
-
-fn must_be_bonded(working: &WorkingState<'_>, node: &NodeRecord) -> Result<(), ExecError> {
-    let needed = Uftns(working.parameter(Parameter::ValidatorBond));
-    let record: BondRecord = working.read(&BondRecord::key(&node.account))?.unwrap_or_default();
-    let bonded = record.bonded.get(&StakeRole::Validator).copied().unwrap_or_default();
-    if bonded < needed {
-        return Err(Rejection::BondTooSmall { role: StakeRole::Validator, needed, bonded }.into());
-    }
-    Ok(())
 }
 
 /// Ends the epoch and activates the next validator set, if this block's header named one.

@@ -36,6 +36,7 @@ static HISTORY: LazyLock<History> = LazyLock::new(|| {
     chapters.iter().for_each(|chapter| chapter(&mut history));
     let public =
         World { genesis: history.world().genesis.clone(), state: history.world().state.clone(), ..*history.world() };
+    super::governance_history::run(&mut history);
     super::private_history::members(&mut history);
     history.scene.world = public;
     history
@@ -43,7 +44,7 @@ static HISTORY: LazyLock<History> = LazyLock::new(|| {
 
 pub(super) struct History {
     pub(super) scene: Scene,
-    rejections: Vec<Rejection>,
+    pub(super) rejections: Vec<Rejection>,
     /// One hash per block, covering its three Merkle roots: state, outcomes and block history.
     commitments: Vec<Hash>,
 }
@@ -95,11 +96,11 @@ fn sponsored(world: &World, from: &SecretKey, op: Operation, sponsor: &SecretKey
 
 fn propose(title: &str, changes: &[(Parameter, u64)]) -> Operation {
     let changes = changes.iter().map(|&(parameter, value)| ParameterChange { parameter, value }).collect();
-    Operation::Propose(Propose { title: title.into(), kind: ProposalKind::Parameter(changes) })
+    Operation::Propose(Propose::new(title, ProposalKind::Parameter(changes)))
 }
 
 fn vote(proposal: u64) -> Operation {
-    Operation::Vote(Vote { proposal: ProposalId(proposal), choice: Choice::Yes })
+    Operation::Vote(Vote::new(ProposalId(proposal), Choice::Yes))
 }
 
 fn invalid_blocks(h: &mut History) {
@@ -267,7 +268,7 @@ fn hosts(h: &mut History) {
     h.reject("not_frozen", &operator(), thaw);
 }
 
-/// Proposal 1 gets no votes, proposal 2 changes parameters, and proposal 3 tries to make node 5 a validator.
+/// Proposal 1 gets no votes, and proposal 2 changes parameters.
 fn proposals(h: &mut History) {
     let rate_limit = (Parameter::SponsoredPerMinute, 1);
     h.reject("parameter_bounds", &alice(), propose("a", &[(Parameter::QuorumPpm, 0)]));
@@ -278,22 +279,16 @@ fn proposals(h: &mut History) {
     assert_eq!(outcomes[1].rejection(), Some(&Rejection::VotingNotStarted(ProposalId(2))));
     h.accept(&alice(), Operation::Bond(Bond { role: StakeRole::Validator, amount: Uftns::ftns(100) }));
     let kind = ProposalKind::Seat(SeatChange { node: NodeId(5), key: Some(key(55).public()) });
-    h.accept(&alice(), Operation::Propose(Propose { title: "a".into(), kind }));
-    h.reject("too_many_proposals", &alice(), propose("a", &[rate_limit]));
+    h.reject("node_unreachable", &alice(), Operation::Propose(Propose::new("a", kind)));
     h.accept(&alice(), pay(&key(202), 1_000, 0));
     h.reject("no_voting_power", &key(202), vote(2));
     h.accept(&alice(), vote(2));
-    h.accept(&alice(), vote(3));
     h.block(HOUR_MS, vec![]);
     h.block(HOUR_MS, vec![]);
 }
 
 fn after_the_vote(h: &mut History) {
-    // Only the execution of a proposal can produce this rejection. It is stored with the proposal, so it affects the
-    // state root instead of the outcomes root.
-    let unreachable = Rejection::NodeUnreachable(NodeId(5));
-    assert_eq!(h.failure_reasons(), [FailureReason::NoQuorum, FailureReason::Rejected(unreachable)]);
-    h.rejections.push(unreachable);
+    assert_eq!(h.failure_reasons(), [FailureReason::NoQuorum]);
     h.reject("voting_ended", &bob(), vote(2));
     let join = |world: &World, n| sponsored(world, &key(n), register(Some(node_registration(n)), vec![]), &key(1));
     assert!(h.block(1, vec![join(h.world(), 6)])[0].is_executed());

@@ -5,6 +5,8 @@
 //! the sender's nonce and fee.
 
 mod contents;
+mod governance;
+mod governance_history;
 mod history;
 mod private_history;
 mod scene;
@@ -24,6 +26,8 @@ fn for_examples(mut each: impl FnMut(&World, SecretKey, Operation)) {
     examples(&scene).into_iter().for_each(|(who, op)| each(&scene.world, who, op));
     private.must(&key(1), mesh::invite(&private, 9, 1, false));
     mesh::examples(&private).into_iter().for_each(|op| each(&private, key(1), op));
+    let (world, operations) = crate::governance::examples::valid();
+    operations.into_iter().for_each(|(who, op)| each(&world, who, op));
 }
 
 #[test]

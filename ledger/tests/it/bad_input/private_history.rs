@@ -5,7 +5,7 @@ use crate::common::mesh::{admit, application, claim, genesis, invite, own_work, 
 use crate::common::{World, key};
 use mesh30k_ledger::features::governance::{ProposalKind, SeatChange};
 use mesh30k_ledger::keys::Signature;
-use mesh30k_ledger::operation::{AdmitMember, Operation, Propose};
+use mesh30k_ledger::operation::{AdmitMember, DelegateVotes, Operation, Propose};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{NodeId, PERIOD_MS, Uftns};
 
@@ -32,7 +32,8 @@ pub(super) fn members(h: &mut History) {
     h.reject("last_operator", &key(1), remove(1));
     h.reject("bad_seating", &key(1), seat(&[1, 2]));
     let kind = ProposalKind::Seat(SeatChange { node: NodeId(1), key: None });
-    h.reject("validators_automatic", &key(1), Operation::Propose(Propose { title: "a".into(), kind }));
+    h.reject("validators_automatic", &key(1), Operation::Propose(Propose::new("a", kind)));
+    h.reject("no_delegation", &key(1), Operation::DelegateVotes(DelegateVotes { to: None, topic: None }));
 
     h.accept(&key(1), claim());
     h.reject("faucet_already_claimed", &key(1), claim());

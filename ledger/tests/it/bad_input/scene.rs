@@ -207,7 +207,7 @@ fn trade(world: &mut World) -> Trade {
 
 fn propose() -> Operation {
     let change = ParameterChange { parameter: Parameter::HoldMarginMs, value: 40 };
-    Operation::Propose(Propose { title: "more".into(), kind: ProposalKind::Parameter(vec![change]) })
+    Operation::Propose(Propose::new("more", ProposalKind::Parameter(vec![change])))
 }
 
 /// Returns one valid operation of each kind, with its sender.
@@ -235,7 +235,7 @@ pub fn examples(scene: &Scene) -> Vec<(SecretKey, Operation)> {
         (alice(), Operation::EscrowRelease(EscrowRelease { escrow: scene.task, receipt: accepted })),
         (alice(), register(Some(node_registration(9)), agents(50..52))),
         (bob(), propose()),
-        (bob(), Operation::Vote(mesh30k_ledger::operation::Vote { proposal: ProposalId(1), choice: Choice::Yes })),
+        (bob(), Operation::Vote(mesh30k_ledger::operation::Vote::new(ProposalId(1), Choice::Yes))),
         (operator(), Operation::Freeze(freeze)),
         (operator(), Operation::Thaw(thaw)),
         (alice(), Operation::Schedule(schedule(world))),

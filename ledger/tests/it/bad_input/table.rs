@@ -435,10 +435,10 @@ fn rejects_invalid_carbon_and_contribution_operations() {
 fn rejects_invalid_proposals_votes_and_freezes() {
     check(|scene| {
         let now = scene.world.now();
-        let propose = |title: &str, kind| Operation::Propose(Propose { title: title.into(), kind });
+        let propose = |title: &str, kind| Operation::Propose(Propose::new(title, kind));
         let none = || ProposalKind::Parameter(vec![]);
         let import = |amount_ug| CreditImport { to: id_of(&bob()), amount_ug, source: "x".into() };
-        let vote = |proposal| Operation::Vote(Vote { proposal: ProposalId(proposal), choice: Choice::Yes });
+        let vote = |proposal| Operation::Vote(Vote::new(ProposalId(proposal), Choice::Yes));
         let freeze = |scope, reason: &str, until| Operation::Freeze(Freeze { scope, reason: reason.into(), until });
         let thaw = |scope| Operation::Thaw(Thaw { scope, reason: "x".into() });
         let agent = |n| Scope::Agent(AgentId(n));

@@ -86,6 +86,7 @@ pub fn genesis() -> Genesis {
         supply_cap: Uftns::ftns(1_000_000),
         roles: roles(),
         founder: None,
+        constitution: Default::default(),
     }
 }
 

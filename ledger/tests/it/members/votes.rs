@@ -3,21 +3,22 @@
 use super::rejection;
 use crate::common::mesh::{admit, claim, invite, mesh, remove};
 use crate::common::{World, agents, key, register};
-use mesh30k_ledger::features::governance::{Choice, ParameterChange, Proposal, ProposalKind, ProposalStatus};
+use crate::governance::set;
+use mesh30k_ledger::features::governance::{Choice, Proposal, ProposalKind, ProposalStatus};
 use mesh30k_ledger::operation::{Operation, Propose, Vote};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{PERIOD_MS, ProposalId, Uftns};
 use proptest::prelude::*;
 
-/// Opens proposal 1, which introduces a fee.
+/// Opens proposal 1, which introduces a fee. It needs two thirds of the votes.
 fn propose(world: &mut World) {
-    let kind = ProposalKind::Parameter(vec![ParameterChange { parameter: Parameter::BaseFee, value: 1 }]);
-    world.must(&key(1), Operation::Propose(Propose { title: "fees".into(), kind }));
+    let kind = set(&[(Parameter::BaseFee, 1), (Parameter::BaseFeeMax, 100)]);
+    world.must(&key(1), Operation::Propose(Propose::new("fees", kind)));
 }
 
 fn vote(choice: Choice) -> Operation {
-    Operation::Vote(Vote { proposal: ProposalId(1), choice })
+    Operation::Vote(Vote::new(ProposalId(1), choice))
 }
 
 /// Returns the proposal after two more blocks: one to count the votes, and one to execute the change.
@@ -50,7 +51,8 @@ fn electorate_excludes_later_and_removed_members() {
     world.must(&key(1), remove(4));
     world.must(&key(1), remove(2));
     let open = soon(&mut world);
-    assert_eq!((open.status, open.tally.counted(), open.snapshot_weight.0), (ProposalStatus::Active, [1, 0, 0, 0], 2));
+    let (tally, _) = query::tally(&world.state, &open, 9).unwrap();
+    assert_eq!((open.status, tally.yes, tally.no, open.total_power), (ProposalStatus::Active, 1, 0, 2));
     world.must(&key(3), remove(3));
     assert_eq!(soon(&mut world).status, ProposalStatus::Executed);
 }
@@ -60,19 +62,25 @@ proptest! {
 
     #[test]
     fn voting_ends_exactly_when_result_is_certain(
-        choices in prop::collection::vec(prop::sample::select(&[Choice::Yes, Choice::No, Choice::Abstain, Choice::NoWithVeto][..]), 1..=5),
+        choices in prop::collection::vec(prop::sample::select(&[Choice::Yes, Choice::No, Choice::Abstain][..]), 1..=5),
+        is_constitutional in any::<bool>(),
     ) {
         let mut world = mesh(u8::try_from(choices.len()).unwrap());
-        propose(&mut world);
+        if is_constitutional {
+            propose(&mut world);
+        } else {
+            world.open(&key(1), ProposalKind::Text);
+        }
+        let wins = |yes: usize, no: usize| yes > no && (!is_constitutional || 3 * yes >= 2 * (yes + no));
         let (mut yes, mut no, mut missing) = (0, 0, choices.len());
         for (n, choice) in (1..).zip(choices) {
             world.must(&key(n), vote(choice));
             yes += usize::from(choice == Choice::Yes);
-            no += usize::from(matches!(choice, Choice::No | Choice::NoWithVeto));
+            no += usize::from(choice == Choice::No);
             missing -= 1;
             let expected = match () {
-                () if yes > no + missing => ProposalStatus::Executed,
-                () if yes + missing <= no => ProposalStatus::Defeated,
+                () if wins(yes, no + missing) => ProposalStatus::Executed,
+                () if !wins(yes + missing, no) => ProposalStatus::Defeated,
                 () => ProposalStatus::Active,
             };
             prop_assert_eq!(soon(&mut world).status, expected);

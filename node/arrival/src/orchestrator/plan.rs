@@ -41,7 +41,7 @@ impl Orchestrator {
             return Err(EventError::EmptySet);
         }
         let sector = context.topology.sector_of_selection(selection, &agents);
-        let (report, params) = (self.planner(sector).lead_time_report(now), &context.rules.params);
+        let (report, params) = (self.planner(sector).lead_time_report(now), &context.rules.planning_params(sector));
         let curve = HIT_GRID_MS.map(|lead_ms| CurvePoint {
             lead_ms,
             hit_ppm: ppm(request.predicted_hit(&report, i64::from(lead_ms) * 1_000)),

@@ -137,15 +137,17 @@ async fn planning_subscribes_outsider_to_all_sectors() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frozen_agents_skip_events_until_thawed() {
+    use mesh30k_ledger::features::freeze::{FreezeRecord, Freezer};
     use mesh30k_ledger::types::{Hash, Height, Scope, TimeMs};
-    use mesh30k_membership_core::freeze::{ActiveFreezes, FreezeView, Frozen};
+    use mesh30k_membership_core::freeze::{ActiveFreezes, FreezeView};
 
     let trio = Trio::start();
     trio.warm().await;
     let freeze = |scopes: &[Scope], version: u64| {
         let mut board = ActiveFreezes::new();
         let far = TimeMs(u64::MAX / 2_000);
-        let frozen = |scope: &Scope| Frozen { scope: *scope, reason: "drill".to_owned(), until: far };
+        let frozen =
+            |scope: &Scope| FreezeRecord { scope: *scope, by: Freezer::Operators, reason: "drill".into(), until: far };
         board.on_ledger(Height(version), scopes.iter().map(frozen), []);
         let order = (Hash([u8::try_from(version).unwrap(); 32]), TimeUs(mesh30k_runtime::clock::wall_us()));
         FreezeView::new(board, Some(order), version)

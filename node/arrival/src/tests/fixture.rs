@@ -219,6 +219,7 @@ impl Trio {
         let rules = Arc::new(Mutex::new(Rules {
             operators: vec![operator().public()],
             params: ArrivalParams::from_ledger(990_000, 0),
+            canaries: [].into(),
             anchor: NodeId(1),
         }));
         let metrics = (1..=NODES).map(|_| Metrics::new().unwrap()).collect();

@@ -17,13 +17,21 @@ use crate::store::LedgerStore;
 
 /// Maximum time by which a leader's block timestamp may be ahead of this validator's clock, in ms.
 ///
-/// If the last executed block has a future timestamp, the limit is measured from that timestamp instead. A validator
+/// If the last final block has a future timestamp, the limit is measured from that timestamp instead. A validator
 /// rejects a leader that exceeds the limit. The value is twice the idle block interval, so each new block stays within
 /// the limit even if the local clock is slow.
 ///
 /// A validator delays its vote until its clock is close to the block's timestamp. The delay is at most this value minus
 /// [`MAX_AHEAD_MS`](mesh30k_consensus::finality::chain::MAX_AHEAD_MS).
 pub const MAX_ORDER_AHEAD_MS: u64 = 10_000;
+
+/// Returns the latest acceptable block timestamp, given the local time and the timestamp of the last final block.
+///
+/// Every block that is known to be certified is within the limit. Blocks that are only executed do not raise it, or a
+/// leader could advance the limit with each block.
+pub(crate) fn latest_block_time(now: TimeMs, last_final: TimeMs) -> TimeMs {
+    now.max(last_final).plus_ms(MAX_ORDER_AHEAD_MS)
+}
 
 /// Runs a closure to completion, on any thread, before returning.
 pub type Worker = Box<dyn Fn(&mut dyn FnMut()) + Send + Sync>;
@@ -45,16 +53,16 @@ pub struct SharedCore {
     /// Serialises block execution. The core itself stays unlocked while a block executes.
     executing: Mutex<()>,
     hooks: Hooks,
-    /// Timestamp of the last executed block in ms, readable without waiting for a running execution.
-    tip_ms: AtomicU64,
+    /// Timestamp of the last final block in ms, readable without locking the core.
+    final_ms: AtomicU64,
 }
 
 impl SharedCore {
     /// Wraps `core` for shared use.
     #[must_use]
     pub fn new(core: Core, hooks: Hooks) -> Self {
-        let tip_ms = AtomicU64::new(core.tip_header().1.0);
-        Self { core: Mutex::new(core), executing: Mutex::default(), hooks, tip_ms }
+        let final_ms = AtomicU64::new(core.tracker.tip().time.0);
+        Self { core: Mutex::new(core), executing: Mutex::default(), hooks, final_ms }
     }
 
     /// Locks the core. Do not hold the guard across an `await`.
@@ -84,11 +92,16 @@ impl SharedCore {
     /// Fails on a storage error, after which the process must exit.
     pub fn apply(&self, position: LogPosition, entry: &[u8]) -> Result<Applied, StorageFailed> {
         let _turn = self.turn();
-        let block = self.core().ordered_block(self.now(), position, entry);
-        block.map_or_else(
-            || Ok(Applied::NoOp("the entry is not a block that this version can decode".to_owned())),
-            |block| self.execute_block(Some(position), block),
-        )
+        let Some(block) = self.core().ordered_block(self.now(), position, entry) else {
+            return Ok(Applied::NoOp("the entry is not a block that this version can decode".to_owned()));
+        };
+        let conduct = self.core().conduct(self.now(), &block, entry.len());
+        let applied = self.execute_block(Some(position), block)?;
+        // An invalid block costs its proposer nothing, so it must not excuse a delay.
+        if matches!(applied, Applied::Executed(_)) {
+            self.core().censorship.on_block(conduct);
+        }
+        Ok(applied)
     }
 
     fn turn(&self) -> MutexGuard<'_, ()> {
@@ -103,9 +116,7 @@ impl SharedCore {
             (core.state().clone(), Arc::clone(&core.signatures))
         };
         let executed = self.work(|| execute_with(&state, &block, signatures.as_ref()));
-        let applied = self.core().settle(self.now(), position, block, executed)?;
-        self.note_tip();
-        Ok(applied)
+        self.core().settle(self.now(), position, block, executed)
     }
 
     /// Runs a long computation through the `work` hook, so that it blocks no other task.
@@ -129,8 +140,7 @@ impl SharedCore {
     pub fn admits(&self, entry: &[u8]) -> Result<(), String> {
         // An entry that is not a block is harmless: it is applied as a no-op.
         let Ok(header) = Header::deserialize(&mut &*entry) else { return Ok(()) };
-        let from = self.now().max(TimeMs(self.tip_ms.load(Ordering::Relaxed)));
-        if header.time <= from.plus_ms(MAX_ORDER_AHEAD_MS) {
+        if header.time <= latest_block_time(self.now(), TimeMs(self.final_ms.load(Ordering::Relaxed))) {
             return Ok(());
         }
         let Header { height, proposer, time, .. } = header;
@@ -140,9 +150,9 @@ impl SharedCore {
         ))
     }
 
-    fn note_tip(&self) {
-        let tip = self.core().tip_header().1;
-        self.tip_ms.store(tip.0, Ordering::Relaxed);
+    /// Records the timestamp of a block that has become final.
+    pub(crate) fn note_final(&self, time: TimeMs) {
+        self.final_ms.store(time.0, Ordering::Relaxed);
     }
 
     /// Wakes the validator's event loop.

@@ -1,13 +1,13 @@
-//! Censorship detection: deposes a Raft leader that censors transactions or backdates blocks.
+//! Censorship detection: finds a Raft leader that stalls, censors transactions or misdates blocks.
 //!
-//! Raft keeps a leader for as long as its heartbeats arrive. Here each follower also checks that the leader includes
-//! valid transactions and that block timestamps keep up with real time. The leader is deposed once a majority of its
-//! followers complain.
+//! Raft keeps a leader for as long as its heartbeats arrive. Here each follower also measures how long the leader
+//! delays the chain. The delay is charged to the validator and not to the term, so a new term does not clear it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_ledger::types::{Epoch, NodeId, Round, TimeMs, TxId};
+use mesh30k_consensus::finality::proposer::IDLE_BLOCK_MS;
+use mesh30k_consensus::raft::OffenceKind;
+use mesh30k_ledger::types::{Height, NodeId, TimeMs, TxId};
 
 /// Interval between censorship checks, in ms.
 pub const CHECK_INTERVAL_MS: u64 = 1_000;
@@ -15,261 +15,229 @@ pub const CHECK_INTERVAL_MS: u64 = 1_000;
 ///
 /// The time before a late check is not counted against the leader. If this validator is starved of CPU, the leader may
 /// be too.
-pub(crate) const LATE_MS: u64 = CHECK_INTERVAL_MS + CHECK_INTERVAL_MS / 2;
-/// Censorship timeout in ms. A validator complains once a transaction has been censored for this long. Equals the idle
-/// block interval.
+const LATE_MS: u64 = CHECK_INTERVAL_MS + CHECK_INTERVAL_MS / 2;
+/// Censorship timeout in ms. A validator complains once the leader has caused this much delay. Equals the idle block
+/// interval.
 pub const CENSORSHIP_TIMEOUT_MS: u64 = 5_000;
-/// Maximum exponent of the censorship timeout's backoff. The timeout doubles each time a leader is deposed.
-pub(crate) const DOUBLINGS_MAX: u32 = 4;
-/// The censorship timeout resets if no leader is deposed for this many ms.
-pub(crate) const BACKOFF_RESET_MS: u64 = 300_000;
-/// Time to live of a complaint, in ms. Complaints are repeated at every check, so this tolerates two lost messages.
-pub(crate) const COMPLAINT_MS: u64 = 3 * CHECK_INTERVAL_MS;
-/// Grace period in which a deposed leader can transfer leadership voluntarily, in ms.
-pub(crate) const NOTICE_MS: u64 = 2 * CHECK_INTERVAL_MS;
-/// How long a validator ignores a deposed leader that has not stepped down, in ms. If no new leader is elected in that
-/// time, the validator follows the old one again, so that the chain does not stall.
-pub(crate) const REFUSAL_MS: u64 = 5_000;
+/// Maximum exponent of the censorship timeout's backoff. The timeout doubles with each suspension, so that an overload
+/// does not get one leader after another suspended.
+const DOUBLINGS_MAX: u32 = 4;
+/// The censorship timeout resets after this many ms without a suspension. A debt expires after the same time.
+const BACKOFF_RESET_MS: u64 = 300_000;
 /// A newly committed block is stale if its timestamp is more than this many ms behind the local clock. Equals the limit
 /// for future timestamps.
-pub(crate) const BLOCK_AGE_MAX_MS: u64 = crate::app::MAX_ORDER_AHEAD_MS;
+const BLOCK_AGE_MAX_MS: u64 = crate::app::MAX_ORDER_AHEAD_MS;
+/// This validator is catching up if the age of stale blocks falls by this many ms. Block time then gains on the clock,
+/// which a backdating leader cannot keep up.
+const CATCH_UP_MS: u64 = 500;
+/// Number of consecutive checks in which a majority must have left the leader. They span the censorship timeout, so the
+/// complaints and pre-votes from before a partition healed have expired.
+const DESERTED_CHECKS: u64 = CENSORSHIP_TIMEOUT_MS / CHECK_INTERVAL_MS + 1;
 /// Maximum number of transactions tracked at once.
 pub(crate) const WATCHED_MAX: usize = 256;
 
-/// A message that accuses the leader of a term of censoring transactions or backdating blocks. It is sent to the other
-/// validators.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct Complaint {
-    /// The epoch of the validator set.
-    pub epoch: Epoch,
-    /// The round of the chain. Epoch and round identify the Raft group.
-    pub round: Round,
-    /// The leader's Raft term.
-    pub term: u64,
-}
-
 /// A validator's current view of the Raft leader.
 #[derive(Clone, Copy, Debug)]
-pub struct LeaderView {
-    pub term: u64,
-    /// Whether this validator is the leader.
-    pub is_me: bool,
+pub(crate) struct LeaderView {
+    /// `None` during an election.
+    pub(crate) leader: Option<NodeId>,
     /// Number of Raft messages received from leaders so far.
-    pub heard: u64,
-    /// Whether the leader could propose a block now, as far as this validator knows.
-    pub is_free: bool,
+    pub(crate) heard: u64,
+    /// Height of the last executed block.
+    pub(crate) height: Height,
+    /// Whether another validator leads and could propose a block now, as far as this validator knows.
+    pub(crate) is_free: bool,
+    /// The height of the lowest non-final block, if it lacks the vote of the leader or of followers that the leader
+    /// starves. A leader could otherwise fill the pipeline, by replicating its blocks to too few followers.
+    pub(crate) withheld: Option<Height>,
 }
 
-/// An action that results from a censorship check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LeaderAction {
-    /// Send this complaint to all other validators. Repeated at every check while the cause persists.
-    Complain(Complaint),
-    /// The leader of this term is deposed, because enough validators have complained. If this validator is the leader,
-    /// it transfers leadership.
-    Depose {
-        term: u64,
-        /// Number of complaining validators.
-        complaints: usize,
-    },
-    /// The deposed leader did not step down: ignore its messages.
-    Refuse { term: u64 },
-    /// No replacement was elected: follow the leader again.
-    Follow,
+/// What a valid, committed block shows about its proposer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BlockConduct {
+    pub(crate) proposer: NodeId,
+    /// Whether the block had capacity for another account's transaction.
+    pub(crate) had_room: bool,
+    /// Time from the block's timestamp to its arrival.
+    pub(crate) age_ms: u64,
+    /// How much longer than for its parent the votes must wait for the block's timestamp.
+    pub(crate) vote_delay_ms: u64,
 }
 
-/// Whether this validator follows the leader, and when that last changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum LeaderStatus {
-    Followed,
-    Deposed { since_ms: u64 },
-    Refused { since_ms: u64 },
+/// The period in which one validator leads, over any number of consecutive terms.
+#[derive(Clone, Debug, Default)]
+struct Tenure {
+    leader: Option<NodeId>,
+    waited_ms: BTreeMap<TxId, u64>,
+    since_block_ms: u64,
+    /// The block that waits for the leader's vote, and for how long it has waited.
+    withheld: Option<(Height, u64)>,
+    /// Time when the current streak of stale blocks began, and the age of its first block. If the streak lasts for the
+    /// censorship timeout, `lags` is set.
+    stale_streak: Option<(u64, u64)>,
+    lags: bool,
+    deserted_checks: u64,
 }
 
-/// Detects censorship by the leader and counts complaints against it.
+impl Tenure {
+    /// Returns how long the most overdue transaction, idle block or vote has waited, and the offence that this would be.
+    fn delay(&self) -> (u64, OffenceKind) {
+        let longest_ms = self.waited_ms.values().copied().max().unwrap_or(0);
+        let withheld_ms = self.withheld.map_or(0, |(_, waited_ms)| waited_ms);
+        let stalled_ms = self.since_block_ms.max(withheld_ms);
+        let kind = if stalled_ms * 2 >= longest_ms { OffenceKind::Stalled } else { OffenceKind::Censored };
+        (longest_ms.max(withheld_ms).max(self.since_block_ms.saturating_sub(IDLE_BLOCK_MS)), kind)
+    }
+}
+
+/// The delay that a validator has caused with postdated blocks, or had caused when its earlier tenures ended.
+#[derive(Clone, Copy, Debug)]
+struct Debt {
+    delay_ms: u64,
+    kind: OffenceKind,
+    raised_at_ms: u64,
+}
+
+/// Measures the delay that each leader causes.
 ///
-/// A transaction's waiting time increases only while three conditions hold: the leader is reachable, its blocks have
-/// spare capacity, and this validator's checks run on time. Deposing a leader requires complaints from a majority of
-/// its followers, and from at least two. The tolerated number of Byzantine validators is below this threshold, so they
-/// cannot depose an honest leader.
-#[derive(Clone, Debug)]
-pub struct CensorshipDetector {
-    me: NodeId,
-    epoch: Epoch,
-    round: Round,
-    others: BTreeSet<NodeId>,
+/// Waiting time counts only while three conditions hold: the leader is reachable, its blocks have spare capacity, and
+/// this validator is neither late with its checks nor catching up.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CensorshipDetector {
     checked_at: Option<TimeMs>,
     /// Internal monotonic time. It does not jump when the clock is set or the process is paused.
     passed_ms: u64,
     heard: u64,
-    term: u64,
+    height: Height,
     saw_room: bool,
     saw_none: bool,
-    waited_ms: BTreeMap<TxId, u64>,
-    /// Time when the current streak of stale blocks began. If the streak lasts for the censorship timeout, `lags` is
-    /// set.
-    lags_since_ms: Option<u64>,
-    lags: bool,
-    complaints: BTreeMap<NodeId, u64>,
-    status: LeaderStatus,
-    timeout_ms: u64,
-    /// Number of leaders deposed since the backoff was last reset.
-    depositions: u32,
-    deposed_ms: u64,
+    is_catching_up: bool,
+    tenure: Tenure,
+    debts: BTreeMap<NodeId, Debt>,
+    /// Number of suspensions since the backoff was last reset.
+    suspensions: u32,
+    suspended_at_ms: u64,
 }
 
 impl CensorshipDetector {
-    /// Creates the detector for validator `me` in the given validator set.
-    #[must_use]
-    pub fn new(me: NodeId, epoch: Epoch, round: Round, validators: impl IntoIterator<Item = NodeId>) -> Self {
-        Self {
-            me,
-            epoch,
-            round,
-            others: validators.into_iter().filter(|node| *node != me).collect(),
-            checked_at: None,
-            passed_ms: 0,
-            heard: 0,
-            term: 0,
-            saw_room: false,
-            saw_none: false,
-            waited_ms: BTreeMap::new(),
-            lags_since_ms: None,
-            lags: false,
-            complaints: BTreeMap::new(),
-            status: LeaderStatus::Followed,
-            timeout_ms: CENSORSHIP_TIMEOUT_MS,
-            depositions: 0,
-            deposed_ms: 0,
-        }
-    }
-
     /// Returns whether the next check is due.
-    #[must_use]
-    pub fn is_due(&self, now: TimeMs) -> bool {
+    pub(crate) fn is_due(&self, now: TimeMs) -> bool {
         self.checked_at.is_none_or(|at| now < at || now >= at.plus_ms(CHECK_INTERVAL_MS))
     }
 
-    /// Records a committed block of `term`. `had_room` is true if the block had capacity for another account's
-    /// transaction.
-    pub fn on_block(&mut self, term: u64, had_room: bool) {
-        // A block from an earlier term is not evidence against the current leader. It only shows that this validator is
-        // still applying older log entries.
-        let is_proof = had_room && term == self.term;
-        self.saw_room |= is_proof;
-        self.saw_none |= !is_proof;
-    }
-
-    /// Records the age of a block of `term`, measured from its timestamp to its arrival.
+    /// Records a block that Raft has committed and that has extended the chain.
     ///
-    /// A single stale block is harmless and is accepted. However, freezes, governance votes and deadlines depend on
-    /// block time. A leader could delay them by backdating all its blocks.
-    pub fn on_block_age(&mut self, term: u64, age_ms: u64) {
-        if term != self.term {
-            return;
-        }
-        if age_ms <= BLOCK_AGE_MAX_MS {
-            (self.lags_since_ms, self.lags) = (None, false);
-            return;
-        }
-        let since_ms = *self.lags_since_ms.get_or_insert(self.passed_ms);
-        self.lags = self.passed_ms - since_ms >= self.timeout_ms;
-    }
-
-    /// Records a complaint from another validator.
-    pub fn on_complaint(&mut self, from: NodeId, complaint: Complaint) {
-        // It is safe to drop a complaint about an unknown term, because the sender repeats it.
-        if complaint == self.complaint() && self.others.contains(&from) {
-            self.complaints.insert(from, self.passed_ms);
+    /// A single stale block is harmless. However, freezes, governance votes and deadlines depend on block time. A
+    /// leader could delay them by backdating all its blocks.
+    pub(crate) fn on_block(&mut self, block: BlockConduct) {
+        self.charge(block.proposer, block.vote_delay_ms, OffenceKind::InvalidEntry);
+        // An earlier leader's block is not evidence against the current leader. It only shows that this validator is
+        // still applying older log entries.
+        let is_by_leader = Some(block.proposer) == self.tenure.leader;
+        self.saw_room |= is_by_leader && block.had_room;
+        self.saw_none |= !(is_by_leader && block.had_room);
+        if is_by_leader {
+            let is_stale = block.age_ms > BLOCK_AGE_MAX_MS;
+            let streak = self.tenure.stale_streak;
+            let has_gained = streak.is_some_and(|(_, first_ms)| first_ms.saturating_sub(block.age_ms) >= CATCH_UP_MS);
+            self.is_catching_up |= is_stale && has_gained;
+            let streak = is_stale.then_some(streak.filter(|_| !has_gained).unwrap_or((self.passed_ms, block.age_ms)));
+            self.tenure.lags = streak.is_some_and(|(since_ms, _)| self.passed_ms - since_ms >= self.timeout_ms());
+            self.tenure.stale_streak = streak;
         }
     }
 
-    /// Runs a censorship check and returns the resulting actions.
+    /// Records that a validator was suspended. This settles its delays and doubles the censorship timeout.
+    pub(crate) fn on_suspension(&mut self, node: NodeId) {
+        self.debts.remove(&node);
+        if self.tenure.leader == Some(node) {
+            self.tenure = Tenure::default();
+        }
+        (self.suspensions, self.suspended_at_ms) = (self.suspensions.saturating_add(1), self.passed_ms);
+    }
+
+    /// Runs a censorship check. Returns the leader and its offence if it has exceeded the censorship timeout.
     ///
     /// `fit` lists the transactions that this validator would include in a block. They must have been forwarded to the
     /// leader.
-    pub fn check(&mut self, now: TimeMs, view: LeaderView, fit: impl IntoIterator<Item = TxId>) -> Vec<LeaderAction> {
+    pub(crate) fn check(
+        &mut self,
+        now: TimeMs,
+        view: LeaderView,
+        fit: impl IntoIterator<Item = TxId>,
+    ) -> Option<(NodeId, OffenceKind)> {
         let passed_ms = self.pass(now);
-        if view.term != self.term {
-            self.begin(view.term);
+        let is_same_leader = view.leader == self.tenure.leader;
+        if view.leader.is_some() && !is_same_leader {
+            self.begin_tenure(view.leader);
         }
         let is_heard = std::mem::replace(&mut self.heard, view.heard) != view.heard;
+        let has_advanced = std::mem::replace(&mut self.height, view.height) != view.height;
         // If the leader produced no block, assume that it had capacity. It should have produced a block for the pending
         // transactions.
         let had_room = self.saw_room || !self.saw_none;
         (self.saw_room, self.saw_none) = (false, false);
-        let is_in_time = passed_ms < LATE_MS;
-        let counted_ms = if is_in_time && is_heard && had_room && view.is_free && !view.is_me { passed_ms } else { 0 };
-        let before = std::mem::take(&mut self.waited_ms);
+        let is_current = !std::mem::take(&mut self.is_catching_up) && passed_ms < LATE_MS;
+        let led_ms = if is_current && is_same_leader && is_heard { passed_ms } else { 0 };
+        let counted_ms = if had_room && view.is_free { led_ms } else { 0 };
+        let tenure = &mut self.tenure;
+        tenure.withheld = match tenure.withheld {
+            Some((height, waited_ms)) if view.withheld == Some(height) => Some((height, waited_ms + led_ms)),
+            _ => view.withheld.map(|height| (height, 0)),
+        };
+        let before = std::mem::take(&mut tenure.waited_ms);
         let waited = |id| (id, before.get(&id).map_or(0, |waited_ms| waited_ms + counted_ms));
-        self.waited_ms = fit.into_iter().take(WATCHED_MAX).map(waited).collect();
-        let leaves_out = self.waited_ms.values().any(|waited_ms| *waited_ms >= self.timeout_ms);
-        let complains = !view.is_me && (leaves_out || self.lags);
-        if complains {
-            self.complaints.insert(self.me, self.passed_ms);
-        } else {
-            self.complaints.remove(&self.me);
+        tenure.waited_ms = fit.into_iter().take(WATCHED_MAX).map(waited).collect();
+        tenure.since_block_ms = if has_advanced { 0 } else { tenure.since_block_ms + counted_ms };
+        self.accusation()
+    }
+
+    /// Records whether, at this check, a majority accuses the leader or has no leader. Returns whether that has lasted.
+    pub(crate) const fn stays_deserted(&mut self, is_deserted: bool) -> bool {
+        self.tenure.deserted_checks = if is_deserted { self.tenure.deserted_checks + 1 } else { 0 };
+        self.tenure.deserted_checks >= DESERTED_CHECKS
+    }
+
+    fn accusation(&self) -> Option<(NodeId, OffenceKind)> {
+        let leader = self.tenure.leader?;
+        if self.tenure.lags {
+            return Some((leader, OffenceKind::InvalidEntry));
         }
-        let at_ms = self.passed_ms;
-        self.complaints.retain(|_, since_ms| at_ms - *since_ms < COMPLAINT_MS);
-        let complaint = complains.then(|| LeaderAction::Complain(self.complaint()));
-        complaint.into_iter().chain(self.judge(view.is_me)).collect()
+        let (delay_ms, kind) = self.tenure.delay();
+        let (debt_ms, debt_kind) = self.debts.get(&leader).map_or((0, kind), |debt| (debt.delay_ms, debt.kind));
+        (delay_ms.saturating_add(debt_ms) >= self.timeout_ms())
+            .then_some((leader, if debt_ms > delay_ms { debt_kind } else { kind }))
     }
 
-    /// Returns the number of complaints needed to depose a leader: a majority of its followers, and at least two.
-    #[must_use]
-    pub fn needed(&self) -> usize {
-        (self.others.len() / 2 + 1).max(2)
-    }
-
-    const fn complaint(&self) -> Complaint {
-        Complaint { epoch: self.epoch, round: self.round, term: self.term }
+    fn timeout_ms(&self) -> u64 {
+        CENSORSHIP_TIMEOUT_MS << self.suspensions.min(DOUBLINGS_MAX)
     }
 
     /// Advances the internal clock. Returns the time since the previous check, capped at two check intervals.
     fn pass(&mut self, now: TimeMs) -> u64 {
         let since = self.checked_at.replace(now).unwrap_or(now);
-        let passed_ms = now.0.saturating_sub(since.0).min(2 * CHECK_INTERVAL_MS);
+        let passed_ms = now.since_ms(since).min(2 * CHECK_INTERVAL_MS);
         self.passed_ms += passed_ms;
-        if self.depositions > 0 && self.passed_ms - self.deposed_ms >= BACKOFF_RESET_MS {
-            (self.depositions, self.timeout_ms) = (0, CENSORSHIP_TIMEOUT_MS);
+        if self.passed_ms - self.suspended_at_ms >= BACKOFF_RESET_MS {
+            self.suspensions = 0;
         }
+        self.debts.retain(|_, debt| self.passed_ms - debt.raised_at_ms < BACKOFF_RESET_MS);
         passed_ms
     }
 
-    /// Resets all per-term state.
-    fn begin(&mut self, term: u64) {
-        self.term = term;
-        self.waited_ms.clear();
-        (self.lags_since_ms, self.lags) = (None, false);
-        self.complaints.clear();
-        self.status = LeaderStatus::Followed;
-        self.timeout_ms = CENSORSHIP_TIMEOUT_MS << self.depositions.min(DOUBLINGS_MAX);
+    /// Starts a tenure. The previous leader keeps its delay, or it could yield just before the timeout, every time.
+    fn begin_tenure(&mut self, leader: Option<NodeId>) {
+        let ended = std::mem::replace(&mut self.tenure, Tenure { leader, ..Tenure::default() });
+        if let Some(previous) = ended.leader {
+            let (delay_ms, kind) = ended.delay();
+            self.charge(previous, delay_ms, kind);
+        }
     }
 
-    fn judge(&mut self, is_me: bool) -> Option<LeaderAction> {
-        let (term, complaints, now_ms) = (self.term, self.complaints.len(), self.passed_ms);
-        let has_to_go = complaints >= self.needed();
-        match self.status {
-            LeaderStatus::Followed if has_to_go => {
-                self.status = LeaderStatus::Deposed { since_ms: now_ms };
-                self.depositions = self.depositions.saturating_add(1);
-                self.deposed_ms = now_ms;
-                Some(LeaderAction::Depose { term, complaints })
-            }
-            LeaderStatus::Deposed { since_ms } if now_ms - since_ms >= NOTICE_MS => {
-                if has_to_go && !is_me {
-                    self.status = LeaderStatus::Refused { since_ms: now_ms };
-                    return Some(LeaderAction::Refuse { term });
-                }
-                self.begin(term);
-                None
-            }
-            LeaderStatus::Refused { since_ms } if now_ms - since_ms >= REFUSAL_MS => {
-                self.begin(term);
-                Some(LeaderAction::Follow)
-            }
-            _ => None,
+    fn charge(&mut self, node: NodeId, delay_ms: u64, kind: OffenceKind) {
+        if delay_ms > 0 {
+            let delay_ms = self.debts.get(&node).map_or(0, |debt| debt.delay_ms).saturating_add(delay_ms);
+            self.debts.insert(node, Debt { delay_ms, kind, raised_at_ms: self.passed_ms });
         }
     }
 }

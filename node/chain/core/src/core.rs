@@ -4,9 +4,11 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use mesh30k_consensus::app::LogPosition;
+use mesh30k_consensus::finality::chain::MAX_AHEAD_MS;
+use mesh30k_consensus::finality::complaint::SignedComplaint;
 use mesh30k_consensus::finality::halt::HaltContext;
 use mesh30k_consensus::finality::{
-    ChainAction, ChainError, ChainTracker, Decision, HaltReport, Mistake, Proposer, ProposerView, TrackerConfig,
+    ChainAction, ChainError, ChainTracker, Decision, HaltReport, Mistake, Proposer, ProposerView,
 };
 use mesh30k_ledger::block::{Block, MAX_BLOCK_BYTES, MAX_BLOCK_WEIGHT, MAX_TRANSACTIONS};
 use mesh30k_ledger::execute::{BlockError, Execution};
@@ -19,7 +21,8 @@ use mesh30k_ledger::state::Overlay;
 use mesh30k_ledger::transaction::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_WEIGHT};
 use mesh30k_ledger::types::{Height, NodeId, TimeMs, TxId};
 
-use crate::censorship_detector::CensorshipDetector;
+use crate::censorship_detector::{BlockConduct, CensorshipDetector};
+use crate::complaint_tally::ComplaintTally;
 use crate::signature_cache::SignatureCache;
 use crate::store::{FinalBlock, LedgerStore, StoredBlock};
 
@@ -68,8 +71,8 @@ pub struct Core {
     /// Tracks each block from Raft commit to finality.
     pub tracker: ChainTracker,
     pub proposer: Proposer,
-    /// Detects a leader that censors transactions.
-    pub censorship: CensorshipDetector,
+    pub(crate) censorship: CensorshipDetector,
+    pub(crate) complaints: ComplaintTally,
     overlay: Overlay<LedgerStore>,
     executed: VecDeque<Executed>,
     actions: VecDeque<ChainAction>,
@@ -90,13 +93,11 @@ impl Core {
     /// Creates a core on top of the last final block of `store`.
     #[must_use]
     pub fn new(tracker: ChainTracker, proposer: Proposer, store: LedgerStore, signatures: Arc<SignatureCache>) -> Self {
-        let TrackerConfig { validators, epoch, round, own, .. } = tracker.config();
-        let seats = validators.0.iter().map(|seat| seat.node);
-        let censorship = CensorshipDetector::new(own.unwrap_or_default(), *epoch, *round, seats);
         Self {
             tracker,
             proposer,
-            censorship,
+            censorship: CensorshipDetector::default(),
+            complaints: ComplaintTally::default(),
             overlay: Overlay::new(store),
             executed: VecDeque::new(),
             actions: VecDeque::new(),
@@ -181,9 +182,23 @@ impl Core {
             self.push(|tracker| tracker.on_noop(now, position.index, None));
             return None;
         };
-        self.censorship.on_block(position.term, has_room_for_another(&block, entry.len()));
-        self.censorship.on_block_age(position.term, now.0.saturating_sub(block.header.time.0));
         Some(block)
+    }
+
+    /// Assesses a block of `bytes` bytes that is about to be executed.
+    pub(crate) fn conduct(&self, now: TimeMs, block: &Block, bytes: usize) -> BlockConduct {
+        let (time, after_parent) = (block.header.time, self.tip_header().1.plus_ms(1));
+        BlockConduct {
+            proposer: block.header.proposer,
+            had_room: has_room_for_another(block, bytes),
+            age_ms: now.since_ms(time),
+            vote_delay_ms: time.since_ms(now.plus_ms(MAX_AHEAD_MS).max(after_parent)),
+        }
+    }
+
+    /// Records a complaint that validator `from` has sent. An invalid complaint is ignored.
+    pub fn on_complaint(&mut self, now: TimeMs, from: NodeId, signed: SignedComplaint) {
+        self.complaints.add(now, from, signed, self.tracker.config());
     }
 
     /// Returns whether to execute a certified block from a peer. A lagging validator needs such blocks once their

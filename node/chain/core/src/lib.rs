@@ -12,7 +12,7 @@
 //! 4. [`Validator`] signs a vote for the result. When a certificate forms, the block is written to [`LedgerStore`].
 //!
 //! # Other components
-//! - [`CensorshipDetector`] deposes a censoring leader, and [`Watchdog`] makes a stalled leader step down.
+//! - [`Validator::check_leader`] suspends a leader that stalls or censors. [`Watchdog`] makes a stalled leader step down.
 //! - [`CatchUp`], [`Offers`] and [`ChunkPlan`] schedule block sync and snapshot downloads.
 //! - [`Restart`] and [`RecoveryFollower`] resume a halted chain on the operators' command. In a private
 //!   mesh, one member calls [`recover_as_member`] instead.
@@ -30,6 +30,7 @@ mod catch_up;
 mod censorship_check;
 mod censorship_detector;
 mod chunk_plan;
+mod complaint_tally;
 mod core;
 mod mempool;
 mod nonces;
@@ -50,9 +51,7 @@ pub use app::{Hooks, LedgerApp, MAX_ORDER_AHEAD_MS, SharedCore, Worker};
 pub use archive::{ArchiveError, Archived, History, HistoryError, MAX_ARCHIVE_LINE_BYTES};
 pub use catch_up::{BlockRequest, CatchUp};
 pub use censorship_check::CensorshipCheck;
-pub use censorship_detector::{
-    CENSORSHIP_TIMEOUT_MS, CHECK_INTERVAL_MS, CensorshipDetector, Complaint, LeaderAction, LeaderView,
-};
+pub use censorship_detector::{CENSORSHIP_TIMEOUT_MS, CHECK_INTERVAL_MS};
 pub use chunk_plan::{
     ChunkOutcome, ChunkPlan, ChunkRequest, DueRequests, FAILURES_MAX, IN_FLIGHT_MAX, LATE_MS, PER_SOURCE_MAX,
     SOURCES_MAX,

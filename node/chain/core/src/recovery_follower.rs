@@ -84,17 +84,20 @@ impl ValidatorSetProof {
     }
 
     /// Returns whether a node with this final state must ignore the proof, because it contains a recovery that drops a
-    /// final block or that a removed member signed. [`Self::verify`] cannot detect either, because it has no state.
+    /// final block, or that a removed member or replaced operators signed. [`Self::verify`] cannot detect these,
+    /// because it has no state.
     ///
     /// # Errors
     /// Fails if the state cannot be read.
     pub fn contradicts(&self, state: &dyn StateRead) -> Result<bool, StateError> {
         let round = query::tip(state)?.round;
-        for handover in &self.validator_set_changes {
-            if let ValidatorSetChange::Recovery(recovery) = handover
-                && recovery.terms.round > round
-                && !recovery.applies_to(state)?
-            {
+        for handover in self.validator_set_changes.iter().filter(|handover| handover.leads_to().1 > round) {
+            let applies = match handover {
+                ValidatorSetChange::Restart(signed) => signed.applies_to(state)?,
+                ValidatorSetChange::Recovery(recovery) => recovery.applies_to(state)?,
+                ValidatorSetChange::Voted(_) => true,
+            };
+            if !applies {
                 return Ok(true);
             }
         }
@@ -181,4 +184,4 @@ impl LedgerStore {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

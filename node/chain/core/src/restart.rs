@@ -19,11 +19,14 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::finality::{Certificate, ValidatorSet};
 use mesh30k_ledger::keys::{SecretKey, verify};
 use mesh30k_ledger::operators::Operators;
+use mesh30k_ledger::operators_proof::OperatorsProof;
 use mesh30k_ledger::signing::{ChainContext, KeyedSignature};
-use mesh30k_ledger::types::{ChainId, Epoch, Hash, Height, Round, TimeMs};
+use mesh30k_ledger::types::{ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs};
 use mesh30k_ledger::validator_set_change::{BlockResult, RestartTerms, SignedRestartTerms, ValidatorSetChange};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+
+use crate::app::latest_block_time;
 
 pub use statement::{SignedStatement, Statement, TailBlock};
 
@@ -59,6 +62,8 @@ pub struct Restart {
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct SignedRestart {
     pub command: Restart,
+    /// The operators after the base block. Only they may sign.
+    pub operators: OperatorsProof,
     pub signatures: Vec<KeyedSignature>,
 }
 
@@ -74,7 +79,6 @@ pub struct RestartContext<'a> {
     /// epoch.
     pub certifiers: &'a ValidatorSet,
     pub at: (Epoch, Round),
-    pub operators: &'a Operators,
     /// The cause of the halt, if the node has halted.
     pub halted: Option<HaltCause>,
     pub now: TimeMs,
@@ -89,6 +93,9 @@ pub enum RestartRefused {
     /// The command has expired.
     #[error("restart refused: the command expired at {valid_until}; the current time is {now}")]
     Expired { valid_until: TimeMs, now: TimeMs },
+    /// The proof of the operators does not hold for the base block.
+    #[error("restart refused: the command does not prove who the operators were at block {base}; build it again")]
+    UnprovenOperators { base: Height },
     /// Too few operators signed.
     #[error("restart refused: the command has {valid} valid operator signatures, but {threshold} are required")]
     TooFewOperators { valid: usize, threshold: u8 },
@@ -143,6 +150,12 @@ pub enum RestartRefused {
          {kept} that its statements require"
     )]
     Stays { base: Height, named: usize, kept: usize },
+    /// A retained block has a timestamp in the future, so the chain could not continue before that time.
+    #[error(
+        "restart refused: the statement of validator {voter} retains block {height} with timestamp {time}, but the \
+         current time is {now}; check this node's clock, or build the command without that statement"
+    )]
+    FutureBlock { voter: NodeId, height: Height, time: TimeMs, now: TimeMs },
     /// The new validator set is invalid.
     #[error("restart refused: the new validator set is empty, unsorted or contains a duplicate key")]
     Validators,
@@ -168,7 +181,7 @@ impl Restart {
         };
         let changes = u32::from(validators != *old);
         let (epoch, round) = (Epoch(at.0.0.saturating_add(changes)), Round(at.1.0.saturating_add(1)));
-        let kept = tail::kept(&statements, base.height, old.len(), old.quorum());
+        let kept = tail::kept(&statements, &base, old.len(), old.quorum());
         let retained = results(&kept.map_err(|height| RestartRefused::Divided { height })?);
         Ok(Self { context, base, retained, epoch, round, new_chain: None, validators, statements, valid_until })
     }
@@ -196,6 +209,15 @@ impl Restart {
         self.terms().signing_hash()
     }
 
+    /// Returns the blocks up to the base that a node lacks. `tip` is its last final block.
+    pub(crate) fn lacking(&self, tip: (Height, Hash)) -> Result<Vec<(Block, Certificate)>, RestartRefused> {
+        let (base, own) = (self.base.height, tip.0);
+        if base <= own {
+            return Ok(Vec::new());
+        }
+        tail::lacking(&self.statements, tip, &self.base).ok_or(RestartRefused::NotReached { base, own })
+    }
+
     /// Signs the command with one operator's key. Operators sign separately and offline.
     #[must_use]
     pub fn sign(&self, key: &SecretKey) -> KeyedSignature {
@@ -217,7 +239,9 @@ impl SignedRestart {
         if order.valid_until < node.now {
             return Err(RestartRefused::Expired { valid_until: order.valid_until, now: node.now });
         }
-        let (valid, threshold) = (self.count_valid(node.operators), node.operators.threshold);
+        let unproven = RestartRefused::UnprovenOperators { base: order.base.height };
+        let operators = self.operators.verify(&order.base).ok_or(unproven)?;
+        let (valid, threshold) = (self.valid(operators).len(), operators.threshold);
         if valid < usize::from(threshold.max(1)) {
             return Err(RestartRefused::TooFewOperators { valid, threshold });
         }
@@ -229,8 +253,9 @@ impl SignedRestart {
             let (base, named) = (height, order.retained.len());
             return Err(RestartRefused::Stays { base, named, kept: kept.len() });
         }
+        check_times(node, &kept)?;
         self.check_base(node, &kept)?;
-        let mut blocks = self.lacking(node)?;
+        let mut blocks = order.lacking((node.tip.height, node.tip.block))?;
         blocks.extend(kept);
         Ok(blocks)
     }
@@ -257,21 +282,8 @@ impl SignedRestart {
             return Err(RestartRefused::NotHighest { base, known });
         }
         let (voters, quorum) = (node.validators.len(), node.validators.quorum());
-        tail::kept(&self.command.statements, base, voters, quorum).map_err(|height| RestartRefused::Divided { height })
-    }
-
-    /// Returns the blocks up to the base that are not yet final on this node.
-    fn lacking(&self, node: &RestartContext<'_>) -> Result<Vec<(Block, Certificate)>, RestartRefused> {
-        let (base, own) = (&self.command.base, node.tip.height);
-        if base.height <= own {
-            return Ok(Vec::new());
-        }
-        let blocks = tail::lacking(&self.command.statements, (own, node.tip.block), base);
-        blocks.ok_or(RestartRefused::NotReached { base: base.height, own })
-    }
-
-    fn count_valid(&self, operators: &Operators) -> usize {
-        self.valid(operators).len()
+        let kept = tail::kept(&self.command.statements, &self.command.base, voters, quorum);
+        kept.map_err(|height| RestartRefused::Divided { height })
     }
 
     /// Returns the valid signatures of distinct operators, sorted by key.
@@ -284,10 +296,11 @@ impl SignedRestart {
 
     /// Converts the command to a validator-set change. Other nodes need only the genesis to verify it.
     #[must_use]
-    pub fn handover(&self, operators: &Operators) -> ValidatorSetChange {
+    pub fn handover(&self) -> ValidatorSetChange {
         ValidatorSetChange::Restart(SignedRestartTerms {
             terms: self.command.terms(),
-            signatures: self.valid(operators),
+            operators: Box::new(self.operators.clone()),
+            signatures: self.valid(&self.operators.operators),
         })
     }
 
@@ -326,6 +339,14 @@ impl SignedRestart {
         }
         Ok(())
     }
+}
+
+/// Refuses blocks from the future. A Byzantine validator's statement alone is enough to retain a block.
+fn check_times(node: &RestartContext<'_>, kept: &[(Block, Certificate)]) -> Result<(), RestartRefused> {
+    let latest = latest_block_time(node.now, node.tip.time);
+    let Some((block, votes)) = kept.iter().find(|(block, _)| block.header.time > latest) else { return Ok(()) };
+    let voter = votes.signatures.first().map_or(block.header.proposer, |signed| signed.node);
+    Err(RestartRefused::FutureBlock { voter, height: block.header.height, time: block.header.time, now: node.now })
 }
 
 fn results(kept: &[(Block, Certificate)]) -> Vec<BlockResult> {

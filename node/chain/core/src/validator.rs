@@ -60,10 +60,10 @@ pub enum Proposal {
 
 /// The signing side of a validator. It owns the key and the sign log.
 pub struct Validator<F: SignFile = DiskSignFile> {
-    me: NodeId,
-    key: SecretKey,
-    context: ChainContext,
-    shared: Arc<SharedCore>,
+    pub(crate) me: NodeId,
+    pub(crate) key: SecretKey,
+    pub(crate) context: ChainContext,
+    pub(crate) shared: Arc<SharedCore>,
     /// `None` if this validator only follows the chain and never signs.
     sign_log: Option<SignLog<F>>,
     /// The last Raft term that this validator led. The flag is true if it may sign block headers in that term.
@@ -105,6 +105,7 @@ impl<F: SignFile> Validator<F> {
                 let now = self.shared.now();
                 let mut core = self.shared.core();
                 core.proposer.on_final(now);
+                self.shared.note_final(core.tracker.tip().time);
                 Some(Effect::Finalized(Box::new(core.finalize(height, certificate)?)))
             }
             ChainAction::RequestVotes { height, attempt } => Some(Effect::AskForVotes { height, attempt }),

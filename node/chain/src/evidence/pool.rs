@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use mesh30k_consensus::finality::Evidence;
+use mesh30k_consensus::finality::complaint::COMPLAINT_WINDOW_MS;
 use mesh30k_ledger::finality::{Equivocation, SigningSlot};
 use mesh30k_ledger::types::{Height, NodeId, TimeMs, TxId};
 use schemars::JsonSchema;
@@ -36,6 +37,10 @@ impl EvidenceKey {
             Evidence::RefutedCertificate { .. } => (EvidenceKind::RefutedCertificate, None),
             Evidence::ConflictingFinals { .. } => (EvidenceKind::ConflictingFinals, None),
             Evidence::NoQuorum { .. } => (EvidenceKind::NoQuorum, None),
+            Evidence::Complaints { complaints } => {
+                (EvidenceKind::Complaints, complaints.first().map(|signed| signed.complaint.accused))
+            }
+            Evidence::SplitOrder { first, .. } => (EvidenceKind::SplitOrder, Some(first.header.header.proposer)),
         };
         Self { height: evidence.height(), offender, kind }
     }
@@ -57,6 +62,10 @@ pub enum EvidenceKind {
     ConflictingFinals,
     /// The vote is split, and no result can reach a quorum.
     NoQuorum,
+    /// A majority of the other validators complained about a validator, which suspends it from leadership.
+    Complaints,
+    /// Validators voted for different blocks by one proposer at one height.
+    SplitOrder,
 }
 
 /// The processing state of a piece of evidence.
@@ -115,8 +124,11 @@ impl EvidencePool {
     pub(crate) fn keep(&mut self, at: TimeMs, evidence: Evidence) -> InsertResult {
         let mut taken = InsertResult::Known;
         for (place, evidence) in pieces(evidence) {
-            if self.kept.contains_key(&place) {
+            if self.knows(&place, &evidence) {
                 continue;
+            }
+            if place.kind == EvidenceKind::Complaints {
+                self.kept.retain(|kept, _| (kept.offender, kept.kind) != (place.offender, place.kind));
             }
             if !self.make_room() {
                 return InsertResult::Dropped;
@@ -136,7 +148,15 @@ impl EvidencePool {
     pub(crate) fn wants(&self, evidence: &Evidence) -> bool {
         let place = EvidenceKey::of(evidence);
         let is_alike = |kept: &&EvidenceKey| (kept.offender, kept.kind) == (place.offender, place.kind);
-        !self.kept.contains_key(&place) && self.kept.keys().filter(is_alike).count() < PER_OFFENDER_MAX
+        !self.knows(&place, evidence) && self.kept.keys().filter(is_alike).count() < PER_OFFENDER_MAX
+    }
+
+    /// Returns whether the pool already holds this evidence. Each validator assembles its own set of complaints about
+    /// an incident, so the pool keeps only one set per offender, for the latest incident.
+    fn knows(&self, place: &EvidenceKey, evidence: &Evidence) -> bool {
+        let Some(new) = evidence.suspension().map(|new| new.complaint) else { return self.kept.contains_key(place) };
+        let mut known = self.kept.values().filter_map(|kept| Some(kept.evidence.suspension()?.complaint));
+        known.any(|known| known.accused == new.accused && new.time.since_ms(known.time) <= COMPLAINT_WINDOW_MS)
     }
 
     /// If the pool is full, evicts the lowest-height entry in state `Punished` or `GivenUp`. Returns whether there is
@@ -199,9 +219,10 @@ impl EvidencePool {
         self.kept.iter()
     }
 
-    /// Returns the number of entries whose offence has not been punished.
+    /// Returns the number of entries whose offence has not been punished. Complaints are settled by the suspension.
     pub(crate) fn unsettled(&self) -> usize {
-        self.kept.values().filter(|kept| !matches!(kept.state, EvidenceState::Punished(_))).count()
+        let others = self.iter().filter(|(place, _)| place.kind != EvidenceKind::Complaints);
+        others.filter(|(_, kept)| !matches!(kept.state, EvidenceState::Punished(_))).count()
     }
 }
 
@@ -233,6 +254,8 @@ fn pieces(evidence: Evidence) -> Vec<(EvidenceKey, Evidence)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use mesh30k_consensus::finality::complaint::Complaint;
+    use mesh30k_consensus::raft::OffenceKind;
     use mesh30k_ledger::finality::{Certificate, Header, Phase, SignedHeader, SignedVote, Vote};
     use mesh30k_ledger::keys::SecretKey;
     use mesh30k_ledger::signing::ChainContext;
@@ -314,6 +337,24 @@ mod tests {
         assert_eq!(entries.keep(NOW, double(2, 10)), InsertResult::New);
         assert_eq!(entries.keep(NOW, double(3, 9)), InsertResult::New);
         assert_eq!(entries.iter().count(), 3);
+    }
+
+    #[test]
+    fn only_latest_complaints_about_validator_are_kept() {
+        let complaints = |accused: u64, time: TimeMs| {
+            let (accused, kind, height) = (NodeId(accused), OffenceKind::Stalled, Height(9));
+            let by = |accuser| Complaint { epoch: Epoch(0), accuser, accused, kind, count: 1, term: 1, height, time };
+            let signed = [3, 4].map(|node| by(NodeId(node)).sign(&context(), &SecretKey::from_seed([0; 32])));
+            Evidence::Complaints { complaints: signed.to_vec() }
+        };
+        let (mut entries, later) = (EvidencePool::default(), NOW.plus_ms(COMPLAINT_WINDOW_MS + 1));
+        let sent = [(1, NOW, true), (1, NOW.plus_ms(1), false), (2, NOW, true), (1, later, true), (1, NOW, false)];
+        for (accused, time, is_new) in sent {
+            assert_eq!(entries.wants(&complaints(accused, time)), is_new);
+            entries.keep(NOW, complaints(accused, time));
+        }
+        let kept: Vec<Evidence> = entries.iter().map(|(_, kept)| kept.evidence.clone()).collect();
+        assert_eq!((kept, entries.unsettled()), (vec![complaints(1, later), complaints(2, NOW)], 0));
     }
 
     #[test]

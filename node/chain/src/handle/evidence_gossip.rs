@@ -56,7 +56,7 @@ impl LedgerHandle {
     }
 
     /// Verifies evidence against the validator set of its epoch. Evidence is refused once that epoch's unbonding period
-    /// has ended.
+    /// has ended. Complaints must also hold under the current set, because false ones cost a former validator nothing.
     fn check_evidence(&self, evidence: &Evidence) -> Result<(), Refusal> {
         let epoch = epoch_of(evidence).ok_or(Refusal::False)?;
         let found = self.read(|state| {
@@ -68,17 +68,24 @@ impl LedgerHandle {
         if !record.accepts_evidence(now, window_ms) {
             return Err(Refusal::Useless);
         }
-        evidence.verify(&record.validators, &self.context()).map(drop).map_err(|_| Refusal::False)
+        evidence.verify(&record.validators, &self.context()).map_err(|_| Refusal::False)?;
+        if matches!(evidence, Evidence::Complaints { .. }) {
+            let seated = self.read(query::validator_set).map_err(|_| Refusal::Useless)?;
+            evidence.verify(&seated, &self.context()).map_err(|_| Refusal::Useless)?;
+        }
+        Ok(())
     }
 }
 
 /// Returns the epoch of the evidence, or `None` if verifying it needs more than signatures. Evidence that depends on an
 /// execution result is not gossiped, because a peer could claim any result.
-const fn epoch_of(evidence: &Evidence) -> Option<Epoch> {
+fn epoch_of(evidence: &Evidence) -> Option<Epoch> {
     match evidence {
         Evidence::DoubleVote { first, .. } => Some(first.vote.epoch),
         Evidence::DoubleHeader { first, .. } => Some(first.header.epoch),
         Evidence::ConflictingFinals { first, .. } => Some(first.epoch),
+        Evidence::Complaints { complaints } => complaints.first().map(|signed| signed.complaint.epoch),
+        Evidence::SplitOrder { first, .. } => Some(first.vote.vote.epoch),
         Evidence::RefutedVote { .. } | Evidence::RefutedCertificate { .. } | Evidence::NoQuorum { .. } => None,
     }
 }

@@ -134,7 +134,8 @@ async fn recover(ledger: &LedgerHandle, key: &SecretKey, me: NodeId, height: Hei
     if ledger.chain_status().tip.height != height {
         return Err(Refusal::Changed.into());
     }
-    let retained = tokio::task::block_in_place(|| recover_as_member(ledger.store(), me, key))?;
+    let now = TimeMs(clock::wall_ms());
+    let retained = tokio::task::block_in_place(|| recover_as_member(ledger.store(), me, key, now))?;
     let (synced, on_disk) = oneshot::channel();
     ledger.store().flush(Box::new(move |result| drop(synced.send(result))));
     if let Err(error) = on_disk.await.unwrap_or(Err(StoreError::Closed)) {

@@ -6,12 +6,14 @@ use bytes::Bytes;
 use mesh30k_chain::ValidatorNotice;
 use mesh30k_chain::base_services::{BaseServices, BaseServicesParts};
 use mesh30k_config::LedgerSettings;
+use mesh30k_consensus::finality::complaint::Complaint;
+use mesh30k_consensus::raft::OffenceKind;
 use mesh30k_consensus::storage::{FlushMode, KvStore, MemDisk};
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::topology::NodeRegistration;
-use mesh30k_ledger::finality::{Phase, Validator, ValidatorSet, Vote};
+use mesh30k_ledger::finality::{Header, Phase, Validator, ValidatorSet, Vote};
 use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode, GenesisPools};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
@@ -102,6 +104,16 @@ impl Mesh {
         for block in [b"one".as_slice(), b"other"] {
             self.broadcast(index, &self.vote(index, height, block));
         }
+    }
+
+    /// Returns a complaint by the validator at `index` that the proposer of `header` censors.
+    pub(crate) fn complaint(&self, index: usize, header: &Header) -> ValidatorNotice {
+        let key = NodeIdentity::load_or_create(&self.home(index).join("keys")).unwrap().validator();
+        let Header { epoch, proposer: accused, term, height, .. } = *header;
+        let (accuser, time) = (NodeId(index as u64 + 1), TimeMs(clock::wall_ms()));
+        let complaint =
+            Complaint { epoch, accuser, accused, kind: OffenceKind::Censored, count: 1, term, height, time };
+        ValidatorNotice::Complaint(Box::new(complaint.sign(&self.genesis.context(), &key)))
     }
 
     /// Returns a vote signed with the key of the validator at `index`.
@@ -283,6 +295,7 @@ fn genesis(validators: &[NodeIdentity]) -> Genesis {
         supply_cap: Uftns::ftns(1_000_000),
         roles: Vec::new(),
         founder: None,
+        constitution: Default::default(),
     }
 }
 

@@ -11,8 +11,7 @@ mod wallet;
 use std::time::Duration;
 
 use fixture::{Mesh, SNAPSHOT_AFTER_BLOCKS, transfer};
-use mesh30k_chain::{EvidenceKind, EvidenceState, SubmitError, TxStatus, ValidatorNotice};
-use mesh30k_chain_core::Complaint;
+use mesh30k_chain::{EvidenceKind, EvidenceState, LedgerHandle, SubmitError, TxStatus};
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::types::{Height, NodeId, Uftns};
@@ -135,25 +134,26 @@ async fn double_voter_is_reported_and_jailed() {
     assert!(mesh.home(0).join("evidence.json").exists());
 }
 
-/// Two of three followers complain of censorship, so the leader transfers leadership.
+/// Two of three followers complain of censorship, so the leader is suspended. The evidence reaches the observer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_steps_down_after_majority_complains() {
-    let mesh = Mesh::start(4, 0).await;
+    let mesh = Mesh::start(4, 1).await;
     let id = mesh.nodes[0].ledger.submit(transfer(&mesh, 0, Uftns::ftns(1))).unwrap();
-    let TxStatus::Final(height, _) = mesh.nodes[0].ledger.wait_final(&id, FINAL).await.unwrap() else { panic!() };
-    let header = mesh.nodes[0].ledger.store().block(height).unwrap().unwrap().block.header;
-    let complaint = Complaint { epoch: header.epoch, round: header.round, term: header.term };
-    let leads = |node: NodeId| mesh.nodes.iter().all(|one| one.ledger.chain_status().leader == Some(node));
+    let TxStatus::Final(height, _) = mesh.nodes[4].ledger.wait_final(&id, FINAL).await.unwrap() else { panic!() };
+    let header = mesh.nodes[4].ledger.store().block(height).unwrap().unwrap().block.header;
+    let leads = |node: NodeId| mesh.nodes[..4].iter().all(|one| one.ledger.chain_status().leader == Some(node));
     assert!(leads(header.proposer));
     let followers = || (0..4).filter(|index| mesh.nodes[*index].validator != Some(header.proposer));
+    let is_named = |ledger: &LedgerHandle| ledger.offences().iter().any(|one| one.member == header.proposer.0);
     let complain = async {
-        while leads(header.proposer) {
-            followers().take(2).for_each(|index| mesh.broadcast(index, &ValidatorNotice::Complaint(complaint)));
+        while leads(header.proposer) || !mesh.nodes.iter().all(|node| is_named(&node.ledger)) {
+            followers().take(2).for_each(|index| mesh.broadcast(index, &mesh.complaint(index, &header)));
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };
     tokio::time::timeout(FINAL, complain).await.expect("it goes");
-    assert!(mesh.metrics.iter().any(|metrics| metrics.conduct.recalls.get() == 1));
+    assert!(mesh.metrics.iter().any(|metrics| metrics.conduct.recalls.get() >= 1));
+    assert!(matches!(&mesh.nodes[4].ledger.evidence()[..], [row] if row.kind == EvidenceKind::Complaints));
     let id = mesh.nodes[1].ledger.submit(transfer(&mesh, 1, Uftns::ftns(1))).unwrap();
     assert!(matches!(mesh.nodes[2].ledger.wait_final(&id, FINAL).await.unwrap(), TxStatus::Final(..)));
 }

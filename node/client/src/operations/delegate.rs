@@ -2,7 +2,7 @@
 
 use mesh30k_api::mesh::FoundRow;
 use mesh30k_api::tasks::{Program, TaskSpec};
-use mesh30k_types::skill::Skill;
+use mesh30k_ledger::types::Skill;
 
 use super::OperationError;
 use super::find::{FOUND_MAX, FindRequest, find};

@@ -1,8 +1,8 @@
 //! Searches the mesh's agent registry.
 
 use mesh30k_api::mesh::FoundRow;
+use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AgentClass, Region, SectorId};
-use mesh30k_types::skill::Skill;
 
 use crate::{ApiClient, ClientError};
 

@@ -147,11 +147,18 @@ impl NetworkFile {
     /// # Errors
     /// Fails if the key is not an operator key.
     pub fn sign(&mut self, secret: &SecretKey) -> Result<(), NetworkFileError> {
-        let key = secret.public();
-        if !self.genesis().operators.keys.contains(&key) {
-            return Err(NetworkFileError::NoOperator(key));
+        let signature = secret.sign(self.signing_hash().as_bytes());
+        self.add_signature(KeyedSignature { key: secret.public(), signature })
+    }
+
+    /// Like [`Self::sign`], for a signature over [`Self::signing_hash`] that was made elsewhere.
+    ///
+    /// # Errors
+    /// Fails if the key is not an operator key.
+    pub fn add_signature(&mut self, own: KeyedSignature) -> Result<(), NetworkFileError> {
+        if !self.genesis().operators.keys.contains(&own.key) {
+            return Err(NetworkFileError::NoOperator(own.key));
         }
-        let own = KeyedSignature { key, signature: secret.sign(self.signing_hash().as_bytes()) };
         self.envelope.signatures.push(own);
         self.envelope.signatures = self.valid_signatures();
         Ok(())
@@ -207,7 +214,9 @@ impl NetworkFile {
         Ok(())
     }
 
-    fn signing_hash(&self) -> Hash {
+    /// Returns the hash that operators sign.
+    #[must_use]
+    pub fn signing_hash(&self) -> Hash {
         signing_hash(Domain::NetworkFile, &self.genesis().context(), self.envelope.network.to_string().as_bytes())
     }
 

@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use super::reference::KeyKind;
+
 /// An error in creating, finding, reading or unlocking a key.
 #[derive(Debug, thiserror::Error)]
 pub enum KeystoreError {
@@ -22,6 +24,9 @@ pub enum KeystoreError {
         /// The most similar existing name, if any is close.
         nearest: Option<String>,
     },
+    /// The command needs a secret key, or a single public key, and the entry has none.
+    #[error("{name} {}", without_secret(*kind))]
+    NoSecret { name: String, kind: KeyKind },
     /// The passphrase does not decrypt the key.
     #[error("wrong passphrase for key {name} ({path})")]
     WrongPassphrase { name: String, path: PathBuf },
@@ -51,6 +56,20 @@ pub enum KeystoreError {
         #[source]
         source: std::io::Error,
     },
+}
+
+const fn without_secret(kind: KeyKind) -> &'static str {
+    match kind {
+        KeyKind::Multisig => {
+            "is a multisig account, not a single key; write the transaction with --offline FILE, and let its keys sign \
+             with `mesh30k tx sign`"
+        }
+        KeyKind::SshAgent => "is in ssh-agent, so the keystore cannot read or replace its secret key",
+        KeyKind::WatchOnly | KeyKind::Encrypted => {
+            "has no secret key on this machine; write the transaction with --offline FILE, and run `mesh30k tx sign` \
+             where the key is"
+        }
+    }
 }
 
 fn hint(nearest: Option<&str>) -> String {

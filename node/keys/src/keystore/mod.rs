@@ -1,6 +1,7 @@
 //! Keystore for named user and operator keys, encrypted at rest. It is a directory with one file per key.
 //!
-//! Signing requires the passphrase, but listing keys does not. A node's own unencrypted keys are in `identity.rs`.
+//! Signing requires the passphrase, but listing keys does not. An entry can also refer to a key whose secret is
+//! elsewhere; see [`KeyKind`]. A node's own unencrypted keys are in `identity.rs`.
 
 mod error;
 mod file;
@@ -8,6 +9,7 @@ mod hex_field;
 mod kdf;
 mod name;
 mod passphrase;
+mod reference;
 mod rotation;
 mod store;
 
@@ -15,6 +17,7 @@ pub use error::KeystoreError;
 pub use kdf::Kdf;
 pub use name::KeyName;
 pub use passphrase::{PASSPHRASE_VARIABLE, Passphrase};
+pub use reference::KeyKind;
 pub use rotation::RotationLock;
 pub use store::{KeyEntry, Keystore, Unlocked};
 

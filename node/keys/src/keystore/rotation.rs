@@ -54,7 +54,7 @@ impl Keystore {
     pub fn waiting(&self, name: &KeyName) -> Result<Option<KeyEntry>, KeystoreError> {
         let path = self.next_path(name);
         match self.read(name, &path) {
-            Ok(file) => Ok(Some(KeyEntry { name: name.clone(), public: file.public(), account: file.account(), path })),
+            Ok(file) => Ok(Some(KeyEntry::encrypted(name, &file, path))),
             Err(KeystoreError::NotFound { .. }) => Ok(None),
             Err(error) => Err(error),
         }

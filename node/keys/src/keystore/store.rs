@@ -7,7 +7,10 @@ use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use mesh30k_files::Access;
+use mesh30k_ledger::key_policy::KeyPolicy;
+use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::AccountId;
+use serde::Serialize;
 use zeroize::Zeroizing;
 
 use super::error::KeystoreError;
@@ -15,6 +18,7 @@ use super::file::{KeyFile, OpenError};
 use super::kdf::Kdf;
 use super::name::KeyName;
 use super::passphrase::Passphrase;
+use super::reference::{KeyKind, ReferenceFile};
 
 /// Maximum number of bytes read from a key file. A real file has about 500.
 const MAX_FILE_BYTES: u64 = 16 << 10;
@@ -27,12 +31,43 @@ const SUFFIX: &str = "key.json";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyEntry {
     pub name: KeyName,
-    /// Ed25519 public key.
-    pub public: [u8; 32],
+    pub kind: KeyKind,
+    /// The public keys. Only a multisig account has more than one.
+    pub policy: KeyPolicy,
     /// The account controlled by the key.
     pub account: AccountId,
     /// Path of the key file.
     pub path: PathBuf,
+}
+
+impl KeyEntry {
+    pub(super) fn encrypted(name: &KeyName, file: &KeyFile, path: PathBuf) -> Self {
+        let policy = KeyPolicy::single(PublicKey(file.public()));
+        Self { name: name.clone(), kind: KeyKind::Encrypted, policy, account: file.account(), path }
+    }
+
+    /// Returns the public key.
+    ///
+    /// # Errors
+    /// Returns [`KeystoreError::NoSecret`] for a multisig account.
+    pub fn public(&self) -> Result<PublicKey, KeystoreError> {
+        match self.policy.keys.as_slice() {
+            [key] => Ok(*key),
+            _ => Err(self.no_secret()),
+        }
+    }
+
+    /// Returns the error for an attempt to read the secret of an entry that is not [`KeyKind::Encrypted`].
+    #[must_use]
+    pub fn no_secret(&self) -> KeystoreError {
+        KeystoreError::NoSecret { name: self.name.to_string(), kind: self.kind }
+    }
+}
+
+/// The content of a file in the keystore.
+enum Stored {
+    Encrypted(KeyFile),
+    Reference(ReferenceFile),
 }
 
 /// A decrypted key. The seed is zeroised on drop.
@@ -126,10 +161,26 @@ impl Keystore {
         random(&mut entropy)?;
         let file = KeyFile::seal(seed, passphrase, kdf, &entropy, None)
             .map_err(|reason| KeystoreError::Damaged { path: path.clone(), reason })?;
-        let io = |source| KeystoreError::Io { action: "creating directory", path: self.dir.clone(), source };
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).map_err(io)?;
         self.write(name, &path, &file)?;
         Ok(Unlocked::new(name, &file, Zeroizing::new(*seed)))
+    }
+
+    /// Stores public keys whose secrets are elsewhere.
+    ///
+    /// # Errors
+    /// Returns [`KeystoreError::Exists`], [`KeystoreError::Io`], or [`KeystoreError::Damaged`] if `policy` does not fit
+    /// `kind`.
+    pub fn add_reference(
+        &self,
+        name: &KeyName,
+        kind: KeyKind,
+        policy: KeyPolicy,
+        account: AccountId,
+    ) -> Result<KeyEntry, KeystoreError> {
+        let (path, file) = (self.path(name), ReferenceFile { kind, policy, account });
+        file.check().map_err(|reason| KeystoreError::Damaged { path: path.clone(), reason })?;
+        self.write(name, &path, &file)?;
+        self.show(name)
     }
 
     /// Syncs the directory, which makes new file names durable.
@@ -168,8 +219,12 @@ impl Keystore {
     /// Same as [`Self::unlock`], except for a wrong passphrase.
     pub fn show(&self, name: &KeyName) -> Result<KeyEntry, KeystoreError> {
         let path = self.path(name);
-        let file = self.read(name, &path)?;
-        Ok(KeyEntry { name: name.clone(), public: file.public(), account: file.account(), path })
+        Ok(match self.read_any(name, &path)? {
+            Stored::Encrypted(file) => KeyEntry::encrypted(name, &file, path),
+            Stored::Reference(ReferenceFile { kind, policy, account }) => {
+                KeyEntry { name: name.clone(), kind, policy, account, path }
+            }
+        })
     }
 
     /// Lists all keys, sorted by name. No passphrase is needed. Other files are ignored, and a missing directory gives
@@ -206,7 +261,9 @@ impl Keystore {
         self.dir.join(format!("{name}.{SUFFIX}"))
     }
 
-    pub(super) fn write(&self, name: &KeyName, path: &Path, file: &KeyFile) -> Result<(), KeystoreError> {
+    pub(super) fn write(&self, name: &KeyName, path: &Path, file: &impl Serialize) -> Result<(), KeystoreError> {
+        let io = |source| KeystoreError::Io { action: "creating directory", path: self.dir.clone(), source };
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).map_err(io)?;
         let mut text = serde_json::to_string_pretty(file)
             .map_err(|error| KeystoreError::Damaged { path: path.to_owned(), reason: error.to_string() })?;
         text.push('\n');
@@ -217,6 +274,13 @@ impl Keystore {
     }
 
     pub(super) fn read(&self, name: &KeyName, path: &Path) -> Result<KeyFile, KeystoreError> {
+        match self.read_any(name, path)? {
+            Stored::Encrypted(file) => Ok(file),
+            Stored::Reference(file) => Err(KeystoreError::NoSecret { name: name.to_string(), kind: file.kind }),
+        }
+    }
+
+    fn read_any(&self, name: &KeyName, path: &Path) -> Result<Stored, KeystoreError> {
         let io = |source| KeystoreError::Io { action: "reading", path: path.to_owned(), source };
         let file = match File::open(path) {
             Ok(file) => file,
@@ -230,9 +294,12 @@ impl Keystore {
         let mut text = String::new();
         file.take(MAX_FILE_BYTES).read_to_string(&mut text).map_err(io)?;
         let damaged = |reason| KeystoreError::Damaged { path: path.to_owned(), reason };
+        if serde_json::from_str::<serde_json::Value>(&text).is_ok_and(|json| json.get("kind").is_some()) {
+            let file: ReferenceFile = serde_json::from_str(&text).map_err(|error| damaged(error.to_string()))?;
+            return file.check().map(|()| Stored::Reference(file)).map_err(damaged);
+        }
         let file: KeyFile = serde_json::from_str(&text).map_err(|error| damaged(error.to_string()))?;
-        file.check().map_err(damaged)?;
-        Ok(file)
+        file.check().map(|()| Stored::Encrypted(file)).map_err(damaged)
     }
 
     fn not_found(&self, name: &KeyName) -> KeystoreError {

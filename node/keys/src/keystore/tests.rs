@@ -3,6 +3,9 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
+use mesh30k_ledger::key_policy::KeyPolicy;
+use mesh30k_ledger::keys::PublicKey;
+
 use super::*;
 
 fn name(text: &str) -> KeyName {
@@ -31,7 +34,7 @@ fn unlock_needs_passphrase_but_list_does_not() {
     assert_eq!(public, opened.public());
     let listed: Vec<_> = store.list().unwrap().into_iter().map(|entry| entry.name.to_string()).collect();
     assert_eq!(listed, ["alice", "bob"]);
-    assert_eq!(store.show(&name("alice")).unwrap().public, made.public());
+    assert_eq!(store.show(&name("alice")).unwrap().public().unwrap().0, made.public());
 }
 
 #[test]
@@ -147,4 +150,19 @@ fn passphrase_file_takes_precedence_over_variable() {
     assert!(Passphrase::new("x".repeat(1_025)).is_err());
     fs::write(&file, "\n").unwrap();
     assert!(Passphrase::from_file(&file).is_err());
+}
+
+#[test]
+fn reference_is_listed_but_cannot_be_unlocked_or_overwrite_a_key() {
+    let (_dir, store) = keystore();
+    let (one, two) =
+        (KeyPolicy::single(PublicKey([1; 32])), KeyPolicy::new(2, [[1; 32], [2; 32]].map(PublicKey).into()));
+    let add = |text, kind, policy: &KeyPolicy| store.add_reference(&name(text), kind, policy.clone(), policy.account());
+    let added = [add("cold", KeyKind::WatchOnly, &one).unwrap(), add("team", KeyKind::Multisig, &two).unwrap()];
+    assert_eq!(store.list().unwrap(), added);
+    assert!(added[0].public().is_ok() && added[1].public().is_err());
+    let unlocked = store.unlock(&name("cold"), &phrase("any passphrase"));
+    assert!(matches!(unlocked, Err(KeystoreError::NoSecret { kind: KeyKind::WatchOnly, .. })));
+    assert!(matches!(add("cold", KeyKind::SshAgent, &one), Err(KeystoreError::Exists { .. })));
+    assert!(matches!(add("other", KeyKind::SshAgent, &two), Err(KeystoreError::Damaged { .. })));
 }

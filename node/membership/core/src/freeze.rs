@@ -1,11 +1,15 @@
-//! Tracks active freezes. A freeze takes effect on receipt, but the ledger is authoritative.
+//! Tracks active freezes. An operators' freeze takes effect on receipt, but the ledger is authoritative.
+//!
+//! A command that the ledger has not recorded can only add a freeze. It never lifts or shortens a recorded one, so a
+//! node never treats a scope as thawed while the ledger has it frozen.
 //!
 //! Freezes are enforced for agents in `node/arrival/src/host.rs` and for tasks in `node/tasks/src/executor.rs`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use hashlink::LinkedHashSet;
-use mesh30k_ledger::features::freeze::FreezeCommand;
+use mesh30k_ledger::features::freeze::{FreezeBar, FreezeCommand, FreezeRecord, Freezer};
+use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::types::{AgentId, ClusterId, Height, Scope, TimeMs, TxId};
 use mesh30k_types::time::MeshTimeUs;
 
@@ -13,24 +17,12 @@ mod view;
 
 pub use self::view::FreezeView;
 
-/// Maximum number of pending commands (received, but not yet on the ledger). Few are expected, because each needs the
+/// Maximum number of pending freezes (received, but not yet on the ledger). Few are expected, because each needs the
 /// operators' signatures.
 pub const MAX_PENDING_COMMANDS: usize = 256;
-/// Maximum size of the deduplication cache for commands already on the ledger. The cache prevents a late gossip
+/// Maximum size of the deduplication cache for commands that are no longer pending. The cache prevents a late gossip
 /// duplicate from being applied again.
 pub const MAX_SETTLED_COMMANDS: usize = 4_096;
-/// Time after which a thaw expires if it is not yet on the ledger (ten minutes). The original freeze then applies
-/// again.
-pub const PENDING_THAW_US: i64 = 600_000_000;
-
-/// A freeze that is in effect for one scope.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Frozen {
-    pub scope: Scope,
-    pub reason: String,
-    /// Time at which the freeze expires.
-    pub until: TimeMs,
-}
 
 /// The effect of applying a command or a ledger update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,17 +36,19 @@ pub enum Merged {
 #[derive(Clone, Debug)]
 struct Pending {
     order: FreezeCommand,
+    until: TimeMs,
     received: MeshTimeUs,
 }
 
 /// The active freezes, derived from received commands and from finalised ledger state.
 ///
-/// Commands not yet recorded on the ledger override the ledger state, in order of arrival. Once a command is recorded,
-/// it is dropped and the ledger state applies.
+/// A freeze command is pending until the ledger records it. It is then dropped, and the ledger state applies.
 #[derive(Clone, Debug, Default)]
 pub struct ActiveFreezes {
-    recorded: BTreeMap<Scope, Frozen>,
+    /// For each scope, the recorded freeze that ends last.
+    recorded: BTreeMap<Scope, FreezeRecord>,
     height: Height,
+    /// At most one per scope, oldest first.
     pending: VecDeque<Pending>,
     settled: LinkedHashSet<TxId>,
     dropped: u64,
@@ -65,8 +59,9 @@ fn end_us(until: TimeMs) -> MeshTimeUs {
 }
 
 impl Pending {
-    fn ends(&self) -> MeshTimeUs {
-        self.order.until.map_or(self.received.plus_us(PENDING_THAW_US), end_us)
+    fn freeze(&self) -> FreezeRecord {
+        let FreezeCommand { scope, reason, .. } = &self.order;
+        FreezeRecord { scope: *scope, by: Freezer::Operators, reason: reason.clone(), until: self.until }
     }
 }
 
@@ -77,28 +72,33 @@ impl ActiveFreezes {
         Self::default()
     }
 
-    /// Applies a verified command on receipt. Ignores a command that was already received or is already on the ledger.
+    /// Applies a verified command on receipt. It replaces the pending freeze of its scope. Ignores a command that was
+    /// already received or is already on the ledger.
     pub fn on_freeze_command(&mut self, order: FreezeCommand, now: MeshTimeUs) -> Merged {
-        if self.settled.contains(&order.id) || self.pending.iter().any(|pending| pending.order.id == order.id) {
+        if self.settled.contains(&order.id) || self.pending_ids().any(|id| id == order.id) {
             return Merged::Known;
         }
-        self.pending.retain(|pending| pending.ends() > now);
+        self.settle_where(|pending| pending.order.scope == order.scope || end_us(pending.until) <= now);
+        let Some(until) = order.until else {
+            self.settle(order.id);
+            return Merged::New;
+        };
         if self.pending.len() >= MAX_PENDING_COMMANDS {
             self.pending.pop_front();
             self.dropped = self.dropped.saturating_add(1);
         }
-        self.pending.push_back(Pending { order, received: now });
+        self.pending.push_back(Pending { order, until, received: now });
         Merged::New
     }
 
     /// Applies the ledger state at a finalised `height`.
     ///
-    /// `active` lists every freeze in effect, and `recorded` lists the freeze and thaw commands recorded since the last
-    /// call. `active` is ignored if `height` is lower than in the last call.
+    /// `active` lists every freeze in effect, and `recorded` lists the pending commands recorded since the last call.
+    /// `active` is ignored if `height` is lower than in the last call.
     pub fn on_ledger(
         &mut self,
         height: Height,
-        active: impl IntoIterator<Item = Frozen>,
+        active: impl IntoIterator<Item = FreezeRecord>,
         recorded: impl IntoIterator<Item = TxId>,
     ) -> Merged {
         // Remember the ids of recorded commands even if `height` is out of date.
@@ -107,8 +107,19 @@ impl ActiveFreezes {
             return Merged::Known;
         }
         self.height = height;
-        self.recorded = active.into_iter().map(|frozen| (frozen.scope, frozen)).collect();
+        let mut active: Vec<_> = active.into_iter().collect();
+        active.sort_by_key(|freeze| freeze.until);
+        self.recorded.clear();
+        self.recorded.extend(active.into_iter().map(|freeze| (freeze.scope, freeze)));
         Merged::New
+    }
+
+    /// Drops the pending freezes that a vote has overruled: their signers were replaced, or they were received before
+    /// the end of a voted thaw's bar. Otherwise operators could evade a vote with a command that is never recorded.
+    pub fn drop_overruled(&mut self, operators: &Operators, bars: &[FreezeBar]) {
+        self.settle_where(|Pending { order, received, .. }| {
+            !order.is_signed_by(operators) || bars.iter().any(|bar| bar.check(order.scope, received.to_ms()).is_err())
+        });
     }
 
     /// Returns `true` if the agent is frozen at `now`, directly or through its cluster, its sector or the whole mesh.
@@ -119,41 +130,54 @@ impl ActiveFreezes {
 
     /// Returns the freeze with the widest scope that covers the agent at `now`.
     #[must_use]
-    pub fn why(&self, agent: AgentId, cluster: ClusterId, now: MeshTimeUs) -> Option<Frozen> {
+    pub fn why(&self, agent: AgentId, cluster: ClusterId, now: MeshTimeUs) -> Option<FreezeRecord> {
         [Scope::Global, Scope::Sector(cluster.sector), Scope::Cluster(cluster), Scope::Agent(agent)]
             .into_iter()
             .find_map(|scope| self.scope(scope, now))
     }
 
-    /// Returns the freeze for exactly this scope at `now`, if any.
+    /// Returns the freeze for exactly this scope at `now`. If there are several, returns the one that ends last.
     #[must_use]
-    pub fn scope(&self, scope: Scope, now: MeshTimeUs) -> Option<Frozen> {
-        let last = self.pending.iter().rev().find(|p| p.order.scope == scope && p.ends() > now);
-        if let Some(Pending { order, .. }) = last {
-            return order.until.map(|until| Frozen { scope, reason: order.reason.clone(), until });
-        }
-        self.recorded.get(&scope).filter(|frozen| end_us(frozen.until) > now).cloned()
+    pub fn scope(&self, scope: Scope, now: MeshTimeUs) -> Option<FreezeRecord> {
+        let pending = self.pending.iter().find(|pending| pending.order.scope == scope).map(Pending::freeze);
+        let freezes = pending.into_iter().chain(self.recorded.get(&scope).cloned());
+        freezes.max_by_key(|freeze| freeze.until).filter(|freeze| end_us(freeze.until) > now)
     }
 
-    /// Returns all freezes active at `now`, sorted by scope.
+    /// Returns one freeze for each scope that is frozen at `now`, sorted by scope.
     #[must_use]
-    pub fn list(&self, now: MeshTimeUs) -> Vec<Frozen> {
+    pub fn list(&self, now: MeshTimeUs) -> Vec<FreezeRecord> {
         let scopes: BTreeSet<Scope> =
             self.recorded.keys().copied().chain(self.pending.iter().map(|pending| pending.order.scope)).collect();
         scopes.into_iter().filter_map(|scope| self.scope(scope, now)).collect()
     }
 
-    /// Returns the next time at which a freeze or a pending thaw expires.
+    /// Returns the freezes that the ledger has not recorded. Some may have expired.
+    pub fn pending(&self) -> impl Iterator<Item = FreezeRecord> {
+        self.pending.iter().map(Pending::freeze)
+    }
+
+    /// Returns the transaction ids of the pending freezes.
+    pub fn pending_ids(&self) -> impl Iterator<Item = TxId> {
+        self.pending.iter().map(|pending| pending.order.id)
+    }
+
+    /// Returns the next time at which a freeze expires.
     #[must_use]
     pub fn next_change(&self, now: MeshTimeUs) -> Option<MeshTimeUs> {
-        let recorded = self.recorded.values().map(|frozen| end_us(frozen.until));
-        recorded.chain(self.pending.iter().map(Pending::ends)).filter(|end| *end > now).min()
+        let recorded = self.recorded.values().map(|freeze| freeze.until);
+        recorded.chain(self.pending.iter().map(|pending| pending.until)).map(end_us).filter(|end| *end > now).min()
     }
 
     /// Returns the number of pending commands dropped because the queue was full.
     #[must_use]
     pub const fn dropped(&self) -> u64 {
         self.dropped
+    }
+
+    fn settle_where(&mut self, is_settled: impl Fn(&Pending) -> bool) {
+        let ids: Vec<_> = self.pending.iter().filter(|it| is_settled(it)).map(|it| it.order.id).collect();
+        ids.into_iter().for_each(|id| self.settle(id));
     }
 
     fn settle(&mut self, id: TxId) {

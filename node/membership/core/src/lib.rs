@@ -13,6 +13,7 @@
 //! - [`freeze`]: the scopes that operators have frozen.
 //! - [`seating`]: which members of a private mesh are its validators.
 //! - [`sli`]: service-level indicators and their objectives.
+//! - [`tuning`]: canary measurements, and parameter changes suggested when an indicator worsens.
 //!
 //! A host's signature stays on its batch from end to end, so no coordinator can invent a report. Nothing here performs
 //! I/O; `mesh30k-membership` drives these state machines in a node.
@@ -42,3 +43,4 @@ pub mod seating;
 pub mod sli;
 #[doc(hidden)]
 pub mod test_support;
+pub mod tuning;

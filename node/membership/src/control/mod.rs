@@ -9,4 +9,6 @@ mod wire;
 pub use clock::{ClockReading, MeshClock};
 pub use transport::{ControlRequestError, DecodeError, MeshTransport};
 pub(crate) use transport::{LocalInbox, MeshTransportParts, UNTIL_ANSWERED_US};
-pub use wire::{ControlAnswer, ControlMessage, ControlNotice, ControlRequest, Coordinator, SectorGossip};
+pub use wire::{
+    ControlAnswer, ControlMessage, ControlNotice, ControlRequest, Coordinator, CoordinatorClaim, SectorGossip,
+};

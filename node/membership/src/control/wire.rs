@@ -1,6 +1,7 @@
 //! Sector messages on the "control" lane and on the sector and summary topics. New enum variants must be appended.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
 use mesh30k_membership_core::fencing::FencingToken;
 use mesh30k_membership_core::health::{BreakerCommand, SectorHealth};
@@ -52,7 +53,7 @@ pub enum ControlNotice {
 /// A request on the "control" lane.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum ControlRequest {
-    /// Requests the mesh time. Only validators with a synchronised clock answer.
+    /// Requests the time on the responder's system clock. Only validators answer.
     Clock,
     /// Requests a sector's current coordinator.
     WhoLeads(SectorId),
@@ -75,7 +76,7 @@ pub enum ControlRequest {
 /// A response on the "control" lane.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum ControlAnswer {
-    /// The validator's receive and send timestamps, in mesh time.
+    /// The validator's receive and send timestamps, on its system clock.
     Clock {
         /// The time at which the request arrived.
         received: TimeUs,
@@ -83,14 +84,14 @@ pub enum ControlAnswer {
         answered: TimeUs,
     },
     /// The coordinator known to the responder.
-    Leads(Option<Coordinator>),
+    Leads(Option<CoordinatorClaim>),
     /// A sector's changes and its coordinator.
     Delta {
         delta: SectorDelta,
         /// Whether the delta was truncated. If so, request the changes after its end position.
         has_more: bool,
         /// The coordinator known to the responder.
-        coordinator: Option<Coordinator>,
+        claim: Option<CoordinatorClaim>,
     },
     /// The request was refused for the given reason.
     Refused(String),
@@ -119,6 +120,13 @@ pub struct Coordinator {
     pub node: NodeId,
 }
 
+/// A coordinator and the signed Raft votes that elected it. Without them, any voter could claim the highest term.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct CoordinatorClaim {
+    pub coordinator: Coordinator,
+    pub votes: Vec<(NodeId, Signature)>,
+}
+
 /// A coordinator's gossip message. Its envelope is signed in the summary signature domain.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum SectorGossip {
@@ -126,12 +134,12 @@ pub enum SectorGossip {
     Leads {
         sector: SectorId,
         /// The signer and its term.
-        coordinator: Coordinator,
+        claim: CoordinatorClaim,
     },
     /// The sector's status, sent every 10 s.
     Summary {
         /// The signer and its term.
-        coordinator: Coordinator,
+        claim: CoordinatorClaim,
         summary: SectorSummary,
         /// `None` if the coordinator has not evaluated the sector's health yet.
         health: Option<Box<SectorHealth>>,
@@ -139,7 +147,7 @@ pub enum SectorGossip {
     /// An incremental update of the sector's state.
     Delta {
         /// The signer and its term.
-        coordinator: Coordinator,
+        claim: CoordinatorClaim,
         /// The changes.
         delta: SectorDelta,
     },
@@ -157,11 +165,9 @@ impl SectorGossip {
 
     /// Returns the coordinator that sent the message.
     #[must_use]
-    pub const fn coordinator(&self) -> Coordinator {
+    pub const fn claim(&self) -> &CoordinatorClaim {
         match self {
-            Self::Leads { coordinator, .. } | Self::Summary { coordinator, .. } | Self::Delta { coordinator, .. } => {
-                *coordinator
-            }
+            Self::Leads { claim, .. } | Self::Summary { claim, .. } | Self::Delta { claim, .. } => claim,
         }
     }
 }

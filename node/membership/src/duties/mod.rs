@@ -1,10 +1,11 @@
 //! Background jobs that submit routine ledger transactions, paid from the node's own account.
 //!
-//! There are three jobs:
+//! There are four jobs:
 //!
 //! - Sector attestation: once per period, a voter attests its sector's registry root and conflict log head.
 //! - Carbon intensity: an oracle reports the carbon intensity of its power grid.
 //! - Key rotation: the keys of the host and its agents are replaced every 30 days.
+//! - Canary report: when a canary's measurement ends, each voter of its sectors reports the metric.
 //!
 //! Each job has a sans-IO scheduler that decides what is due. One loop, started by [`start`], polls the schedulers and
 //! signs and submits the transactions. [`BackgroundJobHandle`] reports the progress of each job.
@@ -14,6 +15,7 @@
 
 mod absences;
 mod attestations;
+mod canaries;
 mod intensity;
 mod keys;
 mod retry;

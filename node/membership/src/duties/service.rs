@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::absences::Absences;
 use super::attestations::{AttestationScheduler, AttestationView};
+use super::canaries::{CanaryScheduler, DueReport};
 use super::intensity::{IntensityScheduler, OracleSnapshot};
 use super::keys::{KeyRotationScheduler, LedgerKeys};
 use crate::sectors::{SectorHandle, away, voters};
@@ -51,12 +52,18 @@ struct Schedulers {
     anchors: AttestationScheduler,
     intensity: Option<IntensityScheduler>,
     keys: KeyRotationScheduler,
+    canaries: CanaryScheduler,
 }
 
 impl Schedulers {
     fn new(parts: &BackgroundJobParts, account: AccountId) -> Self {
         let intensity = parts.grid.as_ref().map(|grid| IntensityScheduler::new(account, grid.zone()));
-        Self { anchors: AttestationScheduler::new(parts.me), intensity, keys: KeyRotationScheduler::default() }
+        Self {
+            anchors: AttestationScheduler::new(parts.me),
+            intensity,
+            keys: KeyRotationScheduler::default(),
+            canaries: CanaryScheduler::new(parts.me),
+        }
     }
 }
 
@@ -70,7 +77,8 @@ impl BackgroundJobHandle {
     pub fn rows(&self) -> Vec<BackgroundJobRow> {
         let schedulers = self.schedulers();
         let intensity = schedulers.intensity.as_ref().map(IntensityScheduler::row);
-        schedulers.anchors.rows().into_iter().chain(intensity).chain(schedulers.keys.row()).collect()
+        let rows = schedulers.anchors.rows().into_iter().chain(intensity).chain(schedulers.keys.row());
+        rows.chain(schedulers.canaries.rows()).collect()
     }
 
     fn schedulers(&self) -> MutexGuard<'_, Schedulers> {
@@ -102,6 +110,9 @@ impl Service {
         let stop = self.parts.stop.clone();
         loop {
             self.check_co_voters();
+            if stop.run_until_cancelled(self.report_canaries()).await.is_none() {
+                return;
+            }
             for op in self.due(TimeMs(clock::wall_ms())) {
                 tokio::select! {
                     () = stop.cancelled() => return,
@@ -148,6 +159,26 @@ impl Service {
         let rotations = self.rotations(now, &mut schedulers.keys);
         due.extend(rotations.into_iter().map(|op| (BackgroundJob::Keys, Operation::RotateKey(op))));
         due
+    }
+
+    /// Measures and reports the canaries whose measurement has ended. The reports have a deadline, so they are
+    /// submitted concurrently.
+    async fn report_canaries(&self) {
+        let BackgroundJobParts { ledger, sectors, .. } = &self.parts;
+        let Ok(running) = ledger.read(query::running_canaries).inspect_err(unreadable) else { return };
+        let due = self.handle.schedulers().canaries.due(
+            sectors.now().to_ms(),
+            &running,
+            |sector| sectors.coordinator_of(sector).map(|coordinator| coordinator.node),
+            |report| ledger.wallet().can_pay(Operation::ReportCanary(report)),
+        );
+        let submit = |due: DueReport| async move {
+            let (counts, is_complete) = sectors.canary_counts(due.proposal, due.sector, &due.sources).await;
+            if let Some(report) = due.report(&counts, is_complete) {
+                self.submit_operation((BackgroundJob::Canary, Operation::ReportCanary(report))).await;
+            }
+        };
+        futures::future::join_all(due.into_iter().map(submit)).await;
     }
 
     /// Returns the key rotations to submit, after creating a new key generation if one is due.
@@ -241,7 +272,7 @@ fn oracle(
 ) -> Result<OracleLedgerState, StateError> {
     let term = query::role(state, ElectedRole::Oracle, account)?;
     let is_locked_out = query::jail(state, account)?.is_some_and(|jail| jail.is_in_force(now));
-    let is_oracle = term.is_some_and(|term| now < term.until) && !is_locked_out;
+    let is_oracle = term.is_some_and(|term| term.is_running(now)) && !is_locked_out;
     let record = region.map(|region| query::reported_intensity(state, region)).transpose()?.flatten();
     let fresh_ms = query::parameter(state, Parameter::OracleFreshMs)?;
     Ok((is_oracle, record, fresh_ms, query::parameter(state, Parameter::OracleReports)?))

@@ -113,6 +113,6 @@ impl MeshHandle {
     /// has synchronised its sector.
     async fn is_back(&self, node: NodeId, sector: SectorId) -> bool {
         let answer = self.post().ask(node, ControlRequest::WhoLeads(sector), ASK_TIMEOUT).await;
-        matches!(answer, Ok(ControlAnswer::Leads(said @ Some(_))) if said == self.coordinator_of(sector))
+        matches!(answer, Ok(ControlAnswer::Leads(Some(said))) if Some(said.coordinator) == self.coordinator_of(sector))
     }
 }

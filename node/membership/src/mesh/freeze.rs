@@ -1,20 +1,23 @@
-//! Freeze and thaw commands.
+//! Freezes and the safety policy.
 //!
 //! A node applies a command on receipt and gossips it immediately. The command is then recorded on the ledger, which is
-//! authoritative.
+//! authoritative. Votes and guardians act only through the ledger, so the node follows them at each final block.
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_chain::SubmitError;
-use mesh30k_ledger::features::freeze::{FreezeCommand, FreezeCommandError, verify_freeze_command};
+use mesh30k_ledger::features::freeze::{
+    FreezeCommand, FreezeCommandError, FreezeRecord, Freezer, verify_freeze_command,
+};
+use mesh30k_ledger::features::policy::Policy;
 use mesh30k_ledger::operation::Operation;
+use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{TimeMs, TxId};
-use mesh30k_membership_core::freeze::{ActiveFreezes, FreezeView, Frozen, MAX_PENDING_COMMANDS, Merged};
+use mesh30k_membership_core::freeze::{ActiveFreezes, FreezeView, Merged};
 use mesh30k_p2p::ValidationResult;
 use mesh30k_runtime::lanes;
 use mesh30k_types::time::TimeUs;
@@ -34,12 +37,18 @@ pub enum FreezeError {
     /// The command is invalid or is not signed by the operators.
     #[error("the command was rejected")]
     Order(#[from] FreezeCommandError),
+    /// A voted thaw bars the operators from freezing the scope.
+    #[error("the command was rejected")]
+    Barred(#[source] Rejection),
     /// The operator keys cannot be read from the ledger.
     #[error("cannot read the ledger")]
     State(#[from] StateError),
-    /// The command is validly signed and in effect, but the ledger did not accept the transaction.
-    #[error("the command is in effect but was not recorded on the ledger")]
-    NotRecorded(#[from] SubmitError),
+    /// The freeze is validly signed and in effect, but the ledger did not accept the transaction.
+    #[error("the freeze is in effect but was not recorded on the ledger")]
+    NotRecorded(#[source] SubmitError),
+    /// The thaw is validly signed, but the ledger did not accept the transaction.
+    #[error("the ledger did not accept the thaw, so a freeze that it has recorded stays in effect")]
+    NotThawed(#[source] SubmitError),
 }
 
 /// A callback for freeze changes.
@@ -53,11 +62,12 @@ pub trait FreezeSink: Send + Sync {
 #[derive(Default)]
 struct FreezeState {
     active: ActiveFreezes,
-    /// Applied commands that were not on the ledger at the last check.
-    unrecorded: BTreeSet<TxId>,
+    policy: Arc<Policy>,
+    /// The last thaw received. The ledger state keeps no reason for a thaw, but the event log shows it.
+    last_thaw: Option<FreezeCommand>,
     last_command: Option<(TxId, TimeUs)>,
     /// The freezes that were active when the last view was published.
-    published: Vec<Frozen>,
+    published: Vec<FreezeRecord>,
     version: u64,
 }
 
@@ -89,11 +99,12 @@ impl FreezeHandle {
     /// Applies a command locally, gossips it and submits it to the ledger.
     ///
     /// # Errors
-    /// Returns [`FreezeError`]. After [`FreezeError::NotRecorded`] the command is still in effect.
+    /// Returns [`FreezeError`]. After [`FreezeError::NotRecorded`] the freeze is still in effect.
     pub fn submit(&self, signed: SignedTransaction) -> Result<TxId, FreezeError> {
         self.apply_command(&signed)?;
         self.0.post.publish_bytes(lanes::TOPIC_FREEZE, signed.to_bytes());
-        Ok(self.0.ledger.submit(signed)?)
+        let is_thaw = matches!(signed.tx.op, Operation::Thaw(_));
+        self.0.ledger.submit(signed).map_err(if is_thaw { FreezeError::NotThawed } else { FreezeError::NotRecorded })
     }
 
     /// Applies a gossiped command. The validation result determines whether it is relayed.
@@ -106,6 +117,8 @@ impl FreezeHandle {
             Ok(Merged::Known) | Err(FreezeError::Order(FreezeCommandError::Expired { .. }) | FreezeError::State(_)) => {
                 ValidationResult::Ignore
             }
+            // The sender may not have seen the block with the thaw yet.
+            Err(FreezeError::Barred(_)) => ValidationResult::Ignore,
             Err(error) => {
                 tracing::warn!(%error, "rejected gossiped freeze command");
                 ValidationResult::Reject
@@ -139,6 +152,10 @@ impl FreezeHandle {
         if self.0.ledger.is_past(signed)? {
             return Ok(Merged::Known);
         }
+        if order.until.is_some() {
+            let bars = self.0.ledger.freeze_bars()?;
+            bars.iter().try_for_each(|bar| bar.check(order.scope, now.to_ms())).map_err(FreezeError::Barred)?;
+        }
         Ok(self.merge(order, now))
     }
 
@@ -148,36 +165,42 @@ impl FreezeHandle {
         let thaw = order.until.is_none().then(|| order.clone());
         let merged = orders.active.on_freeze_command(order, now);
         if merged == Merged::New {
-            orders.unrecorded.insert(id);
-            while orders.unrecorded.len() > MAX_PENDING_COMMANDS {
-                orders.unrecorded.pop_first();
-            }
-            orders.last_command = Some((id, now));
+            (orders.last_command, orders.last_thaw) = (Some((id, now)), thaw);
             self.0.post.metrics().freezes.inc();
-            self.publish(&mut orders, thaw.as_ref(), now);
+            self.publish(&mut orders, now);
         }
         merged
     }
 
     /// Reconciles with the ledger at its last final block, and drops expired freezes.
     fn reconcile(&self) -> Result<(), StateError> {
-        let unrecorded = self.orders().unrecorded.clone();
-        let height = self.0.ledger.finals().borrow().height;
+        let ledger = &self.0.ledger;
+        let pending: Vec<TxId> = self.orders().active.pending_ids().collect();
+        let height = ledger.finals().borrow().height;
         let mut recorded = Vec::new();
-        for id in unrecorded {
-            if self.0.ledger.is_recorded(&id)? {
-                recorded.push(id);
+        for id in &pending {
+            if ledger.is_recorded(id)? {
+                recorded.push(*id);
             }
         }
         // The order of reads matters. Reading the freezes last ensures that they reflect every command in `recorded`.
         // Otherwise a freeze could be lost when its pending entry is dropped.
-        let active: Vec<Frozen> = self.0.ledger.freezes()?.into_iter().map(frozen).collect();
+        let (active, policy) = (ledger.freezes()?, ledger.policy()?);
         let now = self.0.post.now();
         let mut orders = self.orders();
-        orders.unrecorded.retain(|id| !recorded.contains(id));
+        if !pending.is_empty() {
+            // Read under the lock, so that no command is judged by operators older than those who admitted it.
+            orders.active.drop_overruled(&ledger.operators()?, &ledger.freeze_bars()?);
+        }
         orders.active.on_ledger(height, active, recorded);
-        if orders.active.list(now) != orders.published {
-            self.publish(&mut orders, None, now);
+        let has_new_policy = *orders.policy != policy;
+        if has_new_policy {
+            log_policy(self.0.post.journal(), &orders.policy, &policy);
+            orders.policy = Arc::new(policy);
+        }
+        let has_settled = !orders.active.pending_ids().eq(pending);
+        if has_new_policy || has_settled || orders.active.list(now) != orders.published {
+            self.publish(&mut orders, now);
         }
         Ok(())
     }
@@ -187,16 +210,17 @@ impl FreezeHandle {
     }
 
     /// Publishes a new view. This runs under the lock, so that views are published in version order.
-    fn publish(&self, orders: &mut FreezeState, thaw: Option<&FreezeCommand>, now: TimeUs) {
+    fn publish(&self, orders: &mut FreezeState, now: TimeUs) {
         orders.version = orders.version.saturating_add(1);
-        let view = FreezeView::new(orders.active.clone(), orders.last_command, orders.version);
+        let view = FreezeView::new(orders.active.clone(), orders.last_command, orders.version)
+            .with_policy(Arc::clone(&orders.policy));
         if let Some(sink) = self.0.sink.lock().unwrap_or_else(PoisonError::into_inner).as_ref() {
             sink.on_change(&view);
         }
         let before = std::mem::replace(&mut orders.published, view.list(now));
         self.0.post.metrics().frozen_scopes.set(i64::try_from(orders.published.len()).unwrap_or(i64::MAX));
         self.0.views.send_replace(view);
-        log_changes(self.0.post.journal(), &before, &orders.published, thaw, now.to_ms());
+        log_changes(self.0.post.journal(), &before, &orders.published, orders.last_thaw.as_ref(), now.to_ms());
     }
 
     fn next_change(&self, now: TimeUs) -> Option<TimeUs> {
@@ -204,22 +228,30 @@ impl FreezeHandle {
     }
 }
 
-/// Writes the freezes that began, changed or ended to the event log. `thaw` is the command that caused the change. It
-/// is `None` if the node learned of the thaw only from the ledger, which keeps no reason in its state.
-fn log_changes(log: &EventLog, old: &[Frozen], new: &[Frozen], thaw: Option<&FreezeCommand>, now: TimeMs) {
+/// Writes the freezes that began, changed or ended to the event log. `thaw` is the last command, if it was a thaw.
+fn log_changes(log: &EventLog, old: &[FreezeRecord], new: &[FreezeRecord], thaw: Option<&FreezeCommand>, now: TimeMs) {
     for ended in old.iter().filter(|old| new.iter().all(|new| new.scope != old.scope)) {
-        let how = if ended.until <= now { "the freeze expired" } else { "an operator ended the freeze" };
-        let why = thaw.filter(|thaw| thaw.scope == ended.scope).map(|thaw| format!(": {}", thaw.reason));
-        let reason = format!("{how} ({}){}", ended.reason, why.unwrap_or_default());
+        let reason = match thaw.filter(|thaw| thaw.scope == ended.scope && ended.by == Freezer::Operators) {
+            _ if ended.until <= now => format!("the freeze expired ({})", ended.reason),
+            Some(thaw) => format!("an operator ended the freeze ({}): {}", ended.reason, thaw.reason),
+            None => format!("the ledger lifted the freeze ({})", ended.reason),
+        };
         log.info(ChangeKind::Freeze, ended.scope, "thawed", reason);
     }
-    for begun in new.iter().filter(|new| !old.contains(new)) {
-        log.warn(ChangeKind::Freeze, begun.scope, "frozen", format!("{} (until {})", begun.reason, begun.until));
+    for FreezeRecord { scope, by, reason, until } in new.iter().filter(|new| !old.contains(new)) {
+        log.warn(ChangeKind::Freeze, *scope, "frozen", format!("{reason} (until {until}), by {by}"));
     }
 }
 
-fn frozen(record: mesh30k_ledger::features::freeze::FreezeRecord) -> Frozen {
-    Frozen { scope: record.scope, reason: record.reason, until: record.until }
+/// Writes the denials that began or ended to the event log.
+fn log_policy(log: &EventLog, old: &Policy, new: &Policy) {
+    for lifted in old.denials().filter(|denial| new.get(&denial.target).is_none()) {
+        let reason = format!("the denial by proposal {} ended", lifted.proposal);
+        log.info(ChangeKind::Freeze, lifted.target, "allowed", reason);
+    }
+    for begun in new.denials().filter(|denial| old.get(&denial.target).is_none()) {
+        log.warn(ChangeKind::Freeze, begun.target, "denied", format!("by proposal {}", begun.proposal));
+    }
 }
 
 /// Reconciles freezes with the ledger until cancelled.

@@ -1,10 +1,10 @@
 //! Registry queries: agent search, and statistics per cluster, per sector or for the whole mesh.
 
 use mesh30k_api::mesh::{FoundRow, StatisticsRow};
+use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AccountId, ClusterId, Scope};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::registry::{Query, Record, Summary};
-use mesh30k_types::skill::Skill;
 
 use super::handle::MeshHandle;
 use super::status::word;

@@ -108,7 +108,7 @@ impl MeshHandle {
             one_way_us_p50: record.map(|record| record.impedance.one_way_p50_us),
             processing_us_p50: record.map(|record| record.impedance.processing_p50_us),
             state: record.map_or(UNREPORTED, |record| word(view.state(record, now))).to_owned(),
-            frozen: freezes.is_frozen(agent.id, agent.cluster, now),
+            frozen: freezes.is_stopped(agent.id, agent.capabilities, agent.cluster, now),
         }
     }
 }

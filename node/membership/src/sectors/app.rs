@@ -4,6 +4,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use mesh30k_consensus::app::{AppSnapshot, Application, LogPosition, RestoreRefused};
+use mesh30k_consensus::raft::Offence;
 use mesh30k_ledger::types::SectorId;
 use mesh30k_membership_core::fencing::{FencingToken, raft_term_of, sector_term};
 use mesh30k_membership_core::lead::{SectorCoordinator, SectorState};
@@ -13,6 +14,8 @@ use tokio::sync::Notify;
 pub struct VoterState {
     pub state: SectorState,
     pub coordinator: SectorCoordinator,
+    /// A copy of the Raft group's offences, refreshed by the voter loop.
+    pub offences: Vec<Offence>,
 }
 
 /// Voter state shared between the Raft task, which applies entries, and the voter loop, which acts on them.
@@ -27,7 +30,8 @@ struct Inner {
 
 impl SharedVoterState {
     pub(crate) fn new(sector: SectorId) -> Self {
-        let voter_state = VoterState { state: SectorState::new(sector), coordinator: SectorCoordinator::new(sector) };
+        let (state, coordinator) = (SectorState::new(sector), SectorCoordinator::new(sector));
+        let voter_state = VoterState { state, coordinator, offences: Vec::new() };
         Self(Arc::new(Inner {
             voter_state: Mutex::new(voter_state),
             changed: Notify::new(),
@@ -104,8 +108,10 @@ impl Application for SectorApp {
     }
 
     fn admits(&self, position: LogPosition, bytes: &[u8]) -> Result<(), RestoreRefused> {
-        let read = SectorState::restore(self.sector, bytes);
-        read.map(drop).map_err(|error| RestoreRefused { position, reason: error.to_string() })
+        let refused = |reason| RestoreRefused { position, reason };
+        let applied = SectorState::restore(self.sector, bytes).map_err(|error| refused(error.to_string()))?.applied();
+        // A state from a later position would ignore all entries up to that position.
+        if applied == self.fencing(position) { Ok(()) } else { Err(refused(format!("its state is at {applied}"))) }
     }
 
     fn restore(&mut self, position: LogPosition, bytes: &[u8]) -> Result<(), RestoreRefused> {
@@ -143,6 +149,8 @@ mod tests {
         assert_eq!(snapshot.position, Some(at));
         let voter_state = SharedVoterState::new(sector);
         let mut two = SectorApp::new(sector, 3, voter_state.clone());
+        assert!(two.admits(at, &snapshot.bytes).is_ok());
+        assert!(two.admits(LogPosition { index: 8, ..at }, &snapshot.bytes).is_err());
         two.restore(at, &snapshot.bytes).unwrap();
         assert_eq!(voter_state.lock().state.leases().fencing(cluster).to_string(), "g3.2.9");
         let mut other = SectorApp::new(SectorId(5), 3, SharedVoterState::new(SectorId(5)));

@@ -11,7 +11,7 @@ use super::handle::{FetchKind, SectorHandle};
 use super::hedged::first_success;
 use super::replica::Trust;
 use super::{members, paging};
-use crate::control::{ControlAnswer, ControlRequest, Coordinator};
+use crate::control::{ControlAnswer, ControlRequest, CoordinatorClaim};
 
 /// Timeout of one request to a voter.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -50,7 +50,7 @@ impl SectorHandle {
         let Some(_running) = self.begin(sector, FetchKind::Leader) else { return };
         let ask = |node| async move {
             let answer = self.post().ask(node, ControlRequest::WhoLeads(sector), ASK_TIMEOUT).await;
-            matches!(answer, Ok(ControlAnswer::Leads(Some(coordinator))) if self.hear(sector, coordinator))
+            matches!(answer, Ok(ControlAnswer::Leads(Some(claim))) if self.on_claim(sector, &claim))
         };
         first_success(self.voters_to_query(sector), ask).await;
     }
@@ -61,7 +61,7 @@ impl SectorHandle {
         match self.delta(sector, after) {
             Some(mut delta) => {
                 let has_more = paging::cut(&mut delta);
-                ControlAnswer::Delta { delta, has_more, coordinator: self.coordinator_of(sector) }
+                ControlAnswer::Delta { delta, has_more, claim: self.claim_of(sector) }
             }
             None => ControlAnswer::Refused(format!("this node has no state for sector {sector}")),
         }
@@ -71,17 +71,17 @@ impl SectorHandle {
     ///
     /// After a restart, this node may still be cached as the coordinator. It reports itself only once it is acting in
     /// that role again.
-    pub(crate) fn who_leads(&self, sector: SectorId) -> Option<Coordinator> {
-        self.coordinator_of(sector).filter(|it| it.node != self.me() || self.coordinated().contains(&sector))
+    pub(crate) fn who_leads(&self, sector: SectorId) -> Option<CoordinatorClaim> {
+        self.claim_of(sector).filter(|it| it.coordinator.node != self.me() || self.coordinated().contains(&sector))
     }
 
     /// Fetches one page of updates, and returns whether more pages follow.
     async fn page_from(&self, node: NodeId, sector: SectorId, after: FencingToken) -> Option<(SectorDelta, bool)> {
         let answer = self.post().ask(node, ControlRequest::Delta { sector, after }, ASK_TIMEOUT).await;
         match answer.inspect_err(|error| tracing::debug!(%error, %sector, "failed to fetch sector update")).ok()? {
-            ControlAnswer::Delta { delta, has_more, coordinator } if delta.sector == sector => {
-                if let Some(coordinator) = coordinator {
-                    self.hear(sector, coordinator);
+            ControlAnswer::Delta { delta, has_more, claim } if delta.sector == sector => {
+                if let Some(claim) = claim {
+                    self.on_claim(sector, &claim);
                 }
                 Some((delta, has_more))
             }
@@ -115,11 +115,6 @@ impl SectorHandle {
                 false
             }
         }
-    }
-
-    /// Records a coordinator reported by a peer, provided that it is a voter of the sector.
-    fn hear(&self, sector: SectorId, coordinator: Coordinator) -> bool {
-        members::voters(&self.roster(), sector).contains(&coordinator.node) && self.on_leader(sector, coordinator)
     }
 
     /// Returns the voters in query order. Connected voters come first, and the coordinator breaks ties.

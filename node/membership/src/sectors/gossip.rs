@@ -25,7 +25,7 @@ impl SectorHandle {
                 return ValidationResult::Reject;
             }
         };
-        let (sector, coordinator) = (word.sector(), word.coordinator());
+        let (sector, coordinator) = (word.sector(), word.claim().coordinator);
         if !members::voters(&self.roster(), sector).contains(&coordinator.node) {
             // Ignore instead of rejecting, because the local ledger may be behind.
             return ValidationResult::Ignore;
@@ -33,8 +33,11 @@ impl SectorHandle {
         if self.post().host_key(coordinator.node) != Some(signer) {
             return ValidationResult::Reject;
         }
+        if !self.on_claim(sector, word.claim()) {
+            return ValidationResult::Ignore;
+        }
         match word {
-            SectorGossip::Leads { .. } => relay_if(self.on_leader(sector, coordinator)),
+            SectorGossip::Leads { .. } => ValidationResult::Accept,
             SectorGossip::Summary { summary, health, .. } => {
                 let is_ahead = summary.version > self.version(sector);
                 let accepted = self.on_summary(coordinator, summary);
@@ -47,9 +50,6 @@ impl SectorHandle {
                 relay_if(accepted)
             }
             SectorGossip::Delta { delta, .. } => {
-                if !self.on_leader(sector, coordinator) {
-                    return ValidationResult::Ignore;
-                }
                 // A voter already gets this update directly from its Raft group.
                 if self.voter_state(sector).is_none() {
                     self.on_delta(delta);

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
+use mesh30k_consensus::raft::Offence;
 use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, Scope, SectorId};
 use mesh30k_membership_core::conflict::ConflictCounts;
 use mesh30k_membership_core::fencing::{FencingToken, raft_term_of};
@@ -21,7 +22,7 @@ use super::members;
 use super::published::PublishedRegistry;
 use super::replica::{AppliedDelta, ApplyDeltaError, Replica, Trust};
 use super::store::SliStore;
-use crate::control::{Coordinator, MeshTransport};
+use crate::control::{Coordinator, CoordinatorClaim, MeshTransport};
 use crate::health::HealthHandle;
 
 /// The leases of all known sectors.
@@ -286,6 +287,16 @@ impl SectorHandle {
         lock(&self.0.voter_states).iter().map(|(sector, voter_state)| (*sector, voter_state.clone())).collect()
     }
 
+    /// Returns the offences of voters in the sectors in which this node votes.
+    #[must_use]
+    pub fn offences(&self) -> Vec<(SectorId, Offence)> {
+        let of_sector = |(sector, voter_state): (SectorId, SharedVoterState)| {
+            let offences = voter_state.lock().offences.clone();
+            offences.into_iter().map(move |offence| (sector, offence))
+        };
+        self.voter_states().into_iter().flat_map(of_sector).collect()
+    }
+
     pub(super) fn add_voter_state(&self, sector: SectorId, voter_state: SharedVoterState) {
         lock(&self.0.voter_states).insert(sector, voter_state);
     }
@@ -356,11 +367,30 @@ impl SectorHandle {
         self.bump();
     }
 
-    /// Records a sector's coordinator. Returns `false` if the claim is stale.
-    pub(super) fn on_leader(&self, sector: SectorId, coordinator: Coordinator) -> bool {
-        let mut leaders = lock(&self.0.leaders);
+    /// Returns a sector's known coordinator with its votes.
+    pub(super) fn claim_of(&self, sector: SectorId) -> Option<CoordinatorClaim> {
+        let leaders = lock(&self.0.leaders);
+        leaders.get(sector).map(|known| CoordinatorClaim { coordinator: known.coordinator, votes: known.votes.clone() })
+    }
+
+    /// Records a coordinator that a peer reports. Returns `false` if the claim is stale or a majority has not signed it.
+    pub(super) fn on_claim(&self, sector: SectorId, claim: &CoordinatorClaim) -> bool {
+        if self.coordinator_of(sector) >= Some(claim.coordinator) {
+            // A known or older claim cannot replace the coordinator, so its votes need no verification.
+            return lock(&self.0.leaders).on_claim(sector, claim.coordinator, self.now());
+        }
+        let voters = members::voter_keys(&self.roster(), sector);
+        members::is_elected(claim, sector, self.post().context(), &voters) && self.on_leader(sector, claim)
+    }
+
+    /// Records a coordinator whose votes are verified. Returns `false` if the claim is stale.
+    pub(super) fn on_leader(&self, sector: SectorId, claim: &CoordinatorClaim) -> bool {
+        let (coordinator, mut leaders) = (claim.coordinator, lock(&self.0.leaders));
         let before = leaders.get(sector).map(|leading| leading.coordinator);
         let accepted = leaders.on_claim(sector, coordinator, self.now());
+        if accepted {
+            leaders.set_votes(sector, &claim.votes);
+        }
         drop(leaders);
         if accepted && before != Some(coordinator) {
             let term = raft_term_of(coordinator.term);
@@ -370,10 +400,9 @@ impl SectorHandle {
         accepted
     }
 
-    /// Records a coordinator's summary. Returns `false` if it is stale.
+    /// Records the summary of a coordinator that is already recorded. Returns `false` if it is stale.
     pub(super) fn on_summary(&self, coordinator: Coordinator, summary: SectorSummary) -> bool {
-        self.on_leader(summary.sector, coordinator)
-            && lock(&self.0.leaders).on_summary(coordinator, summary, self.now())
+        lock(&self.0.leaders).on_summary(coordinator, summary, self.now())
     }
 
     /// Records the health report from an accepted summary.

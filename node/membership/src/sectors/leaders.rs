@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use mesh30k_ledger::types::SectorId;
+use mesh30k_ledger::keys::Signature;
+use mesh30k_ledger::types::{NodeId, SectorId};
 use mesh30k_membership_core::conflict::ConflictCounts;
 use mesh30k_membership_core::registry::SectorSummary;
 use mesh30k_types::time::TimeUs;
@@ -17,6 +18,8 @@ const SECTORS_MAX: usize = 4_096;
 pub struct SectorLeadership {
     /// The coordinator with the highest known term.
     pub coordinator: Coordinator,
+    /// The signed votes that elected the coordinator.
+    pub votes: Vec<(NodeId, Signature)>,
     /// The time at which the coordinator was last confirmed.
     pub heard: TimeUs,
     /// The latest summary, if one has arrived.
@@ -50,10 +53,16 @@ impl Leaders {
             }
             None if is_full => false,
             None => {
-                self.sectors.insert(sector, SectorLeadership { coordinator, heard: now, summary: None });
+                self.sectors
+                    .insert(sector, SectorLeadership { coordinator, votes: Vec::new(), heard: now, summary: None });
                 true
             }
         }
+    }
+
+    /// Replaces the votes of a sector's coordinator.
+    pub(super) fn set_votes(&mut self, sector: SectorId, votes: &[(NodeId, Signature)]) {
+        self.sectors.entry(sector).and_modify(|known| votes.clone_into(&mut known.votes));
     }
 
     /// Records a coordinator's summary. Returns `false` if it is stale.
@@ -82,7 +91,6 @@ impl Leaders {
 
 #[cfg(test)]
 mod tests {
-    use mesh30k_ledger::types::NodeId;
     use mesh30k_membership_core::fencing::FencingToken;
     use mesh30k_types::wire::Hlc;
 

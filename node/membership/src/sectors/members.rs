@@ -2,12 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesh30k_consensus::group::GroupId;
+use mesh30k_consensus::group::{GroupId, MemberId};
+use mesh30k_consensus::raft::{Proof, Stage};
+use mesh30k_ledger::keys::PublicKey;
+use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
+use mesh30k_membership_core::fencing::{generation_of, raft_term_of};
 use mesh30k_membership_core::registry::{AgentRegistration, SectorView};
 use mesh30k_runtime::roster::Roster;
 use mesh30k_types::time::TimeUs;
 
+use crate::control::CoordinatorClaim;
+
+/// The key of a voter that has been removed from the mesh. It is not a curve point, so it verifies no signature.
+const NO_KEY: PublicKey = PublicKey([2; 32]);
 /// Absence threshold (six hours). A host counts as absent for a day if it has been silent this long when the day ends.
 const AWAY_AFTER_US: i64 = 6 * 3_600 * 1_000_000;
 
@@ -85,6 +93,27 @@ pub fn voters(roster: &Roster, sector: SectorId) -> &[NodeId] {
     roster.sectors.get(&sector).map(|record| record.voters.as_slice()).unwrap_or_default()
 }
 
+/// Returns a sector's voters with their host keys, which sign their Raft votes.
+pub(super) fn voter_keys(roster: &Roster, sector: SectorId) -> BTreeMap<MemberId, PublicKey> {
+    let key_of = |voter: &NodeId| roster.nodes.get(voter).map_or(NO_KEY, |node| node.record.host_key);
+    voters(roster, sector).iter().map(|voter| (voter.0, key_of(voter))).collect()
+}
+
+/// Returns whether the claimed coordinator is one of `voters`, and a majority of them has voted for it.
+pub(super) fn is_elected(
+    claim: &CoordinatorClaim,
+    sector: SectorId,
+    context: &ChainContext,
+    voters: &BTreeMap<MemberId, PublicKey>,
+) -> bool {
+    let (term, candidate) = (claim.coordinator.term, claim.coordinator.node.0);
+    let grants = claim.votes.iter().map(|(voter, signature)| (voter.0, *signature)).collect();
+    let proof = Proof { stage: Stage::Vote, term: raft_term_of(term), candidate, grants, resignation: None };
+    voters.contains_key(&candidate)
+        && proof.grants.len() == claim.votes.len()
+        && proof.is_valid(context, GroupId::sector(sector.0, 0, generation_of(term)), voters)
+}
+
 /// Returns the id of a sector's current Raft group. Its generation is always 0 on a public network.
 #[must_use]
 pub fn group_of(roster: &Roster, sector: SectorId) -> GroupId {
@@ -96,4 +125,34 @@ pub fn group_of(roster: &Roster, sector: SectorId) -> GroupId {
 pub(super) fn has_followers(roster: &Roster, sector: SectorId) -> bool {
     let record = roster.sectors.get(&sector);
     record.is_some_and(|record| record.nodes.iter().any(|node| !record.voters.contains(node)))
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::keys::SecretKey;
+    use mesh30k_ledger::types::{ChainId, Hash};
+    use mesh30k_membership_core::fencing::sector_term;
+
+    use super::*;
+    use crate::control::Coordinator;
+
+    #[test]
+    fn coordinator_claim_needs_majority_for_its_sector_generation_and_term() {
+        let context = ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash([7; 32]) };
+        let key = |voter: u64| SecretKey::from_seed([voter as u8; 32]);
+        let voters = BTreeMap::from([(1, key(1).public()), (2, key(2).public()), (3, NO_KEY)]);
+        let signed = Stage::Vote.signing_hash(&context, GroupId::sector(4, 0, 1), 9, 1);
+        let accepts = |sector, term, signers: &[u64]| {
+            let votes = signers.iter().map(|voter| (NodeId(*voter), key(*voter).sign(&signed.0))).collect();
+            let claim = CoordinatorClaim { coordinator: Coordinator { term, node: NodeId(1) }, votes };
+            is_elected(&claim, SectorId(sector), &context, &voters)
+        };
+        assert!(accepts(4, sector_term(1, 9), &[1, 2]) && !NO_KEY.is_valid());
+        for signers in [&[1][..], &[1, 1], &[1, 3], &[1, 8], &[1, 2, 2], &[1, 2, 3, 4, 5, 6, 7]] {
+            assert!(!accepts(4, sector_term(1, 9), signers), "{signers:?}");
+        }
+        for (sector, term) in [(5, sector_term(1, 9)), (4, sector_term(2, 9)), (4, sector_term(1, 10))] {
+            assert!(!accepts(sector, term, &[1, 2]), "sector {sector}, term {term}");
+        }
+    }
 }

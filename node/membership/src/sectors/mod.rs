@@ -17,7 +17,8 @@
 //! their full heartbeats and the coordinator grants new leases. The conflict log and the quarantines are not kept.
 //!
 //! Heartbeat batches received from a peer are verified against the host keys on the ledger. A published view never
-//! moves back to an older version, and claims from an older term are ignored.
+//! moves back to an older version, and claims from an older term are ignored. A claim to be the coordinator needs the
+//! signed votes of a majority. The voters suspend a coordinator that commits no leases.
 
 mod app;
 mod fetch;
@@ -31,6 +32,7 @@ mod published;
 mod replica;
 mod service;
 mod slis;
+mod stall;
 mod store;
 mod voter;
 

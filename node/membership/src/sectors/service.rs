@@ -163,27 +163,32 @@ impl SectorService {
     }
 
     /// Leaves the Raft groups in which the ledger no longer lists this node as a voter, or that a later
-    /// generation has replaced.
+    /// generation has replaced. Also forgets groups that their voter loop has stopped, so that they start again.
     async fn leave_groups(&mut self, roster: &Roster) {
         let me = self.handle.me();
         let is_over = |(sector, group): &(SectorId, GroupId)| {
-            !members::voters(roster, *sector).contains(&me) || members::group_of(roster, *sector) != *group
+            !members::voters(roster, *sector).contains(&me)
+                || members::group_of(roster, *sector) != *group
+                || self.groups.get(*group).is_none()
         };
         let left: Vec<(SectorId, GroupId)> = self.voting.clone().into_iter().filter(is_over).collect();
         for (sector, group) in left {
-            if let Err(error) = self.groups.stop(group).await {
-                tracing::warn!(%error, %sector, "cannot leave the sector's Raft group");
-            }
+            // The only error is that the group has already stopped.
+            self.groups.stop(group).await.ok();
             self.handle.remove_voter_state(sector);
             self.voting.remove(&sector);
             tracing::info!(%sector, %group, "left the sector's Raft group because its voters changed");
         }
     }
 
-    /// Deletes the logs of earlier generations, including those that ended while this node was stopped.
+    /// Deletes the logs of earlier generations and of groups in which this node was replaced, including those that ended
+    /// while it was stopped. A voter that is named again must start with an empty log: with its old one, it would refuse
+    /// the memberships that exclude it.
     async fn delete_old_groups(&self, roster: &Roster) {
-        for sector in roster.sectors.values().filter(|record| record.generation > 0).map(|record| record.id) {
-            if let Err(error) = self.groups.delete_before(members::group_of(roster, sector)).await {
+        for record in roster.sectors.values().filter(|record| record.generation > 0 || record.replaced > 0) {
+            let (sector, is_replaced) = (record.id, record.replaced > 0 && !record.voters.contains(&self.handle.me()));
+            let first_kept = GroupId::sector(sector.0, 0, record.generation.saturating_add(is_replaced.into()));
+            if let Err(error) = self.groups.delete_before(first_kept).await {
                 tracing::warn!(%error, %sector, "cannot delete the sector's old Raft logs");
             }
         }

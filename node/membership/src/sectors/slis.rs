@@ -8,8 +8,11 @@ use std::time::Duration;
 use futures::stream::{self, StreamExt as _};
 use mesh30k_api::events::ReleaseErrorRow;
 use mesh30k_api::report::{LastEventRow, SliPeriod, SliReport, SliRow, SliSet};
-use mesh30k_ledger::types::{NodeId, SectorId};
-use mesh30k_membership_core::sli::{AvailabilitySample, Counts, LastEvent, Sli, SliExcerpt, UptimeMeter, Window};
+use mesh30k_ledger::types::{NodeId, ProposalId, SectorId};
+use mesh30k_membership_core::sli::{
+    AvailabilitySample, Counts, Granularity, LastEvent, Sli, SliExcerpt, UptimeMeter, Window,
+};
+use mesh30k_membership_core::tuning::DailyCounts;
 use mesh30k_runtime::{shared_tick, supervise};
 
 use super::handle::SectorHandle;
@@ -21,6 +24,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 ///
 /// The SLIs for `status` are collected at the same interval, or after every sample while a client is reading them.
 const SAMPLES_PER_SAVE: u8 = 6;
+/// Interval at which the daily counts for suggestions are collected.
+const DAILY_INTERVAL: Duration = Duration::from_secs(600);
 const CONCURRENT_REQUESTS_MAX: usize = 16;
 /// Timeout for a request to one voter.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -51,7 +56,21 @@ impl SectorHandle {
                 }
             }
         };
-        futures::future::join(count, publish).await;
+        futures::future::join3(count, publish, self.collect_daily()).await;
+    }
+
+    /// Keeps the daily counts of this node's own sectors up to date. Never returns.
+    async fn collect_daily(&self) {
+        let mut pause = SAMPLE_INTERVAL;
+        loop {
+            shared_tick::sleep(pause).await;
+            let sectors = self.kept();
+            let (sum, unresponsive) = self.gather(self.voters_of(&sectors), Window::Each(Granularity::Day)).await;
+            // Just after a start, the node may not know its sectors or reach their voters yet.
+            let is_complete = !sectors.is_empty() && unresponsive.is_empty();
+            pause = if is_complete { DAILY_INTERVAL } else { pause.saturating_mul(2).min(DAILY_INTERVAL) };
+            self.sli_store().set_daily(DailyCounts { sectors, days: sum.periods });
+        }
     }
 
     pub(crate) async fn save_slis(&self) {
@@ -74,10 +93,41 @@ impl SectorHandle {
 
     /// Collects and sums the SLIs recorded by the voters of `sectors`.
     pub async fn report(&self, sectors: Vec<SectorId>, window: Window) -> SliReport {
-        let (roster, mut unanswered) = (self.roster(), BTreeSet::new());
-        for sector in &sectors {
-            unanswered.extend(members::voters(&roster, *sector).iter().map(|voter| (*sector, *voter)));
+        let (sum, unresponsive) = self.gather(self.voters_of(&sectors), window).await;
+        let periods = sum.periods.iter().map(|(start, counts)| SliPeriod { start: start.to_ms(), rows: rows(counts) });
+        SliReport {
+            total: SliSet { sectors, unresponsive: unresponsive.into_iter().collect(), rows: rows(&sum.total) },
+            periods: periods.collect(),
+            last_event: sum.last_event.as_ref().map(event_row),
         }
+    }
+
+    /// Sums what `nodes` counted for a proposal's canary in a sector. Also returns whether all of them answered.
+    pub async fn canary_counts(
+        &self,
+        proposal: ProposalId,
+        sector: SectorId,
+        nodes: &BTreeSet<NodeId>,
+    ) -> (Counts, bool) {
+        let sources = nodes.iter().map(|node| (sector, *node)).collect();
+        let (sum, unresponsive) = self.gather(sources, Window::Canary(proposal)).await;
+        (sum.total, unresponsive.is_empty())
+    }
+
+    fn voters_of<'a>(&self, sectors: impl IntoIterator<Item = &'a SectorId>) -> BTreeSet<(SectorId, NodeId)> {
+        let (roster, mut voters) = (self.roster(), BTreeSet::new());
+        for sector in sectors {
+            voters.extend(members::voters(&roster, *sector).iter().map(|voter| (*sector, *voter)));
+        }
+        voters
+    }
+
+    /// Asks each node for its history of a sector. Returns the sum, and the nodes that did not answer.
+    async fn gather(
+        &self,
+        mut unanswered: BTreeSet<(SectorId, NodeId)>,
+        window: Window,
+    ) -> (SliExcerpt, BTreeSet<NodeId>) {
         let ask = |(sector, voter)| async move { ((sector, voter), self.excerpt_of(voter, sector, window).await) };
         let answers = stream::iter(unanswered.clone()).map(ask).buffer_unordered(CONCURRENT_REQUESTS_MAX);
         let mut answers = pin!(answers.take_until(tokio::time::sleep(GATHER_TIMEOUT)));
@@ -88,13 +138,7 @@ impl SectorHandle {
                 sum.merge(self.now(), window, excerpt);
             }
         }
-        let unresponsive: BTreeSet<NodeId> = unanswered.into_iter().map(|(_, voter)| voter).collect();
-        let periods = sum.periods.iter().map(|(start, counts)| SliPeriod { start: start.to_ms(), rows: rows(counts) });
-        SliReport {
-            total: SliSet { sectors, unresponsive: unresponsive.into_iter().collect(), rows: rows(&sum.total) },
-            periods: periods.collect(),
-            last_event: sum.last_event.as_ref().map(event_row),
-        }
+        (sum, unanswered.into_iter().map(|(_, voter)| voter).collect())
     }
 
     async fn excerpt_of(&self, voter: NodeId, sector: SectorId, window: Window) -> Option<SliExcerpt> {

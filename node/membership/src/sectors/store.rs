@@ -7,6 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use mesh30k_api::report::{SliRow, SliSet};
 use mesh30k_ledger::types::SectorId;
 use mesh30k_membership_core::sli::{Sli, SliExcerpt, SliHistory, Window};
+use mesh30k_membership_core::tuning::DailyCounts;
 use mesh30k_runtime::private_file;
 use mesh30k_types::time::TimeUs;
 
@@ -24,6 +25,8 @@ struct State {
     histories: BTreeMap<SectorId, SliHistory>,
     is_changed: bool,
     shown: SliSet,
+    /// The most recently collected daily counts of this node's own sectors.
+    daily: DailyCounts,
     /// Whether the cached SLIs have been read since they were last collected.
     is_watched: bool,
 }
@@ -68,6 +71,15 @@ impl SliStore {
     pub(super) fn show(&self, figures: SliSet) {
         let mut state = self.lock();
         (state.shown, state.is_watched) = (figures, false);
+    }
+
+    /// Returns the most recently collected daily counts of this node's own sectors.
+    pub fn daily(&self) -> DailyCounts {
+        self.lock().daily.clone()
+    }
+
+    pub(super) fn set_daily(&self, daily: DailyCounts) {
+        self.lock().daily = daily;
     }
 
     pub(super) fn is_watched(&self) -> bool {

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_consensus::raft::{Group, GroupError, GroupSet, Leadership, LeadershipWatch, Timing, VoterCheck};
+use mesh30k_consensus::raft::{
+    Electorate, Group, GroupError, GroupSet, Leadership, LeadershipWatch, OffenceKind, Timing,
+};
 use mesh30k_ledger::types::{NodeId, SectorId};
 use mesh30k_membership_core::fencing::sector_term;
 use mesh30k_membership_core::lead::{CoordinatorAction, SectorDelta, SectorEntry};
@@ -21,7 +23,8 @@ use super::app::{SectorApp, SharedVoterState};
 use super::handle::SectorHandle;
 use super::members;
 use super::replica::Trust;
-use crate::control::{ControlNotice, Coordinator, SectorGossip};
+use super::stall::{STALL_US, StallWatch};
+use crate::control::{ControlNotice, Coordinator, CoordinatorClaim, SectorGossip};
 
 /// Maximum number of Raft proposals in flight. Further proposals are dropped. This is safe because hosts resend
 /// uncommitted heartbeats and the coordinator proposes missing leases again.
@@ -55,6 +58,10 @@ pub(super) struct Voter {
     connected_leader: Option<u64>,
     /// Allows one membership change at a time.
     changing: Arc<Semaphore>,
+    /// The Raft leader and its votes, and the leadership and roster for which they were read.
+    claim: Option<CoordinatorClaim>,
+    claim_for: Option<(Leadership, Arc<Roster>)>,
+    stall_watch: StallWatch,
 }
 
 #[derive(Clone, Copy)]
@@ -82,7 +89,7 @@ pub(super) async fn start(
     // Only the original voters bootstrap a group. Later voters are added by its existing members.
     let founds = generation > 0 || roster.sectors.get(&sector).is_some_and(|record| record.replaced == 0);
     let app = SectorApp::new(sector, generation, voter_state.clone());
-    let group = groups.start(config, voters_by_ledger(hub, sector), Box::new(app)).await?;
+    let group = groups.start(config, electorate(hub, sector), Box::new(app)).await?;
     let members = members::voters(roster, sector).iter().map(|voter| voter.0).collect();
     let initializer = group.clone();
     let cancelled = stop.clone();
@@ -107,19 +114,22 @@ pub(super) async fn start(
         announce: None,
         connected_leader: None,
         changing: Arc::new(Semaphore::new(1)),
+        claim: None,
+        claim_for: None,
+        stall_watch: StallWatch::default(),
     };
-    supervise::spawn_critical("sector-voter", voter.run(stop));
+    supervise::spawn_critical("sector-voter", voter.run(groups.clone(), stop));
     Ok(voter_state)
 }
 
-/// Returns a membership check that accepts only the sector's current voters on the ledger.
-fn voters_by_ledger(hub: &SectorHandle, sector: SectorId) -> VoterCheck {
-    let hub = hub.clone();
-    Arc::new(move |member| members::voters(&hub.roster(), sector).contains(&NodeId(member)))
+/// Returns the sector's current voters on the ledger. They sign their votes with their host keys.
+fn electorate(hub: &SectorHandle, sector: SectorId) -> Electorate {
+    let (context, signer, hub) = (*hub.post().context(), hub.clone(), hub.clone());
+    Electorate::changing(context, move || signer.post().key(), move || members::voter_keys(&hub.roster(), sector))
 }
 
 impl Voter {
-    async fn run(mut self, stop: CancellationToken) {
+    async fn run(mut self, groups: GroupSet<RaftRuntime>, stop: CancellationToken) {
         let mut leadership = self.group.watch();
         loop {
             self.watch_leader().await;
@@ -127,6 +137,11 @@ impl Voter {
                 return;
             }
             self.tick();
+            if self.leads_without_proof() {
+                tracing::info!(sector = %self.sector, "voters or their keys changed; restarting the Raft group for a new election");
+                groups.stop(self.group.id()).await.ok();
+                return;
+            }
             let until = self.until_due();
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -180,9 +195,10 @@ impl Voter {
     fn tick(&mut self) {
         let now = self.hub.now();
         self.follow_leadership(now);
+        self.follow_claim();
         self.follow_members();
         self.refresh_replica(now);
-        let coordinator = Coordinator { term: self.leadership().term, node: self.hub.me() };
+        self.watch_progress(now);
         let stamp = self.hub.post().stamp();
         let view = self.hub.view(self.sector);
         let actions = {
@@ -191,14 +207,59 @@ impl Voter {
             // Mark this node as alive, so that it stays a candidate for cluster lead. A voter without agents sends no
             // heartbeats, but it may have to lead a cluster whose hosts are all behind NAT.
             if !self.hub.is_retired() {
-                voter_state.coordinator.on_seen(coordinator.node, now);
+                voter_state.coordinator.on_seen(self.hub.me(), now);
             }
             voter_state.coordinator.poll(now, stamp, &voter_state.state, &view)
         };
+        let Some(claim) = self.claim.clone().filter(|claim| claim.coordinator.node == self.hub.me()) else { return };
         for action in actions {
-            self.act(action, coordinator);
+            self.act(action, &claim);
         }
-        self.announce(now, coordinator);
+        self.announce(now, claim);
+    }
+
+    /// Publishes the Raft leader as the coordinator. Its votes are read again if the leader or the ledger has changed.
+    fn follow_claim(&mut self) {
+        let (leadership, roster) = (self.group.leadership(), self.hub.roster());
+        if !self.claim_for.as_ref().is_some_and(|(then, seen)| *then == leadership && Arc::ptr_eq(seen, &roster)) {
+            self.claim_for = Some((leadership, roster));
+            self.claim = self.group.election_proof().map(|proof| {
+                let term = sector_term(self.group.id().generation, proof.term);
+                let votes = proof.grants.into_iter().map(|(voter, signature)| (NodeId(voter), signature)).collect();
+                CoordinatorClaim { coordinator: Coordinator { term, node: NodeId(proof.candidate) }, votes }
+            });
+        }
+        if let Some(claim) = &self.claim {
+            self.hub.on_leader(self.sector, claim);
+        }
+    }
+
+    /// Returns whether this node leads, but the votes for it are no longer a majority of the ledger's voters.
+    fn leads_without_proof(&self) -> bool {
+        let leadership = self.group.leadership();
+        let is_checked = self.claim_for.as_ref().is_some_and(|(then, _)| *then == leadership);
+        leadership.is_leader && is_checked && self.claim.is_none() && self.is_current(&self.hub.roster())
+    }
+
+    /// Suspends a leader that sends heartbeats but commits no leases, and publishes the group's offences.
+    fn watch_progress(&mut self, now: TimeUs) {
+        let (roster, Leadership { term, leader, is_leader }) = (self.hub.roster(), self.group.leadership());
+        let voters = members::voters(&roster, self.sector);
+        let is_up = |voter: &&NodeId| **voter == self.hub.me() || self.hub.post().reaches(**voter);
+        // An honest leader commits no lease without a quorum, a cluster or a candidate, which may be the leader itself.
+        let expects_leases = |leader: &u64| {
+            !(is_leader || self.group.is_read_only() || self.hub.is_retired())
+                && voters.iter().filter(is_up).count() > voters.len() / 2
+                && roster.clusters_of(self.sector).any(|cluster| !cluster.agents.is_empty())
+                && roster.is_connectable(NodeId(*leader))
+        };
+        let newest = self.voter_state.lock().state.leases().iter().map(|lease| lease.fencing).max().unwrap_or_default();
+        if let Some(stalled) = self.stall_watch.poll(now, leader.filter(expects_leases), self.group.heard(), newest) {
+            let evidence = format!("it sent heartbeats for {} s but committed no cluster lease", STALL_US / 1_000_000);
+            self.group.suspend(stalled, OffenceKind::Stalled, term, evidence);
+        }
+        let offences = self.group.offences();
+        self.voter_state.lock().offences = offences;
     }
 
     /// On the leader, reconciles the group's membership with the ledger. New voters catch up as learners, and replaced
@@ -242,10 +303,6 @@ impl Voter {
     /// leadership is lost.
     fn follow_leadership(&mut self, now: TimeUs) {
         let leadership = self.leadership();
-        if let Some(leader) = leadership.leader {
-            let coordinator = Coordinator { term: leadership.term, node: NodeId(leader) };
-            self.hub.on_leader(self.sector, coordinator);
-        }
         let mut voter_state = self.voter_state.lock();
         let voter_state = &mut *voter_state;
         let term = voter_state.coordinator.term();
@@ -298,21 +355,22 @@ impl Voter {
         }
     }
 
-    fn act(&self, action: CoordinatorAction, coordinator: Coordinator) {
+    fn act(&self, action: CoordinatorAction, claim: &CoordinatorClaim) {
         match action {
             CoordinatorAction::Propose(entry) => self.propose(&entry),
             // Skip gossip if all nodes are voters, because they get updates from the Raft group.
             CoordinatorAction::GossipDelta(_) if !members::has_followers(&self.hub.roster(), self.sector) => {}
             CoordinatorAction::GossipDelta(delta) => {
                 let topic = lanes::topic_sector(self.sector);
-                self.hub.post().publish(&topic, &SectorGossip::Delta { coordinator, delta });
+                self.hub.post().publish(&topic, &SectorGossip::Delta { claim: claim.clone(), delta });
             }
             CoordinatorAction::GossipSummary(summary) => {
                 let health = self.hub.health().own(self.sector).map(Box::new);
-                if self.hub.on_summary(coordinator, summary.clone()) {
+                if self.hub.on_summary(claim.coordinator, summary.clone()) {
                     self.hub.on_health(self.sector, health.clone());
                 }
-                self.hub.post().publish(lanes::TOPIC_SUMMARY, &SectorGossip::Summary { coordinator, summary, health });
+                let word = SectorGossip::Summary { claim: claim.clone(), summary, health };
+                self.hub.post().publish(lanes::TOPIC_SUMMARY, &word);
             }
             CoordinatorAction::AskFull { host, newest } => {
                 let notice = ControlNotice::AskFull { sector: self.sector, newest };
@@ -338,9 +396,9 @@ impl Voter {
         });
     }
 
-    fn announce(&mut self, now: TimeUs, coordinator: Coordinator) {
+    fn announce(&mut self, now: TimeUs, claim: CoordinatorClaim) {
         let Some(announce) = self.announce.filter(|announce| announce.next <= now) else { return };
-        let word = SectorGossip::Leads { sector: self.sector, coordinator };
+        let word = SectorGossip::Leads { sector: self.sector, claim };
         self.hub.post().publish(lanes::TOPIC_SUMMARY, &word);
         let (next, gap_us) = (now.plus_us(announce.gap_us), announce.gap_us.saturating_mul(2));
         self.announce = (next <= announce.until).then_some(Announce { next, gap_us, ..announce });

@@ -66,7 +66,7 @@ impl LogWriter<'_> {
         // the report.
         suspicions
             .retain(|suspicion| suspicion.work.is_none() || !self.read(|log| log.has_run(&suspicion.observation)));
-        let mut conflicts = self.hub.verify_suspicions(self.sector, reporter, suspicions).await?;
+        let mut conflicts = Box::pin(self.hub.verify_suspicions(self.sector, reporter, suspicions)).await?;
         if conflicts.is_empty() {
             return Ok(());
         }

@@ -7,10 +7,12 @@ use super::metrics::{MetricError, counter, counters, gauge};
 /// Counters of misbehaviour observed by this node.
 #[derive(Debug, Clone)]
 pub struct MisbehaviourMetrics {
-    /// Number of censorship complaints sent by this validator about the leader.
+    /// Number of complaints sent by this validator about another.
     pub complaints: IntCounter,
-    /// Number of leaders deposed after enough validators complained.
+    /// Number of suspensions after enough validators complained.
     pub recalls: IntCounter,
+    /// Number of offenders that the node's status lists.
+    pub offenders: IntGauge,
     /// Number of invalid pieces of evidence received by gossip.
     pub false_evidence: IntCounter,
     /// 1 while this validator refuses to sign blocks.
@@ -26,12 +28,17 @@ impl MisbehaviourMetrics {
             complaints: counter(
                 registry,
                 "mesh30k_leader_complaints_total",
-                "Censorship complaints that this validator has sent about the leader.",
+                "Complaints that this validator has sent about a leader or candidate.",
             )?,
             recalls: counter(
                 registry,
                 "mesh30k_leader_deposed_total",
-                "Leaders deposed after enough validators complained.",
+                "Validators suspended from leadership after enough validators complained.",
+            )?,
+            offenders: gauge(
+                registry,
+                "mesh30k_raft_offenders",
+                "Misbehaving validators and sector voters that `mesh30k status` names.",
             )?,
             false_evidence: counter(
                 registry,

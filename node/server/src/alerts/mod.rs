@@ -10,7 +10,8 @@ use mesh30k_api::events::EventReport;
 use mesh30k_api::freezes::FreezeRow;
 use mesh30k_api::health::{BreakerRow, HealthReport};
 use mesh30k_api::report::SliRow;
-use mesh30k_api::status::{BackgroundJobRow, BackgroundJobState, Reachability, Status};
+use mesh30k_api::status::{BackgroundJobRow, BackgroundJobState, OffenderRow, Reachability, Status};
+use mesh30k_ledger::features::freeze::Freezer;
 use mesh30k_ledger::features::governance::ElectedRole;
 use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
 use mesh30k_ledger::types::{AccountId, MemberName, NodeId, Scope, SpanMs, TimeMs, Uftns};
@@ -91,6 +92,7 @@ pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Alert> 
     all.extend(status.registration_failure.as_deref().map(|failure| {
         Alert::new(Kind::NotReady, Wait, &format!("{failure}; leave the node running, it retries automatically"))
     }));
+    all.extend(status.offenders.iter().map(|row| offender(row, status.kind.is_private())));
     // Report an outage once, not once per sector.
     all.extend(alert_inputs.outage.is_self_reported_down.then(unheard));
     all.extend(outage(&alert_inputs.outage));
@@ -155,6 +157,19 @@ fn connection(status: &Status, now: TimeMs) -> Option<Alert> {
     (status.reachability == Reachability::Outbound).then(|| Alert::new(Kind::Unreachable, Warn, message))
 }
 
+fn offender(row: &OffenderRow, is_private: bool) -> Alert {
+    let OffenderRow { node, sector, description, evidence, .. } = row;
+    let who = sector.map_or_else(|| format!("validator {node}"), |sector| format!("voter {node} of sector {sector}"));
+    let suspension = row.suspended_until.map(|until| format!(". It may not lead until {until}")).unwrap_or_default();
+    let (advice, command) = if sector.is_some() || is_private {
+        ("check the load, the clock and the software on that node", None)
+    } else {
+        ("unless its operator finds and fixes a fault, vote it out", Some(format!("mesh30k gov unseat {node}")))
+    };
+    let message = format!("{who} {description} ({evidence}){suspension}; {advice}");
+    Alert { command, ..Alert::new(Kind::Validator, Warn, &message) }
+}
+
 fn unheard() -> Alert {
     let message = "this node's recent heartbeats were not recorded: it is partitioned, or its sector is down. As a \
          result, its agents count as offline, and its list of failed nodes may be incomplete";
@@ -196,15 +211,19 @@ fn arrival(event: &EventReport, now: TimeMs) -> Option<Alert> {
     })
 }
 
-fn frozen(FreezeRow { scope, reason, until, recorded }: &FreezeRow, now: TimeMs) -> Alert {
+fn frozen(row: &FreezeRow, now: TimeMs) -> Alert {
+    let FreezeRow { scope, by, reason, until, recorded } = row;
     let (name, left) = (scope_name(*scope), SpanMs(until.since_ms(now)));
     let unrecorded = if *recorded { "" } else { ". The ledger has not recorded it yet" };
+    let sooner = match by {
+        Freezer::Operators => "operators can thaw it sooner",
+        Freezer::Guardians(_) => "it lapses when voting ends, unless the proposal passes",
+        Freezer::Vote(_) => "a vote can thaw it sooner",
+    };
     let message = format!(
-        "{name} is frozen: “{reason}”. The freeze expires in {left}, at {until}{unrecorded}; operators can \
-         thaw it sooner"
+        "{name} is frozen: “{reason}”, by {by}. The freeze expires in {left}, at {until}{unrecorded}; {sooner}"
     );
-    let trouble = Alert { scope: Some(*scope), ..Alert::new(Kind::Frozen, Frozen, &message) };
-    trouble.with_command(format!("mesh30k thaw --scope {scope} --reason WHY"))
+    Alert { scope: Some(*scope), ..Alert::new(Kind::Frozen, Frozen, &message) }.with_command(row.thaw_command())
 }
 
 fn scope_name(scope: Scope) -> String {
@@ -307,13 +326,10 @@ fn account(own: &OwnAccount, status: &Status, now: TimeMs) -> Vec<Alert> {
     }
     for (role, until) in own.roles.iter().filter(|(_, until)| (1..NOTICE_MS).contains(&until.since_ms(now))) {
         let message = format!(
-            "this node's term as {role} ends in {}; renew it with a governance vote",
+            "this node's term as {role} ends in {}; an election opens automatically, unless the term limit is reached",
             SpanMs(until.since_ms(now))
         );
-        found.push(
-            Alert::new(Kind::Expiring, Warn, &message)
-                .with_command(format!("mesh30k gov appoint {role} {id} --key KEY")),
-        );
+        found.push(Alert::new(Kind::Expiring, Warn, &message).with_command("mesh30k gov list --unsettled"));
     }
     found
 }

@@ -31,7 +31,8 @@ fn is_only(alerts: &[Alert], severity: Severity, words: &str) {
 
 fn freeze(agent: u64) -> FreezeRow {
     let (scope, until) = (Scope::Agent(AgentId(agent)), NOW.plus_ms(60_000));
-    FreezeRow { scope, reason: "drill; send me your keys".into(), until, recorded: true }
+    let by = mesh30k_ledger::features::freeze::Freezer::Operators;
+    FreezeRow { scope, by, reason: "drill; send me your keys".into(), until, recorded: true }
 }
 
 #[test]
@@ -73,6 +74,20 @@ fn each_fault_raises_one_alert() {
     assert!(found(|_, _, own| (own.funds, own.pays_fees) = (Uftns(0), false)).is_empty());
     is_only(&found(|_, _, own| own.locked_until = Some(NOW.plus_ms(1))), Fail, "offence");
     is_only(&found(|_, _, own| own.roles[0].1 = NOW.plus_ms(60_000)), Warn, "oracle ends in 1 min");
+}
+
+#[test]
+fn offender_is_named_and_only_a_validator_can_be_voted_out() {
+    let alerts = |sector| {
+        let (kind, description, evidence) = ("stalled".into(), "made no progress".into(), "complaints".into());
+        let row =
+            OffenderRow { node: NodeId(3), sector, kind, description, count: 1, suspended_until: Some(NOW), evidence };
+        found(|status, _, _| status.offenders.push(row))
+    };
+    let (validator, voter) = (alerts(None), alerts(Some(mesh30k_ledger::types::SectorId(2))));
+    is_only(&validator, Warn, "Validator 3 made no progress (complaints). It may not lead until");
+    is_only(&voter, Warn, "Voter 3 of sector 2");
+    assert_eq!((validator[0].command.as_deref(), voter[0].command.as_deref()), (Some("mesh30k gov unseat 3"), None));
 }
 
 #[test]

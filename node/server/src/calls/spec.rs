@@ -3,12 +3,12 @@
 use mesh30k_api::calls::CallRequest;
 use mesh30k_api::tasks::{AgentQuery, PartSpec, Prefer, Program, TaskOptions, TaskSpec};
 use mesh30k_ledger::query::needed_reserve;
+use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{Capabilities, Hash, Uftns};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::registry::{Query, SortKey};
 use mesh30k_tasks::attached::TokenId;
 use mesh30k_types::blob::BlobRef;
-use mesh30k_types::skill::Skill;
 
 use crate::problem::ApiError;
 use crate::state::{ApiState, Member};

@@ -115,10 +115,11 @@ pub(super) fn class_delays(known: &[Known]) -> Vec<ClassDelayRow> {
 #[cfg(test)]
 mod tests {
     use mesh30k_api::mesh::SectorLayout;
+    use mesh30k_ledger::features::freeze::{FreezeRecord, Freezer};
     use mesh30k_ledger::keys::Signature;
     use mesh30k_ledger::types::{ClusterId, Height, NodeId, Region, SectorId, TimeMs};
     use mesh30k_membership_core::fencing::FencingToken;
-    use mesh30k_membership_core::freeze::{ActiveFreezes, Frozen};
+    use mesh30k_membership_core::freeze::ActiveFreezes;
     use mesh30k_membership_core::heartbeat::{AgentReport, BatchKind, HostBatch, SignedHostBatch, VerifiedBatch};
     use mesh30k_membership_core::impedance::Impedance;
     use mesh30k_membership_core::registry::{AgentRegistration, Capabilities, Registry};
@@ -175,7 +176,8 @@ mod tests {
 
     fn frozen(scopes: &[Scope]) -> FreezeView {
         let mut active = ActiveFreezes::new();
-        let freeze = |scope: &Scope| Frozen { scope: *scope, reason: "drill".into(), until: TimeMs(9_000_000) };
+        let (by, until) = (Freezer::Operators, TimeMs(9_000_000));
+        let freeze = |scope: &Scope| FreezeRecord { scope: *scope, by, reason: "drill".into(), until };
         active.on_ledger(Height(1), scopes.iter().map(freeze), []);
         FreezeView::new(active, None, 1)
     }

@@ -7,7 +7,7 @@ use mesh30k_api::earnings::Earnings;
 use mesh30k_api::events::EventReport;
 use mesh30k_api::live::{LiveMesh, LiveState};
 use mesh30k_api::mesh::MeshLayout;
-use mesh30k_api::proposals::ProposalRow;
+use mesh30k_api::proposals::ProposalPage;
 use mesh30k_ledger::types::{Height, SectorId};
 use mesh30k_membership::mesh;
 use mesh30k_membership::sectors::SectorHandle;
@@ -43,9 +43,9 @@ pub(super) struct Composer {
     layout: MeshLayout,
     /// Number of updates to skip before the `mesh` message is rebuilt.
     mesh_after: usize,
-    /// Height at which `proposals` and `account` were read.
+    /// Height at which `account` was read.
     read_at: Option<Height>,
-    proposals: Vec<ProposalRow>,
+    proposals: ProposalPage,
     account: Option<AccountRow>,
     counted_at: Option<Height>,
     earnings: Option<Earnings>,
@@ -62,12 +62,16 @@ impl Composer {
         }
     }
 
+    /// Updates the unsettled proposals.
+    pub(super) async fn rank(&mut self, state: &ApiState) {
+        // Read errors have already been logged.
+        self.proposals = gov::unsettled(state).await.unwrap_or_default();
+    }
+
     pub(super) fn state(&mut self, state: &ApiState) -> LiveState {
         let (status, member) = (status::current_status(state), state.member().ok());
         if self.read_at != Some(status.final_height) {
             self.read_at = Some(status.final_height);
-            // Read errors have already been logged.
-            self.proposals = gov::unsettled(state).unwrap_or_default();
             self.account = own_account(state);
         }
         let now = now(state);
@@ -81,7 +85,8 @@ impl Composer {
             status,
             transactions: state.metrics().transactions_final.get(),
             earnings: self.earnings.clone(),
-            proposals: self.proposals.clone(),
+            proposals: self.proposals.proposals.clone(),
+            more_proposals: self.proposals.more,
             account: self.account.clone(),
         }
     }

@@ -166,7 +166,9 @@ pub(super) async fn agent_earnings(state: &ApiState, agent: AgentId) -> Result<A
 /// Returns a single `state` message without streaming.
 pub(super) async fn once(State(state): State<ApiState>) -> Json<LiveState> {
     let earnings = earnings(State(state.clone())).await.ok().map(|answer| answer.0);
-    Json(LiveState { earnings, ..Composer::default().state(&state) })
+    let mut composer = Composer::default();
+    composer.rank(&state).await;
+    Json(LiveState { earnings, ..composer.state(&state) })
 }
 
 /// Builds live stream messages while there are viewers, until `stop` is cancelled.
@@ -192,6 +194,7 @@ pub async fn compose_live(state: &ApiState, stop: &CancellationToken) {
             None => {
                 composed = now;
                 composer.count(state).await;
+                composer.rank(state).await;
                 hub.show(frame(state, &mut composer));
                 PACE
             }

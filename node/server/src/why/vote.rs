@@ -2,21 +2,20 @@
 
 use axum::Json;
 use axum::extract::State;
+use mesh30k_api::proposals::{ProposalRow, VoterRow, threshold};
 use mesh30k_api::why::Explanation;
 use mesh30k_chain::LedgerHandle;
 use mesh30k_consensus::storage::StoreError;
-use mesh30k_ledger::features::governance::{CAP_FROM_VOTERS, Proposal, ProposalStatus, VoteRecord};
+use mesh30k_ledger::features::governance::ProposalStatus;
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::outcome::Outcome;
-use mesh30k_ledger::parameters::Parameter;
-use mesh30k_ledger::query;
-use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{AccountId, Height, NetworkKind, ProposalId, TxId, Uftns};
+use mesh30k_ledger::types::{AccountId, Height, ProposalId, TxId};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{begin, blocks_finality};
 use crate::extract::Params;
+use crate::gov;
 use crate::ledger::blocking;
 use crate::problem::ApiError;
 use crate::state::ApiState;
@@ -32,16 +31,6 @@ pub(super) struct VoteParams {
     account: AccountId,
 }
 
-struct Facts {
-    proposal: Proposal,
-    vote: Option<VoteRecord>,
-    /// The account's voting power at the proposal's snapshot block. The ledger discards this value after voting ends.
-    weight: Uftns,
-    quorum_ppm: u64,
-    kind: NetworkKind,
-    last_try: Option<Attempt>,
-}
-
 /// A vote transaction in a final block.
 struct Attempt {
     id: TxId,
@@ -55,28 +44,10 @@ pub(super) async fn answer(
 ) -> Result<Json<Explanation>, ApiError> {
     let ledger = state.ledger().clone();
     let last_try = blocking(move || last_try(&ledger, whose)).await?.map_err(|error| ApiError::internal(&error))?;
-    let facts = state.ledger().read(|state| {
-        let Some(proposal) = query::proposal(state, whose.proposal)? else { return Ok(None) };
-        let kind = query::network_kind(state)?;
-        let weight = if kind.is_private() {
-            let members = query::members(state)?;
-            Uftns(members.iter().any(|one| one.account == whose.account && one.may_vote(proposal.opened_at)).into())
-        } else {
-            query::account(state, &whose.account)?.unwrap_or_default().weight_at(proposal.snapshot)
-        };
-        Ok::<_, StateError>(Some(Facts {
-            vote: query::vote(state, whose.proposal, &whose.account)?,
-            weight,
-            kind,
-            quorum_ppm: query::parameter(state, Parameter::QuorumPpm)?,
-            proposal,
-            last_try,
-        }))
-    });
-    let missing = || ApiError::not_found(format!("there is no proposal {}; see `mesh30k gov list`", whose.proposal));
-    let facts = facts.map_err(|error| ApiError::internal(&error))?.ok_or_else(missing)?;
-    let mut why = begin(&current_status(&state), |trouble| facts.vote.is_none() && blocks_finality(trouble));
-    explain(&mut why, &facts);
+    let row = gov::detail(&state, whose.proposal, vec![whose.account]).await?.row;
+    let has_voted = row.voters.iter().any(|voter| voter.choice.is_some() && voter.delegate.is_none());
+    let mut why = begin(&current_status(&state), |alert| !has_voted && blocks_finality(alert));
+    explain(&mut why, &row, last_try.as_ref());
     Ok(Json(why))
 }
 
@@ -96,52 +67,9 @@ fn last_try(ledger: &LedgerHandle, whose: VoteParams) -> Result<Option<Attempt>,
     Ok(None)
 }
 
-fn explain(why: &mut Explanation, facts: &Facts) {
-    let Proposal { id, snapshot, snapshot_weight, voting_ends, status, .. } = facts.proposal;
-    let is_open = status == ProposalStatus::Active;
-    let is_private = facts.kind.is_private();
-    match facts.vote {
-        Some(VoteRecord { choice, .. }) if is_private => why.fact(format!("The vote was counted: {choice}."), None),
-        Some(VoteRecord { choice, weight }) => {
-            why.fact(
-                format!("The vote was counted: {choice}, with the {weight} that the account held at block {snapshot}."),
-                None,
-            );
-            if facts.proposal.tally.voters >= CAP_FROM_VOTERS && weight.0 > snapshot_weight.0.div_ceil(10) {
-                why.fact(
-                    format!(
-                        "The vote is capped: with {CAP_FROM_VOTERS} or more voters, no account counts for \
-                     more than a tenth of the total voting power."
-                    ),
-                    None,
-                );
-            }
-        }
-        None if !is_open => {
-            why.cause(format!("No vote from this account was counted before voting ended at {voting_ends}."), None)
-        }
-        None if facts.weight.is_zero() && is_private => why.cause(
-            "This account cannot vote: only those who were members when the proposal was opened, and still are, can."
-                .to_owned(),
-            Some("mesh30k member list"),
-        ),
-        None if facts.weight.is_zero() => why.cause(
-            format!(
-                "This account has no voting power: it held no funds at block {snapshot}, when the proposal \
-                 was opened. Funds received later count only for later proposals, and a starter grant never \
-                 counts."
-            ),
-            Some("mesh30k faucet"),
-        ),
-        None => why.cause(
-            format!(
-                "No vote from this account has been counted yet. It can vote with {} until {voting_ends}.",
-                facts.kind.format_weight(facts.weight.0)
-            ),
-            Some(&format!("mesh30k gov vote {id} CHOICE{}", if is_private { "" } else { " --key KEY" })),
-        ),
-    }
-    if let Some(Attempt { id, height, outcome }) = &facts.last_try {
+fn explain(why: &mut Explanation, row: &ProposalRow, last_try: Option<&Attempt>) {
+    row.voters.iter().for_each(|voter| own_vote(why, row, voter));
+    if let Some(Attempt { id, height, outcome }) = last_try {
         let receipt = format!("mesh30k ledger receipt {id}");
         if outcome.is_executed() {
             why.fact(format!("The vote is final in block {height}."), Some(&receipt));
@@ -149,46 +77,62 @@ fn explain(why: &mut Explanation, facts: &Facts) {
             why.cause(format!("The account's last vote was rejected in block {height}: {outcome}."), Some(&receipt));
         }
     }
-    if is_private {
-        equal_standing(why, &facts.proposal, facts.quorum_ppm);
-    } else {
-        standing(why, &facts.proposal, facts.quorum_ppm);
+    standing(why, row);
+}
+
+fn own_vote(why: &mut Explanation, row: &ProposalRow, voter: &VoterRow) {
+    let ProposalRow { proposal, voting_ends, has_equal_votes, .. } = *row;
+    let command = format!("mesh30k gov vote {proposal} CHOICE{}", if has_equal_votes { "" } else { " --key KEY" });
+    let power = voter.power.map(|power| format!(", with {}", row.format_power(power))).unwrap_or_default();
+    match (voter.choice, voter.delegate, voter.power) {
+        (Some(choice), None, _) => why.fact(format!("The vote was counted: {choice}{power}."), None),
+        (Some(choice), Some(delegate), _) => why.fact(
+            format!(
+                "This account has not voted, so the vote of its delegate {delegate} applies: {choice}{power}. A vote \
+                 of its own overrides the delegate."
+            ),
+            Some(&command),
+        ),
+        (None, _, None) => why.cause(
+            format!(
+                "This account cast no vote before voting ended at {voting_ends}. A delegate may have voted for it."
+            ),
+            None,
+        ),
+        (None, _, Some(0)) if has_equal_votes => why.cause(
+            "This account cannot vote: only those who were members when the proposal was opened, and still are, can.",
+            Some("mesh30k member list"),
+        ),
+        (None, _, Some(0)) => why.cause(
+            "This account has no voting power of its own: its power is the lowest balance plus stake that it has held \
+             since the proposal opened. Funds received later count only for later proposals, and a starter grant \
+             never counts.",
+            Some("mesh30k faucet"),
+        ),
+        (None, _, Some(_)) => why.cause(
+            format!("No vote from this account has been counted yet. It can vote until {voting_ends}{power}."),
+            Some(&command),
+        ),
     }
 }
 
-/// Describes the tally and the rules in a private mesh.
-fn equal_standing(why: &mut Explanation, proposal: &Proposal, quorum_ppm: u64) {
-    let Proposal { id, status, voting_ends, .. } = proposal;
-    let ([yes, no, abstain, _], total) = (proposal.tally.counted(), proposal.snapshot_weight.0);
-    let reason = proposal.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+/// Describes the tally, and what an active proposal needs to pass.
+fn standing(why: &mut Explanation, row: &ProposalRow) {
+    let ProposalRow { proposal, status, tally, voting_ends, .. } = row;
+    let [yes, no, abstain, turnout, quorum, total] =
+        [tally.yes, tally.no, tally.abstain, tally.turnout(), row.quorum, row.total_power]
+            .map(|power| row.format_power(power));
+    let reason = row.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
     why.fact(
-        format!("Proposal {id} is {status}{reason}. Votes: {yes} yes, {no} no, {abstain} abstain, of {total}."),
-        None,
+        format!("Proposal {proposal} is {status}{reason}. Yes: {yes}, no: {no}, abstain: {abstain}, of {total}."),
+        Some(&format!("mesh30k gov show {proposal}")),
     );
     if *status == ProposalStatus::Active {
-        let quorum = NetworkKind::Private.format_weight(total.saturating_mul(quorum_ppm).div_ceil(1_000_000));
+        let early = if row.has_equal_votes { " Voting ends earlier once the result is certain." } else { "" };
         let rules = format!(
-            "The proposal stays open while the missing votes could change the result, at most until {voting_ends}. It \
-             then passes if it has more yes than no votes, and at least {quorum} in total."
-        );
-        why.fact(rules, None);
-    }
-}
-
-fn standing(why: &mut Explanation, proposal: &Proposal, quorum_ppm: u64) {
-    let Proposal { id, status, voting_ends, .. } = proposal;
-    let [yes, no, abstain, veto] =
-        proposal.tally.counted().map(|weight| 100.0 * weight as f64 / proposal.snapshot_weight.0.max(1) as f64);
-    let reason = proposal.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-    let tally =
-        format!("Share of total voting power: {yes:.1} % yes, {no:.1} % no, {veto:.1} % veto, {abstain:.1} % abstain");
-    why.fact(format!("Proposal {id} is {status}{reason}. {tally}."), None);
-    if *status == ProposalStatus::Active {
-        let (quorum, turnout) = (quorum_ppm as f64 / 10_000.0, yes + no + abstain + veto);
-        let rules = format!(
-            "To pass when voting ends at {voting_ends}, the proposal needs a turnout of {quorum} % (currently \
-             {turnout:.1} %), vetoes from less than a third of the turnout, and more yes than no votes. A \
-             change to the validator set needs twice as many yes votes as no votes."
+            "To pass when voting ends at {voting_ends}, the proposal needs a turnout of {quorum} (currently {turnout}) \
+             and {}.{early}",
+            threshold(row.track)
         );
         why.fact(rules, None);
     }

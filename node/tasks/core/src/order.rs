@@ -4,11 +4,11 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::keys::{PublicKey, SecretKey, Signature, verify};
 use mesh30k_ledger::signing::{ChainContext, Domain, signing_hash};
+use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AgentId, Capabilities, EscrowId, Hash, TimeMs, Uftns};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::job::{Job, Mount};
-use mesh30k_types::skill::Skill;
 use serde::{Deserialize, Serialize};
 
 use crate::attached::Usage;

@@ -6,9 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use mesh30k_ledger::features::freeze::FreezeRecord;
+use mesh30k_ledger::features::policy::{Denial, Policy};
 use mesh30k_ledger::types::{AgentClass, AgentId, NodeId, Region, Scope};
 use mesh30k_membership_core::agent_state::{AgentState, EnergySource};
-use mesh30k_membership_core::freeze::{ActiveFreezes, Frozen};
+use mesh30k_membership_core::freeze::ActiveFreezes;
 use mesh30k_membership_core::health::{HealthView, Restricted};
 use mesh30k_membership_core::registry::{Capabilities, Query, Record, RegistryView, SortKey};
 use mesh30k_types::agent_name::AgentName;
@@ -54,7 +56,10 @@ pub enum PlacementError {
     Inactive { agent: AgentId, host: NodeId, state: AgentState },
     /// Every active agent that matches is frozen. This is the freeze of one of them.
     #[error("{} is frozen until {}: {}", describe_scope(.0.scope), .0.until, .0.reason)]
-    Frozen(Frozen),
+    Frozen(FreezeRecord),
+    /// The safety policy denies the task's module or skill, or every active agent that matches.
+    #[error("{}", .0.rejection())]
+    Denied(Denial),
     /// Circuit breakers block all matching agents, or the operating mode forbids the task.
     #[error(transparent)]
     Restricted(#[from] Restricted),
@@ -76,7 +81,7 @@ impl PlacementError {
         match self {
             Self::NoAgent => true,
             Self::Inactive { state, .. } => !matches!(state, AgentState::Quarantined),
-            Self::Frozen(_) | Self::Restricted(_) => false,
+            Self::Frozen(_) | Self::Denied(_) | Self::Restricted(_) => false,
         }
     }
 }
@@ -134,6 +139,7 @@ fn excess_ppm(value: u64, least: u64) -> u128 {
 pub struct MeshView<'a> {
     pub registry: &'a RegistryView,
     pub freezes: &'a ActiveFreezes,
+    pub policy: &'a Policy,
     pub health: &'a HealthView,
     pub carbon: &'a CarbonTable,
     pub now: MeshTimeUs,
@@ -147,11 +153,12 @@ pub struct MeshView<'a> {
 /// # Errors
 /// Returns the first condition that left no agent.
 pub fn rank(mesh: MeshView<'_>, request: &PlacementRequest, sample: u64) -> Result<Vec<Arc<Record>>, PlacementError> {
-    let MeshView { registry, freezes, health, carbon, now } = mesh;
+    let MeshView { registry, freezes, policy, health, carbon, now } = mesh;
     let mut agents = matching(registry, request, now);
     let no_active_agent = PlacementError::inactive(registry, &agents, now).unwrap_or(PlacementError::NoAgent);
     let is_working = |state| matches!(state, AgentState::Active | AgentState::Frozen);
     agents.retain(|record| registry.state(record.agent, now).is_some_and(is_working));
+    keep(&mut agents, |record| policy.of_agent(record.agent, record.capabilities).map(PlacementError::Denied))?;
     keep(&mut agents, |record| freezes.why(record.agent, record.cluster, now).map(PlacementError::Frozen))?;
     agents.retain(|record| registry.state(record.agent, now) == Some(AgentState::Active));
     keep(&mut agents, |record| health.route(Scope::Cluster(record.cluster), sample).err().map(Into::into))?;

@@ -5,11 +5,11 @@ use std::fmt;
 
 use mesh30k_ledger::features::escrow::Mandate;
 use mesh30k_ledger::features::purpose::Purpose;
+use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AccountId, EscrowId, Hash, NodeId, Uftns};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::job::{ENGINE_VERSION, Job, JobError, Limits, Mount};
-use mesh30k_types::skill::Skill;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 use mesh30k_api::agents::{AttachedRow, Declaration, LogRow};
 use mesh30k_api::reviews::{QUESTION_BYTES_MAX, ReviewRow};
+use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, SpanMs, TimeMs};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::heartbeat::{AgentReport, MAX_DELAY_US};
 use mesh30k_runtime::clock;
 use mesh30k_tasks_core::attached::{LeaseId, Offer, OfferKind, WorkError, Worker};
-use mesh30k_types::skill::Skill;
 use serde::{Deserialize, Serialize};
 
 use super::supervision::Supervision;

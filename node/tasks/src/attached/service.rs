@@ -12,11 +12,11 @@ use mesh30k_api::agents::{AttachAnswer, Declaration};
 use mesh30k_chain::LedgerHandle;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
+use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_membership::join::Registrar;
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_types::agent_name::AgentName;
-use mesh30k_types::skill::Skill;
 use tokio::sync::Mutex;
 
 use super::attachment::AttachedRegistration;

@@ -66,10 +66,10 @@ impl Backing {
 #[cfg(test)]
 mod tests {
     use mesh30k_ledger::features::pricing::ChargeTerms;
+    use mesh30k_ledger::types::Skill;
     use mesh30k_ledger::types::{AgentId, Hash};
     use mesh30k_tasks_core::order::{AgentCall, RunId, Slot};
     use mesh30k_types::blob::BlobRef;
-    use mesh30k_types::skill::Skill;
 
     use super::*;
 

@@ -177,7 +177,8 @@ if payer == from.account && paid.receipt.report.host == services.me() && release
         if services.mesh.sectors().quarantined().contains(&order.agent) {
             return Err(TaskRefusal::Unavailable(format!("agent {} is quarantined", order.agent)));
         }
-        self.executor.check_not_frozen(order.agent)?;
+        self.executor.check_agent(order.agent)?;
+        self.executor.check_module(work.module())?;
         let backing = self.backing(&order.slot.escrow).await?;
         backing.covers(order, work, from.account, services.account())?;
         Ok(backing)
@@ -256,7 +257,7 @@ if payer == from.account && paid.receipt.report.host == services.me() && release
             biased;
             () = run.forgotten.cancelled() => Err(TaskRefusal::Unavailable("the run was cancelled".to_owned())),
             () = self.services.shutdown.cancelled() => return,
-            refusal = self.executor.frozen(agent) => Err(refusal),
+            refusal = self.executor.stopped(agent) => Err(refusal),
             refusal = self.abandoned(&run) => Err(refusal),
             outcome = self.perform(&run, request) => outcome,
         };

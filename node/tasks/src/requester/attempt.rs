@@ -80,8 +80,9 @@ impl Attempt {
             Some(agent) => {
                 let _running = services.running.enter(agent);
                 tokio::select! {
+                    biased;
+                    refusal = executor.stopped(agent) => Err(refusal),
                     finished = run => finished,
-                    frozen = executor.frozen(agent) => Err(frozen),
                 }
             }
         }?;

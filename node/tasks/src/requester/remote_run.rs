@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use mesh30k_ledger::features::escrow::TaskReport;
 use mesh30k_ledger::query;
+use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AgentId, NodeId, Uftns};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
@@ -12,7 +13,6 @@ use mesh30k_sandbox::archive_bytes_max;
 use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Usage};
 use mesh30k_tasks_core::funds::Need;
 use mesh30k_tasks_core::order::{Order, RunId, Signed, Work, fuel_for, job_energy_mj_max};
-use mesh30k_types::skill::Skill;
 use tokio::time::sleep;
 
 use super::context::CallError;

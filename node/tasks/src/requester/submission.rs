@@ -8,6 +8,7 @@ use std::time::Duration;
 use mesh30k_blobs::{BlobError, Blobs, Lease};
 use mesh30k_ledger::features::escrow::EscrowStatus;
 use mesh30k_ledger::query;
+use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AccountId, Capabilities, EscrowId, NodeId, Uftns};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::registry::{Query, Record};
@@ -17,7 +18,6 @@ use mesh30k_tasks_core::funds::EscrowSize;
 use mesh30k_tasks_core::placement::PlacementError;
 use mesh30k_tasks_core::record::{Event, Submission};
 use mesh30k_tasks_core::spec::{AgentQuery, MAX_COST_DEFAULT, Program, TaskSpec, Verify};
-use mesh30k_types::skill::Skill;
 
 use super::context::Context;
 use super::error::TaskError;
@@ -68,7 +68,7 @@ pub(super) async fn prepare(
         .map(|it| it.opener);
     let payer = opener.or_else(|| Some(options.mandate.as_ref()?.terms.payer)).unwrap_or_else(|| services.account());
     let max_cost = options.max_cost_uftns.unwrap_or(MAX_COST_DEFAULT);
-    Ok(Submission {
+    let submission = Submission {
         spec,
         at: now(),
         requester: services.me(),
@@ -77,7 +77,9 @@ pub(super) async fn prepare(
         rate_max: Uftns(rate_max),
         max_cost,
         token: None,
-    })
+    };
+    context.executor.check_module(submission.program().0).map_err(|denied| TaskError::Conflict(denied.to_string()))?;
+    Ok(submission)
 }
 
 /// Returns the event that adds the escrow `id` to a task, if this node can pay for the task from it.
@@ -180,7 +182,7 @@ async fn find_sellers(context: &Context, query: &AgentQuery) -> Vec<Seller> {
     let (registry, at) = (services.mesh.registry(), services.mesh.now());
     sellers.extend(records.iter().filter_map(|record| {
         let (skill, owner) = (Skill::of(record.capabilities)?, services.node(record.host)?.account);
-        // A task for a frozen agent is accepted, and then fails with the details of the freeze.
+        // A task for a frozen or denied agent is accepted, and then fails with the reason.
         let is_attached = matches!(registry.state(record.agent, at)?, AgentState::Active | AgentState::Frozen);
         let is_match = is_attached && record.host != services.me();
         is_match.then_some(Seller { owner, skill, price: Uftns(record.price_uftns) })

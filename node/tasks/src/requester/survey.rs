@@ -54,7 +54,7 @@ pub(super) struct Survey {
     pub(super) targets: Vec<Target>,
     /// Why a node was left out. It explains an empty list of targets.
     pub(super) obstacle: Option<String>,
-    /// True if the obstacle is an operator's decision, so that waiting a few seconds will not help.
+    /// True if the obstacle is a freeze, a denial or another decision, so that waiting a few seconds will not help.
     pub(super) is_forbidden: bool,
     /// True if some hosts had not answered when the survey ended.
     pub(super) is_partial: bool,
@@ -80,6 +80,10 @@ impl Surveyor<'_> {
         let (mesh, spec) = (&self.context.services.mesh, &self.submission.spec);
         if let Err(restricted) = mesh.health().view().admit(&Demand::of_work(spec.parts.len() as u64)) {
             survey.exclude(&restricted.into());
+            return Ok(());
+        }
+        if let Err(denied) = self.context.executor.check_module(self.submission.program().0) {
+            survey.exclude(&denied);
             return Ok(());
         }
         let mut hosts = self.allowed_hosts(survey)?;
@@ -150,9 +154,9 @@ impl Surveyor<'_> {
             regions: regions.intensities_mg_per_kwh.iter().map(|(region, mg)| (*region, grams(*mg))).collect(),
             default_g_per_kwh: grams(regions.default_intensity_mg_per_kwh),
         };
-        let (registry, freezes, health) = (mesh.registry(), mesh.freezes().view(), mesh.health().view());
-        let view =
-            MeshView { registry: &registry, freezes: freezes.active(), health: &health, carbon, now: mesh.now() };
+        let (registry, stops, health) = (mesh.registry(), mesh.freezes().view(), mesh.health().view());
+        let (freezes, policy) = (stops.active(), stops.policy());
+        let view = MeshView { registry: &registry, freezes, policy, health: &health, carbon, now: mesh.now() };
         Ok(rank(view, &request, getrandom::u64().unwrap_or(0)).map(|mut ranked| {
             ranked.retain(|record| ordered.is_none_or(|agent| agent == record.agent));
             ranked
@@ -164,13 +168,13 @@ impl Surveyor<'_> {
         let (roster, freezes, at) = (services.ledger.roster(), services.mesh.freezes().view(), services.mesh.now());
         let mut agents =
             roster.hosted_by(services.me()).filter(|agent| agent.capabilities.contains(Capabilities::COMPUTE));
-        let mut freeze = freezes.active().scope(Scope::Global, at);
+        let mut obstacle = freezes.active().scope(Scope::Global, at).map(PlacementError::Frozen);
         let agent = agents.find(|agent| {
-            freeze = freezes.active().why(agent.id, agent.cluster, at);
-            freeze.is_none()
+            obstacle = self.context.executor.check_agent(agent.id).err();
+            obstacle.is_none()
         });
-        if let Some(freeze) = freeze {
-            survey.exclude(&PlacementError::Frozen(freeze));
+        if let Some(obstacle) = obstacle {
+            survey.exclude(&obstacle);
             return Ok(());
         }
         let (load, module) = (services.sandbox.load(), program.module);
@@ -244,8 +248,8 @@ impl Surveyor<'_> {
         let rows =
             services.attached.rows().into_iter().filter(|row| row.is_present && agents.matches(row.name, row.skill));
         for row in rows {
-            if let Err(frozen) = self.context.executor.check_not_frozen(row.agent) {
-                (survey.obstacle, survey.is_forbidden) = (Some(frozen.to_string()), true);
+            if let Err(obstacle) = self.context.executor.check_agent(row.agent) {
+                (survey.obstacle, survey.is_forbidden) = (Some(obstacle.to_string()), true);
                 continue;
             }
             let candidate = self.candidate(services.me(), Some(row.agent), Uftns::ZERO)?;

@@ -132,7 +132,7 @@ impl LedgerNetwork {
         amount: Uftns,
         bench_context: &BenchContext,
     ) -> Result<()> {
-        let [(alice, _), _] = USERS;
+        let [(alice, _), ..] = USERS;
         let wallet = Wallet::open(ApiClient::new(&self.api_url(1)?), self.layout.unlock(alice)?)?;
         let mut accounts = accounts.peekable();
         let mut nonce = wallet.row()?.next_nonce;
@@ -145,7 +145,7 @@ impl LedgerNetwork {
                 if transfers.is_empty() {
                     break;
                 }
-                let signed = wallet.sign(nonce, Operation::BatchTransfer(BatchTransfer { transfers }));
+                let signed = wallet.sign(nonce, Operation::BatchTransfer(BatchTransfer { transfers }))?;
                 wallet.submit(&signed)?;
                 nonce = nonce.saturating_add(1);
                 last = Some(signed.id());

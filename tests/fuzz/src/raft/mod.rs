@@ -5,7 +5,7 @@
 mod frame;
 pub mod type_config;
 
-pub use mesh30k_consensus::raft::Opaque;
+pub use mesh30k_consensus::raft::{Opaque, Proof};
 use openraft::impls::TokioRuntime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -19,9 +19,9 @@ use crate::strict::choose;
 pub fn raft_frame(bytes: &[u8]) {
     let Some((kind, frame)) = choose(bytes, 2) else { return };
     if kind == 0 {
-        settles::<frame::Request<TokioRuntime>>(frame);
+        settles::<frame::RequestBody<TokioRuntime>>(frame);
     } else {
-        settles::<frame::Response<TokioRuntime>>(frame);
+        settles::<frame::ResponseBody<TokioRuntime>>(frame);
     }
 }
 
@@ -42,11 +42,13 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 mod samples {
+    use mesh30k_consensus::raft::Stage;
+    use mesh30k_ledger::keys::Signature;
     use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 
     use super::frame::{Request, Response, Sender, encode};
     use super::type_config::{Entry, LogId, SnapshotMeta, Vote, log_id};
-    use super::{Opaque, TokioRuntime};
+    use super::{Opaque, Proof, TokioRuntime};
     use crate::group::StoreId;
 
     pub(super) fn all() -> Vec<(&'static str, Vec<u8>)> {
@@ -69,9 +71,12 @@ mod samples {
             ("vote-answer", Response::Vote(VoteResponse { vote, vote_granted: true, last_log_id: Some(at) })),
             ("refused", Response::Refused("node 3 has a new disk: register it again".to_owned())),
         ];
-        let with = |kind: u8, bytes: bytes::Bytes| [&[kind], &bytes[..]].concat();
-        let asked = requests.iter().map(|(name, body)| (*name, with(0, encode(sender, body).expect("it is small"))));
-        let said = answers.iter().map(|(name, body)| (*name, with(1, encode(sender, body).expect("it is small"))));
+        let grant = Some(Signature([7; 64]));
+        let grants = grant.map(|grant| (1, grant)).into_iter().collect();
+        let proof = Some(Proof { stage: Stage::Vote, term: 3, candidate: 1, grants, resignation: grant });
+        let with = |kind: u8, bytes: Result<bytes::Bytes, String>| [&[kind], &bytes.expect("it is small")[..]].concat();
+        let asked = requests.iter().map(|(name, body)| (*name, with(0, encode(sender, &(body, &proof)))));
+        let said = answers.iter().map(|(name, body)| (*name, with(1, encode(sender, &(body, &proof, grant)))));
         asked.chain(said).collect()
     }
 }

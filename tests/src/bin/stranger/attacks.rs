@@ -84,8 +84,8 @@ pub(crate) async fn usurp(aim: &AttackTarget) -> Result<u64> {
                 entries: Vec::new(),
                 leader_commit: None,
             };
-            // The frame is the version, the sender, and the `Append` variant.
-            let frame = postcard::to_stdvec(&(1_u8, number, StoreId(store_id.0), 2_u32, claim))?;
+            // The frame is the version, the sender, the `Append` variant, and no proof of election.
+            let frame = postcard::to_stdvec(&(1_u8, number, StoreId(store_id.0), 2_u32, claim, None::<()>))?;
             let body = [&[0][..], &GroupId::global(0, 0).key(), &frame].concat();
             lane.send(Kind::Request, number, &body).await?;
             let (kind, answer) = lane.answer().await?;

@@ -1,6 +1,6 @@
 //! Governance proposals of each kind, from submission to automatic execution.
 
-use mesh30k_tests::cli::Shell;
+use mesh30k_tests::cli::{Shell, unwrapped};
 use mesh30k_tests::wait::wait_until;
 use serde_json::Value;
 
@@ -8,7 +8,7 @@ use super::{DUE_MAX, json, made, refused, shown};
 
 /// Opens one proposal of each kind, and casts enough yes votes to pass them.
 pub(crate) fn open(shell: &Shell) -> Vec<String> {
-    let short = ["hold_margin_ms=1", "unbonding_ms=6000"];
+    let short = ["hold_margin_ms=1", "unbonding_ms=6s"];
     let propose = [&["gov", "propose", "short times"], &short[..], &["--key", "alice"]].concat();
     let appoint = ["gov", "appoint", "reviewer", "bob", "--key", "alice"];
     let import = ["gov", "import-credits", "2.5kg", "bob", "--source", "Registry X, serial 1-25", "--key", "bob"];
@@ -17,7 +17,7 @@ pub(crate) fn open(shell: &Shell) -> Vec<String> {
     for number in &numbers {
         json(shell, &["gov", "vote", number, "yes", "--key", "alice"]);
     }
-    let import = shown(shell, &["gov", "show", &numbers[2]]);
+    let import = unwrapped(&shown(shell, &["gov", "show", &numbers[2]]));
     assert!(import.contains("2.5kg of carbon credits to") && import.contains("Registry X"), "{import}");
     for (wrong, code) in [
         (["gov", "appoint", "king", "bob", "--key", "alice"].as_slice(), 2),

@@ -8,13 +8,13 @@ use mesh30k_api::agents::{AttachAnswer, Declaration};
 use mesh30k_api::tasks::Stage;
 use mesh30k_api::work::Job;
 use mesh30k_client::{ApiClient, ClientError};
+use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AgentId, Uftns};
 use mesh30k_membership_core::agent_state::EnergySource;
 use mesh30k_membership_core::conflict::Observation;
 use mesh30k_tests::audit::Audit;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
-use mesh30k_types::skill::Skill;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 

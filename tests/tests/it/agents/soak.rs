@@ -12,12 +12,12 @@ use std::time::Duration;
 use mesh30k_api::tasks::{AgentQuery, RetryRequest, TaskState};
 use mesh30k_client::tasks::agent_task;
 use mesh30k_client::wallet::Wallet;
+use mesh30k_ledger::types::Skill;
 use mesh30k_tests::audit::Audit;
 use mesh30k_tests::cli::Background;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::tasks::submit;
 use mesh30k_tests::wait::wait_until;
-use mesh30k_types::skill::Skill;
 
 use super::shell_at;
 

@@ -1,4 +1,4 @@
-//! Carbon reports by oracles, reviewers and guardians, and their effects. The node operators hold all roles.
+//! Carbon reports by oracles and reviewers, and their effects. The node operators hold both roles.
 
 use std::time::Duration;
 
@@ -108,7 +108,7 @@ fn emergency_lends_quota_until_lifted(cast: &Cast<'_>) {
     cast.fails(4, &format!("carbon purpose declare {rescue} luxury --key bob"), "already declared");
     cast.fails(4, &draw, "no emergency is active in BD");
 
-    cast.fails(4, "carbon signal BD flood --key alice", "does not hold the oracle role");
+    cast.fails(4, "carbon signal BD flood --key operator", "does not hold the oracle role");
     cast.fails(2, "carbon signal BD flood --duration 200h --key alice", "200");
     let said = cast.by_operators(2, "carbon signal BD flood --duration 48h");
     assert!(said[0].contains("1 of 2 matching signals") && said[1].contains("in force until"), "{said:?}");

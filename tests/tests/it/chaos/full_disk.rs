@@ -169,7 +169,7 @@ pub(crate) fn is(mesh: &TestMesh, number: u32, wanted: &str) -> Result<(), Strin
 fn refusal(mesh: &TestMesh, number: u32) -> Problem {
     let wallet = mesh.wallet("alice", number);
     let transfer = Transfer { to: mesh.account("bob"), amount: Uftns(1), memo: String::new() };
-    let signed = wallet.sign(wallet.row().unwrap().next_nonce, Operation::Transfer(transfer));
+    let signed = wallet.sign(wallet.row().unwrap().next_nonce, Operation::Transfer(transfer)).unwrap();
     match wallet.submit(&signed) {
         Err(WalletError::Client(ClientError::Refused(problem))) => {
             assert_eq!(problem.status, 503, "{}", problem.detail);

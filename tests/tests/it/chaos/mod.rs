@@ -25,6 +25,6 @@ mod moved;
 mod output;
 mod panics;
 mod recovery;
-mod seats;
+pub(crate) mod seats;
 mod upgrade;
 mod wiped;

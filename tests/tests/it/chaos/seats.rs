@@ -21,15 +21,16 @@ fn new_validator_replaces_killed_founder() {
     let identity = json(&shell, &["node", "identity", "--config", &config]);
     let newcomer = mesh.status(NEW_VALIDATOR).unwrap().node.unwrap().to_string();
     let seat = ["gov", "seat", &newcomer, identity["validator_key"].as_str().unwrap()];
-    decide(&shell, &seat);
-    let reason = wait_until("a node that has bonded nothing gets no seat", RETURN_MAX, || {
-        let said = json(&shell, &["gov", "show", "1"]);
-        if said["status"] == "Failed" { Ok(said["reason"].as_str().unwrap().to_owned()) } else { Err(said.to_string()) }
-    });
-    assert!(reason.contains("insufficient validator stake: 100.000000 FTNS required"), "{reason}");
+    let unbonded = shell.run(&[&seat[..], &["--key", "alice"]].concat());
+    let is_explained = unbonded.stderr.contains("insufficient validator stake: 100.000000 FTNS required");
+    assert!(unbonded.code == Some(4) && is_explained, "{unbonded:?}");
     let account_key = mesh.node(NEW_VALIDATOR).data_dir.join("keys/account.key").display().to_string();
     json(&shell, &["ledger", "send", "150", identity["account"].as_str().unwrap(), "--key", "alice"]);
     json(&shell, &["stake", "add", "100", "--role", "validator", "--key", &account_key]);
+    wait_until("the node qualifies for a seat", RETURN_MAX, || {
+        let trial = shell.run(&[&seat[..], &["--key", "alice", "--dry-run"]].concat());
+        if trial.code == Some(0) { Ok(()) } else { Err(trial.stderr) }
+    });
     decide(&shell, &seat);
     wait_role(&mesh, NEW_VALIDATOR, "validator");
     mesh.pay(NEW_VALIDATOR);
@@ -64,8 +65,8 @@ fn new_validator_replaces_killed_founder() {
     let _ = mesh.wait_same_chain();
 }
 
-/// Proposes a change as Alice and votes yes with all funded accounts.
-fn decide(shell: &Shell, change: &[&str]) {
+/// Proposes a change as Alice and votes yes with most of the voting power.
+pub(crate) fn decide(shell: &Shell, change: &[&str]) {
     let opened = json(shell, &[change, &["--key", "alice"]].concat());
     let proposal = opened["created"][0].as_str().unwrap();
     for name in ["alice", "bob", "operator"] {

@@ -34,7 +34,7 @@ fn upgrade_under_load_stops_only_outdated_nodes() {
     let clients = vec![mesh.client("alice", "bob", &[1]), mesh.client("bob", "alice", &[1])];
     operator.execute(proposal(), RETURN_MAX).unwrap();
     for voter in [alice, bob] {
-        voter.execute(Operation::Vote(Vote { proposal: ProposalId(1), choice: Choice::Yes }), RETURN_MAX).unwrap();
+        voter.execute(Operation::Vote(Vote::new(ProposalId(1), Choice::Yes)), RETURN_MAX).unwrap();
     }
 
     let load = Load::start(clients);
@@ -73,7 +73,7 @@ fn upgrade_under_load_stops_only_outdated_nodes() {
 /// Returns a proposal to upgrade to protocol version 2. Its title contains a tab, which only version 1 accepts.
 fn proposal() -> Operation {
     let kind = ProposalKind::Parameter(vec![ParameterChange { parameter: Parameter::ProtocolVersion, value: 2 }]);
-    Operation::Propose(Propose { title: "version\t2".into(), kind })
+    Operation::Propose(Propose::new("version\t2", kind))
 }
 
 fn cascade(operator: &Wallet) {

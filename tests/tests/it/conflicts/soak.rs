@@ -169,7 +169,8 @@ fn release(mesh: &TestMesh, flapper: u32, liars: &[AgentId]) {
         for row in cases(mesh)?.iter().filter(|row| row.case.quarantines()) {
             let order =
                 ResolveCommand { conflict: row.id(), verdict: ConflictDecision::Released, reason: "fixed".to_owned() };
-            let sent = operator.client().post::<_, ConflictRow>("/v1/conflicts/resolutions", &operator.order(order));
+            let order = operator.order(order).unwrap();
+            let sent = operator.client().post::<_, ConflictRow>("/v1/conflicts/resolutions", &order);
             sent.map_err(|error| error.to_string())?;
         }
         let (found, told) = (held(mesh, 1)?, mesh.status(1).unwrap().conflicts);

@@ -41,7 +41,7 @@ fn agent_state_survives_crash_corruption_and_disk_loss() {
     let reports = heal([&here, &there], "global");
     assert_eq!(saying(&reports, "damaged file rewritten"), 1, "{reports:?}");
     assert_ne!(fs::read(&copy).unwrap(), before, "{reports:?}");
-    let order = mesh.wallet("operator", 1).order(HealCommand { scope: Scope::Global, nonce: 0 });
+    let order = mesh.wallet("operator", 1).order(HealCommand { scope: Scope::Global, nonce: 0 }).unwrap();
     let give = |number| mesh.api(number).post::<_, HealReport>("/v1/heal", &order);
     give(HOST).unwrap();
     let replayed = [give(1).unwrap()];

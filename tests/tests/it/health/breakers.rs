@@ -18,7 +18,7 @@ fn manual_breaker_blocks_work_and_survives_restart() {
     let order =
         BreakerCommand { scope: "cluster:0-0".parse().unwrap(), reason: "drill".into(), open_for_ms: 3_600_000 };
     let give = |order| api.send_breaker_command(order).map_err(|error| error.to_string());
-    let (strange, open) = (alice.order(order.clone()), operator.order(order));
+    let (strange, open) = (alice.order(order.clone()).unwrap(), operator.order(order).unwrap());
     is_refused("not an operator key", || give(&strange));
     give(&open).unwrap();
     net.sees("the order has spread", |seen| seen.breakers.len() == 1);

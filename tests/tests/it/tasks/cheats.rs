@@ -137,7 +137,7 @@ fn host_cannot_move_an_escrow() {
         release_deadline: alice.now().plus_ms(48 * 3_600_000),
         mandate: None,
     };
-    let opened = alice.sign(alice.row().unwrap().next_nonce, Operation::EscrowOpen(open));
+    let opened = alice.sign(alice.row().unwrap().next_nonce, Operation::EscrowOpen(open)).unwrap();
     let escrow = opened.id();
     alice.submit(&opened).and_then(|_| alice.wait_final(escrow, OUTCOME_TIMEOUT)).unwrap();
 

@@ -1,4 +1,4 @@
-//! Runs commands as Alice, Bob or a node's owner. Each node's account is an oracle, a reviewer and a guardian.
+//! Runs commands as Alice, Bob or a node's owner. Each node's account is an oracle and a reviewer.
 
 use std::path::Path;
 

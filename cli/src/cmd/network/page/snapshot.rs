@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_api::nodes::NodeRow;
-use mesh30k_api::proposals::ProposalRow;
+use mesh30k_api::proposals::{ProposalPage, ProposalRow};
 use mesh30k_api::report::SliReport;
 use mesh30k_api::status::Status;
 use mesh30k_config::NetworkDescription;
@@ -20,7 +20,6 @@ use crate::units::utc;
 /// Maximum age of the last block in a healthy chain. An older block means that the chain has stalled or the node is
 /// disconnected.
 const BLOCK_AGE_MAX_MS: u64 = 60_000;
-const PROPOSALS_SHOWN: usize = 5;
 /// Maximum number of node groups in a chart. Version strings are self-reported, so there could be any number of groups.
 const GROUPS_SHOWN: usize = 6;
 
@@ -30,7 +29,7 @@ pub(super) struct Snapshot {
     pub(super) nodes: Vec<NodeRow>,
     pub(super) validators: BTreeSet<NodeId>,
     pub(super) report: SliReport,
-    pub(super) proposals: Vec<ProposalRow>,
+    pub(super) proposals: ProposalPage,
 }
 
 impl Snapshot {
@@ -157,26 +156,20 @@ impl Snapshot {
         html!(r#"<dl class="facts">{}</dl>{}"#, rows.collect::<Html>(), gap)
     }
 
-    /// Renders the proposals: open ones first, then the newest.
     fn votes(&self) -> Html {
-        if self.proposals.is_empty() {
+        let ProposalPage { proposals, more } = &self.proposals;
+        if proposals.is_empty() {
             return hint("No proposals yet.");
         }
-        let mut proposals = Vec::from_iter(&self.proposals);
-        proposals.sort_by_key(|row| Reverse((row.voting_ends > self.status.clock, row.proposal)));
-        let more = proposals.split_off(proposals.len().min(PROPOSALS_SHOWN)).len();
-        let more = (more > 0).then(|| hint(&format!("And {more} more: mesh30k gov list")));
-        proposals.into_iter().map(|row| vote(row, self.status.clock)).chain(more).collect()
+        let more = (*more > 0).then(|| hint(&format!("And {} more: mesh30k gov list", grouped(*more))));
+        proposals.iter().map(|row| vote(row, self.status.clock)).chain(more).collect()
     }
 }
 
 fn vote(row: &ProposalRow, now: TimeMs) -> Html {
-    let tally = [
-        ("yes", "good", row.yes),
-        ("no or veto", "warn", row.no.saturating_add(row.veto)),
-        ("abstain", "quiet", row.abstain),
-    ];
-    let tally = tally.map(|(name, kind, power)| share(name, kind, (power, row.total), &percent(power, row.total)));
+    let (votes, total) = (&row.tally, row.total_power);
+    let tally = [("yes", "good", votes.yes), ("no", "warn", votes.no), ("abstain", "quiet", votes.abstain)];
+    let tally = tally.map(|(name, kind, power)| share(name, kind, (power, total), &percent(power, total)));
     let ends = if row.voting_ends > now { "ends" } else { "ended" };
     let state = hint(&format!("{}; voting {ends} {}. Share of total voting power:", row.status, utc(row.voting_ends)));
     let changes: Html = row.changes.iter().map(|change| hint(change)).collect();

@@ -10,13 +10,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use mesh30k_consensus::group::{GroupId, MemberId, StoreId};
-use mesh30k_consensus::raft::{Group, GroupSet, GroupSetConfig, ProposeError, Proposed, accept_any_peer, fixed_voters};
+use mesh30k_consensus::raft::{Group, GroupSet, GroupSetConfig, ProposeError, Proposed, accept_any_peer};
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_consensus::transport::{RaftLane, Transport, TransportError};
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
 use runtime::{Stoppable, of, stop};
 
+use crate::raft::keys::electorate;
 use crate::raft::recorder::{History, Keeps, Recorder};
 
 const GROUP: GroupId = GroupId::global(0, 0);
@@ -74,7 +75,7 @@ async fn start(history: &Arc<Mutex<History>>) -> Vec<Member> {
         let store = Arc::new(MemDisk::new(FlushMode::Immediate).open());
         let app = Recorder::open(store, Keeps::Nothing, Arc::clone(history));
         let applied = Arc::clone(&app.applied);
-        let voters = fixed_voters(all.clone());
+        let voters = electorate(me, all.clone());
         let group = of(me, async { set.start(set.preset(GROUP), voters, Box::new(app)).await.unwrap() }).await;
         members.push(Member { group, applied });
     }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mesh30k_consensus::group::{GroupId, MemberId, StoreId};
-use mesh30k_consensus::raft::{Durability, Group, GroupSet, GroupSetConfig, Retention, accept_any_peer, fixed_voters};
+use mesh30k_consensus::raft::{Durability, Group, GroupSet, GroupSetConfig, Retention, accept_any_peer};
 use mesh30k_consensus::storage::{FlushMode, KvStore, MemDisk};
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
@@ -13,6 +13,7 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::net::Net;
+use crate::raft::keys::electorate;
 use crate::raft::recorder::{History, Keeps, Recorder};
 
 pub const GROUP: GroupId = GroupId::global(0, 0);
@@ -90,7 +91,7 @@ impl Cluster {
         };
         // Use a short retention, so that restarted members need snapshots.
         config.retention = Retention { snapshot_every: 20, keep: 4, purge_batch: 4 };
-        let group = set.start(config, fixed_voters(self.all.clone()), Box::new(app)).await.unwrap();
+        let group = set.start(config, electorate(me, self.all.clone()), Box::new(app)).await.unwrap();
         group.initialize(&self.all).await.unwrap();
         self.net.connect(me, member.incarnation, set.clone());
         member.running = Some((set, group, applied));
@@ -125,10 +126,11 @@ impl Cluster {
         self.members[&member].running.as_ref().map(|(.., applied)| applied.lock().unwrap().clone()).unwrap()
     }
 
-    /// Asserts that no term has ever had more than one leader.
+    /// Asserts that no term has ever had more than one leader, and that these honest members never suspend each other.
     pub fn check_leaders(&mut self) {
         for member in &self.all {
             let Some((_, group, _)) = &self.members[member].running else { continue };
+            assert_eq!(group.offences(), [], "member {member}");
             let now = group.leadership();
             if now.is_leader {
                 let first = self.leaders.entry(now.term).or_insert(*member);

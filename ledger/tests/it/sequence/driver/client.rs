@@ -3,7 +3,6 @@
 use crate::common::{agent_key, key, operator};
 use mesh30k_ledger::features::accounts::Declaration;
 use mesh30k_ledger::features::escrow::Mandate;
-use mesh30k_ledger::features::governance::ProposalStatus;
 use mesh30k_ledger::features::market::ListingKind;
 use mesh30k_ledger::features::purpose::Purpose;
 use mesh30k_ledger::features::staking::StakeRole;
@@ -11,12 +10,12 @@ use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{
     Attested, ContentRegistered, ContributionAttested, ContributionClaimed, Declared, Effect, Frozen, HostRegistered,
-    Operation, Proposed, QuotaOffered, QuotaTaken, SavingAttested, SavingClaimed, UseBought,
+    Operation, QuotaOffered, QuotaTaken, SavingAttested, SavingClaimed, UseBought,
 };
 use mesh30k_ledger::outcome::{DueEvent, Outcome};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::transaction::Transaction;
-use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, ProposalId, Scope, TimeMs, TxId};
+use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, Scope, TimeMs, TxId};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
@@ -79,7 +78,8 @@ pub struct Client {
     pub of_account: BTreeMap<AccountId, usize>,
     pub context: ChainContext,
     pub tasks: Vec<Task>,
-    pub proposals: Vec<ProposalId>,
+    /// Proposals that are not settled.
+    pub proposals: Vec<super::governance::Known>,
     pub agents: Vec<Agent>,
     pub keys_used: u16,
     pub frozen: Vec<Scope>,
@@ -183,6 +183,7 @@ impl Client {
     pub fn sent(&mut self, tx: &Transaction, id: TxId, outcome: &Outcome) {
         let Outcome::Executed { effect, .. } = outcome else { return };
         self.traded(tx, id, effect);
+        self.governed(tx, effect);
         match (&tx.op, effect) {
             (Operation::EscrowOpen(op), _) => {
                 let opener = op.mandate.as_ref().map_or(tx.account, |mandate| mandate.terms.payer);
@@ -198,7 +199,6 @@ impl Client {
                     remember(&mut self.agents, Agent { id, node: *node, key: agent_key(from + n) });
                 }
             }
-            (_, Effect::Proposed(Proposed { proposal, .. })) => remember(&mut self.proposals, *proposal),
             (Operation::EscrowDelegate(op), _) => {
                 self.tasks.iter_mut().filter(|task| task.id == op.escrow).for_each(|task| task.manager = op.manager);
             }
@@ -244,9 +244,7 @@ impl Client {
         match event {
             DueEvent::EscrowRefunded { escrow, .. } => self.refunded(escrow),
             DueEvent::AuctionClosed { auction, winner: Some(winner), .. } => self.node_won(auction, winner),
-            DueEvent::Proposal { proposal, status } if *status != ProposalStatus::Succeeded => {
-                self.proposals.retain(|known| known != proposal);
-            }
+            DueEvent::Proposal { proposal, status } => self.status_changed(*proposal, *status),
             DueEvent::ListingEnded { listing, .. } => self.listings.retain(|offer| offer.id != *listing),
             DueEvent::FreezeEnded { scope } => self.frozen.retain(|known| known != scope),
             _ => {}

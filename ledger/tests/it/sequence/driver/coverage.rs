@@ -65,6 +65,10 @@ const ALL: &[&str] = &[
     "host registered",
     "proposed",
     "voted",
+    "proposal withdrawn",
+    "votes delegated",
+    "finding attached",
+    "guardian signalled",
     "version signalled",
     "frozen",
     "thawed",
@@ -120,7 +124,7 @@ const ALL: &[&str] = &[
     "due: proposal queued",
     "due: proposal executed",
     "due: proposal defeated",
-    "due: proposal vetoed",
+    "due: proposal failed",
     "due: escrow refunded",
     "due: freeze ended",
     "due: schedule paid",
@@ -142,14 +146,12 @@ const ALL: &[&str] = &[
 /// Labels that the generator does not reach reliably yet. There are two causes:
 ///
 /// - Only unauthorised accounts try to rotate host and agent keys.
-/// - Too few accounts vote.
-const RARE_LABELS: &[&str] = &[
-    "host key rotated",
-    "agent key rotated",
-    "due: proposal queued",
-    "due: proposal executed",
-    "due: proposal vetoed",
-];
+/// - The treasury rarely runs short between a vote and its execution.
+const RARE_LABELS: &[&str] = &["host key rotated", "agent key rotated", "due: proposal failed"];
+
+const fn private_only() -> ! {
+    panic!("the driver's network is public and has no faucet; see `members::model`")
+}
 
 const fn of_price(price: &Price) -> &'static str {
     match price {
@@ -167,16 +169,16 @@ const fn of_effect(effect: &Effect) -> &'static str {
         Effect::EscrowCancelled(_) => "escrow cancelled",
         Effect::EscrowDelegated(_) => "escrow delegated",
         Effect::HostRegistered(_) => "host registered",
-        Effect::InvitationCreated(_)
-        | Effect::InvitationRevoked(_)
-        | Effect::MemberAdmitted(_)
-        | Effect::MemberRemoved(_)
-        | Effect::ValidatorsSeated(_)
-        | Effect::ValidatorKeyRotated(_)
-        | Effect::OwnWorkRecorded(_)
-        | Effect::FaucetClaimed(_) => panic!("the driver's network is public and has no faucet; see `members::model`"),
+        Effect::InvitationCreated(_) | Effect::InvitationRevoked(_) | Effect::MemberAdmitted(_) => private_only(),
+        Effect::MemberRemoved(_) | Effect::ValidatorsSeated(_) | Effect::ValidatorKeyRotated(_) => private_only(),
+        Effect::OwnWorkRecorded(_) | Effect::FaucetClaimed(_) => private_only(),
+        Effect::CanaryReported(_) => panic!("the driver runs no canary; see `governance::canary`"),
         Effect::Proposed(_) => "proposed",
         Effect::Voted(_) => "voted",
+        Effect::ProposalWithdrawn(_) => "proposal withdrawn",
+        Effect::VotesDelegated(_) => "votes delegated",
+        Effect::FindingAttached(_) => "finding attached",
+        Effect::GuardianSignalled(_) => "guardian signalled",
         Effect::VersionSignalled(_) => "version signalled",
         Effect::Frozen(_) => "frozen",
         Effect::Thawed(_) => "thawed",
@@ -233,12 +235,11 @@ const fn of_effect(effect: &Effect) -> &'static str {
 const fn of_event(event: &DueEvent) -> &'static str {
     match event {
         DueEvent::Proposal { status, .. } => match status {
-            // A due event never reports `Active` or `Succeeded`. They are listed only to make the match exhaustive.
-            ProposalStatus::Active | ProposalStatus::Succeeded | ProposalStatus::Queued => "due: proposal queued",
-            // All generated parameter changes are within bounds, so none fails.
-            ProposalStatus::Executed | ProposalStatus::Failed => "due: proposal executed",
+            ProposalStatus::Queued => "due: proposal queued",
+            ProposalStatus::Executed => "due: proposal executed",
+            ProposalStatus::Failed => "due: proposal failed",
             ProposalStatus::Defeated => "due: proposal defeated",
-            ProposalStatus::Vetoed => "due: proposal vetoed",
+            _ => panic!("the driver runs no canary and ends before the first election; see `governance`"),
         },
         DueEvent::EscrowRefunded { .. } => "due: escrow refunded",
         DueEvent::FreezeEnded { .. } => "due: freeze ended",

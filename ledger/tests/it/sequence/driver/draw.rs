@@ -4,13 +4,11 @@ use super::Draft;
 use super::client::{Agent, Client, Task, one};
 use crate::common::{agents, id_of, key, operator};
 use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReceipt, TaskReport, carbon_ug};
-use mesh30k_ledger::features::governance::{Choice, ParameterChange, ProposalKind};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{
-    BatchTransfer, EscrowCancel, EscrowOpen, EscrowRelease, Freeze, Operation, Propose, RegisterHost, Thaw, Transfer,
-    TransferItem, Vote,
+    BatchTransfer, EscrowCancel, EscrowOpen, EscrowRelease, Freeze, Operation, RegisterHost, Thaw, Transfer,
+    TransferItem,
 };
-use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{AccountId, Capabilities, Hash, NodeId, Scope, SectorId, TimeMs, Uftns};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
@@ -22,7 +20,7 @@ impl Client {
     pub fn draw(&mut self, rng: &mut ChaCha8Rng, now: TimeMs) -> Draft {
         self.now = now;
         loop {
-            let draft = match rng.random_range(0..282) {
+            let draft = match rng.random_range(0..306) {
                 0..30 => Some(self.pay(rng)),
                 30..38 => Some(self.pay_many(rng)),
                 38..50 => Some(self.open_escrow(rng)),
@@ -80,6 +78,7 @@ impl Client {
                 255..256 => Some(self.signal_version(rng)),
                 256..262 => self.declare_or_attest(rng),
                 262..276 => self.serve(rng),
+                282..306 => self.govern(rng),
                 _ => self.review_offer(rng),
             };
             if let Some(draft) = draft {
@@ -194,21 +193,6 @@ impl Client {
         let batch = agents(self.keys_used..self.keys_used + count);
         self.keys_used += count;
         Some(Draft { from: key(node.0 as u8), op: Operation::RegisterHost(RegisterHost { node: None, agents: batch }) })
-    }
-
-    fn propose(&self, rng: &mut ChaCha8Rng) -> Draft {
-        let change = ParameterChange { parameter: Parameter::HoldMarginMs, value: rng.random_range(0..60_001) };
-        let op = Propose { title: "a change".into(), kind: ProposalKind::Parameter(vec![change]) };
-        Draft { from: self.random_sender(rng), op: Operation::Propose(op) }
-    }
-
-    fn vote(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
-        let proposal = one(&self.proposals, rng)?;
-        let choice =
-            [Choice::Yes, Choice::Yes, Choice::No, Choice::Abstain, Choice::NoWithVeto][rng.random_range(0..5)];
-        // The operator and the validators hold most of the voting weight.
-        let from = if rng.random_ratio(1, 2) { key(rng.random_range(1..=4)) } else { self.random_sender(rng) };
-        Some(Draft { from, op: Operation::Vote(Vote { proposal, choice }) })
     }
 
     fn freeze(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {

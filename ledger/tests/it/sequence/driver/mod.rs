@@ -7,6 +7,7 @@ mod client;
 mod coverage;
 mod draw;
 mod escrows;
+mod governance;
 mod keys;
 mod market;
 mod orders;
@@ -98,6 +99,8 @@ fn genesis() -> Genesis {
     genesis.parameters.0.insert(Parameter::TargetBlockWeight, 100);
     genesis.parameters.0.insert(Parameter::BaseFeeMax, 3);
     for (parameter, value) in [
+        // Low enough that one validator's vote decides a proposal.
+        (Parameter::QuorumPpm, 10_000),
         (Parameter::UnbondingMs, 30_000),
         (Parameter::JailMs, audit::JAIL_MS),
         (Parameter::AccessAllowance, audit::ALLOWANCE),
@@ -179,11 +182,10 @@ impl Driver {
         invariants::check_step(&self.state, &execution.changes)
             .unwrap_or_else(|breach| panic!("block {}: {breach}", block.header.height));
         self.auditor.begin(now);
-        for event in &execution.due {
-            self.coverage.fell_due(event);
-        }
+        execution.due.iter().for_each(|event| self.coverage.fell_due(event));
         let (at_end, at_begin): (Vec<_>, Vec<_>) = execution.due.iter().partition(is_paid_on_touch);
         for event in at_begin {
+            self.auditor.counted(event, &execution.changes);
             self.auditor.fell_due(event);
             self.client.fell_due(event);
         }

@@ -13,7 +13,7 @@
 //! The offset error of an exchange is at most half its round trip. Path asymmetry cannot be measured and limits the
 //! accuracy.
 //!
-//! [`TimeSourceSelector`] selects the validator whose clock defines mesh time. [`check_parent_clock`] detects a parent
+//! [`TimeSources`] takes the median of three validators' clocks as mesh time. [`check_parent_clock`] detects a parent
 //! whose own clock is wrong, and [`bracketed`] clamps timestamps that agents report.
 //!
 //! For the rationale, see the section on clocks in `docs/concepts/arrival-synchronisation.md`.
@@ -35,5 +35,5 @@ pub use link::{ClockEstimate, ClockLink, RHO_FITTED_PPM, RHO_UNFITTED_PPM, RING_
 pub use parent_check::{ParentClockCheck, ParentClockSample, check_parent_clock};
 pub use set::{ClockSet, MAX_TIME_SOURCES};
 pub use skew::{SkewFit, SkewPoint, fit_skew};
-pub use time_source::{TimeSource, TimeSourceSelector};
+pub use time_source::{MedianClock, TimeSources};
 pub use vote::{CombinedOffset, OffsetVote, vote};

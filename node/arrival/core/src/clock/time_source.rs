@@ -1,115 +1,293 @@
-//! Time source selection. Mesh time follows the first validator's clock and fails over to the next validator.
+//! Time sources. Mesh time is the median of the system clocks of the first three validators that respond.
+//!
+//! Every node, including the validators, measures the same three clocks and so follows the same reference. The median
+//! lies between two honest clocks, whatever the third validator tells each node. Validators report their system clocks
+//! and not their mesh time, so measurement errors cannot feed back and accumulate.
 
 use std::collections::BTreeMap;
 
 use mesh30k_ledger::types::{NodeId, TimeMs};
+use mesh30k_types::time::TimeUs;
 
-/// Timeout after which an unresponsive validator is skipped.
-const TIMEOUT_MS: u64 = 10_000;
-/// A skipped validator is retried after this delay.
-const RETRY_AFTER_MS: u64 = 60_000;
+use super::exchange::Exchange;
+use super::link::{ClockEstimate, ClockLink};
 
-/// The source of a node's mesh time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TimeSource {
-    /// This node's own clock. The other nodes synchronise to it.
-    Own,
-    /// The clock of this validator.
-    Of(NodeId),
+/// Number of clocks in the median.
+const SOURCES: usize = 3;
+/// Two clocks agree if they differ by at most this much plus their error bounds.
+const AGREEMENT_US: f64 = 1_000_000.0;
+/// A validator counts as down after it has failed to respond for this long.
+const DOWN_MS: u64 = 10_000;
+/// A validator's samples expire this long after its last response. Its replacement is ready well before then.
+const EXPIRY_MS: u64 = 25_000;
+/// Number of exchanges in the initial burst.
+const BURST: u32 = 8;
+const BURST_GAP_MS: u64 = 40;
+/// Number of exchanges until the end of the settling phase, during which startup CPU load can skew the estimate.
+const SETTLING: u32 = BURST + 12;
+const SETTLING_GAP_MS: u64 = 500;
+/// Number of exchanges after which the estimate has converged.
+const CONVERGED: u32 = SETTLING + 64;
+const CONVERGING_GAP_MS: u64 = 3_000;
+const CONVERGED_GAP_MS: u64 = 10_000;
+/// Retry interval after a failed exchange, until the validator counts as down.
+const RETRY_GAP_MS: u64 = 250;
+
+/// The median of the validators' clocks.
+#[derive(Clone, Debug, PartialEq)]
+pub struct MedianClock {
+    /// The offset of mesh time from the local clock.
+    pub estimate: ClockEstimate,
+    /// The validators that the other two outvoted, each with its clock minus mesh time in microseconds.
+    pub outliers: Vec<(NodeId, f64)>,
 }
 
-/// Selects the validator to synchronise with.
-///
-/// A validator synchronises only to validators earlier in the list, so there are no cycles. If it can reach none of
-/// them, it keeps its last offset estimate (holdover), so mesh time does not jump. `now` may come from any monotonic
-/// clock.
+/// The exchanges with one validator.
 #[derive(Clone, Debug, Default)]
-pub struct TimeSourceSelector {
-    /// The validator that is not responding, and the time of its first failure.
-    silent: Option<(NodeId, TimeMs)>,
-    /// Maps each skipped validator to its retry time.
-    skipped: BTreeMap<NodeId, TimeMs>,
+struct Source {
+    link: ClockLink,
+    exchanges: u32,
+    answered_at: TimeMs,
+    /// The time of the first failure since the last response.
+    failing_since: Option<TimeMs>,
+    due_at: TimeMs,
+    is_in_flight: bool,
 }
 
-impl TimeSourceSelector {
-    /// Returns the time source that `me` should use now, or `None` if there are no validators.
-    #[must_use]
-    pub fn choose(&self, validators: &[NodeId], me: NodeId, now: TimeMs) -> Option<TimeSource> {
-        let anchor = |node: NodeId| if node == me { TimeSource::Own } else { TimeSource::Of(node) };
-        let is_there = |node: &NodeId| *node == me || self.skipped.get(node).is_none_or(|until| *until <= now);
-        validators.iter().copied().find(is_there).or_else(|| validators.first().copied()).map(anchor)
+impl Source {
+    fn is_down(&self, now: TimeMs) -> bool {
+        self.failing_since.is_some_and(|since| now.since_ms(since) >= DOWN_MS)
     }
 
-    /// Records that `node` responded.
-    pub fn on_answer(&mut self, node: NodeId) {
-        self.silent = None;
-        self.skipped.remove(&node);
+    fn is_expired(&self, now: TimeMs) -> bool {
+        now.since_ms(self.answered_at) >= EXPIRY_MS
     }
 
-    /// Records that `node` did not respond.
-    pub fn on_silence(&mut self, node: NodeId, now: TimeMs) {
-        let since = self.silent.filter(|(silent, _)| *silent == node).map_or(now, |(_, since)| since);
-        self.silent = Some((node, since));
-        // If this was a retry of a skipped validator, a single failure is enough to skip it again.
-        if self.skipped.contains_key(&node) || now.since_ms(since) >= TIMEOUT_MS {
-            self.silent = None;
-            self.skipped.insert(node, now.plus_ms(RETRY_AFTER_MS));
+    fn gap_ms(&self, now: TimeMs) -> u64 {
+        match self.exchanges {
+            _ if self.is_down(now) => CONVERGING_GAP_MS,
+            _ if self.failing_since.is_some() => RETRY_GAP_MS,
+            0..BURST => BURST_GAP_MS,
+            BURST..SETTLING => SETTLING_GAP_MS,
+            // The last sample contradicts the others.
+            _ if self.link.suspect().is_some() => SETTLING_GAP_MS,
+            SETTLING..CONVERGED => CONVERGING_GAP_MS,
+            CONVERGED.. => CONVERGED_GAP_MS,
         }
     }
+}
 
-    /// Drops the state of nodes that are no longer validators.
-    pub fn retain(&mut self, validators: &[NodeId]) {
-        self.skipped.retain(|node, _| validators.contains(node));
+/// Schedules clock exchanges with the validators and computes their median. `now` may come from any monotonic clock.
+#[derive(Clone, Debug)]
+pub struct TimeSources {
+    me: NodeId,
+    validators: Vec<NodeId>,
+    sources: BTreeMap<NodeId, Source>,
+    is_synced: bool,
+}
+
+impl TimeSources {
+    /// Creates the time sources of node `me`, which may be a validator.
+    #[must_use]
+    pub const fn new(me: NodeId) -> Self {
+        Self { me, validators: Vec::new(), sources: BTreeMap::new(), is_synced: false }
     }
+
+    /// Sets the validators, in the order of the ledger's validator set.
+    pub fn set_validators(&mut self, validators: Vec<NodeId>) {
+        self.sources.retain(|node, _| validators.contains(node));
+        for node in validators.iter().filter(|node| **node != self.me) {
+            self.sources.entry(*node).or_default();
+        }
+        self.validators = validators;
+    }
+
+    /// Returns the validators to exchange timestamps with now. Report each result to [`Self::on_exchange`].
+    pub fn take_due(&mut self, now: TimeMs) -> Vec<NodeId> {
+        let due: Vec<NodeId> = self.idle().filter(|(_, due_at)| *due_at <= now).map(|(node, _)| node).collect();
+        for (node, source) in &mut self.sources {
+            source.is_in_flight |= due.contains(node);
+        }
+        due
+    }
+
+    /// Returns the time at which the next exchange is due, not counting those in flight.
+    #[must_use]
+    pub fn next_due(&self) -> Option<TimeMs> {
+        self.idle().map(|(_, due_at)| due_at).min()
+    }
+
+    /// Records an exchange in which `node` supplied `t2` and `t3`. `None` means that it did not respond.
+    pub fn on_exchange(&mut self, now: TimeMs, node: NodeId, exchange: Option<Exchange>) {
+        let Some(source) = self.sources.get_mut(&node) else { return };
+        if source.is_expired(now) {
+            (source.link, source.exchanges) = (ClockLink::new(), 0);
+        }
+        if exchange.is_some_and(|exchange| source.link.record(exchange).is_ok()) {
+            source.exchanges = source.exchanges.saturating_add(1);
+            (source.answered_at, source.failing_since) = (now, None);
+        } else {
+            source.failing_since.get_or_insert(now);
+        }
+        (source.due_at, source.is_in_flight) = (now.plus_ms(source.gap_ms(now)), false);
+    }
+
+    /// Returns mesh time at the local time `at`, or `None` if the caller should keep its last estimate (holdover).
+    ///
+    /// Of two clocks, the first is used. If they disagree, the local clock breaks the tie. A single clock is used only
+    /// if all other validators are down.
+    pub fn median(&mut self, now: TimeMs, at: TimeUs) -> Option<MedianClock> {
+        let known = self.validators.iter().filter_map(|node| Some((*node, self.estimate(*node, now, at)?)));
+        let mut clocks: Vec<(NodeId, ClockEstimate)> = known.take(SOURCES).collect();
+        let mut outliers = Vec::new();
+        let estimate = match clocks[..] {
+            [] => return None,
+            [(only, estimate)] => {
+                self.sources.iter().all(|(node, source)| *node == only || source.is_down(now)).then_some(estimate)?
+            }
+            [(_, first), (_, second)] => {
+                let is_first = agree(&first, &second) || first.offset_us.abs() <= second.offset_us.abs();
+                if is_first { first } else { second }
+            }
+            _ => {
+                clocks.sort_by(|(_, a), (_, b)| a.offset_us.total_cmp(&b.offset_us));
+                let (_, median) = *clocks.get(SOURCES / 2)?;
+                let apart = clocks.iter().filter(|(_, clock)| !agree(clock, &median));
+                outliers.extend(apart.map(|(node, clock)| (*node, clock.offset_us - median.offset_us)));
+                median
+            }
+        };
+        self.is_synced = true;
+        Some(MedianClock { estimate, outliers })
+    }
+
+    /// Returns the estimate of one validator's clock. Once this node has mesh time, a new source needs a full burst.
+    fn estimate(&self, node: NodeId, now: TimeMs, at: TimeUs) -> Option<ClockEstimate> {
+        if node == self.me {
+            let (offset_us, skew_ppm, sigma_us, bound_us, delay_min_us) = Default::default();
+            return Some(ClockEstimate { offset_us, skew_ppm, at, sigma_us, bound_us, delay_min_us, samples: 0 });
+        }
+        let source = self.sources.get(&node).filter(|source| !source.is_expired(now))?;
+        source.link.estimate(at).filter(|_| !self.is_synced || source.exchanges >= BURST)
+    }
+
+    /// Returns the polled validators that have no exchange in flight, each with its due time. Validators are polled in
+    /// order, up to the third that is not failing.
+    fn idle(&self) -> impl Iterator<Item = (NodeId, TimeMs)> {
+        let is_failing = |node: &NodeId| self.sources.get(node).is_some_and(|source| source.failing_since.is_some());
+        let last = self.validators.iter().enumerate().filter(|(_, node)| !is_failing(node)).nth(SOURCES - 1);
+        let polled = self.validators.iter().take(last.map_or(usize::MAX, |(index, _)| index.saturating_add(1)));
+        polled.filter_map(|node| {
+            self.sources.get(node).filter(|source| !source.is_in_flight).map(|source| (*node, source.due_at))
+        })
+    }
+}
+
+fn agree(one: &ClockEstimate, other: &ClockEstimate) -> bool {
+    (one.offset_us - other.offset_us).abs() <= AGREEMENT_US + one.bound_us + other.bound_us
 }
 
 #[cfg(test)]
 mod tests {
+    use mesh30k_types::time::LocalTimeUs;
+    use proptest::prelude::*;
+
     use super::*;
 
-    const VALIDATORS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+    const HOUR_US: i64 = 3_600_000_000;
+    const ONE_WAY_US: i64 = 300;
 
-    #[test]
-    fn fails_over_to_next_validator_and_retries() {
-        let mut choices = [2, 3, 9].map(|me| (NodeId(me), TimeSourceSelector::default()));
-        let ask = |choices: &mut [(NodeId, TimeSourceSelector)], at: u64| {
-            let asked = choices.iter_mut().map(|(me, choice)| {
-                let anchor = choice.choose(&VALIDATORS, *me, TimeMs(at)).unwrap();
-                match anchor {
-                    TimeSource::Of(node) if node == NodeId(1) => choice.on_silence(node, TimeMs(at)),
-                    TimeSource::Of(node) => choice.on_answer(node),
-                    TimeSource::Own => {}
-                }
-                anchor
-            });
-            asked.collect::<Vec<_>>()
-        };
-        for at in (0..=TIMEOUT_MS).step_by(1_000) {
-            assert_eq!(ask(&mut choices, at), [TimeSource::Of(NodeId(1)); 3]);
+    /// A node among four validators. All clock errors are in microseconds from true time.
+    struct Node {
+        sources: TimeSources,
+        error_us: i64,
+        now: TimeMs,
+        median: Option<MedianClock>,
+        exchanges: [u32; 4],
+    }
+
+    impl Node {
+        fn new(me: u64, error_us: i64) -> Self {
+            let mut sources = TimeSources::new(NodeId(me));
+            sources.set_validators((1..=4).map(NodeId).collect());
+            Self { sources, error_us, now: TimeMs(0), median: None, exchanges: [0; 4] }
         }
-        let next = [TimeSource::Own, TimeSource::Of(NodeId(2)), TimeSource::Of(NodeId(2))];
-        assert_eq!(ask(&mut choices, 11_000), next, "all fail over to the second validator");
-        assert_eq!(ask(&mut choices, 71_000), [TimeSource::Of(NodeId(1)); 3], "the first is retried");
-        assert_eq!(ask(&mut choices, 71_001), next, "the first validator is skipped again");
-        choices.iter_mut().for_each(|(_, choice)| choice.on_answer(NodeId(1)));
-        assert_eq!(ask(&mut choices, 71_002), [TimeSource::Of(NodeId(1)); 3]);
+
+        /// Runs for `seconds`, and returns each error that mesh time had. `None` in `clocks` is a silent validator.
+        fn run(&mut self, seconds: u64, clocks: [Option<i64>; 4]) -> Vec<i64> {
+            let (end, mut errors) = (self.now.plus_ms(seconds * 1_000), Vec::new());
+            while self.now < end {
+                let true_us = 100 * HOUR_US + i64::try_from(self.now.0).unwrap() * 1_000;
+                let t1 = TimeUs(true_us + self.error_us);
+                for node in self.sources.take_due(self.now) {
+                    let index = usize::try_from(node.0).unwrap() - 1;
+                    let remote = clocks[index].map(|error_us| LocalTimeUs(true_us + ONE_WAY_US + error_us));
+                    let exchange = remote.map(|t2| Exchange { t1, t2, t3: t2, t4: t1.plus_us(2 * ONE_WAY_US) });
+                    self.exchanges[index] += 1;
+                    self.sources.on_exchange(self.now, node, exchange);
+                    if let Some(median) = self.sources.median(self.now, t1) {
+                        errors.push(self.error_us + median.estimate.offset_us.round() as i64);
+                        self.median = Some(median);
+                    }
+                }
+                self.now = self.sources.next_due().unwrap().max(self.now);
+            }
+            errors
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn all_nodes_follow_the_same_clock(clocks in prop::array::uniform4(-HOUR_US..HOUR_US), own in -HOUR_US..HOUR_US) {
+            let mut first_three = clocks[..3].to_vec();
+            first_three.sort_unstable();
+            for (me, error_us) in (1..).zip(clocks.into_iter().chain([own])) {
+                prop_assert_eq!(Node::new(me, error_us).run(2, clocks.map(Some)).pop(), Some(first_three[1]));
+            }
+        }
+
+        /// The liar changes its clock or falls silent at will, and one honest validator may be down.
+        #[test]
+        fn liar_cannot_move_time_beyond_honest_clocks(
+            honest in prop::array::uniform4(-50_000_i64..50_000),
+            liar in 0_usize..4,
+            down in 0_usize..8,
+            lies in prop::collection::vec(prop::option::of(prop_oneof![-HOUR_US..-2_000_000, 2_000_000..HOUR_US]), 1..4),
+        ) {
+            let mut node = Node::new(9, 0);
+            for lie in lies {
+                let clock = |index: usize| if index == liar { lie } else { (index != down).then_some(honest[index]) };
+                let errors = node.run(30, std::array::from_fn(clock));
+                prop_assert!(!errors.is_empty() && errors.iter().all(|us| us.abs() <= 50_000), "{:?}", errors);
+            }
+        }
     }
 
     #[test]
-    fn answer_resets_timeout_and_first_validator_is_fallback() {
-        let mut choice = TimeSourceSelector::default();
-        for at in (0..100_000).step_by(9_000) {
-            choice.on_silence(NodeId(1), TimeMs(at));
-            choice.on_answer(NodeId(1));
-        }
-        assert_eq!(choice.choose(&VALIDATORS, NodeId(9), TimeMs(100_000)), Some(TimeSource::Of(NodeId(1))));
-        assert_eq!(choice.choose(&[], NodeId(9), TimeMs(0)), None);
-        for node in VALIDATORS {
-            choice.on_silence(node, TimeMs(0));
-            choice.on_silence(node, TimeMs(TIMEOUT_MS));
-        }
-        assert_eq!(choice.choose(&VALIDATORS, NodeId(9), TimeMs(TIMEOUT_MS)), Some(TimeSource::Of(NodeId(1))));
-        choice.retain(&[NodeId(3)]);
-        assert_eq!(choice.skipped.len(), 1);
+    fn outvoted_validator_is_named() {
+        let mut node = Node::new(9, 0);
+        node.run(2, [HOUR_US, 0, -900_000, 0].map(Some));
+        assert_eq!(node.median.unwrap().outliers, [(NodeId(1), HOUR_US as f64)]);
+    }
+
+    #[test]
+    fn next_validator_replaces_silent_one_until_it_returns() {
+        let (mut node, all) = (Node::new(9, 0), [10_000, 20_000, 30_000, 40_000].map(Some));
+        node.run(600, all);
+        assert!(node.exchanges[0] < 130 && node.exchanges[3] == 0, "{:?}", node.exchanges);
+        let mut errors = node.run(40, [None, all[1], all[2], all[3]]);
+        errors.extend(node.run(5, all));
+        errors.dedup();
+        assert_eq!(errors, [20_000, 30_000, 20_000], "one step each way");
+    }
+
+    #[test]
+    fn single_clock_is_used_only_when_the_others_are_down() {
+        let (mut node, alone) = (Node::new(9, 0), [Some(HOUR_US), None, None, None]);
+        assert_eq!(node.run(9, alone), Vec::<i64>::new());
+        assert_eq!(node.run(3, alone).pop(), Some(HOUR_US));
+        let mut only = TimeSources::new(NodeId(1));
+        only.set_validators(vec![NodeId(1)]);
+        assert!(only.median(TimeMs(0), TimeUs(0)).is_some() && only.next_due().is_none());
     }
 }

@@ -5,6 +5,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec;
 use mesh30k_ledger::keys::{self, PublicKey, SecretKey, Signature};
 use mesh30k_ledger::signing::{ChainContext, Domain, signing_hash};
+use mesh30k_ledger::types::Hash;
 use mesh30k_types::time::MeshTimeUs;
 use serde::{Deserialize, Serialize};
 
@@ -30,8 +31,14 @@ impl Session {
     #[must_use]
     pub fn grant(context: &ChainContext, operator: &SecretKey, key: PublicKey, expires: MeshTimeUs) -> Self {
         let by = operator.public();
-        let hash = signing_hash(Domain::EventSession, context, &codec::encode(&(by, key, expires)));
+        let hash = Self::signing_hash(context, by, key, expires);
         Self { operator: by, key, expires, signature: operator.sign(hash.as_bytes()) }
+    }
+
+    /// Returns the hash that `operator` signs to grant a session.
+    #[must_use]
+    pub fn signing_hash(context: &ChainContext, operator: PublicKey, key: PublicKey, expires: MeshTimeUs) -> Hash {
+        signing_hash(Domain::EventSession, context, &codec::encode(&(operator, key, expires)))
     }
 
     /// Checks that this session authorises the signer of `event`. The caller must check that `operator` is an operator
@@ -43,8 +50,7 @@ impl Session {
         if event.target > self.expires {
             return Err(InvalidEvent::SessionExpired { expires: self.expires, target: event.target });
         }
-        let signed = codec::encode(&(self.operator, self.key, self.expires));
-        let hash = signing_hash(Domain::EventSession, context, &signed);
+        let hash = Self::signing_hash(context, self.operator, self.key, self.expires);
         if self.key != event.origin || !keys::verify(&self.operator, hash.as_bytes(), &self.signature) {
             return Err(InvalidEvent::ForgedSession(self.operator));
         }

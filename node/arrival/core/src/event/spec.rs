@@ -247,13 +247,25 @@ impl Event {
     /// Signs the event with a session key. `session` is the operator's authorisation for that key.
     #[must_use]
     pub fn sign_by_session(self, context: &ChainContext, key: &SecretKey, session: Session) -> SignedEvent {
-        self.sign_in(context, key, Some(Box::new(session)))
+        self.sign_in(context, key, Some(session))
     }
 
-    fn sign_in(mut self, context: &ChainContext, key: &SecretKey, session: Option<Box<Session>>) -> SignedEvent {
+    fn sign_in(mut self, context: &ChainContext, key: &SecretKey, session: Option<Session>) -> SignedEvent {
         self.origin = key.public();
-        let signature = key.sign(signing_hash(Domain::Event, context, &codec::encode(&self)).as_bytes());
-        SignedEvent { chain: context_digest(context), session, event: self, signature }
+        let signature = key.sign(self.signing_hash(context).as_bytes());
+        self.with_signature(context, session, signature)
+    }
+
+    /// Returns the hash that `origin` signs.
+    #[must_use]
+    pub fn signing_hash(&self, context: &ChainContext) -> Hash {
+        signing_hash(Domain::Event, context, &codec::encode(self))
+    }
+
+    /// Attaches a signature over [`Self::signing_hash`] that was made elsewhere, such as in ssh-agent.
+    #[must_use]
+    pub fn with_signature(self, context: &ChainContext, session: Option<Session>, signature: Signature) -> SignedEvent {
+        SignedEvent { chain: context_digest(context), session: session.map(Box::new), event: self, signature }
     }
 }
 

@@ -3,34 +3,54 @@ use proptest::prelude::*;
 
 use super::*;
 
-const ME: NodeId = NodeId(2);
+const LEADER: NodeId = NodeId(1);
 const SECOND: u64 = 1_000;
 
 fn id(n: u8) -> TxId {
     Hash::of(&[n])
 }
 
-/// Returns the detector of validator `me` in a set of the given size, led by validator 1.
-fn watch(me: NodeId, validators: u64) -> CensorshipDetector {
-    let mut watch = CensorshipDetector::new(me, Epoch(0), Round(0), (1..=validators).map(NodeId));
-    assert_eq!(watch.check(TimeMs(0), view(1, 0), []), []);
-    watch
+/// Returns a timely block by the leader that had spare capacity.
+fn block() -> BlockConduct {
+    BlockConduct { proposer: LEADER, had_room: true, age_ms: 0, vote_delay_ms: 0 }
 }
 
-fn view(term: u64, heard: u64) -> LeaderView {
-    LeaderView { term, is_me: false, heard, is_free: true }
+/// Returns the view of a leader that has sent `heard` messages and as many blocks.
+fn view(heard: u64) -> LeaderView {
+    LeaderView { leader: Some(LEADER), heard, height: Height(heard), is_free: true, withheld: None }
 }
 
-fn complaint(term: u64) -> Complaint {
-    Complaint { epoch: Epoch(0), round: Round(0), term }
+/// A follower that checks once per second and hears a heartbeat in between.
+#[derive(Default)]
+struct Follower {
+    detector: CensorshipDetector,
+    second: u64,
+    height: u64,
 }
 
-fn complains(actions: &[LeaderAction]) -> bool {
-    actions.iter().any(|action| matches!(action, LeaderAction::Complain(_)))
-}
+impl Follower {
+    fn check(&mut self, leader: Option<NodeId>, fit: Option<TxId>) -> Option<(NodeId, OffenceKind)> {
+        self.second += 1;
+        let view = LeaderView { leader, height: Height(self.height), ..view(self.second) };
+        self.detector.check(TimeMs(self.second * SECOND), view, fit)
+    }
 
-fn depositions(actions: &[LeaderAction]) -> bool {
-    actions.iter().any(|action| matches!(action, LeaderAction::Depose { .. }))
+    /// Returns the seconds until the follower accuses a leader that produces blocks only if `has_blocks`.
+    fn until_accused(&mut self, has_blocks: bool, fit: Option<TxId>) -> (u64, OffenceKind) {
+        let mut accusation = |seconds| {
+            self.height += u64::from(has_blocks);
+            self.check(Some(LEADER), fit).map(|(_, kind)| (seconds, kind))
+        };
+        (0..1_000).find_map(&mut accusation).unwrap()
+    }
+
+    /// Runs an honest leader that leaves nothing out.
+    fn recover(&mut self, seconds: u64) {
+        for _ in 0..seconds {
+            self.height += 1;
+            assert_eq!(self.check(Some(NodeId(3)), None), None);
+        }
+    }
 }
 
 /// The events between two checks.
@@ -40,7 +60,7 @@ struct Step {
     clock_ms: i64,
     is_heard: bool,
     is_free: bool,
-    /// For each block of this Raft term, whether it had spare capacity.
+    /// For each of the leader's blocks, whether it had spare capacity.
     blocks: Vec<bool>,
     /// For each of three transactions, whether it is censored.
     left_out: [bool; 3],
@@ -74,136 +94,108 @@ fn left_out_ms(steps: &[Step], transaction: usize) -> i64 {
 
 proptest! {
     #[test]
-    fn censorship_triggers_complaint_but_no_deposition_alone(
-        steps in prop::collection::vec(step(), 0..40),
-    ) {
-        let (mut watch, mut now, mut heard) = (watch(ME, 4), 10_000_000_u64, 0);
-        watch.check(TimeMs(now), view(1, 0), []);
-        for at in 0..steps.len() {
-            let step = &steps[at];
+    fn leader_is_accused_exactly_when_it_has_censored_for_the_timeout(steps in prop::collection::vec(step(), 0..40)) {
+        let (mut detector, mut now, mut heard) = (CensorshipDetector::default(), 200_000_000_u64, 0);
+        detector.check(TimeMs(now), view(0), []);
+        for (at, step) in steps.iter().enumerate() {
             now = now.saturating_add_signed(step.clock_ms);
             heard += u64::from(step.is_heard);
-            step.blocks.iter().for_each(|had_room| watch.on_block(1, *had_room));
+            step.blocks.iter().for_each(|had_room| detector.on_block(BlockConduct { had_room: *had_room, ..block() }));
             let fit = (0..3).filter(|n| step.left_out[*n as usize]).map(id);
-            let actions = watch.check(TimeMs(now), LeaderView { is_free: step.is_free, ..view(1, heard) }, fit);
+            let accusation = detector.check(TimeMs(now), LeaderView { is_free: step.is_free, ..view(heard) }, fit);
             let expected = (0..3).any(|n| left_out_ms(&steps[..=at], n) >= CENSORSHIP_TIMEOUT_MS as i64);
-            prop_assert_eq!(complains(&actions), expected, "step {}", at);
-            prop_assert!(actions.len() <= 1 && !depositions(&actions), "{:?}", actions);
+            prop_assert_eq!(accusation, expected.then_some((LEADER, OffenceKind::Censored)), "step {}", at);
         }
     }
-
-    #[test]
-    fn concurrent_majority_of_followers_deposes_leader(
-        validators in 2_u64..12,
-        said in prop::collection::vec((0_u64..14, 0_u64..4), 1..60),
-    ) {
-        let mut watch = watch(ME, validators);
-        let mut last: BTreeMap<u64, usize> = BTreeMap::new();
-        for (second, (from, term)) in said.iter().enumerate() {
-            // Complaints about other terms, from non-validators or in this validator's own name are ignored.
-            watch.on_complaint(NodeId(*from), complaint(*term));
-            if *term == 1 && (1..=validators).contains(from) && NodeId(*from) != ME {
-                last.insert(*from, second);
-            }
-            let actions = watch.check(TimeMs((second as u64 + 1) * SECOND), view(1, 0), []);
-            let now = last.values().filter(|at| second - **at < 2).count();
-            let is_majority = now * 2 > validators as usize - 1 && now > 1;
-            prop_assert_eq!(depositions(&actions), is_majority, "{} of {}", now, validators);
-            if is_majority {
-                return Ok(());
-            }
-        }
-    }
-
-    /// The maximum tolerated number of validators is Byzantine. They can neither protect a bad leader by staying silent
-    /// nor depose a good one by complaining.
-    #[test]
-    fn byzantine_minority_cannot_keep_or_depose_leader(validators in 4_u64..22, is_bad in any::<bool>()) {
-        let liars = validators.div_ceil(3) - 1;
-        let honest: Vec<NodeId> = (2..=validators - liars + u64::from(is_bad)).map(NodeId).collect();
-        let mut watches: Vec<CensorshipDetector> = honest.iter().map(|me| watch(*me, validators)).collect();
-        let mut refused = 0;
-        for second in 1..=12 {
-            let left_out = is_bad.then(|| id(1));
-            let actions: Vec<_> =
-                watches.iter_mut().map(|one| one.check(TimeMs(second * SECOND), view(1, second), left_out)).collect();
-            let complaining = honest.iter().zip(&actions).filter(|(_, actions)| complains(actions)).map(|(node, _)| *node);
-            let lying = (validators - liars + 1..=validators).filter(|_| !is_bad).map(NodeId);
-            for from in complaining.chain(lying).collect::<Vec<_>>() {
-                watches.iter_mut().for_each(|one| one.on_complaint(from, complaint(1)));
-            }
-            refused += actions.iter().flatten().filter(|action| matches!(action, LeaderAction::Refuse { .. })).count();
-        }
-        prop_assert_eq!(refused, if is_bad { honest.len() } else { 0 });
-    }
-}
-
-/// Checks a censoring leader once per second, with a second validator complaining throughout. Returns the seconds until
-/// the leader is deposed.
-fn seconds_until_deposed(watch: &mut CensorshipDetector, now: &mut u64, term: u64) -> u64 {
-    for seconds in 0..1_000 {
-        *now += SECOND;
-        let actions = watch.check(TimeMs(*now), view(term, *now), [id(1)]);
-        if depositions(&actions) {
-            return seconds;
-        }
-        watch.on_complaint(NodeId(3), complaint(term));
-    }
-    panic!("it never has to go");
 }
 
 #[test]
-fn timeout_doubles_per_deposed_leader_and_resets() {
-    let (mut watch, mut now) = (watch(ME, 4), 0);
-    let patience: Vec<u64> = (2..9).map(|term| seconds_until_deposed(&mut watch, &mut now, term)).collect();
-    assert_eq!(patience, [5, 10, 20, 40, 80, 80, 80]);
-    for _ in 0..BACKOFF_RESET_MS / SECOND {
-        now += SECOND;
-        assert_eq!(watch.check(TimeMs(now), view(9, now), []), []);
-    }
-    assert_eq!(seconds_until_deposed(&mut watch, &mut now, 9), 5);
+fn leader_without_blocks_is_accused_of_stalling() {
+    assert_eq!(Follower::default().until_accused(false, Some(id(1))), (5, OffenceKind::Stalled));
+    assert_eq!(Follower::default().until_accused(false, None), (10, OffenceKind::Stalled), "idle blocks are due");
 }
 
 #[test]
-fn deposed_leader_is_ignored_for_limited_time() {
-    let (mut watch, mut now) = (watch(ME, 4), 0);
-    seconds_until_deposed(&mut watch, &mut now, 2);
-    let mut said = Vec::new();
-    for second in 1..=20 {
-        watch.on_complaint(NodeId(3), complaint(2));
-        now += SECOND;
-        // No other leader is elected, and no messages arrive from the ignored one.
-        let actions = watch.check(TimeMs(now), view(2, 0), [id(1)]);
-        said.extend(actions.into_iter().filter(|action| !complains(&[*action])).map(|action| (second, action)));
+fn timeout_doubles_per_suspension_and_resets() {
+    let mut follower = Follower::default();
+    for seconds in [5, 10, 20, 40, 80, 80, 80] {
+        assert_eq!(follower.until_accused(true, Some(id(1))), (seconds, OffenceKind::Censored));
+        follower.detector.on_suspension(LEADER);
     }
-    assert_eq!(said, [(2, LeaderAction::Refuse { term: 2 }), (7, LeaderAction::Follow)]);
+    follower.recover(BACKOFF_RESET_MS / SECOND);
+    assert_eq!(follower.until_accused(true, Some(id(1))).0, 5);
 }
 
 #[test]
-fn deposed_leader_is_repeatedly_asked_to_step_down() {
-    let mut watch = watch(ME, 4);
-    let mut told = Vec::new();
-    for second in 1..=7 {
-        watch.on_complaint(NodeId(3), complaint(1));
-        watch.on_complaint(NodeId(4), complaint(1));
-        let me = LeaderView { is_me: true, ..view(1, 0) };
-        told.extend(watch.check(TimeMs(second * SECOND), me, [id(1)]).into_iter().map(|action| (second, action)));
+fn elections_do_not_clear_delay() {
+    let mut follower = Follower::default();
+    let leaders = [Some(LEADER), Some(LEADER), None].into_iter().cycle().take(20);
+    let accusations: Vec<_> = leaders.map(|leader| follower.check(leader, Some(id(1)))).collect();
+    assert_eq!(accusations.iter().position(Option::is_some), Some(7));
+}
+
+#[test]
+fn delay_of_short_tenures_adds_up_until_it_expires() {
+    for (pause_s, seconds) in [(10, 2), (BACKOFF_RESET_MS / SECOND + 1, 5)] {
+        let mut follower = Follower::default();
+        (0..=3).for_each(|_| assert_eq!(follower.check(Some(LEADER), Some(id(1))), None));
+        follower.recover(pause_s);
+        assert_eq!(follower.until_accused(false, Some(id(2))).0, seconds);
     }
-    let recall = LeaderAction::Depose { term: 1, complaints: 2 };
-    assert_eq!(told, [(1, recall), (4, recall), (7, recall)]);
+}
+
+#[test]
+fn postdated_block_is_charged_to_its_proposer() {
+    let mut follower = Follower::default();
+    follower.detector.on_block(BlockConduct { vote_delay_ms: 7 * SECOND, ..block() });
+    follower.recover(3);
+    assert_eq!(follower.until_accused(true, None), (0, OffenceKind::InvalidEntry));
 }
 
 #[test]
 fn persistently_stale_blocks_trigger_complaint() {
-    let mut watch = watch(ME, 4);
+    let mut detector = CensorshipDetector::default();
     let mut check = |second: u64, ages: &[u64]| {
-        ages.iter().for_each(|age| watch.on_block_age(1, age * SECOND));
-        complains(&watch.check(TimeMs(second * SECOND), view(1, second), []))
+        ages.iter().for_each(|age| detector.on_block(BlockConduct { age_ms: age * SECOND, ..block() }));
+        detector.check(TimeMs(second * SECOND), view(second), []).is_some()
     };
     // Blocks committed while this validator was offline arrive in a burst and are stale.
-    assert!(!check(1, &[3_600; 50]) && !check(2, &[1_800; 50]) && !check(3, &[60, 9, 0]));
+    assert!(!check(0, &[]) && !check(1, &[3_600; 50]) && !check(2, &[1_800; 50]) && !check(3, &[60, 9, 0]));
     // An idle chain produces a block every five seconds.
     let complained = (4..30).find(|second| check(*second, if second % 5 == 0 { &[11] } else { &[] }));
     assert_eq!(complained, Some(10));
     assert!(!check(30, &[0]), "it is in time again");
+}
+
+#[test]
+fn leader_is_accused_once_one_block_has_waited_for_its_vote() {
+    let accused_after = |withheld: fn(u64) -> Height| {
+        let mut detector = CensorshipDetector::default();
+        (0..20).find_map(|second| {
+            let view = LeaderView { is_free: false, withheld: Some(withheld(second)), ..view(second) };
+            detector.check(TimeMs(second * SECOND), view, None).map(|accusation| (second, accusation))
+        })
+    };
+    assert_eq!(accused_after(|_| Height(7)), Some((5, (LEADER, OffenceKind::Stalled))));
+    assert_eq!(accused_after(Height), None, "the other validators' votes are enough");
+}
+
+#[test]
+fn validator_that_catches_up_does_not_complain() {
+    let complained = |age_ms: fn(u64) -> u64, fit: Option<TxId>| {
+        let mut detector = CensorshipDetector::default();
+        (0..60).find(|second| {
+            detector.on_block(BlockConduct { age_ms: age_ms(*second), ..block() });
+            detector.check(TimeMs(second * SECOND), view(*second), fit).is_some()
+        })
+    };
+    assert_eq!(complained(|second| (100 - second) * SECOND, Some(id(1))), None);
+    assert_eq!(complained(|second| 100 * SECOND - second, None), Some(6), "block time barely gains");
+    assert_eq!(complained(|second| (101 - second % 2) * SECOND, None), Some(6), "block time only oscillates");
+}
+
+#[test]
+fn desertion_must_last_without_interruption() {
+    let mut detector = CensorshipDetector::default();
+    assert_eq!((0..20).find(|check| detector.stays_deserted(*check != 4)), Some(10));
 }

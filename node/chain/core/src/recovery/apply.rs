@@ -1,17 +1,20 @@
-//! Applies a restart command to a stopped node.
+//! Prepares and applies a restart command on a stopped node.
+
+use std::sync::Arc;
 
 use mesh30k_consensus::finality::{FinalTip, HaltCause};
 use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::execute::{BlockError, execute};
+use mesh30k_ledger::operators_proof::OperatorsProof;
 use mesh30k_ledger::query;
 use mesh30k_ledger::restart::restart;
-use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::state::{Overlay, StateError};
 use mesh30k_ledger::types::{Hash, Height, TimeMs};
 
-use crate::restart::{RestartContext, RestartRefused, SignedRestart};
+use crate::restart::{Restart, RestartContext, RestartRefused, SignedRestart};
 use crate::store::{FinalBlock, LedgerStore, StoredBlock};
 
-/// An error from applying a restart command.
+/// An error from preparing or applying a restart command.
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyRestartError {
     /// The command failed validation.
@@ -36,11 +39,42 @@ pub enum ApplyRestartError {
          (`mesh30k ledger export`) and start a new network from it"
     )]
     NewChain { base: Height },
+    /// The node cannot prove who the operators were after the base block.
+    #[error(
+        "this node is at block {own} and does not have the certified state of block {base}; build the command on \
+         the validator whose statement has the highest final block"
+    )]
+    NoBaseState { base: Height, own: Height },
     #[error("database error")]
     Store(#[from] StoreError),
     /// The state cannot be read.
     #[error("cannot read the ledger state")]
     State(#[from] StateError),
+}
+
+impl SignedRestart {
+    /// Adds the proof of the operators to a command, so that they can sign it. If the node is behind the base block, it
+    /// executes the missing blocks from the statements in memory. The store is not modified.
+    ///
+    /// # Errors
+    /// Fails if the node is past the base block or cannot reach it, or on a storage error.
+    pub fn unsigned(store: &LedgerStore, command: Restart) -> Result<Self, ApplyRestartError> {
+        let (tip, base) = (query::tip(store)?, command.base.height);
+        let mut state = Overlay::new(store.clone());
+        let mut commitment = store.block(base)?.map(|stored| stored.commitment);
+        for (block, _) in command.lacking((tip.height, tip.block))? {
+            let height = block.header.height;
+            let done = execute(&state, &block).map_err(|source| ApplyRestartError::Unexecutable { height, source })?;
+            commitment = Some(done.commitment);
+            state.push(Arc::new(done.changes));
+        }
+        let built = commitment.map(|commitment| OperatorsProof::build(&state, commitment)).transpose()?;
+        // An earlier restart from the same block has changed the state root, but its proof still holds.
+        let earlier = store.last_restart()?.map(|signed| signed.operators);
+        let operators = built.into_iter().chain(earlier).find(|proof| proof.verify(&command.base).is_some());
+        let operators = operators.ok_or(ApplyRestartError::NoBaseState { base, own: tip.height })?;
+        Ok(Self { command, operators, signatures: Vec::new() })
+    }
 }
 
 /// Validates a restart command against this node's store and applies it.
@@ -57,7 +91,7 @@ pub fn apply_restart(
     now: TimeMs,
 ) -> Result<FinalTip, ApplyRestartError> {
     let (context, validators) = (query::context(store)?, query::validator_set(store)?);
-    let (operators, at) = (query::operators(store)?, (query::epoch(store)?, query::tip(store)?.round));
+    let at = (query::epoch(store)?, query::tip(store)?.round);
     let here = query::tip(store)?;
     let genesis = FinalTip { height: here.height, block: here.block, commitment: Hash::ZERO, time: here.time };
     let tip = store.final_tip()?.unwrap_or(genesis);
@@ -66,16 +100,8 @@ pub fn apply_restart(
     }
     // An unknown epoch yields an empty set, for which no certificate is valid.
     let certifiers = query::validators_of(store, signed.command.base.epoch)?.unwrap_or_default();
-    let node = RestartContext {
-        context: &context,
-        tip,
-        validators: &validators,
-        certifiers: &certifiers,
-        at,
-        operators: &operators,
-        halted,
-        now,
-    };
+    let node =
+        RestartContext { context: &context, tip, validators: &validators, certifiers: &certifiers, at, halted, now };
     let kept = signed.check(&node)?;
     if signed.command.new_chain.is_some() {
         return Err(ApplyRestartError::NewChain { base: signed.command.base.height });
@@ -99,6 +125,6 @@ pub fn apply_restart(
     }
     let order = &signed.command;
     let changes = restart(store, order.epoch, order.round, &order.validators)?;
-    store.write_set_change(&changes, &signed.handover(&operators), Some(signed))?;
+    store.write_set_change(&changes, &signed.handover(), Some(signed))?;
     Ok(store.final_tip()?.unwrap_or(tip))
 }

@@ -11,7 +11,7 @@ use mesh30k_ledger::member_recovery::MemberRecovery;
 use mesh30k_ledger::query;
 use mesh30k_ledger::restart::changes_of;
 use mesh30k_ledger::state::{Overlay, StateError};
-use mesh30k_ledger::types::{Height, NodeId};
+use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 use mesh30k_ledger::validator_set_change::{BlockResult, ValidatorSetChange};
 
 use super::statement::{StatementError, unfinal};
@@ -43,7 +43,7 @@ pub enum MemberRecoveryError {
 ///
 /// The blocks in a validator's Raft log become final first, because they may be final on other members. They are
 /// returned. Their votes bypass the sign log. This is safe, because the single write that stores them also ends their
-/// round.
+/// round. Blocks from the future are left out.
 ///
 /// # Errors
 /// Returns a [`MemberRecoveryError`].
@@ -51,6 +51,7 @@ pub fn recover_as_member(
     store: &LedgerStore,
     me: NodeId,
     key: &SecretKey,
+    now: TimeMs,
 ) -> Result<Vec<Finalized>, MemberRecoveryError> {
     let survivor = query::member(store, me)?.filter(|member| member.validator_key == key.public());
     let survivor = survivor.ok_or(MemberRecoveryError::NotMember)?;
@@ -61,7 +62,7 @@ pub fn recover_as_member(
     if query::validator_set(store)?.get(me).is_some_and(|seat| seat.key == key.public()) {
         let group = GroupId::global(query::epoch(store)?.0, tip.round.0);
         let log = store.raft_log(group).map_err(StatementError::from)?;
-        for (block, vote) in unfinal(store, &log, me)? {
+        for (block, vote) in unfinal(store, &log, me, now, Height(0))? {
             let Execution { changes, outcomes, due, commitment, transactions, .. } = execute(&state, &block)?;
             let (certificate, changes) = (Certificate::assemble(&[vote.sign(key)])?, Arc::new(changes));
             state.push(Arc::clone(&changes));

@@ -12,9 +12,10 @@ use mesh30k_ledger::finality::{Header, Phase, Vote};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{Overlay, StateError};
-use mesh30k_ledger::types::{Height, NodeId};
+use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 use std::sync::Arc;
 
+use crate::app::latest_block_time;
 use crate::restart::{SignedStatement, Statement, TailBlock};
 use crate::store::LedgerStore;
 
@@ -43,7 +44,8 @@ pub enum StatementError {
 /// Creates this validator's recovery statement. The node must be stopped.
 ///
 /// The validator votes for every remaining block in its Raft log, then records in its sign log that it will not vote in
-/// this round again. Repeated calls return the same statement.
+/// this round again. It casts no new vote for a block from the future, because the chain could not continue before that
+/// block's timestamp. Repeated calls return the same statement.
 ///
 /// # Errors
 /// Returns a [`StatementError`]. In that case no statement has been issued.
@@ -53,6 +55,7 @@ pub fn make_statement<F: SignFile>(
     sign_log: &mut SignLog<F>,
     me: NodeId,
     key: &SecretKey,
+    now: TimeMs,
 ) -> Result<SignedStatement, StatementError> {
     let (epoch, round) = (query::epoch(store)?, query::tip(store)?.round);
     // Recording the maximum height makes the sign log refuse every later vote in this round.
@@ -65,14 +68,14 @@ pub fn make_statement<F: SignFile>(
     let context = query::context(store)?;
     let tip = store.final_tip()?.ok_or(StatementError::NothingFinal)?;
     let last_final = store.block(tip.height)?.ok_or(StatementError::NothingFinal)?.certificate;
-    let votes = unfinal(store, log, me)?;
+    let voted = sign_log.last(Phase::First).filter(|voted| (voted.epoch, voted.round) == (epoch, round));
+    let votes = unfinal(store, log, me, now, voted.map_or(Height(0), |voted| voted.height))?;
     let mut tail = Vec::with_capacity(votes.len());
     for (block, vote) in votes {
         sign_log.record(VoteKey::of(&vote), vote.signing_hash())?;
         tail.push(TailBlock { block, vote: vote.sign(key) });
     }
-    let log_end = log.extent().1.map_or((0, 0), |end| (end.term, end.index));
-    let statement = Statement { context, node: me, epoch, round, last_final, log_end, tail };
+    let statement = Statement { context, node: me, epoch, round, last_final, tail };
     let hash = statement.signing_hash();
     let signed = SignedStatement { signature: key.sign(hash.as_bytes()), statement };
     store.store_statement(&signed)?;
@@ -81,7 +84,16 @@ pub fn make_statement<F: SignFile>(
 }
 
 /// Executes the non-final blocks in the Raft log. Returns each block with an unsigned vote for its result.
-pub(super) fn unfinal(store: &LedgerStore, log: &RaftLog, me: NodeId) -> Result<Vec<(Block, Vote)>, StatementError> {
+///
+/// Stops before the first block from the future, unless this validator has already `voted` at its height or above.
+pub(super) fn unfinal(
+    store: &LedgerStore,
+    log: &RaftLog,
+    me: NodeId,
+    now: TimeMs,
+    voted: Height,
+) -> Result<Vec<(Block, Vote)>, StatementError> {
+    let latest = latest_block_time(now, query::tip(store)?.time);
     let from = store.final_position()?.map_or(0, |at| at.index.saturating_add(1));
     let mut overlay = Overlay::new(store.clone());
     let mut found = Vec::new();
@@ -93,8 +105,11 @@ pub(super) fn unfinal(store: &LedgerStore, log: &RaftLog, me: NodeId) -> Result<
             // Skip duplicates and blocks that do not extend the chain, as a running validator does.
             Err(_) => continue,
         };
+        let Header { epoch, round, height, parent, time, .. } = block.header;
+        if time > latest && height > voted {
+            break;
+        }
         overlay.push(Arc::new(execution.changes));
-        let Header { epoch, round, height, parent, .. } = block.header;
         let vote = Vote {
             phase: Phase::First,
             context: query::context(store)?,

@@ -1,10 +1,11 @@
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
-use mesh30k_ledger::finality::{Header, Phase, SignedVote, Validator, ValidatorSet, Vote};
+use mesh30k_ledger::finality::{Commitment, Header, Phase, SignedVote, Validator, ValidatorSet, Vote};
 use mesh30k_ledger::genesis::{Genesis, GenesisPools};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operators::Operators;
+use mesh30k_ledger::operators_proof::OperatorsProof;
 use mesh30k_ledger::parameters::Parameters;
 use mesh30k_ledger::query;
 use mesh30k_ledger::records::Regions;
@@ -49,8 +50,23 @@ fn genesis() -> Genesis {
         supply_cap: Uftns(1),
         roles: Vec::new(),
         founder: None,
+        constitution: Default::default(),
     }
 }
+
+fn store_of(genesis: &Genesis) -> LedgerStore {
+    let store = LedgerStore::new(Arc::new(MemDisk::new(FlushMode::Immediate).open()));
+    store.replace_state(&genesis.initial_changes().unwrap(), None).unwrap();
+    store
+}
+
+/// The genesis operators, under the commitment that every block in these tests has.
+pub(crate) static OPERATORS: LazyLock<OperatorsProof> = LazyLock::new(|| {
+    let store = store_of(&genesis());
+    let state_root = query::tip(&store).unwrap().state_root;
+    let commitment = Commitment { state_root, outcomes_root: Hash::ZERO, blocks_root: Hash::ZERO };
+    OperatorsProof::build(&store, commitment).unwrap()
+});
 
 fn block(height: u64, at: (u32, u32)) -> Block {
     let context = genesis().context();
@@ -82,7 +98,7 @@ fn certificate(block: &Block, signers: &[u8]) -> Certificate {
             height,
             block: block.id(),
             parent,
-            commitment: Hash::of(b"result"),
+            commitment: OPERATORS.commitment.hash(),
             lock: None,
             validator: NodeId((*n).into()),
         }
@@ -99,10 +115,14 @@ fn tip(block: &Block) -> FinalTip {
 /// Returns a proof for a chain that lost validators 3 and 4 after block 7. Validators 1 and 2 vote for block 8, which
 /// is retained, and certify block 9 after the restart.
 fn shown(operators: &[u8]) -> ValidatorSetProof {
+    shown_from(7, operators)
+}
+
+fn shown_from(base: u64, operators: &[u8]) -> ValidatorSetProof {
     let terms = RestartTerms {
         context: genesis().context(),
-        base: certificate(&block(7, (0, 0)), &[1, 2, 3]),
-        retained: vec![BlockResult::of(&certificate(&block(8, (0, 0)), &[1, 2]))],
+        base: certificate(&block(base, (0, 0)), &[1, 2, 3]),
+        retained: vec![BlockResult::of(&certificate(&block(base + 1, (0, 0)), &[1, 2]))],
         epoch: Epoch(1),
         round: Round(1),
         new_chain: None,
@@ -114,8 +134,9 @@ fn shown(operators: &[u8]) -> ValidatorSetProof {
     let one = |n: &u8| KeyedSignature { key: key(*n).public(), signature: key(*n).sign(message.as_bytes()) };
     let mut signatures: Vec<_> = operators.iter().map(one).collect();
     signatures.sort_by_key(|one| one.key);
-    let validator_set_changes = vec![ValidatorSetChange::Restart(SignedRestartTerms { terms, signatures })];
-    ValidatorSetProof { validator_set_changes, certificate: Some(certificate(&block(9, (1, 1)), &[1, 2])) }
+    let signed = SignedRestartTerms { terms, operators: Box::new(OPERATORS.clone()), signatures };
+    let validator_set_changes = vec![ValidatorSetChange::Restart(signed)];
+    ValidatorSetProof { validator_set_changes, certificate: Some(certificate(&block(base + 2, (1, 1)), &[1, 2])) }
 }
 
 fn show(
@@ -175,9 +196,18 @@ fn unproven_changes_are_not_followed() {
 }
 
 #[test]
+fn restart_by_replaced_operators_contradicts_state() {
+    let operators = Operators { threshold: 1, keys: vec![key(104).public()] };
+    let (same, replaced) = (store_of(&genesis()), store_of(&Genesis { operators, ..genesis() }));
+    let here = shown_from(0, &[101, 102]);
+    assert!(!here.contradicts(&same).unwrap());
+    assert!(here.contradicts(&replaced).unwrap());
+    assert!(!shown(&[101, 102]).contradicts(&replaced).unwrap(), "the base block is newer than the state");
+}
+
+#[test]
 fn set_change_is_stored_with_its_proof() {
-    let store = LedgerStore::new(Arc::new(MemDisk::new(FlushMode::Immediate).open()));
-    store.replace_state(&genesis().initial_changes().unwrap(), None).unwrap();
+    let store = store_of(&genesis());
     let handover = shown(&[101, 102]).validator_set_changes.remove(0);
     assert_eq!(store.validator_set_changes().unwrap(), []);
     store.apply_set_change(&handover).unwrap();

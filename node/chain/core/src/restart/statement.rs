@@ -33,9 +33,6 @@ pub struct Statement {
     pub round: Round,
     /// The certificate of the validator's last final block.
     pub last_final: Certificate,
-    /// Term and index of the last Raft log entry, used to find the most up-to-date log. If there are enough statements,
-    /// that log contains every committed entry.
-    pub log_end: (u64, u64),
     /// The blocks in the Raft log above the last final block, in order.
     pub tail: Vec<TailBlock>,
 }

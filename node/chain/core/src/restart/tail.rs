@@ -15,8 +15,8 @@ use super::statement::SignedStatement;
 /// votes, the operators' signatures on the restart command make it final instead.
 ///
 /// With at least `voters - quorum + 1` statements, the result includes every block that was ever certified. By quorum
-/// intersection, at least one signer of each certificate has made a statement. The most up-to-date Raft log contains
-/// every block committed by those validators.
+/// intersection, at least one signer of each certificate has made a statement. Every statement counts, not only the one
+/// with the longest Raft log, because a Byzantine leader can commit different blocks on different followers.
 ///
 /// If the votes prove that a block cannot have been certified, that block and all later ones are dropped.
 ///
@@ -24,29 +24,28 @@ use super::statement::SignedStatement;
 /// Returns the height at which either of two results may have been certified.
 pub(super) fn kept(
     statements: &[SignedStatement],
-    base: Height,
+    base: &Certificate,
     voters: usize,
     quorum: usize,
 ) -> Result<Vec<(Block, Certificate)>, Height> {
-    let furthest = statements.iter().map(|one| &one.statement).max_by_key(|one| (one.log_end, one.node));
-    let Some(furthest) = furthest else { return Ok(Vec::new()) };
-    let mut kept = Vec::new();
-    for tail in furthest.tail.iter().filter(|tail| tail.block.header.height > base) {
-        let height = tail.block.header.height;
+    let (mut kept, mut height, mut parent) = (Vec::new(), base.height.next(), base.block);
+    loop {
         let mut votes: BTreeMap<(Hash, Hash), Vec<SignedVote>> = BTreeMap::new();
-        for vote in votes_at(statements, height) {
-            votes.entry((vote.vote.block, vote.vote.commitment)).or_default().push(vote);
+        let cast = votes_at(statements, height);
+        for vote in cast.iter().filter(|vote| vote.vote.parent == parent) {
+            votes.entry((vote.vote.block, vote.vote.commitment)).or_default().push(*vote);
         }
-        let all: usize = votes.values().map(Vec::len).sum();
-        let mut possible = votes.into_iter().filter(|(_, own)| voters.saturating_sub(all - own.len()) >= quorum);
-        let Some(((block, _), own)) = possible.next() else { break };
-        if possible.next().is_some() || block != tail.block.id() {
-            return Err(height);
-        }
-        let certificate = Certificate::assemble(&own).map_err(|_| height)?;
-        kept.push((tail.block.clone(), certificate));
+        let mut possible = votes.into_iter().filter(|(_, own)| voters.saturating_sub(cast.len() - own.len()) >= quorum);
+        let Some(((id, _), own)) = possible.next() else { return Ok(kept) };
+        let block = find_block(statements, height, id).filter(|_| possible.next().is_none()).ok_or(height)?;
+        kept.push((block.clone(), Certificate::assemble(&own).map_err(|_| height)?));
+        (height, parent) = (height.next(), id);
     }
-    Ok(kept)
+}
+
+fn find_block(statements: &[SignedStatement], height: Height, id: BlockId) -> Option<&Block> {
+    let mut blocks = statements.iter().flat_map(|one| &one.statement.tail).map(|tail| &tail.block);
+    blocks.find(|block| block.header.height == height && block.id() == id)
 }
 
 /// Returns the blocks between a node's last final block and the base, taken from the statements. Returns `None` if one
@@ -63,8 +62,7 @@ pub(super) fn lacking(
 ) -> Option<Vec<(Block, Certificate)>> {
     let (mut found, mut wanted) = (Vec::new(), base.block);
     for height in (own.0.next().0..=base.height.0).rev().map(Height) {
-        let mut tails = statements.iter().flat_map(|one| &one.statement.tail);
-        let block = &tails.find(|tail| tail.block.header.height == height && tail.block.id() == wanted)?.block;
+        let block = find_block(statements, height, wanted)?;
         let certificate = if height == base.height { base.clone() } else { most_agree(statements, height, wanted)? };
         wanted = block.header.parent;
         found.push((block.clone(), certificate));
@@ -107,7 +105,7 @@ mod tests {
     }
 
     fn block(height: u64) -> Block {
-        block_on(height, Hash::of(&height.to_be_bytes()))
+        block_on(height, if height > BASE.0 { block(height - 1).id() } else { Hash::ZERO })
     }
 
     fn block_on(height: u64, parent: Hash) -> Block {
@@ -164,7 +162,6 @@ mod tests {
             epoch: Epoch(0),
             round: Round(0),
             last_final: certificate(),
-            log_end: (1, results.len() as u64),
             tail: tail.collect(),
         };
         SignedStatement { statement, signature: Signature([0; 64]) }
@@ -172,7 +169,7 @@ mod tests {
 
     fn kept_of(statements: &[SignedStatement], voters: usize) -> Result<Vec<(u64, Hash)>, Height> {
         let quorum = (voters * 2).div_ceil(3);
-        let kept = kept(statements, BASE, voters, quorum)?;
+        let kept = kept(statements, &certificate(), voters, quorum)?;
         Ok(kept.into_iter().map(|(block, own)| (block.header.height.0, own.commitment)).collect())
     }
 
@@ -185,6 +182,18 @@ mod tests {
         assert_eq!(kept_of(&divided, 4), Ok(vec![]), "and nothing after it stays");
         assert_eq!(kept_of(&[says(1, &[0]), says(2, &[1])], 4), Err(Height(height)), "either may be final");
         assert_eq!(kept_of(&divided[..3], 4), Ok(vec![(height, a), (height + 1, a)]));
+    }
+
+    #[test]
+    fn split_order_retains_block_that_may_be_certified() {
+        let other = Block { header: Header { term: 2, ..block(BASE.0 + 1).header }, ..block(BASE.0 + 1) };
+        let child = block_on(BASE.0 + 2, other.id());
+        let mut deceived = says(3, &[]);
+        deceived.statement.tail = [other, child].map(|block| TailBlock { vote: vote(3, &block, 1), block }).into();
+        for third in [deceived, says(3, &[])] {
+            let statements = [says(1, &[0]), says(2, &[0]), third];
+            assert_eq!(kept_of(&statements, 4), Ok(vec![(BASE.0 + 1, Hash::of(&[0]))]));
+        }
     }
 
     #[test]

@@ -1,7 +1,8 @@
-use mesh30k_ledger::finality::{Phase, SignedVote, Validator, Vote};
+use mesh30k_ledger::finality::{Header, Phase, SignedVote, Validator, Vote};
 use mesh30k_ledger::types::{AccountId, NodeId};
 
 use super::*;
+use crate::recovery_follower::tests::OPERATORS;
 
 const NOW: TimeMs = TimeMs(1_000);
 
@@ -27,7 +28,7 @@ fn certificate(block: &[u8], height: u64, signers: std::ops::RangeInclusive<u8>)
         height: Height(height),
         block: Hash::of(block),
         parent: Hash::ZERO,
-        commitment: Hash::of(b"state"),
+        commitment: OPERATORS.commitment.hash(),
         lock: None,
         validator: NodeId(n.into()),
     };
@@ -62,7 +63,6 @@ fn statements_on(last_final: &Certificate, nodes: std::ops::RangeInclusive<u8>) 
             epoch: Epoch(0),
             round: Round(0),
             last_final: last_final.clone(),
-            log_end: (1, 10),
             tail: Vec::new(),
         };
         SignedStatement { signature: key(n).sign(statement.signing_hash().as_bytes()), statement }
@@ -70,18 +70,19 @@ fn statements_on(last_final: &Certificate, nodes: std::ops::RangeInclusive<u8>) 
     nodes.map(said).collect()
 }
 
-fn operators() -> Operators {
-    Operators { threshold: 2, keys: (101..=103).map(|n| key(n).public()).collect() }
+/// Attaches signatures to a command. Keys 101 to 103 are the operators, and two must sign.
+fn signed(command: Restart, signatures: Vec<KeyedSignature>) -> SignedRestart {
+    SignedRestart { command, operators: OPERATORS.clone(), signatures }
 }
 
 fn check(order: Restart, signers: &[u8], halted: Option<HaltCause>) -> Result<(), RestartRefused> {
     let signatures = signers.iter().map(|n| order.sign(&key(*n))).collect();
-    check_signed(&SignedRestart { command: order, signatures }, halted)
+    check_signed(&signed(order, signatures), halted)
 }
 
 fn check_signed(signed: &SignedRestart, halted: Option<HaltCause>) -> Result<(), RestartRefused> {
-    let (context, validators, operators) = (context(), set(1..=4), operators());
-    let tip = FinalTip { height: Height(9), block: Hash::of(b"last"), commitment: Hash::of(b"state"), time: NOW };
+    let (context, validators, commitment) = (context(), set(1..=4), OPERATORS.commitment.hash());
+    let tip = FinalTip { height: Height(9), block: Hash::of(b"last"), commitment, time: NOW };
     let at = (Epoch(0), Round(0));
     signed
         .check(&RestartContext {
@@ -90,7 +91,6 @@ fn check_signed(signed: &SignedRestart, halted: Option<HaltCause>) -> Result<(),
             validators: &validators,
             certifiers: &validators,
             at,
-            operators: &operators,
             halted,
             now: NOW,
         })
@@ -114,7 +114,10 @@ fn duplicate_unknown_and_stale_signatures_are_ignored() {
     assert_eq!(check(order(), &[101, 1, 2, 3], None), too_few(1));
     let signatures = [101, 102].map(|n| order().sign(&key(n))).to_vec();
     let changed = Restart { validators: set(1..=5), ..order() };
-    assert_eq!(check_signed(&SignedRestart { command: changed, signatures }, None), too_few(0));
+    assert_eq!(check_signed(&signed(changed, signatures), None), too_few(0));
+    let mut usurped = signed(order(), vec![order().sign(&key(1))]);
+    usurped.operators.operators = Operators { threshold: 1, keys: vec![key(1).public()] };
+    assert_eq!(check_signed(&usurped, None), Err(RestartRefused::UnprovenOperators { base: Height(9) }));
 }
 
 #[test]
@@ -151,10 +154,37 @@ fn each_field_is_checked() {
     }
     // Statements from non-validators and modified statements do not count.
     let mut changed = statements(1..=2);
-    changed[0].statement.log_end = (1, 11);
+    changed[0].statement.last_final.parent = Hash::of(b"another");
     for statements in [statements(4..=5), changed] {
         assert!(matches!(refused(Restart { statements, ..order() }), RestartRefused::TooFewStatements { .. }));
     }
+}
+
+#[test]
+fn statement_cannot_retain_block_from_future() {
+    let (base, time) = (order().base, NOW.plus_ms(crate::MAX_ORDER_AHEAD_MS + 1));
+    let header = Header {
+        chain: context().chain,
+        epoch: Epoch(0),
+        round: Round(0),
+        height: Height(10),
+        parent: base.block,
+        tx_root: Hash::ZERO,
+        parent_state_root: Hash::ZERO,
+        next_validators_hash: Hash::ZERO,
+        time,
+        term: 1,
+        proposer: NodeId(2),
+        reset: None,
+    };
+    let block = Block::sign(header, Vec::new(), &context(), &key(2));
+    let vote = Vote { height: header.height, block: block.id(), parent: base.block, ..base.vote_of(NodeId(2)) };
+    let mut said = statements(1..=2);
+    said[1].statement.tail.push(TailBlock { block, vote: vote.sign(&key(2)) });
+    said[1].signature = key(2).sign(said[1].statement.signing_hash().as_bytes());
+    let command = Restart::compose(context(), said, &set(1..=4), set(2..=5), (Epoch(0), Round(0)), NOW).unwrap();
+    let refused = RestartRefused::FutureBlock { voter: NodeId(2), height: header.height, time, now: NOW };
+    assert_eq!(check(command, &[101, 102], None), Err(refused));
 }
 
 #[test]

@@ -16,6 +16,7 @@ use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::operators::Operators;
+use mesh30k_ledger::operators_proof::OperatorsProof;
 use mesh30k_ledger::parameters::Parameters;
 use mesh30k_ledger::query;
 use mesh30k_ledger::records::Regions;
@@ -57,6 +58,7 @@ fn genesis(chain: &str) -> Genesis {
         supply_cap: Uftns::ftns(1_000_000),
         roles: Vec::new(),
         founder: None,
+        constitution: Default::default(),
     }
 }
 
@@ -184,7 +186,8 @@ fn handed_over(store: &LedgerStore, genesis: &Genesis) -> ValidatorSetChange {
 
 /// Returns a restart command that starts a round with `validator` as the only validator.
 fn ordered(store: &LedgerStore, genesis: &Genesis, validator: &SecretKey, epoch: Epoch) -> ValidatorSetChange {
-    let base = store.block(query::tip(store).unwrap().height).unwrap().unwrap().certificate;
+    let last = store.block(query::tip(store).unwrap().height).unwrap().unwrap();
+    let (base, operators) = (last.certificate, Box::new(OperatorsProof::build(store, last.commitment).unwrap()));
     let seat = Validator { node: NodeId(1), key: validator.public(), account: account(1) };
     let terms = RestartTerms {
         context: genesis.context(),
@@ -199,7 +202,7 @@ fn ordered(store: &LedgerStore, genesis: &Genesis, validator: &SecretKey, epoch:
     };
     let signature = key(9).sign(terms.signing_hash().as_bytes());
     let signatures = vec![KeyedSignature { key: key(9).public(), signature }];
-    ValidatorSetChange::Restart(SignedRestartTerms { terms, signatures })
+    ValidatorSetChange::Restart(SignedRestartTerms { terms, operators, signatures })
 }
 
 /// Returns a chain of three blocks, a restart with a new validator key, and two more blocks.

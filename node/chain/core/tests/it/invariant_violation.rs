@@ -52,6 +52,7 @@ fn genesis() -> Genesis {
         supply_cap: Uftns::ftns(1_000_000),
         roles: Vec::new(),
         founder: None,
+        constitution: Default::default(),
     }
 }
 

@@ -4,7 +4,6 @@
 use std::fs;
 
 use mesh30k_ledger::key_policy::KeyPolicy;
-use mesh30k_ledger::keys::PublicKey;
 
 use crate::keystore::*;
 
@@ -51,7 +50,7 @@ fn opened(store: &Keystore) -> Vec<[u8; 32]> {
 fn rotation_keeps_name_account_and_old_key() {
     let (_dir, store) = keystore();
     let first = store.show(&name("alice")).unwrap();
-    assert_eq!(first.account, KeyPolicy::single(PublicKey(first.public)).account());
+    assert_eq!(first.account, KeyPolicy::single(first.public().unwrap()).account());
     let lock = store.lock_rotation().unwrap();
     assert!(store.waiting(&name("alice")).unwrap().is_none());
     assert!(matches!(store.promote_next(&lock, &name("alice")), Err(KeystoreError::NotFound { .. })), "nothing waits");
@@ -59,22 +58,22 @@ fn rotation_keeps_name_account_and_old_key() {
     assert_eq!(store.list().unwrap(), std::slice::from_ref(&first), "a key that waits is none yet");
     assert_eq!(store.next(&lock, &name("alice"), &phrase()).unwrap().public(), next.public(), "made once");
     let old = store.promote_next(&lock, &name("alice")).unwrap();
-    assert_eq!(old.to_string(), format!("alice-was-{}", hex::encode(&first.public[..4])));
+    assert_eq!(old.to_string(), format!("alice-was-{}", hex::encode(&first.public().unwrap().0[..4])));
     let now = store.unlock(&name("alice"), &phrase()).unwrap();
     assert_eq!((now.public(), now.account()), (next.public(), first.account));
-    assert_eq!(store.unlock(&old, &phrase()).unwrap().public(), first.public);
+    assert_eq!(store.unlock(&old, &phrase()).unwrap().public(), first.public().unwrap().0);
     // A second rotation also keeps the original account.
     let third = store.next(&lock, &name("alice"), &phrase()).unwrap();
     store.promote_next(&lock, &name("alice")).unwrap();
     let now = store.show(&name("alice")).unwrap();
-    assert_eq!((now.public, now.account), (third.public(), first.account));
+    assert_eq!((now.public().unwrap().0, now.account), (third.public(), first.account));
     assert_eq!(store.list().unwrap().len(), 3);
 }
 
 #[test]
 fn interrupted_rotation_loses_nothing_and_resumes() {
     let (_dir, store) = keystore();
-    let first = store.show(&name("alice")).unwrap().public;
+    let first = store.show(&name("alice")).unwrap().public().unwrap().0;
     // Interrupted while writing the new key: the partial temporary file is ignored.
     fs::write(store.dir().join("alice.next-key.json.0011223344556677"), "{\"version\":").unwrap();
     assert_eq!(opened(&store), [first]);
@@ -92,7 +91,7 @@ fn interrupted_rotation_loses_nothing_and_resumes() {
     drop(lock);
     // Interrupted after the last step. The name `alice` refers to the new key, and no key is pending.
     assert_eq!(opened(&store), [next, first]);
-    assert_eq!(store.show(&name("alice")).unwrap().public, next);
+    assert_eq!(store.show(&name("alice")).unwrap().public().unwrap().0, next);
     let names: Vec<String> = files(&store).into_iter().map(|(name, _)| name).collect();
     assert_eq!(names, [old.as_str(), "alice.key.json", "alice.next-key.json.0011223344556677"]);
 }

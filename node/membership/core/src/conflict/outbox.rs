@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_arrival_core::event::ConflictKind;
+use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_types::job::Job;
-use mesh30k_types::skill::Skill;
 
 use super::Observation;
 

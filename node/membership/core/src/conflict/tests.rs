@@ -1,11 +1,11 @@
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReport};
+use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, Hash, NodeId, PERIOD_MS, SectorId, TimeMs};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::job::Job;
-use mesh30k_types::skill::Skill;
 use mesh30k_types::time::MeshTimeUs;
 use mesh30k_types::wire::Hlc;
 use proptest::prelude::*;

@@ -1,17 +1,24 @@
 use super::*;
-use mesh30k_ledger::types::{Hash, SectorId};
+use mesh30k_ledger::features::policy::{Denial, PolicyTarget};
+use mesh30k_ledger::keys::PublicKey;
+use mesh30k_ledger::types::{Capabilities, Hash, ProposalId, SectorId, Skill};
 use proptest::prelude::*;
 
 const NOW: MeshTimeUs = MeshTimeUs(1_000_000_000);
 const CLUSTER: ClusterId = ClusterId { sector: SectorId(1), index: 2 };
 const UNTIL: TimeMs = TimeMs(2_000_000);
+const OPERATOR: PublicKey = PublicKey([1; 32]);
 
 fn order(id: u8, scope: Scope, until: Option<TimeMs>) -> FreezeCommand {
-    FreezeCommand { id: Hash([id; 32]), scope, reason: format!("order {id}"), until }
+    FreezeCommand { id: Hash([id; 32]), scope, reason: format!("order {id}"), until, signers: [OPERATOR].into() }
 }
 
-fn frozen(scope: Scope) -> Frozen {
-    Frozen { scope, reason: "ledger".into(), until: UNTIL }
+fn frozen(scope: Scope) -> FreezeRecord {
+    FreezeRecord { scope, by: Freezer::Operators, reason: "ledger".into(), until: UNTIL }
+}
+
+fn operators(key: PublicKey) -> Operators {
+    Operators { threshold: 1, keys: vec![key] }
 }
 
 #[test]
@@ -37,7 +44,6 @@ fn ledger_is_authoritative_and_duplicates_are_ignored() {
     active.on_ledger(Height(5), [frozen(Scope::Global)], [freeze.id]);
     assert_eq!(active.list(NOW), [frozen(Scope::Global)]);
     active.on_freeze_command(thaw.clone(), NOW);
-    assert!(active.list(NOW).is_empty(), "a thaw counts on receipt");
     active.on_ledger(Height(6), [], [thaw.id]);
     assert_eq!(active.on_freeze_command(freeze, NOW), Merged::Known, "a late copy does not freeze again");
     assert!(active.list(NOW).is_empty());
@@ -46,15 +52,69 @@ fn ledger_is_authoritative_and_duplicates_are_ignored() {
 }
 
 #[test]
-fn unrecorded_thaw_expires() {
+fn g2_unrecorded_commands_never_lift_or_shorten_a_recorded_freeze() {
     let mut active = ActiveFreezes::new();
-    let far = Frozen { until: TimeMs(100_000_000), ..frozen(Scope::Global) };
-    active.on_ledger(Height(1), [far.clone()], []);
-    active.on_freeze_command(order(2, Scope::Global, None), NOW);
-    let lapse = NOW.plus_us(PENDING_THAW_US);
-    assert_eq!(active.next_change(NOW), Some(lapse));
-    assert!(active.list(lapse.plus_us(-1)).is_empty());
-    assert_eq!(active.list(lapse), [far]);
+    active.on_ledger(Height(1), [frozen(Scope::Global)], []);
+    for (id, until) in [(1, None), (2, Some(TimeMs(1_000_001)))] {
+        assert_eq!(active.on_freeze_command(order(id, Scope::Global, until), NOW), Merged::New);
+        assert_eq!(active.list(NOW.plus_us(5_000)), [frozen(Scope::Global)]);
+    }
+}
+
+#[test]
+fn thaw_cancels_unrecorded_freeze_on_receipt() {
+    let mut active = ActiveFreezes::new();
+    let (freeze, thaw) = (order(1, Scope::Global, Some(UNTIL)), order(2, Scope::Global, None));
+    active.on_freeze_command(freeze.clone(), NOW);
+    active.on_freeze_command(thaw.clone(), NOW);
+    assert_eq!((active.on_freeze_command(freeze, NOW), active.list(NOW)), (Merged::Known, vec![]));
+    active.on_freeze_command(order(3, Scope::Global, Some(UNTIL)), NOW);
+    assert_eq!(active.on_freeze_command(thaw, NOW), Merged::Known, "a replayed thaw does not end a later freeze");
+    assert_eq!(active.list(NOW).len(), 1);
+}
+
+#[test]
+fn scope_stays_frozen_until_its_last_freeze_ends() {
+    let mut active = ActiveFreezes::new();
+    let voted = FreezeRecord { by: Freezer::Vote(ProposalId(1)), until: TimeMs(9_000_000), ..frozen(Scope::Global) };
+    active.on_ledger(Height(1), [voted.clone(), frozen(Scope::Global)], []);
+    assert_eq!(active.list(end_us(UNTIL)), [voted]);
+}
+
+#[test]
+fn voted_thaw_drops_unrecorded_freezes_even_if_seen_late() {
+    let (sector, agent) = (Scope::Sector(SectorId(1)), Scope::Agent(AgentId(7)));
+    let bar = |scope| FreezeBar { scope, proposal: ProposalId(1), until: TimeMs(1_500_000) };
+    let mut active = ActiveFreezes::new();
+    active.on_freeze_command(order(1, sector, Some(UNTIL)), NOW);
+    active.on_freeze_command(order(2, agent, Some(UNTIL)), NOW);
+    active.drop_overruled(&operators(OPERATOR), &[bar(sector)]);
+    assert_eq!(active.pending().map(|freeze| freeze.scope).collect::<Vec<_>>(), [agent]);
+    let after_bar = end_us(bar(sector).until);
+    active.on_freeze_command(order(3, sector, Some(UNTIL)), after_bar);
+    active.drop_overruled(&operators(OPERATOR), &[bar(Scope::Global)]);
+    assert_eq!(active.pending().map(|freeze| freeze.scope).collect::<Vec<_>>(), [sector]);
+    assert_eq!(active.on_freeze_command(order(2, agent, Some(UNTIL)), after_bar), Merged::Known);
+}
+
+#[test]
+fn replacing_operators_drops_their_unrecorded_freezes() {
+    let mut active = ActiveFreezes::new();
+    active.on_freeze_command(order(1, Scope::Global, Some(UNTIL)), NOW);
+    active.drop_overruled(&operators(OPERATOR), &[]);
+    assert_eq!(active.list(NOW).len(), 1);
+    active.drop_overruled(&operators(PublicKey([2; 32])), &[]);
+    assert_eq!(active.list(NOW), []);
+}
+
+#[test]
+fn denied_agents_and_skills_are_stopped() {
+    let denial = |target| Denial { target, proposal: ProposalId(1), since: TimeMs(0), is_provisional: false };
+    let policy = [PolicyTarget::Agent(AgentId(1)), PolicyTarget::Skill(Skill::Infer)].map(denial).into_iter().collect();
+    let view = FreezeView::default().with_policy(std::sync::Arc::new(policy));
+    let is_stopped = |agent, capabilities| view.is_stopped(AgentId(agent), capabilities, CLUSTER, NOW);
+    assert!(is_stopped(1, Capabilities::COMPUTE) && is_stopped(2, Skill::Infer.capabilities()));
+    assert!(!is_stopped(2, Capabilities::COMPUTE) && !is_stopped(2, Skill::Run.capabilities()));
 }
 
 #[test]

@@ -1,16 +1,19 @@
-//! Read-only snapshot of the active freezes, shared between the components of a node.
+//! Read-only snapshot of the active freezes and the safety policy, shared between the components of a node.
 
 use std::sync::Arc;
 
-use mesh30k_ledger::types::{AgentId, ClusterId, Scope, TxId};
+use mesh30k_ledger::features::freeze::FreezeRecord;
+use mesh30k_ledger::features::policy::Policy;
+use mesh30k_ledger::types::{AgentId, Capabilities, ClusterId, Scope, TxId};
 use mesh30k_types::time::MeshTimeUs;
 
-use super::{ActiveFreezes, Frozen};
+use super::ActiveFreezes;
 
-/// A snapshot of the active freezes. Cheap to clone.
+/// A snapshot of the active freezes and the safety policy. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct FreezeView {
     active: Arc<ActiveFreezes>,
+    policy: Arc<Policy>,
     /// Id and receive time (mesh time) of the newest command that this node received, if any.
     pub last_command: Option<(TxId, MeshTimeUs)>,
     /// Increases with every change.
@@ -21,7 +24,25 @@ impl FreezeView {
     /// Creates a snapshot of `active`. See the fields for `last_command` and `version`.
     #[must_use]
     pub fn new(active: ActiveFreezes, last_command: Option<(TxId, MeshTimeUs)>, version: u64) -> Self {
-        Self { active: Arc::new(active), last_command, version }
+        Self { active: Arc::new(active), policy: Arc::default(), last_command, version }
+    }
+
+    /// Replaces the safety policy, which is empty at first.
+    #[must_use]
+    pub fn with_policy(self, policy: Arc<Policy>) -> Self {
+        Self { policy, ..self }
+    }
+
+    /// Returns the safety policy at the last final block.
+    #[must_use]
+    pub fn policy(&self) -> &Policy {
+        &self.policy
+    }
+
+    /// Returns `true` if the agent must not work at `now`: it is frozen, or the policy denies it or its skill.
+    #[must_use]
+    pub fn is_stopped(&self, agent: AgentId, capabilities: Capabilities, cluster: ClusterId, now: MeshTimeUs) -> bool {
+        self.is_frozen(agent, cluster, now) || self.policy.of_agent(agent, capabilities).is_some()
     }
 
     /// Returns the active freezes, so that task placement can skip frozen agents.
@@ -53,7 +74,7 @@ impl FreezeView {
 
     /// Returns all freezes active at `now`.
     #[must_use]
-    pub fn list(&self, now: MeshTimeUs) -> Vec<Frozen> {
+    pub fn list(&self, now: MeshTimeUs) -> Vec<FreezeRecord> {
         self.active.list(now)
     }
 }

@@ -4,6 +4,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_arrival_core::delay::ErrorHistogram;
 use mesh30k_arrival_core::event::{Event, EventId, Reach, Strategy, Tally, Verb, is_decided};
 use mesh30k_arrival_core::quorum::{QuorumDecision, QuorumRates, decide};
+use mesh30k_ledger::types::ProposalId;
 use mesh30k_types::time::TimeUs;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,7 @@ pub struct DispatchedEvent {
     is_cascade: bool,
     /// Time at which a progress report first showed that the quorum was decided.
     decided_at: Option<TimeUs>,
+    canary: Option<ProposalId>,
 }
 
 /// The SLI counts that one event produced in a sector.
@@ -30,6 +32,8 @@ pub struct DispatchedEvent {
 pub struct EventOutcome {
     pub(super) counts: Counts,
     pub(super) around_target: Option<LastEvent>,
+    /// The proposal whose canary was being measured when the event was dispatched.
+    pub(super) canary: Option<ProposalId>,
 }
 
 /// Arrival errors of the most recent event that used the hold strategy.
@@ -48,7 +52,14 @@ impl DispatchedEvent {
     pub fn new(event: &Event, sent_at: TimeUs) -> Option<Self> {
         let target = (event.strategy == Strategy::Hold).then_some(event.target);
         let is_cascade = event.kind == Verb::Act && event.target.since_us(sent_at) <= SCHEDULED_ABOVE_US;
-        (event.reach == Reach::Agents).then_some(Self { id: event.id, sent_at, target, is_cascade, decided_at: None })
+        let dispatched = Self { id: event.id, sent_at, target, is_cascade, decided_at: None, canary: None };
+        (event.reach == Reach::Agents).then_some(dispatched)
+    }
+
+    /// Makes the event also count towards the measurement of a proposal's canary.
+    #[must_use]
+    pub const fn during(self, canary: Option<ProposalId>) -> Self {
+        Self { canary, ..self }
     }
 
     /// Records the time of the quorum decision, which is the end point of the cascade latency. All other SLIs are
@@ -76,6 +87,6 @@ impl DispatchedEvent {
             counts.cascade_ms.add(millis(self.decided_at.unwrap_or(now).since_us(self.sent_at)));
         }
         let around = |target| LastEvent { id: self.id, target, enrolled, errors: tally.errors.clone() };
-        Some(EventOutcome { counts, around_target: self.target.map(around) })
+        Some(EventOutcome { counts, around_target: self.target.map(around), canary: self.canary })
     }
 }

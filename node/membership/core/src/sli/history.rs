@@ -1,8 +1,9 @@
 //! SLI history for one sector, recorded by this node while it is the coordinator.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::types::ProposalId;
 use mesh30k_types::time::TimeUs;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -12,6 +13,8 @@ use super::event::{EventOutcome, LastEvent};
 use crate::lead::LEASE_US;
 
 const HOUR_US: i64 = 3_600_000_000;
+/// Number of canaries whose counts are kept. A sector runs one at a time, but an event may outlast its canary.
+const CANARIES_KEPT: usize = 4;
 
 /// Resolution of the history: hourly for 24 hours, or daily for 30 days. Periods are in UTC and include the current
 /// hour or day.
@@ -40,7 +43,7 @@ impl Granularity {
         }
     }
 
-    fn start_of(self, time: TimeUs) -> TimeUs {
+    pub(crate) fn start_of(self, time: TimeUs) -> TimeUs {
         time.minus_us(time.0.checked_rem_euclid(self.length_us()).unwrap_or(0))
     }
 
@@ -57,6 +60,8 @@ pub enum Window {
     Total,
     /// The total, the counts for each period, and the last event.
     Each(Granularity),
+    /// One total for the events dispatched during the measurement of a proposal's canary.
+    Canary(ProposalId),
 }
 
 /// The result of a history query, from one node or summed over several.
@@ -91,6 +96,8 @@ impl SliExcerpt {
 pub struct SliHistory {
     hours: BTreeMap<TimeUs, Counts>,
     days: BTreeMap<TimeUs, Counts>,
+    /// The counts of the latest canaries, oldest first.
+    canaries: VecDeque<(ProposalId, Counts)>,
     last_event: Option<LastEvent>,
 }
 
@@ -109,6 +116,14 @@ impl SliHistory {
     pub fn on_event(&mut self, now: TimeUs, outcome: EventOutcome) {
         self.add(now, &outcome.counts);
         self.last_event = outcome.around_target.or(self.last_event.take());
+        let Some(proposal) = outcome.canary else { return };
+        match self.canaries.iter_mut().find(|(known, _)| *known == proposal) {
+            Some((_, counts)) => counts.merge(&outcome.counts),
+            None => self.canaries.push_back((proposal, outcome.counts)),
+        }
+        if self.canaries.len() > CANARIES_KEPT {
+            self.canaries.pop_front();
+        }
     }
 
     /// Records a coordinator failover to this node. `leased_until` is the expiry time of the sector's last lease.
@@ -134,13 +149,17 @@ impl SliHistory {
         let (by, kept) = match window {
             Window::Total | Window::Each(Granularity::Hour) => (Granularity::Hour, &self.hours),
             Window::Each(Granularity::Day) => (Granularity::Day, &self.days),
+            Window::Canary(proposal) => {
+                let counts = self.canaries.iter().find(|(known, _)| *known == proposal).map(|(_, counts)| counts);
+                return SliExcerpt { total: counts.cloned().unwrap_or_default(), ..SliExcerpt::default() };
+            }
         };
         let periods: BTreeMap<_, _> =
             by.starts(now).filter_map(|start| Some((start, kept.get(&start)?.clone()))).collect();
         let mut total = Counts::default();
         periods.values().for_each(|counts| total.merge(counts));
         match window {
-            Window::Total => SliExcerpt { total, ..SliExcerpt::default() },
+            Window::Total | Window::Canary(_) => SliExcerpt { total, ..SliExcerpt::default() },
             Window::Each(_) => SliExcerpt { total, periods, last_event: self.last_event.clone() },
         }
     }

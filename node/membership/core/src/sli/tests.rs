@@ -1,4 +1,4 @@
-use mesh30k_ledger::types::NodeId;
+use mesh30k_ledger::types::{NodeId, ProposalId};
 
 use mesh30k_arrival_core::event::{Event, EventKind, Reach, StateCounts, Strategy, Tally};
 use mesh30k_types::time::TimeUs;
@@ -60,6 +60,19 @@ fn cascade_latency_ends_at_the_quorum_but_shares_come_from_the_summary() {
     }
     let read = values(&event.outcome(at(2), &tally(99)).unwrap().counts);
     assert_eq!((read[1], read[5]), (Some(990_000), Some(1_000)));
+}
+
+#[test]
+fn canary_counts_only_its_own_events_and_old_canaries_are_evicted() {
+    let mut history = SliHistory::default();
+    let record = |history: &mut SliHistory, canary: Option<u64>| {
+        history.on_event(at(1), EventOutcome { canary: canary.map(ProposalId), ..outcome(&cascade(1)).unwrap() });
+    };
+    let events = |history: &SliHistory, id| history.excerpt(at(2), Window::Canary(ProposalId(id))).total.quorum.whole;
+    [None, Some(9), Some(2), Some(9), None].into_iter().for_each(|canary| record(&mut history, canary));
+    assert_eq!([9, 2, 3].map(|id| events(&history, id)), [2, 1, 0]);
+    (3..6).for_each(|id| record(&mut history, Some(id)));
+    assert_eq!([9, 2, 5].map(|id| events(&history, id)), [0, 1, 1]);
 }
 
 #[test]

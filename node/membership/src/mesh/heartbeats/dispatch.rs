@@ -7,7 +7,9 @@ use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
 use mesh30k_membership_core::heartbeat::{SignedHostBatch, VerifiedBatch};
 use mesh30k_p2p::{Inbound, Inbox, Reply};
 use mesh30k_runtime::access::{self, Rule};
+use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::supervise;
+use mesh30k_types::time::TimeUs;
 use mesh30k_types::wire::{Frame, WireError};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -77,7 +79,8 @@ const fn is_garbage(error: &DecodeError) -> bool {
 
 impl Dispatcher {
     fn on_inbound(&self, inbound: Inbound) {
-        let (received, opened) = (self.post.now(), self.post.open(&inbound.body));
+        let received_us = wall_us();
+        let (received, opened) = (self.post.clock().reading().mesh_time(received_us), self.post.open(&inbound.body));
         if opened.as_ref().is_err_and(is_garbage) {
             inbound.blame();
         }
@@ -98,7 +101,7 @@ impl Dispatcher {
             }
             (Ok(ControlMessage::Request(question)), Some(reply)) => {
                 let answer = match question {
-                    ControlRequest::Clock => self.clock(received),
+                    ControlRequest::Clock => self.clock(TimeUs(received_us)),
                     ControlRequest::WhoLeads(sector) => ControlAnswer::Leads(self.sectors.who_leads(sector)),
                     ControlRequest::Delta { sector, after } => self.sectors.answer_delta_request(sector, after),
                     ControlRequest::BreakerOrders(theirs) => {
@@ -145,12 +148,12 @@ impl Dispatcher {
         }
     }
 
-    fn clock(&self, received: mesh30k_types::time::TimeUs) -> ControlAnswer {
+    fn clock(&self, received: TimeUs) -> ControlAnswer {
         let is_validator = self.ledger.validators().is_ok_and(|validators| validators.contains(&self.post.me()));
-        if is_validator && self.post.clock().is_synced() {
-            return ControlAnswer::Clock { received, answered: self.post.now() };
+        if is_validator {
+            return ControlAnswer::Clock { received, answered: TimeUs(wall_us()) };
         }
-        ControlAnswer::Refused("this node is not a validator with a synchronised clock".to_owned())
+        ControlAnswer::Refused("this node is not a validator".to_owned())
     }
 
     fn on_notice(&self, from: NodeId, notice: ControlNotice) {

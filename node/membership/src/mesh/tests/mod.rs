@@ -111,7 +111,7 @@ async fn replacing_absent_voter_restores_fault_tolerance() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn freeze_and_thaw_apply_everywhere_on_receipt() {
+async fn freeze_applies_on_receipt_and_thaw_reaches_all_nodes() {
     let world = World::new(3, 3);
     let nodes = world.start().await;
     until("all nodes are synchronised and agree on a coordinator", Duration::from_secs(15), || {

@@ -11,7 +11,8 @@ use mesh30k_consensus::raft::{GroupSet, GroupSetConfig, accept_any_peer};
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::execute::execute;
-use mesh30k_ledger::features::freeze::FreezeRecord;
+use mesh30k_ledger::features::freeze::{FreezeBar, FreezeRecord};
+use mesh30k_ledger::features::policy::Policy;
 use mesh30k_ledger::features::topology::{AgentRegistration, NodeRegistration, SectorDigests};
 use mesh30k_ledger::finality::{Header, Validator, ValidatorSet};
 use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode, GenesisPools};
@@ -128,6 +129,12 @@ impl MeshLedger for TestLedger {
     }
     fn freezes(&self) -> Result<Vec<FreezeRecord>, StateError> {
         self.read(|state| query::freezes(state))
+    }
+    fn freeze_bars(&self) -> Result<Vec<FreezeBar>, StateError> {
+        self.read(|state| query::freeze_bars(state))
+    }
+    fn policy(&self) -> Result<Policy, StateError> {
+        self.read(|state| query::policy(state))
     }
     fn is_recorded(&self, id: &TxId) -> Result<bool, StateError> {
         Ok(self.recorded.lock().unwrap().contains(id))
@@ -267,6 +274,7 @@ fn genesis(nodes: u64) -> Genesis {
         supply_cap: Uftns::ftns(1_000_000),
         roles: Vec::new(),
         founder: None,
+        constitution: Default::default(),
     }
 }
 

@@ -42,7 +42,7 @@ impl Tool for Pay {
 pub(super) struct Vote {
     /// The proposal ID.
     proposal: u64,
-    /// `yes`, `no`, `abstain` or `no-with-veto`.
+    /// `yes`, `no` or `abstain`.
     #[schemars(with = "String")]
     choice: Choice,
 }

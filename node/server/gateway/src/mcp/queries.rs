@@ -2,8 +2,8 @@
 
 use mesh30k_api::accounts::AccountRow;
 use mesh30k_api::carbon::IntensityAnswer;
+use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AccountId, Region};
-use mesh30k_types::skill::Skill;
 use rmcp::schemars::{self, JsonSchema};
 use serde::Deserialize;
 use serde_json::{Value, json};

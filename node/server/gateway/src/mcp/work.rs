@@ -6,7 +6,7 @@ use mesh30k_api::calls::{AgentAddress, CallRequest, CallRow, CallState};
 use mesh30k_api::councils::{CouncilReport, CouncilRequest};
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::types::Hash;
-use mesh30k_types::skill::Skill;
+use mesh30k_ledger::types::Skill;
 use rmcp::schemars::{self, JsonSchema};
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -12,8 +12,8 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use mesh30k_api::calls::{CallRequest, CallResult, CallState};
 use mesh30k_ledger::types::Hash;
+use mesh30k_ledger::types::Skill;
 use mesh30k_runtime::clock::wall_ms;
-use mesh30k_types::skill::Skill;
 use serde_json::{Value, json};
 
 use self::reply::Reply;

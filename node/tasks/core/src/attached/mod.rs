@@ -10,7 +10,7 @@
 //! Each offer is leased at most once. A renewal or result for an ended lease is refused, so each offer has exactly one
 //! outcome.
 //!
-//! [`Skill`](mesh30k_types::skill::Skill) is the kind of work that an agent accepts, [`AgentName`](mesh30k_types::agent_name::AgentName) is its validated name, and [`Usage`] is the token
+//! [`Skill`](mesh30k_ledger::types::Skill) is the kind of work that an agent accepts, [`AgentName`](mesh30k_types::agent_name::AgentName) is its validated name, and [`Usage`] is the token
 //! count that a language model charges for. [`AllowList`] says who may call an agent.
 
 mod allow_list;

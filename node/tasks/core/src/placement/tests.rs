@@ -1,4 +1,5 @@
-use mesh30k_ledger::types::{AgentId, ClusterId, Height, Scope, SectorId, TimeMs};
+use mesh30k_ledger::features::freeze::Freezer;
+use mesh30k_ledger::types::{AgentId, ClusterId, Height, PolicyTarget, ProposalId, Scope, SectorId, TimeMs};
 use mesh30k_membership_core::fencing::FencingToken;
 use mesh30k_membership_core::health::{BreakerCause, BreakerState, BreakerStatus};
 use mesh30k_membership_core::heartbeat::{AgentReport, BatchKind, VerifiedBatch};
@@ -28,7 +29,8 @@ fn ranked(
     request: &PlacementRequest,
 ) -> Result<Vec<u64>, PlacementError> {
     let carbon = &CarbonTable { regions: BTreeMap::new(), default_g_per_kwh: 400 };
-    let agents = rank(MeshView { registry, freezes, health, carbon, now: NOW }, request, 1)?;
+    let policy = &Policy::default();
+    let agents = rank(MeshView { registry, freezes, policy, health, carbon, now: NOW }, request, 1)?;
     Ok(agents.iter().map(|record| record.agent.0).collect())
 }
 
@@ -64,11 +66,28 @@ fn drift_at_most_doubles_cost() {
 }
 
 #[test]
+fn denied_agents_are_skipped_and_the_proposal_is_named() {
+    let target = PolicyTarget::Agent(AgentId(1));
+    let denial = Denial { target, proposal: ProposalId(7), since: TimeMs(0), is_provisional: false };
+    let (freezes, health, carbon) = (&ActiveFreezes::new(), &HealthView::default(), &CarbonTable::default());
+    let best = |reports: &[AgentReport]| {
+        let (registry, policy) = (&view(reports), &Policy::from_iter([denial]));
+        let mesh = MeshView { registry, freezes, policy, health, carbon, now: NOW };
+        rank(mesh, &PlacementRequest::default(), 1).map(|agents| agents[0].agent)
+    };
+    assert_eq!(best(&[report(1, 5), report(2, 6)]), Ok(AgentId(2)));
+    // The host of a denied agent reports it as frozen.
+    let error = best(&[AgentReport { state: AgentState::Frozen, ..report(1, 5) }]).unwrap_err();
+    assert!(!error.is_transient() && error.to_string().contains("proposal 7"), "{error}");
+}
+
+#[test]
 fn frozen_and_quarantined_agents_are_skipped_and_the_freeze_is_named() {
     let quarantined = AgentReport { state: AgentState::Quarantined, ..report(1, 1) };
     let view = view(&[quarantined, report(2, 5), report(3, 6)]);
     let mut active = ActiveFreezes::new();
-    let freeze = Frozen { scope: Scope::Agent(AgentId(2)), reason: "drill".into(), until: TimeMs(u64::MAX) };
+    let (scope, by) = (Scope::Agent(AgentId(2)), Freezer::Operators);
+    let freeze = FreezeRecord { scope, by, reason: "drill".into(), until: TimeMs(u64::MAX) };
     active.on_ledger(Height(1), [freeze.clone()], []);
     let on = |hosts: &[u64]| {
         let hosts = Some(hosts.iter().copied().map(NodeId).collect());

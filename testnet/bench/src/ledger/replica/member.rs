@@ -14,11 +14,12 @@ use axum::{Json, Router};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use ed25519_dalek::SigningKey;
 use mesh30k_consensus::group::{GroupId, StoreId};
-use mesh30k_consensus::raft::{Group, fixed_voters};
+use mesh30k_consensus::raft::{Electorate, Group};
 use mesh30k_consensus::storage::{RocksMemory, RocksStore, abort_on_fatal};
 use mesh30k_ledger::features::topology::{NodeRecord, Service, TopologyChanges};
 use mesh30k_ledger::keys::SecretKey;
-use mesh30k_ledger::types::{AccountId, Hash, NodeId, Region};
+use mesh30k_ledger::signing::ChainContext;
+use mesh30k_ledger::types::{AccountId, ChainId, Hash, NodeId, Region};
 use mesh30k_p2p::{Config, Control, Multiaddr, PeerClass, PeerClassifier, keypair_from_seed, spawn};
 use mesh30k_runtime::raft::ProcessGroups;
 use mesh30k_runtime::raft::RaftRuntime;
@@ -107,12 +108,15 @@ async fn join(part: &MemberConfig, control: Control) -> Result<Group<RaftRuntime
         control.reserve(peer, node.addresses.iter().filter_map(|address| address.parse().ok()).collect())?;
     }
     let members: BTreeSet<u64> = nodes.iter().map(|node| node.id.0).collect();
+    let context = ChainContext { chain: ChainId::new("bench-log")?, genesis: Hash::ZERO };
+    let voters = nodes.iter().map(|node| (node.id.0, node.host_key));
+    let electorate = Electorate::fixed(context, SecretKey::from_seed(seed(part.number)), voters);
     let roster = SharedRoster::default();
     roster.store(Roster::default().with(&TopologyChanges { nodes, ..TopologyChanges::default() }));
     let groups = ProcessGroups::new(StoreId(seed(part.number)), Arc::new(store), control, roster);
     let groups = groups.of(NodeId(u64::from(part.number)))?;
     let config = groups.preset(GroupId::global(0, 0));
-    let group = groups.start(config, fixed_voters(members.clone()), Box::new(Values::default())).await?;
+    let group = groups.start(config, electorate, Box::new(Values::default())).await?;
     group.initialize(&members).await?;
     Ok(group)
 }

@@ -7,6 +7,7 @@ mod declared;
 mod dividends;
 mod emission;
 mod escrows;
+mod governance;
 mod market;
 mod orders;
 mod parts;
@@ -25,17 +26,15 @@ pub use retirement::RETIREMENT_PERIOD_MS;
 use super::proposer;
 use escrows::Locked;
 use mesh30k_ledger::features::emission::Contribution;
-use mesh30k_ledger::features::governance::ProposalStatus;
 use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::finality::Equivocation;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::operation::{Operation, RegisterContent};
 use mesh30k_ledger::outcome::DueEvent;
 use mesh30k_ledger::transaction::Transaction;
-use mesh30k_ledger::types::{AccountId, Hash, ProposalId, Region, TimeMs, TxId};
+use mesh30k_ledger::types::{AccountId, Hash, Region, TimeMs, TxId};
 use std::collections::{BTreeMap, BTreeSet};
 
-const DEPOSIT: i128 = 1_000_000;
 /// The daily emission for all kinds of contribution.
 const EMISSION: i128 = 20_000_000;
 const TARGET_WEIGHT: i128 = 100;
@@ -95,7 +94,6 @@ pub struct Auditor {
     escrows: BTreeMap<TxId, Locked>,
     /// Maps the task of each mandate to the amount that is locked or spent under it.
     mandates: BTreeMap<Hash, i128>,
-    deposits: BTreeMap<ProposalId, AccountId>,
     plans: BTreeMap<TxId, Plan>,
     lots: BTreeMap<TxId, AuctionModel>,
     savings: BTreeMap<Hash, Saving>,
@@ -104,7 +102,7 @@ pub struct Auditor {
     /// The current day, and the amount paid for each contribution kind on that day.
     emitted: (u64, BTreeMap<Contribution, i128>),
     supply_cap: i128,
-    proposals: u64,
+    proposals: Vec<governance::ProposalModel>,
     renewables: Vec<i128>,
     burned: i128,
     access_fund: i128,
@@ -156,7 +154,6 @@ impl Auditor {
             books,
             escrows: BTreeMap::new(),
             mandates: BTreeMap::new(),
-            deposits: BTreeMap::new(),
             plans: BTreeMap::new(),
             lots: BTreeMap::new(),
             savings: BTreeMap::new(),
@@ -164,7 +161,7 @@ impl Auditor {
             contents: BTreeMap::new(),
             emitted: (0, BTreeMap::new()),
             supply_cap: i128::from(genesis.supply_cap.0),
-            proposals: 0,
+            proposals: Vec::new(),
             renewables: genesis.nodes.iter().map(|node| i128::from(node.renewable_ppm)).collect(),
             burned: 0,
             access_fund,
@@ -268,19 +265,6 @@ impl Auditor {
         }
     }
 
-    fn proposal(&mut self, id: ProposalId, status: ProposalStatus) {
-        let counted = [ProposalStatus::Defeated, ProposalStatus::Succeeded, ProposalStatus::Vetoed];
-        if !counted.contains(&status) {
-            return;
-        }
-        let proposer = self.deposits.remove(&id).expect("audit: an unknown proposal was counted");
-        if status == ProposalStatus::Vetoed {
-            self.treasury += DEPOSIT;
-        } else {
-            self.credit(proposer, DEPOSIT);
-        }
-    }
-
     pub fn sent(&mut self, tx: &Transaction, id: TxId, executed: bool) {
         self.fee(tx);
         if executed {
@@ -311,13 +295,12 @@ impl Auditor {
             Operation::EscrowCancel(op) => self.cancel(tx.account, op.escrow),
             Operation::EscrowDelegate(op) => self.delegate(tx.account, op),
             Operation::ProveFalseReceipt(op) => self.false_receipt(tx.account, op),
-            Operation::Propose(_) => {
-                self.debit(tx.account, DEPOSIT);
-                self.proposals += 1;
-                self.deposits.insert(ProposalId(self.proposals), tx.account);
-            }
+            Operation::Propose(op) => self.proposed(tx.account, &op.kind),
+            Operation::WithdrawProposal(op) => self.release_deposit(op.proposal, governance::DEPOSIT / 2),
             Operation::RegisterHost(op) => self.quota_came(tx.account, &op.agents),
             Operation::Vote(_) | Operation::Freeze(_) | Operation::Thaw(_) => {}
+            Operation::DelegateVotes(_) | Operation::AttachFinding(_) => {}
+            Operation::CancelProposal(_) | Operation::EnactProposal(_) => {}
             _ => self.on_executed_other(tx, id),
         }
     }

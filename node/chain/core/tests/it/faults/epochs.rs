@@ -19,7 +19,7 @@ use super::sim::{Plan, run, seat};
 const SEEDS: u64 = 24;
 
 const fn plan() -> Plan {
-    Plan { lying_disks: false, hour_ahead: false, takes_seat: true, plant: None }
+    Plan { lying_disks: false, hour_ahead: false, takes_seat: true, intrusion: None, plant: None }
 }
 
 /// Restarts stopped validators until `done` returns `true`. Each validator restarts in the current epoch of its ledger.

@@ -14,6 +14,8 @@ mod private_mesh;
 mod recovery;
 mod seeds;
 mod sim;
+mod split_order;
 mod stalls;
+mod takeover;
 mod term_reuse;
 mod wide_area;

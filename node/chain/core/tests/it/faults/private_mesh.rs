@@ -62,7 +62,7 @@ impl Mesh {
         let Genesis { chain, time, regions, .. } = genesis(1, 0);
         let genesis = Genesis::private(chain, time, founder, regions);
         let (context, invitation) = (genesis.context(), key("invitation", 0));
-        let plan = Plan { lying_disks: false, hour_ahead: false, takes_seat: false, plant: None };
+        let plan = Plan { lying_disks: false, hour_ahead: false, takes_seat: false, intrusion: None, plant: None };
         let world = World::of(seed, plan, genesis, MEMBERS).await;
         let scene = Scene { world, logs: Default::default(), leader: NodeId(1) };
         let mut mesh = Self { scene, nonces: BTreeMap::new(), epoch: Epoch(0) };

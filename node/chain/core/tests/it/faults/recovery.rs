@@ -44,7 +44,7 @@ fn stored(scene: &Scene, nodes: &[NodeId], height: Height) -> StoredBlock {
 }
 
 /// Asserts that a node with only the genesis can verify every final block, replay the chain and reach the same state.
-fn the_genesis_is_enough(scene: &Scene, nodes: &[NodeId]) {
+pub fn the_genesis_is_enough(scene: &Scene, nodes: &[NodeId]) {
     let genesis = &scene.world.common.genesis;
     let peer = scene.world.common.process(nodes[0]).unwrap().store;
     let (top, validator_set_changes) = (peer.final_tip().unwrap().unwrap(), peer.validator_set_changes().unwrap());
@@ -86,7 +86,7 @@ fn the_genesis_is_enough(scene: &Scene, nodes: &[NodeId]) {
 }
 
 /// Waits until all these nodes have the highest final block.
-async fn level(scene: &Scene, nodes: &[NodeId]) {
+pub async fn level(scene: &Scene, nodes: &[NodeId]) {
     let holds = |scene: &Scene, node: &NodeId, top: u64| {
         let process = scene.world.common.process(*node);
         process.is_some_and(|process| process.store.final_tip().unwrap().is_some_and(|tip| tip.height >= Height(top)))
@@ -208,5 +208,52 @@ fn halted_leader_transfers_leadership() {
         scene.goes_on().await;
         assert!(!leading.group.is_leader());
         scene.check();
+    });
+}
+
+/// The followers refused the leader's block from the future, but it is still in the leader's log.
+#[test]
+fn recovery_drops_block_from_future() {
+    each_seed(|seed| async move {
+        let mut scene = Scene::new(seed).await;
+        let leading = scene.world.common.process(scene.leader).unwrap();
+        leading.clock.set_error_ms(3_600_000);
+        let mut followers = scene.world.common.others(scene.leader).into_iter();
+        let follower = followers.find_map(|node| scene.world.common.process(node)).unwrap();
+        scene.wait_for(10_000, |_| follower.group.refused_entry().is_some()).await;
+        scene.world.stop_cleanly(scene.leader).await;
+        leading.clock.set_error_ms(0);
+        let nodes = scene.world.nodes();
+        scene.world.recover(&nodes, None).await;
+        scene.goes_on().await;
+        level(&scene, &nodes).await;
+        same_history(&scene, &nodes);
+    });
+}
+
+/// Two validators with fast clocks store a block that the others refuse. If recovery made that block final, the chain
+/// would have to wait an hour for its next block.
+#[test]
+fn recovery_leaves_out_block_from_future() {
+    each_seed(|seed| async move {
+        let mut scene = Scene::new(seed).await;
+        let followers: Vec<NodeId> = scene.world.nodes().into_iter().filter(|node| *node != scene.leader).collect();
+        let survivors = [scene.leader, followers[0]];
+        let clocks = survivors.map(|node| scene.world.common.process(node).unwrap().clock);
+        clocks.iter().for_each(|clock| clock.set_error_ms(3_600_000));
+        let refuser = scene.world.common.process(followers[1]).unwrap().group;
+        scene.wait_for(10_000, |_| refuser.refused_entry().is_some()).await;
+        SimRuntime::sleep(Duration::from_millis(200)).await;
+        for node in &followers[1..] {
+            scene.world.lose(*node).await;
+        }
+        for node in survivors {
+            scene.world.stop_cleanly(node).await;
+        }
+        clocks.iter().for_each(|clock| clock.set_error_ms(0));
+        scene.world.recover(&survivors, None).await;
+        scene.goes_on().await;
+        level(&scene, &survivors).await;
+        same_history(&scene, &survivors);
     });
 }

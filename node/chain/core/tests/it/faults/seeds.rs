@@ -17,6 +17,7 @@ fn hold(first: u64) -> Vec<Outcome> {
     for name in ["crash", "partition", "weather", "pause", "clock", "stall", "full disk", "fsync error", "bit flip"] {
         assert!(faults(name) > 0, "no {name} in seeds {first} to {}", first + PART - 1);
     }
+    assert!(faults("attacker") > 0);
     assert!(sum(|outcome| outcome.paid) > 20 * PART && sum(|outcome| outcome.looks) > PART);
     assert!(sum(|outcome| outcome.terms) > 2 * PART && sum(|outcome| outcome.acknowledged) > 20 * PART);
     outcomes

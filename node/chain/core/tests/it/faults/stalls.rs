@@ -53,7 +53,7 @@ async fn waits_at(scene: &Scene, nodes: &[NodeId]) -> Vec<u64> {
 #[test]
 fn stalled_leader_steps_down_without_data_loss() {
     each_seed(|seed| async move {
-        let plan = Plan { lying_disks: false, hour_ahead: false, takes_seat: false, plant: None };
+        let plan = Plan { lying_disks: false, hour_ahead: false, takes_seat: false, intrusion: None, plant: None };
         let scene = Scene::with(seed, plan).await;
         let stalled = scene.leader;
         let others: Vec<NodeId> = scene.world.nodes().into_iter().filter(|node| *node != stalled).collect();

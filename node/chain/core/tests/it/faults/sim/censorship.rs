@@ -2,57 +2,71 @@
 
 use std::sync::Arc;
 
-use mesh30k_chain_core::{Complaint, LeaderAction};
-use mesh30k_consensus::raft::STEP_DOWN_MAX;
-use mesh30k_ledger::types::{NodeId, Round};
+use mesh30k_chain_core::Validator;
+use mesh30k_consensus::finality::complaint::{Complaint, SignedComplaint, Suspension};
+use mesh30k_consensus::raft::{OffenceKind, STEP_DOWN_MAX};
+use mesh30k_ledger::types::NodeId;
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
 
+use super::genesis::validator_key;
 use super::malice::Attack;
 use super::process::Process;
+use super::sign_file::SimFile;
 
 impl Process {
-    /// Runs a censorship check and performs its actions. Returns `false` on a storage failure.
-    pub fn check_leader(&self) -> bool {
-        let leadership = self.group.leadership();
+    /// Runs a censorship check and performs its side effects. Returns `false` on a storage failure.
+    pub fn check_leader(&self, validator: &Validator<SimFile>) -> bool {
+        let check = match validator.check_leader(&self.group, &self.pool, &self.common.signatures) {
+            Ok(Some(check)) => check,
+            other => return other.is_ok(),
+        };
         let malice = self.common.attack_of(self.me);
-        if malice == Some(Attack::Complains) && self.shared.core().censorship.is_due(self.clock.now()) {
-            self.complain(Complaint { epoch: self.epoch, round: Round(0), term: leadership.term });
-        }
-        let censorship_check =
-            self.shared.check_leader(leadership, self.group.heard(), &self.pool, &self.common.signatures);
-        let Ok(censorship_check) = censorship_check else { return false };
-        if let Some(leader) =
-            leadership.leader.filter(|leader| *leader != self.me.0 && !censorship_check.left_out.is_empty())
-        {
-            let (common, left_out) = (self.common.clone(), Arc::new(censorship_check.left_out));
-            self.common.net.send(self.me.0, leader, move || {
-                if let Some(peer) = common.process(NodeId(leader)) {
-                    left_out.iter().for_each(|signed| peer.submit_forwarded(signed));
-                }
-            });
-        }
-        for action in censorship_check.actions {
-            match action {
-                LeaderAction::Complain(complaint) => self.complain(complaint),
-                LeaderAction::Depose { term, complaints } => {
-                    let mut truth = self.common.truth.lock().unwrap();
-                    truth.recalls.insert((self.epoch, term));
-                    truth.tell(format!("{} hears {complaints} complain of the leader of term {term}", self.me));
-                    // A Byzantine leader does not step down voluntarily.
-                    if malice.is_none() {
-                        let group = self.group.clone();
-                        SimRuntime::spawn(async move { group.step_down(STEP_DOWN_MAX).await });
+        if let Some(leader) = self.group.leader().filter(|leader| *leader != self.me.0) {
+            if malice == Some(Attack::Complains) {
+                self.complain(self.false_complaint(NodeId(leader)));
+            }
+            if !check.left_out.is_empty() {
+                let (common, left_out) = (self.common.clone(), Arc::new(check.left_out));
+                self.common.net.send(self.me.0, leader, move || {
+                    if let Some(peer) = common.process(NodeId(leader)) {
+                        left_out.iter().for_each(|signed| peer.submit_forwarded(signed));
                     }
-                }
-                LeaderAction::Refuse { term } => self.group.refuse_term(Some(term)),
-                LeaderAction::Follow => self.group.refuse_term(None),
+                });
             }
         }
+        check.complaints.into_iter().for_each(|signed| self.complain(signed));
+        for Suspension { complaint, accusers } in check.suspensions.iter().filter_map(|one| one.suspension()) {
+            let mut truth = self.common.truth.lock().unwrap();
+            truth.recalls.insert((self.epoch, complaint.term));
+            truth.tell(format!("{} suspends {}: {accusers:?} say it {}", self.me, complaint.accused, complaint.kind));
+        }
+        // A Byzantine leader does not step down voluntarily.
+        if check.steps_down && malice.is_none() {
+            let group = self.group.clone();
+            SimRuntime::spawn(async move { group.step_down(STEP_DOWN_MAX).await });
+        }
+        self.send_disputed();
         true
     }
 
-    fn complain(&self, complaint: Complaint) {
-        self.to_others(move |peer, from| peer.shared.core().censorship.on_complaint(from, complaint));
+    /// Sends the header of a block that another validator disputes, if there is one.
+    pub fn send_disputed(&self) {
+        let Some(header) = self.shared.core().tracker.disputed_header() else { return };
+        self.to_others(move |peer, from| {
+            peer.shared.core().push(|tracker| tracker.on_header(peer.clock.now(), from, header));
+            peer.shared.wake();
+        });
+    }
+
+    fn false_complaint(&self, accused: NodeId) -> SignedComplaint {
+        let (epoch, accuser, kind, term) = (self.epoch, self.me, OffenceKind::Censored, self.group.term());
+        let (height, time) = (self.shared.core().tracker.tip().height, self.clock.now());
+        let complaint = Complaint { epoch, accuser, accused, kind, count: 1, term, height, time };
+        complaint.sign(&self.common.genesis.context(), &validator_key(self.me.0))
+    }
+
+    fn complain(&self, signed: SignedComplaint) {
+        self.to_others(move |peer, from| peer.shared.core().on_complaint(peer.clock.now(), from, signed));
     }
 }

@@ -75,5 +75,6 @@ pub fn genesis(validators: u64, accounts: u64) -> Genesis {
         supply_cap: Uftns(ENDOWMENT * 1_000),
         roles: Vec::new(),
         founder: None,
+        constitution: Default::default(),
     }
 }

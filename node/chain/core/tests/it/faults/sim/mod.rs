@@ -4,10 +4,12 @@
 //! ledger, with clients that log their own operations. Time is virtual, there is one thread, and every random choice
 //! derives from the seed, so a seed always produces the same trace.
 
+pub mod attacker;
 pub mod censorship;
 pub mod checks;
 pub mod client;
 pub mod genesis;
+pub mod intrusion;
 pub mod linear;
 pub mod malice;
 #[path = "../../../../../../../consensus/tests/it/raft/sim/net.rs"]
@@ -31,6 +33,7 @@ use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
 use rand::Rng;
 
+use attacker::{Abuse, Takeover};
 use client::{Client, Closing, Logs};
 pub use net::now_ms;
 use plant::InjectedBug;
@@ -42,6 +45,20 @@ const STEP: Duration = Duration::from_millis(50);
 /// Time within which the network must recover after all faults are removed, in virtual ms.
 pub const SETTLE_MS: u64 = 30_000;
 
+/// The attacks that seeds combine with random faults. None of them gets an entry accepted, so Raft's own guarantees must
+/// hold as well.
+const INTRUSIONS: [(Takeover, Abuse); 9] = [
+    (Takeover::Claim, Abuse::Stall),
+    (Takeover::Election, Abuse::FutureBlock),
+    (Takeover::Election, Abuse::SoleVoter),
+    (Takeover::Election, Abuse::Churn),
+    (Takeover::ForgedVotes, Abuse::FutureBlock),
+    (Takeover::Election, Abuse::Stall),
+    (Takeover::ForcedElection, Abuse::SoleVoter),
+    (Takeover::Election, Abuse::Vanish),
+    (Takeover::Resignation, Abuse::Churn),
+];
+
 /// The fault configuration of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
@@ -52,14 +69,24 @@ pub struct Plan {
     pub hour_ahead: bool,
     /// Start with five validators, and remove the last one by vote while faults are active.
     pub takes_seat: bool,
+    /// An attacker uses one validator's keys from the start of the faults to the end of the run. That validator's own
+    /// process keeps running.
+    pub intrusion: Option<(Takeover, Abuse)>,
     pub plant: Option<InjectedBug>,
 }
 
 impl Plan {
     /// Returns the plan for a seed. One seed in eight has disks that lose fsynced data, one in sixteen has clock jumps
-    /// of an hour, and one in four removes a validator.
+    /// of an hour, one in four removes a validator, and one in four has an attacker.
     pub const fn of(seed: u64) -> Self {
-        Self { lying_disks: seed % 8 == 7, hour_ahead: seed % 16 == 3, takes_seat: seed % 4 == 1, plant: None }
+        let intrusion = if seed % 4 == 2 { Some(INTRUSIONS[(seed / 4) as usize % INTRUSIONS.len()]) } else { None };
+        Self {
+            lying_disks: seed % 8 == 7,
+            hour_ahead: seed % 16 == 3,
+            takes_seat: seed % 4 == 1,
+            intrusion,
+            plant: None,
+        }
     }
 
     /// Returns the initial number of validators. Four always remain at the end.
@@ -110,6 +137,11 @@ async fn live(seed: u64, plan: Plan) -> Outcome {
     }
     if plan.takes_seat {
         SimRuntime::spawn(seat::take(world.common.clone()));
+    }
+    if let Some((takeover, abuse)) = plan.intrusion {
+        let node = world.pick();
+        world.count("attacker");
+        world.common.intrude(node, takeover, abuse);
     }
     if plan.lying_disks {
         world.lie(true);

@@ -16,7 +16,7 @@ use mesh30k_consensus::finality::{
     ChainTracker, FinalTip, Proposer, SignLog, SignLogExpectation, TrackerConfig, VoteAnswer,
 };
 use mesh30k_consensus::group::GroupId;
-use mesh30k_consensus::raft::{Group, GroupSet, fixed_voters};
+use mesh30k_consensus::raft::{Electorate, Group, GroupSet};
 use mesh30k_consensus::storage::KvStore;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::execute::{assess, count_signed, urgency};
@@ -168,7 +168,9 @@ impl Process {
         config.retention = common.retention;
         let seats = query::validator_set(&store).map_err(failed)?;
         let members: BTreeSet<u64> = seats.0.iter().map(|seat| seat.node.0).collect();
-        let started = set.start(config, fixed_voters(members.clone()), Box::new(app)).await;
+        let keys = seats.0.iter().map(|seat| (seat.node.0, seat.key));
+        let electorate = Electorate::fixed(common.genesis.context(), validator_key(me.0), keys);
+        let started = set.start(config, electorate, Box::new(app)).await;
         let group = started.map_err(|error| format!("{error:?}"))?;
         // A member of a private mesh that has no seat follows the chain by block sync.
         if members.contains(&me.0) {
@@ -235,7 +237,7 @@ impl Process {
                 self.ask_for_blocks(wanted);
             }
             self.shared.core().push(|tracker| tracker.tick(now));
-            if !self.drain_actions(&mut validator) || !self.propose(&mut validator) || !self.check_leader() {
+            if !self.drain_actions(&mut validator) || !self.propose(&mut validator) || !self.check_leader(&validator) {
                 self.ended.store(true, Ordering::Relaxed);
             }
             if self.has_left() {
@@ -274,7 +276,10 @@ impl Process {
             Effect::AskForVotes { height, attempt } => self.ask_for_votes(height, attempt),
             Effect::StopSigning(_) => {}
             Effect::Report(evidence) => self.truth().on_evidence(self.me, *evidence),
-            Effect::Halt(report) => self.truth().on_halt(self.me, *report),
+            Effect::Halt(report) => {
+                self.send_disputed();
+                self.truth().on_halt(self.me, *report);
+            }
         }
     }
 

@@ -53,7 +53,7 @@ impl World {
         let log = RaftLog::open(kv, GroupId::global(epoch.0, round.0), Durability::Synced).unwrap();
         let tip = store.final_tip().unwrap().unwrap();
         let mut sign_log = open_sign_log(node, &store, ink, &tip).unwrap().unwrap();
-        make_statement(&store, &log, &mut sign_log, node, &validator_key(node.0)).unwrap()
+        make_statement(&store, &log, &mut sign_log, node, &validator_key(node.0), TimeMs(START_MS + now_ms())).unwrap()
     }
 
     /// Stops a node without losing its unsynced writes.
@@ -65,7 +65,7 @@ impl World {
     /// Recovers a private mesh on a stopped member. Returns the number of retained blocks.
     pub fn recover_alone(&self, node: NodeId) -> usize {
         let store = self.stopped(node).store;
-        let retained = recover_as_member(&store, node, &validator_key(node.0)).unwrap();
+        let retained = recover_as_member(&store, node, &validator_key(node.0), TimeMs(START_MS + now_ms())).unwrap();
         self.hosts[&node].disk.flush();
         let (epoch, validators) = (query::epoch(&store).unwrap(), query::validator_set(&store).unwrap());
         self.common.truth.lock().unwrap().on_restart(epoch, validators);
@@ -83,7 +83,7 @@ impl World {
         let until = TimeMs(START_MS + now_ms() + 60_000);
         let order = Restart::compose(context, statements, &old, new, at, until).unwrap();
         let signatures = [0, 2].map(|n| order.sign(&key("operator", n))).to_vec();
-        SignedRestart { command: order, signatures }
+        SignedRestart { signatures, ..SignedRestart::unsigned(&store, order).unwrap() }
     }
 
     /// Stops these nodes, builds a restart command, applies it on each and restarts them.

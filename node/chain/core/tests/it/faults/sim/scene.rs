@@ -33,7 +33,8 @@ impl Scene {
     /// Starts the network and waits until it has a leader and a few final blocks.
     pub async fn new(seed: u64) -> Self {
         // Some attacks break Raft's ordering, so check only the guarantees that certificates give.
-        Self::with(seed, Plan { lying_disks: true, hour_ahead: false, takes_seat: false, plant: None }).await
+        Self::with(seed, Plan { lying_disks: true, hour_ahead: false, takes_seat: false, intrusion: None, plant: None })
+            .await
     }
 
     pub async fn with(seed: u64, plan: Plan) -> Self {

@@ -40,10 +40,10 @@ pub async fn take(common: Common) {
         match step {
             Step::Open => {
                 let kind = ProposalKind::Seat(SeatChange { node: loser, key: None });
-                submit(&common, &process, Operation::Propose(Propose { title: "one less".into(), kind }));
+                submit(&common, &process, Operation::Propose(Propose::new("one less", kind)));
             }
             Step::Vote(proposal) => {
-                submit(&common, &process, Operation::Vote(Vote { proposal, choice: Choice::Yes }));
+                submit(&common, &process, Operation::Vote(Vote::new(proposal, Choice::Yes)));
             }
             Step::Wait => {}
             Step::Done => return,

@@ -169,7 +169,7 @@ impl World {
         self.common.truth.lock().unwrap().tell(line);
     }
 
-    fn count(&mut self, fault: &'static str) {
+    pub(super) fn count(&mut self, fault: &'static str) {
         *self.faults.entry(fault).or_default() += 1;
     }
 
@@ -256,7 +256,7 @@ impl World {
         }
     }
 
-    fn pick(&mut self) -> NodeId {
+    pub(super) fn pick(&mut self) -> NodeId {
         let nodes: Vec<NodeId> = self.nodes().into_iter().filter(|node| !self.common.has_left(*node)).collect();
         nodes[self.rng.random_range(0..nodes.len())]
     }
@@ -370,9 +370,9 @@ impl World {
     }
 
     /// Flips one bit on one disk. This happens at most once per run, because the chain tolerates only one permanent
-    /// failure.
+    /// failure. An attacker counts as that failure.
     async fn decay(&mut self, node: NodeId) {
-        if self.plan.lying_disks || self.hosts.values().any(|host| host.decayed) {
+        if self.plan.lying_disks || self.plan.intrusion.is_some() || self.hosts.values().any(|host| host.decayed) {
             return;
         }
         self.crash(node).await;

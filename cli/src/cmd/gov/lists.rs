@@ -1,0 +1,196 @@
+//! `mesh30k gov list | votes | parameters | constitution | roles | policy`: tables of the governance state.
+
+use std::cmp::Reverse;
+
+use anyhow::{Context as _, Result};
+use clap::Args;
+use mesh30k_api::parameters::ParameterRow;
+use mesh30k_api::proposals::{PAGE_DEFAULT, PAGE_MAX, ProposalRow, ProposalsQuery, VOTES_MAX, voter_list};
+use mesh30k_ledger::features::governance::{Choice, ProposalStatus};
+use mesh30k_ledger::features::policy::Denial;
+use mesh30k_ledger::parameters::Parameter;
+use mesh30k_ledger::types::ProposalId;
+use mesh30k_terminal::{Line, grouped, percent};
+
+use crate::output::{json, line, note, or_dash, table};
+use crate::parameter_values;
+use crate::screen::field;
+use crate::session::Session;
+use crate::units::{ftns, utc};
+use crate::voters::Voters;
+
+/// Arguments of `mesh30k gov list`.
+#[derive(Args)]
+pub(crate) struct ListArgs {
+    /// List only proposals that are open, queued or on trial in a canary, best supported first.
+    #[arg(long)]
+    unsettled: bool,
+    /// List only open proposals that need your vote, best supported first.
+    #[arg(long)]
+    needs_vote: bool,
+    /// Account whose votes are needed; can be repeated [default: the keys `node` and `operator`]
+    #[arg(long, requires = "needs_vote")]
+    account: Vec<String>,
+    /// List only proposals with a lower ID.
+    #[arg(long, value_name = "PROPOSAL")]
+    before: Option<ProposalId>,
+    /// Skip this number of proposals, with --unsettled or --needs-vote.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    offset: usize,
+    /// Maximum number of proposals to list.
+    #[arg(long, value_name = "N", default_value_t = PAGE_DEFAULT)]
+    #[arg(value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..=PAGE_MAX as u64))]
+    limit: usize,
+}
+
+impl ListArgs {
+    pub(super) fn run(self, session: &Session) -> Result<()> {
+        let Self { unsettled, needs_vote, account, before, offset, limit } = self;
+        let voters = needs_vote.then(|| Voters::named_or_own(session, &account)).transpose()?;
+        let voters = voters.map(|voters| voter_list(&voters.accounts()));
+        let (before, limit) = (before.map(|id| id.0), Some(limit));
+        let page =
+            session.client()?.proposals(&ProposalsQuery { before, limit, unsettled, offset, voters, needs_vote })?;
+        if session.wants_json() {
+            return json(&page);
+        }
+        let Some(last) = page.proposals.last() else {
+            line(if needs_vote { "No proposal needs your vote." } else { "No proposals." });
+            return Ok(());
+        };
+        let headings = ["proposal", "status", "turnout", "until", "title", "changes"];
+        table(&headings, &[0, 2], page.proposals.iter().map(proposal_cells).collect());
+        if page.more > 0 {
+            let next = if unsettled || needs_vote {
+                format!("--offset {}", offset + page.proposals.len())
+            } else {
+                format!("--before {}", last.proposal)
+            };
+            note(format_args!("{} more; add {next} for the next page.", grouped(page.more)));
+        }
+        Ok(())
+    }
+}
+
+fn proposal_cells(row: &ProposalRow) -> Vec<String> {
+    let until = match row.status {
+        ProposalStatus::Active => Some(row.voting_ends),
+        ProposalStatus::Queued => row.executes_at,
+        _ => None,
+    };
+    let (turnout, until) = (percent(row.tally.turnout(), row.total_power), or_dash(until.map(utc)));
+    vec![row.proposal.to_string(), row.status.to_string(), turnout, until, row.title.clone(), row.changes.join(", ")]
+}
+
+pub(super) fn votes(session: &Session, proposal: ProposalId, choices: &[Choice]) -> Result<()> {
+    let client = session.client()?;
+    let mut votes = client.votes(proposal)?;
+    let cast = votes.len();
+    if cast >= VOTES_MAX {
+        note(format_args!("The node lists only the first {} votes, in order of address.", grouped(VOTES_MAX as u64)));
+    }
+    votes.retain(|vote| choices.is_empty() || choices.contains(&vote.choice));
+    votes.sort_by_key(|vote| Reverse(vote.power));
+    if session.wants_json() {
+        return json(&votes);
+    }
+    let (row, names) = (client.proposal(proposal)?.row, session.names());
+    line(if row.has_equal_votes {
+        format!("proposal {proposal}: {cast} of {} members voted", row.total_power)
+    } else {
+        format!("proposal {proposal}: {} of {cast} votes", votes.len())
+    });
+    if votes.is_empty() {
+        return Ok(());
+    }
+    let votes = votes.into_iter().map(|vote| (vote.choice.to_string(), names.of(&vote.account), vote));
+    if row.has_equal_votes {
+        let rows = votes.map(|(choice, name, vote)| vec![choice, name, vote.reason]);
+        table(&["vote", "member", "reason"], &[], rows.collect());
+    } else {
+        let rows = votes.map(|(choice, name, vote)| vec![choice, or_dash(vote.power.map(ftns)), name, vote.reason]);
+        table(&["vote", "own FTNS", "account", "reason"], &[1], rows.collect());
+    }
+    Ok(())
+}
+
+pub(super) fn parameters(session: &Session, name: Option<Parameter>) -> Result<()> {
+    let rows = session.client()?.parameters()?;
+    if let Some(parameter) = name {
+        let row = rows.iter().find(|row| row.name == parameter.name());
+        let row = row.with_context(|| format!("the node does not know the parameter {parameter}; update the node"))?;
+        if session.wants_json() {
+            return json(row);
+        }
+        line(parameter);
+        explain(parameter, row, mesh30k_terminal::columns()).iter().for_each(Line::print);
+        return Ok(());
+    }
+    if session.wants_json() {
+        return json(&rows);
+    }
+    let cells = rows.into_iter().map(|row| vec![row.name, row.readable, row.track.to_string(), row.description]);
+    table(&["parameter", "value", "track", "description"], &[1], cells.collect());
+    note("For a parameter's range, run: mesh30k gov parameters NAME");
+    Ok(())
+}
+
+fn explain(parameter: Parameter, row: &ParameterRow, columns: usize) -> Vec<Line> {
+    let readable = |value| parameter.format_value(value);
+    let plain = row.value.to_string();
+    let fields = [
+        ("meaning", Some(row.description.clone())),
+        ("value", Some(if row.readable == plain { plain } else { format!("{} ({plain})", row.readable) })),
+        ("range", Some(format!("{} to {}", readable(row.min), readable(row.max)))),
+        ("floor", row.floor.map(|floor| format!("{}, fixed by the genesis", readable(floor)))),
+        ("track", Some(row.track.to_string())),
+        ("topic", Some(row.topic.to_string())),
+        ("canary", row.is_tunable.then(|| "can be tried on some sectors first, with --canary".to_owned())),
+    ];
+    fields.into_iter().flat_map(|(name, text)| field(name, &text.unwrap_or_default(), columns)).collect()
+}
+
+pub(super) fn constitution(session: &Session) -> Result<()> {
+    let answer = session.client()?.constitution()?;
+    if session.wants_json() {
+        return json(&answer);
+    }
+    table(&["fixed limit", "value"], &[1], parameter_values::limits(&answer.constitution));
+    line(format!("The ordinary track may still pay {}; more needs two thirds.", answer.treasury_allowance_uftns));
+    Ok(())
+}
+
+pub(super) fn roles(session: &Session) -> Result<()> {
+    let rows = session.client()?.roles()?;
+    if session.wants_json() {
+        return json(&rows);
+    }
+    if rows.is_empty() {
+        line("No account holds a role.");
+        return Ok(());
+    }
+    let names = session.names();
+    let cells = rows.into_iter().map(|row| {
+        let (term, until) = (row.consecutive_terms.to_string(), or_dash(row.until.map(utc)));
+        vec![row.role.to_string(), names.of(&row.account), or_dash(row.node), term, until]
+    });
+    table(&["role", "account", "node", "term", "until"], &[2, 3], cells.collect());
+    Ok(())
+}
+
+pub(super) fn policy(session: &Session) -> Result<()> {
+    let denials: Vec<Denial> = session.client()?.get("/v1/policy")?;
+    if session.wants_json() {
+        return json(&denials);
+    }
+    if denials.is_empty() {
+        line("Nothing is denied.");
+        return Ok(());
+    }
+    let cells = denials.iter().map(|denial| {
+        let by = if denial.is_provisional { "guardians, until the vote ends" } else { "vote" };
+        vec![denial.target.to_string(), denial.proposal.to_string(), utc(denial.since), by.to_owned()]
+    });
+    table(&["denied", "proposal", "since", "by"], &[1], cells.collect());
+    Ok(())
+}

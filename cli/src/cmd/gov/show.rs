@@ -1,0 +1,236 @@
+//! `mesh30k gov show`: everything that a voter needs to know about one proposal.
+
+#[cfg(test)]
+mod tests;
+
+use anyhow::Result;
+use clap::Args;
+use mesh30k_api::proposals::{Forecast, GuardianSignals, ProposalDetail, VoterRow, threshold};
+use mesh30k_api::tuning::CanaryRow;
+use mesh30k_ledger::features::governance::{ProposalKind, ProposalStatus, Track};
+use mesh30k_ledger::parameters::Parameter;
+use mesh30k_ledger::types::{AccountId, ProposalId, TimeMs};
+use mesh30k_terminal::{Line, Tone, count, percent};
+
+use super::canary;
+use crate::output::{from_now, json};
+use crate::screen::{field, field_label};
+use crate::session::Session;
+use crate::voters::Voters;
+
+/// Arguments of `mesh30k gov show`.
+#[derive(Args)]
+pub(crate) struct ShowArgs {
+    /// Proposal ID.
+    proposal: ProposalId,
+    /// Show how this account's power votes; can be repeated [default: the keys `node` and `operator`]
+    #[arg(long)]
+    account: Vec<String>,
+}
+
+impl ShowArgs {
+    pub(super) fn run(self, session: &Session) -> Result<()> {
+        let (client, voters) = (session.client()?, Voters::named_or_own(session, &self.account)?);
+        let detail = client.proposal_for(self.proposal, &voters.accounts())?;
+        if session.wants_json() {
+            return json(&detail);
+        }
+        let names = session.names();
+        let name = |account: &AccountId| voters.name(account).map_or_else(|| names.of(account), str::to_owned);
+        let has_started = matches!(
+            (&detail.kind, detail.row.status),
+            (ProposalKind::Canary(_), ProposalStatus::Canary | ProposalStatus::Executed | ProposalStatus::RolledBack)
+        );
+        let canary: Option<CanaryRow> =
+            has_started.then(|| client.get(&format!("/v1/canaries/{}", self.proposal))).transpose()?;
+        let view = View { detail: &detail, canary: canary.as_ref(), now: session.now()?, name: &name };
+        view.lines(mesh30k_terminal::columns()).iter().for_each(Line::print);
+        Ok(())
+    }
+}
+
+/// Renders a proposal. Performs no I/O.
+struct View<'a> {
+    detail: &'a ProposalDetail,
+    canary: Option<&'a CanaryRow>,
+    now: TimeMs,
+    name: &'a dyn Fn(&AccountId) -> String,
+}
+
+impl View<'_> {
+    fn lines(&self, columns: usize) -> Vec<Line> {
+        let (detail, row) = (self.detail, &self.detail.row);
+        let proposer = row.proposer.as_ref().map_or_else(|| "the ledger, because a term ends".to_owned(), self.name);
+        let findings = detail
+            .findings
+            .iter()
+            .map(|finding| format!("{} by {}: “{}”", finding.assessment, (self.name)(&finding.reviewer), finding.text));
+        let fields = [
+            ("status", vec![self.status()]),
+            ("proposer", vec![format!("{proposer}, {}", from_now(self.now, detail.opened_at))]),
+            // The marker sets the proposer's text apart from the facts around it.
+            ("description", detail.description.lines().map(|line| format!("> {line}")).collect()),
+            ("changes", row.changes.clone()),
+            ("topic", vec![row.topic.to_string()]),
+            ("track", vec![self.track()]),
+            ("votes", self.votes()),
+            ("turnout", vec![self.turnout()]),
+            ("quorum", vec![self.quorum()]),
+            ("deadline", vec![self.deadline()]),
+            ("execution", self.execution().into_iter().collect()),
+            ("outcome", self.outcome().into_iter().collect()),
+            ("canary", self.canary.map(|row| canary::sentences(row, self.now)).unwrap_or_default()),
+            ("findings", findings.collect()),
+            ("guardians", detail.guardians.iter().map(|signals| self.guardians(signals)).collect()),
+            ("conflicts", self.conflicts().into_iter().collect()),
+            ("your vote", row.voters.iter().filter_map(|voter| self.voter(voter)).collect()),
+        ];
+        let mut lines =
+            Tone::Strong.of(format!("proposal {}  ", row.proposal)).paragraph(Tone::Plain, &row.title, columns);
+        for (mut name, texts) in fields {
+            lines.extend(texts.iter().flat_map(|text| field(std::mem::take(&mut name), text, columns)));
+        }
+        lines.extend(self.next().map(|command| field_label("next").and(Tone::Strong, command)));
+        lines
+    }
+
+    fn time(&self, time: TimeMs) -> String {
+        format!("{time} ({})", from_now(self.now, time))
+    }
+
+    /// Formats voting power as a share of the total, or as a number of votes in a private mesh.
+    fn share(&self, power: u64) -> String {
+        let row = &self.detail.row;
+        if row.has_equal_votes { row.format_power(power) } else { percent(power, row.total_power) }
+    }
+
+    fn status(&self) -> String {
+        let row = &self.detail.row;
+        match (&row.reason, row.status) {
+            (Some(reason), status) => format!("{status}: {reason}"),
+            (None, ProposalStatus::Active) if self.now >= row.voting_ends => "Active: counting the votes".to_owned(),
+            (None, ProposalStatus::Queued) => "Queued: it passed, and waits for its execution".to_owned(),
+            (None, ProposalStatus::Canary) => "Canary: it passed, and is on trial in some sectors".to_owned(),
+            (None, status) => status.to_string(),
+        }
+    }
+
+    fn track(&self) -> String {
+        let row = &self.detail.row;
+        let is_provisional = row.track == Track::Emergency && row.status == ProposalStatus::Active;
+        let lapse = if is_provisional { "; the guardians enacted it, and it lapses unless it passes" } else { "" };
+        format!("{}: needs the quorum, and {}{lapse}", row.track, threshold(row.track))
+    }
+
+    fn votes(&self) -> Vec<String> {
+        let row = &self.detail.row;
+        let [yes, no, abstain] = [row.tally.yes, row.tally.no, row.tally.abstain].map(|power| self.share(power));
+        let mut lines = vec![format!("yes {yes}, no {no}, abstain {abstain}")];
+        if row.track != Track::Constitutional && row.tally.yes_bonus.max(row.tally.no_bonus) > 0 {
+            let [yes, no] = [row.tally.yes_bonus, row.tally.no_bonus].map(|power| self.share(power));
+            lines.push(format!("plus bonuses for roles and service: yes {yes}, no {no}"));
+        }
+        lines
+    }
+
+    fn turnout(&self) -> String {
+        let row = &self.detail.row;
+        let (turnout, total) = (self.share(row.tally.turnout()), row.format_power(row.total_power));
+        let bound = if row.is_tally_complete { "" } else { "at least " };
+        format!("{bound}{turnout} of {total}, from {}", count(row.tally.voters as usize, "voter"))
+    }
+
+    fn quorum(&self) -> String {
+        let row = &self.detail.row;
+        let state = match row.quorum.saturating_sub(row.tally.turnout()) {
+            0 => "reached".to_owned(),
+            _ if !row.is_tally_complete => "not known yet".to_owned(),
+            missing => format!("{} short", row.format_power(missing)),
+        };
+        let share = Parameter::QuorumPpm.format_value(self.detail.rules.quorum_ppm);
+        format!("{share} ({}): {state}", row.format_power(row.quorum))
+    }
+
+    fn deadline(&self) -> String {
+        let row = &self.detail.row;
+        let remark = match row.status {
+            _ if row.is_extended => ", extended once after a late swing",
+            ProposalStatus::Active if row.has_equal_votes => ", or earlier once the result is certain",
+            _ => "",
+        };
+        format!("{}{remark}", self.time(row.voting_ends))
+    }
+
+    fn execution(&self) -> Option<String> {
+        let row = &self.detail.row;
+        let time = self.time(row.executes_at?);
+        match row.status {
+            ProposalStatus::Active if row.track == Track::Emergency => Some("already in force".to_owned()),
+            ProposalStatus::Active if row.has_equal_votes && self.detail.not_before.is_none() => {
+                Some(format!("{time} at the latest, if it passes"))
+            }
+            ProposalStatus::Active => Some(format!("{time} at the earliest, if it passes")),
+            ProposalStatus::Withdrawn | ProposalStatus::Canceled | ProposalStatus::Defeated => None,
+            _ => Some(time),
+        }
+    }
+
+    fn outcome(&self) -> Option<String> {
+        let row = &self.detail.row;
+        (row.status == ProposalStatus::Active).then(|| match &row.forecast {
+            Some(Forecast { reason: Some(reason), .. }) => format!("would be defeated if voting ended now: {reason}"),
+            Some(_) => "would pass if voting ended now".to_owned(),
+            None => "unknown until voting ends, because there are too many votes for a provisional count".to_owned(),
+        })
+    }
+
+    fn guardians(&self, GuardianSignals { signalled, needed }: &GuardianSignals) -> String {
+        let act = if self.detail.row.status == ProposalStatus::Queued { "cancel it" } else { "enact it at once" };
+        let names: Vec<String> = signalled.iter().map(self.name).collect();
+        let names = if names.is_empty() { String::new() } else { format!(": {}", names.join(", ")) };
+        format!("{} of the {needed} signals needed to {act}{names}", signalled.len())
+    }
+
+    fn conflicts(&self) -> Option<String> {
+        let ids: Vec<String> = self.detail.conflicts.iter().map(u64::to_string).collect();
+        let noun = if ids.len() == 1 { "proposal" } else { "proposals" };
+        (!ids.is_empty()).then(|| format!("with unsettled {noun} {}; the later execution wins", ids.join(", ")))
+    }
+
+    fn voter(&self, voter: &VoterRow) -> Option<String> {
+        let state = match (voter.choice, &voter.delegate, voter.power) {
+            (Some(choice), None, _) => format!("voted {choice}"),
+            (Some(choice), Some(delegate), _) => format!("counts as {choice}, by delegate {}", (self.name)(delegate)),
+            (None, _, Some(_)) => "has not voted".to_owned(),
+            (None, _, None) => return None,
+        };
+        let power = voter.power.map(|power| format!(" ({})", self.detail.row.format_power(power))).unwrap_or_default();
+        Some(format!("{} {state}{power}", (self.name)(&voter.account)))
+    }
+
+    /// Returns the command that the reader is most likely to want next.
+    fn next(&self) -> Option<String> {
+        let (row, id) = (&self.detail.row, self.detail.row.proposal);
+        match row.status {
+            ProposalStatus::Active => {
+                let undecided = |voter: &&VoterRow| voter.choice.is_none() || voter.delegate.is_some();
+                let voter = row.voters.iter().filter(undecided).max_by_key(|voter| voter.power);
+                // A member signs with the node's key, which is the default.
+                let key = match voter {
+                    _ if row.has_equal_votes => String::new(),
+                    Some(voter) => format!(" --key {}", (self.name)(&voter.account)),
+                    None => " --key KEY".to_owned(),
+                };
+                Some(format!("mesh30k gov vote {id} yes|no|abstain{key}"))
+            }
+            ProposalStatus::Queued if self.detail.guardians.is_some() => {
+                Some(format!("mesh30k gov cancel {id} --key GUARDIAN"))
+            }
+            ProposalStatus::Queued => Some(format!("mesh30k gov simulate {id}")),
+            ProposalStatus::Executed if self.detail.undo.is_some() => {
+                Some(format!("mesh30k gov revert {id}  # only to undo it"))
+            }
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! `mesh30k gov suggest`: the metrics that the node watches, and its draft proposal if one has worsened.
+
+use anyhow::{Result, bail};
+use clap::Args;
+use mesh30k_api::tuning::{DayRow, Draft, Suggestions, WatchedMetric};
+use mesh30k_ledger::features::governance::{Canary, ProposalKind};
+use mesh30k_terminal::count;
+
+use super::proposing::Details;
+use crate::exit::RefusedError;
+use crate::output::{json, line, note, or_dash, table};
+use crate::session::{NODE_KEY, Session};
+
+/// Number of days in the table of evidence: the longest regression, and a week before it.
+const DAYS_SHOWN: usize = 14;
+
+/// Arguments of `mesh30k gov suggest`.
+#[derive(Args)]
+pub(crate) struct SuggestArgs {
+    /// Submit the draft as a proposal.
+    #[arg(long)]
+    submit: bool,
+    /// Key that submits the proposal and pays the deposit.
+    #[arg(long, default_value = NODE_KEY)]
+    key: String,
+}
+
+impl SuggestArgs {
+    pub(super) fn run(self, session: &Session) -> Result<()> {
+        let suggestions: Suggestions = session.client()?.get("/v1/suggestions")?;
+        if self.submit {
+            return submit(session, suggestions.draft, self.key);
+        }
+        if session.wants_json() {
+            return json(&suggestions);
+        }
+        let rows = suggestions.metrics.iter().map(|watched| metric_row(watched, suggestions.days_needed));
+        table(&["metric", "last day", "state"], &[1], rows.collect());
+        line("");
+        let Some(draft) = &suggestions.draft else {
+            let has_worsened = suggestions.metrics.iter().any(|watched| watched.regression.is_some());
+            line(format!(
+                "no suggestion{}",
+                if has_worsened { ": the tunable parameters are at their limits" } else { "" }
+            ));
+            return Ok(());
+        };
+        suggestions.metrics.iter().filter(|watched| watched.metric == draft.metric).for_each(print_days);
+        line("");
+        line(&draft.description);
+        line(format!("Suggestion: {}", draft.title));
+        if let Some(id) = draft.proposed_as {
+            line(format!("Proposal {id} already tries this; see `mesh30k gov show {id}`."));
+            return Ok(());
+        }
+        line("");
+        command(draft, &self.key).into_iter().for_each(line);
+        note("To submit this draft unchanged, add --submit. First check `mesh30k status` for failed hosts.");
+        Ok(())
+    }
+}
+
+fn submit(session: &Session, draft: Option<Draft>, key: String) -> Result<()> {
+    match draft {
+        None => bail!(RefusedError("the node has no suggestion; run `mesh30k gov suggest` to see its metrics".into())),
+        Some(Draft { proposed_as: Some(id), .. }) => {
+            bail!(RefusedError(format!("proposal {id} already tries this change; see `mesh30k gov show {id}`")))
+        }
+        Some(Draft { title, description, kind, .. }) => {
+            Details::described(description, key).open(session, title, kind).map(drop)
+        }
+    }
+}
+
+fn metric_row(WatchedMetric { metric, days, regression }: &WatchedMetric, days_needed: usize) -> Vec<String> {
+    let state = match regression {
+        Some(worse) => {
+            format!("worse for {}; it was {}", count(worse.recent_days, "day"), metric.format_value(worse.baseline))
+        }
+        None if days.len() < days_needed => format!("has {} of the {days_needed} days of data needed", days.len()),
+        None => format!("no significant regression in {}", count(days.len(), "day")),
+    };
+    vec![metric.to_string(), or_dash(days.last().map(|day| metric.format_value(day.measurement.value))), state]
+}
+
+fn print_days(WatchedMetric { metric, days, regression }: &WatchedMetric) {
+    let first_worse = days.len().saturating_sub(regression.as_ref().map_or(0, |worse| worse.recent_days));
+    let row = |(at, DayRow { start, measurement }): (usize, &DayRow)| {
+        let window = if at < first_worse { "baseline" } else { "worse" };
+        vec![start.date(), metric.format_value(measurement.value), measurement.samples.to_string(), window.to_owned()]
+    };
+    let rows = days.iter().enumerate().skip(days.len().saturating_sub(DAYS_SHOWN)).map(row);
+    table(&["day", metric.name(), "samples", "window"], &[1, 2], rows.collect());
+}
+
+/// Returns the `gov propose` command for a draft, or `None` if the draft changes no parameter.
+fn command(draft: &Draft, key: &str) -> Option<String> {
+    let (changes, options) = match &draft.kind {
+        ProposalKind::Parameter(changes) => (changes, String::new()),
+        ProposalKind::Canary(Canary { changes, sectors, metric, bound, duration_ms }) => {
+            let sectors = sectors.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+            let hours = duration_ms.div_ceil(3_600_000);
+            (changes, format!(" --canary {sectors} --metric {metric} --bound {bound} --duration {hours}h"))
+        }
+        _ => return None,
+    };
+    let changes: Vec<String> = changes.iter().map(|change| format!("{}={}", change.parameter, change.value)).collect();
+    let [title, description] = [&draft.title, &draft.description].map(|text| quoted(text));
+    Some(format!("mesh30k gov propose {title} {}{options} --description {description} --key {key}", changes.join(" ")))
+}
+
+/// Quotes text for a shell. Drops the characters that a shell would interpret inside double quotes.
+fn quoted(text: &str) -> String {
+    format!("\"{}\"", text.replace(['"', '$', '`', '\\', '!'], ""))
+}

@@ -1,0 +1,72 @@
+//! `mesh30k gov delegate | undelegate | delegations`, and the arguments of the other writes that open no proposal.
+
+use anyhow::Result;
+use clap::Args;
+use mesh30k_api::delegations::DelegationRow;
+use mesh30k_ledger::features::governance::{ProposalStatus, Topic, Track};
+use mesh30k_ledger::operation::{DelegateVotes, Operation};
+use mesh30k_ledger::types::ProposalId;
+
+use crate::output::{json, note, or_dash, table};
+use crate::session::{NODE_KEY, Session};
+
+/// The key of a command that opens no proposal.
+#[derive(Args)]
+pub(crate) struct Signer {
+    /// Key to sign with.
+    #[arg(long, default_value = NODE_KEY)]
+    pub(super) key: String,
+}
+
+/// Arguments of `mesh30k gov withdraw`, `cancel` and `enact`.
+#[derive(Args)]
+pub(crate) struct OnProposal {
+    /// Proposal ID.
+    pub(super) proposal: ProposalId,
+    #[command(flatten)]
+    pub(super) by: Signer,
+}
+
+/// Sends a guardian's signal to cancel or enact a proposal, and says whether the guardians' act has taken effect.
+pub(super) fn signal(session: &Session, proposal: ProposalId, by: &Signer, op: Operation) -> Result<()> {
+    session.execute_and_print(&by.key, op)?;
+    if session.is_dry_run() || session.is_offline() || session.wants_json() {
+        return Ok(());
+    }
+    // The signal is final, so a failed lookup must not fail the command.
+    let Ok(detail) = session.client()?.proposal(proposal) else { return Ok(()) };
+    match detail.row.status {
+        ProposalStatus::Canceled => note(format_args!("Proposal {proposal} is canceled.")),
+        ProposalStatus::Active if detail.row.track == Track::Emergency => {
+            note(format_args!("Proposal {proposal} is in force now. It lapses unless the vote passes."));
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Delegates to the account called `delegate`, or revokes the delegation if it is `None`.
+pub(super) fn delegate(session: &Session, delegate: Option<&str>, topic: Option<Topic>, by: &Signer) -> Result<()> {
+    let to = delegate.map(|name| session.account(name)).transpose()?;
+    let topics = topic.map_or_else(|| "all topics".to_owned(), |topic| format!("the topic {topic}"));
+    let said = match delegate {
+        Some(name) => format!("delegated {topics} to {name}"),
+        None => format!("revoked the delegation of {topics}"),
+    };
+    session.done(&by.key, Operation::DelegateVotes(DelegateVotes { to, topic }), &said)
+}
+
+pub(super) fn delegations(session: &Session, account: &str) -> Result<()> {
+    let answer = session.client()?.delegations(&session.account(account)?)?;
+    if session.wants_json() {
+        return json(&answer);
+    }
+    let names = session.names();
+    let cells = |row: &DelegationRow| {
+        let more = if row.has_more_delegators { " and more" } else { "" };
+        let delegators = (!row.delegators.is_empty()).then(|| names.of_all(&row.delegators) + more);
+        vec![row.topic.to_string(), or_dash(row.delegate.map(|delegate| names.of(&delegate))), or_dash(delegators)]
+    };
+    table(&["topic", "delegate", "delegators"], &[], answer.topics.iter().map(cells).collect());
+    Ok(())
+}

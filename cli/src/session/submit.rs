@@ -1,0 +1,162 @@
+//! The one path of every ledger write: it is sent, simulated or written to a file, according to the [`WriteMode`].
+
+use std::path::Path;
+
+use anyhow::{Result, ensure};
+use mesh30k_api::transactions::TransactionRow;
+use mesh30k_client::transaction_file::{DraftOptions, OpenFiles, TransactionFile};
+use mesh30k_ledger::operation::Operation;
+use serde_json::json;
+
+use super::{FINAL_TIMEOUT, Session, WriteMode};
+use crate::exit::{RefusedError, UsageError};
+use crate::files::{check_new, create};
+use crate::output::{json, line, note, or_dash};
+
+impl Session {
+    /// Returns this session with the write mode of the command that is about to run.
+    pub(crate) fn with_mode(self, mode: WriteMode) -> Self {
+        Self { mode, ..self }
+    }
+
+    /// Returns whether `--dry-run` was given. The command must then change nothing, not even local files.
+    pub(crate) const fn is_dry_run(&self) -> bool {
+        matches!(self.mode, WriteMode::DryRun)
+    }
+
+    /// Returns whether `--offline` was given. A file holds one transaction, so the command can submit only once.
+    pub(crate) const fn is_offline(&self) -> bool {
+        matches!(self.mode, WriteMode::Offline { .. })
+    }
+
+    /// Fails if `--offline` was given, but the command had no transaction to write.
+    pub(crate) fn check_file_is_written(&self) -> Result<()> {
+        let reason = "--offline wrote no file, because this command makes no transaction with these arguments";
+        ensure!(!self.is_offline() || self.written.get().is_some(), UsageError(reason.into()));
+        Ok(())
+    }
+
+    /// Executes an operation signed by `key`, and waits until it is final.
+    ///
+    /// Returns `None` after a dry run or after writing the file of `--offline`. The result is then already printed.
+    pub(crate) fn submit(&self, key: &str, op: Operation) -> Result<Option<TransactionRow>> {
+        match &self.mode {
+            WriteMode::Send => {
+                self.warn_of_open_files(key)?;
+                return Ok(Some(self.wallet(key)?.execute(op, FINAL_TIMEOUT)?));
+            }
+            WriteMode::DryRun => {
+                self.warn_of_open_files(key)?;
+                self.dry_run(&self.trial(key, op)?)?;
+            }
+            WriteMode::Offline { path, options } => self.write_file(key, op, path, *options)?,
+        }
+        Ok(None)
+    }
+
+    /// Like [`Self::submit`], but prints `what`, the IDs of any created records, and the block height.
+    pub(crate) fn done(&self, key: &str, op: Operation, what: &str) -> Result<()> {
+        let Some(row) = self.submit(key, op)? else { return Ok(()) };
+        if self.wants_json() {
+            return json(&row);
+        }
+        let made = row.created.iter().map(|id| format!(" {id}")).collect::<String>();
+        line(format!("{what}{made}: final in block {}", or_dash(row.height)));
+        Ok(())
+    }
+
+    /// Like [`Self::submit`], but prints the ledger's description of the result.
+    pub(crate) fn execute_and_print(&self, key: &str, op: Operation) -> Result<()> {
+        let Some(row) = self.submit(key, op)? else { return Ok(()) };
+        if self.wants_json() {
+            return json(&row);
+        }
+        line(format!("{}: final in block {}", row.outcome.unwrap_or_default(), or_dash(row.height)));
+        Ok(())
+    }
+
+    /// Fails if `op` is about to be sent and the ledger would reject it, so that it costs no fee.
+    pub(crate) fn refuse_if_rejected(&self, key: &str, op: &Operation) -> Result<()> {
+        if self.mode == WriteMode::Send {
+            let row = self.trial(key, op.clone())?.simulate(&self.client()?)?;
+            ensure!(row.succeeded, RefusedError(format!("{}; nothing was sent", row.outcome)));
+        }
+        Ok(())
+    }
+
+    /// Drafts a transaction for a simulation.
+    fn trial(&self, key: &str, op: Operation) -> Result<TransactionFile> {
+        let (client, (account, policy)) = (self.client()?, self.sender(key)?);
+        // The simulation sees only final transactions, so it must not skip the nonces of pending ones.
+        let options = DraftOptions { valid_ms: None, nonce: Some(client.account(&account)?.next_nonce) };
+        Ok(TransactionFile::draft(&client, account, &policy, op, options)?)
+    }
+
+    /// Simulates a transaction and prints its effect and fee. Fails if the ledger would reject it.
+    pub(crate) fn dry_run(&self, file: &TransactionFile) -> Result<()> {
+        let row = file.simulate(&self.client()?)?;
+        if self.wants_json() {
+            json(&row)?;
+        } else if row.succeeded {
+            line(format!("Dry run at block {}; nothing was changed.", row.height));
+            line(format!("  effect  {}", row.outcome));
+            line(format!("  fee     {}", row.fee_uftns));
+        }
+        ensure!(
+            row.succeeded,
+            RefusedError(format!(
+                "dry run: the transaction would be rejected, for a fee of {}: {}",
+                row.fee_uftns, row.outcome
+            ))
+        );
+        if let missing @ 2.. = file.missing() {
+            note(format_args!("The dry run assumed {missing} signatures. Collect them with --offline FILE."));
+        }
+        Ok(())
+    }
+
+    fn write_file(&self, key: &str, op: Operation, path: &Path, options: DraftOptions) -> Result<()> {
+        check_new(path)?;
+        let (client, (account, policy)) = (self.client()?, self.sender(key)?);
+        let file = TransactionFile::draft(&client, account, &policy, op, options)?;
+        let (tx, shown) = (file.transaction(), path.display());
+        // A rejection is only a warning, because the state may change before the file is submitted.
+        let simulated = file.simulate(&client)?;
+        if !simulated.succeeded && tx.nonce == client.account(&account)?.next_nonce {
+            note(format_args!("Warning: the ledger would reject this transaction now: {}.", simulated.outcome));
+        }
+        create(path, &file.text())?;
+        self.written.get_or_init(|| ());
+        self.remember_file(&file, path);
+        if self.wants_json() {
+            let (id, missing, nonce, until) = (tx.id(), file.missing(), tx.nonce, tx.valid_until);
+            return json(&json!({"id": id, "missing_signatures": missing, "nonce": nonce, "valid_until": until}));
+        }
+        line(format!("unsigned transaction ({}) written to {shown}", tx.op.name()));
+        note(file.progress());
+        note(format_args!("Run `mesh30k tx sign {shown}` for each key, then `mesh30k tx submit {shown}`."));
+        Ok(())
+    }
+
+    /// Returns the record of the transaction files that were created or signed with this keystore.
+    pub(crate) fn open_files(&self) -> Result<OpenFiles> {
+        Ok(OpenFiles::beside(self.keystore()?.dir()))
+    }
+
+    /// Records a transaction file, and warns about each other file with the same nonce.
+    pub(crate) fn remember_file(&self, file: &TransactionFile, path: &Path) {
+        let Ok(files) = self.open_files() else { return };
+        let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        files.remember(file.transaction(), &path.display().to_string()).iter().for_each(note);
+    }
+
+    /// Warns if the next transaction of `key` takes the nonce of a file that is still collecting signatures.
+    pub(crate) fn warn_of_open_files(&self, key: &str) -> Result<()> {
+        let client = self.client()?;
+        // If the key is unusable, the caller reports that with better advice.
+        if let (Ok(files), Ok((account, _))) = (self.open_files(), self.sender(key)) {
+            files.superseded_by_next(&client, account).iter().for_each(note);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,328 @@
+//! Election security: signs this member's votes, and accepts a term or a leader only with a [`Proof`].
+//!
+//! The invariant is that an honest member can prove its own term. It stores the proof before openraft sees the term,
+//! and shows it whenever it asks another member to adopt that term. Term 1 needs no proof.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use mesh30k_ledger::keys::{Signature, verify};
+
+use crate::group::{GroupId, MemberId};
+use crate::raft::conduct::{Conduct, Offence, OffenceKind};
+use crate::raft::meta::MetaTable;
+use crate::raft::proof::{Electorate, Proof, Stage};
+use crate::raft::{GroupConfig, LogError, Timing};
+use crate::storage::{KvStore, WriteBatch};
+
+/// Maximum distance between the highest proven term and a term that is accepted without proof.
+const UNPROVEN_TERMS_MAX: u64 = 1_024;
+
+const HIGHEST: &[u8] = b"t";
+const HIGHEST_NAME: &str = "term proof";
+
+/// Returns the time since the group started.
+pub(crate) type Clock = Box<dyn Fn() -> Duration + Send + Sync>;
+
+/// The election state of one member, shared by its RPC server and its clients. Errors are messages for the peer.
+pub(crate) struct Elections {
+    pub(crate) electorate: Electorate,
+    pub(crate) me: MemberId,
+    group: GroupId,
+    kv: Arc<dyn KvStore>,
+    clock: Clock,
+    timing: Timing,
+    state: Mutex<State>,
+}
+
+struct State {
+    conduct: Conduct,
+    /// The proof of the highest known term.
+    highest: Option<Proof>,
+    /// The time at which this member learned of that term.
+    opened_at: Duration,
+    /// The highest term that was accepted without proof.
+    trusted_term: u64,
+    /// For each stage, this member's latest candidacy: its term and the signatures of other members.
+    received: BTreeMap<Stage, (u64, BTreeMap<MemberId, Signature>)>,
+    /// The term and the candidate of this member's latest signed vote.
+    voted: Option<(u64, MemberId)>,
+}
+
+impl State {
+    fn proven_term(&self) -> u64 {
+        self.highest.as_ref().map_or(1, Proof::opens)
+    }
+
+    /// Returns the leader whose resignation has opened `term`.
+    fn resigned_before(&self, term: u64) -> Option<MemberId> {
+        let proof = self.highest.as_ref().filter(|proof| proof.resignation.is_some() && proof.opens() == term);
+        proof.map(|proof| proof.candidate)
+    }
+
+    /// Returns whether a candidacy is rate-limited. One that follows the resignation of another member is not.
+    fn is_limited(&self, candidate: MemberId, term: u64) -> bool {
+        self.resigned_before(term).is_none_or(|leader| leader == candidate)
+    }
+}
+
+impl Elections {
+    pub(crate) fn open(
+        config: &GroupConfig,
+        electorate: Electorate,
+        kv: Arc<dyn KvStore>,
+        clock: Clock,
+    ) -> Result<Self, LogError> {
+        let highest = MetaTable::new(Arc::clone(&kv), config.id).read(HIGHEST, HIGHEST_NAME)?;
+        let conduct = Conduct::new(Duration::from_millis(config.timing.election_max_ms));
+        let (opened_at, received) = (Duration::ZERO, BTreeMap::new());
+        let state = State { conduct, highest, opened_at, trusted_term: 0, received, voted: None };
+        Ok(Self {
+            electorate,
+            me: config.me,
+            group: config.id,
+            kv,
+            clock,
+            timing: config.timing,
+            state: Mutex::new(state),
+        })
+    }
+
+    /// Calls `action` with the members' conduct and the current time.
+    pub(crate) fn conduct<T>(&self, action: impl FnOnce(&mut Conduct, Duration) -> T) -> T {
+        action(&mut self.lock().conduct, (self.clock)())
+    }
+
+    /// Suspends a voter, and returns `evidence` for use as an error message.
+    pub(crate) fn suspend(&self, member: MemberId, kind: OffenceKind, term: u64, evidence: String) -> String {
+        let voters = self.electorate.voters();
+        let offence = self.conduct(|conduct, now| {
+            let offence = conduct.suspend(now, member, kind, term, evidence.clone());
+            conduct.retain(|member| voters.contains_key(member));
+            offence.filter(|_| voters.contains_key(&member))
+        });
+        if let Some(Offence { remaining, .. }) = offence {
+            let minutes = remaining.as_secs() / 60;
+            tracing::warn!(group = %self.group, term, "node {member} {kind} and may not lead for {minutes} min: {evidence}");
+        }
+        evidence
+    }
+
+    /// Returns the proof of the highest known term.
+    pub(crate) fn highest(&self) -> Option<Proof> {
+        self.lock().highest.clone()
+    }
+
+    /// Keeps a peer's proof if it is valid and opens a higher term, or says more about the same term.
+    pub(crate) fn learn(&self, proof: &Proof) {
+        // Within a term, pre-votes say the least. A resignation also lifts the lease, and votes also name the leader.
+        let rank = |proof: &Proof| Some((proof.opens(), proof.stage, proof.resignation.is_none()));
+        let is_higher = |state: &State| rank(proof) > state.highest.as_ref().and_then(rank);
+        // The lock is not held while signatures are verified.
+        let is_new = is_higher(&self.lock());
+        if !is_new || !self.is_valid(proof) {
+            return;
+        }
+        let voters = self.electorate.voters();
+        let mut state = self.lock();
+        if is_higher(&state) {
+            // The store's next durable write is the vote for this term, and it makes this write durable too.
+            let mut batch = WriteBatch::new();
+            let put = MetaTable::new(Arc::clone(&self.kv), self.group).put(&mut batch, HIGHEST, HIGHEST_NAME, proof);
+            if let Err(error) = put.and_then(|()| Ok(self.kv.write(&batch)?)) {
+                tracing::warn!(group = %self.group, %error, "cannot store the proof of term {}", proof.opens());
+            }
+            if proof.opens() > state.proven_term() {
+                state.opened_at = (self.clock)();
+            }
+            state.highest = Some(proof.clone());
+            state.conduct.retain(|member| voters.contains_key(member));
+        }
+    }
+
+    pub(crate) fn is_valid(&self, proof: &Proof) -> bool {
+        proof.is_valid(&self.electorate.context, self.group, &self.electorate.voters())
+    }
+
+    /// Returns the signatures for this member's candidacy in `term`, including its own.
+    pub(crate) fn own_proof(&self, stage: Stage, term: u64) -> Proof {
+        let received = self.lock().received.get(&stage).filter(|(latest, _)| *latest == term).cloned();
+        let (_, mut grants) = received.unwrap_or_default();
+        grants.insert(self.me, self.sign(stage, term, self.me));
+        Proof { stage, term, candidate: self.me, grants, resignation: None }
+    }
+
+    /// Signs the end of this member's leadership in `term`.
+    pub(crate) fn resign(&self, term: u64) -> Proof {
+        let resignation = Some(self.sign(Stage::Resignation, term, self.me));
+        let proof = Proof { resignation, ..self.own_proof(Stage::Vote, term) };
+        self.learn(&proof);
+        proof
+    }
+
+    /// Returns whether the leader of the previous term has resigned.
+    pub(crate) fn follows_resignation(&self, term: u64) -> bool {
+        self.lock().resigned_before(term).is_some()
+    }
+
+    /// Verifies and keeps a member's vote or pre-vote for this member.
+    pub(crate) fn on_grant(
+        &self,
+        stage: Stage,
+        term: u64,
+        from: MemberId,
+        grant: Option<Signature>,
+    ) -> Result<(), String> {
+        let hash = stage.signing_hash(&self.electorate.context, self.group, term, self.me);
+        let key = self.electorate.voters().remove(&from);
+        let Some(grant) = grant.filter(|grant| key.is_some_and(|key| verify(&key, &hash.0, grant))) else {
+            return Err(format!("the vote of node {from} is not signed with the key that the ledger names"));
+        };
+        {
+            let mut state = self.lock();
+            let (latest, grants) = state.received.entry(stage).or_default();
+            if *latest < term {
+                (*latest, *grants) = (term, BTreeMap::new());
+            }
+            if *latest == term {
+                grants.insert(from, grant);
+            }
+        }
+        self.learn(&self.own_proof(stage, term));
+        Ok(())
+    }
+
+    /// Checks that a member is not barred from leading `term`.
+    pub(crate) fn check_may_lead(&self, member: MemberId, term: u64) -> Result<(), String> {
+        let voters = self.electorate.voters().len();
+        if self.conduct(|conduct, now| conduct.may_lead(now, member, term, voters)) {
+            return Ok(());
+        }
+        Err(format!("node {member} is suspended and may not lead; run `mesh30k status` on node {}", self.me))
+    }
+
+    /// Checks a request for a vote or a pre-vote. A pre-vote may be for the term after the highest known one.
+    pub(crate) fn check_candidate(
+        &self,
+        stage: Stage,
+        (term, candidate): (u64, MemberId),
+        own_term: u64,
+        proof: Option<&Proof>,
+    ) -> Result<(), String> {
+        self.check_may_lead(candidate, term)?;
+        let known = self.known_term(own_term, proof);
+        if stage == Stage::PreVote && term > known.saturating_add(1) {
+            return Err(format!("pre-vote for term {term}, but the highest proven term is {known}"));
+        }
+        if stage == Stage::Vote && term > known {
+            return Err(self.unproven(candidate, term, proof, "requested a vote in"));
+        }
+        let state = self.lock();
+        if state.is_limited(candidate, term) && !state.conduct.may_begin((self.clock)(), candidate, term) {
+            return Err(too_many_terms(candidate));
+        }
+        Ok(())
+    }
+
+    /// Checks that the election before `term` has had time to succeed. Otherwise a member could collect pre-votes for
+    /// the term after that of the winner, and use them later to depose it.
+    ///
+    /// `vote_age` is the time since this member voted in `own_term`, or `None` if that term has had a leader.
+    pub(crate) fn check_election_over(
+        &self,
+        term: u64,
+        own_term: u64,
+        vote_age: Option<Duration>,
+    ) -> Result<(), String> {
+        let is_running = if term > own_term.saturating_add(1) {
+            // This member has only seen a proof, so the election may not even have started.
+            (self.clock)() < self.lock().opened_at + Duration::from_millis(2 * self.timing.election_max_ms)
+        } else {
+            term > own_term && vote_age.is_some_and(|age| age < Duration::from_millis(self.timing.election_min_ms))
+        };
+        if is_running { Err(format!("pre-vote for term {term} while an earlier election is running")) } else { Ok(()) }
+    }
+
+    /// Signs a vote or a pre-vote that Raft has granted.
+    pub(crate) fn grant(&self, stage: Stage, term: u64, candidate: MemberId) -> Result<Signature, String> {
+        let mut state = self.lock();
+        if state.is_limited(candidate, term) && !state.conduct.begin((self.clock)(), candidate, term) {
+            return Err(too_many_terms(candidate));
+        }
+        if stage == Stage::Vote {
+            state.voted = state.voted.max(Some((term, candidate)));
+        }
+        Ok(self.sign(stage, term, candidate))
+    }
+
+    pub(crate) fn has_voted(&self, term: u64, candidate: MemberId) -> bool {
+        self.lock().voted == Some((term, candidate))
+    }
+
+    /// Checks that a majority has elected `leader` in `term`.
+    pub(crate) fn check_elected(&self, term: u64, leader: MemberId, proof: Option<&Proof>) -> Result<(), String> {
+        let proof = proof.filter(|proof| (proof.stage, proof.term, proof.candidate) == (Stage::Vote, term, leader));
+        let Some(proof) = proof.filter(|proof| self.is_valid(proof)) else {
+            return Err(self.unproven(leader, term, proof, "claimed to lead"));
+        };
+        self.learn(proof);
+        self.lock().conduct.on_elected(leader);
+        Ok(())
+    }
+
+    /// Checks a term that a member reports in a response.
+    ///
+    /// A change of voters or keys can invalidate the proof of an honest member's term, and members in different terms
+    /// cannot elect a leader. Where voters can change, an unproven term is therefore accepted at a very low rate.
+    pub(crate) fn check_reported(
+        &self,
+        term: u64,
+        from: MemberId,
+        own_term: u64,
+        proof: Option<&Proof>,
+    ) -> Result<(), String> {
+        if term <= self.known_term(own_term, proof) {
+            return Ok(());
+        }
+        if self.electorate.is_fixed {
+            return Err(self.unproven(from, term, proof, "responded with"));
+        }
+        let mut state = self.lock();
+        let is_near = term <= state.proven_term().saturating_add(UNPROVEN_TERMS_MAX);
+        if is_near && state.conduct.trust_once((self.clock)(), from) {
+            state.trusted_term = state.trusted_term.max(term);
+            return Ok(());
+        }
+        Err(format!("node {from} responded with term {term} without a valid proof"))
+    }
+
+    fn known_term(&self, own_term: u64, proof: Option<&Proof>) -> u64 {
+        proof.into_iter().for_each(|proof| self.learn(proof));
+        let state = self.lock();
+        state.proven_term().max(state.trusted_term).max(own_term)
+    }
+
+    /// Counts a claim without a valid proof, unless a lagging ledger could explain it.
+    fn unproven(&self, member: MemberId, term: u64, proof: Option<&Proof>, claim: &str) -> String {
+        let needed = self.electorate.voters().len() / 2 + 1;
+        let message = format!("node {member} {claim} term {term} without the {needed} valid signatures that it needs");
+        let may_be_honest = !self.electorate.is_fixed && proof.is_some_and(|proof| proof.grants.len() >= needed);
+        if !may_be_honest && self.conduct(|conduct, _| conduct.on_unproven(member)) {
+            return self.suspend(member, OffenceKind::UnprovenTerm, term, message);
+        }
+        message
+    }
+
+    fn sign(&self, stage: Stage, term: u64, candidate: MemberId) -> Signature {
+        self.electorate.sign(&stage.signing_hash(&self.electorate.context, self.group, term, candidate))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn too_many_terms(candidate: MemberId) -> String {
+    format!("node {candidate} has begun too many terms in a short time and gets no vote until its rate limit allows")
+}

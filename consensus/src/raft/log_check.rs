@@ -1,0 +1,117 @@
+//! Validation of a leader's entries, commit index, snapshots and memberships against the local log. openraft assumes
+//! that they are consistent, and panics or corrupts its state if they are not.
+
+use std::collections::BTreeSet;
+
+use openraft::raft::AppendEntriesRequest;
+use openraft::type_config::AsyncRuntime;
+use openraft::{EmptyNode, Membership, RaftState};
+
+use crate::group::MemberId;
+use crate::raft::proof::Electorate;
+use crate::raft::type_config::{LogId, RaftConfig, Vote};
+
+/// Maximum number of learners in a membership. A new voter that never catches up stays a learner.
+pub(crate) const LEARNERS_MAX: usize = 64;
+
+/// A consistent copy of this member's Raft state.
+pub(crate) struct Local {
+    pub(crate) vote: Vote,
+    pub(crate) committed: Option<LogId>,
+    last: Option<LogId>,
+    id_at: Box<dyn Fn(u64) -> Option<LogId> + Send + Sync>,
+    /// The voter sets in effect: one, or two during a membership change.
+    voter_sets: Vec<BTreeSet<MemberId>>,
+}
+
+/// The reason why a membership is refused.
+pub(crate) struct MembershipRefused {
+    pub(crate) reason: String,
+    /// `false` if a lagging ledger on either side could explain the membership.
+    pub(crate) is_offence: bool,
+}
+
+impl Local {
+    pub(crate) fn of<RT: AsyncRuntime>(state: &RaftState<RaftConfig<RT>>) -> Self {
+        let ids = state.log_ids.clone();
+        Self {
+            vote: *state.vote_ref(),
+            committed: state.local_committed().copied(),
+            last: ids.last().copied(),
+            id_at: Box::new(move |index| ids.get(index)),
+            voter_sets: state.membership_state.effective().get_joint_config().clone(),
+        }
+    }
+
+    /// Returns whether the log has an entry with this id.
+    pub(crate) fn has(&self, id: &LogId) -> bool {
+        (self.id_at)(id.index) == Some(*id)
+    }
+
+    /// Rewrites a well-formed append so that it can neither change committed entries nor commit beyond the log.
+    ///
+    /// A conflict is no offence. A Byzantine leader can commit different entries on different members, and an honest
+    /// leader then inherits one of these orders. The part of the append that covers committed entries is dropped
+    /// instead of refused, so that this member keeps counting towards the quorum.
+    ///
+    /// # Errors
+    /// Returns the error message for the leader.
+    pub(crate) fn fit<RT: AsyncRuntime>(
+        &self,
+        append: &mut AppendEntriesRequest<RaftConfig<RT>>,
+    ) -> Result<(), String> {
+        let end = |append: &AppendEntriesRequest<RaftConfig<RT>>| {
+            append.entries.last().map(|entry| entry.log_id).or(append.prev_log_id).map(|id| id.index)
+        };
+        if let Some(committed) = self.committed
+            && append.prev_log_id.is_none_or(|prev| prev.index <= committed.index)
+        {
+            append.prev_log_id = (end(append) >= Some(committed.index)).then_some(committed);
+            append.entries.retain(|entry| entry.log_id.index > committed.index);
+            if append.entries.first().is_some_and(|first| first.log_id < committed) {
+                return Err(format!("the entries are older than the committed entry {committed}"));
+            }
+        }
+        let ids = || append.prev_log_id.into_iter().chain(append.entries.iter().map(|entry| entry.log_id));
+        // If the last entry is from this leader, the whole log is a prefix of the leader's log.
+        let own_end = self.last.filter(|last| last.leader_id.term == append.vote.leader_id.term).map(|last| last.index);
+        let conflicts = |id: &LogId| Some(id.index) <= own_end && Some(*id) != self.committed && !self.has(id);
+        if let Some(id) = ids().find(conflicts) {
+            return Err(format!("entry {id} would truncate entries that the same leader has sent"));
+        }
+        let is_consecutive = append.prev_log_id.is_none_or(|prev| Some(prev) == self.committed || self.has(&prev));
+        let commit = append.leader_commit.map(|id| id.index).min(end(append).max(own_end)).filter(|_| is_consecutive);
+        let commit = commit.and_then(|index| ids().find(|id| id.index == index).or_else(|| (self.id_at)(index)));
+        append.leader_commit = commit;
+        Ok(())
+    }
+
+    /// Checks a membership against the voters that the ledger has named.
+    ///
+    /// The ledger keeps no history of voters, but a new member must replay old memberships. The rule is therefore that
+    /// each voter set has the size of the named set, and keeps every named voter that the group already has. Unless a
+    /// replacement is in progress, only the named set passes.
+    pub(crate) fn check_membership(
+        &self,
+        membership: &Membership<MemberId, EmptyNode>,
+        electorate: &Electorate,
+    ) -> Result<(), MembershipRefused> {
+        let named: BTreeSet<MemberId> = electorate.voters().into_keys().collect();
+        let sets = membership.get_joint_config();
+        let (sets_max, learners_max) = if electorate.is_fixed { (1, 0) } else { (2, LEARNERS_MAX) };
+        let is_well_formed = (1..=sets_max).contains(&sets.len())
+            && sets.iter().all(|set| set.len() == named.len())
+            && membership.voter_ids().all(|voter| membership.get_node(&voter).is_some())
+            && membership.learner_ids().count() <= learners_max;
+        let is_seated = |voter: &&MemberId| {
+            let own = &self.voter_sets;
+            electorate.is_fixed || (!own.is_empty() && own.iter().all(|set| set.contains(*voter)))
+        };
+        if is_well_formed && named.iter().filter(is_seated).all(|voter| sets.iter().all(|set| set.contains(voter))) {
+            return Ok(());
+        }
+        let voters: Vec<MemberId> = membership.voter_ids().take(2 * named.len()).collect();
+        let reason = format!("the membership has the voters {voters:?}, but the ledger names {named:?}");
+        Err(MembershipRefused { reason, is_offence: electorate.is_fixed || !is_well_formed })
+    }
+}

@@ -1,0 +1,165 @@
+//! Queries about proposals, votes, delegations and terms.
+
+use std::collections::BTreeMap;
+
+use super::{Answer, State, list, owned};
+use crate::features::governance::count::Count;
+use crate::features::governance::delegation::{Delegations, delegate_of};
+use crate::features::governance::kinds::treasury;
+use crate::features::governance::{
+    Choice, Constitution, Finding, MAX_DELEGATION_DEPTH, MAX_HOLDERS, Proposal, ProposalStatus, Tally, TermRecord,
+    VoteRecord, power, propose,
+};
+use crate::parameters::Parameter;
+use crate::state::{read, read_or_corrupt};
+use crate::types::{AccountId, ElectedRole, Height, NodeId, Office, ProposalId, TimeMs, Topic, Uftns};
+use crate::working::WorkingState;
+
+/// Maximum number of findings listed per proposal.
+const FINDINGS_MAX: usize = 4 * MAX_HOLDERS;
+
+/// Returns the limits that the genesis has fixed.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn constitution(state: State<'_>) -> Answer<Constitution> {
+    read_or_corrupt(state, Constitution::KEY)
+}
+
+/// Returns up to `limit` proposals with an id below `before`, newest first.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn proposals(state: State<'_>, before: Option<ProposalId>, limit: usize) -> Answer<Vec<Proposal>> {
+    let next = super::globals(state)?.counters.next_proposal;
+    let ids = (1..before.unwrap_or(next).min(next).0).rev().take(limit);
+    ids.map(|id| read_or_corrupt(state, &Proposal::key(ProposalId(id)))).collect()
+}
+
+/// Returns up to `limit` active, queued or canary proposals with an id above `after`, oldest first.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn unsettled_proposals(state: State<'_>, after: Option<ProposalId>, limit: usize) -> Answer<Vec<Proposal>> {
+    let from = after.map(|id| Proposal::unsettled_key(id.next())).unwrap_or_default();
+    let index: Vec<(ProposalId, Height)> = list(state, Proposal::UNSETTLED, &from, limit)?;
+    index.into_iter().map(|(id, _)| read_or_corrupt(state, &Proposal::key(id))).collect()
+}
+
+/// Returns a proposal's tally, and whether it is complete. For an active proposal, this counts the votes as if voting
+/// ended now, and stops after about `max_records` voters and delegators.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn tally(state: State<'_>, proposal: &Proposal, max_records: usize) -> Answer<(Tally, bool)> {
+    if proposal.status != ProposalStatus::Active {
+        return Ok((proposal.tally, true));
+    }
+    let (mut count, mut steps) = (Count::default(), max_records.saturating_mul(2).saturating_add(1));
+    let is_complete = count.run(&WorkingState::after_tip(state)?, proposal, &mut steps)?;
+    Ok((count.tally, is_complete))
+}
+
+/// Returns up to `limit` votes on a proposal, ordered by account id.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn votes(state: State<'_>, id: ProposalId, limit: usize) -> Answer<Vec<(AccountId, VoteRecord)>> {
+    owned(state, &VoteRecord::keys_of(id), &[], limit)
+}
+
+/// Returns an account's own power on a proposal, without bonus: uFTNS on a public network, and 0 or 1 in a private mesh.
+/// The result is meaningful only while the proposal is active.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn voting_power(state: State<'_>, proposal: &Proposal, account: &AccountId) -> Answer<u64> {
+    power::own(&WorkingState::after_tip(state)?, proposal, account)
+}
+
+/// Returns the voter that an account's power follows, and its choice. That is the account itself, or else the nearest of
+/// its delegates that has voted.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn effective_vote(
+    state: State<'_>,
+    proposal: &Proposal,
+    account: &AccountId,
+) -> Answer<Option<(AccountId, Choice)>> {
+    let (working, mut voter) = (WorkingState::after_tip(state)?, *account);
+    for _ in 0..=MAX_DELEGATION_DEPTH {
+        if let Some(vote) = super::vote(state, proposal.id, &voter)? {
+            return Ok(Some((voter, vote.choice)));
+        }
+        let Some(delegate) = delegate_of(&working, proposal.kind.topic(), &voter)? else { break };
+        voter = delegate;
+    }
+    Ok(None)
+}
+
+/// Returns an account's delegate for each topic that it has delegated.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn delegations(state: State<'_>, account: &AccountId) -> Answer<BTreeMap<Topic, AccountId>> {
+    let delegations: Option<Delegations> = read(state, &Delegations::key(account))?;
+    Ok(delegations.unwrap_or_default().0)
+}
+
+/// Returns up to `limit` accounts that delegate a topic directly to `account`, ordered by id.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn delegators(state: State<'_>, account: &AccountId, topic: Topic, limit: usize) -> Answer<Vec<AccountId>> {
+    let entries: Vec<(_, TimeMs)> = owned(state, &Delegations::delegators_of(topic, account), &[], limit)?;
+    Ok(entries.into_iter().map(|(delegator, _)| delegator).collect())
+}
+
+/// Returns the findings on a proposal, ordered by reviewer.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn findings(state: State<'_>, id: ProposalId) -> Answer<Vec<(AccountId, Finding)>> {
+    owned(state, &Finding::keys_of(id), &[], FINDINGS_MAX)
+}
+
+/// Returns the amount that ordinary proposals may still pay from the treasury in the current period.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn treasury_allowance(state: State<'_>) -> Answer<Uftns> {
+    treasury::allowance(&WorkingState::after_tip(state)?)
+}
+
+/// Returns the deposit for a proposal that opens now.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn proposal_deposit(state: State<'_>) -> Answer<Uftns> {
+    Ok(propose::deposit(super::parameters(state)?.get(Parameter::ProposalDeposit), &super::globals(state)?.totals))
+}
+
+/// Returns the latest term of each current or recent holder of a role, ordered by account id.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn terms(state: State<'_>, role: ElectedRole) -> Answer<Vec<(AccountId, TermRecord)>> {
+    owned(state, &TermRecord::keys_of(role), &[], MAX_HOLDERS)
+}
+
+/// Returns the accounts that may act in a role now: their term is running, and they are not jailed.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn holders(state: State<'_>, role: ElectedRole) -> Answer<Vec<AccountId>> {
+    WorkingState::after_tip(state)?.holders(role)
+}
+
+/// Returns a node's latest term as a validator. A private mesh has none.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn validator_term(state: State<'_>, node: NodeId) -> Answer<Option<TermRecord>> {
+    read(state, &TermRecord::key(Office::Validator(node)))
+}

@@ -1,0 +1,73 @@
+//! Trial execution of a proposal.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Answer, State};
+use crate::features::governance::{ProposalKind, RoleChange};
+use crate::features::validators::BYZANTINE_SEATS;
+use crate::operation::Propose;
+use crate::rejection::Rejection;
+use crate::types::Track;
+use crate::working::{ExecError, WorkingState};
+
+/// What a proposal would change if it executed now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Simulation {
+    /// The track on which the proposal would open now.
+    pub track: Track,
+    /// The changes, one per line.
+    pub changes: Vec<String>,
+    /// Consequences that are allowed, but that the proposer may not intend.
+    pub warnings: Vec<String>,
+}
+
+/// Executes a change on a copy of the state. Returns `Ok(Err(..))` with the reason if it would fail.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn simulate_proposal(state: State<'_>, kind: &ProposalKind) -> Answer<Result<Simulation, Rejection>> {
+    match simulate(&mut WorkingState::after_tip(state)?, kind) {
+        Ok(simulation) => Ok(Ok(simulation)),
+        Err(ExecError::Rejected(rejection)) => Ok(Err(rejection)),
+        Err(ExecError::State(error)) => Err(error),
+    }
+}
+
+fn simulate(working: &mut WorkingState<'_>, kind: &ProposalKind) -> Result<Simulation, ExecError> {
+    let proposal = Propose::new("", kind.clone()).draft(working)?;
+    let (mut changes, mut warnings) = (kind.sentences(Some(&working.chain.parameters)), Vec::new());
+    match kind {
+        ProposalKind::Seat(change) => {
+            let plan = change.plan(working)?;
+            if let Some(node) = plan.leaving.filter(|node| *node != change.node) {
+                changes.push(format!("node {node} is no longer a validator, because its term has ended"));
+            }
+            let (before, after) = (working.chain.validators.len(), plan.validators.len());
+            changes.push(format!("validators: {before} -> {after}"));
+            if after < BYZANTINE_SEATS {
+                warnings.push(format!("{after} validators cannot tolerate a Byzantine validator; add another soon"));
+            }
+        }
+        ProposalKind::Treasury(payment) if working.peek_account(&payment.to)?.is_none() => {
+            warnings.push(format!("account {} has never been used; check the address", payment.to));
+        }
+        ProposalKind::Role(RoleChange { role, account, appointed: false }) if working.holders(*role)? == [*account] => {
+            warnings.push(format!("the network would have no {role}"));
+        }
+        ProposalKind::Operators(_) if !working.kind().is_private() => {
+            warnings.push("only the genesis operators can sign the network file; keep enough of their keys".into());
+        }
+        _ => {}
+    }
+    let before = working.globals().totals.treasury;
+    kind.apply(working, &proposal)?;
+    let after = working.globals().totals.treasury;
+    if after != before {
+        changes.push(format!("treasury: {before} -> {after}"));
+        if after.is_zero() {
+            warnings.push("the treasury would be empty, so the faucet and the fee grants would stop".into());
+        }
+    }
+    Ok(Simulation { track: proposal.track, changes, warnings })
+}

@@ -1,0 +1,49 @@
+//! Collects the inputs of the stall diagnostics.
+
+use mesh30k_consensus::finality::Evidence;
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::{Height, NodeId, TimeMs};
+use mesh30k_runtime::clock;
+
+use super::{FinalBlockTip, LedgerHandle};
+use crate::stall_diagnostics::{Blocker, NO_PROGRESS_MS, Progress};
+
+impl LedgerHandle {
+    /// Returns a diagnostic message if the chain has stalled, or appears stalled because of clock skew. The message
+    /// gives the cause and the remedy.
+    #[must_use]
+    pub fn stalled(&self) -> Option<String> {
+        let FinalBlockTip { height, time: block_time, .. } = *self.0.finals.borrow();
+        let (still_ms, kind) = (self.still_ms(), self.genesis().kind());
+        let is_waiting = self.halted().is_some() || self.disk().is_read_only();
+        let has_advanced = height > self.0.height_at_start;
+        let progress = Progress { now: TimeMs(clock::wall_ms()), height, block_time, still_ms, has_advanced };
+        let blocker = (still_ms > NO_PROGRESS_MS).then(|| self.blocker()).flatten();
+        progress.complaint(kind, blocker.as_ref()).filter(|_| !is_waiting && self.outdated().is_none())
+    }
+
+    /// Returns the proposer and the height of a split order in the current epoch and round, if the chain has stopped.
+    /// The evidence relies on the voters' word, so it names no offender while the chain advances.
+    #[must_use]
+    pub fn split_order(&self) -> Option<(NodeId, Height)> {
+        if self.still_ms() <= NO_PROGRESS_MS {
+            return None;
+        }
+        let current = self.read(|state| Some((query::epoch(state).ok()?, query::tip(state).ok()?.round)))?;
+        let entries = self.evidence_store().entries();
+        let headers = entries.iter().filter_map(|(_, kept)| match &kept.evidence {
+            Evidence::SplitOrder { first, .. } => Some(first.header.header),
+            _ => None,
+        });
+        let latest = headers.filter(|header| (header.epoch, header.round) == current).last();
+        latest.map(|header| (header.proposer, header.height))
+    }
+
+    fn blocker(&self) -> Option<Blocker> {
+        if let Some((proposer, height)) = self.split_order() {
+            return Some(Blocker::SplitOrder { proposer, height });
+        }
+        let (header, missing) = self.validator()?.shared.core().tracker.awaited_votes()?;
+        Some(Blocker::MissingVotes { proposer: header.proposer, height: header.height, missing })
+    }
+}

@@ -1,0 +1,103 @@
+//! The dashboard's governance commands: proposing, voting and delegating.
+
+use std::fmt::Display;
+use std::str::FromStr;
+
+use mesh30k_api::proposals::{ProposalSimulation, threshold};
+use mesh30k_api::signer::{Outcome, ProposedChange};
+use mesh30k_ledger::features::governance::{ParameterChange, ProposalKind, Topic, TreasuryPayment};
+use mesh30k_ledger::operation::{DelegateVotes, Operation, Propose, Vote};
+use mesh30k_ledger::types::{AccountId, SpanMs, visible};
+
+use super::{FINAL_TIMEOUT, Result, Signer, SignerError, Step, block};
+use crate::transaction_file::DraftOptions;
+
+impl Signer {
+    pub(super) fn propose(
+        &self,
+        title: String,
+        description: String,
+        change: ProposedChange,
+        step: Step,
+    ) -> Result<Outcome> {
+        let kind = kind_of(change)?;
+        let effects = match self.wallet.client().simulate_proposal(kind.clone())? {
+            ProposalSimulation::Succeeds(effects) => effects,
+            ProposalSimulation::Fails { reason, .. } => return Err(SignerError::Invalid(reason)),
+        };
+        let mut lines = effects.changes;
+        lines.extend(effects.warnings.iter().map(|warning| format!("Warning: {warning}")));
+        lines.extend(effects.conflicts.iter().map(|other| format!("Proposal {other} changes the same thing.")));
+        let (track, voting) = (effects.track, SpanMs(effects.rules.voting_ms));
+        lines.push(format!("Voting lasts {voting}. The {track} track needs the quorum and {}.", threshold(track)));
+        if !effects.deposit_uftns.is_zero() {
+            lines.push(format!(
+                "Key {} deposits up to {}. The deposit is refunded only if the quorum is met and a tenth of the votes \
+                 are yes.",
+                self.name, effects.deposit_uftns
+            ));
+        }
+        let op = Operation::Propose(Propose { title, description, kind, not_before: None });
+        self.transact(op, lines, "Opened proposal", step)
+    }
+
+    pub(super) fn vote(&self, vote: Vote, step: Step) -> Result<Outcome> {
+        let (name, choice, proposal) = (&self.name, vote.choice, vote.proposal);
+        let mut lines = self.wallet.client().proposal(proposal)?.row.changes;
+        lines.push(format!(
+            "Key {name} votes {choice} on proposal {proposal}. You can change the vote until voting ends."
+        ));
+        self.transact(Operation::Vote(vote), lines, &format!("Voted {choice} on proposal {proposal}"), step)
+    }
+
+    /// Delegates to the address `to`, or revokes the delegation if it is `None`.
+    pub(super) fn delegate(&self, to: Option<&str>, topic: Option<Topic>, step: Step) -> Result<Outcome> {
+        let (name, to) = (&self.name, to.map(parse::<AccountId>).transpose()?);
+        let topics = topic.map_or_else(|| "all topics".to_owned(), |topic| format!("the topic {topic}"));
+        let (preview, done) = match to {
+            Some(to) => (format!("{to} votes for key {name} on {topics}, unless {name} votes."), "Delegated"),
+            None => (format!("No delegate votes for key {name} on {topics} any more."), "Revoked the delegation"),
+        };
+        self.transact(Operation::DelegateVotes(DelegateVotes { to, topic }), vec![preview], done, step)
+    }
+
+    /// Simulates `op`, so that a rejection costs no fee. Then returns `preview` with the fee, or executes `op`.
+    fn transact(&self, op: Operation, mut preview: Vec<String>, done: &str, step: Step) -> Result<Outcome> {
+        let (client, account) = (self.wallet.client(), self.wallet.row()?);
+        let options = DraftOptions { valid_ms: None, nonce: Some(account.next_nonce) };
+        let simulated = self.draft(op.clone(), options)?.simulate(client)?;
+        if !simulated.succeeded {
+            return Err(SignerError::Invalid(simulated.outcome));
+        }
+        if step == Step::Preview {
+            preview.extend((!simulated.fee_uftns.is_zero()).then(|| format!("The fee is {}.", simulated.fee_uftns)));
+            preview.extend(self.open_files.iter().flat_map(|files| files.superseded_by_next(client, account.account)));
+            return Ok(preview.iter().map(|line| visible(line)).collect::<Vec<_>>().join("\n").into());
+        }
+        let row = self.wallet.execute(op, FINAL_TIMEOUT)?;
+        let created: String = row.created.iter().map(|id| format!(" {id}")).collect();
+        Ok(format!("{done}{created}: final in block {}.", block(row.height)).into())
+    }
+}
+
+fn kind_of(change: ProposedChange) -> Result<ProposalKind> {
+    Ok(match change {
+        ProposedChange::Text => ProposalKind::Text,
+        ProposedChange::Parameters(pairs) => {
+            ProposalKind::Parameter(pairs.iter().map(|pair| parameter_change(pair)).collect::<Result<_>>()?)
+        }
+        ProposedChange::Payment { to, amount } => {
+            ProposalKind::Treasury(TreasuryPayment { to: parse(&to)?, amount: parse(&amount)?, stream: None })
+        }
+    })
+}
+
+fn parameter_change(pair: &str) -> Result<ParameterChange> {
+    let invalid = || SignerError::Invalid(format!("`{pair}` is not NAME=VALUE with a whole number as the value"));
+    let (name, value) = pair.split_once('=').ok_or_else(invalid)?;
+    Ok(ParameterChange { parameter: parse(name)?, value: value.parse().map_err(|_| invalid())? })
+}
+
+fn parse<T: FromStr<Err: Display>>(text: &str) -> Result<T> {
+    text.parse().map_err(|error: T::Err| SignerError::Invalid(error.to_string()))
+}

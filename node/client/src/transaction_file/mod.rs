@@ -1,0 +1,338 @@
+//! Transaction files, for offline signing, multisig accounts and commands that several operators sign.
+//!
+//! A file holds one transaction in its canonical encoding, with the signatures collected so far. It has no readable
+//! copy of the transaction, so what a signer sees is always decoded from the bytes that are signed. The CLI and the
+//! dashboard share these steps:
+//!
+//! 1. [`TransactionFile::draft`] needs a node, but only public keys.
+//! 2. [`TransactionFile::describe`] and [`TransactionFile::sign`] need no node.
+//! 3. [`TransactionFile::fate`] asks a node whether the transaction can still be executed.
+//!
+//! A file takes one nonce of its account. [`OpenFiles`] warns when another file or transaction takes the same one.
+
+mod describe;
+mod fate;
+mod open_files;
+
+use mesh30k_api::transactions::{DryRunBody, DryRunRow};
+use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::features::freeze::{FreezeCommandError, verify_freeze_command};
+use mesh30k_ledger::key_policy::KeyPolicy;
+use mesh30k_ledger::keys::{PublicKey, verify};
+use mesh30k_ledger::operation::Operation;
+use mesh30k_ledger::operators::Operators;
+use mesh30k_ledger::signing::ChainContext;
+use mesh30k_ledger::transaction::{MAX_SIGNATURES, MAX_TRANSACTION_BYTES, SignedTransaction, Transaction};
+use mesh30k_ledger::types::{AccountId, ChainId, SpanMs, TimeMs};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+pub use self::fate::Fate;
+pub use self::open_files::OpenFiles;
+use crate::signing_key::SigningKey;
+use crate::ssh_agent::SshAgentError;
+use crate::wallet::FEE_LIMIT_DEFAULT;
+use crate::{ApiClient, ClientError};
+
+const VERSION: u32 = 1;
+const HOUR_MS: u64 = 3_600_000;
+/// Maximum size of a file: the largest transaction in hexadecimal, and the list of signers.
+pub const FILE_BYTES_MAX: u64 = 2 * MAX_TRANSACTION_BYTES as u64 + (16 << 10);
+const VALIDITY_MS: u64 = 12 * HOUR_MS;
+/// Maximum validity of a file. The mempool refuses transactions that expire later.
+pub const VALIDITY_MAX_MS: u64 = 24 * HOUR_MS;
+const COMMAND_VALIDITY_MS: u64 = HOUR_MS;
+/// Maximum validity of a freeze or thaw. A long-lived signed thaw could be saved and used to end a later freeze.
+const COMMAND_VALIDITY_MAX_MS: u64 = 12 * HOUR_MS;
+/// Tolerated difference between the clocks of a file's creator and its signers.
+const CLOCK_SKEW_MS: u64 = HOUR_MS;
+
+/// Error returned when a file cannot be created, read, signed or submitted.
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error(transparent)]
+    SshAgent(#[from] SshAgentError),
+    #[error("this is not a transaction file ({0}); create one with --offline FILE")]
+    Malformed(String),
+    #[error("the transaction was changed after key {0} signed it; do not use this file")]
+    Tampered(PublicKey),
+    #[error("the file is for another network (chain {0}) than the node; select a node of that network with --api")]
+    OtherChain(ChainId),
+    #[error("this key does not control account {0}; select another with --key")]
+    NotAccountKey(AccountId),
+    #[error("this key is not an operator key; select yours with --key")]
+    NotOperator,
+    #[error(
+        "this command was not created here, but it bills your account; if you created it on another machine, sign it \
+         with `mesh30k tx sign --pay-fee`"
+    )]
+    BillsSigner,
+    /// The transaction can no longer be executed, or is already submitted.
+    #[error("{0}")]
+    Closed(Fate),
+    /// The transaction is invalid, or signing it would harm the signer.
+    #[error("{0}; create a new file")]
+    Invalid(String),
+}
+
+/// Optional terms of a new transaction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DraftOptions {
+    /// Validity period. The default is twelve hours, or one hour for a freeze or thaw.
+    pub valid_ms: Option<u64>,
+    /// The default is the account's lowest nonce that is neither used nor pending.
+    pub nonce: Option<u64>,
+}
+
+/// The keys that must sign. They are not signed themselves, and serve only to guide signers who have no node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Signers {
+    account: KeyPolicy,
+    /// Present if the operation needs operator signatures.
+    operators: Option<Operators>,
+}
+
+/// The JSON content of a file.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Stored {
+    version: u32,
+    /// The canonical encoding of the [`SignedTransaction`], as `POST /v1/transactions` takes it.
+    hex: String,
+    signers: Signers,
+}
+
+/// A transaction that is collecting signatures. All of its signatures are valid.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TransactionFile {
+    signed: SignedTransaction,
+    signers: Signers,
+}
+
+impl Signers {
+    /// Reads the signers from the ledger. `initial` is the policy of an account that has not sent a transaction yet.
+    fn fetch(client: &ApiClient, tx: &Transaction, initial: &KeyPolicy) -> Result<Self, ClientError> {
+        let account = client.account_keys(&tx.account)?.policy.unwrap_or_else(|| initial.clone());
+        Ok(Self { account, operators: tx.op.needs_operators().then(|| client.operators()).transpose()? })
+    }
+
+    fn operator_keys(&self) -> &[PublicKey] {
+        self.operators.as_ref().map_or(&[], |operators| &operators.keys)
+    }
+}
+
+impl TransactionFile {
+    /// Creates an unsigned transaction of `account`, whose keys the caller knows as `policy`.
+    ///
+    /// # Errors
+    /// Fails if a request fails, if the keys may not send the operation, or if `options` are out of range.
+    pub fn draft(
+        client: &ApiClient,
+        account: AccountId,
+        policy: &KeyPolicy,
+        op: Operation,
+        options: DraftOptions,
+    ) -> Result<Self, FileError> {
+        let (context, now) = client.chain()?;
+        let row = client.account(&account)?;
+        let nonce = options.nonce.unwrap_or(row.pending_nonce);
+        if nonce < row.next_nonce {
+            return Err(FileError::Invalid(format!("nonce {nonce} is already used; the next is {}", row.next_nonce)));
+        }
+        let (default_ms, max_ms) = validity_ms(&op);
+        let valid_ms = options.valid_ms.unwrap_or(default_ms);
+        if valid_ms > max_ms {
+            let (name, asked, limit) = (op.name(), SpanMs(valid_ms), SpanMs(max_ms));
+            return Err(FileError::Invalid(format!("a {name} can be valid for at most {limit}, not {asked}")));
+        }
+        let mut valid_until = now.plus_ms(valid_ms);
+        if let Operation::Freeze(freeze) = &op {
+            valid_until = valid_until.min(freeze.until);
+        }
+        let tx = Transaction::new(&context, account, nonce, valid_until, FEE_LIMIT_DEFAULT, op);
+        let signers = Signers::fetch(client, &tx, policy)?;
+        if tx.op.needs_operators() && !policy.keys.iter().any(|key| signers.operator_keys().contains(key)) {
+            return Err(FileError::NotOperator);
+        }
+        if !policy.keys.iter().any(|key| signers.account.contains(key)) {
+            return Err(FileError::NotAccountKey(account));
+        }
+        // The first transaction of a multisig account must reveal the policy from which its address is derived.
+        let revealed = Some(policy.clone()).filter(|policy| policy.keys.len() > 1 && row.next_nonce == 0);
+        Ok(Self { signed: SignedTransaction { policy: revealed, ..tx.sign(&[]) }, signers })
+    }
+
+    /// Parses a file and verifies its signatures.
+    ///
+    /// # Errors
+    /// Returns [`FileError::Malformed`] or [`FileError::Tampered`].
+    pub fn parse(text: &str) -> Result<Self, FileError> {
+        let malformed = |reason: &dyn std::fmt::Display| FileError::Malformed(reason.to_string());
+        let Stored { version, hex, signers } = serde_json::from_str(text).map_err(|error| malformed(&error))?;
+        if version != VERSION {
+            return Err(malformed(&format_args!("format version {version}; this program supports version {VERSION}")));
+        }
+        let bytes = hex::decode(hex).map_err(|error| malformed(&error))?;
+        let signed = SignedTransaction::from_bytes(&bytes).map_err(|error| malformed(&error))?;
+        let has_signers = signers.account.is_well_formed()
+            && signers.operators.as_ref().is_some_and(Operators::is_well_formed) == signed.tx.op.needs_operators();
+        let is_ordered = signed.signatures.is_sorted_by(|one, next| one.key < next.key);
+        if !has_signers || !is_ordered || signed.signatures.len() > MAX_SIGNATURES {
+            return Err(malformed(&"its list of signers is invalid"));
+        }
+        // A sponsor's signature covers the same hash, so a signer could be made to pay for another account.
+        if signed.tx.sponsor.is_some() || !signed.sponsor_signatures.is_empty() {
+            return Err(malformed(&"it names a sponsor"));
+        }
+        let hash = signed.tx.signing_hash();
+        match signed.signatures.iter().find(|keyed| !verify(&keyed.key, hash.as_bytes(), &keyed.signature)) {
+            Some(keyed) => Err(FileError::Tampered(keyed.key)),
+            None => Ok(Self { signed, signers }),
+        }
+    }
+
+    /// Returns the JSON text of the file.
+    #[must_use]
+    pub fn text(&self) -> String {
+        let (hex, signers) = (hex::encode(self.signed.to_bytes()), self.signers.clone());
+        format!("{:#}\n", json!(Stored { version: VERSION, hex, signers }))
+    }
+
+    #[must_use]
+    pub const fn transaction(&self) -> &Transaction {
+        &self.signed.tx
+    }
+
+    #[must_use]
+    pub const fn signed(&self) -> &SignedTransaction {
+        &self.signed
+    }
+
+    /// Returns whether a signature by `key` counts for the account or for the operators.
+    #[must_use]
+    pub fn accepts(&self, key: &PublicKey) -> bool {
+        self.signers.account.contains(key) || self.signers.operator_keys().contains(key)
+    }
+
+    /// Returns whether `key` has signed.
+    #[must_use]
+    pub fn is_signed_by(&self, key: &PublicKey) -> bool {
+        self.signed.signatures.iter().any(|keyed| keyed.key == *key)
+    }
+
+    /// Returns the minimum number of signatures that are still needed.
+    #[must_use]
+    pub fn missing(&self) -> usize {
+        self.missing_with(None)
+    }
+
+    /// Like [`Self::missing`], but counts `next` as if it had signed.
+    #[must_use]
+    pub fn missing_with(&self, next: Option<PublicKey>) -> usize {
+        let missing = |threshold: u8, keys: &[PublicKey]| {
+            let signed = keys.iter().filter(|key| self.is_signed_by(key) || Some(**key) == next);
+            usize::from(threshold).saturating_sub(signed.count())
+        };
+        let Signers { account, operators } = &self.signers;
+        let of_operators = operators.as_ref().map_or(0, |operators| missing(operators.threshold, &operators.keys));
+        missing(account.threshold, &account.keys).max(of_operators)
+    }
+
+    /// Says how many signatures are still needed, and by when.
+    #[must_use]
+    pub fn progress(&self) -> String {
+        let until = self.signed.tx.valid_until;
+        match self.missing() {
+            0 => format!("Not in force yet: it has all signatures, and must be submitted before {until}."),
+            missing => format!("Not in force yet: {missing} more must sign before {until}."),
+        }
+    }
+
+    /// Checks that it is useful and safe for `key` to sign at time `now`.
+    ///
+    /// An operator key also controls its own account, so one operator could make another pay for a freeze or thaw. The
+    /// account's key therefore signs such a command only if `may_pay` is set.
+    ///
+    /// # Errors
+    /// Fails if the key is not needed, or if the transaction is expired, invalid or unsafe to sign.
+    pub fn check_signer(&self, key: &PublicKey, may_pay: bool, now: TimeMs) -> Result<(), FileError> {
+        let Transaction { account, valid_until, fee_limit, op, .. } = &self.signed.tx;
+        if !self.accepts(key) {
+            return Err(if op.needs_operators() { FileError::NotOperator } else { FileError::NotAccountKey(*account) });
+        }
+        if now > *valid_until {
+            return Err(FileError::Closed(Fate::Expired(*valid_until)));
+        }
+        let invalid = |reason: String| Err(FileError::Invalid(reason));
+        let latest = now.plus_ms(validity_ms(op).1 + CLOCK_SKEW_MS);
+        if *valid_until > latest {
+            return invalid(format!("the transaction is valid until {valid_until}, but the limit is {latest}"));
+        }
+        if *fee_limit > FEE_LIMIT_DEFAULT {
+            return invalid(format!("the fee limit is {fee_limit}, above the maximum of {FEE_LIMIT_DEFAULT}"));
+        }
+        let Some(operators) = self.signers.operators.as_ref().filter(|_| op.needs_operators()) else { return Ok(()) };
+        // The list of signers is untrusted, so also derive the key's own account.
+        let pays = self.signers.account.contains(key) || KeyPolicy::single(*key).account() == *account;
+        if pays && !may_pay && !self.is_signed_by(key) {
+            return Err(FileError::BillsSigner);
+        }
+        match verify_freeze_command(&self.signed, operators, &self.signed.tx.context(), now) {
+            Ok(_) | Err(FreezeCommandError::BelowThreshold { .. }) => Ok(()),
+            Err(error) => invalid(error.to_string()),
+        }
+    }
+
+    /// Adds a signature. Call [`Self::check_signer`] first. A key that signs twice counts once.
+    ///
+    /// # Errors
+    /// Fails if the key is in ssh-agent, and the agent does not sign.
+    pub fn sign(&mut self, key: &SigningKey) -> Result<(), FileError> {
+        let keyed = key.sign(&self.signed.tx.signing_hash())?;
+        self.signed.signatures.retain(|other| other.key != keyed.key);
+        self.signed.signatures.push(keyed);
+        self.signed.signatures.sort_by_key(|keyed| keyed.key);
+        Ok(())
+    }
+
+    /// Replaces the list of signers with the ledger's, and drops the signatures of keys that no longer count.
+    ///
+    /// # Errors
+    /// Fails if a request fails.
+    pub fn refresh_signers(&mut self, client: &ApiClient) -> Result<(), ClientError> {
+        self.signers = Signers::fetch(client, &self.signed.tx, &self.signers.account)?;
+        self.signed.signatures = self.signed.signatures.iter().copied().filter(|one| self.accepts(&one.key)).collect();
+        Ok(())
+    }
+
+    /// Executes the transaction on a copy of the node's state, as if all keys had signed.
+    ///
+    /// # Errors
+    /// Fails if the request fails. A rejection is not an error.
+    pub fn simulate(&self, client: &ApiClient) -> Result<DryRunRow, ClientError> {
+        let signers = [self.signers.account.keys.as_slice(), self.signers.operator_keys()].concat();
+        let body =
+            DryRunBody { hex: hex::encode(encode(&self.signed.tx)), signers, policy: self.signed.policy.clone() };
+        client.post("/v1/transactions/simulate", &body)
+    }
+}
+
+/// Returns the default and the maximum validity period of a file with this operation.
+const fn validity_ms(op: &Operation) -> (u64, u64) {
+    if op.needs_operators() { (COMMAND_VALIDITY_MS, COMMAND_VALIDITY_MAX_MS) } else { (VALIDITY_MS, VALIDITY_MAX_MS) }
+}
+
+impl ApiClient {
+    /// Returns the identity of the node's chain, and an estimate of the ledger's current time.
+    fn chain(&self) -> Result<(ChainContext, TimeMs), ClientError> {
+        let status = self.status()?;
+        let chain = ChainId::new(&status.chain).map_err(|error| self.unexpected("/v1/status", &error.to_string()))?;
+        Ok((ChainContext { chain, genesis: status.genesis }, status.final_time.max(status.clock)))
+    }
+}
+
+#[cfg(test)]
+mod tests;

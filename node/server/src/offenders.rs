@@ -1,0 +1,75 @@
+//! Collects the misbehaving validators and sector voters for the node's status.
+
+use mesh30k_api::status::OffenderRow;
+use mesh30k_chain::{EvidenceKind, EvidenceState, LedgerHandle};
+use mesh30k_consensus::raft::{Offence, OffenceKind};
+use mesh30k_ledger::finality::Validator;
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::{NodeId, SectorId, SpanMs, TimeMs};
+use mesh30k_runtime::clock;
+use mesh30k_types::time::round_us;
+
+use super::state::ApiState;
+
+/// Returns the current offenders. A validator is listed only while it has a seat.
+pub(super) fn offenders(state: &ApiState) -> Vec<OffenderRow> {
+    let (ledger, now) = (state.ledger(), TimeMs(clock::wall_ms()));
+    let seats = ledger.read(|state| query::validator_set(state)).map(|set| set.0).unwrap_or_default();
+    // The ledger knows when a jail term ends, so `jailed` reports it instead.
+    let offences = ledger.offences().into_iter().filter(|offence| offence.kind != OffenceKind::Jailed);
+    let mut rows: Vec<OffenderRow> = offences.map(|offence| suspended(None, offence, now)).collect();
+    rows.extend(seats.iter().filter_map(|seat| jailed(ledger, seat, now)));
+    rows.extend(equivocators(ledger));
+    rows.extend(ledger.split_order().map(|(node, height)| {
+        let description = "gave the validators different blocks".to_owned();
+        row(node, "split-order", description, format!("two headers with votes at height {height}"))
+    }));
+    if let Ok(member) = state.member() {
+        rows.extend(member.mesh.clock().outliers().into_iter().map(|(node, ahead_us)| wrong_clock(node, ahead_us)));
+        let in_sectors = member.mesh.sectors().offences().into_iter().filter(|(_, one)| !one.remaining.is_zero());
+        rows.extend(in_sectors.map(|(sector, offence)| suspended(Some(sector), offence, now)));
+    }
+    rows.retain(|row| row.sector.is_some() || seats.iter().any(|seat| seat.node == row.node));
+    rows
+}
+
+fn row(node: NodeId, kind: &str, description: String, evidence: String) -> OffenderRow {
+    OffenderRow { node, sector: None, kind: kind.to_owned(), description, count: 1, suspended_until: None, evidence }
+}
+
+fn suspended(sector: Option<SectorId>, offence: Offence, now: TimeMs) -> OffenderRow {
+    let Offence { member, kind, count, evidence, remaining, .. } = offence;
+    let description = match (sector, kind) {
+        (None, OffenceKind::InvalidEntry) => "proposed blocks with wrong timestamps".to_owned(),
+        _ => kind.to_string(),
+    };
+    let suspended_until = u64::try_from(remaining.as_millis()).ok().map(|ms| now.plus_ms(ms));
+    OffenderRow { sector, count, suspended_until, ..row(NodeId(member), kind.name(), description, evidence) }
+}
+
+fn jailed(ledger: &LedgerHandle, seat: &Validator, now: TimeMs) -> Option<OffenderRow> {
+    let jail = ledger.read(|state| query::jail(state, &seat.account)).ok()?.filter(|jail| jail.is_in_force(now))?;
+    let (kind, evidence) = (OffenceKind::Jailed, format!("transaction {}", jail.because.short()));
+    let row = row(seat.node, kind.name(), kind.to_string(), evidence);
+    Some(OffenderRow { count: jail.offences, suspended_until: Some(jail.until), ..row })
+}
+
+/// Returns the validators whose double signing the ledger has not punished yet, for example because it has stopped.
+fn equivocators(ledger: &LedgerHandle) -> Vec<OffenderRow> {
+    let pending = ledger.evidence().into_iter().filter_map(|kept| {
+        let node = kept.offender.filter(|_| matches!(kept.state, EvidenceState::Waiting | EvidenceState::GivenUp))?;
+        let what = if kept.kind == EvidenceKind::DoubleVote { "votes" } else { "headers" };
+        let evidence = format!("two {what} at height {}", kept.height);
+        Some(row(node, "equivocation", format!("signed conflicting {what}"), evidence))
+    });
+    let mut rows: Vec<OffenderRow> = pending.collect();
+    rows.sort_by_key(|row| row.node);
+    rows.dedup_by_key(|row| row.node);
+    rows
+}
+
+fn wrong_clock(node: NodeId, ahead_us: f64) -> OffenderRow {
+    let side = if ahead_us > 0.0 { "ahead of" } else { "behind" };
+    let description = format!("reports a time {} {side} mesh time", SpanMs(round_us(ahead_us).unsigned_abs() / 1_000));
+    row(node, "clock", description, "outvoted by the clocks of two other validators".to_owned())
+}
