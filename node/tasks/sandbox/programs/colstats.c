@@ -2,6 +2,7 @@
 //
 //   colstats KEY_COLUMN VALUE_COLUMN   reads CSV (RFC 4180) with a header, and prints `key,rows,sum` sorted by key
 //   colstats --merge                   reads such lines, and adds up those with the same key
+//   colstats --mean                    does the same, but prints `key,rows,mean`
 //
 // Sums are integers of thousandths, so the total does not depend on how the input was split.
 
@@ -150,7 +151,7 @@ static void put_number(uint64_t number, int digits_min) {
     put('0' + number % 10);
 }
 
-static void put_group(Group group) {
+static void put_group(Group group, int is_mean) {
     int needs_quotes = 0;
     for (size_t i = 0; i < group.key.length; i++) needs_quotes |= memchr(",\"\r\n", group.key.bytes[i], 4) != 0;
     if (needs_quotes) put('"');
@@ -160,8 +161,9 @@ static void put_group(Group group) {
     }
     if (needs_quotes) put('"');
     put(','), put_number(group.rows, 1), put(',');
-    if (group.sum_milli < 0) put('-');
     uint64_t magnitude = group.sum_milli < 0 ? -(uint64_t)group.sum_milli : (uint64_t)group.sum_milli;
+    if (is_mean && group.rows > 0) magnitude = (magnitude + group.rows / 2) / group.rows;
+    if (group.sum_milli < 0 && magnitude > 0) put('-');
     put_number(magnitude / 1000, 1), put('.'), put_number(magnitude % 1000, 3), put('\n');
 }
 
@@ -188,8 +190,9 @@ static void find_columns(char *names[2], int columns[2]) {
 }
 
 int main(int argc, char **argv) {
-    int is_merge = argc == 2 && strcmp(argv[1], "--merge") == 0, columns[2] = {0, 2};
-    if (!is_merge && argc != 3) fail(2, "usage: colstats KEY_COLUMN VALUE_COLUMN, or colstats --merge", "");
+    int is_mean = argc == 2 && strcmp(argv[1], "--mean") == 0;
+    int is_merge = is_mean || (argc == 2 && strcmp(argv[1], "--merge") == 0), columns[2] = {0, 2};
+    if (!is_merge && argc != 3) fail(2, "usage: colstats KEY_COLUMN VALUE_COLUMN | --merge | --mean", "");
     read_input();
     if (next == end) return 0;
     if (!is_merge) find_columns(argv + 1, columns);
@@ -200,7 +203,7 @@ int main(int argc, char **argv) {
         if (groups[i].key.bytes) groups[count++] = groups[i];
     }
     qsort(groups, count, sizeof(Group), compare_keys);
-    for (size_t i = 0; i < count; i++) put_group(groups[i]);
+    for (size_t i = 0; i < count; i++) put_group(groups[i], is_mean);
     write_all(1, output, output_length);
     return 0;
 }

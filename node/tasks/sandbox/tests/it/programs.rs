@@ -98,5 +98,6 @@ async fn colstats_gives_the_same_totals_in_parts() {
         partial += &run("city delay", &[header, part].concat()).await.stdout;
     }
     assert_eq!(run("--merge", &partial).await.stdout, expected);
+    assert_eq!(run("--mean", &partial).await.stdout, expected.replace("13.501", "4.500"));
     assert_eq!(run("town delay", header).await.stderr, "colstats: the header has no column named town\n");
 }
