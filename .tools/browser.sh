@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# Installs the tools of the dashboard tests: Playwright, axe and TypeScript. Needs npm and Chromium. Does nothing if they are installed.
+# Installs the tools of the browser tests: Playwright, its MCP server, axe and TypeScript. Needs npm and Chromium.
+# Does nothing if they are installed.
 set -euo pipefail
 folder=${XDG_CACHE_HOME:-$HOME/.cache}/mesh30k/browser
-packages=(playwright-core@1.66.1 axe-core@4.14.1 typescript@5.9.3 openapi-typescript@7.13.0)
+packages=(playwright-core@1.66.1 axe-core@4.14.1 typescript@5.9.3 openapi-typescript@7.13.0 @playwright/mcp@0.0.86)
 
 if ! command -v npm >/dev/null || ! command -v chromium chromium-browser google-chrome >/dev/null; then
     rm -f "$folder/complete"

@@ -19,6 +19,8 @@ pub(crate) enum ExitCode {
     Unreachable = 3,
     /// The node or the ledger refused the request.
     Refused = 4,
+    /// A plan's run is paused.
+    Paused = 6,
     /// A command that exits with a program's code failed itself. `docker run` and `timeout` use the same code.
     MeshFailed = 125,
     /// 128 plus SIGINT.
@@ -28,18 +30,19 @@ pub(crate) enum ExitCode {
 }
 
 /// Every exit code with its meaning, for the generated reference.
-pub(crate) const EXIT_CODES: [(i32, &str); 9] = [
+pub(crate) const EXIT_CODES: [(i32, &str); 10] = [
     (ExitCode::Done as i32, "success"),
     (ExitCode::Failed as i32, "the command failed"),
     (ExitCode::Usage as i32, "the arguments are invalid"),
     (ExitCode::Unreachable as i32, "no node is reachable"),
     (ExitCode::Refused as i32, "the node or the ledger refused the request"),
     (mesh30k_runtime::supervise::EXIT_CRITICAL_FAILURE, "the node crashed and can be restarted"),
+    (ExitCode::Paused as i32, "`plan run` or `plan watch` ended because the run is paused"),
     (
         ExitCode::MeshFailed as i32,
         "`task run`, `wait`, `result` or `retry` failed; these commands otherwise exit with the program's code",
     ),
-    (ExitCode::Interrupted as i32, "`task run` was interrupted and cancelled its task"),
+    (ExitCode::Interrupted as i32, "`task run` was interrupted and cancelled its task, or `plan run` stopped watching"),
     (ExitCode::ClosedStdout as i32, "stdout was closed before a task's output ended"),
 ];
 

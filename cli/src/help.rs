@@ -6,7 +6,7 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Set up and run", &["init", "invite", "join", "member", "service", "testnet", "node", "key", "network", "update"]),
     ("Monitor and diagnose", &["status", "top", "dashboard", "why", "doctor", "say", "mesh", "report", "log"]),
-    ("Run agents and tasks", &["agent", "model", "task", "chat", "blob", "event", "mcp", "token"]),
+    ("Run agents and tasks", &["agent", "model", "task", "plan", "chat", "blob", "event", "mcp", "token"]),
     ("Pay and trade", &["ledger", "tx", "faucet", "market", "escrow", "carbon", "award", "prepaid", "stake"]),
     ("Govern and repair", &["gov", "freeze", "thaw", "heal", "recover", "breaker", "conflict"]),
     ("Shell and tool integration", &["completions", "manual", "openapi"]),

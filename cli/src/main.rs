@@ -173,6 +173,9 @@ enum Command {
     /// Run programs on the mesh and fetch their results.
     #[command(subcommand)]
     Task(cmd::task::Task),
+    /// Check, simulate, approve and run jobs of several steps.
+    #[command(subcommand)]
+    Plan(cmd::plan::Plan),
 }
 
 fn main() -> std::process::ExitCode {
@@ -256,6 +259,7 @@ fn run(WithMode { command, mode }: WithMode<Command>, session: Session) -> anyho
         Command::Recover(command) => command.run(&session),
         Command::Heal(command) => command.run(&session),
         Command::Task(command) => command.run(&session),
+        Command::Plan(command) => command.run(&session),
     }?;
     session.check_file_is_written()
 }

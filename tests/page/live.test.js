@@ -43,8 +43,8 @@ test('signing requires the token and the same origin', async () => {
   assert.deepEqual(await net.get('/v1/freezes'), []);
 });
 
-test('tasks and events require a login, also on loopback', async () => {
-  for (const name of ['tasks', 'events']) {
+test('tasks, plans and events require a login, also on loopback', async () => {
+  for (const name of ['tasks', 'plans', 'events']) {
     await own.goto(`${net.api}/#/${name}`);
     await shows(own, 'main > :not([hidden])', /Log in.*mesh30k dashboard/s);
   }
@@ -176,7 +176,7 @@ test('council answers and earnings of an attached agent are shown', async () => 
     const question = `Is ${Math.round(performance.now()) * 2} prime?`;
     await page.getByRole('button', { name: 'Ask a council…' }).click();
     await page.getByLabel('When').selectOption('in 3 seconds');
-    await page.getByLabel('Question').fill(question);
+    await page.getByLabel('Question', { exact: true }).fill(question);
     await shows(page, '#order-said', /The council has 1 member\./);
     await page.click('#order-go');
     await shows(page, '#council', new RegExp(`revealed at.*${question}`, 's'));
@@ -195,6 +195,16 @@ test('council answers and earnings of an attached agent are shown', async () => 
   // This agent reports neither fuel nor tokens.
   await shows(page, '#footprint', /Estimated footprint– unmetered.*Unmetered1 part with unknown emissions/s);
   await shows(page, '.countries', /United States this node\d+ g/);
+});
+
+test('a plan is approved and run through the relay', async () => {
+  const headers = { 'content-type': 'application/json', authorization: `Bearer ${url.split('=')[1]}` };
+  const body = JSON.stringify({ name: 'relayed', source: 'ok = human.confirm(question="Go?");' });
+  assert.equal((await fetch(`${origin}/v1/plans`, { method: 'POST', headers, body })).status, 200);
+  await visit('Plans');
+  await page.getByRole('link', { name: 'relayed' }).click();
+  for (const name of ['Approve', 'Run', 'yes']) await page.getByRole('button', { name, exact: true }).click();
+  await shows(page, '#run-output .block', /^true/);
 });
 
 test('layout fits a phone screen', async () => {

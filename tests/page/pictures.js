@@ -119,6 +119,17 @@ async function lab() {
       await take(`${name}-${look}`, page, look === 'dark' ? 'dark' : 'light');
     }
   }
+  writeFileSync(`${ana.home}/cities.txt`, 'Nairobi\nLisbon\n');
+  writeFileSync(`${ana.home}/shout.plan`, `loud = agent.ask(agent="shout", input=file("cities.txt"));
+    words = agent.ask(agent="count-words", input=file("cities.txt"));
+    ok = human.confirm(question="Publish \${words} words?", show=loud);
+    publish = file.write(from=loud, path="loud.txt", when=ok);`);
+  await ana.run('plan', 'simulate', `${ana.home}/shout.plan`);
+  await page.setViewportSize({ width: 1100, height: 680 });
+  await page.goto(`${ana.api}/#/plans`);
+  await page.locator('#proposal-list a').click();
+  await page.getByRole('option', { name: /^publish/ }).waitFor();
+  await take('plan', page, 'light');
   await page.close();
   machines.forEach(({ end }) => end());
 }

@@ -93,6 +93,16 @@ impl Audit {
         statement
     }
 
+    /// Returns what has happened so far, without waiting for refunds. A task whose node was killed while it opened an
+    /// escrow is settled only a minute later.
+    ///
+    /// # Panics
+    /// Panics if the node is unreachable.
+    #[must_use]
+    pub fn so_far(&self) -> Statement {
+        self.read(self.api.account(&self.before.account).expect("the payer's account").height)
+    }
+
     fn read(&self, last: Height) -> Statement {
         let mut statement = Statement::default();
         let blocks = (self.before.height.0 + 1..=last.0).map(|height| self.api.block(Height(height)).expect("a block"));

@@ -15,6 +15,7 @@ mod save;
 mod sdk;
 mod serve;
 mod state_file;
+mod tools;
 mod trial;
 
 use std::path::PathBuf;
@@ -42,6 +43,7 @@ const ATTACH_HELP: &str = "Examples:
   mesh30k agent attach diary --allow owner -- ./diary
   mesh30k agent attach --model qwen3:8b
   mesh30k agent attach --person anna --price 0.5
+  mesh30k agent attach browser --mcp -- npx @playwright/mcp
 
 The program runs once per task. It reads the input from stdin and writes the
 result to stdout. It is not sandboxed: it runs with your permissions, on
@@ -250,6 +252,9 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<()> {
         line(format!("  checks    {}", Vec::from_iter(row.checks.iter().map(ToString::to_string)).join(", ")));
     }
     row.breaker.iter().for_each(|state| line(format!("  breaker   {state}")));
+    if row.tools > 0 {
+        line(format!("  tools     {}; see `mesh30k plan actions`", row.tools));
+    }
     line(format!("  slots     {} of {} in use", row.queue_depth, row.slots));
     line(format!("  tasks     {} done, {} failed", row.done, row.failed));
     line(format!("  duration  {}", or_dash(takes)));

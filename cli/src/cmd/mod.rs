@@ -40,6 +40,7 @@ pub(crate) mod mesh;
 pub(crate) mod model;
 pub(crate) mod network;
 pub(crate) mod node;
+pub(crate) mod plan;
 pub(crate) mod prepaid;
 pub(crate) mod prove;
 pub(crate) mod recover;

@@ -14,12 +14,11 @@ mod payer;
 mod progress;
 mod quantity;
 mod quote;
-mod reconnect;
+pub(crate) mod reconnect;
 mod report;
 pub(crate) mod request;
 pub(crate) mod run;
 pub(crate) mod source;
-mod split;
 mod tree;
 
 use std::path::PathBuf;

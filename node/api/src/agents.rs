@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, TimeMs, Uftns};
 use mesh30k_membership_core::agent_state::EnergySource;
-use mesh30k_tasks_core::attached::AllowList;
 use mesh30k_tasks_core::attached::payload::{self, PayloadError};
+use mesh30k_tasks_core::attached::{AllowList, Tool};
 use mesh30k_tasks_core::checks::{Check, Checks};
 use mesh30k_tasks_core::models::ModelInfo;
 use mesh30k_types::agent_name::AgentName;
@@ -55,6 +55,9 @@ pub struct Declaration {
     /// The output checks that the node applies to each of the agent's answers.
     #[serde(default)]
     pub checks: Checks,
+    /// The tools of an MCP server: at most 256. Spending tokens and other agents cannot call an agent that has tools.
+    #[serde(default)]
+    pub tools: Vec<Tool>,
 }
 
 /// Response of `POST /v1/agents`.
@@ -96,6 +99,8 @@ pub struct AttachedRow {
     pub checks: Vec<Check>,
     /// The state of the agent's circuit breaker and its cause, unless the breaker is closed.
     pub breaker: Option<String>,
+    /// Number of tools, if the agent is an MCP server.
+    pub tools: usize,
 }
 
 impl AttachedRow {

@@ -58,9 +58,10 @@ const posted = (body) => ({ method: 'POST', headers: { 'content-type': 'applicat
  * @template {keyof Paths} P
  * @param {P} path
  * @param {string | number} id
+ * @param {AbortSignal} [signal]
  * @returns {Promise<Answer<P>>}
  */
-export const read = (path, id = '', query = '') => json(withId(path, id) + query);
+export const read = (path, id = '', query = '', signal) => json(withId(path, id) + query, { signal });
 
 /**
  * @template {keyof Paths} P

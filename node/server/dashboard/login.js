@@ -5,7 +5,7 @@ import { navigate, route } from './router.js';
 import { at, say, sentence } from './text.js';
 
 /** Returns true if a page cannot be shown without a login. */
-export const isLocked = (page) => session.isLocked || (['tasks', 'events'].includes(page) && !isLoggedIn());
+export const isLocked = (page) => session.isLocked || (['tasks', 'plans', 'events'].includes(page) && !isLoggedIn());
 
 function show() {
   at('log-in').hidden = session.hasToken || session.isLocked;

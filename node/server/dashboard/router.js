@@ -2,9 +2,9 @@
 
 import { at, say } from './text.js';
 
-const PAGES = ['overview', 'nodes', 'agents', 'tasks', 'events', 'governance'];
+const PAGES = ['overview', 'nodes', 'agents', 'tasks', 'plans', 'events', 'governance'];
 /** The view that shows one item of a page. An event is shown on the Events page itself. */
-const DETAILS = { nodes: 'node', agents: 'agent', tasks: 'task' };
+const DETAILS = { nodes: 'node', agents: 'agent', tasks: 'task', plans: 'plan', runs: 'run' };
 
 /** The current route. `view` names the visible element, which is the login form if the page requires a token. */
 export const route = { page: '', id: '', view: '', query: new URLSearchParams() };
@@ -33,9 +33,10 @@ export function start(isLocked) {
 export function navigate() {
   const [path, query] = location.hash.replace(/^#\/?/, '').split('?');
   const [name, id = ''] = path.split('/');
-  const page = name || 'overview';
+  // Runs belong to the Plans page.
+  const page = name === 'runs' ? 'plans' : name || 'overview';
   const isKnown = PAGES.includes(page) && /^[\w-]*$/.test(id);
-  const view = page === 'login' || needsLogin(page) ? 'login' : !isKnown ? 'missing' : (id && DETAILS[page]) || page;
+  const view = page === 'login' || needsLogin(page) ? 'login' : !isKnown ? 'missing' : (id && DETAILS[name]) || page;
   Object.assign(route, { page, id, view, query: new URLSearchParams(query) });
   for (const element of at('main').children) element.hidden = element.id !== `${view}-view`;
   for (const link of at('pages').querySelectorAll('a')) link.ariaCurrent = link.dataset.page === page ? 'page' : null;

@@ -77,6 +77,6 @@ export function table(node, { label, columns, key, cells, size = 25 }) {
     from = anchor === undefined ? 0 : Math.max(0, rows.findIndex((row) => key(row) === anchor));
     [all, filtered] = [rows, filter];
     draw(nothing, !rows.length && whenEmpty, () => (rows.length ? [] : empty(...whenEmpty)));
-    render(isSame && body.matches(':hover, :focus-within'));
+    render(isSame && body.matches(':has(a):is(:hover, :focus-within)'));
   };
 }

@@ -10,7 +10,7 @@ import { cost, duration, stateOf } from './tasks.js';
 import { at, block, bytes, clock, count, date, delay, draw, element, energy, facts, mass, notice, percent, plural, say, sentence, short, tokens } from './text.js';
 
 /** Larger outputs are fetched only on request. */
-const AUTOMATIC_BYTES = 8 << 20;
+export const AUTOMATIC_BYTES = 8 << 20;
 const PREVIEW_BYTES = 64 << 10;
 const FILES_SHOWN = 100;
 const TIMELINE_SHOWN = 200;
@@ -159,8 +159,8 @@ function showResult() {
   });
 }
 
-/** @param {{ name: string, content: Blob }} entry */
-async function output({ name, content }) {
+/** Renders an output with a preview and a download button. @param {{ name: string, content: Blob }} entry */
+export async function output({ name, content }) {
   const isFile = name.startsWith('out/');
   const text = isFile || !content.size ? null : await preview(content, PREVIEW_BYTES);
   const note = !content.size ? 'empty' : `${bytes(content.size)}${isFile ? '' : text === null ? ', binary' : content.size > PREVIEW_BYTES ? `, first ${bytes(PREVIEW_BYTES)} shown` : ''}`;

@@ -1,8 +1,9 @@
 // Formatting and DOM helpers. To prevent XSS, untrusted text is only inserted as text nodes; the dashboard never parses HTML.
 
-/** Control, bidirectional and zero-width characters. A proposal title could use them to disguise the text next to it. */
-const STEERING = /[\p{Cc}\u00ad\u061c\u180e\u200b\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff]/gu;
-const visible = (text) => text.replace(STEERING, (letter) => `\\u${letter.charCodeAt(0).toString(16).padStart(4, '0')}`);
+/** Control, bidirectional, zero-width and tag characters. A proposal title could use them to disguise the text next to it. */
+const STEERING = /[\p{Cc}\u00ad\u061c\u180e\u200b\u200e\u200f\u2028-\u202e\u2060-\u2069\ufeff\u{e0000}-\u{e007f}]/gu;
+/** Replaces those characters with JSON escapes. */
+export const visible = (text) => text.replace(STEERING, (letter) => letter.replace(/[^]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`));
 
 /** @returns {any} */
 export const at = (id) => document.getElementById(id);

@@ -10,7 +10,7 @@ use mesh30k_api::work::Accepted;
 use mesh30k_ledger::types::Hash;
 use mesh30k_ledger::types::Skill;
 use mesh30k_tasks::attached::{AttachError, Origin};
-use mesh30k_tasks_core::attached::{Offer, OfferKind, Usage};
+use mesh30k_tasks_core::attached::{Offer, OfferKind, Tool, Usage};
 use mesh30k_tasks_core::order::call_price;
 use mesh30k_types::agent_name::AgentName;
 use schemars::JsonSchema;
@@ -41,6 +41,7 @@ pub(super) fn routes() -> Routes {
         .get("/v1/agents/{id}/log", log, "Get an agent's recent log entries, by its name or id")
         .get("/v1/agents/{name}/earnings", earnings, "Get an agent's earnings for the last 24 hours")
         .post("/v1/agents/{name}/trial", trial, "Run an unpaid test job on an agent")
+        .post("/v1/agents/{name}/tools", set_tools, "Replace the tools of an attached MCP server")
         .post("/v1/agents/{name}/detach", detach, "Detach an agent and delete its saved definition")
         .post("/v1/agents/{name}/forget", forget, "Detach an agent and delete its state")
         .get("/v1/saved-agents", saved, "List the agents that start with the node")
@@ -50,19 +51,33 @@ pub(super) fn routes() -> Routes {
 
 async fn attach(State(state): State<ApiState>, _: Owner, Body(declared): Body<Declaration>) -> Answer<AttachAnswer> {
     let (service, name, limit) = (&state.member()?.attach_service, declared.name, declared.spend_uftns);
-    let attached = service.attach(declared).await.map_err(|error| match error {
+    let attached = service.attach(declared).await.map_err(refusal)?;
+    if let Err(error) = state.tokens().set_agent_limit(name, limit) {
+        service.detach(name).await.map_err(|error| ApiError::internal(&error))?;
+        return Err(error.into());
+    }
+    Ok(Json(attached))
+}
+
+async fn set_tools(
+    State(state): State<ApiState>,
+    _: Owner,
+    Segment(name): Segment<AgentName>,
+    Body(tools): Body<Vec<Tool>>,
+) -> Answer<Accepted> {
+    state.member()?.attach_service.set_tools(named(&state, name)?.agent, tools).await.map_err(refusal)?;
+    Ok(Json(Accepted {}))
+}
+
+fn refusal(error: AttachError) -> ApiError {
+    match error {
         AttachError::Taken(_) => ApiError::conflict(sentence(&error)),
         AttachError::OutOfRange { .. } | AttachError::ModelName(_) | AttachError::ChecksItself(_) => {
             ApiError::bad_request(sentence(&error))
         }
         AttachError::Registration(_) => ApiError::refused(sentence(&error)),
         AttachError::State(_) | AttachError::Token(_) | AttachError::File(_) => ApiError::internal(&error),
-    })?;
-    if let Err(error) = state.tokens().set_agent_limit(name, limit) {
-        service.detach(name).await.map_err(|error| ApiError::internal(&error))?;
-        return Err(error.into());
     }
-    Ok(Json(attached))
 }
 
 async fn list(State(state): State<ApiState>, _: Owner) -> Answer<Vec<AttachedRow>> {

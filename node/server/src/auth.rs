@@ -47,10 +47,11 @@ pub(super) fn roles(method: &Method, path: &str) -> &'static [Role] {
         (_, ["v1", "work", ..]) => &[Agent],
         (_, ["v1", "calls", ..]) => &[Owner, Login, Spender, Agent],
         (_, ["mcp"] | ["openai", ..] | ["v1", "budget" | "conversations", ..])
-        | (true, ["v1", "tasks" | "councils", ..])
+        | (true, ["v1", "tasks" | "councils", ..] | ["v1", "plans", "catalog"])
+        | (false, ["v1", "plans"] | ["v1", "plans", "check"])
         | (false, ["v1", "councils", "own"] | ["v1", "tasks", _, "cancel"]) => &[Owner, Login, Spender],
         (true, ["v1", "agents" | "saved-agents" | "checkpoints" | "reviews", ..])
-        | (true, ["v1", "blobs" | "conflicts" | "events", ..] | ["signer"])
+        | (true, ["v1", "blobs" | "conflicts" | "events" | "plans" | "runs", ..] | ["signer"])
         | (false, _) => &[Owner, Login],
         (true, _) => &[Local, Owner, Login, Spender, Agent],
     }
@@ -167,6 +168,7 @@ mod tests {
         let open = admitted(&auth(&folder), &[]);
         assert!(open.contains(&"GET /v1/status".to_owned()));
         let private = ["tasks", "calls", "blobs", "agents", "reviews", "councils", "events", "tokens", "conversations"];
+        let private = [private.as_slice(), &["plans", "runs"]].concat();
         for route in open {
             assert!(route.starts_with("GET ") && !route.contains("/openai") && !route.contains("/signer"), "{route}");
             assert!(!private.iter().any(|name| route.contains(&format!(" /v1/{name}"))), "{route}");
@@ -188,7 +190,11 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let auth = auth(&folder);
         let request = TokenRequest { name: "editor".parse().unwrap(), limit_uftns: Uftns(1) };
-        let mut writes = admitted_with(&auth, &auth.tokens.create(request).unwrap());
+        let all = admitted_with(&auth, &auth.tokens.create(request).unwrap());
+        let (mut plans, mut writes): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|route| route.contains(" /v1/plans") || route.contains(" /v1/runs"));
+        plans.sort();
+        assert_eq!(plans, ["GET /v1/plans/catalog", "POST /v1/plans", "POST /v1/plans/check"]);
         writes.retain(|route| route.starts_with("POST ") && !route.contains("/v1/conversations/"));
         writes.sort();
         let wanted = ["/mcp", "/openai/v1/chat/completions", "/v1/calls", "/v1/councils/own", "/v1/tasks/{id}/cancel"];
@@ -197,7 +203,7 @@ mod tests {
         let file = std::fs::read(folder.path().join(OWNER_TOKEN_FILE)).unwrap();
         let owner = admitted_with(&auth, &serde_json::from_slice::<OwnerToken>(&file).unwrap().token);
         let login = admitted_with(&auth, &auth.tokens.log_in(TimeMs(clock::wall_ms())).unwrap().token);
-        assert!(login.contains(&"POST /v1/tasks".to_owned()));
+        assert!(["POST /v1/tasks", "POST /v1/plans/{id}/approve"].iter().all(|it| login.contains(&(*it).to_owned())));
         for route in ["POST /v1/agents", "POST /v1/logins", "POST /v1/tokens"].map(str::to_owned) {
             assert!(owner.contains(&route) && !login.contains(&route), "{route}");
         }

@@ -23,9 +23,10 @@ macro_rules! embed {
     };
 }
 
-const FILES: [File; 37] = [
+const FILES: [File; 45] = [
     ("/", HTML, include_bytes!("../dashboard/index.html")),
     embed!(STYLE, "style.css"),
+    embed!(STYLE, "plans.css"),
     embed!("image/svg+xml", "icon.svg"),
     embed!("application/json", "data/world.json"),
     embed!(SCRIPT, "agents.js"),
@@ -38,8 +39,10 @@ const FILES: [File; 37] = [
     embed!(SCRIPT, "directory.js"),
     embed!(SCRIPT, "event.js"),
     embed!(SCRIPT, "footprint.js"),
+    embed!(SCRIPT, "graph.js"),
     embed!(SCRIPT, "health.js"),
     embed!(SCRIPT, "kinds.js"),
+    embed!(SCRIPT, "layout.js"),
     embed!(SCRIPT, "live.js"),
     embed!(SCRIPT, "login.js"),
     embed!(SCRIPT, "main.js"),
@@ -50,10 +53,15 @@ const FILES: [File; 37] = [
     embed!(SCRIPT, "own.js"),
     embed!(SCRIPT, "paint.js"),
     embed!(SCRIPT, "panels.js"),
+    embed!(SCRIPT, "plan.js"),
+    embed!(SCRIPT, "plans.js"),
     embed!(SCRIPT, "poll.js"),
+    embed!(SCRIPT, "questions.js"),
     embed!(SCRIPT, "resources.js"),
     embed!(SCRIPT, "reviews.js"),
     embed!(SCRIPT, "router.js"),
+    embed!(SCRIPT, "run.js"),
+    embed!(SCRIPT, "simulation.js"),
     embed!(SCRIPT, "submit.js"),
     embed!(SCRIPT, "table.js"),
     embed!(SCRIPT, "task.js"),

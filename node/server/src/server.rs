@@ -62,6 +62,8 @@ pub(super) fn routes() -> Routes {
         .merge(ledger_routes())
         .merge(super::heal::routes())
         .merge(market_routes())
+        .merge(super::plans::routes())
+        .merge(super::runs::routes())
         .merge(super::report::routes())
         .merge(super::tuning::routes())
         .merge(tasks::routes())

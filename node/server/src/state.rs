@@ -17,6 +17,7 @@ use mesh30k_membership::reachability::{Reachability, ReachabilityWatch};
 use mesh30k_models::Gateway;
 use mesh30k_models::conversation::ConversationStore;
 use mesh30k_p2p::Control;
+use mesh30k_plans::Plans;
 use mesh30k_repair::conflicts::ConflictHandle;
 use mesh30k_repair::heal::Healer;
 use mesh30k_runtime::telemetry::Metrics;
@@ -40,6 +41,7 @@ pub struct Member {
     /// Requests to language models in the OpenAI format.
     pub gateway: Gateway,
     pub conversations: ConversationStore,
+    pub plans: Plans,
     pub conflicts: ConflictHandle,
     pub attached: Attached,
     /// The agents that start with the node.

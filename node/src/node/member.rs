@@ -24,6 +24,7 @@ use mesh30k_membership_core::heartbeat::AgentReport;
 use mesh30k_models::Gateway;
 use mesh30k_models::conversation::ConversationStore;
 use mesh30k_p2p::AcceptError;
+use mesh30k_plans::Plans;
 use mesh30k_resources::Monitor;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::lanes;
@@ -33,9 +34,9 @@ use mesh30k_runtime::supervise::spawn_restarted;
 use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_sandbox::{Sandbox, SandboxSettings};
 use mesh30k_server::{ApiAccess, Member};
-use mesh30k_tasks::RunningParts;
 use mesh30k_tasks::attached::{AttachService, Attached, SavedAgents};
 use mesh30k_tasks::checkpoints::{Checkpoints, OWN_CHECKPOINT_DIR};
+use mesh30k_tasks::{RunningParts, TaskHandle};
 use tokio_util::sync::CancellationToken;
 
 use super::NodeError;
@@ -102,12 +103,11 @@ pub(super) fn start_member(
         metrics,
         shutdown: stop.clone(),
     };
-    let tasks = mesh30k_tasks::start(services, &data.tasks())?;
+    let (tasks, gateway, plans) = start_work(services, data)?;
     let conflicts = mesh30k_repair::conflicts::start(ledger, groups, &mesh, &arrival, &tasks, stop)?;
     mesh30k_membership::ledger_log::start(ledger, mesh.journal(), stop);
     let saved = SavedAgents::start(data.path(), api.address, stop);
-    let (gateway, conversations) =
-        (Gateway::new(tasks.models()), ConversationStore::new(data.path().join(CONVERSATIONS_DIR)));
+    let conversations = ConversationStore::new(data.path().join(CONVERSATIONS_DIR));
     let member = Member {
         mesh,
         arrival,
@@ -115,6 +115,7 @@ pub(super) fn start_member(
         tasks,
         gateway,
         conversations,
+        plans,
         conflicts,
         attached,
         saved,
@@ -123,6 +124,28 @@ pub(super) fn start_member(
         duties,
     };
     Ok((service, member))
+}
+
+/// Starts tasks, and the model gateway and plans that build on them.
+fn start_work(services: mesh30k_tasks::Services, data: &DataDir) -> Result<(TaskHandle, Gateway, Plans), NodeError> {
+    let mesh30k_tasks::Services { ledger, mesh, arrival, blobs, attached, identity, shutdown, .. } = &services;
+    let (ledger, mesh, arrival, blobs) = (ledger.clone(), mesh.clone(), arrival.clone(), blobs.clone());
+    let (attached, identity, shutdown) = (attached.clone(), Arc::clone(identity), shutdown.clone());
+    let tasks = mesh30k_tasks::start(services, &data.tasks())?;
+    let gateway = Gateway::new(tasks.models());
+    let plans = Plans::open(mesh30k_plans::Services {
+        ledger,
+        mesh,
+        arrival,
+        blobs,
+        tasks: tasks.clone(),
+        attached,
+        gateway: gateway.clone(),
+        identity,
+        data_dir: data.path().to_owned(),
+        shutdown,
+    });
+    Ok((tasks, gateway, plans.map_err(NodeError::Plans)?))
 }
 
 fn start_mesh(

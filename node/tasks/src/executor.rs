@@ -306,7 +306,8 @@ impl Executor {
             (Hash::derive("mesh30k work key v1", &[id.task.as_bytes(), &id.part.to_le_bytes()]), input.len());
         let (started, refusal) = (self.energy.start(), |error| TaskRefusal::of_agent(call.agent, error));
         let origin = attached::Origin::of(services.node(inputs.requester).map(|node| node.account));
-        let offer = Offer { deadline, callers: chain.callers, ..Offer::new(OfferKind::Task, key, input) };
+        let CallChain { callers, at_most_once, .. } = chain;
+        let offer = Offer { deadline, callers, at_most_once, ..Offer::new(OfferKind::Task, key, input) };
         let mut pending = services.attached.offer(call.agent, offer, origin).map_err(|error| match error {
             // Two jobs may each hold the slot that the other needs. A requester waits for a busy agent without limit,
             // but gives up on an unavailable one.

@@ -13,7 +13,9 @@ use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::supervise::{spawn, spawn_restarted};
 use mesh30k_runtime::{access, lanes};
 use mesh30k_tasks_core::spec::{AgentQuery, TaskSpec};
+use mesh30k_tasks_core::status::PartResult;
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::job::Job;
 use tokio::sync::Semaphore;
 
 use crate::attached::TokenId;
@@ -22,7 +24,7 @@ use crate::executor::Executor;
 use crate::host::{Host, HostedPart};
 use crate::models::{ModelHost, Models};
 use crate::refusal::TaskRefusal;
-use crate::requester::{Task, TaskError, Tasks};
+use crate::requester::{Outlook, Task, TaskError, Tasks};
 use crate::services::Services;
 use crate::verifier::Verifier;
 use crate::wire::{MESSAGE_BYTES_MAX, TaskAnswer, TaskCall};
@@ -134,6 +136,20 @@ impl TaskHandle {
     /// Fails if the ledger cannot be read.
     pub async fn quotes(&self) -> Result<QuotesAnswer, TaskError> {
         self.tasks.quotes(&self.host.offer(self.services.me(), BlobRef::of(b""), Vec::new()).await).await
+    }
+
+    /// Returns what an estimate of a task needs to know about the hosts. It takes up to 2 s.
+    ///
+    /// # Errors
+    /// Fails if the ledger cannot be read.
+    pub async fn outlook(&self) -> Result<Outlook, TaskError> {
+        Ok(self.tasks.context().outlook(&self.quotes().await?.quotes)?)
+    }
+
+    /// Returns the cached result of a job, with the run that produced it. Its output may have been evicted.
+    #[must_use]
+    pub fn cached(&self, job: &Job) -> Option<PartResult> {
+        self.tasks.context().cached(job)
     }
 
     /// Returns the account that pays for tasks by default.

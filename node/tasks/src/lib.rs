@@ -46,12 +46,13 @@ mod requester;
 mod running;
 mod seal;
 mod services;
+pub mod split;
 mod verifier;
 pub mod wire;
 
 pub use handle::{StartError, TaskHandle, start};
 pub use host::HostedPart;
 pub use refusal::TaskRefusal;
-pub use requester::{Task, TaskError};
+pub use requester::{Outlook, Task, TaskError};
 pub use running::RunningParts;
-pub use services::Services;
+pub use services::{Services, blocking, now};

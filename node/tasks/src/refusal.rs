@@ -8,6 +8,9 @@ use mesh30k_sandbox::SandboxError;
 use mesh30k_tasks_core::attached::WorkError;
 use mesh30k_tasks_core::placement::PlacementError;
 
+/// The end of the refusal of an order for an agent that the host does not have.
+pub(crate) const DETACHED: &str = "is no longer attached at this price";
+
 /// The reason why a host does not deliver a part. The variant tells the requester what to do next.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, thiserror::Error)]
 pub enum TaskRefusal {

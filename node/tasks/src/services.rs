@@ -133,12 +133,13 @@ impl Services {
 }
 
 /// Returns the time on the system clock.
-pub(crate) fn now() -> TimeMs {
+#[must_use]
+pub fn now() -> TimeMs {
     TimeMs(clock::wall_ms())
 }
 
 /// Runs file I/O on the blocking thread pool.
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match spawn_blocking("task-files", work).await.map_err(tokio::task::JoinError::try_into_panic) {
         Ok(value) => value,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),

@@ -5,15 +5,14 @@
 
 use std::io::{self, BufRead, Read as _};
 
-use clap::ValueEnum;
 use memchr::memchr_iter;
 
 /// The most bytes that are read past the part size to complete a record. It also limits a CSV header.
 const RECORD_BYTES_MAX: usize = 16 << 20;
 
 /// The kind of record that must stay in one part.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum Format {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
     /// Cut after a newline.
     Lines,
     /// Cut after a newline outside quotes, and repeat the header in every part.
@@ -22,7 +21,7 @@ pub(super) enum Format {
 
 /// The reason why an input cannot be split.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum SplitError {
+pub enum SplitError {
     #[error("cannot read the input")]
     Read(#[from] io::Error),
     #[error(
@@ -33,7 +32,7 @@ pub(super) enum SplitError {
 }
 
 /// Reads one part at a time. Even an empty input has one part.
-pub(super) struct Splitter<R> {
+pub struct Splitter<R> {
     reader: R,
     format: Format,
     /// Minimum size of a part without its header. The last part may be smaller.
@@ -44,12 +43,16 @@ pub(super) struct Splitter<R> {
 }
 
 impl<R: BufRead> Splitter<R> {
-    pub(super) fn new(reader: R, format: Format, part_bytes: u64) -> Self {
+    /// Creates a splitter whose parts have at least `part_bytes` bytes after the header, except for the last part.
+    pub fn new(reader: R, format: Format, part_bytes: u64) -> Self {
         Self { reader, format, part_bytes: part_bytes.max(1), header: None, consumed_bytes: 0 }
     }
 
     /// Returns the next part, or `None` at the end of the input.
-    pub(super) fn next_part(&mut self) -> Result<Option<Vec<u8>>, SplitError> {
+    ///
+    /// # Errors
+    /// Fails if reading fails, or a record is longer than 16 MiB.
+    pub fn next_part(&mut self) -> Result<Option<Vec<u8>>, SplitError> {
         let is_first = self.header.is_none();
         if is_first {
             self.header = Some(self.read_header()?);

@@ -14,7 +14,7 @@ use mesh30k_fuzz::files::ARCHIVE;
 use mesh30k_fuzz::operations::{FOUNDER, PRIVATE, Step};
 use mesh30k_fuzz::wire::{self, ledger, sectors};
 use mesh30k_fuzz::world::CERTIFIED;
-use mesh30k_fuzz::{lanes, orders, raft, scene, sign_log, snapshot};
+use mesh30k_fuzz::{lanes, orders, plans, raft, scene, sign_log, snapshot};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::export::export;
 use mesh30k_ledger::finality::SignedHeader;
@@ -217,6 +217,7 @@ fn logs_and_frames() -> Vec<Input> {
         ("task_wire", wire::tasks::samples()),
         ("model_wire", wire::models::samples()),
         ("operator_order", orders::samples()),
+        ("plan_source", plans::samples()),
     ] {
         inputs.extend(samples.into_iter().map(|(name, bytes)| input(target, name, bytes)));
     }

@@ -28,6 +28,7 @@ pub mod lanes;
 pub mod objects;
 pub mod operations;
 pub mod orders;
+pub mod plans;
 pub mod raft;
 pub mod sign_log;
 pub mod snapshot;

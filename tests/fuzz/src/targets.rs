@@ -21,6 +21,7 @@ pub const ALL: &[(&str, Target)] = &[
     ("model_wire", crate::wire::models::model_wire),
     ("operations", crate::operations::operations),
     ("operator_order", crate::orders::operator_order),
+    ("plan_source", crate::plans::plan_source),
     ("raft_frame", crate::raft::raft_frame),
     ("receipt", crate::objects::receipt),
     ("restart_order", crate::files::restart),

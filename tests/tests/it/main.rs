@@ -28,6 +28,7 @@ mod models;
 mod nat;
 mod netns;
 mod operations;
+mod plans;
 mod private;
 mod reports;
 mod safety;

@@ -5,7 +5,7 @@ use crate::tree::Tree;
 
 /// The pure crates, from the lowest layer to the highest. They build and run without a network, a database or an async
 /// runtime.
-const PURE: [&str; 12] = [
+const PURE: [&str; 13] = [
     "ledger",
     "consensus",
     "node/types",
@@ -14,6 +14,7 @@ const PURE: [&str; 12] = [
     "node/membership/core",
     "node/tasks/core",
     "node/api",
+    "node/plans/core",
     "testnet/emulator",
     "testnet/sim",
     "consensus/base2histogram",
@@ -21,7 +22,7 @@ const PURE: [&str; 12] = [
 ];
 
 /// The crates that do I/O, from the lowest layer to the highest. All of them are above the pure crates.
-const WITH_IO: [&str; 24] = [
+const WITH_IO: [&str; 25] = [
     "p2p",
     "node/files",
     "node/client",
@@ -37,6 +38,7 @@ const WITH_IO: [&str; 24] = [
     "node/membership",
     "node/tasks",
     "node/models",
+    "node/plans",
     "node/repair",
     "node/server/mcp",
     "node/server",

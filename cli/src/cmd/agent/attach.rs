@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::{ArgGroup, Args};
 use mesh30k_api::agents::{AttachAnswer, AttachedRow, Declaration};
 use mesh30k_ledger::types::Skill;
@@ -13,7 +13,9 @@ use mesh30k_tasks_core::models::{MODEL_ID_BYTES_MAX, agent_name_of};
 use mesh30k_types::agent_name::AgentName;
 
 use super::definition::{Definition, TIMEOUT_S, TIMEOUT_S_MAX};
+use super::program::Program;
 use super::runner::{self, Parent};
+use super::tools::ToolServer;
 use super::{checks, print_answer, save, trial};
 use crate::exit::UsageError;
 use crate::output::line;
@@ -29,7 +31,7 @@ const TRIAL_INPUT: &str = "Say hello in five words.";
 #[command(group(ArgGroup::new("backend").required(true).args(["program", "model", "person", "manual"])))]
 pub(crate) struct Attach {
     /// Agent name. The full name is NAME@ACCOUNT, with this node's account.
-    #[arg(required_unless_present_any = ["model", "person"])]
+    #[arg(required_unless_present_any = ["model", "person", "mcp"])]
     name: Option<AgentName>,
     /// The program to run, and its arguments.
     #[arg(last = true)]
@@ -41,6 +43,13 @@ pub(crate) struct Attach {
     /// for example with the Python SDK.
     #[arg(long, conflicts_with_all = ["model", "person", "manual", "timeout"])]
     resident: bool,
+    /// Run the program as an MCP server on stdio, and turn its tools into actions for plans. NAME defaults to the
+    /// server's own name.
+    #[arg(long, conflicts_with_all = ["model", "person", "manual", "resident", "skill", "spend", "trial"])]
+    mcp: bool,
+    /// The MCP tools that have no effects, separated by commas, or `all`. A plan asks before it repeats any other call.
+    #[arg(long, value_name = "TOOLS", value_delimiter = ',', requires = "mcp")]
+    read_only: Vec<String>,
     /// Attach a model served by Ollama, llama.cpp or vLLM on this machine.
     #[arg(long)]
     model: Option<String>,
@@ -60,8 +69,8 @@ pub(crate) struct Attach {
     #[arg(long)]
     manual: bool,
     /// Who may call the agent: anyone, owner, a member or an account. Repeat the option for several accounts. This
-    /// node's own account is always allowed.
-    #[arg(long, value_name = "WHO", default_value = "anyone")]
+    /// node's own account is always allowed. With --mcp, the default is owner.
+    #[arg(long, value_name = "WHO", default_value = "anyone", default_value_if("mcp", "true", "owner"))]
     allow: Vec<String>,
     /// Block answers that fail this output check: secrets, pii, max_bytes=N, schema=FILE, regex=PATTERN or agent=NAME.
     /// Repeat the option for several checks. It turns streaming off.
@@ -103,9 +112,13 @@ fn energy_source(word: &str) -> Result<EnergySource, serde_json::Error> {
 
 impl Attach {
     pub(super) fn run(self, session: &Session) -> Result<()> {
-        let (name, definition) = (self.name()?, self.definition(session)?);
-        // A person is asked a trial question only on request.
-        let has_trial = !self.no_trial && !definition.person;
+        let definition = self.definition(session)?;
+        let name = match definition.program()?.filter(|_| self.mcp && self.name.is_none()) {
+            Some(program) => name_of_server(session, &program)?,
+            None => self.name()?,
+        };
+        // A person is asked a trial question only on request. A tool could have effects.
+        let has_trial = !self.no_trial && !definition.person && !definition.mcp;
         let input = self.trial.or_else(|| has_trial.then(|| TRIAL_INPUT.to_owned()));
         if self.manual {
             attach_manual(session, name, &definition)
@@ -133,12 +146,14 @@ impl Attach {
         Ok(Definition {
             command: self.program.clone(),
             resident: self.resident,
+            mcp: self.mcp,
+            read_only: self.read_only.clone(),
             model: self.model.clone(),
             server: self.server.clone(),
             api_key_file: self.api_key_file.clone(),
             context: self.context,
             person: self.person.is_some(),
-            allow: self.allow.iter().map(caller).collect::<Result<_>>()?,
+            allow: Some(self.allow.iter().map(caller).collect::<Result<_>>()?),
             block: self.block.clone(),
             flag: self.flag.clone(),
             skill: self.skill,
@@ -150,6 +165,16 @@ impl Attach {
             ..Definition::default()
         })
     }
+}
+
+/// Returns the name that an MCP server gives itself. It must not replace a saved agent, because the user did not choose it.
+fn name_of_server(session: &Session, program: &Program) -> Result<AgentName> {
+    let (saved, _) = save::list(&session.client()?.as_owner()?)?;
+    let name = ToolServer::ask_name(program)?;
+    if saved.iter().any(|row| row.name == name) {
+        bail!(UsageError(format!("the MCP server calls itself {name}, but a saved agent has that name; give a NAME")));
+    }
+    Ok(name)
 }
 
 /// Attaches an agent without a backend, and prints its token.

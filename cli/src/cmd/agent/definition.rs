@@ -46,6 +46,12 @@ pub(super) struct Definition {
     pub(super) directory: Option<PathBuf>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) resident: bool,
+    /// The program is an MCP server on stdio.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) mcp: bool,
+    /// The MCP tools that have no effects, as for `--read-only`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) read_only: Vec<String>,
     pub(super) model: Option<String>,
     pub(super) server: Option<String>,
     pub(super) api_key_file: Option<PathBuf>,
@@ -53,7 +59,8 @@ pub(super) struct Definition {
     pub(super) context: Option<u32>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) person: bool,
-    pub(super) allow: Vec<Caller>,
+    /// The default is the owner for an MCP server, and anyone otherwise.
+    pub(super) allow: Option<Vec<Caller>>,
     /// Output checks, as for `--block` and `--flag`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) block: Vec<String>,
@@ -78,12 +85,14 @@ impl Default for Definition {
             command: Vec::new(),
             directory: None,
             resident: false,
+            mcp: false,
+            read_only: Vec::new(),
             model: None,
             server: None,
             api_key_file: None,
             context: None,
             person: false,
-            allow: AllowList::default().0,
+            allow: None,
             block: Vec::new(),
             flag: Vec::new(),
             skill: None,
@@ -115,6 +124,9 @@ impl Definition {
         }
         if it.resident && it.command.is_empty() {
             return Err("`resident` needs a `command`".to_owned());
+        }
+        if it.mcp && (it.command.is_empty() || it.resident || it.skill.is_some()) {
+            return Err("`mcp` needs a `command`, and cannot be combined with `resident` or `skill`".to_owned());
         }
         if !(1..=TIMEOUT_S_MAX).contains(&it.timeout_s) {
             return Err(format!("`timeout_s` is {}, but must be between 1 and {TIMEOUT_S_MAX}", it.timeout_s));
@@ -151,6 +163,7 @@ impl Definition {
     pub(super) fn example_call(&self, name: AgentName) -> String {
         match self.model {
             Some(_) => format!("mesh30k chat --model {name}"),
+            None if self.mcp => "mesh30k plan actions".to_owned(),
             None => format!("mesh30k task run {name} --text \"...\""),
         }
     }
@@ -209,6 +222,7 @@ impl Definition {
             parameters: found.parameters,
         });
         Ok(Declaration {
+            tools: Vec::new(),
             name,
             skill,
             price_uftns: price.unwrap_or(if kind.is_private() { Uftns(0) } else { PUBLIC_PRICE }),
@@ -216,7 +230,9 @@ impl Definition {
             lease_ms: LEASE_MS,
             timeout_ms: (!self.resident).then_some(self.timeout_s.saturating_mul(1_000)),
             energy: self.energy,
-            allow: AllowList(self.allow.clone()),
+            allow: AllowList(
+                self.allow.clone().unwrap_or_else(|| vec![if self.mcp { Caller::Owner } else { Caller::Anyone }]),
+            ),
             checks: super::checks::parse(&self.block, &self.flag)?,
             spend_uftns: spend.unwrap_or_default(),
             model,
@@ -244,6 +260,7 @@ mod tests {
             ("", "exactly one of"),
             ("person = true\nmodel = 'm'", "exactly one of"),
             ("person = true\nresident = true", "needs a `command`"),
+            ("person = true\nmcp = true", "`mcp` needs a `command`"),
             ("person = true\ntimeout_s = 0", "between 1 and"),
             ("person = true\nalow = ['owner']", "line 2: unknown field `alow`"),
             ("command = [", "line 1"),
@@ -251,6 +268,13 @@ mod tests {
             let reason = Definition::parse(text).unwrap_err();
             assert!(reason.contains(words) && !reason.contains('\n'), "{text}: {reason}");
         }
+    }
+
+    #[test]
+    fn mcp_server_allows_only_the_owner_by_default() {
+        let definition = Definition::parse("command = ['server']\nmcp = true").unwrap();
+        let declared = definition.declaration("a".parse().unwrap(), NetworkKind::Private, None).unwrap();
+        assert_eq!(declared.allow.0, [Caller::Owner]);
     }
 
     #[test]

@@ -73,7 +73,7 @@ impl Backend for Program {
     fn answer(&self, offer: &Offer, attempt: &Attempt) -> Answer {
         let mut run = self.run(offer, attempt)?;
         // Retry only once. If the input crashes the program every time, another agent should try it.
-        if run.status.code().is_none() {
+        if run.status.code().is_none() && !offer.at_most_once {
             attempt.log(format!("the program was terminated by {}; restarting it\n", run.status).as_bytes());
             run = self.run(offer, attempt)?;
         }
@@ -294,6 +294,15 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let script = "printf x >> $MESH30K_WORK_STATE; mkdir \"$(cat)/once\" && kill -9 $$; cat $MESH30K_WORK_STATE";
         assert_eq!(ask(&shell(script), home.path().to_str().unwrap(), 60_000), Ok("x".to_owned()));
+    }
+
+    #[test]
+    fn killed_program_is_not_restarted_for_an_at_most_once_call() {
+        let home = tempfile::tempdir().unwrap();
+        let (file, program) = (home.path().join("calls"), shell("echo >> \"$(cat)\"; kill -9 $$"));
+        let offer = Offer::new(OfferKind::Task, Hash::ZERO, file.to_str().unwrap().into());
+        let failed = program.answer(&Offer { at_most_once: true, ..offer }, &Attempt::begin(SpanMs(60_000)));
+        assert_eq!((failed.unwrap_err().exit_code, std::fs::read(file).unwrap().len()), (None, 1));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::sync_channel;
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 use std::{io, thread};
 
@@ -20,6 +20,7 @@ use super::model::{Found, Model};
 use super::person::Person;
 use super::resident::Resident;
 use super::serve::Server;
+use super::tools::ToolServer;
 use super::{print_answer, say, trial};
 use crate::output::line;
 use crate::session::Session;
@@ -63,8 +64,10 @@ pub(super) fn run_saved(session: &Session, file: &Path) -> Result<()> {
 pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, parent: Parent) -> Result<()> {
     let (client, owner) = (session.client()?, patient_owner(session, definition)?);
     let (kind, found) = (owner.status()?.kind, definition.find_model()?);
-    let declared = definition.declaration(name, kind, found.as_ref())?;
-    let backend = backend(session, definition, found, &parent)?;
+    let mut declared = definition.declaration(name, kind, found.as_ref())?;
+    let tools = start_tools(name, definition, &owner)?;
+    declared.tools = tools.as_deref().map(ToolServer::tools).unwrap_or_default();
+    let backend = backend(session, definition, found, tools.clone(), &parent)?;
     let resident = definition.program()?.filter(|_| definition.resident);
     // Only the first stop reason is kept.
     let (end, ends) = sync_channel(1);
@@ -77,21 +80,11 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, p
         prints_results: AtomicBool::new(false),
         is_stopping: AtomicBool::new(false),
     });
-    let shared = (session.clone(), owner.clone(), definition.clone(), Arc::clone(&server), end.clone());
-    thread::spawn(move || {
-        let (session, owner, definition, server, end) = shared;
-        match parent {
-            Parent::User { trial } => match introduce(&session, &owner, name, &definition, trial.as_deref()) {
-                Ok(()) => server.prints_results.store(true, Ordering::Relaxed),
-                Err(error) => drop(end.try_send(End::Failed(error))),
-            },
-            Parent::Node => {
-                let _ = io::copy(&mut io::stdin(), &mut io::sink());
-                drop(end.try_send(End::Stopped));
-            }
-        }
-    });
+    follow_parent(session, &owner, name, definition, parent, (Arc::clone(&server), end.clone()));
     let (why, is_detached) = thread::scope(|scope| {
+        if let Some(tools) = &tools {
+            scope.spawn(|| tools.supervise(&server.is_stopping));
+        }
         if let Some(program) = &resident {
             scope.spawn(|| {
                 let it = Resident::new(program, owner.base(), &attached.token, declared.slots, &server.is_stopping);
@@ -119,12 +112,44 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, p
     if let End::Failed(error) = why { Err(error) } else { Ok(()) }
 }
 
+/// Introduces the agent to a user, or waits for the node to close stdin, on another thread.
+fn follow_parent(
+    session: &Session,
+    owner: &ApiClient,
+    name: AgentName,
+    definition: &Definition,
+    parent: Parent,
+    (server, end): (Arc<Server>, SyncSender<End>),
+) {
+    let (session, owner, definition) = (session.clone(), owner.clone(), definition.clone());
+    thread::spawn(move || match parent {
+        Parent::User { trial } => match introduce(&session, &owner, name, &definition, trial.as_deref()) {
+            Ok(()) => server.prints_results.store(true, Ordering::Relaxed),
+            Err(error) => drop(end.try_send(End::Failed(error))),
+        },
+        Parent::Node => {
+            let _ = io::copy(&mut io::stdin(), &mut io::sink());
+            drop(end.try_send(End::Stopped));
+        }
+    });
+}
+
+/// Starts the agent's MCP server, if it has one.
+fn start_tools(name: AgentName, definition: &Definition, owner: &ApiClient) -> Result<Option<Arc<ToolServer>>> {
+    let start = |program| ToolServer::start(name, program, definition.read_only.clone(), owner.clone()).map(Arc::new);
+    definition.program()?.filter(|_| definition.mcp).map(start).transpose()
+}
+
 fn backend(
     session: &Session,
     definition: &Definition,
     found: Option<Found>,
+    tools: Option<Arc<ToolServer>>,
     parent: &Parent,
 ) -> Result<Box<dyn Backend>> {
+    if let Some(tools) = tools {
+        return Ok(Box::new(tools));
+    }
     if let Some(found) = found {
         say(session, found.summary());
         return Ok(Box::new(Model::new(found)));

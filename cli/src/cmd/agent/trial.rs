@@ -9,6 +9,8 @@ use mesh30k_api::agents::{AttachedRow, TrialAnswer, TrialRequest};
 use mesh30k_api::councils::CouncilRequest;
 use mesh30k_client::operations::{FindRequest, find};
 use mesh30k_client::{ApiClient, councils};
+use mesh30k_plans_core::action::{Action, Hazard};
+use mesh30k_plans_core::catalog::Catalog;
 use mesh30k_terminal::millis;
 
 use super::definition::Definition;
@@ -41,6 +43,10 @@ pub(super) fn introduce(
     if definition.person {
         say(session, "  answers  questions also appear in `mesh30k dashboard`".to_owned());
     }
+    if definition.mcp {
+        // Plans find the tools of their own node without the registry.
+        return show_actions(session, owner, row);
+    }
     wait_listed(owner, row)?;
     let Some(input) = input else { return Ok(()) };
     run(session, owner, row, input)?;
@@ -48,6 +54,21 @@ pub(super) fn introduce(
     // A model may think for minutes, or serve only embeddings.
     if !definition.resident && !definition.person && definition.model.is_none() {
         run_trial_event(session, owner, row, input);
+    }
+    Ok(())
+}
+
+/// Prints the actions that an MCP server has added. `?` marks an optional parameter.
+fn show_actions(session: &Session, owner: &ApiClient, row: &AttachedRow) -> Result<()> {
+    let Catalog { mut actions, .. } = owner.get("/v1/plans/catalog")?;
+    actions.retain(|action| action.tool.as_ref().is_some_and(|tool| tool.agent == row.name.as_str()));
+    for Action { name, parameters, hazard, .. } in &actions {
+        let names = parameters.iter().map(|it| format!("{}{}", it.name, if it.is_required { "" } else { "?" }));
+        let mark = if *hazard == Hazard::High { "" } else { "  read-only" };
+        say(session, format!("  action   {name}({}){mark}", Vec::from_iter(names).join(", ")));
+    }
+    if let missing @ 1.. = row.tools.saturating_sub(actions.len()) {
+        note(format_args!("{missing} tools are left out, because their actions would have the names of other tools."));
     }
     Ok(())
 }

@@ -38,7 +38,9 @@ const HEAD: &[u8] = b"mesh30k backup 1\n";
 const BYTES_MAX: usize = 1 << 30;
 /// Files that are backed up if present. Spending tokens are left out, because a restore would undo revocations and
 /// reset their spending counters. Blobs are too large, but their pins let a restored node fetch them from their replicas.
-const OPTIONAL: [&str; 5] = [NETWORK_FILE, "attached/agents.json", "blobs/pins.json", "evidence.json", "halted.json"];
+/// Plans and runs are left out, because a restore would revive revoked approvals and repeat effects.
+const OPTIONAL: [&str; 6] =
+    [NETWORK_FILE, "attached/agents.json", "blobs/pins.json", "evidence.json", "halted.json", "plans/policy.toml"];
 
 const STORE_ID_FILE: &str = "store_id";
 /// Entry that holds the path of the original data directory. It is used only to detect that the node still runs there.

@@ -8,12 +8,12 @@ use std::sync::mpsc::sync_channel;
 use std::thread;
 
 use anyhow::{Context as _, Result, bail};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use mesh30k_api::tasks::{PARTS_MAX, PartSpec, Program};
 use mesh30k_client::{ApiClient, ClientError};
+use mesh30k_tasks::split::{Format, Splitter};
 use mesh30k_types::blob::BlobRef;
 
-use super::split::{Format, Splitter};
 use super::{quantity, tree};
 
 const PART_BYTES_DEFAULT: u64 = 8 << 20;
@@ -21,6 +21,15 @@ const PART_BYTES_DEFAULT: u64 = 8 << 20;
 const AGENT_PART_BYTES_DEFAULT: u64 = 1 << 20;
 /// A stream of at least this size goes through a temporary file, because its hash must be known before the upload.
 const BUFFERED_BYTES_MAX: u64 = 8 << 20;
+
+/// The values of `--split`.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Split {
+    /// Cut after a newline.
+    Lines,
+    /// Cut after a newline outside quotes, and repeat the header in every part.
+    Csv,
+}
 
 /// The input arguments of `task run`.
 #[derive(Args)]
@@ -33,7 +42,7 @@ pub(super) struct Input {
     text: Option<String>,
     /// Split the input into parts that run in parallel.
     #[arg(long, value_name = "FORMAT", help_heading = "Input")]
-    split: Option<Format>,
+    split: Option<Split>,
     /// Cut each part at the first record boundary after this size [default: 8MiB, or 1MiB for an attached agent]
     #[arg(long, value_name = "SIZE", requires = "split", value_parser = quantity::parse_bytes, help_heading = "Input")]
     part_size: Option<u64>,
@@ -57,7 +66,8 @@ impl Input {
         }
         let stdins = match (&self.each, self.split, self.file()) {
             (Some(dir), ..) => return tree::store_each(client, dir, templates, is_sandboxed),
-            (None, Some(format), _) => {
+            (None, Some(split), _) => {
+                let format = if split == Split::Csv { Format::Csv } else { Format::Lines };
                 let default = if is_sandboxed { PART_BYTES_DEFAULT } else { AGENT_PART_BYTES_DEFAULT };
                 store_parts(client, Splitter::new(self.open()?, format, self.part_size.unwrap_or(default)))?
             }

@@ -167,6 +167,7 @@ impl Request {
     fn options(&self, session: &Session, client: &ApiClient) -> Result<TaskOptions> {
         let full_id = |id: &str| id.parse().or_else(|_| client.prepaid(id).map(|row| row.id));
         Ok(TaskOptions {
+            at_most_once: false,
             hosts: self.placement.hosts(session, client)?,
             prefer: self.placement.prefer,
             timeout_ms: self.placement.timeout.map(|span| span.ms),

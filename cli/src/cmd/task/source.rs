@@ -24,8 +24,6 @@ use crate::session::Session;
 
 /// Number of bytes that are read to recognise a WebAssembly module.
 const HEADER_BYTES: u64 = 1_024;
-/// Programs with which a new user can try a mesh without downloading anything.
-const BUILT_IN: [(&str, &[u8]); 2] = [("toolbox", programs::TOOLBOX), ("colstats", programs::COLSTATS)];
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// A program, as the user names it.
@@ -53,10 +51,9 @@ impl Source {
         if text.starts_with("https://") || text.starts_with("http://") {
             return Ok(parse_url(text)?);
         }
-        if let Some(wanted) = text.strip_prefix("builtin:") {
-            let found =
-                BUILT_IN.iter().find(|(name, _)| *name == wanted).map(|(name, module)| Self::BuiltIn(name, module));
-            let names = BUILT_IN.map(|(name, _)| format!("builtin:{name}")).join(" or ");
+        if text.starts_with("builtin:") {
+            let found = programs::built_in(text).map(|(name, module)| Self::BuiltIn(name, module));
+            let names = programs::BUILT_IN.map(|(name, _)| format!("builtin:{name}")).join(" or ");
             return Ok(found.ok_or_else(|| UsageError(format!("`{text}` is not a built-in program; use {names}")))?);
         }
         let path = Path::new(text);

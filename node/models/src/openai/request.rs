@@ -1,6 +1,6 @@
 //! A request to a model.
 
-use mesh30k_ledger::types::Hash;
+use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_tasks::attached::TokenId;
 use mesh30k_tasks::models::ModelCall;
 use mesh30k_tasks_core::models::{Endpoint, check_request};
@@ -22,6 +22,8 @@ pub struct Request {
     pub body: RequestBody,
     /// The spending token that pays, or `None` for the node's owner.
     pub token: Option<TokenId>,
+    /// The highest price per 1,000 tokens that the caller accepts. `None` accepts any.
+    pub rate_max: Option<Uftns>,
     /// Requests with the same value stay on one server while they can. `None` derives the value from the body.
     pub conversation: Option<Hash>,
 }
@@ -30,7 +32,7 @@ impl Request {
     /// Creates a request that `token` pays for, or else the node's owner.
     #[must_use]
     pub const fn new(endpoint: Endpoint, body: RequestBody, token: Option<TokenId>) -> Self {
-        Self { endpoint, body, token, conversation: None }
+        Self { endpoint, body, token, rate_max: None, conversation: None }
     }
 
     /// Returns the `model` field.
@@ -91,6 +93,7 @@ impl Request {
             endpoint: self.endpoint,
             body: body.into(),
             token: self.token,
+            rate_max: self.rate_max,
             max_tokens: self.max_tokens().map(|most| most.saturating_mul(self.count("n").unwrap_or(1))),
             conversation: self.conversation.or_else(|| self.affinity()),
         })

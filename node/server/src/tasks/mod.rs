@@ -17,7 +17,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::timeout;
 
-use self::output::OutputResponse;
+pub(super) use self::output::OutputResponse;
 use super::bearer::{Caller, Owner};
 use super::extract::{Body, Params, Segment, Segments, Wait};
 use super::problem::ApiError;
@@ -184,7 +184,7 @@ impl From<TaskError> for ApiError {
             TaskError::Conflict(_) => Self::conflict(detail),
             TaskError::Funds(_) => Self::refused(detail),
             TaskError::Token(error) => error.into(),
-            TaskError::Unavailable(_) => Self::unavailable(detail),
+            TaskError::Full(_) | TaskError::Unavailable(_) => Self::unavailable(detail),
         }
     }
 }

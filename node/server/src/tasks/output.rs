@@ -25,13 +25,13 @@ const DOWNLOADS_MAX: usize = 256;
 static DOWNLOADS: Semaphore = Semaphore::const_new(DOWNLOADS_MAX);
 
 /// A part's output archive, or status 204 if the part has no result yet.
-pub(super) enum OutputResponse {
+pub(crate) enum OutputResponse {
     Pending,
     Ready(Box<Download>),
 }
 
 /// An open archive. The response body owns it until the last byte is sent or the client disconnects.
-pub(super) struct Download {
+pub(crate) struct Download {
     file: File,
     left_bytes: u64,
     _lease: Lease,
@@ -39,7 +39,7 @@ pub(super) struct Download {
 }
 
 impl OutputResponse {
-    pub(super) async fn open(lease: Lease) -> Result<Self, ApiError> {
+    pub(crate) async fn open(lease: Lease) -> Result<Self, ApiError> {
         let permit = DOWNLOADS.try_acquire().map_err(|_| {
             ApiError::unavailable(format!(
                 "the node is already sending its limit of {DOWNLOADS_MAX} outputs; retry later"

@@ -107,6 +107,9 @@ pub struct TaskOptions {
     pub within_ms: Option<u64>,
     /// Runs every part, even if its result is cached.
     pub no_cache: bool,
+    /// Never sends a part again if an agent may have started it. The task fails instead, and a restart of the node
+    /// cancels it. Use this for calls that have effects.
+    pub at_most_once: bool,
     /// Lets the node pay from another account. Without it, the node's own account pays.
     pub mandate: Option<Mandate>,
     /// Pays from this prepaid capacity, which the payer must hold. The task then runs only on its host, at its rate.

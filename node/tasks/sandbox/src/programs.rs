@@ -4,3 +4,11 @@
 pub const COLSTATS: &[u8] = include_bytes!("../programs/colstats.wasm");
 /// Small commands such as `cat` and `echo`, and commands that exhaust each limit.
 pub const TOOLBOX: &[u8] = include_bytes!("../programs/toolbox.wasm");
+/// The programs that users can name as `builtin:NAME`.
+pub const BUILT_IN: [(&str, &[u8]); 2] = [("toolbox", TOOLBOX), ("colstats", COLSTATS)];
+
+/// Returns the name and the module of the program that `text` names as `builtin:NAME`.
+#[must_use]
+pub fn built_in(text: &str) -> Option<(&'static str, &'static [u8])> {
+    BUILT_IN.into_iter().find(|(name, _)| text.strip_prefix("builtin:") == Some(name))
+}

@@ -108,6 +108,12 @@ impl Attachment {
 
     /// Queues a job.
     pub(super) fn offer(&mut self, now_us: u64, id: LeaseId, offer: Offer, origin: Origin) -> Result<(), WorkError> {
+        // A spending token can cause output checks, councils and model calls, and must not reach a tool through them.
+        let is_plain_task = offer.kind == OfferKind::Task && offer.endpoint.is_none() && origin != Origin::Check;
+        if !self.registration.declared.tools.is_empty() && !is_plain_task {
+            let reason = "this agent is an MCP server, and takes only tasks and the calls of plans".to_owned();
+            return Err(WorkError::Failed { reason, retry: false, exit_code: None });
+        }
         if origin != Origin::Check && !self.breaker.admits(now_us, self.worker.queue_depth()) {
             return Err(WorkError::BreakerOpen);
         }
@@ -228,6 +234,7 @@ impl Attachment {
             failure: self.failure.clone(),
             checks: self.registration.declared.checks.clone().into(),
             breaker: self.breaker.describe(now_us),
+            tools: self.registration.declared.tools.len(),
         }
     }
 
@@ -257,6 +264,7 @@ mod tests {
     fn person() -> Attachment {
         let declared = Declaration {
             model: None,
+            tools: Vec::new(),
             checks: Default::default(),
             name: "anna".parse().unwrap(),
             skill: Skill::Review,

@@ -79,7 +79,7 @@ impl Attached {
     }
 
     fn present(&self, name: AgentName) -> Option<AgentId> {
-        self.rows().into_iter().find(|row| row.name == name && row.is_present).map(|row| row.agent)
+        self.rows().into_iter().find(|row| row.name == name && row.is_present && row.tools == 0).map(|row| row.agent)
     }
 }
 

@@ -17,7 +17,7 @@ use mesh30k_membership_core::heartbeat::AgentReport;
 use mesh30k_runtime::clock::{self, monotonic_us};
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::roster::Roster;
-use mesh30k_tasks_core::attached::{INPUT_BYTES_MAX, LeaseId, Offer, Usage, WorkError};
+use mesh30k_tasks_core::attached::{INPUT_BYTES_MAX, LeaseId, Offer, Tool, Usage, WorkError};
 use mesh30k_tasks_core::models::ModelInfo;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
@@ -145,6 +145,12 @@ impl Attached {
         let (name, model) =
             self.with(agent, |it| (it.registration.declared.name, it.registration.declared.model.clone()))?;
         Some(model.unwrap_or_else(|| ModelInfo { id: name.to_string(), context_tokens: None, parameters: None }))
+    }
+
+    /// Returns the tools of an agent. The list is empty unless the agent is an MCP server.
+    #[must_use]
+    pub fn tools(&self, agent: AgentId) -> Vec<Tool> {
+        self.with(agent, |it| it.registration.declared.tools.clone()).unwrap_or_default()
     }
 
     /// Long-polls for the next job of the agent that owns `token`.

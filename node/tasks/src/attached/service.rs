@@ -16,6 +16,7 @@ use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_membership::join::Registrar;
 use mesh30k_runtime::private_file::{self, FileError};
+use mesh30k_tasks_core::attached::{TOOLS_MAX, Tool};
 use mesh30k_tasks_core::models::agent_name_of;
 use mesh30k_types::agent_name::AgentName;
 use tokio::sync::Mutex;
@@ -114,6 +115,7 @@ impl AttachService {
         }
         let mut registrations = self.registrations_without(declared.name);
         let slots: u64 = registrations.iter().map(|registration| u64::from(registration.declared.slots)).sum();
+        within("the number of tools", declared.tools.len() as u64, 0, TOOLS_MAX as u64)?;
         within("slots", u64::from(declared.slots), 1, SLOTS_MAX.saturating_sub(slots))?;
         within("lease_ms", declared.lease_ms, LEASE_MS_MIN, LEASE_MS_MAX)?;
         within("allow.length", declared.allow.0.len() as u64, 0, ALLOWED_MAX)?;
@@ -122,6 +124,17 @@ impl AttachService {
         registrations.push(AttachedRegistration { agent, token: tokens::id_of(&token), declared });
         self.commit(&registrations)?;
         Ok(AttachAnswer { agent, owner: self.ledger.wallet().account(), token })
+    }
+
+    /// Replaces the tools of an attached agent.
+    ///
+    /// # Errors
+    /// Returns [`AttachError`] if there are too many tools, or the registration file cannot be written.
+    pub async fn set_tools(&self, agent: AgentId, tools: Vec<Tool>) -> Result<(), AttachError> {
+        within("the number of tools", tools.len() as u64, 0, TOOLS_MAX as u64)?;
+        let _one_at_a_time = self.registrar.lock().await;
+        self.attached.with(agent, |it| it.registration.declared.tools = tools);
+        Ok(self.commit(&self.attached.registrations())?)
     }
 
     /// Detaches an agent. Its token becomes invalid and its work moves to other agents.

@@ -35,7 +35,7 @@ use self::run::{Outcome, Run, Terms};
 pub use self::runs::HostedPart;
 use self::runs::Runs;
 use crate::executor::{Executor, Origin};
-use crate::refusal::TaskRefusal;
+use crate::refusal::{DETACHED, TaskRefusal};
 use crate::seal::output_key;
 use crate::services::{Services, blocking, now};
 use crate::wire::{HostOffer, INLINE_BYTES_MAX, RunRequest, TaskAnswer};
@@ -242,7 +242,7 @@ impl Host {
                 let row = services.attached.row(call.agent);
                 let row =
                     row.filter(|row| (row.name, row.skill) == (call.name, call.skill) && row.price_uftns <= offered);
-                let absent = || TaskRefusal::Unavailable(format!("{} is no longer attached at this price", call.name));
+                let absent = || TaskRefusal::Unavailable(format!("{} {DETACHED}", call.name));
                 let (rate, caller) = (row.ok_or_else(absent)?.price_uftns, terms.payer);
                 if !services.attached.allows(call.agent, &caller) {
                     return Err(TaskRefusal::Declined(format!(

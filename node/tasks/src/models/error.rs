@@ -88,7 +88,7 @@ impl From<TaskError> for ModelError {
             TaskError::NotFound(_) => Self::NotFound(text),
             TaskError::Invalid(_) | TaskError::Conflict(_) => Self::Invalid(text),
             TaskError::Funds(_) | TaskError::Token(_) => Self::Budget(text),
-            TaskError::Unavailable(_) => Self::Unavailable(text),
+            TaskError::Full(_) | TaskError::Unavailable(_) => Self::Unavailable(text),
         }
     }
 }

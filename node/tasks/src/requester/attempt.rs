@@ -73,6 +73,7 @@ impl Attempt {
 
     async fn run_here(&self, id: RunId, inputs: &Inputs) -> Result<Obtained, AttemptError> {
         let (services, executor) = (&self.funding.context.services, &self.funding.context.executor);
+        self.funding.task.mark_sent(self.part).await.map_err(AttemptError::Fatal)?;
         let run = executor.run(id, &self.work, inputs, FuelMeter::unlimited(), Origin::Own, self.funding.task.chain());
         let finished = match self.target.agent {
             None => run.await,

@@ -198,6 +198,9 @@ impl Driver {
                 outcome?;
                 if let Some(on) = on.filter(|_| self.funding.task.record().waiting().contains(&part)) {
                     let reason = format!("node {} delivered a result that could not be used", on.host);
+                    if self.funding.task.is_at_most_once() {
+                        return Err(reason);
+                    }
                     return self.failures.on_failure(part, on, Failure::Failed, reason);
                 }
             }
@@ -219,6 +222,7 @@ impl Driver {
     }
 
     fn on_failed(&mut self, part: u32, on: CandidateId, error: AttemptError) -> Result<(), String> {
+        let has_not_started = error.has_not_started(on.agent);
         let (failure, reason) = match error {
             AttemptError::Fatal(reason) => return Err(reason),
             // Another host may be cheaper, or this one may have asked for more than the job needs.
@@ -238,20 +242,24 @@ impl Driver {
                     CallError::Refused(TaskRefusal::Invalid(reason))
                         if on.agent.is_some() || on.host == self.funding.task.submission.requester =>
                     {
-                        return Err(reason.clone());
+                        let is_own = on.host == self.funding.task.submission.requester;
+                        return Err(if is_own { reason.clone() } else { format!("node {}: {reason}", on.host) });
                     }
                     CallError::Refused(TaskRefusal::Invalid(_)) => Failure::Failed,
                 };
                 (failure, format!("node {}: {error}", on.host))
             }
         };
+        match self.funding.task.is_at_most_once() {
+            true if has_not_started => self.funding.task.mark_refused(part, &reason),
+            true => return Err(reason),
+            false if self.failures.last() == Some(&reason) => {}
+            false => self.funding.task.note(part, Stage::Retried, reason.clone()),
+        }
         if failure == Failure::Transient {
             self.scheduler.on_refused(on, monotonic());
         } else {
             self.progressed = monotonic();
-        }
-        if self.failures.last() != Some(&reason) {
-            self.funding.task.note(part, Stage::Retried, reason.clone());
         }
         self.failures.on_failure(part, on, failure, reason)
     }

@@ -21,6 +21,9 @@ pub enum TaskError {
     Funds(String),
     #[error(transparent)]
     Token(#[from] TokenError),
+    /// Too many tasks are running.
+    #[error("{0} tasks are running, which is the limit; try again later")]
+    Full(usize),
     /// The node cannot do this now.
     #[error("{0}")]
     Unavailable(String),

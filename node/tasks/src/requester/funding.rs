@@ -20,6 +20,8 @@ use super::context::Context;
 use super::stored_task::StoredTask;
 use crate::services::{blocking, now};
 
+/// The start of the reason why a task fails at its spending limit. A host's reason starts with its node number instead.
+pub(super) const LIMIT_REACHED: &str = "the next part needs at least";
 /// Delay between attempts to close an escrow. It doubles up to the maximum.
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(30);
@@ -137,7 +139,7 @@ impl Funding {
                 let local = if is_job { ", or run the task for free with --local" } else { "" };
                 return Err(FundingError::Short(match prepaid {
                     _ if needed > room => format!(
-                        "the next part costs at least {needed}, but only {room} is left of the limit of {max_cost}; \
+                        "{LIMIT_REACHED} {needed}, but only {room} is left of the limit of {max_cost}; \
                          continue with `mesh30k task retry {id} --max-cost AMOUNT{key}`"
                     ),
                     Some(prepaid) => format!(

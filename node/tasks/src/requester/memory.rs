@@ -99,6 +99,11 @@ impl Memory {
 
     /// Returns a job's result if it was checked at least as strictly as `verify`, and its host has not lied since.
     pub(super) fn recall(&self, job: &Hash, verify: Verify) -> Option<PartResult> {
+        self.original(job, verify).map(|result| PartResult { run: None, ..result })
+    }
+
+    /// Like [`Self::recall`], but keeps the run that produced the result.
+    pub(super) fn original(&self, job: &Hash, verify: Verify) -> Option<PartResult> {
         let mut results = self.results();
         let cached = results.get(job)?;
         let has_lied = |host| self.trust(host).lied.is_some_and(|lied| lied >= cached.at);
@@ -107,7 +112,7 @@ impl Memory {
             (_, Verify::Always) | (Verify::Never, Verify::Sampled) => false,
             _ => !cached.result.run.is_some_and(|run| has_lied(run.host)),
         };
-        is_good.then(|| PartResult { run: None, ..cached.result.clone() })
+        is_good.then(|| cached.result.clone())
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {

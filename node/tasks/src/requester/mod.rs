@@ -14,6 +14,7 @@ mod funding;
 mod hosts;
 mod journal;
 mod memory;
+mod outlook;
 mod own_work;
 mod payment;
 mod proof;
@@ -26,6 +27,7 @@ mod tasks;
 
 pub(crate) use context::Context;
 pub use error::TaskError;
+pub use outlook::Outlook;
 pub(crate) use own_work::OwnWork;
 pub(crate) use submission::AGENT_RATE_FACTOR;
 pub use task::Task;

@@ -10,7 +10,7 @@ use mesh30k_ledger::types::{AgentId, NodeId, Uftns};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_sandbox::archive_bytes_max;
-use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Usage};
+use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Usage, WorkError};
 use mesh30k_tasks_core::funds::Need;
 use mesh30k_tasks_core::order::{Order, RunId, Signed, Work, fuel_for};
 use tokio::time::sleep;
@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use super::context::CallError;
 use super::funding::{Funding, FundingError, HeldSlot};
 use super::survey::Target;
-use crate::refusal::TaskRefusal;
+use crate::refusal::{DETACHED, TaskRefusal};
 use crate::wire::{Delivery, RunRequest, TaskAnswer, TaskCall};
 
 /// Timeout of one request. It covers the host's wait for the escrow and its long poll.
@@ -45,6 +45,8 @@ const FUEL_PER_MS_MIN: u64 = 100_000;
 const FIRST_FUEL: u64 = 2_000_000_000;
 /// The first order for a language model pays for an answer of this many tokens.
 const FIRST_TOKENS: u32 = 1_000;
+/// The same for an at-most-once call, which cannot be repeated if its answer turns out to be too dear.
+const AT_MOST_ONCE_TOKENS: u32 = 16_000;
 /// A job that reaches its limit gets this many times as much.
 const RAISE_FACTOR: u64 = 4;
 
@@ -57,6 +59,20 @@ pub(super) enum AttemptError {
     Lie,
     /// The task cannot continue on any host.
     Fatal(String),
+}
+
+impl AttemptError {
+    /// Returns whether an at-most-once call has certainly not started. Other refusals can also interrupt a call.
+    pub(super) fn has_not_started(&self, agent: Option<AgentId>) -> bool {
+        match self {
+            Self::Funding(_) | Self::Call(CallError::Refused(TaskRefusal::Busy(_))) => true,
+            Self::Call(CallError::Refused(TaskRefusal::Unavailable(text))) if text.ends_with(DETACHED) => true,
+            Self::Call(CallError::Refused(refusal)) => agent.is_some_and(|agent| {
+                [WorkError::Absent, WorkError::BreakerOpen].map(|it| TaskRefusal::of_agent(agent, it)).contains(refusal)
+            }),
+            _ => false,
+        }
+    }
 }
 
 impl<E: Into<CallError>> From<E> for AttemptError {
@@ -98,7 +114,7 @@ impl RemoteRun {
         let (mut need, is_private) = (self.first_need(fuel_seen), services.is_private());
         let (started, mut heard) = (monotonic(), None);
         loop {
-            let held = self.funding.acquire(need).await.map_err(AttemptError::Funding)?;
+            let held = self.acquire(need, heard.is_some()).await?;
             let order =
                 Order { run: self.id, agent: self.agent(), rate: self.rate(), limit: held.limit, slot: held.slot };
             let signed = Signed::new(order, &services.ledger.context(), &services.host_key.get());
@@ -130,9 +146,10 @@ impl RemoteRun {
                         }
                     }
                     Ok(_) => return Err(CallError::unexpected_answer().into()),
-                    Err(CallError::Unreachable(_) | CallError::Refused(TaskRefusal::Busy(_)))
-                        if heard.is_some_and(|at| monotonic().since_ms(at) < self.silence_max_ms()) => {}
-                    Err(error) => return Err(error.into()),
+                    Err(error) => {
+                        let is_recent = heard.map(|at| monotonic().since_ms(at) < self.silence_max_ms());
+                        tolerate(error, self.host(), self.funding.task.is_at_most_once(), is_recent)?;
+                    }
                 }
                 pause.await;
             };
@@ -141,11 +158,31 @@ impl RemoteRun {
         }
     }
 
+    /// Returns the slot for the next order. `is_accepted` says whether the host has accepted an earlier one.
+    async fn acquire(&self, need: Need, is_accepted: bool) -> Result<HeldSlot, AttemptError> {
+        let task = &self.funding.task;
+        let held = self.funding.acquire(need).await.map_err(|error| match error {
+            FundingError::Short(reason) | FundingError::Unavailable(reason)
+                if is_accepted && task.is_at_most_once() =>
+            {
+                let reason = reason.split(';').next().unwrap_or_default();
+                AttemptError::Fatal(format!("node {} has run the call, but cannot be paid: {reason}", self.host()))
+            }
+            error => AttemptError::Funding(error),
+        })?;
+        task.mark_sent(self.id.part).await.map_err(AttemptError::Fatal)?;
+        Ok(held)
+    }
+
     fn first_need(&self, fuel_seen: u64) -> Need {
         let tokens = |prompt_bytes: u64, completion_tokens| {
             Some(Usage { prompt_tokens: u32::try_from(prompt_bytes / 2).unwrap_or(u32::MAX), completion_tokens })
         };
         let price = |fuel, usage| self.work.price(self.rate(), fuel, usage).min(self.price_max());
+        if self.funding.task.is_at_most_once() && matches!(self.work, Work::Call(_)) {
+            let most = price(0, Some(Usage { completion_tokens: AT_MOST_ONCE_TOKENS, ..self.usage_max(0) }));
+            return Need { least: most, wanted: most };
+        }
         let wanted = price(FIRST_FUEL.max(fuel_seen.saturating_mul(2)), tokens(self.work.stdin().size, FIRST_TOKENS));
         Need { least: price(0, tokens(0, 1)), wanted }
     }
@@ -240,5 +277,38 @@ impl Drop for RemoteRun {
             let (context, host, call) = (Arc::clone(&self.funding.context), self.host(), TaskCall::Cancel(self.id));
             spawn("task-cancel", async move { context.call(host, &call, CALL_TIMEOUT).await.is_ok() });
         }
+    }
+}
+
+/// Returns `Ok` if a poll may be repeated after an error. `is_recent` says whether the host has answered recently, and is
+/// `None` if it has not accepted an order.
+fn tolerate(
+    error: CallError,
+    host: NodeId,
+    is_at_most_once: bool,
+    is_recent: Option<bool>,
+) -> Result<(), AttemptError> {
+    match (&error, is_recent) {
+        (CallError::Refused(TaskRefusal::Exited { .. }), _) | (_, None) => Err(error.into()),
+        (CallError::Refused(TaskRefusal::Busy(_)), Some(true)) => Ok(()),
+        // No refusal proves any longer that the call has not started. A host that has restarted would start it again.
+        _ if is_at_most_once => Err(AttemptError::Fatal(format!("node {host}: {error}"))),
+        (CallError::Unreachable(_), Some(true)) => Ok(()),
+        _ => Err(error.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn accepted_at_most_once_call_is_never_placed_again() {
+        let (busy, lost) = (CallError::from(TaskRefusal::Busy(String::new())), CallError::Unreachable(String::new()));
+        let poll = |error: &CallError, is_once, is_recent| tolerate(error.clone(), NodeId(1), is_once, is_recent);
+        assert!(matches!(poll(&busy, true, None), Err(AttemptError::Call(_))));
+        assert!(matches!(poll(&busy, true, Some(false)), Err(AttemptError::Fatal(_))));
+        assert!(matches!(poll(&lost, true, Some(true)), Err(AttemptError::Fatal(_))));
+        assert!(poll(&busy, true, Some(true)).is_ok() && poll(&lost, false, Some(true)).is_ok());
     }
 }

@@ -1,6 +1,6 @@
 //! A task's record together with its journal and its files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,6 +15,9 @@ use tokio::sync::watch;
 use super::journal::{Entry, Journal};
 use crate::services::{blocking, now};
 
+/// The start of the note that cancels the note that a part was sent.
+const NOT_STARTED: &str = "not started: ";
+
 /// The shared state of one task. Every change to the record goes through the journal.
 pub(super) struct StoredTask {
     pub(super) submission: Submission,
@@ -25,12 +28,21 @@ pub(super) struct StoredTask {
     version: watch::Sender<u64>,
     /// The outputs that no client has read yet, by part. The leases protect them from eviction.
     outputs: Mutex<BTreeMap<u32, Lease>>,
+    /// For an at-most-once task, the parts that were sent and not refused. The timeline may be too short to tell.
+    sent: Mutex<BTreeSet<u32>>,
 }
 
 impl StoredTask {
     pub(super) fn new(journal: Journal, submission: Submission, events: Vec<Entry>) -> Self {
-        let mut record = TaskRecord::new(&submission);
+        let (mut record, mut sent) = (TaskRecord::new(&submission), BTreeSet::new());
         for (at, event) in events {
+            match &event {
+                Event::Note { part: Some(part), stage: Stage::Placed, .. } => _ = sent.insert(*part),
+                Event::Note { part: Some(part), stage: Stage::Retried, detail } if detail.starts_with(NOT_STARTED) => {
+                    _ = sent.remove(part)
+                }
+                _ => {}
+            }
             record.apply(at, event);
         }
         Self {
@@ -41,6 +53,7 @@ impl StoredTask {
             // Starting from the time makes the version increase across restarts, too.
             version: watch::Sender::new(now().0.saturating_mul(1_000)),
             outputs: Mutex::default(),
+            sent: Mutex::new(sent),
         }
     }
 
@@ -52,7 +65,7 @@ impl StoredTask {
     pub(super) fn chain(&self) -> CallChain {
         let (options, elapsed_ms) = (&self.submission.spec.options, now().since_ms(self.record().started()));
         let remaining_ms = options.timeout_ms.map(|timeout_ms| timeout_ms.saturating_sub(elapsed_ms));
-        CallChain { remaining_ms, callers: options.callers.clone() }
+        CallChain { remaining_ms, callers: options.callers.clone(), at_most_once: options.at_most_once }
     }
 
     pub(super) fn record(&self) -> MutexGuard<'_, TaskRecord> {
@@ -61,6 +74,32 @@ impl StoredTask {
 
     pub(super) fn outputs(&self) -> MutexGuard<'_, BTreeMap<u32, Lease>> {
         self.outputs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn sent(&self) -> MutexGuard<'_, BTreeSet<u32>> {
+        self.sent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) const fn is_at_most_once(&self) -> bool {
+        self.submission.spec.options.at_most_once
+    }
+
+    /// For an at-most-once task, records on disk that a part is about to be sent.
+    pub(super) async fn mark_sent(&self, part: u32) -> Result<(), String> {
+        if self.is_at_most_once() && !self.sent().contains(&part) {
+            let note = Event::Note { part: Some(part), stage: Stage::Placed, detail: "sending the call".to_owned() };
+            self.log_durably(note).await.map_err(|error| format!("cannot write the task's journal: {error}"))?;
+            self.sent().insert(part);
+        }
+        Ok(())
+    }
+
+    /// Records that a part has certainly not started. Once the timeline is full, the part stays marked as sent, so that
+    /// the journal does not grow while an agent is busy.
+    pub(super) fn mark_refused(&self, part: u32, reason: &str) {
+        if !self.record().is_timeline_full() && self.sent().remove(&part) {
+            self.log(Event::Note { part: Some(part), stage: Stage::Retried, detail: format!("{NOT_STARTED}{reason}") });
+        }
     }
 
     pub(super) fn status(&self) -> TaskStatus {

@@ -26,7 +26,7 @@ use super::error::TaskError;
 use crate::services::{blocking, now};
 
 /// A host may ask at most this many times the reference price for a job.
-const JOB_RATE_FACTOR: u64 = 8;
+pub(super) const JOB_RATE_FACTOR: u64 = 8;
 /// An agent may ask at most this many times the median price of the agents that matched when the task was submitted.
 pub(crate) const AGENT_RATE_FACTOR: u64 = 2;
 /// How long to wait for a newly attached agent to appear in the registry.

@@ -25,7 +25,7 @@ use crate::services::now;
 /// A quick survey stops this long after it has found its first candidate.
 const QUICK_WAIT: Duration = Duration::from_millis(200);
 /// Maximum number of slots that a host is believed to have.
-const SLOTS_MAX: u32 = 64;
+pub(super) const SLOTS_MAX: u32 = 64;
 /// The registry does not say how many slots an attached agent has. An agent refuses the parts that it has no room for.
 const AGENT_SLOTS: u32 = 4;
 /// The ranking weight at which a doubled price counts as much as a doubled response time.
@@ -212,6 +212,12 @@ impl Surveyor<'_> {
             services.attached.rows().into_iter().filter(|row| row.is_present && agents.matches(row.name, row.skill));
         for row in rows {
             if self.closes_cycle(survey, row.agent) {
+                continue;
+            }
+            // A token that could call a tool would not need the owner's approval of a plan.
+            if row.tools > 0 && (self.submission.token.is_some() || agents.name.is_none()) {
+                survey.obstacle = Some(format!("only the node's owner may call the tools of {}, by name", row.name));
+                survey.is_forbidden = true;
                 continue;
             }
             if let Err(obstacle) = self.context.executor.check_agent(row.agent) {

@@ -182,10 +182,7 @@ impl Tasks {
                 stored.outputs().clear();
             }
         }
-        let full = || {
-            TaskError::Unavailable(format!("{UNSETTLED_MAX} tasks are running, which is the limit; try again later"))
-        };
-        if unsettled < UNSETTLED_MAX { Ok(()) } else { Err(full()) }
+        if unsettled < UNSETTLED_MAX { Ok(()) } else { Err(TaskError::Full(UNSETTLED_MAX)) }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Hash, Task>> {
@@ -202,8 +199,10 @@ fn resume(task: Task) -> Task {
             context.memory.remember(job.hash(), result, submission.verify(), submission.at);
         }
     }
-    // The job for which an agent made this call did not survive the restart.
-    if !submission.spec.options.callers.is_empty() && record.ended().is_none() {
+    // The job for which an agent made a call did not survive the restart. Neither did the knowledge of which parts an
+    // agent has started.
+    let options = &submission.spec.options;
+    if (!options.callers.is_empty() || options.at_most_once) && record.ended().is_none() {
         stored.log(Event::Cancelling);
     }
     let resumed = task.clone();

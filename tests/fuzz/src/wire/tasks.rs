@@ -81,7 +81,11 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         quote: Some(Signed::new(Quote { rate: Uftns(1_000), expires }, context, &key(2))),
         ticket: Ticket { owner: NodeId(1), grantee: NodeId(2), blobs: vec![blob.hash], expires, signature },
         stdin: Some(b"a".to_vec()),
-        chain: mesh30k_tasks_core::attached::CallChain { remaining_ms: Some(1_000), callers: vec![AgentId(4)] },
+        chain: mesh30k_tasks_core::attached::CallChain {
+            remaining_ms: Some(1_000),
+            callers: vec![AgentId(4)],
+            at_most_once: true,
+        },
     };
     vec![
         ("offer", encode(&(0_u8, TaskCall::Offer { module: blob, mounts: vec![blob] }))),

@@ -33,6 +33,7 @@ fn attach(node: ApiClient, name: &str, lease_ms: u64) -> (AgentId, ApiClient) {
 fn attach_at(node: ApiClient, name: &str, lease_ms: u64, skill: Skill, price_uftns: Uftns) -> (AgentId, ApiClient) {
     let (name, energy, allow) = (name.parse().unwrap(), EnergySource::Grid, Default::default());
     let declared = Declaration {
+        tools: Vec::new(),
         name,
         skill,
         price_uftns,

@@ -23,6 +23,7 @@ QUERIES = {
     "/v1/harness/releases": {"event": next(name for name in NAMES if len(name) == 32)},
     "/v1/mesh/history": {"sector": 0},
     "/v1/reserve": {"account": ACCOUNT, "price_uftns": 1},
+    "/v1/runs/{id}/output": {"step": "text"},
     "/v1/why/vote": {"proposal": 1, "account": ACCOUNT},
 }
 
@@ -57,6 +58,14 @@ def make_tokens():
     answers = {"agent": ask("/v1/agents", owner, agent), "spender": ask("/v1/tokens", owner, {"name": "made", "limit_uftns": 1})}
     assert all(answers.values()), [answer.text for answer in answers.values()]
     return {"owner": owner} | {scheme: answer.json()["token"] for scheme, answer in answers.items()}
+
+
+def make_run(owner):
+    """Returns the ids of a plan and of its run, which then waits for an answer."""
+    source = 'text = file.write(from=file("in.txt"), path="out.txt"); human.confirm(question="Good?", show=text);'
+    plan = ask("/v1/plans", owner, {"source": source, "files": {"in.txt": "rain"}}).json()["plan"]["hash"]
+    assert ask(f"/v1/plans/{plan}/approve", owner, {"budget_uftns": 1})
+    return {plan, ask(f"/v1/plans/{plan}/run", owner, {"ignored": True}).json()["run"]["id"]}
 
 
 def things_that_exist(tokens):
@@ -105,6 +114,7 @@ for problem in DESCRIPTION["components"]["schemas"]["Problem"]["properties"]["ty
     assert ask(problem).ok, f"{problem} is not explained"
 TOKENS = make_tokens()
 assert ask("/v1/conversations/made", TOKENS["owner"], {"partners": [{"kind": "model", "name": "auto"}]})
+NAMES |= make_run(TOKENS["owner"])
 things_that_exist(TOKENS)
 the_stream(TOKENS)
 made_up_requests(TOKENS)

@@ -30,6 +30,7 @@ parser.add_argument("--stated-context", type=int, help="claim this context windo
 parser.add_argument("--parameters", type=int, default=10**9)
 parser.add_argument("--tokens", type=int, default=8, help="length of an answer")
 parser.add_argument("--always", default="", help="behaviour of every request, such as '#status=500'")
+parser.add_argument("--script", type=open, help="answer each request with the next line of this file")
 parser.add_argument("--embeddings-only", action="store_true")
 parser.add_argument("--record", action="store_true", help="keep all request bodies")
 options = parser.parse_args()
@@ -77,7 +78,9 @@ class Generation:
     def planned(self):
         for number in range(int(self.asked.get("think", 0))):
             yield "reasoning", f"r{number} "
-        if "name" in self.asked or "echo" in self.asked:
+        if options.script:
+            yield "content", options.script.readline()
+        elif "name" in self.asked or "echo" in self.asked:
             yield "content", self.request["model"] if "name" in self.asked else self.last
         elif "tool" in self.asked:
             function = {"name": self.request["tools"][0]["function"]["name"]}

@@ -1,10 +1,11 @@
 //! Model Context Protocol (MCP) server, over stdio and HTTP.
 //!
 //! Each tool is a struct of arguments that implements `Tool`. Its doc comments become the description that the model
-//! reads. There are four groups:
+//! reads. There are five groups:
 //! - `queries`: free, read-only lookups of agents, balances and carbon intensity.
 //! - `work`: tasks and councils.
 //! - `run`: sandboxed programs.
+//! - `plans`: checking and proposing plans.
 //! - `commands`: CLI commands for actions that need a user's key.
 //!
 //! `schema` derives a schema for strict clients from the struct, and `arguments` uses it to accept sloppy ones.
@@ -18,6 +19,7 @@ mod context;
 mod directories;
 mod http;
 mod pending;
+mod plans;
 mod queries;
 mod result;
 mod run;
@@ -48,7 +50,7 @@ use self::transport::Stdio;
 use crate::error::ToolError;
 use crate::upstream::{Machine, Upstream};
 
-static TOOLS: [Entry; 13] = [
+static TOOLS: [Entry; 16] = [
     Entry::of::<queries::Find>("find"),
     Entry::of::<work::Ask>("ask"),
     Entry::of::<work::Council>("council"),
@@ -57,6 +59,9 @@ static TOOLS: [Entry; 13] = [
     Entry::of::<work::Wait>("wait"),
     Entry::of::<work::Save>("save"),
     Entry::of::<work::Cancel>("cancel"),
+    Entry::of::<plans::Actions>("plan_actions"),
+    Entry::of::<plans::Check>("plan_check"),
+    Entry::of::<plans::Simulate>("plan_simulate"),
     Entry::of::<queries::Balance>("balance"),
     Entry::of::<queries::Carbon>("carbon"),
     Entry::of::<commands::Pay>("pay_command"),

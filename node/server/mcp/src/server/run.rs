@@ -60,11 +60,11 @@ pub(super) struct Run {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct InlineFile {
-    /// The path below /in.
-    name: String,
+pub(super) struct InlineFile {
+    /// The file's relative path.
+    pub(super) name: String,
     /// The content.
-    text: String,
+    pub(super) text: String,
 }
 
 impl Tool for Run {
@@ -83,9 +83,10 @@ impl Run {
         // Refuse before anything is paid.
         self.out.iter().try_for_each(|out| input.directories.confine_directory(out.as_ref()).map(drop))?;
         let module = match (self.program.as_deref(), self.module_base64) {
-            (Some("builtin:toolbox"), None) => Content::new(programs::TOOLBOX.to_vec()),
-            (Some("builtin:colstats"), None) => Content::new(programs::COLSTATS.to_vec()),
-            (Some(path), None) => input.read(path.as_ref())?,
+            (Some(name), None) => match programs::built_in(name) {
+                Some((_, module)) => Content::new(module.to_vec()),
+                None => input.read(name.as_ref())?,
+            },
             (None, Some(encoded)) => Content::Base64(encoded),
             _ => return Err(ToolError::new("give exactly one of `program` and `module_base64`")),
         };

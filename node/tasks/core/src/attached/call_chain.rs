@@ -13,6 +13,8 @@ pub struct CallChain {
     pub remaining_ms: Option<u64>,
     /// The agents that wait for this call, outermost first. Empty if a client made the call.
     pub callers: Vec<AgentId>,
+    /// True if the call has effects, so that the agent must not start it again after a crash.
+    pub at_most_once: bool,
 }
 
 impl CallChain {

@@ -20,6 +20,7 @@ mod offer;
 pub mod payload;
 #[cfg(test)]
 mod tests;
+mod tool;
 mod track_record;
 mod usage;
 mod worker;
@@ -28,6 +29,7 @@ pub use allow_list::{AllowList, Caller, CallerError};
 pub use call_chain::{CALL_DEPTH_MAX, CallChain};
 pub use endpoint::Endpoint;
 pub use offer::{Done, EventTarget, INPUT_BYTES_MAX, LeaseId, OUTPUT_BYTES_MAX, Offer, OfferKind, WorkError};
+pub use tool::{TOOLS_MAX, Tool, ToolCall};
 pub use track_record::TrackRecord;
 pub use usage::Usage;
 pub use worker::Worker;

@@ -53,6 +53,8 @@ pub struct Offer {
     pub deadline: Option<TimeMs>,
     /// The agents that wait for this job, outermost first.
     pub callers: Vec<AgentId>,
+    /// True if the job has effects, so that the agent must not start it again after a crash.
+    pub at_most_once: bool,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -77,12 +79,15 @@ struct OfferJson {
     /// The agents that wait for this job, outermost first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     callers: Vec<AgentId>,
+    /// True if the job has effects, so that the agent must not start it again after a crash.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    at_most_once: bool,
 }
 
 impl From<Offer> for OfferJson {
-    fn from(Offer { key, kind, input, event, endpoint, deadline, callers }: Offer) -> Self {
+    fn from(Offer { key, kind, input, event, endpoint, deadline, callers, at_most_once }: Offer) -> Self {
         let (input, input_base64) = payload::to_fields(input);
-        Self { key, kind, input, input_base64, event, endpoint, deadline, callers }
+        Self { key, kind, input, input_base64, event, endpoint, deadline, callers, at_most_once }
     }
 }
 
@@ -90,9 +95,9 @@ impl TryFrom<OfferJson> for Offer {
     type Error = PayloadError;
 
     fn try_from(json: OfferJson) -> Result<Self, PayloadError> {
-        let OfferJson { key, kind, input, input_base64, event, endpoint, deadline, callers } = json;
+        let OfferJson { key, kind, input, input_base64, event, endpoint, deadline, callers, at_most_once } = json;
         let input = payload::from_fields("input", input, input_base64)?;
-        Ok(Self { key, kind, input, event, endpoint, deadline, callers })
+        Ok(Self { key, kind, input, event, endpoint, deadline, callers, at_most_once })
     }
 }
 
@@ -100,20 +105,15 @@ impl Offer {
     /// Creates an offer to process `input`.
     #[must_use]
     pub const fn new(kind: OfferKind, key: Hash, input: Vec<u8>) -> Self {
-        Self { key, kind, input, event: None, endpoint: None, deadline: None, callers: Vec::new() }
+        Self { key, kind, input, event: None, endpoint: None, deadline: None, callers: Vec::new(), at_most_once: false }
     }
 
     /// Creates an offer to prepare an answer to `input` before `at_us`.
     #[must_use]
     pub fn of_event(id: EventId, at_us: i64, input: String) -> Self {
         Self {
-            key: Hash::of(&id.0),
-            kind: OfferKind::Event,
-            input: input.into_bytes(),
             event: Some(EventTarget { id, at_us }),
-            endpoint: None,
-            deadline: None,
-            callers: Vec::new(),
+            ..Self::new(OfferKind::Event, Hash::of(&id.0), input.into_bytes())
         }
     }
 }

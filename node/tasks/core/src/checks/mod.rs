@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 
 pub use breaker::Breaker;
 pub use output::Output;
+pub use patterns::find_secret;
 pub use rule::{Check, Rule};
 pub use verdict::{AgentCheck, Verdict};
 

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use mesh30k_api::models::ModelRow;
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{AccountId, Hash};
+use mesh30k_ledger::types::{AccountId, Hash, Uftns};
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::attached::INPUT_BYTES_MAX;
@@ -42,6 +42,8 @@ pub struct ModelCall {
     pub token: Option<TokenId>,
     /// The request's limit on generated tokens, over all its choices. Their price is reserved before the call starts.
     pub max_tokens: Option<u32>,
+    /// The highest price per 1,000 tokens that the caller accepts. `None` accepts any.
+    pub rate_max: Option<Uftns>,
     /// Calls with the same value stay on one server while they can.
     pub conversation: Option<Hash>,
 }

@@ -140,6 +140,9 @@ impl Session {
 
     async fn choose(&self, address: ModelAddress, tried: &BTreeSet<AgentId>) -> Result<Option<Server>, ModelError> {
         let mut servers = self.shared.directory.servers(address, tried.is_empty()).await?;
+        if let Some(rate_max) = self.call.rate_max {
+            servers.retain(|server| server.terms.rate <= rate_max);
+        }
         servers.retain(|server| !tried.contains(&server.terms.agent));
         let agents: Vec<_> = servers.iter().map(|server| server.terms.agent).collect();
         let chosen = self.shared.router().choose(&agents, self.call.conversation, monotonic());

@@ -1,0 +1,244 @@
+//! `plan simulate`, `approve`, `run` and `revoke`: the way from a file to a run.
+
+use std::io::{self, IsTerminal as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, bail, ensure};
+use clap::Args;
+use mesh30k_client::ApiClient;
+use mesh30k_ledger::types::Uftns;
+use mesh30k_plans_core::api::{ApproveRequest, PlanDetail, PlanRow, StartAnswer};
+use mesh30k_plans_core::schedule;
+
+use super::follower::Follower;
+use super::page::Page;
+use super::plan_file::{PlanFile, SNAPSHOT_TIMEOUT};
+use super::report::{self, Purpose};
+use super::select::{Selection, abbreviated};
+use crate::cmd::say::is_confirmed;
+use crate::exit::{RefusedError, UsageError};
+use crate::output::{json, line, note};
+use crate::session::Session;
+use crate::units::utc;
+use crate::when::Span;
+
+/// Arguments of `plan simulate`.
+#[derive(Args)]
+pub(crate) struct Simulate {
+    /// The plan, as text or JSON.
+    file: PathBuf,
+    #[command(flatten)]
+    schedule: Schedule,
+}
+
+/// Arguments of `plan approve`.
+#[derive(Args)]
+pub(crate) struct Approve {
+    /// The plan's file, or the hash that its simulation printed.
+    #[arg(value_name = "FILE|HASH")]
+    plan: String,
+    #[command(flatten)]
+    schedule: Schedule,
+    /// Spending limit of each run, in FTNS [default: the plan's own budget]
+    #[arg(long, value_name = "FTNS")]
+    budget: Option<Uftns>,
+    /// No run starts after this time [default: 1d, or 90d for a schedule]
+    #[arg(long, value_name = "DURATION")]
+    expires: Option<Span>,
+    /// Approve the plan without asking.
+    #[arg(long)]
+    yes: bool,
+}
+
+/// Arguments of `plan run`.
+#[derive(Args)]
+pub(crate) struct Start {
+    #[command(flatten)]
+    approve: Approve,
+    /// Print the run's id and return at once.
+    #[arg(long)]
+    detach: bool,
+}
+
+#[derive(Args)]
+struct Schedule {
+    /// Run on a schedule: a cron expression with five fields, in UTC.
+    #[arg(long, value_name = "CRON", value_parser = cron)]
+    every: Option<String>,
+}
+
+fn cron(text: &str) -> Result<String, &'static str> {
+    schedule::Schedule::parse(text).map(|_| text.to_owned()).map_err(|_| {
+        "expected a cron expression that matches a date: minute, hour, day, month and weekday in UTC, such as \
+         \"0 * * * *\" (hourly) or \"0 3 * * *\" (daily at 03:00)"
+    })
+}
+
+impl Simulate {
+    pub(super) fn run(self, session: &Session) -> Result<()> {
+        let detail = PlanFile::read(&self.file)?.store(session, self.schedule.every, false)?;
+        if session.wants_json() {
+            return json(&detail);
+        }
+        report::render(&detail, None, Purpose::Preview).print();
+        note("");
+        note(format_args!(
+            "Nothing has been changed or paid. Next: mesh30k plan run {}",
+            abbreviated(&detail.plan.hash)
+        ));
+        Ok(())
+    }
+}
+
+impl Approve {
+    pub(super) fn run(self, session: &Session) -> Result<()> {
+        let (client, detail) = (session.home_node()?, self.load(session, false)?);
+        let plan = self.approve(session, &client, &detail, "Approve")?;
+        if session.wants_json() {
+            return json(&plan);
+        }
+        let hash = abbreviated(&plan.hash);
+        if let Some(approval) = &plan.approval {
+            line(format!(
+                "plan {hash} is approved for {} per run, until {}",
+                approval.budget_uftns,
+                utc(approval.expires)
+            ));
+        }
+        note(format_args!("Next: mesh30k plan run {hash}"));
+        Ok(())
+    }
+
+    /// Stores a file, or finds a stored plan. A name is not enough, because a token can propose a plan of any name.
+    fn load(&self, session: &Session, is_approval_enough: bool) -> Result<PlanDetail> {
+        let (target, every) = (&self.plan, self.schedule.every.clone());
+        let is_hash = (1..=64).contains(&target.len()) && target.bytes().all(|byte| byte.is_ascii_hexdigit());
+        // An assistant that may create files must not replace its proposal with a file that is named like the hash.
+        if !is_hash || target.len() < 8 && (Path::new(target).is_file() || similar_file(target).is_some()) {
+            let advice = match similar_file(target) {
+                Some(file) => format!("did you mean `{}`?", file.display()),
+                None => "see `mesh30k plan list`".to_owned(),
+            };
+            let advice = format!("`{target}` is not a file or a plan's hash; {advice}");
+            ensure!(Path::new(target).exists() && !Path::new(target).is_dir(), UsageError(advice));
+            return PlanFile::read(Path::new(target))?.store(session, every, is_approval_enough);
+        }
+        ensure!(every.is_none(), UsageError("a hash already includes the schedule; use --every with a file".into()));
+        Ok(session.home_node()?.get(&format!("/v1/plans/{}", target.to_ascii_lowercase()))?)
+    }
+
+    /// Shows the report, and approves the plan if the owner agrees or has passed `--yes`. `verbs` starts the question.
+    fn approve(&self, session: &Session, client: &ApiClient, detail: &PlanDetail, verbs: &str) -> Result<PlanRow> {
+        let plan = &detail.plan;
+        if !(self.yes && session.wants_json()) {
+            report::render(detail, self.budget, Purpose::Approval).note();
+            if let Some(changes) = changes(client, detail) {
+                let mut page = Page::new();
+                page.entry("  changed   ", &changes);
+                page.note();
+            }
+            note("");
+        }
+        if !self.yes {
+            ensure!(io::stdin().is_terminal(), self.refusal(plan));
+            if !is_confirmed(&format!("{verbs} this plan?"))? {
+                // Revoking deletes only a proposal. The owner's own plan would stay in the list.
+                if plan.is_proposal {
+                    note(format_args!("To reject the proposal: mesh30k plan revoke {}", abbreviated(&plan.hash)));
+                }
+                bail!(RefusedError("the plan is not approved, and nothing has run".into()));
+            }
+        }
+        let request = ApproveRequest { budget_uftns: self.budget, valid_ms: self.expires.map(|span| span.ms) };
+        Ok(client.post(&format!("/v1/plans/{}/approve", plan.hash), &request)?)
+    }
+
+    /// Returns whether the plan may already run on the terms that the options ask for.
+    fn is_granted(&self, plan: &PlanRow) -> bool {
+        let granted = plan.approval.as_ref().map_or(plan.budget_uftns, |approval| approval.budget_uftns);
+        plan.may_run && self.expires.is_none() && self.budget.is_none_or(|budget| budget == granted)
+    }
+
+    fn refusal(&self, plan: &PlanRow) -> RefusedError {
+        let hash = abbreviated(&plan.hash);
+        let budget = self.budget.map(|budget| format!(" --budget {budget}").replace(" FTNS", "")).unwrap_or_default();
+        let expires = self.expires.map(|span| format!(" --expires {}s", span.ms.div_ceil(1_000))).unwrap_or_default();
+        RefusedError(format!(
+            "the plan is not approved, and there is no terminal to ask on. Pass --yes, or run this in a terminal:\n\
+             mesh30k plan approve {hash}{budget}{expires}\nmesh30k plan run {hash}"
+        ))
+    }
+}
+
+/// Returns the plan file that a name or a directory probably means.
+fn similar_file(target: &str) -> Option<PathBuf> {
+    let path = Path::new(target);
+    let name = format!("{}.plan", path.file_name()?.to_str()?);
+    [path.with_file_name(&name), path.join(&name)].into_iter().find(|file| file.is_file())
+}
+
+/// Says how a plan without an approval differs from the latest approved plan with the same name and folder.
+fn changes(client: &ApiClient, new: &PlanDetail) -> Option<String> {
+    let plan = Some(&new.plan).filter(|plan| plan.approval.is_none())?;
+    let rows: Vec<PlanRow> = client.get("/v1/plans").ok()?;
+    let row = rows.iter().find(|it| it.approval.is_some() && it.name == plan.name && it.folder == plan.folder)?;
+    let old: PlanDetail = client.get(&format!("/v1/plans/{}", row.hash)).ok()?;
+    let mut changed = Vec::new();
+    changed.extend((old.source != new.source).then(|| "the source".to_owned()));
+    changed.extend((row.schedule != plan.schedule).then(|| "the schedule".to_owned()));
+    let inputs = new.inputs.iter().filter(|input| !input.is_bound_by_path);
+    let inputs = inputs.filter(|input| !old.inputs.iter().any(|it| it.path == input.path && it.hash == input.hash));
+    changed.extend(inputs.map(|input| format!("the input {}", input.path)));
+    let hash = abbreviated(&row.hash);
+    (!changed.is_empty()).then(|| format!("{} (since the approved version {hash})", changed.join(", ")))
+}
+
+impl Start {
+    pub(super) fn run(self, session: &Session) -> Result<()> {
+        let terms = &self.approve;
+        let detail = terms.load(session, terms.budget.is_none() && terms.expires.is_none())?;
+        let (client, plan) = (session.home_node()?, &detail.plan);
+        if !terms.is_granted(plan) {
+            let verbs = if plan.schedule.is_some() { "Approve and schedule" } else { "Approve and run" };
+            terms.approve(session, &client, &detail, verbs)?;
+        }
+        let path = format!("/v1/plans/{}/run", plan.hash);
+        let started: StartAnswer = client.with_new_timeout(SNAPSHOT_TIMEOUT).post(&path, &serde_json::json!({}))?;
+        match &started.run {
+            Some(run) if !self.detach => return Follower::new(session, client, run).follow(),
+            _ if session.wants_json() => return json(&started),
+            Some(run) => {
+                line(run.id.short());
+                note(format_args!("The node runs the plan. Follow it with `mesh30k plan watch {}`.", run.id.short()));
+            }
+            None => {
+                let (hash, next) = (abbreviated(&plan.hash), started.plan.next_run.map(utc));
+                line(format!("plan {hash} is scheduled; next run: {}", next.as_deref().unwrap_or("none")));
+                note(format_args!("The node starts each run. Stop the schedule with `mesh30k plan cancel {hash}`."));
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn revoke(session: &Session, target: &str) -> Result<()> {
+    let client = session.home_node()?;
+    let plans = Selection::find(&client, Some(target))?.plans;
+    let revoked = revoke_all(&client, plans.iter().filter(|it| it.approval.is_some() || it.proposed_by.is_some()))?;
+    if session.wants_json() {
+        return json(&revoked);
+    }
+    if revoked.is_empty() {
+        line(format!("{target} has no approval and no schedule"));
+    }
+    for plan in &revoked {
+        let policy = if plan.may_run { ", but the node's policy lets it run" } else { "" };
+        line(format!("plan {} is revoked{policy}", abbreviated(&plan.hash)));
+    }
+    Ok(())
+}
+
+/// Withdraws the approvals of plans, and stops their schedules.
+pub(super) fn revoke_all<'a>(client: &ApiClient, plans: impl Iterator<Item = &'a PlanRow>) -> Result<Vec<PlanRow>> {
+    plans.map(|plan| Ok(client.post(&format!("/v1/plans/{}/revoke", plan.hash), &serde_json::json!({}))?)).collect()
+}

@@ -1,0 +1,209 @@
+//! `mesh30k plan draft`: asks a model for a plan, and prints it only if the node's checker and simulation accept it.
+
+use std::fs::File;
+use std::io::{self, IsTerminal as _, Read as _, Write as _};
+use std::path::{Component, Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use clap::Args;
+use mesh30k_api::models::ModelRow;
+use mesh30k_client::{ApiClient, bypass_proxy_if_local};
+use mesh30k_ledger::types::{NetworkKind, Uftns};
+use mesh30k_plans_core::api::{CheckAnswer, PlanDetail, PlanRequest};
+use mesh30k_plans_core::catalog::Catalog;
+use mesh30k_plans_core::draft::{Brief, Drafter, GivenFile, Next, REPAIRS_MAX, quote};
+use mesh30k_plans_core::syntax::Plan;
+use serde_json::{Value, json};
+
+use super::plan_file::SNAPSHOT_TIMEOUT;
+use crate::exit::UsageError;
+use crate::output::{self, lines, note};
+use crate::session::Session;
+use crate::units::price;
+
+/// Maximum size of the request and of an answer, in bytes, and maximum number of files. The prompt must fit a small context.
+const TEXT_BYTES_MAX: usize = 2_000;
+const FILES_MAX: usize = 8;
+/// Number of bytes that are read from each file to find its first lines and the types of its columns.
+const START_BYTES: u64 = 64 << 10;
+/// Timeout of one answer. It exceeds an agent's default timeout, which gives a better error.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(660);
+
+/// Arguments of `plan draft`.
+#[derive(Args)]
+pub(crate) struct Draft {
+    /// What the plan should do. Name each file to write and each agent to use.
+    request: String,
+    /// A file in this directory that the plan may use. The model sees its first three lines.
+    #[arg(long, value_name = "FILE")]
+    with: Vec<PathBuf>,
+    /// Model that writes the draft [default: the largest on this node, or else in the private mesh]
+    #[arg(long, value_name = "NAME")]
+    model: Option<String>,
+    /// Spending limit for each run of the plan, in FTNS [default: 10]
+    #[arg(long, value_name = "FTNS")]
+    budget: Option<Uftns>,
+}
+
+/// The node, and the folder of the plan.
+struct Checker {
+    client: ApiClient,
+    folder: PathBuf,
+}
+
+impl Draft {
+    pub(super) fn run(self, session: &Session) -> Result<()> {
+        let request = bounded("the request", &self.request)?;
+        if self.with.len() > FILES_MAX {
+            bail!(UsageError(format!("there are {} files, but the limit is {FILES_MAX}", self.with.len())));
+        }
+        let folder = std::env::current_dir().context("cannot find the current directory")?;
+        let node = Checker { client: session.home_node()?.with_new_timeout(SNAPSHOT_TIMEOUT), folder };
+        let files = self.with.iter().map(|path| node.file(path)).collect::<Result<Vec<_>>>()?;
+        let (model, place) = choose_model(session, &node.client, self.model)?;
+        let shown: Vec<_> = files.iter().filter(|file| !file.head.is_empty()).map(|file| file.path.as_str()).collect();
+        let heads =
+            if shown.is_empty() { String::new() } else { format!(" and the first lines of {}", shown.join(", ")) };
+        note(format_args!("Sending the request{heads} to the model {model} on {place}."));
+        let catalog: Catalog = node.client.get("/v1/plans/catalog")?;
+        let mut drafter = Drafter::new(Brief { request, files, catalog, budget: self.budget });
+        let mut next = drafter.on_reply(&complete(&node.client, &drafter.request(&model))?);
+        loop {
+            match next {
+                Next::Check(source) => {
+                    let source = Plan::parse(&source).map_or(source, |plan| plan.to_text());
+                    match node.try_out(&source)? {
+                        Ok(detail) => return print(session, &detail),
+                        Err(errors) => next = drafter.on_errors(&errors),
+                    }
+                    continue;
+                }
+                Next::Retry(error) => note(format_args!("Asking the model to correct its draft: {error}")),
+                Next::Ask(question) => drafter.on_answer(&ask(&question)?),
+                Next::Impossible(reason) => bail!(
+                    "the model says that this cannot be done: {reason}\n`mesh30k plan actions` lists what plans can do. \
+                     Name an agent in the request, or add python.wasm or sqlite.wasm with --with."
+                ),
+                Next::GiveUp(last) => bail!(
+                    "{model} wrote no valid plan: {last}\nIt had {REPAIRS_MAX} chances to correct it. Make the request \
+                     more precise, or choose a larger model with --model."
+                ),
+            }
+            next = drafter.on_reply(&complete(&node.client, &drafter.request(&model))?);
+        }
+    }
+}
+
+impl Checker {
+    /// Reads the start of a file. The node checks the path first, so the model never sees what a plan may not read.
+    fn file(&self, given: &Path) -> Result<GivenFile> {
+        let parts = given.strip_prefix(&self.folder).unwrap_or(given).components();
+        let path = parts.filter(|part| *part != Component::CurDir).collect::<PathBuf>().display().to_string();
+        let refuse = |reason: &str| UsageError(format!("cannot use {}: {reason}", given.display()));
+        if let Some(error) = self.errors(&format!("file.read(path={});", quote(&path)))?.first() {
+            bail!(refuse(error));
+        }
+        if !given.is_file() {
+            bail!(refuse("it is not a regular file; name each file with --with"));
+        }
+        let mut start = Vec::new();
+        let read = File::open(given).and_then(|file| file.take(START_BYTES).read_to_end(&mut start));
+        read.map_err(|error| refuse(&error.to_string()))?;
+        Ok(GivenFile::new(&path, &start))
+    }
+
+    /// Checks and simulates a plan without storing it. The inner error has the mistakes that the model can correct.
+    fn try_out(&self, source: &str) -> Result<Result<PlanDetail, Vec<String>>> {
+        let errors = self.errors(source)?;
+        if !errors.is_empty() {
+            return Ok(Err(errors));
+        }
+        let detail: PlanDetail = self.client.post("/v1/plans", &self.request(source))?;
+        let failures: Vec<_> = detail.simulation.iter().flat_map(|it| it.failures.clone()).collect();
+        Ok(if failures.is_empty() { Ok(detail) } else { Err(failures) })
+    }
+
+    fn errors(&self, source: &str) -> Result<Vec<String>> {
+        let answer: CheckAnswer = self.client.post("/v1/plans/check", &self.request(source))?;
+        let texts = answer.errors.into_iter().map(|error| [Some(error.message), error.help]);
+        Ok(texts.map(|parts| parts.into_iter().flatten().collect::<Vec<_>>().join("; ")).collect())
+    }
+
+    fn request(&self, source: &str) -> PlanRequest {
+        let (source, folder) = (source.to_owned(), Some(self.folder.clone()));
+        PlanRequest { source, name: "draft".into(), folder, is_dry_run: true, ..PlanRequest::default() }
+    }
+}
+
+/// Returns the model's name, and the nodes that may receive a request for it.
+fn choose_model(session: &Session, client: &ApiClient, named: Option<String>) -> Result<(String, String)> {
+    let (status, servers) = (client.status()?, client.get::<Vec<ModelRow>>("/v1/model-servers")?);
+    let is_local = |row: &ModelRow| Some(row.host) == status.node;
+    // On a public network, anyone can claim to serve the largest model.
+    let trusted = servers.iter().filter(|row| is_local(row) || status.kind == NetworkKind::Private);
+    let best = trusted.max_by_key(|row| (is_local(row), row.model.parameters)).map(|row| row.model.id.clone());
+    let model = named.or(best).context(if servers.is_empty() {
+        "the mesh has no model; serve one with `mesh30k model serve`, or attach one with `mesh30k agent attach --model`"
+    } else {
+        "this node serves no model; choose one of `mesh30k model list` with --model"
+    })?;
+    let rows = servers.iter().filter(|row| row.model.id == model || row.name.as_str() == model);
+    let mut hosts: Vec<_> =
+        rows.map(|row| if is_local(row) { "this node".into() } else { session.node_label(row.host) }).collect();
+    hosts.sort();
+    hosts.dedup();
+    Ok((model, if hosts.is_empty() || hosts.len() > 3 { "any node that serves it".into() } else { hosts.join(" or ") }))
+}
+
+/// Sends a chat completion request, and returns the answer. [`ApiClient::post`] would drop OpenAI's error messages.
+fn complete(client: &ApiClient, body: &Value) -> Result<String> {
+    let config = bypass_proxy_if_local(client.base(), ureq::Agent::config_builder());
+    let agent = config.timeout_global(Some(ANSWER_TIMEOUT)).http_status_as_error(false).build().new_agent();
+    let request = agent.post(format!("{}/openai/v1/chat/completions", client.base()));
+    let response = request.header("authorization", format!("Bearer {}", client.token()?)).send_json(body);
+    let reply: Value = response.and_then(|mut it| it.body_mut().read_json()).context("the model did not answer")?;
+    if let Some(message) = reply["error"]["message"].as_str() {
+        bail!("the model did not answer: {message:.500}");
+    }
+    if let Some(cost) = reply["mesh30k"]["cost_uftns"].as_u64().filter(|cost| *cost > 0) {
+        note(format_args!("The model's answer cost {}.", price(Uftns(cost))));
+    }
+    Ok(reply["choices"][0]["message"]["content"].as_str().unwrap_or_default().to_owned())
+}
+
+fn ask(question: &str) -> Result<String> {
+    let unanswered = || anyhow!("the model asks: {question}\nAdd the answer to the request, or the file with --with.");
+    if !io::stdin().is_terminal() {
+        return Err(unanswered());
+    }
+    note(format_args!("The model asks: {question}"));
+    let (mut answer, _) = (String::new(), write!(io::stderr(), "> "));
+    io::stdin().read_line(&mut answer).context("cannot read the answer")?;
+    if answer.trim().is_empty() { Err(unanswered()) } else { bounded("the answer", &answer) }
+}
+
+fn bounded(what: &str, text: &str) -> Result<String> {
+    match text.trim() {
+        text if (1..=TEXT_BYTES_MAX).contains(&text.len()) => Ok(text.to_owned()),
+        text => bail!(UsageError(format!("{what} has {} bytes, but must have 1 to {TEXT_BYTES_MAX}", text.len()))),
+    }
+}
+
+/// Prints a valid plan, unless it would exceed its budget.
+fn print(session: &Session, PlanDetail { plan, source, simulation, .. }: &PlanDetail) -> Result<()> {
+    let simulation = simulation.clone().unwrap_or_default();
+    let (cost, budget) = (simulation.total.cost_uftns, plan.budget_uftns);
+    if cost > budget {
+        bail!("this cannot be done within the budget of {budget}: the draft would cost about {cost}; raise --budget");
+    }
+    if session.wants_json() {
+        output::json(&json!({ "source": source, "simulation": simulation }))?
+    } else {
+        lines(source)
+    }
+    simulation.warnings.iter().for_each(|warning| note(format_args!("Warning: {warning}")));
+    note("The draft is valid, but it may not do what you meant. Read it, and save it in this directory.");
+    note("Nothing is approved. Next: mesh30k plan simulate FILE");
+    Ok(())
+}

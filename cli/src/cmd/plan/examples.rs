@@ -1,0 +1,89 @@
+//! `plan examples`: the plans in `cli/examples/plans`, which are part of the binary.
+
+use std::fs;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result};
+use serde_json::json;
+
+use crate::exit::UsageError;
+use crate::files;
+use crate::output::{json, line, note, table};
+use crate::session::Session;
+
+/// An ordinary plan with its inputs.
+struct Example {
+    name: &'static str,
+    needs: &'static str,
+    /// The name and the content of each file. The first is the plan.
+    files: &'static [(&'static str, &'static str)],
+}
+
+macro_rules! example {
+    ($name:literal, $needs:literal, [$($file:literal),+]) => {
+        Example {
+            name: $name,
+            needs: $needs,
+            files: &[$(($file, include_str!(concat!("../../../examples/plans/", $name, "/", $file)))),+],
+        }
+    };
+}
+
+const EXAMPLES: [Example; 4] = [
+    example!("aggregate", "a node", ["aggregate.plan", "earthquakes.csv"]),
+    example!("solve", "a model", ["solve.plan", "question.txt", "notes.txt"]),
+    example!("teach", "a model", ["teach.plan"]),
+    example!("review", "a model", ["review.plan", "tickets.csv", "labels.csv"]),
+];
+
+impl Example {
+    /// Returns the comment in the plan's first line.
+    fn summary(&self) -> &'static str {
+        self.files.first().and_then(|(_, plan)| plan.lines().next()?.strip_prefix("# ")).unwrap_or_default()
+    }
+}
+
+pub(super) fn run(session: &Session, name: Option<&str>, out: Option<PathBuf>) -> Result<()> {
+    let Some(name) = name else { return list(session) };
+    let unknown = || UsageError(format!("there is no example `{name}`; see `mesh30k plan examples`"));
+    let example = EXAMPLES.iter().find(|example| example.name == name).ok_or_else(unknown)?;
+    let folder = out.unwrap_or_else(|| name.into());
+    let paths: Vec<PathBuf> = example.files.iter().map(|(file, _)| folder.join(file)).collect();
+    paths.iter().try_for_each(|path| files::check_new(path))?;
+    fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    paths.iter().zip(example.files).try_for_each(|(path, (_, text))| files::create(path, text))?;
+    if session.wants_json() {
+        return json(&paths);
+    }
+    paths.iter().for_each(|path| line(path.display()));
+    note(format_args!("Next: mesh30k plan run {}", folder.join(format!("{name}.plan")).display()));
+    Ok(())
+}
+
+fn list(session: &Session) -> Result<()> {
+    if session.wants_json() {
+        return json(&EXAMPLES.map(|it| json!({"name": it.name, "needs": it.needs, "summary": it.summary()})));
+    }
+    let rows = EXAMPLES.map(|it| [it.name, it.needs, it.summary()].map(str::to_owned).to_vec());
+    table(&["example", "needs", "summary"], &[], rows.to_vec());
+    note("`mesh30k plan examples NAME` copies an example into a new directory.");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_plans_core::catalog::Catalog;
+
+    use super::*;
+
+    #[test]
+    fn examples_compile_and_embed_all_their_files() {
+        for example in EXAMPLES {
+            let program = mesh30k_plans_core::compile(example.files[0].1, &Catalog::offline()).unwrap();
+            assert_eq!(program.name.as_deref(), Some(example.name));
+            assert!(!example.summary().is_empty());
+            let folder = format!("{}/examples/plans/{}", env!("CARGO_MANIFEST_DIR"), example.name);
+            assert_eq!(fs::read_dir(folder).unwrap().count(), example.files.len(), "{}", example.name);
+        }
+    }
+}

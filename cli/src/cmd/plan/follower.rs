@@ -1,0 +1,194 @@
+//! Follows a run until it ends: live progress, its questions, its result and its bill.
+
+use std::collections::BTreeSet;
+use std::io::{self, IsTerminal as _, Write as _};
+use std::path::Path;
+use std::{env, thread};
+
+use anyhow::{Context as _, Result};
+use mesh30k_client::ApiClient;
+use mesh30k_ledger::types::{Hash, SpanMs};
+use mesh30k_plans_core::api::{PlanDetail, RunDetail, RunRow, RunState};
+use mesh30k_terminal::{Tone, columns, count};
+use signal_hook::consts::SIGINT;
+use signal_hook::iterator::Signals;
+
+use super::page::{Page, print_bytes};
+use super::questions::{self, Prompter};
+use super::select::next_change;
+use crate::cmd::task::reconnect::retrying;
+use crate::exit::{ExitCode, ProgramExit};
+use crate::output::{json, note};
+use crate::session::Session;
+use crate::units::{carbon, price};
+
+/// The state of the terminal while a run is followed.
+pub(super) struct Follower<'a> {
+    session: &'a Session,
+    client: ApiClient,
+    id: Hash,
+    prompter: Prompter,
+    /// The ids of the open questions that have been printed.
+    shown: BTreeSet<String>,
+    reason: Option<String>,
+    is_drawn: bool,
+}
+
+impl<'a> Follower<'a> {
+    pub(super) fn new(session: &'a Session, client: ApiClient, run: &RunRow) -> Self {
+        let (prompter, shown) = (Prompter::new(), BTreeSet::new());
+        Self { session, client, id: run.id, prompter, shown, reason: None, is_drawn: false }
+    }
+
+    /// Returns once the run is done. Fails if it has failed, is paused or was cancelled.
+    pub(super) fn follow(mut self) -> Result<()> {
+        let (path, short) = (format!("/v1/runs/{}", self.id), self.id.short());
+        let mut detail: RunDetail = retrying(|| self.client.get(&path))?;
+        if is_active(&detail.run) {
+            explain_interrupt(short.clone())?;
+            note(format_args!("run {short}: Ctrl-C only stops watching; `mesh30k plan cancel {short}` stops the run"));
+        }
+        while is_active(&detail.run) {
+            self.attend(&detail)?;
+            detail = next_change(&self.client, &detail.run)?;
+        }
+        self.clear();
+        self.finish(&detail)
+    }
+
+    fn attend(&mut self, detail: &RunDetail) -> Result<()> {
+        self.clear();
+        if detail.questions.is_empty() && self.reason != detail.run.reason {
+            self.reason.clone_from(&detail.run.reason);
+            explain(&detail.run);
+        }
+        self.shown.retain(|id| detail.questions.iter().any(|question| question.id == *id));
+        for question in &detail.questions {
+            if self.prompter.is_available() {
+                return self.prompter.ask(&self.client, &self.id, question);
+            }
+            if self.shown.insert(question.id.clone()) {
+                questions::page(question).note();
+                note(questions::advice(&detail.run, question));
+            }
+        }
+        if io::stderr().is_terminal() {
+            let line = Tone::Plain.of(progress(detail)).fold(columns().max(20) - 1);
+            let _ = write!(io::stderr(), "{}", line.first().map(ToString::to_string).unwrap_or_default());
+            self.is_drawn = true;
+        }
+        Ok(())
+    }
+
+    fn clear(&mut self) {
+        if std::mem::take(&mut self.is_drawn) {
+            let _ = write!(io::stderr(), "\r\x1b[K");
+        }
+    }
+
+    fn finish(&self, detail: &RunDetail) -> Result<()> {
+        let (run, short) = (&detail.run, self.id.short());
+        let plan = self.client.get::<PlanDetail>(&format!("/v1/plans/{}", run.plan)).ok();
+        let has_result = run.state == RunState::Done && plan.as_ref().is_none_or(|plan| has_result(plan, detail));
+        if self.session.wants_json() {
+            let mut report = serde_json::to_value(detail)?;
+            // A result that is binary or huge is left to `plan result`.
+            let result = has_result.then(|| self.client.text(&format!("/v1/runs/{}/output", self.id)).ok());
+            report["result"] = result.flatten().into();
+            json(&report)?;
+        } else {
+            if has_result {
+                print_result(&self.client, run, None)?;
+            }
+            let mut page = Page::new();
+            let folder = plan.map(|it| it.plan.folder).unwrap_or_default();
+            detail.written.iter().for_each(|path| page.entry("wrote ", &located(&folder, path)));
+            page.note();
+            note(bill(run));
+            explain(run);
+        }
+        let (advice, code) = match run.state {
+            RunState::Failed => {
+                note("If the plan is wrong, edit it and run it again.");
+                ("To try the failed steps again", ExitCode::Failed)
+            }
+            RunState::Paused => ("To continue", ExitCode::Paused),
+            RunState::Cancelled => return Err(ProgramExit(ExitCode::Failed as u8).into()),
+            RunState::Done | RunState::Running | RunState::Waiting => return Ok(()),
+        };
+        note(format_args!("{advice}: mesh30k plan resume {short}"));
+        Err(ProgramExit(code as u8).into())
+    }
+}
+
+/// Returns the path of a file in a plan's folder, relative to the current directory if it is below it.
+pub(super) fn located(folder: &Path, file: &str) -> String {
+    let (path, current) = (folder.join(file), env::current_dir().unwrap_or_default());
+    path.strip_prefix(current).unwrap_or(&path).display().to_string()
+}
+
+/// Returns false if the last step was skipped or only wrote a file.
+fn has_result(plan: &PlanDetail, detail: &RunDetail) -> bool {
+    plan.steps.iter().rfind(|step| step.parent.is_none()).is_some_and(|last| {
+        let is_skipped = detail.steps.get(&last.path).is_some_and(|it| it.done == 0 && it.skipped > 0);
+        last.action.as_deref() != Some("file.write") && !is_skipped
+    })
+}
+
+const fn is_active(run: &RunRow) -> bool {
+    matches!(run.state, RunState::Running | RunState::Waiting)
+}
+
+/// Prints why a run has failed, is paused or is waiting.
+pub(super) fn explain(run: &RunRow) {
+    let mut page = Page::new();
+    run.reason.iter().for_each(|reason| page.entry("  ", reason));
+    page.note();
+}
+
+/// Returns the state and the cost of a run as one line.
+pub(super) fn bill(run: &RunRow) -> String {
+    let time = run.ended.map(|ended| format!(" after {}", SpanMs(ended.0.saturating_sub(run.started.0))));
+    let reused = if run.calls_reused > 0 { format!(" ({} reused)", run.calls_reused) } else { String::new() };
+    let state = if run.state == RunState::Failed { "has failed".to_owned() } else { format!("is {}", run.state) };
+    let (calls, cost, carbon) = (count(run.calls_done as usize, "call"), price(run.cost_uftns), carbon(run.carbon_ug));
+    format!("run {} {state}{}: {calls}{reused}, {cost}, {carbon} CO2e", run.id.short(), time.unwrap_or_default())
+}
+
+fn progress(detail: &RunDetail) -> String {
+    let open = detail.steps.iter().map(|(path, it)| (path, it.done.saturating_add(it.skipped), it.total));
+    let open = open.filter(|(_, finished, total)| finished < total).take(8);
+    let open: Vec<_> = open.map(|(path, finished, total)| format!("{path} {finished}/{total}")).collect();
+    let run = &detail.run;
+    format!(
+        "{} done, {}; {}: {}",
+        count(run.calls_done as usize, "call"),
+        price(run.cost_uftns),
+        run.state,
+        open.join(", ")
+    )
+}
+
+/// Returns the path of a step's result in the API.
+pub(super) fn output_path(run: &RunRow, step: Option<&str>) -> String {
+    let encoded = |step: &str| step.bytes().map(|byte| format!("%{byte:02X}")).collect::<String>();
+    format!("/v1/runs/{}/output{}", run.id, step.map(|step| format!("?step={}", encoded(step))).unwrap_or_default())
+}
+
+/// Streams a step's result to stdout.
+pub(super) fn print_result(client: &ApiClient, run: &RunRow, step: Option<&str>) -> Result<()> {
+    let path = output_path(run, step);
+    retrying(|| client.get_stream(&path))?.map_or(Ok(()), print_bytes)
+}
+
+/// Makes Ctrl-C say that the run continues.
+fn explain_interrupt(run: String) -> Result<()> {
+    let mut signals = Signals::new([SIGINT]).context("cannot install the signal handler")?;
+    thread::spawn(move || {
+        signals.forever().next();
+        note("");
+        note(format_args!("The run continues. Use `mesh30k plan watch {run}` or `mesh30k plan cancel {run}`."));
+        std::process::exit(ExitCode::Interrupted as i32);
+    });
+    Ok(())
+}

@@ -1,0 +1,132 @@
+//! `plan list` and `plan show`: what the node has stored.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, Result};
+use mesh30k_plans_core::api::{PlanDetail, PlanRow, RunDetail, RunRow, RunState};
+use serde_json::json;
+
+use super::follower::{bill, located};
+use super::page::Page;
+use super::select::{Selection, abbreviated, is_scheduled};
+use super::{questions, report};
+use crate::output::{json, note, or_dash};
+use crate::session::Session;
+use crate::units::{price, utc};
+
+/// Number of finished runs that are listed without `--all`.
+const FINISHED_RUNS_MAX: usize = 10;
+/// Maximum length of a listed reason or problem, in characters.
+const REMARK_CHARS_MAX: usize = 400;
+
+pub(super) fn list(session: &Session, is_all: bool) -> Result<()> {
+    let Selection { plans, runs } = Selection::find(&session.home_node()?, None)?;
+    if session.wants_json() {
+        return json(&json!({"plans": plans, "runs": runs}));
+    }
+    if plans.is_empty() && runs.is_empty() {
+        note("This node has no plans. Start with `mesh30k plan examples`.");
+    }
+    let mut page = Page::new();
+    let mut seen = BTreeSet::new();
+    let is_new = |plan: &&PlanRow| {
+        seen.insert((plan.folder.clone(), plan.name.clone())) && runs.iter().all(|run| run.plan != plan.hash)
+    };
+    let current: Vec<&PlanRow> = if is_all { plans.iter().collect() } else { plans.iter().filter(is_new).collect() };
+    for (title, may_run) in [("Waiting for approval", false), ("Ready to run", true)] {
+        let rows = current.iter().filter(|plan| plan.may_run == may_run && !is_scheduled(plan));
+        section(
+            &mut page,
+            title,
+            &["plan", "name", "hazard", "budget", "author", "stored"],
+            rows.map(|plan| plan_row(plan)).collect(),
+        );
+    }
+    let scheduled = plans.iter().filter(|plan| is_scheduled(plan));
+    section(
+        &mut page,
+        "Schedules",
+        &["plan", "name", "schedule", "next run"],
+        scheduled.clone().map(schedule_row).collect(),
+    );
+    scheduled.for_each(|plan| remark(&mut page, &abbreviated(&plan.hash), plan.problem.as_deref()));
+    let mut finished = 0;
+    let is_listed = |run: &&RunRow| {
+        let is_finished = matches!(run.state, RunState::Done | RunState::Cancelled);
+        finished += usize::from(is_finished);
+        is_all || !is_finished || finished <= FINISHED_RUNS_MAX
+    };
+    let listed: Vec<&RunRow> = runs.iter().filter(is_listed).collect();
+    let rows = listed.iter().copied().map(run_row).collect();
+    section(&mut page, "Runs", &["run", "name", "state", "started", "calls", "cost"], rows);
+    listed.iter().for_each(|run| remark(&mut page, &run.id.short(), run.reason.as_deref()));
+    page.print();
+    Ok(())
+}
+
+fn section(page: &mut Page, title: &str, headings: &[&str], rows: Vec<Vec<String>>) {
+    if !rows.is_empty() {
+        page.heading(title);
+        page.table(headings, &[], rows);
+    }
+}
+
+/// Adds the reason or the problem of one row below its table.
+fn remark(page: &mut Page, id: &str, text: Option<&str>) {
+    let Some(text) = text else { return };
+    let cut = if text.chars().count() > REMARK_CHARS_MAX { "…" } else { "" };
+    page.entry(&format!("  {id}: "), &format!("{text:.REMARK_CHARS_MAX$}{cut}"));
+}
+
+fn plan_row(plan: &PlanRow) -> Vec<String> {
+    let author = plan.proposed_by.as_ref().map_or_else(|| "you".to_owned(), |token| format!("token {token}"));
+    let (hazard, budget) = (plan.hazard.to_string(), plan.budget_uftns.to_string());
+    vec![abbreviated(&plan.hash), plan.name.clone(), hazard, budget, author, utc(plan.created)]
+}
+
+fn schedule_row(plan: &PlanRow) -> Vec<String> {
+    let (schedule, next) = (or_dash(plan.schedule.as_ref()), or_dash(plan.next_run.map(utc)));
+    vec![abbreviated(&plan.hash), plan.name.clone(), schedule, next]
+}
+
+fn run_row(run: &RunRow) -> Vec<String> {
+    let calls = run.calls_done.to_string();
+    vec![run.id.short(), run.name.clone(), run.state.to_string(), utc(run.started), calls, price(run.cost_uftns)]
+}
+
+pub(super) fn show(session: &Session, target: Option<&str>) -> Result<()> {
+    let client = session.home_node()?;
+    let Selection { plans, runs } = Selection::find(&client, target)?;
+    let hash = plans.first().map(|plan| plan.hash).or(runs.first().map(|run| run.plan));
+    let hash = hash.context("this node has no plans; start with `mesh30k plan examples`")?;
+    let plan: PlanDetail = client.get(&format!("/v1/plans/{hash}"))?;
+    let run = runs.iter().find(|run| run.plan == hash);
+    let run: Option<RunDetail> = run.map(|run| client.get(&format!("/v1/runs/{}", run.id))).transpose()?;
+    if session.wants_json() {
+        let mut shown = serde_json::to_value(plan)?;
+        shown["run"] = serde_json::to_value(run)?;
+        return json(&shown);
+    }
+    let mut page = report::render(&plan, None, report::Purpose::Inspection);
+    let Some(run) = run else {
+        page.print();
+        return Ok(());
+    };
+    page.heading(&bill(&run.run));
+    run.run.reason.iter().for_each(|reason| page.entry("  ", reason));
+    let rows = plan.steps.iter().map(|step| {
+        let it = run.steps.get(&step.path).copied().unwrap_or_default();
+        [step.path.clone()]
+            .into_iter()
+            .chain([it.total, it.done, it.skipped, it.failed].map(|it| it.to_string()))
+            .collect()
+    });
+    page.table(&["step", "started", "done", "skipped", "failed"], &[1, 2, 3, 4], rows.collect());
+    run.written.iter().for_each(|path| page.entry("  wrote ", &located(&plan.plan.folder, path)));
+    page.print();
+    for question in &run.questions {
+        questions::page(question).print();
+        note(questions::advice(&run.run, question));
+    }
+    Ok(())
+}

@@ -1,0 +1,109 @@
+//! Lays out text from plans, tools and outputs so that it cannot hide or forge a line of a report.
+//!
+//! Control characters are escaped, and lines are wrapped here instead of by the terminal. Only the command's own words
+//! can therefore start in the first column.
+
+use std::io::{self, IsTerminal as _, Read};
+
+use anyhow::{Context as _, Result};
+use mesh30k_terminal::{COLUMNS, Tone, print_part};
+use rustix::termios::tcgetwinsize;
+
+use crate::output::{line, note};
+
+/// Maximum size of a result that is shown on a terminal, in bytes.
+const SHOWN_BYTES_MAX: u64 = 1 << 20;
+const COLUMNS_MIN: usize = 20;
+const QUOTE: &str = "  | ";
+
+/// The lines of a report. Each is escaped and fits the terminal.
+pub(super) struct Page {
+    lines: Vec<String>,
+    columns: usize,
+}
+
+impl Page {
+    pub(super) fn new() -> Self {
+        let sizes = [tcgetwinsize(io::stdout()), tcgetwinsize(io::stderr())].into_iter().flatten();
+        let narrowest = sizes.map(|size| usize::from(size.ws_col)).filter(|columns| *columns > 0).min();
+        Self { lines: Vec::new(), columns: narrowest.unwrap_or(COLUMNS).max(COLUMNS_MIN) }
+    }
+
+    /// Starts a section. `title` must not be untrusted text.
+    pub(super) fn heading(&mut self, title: &str) {
+        self.lines.extend((!self.lines.is_empty()).then(String::new));
+        self.lines.push(title.to_owned());
+    }
+
+    /// Adds a paragraph after `lead`, and aligns its further lines with the first. `lead` must not be untrusted text.
+    pub(super) fn entry(&mut self, lead: &str, text: &str) {
+        let lines = Tone::Plain.of(lead).paragraph(Tone::Plain, text, self.columns);
+        self.lines.extend(lines.iter().map(ToString::to_string));
+    }
+
+    /// Adds a section with one list item for each text, or with `if_empty`.
+    pub(super) fn list(&mut self, title: &str, items: impl Iterator<Item = String>, if_empty: &str) {
+        self.heading(title);
+        let before = self.lines.len();
+        items.for_each(|item| self.entry("  - ", &item));
+        if self.lines.len() == before {
+            self.entry("  ", if_empty);
+        }
+    }
+
+    /// Adds a text with its line breaks and indentation, behind a margin.
+    pub(super) fn quote(&mut self, text: &str) {
+        text.lines().for_each(|line| self.folded(QUOTE, &line.replace('\t', "    ")));
+    }
+
+    /// Adds a table. The columns listed in `right` are right-aligned.
+    pub(super) fn table(&mut self, headings: &[&str], right: &[usize], rows: Vec<Vec<String>>) {
+        mesh30k_terminal::table(headings, right, rows).iter().for_each(|row| self.folded(" ", row));
+    }
+
+    fn folded(&mut self, margin: &str, text: &str) {
+        let pieces = Tone::Plain.of(text).fold(self.columns - margin.len());
+        self.lines.extend(pieces.iter().map(|piece| format!("{margin}{piece}")));
+    }
+
+    /// Prints the page to stdout.
+    pub(super) fn print(&self) {
+        self.lines.iter().for_each(line);
+    }
+
+    /// Prints the page to stderr.
+    pub(super) fn note(&self) {
+        self.lines.iter().for_each(note);
+    }
+
+    #[cfg(test)]
+    pub(super) fn lines(&self) -> &[String] {
+        &self.lines
+    }
+
+    #[cfg(test)]
+    pub(super) const fn columns(&self) -> usize {
+        self.columns
+    }
+}
+
+/// Copies bytes to stdout unchanged. On a terminal, it escapes control characters and stops after 1 MiB.
+pub(super) fn print_bytes(mut content: impl Read) -> Result<()> {
+    if !io::stdout().is_terminal() {
+        let mut stdout = io::stdout();
+        return match io::copy(&mut content, &mut stdout).and_then(|_| io::Write::flush(&mut stdout)) {
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+            copied => copied.context("cannot copy the result to stdout"),
+        };
+    }
+    let mut bytes = Vec::new();
+    content.take(SHOWN_BYTES_MAX).read_to_end(&mut bytes).context("cannot read the result")?;
+    print_part(&String::from_utf8_lossy(&bytes));
+    if bytes.last().is_some_and(|last| *last != b'\n') {
+        line("");
+    }
+    if bytes.len() as u64 == SHOWN_BYTES_MAX {
+        note("A terminal shows only the first MiB. Redirect `mesh30k plan result` to a file to get the rest.");
+    }
+    Ok(())
+}

@@ -1,0 +1,147 @@
+//! A plan in a local file: `plan check`, `plan fmt`, and sending the plan to the node.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow};
+use clap::{Args, ValueEnum};
+use mesh30k_client::ApiClient;
+use mesh30k_plans_core::api::{CheckAnswer, Diagnostic, PlanDetail, PlanRequest};
+use mesh30k_plans_core::catalog::Catalog;
+use mesh30k_plans_core::program::SOURCE_BYTES_MAX;
+use mesh30k_plans_core::{compile, syntax};
+use mesh30k_terminal::count;
+
+use super::page::{Page, print_bytes};
+use crate::exit::{ExitCode, ProgramExit};
+use crate::files;
+use crate::output::{json, note};
+use crate::session::Session;
+
+/// Timeout of a request that copies a plan's inputs into the blob store or simulates it.
+pub(super) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The content of a plan file, and the folder that the plan reads and writes.
+pub(super) struct PlanFile {
+    path: PathBuf,
+    source: String,
+    pub(super) folder: PathBuf,
+}
+
+/// Arguments of `plan fmt`.
+#[derive(Args)]
+pub(crate) struct Format {
+    /// The plan, as text or JSON.
+    file: PathBuf,
+    /// The form to produce [default: the form of the file]
+    #[arg(long, value_name = "FORM")]
+    to: Option<Form>,
+    /// Replace the file instead of printing the result.
+    #[arg(long)]
+    write: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Form {
+    Text,
+    Json,
+}
+
+impl PlanFile {
+    pub(super) fn read(path: &Path) -> Result<Self> {
+        let source = files::read_text(path, SOURCE_BYTES_MAX as u64)?;
+        let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let folder = parent.canonicalize().with_context(|| format!("cannot find the folder of {}", path.display()))?;
+        Ok(Self { path: path.to_owned(), source, folder })
+    }
+
+    /// Returns the name that the plan gives itself, or else the file's name without its extension.
+    pub(super) fn name(&self) -> String {
+        let own = || {
+            let json: serde_json::Value =
+                serde_json::from_str(&syntax::Plan::parse(&self.source).ok()?.to_json()).ok()?;
+            Some(json.get("name")?.as_str()?.to_owned())
+        };
+        own().unwrap_or_else(|| self.path.file_stem().unwrap_or_default().to_string_lossy().into_owned())
+    }
+
+    pub(super) fn check(&self, session: &Session) -> Result<()> {
+        let answer = match session.home_client() {
+            Ok(client) => client.post("/v1/plans/check", &self.request())?,
+            Err(_) => {
+                note("No node is reachable, so this check does not cover files, agents, models, tools or the policy.");
+                match compile(&self.source, &Catalog::offline()) {
+                    Ok(program) => CheckAnswer { errors: Vec::new(), steps: program.rows() },
+                    Err(errors) => CheckAnswer { errors, steps: Vec::new() },
+                }
+            }
+        };
+        if !answer.errors.is_empty() {
+            return Err(self.rejection(session, answer.errors));
+        }
+        if session.wants_json() {
+            return json(&answer);
+        }
+        let mut page = Page::new();
+        for step in &answer.steps {
+            let (indent, mark) =
+                ("  ".repeat(step.path.matches('/').count().min(8)), if step.is_implied { '+' } else { ' ' });
+            page.entry(&format!("{:>4} {mark} {indent}", step.line), &step.text);
+        }
+        page.print();
+        let implied = match answer.steps.iter().filter(|step| step.is_implied).count() {
+            0 => String::new(),
+            implied => format!(", {implied} implied (+)"),
+        };
+        let (file, steps) = (self.path.display(), count(answer.steps.len(), "step"));
+        note(format_args!("{file} is valid: {steps}{implied}. Next: mesh30k plan simulate {file}"));
+        Ok(())
+    }
+
+    /// Stores the plan on the node. The node simulates it, unless it is approved and `is_approval_enough`.
+    pub(super) fn store(
+        &self,
+        session: &Session,
+        schedule: Option<String>,
+        is_approval_enough: bool,
+    ) -> Result<PlanDetail> {
+        let client: ApiClient = session.home_node()?.with_new_timeout(SNAPSHOT_TIMEOUT);
+        let request = PlanRequest { schedule, is_approval_enough, ..self.request() };
+        client.post("/v1/plans", &request).map_err(|error| {
+            // A refusal is one sentence, but a check returns every error with its position.
+            match client.post::<_, CheckAnswer>("/v1/plans/check", &request) {
+                Ok(answer) if !answer.errors.is_empty() => self.rejection(session, answer.errors),
+                _ => error.into(),
+            }
+        })
+    }
+
+    fn request(&self) -> PlanRequest {
+        let (source, folder) = (self.source.clone(), Some(self.folder.clone()));
+        PlanRequest { source, name: self.name(), folder, ..PlanRequest::default() }
+    }
+
+    /// Prints the errors, and returns the error that ends the command.
+    fn rejection(&self, session: &Session, errors: Vec<Diagnostic>) -> anyhow::Error {
+        if session.wants_json() {
+            let printed = json(&CheckAnswer { errors, steps: Vec::new() });
+            return printed.err().unwrap_or_else(|| ProgramExit(ExitCode::Failed as u8).into());
+        }
+        let file = self.path.display().to_string();
+        for error in &errors {
+            error.render(&file, &self.source).lines().chain([""]).for_each(note);
+        }
+        anyhow!("{file} has {}", count(errors.len(), "error"))
+    }
+}
+
+impl Format {
+    pub(super) fn run(self, session: &Session) -> Result<()> {
+        let file = PlanFile::read(&self.file)?;
+        let plan = syntax::Plan::parse(&file.source).map_err(|error| file.rejection(session, vec![error]))?;
+        let is_json_usual = file.source.trim_start().starts_with('{') || (session.wants_json() && !self.write);
+        let is_json = self.to.map_or(is_json_usual, |form| form == Form::Json);
+        let text = format!("{}\n", if is_json { plan.to_json() } else { plan.to_text() }.trim_end());
+        if self.write { files::replace(&self.file, &text) } else { print_bytes(text.as_bytes()) }
+    }
+}

@@ -1,0 +1,287 @@
+//! The report that the owner reads before approving a plan.
+//!
+//! The long parts, such as sources and diffs, come first. They therefore cannot push the effects, the budget and the
+//! hash off the screen.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use mesh30k_ledger::types::{SpanMs, Uftns};
+use mesh30k_plans_core::api::{Disclosure, Estimate, InputRow, PlanDetail, Simulation};
+use mesh30k_terminal::count;
+
+use super::page::Page;
+use super::select::abbreviated;
+use crate::files::read_text;
+use crate::units::{carbon, price, size, utc};
+
+/// Maximum size of a proposed file that is shown, in bytes.
+const FILE_BYTES_MAX: u64 = 256 << 10;
+/// Maximum number of files and directories of one proposed input that are shown.
+const FILES_MAX: usize = 100;
+/// Maximum number of lines of one diff that are shown.
+const DIFF_LINES_MAX: usize = 40;
+/// The same limit for a new file: 10 lines after the diff's header of 3.
+const NEW_FILE_LINES_MAX: usize = 13;
+/// Maximum length of the predicted failure that the closing block repeats, in characters.
+const FAILURE_CHARS_MAX: usize = 200;
+/// Maximum number of steps that one line of disclosures names.
+const STEPS_NAMED_MAX: usize = 3;
+
+/// Why a report is shown. A proposed plan always shows its source.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Preview,
+    /// Adds the source of a plan that has an effect or a disclosure, because the other parts omit arguments.
+    Approval,
+    /// Adds the source, and does not shorten diffs.
+    Inspection,
+}
+
+/// Renders a plan and its simulation. `budget` replaces the plan's own.
+pub(super) fn render(detail: &PlanDetail, budget: Option<Uftns>, purpose: Purpose) -> Page {
+    let (mut page, is_full) = (Page::new(), purpose == Purpose::Inspection);
+    let is_harmless = detail.simulation.as_ref().is_some_and(|it| it.effects.is_empty() && it.disclosures.is_empty());
+    if is_full || detail.plan.proposed_by.is_some() || purpose == Purpose::Approval && !is_harmless {
+        page.heading("Source");
+        page.quote(&detail.source);
+    } else {
+        programs(&mut page, detail);
+    }
+    if detail.plan.proposed_by.is_some() {
+        detail.inputs.iter().for_each(|input| proposed_files(&mut page, &detail.plan.folder, input));
+    }
+    if let Some(simulation) = &detail.simulation {
+        steps(&mut page, detail, simulation);
+        files(&mut page, detail, simulation, is_full);
+        consequences(&mut page, simulation);
+    }
+    summary(&mut page, detail, budget);
+    page
+}
+
+/// Shows the steps that run a program, because their arguments may contain a script.
+fn programs(page: &mut Page, detail: &PlanDetail) {
+    let programs: Vec<_> = detail.steps.iter().filter(|step| step.action.as_deref() == Some("wasm.run")).collect();
+    if !programs.is_empty() {
+        page.heading("Programs in the sandbox");
+        programs.iter().for_each(|step| page.quote(&step.text));
+    }
+}
+
+/// Shows the files of one input. The node refuses to run the plan if they differ from those that it has hashed.
+fn proposed_files(page: &mut Page, folder: &Path, input: &InputRow) {
+    let mut open = Vec::from_iter(input.hash.map(|_| folder.join(&input.path)));
+    for _ in 0..FILES_MAX {
+        let Some(path) = open.pop() else { return };
+        if let Ok(entries) = fs::read_dir(&path) {
+            open.extend(entries.flatten().map(|entry| entry.path()));
+            open.sort_by(|left, right| right.cmp(left));
+            continue;
+        }
+        page.heading("Proposed file");
+        page.entry("  ", &path.strip_prefix(folder).unwrap_or(&path).to_string_lossy());
+        match read_text(&path, FILE_BYTES_MAX) {
+            Ok(text) => page.quote(&text),
+            Err(error) => page.entry("  NOT SHOWN: ", &error.to_string()),
+        }
+    }
+    if !open.is_empty() {
+        page.entry("  NOT SHOWN: ", &format!("the other files in {}", folder.join(&input.path).display()));
+    }
+}
+
+fn steps(page: &mut Page, detail: &PlanDetail, simulation: &Simulation) {
+    let rows = simulation.steps.iter().map(|step| {
+        let action = detail.steps.iter().find(|row| row.path == step.step).and_then(|row| row.action.clone());
+        let calls = step.calls.map_or_else(|| "?".to_owned(), |calls| calls.to_string());
+        [[step.step.clone(), action.unwrap_or_default(), calls], amounts(step.estimate)].concat()
+    });
+    page.heading("Steps");
+    page.table(&["step", "action", "calls", "time", "cost", "carbon"], &[2, 3, 4, 5], rows.collect());
+    if simulation.steps.iter().any(|step| step.calls.is_none()) {
+        page.entry("  ", "? means that only the run will know the number of calls. The estimate is for one item.");
+    }
+}
+
+fn amounts(estimate: Estimate) -> [String; 3] {
+    [SpanMs(estimate.time_ms).to_string(), price(estimate.cost_uftns), carbon(estimate.carbon_ug)]
+}
+
+fn files(page: &mut Page, detail: &PlanDetail, simulation: &Simulation, is_full: bool) {
+    let (inputs, hash) = (&detail.inputs, abbreviated(&detail.plan.hash));
+    page.heading("Files");
+    for input in inputs {
+        let state = input.hash.map_or_else(|| "does not exist".to_owned(), |_| size(input.bytes));
+        let binding = if input.is_bound_by_path { ", may change between scheduled runs" } else { "" };
+        page.entry("  reads    ", &format!("{} ({state}{binding})", input.path));
+    }
+    for write in &simulation.writes {
+        let lead = match (write.is_append, write.exists) {
+            (true, _) => "  appends  ",
+            (false, true) => "  replaces ",
+            (false, false) if write.path.contains('*') => "  writes   ",
+            (false, false) => "  creates  ",
+        };
+        let remark = match write.diff.as_deref() {
+            None if write.path.contains('*') && !write.is_append => " (no preview; may replace existing files)",
+            None => " (no preview)",
+            Some("") => " (unchanged)",
+            Some(_) => "",
+        };
+        page.entry(lead, &format!("{}{remark}", write.path));
+        let diff = write.diff.as_deref().unwrap_or_default();
+        let diff_lines_max = match (is_full, write.exists) {
+            (true, _) => usize::MAX,
+            (false, true) => DIFF_LINES_MAX,
+            (false, false) => NEW_FILE_LINES_MAX,
+        };
+        diff.lines().take(diff_lines_max).for_each(|line| page.quote(line));
+        if let hidden @ 1.. = diff.lines().count().saturating_sub(diff_lines_max) {
+            page.entry(
+                "  ... ",
+                &format!("and {}; `mesh30k plan show {hash}` prints them", count(hidden, "more line")),
+            );
+        }
+    }
+    if inputs.is_empty() && simulation.writes.is_empty() {
+        page.entry("  ", "none");
+    }
+}
+
+fn consequences(page: &mut Page, simulation: &Simulation) {
+    let effects = simulation.effects.iter().map(|effect| {
+        let condition = if effect.is_conditional { ", conditional" } else { "" };
+        format!("[{} hazard{condition}] {}", effect.hazard, effect.description)
+    });
+    page.list("Effects", effects, "none");
+    page.list("Data that leaves this machine", disclosures(&simulation.disclosures), "none");
+    for (title, texts) in [("Failures", &simulation.failures), ("Warnings", &simulation.warnings)] {
+        if !texts.is_empty() {
+            page.list(title, texts.iter().cloned(), "");
+        }
+    }
+}
+
+/// Returns one line for all disclosures with the same recipient and sources.
+fn disclosures(all: &[Disclosure]) -> impl Iterator<Item = String> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    all.iter().for_each(|it| groups.entry((&it.to, &it.sources)).or_default().push(it));
+    groups.into_iter().map(|((to, sources), group)| {
+        let named: Vec<_> = group.iter().take(STEPS_NAMED_MAX).map(|it| it.step.as_str()).collect();
+        let verb = match (group.len(), group.len() - named.len()) {
+            (1, _) => "sends".to_owned(),
+            (_, 0) => "send".to_owned(),
+            (_, more) => format!("and {} send", count(more, "more step")),
+        };
+        let bytes = group.iter().try_fold(0_u64, |sum, it| Some(sum.saturating_add(it.bytes?)));
+        let amount = bytes.map_or_else(|| "data".to_owned(), size);
+        let sources = if sources.is_empty() { "the plan's text".to_owned() } else { sources.join(", ") };
+        format!("{} {verb} {amount} to {to}, derived from {sources}", named.join(", "))
+    })
+}
+
+fn summary(page: &mut Page, detail: &PlanDetail, budget: Option<Uftns>) {
+    let plan = &detail.plan;
+    page.heading("Plan");
+    let mut field = |label: &str, text: &str| page.entry(&format!("  {label:<10}"), text);
+    field("name", &plan.name);
+    if let Some(token) = &plan.proposed_by {
+        field("author", &format!("the token `{token}`, not you; read the source above"));
+    }
+    field("folder", &plan.folder.to_string_lossy());
+    if let Some(schedule) = &plan.schedule {
+        let next = plan.next_run.map_or_else(|| "not active".to_owned(), |next| format!("next run {}", utc(next)));
+        field("schedule", &format!("{schedule} (UTC), {next}"));
+    }
+    if let Some(problem) = &plan.problem {
+        field("problem", problem);
+    }
+    field("hazard", &plan.hazard.to_string());
+    match &detail.simulation {
+        Some(simulation) => field("estimate", &format!("{} CO2e", amounts(simulation.total).join(", "))),
+        None => field("estimate", "none, because the plan has not been simulated"),
+    }
+    field("budget", &format!("{} per run", budget.unwrap_or(plan.budget_uftns)));
+    match (&plan.approval, plan.may_run) {
+        (Some(it), true) => field("approval", &format!("{} per run, until {}", it.budget_uftns, utc(it.expires))),
+        (Some(it), false) => field("approval", &format!("needed; the last one was valid until {}", utc(it.expires))),
+        (None, true) => field("approval", "not needed, because of the node's policy"),
+        (None, false) => field("approval", "needed"),
+    }
+    field("hash", &plan.hash.to_string());
+    if let Some([first, others @ ..]) = detail.simulation.as_ref().map(|it| &it.failures[..]) {
+        let cut = if first.chars().count() > FAILURE_CHARS_MAX { "…" } else { "" };
+        let more = if others.is_empty() { String::new() } else { format!(" (and {} more above)", others.len()) };
+        field("FAILURE", &format!("{first:.FAILURE_CHARS_MAX$}{cut}{more}"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::types::{Hash, visible};
+    use proptest::prelude::*;
+    use serde_json::json;
+
+    use super::*;
+
+    /// Returns a proposed plan that has `text` in every field that its author controls.
+    fn plan_with(text: &str, folder: &Path) -> PlanDetail {
+        fs::write(folder.join("script.py"), text).unwrap();
+        let (hash, estimate) = (Hash::of(b""), Estimate::default());
+        let plan = json!({
+            "plan": {"hash": hash, "name": text, "folder": folder, "created": 0, "proposed_by": text, "hazard": "high",
+                     "budget_uftns": Uftns(1), "may_run": false, "is_proposal": true, "schedule": text, "problem": text},
+            "source": text,
+            "steps": [],
+            "inputs": [{"path": "script.py", "hash": hash, "bytes": 1, "is_bound_by_path": false}],
+            "simulation": {
+                "total": estimate,
+                "steps": [{"step": text, "sampled": 0, "estimate": estimate}],
+                "effects": [{"step": text, "hazard": "high", "description": text, "is_conditional": false}],
+                "writes": [{"step": text, "path": text, "exists": true, "is_append": false, "diff": text}],
+                "disclosures": [{"step": text, "to": text, "sources": [text]}],
+                "failures": [text],
+                "warnings": [text],
+            },
+        });
+        serde_json::from_value(plan).unwrap()
+    }
+
+    #[test]
+    fn approval_starts_with_the_source_and_groups_disclosures() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut detail = plan_with("a/*", folder.path());
+        let simulation = detail.simulation.as_mut().unwrap();
+        simulation.disclosures = vec![Disclosure { bytes: Some(1), ..simulation.disclosures[0].clone() }; 100];
+        (simulation.writes[0].diff, detail.plan.proposed_by) = (None, None);
+        let text = |purpose| render(&detail, None, purpose).lines().join("\n");
+        let shown = text(Purpose::Approval);
+        assert!(shown.starts_with("Source\n  | a/*\n") && !text(Purpose::Preview).contains("Source"), "{shown}");
+        for words in
+            ["a/* and 97 more steps send 100 B", "may replace existing files", "Failures\n  - a/*", "FAILURE   a/*"]
+        {
+            assert!(shown.contains(words), "no `{words}` in {shown}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn untrusted_text_cannot_forge_or_hide_lines(
+            text in "(\n|\r|\t|\u{1b}\\[2J|\u{202e}|\u{2028}|\u{9b}| {1,120}|字|x{1,120}|Effects|  - none|  hash 00){0,12}"
+        ) {
+            let folder = tempfile::tempdir().unwrap();
+            let [hostile, plain] = [&*text, "plain"].map(|text| render(&plan_with(text, folder.path()), None, Purpose::Preview));
+            let own = |page: &Page| -> Vec<String> {
+                let is_own = |line: &&String| !line.is_empty() && !line.starts_with(' ');
+                page.lines().iter().filter(is_own).cloned().collect()
+            };
+            prop_assert_eq!(own(&hostile), own(&plain));
+            let widest = Page::new().columns();
+            for line in hostile.lines() {
+                prop_assert!(visible(line) == *line && mesh30k_terminal::Tone::Plain.of(line).width() <= widest, "{line:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Commands on a run that has started: `watch`, `logs`, `result`, `pause`, `resume` and `cancel`.
+
+use anyhow::{Result, ensure};
+use mesh30k_ledger::types::Hash;
+use mesh30k_plans_core::api::{AuditEntry, RunRow, RunState};
+use serde::Serialize;
+use serde_json::json;
+
+use super::approval::revoke_all;
+use super::follower::{Follower, bill, explain, output_path, print_result};
+use super::select::{Selection, abbreviated, is_scheduled, latest_run};
+use crate::output::{json, line, note};
+use crate::session::Session;
+
+pub(super) fn watch(session: &Session, target: Option<&str>) -> Result<()> {
+    let client = session.home_node()?;
+    let run = latest_run(&client, target)?;
+    Follower::new(session, client, &run).follow()
+}
+
+/// Prints the audit log, with `--json` as one object per line. Stops at the first entry that breaks the chain.
+pub(super) fn logs(session: &Session, target: Option<&str>) -> Result<()> {
+    let client = session.home_node()?;
+    let id = latest_run(&client, target)?.id;
+    let mut last = (0, id);
+    loop {
+        let entries: Vec<AuditEntry> = client.get(&format!("/v1/runs/{id}/log?after={}", last.0))?;
+        if entries.is_empty() {
+            note(format_args!("The hash chain of run {} is intact up to entry {}: {}", id.short(), last.0, last.1));
+            return Ok(());
+        }
+        for entry in &entries {
+            last = verified(entry, last)?;
+            if session.wants_json() {
+                json(entry)?;
+            } else {
+                let at = jiff::Timestamp::from_millisecond(entry.at.0.try_into()?)?;
+                line(format!("{:>4}  {at:.3}  {}", entry.number, entry.text));
+            }
+        }
+    }
+}
+
+/// Checks that an entry follows the one with this number and hash, and returns its own.
+fn verified(entry: &AuditEntry, (number, hash): (u64, Hash)) -> Result<(u64, Hash)> {
+    let is_next = entry.number == number + 1 && entry.hash == entry.chain(&hash);
+    ensure!(is_next, "the audit log was changed: the hash chain is broken at entry {}", number + 1);
+    Ok((entry.number, entry.hash))
+}
+
+pub(super) fn result(session: &Session, target: Option<&str>, step: Option<&str>) -> Result<()> {
+    let client = session.home_node()?;
+    let run = latest_run(&client, target)?;
+    if session.wants_json() {
+        return json(&json!({"run": run.id, "result": client.text(&output_path(&run, step))?}));
+    }
+    print_result(&client, &run, step)
+}
+
+/// Pauses or resumes a run.
+pub(super) fn change(session: &Session, target: &str, verb: &str, request: &impl Serialize) -> Result<()> {
+    let client = session.home_node()?;
+    let id = latest_run(&client, Some(target))?.id;
+    let run: RunRow = client.post(&format!("/v1/runs/{id}/{verb}"), request)?;
+    if session.wants_json() {
+        return json(&run);
+    }
+    line(bill(&run));
+    explain(&run);
+    let next = if run.state == RunState::Paused { "resume" } else { "watch" };
+    note(format_args!("Next: mesh30k plan {next} {}", id.short()));
+    Ok(())
+}
+
+pub(super) fn cancel(session: &Session, target: &str) -> Result<()> {
+    let client = session.home_node()?;
+    // The schedules stop first, and the runs are listed afterwards, so that none starts in between.
+    let plans = Selection::find(&client, Some(target))?.plans;
+    let stopped = revoke_all(&client, plans.iter().filter(|plan| is_scheduled(plan)))?;
+    let mut cancelled: Vec<RunRow> = Vec::new();
+    for run in Selection::find(&client, Some(target))?.runs {
+        if !matches!(run.state, RunState::Done | RunState::Cancelled) {
+            cancelled.push(client.post(&format!("/v1/runs/{}/cancel", run.id), &json!({}))?);
+        }
+    }
+    if session.wants_json() {
+        return json(&json!({"schedules": stopped, "runs": cancelled}));
+    }
+    stopped.iter().for_each(|plan| line(format!("plan {} is no longer scheduled", abbreviated(&plan.hash))));
+    cancelled.iter().map(bill).for_each(line);
+    if stopped.is_empty() && cancelled.is_empty() {
+        line(format!("{target} has no unfinished run and no schedule"));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::types::TimeMs;
+
+    use super::*;
+
+    #[test]
+    fn changed_or_missing_entries_break_the_chain() {
+        let (id, text) = (Hash::of(b"run"), "paid 1 FTNS".to_owned());
+        let mut entry = AuditEntry { number: 1, at: TimeMs(5), text, event: Hash::of(b"event"), hash: id };
+        entry.hash = entry.chain(&id);
+        assert_eq!(verified(&entry, (0, id)).unwrap(), (1, entry.hash));
+        assert!(verified(&entry, (0, Hash::of(b"other run"))).is_err());
+        assert!(verified(&entry, (1, id)).is_err());
+        assert!(verified(&AuditEntry { text: "paid 0 FTNS".into(), ..entry }, (0, id)).is_err());
+    }
+}

@@ -1,0 +1,138 @@
+//! What a draft starts from: the request, the files and the catalog.
+
+use std::collections::BTreeSet;
+
+use mesh30k_ledger::types::Uftns;
+use mesh30k_tasks_core::checks::find_secret;
+
+use crate::catalog::Catalog;
+
+/// The model sees at most this many lines of a file, and this many characters of each.
+const HEAD_LINES_MAX: usize = 3;
+const HEAD_LINE_CHARS_MAX: usize = 160;
+/// A CSV file with more columns, or with a longer column name, is treated as plain text.
+const COLUMNS_MAX: usize = 128;
+const COLUMN_BYTES_MAX: usize = 64;
+
+/// The inputs of one draft.
+#[derive(Clone, Debug)]
+pub struct Brief {
+    /// What the user wants, in their own words.
+    pub request: String,
+    /// The only files that the draft may read.
+    pub files: Vec<GivenFile>,
+    pub catalog: Catalog,
+    /// The plan's budget, if the user has set one.
+    pub budget: Option<Uftns>,
+}
+
+/// A file that the user has offered to the model.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GivenFile {
+    /// The path in the plan's folder.
+    pub path: String,
+    /// The first lines. Empty if the file is not text, or if they seem to contain a secret.
+    pub head: Vec<String>,
+    /// Empty unless this is a CSV file.
+    pub columns: Vec<Column>,
+}
+
+/// A column of a CSV file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Column {
+    pub name: String,
+    /// True if the first rows have only numbers and empty fields.
+    pub is_numeric: bool,
+}
+
+impl Brief {
+    /// Returns the files that are not programs.
+    pub(super) fn data(&self) -> impl Iterator<Item = &GivenFile> {
+        self.files.iter().filter(|file| !file.is_program())
+    }
+
+    /// Returns the first program whose file name starts with `name`, such as `python` for `bin/python-3.12.wasm`.
+    pub(super) fn interpreter(&self, name: &str) -> Option<&GivenFile> {
+        self.files.iter().find(|file| file.is_program() && file.table().starts_with(name))
+    }
+
+    /// Returns the words of the request, with the punctuation inside them, such as `out/sums.csv`.
+    pub(super) fn mentions(&self) -> BTreeSet<&str> {
+        let words = self.request.split(|it: char| !it.is_alphanumeric() && !"._-/".contains(it));
+        words.map(|word| word.trim_start_matches("./").trim_end_matches('.')).collect()
+    }
+
+    /// Returns the paths that the draft may write: those in the request, except for the given files.
+    pub(super) fn outputs(&self) -> Vec<String> {
+        let is_extension = |it: &str| it.len() > 1 && it.starts_with(char::is_alphabetic) && !it.contains('/');
+        let is_path =
+            |word: &&str| !word.starts_with(['/', '.']) && word.rsplit_once('.').is_some_and(|it| is_extension(it.1));
+        let is_new =
+            |path: &&str| self.files.iter().all(|file| !format!("/{}", file.path).ends_with(&format!("/{path}")));
+        self.mentions().into_iter().filter(is_path).filter(is_new).map(str::to_owned).collect()
+    }
+
+    /// Returns the agents that the request names. The catalog does not say what an agent does, so a model could only guess.
+    pub(super) fn agents(&self) -> Vec<String> {
+        let (mentions, models) = (self.mentions(), self.catalog.models.as_deref().unwrap_or_default());
+        let is_named = |name: &&String| mentions.iter().any(|word| word.eq_ignore_ascii_case(name));
+        self.catalog.agents.iter().flatten().filter(is_named).filter(|name| !models.contains(name)).cloned().collect()
+    }
+
+    /// Returns at most `count` of `items`. If there are more, it keeps those that share the most words with the request.
+    pub(super) fn relevant<T>(&self, mut items: Vec<T>, count: usize, text: impl Fn(&T) -> String) -> Vec<T> {
+        if items.len() > count {
+            let wanted = words(&self.request);
+            items.sort_by_cached_key(|item| std::cmp::Reverse(words(&text(item)).intersection(&wanted).count()));
+            items.truncate(count);
+        }
+        items
+    }
+}
+
+impl GivenFile {
+    /// Describes the file at `path` by its first bytes.
+    #[must_use]
+    pub fn new(path: &str, start: &[u8]) -> Self {
+        let mut file = Self { path: path.to_owned(), head: Vec::new(), columns: Vec::new() };
+        let text = String::from_utf8_lossy(start);
+        let head: Vec<_> = text.trim_start_matches('\u{feff}').lines().take(HEAD_LINES_MAX).collect();
+        if !file.is_program() && !start.contains(&0) && find_secret(head.join("\n").as_bytes()).is_none() {
+            file.head = head.iter().map(|line| line.chars().take(HEAD_LINE_CHARS_MAX).collect()).collect();
+            file.columns = path.to_lowercase().ends_with(".csv").then(|| columns(start)).flatten().unwrap_or_default();
+        }
+        file
+    }
+
+    pub(super) fn is_program(&self) -> bool {
+        self.path.ends_with(".wasm")
+    }
+
+    /// Returns the file's name without its directory and extension, as a name for SQL.
+    pub(super) fn table(&self) -> String {
+        let name = self.path.rsplit('/').next().unwrap_or_default();
+        let stem = name.rsplit_once('.').map_or(name, |(stem, _)| stem).to_lowercase();
+        let lead = if stem.starts_with(|it: char| it.is_ascii_alphabetic()) { "" } else { "t" };
+        lead.to_owned() + &stem.replace(|it: char| !it.is_ascii_alphanumeric(), "_")
+    }
+}
+
+fn columns(start: &[u8]) -> Option<Vec<Column>> {
+    let mut reader = csv::Reader::from_reader(start);
+    let names = reader.headers().ok()?.clone();
+    let distinct: BTreeSet<_> = names.iter().filter(|name| name.len() <= COLUMN_BYTES_MAX).collect();
+    let rows: Vec<_> = reader.records().map_while(Result::ok).take(100).collect();
+    // A leading zero marks a code, such as a postcode.
+    let is_code = |field: &str| field.starts_with('0') && field.len() > 1 && !field.starts_with("0.");
+    let is_number = |field: &str| field.is_empty() || (field.parse().is_ok_and(f64::is_finite) && !is_code(field));
+    let column = |(index, name): (usize, &str)| Column {
+        name: name.to_owned(),
+        is_numeric: rows.iter().filter_map(|row| row.get(index)).all(is_number),
+    };
+    (distinct.len() == names.len() && names.len() <= COLUMNS_MAX)
+        .then(|| names.iter().enumerate().map(column).collect())
+}
+
+fn words(text: &str) -> BTreeSet<String> {
+    text.split(|it: char| !it.is_alphanumeric()).filter(|word| word.len() > 2).map(str::to_lowercase).collect()
+}

@@ -1,0 +1,229 @@
+//! The kinds of steps that a model may write. One description gives the schema, the prompt and the validation.
+
+use serde_json::{Map, Value as Json, json};
+
+use super::{Brief, STEPS_MAX};
+use crate::action::Action;
+use crate::types::Type;
+
+/// Maximum number of tools, and of models, that the model can choose from, so that the prompt stays small.
+const OFFERS_MAX: usize = 24;
+/// Maximum length of a list in a reply.
+const ITEMS_MAX: usize = 16;
+/// Maximum length of a text in a reply, except for a script. Without it, a small model can repeat itself forever.
+const TEXT_CHARS_MAX: usize = 400;
+
+/// One kind of step: `{"NAME": {FIELD: VALUE, ..}}`.
+#[derive(Clone, Debug)]
+pub(super) struct Form {
+    pub(super) name: String,
+    pub(super) summary: String,
+    pub(super) fields: Vec<Field>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Field {
+    pub(super) name: String,
+    pub(super) kind: Type,
+    pub(super) is_required: bool,
+}
+
+impl Form {
+    /// Returns the forms of a step that can use the results of the steps `earlier`. Two forms can have the same name.
+    pub(super) fn all(brief: &Brief, earlier: &[String]) -> Vec<Self> {
+        let from = Type::Choice(brief.data().map(|file| file.path.clone()).chain(earlier.iter().cloned()).collect());
+        let is_allowed = |name: &&str| brief.catalog.action(name).is_some_and(|it| brief.catalog.denial(it).is_none());
+        let groups = [
+            (&["wasm.run"][..], Self::programs(brief, &from)),
+            (&["wasm.run", "file.split", "file.join"], Self::colstats(brief)),
+            (&["model.ask"], Self::models(brief, &from)),
+            (&["agent.ask"], Self::agents(brief, &from)),
+            (&["file.join"], vec![Self::new("join", "puts texts one after the other", [("from", list(&from))])]),
+            (&["human.confirm"], {
+                let summary = "shows a text to the user; later steps run only if the user says yes";
+                vec![Self::new("confirm", summary, [("from", from.clone()), ("question", Type::Text)])]
+            }),
+            (
+                &["file.write"],
+                vec![Self::new(
+                    "save",
+                    "writes a file",
+                    [("from", from.clone()), ("path", Type::Choice(brief.outputs()))],
+                )],
+            ),
+        ];
+        let own = groups.into_iter().filter(|(needs, _)| needs.iter().all(is_allowed)).flat_map(|(_, forms)| forms);
+        let actions = Self::actions(brief).into_iter().filter(|action| is_allowed(&action.name.as_str()));
+        let mut forms: Vec<_> = own.chain(actions.map(Self::of_action)).collect();
+        forms.retain(|form| form.fields.iter().all(|field| !field.is_required || is_possible(&field.kind)));
+        forms.iter_mut().for_each(|form| form.fields.retain(|field| is_possible(&field.kind)));
+        forms
+    }
+
+    /// Returns the schema of a whole reply.
+    pub(super) fn reply_schema(brief: &Brief) -> Json {
+        let (mut definitions, mut steps, mut earlier) = (Vec::new(), Map::new(), Vec::new());
+        for number in 1..=STEPS_MAX {
+            // Most forms are the same in every step, so each is defined once.
+            let define = |form: &Self| {
+                let schema = object([(form.name.clone(), form.schema())].into_iter().collect(), vec![&form.name]);
+                let index = definitions.iter().position(|known| *known == schema).unwrap_or(definitions.len());
+                definitions.extend((index == definitions.len()).then_some(schema));
+                json!({ "$ref": format!("#/$defs/f{index}") })
+            };
+            let choices: Vec<_> = Self::all(brief, &earlier).iter().map(define).collect();
+            if choices.is_empty() {
+                break;
+            }
+            earlier.push(format!("step{number}"));
+            steps.insert(format!("step{number}"), json!({ "anyOf": choices }));
+        }
+        let text = |name: &str| object([(name.to_owned(), schema(&Type::Text))].into_iter().collect(), vec![name]);
+        let plan = (!steps.is_empty()).then(|| object(steps, vec!["step1"]));
+        let replies: Vec<_> = plan.into_iter().chain([text("question"), text("impossible")]).collect();
+        let definitions: Map<_, _> =
+            definitions.into_iter().enumerate().map(|(at, it)| (format!("f{at}"), it)).collect();
+        json!({ "anyOf": replies, "$defs": definitions })
+    }
+
+    /// Checks the names of the fields, and the choices. The plan's checker checks all other types.
+    pub(super) fn validate(&self, given: &Map<String, Json>) -> Result<(), String> {
+        if let Some(name) = given.keys().find(|name| self.fields.iter().all(|field| field.name != **name)) {
+            return Err(format!("{} has no field {name:.40}", self.name));
+        }
+        self.fields.iter().try_for_each(|Field { name, kind, is_required }| match given.get(name) {
+            None if *is_required => Err(format!("{} needs the field {name}", self.name)),
+            Some(value) if !fits(value, kind) => {
+                Err(format!("{name} is {:.80}, but must be {kind}", value.to_string()))
+            }
+            _ => Ok(()),
+        })
+    }
+
+    /// A field whose name ends with `?` is optional.
+    fn new<const N: usize>(name: &str, summary: &str, fields: [(&str, Type); N]) -> Self {
+        let field = |(name, kind): (&str, Type)| Field {
+            name: name.trim_end_matches('?').to_owned(),
+            kind,
+            is_required: !name.ends_with('?'),
+        };
+        Self { name: name.to_owned(), summary: summary.to_owned(), fields: fields.map(field).into() }
+    }
+
+    fn programs(brief: &Brief, from: &Type) -> Vec<Self> {
+        let (sqlite, python) = (brief.interpreter("sqlite"), brief.interpreter("python"));
+        // A small model forgets an optional input.
+        let stdin = (if is_possible(from) { "from" } else { "from?" }, from.clone());
+        let others = brief.files.iter().filter(|it| it.is_program() && ![sqlite, python].contains(&Some(it)));
+        let program = Type::Choice(others.map(|file| file.path.clone()).collect());
+        let run = [("args", list(&Type::Text)), stdin.clone(), ("program", program)];
+        let sql = Self::new("sql", "runs one SQLite query; each CSV file is a table", [("query", Type::Text)]);
+        let summary = "runs a script that reads sys.stdin and prints; it has no network and no packages";
+        let script = Self::new("python", summary, [stdin, ("script", Type::Text)]);
+        let upper = Self::new("upper", "converts a text to upper case, with builtin:toolbox", [("from", from.clone())]);
+        let has_tables = brief.data().any(|file| !file.columns.is_empty());
+        let forms = [upper, Self::new("run", "runs a .wasm program", run)].into_iter();
+        forms.chain(sqlite.filter(|_| has_tables).map(|_| sql)).chain(python.map(|_| script)).collect()
+    }
+
+    /// Returns one form for each CSV file, so that the columns belong to the file.
+    fn colstats(brief: &Brief) -> Vec<Self> {
+        let summary = "gives the row count and the sum or mean of a column for each group of a CSV file";
+        let forms = brief.data().map(|file| {
+            let columns = Type::Choice(file.columns.iter().map(|column| column.name.clone()).collect());
+            let from = Type::Choice(vec![file.path.clone()]);
+            let statistic = Type::Choice(vec!["sum".to_owned(), "mean".to_owned()]);
+            let fields = [("from", from), ("group_by", columns.clone()), ("of", columns), ("statistic", statistic)];
+            Self::new("colstats", summary, fields)
+        });
+        forms.collect()
+    }
+
+    fn models(brief: &Brief, from: &Type) -> Vec<Self> {
+        let names = brief.relevant(brief.catalog.models.clone().unwrap_or_default(), OFFERS_MAX, String::clone);
+        let (model, prompt) = (("model?", Type::Choice(names)), ("prompt", Type::Text));
+        let summary = "asks a language model, for example to summarise, translate, classify or write";
+        let fields = [("from", from.clone()), ("per", per()), prompt.clone(), model.clone()];
+        vec![Self::new("model", summary, fields), Self::new("model", summary, [prompt, model])]
+    }
+
+    fn agents(brief: &Brief, from: &Type) -> Vec<Self> {
+        let (agent, summary) = (("agent", Type::Choice(brief.agents())), "sends a text to a named agent");
+        let fields = [agent.clone(), ("from", from.clone()), ("per", per())];
+        vec![Self::new("agent", summary, fields), Self::new("agent", summary, [agent, ("text", Type::Text)])]
+    }
+
+    /// Returns the actions that the model calls by their own names.
+    fn actions(brief: &Brief) -> Vec<&Action> {
+        let is_named = |word: &str| brief.request.to_lowercase().contains(word);
+        let is_plain = |action: &&Action| match action.name.as_str() {
+            "council.ask" => is_named("council"),
+            "event.start" => is_named("event"),
+            name => name == "human.ask",
+        };
+        let actions = || brief.catalog.actions.iter();
+        let tools = actions().filter(|action| action.tool.is_some() && brief.catalog.denial(action).is_none());
+        let tools = brief.relevant(tools.collect(), OFFERS_MAX, |tool| format!("{} {}", tool.name, tool.summary));
+        actions().filter(is_plain).chain(tools).collect()
+    }
+
+    fn of_action(action: &Action) -> Self {
+        let parameters = action.parameters.iter().filter(|it| it.is_required || action.tool.is_some());
+        let fields =
+            parameters.map(|it| Field { name: it.name.clone(), kind: it.kind.clone(), is_required: it.is_required });
+        Self { name: action.name.clone(), summary: format!("{:.80}", action.summary), fields: fields.collect() }
+    }
+
+    fn schema(&self) -> Json {
+        let property = |field: &Field| match (self.name.as_str(), field.name.as_str()) {
+            ("python", "script") | ("sql", "query") => json!({ "type": "string" }),
+            _ => schema(&field.kind),
+        };
+        let required = self.fields.iter().filter(|field| field.is_required).map(|field| field.name.as_str());
+        object(self.fields.iter().map(|field| (field.name.clone(), property(field))).collect(), required.collect())
+    }
+}
+
+fn list(item: &Type) -> Type {
+    Type::List(Box::new(item.clone()))
+}
+
+fn per() -> Type {
+    Type::Choice(vec!["all".to_owned(), "line".to_owned()])
+}
+
+/// Returns false for a choice among nothing. The catalog bounds the depth of types.
+fn is_possible(kind: &Type) -> bool {
+    match kind {
+        Type::Choice(choices) => !choices.is_empty(),
+        Type::List(item) => is_possible(item),
+        _ => true,
+    }
+}
+
+fn fits(value: &Json, kind: &Type) -> bool {
+    match kind {
+        Type::Text => value.is_string(),
+        Type::Choice(choices) => choices.iter().any(|choice| value == choice.as_str()),
+        Type::List(kind) => value.as_array().is_some_and(|items| items.iter().all(|item| fits(item, kind))),
+        _ => true,
+    }
+}
+
+fn schema(kind: &Type) -> Json {
+    match kind {
+        Type::Bool => json!({ "type": "boolean" }),
+        Type::Number => json!({ "type": "number" }),
+        Type::Integer { .. } | Type::Size | Type::Duration => json!({ "type": "integer" }),
+        Type::Text => json!({ "type": "string", "maxLength": TEXT_CHARS_MAX }),
+        Type::Choice(choices) => json!({ "enum": choices }),
+        Type::List(item) => json!({ "type": "array", "items": schema(item), "maxItems": ITEMS_MAX }),
+        Type::Map(_) | Type::Record(_) => json!({ "type": "object" }),
+        Type::Any | Type::Directory => json!({ "type": ["string", "number", "boolean", "array", "object"] }),
+    }
+}
+
+/// llama.cpp generates the required properties in the order of the map, which is alphabetical, and then the others.
+fn object(properties: Map<String, Json>, required: Vec<&str>) -> Json {
+    json!({ "type": "object", "properties": properties, "required": required, "additionalProperties": false })
+}

@@ -1,0 +1,145 @@
+//! Drafting: a model proposes a plan for a request, with constrained decoding and a bounded repair loop.
+//!
+//! Small models do not write the plan language reliably. The model therefore fills in a few flat forms, such as
+//! `{"step1":{"colstats":{"from":"a.csv","group_by":"shop","of":"units","statistic":"sum"}}}`, and this module expands them into steps.
+//! A JSON Schema lists the actions, files, columns and models that exist, and the agents and output files that the
+//! request names.
+//!
+//! ```text
+//! Brief --request()--> model --on_reply()--> Next::Check --checker and simulation--> a plan for the user
+//!            ^                    |                  |
+//!            +--- on_answer() ----+--- on_errors() --+
+//! ```
+//!
+//! # Invariants
+//! - A reply is untrusted, because a server may ignore the schema and a file may contain instructions. It can name only
+//!   what the schema offers, and its texts never become syntax.
+//! - A reply has no way to approve or run a plan.
+//! - One draft makes at most 1 + [`REPAIRS_MAX`] + [`QUESTIONS_MAX`] requests.
+
+mod brief;
+mod form;
+mod prompt;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use mesh30k_ledger::types::visible;
+use serde_json::{Map, Value as Json, json};
+
+pub use self::brief::{Brief, Column, GivenFile};
+use self::form::Form;
+use self::prompt::message;
+use self::writer::Writer;
+pub use self::writer::quote;
+
+/// Maximum number of times that errors are returned to the model.
+pub const REPAIRS_MAX: u32 = 3;
+/// Maximum number of questions that the user is asked.
+pub const QUESTIONS_MAX: u32 = 3;
+/// Maximum number of steps in a reply. Their names have one digit, so they sort in order.
+const STEPS_MAX: usize = 6;
+/// Maximum length of a reply, in tokens.
+const REPLY_TOKENS_MAX: u32 = 700;
+/// Maximum size of a reply, in bytes, for a server that ignores the limit on tokens.
+const REPLY_BYTES_MAX: usize = 64 << 10;
+
+/// The state of one draft.
+#[derive(Clone, Debug)]
+pub struct Drafter {
+    brief: Brief,
+    /// The latest reply. Earlier failures are dropped, so that the prompt fits a small context.
+    reply: String,
+    /// What is wrong with [`Self::reply`].
+    error: Option<String>,
+    repairs: u32,
+    questions: u32,
+}
+
+/// What the caller must do next. All texts except the plan are untrusted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Next {
+    /// Check and simulate this plan. If that fails, call [`Drafter::on_errors`].
+    Check(String),
+    /// Ask the user this question, and call [`Drafter::on_answer`].
+    Ask(String),
+    /// Send [`Drafter::request`] again, because of this error.
+    Retry(String),
+    /// The model says that the request cannot be done, for this reason.
+    Impossible(String),
+    /// The model has used all its attempts. This was its last error or question.
+    GiveUp(String),
+}
+
+impl Drafter {
+    /// Starts a draft. The caller sends [`Self::request`] first.
+    #[must_use]
+    pub fn new(brief: Brief) -> Self {
+        Self { brief, reply: String::new(), error: None, repairs: 0, questions: 0 }
+    }
+
+    /// Returns the body of the next chat completion request.
+    #[must_use]
+    pub fn request(&self, model: &str) -> Json {
+        let mut messages = prompt::messages(&self.brief);
+        if let Some(error) = &self.error {
+            let correction = format!("That failed: {error}\nCorrect it. Request: {}", self.brief.request);
+            messages.extend([message("assistant", &self.reply), message("user", &correction)]);
+        }
+        let schema = json!({ "name": "draft", "schema": Form::reply_schema(&self.brief) });
+        json!({
+            "model": model,
+            "messages": messages,
+            "response_format": { "type": "json_schema", "json_schema": schema },
+            "max_tokens": REPLY_TOKENS_MAX,
+            // At temperature 0, a small model repeats its mistake.
+            "temperature": if self.error.is_some() { 0.7 } else { 0.0 },
+            "seed": self.repairs,
+        })
+    }
+
+    /// Takes the content of the model's answer.
+    pub fn on_reply(&mut self, content: &str) -> Next {
+        let content = content.split_once("</think>").map_or(content, |(_, rest)| rest).trim();
+        self.reply = format!("{content:.2000}");
+        self.read(content).unwrap_or_else(|error| self.on_errors(&[error]))
+    }
+
+    /// Takes the errors of the plan in [`Next::Check`]. Returns [`Next::Retry`] or [`Next::GiveUp`].
+    pub fn on_errors(&mut self, errors: &[String]) -> Next {
+        let error = errors.iter().take(3).map(|error| format!("{error:.500}")).collect::<Vec<_>>().join("\n");
+        (self.error, self.repairs) = (Some(error.clone()), self.repairs.saturating_add(1));
+        if self.repairs > REPAIRS_MAX { Next::GiveUp(error) } else { Next::Retry(error) }
+    }
+
+    /// Adds the user's answer to the request. The question is left out, because only the user may name an output file
+    /// or an agent.
+    pub fn on_answer(&mut self, answer: &str) {
+        self.brief.request += &format!("\n{answer}");
+        self.error = None;
+    }
+
+    fn read(&mut self, content: &str) -> Result<Next, String> {
+        if content.len() > REPLY_BYTES_MAX {
+            return Err(format!("the reply has {} bytes, but the limit is {REPLY_BYTES_MAX}", content.len()));
+        }
+        // A server that ignores the schema may put prose or a code fence around the object.
+        let start = content.find('{').and_then(|at| content.get(at..)).unwrap_or_default();
+        let reply = serde_json::Deserializer::from_str(start).into_iter::<Map<String, Json>>().next();
+        let reply = reply.ok_or("the reply is not a JSON object")?;
+        let reply = reply.map_err(|error| format!("the reply is not complete JSON: {error}"))?;
+        let only = |key: &str| reply.get(key)?.as_str().filter(|_| reply.len() == 1).map(|text| format!("{text:.500}"));
+        if let Some(question) = only("question") {
+            self.questions = self.questions.saturating_add(1);
+            return Ok(if self.questions > QUESTIONS_MAX { Next::GiveUp(question) } else { Next::Ask(question) });
+        }
+        match only("impossible") {
+            Some(reason) => Ok(Next::Impossible(reason)),
+            None => Ok(Next::Check(comment(&self.brief.request) + &Writer::plan(&self.brief, &reply)?)),
+        }
+    }
+}
+
+fn comment(text: &str) -> String {
+    text.lines().map(|line| format!("# {}\n", visible(line.trim()))).collect()
+}

@@ -1,0 +1,317 @@
+//! Evaluates expressions, within a limit on the data that one run may process.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{self, AtomicU64};
+
+use mesh30k_types::blob::BlobRef;
+
+use super::scope::Scope;
+use crate::expression::{Expression, Function, Operator};
+use crate::program::ITEMS_MAX;
+use crate::types::Type;
+use crate::value::{Contents, DEPTH_MAX, TEXT_BYTES_MAX, Value};
+
+/// Maximum amount of data that the expressions of one run may read and build, in bytes. It bounds time and memory,
+/// because values share their parts and a short plan can describe a huge one.
+const PROCESSED_BYTES_MAX: u64 = 1 << 30;
+/// What each value counts as, besides its text.
+const VALUE_BYTES: usize = 64;
+
+type Evaluated = Result<Value, String>;
+
+/// The evaluator of one run.
+pub(super) struct Evaluator {
+    contents: Arc<dyn Contents>,
+    processed_bytes: AtomicU64,
+}
+
+impl Contents for Evaluator {
+    fn read(&self, blob: BlobRef) -> Result<Vec<u8>, String> {
+        self.charge(blob.size as usize)?;
+        self.contents.read(blob)
+    }
+}
+
+impl Evaluator {
+    pub(super) const fn new(contents: Arc<dyn Contents>) -> Self {
+        Self { contents, processed_bytes: AtomicU64::new(0) }
+    }
+
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.processed_bytes.load(atomic::Ordering::Relaxed) > PROCESSED_BYTES_MAX
+    }
+
+    pub(super) fn evaluate(&self, expression: &Expression, scope: &Scope) -> Evaluated {
+        self.charge(VALUE_BYTES)?;
+        let all = |parts: &[Expression]| parts.iter().map(|it| self.evaluate(it, scope)).collect::<Result<Vec<_>, _>>();
+        match expression {
+            Expression::Constant(value) => Ok(value.clone()),
+            Expression::Name(name) => scope.get(name).cloned().ok_or_else(|| format!("`{name}` is not defined")),
+            Expression::Template(parts) => self.strict(all(parts)?, |parts| self.concatenate(parts)),
+            Expression::List(items) => Ok(Value::List(all(items)?.into())),
+            Expression::Record(fields) => {
+                let fields = fields.iter().map(|(name, field)| Ok((name.as_str(), self.evaluate(field, scope)?)));
+                Ok(Value::record(fields.collect::<Result<Vec<_>, String>>()?))
+            }
+            Expression::Index(base, key) => self.index(&self.evaluate(base, scope)?, &self.evaluate(key, scope)?),
+            Expression::Not(operand) => {
+                Ok(self.condition(operand, scope)?.map_or(Value::Unknown, |it| Value::Bool(!it)))
+            }
+            Expression::Binary(operator, left, right) => self.binary(*operator, (left, right), scope),
+            Expression::Function(function, arguments) => self.strict(all(arguments)?, |it| self.apply(*function, it)),
+        }
+    }
+
+    /// Returns whether a condition holds, or `None` if that is unknown.
+    pub(super) fn condition(&self, expression: &Expression, scope: &Scope) -> Result<Option<bool>, String> {
+        match self.evaluate(expression, scope)? {
+            Value::Bool(truth) => Ok(Some(truth)),
+            Value::Null => Ok(Some(false)),
+            Value::Unknown => Ok(None),
+            other => Err(format!("a condition must be true or false, but it is {}", self.excerpt(&other))),
+        }
+    }
+
+    /// Evaluates an argument, and converts it to its parameter's type.
+    pub(super) fn argument(&self, expression: &Expression, kind: &Type, scope: &Scope) -> Evaluated {
+        self.convert(&self.bounded(self.evaluate(expression, scope)?)?, kind)
+    }
+
+    /// Counts all parts of a value as processed, and checks its depth. Call it before any other walk over the value.
+    pub(super) fn bounded(&self, value: Value) -> Evaluated {
+        self.walk(&value, 2 * DEPTH_MAX).map(|()| value)
+    }
+
+    /// Returns the start of a value, for an error message.
+    pub(super) fn excerpt(&self, value: &Value) -> String {
+        self.text(value).map_or_else(|_| value.kind().to_owned(), |text| format!("{:?}", format!("{text:.200}")))
+    }
+
+    fn walk(&self, value: &Value, depth_left: usize) -> Result<(), String> {
+        let too_deep = || format!("a value is nested more than {} levels deep", 2 * DEPTH_MAX);
+        let inner = |value| self.walk(value, depth_left.checked_sub(1).ok_or_else(too_deep)?);
+        self.charge(VALUE_BYTES)?;
+        match value {
+            Value::Text(text) => self.charge(text.len()),
+            Value::List(items) => items.iter().try_for_each(inner),
+            Value::Record(fields) => {
+                fields.iter().try_for_each(|(name, field)| self.charge(name.len()).and(inner(field)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn charge(&self, bytes: usize) -> Result<(), String> {
+        self.processed_bytes.fetch_add(bytes as u64, atomic::Ordering::Relaxed);
+        if self.is_exhausted() {
+            return Err(format!(
+                "the run's expressions have processed more than {PROCESSED_BYTES_MAX} bytes; process large data with \
+                 wasm.run instead"
+            ));
+        }
+        Ok(())
+    }
+
+    fn text(&self, value: &Value) -> Result<Arc<str>, String> {
+        self.bounded(value.clone())?.to_text(self)
+    }
+
+    /// Applies an operation, unless an operand is null or unknown.
+    fn strict(&self, operands: Vec<Value>, operation: impl FnOnce(&[Value]) -> Evaluated) -> Evaluated {
+        let operands = operands.into_iter().map(|operand| self.bounded(operand)).collect::<Result<Vec<_>, _>>()?;
+        if operands.contains(&Value::Null) {
+            return Ok(Value::Null);
+        }
+        if operands.iter().all(Value::is_known) { operation(&operands) } else { Ok(Value::Unknown) }
+    }
+
+    fn concatenate(&self, parts: &[Value]) -> Evaluated {
+        let mut text = String::new();
+        for part in parts {
+            text.push_str(&part.to_text(self)?);
+            if text.len() > TEXT_BYTES_MAX {
+                return Err(format!("a text exceeds {TEXT_BYTES_MAX} bytes; use file.join instead"));
+            }
+        }
+        Ok(Value::text(&text))
+    }
+
+    fn index(&self, base: &Value, key: &Value) -> Evaluated {
+        self.charge(VALUE_BYTES)?;
+        match (base, key) {
+            (Value::Null, _) | (_, Value::Null) => Ok(Value::Null),
+            (Value::Unknown, _) | (_, Value::Unknown) => Ok(Value::Unknown),
+            (Value::List(items), Value::Number(index)) => {
+                let position = if *index < 0.0 { index + items.len() as f64 } else { *index };
+                let item = items.get(position as usize).filter(|_| position >= 0.0 && position.fract() == 0.0);
+                item.cloned().ok_or_else(|| format!("the list has {} items, so it has no index {index}", items.len()))
+            }
+            (Value::List(items), Value::Text(_)) => {
+                items.iter().map(|item| self.index(item, key)).collect::<Result<_, _>>().map(Value::List)
+            }
+            (Value::Record(fields), Value::Text(name)) => fields.get(&**name).cloned().ok_or_else(|| {
+                let known: Vec<_> = fields.keys().take(10).map(|name| format!("{name:.40}")).collect();
+                format!("the record has no field `{name:.40}`; its fields are: {}", known.join(", "))
+            }),
+            _ => Err(format!("cannot look up {} in {}", self.excerpt(key), base.kind())),
+        }
+    }
+
+    fn binary(&self, operator: Operator, (left, right): (&Expression, &Expression), scope: &Scope) -> Evaluated {
+        if let Operator::And | Operator::Or = operator {
+            let (deciding, first) = (Some(operator == Operator::Or), self.condition(left, scope)?);
+            let second = if first == deciding { first } else { self.condition(right, scope)? };
+            return Ok(if second == deciding { second } else { first.and(second) }.map_or(Value::Unknown, Value::Bool));
+        }
+        let left = self.evaluate(left, scope)?;
+        if operator == Operator::Default {
+            return if left == Value::Null { self.evaluate(right, scope) } else { Ok(left) };
+        }
+        let right = self.evaluate(right, scope)?;
+        if let Operator::Equal | Operator::NotEqual = operator {
+            let (left, right) = (self.bounded(left)?, self.bounded(right)?);
+            let holds = Value::Bool(self.are_equal(&left, &right)? == (operator == Operator::Equal));
+            return Ok(if left.is_known() && right.is_known() { holds } else { Value::Unknown });
+        }
+        self.strict(vec![left, right], |operands| match operands {
+            [Value::Number(left), Value::Number(right)] => calculate(operator, *left, *right),
+            _ => Err(format!("expected two numbers, but got {}; json(text) reads a number", kinds(operands))),
+        })
+    }
+
+    fn apply(&self, function: Function, arguments: &[Value]) -> Evaluated {
+        Ok(match (function, arguments) {
+            (Function::Contains, [Value::List(items), wanted]) => {
+                let mut comparisons = items.iter().map(|item| self.are_equal(item, wanted));
+                Value::Bool(comparisons.find(|it| *it != Ok(false)).unwrap_or(Ok(false))?)
+            }
+            (Function::Contains, [text, part]) => Value::Bool(text.to_text(self)?.contains(&*part.to_text(self)?)),
+            (Function::Flatten, [Value::List(items)]) => {
+                let inner = items.iter().flat_map(|item| match item {
+                    Value::List(inner) => &**inner,
+                    other => std::slice::from_ref(other),
+                });
+                Value::List(inner.filter(|item| **item != Value::Null).cloned().collect())
+            }
+            (Function::Json, [text]) => {
+                let text = text.to_text(self)?;
+                self.charge(text.len() * VALUE_BYTES / 2)?;
+                Value::parse_json(&text)?
+            }
+            (Function::Len, [Value::List(items)]) => Value::Number(items.len() as f64),
+            (Function::Len, [Value::File(blob)]) => Value::Number(blob.size as f64),
+            (Function::Len, [Value::Text(text)]) => Value::Number(text.len() as f64),
+            (Function::Lines, [text]) => {
+                let text = text.to_text(self)?;
+                self.charge(text.lines().count() * VALUE_BYTES)?;
+                Value::List(text.lines().filter(|line| !line.trim().is_empty()).map(Value::text).collect())
+            }
+            (Function::Range, [Value::Number(count)]) if !(0.0..=ITEMS_MAX as f64).contains(count) => {
+                return Err(format!("range() got {count}, but needs a number from 0 to {ITEMS_MAX}"));
+            }
+            (Function::Range, [Value::Number(count)]) => {
+                self.bounded(Value::List((0..*count as u32).map(|number| Value::Number(number.into())).collect()))?
+            }
+            (Function::Sum, [Value::List(items)]) => {
+                let add = |sum, item: &Value| match item {
+                    Value::Number(number) => Ok(sum + number),
+                    Value::Bool(truth) => Ok(sum + f64::from(*truth)),
+                    Value::Null => Ok(sum),
+                    other => Err(format!("sum() cannot add {}", other.kind())),
+                };
+                finite(items.iter().try_fold(0.0, add)?)?
+            }
+            (Function::Trim, [text]) => Value::text(text.to_text(self)?.trim()),
+            _ => return Err(format!("{}() cannot take {}", function.name(), kinds(arguments))),
+        })
+    }
+
+    /// Compares two values. Texts and files are equal if their bytes are.
+    fn are_equal(&self, left: &Value, right: &Value) -> Result<bool, String> {
+        let all = |pairs: &mut dyn Iterator<Item = (&Value, &Value)>| {
+            pairs.map(|(left, right)| self.are_equal(left, right)).find(|it| *it != Ok(true)).unwrap_or(Ok(true))
+        };
+        Ok(match (left, right) {
+            (Value::Text(text), Value::File(blob)) | (Value::File(blob), Value::Text(text)) => {
+                text.len() as u64 == blob.size
+                    && self.charge(text.len()).map(|()| BlobRef::of(text.as_bytes()))? == *blob
+            }
+            (Value::List(left), Value::List(right)) => {
+                left.len() == right.len() && all(&mut left.iter().zip(&**right))?
+            }
+            (Value::Record(left), Value::Record(right)) => {
+                left.keys().eq(right.keys()) && all(&mut left.values().zip(right.values()))?
+            }
+            _ => left == right,
+        })
+    }
+
+    fn convert(&self, value: &Value, kind: &Type) -> Evaluated {
+        let is_whole =
+            |number: &f64, min: i64, max: i64| number.fract() == 0.0 && (min..=max).contains(&(*number as i64));
+        Ok(match (kind, value) {
+            (Type::Any, _)
+            | (_, Value::Null | Value::Unknown)
+            | (Type::Bool, Value::Bool(_))
+            | (Type::Number, Value::Number(_))
+            | (Type::Text, Value::Text(_) | Value::File(_))
+            | (Type::Directory, Value::Directory(_))
+            | (Type::Record(_), Value::Record(_)) => value.clone(),
+            (Type::Integer { min, max }, Value::Number(number)) if is_whole(number, *min, *max) => value.clone(),
+            (Type::Size | Type::Duration, Value::Number(number)) if *number >= 0.0 => value.clone(),
+            (Type::Choice(choices), Value::Text(text)) if choices.iter().any(|choice| **choice == **text) => {
+                value.clone()
+            }
+            (Type::Text, _) if !value.is_known() => Value::Unknown,
+            (Type::Text, _) => Value::Text(value.to_text(self)?),
+            (Type::List(kind), Value::List(items)) => {
+                Value::List(items.iter().map(|item| self.convert(item, kind)).collect::<Result<_, _>>()?)
+            }
+            (Type::Map(kind), Value::Record(fields)) => {
+                let fields = fields.iter().map(|(name, field)| Ok((name.as_str(), self.convert(field, kind)?)));
+                Value::record(fields.collect::<Result<Vec<_>, String>>()?)
+            }
+            _ => return Err(format!("expected {kind}, but got {}: {}", value.kind(), self.excerpt(value))),
+        })
+    }
+}
+
+/// The contents for constants, which contain no files.
+pub(crate) struct NoFiles;
+
+impl Contents for NoFiles {
+    fn read(&self, _: BlobRef) -> Result<Vec<u8>, String> {
+        Err("a constant cannot contain a file".to_owned())
+    }
+}
+
+/// Evaluates an expression without names for the checker, and converts it to a parameter's type.
+pub(crate) fn evaluate_constant(expression: &Expression, kind: &Type) -> Evaluated {
+    Evaluator::new(Arc::new(NoFiles)).argument(expression, kind, &Scope::default())
+}
+
+fn calculate(operator: Operator, left: f64, right: f64) -> Evaluated {
+    let compare = |holds: fn(Ordering) -> bool| Ok(Value::Bool(left.partial_cmp(&right).is_some_and(holds)));
+    match operator {
+        Operator::Less => compare(Ordering::is_lt),
+        Operator::LessOrEqual => compare(Ordering::is_le),
+        Operator::Greater => compare(Ordering::is_gt),
+        Operator::GreaterOrEqual => compare(Ordering::is_ge),
+        Operator::Add => finite(left + right),
+        Operator::Subtract => finite(left - right),
+        Operator::Multiply => finite(left * right),
+        Operator::Divide => finite(left / right),
+        Operator::Default | Operator::Or | Operator::And | Operator::Equal | Operator::NotEqual => {
+            Err(format!("{operator:?} is not an arithmetic operator"))
+        }
+    }
+}
+
+fn finite(number: f64) -> Evaluated {
+    if number.is_finite() { Ok(Value::Number(number)) } else { Err("division by zero, or overflow".to_owned()) }
+}
+
+fn kinds(values: &[Value]) -> String {
+    values.iter().map(Value::kind).collect::<Vec<_>>().join(" and ")
+}

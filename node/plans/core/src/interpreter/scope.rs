@@ -1,0 +1,39 @@
+//! The place of a step in a run, and the names that it can see.
+
+use std::sync::Arc;
+
+use crate::value::Value;
+
+/// The context in which a step runs. Clones share their names.
+#[derive(Clone, Default)]
+pub(super) struct Scope {
+    /// The start of the ids of this scope's requests. It is empty outside all steps.
+    pub(super) id: String,
+    /// Number of earlier attempts of the enclosing steps.
+    pub(super) retry: u32,
+    /// True if an enclosing block deals with failures.
+    pub(super) has_handler: bool,
+    pub(super) is_one_of_many: bool,
+    /// True if this step or an enclosing block has a `check`.
+    pub(super) is_checked: bool,
+    innermost: Option<Arc<Names>>,
+}
+
+struct Names {
+    values: Vec<(String, Value)>,
+    outer: Option<Arc<Self>>,
+}
+
+impl Scope {
+    /// Returns a scope with a longer id and more names, which hide equal ones.
+    pub(super) fn enter<'a>(&self, suffix: &str, values: impl IntoIterator<Item = (&'a str, Value)>) -> Self {
+        let values = values.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+        let innermost = Some(Arc::new(Names { values, outer: self.innermost.clone() }));
+        Self { id: format!("{}{suffix}", self.id), innermost, ..*self }
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&Value> {
+        let levels = std::iter::successors(self.innermost.as_deref(), |names| names.outer.as_deref());
+        levels.flat_map(|names| &names.values).find(|(known, _)| known == name).map(|(_, value)| value)
+    }
+}

@@ -1,0 +1,274 @@
+//! Control flow: one function for each modifier, from the outermost to the innermost.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::future::pending;
+use std::sync::Arc;
+
+use futures::channel::oneshot;
+use futures::future::BoxFuture;
+use futures::stream::{self, FuturesUnordered};
+use futures::{FutureExt as _, StreamExt as _};
+
+use super::scope::Scope;
+use super::{Call, Decision, Failure, Request, Shared, VISITS_MAX};
+use crate::action::Action;
+use crate::api::StepProgress;
+use crate::expression::Expression;
+use crate::program::{Body, ITEMS_MAX, OnFailure, Step};
+use crate::value::{Fields, Value};
+
+/// A step's result. An error travels up to the enclosing block that deals with it.
+type Outcome = Result<Value, String>;
+
+impl Shared {
+    /// Runs each step as soon as the steps that it needs have their results. After a failure, it starts no more steps
+    /// that need the failed one, but lets all others finish.
+    pub(super) fn block<'a>(&'a self, steps: &'a [Step], scope: Scope) -> BoxFuture<'a, Outcome> {
+        Box::pin(async move {
+            let mut missing: Vec<usize> = steps.iter().map(|step| step.needs.len()).collect();
+            let mut dependents = vec![Vec::new(); steps.len()];
+            for (index, step) in steps.iter().enumerate() {
+                step.needs.iter().for_each(|need| dependents[*need].push(index));
+            }
+            let mut ready: VecDeque<usize> = (0..steps.len()).filter(|index| missing[*index] == 0).collect();
+            let (mut results, mut errors) = (vec![Value::Null; steps.len()], BTreeMap::new());
+            let mut running = FuturesUnordered::new();
+            loop {
+                running.extend(ready.drain(..).map(|index| {
+                    let (step, separator) = (&steps[index], if scope.id.is_empty() { "" } else { "/" });
+                    let needs = step.needs.iter().map(|need| (steps[*need].name.as_str(), results[*need].clone()));
+                    let inner = scope.enter(&format!("{separator}{}", step.name), needs);
+                    self.each(step, inner).map(move |outcome| (index, outcome))
+                }));
+                match running.next().await {
+                    None => break,
+                    Some((index, Err(reason))) => _ = errors.insert(index, reason),
+                    Some((index, Ok(result))) => {
+                        if scope.id.is_empty() {
+                            self.state().results.insert(steps[index].name.clone(), result.clone());
+                        }
+                        results[index] = result;
+                        for &dependent in &dependents[index] {
+                            missing[dependent] -= 1;
+                            ready.extend((missing[dependent] == 0).then_some(dependent));
+                        }
+                    }
+                }
+            }
+            let named = steps.iter().zip(results).filter(|(step, _)| step.is_named());
+            let result = Value::record(named.map(|(step, result)| (step.name.as_str(), result)));
+            errors.into_values().next().map_or(Ok(result), Err)
+        })
+    }
+
+    async fn each(&self, step: &Step, scope: Scope) -> Outcome {
+        let Some(each) = &step.each else {
+            self.count(step, |progress| progress.total += 1);
+            return self.when(step, scope).await;
+        };
+        let item = |index: Value, item, suffix: &str| scope.enter(suffix, [("item", item), ("index", index)]);
+        let items =
+            self.guard(step, &scope, 0, |scope| async move { self.read(|| self.items(each, &scope)).await }).await;
+        match items {
+            Ok(Value::List(items)) => {
+                self.visit(items.len()).await;
+                self.count(step, |progress| progress.total += items.len() as u32);
+                let runs = (0..items.len()).map(|index| {
+                    let scope = item(Value::Number(index as f64), items[index].clone(), &format!("[{index}]"));
+                    self.when(step, scope)
+                });
+                let outcomes = stream::iter(runs).buffered(if step.is_serial { 1 } else { ITEMS_MAX });
+                outcomes.collect::<Vec<_>>().await.into_iter().collect::<Result<_, _>>().map(Value::List)
+            }
+            Ok(Value::Unknown) => {
+                let mut scope = item(Value::Unknown, Value::Unknown, "[*]");
+                scope.is_one_of_many = true;
+                self.count(step, |progress| progress.total += 1);
+                self.when(step, scope).await.map(|_| Value::Unknown)
+            }
+            outcome => {
+                self.count(step, |progress| progress.total += 1);
+                self.conclude(step, outcome)
+            }
+        }
+    }
+
+    fn items(&self, each: &Expression, scope: &Scope) -> Outcome {
+        match self.evaluator.evaluate(each, scope)? {
+            Value::List(items) if items.len() > ITEMS_MAX => {
+                Err(format!("`each` has {} items, but the limit is {ITEMS_MAX}; use larger parts", items.len()))
+            }
+            list @ (Value::List(_) | Value::Null | Value::Unknown) => Ok(list),
+            other => Err(format!("`each` needs a list, but got {}", other.kind())),
+        }
+    }
+
+    async fn when(&self, step: &Step, scope: Scope) -> Outcome {
+        let condition = |when, scope: Scope| {
+            self.read(move || self.evaluator.condition(when, &scope).map(|it| Value::Bool(it != Some(false))))
+        };
+        let is_wanted = match &step.when {
+            Some(when) => self.guard(step, &scope.enter("?", []), 0, |scope| condition(when, scope)).await,
+            None => Ok(Value::Bool(true)),
+        };
+        let outcome = match is_wanted {
+            Ok(Value::Bool(true)) => self.repeat(step, scope).await,
+            other => other.map(|_| Value::Null),
+        };
+        self.conclude(step, outcome)
+    }
+
+    async fn repeat(&self, step: &Step, scope: Scope) -> Outcome {
+        let Some(rounds) = step.repeat else {
+            return self.guard(step, &scope, step.retries, |scope| self.attempt(step, scope)).await;
+        };
+        let mut results: Vec<Value> = Vec::new();
+        for round in 1..=rounds {
+            let previous = results.last().cloned().unwrap_or(Value::Null);
+            let scope =
+                scope.enter(&format!("#{round}"), [("round", Value::Number(round.into())), ("previous", previous)]);
+            let result = self.guard(step, &scope, step.retries, |scope| self.attempt(step, scope)).await?;
+            results.push(result.clone());
+            let Some(until) = &step.until else { continue };
+            let is_last = |scope: Scope| {
+                self.read(move || self.evaluator.condition(until, &scope).map(|it| Value::Bool(it == Some(true))))
+            };
+            let scope = scope.enter("?", [("result", result)]);
+            if self.guard(step, &scope, 0, is_last).await? == Value::Bool(true) {
+                break;
+            }
+        }
+        Ok(Value::List(results.into()))
+    }
+
+    /// Applies `retries` and `on_failure` to `work`.
+    async fn guard<F>(&self, step: &Step, scope: &Scope, retries: u32, work: impl Fn(Scope) -> F) -> Outcome
+    where
+        F: Future<Output = Outcome>,
+    {
+        let mut retry = 0;
+        loop {
+            self.visit(1).await;
+            let mut inner = scope.enter(&if retry == 0 { String::new() } else { format!("~{retry}") }, []);
+            inner.retry += retry;
+            inner.has_handler |= step.retries > 0 || step.on_failure != OnFailure::Stop;
+            inner.is_checked |= step.check.is_some();
+            let id = inner.id.clone();
+            let reason = match work(inner).await {
+                Ok(result) => return Ok(result),
+                Err(reason) if self.evaluator.is_exhausted() => return self.halt(format!("{id}: {reason}")).await,
+                Err(reason) => reason,
+            };
+            retry += 1;
+            let decision = match step.on_failure {
+                _ if retry <= retries => Decision::Retry,
+                OnFailure::Skip => Decision::Skip,
+                OnFailure::Stop if scope.has_handler => return Err(format!("{}: {reason}", step.name)),
+                OnFailure::Stop | OnFailure::Ask => self.raise(step, id, reason).await,
+            };
+            if decision == Decision::Skip {
+                return Ok(Value::Null);
+            }
+        }
+    }
+
+    async fn attempt(&self, step: &Step, scope: Scope) -> Outcome {
+        let result = match &step.body {
+            Body::Call { action, arguments } => self.call(step, action, arguments, &scope).await?,
+            Body::Block(steps) => self.block(steps, scope.clone()).await?,
+            Body::Value(expression) => {
+                self.read(|| self.evaluator.bounded(self.evaluator.evaluate(expression, &scope)?)).await?
+            }
+        };
+        let Some(check) = step.check.as_ref().filter(|_| result != Value::Null) else { return Ok(result) };
+        self.read(|| match self.evaluator.condition(check, &scope.enter("", [("result", result.clone())]))? {
+            Some(false) => Err(format!("`check` is false for the result {}", self.evaluator.excerpt(&result))),
+            _ => Ok(result.clone()),
+        })
+        .await
+    }
+
+    /// Evaluates until all files could be read. A failed read must not fail the step: a replay would not fail in the same
+    /// way, so its calls would get other ids and be made again.
+    async fn read(&self, evaluate: impl Fn() -> Outcome) -> Outcome {
+        loop {
+            let outcome = evaluate();
+            let Some(reason) = self.files.error().take() else { return outcome };
+            let (sender, again) = oneshot::channel();
+            self.state().unreadable.push((reason, sender));
+            again.await.unwrap_or_default();
+        }
+    }
+
+    async fn call(
+        &self,
+        step: &Step,
+        action: &Arc<Action>,
+        given: &BTreeMap<String, Expression>,
+        scope: &Scope,
+    ) -> Outcome {
+        let mut arguments = Fields::new();
+        for parameter in &action.parameters {
+            let Some(expression) = given.get(&parameter.name) else { continue };
+            let argument = self.read(|| self.evaluator.argument(expression, &parameter.kind, scope)).await;
+            match argument.map_err(|reason| format!("argument `{}`: {reason}", parameter.name))? {
+                // Running a program on an empty input would hide that its input was skipped.
+                Value::Null if parameter.is_required || parameter.name == "stdin" => return Ok(Value::Null),
+                Value::Null => {}
+                value => _ = arguments.insert(parameter.name.clone(), value),
+            }
+        }
+        let (Scope { id, retry, is_one_of_many, is_checked, .. }, (sender, outcome)) =
+            (scope.clone(), oneshot::channel());
+        {
+            let (mut state, step, action) = (self.state(), step.path.clone(), Arc::clone(action));
+            state.calls.insert(id.clone(), sender);
+            state.requests.push(Request::Call(Call { id, step, action, arguments, retry, is_one_of_many, is_checked }));
+        }
+        self.evaluator.bounded(outcome.await.map_err(|dropped| dropped.to_string())??)
+    }
+
+    async fn raise(&self, step: &Step, id: String, reason: String) -> Decision {
+        let (sender, decision) = oneshot::channel();
+        {
+            let (mut state, is_question) = (self.state(), step.on_failure == OnFailure::Ask);
+            state.failures.insert(id.clone(), sender);
+            state.requests.push(Request::Failure(Failure { id, step: step.path.clone(), reason, is_question }));
+        }
+        self.count(step, |progress| progress.failed += 1);
+        let decision = decision.await.unwrap_or(Decision::Skip);
+        self.count(step, |progress| progress.failed -= 1);
+        decision
+    }
+
+    async fn visit(&self, count: usize) {
+        let visits = {
+            let mut state = self.state();
+            state.visits = state.visits.saturating_add(count as u32);
+            state.visits
+        };
+        if visits > VISITS_MAX {
+            let advice = "use fewer items or rounds, or split the plan";
+            self.halt(format!("the run has reached its steps more than {VISITS_MAX} times; {advice}")).await
+        }
+    }
+
+    /// Ends the whole run.
+    async fn halt<T>(&self, reason: String) -> T {
+        self.state().end.get_or_insert(Err(reason));
+        pending().await
+    }
+
+    fn conclude(&self, step: &Step, outcome: Outcome) -> Outcome {
+        self.count(step, |progress| match outcome {
+            Ok(Value::Null) => progress.skipped += 1,
+            Ok(_) => progress.done += 1,
+            Err(_) => progress.failed += 1,
+        });
+        outcome
+    }
+
+    fn count(&self, step: &Step, change: impl FnOnce(&mut StepProgress)) {
+        change(self.state().progress.entry(step.path.clone()).or_default());
+    }
+}

@@ -1,0 +1,219 @@
+//! Tests of the interpreter. `agent.ask` stands for any action.
+
+use std::collections::BTreeSet;
+
+use mesh30k_types::blob::BlobRef;
+use proptest::prelude::*;
+
+use super::*;
+use crate::catalog::Catalog;
+use crate::compile;
+
+struct NoFiles;
+
+impl Contents for NoFiles {
+    fn read(&self, _: BlobRef) -> Result<Vec<u8>, String> {
+        Err("there are no files".to_owned())
+    }
+}
+
+/// A finished or stuck run.
+struct Trace {
+    interpreter: Interpreter,
+    /// The id and the input of each call.
+    calls: Vec<(String, Value)>,
+    failures: Vec<Failure>,
+}
+
+impl Trace {
+    /// Runs a plan in which `ask(` calls an agent. `picks` chooses which open call is answered next.
+    fn new(source: &str, picks: &[usize], answer: impl Fn(&Call) -> Result<Value, String>) -> Self {
+        let program = compile(&source.replace("ask(", "agent.ask(agent=\"a\", "), &Catalog::offline()).unwrap();
+        let mut interpreter = Interpreter::new(Arc::new(program), Arc::new(NoFiles));
+        let (mut open, mut calls, mut failures) = (Vec::new(), Vec::new(), Vec::new());
+        for pick in picks.iter().copied().chain(std::iter::repeat(0)) {
+            for request in interpreter.advance() {
+                match request {
+                    Request::Call(call) => open.push(call),
+                    Request::Failure(failure) => failures.push(failure),
+                }
+            }
+            if open.is_empty() {
+                break;
+            }
+            let call = open.remove(pick % open.len());
+            interpreter.finish(&call.id, answer(&call));
+            calls.push((call.id, call.arguments["input"].clone()));
+        }
+        Self { interpreter, calls, failures }
+    }
+
+    fn of(source: &str) -> Self {
+        Self::new(source, &[], echo)
+    }
+
+    fn ids(&self) -> Vec<&str> {
+        self.calls.iter().map(|(id, _)| id.as_str()).collect()
+    }
+
+    fn text(&self, step: &str) -> String {
+        self.interpreter.result(step).unwrap().to_text(&NoFiles).unwrap().to_string()
+    }
+}
+
+/// Returns the input. The input `bad` always fails, and `flaky` fails unless it is a retry.
+fn echo(call: &Call) -> Result<Value, String> {
+    let input = call.arguments["input"].clone();
+    let fails = input == Value::text("bad") || input == Value::text("flaky") && call.retry == 0;
+    if fails { Err("refused".to_owned()) } else { Ok(input) }
+}
+
+proptest! {
+    #[test]
+    fn order_of_answers_changes_neither_calls_nor_results(picks in prop::collection::vec(0..9_usize, 0..40)) {
+        let source = r#"
+            words = ask(each=["a", "flaky", "bad", "d"], retries=1, on_failure="skip");
+            other = ask(input="x");
+            rounds = do(repeat=5, until=len(result.text) > 12) {
+              parts = ask(input="${item}${round}", each=flatten(words), when=index != 1);
+              text = "${previous.text ?? other}${flatten(parts)}";
+            }
+            last = ask(input=rounds[-1].text);"#;
+        let (shuffled, ordered) = (Trace::new(source, &picks, echo), Trace::of(source));
+        let calls = |trace: &Trace| trace.calls.iter().map(|call| format!("{call:?}")).collect::<BTreeSet<_>>();
+        prop_assert_eq!(calls(&shuffled), calls(&ordered));
+        prop_assert_eq!(shuffled.ids().into_iter().collect::<BTreeSet<_>>().len(), 12);
+        prop_assert_eq!(shuffled.text("last"), r#"x["a1","d1"]["a2","d2"]"#);
+        prop_assert_eq!(shuffled.interpreter.end(), Some(Ok(())));
+    }
+}
+
+#[test]
+fn failure_stops_only_the_steps_that_need_it() {
+    let mut trace = Trace::of(r#"a = ask(input="bad"); b = ask(input=a); c = ask(input="c");"#);
+    assert_eq!((trace.ids(), trace.interpreter.end()), (vec!["a", "c"], None));
+    trace.interpreter.decide(&trace.failures[0].id, Decision::Retry);
+    assert!(matches!(&trace.interpreter.advance()[..], [Request::Call(call)] if call.id == "a~1"));
+    trace.interpreter.finish("a~1", Ok(Value::text("good")));
+    assert!(matches!(&trace.interpreter.advance()[..], [Request::Call(call)] if call.id == "b"));
+}
+
+#[test]
+fn block_with_retries_repeats_all_its_steps() {
+    let trace = Trace::of(r#"b = do(retries=1) { x = ask(input="x"); y = ask(input="flaky", after=x); }"#);
+    assert_eq!(trace.ids(), ["b/x", "b/y", "b~1/x", "b~1/y"]);
+    let trace = Trace::of(r#"a = ask(input="no", check=result == "yes", retries=2);"#);
+    assert_eq!((trace.calls.len(), trace.failures.len()), (3, 1));
+}
+
+#[test]
+fn skipped_step_skips_the_steps_that_need_its_result() {
+    let trace = Trace::of(
+        r#"a = ask(input="a", when=1 > 2); b = ask(input="${a}!"); c = ask(input=a ?? "c"); d = ask(input="d", after=a);"#,
+    );
+    assert_eq!(trace.ids(), ["c", "d"]);
+    assert_eq!(trace.interpreter.progress()["b"], StepProgress { total: 1, skipped: 1, ..StepProgress::default() });
+}
+
+#[test]
+fn output_is_never_evaluated_or_taken_for_a_file() {
+    let file = serde_json::to_string(&Value::File(BlobRef::of(b"private"))).unwrap();
+    let hostile =
+        |call: &Call| if call.id == "a" { Ok(Value::text(&format!("[\"${{key}}\",{file}]"))) } else { echo(call) };
+    let trace =
+        Trace::new(r#"key = "secret"; a = ask(input="a"); b = json(a); c = ask(input="<${a}>");"#, &[], hostile);
+    assert!(trace.text("c").starts_with(r#"<["${key}""#));
+    let parsed = trace.interpreter.result("b").unwrap();
+    assert_eq!(serde_json::from_str::<Value>(&serde_json::to_string(&parsed).unwrap()).unwrap(), parsed);
+    parsed.for_each_leaf(&mut |leaf| assert!(!matches!(leaf, Value::File(_))));
+}
+
+#[test]
+fn unknown_value_reaches_every_step_that_might_run() {
+    let source =
+        r#"a = ask(input="a"); b = ask(input="b", when=a == "yes"); c = ask(each=lines(a)); d = ask(input=len(c));"#;
+    let trace = Trace::new(source, &[], |_| Ok(Value::Unknown));
+    assert_eq!(trace.ids(), ["a", "b", "c[*]", "d"]);
+    assert_eq!(trace.calls[3].1, Value::Unknown);
+}
+
+#[test]
+fn runaway_plan_ends_at_a_limit() {
+    let big = format!("\"{}\"", "x".repeat(100_000));
+    let doubling = format!("r = do(repeat=60) {{ x = [previous.x ?? {big}, previous.x ?? {big}]; }}");
+    assert!(Trace::of(&doubling).interpreter.end().unwrap().unwrap_err().contains("processed more than"));
+    let nested = r#"n = json(ask(input="10000")); r = do(each=range(n)) { s = do(each=range(n)) { x = 1; } }"#;
+    assert!(Trace::of(nested).interpreter.end().unwrap().unwrap_err().contains("more than 200000 times"));
+}
+
+#[test]
+fn references_to_large_files_cannot_be_multiplied() {
+    let file = Value::File(BlobRef { hash: BlobRef::of(b"").hash, size: 8 << 20 });
+    let files = Value::List(vec![file; 1_000].into());
+    assert!(files.to_json(&NoFiles).unwrap_err().contains("JSON is limited"));
+    let answer = |call: &Call| Ok(if call.id == "a" { files.clone() } else { Value::text(&"x".repeat(8 << 20)) });
+    let trace = Trace::new(r#"a = ask(input="a"); b = ask(input="b"); c = contains(a, b);"#, &[], answer);
+    assert!(trace.interpreter.end().unwrap().unwrap_err().contains("processed more than"));
+}
+
+#[test]
+fn expressions_have_their_documented_values() {
+    for (expression, expected) in [
+        ("1 + 2 * 3 - 4 / 8", "6.5"),
+        ("not (1 < 2 and 2 <= 1) or false", "true"),
+        ("range(4)[-1]", "3"),
+        (r#"json("[{\"a\": true}, {\"a\": 2}, null]").a"#, "[true,2,null]"),
+        (r#"sum(json("[true, 2, null]"))"#, "3"),
+        (r#"lines("a\r\n\n b ")"#, r#"["a"," b "]"#),
+        (r#"[contains("abc", "bc"), contains(["abc"], "bc"), trim(" a\n") == "a"]"#, "[true,false,true]"),
+        ("flatten([[1, null], null, [[2]]])", "[1,[2]]"),
+    ] {
+        assert_eq!(Trace::of(&format!("x = {expression};")).text("x"), expected, "{expression}");
+    }
+    for (expression, expected) in [
+        (r#"json(ask(input="[1]"))[1]"#, "has no index 1"),
+        (r#"json(ask(input="{\"a\": 1}")).b"#, "its fields are: a"),
+        (r#"1 / json(ask(input="0"))"#, "division by zero"),
+        (r#"json(ask(input="yes"))"#, "not JSON"),
+    ] {
+        let trace = Trace::of(&format!("x = {expression};"));
+        assert!(trace.failures[0].reason.contains(expected), "{}", trace.failures[0].reason);
+    }
+}
+
+#[test]
+fn unreadable_file_delays_a_step_and_changes_no_call() {
+    struct Flaky(AtomicBool);
+    impl Contents for Flaky {
+        fn read(&self, _: BlobRef) -> Result<Vec<u8>, String> {
+            if self.0.fetch_not(Ordering::Relaxed) { Err("disk error".to_owned()) } else { Ok(b"x".to_vec()) }
+        }
+    }
+    let source = r#"a = ask(input="");
+        b = ask(input="<${a}>", retries=2, when=len(lines(a)) == 1, check=len(lines(result)) == 1);
+        c = ask(each=lines(b), on_failure="skip");
+        d = do(repeat=2, until=len(lines(a)) == 1, after=c) { e = lines(a); }"#;
+    let program = compile(&source.replace("ask(", "agent.ask(agent=\"a\", "), &Catalog::offline()).unwrap();
+    let mut interpreter = Interpreter::new(Arc::new(program), Arc::new(Flaky(true.into())));
+    let (mut ids, mut stalls) = (Vec::new(), 0);
+    while interpreter.end().is_none() && stalls < 99 {
+        stalls += usize::from(interpreter.unreadable().is_some());
+        interpreter.read_again();
+        for request in interpreter.advance() {
+            let Request::Call(call) = request else { panic!("{request:?}") };
+            interpreter.finish(&call.id, Ok(Value::File(BlobRef::of(b"x"))));
+            ids.push(call.id);
+        }
+    }
+    assert_eq!((ids.join(" ").as_str(), stalls), ("a b c[0]", 6));
+}
+
+#[test]
+fn calls_know_whether_a_check_applies() {
+    let source = r#"a = ask(input=""); b = ask(input="", check=true); do(check=true) { c = ask(input=""); }"#;
+    let trace = Trace::new(source, &[], |call| {
+        assert_eq!(call.is_checked, call.id != "a");
+        echo(call)
+    });
+    assert_eq!(trace.calls.len(), 3);
+}

@@ -1,0 +1,130 @@
+//! The events in a run's journal.
+
+use mesh30k_ledger::types::{Hash, Uftns};
+use serde::{Deserialize, Serialize};
+
+use crate::api::{Question, RunState};
+use crate::value::Value;
+
+/// Something that has happened in a run. Calls and failures are named by the interpreter's ids.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Event {
+    /// The first event. `definition` is the hash of the stored plan and its inputs.
+    Started {
+        definition: Hash,
+        budget: Uftns,
+    },
+    /// The batch may start once this event is on disk.
+    Opened {
+        id: Hash,
+        batch: Batch,
+    },
+    Finished {
+        call: String,
+        outcome: Result<Value, String>,
+        is_reused: bool,
+    },
+    /// A batch has ended. Its calls that have neither finished nor led to a question can be made again.
+    Closed {
+        id: Hash,
+        cost: Uftns,
+        carbon_ug: u64,
+    },
+    Asked(Inquiry),
+    /// An answer that [`super::RunRecord::check_answer`] has accepted.
+    Answered {
+        question: u64,
+        answer: String,
+    },
+    Paused,
+    /// The owner ends a pause, sets the budget, and retries these failures.
+    Resumed {
+        budget: Uftns,
+        retried: Vec<String>,
+    },
+    Changed {
+        state: RunState,
+        reason: Option<String>,
+    },
+    /// The node has restarted.
+    Restored,
+}
+
+/// Calls that start together and share a reservation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Batch {
+    pub calls: Vec<String>,
+    /// The part of the budget that is reserved for the calls.
+    pub limit: Uftns,
+    pub intent: Intent,
+}
+
+/// How a batch runs, which decides how its outcome is found after a restart.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Intent {
+    /// The calls are the parts of the task that has the batch's id.
+    Task,
+    /// A request to a model, a council or an event. A restart loses its outcome.
+    Request,
+    /// A write to `path` in the plan's folder.
+    Write { path: String, files: Vec<FileChange> },
+}
+
+/// A file that a write changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileChange {
+    pub path: String,
+    /// The hash of the old content, or `None` if the file does not exist.
+    pub before: Option<Hash>,
+    pub after: Hash,
+}
+
+/// A question, and what its answer decides.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Inquiry {
+    /// The id of the call or failure that waits for the answer.
+    pub subject: String,
+    pub topic: Topic,
+    pub step: String,
+    pub text: String,
+    pub show: Option<String>,
+}
+
+/// The kinds of question.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Topic {
+    /// `human.confirm`.
+    Confirm,
+    /// `human.ask`.
+    Text,
+    /// A step with `on_failure="ask"` has failed.
+    Failure,
+    /// An effect may or may not have happened.
+    Effect,
+}
+
+impl Topic {
+    /// Returns the valid answers. If there are none, any text is valid.
+    #[must_use]
+    pub const fn choices(self) -> &'static [&'static str] {
+        match self {
+            Self::Confirm => &["yes", "no"],
+            Self::Text => &[],
+            Self::Failure => &["retry", "skip"],
+            Self::Effect => &["retry", "skip", "fail"],
+        }
+    }
+}
+
+impl Inquiry {
+    /// Returns the question as clients see it.
+    #[must_use]
+    pub fn question(&self, number: u64) -> Question {
+        let Self { step, text, show, .. } = self.clone();
+        let choices = self.topic.choices().iter().map(|choice| (*choice).to_owned()).collect();
+        Question { id: number.to_string(), step, text, show, choices }
+    }
+}

@@ -1,0 +1,259 @@
+//! The stored state machine of a run (event sourcing).
+//!
+//! A [`RunRecord`] is the result of applying a run's [`Event`]s in order. The node appends each event to a journal, and
+//! rebuilds the record after a restart. A new interpreter then gets its answers from the record. Each call moves through
+//! these states:
+//!
+//! ```text
+//! ready --Opened--> in a batch --Finished--> finished
+//!   ^                 |     |                   ^
+//!   +-----Closed------+   Asked                 |
+//!   |                       v                   |
+//!   +-------retry------- in doubt --skip, fail--+
+//! ```
+//!
+//! A call without effects or cost skips the batch. A question for a person goes from ready to asked to finished.
+
+mod budget;
+mod event;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesh30k_ledger::types::{Hash, TimeMs};
+
+pub use self::budget::{Budget, Demand};
+pub use self::event::{Batch, Event, FileChange, Inquiry, Intent, Topic};
+use crate::api::RunState;
+use crate::interpreter::Decision;
+use crate::value::Value;
+
+/// Maximum number of questions, and of written files, that clients see.
+pub const SHOWN_MAX: usize = 100;
+/// Maximum size of a person's answer, in bytes.
+const ANSWER_BYTES_MAX: usize = 64 << 10;
+/// The reason why a call fails if its outcome is unknown and the owner has answered `fail`.
+pub const GIVEN_UP: &str = "the outcome of the call is unknown, and the owner chose not to repeat it";
+
+/// Everything that a run's journal says.
+#[derive(Clone, Debug)]
+pub struct RunRecord {
+    pub budget: Budget,
+    pub carbon_ug: u64,
+    pub state: RunState,
+    pub reason: Option<String>,
+    pub started: TimeMs,
+    pub ended: Option<TimeMs>,
+    /// True from the owner's `pause` until `resume`.
+    pub is_paused: bool,
+    pub calls_done: u32,
+    pub calls_reused: u32,
+    /// The first [`SHOWN_MAX`] files that were written.
+    pub written: BTreeSet<String>,
+    /// The number of the last question.
+    pub questions_asked: u64,
+    /// The answers to `human.ask`, longest first. The audit log hides them.
+    pub answers: Vec<String>,
+    batches: BTreeMap<Hash, Batch>,
+    /// The batch that each running call belongs to.
+    running: BTreeMap<String, Hash>,
+    outcomes: BTreeMap<String, Result<Value, String>>,
+    decisions: BTreeMap<String, Decision>,
+    /// The open questions by number, and their subjects.
+    questions: BTreeMap<u64, Inquiry>,
+    subjects: BTreeSet<String>,
+    /// The calls for which the owner answered `fail`, without the retry counts in their ids.
+    given_up: BTreeSet<String>,
+}
+
+impl Default for RunRecord {
+    fn default() -> Self {
+        Self {
+            budget: Budget::default(),
+            carbon_ug: 0,
+            state: RunState::Running,
+            reason: None,
+            started: TimeMs(0),
+            ended: None,
+            is_paused: false,
+            calls_done: 0,
+            calls_reused: 0,
+            written: BTreeSet::new(),
+            batches: BTreeMap::new(),
+            running: BTreeMap::new(),
+            outcomes: BTreeMap::new(),
+            decisions: BTreeMap::new(),
+            questions: BTreeMap::new(),
+            subjects: BTreeSet::new(),
+            questions_asked: 0,
+            answers: Vec::new(),
+            given_up: BTreeSet::new(),
+        }
+    }
+}
+
+impl RunRecord {
+    /// Applies an event that happened at `at`.
+    pub fn apply(&mut self, at: TimeMs, event: Event) {
+        match event {
+            Event::Started { budget, .. } => (self.started, self.budget.total) = (at, budget),
+            Event::Opened { id, batch } => {
+                self.budget.reserved = self.budget.reserved.saturating_add(batch.limit);
+                self.running.extend(batch.calls.iter().map(|call| (call.clone(), id)));
+                self.batches.insert(id, batch);
+            }
+            Event::Finished { call, outcome, is_reused } => {
+                self.calls_reused = self.calls_reused.saturating_add(is_reused.into());
+                self.on_finished(call, outcome);
+            }
+            Event::Closed { id, cost, carbon_ug } => {
+                let Some(batch) = self.batches.remove(&id) else { return };
+                self.budget.reserved = self.budget.reserved.saturating_sub(batch.limit);
+                self.budget.spent = self.budget.spent.saturating_add(cost);
+                self.carbon_ug = self.carbon_ug.saturating_add(carbon_ug);
+                for call in batch.calls {
+                    if self.batch_of(&call) == Some(id) {
+                        self.running.remove(&call);
+                    }
+                }
+            }
+            Event::Asked(inquiry) => {
+                self.running.remove(&inquiry.subject);
+                self.subjects.insert(inquiry.subject.clone());
+                self.questions_asked += 1;
+                self.questions.insert(self.questions_asked, inquiry);
+            }
+            Event::Answered { question, answer } => self.on_answered(question, &answer),
+            Event::Paused => self.is_paused = true,
+            Event::Resumed { budget, retried } => {
+                (self.is_paused, self.budget.total) = (false, budget);
+                retried.into_iter().for_each(|failure| self.on_retry(failure));
+            }
+            Event::Changed { .. } if self.is_final() => {}
+            Event::Changed { state, reason } => {
+                (self.state, self.reason) = (state, reason);
+                self.ended = (self.is_final() || state == RunState::Failed).then_some(at);
+                if self.is_final() {
+                    self.questions.clear();
+                }
+            }
+            Event::Restored => {}
+        }
+    }
+
+    /// Returns whether the run is done or cancelled. Its batches may still be open.
+    #[must_use]
+    pub const fn is_final(&self) -> bool {
+        matches!(self.state, RunState::Done | RunState::Cancelled)
+    }
+
+    /// Returns the open batches, by id.
+    #[must_use]
+    pub const fn batches(&self) -> &BTreeMap<Hash, Batch> {
+        &self.batches
+    }
+
+    /// Returns the open batch that is responsible for a call.
+    #[must_use]
+    pub fn batch_of(&self, call: &str) -> Option<Hash> {
+        self.running.get(call).copied()
+    }
+
+    /// Returns the outcome of a finished call. It can be taken once, because the interpreter asks once.
+    pub fn take_outcome(&mut self, call: &str) -> Option<Result<Value, String>> {
+        self.outcomes.remove(call)
+    }
+
+    /// Returns the results that have not been taken.
+    pub fn results(&self) -> impl Iterator<Item = &Value> {
+        self.outcomes.values().flatten()
+    }
+
+    /// Returns the owner's decision about a failure.
+    #[must_use]
+    pub fn decision(&self, failure: &str) -> Option<Decision> {
+        self.decisions.get(failure).copied()
+    }
+
+    /// Returns the open questions, by number.
+    #[must_use]
+    pub const fn questions(&self) -> &BTreeMap<u64, Inquiry> {
+        &self.questions
+    }
+
+    /// Returns whether a call or a failure waits for an answer.
+    #[must_use]
+    pub fn is_asked(&self, subject: &str) -> bool {
+        self.subjects.contains(subject)
+    }
+
+    /// Returns whether a call is an automatic retry of an effect that the owner chose not to repeat.
+    #[must_use]
+    pub fn is_given_up(&self, call: &str) -> bool {
+        !self.given_up.is_empty() && self.given_up.contains(&without_retries(call))
+    }
+
+    /// Returns the number and the content of the open question `id`.
+    ///
+    /// # Errors
+    /// Fails if there is no such question, or if the answer is not valid for it.
+    pub fn check_answer(&self, id: &str, answer: &str) -> Result<(u64, &Inquiry), String> {
+        let Some((number, inquiry)) = id.parse().ok().and_then(|number| self.questions.get_key_value(&number)) else {
+            return Err(format!("the run has no open question {:?}; it may have been answered", format!("{id:.40}")));
+        };
+        let choices = inquiry.topic.choices();
+        if answer.len() > ANSWER_BYTES_MAX {
+            Err(format!("the answer has {} bytes, but the limit is {ANSWER_BYTES_MAX}", answer.len()))
+        } else if !choices.is_empty() && !choices.contains(&answer) {
+            Err(format!("the answer is {:?}, but must be one of: {}", format!("{answer:.40}"), choices.join(", ")))
+        } else {
+            Ok((*number, inquiry))
+        }
+    }
+
+    fn on_finished(&mut self, call: String, outcome: Result<Value, String>) {
+        let intent = self.running.remove(&call).and_then(|id| self.batches.get(&id)).map(|batch| &batch.intent);
+        if let (Some(Intent::Write { files, .. }), Ok(_)) = (intent, &outcome) {
+            let room = SHOWN_MAX.saturating_sub(self.written.len());
+            self.written.extend(files.iter().take(room).map(|file| file.path.clone()));
+        }
+        self.calls_done = self.calls_done.saturating_add(outcome.is_ok().into());
+        self.outcomes.insert(call, outcome);
+    }
+
+    fn on_answered(&mut self, question: u64, answer: &str) {
+        let Some(Inquiry { subject, topic, .. }) = self.questions.remove(&question) else { return };
+        self.subjects.remove(&subject);
+        match (topic, answer) {
+            (Topic::Confirm, _) => self.on_finished(subject, Ok(Value::Bool(answer == "yes"))),
+            (Topic::Text, _) => {
+                self.answers.insert(self.answers.partition_point(|it| it.len() > answer.len()), answer.to_owned());
+                self.on_finished(subject, Ok(Value::text(answer)));
+            }
+            (Topic::Failure, "retry") => self.on_retry(subject),
+            (Topic::Failure, _) => _ = self.decisions.insert(subject, Decision::Skip),
+            (Topic::Effect, "retry") => {}
+            (Topic::Effect, "skip") => self.on_finished(subject, Ok(Value::Null)),
+            (Topic::Effect, _) => {
+                self.given_up.insert(without_retries(&subject));
+                self.on_finished(subject, Err(GIVEN_UP.to_owned()));
+            }
+        }
+    }
+
+    /// The owner's retry of a step or a block allows its effects again.
+    fn on_retry(&mut self, failure: String) {
+        let step = without_retries(&failure);
+        let is_inside = |call: &str| call.strip_prefix(&step).is_some_and(|it| it.is_empty() || it.starts_with('/'));
+        self.given_up.retain(|call| !is_inside(call));
+        self.decisions.insert(failure, Decision::Retry);
+    }
+}
+
+/// Turns `a~2/b[0]~1` into `a/b[0]`.
+fn without_retries(id: &str) -> String {
+    let mut pieces = id.split('~');
+    let first = pieces.next();
+    first.into_iter().chain(pieces.map(|it| it.trim_start_matches(|letter: char| letter.is_ascii_digit()))).collect()
+}

@@ -1,0 +1,99 @@
+use mesh30k_ledger::types::Uftns;
+use proptest::prelude::*;
+
+use super::*;
+
+/// Applies an event as it is read back from a journal.
+fn apply(record: &mut RunRecord, event: &Event) {
+    record.apply(TimeMs(1), serde_json::from_str(&serde_json::to_string(event).unwrap()).unwrap());
+}
+
+fn opened(id: Hash, call: &str, limit: Uftns) -> Event {
+    Event::Opened { id, batch: Batch { calls: vec![call.to_owned()], limit, intent: Intent::Task } }
+}
+
+fn doubt(subject: &str) -> Event {
+    let (subject, step, text) = (subject.to_owned(), String::new(), String::new());
+    Event::Asked(Inquiry { subject, topic: Topic::Effect, step, text, show: None })
+}
+
+fn answered(question: u64, answer: &str) -> Event {
+    Event::Answered { question, answer: answer.to_owned() }
+}
+
+proptest! {
+    /// Each task pays for its parts until its limit is too small, and tasks end in any order.
+    #[test]
+    fn budget_is_never_exceeded_and_runs_out_only_if_it_is_too_small(
+        tasks in prop::collection::vec(prop::collection::vec(0..50_u64, 1..5), 1..12),
+        total in 0..1_200_u64,
+        order in prop::collection::vec(any::<prop::sample::Index>(), 16),
+    ) {
+        let (mut record, needed) = (RunRecord::default(), tasks.iter().flatten().sum::<u64>());
+        apply(&mut record, &Event::Started { definition: Hash::ZERO, budget: Uftns(total) });
+        let mut waiting: Vec<_> = tasks.into_iter().map(|prices| (prices, Demand::Share)).collect();
+        let mut running = Vec::new();
+        for turn in 0_usize.. {
+            prop_assert!(turn < 2_000);
+            for (prices, demand) in std::mem::take(&mut waiting) {
+                let id = Hash::of(format!("{turn} {}", running.len()).as_bytes());
+                match record.budget.grant(demand, turn as u64 % 3) {
+                    Some(limit) => {
+                        apply(&mut record, &opened(id, "call", limit));
+                        running.push((id, prices, limit.0));
+                    }
+                    None => waiting.push((prices, demand)),
+                }
+            }
+            prop_assert!(record.budget.spent.0 + record.budget.reserved.0 <= total);
+            if running.is_empty() {
+                break;
+            }
+            let (id, mut prices, limit) = running.swap_remove(order[turn % 16].index(running.len()));
+            let mut cost = 0;
+            while let Some(price) = prices.pop_if(|price| cost + *price <= limit) {
+                cost += price;
+            }
+            apply(&mut record, &Event::Closed { id, cost: Uftns(cost), carbon_ug: 0 });
+            waiting.extend((!prices.is_empty()).then_some((prices, Demand::MoreThan(Uftns(limit - cost)))));
+        }
+        prop_assert_eq!(waiting.is_empty(), needed <= total);
+        prop_assert_eq!(record.budget.reserved, Uftns::ZERO);
+    }
+}
+
+#[test]
+fn closing_an_old_batch_does_not_release_a_call_that_was_sent_again() {
+    let (mut record, old, new) = (RunRecord::default(), Hash::of(b"old"), Hash::of(b"new"));
+    let closed = Event::Closed { id: old, cost: Uftns(3), carbon_ug: 0 };
+    for event in [opened(old, "a", Uftns(5)), doubt("a"), answered(1, "retry"), opened(new, "a", Uftns(7))] {
+        apply(&mut record, &event);
+    }
+    apply(&mut record, &closed);
+    apply(&mut record, &closed);
+    assert_eq!((record.batch_of("a"), record.budget.spent, record.budget.reserved), (Some(new), Uftns(3), Uftns(7)));
+}
+
+#[test]
+fn only_the_owner_can_retry_an_effect_that_was_given_up() {
+    let mut record = RunRecord::default();
+    apply(&mut record, &doubt("block/send[1]"));
+    assert!(record.check_answer("1", "yes").is_err() && record.check_answer("2", "fail").is_err());
+    apply(&mut record, &answered(1, "fail"));
+    assert!(record.check_answer("1", "retry").is_err());
+    assert_eq!(record.take_outcome("block/send[1]"), Some(Err(GIVEN_UP.to_owned())));
+    assert!(record.is_given_up("block~12/send[1]~1") && !record.is_given_up("block/send[10]"));
+    for (failure, is_given_up) in [("bloc", true), ("block~2", false)] {
+        apply(&mut record, &Event::Resumed { budget: Uftns::ZERO, retried: vec![failure.to_owned()] });
+        assert_eq!(record.is_given_up("block~3/send[1]"), is_given_up);
+    }
+}
+
+#[test]
+fn final_state_never_changes() {
+    let (mut record, changed) = (RunRecord::default(), |state| Event::Changed { state, reason: None });
+    for event in [doubt("a"), changed(RunState::Cancelled), changed(RunState::Running)] {
+        apply(&mut record, &event);
+    }
+    assert_eq!((record.state, record.ended, record.questions().len()), (RunState::Cancelled, Some(TimeMs(1)), 0));
+}

@@ -1,0 +1,146 @@
+//! `event.start` and `council.ask`: the actions in which agents act at one instant T. The node's account key signs them.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesh30k_api::councils::CouncilRequest;
+use mesh30k_api::events::PlanRequest;
+use mesh30k_arrival::{Admission, EventError};
+use mesh30k_arrival_core::event::{EventKind, InvalidEvent, Strategy};
+use mesh30k_ledger::types::Capabilities;
+use mesh30k_plans_core::interpreter::Call;
+use mesh30k_plans_core::value::Value;
+use mesh30k_types::time::MeshTimeUs;
+use tokio_util::sync::CancellationToken;
+
+use super::Arguments as _;
+use crate::services::{Services, blocking};
+
+/// The time between the earliest feasible T and the chosen one. It covers signing and delays in a busy node.
+const SLACK_US: i64 = 400_000;
+/// How long after T a report may take.
+const REPORT_WAIT: Duration = Duration::from_secs(60);
+
+/// The reason why a request has no result.
+pub(crate) enum Failure {
+    /// No agent has acted on it.
+    Known(String),
+    /// Agents may have acted on it.
+    Unknown(String),
+}
+
+impl From<String> for Failure {
+    fn from(reason: String) -> Self {
+        Self::Known(reason)
+    }
+}
+
+/// Starts an event and waits for its report. `stop` cancels the event, if T has not passed.
+pub(crate) async fn start(services: &Arc<Services>, call: &Call, stop: &CancellationToken) -> Result<Value, Failure> {
+    let (arguments, payload) = (&call.arguments, text(services, call, "payload").await?);
+    let names = arguments.items("capabilities").iter().map(|name| Ok(name.to_text(&**services)?.to_string()));
+    let request = PlanRequest {
+        strategy: "hold".to_owned(),
+        confidence_ppm: None,
+        at_us: None,
+        in_us: microseconds(arguments.number("in")),
+        at_best: false,
+        sector: None,
+        classes: Vec::new(),
+        capabilities: names.collect::<Result<_, String>>()?,
+        agents: Vec::new(),
+        sample: arguments.number("sample").map(|agents| agents as u32),
+    };
+    let (stopped, is_frozen) = ("the run has ended", new_freeze(services));
+    stop.run_until_cancelled(services.mesh.await_failover(&request)).await.ok_or_else(|| stopped.to_owned())?;
+    let plan = services.arrival.plan(&request).await.map_err(|error| error.to_string())?;
+    let at_us = if request.in_us.is_some() { plan.at_us } else { plan.earliest_us.saturating_add(SLACK_US) };
+    let mut event = EventKind::Cascade.event(Strategy::Hold, MeshTimeUs(at_us), payload.into_bytes(), &nonce()?);
+    let capabilities = request.capabilities.iter().filter_map(|name| Capabilities::named(name));
+    event.capabilities = capabilities.fold(Capabilities(0), Capabilities::union).0;
+    (event.effects, event.agents) = (true, plan.agents);
+    let signed = event.sign(&services.ledger.context(), &services.identity.account());
+    let id = services.arrival.start(signed, Admission::InTime).await.map_err(|error| error.to_string())?;
+    let report = async {
+        let mut report = pin!(services.arrival.wait_report(id, until_report(services, at_us)));
+        // The agents that a freeze does not cover still act at T.
+        tokio::select! {
+            biased;
+            () = is_frozen => {
+                report.await;
+                Err("a freeze began before its report")
+            }
+            report = &mut report => report.ok_or("it has no report"),
+        }
+    };
+    let unknown = |why: &str| Failure::Unknown(format!("event {id} was sent, but {why}"));
+    let Some(report) = stop.run_until_cancelled(report).await else {
+        if let Err(error) = services.arrival.cancel(id).await {
+            tracing::warn!(%id, %error, "cannot cancel the event of a run");
+        }
+        return Err(unknown(stopped));
+    };
+    let report = report.map_err(unknown)?;
+    if !["decided", "complete"].contains(&report.state.as_str()) {
+        return Err(unknown(&format!("its state is `{}`", report.state)));
+    }
+    let (agents, on_time) = (report.enrolled, report.estimated_within_10ms);
+    let counts = [("agents", agents), ("on_time", on_time)].map(|(name, count)| (name, Value::Number(count as f64)));
+    Ok(Value::record(counts.into_iter().chain([("id", Value::text(&id.to_string()))])))
+}
+
+/// Holds a council and returns its answers. A node whose key is not an operator's can ask only its own agents.
+pub(crate) async fn council(services: &Arc<Services>, call: &Call) -> Result<Value, Failure> {
+    let request = CouncilRequest {
+        question: text(services, call, "question").await?,
+        sample: call.arguments.number("size").map(|members| members as u32),
+        in_us: microseconds(call.arguments.number("wait")),
+        ..CouncilRequest::default()
+    };
+    let plan = services.arrival.plan_council(&request).await.map_err(|error| error.to_string())?;
+    let signed =
+        plan.event(&request.question, &nonce()?).sign(&services.ledger.context(), &services.identity.account());
+    let convened = match services.arrival.convene(signed).await {
+        Err(EventError::Event(InvalidEvent::NotAnOperator(_))) => services.arrival.convene_own(&request).await,
+        convened => convened,
+    };
+    let convened = convened.map_err(|error| error.to_string())?;
+    let report = services.arrival.wait_council(convened.council, until_report(services, convened.at_us)).await;
+    let report = report.unwrap_or(convened);
+    let silent = || Failure::Unknown("no member of the council answered in time; set a longer `wait`".to_owned());
+    let largest = report.groups.first().ok_or_else(silent)?;
+    let answers = report.groups.iter().flat_map(|group| group.agents.iter().map(|_| Value::text(&group.answer)));
+    Ok(Value::record([
+        ("answer", Value::text(&largest.answer)),
+        ("votes", Value::Number(largest.agents.len() as f64)),
+        ("members", Value::Number(report.members.len() as f64)),
+        ("answers", Value::List(answers.collect())),
+    ]))
+}
+
+/// Returns a future that completes when a freeze begins that does not exist now.
+fn new_freeze(services: &Services) -> impl Future<Output = ()> {
+    let list = || services.mesh.freezes().view().list(services.mesh.now());
+    let (mut changes, before) = (services.mesh.freezes().watch(), list());
+    async move { while list().iter().all(|freeze| before.contains(freeze)) && changes.changed().await.is_ok() {} }
+}
+
+async fn text(services: &Arc<Services>, call: &Call, name: &str) -> Result<String, String> {
+    let (services, value) = (Arc::clone(services), call.arguments.required(name)?.clone());
+    blocking(move || Ok(value.to_text(&*services)?.to_string())).await
+}
+
+fn microseconds(ms: Option<f64>) -> Option<i64> {
+    ms.map(|ms| (ms * 1e3) as i64)
+}
+
+fn until_report(services: &Services, at_us: i64) -> Duration {
+    Duration::from_micros(at_us.saturating_sub(services.mesh.now().0).try_into().unwrap_or(0)) + REPORT_WAIT
+}
+
+fn nonce() -> Result<[u8; 32], String> {
+    let mut nonce = [0; 32];
+    getrandom::fill(&mut nonce).map_err(|error| format!("cannot get random bytes: {error}"))?;
+    Ok(nonce)
+}

@@ -1,0 +1,161 @@
+//! What each action does. A run journals the calls, and a simulation makes only those that have no effects.
+//!
+//! All errors here are messages for people, and fail only the step.
+
+mod describe;
+pub(crate) mod event;
+pub(crate) mod files;
+pub(crate) mod model;
+mod output;
+pub(crate) mod task;
+
+use mesh30k_ledger::types::Hash;
+use mesh30k_plans_core::action::Action;
+use mesh30k_plans_core::interpreter::Call;
+use mesh30k_plans_core::value::{Fields, Value};
+use mesh30k_types::job::ENGINE_VERSION;
+use serde_json::{Value as Json, json};
+
+pub(crate) use self::describe::{describe, redact, shortened};
+pub(crate) use self::output::Output;
+
+/// The implementation that an action has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Read,
+    Split,
+    Join,
+    List,
+    Write,
+    Wasm,
+    Agent,
+    Tool,
+    Model,
+    Council,
+    Event,
+    Confirm,
+    Ask,
+}
+
+impl Kind {
+    /// Returns `None` for an action of a newer version of mesh30k.
+    pub(crate) fn of(action: &Action) -> Option<Self> {
+        Some(match action.name.as_str() {
+            _ if action.tool.is_some() => Self::Tool,
+            "file.read" => Self::Read,
+            "file.split" => Self::Split,
+            "file.join" => Self::Join,
+            "file.list" => Self::List,
+            "file.write" => Self::Write,
+            "wasm.run" => Self::Wasm,
+            "agent.ask" => Self::Agent,
+            "model.ask" => Self::Model,
+            "council.ask" => Self::Council,
+            "event.start" => Self::Event,
+            "human.confirm" => Self::Confirm,
+            "human.ask" => Self::Ask,
+            _ => return None,
+        })
+    }
+}
+
+/// Returns the key under which a later run may reuse a call's result, or `None` if the call must always be made.
+pub(crate) fn reuse_key(call: &Call) -> Option<Hash> {
+    let variant = match Kind::of(&call.action)? {
+        _ if call.arguments.get("cache") == Some(&Value::Bool(false)) => return None,
+        Kind::Wasm => json!(ENGINE_VERSION),
+        // A model's answers vary, and a plan that repeats a prompt wants another answer.
+        // An answer that fails a `check` must not come back in every later run.
+        Kind::Model if !call.is_checked => json!(call.id),
+        _ => return None,
+    };
+    Some(digest(&json!([call.action.name, call.action.version, variant]), &call.arguments))
+}
+
+/// Hashes arguments by their content, so a text has the same hash as a file with its bytes.
+fn digest<'a>(context: &Json, arguments: impl IntoIterator<Item = (&'a String, &'a Value)>) -> Hash {
+    fn fields<'a>(fields: impl IntoIterator<Item = (&'a String, &'a Value)>) -> Json {
+        fields.into_iter().map(|(name, value)| (name.clone(), form(value))).collect()
+    }
+    fn form(value: &Value) -> Json {
+        match value {
+            Value::List(items) => items.iter().map(form).collect(),
+            Value::Record(record) => json!({ "record": fields(record.iter()) }),
+            leaf => json!(leaf.content().map_or_else(|| leaf.clone(), Value::File)),
+        }
+    }
+    Hash::derive("mesh30k plan call v1", &[json!([context, fields(arguments)]).to_string().as_bytes()])
+}
+
+/// Reads arguments whose types the interpreter has checked.
+trait Arguments {
+    /// Returns an argument that is written in the plan.
+    fn word(&self, name: &str) -> Option<&str>;
+    fn number(&self, name: &str) -> Option<f64>;
+    fn items(&self, name: &str) -> &[Value];
+    fn fields(&self, name: &str) -> impl Iterator<Item = (&String, &Value)>;
+    fn required(&self, name: &str) -> Result<&Value, String>;
+}
+
+impl Arguments for Fields {
+    fn word(&self, name: &str) -> Option<&str> {
+        if let Value::Text(text) = self.get(name)? { Some(text) } else { None }
+    }
+
+    fn number(&self, name: &str) -> Option<f64> {
+        if let Value::Number(number) = self.get(name)? { Some(*number) } else { None }
+    }
+
+    fn items(&self, name: &str) -> &[Value] {
+        if let Some(Value::List(items)) = self.get(name) { items } else { &[] }
+    }
+
+    fn fields(&self, name: &str) -> impl Iterator<Item = (&String, &Value)> {
+        let record = if let Some(Value::Record(record)) = self.get(name) { Some(record.iter()) } else { None };
+        record.into_iter().flatten()
+    }
+
+    fn required(&self, name: &str) -> Result<&Value, String> {
+        self.get(name).ok_or_else(|| format!("the argument `{name}` is missing"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use mesh30k_types::blob::BlobRef;
+
+    use super::*;
+
+    pub(super) fn call(action: &str, id: &str, arguments: &[(&str, Value)]) -> Call {
+        let action = Arc::new(Action::built_in().iter().find(|it| it.name == action).unwrap().clone());
+        let arguments = arguments.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
+        Call {
+            id: id.to_owned(),
+            step: id.to_owned(),
+            action,
+            arguments,
+            retry: 0,
+            is_one_of_many: false,
+            is_checked: false,
+        }
+    }
+
+    #[test]
+    fn every_built_in_action_is_implemented() {
+        assert!(Action::built_in().iter().all(|action| Kind::of(action).is_some()));
+    }
+
+    #[test]
+    fn programs_are_reused_by_content_and_models_by_position() {
+        let key = |action, id, input: Value| reuse_key(&call(action, id, &[("stdin", input)]));
+        let (text, file) = (Value::text("a"), Value::File(BlobRef::of(b"a")));
+        assert_eq!(key("wasm.run", "x", text.clone()), key("wasm.run", "y", file));
+        assert_ne!(key("wasm.run", "x", text.clone()), key("wasm.run", "x", Value::text("b")));
+        assert_ne!(key("model.ask", "x#1", text.clone()), key("model.ask", "x#2", text.clone()));
+        assert_eq!(key("agent.ask", "x", text), None);
+        assert_eq!(reuse_key(&Call { is_checked: true, ..call("model.ask", "x", &[]) }), None);
+        assert_eq!(reuse_key(&call("wasm.run", "x", &[("cache", Value::Bool(false))])), None);
+    }
+}

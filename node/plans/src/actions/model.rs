@@ -1,0 +1,127 @@
+//! `model.ask`: one request to a language model, through the node's gateway.
+
+use std::sync::Arc;
+
+use mesh30k_ledger::query::needed_reserve;
+use mesh30k_ledger::types::Uftns;
+use mesh30k_models::{Request, RequestBody};
+use mesh30k_plans_core::interpreter::Call;
+use mesh30k_plans_core::value::{Fields, Value};
+use mesh30k_tasks_core::checks::{self, Check, Checks, Rule};
+use mesh30k_tasks_core::models::{Endpoint, token_price};
+use serde_json::json;
+
+use super::{Arguments as _, Output};
+use crate::services::{Services, blocking};
+
+const AUTO: &str = "auto";
+const MAX_TOKENS_DEFAULT: u64 = 1_024;
+/// The tokens that a chat template and the rest of the request may add to the prompt.
+const TEMPLATE_TOKENS: u64 = 512;
+/// `auto` may ask three models for drafts, and then a model that reads the drafts.
+const AUTO_FACTOR: u64 = 7;
+
+/// The bounds on what one call costs.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Quote {
+    /// The price of 1,000 tokens on the most expensive server. The call refuses a higher one.
+    rate: Uftns,
+    pub(crate) price_max: Uftns,
+}
+
+/// Returns the most that a call can cost at the current prices.
+pub(crate) async fn quote(services: &Services, call: &Call) -> Result<Quote, String> {
+    let (models, arguments) = (services.tasks.models(), &call.arguments);
+    let model = arguments.word("model").unwrap_or(AUTO);
+    let (servers, factor) = match model.split('@').next() {
+        Some(AUTO) => (models.list().await, AUTO_FACTOR),
+        _ => (models.servers_of(model).await, 1),
+    };
+    let only_owner = models.own_account_if_public().filter(|_| model == AUTO);
+    let paid =
+        servers.iter().filter(|it| it.host != services.mesh.me() && only_owner.is_none_or(|own| own == it.owner));
+    let Some(rate) = paid.map(|server| server.price_uftns).max().filter(|rate| !rate.is_zero()) else {
+        return Ok(Quote::default());
+    };
+    // A token has at least one byte.
+    let texts = ["prompt", "system"].into_iter().filter_map(|name| arguments.get(name)?.content());
+    let tokens = texts.map(|text| text.size).sum::<u64>() + TEMPLATE_TOKENS + max_tokens(arguments);
+    let price = token_price(tokens.saturating_mul(factor), rate);
+    let charges = services.ledger.read(|state| needed_reserve(state, &services.tasks.account(), price, None));
+    let charges = charges.map_err(|error| format!("cannot read the ledger: {error}"))?;
+    Ok(Quote { rate, price_max: price.saturating_add(charges.total()) })
+}
+
+/// Asks the model. The [`Output`] has the bill, also if the answer is unusable. Dropping the future stops the model.
+pub(crate) async fn ask(services: &Arc<Services>, call: &Call, quote: Quote) -> (Result<Value, String>, Output) {
+    let mut output = Output::default();
+    let text = match answer(services, call, quote, &mut output).await {
+        Ok(text) => text,
+        Err(reason) => return (Err(reason), output),
+    };
+    let (services, schema) = (Arc::clone(services), call.arguments.get("schema").cloned());
+    blocking(move || {
+        let value = match schema {
+            Some(schema) => parse(&services, &text, &schema),
+            None => output.text_or_file(&services, text.as_bytes(), text.len() as u64),
+        };
+        output.value = value.clone().unwrap_or(Value::Null);
+        (value, output)
+    })
+    .await
+}
+
+async fn answer(services: &Arc<Services>, call: &Call, quote: Quote, bill: &mut Output) -> Result<String, String> {
+    let (contents, arguments) = (Arc::clone(services), call.arguments.clone());
+    let body = blocking(move || body(&contents, &arguments)).await?;
+    let request = Request { rate_max: Some(quote.rate), ..Request::new(Endpoint::Chat, body, None) };
+    let summary = async { Ok(services.gateway.send(request).await?.finish().await?.clone()) };
+    let summary: Result<_, mesh30k_models::OpenAiError> = summary.await;
+    match summary {
+        Ok(summary) => {
+            (bill.cost, bill.carbon_ug) = summary.bill.map_or((Uftns::ZERO, 0), |it| (it.cost_uftns, it.carbon_ug));
+            Ok(summary.completion.text().to_owned())
+        }
+        Err(error) => {
+            // An answer that broke off has no bill, but its first tokens were paid.
+            if error.status.is_server_error() && !error.is_retryable {
+                bill.cost = quote.price_max;
+            }
+            Err(error.message)
+        }
+    }
+}
+
+fn body(services: &Services, arguments: &Fields) -> Result<RequestBody, String> {
+    let mut messages = Vec::new();
+    for (role, name) in [("system", "system"), ("user", "prompt")] {
+        if let Some(text) = arguments.get(name) {
+            messages.push(json!({ "role": role, "content": &*text.to_text(services)? }));
+        }
+    }
+    let mut body = RequestBody::default()
+        .with("model", arguments.word("model").unwrap_or(AUTO))
+        .with("messages", &messages)
+        .with("max_tokens", &max_tokens(arguments));
+    if let Some(temperature) = arguments.number("temperature") {
+        body.set("temperature", &temperature);
+    }
+    if let Some(schema) = arguments.get("schema") {
+        let schema = json!({ "name": "answer", "schema": schema.to_json(services)? });
+        body.set("response_format", &json!({ "type": "json_schema", "json_schema": schema }));
+    }
+    Ok(body)
+}
+
+/// Checks an answer against its schema, because a server may ignore `response_format`.
+fn parse(services: &Services, text: &str, schema: &Value) -> Result<Value, String> {
+    let advice = "the answer may have been cut off by `max_tokens`";
+    let value = Value::parse_json(text).map_err(|reason| format!("{reason}; {advice}"))?;
+    let checks = Checks::try_from(vec![Check::Block(Rule::Schema(schema.to_json(services)?))]);
+    let (verdict, _) = checks?.evaluate(checks::Output::of_text(text.into()));
+    verdict.blocked.map_or(Ok(value), |reason| Err(format!("the answer does not match `schema`: {reason}")))
+}
+
+fn max_tokens(arguments: &Fields) -> u64 {
+    arguments.number("max_tokens").map_or(MAX_TOKENS_DEFAULT, |tokens| tokens as u64)
+}

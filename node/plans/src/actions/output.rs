@@ -1,0 +1,81 @@
+//! The result of a call, and the storage of its bytes.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+
+use mesh30k_blobs::{Lease, TempFile};
+use mesh30k_ledger::types::Uftns;
+use mesh30k_plans_core::value::{INLINE_BYTES_MAX, Value};
+use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
+
+use crate::services::Services;
+
+/// The result of a call. All methods block.
+#[derive(Clone)]
+pub(crate) struct Output {
+    pub(crate) value: Value,
+    /// Keeps the blobs in the store that the call has made or passed on.
+    pub(crate) leases: Vec<Lease>,
+    pub(crate) cost: Uftns,
+    pub(crate) carbon_ug: u64,
+}
+
+impl Default for Output {
+    fn default() -> Self {
+        Self { value: Value::Null, leases: Vec::new(), cost: Uftns::ZERO, carbon_ug: 0 }
+    }
+}
+
+impl Output {
+    /// Returns `size` bytes as a text if they are short, and otherwise stores them as a file.
+    pub(super) fn text_or_file(&mut self, services: &Services, bytes: impl Read, size: u64) -> Result<Value, String> {
+        if size > INLINE_BYTES_MAX as u64 {
+            return self.file(services, bytes, size).map(Value::File);
+        }
+        let mut content = Vec::new();
+        bytes.take(size).read_to_end(&mut content).map_err(unstored)?;
+        match str::from_utf8(&content) {
+            Ok(text) => Ok(Value::text(text)),
+            Err(_) => self.bytes(services, &content).map(Value::File),
+        }
+    }
+
+    /// Stores the next `size` bytes of a reader.
+    pub(super) fn file(&mut self, services: &Services, bytes: impl Read, size: u64) -> Result<BlobRef, String> {
+        let (temp, mut file) = services.temp_file(size).map_err(unstored)?;
+        io::copy(&mut bytes.take(size), &mut file).map_err(unstored)?;
+        self.import(services, &temp)
+    }
+
+    pub(super) fn import(&mut self, services: &Services, temp: &TempFile) -> Result<BlobRef, String> {
+        Ok(self.keep(services.blobs.import(services.mesh.me(), temp.path()).map_err(unstored)?))
+    }
+
+    pub(super) fn bytes(&mut self, services: &Services, bytes: &[u8]) -> Result<BlobRef, String> {
+        Ok(self.keep(services.blobs.put(services.mesh.me(), bytes).map_err(unstored)?))
+    }
+
+    /// Returns the blob with a value's text, and stores it if necessary.
+    pub(crate) fn blob(&mut self, services: &Services, value: &Value) -> Result<BlobRef, String> {
+        match value {
+            Value::File(blob) => Ok(self.keep(services.lease(*blob)?)),
+            other => self.bytes(services, other.to_text(services)?.as_bytes()),
+        }
+    }
+
+    /// Stores the listing of a directory with these files.
+    pub(super) fn tree(&mut self, services: &Services, files: BTreeMap<String, BlobRef>) -> Result<BlobRef, String> {
+        let entries = files.into_iter().map(|(path, blob)| (path, TreeEntry::File(blob))).collect();
+        self.bytes(services, &Tree::new(entries).map_err(|error| error.to_string())?.to_bytes())
+    }
+
+    fn keep(&mut self, lease: Lease) -> BlobRef {
+        let blob = lease.blob();
+        self.leases.push(lease);
+        blob
+    }
+}
+
+fn unstored(error: impl std::fmt::Display) -> String {
+    format!("cannot store the result: {error}")
+}

@@ -1,0 +1,195 @@
+//! The actions that run as tasks: `wasm.run`, `agent.ask` and tools.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufReader, Read as _};
+
+use mesh30k_api::calls::AgentAddress;
+use mesh30k_blobs::Lease;
+use mesh30k_ledger::types::Hash;
+use mesh30k_plans_core::action::{Hazard, ToolName};
+use mesh30k_plans_core::interpreter::Call;
+use mesh30k_plans_core::value::{Fields, JSON_BYTES_MAX, Value};
+use mesh30k_sandbox::programs;
+use mesh30k_tasks_core::attached::ToolCall;
+use mesh30k_tasks_core::spec::{AgentQuery, PartSpec, Prefer, Program, TaskOptions, TaskSpec, WasmProgram};
+use mesh30k_types::job::{Limits, Mount};
+use mesh30k_types::output::{Exit, OutputIndex};
+use serde_json::json;
+
+use super::{Arguments as _, Kind, Output, digest};
+use crate::services::Services;
+
+/// The arguments that may differ between the parts of one task.
+const PER_PART: [&str; 4] = ["args", "stdin", "mount", "input"];
+/// An error message has at most this much of the end of stderr, in bytes.
+const STDERR_BYTES_MAX: u64 = 1_000;
+
+/// Returns a key that is equal for calls that can be the parts of one task.
+pub(crate) fn batch_key(call: &Call) -> Hash {
+    // The parts of a task run in any order, but the calls of a tool must not.
+    let tool_call = call.action.tool.as_ref().map(|_| &call.id);
+    let shared = call.arguments.iter().filter(|(name, _)| !PER_PART.contains(&name.as_str()));
+    digest(&json!([call.step, tool_call]), shared)
+}
+
+/// Returns the task for calls with the same [`batch_key`], and the leases of its inputs. It has no spending limit yet.
+/// Blocks.
+pub(crate) fn spec(services: &Services, id: Hash, calls: &[Call]) -> Result<(TaskSpec, Vec<Lease>), String> {
+    let Some(first @ Call { action, arguments, .. }) = calls.first() else { return Err("a task needs a call".into()) };
+    check_read_bytes(calls)?;
+    let mut stored = Output::default();
+    let program = match (Kind::of(action), &action.tool) {
+        (Some(Kind::Wasm), _) => Program::Wasm(wasm_program(services, arguments, &mut stored)?),
+        (_, Some(tool)) => agent(&format!("{}@{}", tool.agent, services.tasks.account()))?,
+        _ => plain_agent(services, arguments.word("agent").unwrap_or_default())?,
+    };
+    let parts = calls.iter().map(|call| part(services, call, &mut stored)).collect::<Result<_, _>>()?;
+    let label = format!("plan step {:.200}", first.step);
+    let spec = TaskSpec { id, label, program, parts, options: options(services, first)? };
+    spec.check().map_err(|error| error.to_string())?;
+    Ok((spec, stored.leases))
+}
+
+/// Returns a call's result from the output archive of its part. The task's bill has the cost. Blocks.
+pub(crate) fn output(services: &Services, call: &Call, archive: &Lease) -> Result<Output, String> {
+    let unreadable = |error: io::Error| format!("cannot read the output: {error}");
+    let mut reader = BufReader::new(File::open(archive.path()).map_err(unreadable)?);
+    let (index, mut output) = (OutputIndex::read(&mut reader).map_err(unreadable)?, Output::default());
+    // A host of an unverified part writes the index, so its sizes may be wrong.
+    let sizes = index.files.values().chain([&index.stdout_bytes, &index.stderr_bytes]);
+    if sizes.fold(0_u64, |sum, size| sum.saturating_add(*size)) > archive.blob().size {
+        return Err("the host returned a malformed output".to_owned());
+    }
+    if index.exit != Exit::Code(0) {
+        let (shown_bytes, mut stderr) = (index.stderr_bytes.min(STDERR_BYTES_MAX), Vec::new());
+        reader.seek_relative((index.stdout_bytes + index.stderr_bytes - shown_bytes) as i64).map_err(unreadable)?;
+        reader.take(shown_bytes).read_to_end(&mut stderr).map_err(unreadable)?;
+        return Err(failure(call, &index.exit, String::from_utf8_lossy(&stderr).trim()));
+    }
+    output.value = if call.action.tool.is_none() && call.arguments.word("output") == Some("files") {
+        reader.seek_relative((index.stdout_bytes + index.stderr_bytes) as i64).map_err(unreadable)?;
+        let files = index.files.into_iter().map(|(path, size)| Ok((path, output.file(services, &mut reader, size)?)));
+        let files = files.collect::<Result<_, String>>()?;
+        Value::Directory(output.tree(services, files)?)
+    } else {
+        output.text_or_file(services, reader, index.stdout_bytes)?
+    };
+    Ok(output)
+}
+
+/// Limits the files that become arguments or JSON, because those are held in memory. All others are only referred to.
+fn check_read_bytes(calls: &[Call]) -> Result<(), String> {
+    let read = calls.iter().flat_map(|call| call.arguments.iter().map(move |argument| (call, argument))).map(
+        |(call, (name, value))| match (name.as_str(), value) {
+            _ if call.action.tool.is_some() => value.file_bytes(),
+            ("program" | "stdin" | "input", _) => 0,
+            ("mount", Value::Record(mounts)) => mounts
+                .values()
+                .filter(|it| !matches!(it, Value::File(_)))
+                .map(Value::file_bytes)
+                .fold(0, u64::saturating_add),
+            _ => value.file_bytes(),
+        },
+    );
+    match read.fold(0, u64::saturating_add) {
+        ..=JSON_BYTES_MAX => Ok(()),
+        bytes => Err(format!(
+            "the arguments have {bytes} bytes, but the limit is {JSON_BYTES_MAX}; pass files as `stdin` or `mount`"
+        )),
+    }
+}
+
+fn failure(call: &Call, exit: &Exit, stderr: &str) -> String {
+    let what = match exit {
+        _ if call.action.tool.is_some() => "the tool failed".to_owned(),
+        Exit::Code(_) | Exit::Trap(_) => format!("the program {exit:.200}"),
+        Exit::OutOfFuel => "the program ran out of fuel; look for an endless loop, or split the input".to_owned(),
+        Exit::OutputLimit => "the program reached its output limit; split the input".to_owned(),
+    };
+    if stderr.is_empty() { what } else { format!("{what}: {stderr}") }
+}
+
+fn agent(address: &str) -> Result<Program, String> {
+    let AgentAddress { name, owner } = address.parse()?;
+    Ok(Program::Agent(AgentQuery { skill: None, name: Some(name), owner }))
+}
+
+/// Refuses an MCP server of this node, because a text could then choose a tool that was not approved or is denied.
+fn plain_agent(services: &Services, address: &str) -> Result<Program, String> {
+    let AgentAddress { name, owner } = address.parse()?;
+    let mut own = services.attached.rows().into_iter().filter(|row| owner.is_none_or(|it| it == row.owner));
+    if own.any(|row| row.name == name && row.tools > 0) {
+        return Err(format!("{name} is an MCP server; call its tools as actions, see `mesh30k plan actions`"));
+    }
+    agent(address)
+}
+
+fn wasm_program(services: &Services, arguments: &Fields, stored: &mut Output) -> Result<WasmProgram, String> {
+    let (name, module) = match arguments.word("program").and_then(programs::built_in) {
+        Some((name, module)) => (name, stored.bytes(services, module)?),
+        None => ("program", stored.blob(services, arguments.required("program")?)?),
+    };
+    let env = arguments.fields("env").filter(|(_, value)| **value != Value::Null);
+    let env = env.map(|(name, value)| Ok((name.clone(), value.to_text(services)?.to_string())));
+    let mut limits = Limits::default();
+    limits.memory_bytes = arguments.number("memory").map_or(limits.memory_bytes, |bytes| bytes as u64);
+    let env = env.collect::<Result<_, String>>()?;
+    Ok(WasmProgram { module, args: vec![name.to_owned()], env, mounts: Vec::new(), limits })
+}
+
+fn part(services: &Services, call: &Call, stored: &mut Output) -> Result<PartSpec, String> {
+    let (name, arguments) = (format!("{:.1000}", call.id), &call.arguments);
+    if let Some(tool) = &call.action.tool {
+        let stdin = stored.bytes(services, &tool_input(services, call, tool)?)?;
+        return Ok(PartSpec { name, stdin, args: Vec::new(), mounts: Vec::new() });
+    }
+    let stdin = arguments.get("stdin").or_else(|| arguments.get("input"));
+    let stdin = stored.blob(services, stdin.unwrap_or(&Value::text("")))?;
+    let args = arguments.items("args").iter().filter(|arg| **arg != Value::Null);
+    let args = args.map(|arg| Ok(arg.to_text(services)?.to_string())).collect::<Result<_, String>>()?;
+    let mounts = arguments.fields("mount").filter(|(_, content)| **content != Value::Null);
+    let mounts = mounts.map(|(path, content)| mount(services, path, content, stored)).collect::<Result<_, _>>()?;
+    Ok(PartSpec { name, stdin, args, mounts })
+}
+
+fn tool_input(services: &Services, call: &Call, tool: &ToolName) -> Result<Vec<u8>, String> {
+    let given = call.action.parameters.iter().filter_map(|it| Some((it, call.arguments.get(&it.name)?)));
+    let arguments =
+        given.map(|(it, value)| Ok((it.tool_name.as_ref().unwrap_or(&it.name).clone(), value.to_json(services)?)));
+    let (arguments, version) = (arguments.collect::<Result<_, String>>()?, Some(call.action.version.clone()));
+    Ok(json!(ToolCall { tool: tool.name.clone(), arguments, version }).to_string().into_bytes())
+}
+
+/// Mounts a directory at `path`. Any other value becomes the only file of a directory that is mounted at the parent.
+fn mount(services: &Services, path: &str, content: &Value, stored: &mut Output) -> Result<Mount, String> {
+    if let Value::Directory(tree) = content {
+        return Ok(Mount { path: path.to_owned(), tree: *tree });
+    }
+    let (parent, name) = path.rsplit_once('/').ok_or_else(|| format!("the mount path {path:.100} is not absolute"))?;
+    let files = BTreeMap::from([(name.to_owned(), stored.blob(services, content)?)]);
+    Ok(Mount { path: if parent.is_empty() { "/" } else { parent }.to_owned(), tree: stored.tree(services, files)? })
+}
+
+fn options(services: &Services, Call { action, arguments, .. }: &Call) -> Result<TaskOptions, String> {
+    let (me, at_most_once) = (services.mesh.me(), action.hazard == Hazard::High);
+    if action.tool.is_some() {
+        return Ok(TaskOptions { hosts: vec![me], at_most_once, ..TaskOptions::default() });
+    }
+    let hosts = match arguments.word("on") {
+        Some("local") => vec![me],
+        Some("remote") => services.ledger.roster().nodes.keys().copied().filter(|node| *node != me).collect(),
+        _ => Vec::new(),
+    };
+    if hosts.is_empty() && arguments.word("on") == Some("remote") {
+        return Err("`on` is \"remote\", but the mesh has no other node".to_owned());
+    }
+    let prefer = match arguments.word("prefer") {
+        Some("cheap") => Prefer::Cheap,
+        Some("green") => Prefer::Green,
+        _ => Prefer::Fast,
+    };
+    let timeout_ms = arguments.number("timeout").map(|ms| ms as u64);
+    let no_cache = arguments.get("cache") == Some(&Value::Bool(false));
+    Ok(TaskOptions { hosts, prefer, timeout_ms, no_cache, at_most_once, ..TaskOptions::default() })
+}

@@ -1,0 +1,20 @@
+//! Errors of plan commands.
+
+/// The reason why a command on a plan or a run was refused. Each has a complete message.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PlanError {
+    /// The request or the plan is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    #[error("{0}")]
+    NotFound(String),
+    /// The plan is not approved, or the caller may not do this.
+    #[error("{0}")]
+    Forbidden(String),
+    /// The request does not fit the current state, for example because an input has changed.
+    #[error("{0}")]
+    Conflict(String),
+    /// The node cannot do this now.
+    #[error("{0}")]
+    Unavailable(String),
+}

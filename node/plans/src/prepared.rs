@@ -1,0 +1,64 @@
+//! A checked plan together with a snapshot of its inputs.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use mesh30k_blobs::Lease;
+use mesh30k_ledger::types::Hash;
+use mesh30k_plans_core::action::Action;
+use mesh30k_plans_core::catalog::Catalog;
+use mesh30k_plans_core::compile;
+use mesh30k_plans_core::program::Program;
+use mesh30k_plans_core::value::Value;
+use serde::{Deserialize, Serialize};
+
+use crate::services::Services;
+
+/// Everything that decides what a run does. A run stores it, so later changes do not affect the run.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Definition {
+    /// The plan's hash.
+    pub(crate) hash: Hash,
+    pub(crate) name: String,
+    pub(crate) source: String,
+    /// The actions that the plan uses, as they were when it was checked.
+    pub(crate) actions: Vec<Action>,
+    /// The absolute path of the plan's folder.
+    pub(crate) folder: PathBuf,
+    /// What each `file.read` finds, by path: a file, a directory, or null if the path does not exist.
+    pub(crate) inputs: BTreeMap<String, Value>,
+    pub(crate) schedule: Option<String>,
+}
+
+/// A plan that is ready to be simulated or run.
+#[derive(Clone)]
+pub(crate) struct Prepared {
+    pub(crate) definition: Arc<Definition>,
+    pub(crate) program: Arc<Program>,
+    /// Keeps the inputs in the blob store.
+    pub(crate) leases: Vec<Lease>,
+}
+
+impl Definition {
+    /// Compiles the plan with the actions that it was checked with.
+    pub(crate) fn compile(&self) -> Result<Program, String> {
+        compile(&self.source, &Catalog { actions: self.actions.clone(), ..Catalog::offline() }).map_err(|errors| {
+            let first = errors.first().map(|it| format!("line {}: {}", it.line, it.message)).unwrap_or_default();
+            format!("this version of mesh30k cannot run the stored plan ({first}); submit the plan again")
+        })
+    }
+}
+
+impl Prepared {
+    /// Compiles a stored plan, and leases the inputs that are still stored. Blocks.
+    pub(crate) fn restore(services: &Services, definition: Definition) -> Result<Self, String> {
+        let program = definition.compile()?;
+        let leases = definition.inputs.values().flat_map(|input| match input {
+            Value::File(blob) => services.lease(*blob).into_iter().collect(),
+            Value::Directory(blob) => services.blobs.tree(services.mesh.me(), blob).map(|it| it.1).unwrap_or_default(),
+            _ => Vec::new(),
+        });
+        Ok(Self { leases: leases.collect(), definition: Arc::new(definition), program: Arc::new(program) })
+    }
+}

@@ -1,0 +1,107 @@
+//! What all runs of a node share.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use mesh30k_blobs::Lease;
+use mesh30k_ledger::features::freeze::FreezeRecord;
+use mesh30k_ledger::types::{Hash, Scope};
+use mesh30k_plans_core::interpreter::Call;
+use mesh30k_plans_core::value::Value;
+use mesh30k_tasks_core::placement::PlacementError;
+
+use super::cache::Cache;
+use crate::actions::{Output, reuse_key};
+use crate::services::Services;
+
+/// The shared state of all runs. The methods that use blobs block.
+pub(super) struct Context {
+    pub(super) services: Arc<Services>,
+    pub(super) dir: PathBuf,
+    /// Held from reading a file until the outcome of its write is in the journal. Recovery compares hashes, so no other
+    /// write may come in between. There is one lock, because folders may overlap.
+    pub(super) writing: Arc<tokio::sync::Mutex<()>>,
+    cache: Mutex<Cache>,
+}
+
+impl Context {
+    pub(super) fn new(services: Arc<Services>) -> Self {
+        let dir = services.data_dir.join("plans/runs");
+        Self { services, writing: Arc::default(), cache: Mutex::new(Cache::new(&dir)), dir }
+    }
+
+    pub(super) fn dir_of(&self, run: Hash) -> PathBuf {
+        self.dir.join(run.to_string())
+    }
+
+    /// Adds the leases of a value's blobs to `leases`. Returns `false` if a blob is missing.
+    pub(super) fn lease(&self, value: &Value, leases: &mut Vec<Lease>) -> bool {
+        let (blobs, me, mut is_complete) = (&self.services.blobs, self.services.mesh.me(), true);
+        value.for_each_leaf(&mut |leaf| {
+            let found = match leaf {
+                Value::File(blob) => blobs.get(me, blob).map(|lease| vec![lease]),
+                Value::Directory(root) => blobs.tree(me, root).ok().map(|(_, leases)| leases),
+                _ => return,
+            };
+            is_complete &= found.is_some();
+            leases.extend(found.into_iter().flatten());
+        });
+        is_complete
+    }
+
+    /// Makes blobs durable. `Blobs::sync` also syncs a blob's directories, which is needed only once for each.
+    pub(super) fn sync(&self, leases: &[Lease]) -> Result<(), String> {
+        let (mut directories, files) = (BTreeSet::new(), leases.iter().map(|lease| (lease.path(), lease)));
+        files.collect::<BTreeMap<_, _>>().into_iter().try_for_each(|(path, lease)| {
+            let synced = if directories.insert(path.parent()) {
+                self.services.blobs.sync(lease).map_err(|error| error.to_string())
+            } else {
+                File::open(path).and_then(|file| file.sync_all()).map_err(|error| error.to_string())
+            };
+            synced.map_err(|error| format!("cannot write a file to disk: {error}"))
+        })
+    }
+
+    /// Makes a call's result durable, and offers it to later runs.
+    pub(super) fn keep(&self, call: &Call, output: Output) -> Result<Output, String> {
+        self.sync(&output.leases)?;
+        if let Some(key) = reuse_key(call) {
+            self.cache().insert(key, output.value.clone());
+        }
+        Ok(output)
+    }
+
+    /// Returns the result of an equal call, if its blobs still exist.
+    pub(super) fn reuse(&self, call: &Call) -> Option<Output> {
+        let (key, mut leases) = (reuse_key(call)?, Vec::new());
+        let value = self.cache().get(key)?;
+        self.lease(&value, &mut leases).then(|| Output { value, leases, ..Output::default() })
+    }
+
+    /// Returns a blob with a text as it is, or with any other value as JSON.
+    pub(super) fn content(&self, value: &Value) -> Result<Lease, String> {
+        let mut stored = Output::default();
+        self.services.lease(stored.blob(&self.services, value)?)
+    }
+
+    pub(super) fn freezes(&self) -> Vec<FreezeRecord> {
+        self.services.mesh.freezes().view().list(self.services.mesh.now())
+    }
+
+    /// Describes the freeze that covers the whole mesh or all agents of this node, if there is one.
+    pub(super) fn freeze(&self) -> Option<String> {
+        let mesh = &self.services.mesh;
+        let (view, roster, at) = (mesh.freezes().view(), mesh.roster(), mesh.now());
+        let own = || {
+            let freezes = roster.hosted_by(mesh.me()).map(|agent| view.active().why(agent.id, agent.cluster, at));
+            freezes.collect::<Option<Vec<_>>>()?.pop()
+        };
+        view.active().scope(Scope::Global, at).or_else(own).map(|freeze| PlacementError::Frozen(freeze).to_string())
+    }
+
+    fn cache(&self) -> MutexGuard<'_, Cache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,243 @@
+//! The part of the driver that answers the interpreter: from the journal, the cache, a person or a worker.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read as _;
+use std::sync::Arc;
+
+use mesh30k_ledger::types::Hash;
+use mesh30k_plans_core::action::Hazard;
+use mesh30k_plans_core::interpreter::{Call, Request};
+use mesh30k_plans_core::record::{Batch, Event, GIVEN_UP, Inquiry, Intent, Topic};
+use mesh30k_plans_core::value::Value;
+use mesh30k_runtime::supervise::spawn;
+use mesh30k_tasks_core::spec::PARTS_MAX;
+
+use super::driver::Driver;
+use super::message::{Bill, Lane, Message, Report, Verdict};
+use super::task::Followed;
+use super::worker::Worker;
+use crate::actions::{Kind, describe, task};
+
+/// Maximum number of effects in one task. Its timeline needs room to show which of them were refused.
+const EFFECTS_MAX: usize = 200;
+/// Maximum size of a question's text, and of what it shows, in bytes.
+const QUESTION_BYTES_MAX: usize = 2 << 10;
+const SHOW_BYTES_MAX: usize = 16 << 10;
+
+impl Driver {
+    /// Replays the journal.
+    pub(super) fn restore(&mut self) {
+        self.record.results().for_each(|result| _ = self.worker.context.lease(result, &mut self.leases));
+        self.log("the node has restarted", Event::Restored);
+        self.open.is_replaying = true;
+        self.replay();
+    }
+
+    /// Continues the replay. Once it has reached all calls, finds out what has become of the batches that were open.
+    fn replay(&mut self) {
+        while self.step() {}
+        // Closing a batch without its calls would repeat them later.
+        if self.interpreter.unreadable().is_some() && !self.cancel.is_cancelled() {
+            return;
+        }
+        self.open.is_replaying = false;
+        let running = self.open.ready.extract_if(.., |call| self.record.batch_of(&call.id).is_some());
+        let mut running: BTreeMap<_, _> = running.map(|call| (call.id.clone(), call)).collect();
+        for (id, Batch { calls, limit, intent }) in self.record.batches().clone() {
+            let parts = (0..).zip(calls).filter(|(_, call)| self.record.batch_of(call) == Some(id));
+            let calls: BTreeMap<_, _> = parts.filter_map(|(part, call)| Some((part, running.remove(&call)?))).collect();
+            let verdict = match intent {
+                Intent::Task => {
+                    let followed = Followed { id, limit, calls, is_restored: true };
+                    self.spawn(Lane::Task, |worker| async move { worker.rejoin_task(followed).await });
+                    continue;
+                }
+                Intent::Write { path, files } => self.worker.inspect_write(&path, &files),
+                Intent::Request if calls.values().any(|call| call.action.hazard == Hazard::High) => {
+                    Verdict::Unknown("the node restarted".to_owned())
+                }
+                Intent::Request => Verdict::Again,
+            };
+            // The bill of an interrupted model call is lost, so the call counts at its highest price.
+            self.on_report(Report::of(calls.into_values(), &verdict, Some(Bill { cost: limit, ..Bill::free(id) })));
+        }
+    }
+
+    /// Runs the interpreter until all its requests wait for a worker or a person.
+    pub(super) fn advance(&mut self) {
+        if self.open.is_replaying {
+            self.replay();
+        }
+        loop {
+            while self.step() {}
+            if !self.is_open() || self.open.ready.is_empty() {
+                return;
+            }
+            self.route();
+        }
+    }
+
+    pub(super) fn on_request(&mut self, request: Request) {
+        match request {
+            Request::Call(call) => match self.record.take_outcome(&call.id) {
+                Some(outcome) => self.interpreter.finish(&call.id, outcome),
+                None if self.record.is_asked(&call.id) => {
+                    _ = self.open.asked.insert(call.id.clone(), Request::Call(call))
+                }
+                None => self.open.ready.push(call),
+            },
+            Request::Failure(failure) => match self.record.decision(&failure.id) {
+                Some(decision) => self.interpreter.decide(&failure.id, decision),
+                None if failure.is_question => {
+                    let text = format!("{} has failed: {:.2000}", failure.id, self.redact(&failure.reason));
+                    self.ask(Request::Failure(failure), Topic::Failure, text, None);
+                }
+                None => _ = self.open.failures.insert(failure.id, failure.reason),
+            },
+        }
+    }
+
+    pub(super) fn on_report(&mut self, Report { verdicts, bill, freeze }: Report) {
+        verdicts.into_iter().for_each(|(call, verdict)| self.on_verdict(call, verdict));
+        if let Some(reason) = freeze {
+            self.freeze.get_or_insert_with(|| (reason, self.worker.context.freezes()));
+        }
+        match bill {
+            Some(Bill { batch: id, cost, carbon_ug, unconfirmed: None }) => {
+                self.open.bills.remove(&id);
+                let what = match self.record.batches().get(&id) {
+                    Some(Batch { intent: Intent::Task, .. }) => format!("task {}", id.short()),
+                    batch => batch.and_then(|batch| batch.calls.first().cloned()).unwrap_or_default(),
+                };
+                self.log(&format!("{what} cost {cost}"), Event::Closed { id, cost, carbon_ug });
+            }
+            Some(bill) => _ = self.open.bills.insert(bill.batch, bill),
+            None => {}
+        }
+    }
+
+    /// Gives waiting calls to new workers, as far as the lanes have room.
+    pub(super) fn start_workers(&mut self) {
+        while self.is_open() {
+            let mut free = self.open.lanes.iter_mut().filter(|(lane, (_, workers))| *workers < lane.workers_max());
+            let Some((lane, mut calls)) = free.find_map(|(lane, (queue, _))| Some((*lane, queue.pop_front()?))) else {
+                return;
+            };
+            self.spawn(lane, move |worker| async move {
+                worker.back_off(calls.iter().map(|call| call.retry).max().unwrap_or(0)).await;
+                if lane == Lane::Task {
+                    return worker.run_task(calls).await;
+                }
+                let Some(call) = calls.pop() else { return };
+                match lane {
+                    Lane::Write => worker.write(call).await,
+                    Lane::Request => worker.report(worker.request(call).await).await,
+                    _ => worker.report(worker.compute(call).await).await,
+                }
+            });
+        }
+    }
+
+    /// Lets the interpreter continue. Returns whether it had new requests.
+    fn step(&mut self) -> bool {
+        let requests = self.interpreter.advance();
+        let has_requests = !requests.is_empty();
+        requests.into_iter().for_each(|request| self.on_request(request));
+        has_requests
+    }
+
+    /// Answers the ready calls that need no worker, and queues the others.
+    fn route(&mut self) {
+        let (mut groups, mut last_group_of) = (Vec::<(Lane, Vec<Call>)>::new(), BTreeMap::<Hash, usize>::new());
+        for call in std::mem::take(&mut self.open.ready) {
+            let (kind, lane) = (Kind::of(&call.action), Lane::of(&call.action));
+            if self.record.is_given_up(&call.id) {
+                self.on_verdict(call, Verdict::Finished(Err(GIVEN_UP.to_owned())));
+            } else if let Some(Kind::Confirm | Kind::Ask) = kind {
+                let excerpt = |name, bytes_max| call.arguments.get(name).map(|value| self.excerpt(value, bytes_max));
+                let (text, show) = (excerpt("question", QUESTION_BYTES_MAX), excerpt("show", SHOW_BYTES_MAX));
+                let topic = if kind == Some(Kind::Confirm) { Topic::Confirm } else { Topic::Text };
+                self.ask(Request::Call(call), topic, text.unwrap_or_default(), show);
+            } else if let Some(output) = self.worker.context.reuse(&call) {
+                self.on_verdict(call, Verdict::Reused(output));
+            } else {
+                let key = (lane == Lane::Task).then(|| task::batch_key(&call));
+                let parts_max = if call.action.hazard == Hazard::High { EFFECTS_MAX } else { PARTS_MAX };
+                match key.and_then(|key| groups.get_mut(*last_group_of.get(&key)?)) {
+                    Some((_, calls)) if calls.len() < parts_max => calls.push(call),
+                    _ => {
+                        last_group_of.extend(key.map(|key| (key, groups.len())));
+                        groups.push((lane, vec![call]));
+                    }
+                }
+            }
+        }
+        groups.into_iter().for_each(|(lane, calls)| self.open.lanes.entry(lane).or_default().0.push_back(calls));
+    }
+
+    fn on_verdict(&mut self, call: Call, verdict: Verdict) {
+        let (outcome, is_reused) = match verdict {
+            Verdict::Finished(outcome) => (outcome, false),
+            Verdict::Reused(output) => (Ok(output), true),
+            Verdict::Again => return self.open.ready.push(call),
+            Verdict::Unknown(cause) => {
+                let (id, cause, show) = (&call.id, self.redact(&cause), Some(describe(&call, &[])));
+                let text = format!(
+                    "{id} may or may not have had its effect ({cause:.1000}). Check, and then answer `retry` to call it \
+                     again, `skip` to continue with the result null, or `fail`."
+                );
+                return self.ask(Request::Call(call), Topic::Effect, text, show);
+            }
+        };
+        let text = match &outcome {
+            Ok(_) if is_reused => format!("{} reused an earlier result", call.id),
+            Ok(_) => format!("{} is done", call.id),
+            Err(reason) => format!("{} failed: {:.2000}", call.id, self.redact(reason)),
+        };
+        let outcome = outcome.map(|output| {
+            self.leases.extend(output.leases);
+            output.value
+        });
+        self.log(&text, Event::Finished { call: call.id.clone(), outcome, is_reused });
+        self.on_request(Request::Call(call));
+    }
+
+    fn ask(&mut self, request: Request, topic: Topic, text: String, show: Option<String>) {
+        let (subject, step) = match &request {
+            Request::Call(call) => (call.id.clone(), call.step.clone()),
+            Request::Failure(failure) => (failure.id.clone(), failure.step.clone()),
+        };
+        if !self.record.is_asked(&subject) && !self.record.is_final() {
+            let line = format!("question {} from {subject}: {text}", self.record.questions_asked + 1);
+            self.log(&line, Event::Asked(Inquiry { subject: subject.clone(), topic, step, text, show }));
+        }
+        self.open.asked.insert(subject, request);
+    }
+
+    /// Returns the start of a text or a file.
+    fn excerpt(&self, value: &Value, bytes_max: usize) -> String {
+        let read = || {
+            let (lease, mut bytes) = (self.worker.context.content(value)?, Vec::new());
+            let start = File::open(lease.path()).and_then(|file| file.take(bytes_max as u64).read_to_end(&mut bytes));
+            let rest = lease.blob().size.saturating_sub(start.map_err(|error| error.to_string())? as u64);
+            let end = if rest == 0 { String::new() } else { format!("\n[{rest} more bytes]") };
+            Ok(format!("{}{end}", String::from_utf8_lossy(&bytes)))
+        };
+        match value {
+            Value::Text(text) if text.len() <= bytes_max => text.to_string(),
+            _ => read().unwrap_or_else(|reason: String| format!("[{reason}]")),
+        }
+    }
+
+    fn spawn<F: Future<Output = ()> + Send + 'static>(&mut self, lane: Lane, work: impl FnOnce(Worker) -> F) {
+        self.open.lanes.entry(lane).or_default().1 += 1;
+        let (driver, services) = (self.worker.driver.clone(), Arc::clone(&self.worker.context.services));
+        let work = Box::pin(work(self.worker.clone()));
+        let worker = async move {
+            work.await;
+            drop(driver.send(Message::Left(lane)).await);
+        };
+        spawn("plan-call", services.shutdown.clone().run_until_cancelled_owned(worker));
+    }
+}

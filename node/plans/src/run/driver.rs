@@ -1,0 +1,356 @@
+//! The loop that runs a plan: it journals what workers and clients report, and decides the run's state.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesh30k_blobs::Lease;
+use mesh30k_ledger::features::freeze::FreezeRecord;
+use mesh30k_ledger::types::{Hash, Uftns, visible};
+use mesh30k_plans_core::api::{AnswerRequest, RunState};
+use mesh30k_plans_core::interpreter::{Call, Decision, Interpreter, Request};
+use mesh30k_plans_core::record::{Batch, Demand, Event, Intent, RunRecord, Topic};
+use tokio::sync::{OwnedMutexGuard, mpsc, oneshot, watch};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::journal::Journal;
+use super::message::{Admission, Bill, Command, Lane, Message};
+use super::view::{Live, View};
+use super::worker::Worker;
+use crate::actions::redact;
+use crate::error::PlanError;
+use crate::prepared::Prepared;
+use crate::services::{blocking, now};
+
+/// Maximum number of waiting messages, and of messages in one turn.
+pub(super) const MESSAGES_MAX: usize = 256;
+/// Interval at which a frozen run checks for the freeze's expiry, and a failed write to the journal is repeated.
+const TICK: Duration = Duration::from_millis(500);
+
+/// Runs one plan. Everything except [`Self::run`] blocks. The module `dispatch` has the methods that handle calls.
+pub(super) struct Driver {
+    pub(super) id: Hash,
+    pub(super) worker: Worker,
+    pub(super) record: RunRecord,
+    pub(super) interpreter: Interpreter,
+    pub(super) leases: Vec<Lease>,
+    pub(super) open: Open,
+    pub(super) view: watch::Sender<View>,
+    /// Cancelled by the owner.
+    pub(super) cancel: CancellationToken,
+    journal: Journal,
+    last_step: String,
+    /// True if the buffered events must survive a power loss.
+    pub(super) needs_sync: bool,
+    /// What happens once the buffered events are stored.
+    pub(super) after_commit: Vec<Box<dyn FnOnce() + Send>>,
+    /// Why the last commit failed.
+    disk_problem: Option<String>,
+    /// The freeze that pauses the run, and all freezes at that time. The run tries again when they change.
+    pub(super) freeze: Option<(String, Vec<FreezeRecord>)>,
+}
+
+/// The unfinished work of a run. A replay rebuilds it, so it is not stored.
+#[derive(Default)]
+pub(super) struct Open {
+    /// True while an unreadable file holds up the replay after a restart.
+    pub(super) is_replaying: bool,
+    /// The calls that have not been assigned to a lane.
+    pub(super) ready: Vec<Call>,
+    /// For each lane, the groups of calls that wait for a worker, and the number of workers.
+    pub(super) lanes: BTreeMap<Lane, (VecDeque<Vec<Call>>, usize)>,
+    /// The batches that wait for a reservation.
+    admissions: Vec<Admission>,
+    /// What the running tasks have cost so far.
+    pub(super) bills: BTreeMap<Hash, Bill>,
+    /// The requests that wait for an answer, by id.
+    pub(super) asked: BTreeMap<String, Request>,
+    /// The reasons of the failures that wait for `resume`, by id.
+    pub(super) failures: BTreeMap<String, String>,
+}
+
+impl Driver {
+    pub(super) fn new(id: Hash, plan: Prepared, worker: Worker, (journal, record): (Journal, RunRecord)) -> Self {
+        let (context, cancel) = (&worker.context, worker.stop.clone());
+        let view = watch::Sender::new(View::new(id, (plan.definition.hash, &plan.definition.name), &record, now()));
+        if record.state == RunState::Cancelled {
+            cancel.cancel();
+        }
+        Self {
+            last_step: plan.program.steps.last().map(|step| step.name.clone()).unwrap_or_default(),
+            interpreter: Interpreter::new(plan.program, Arc::clone(&context.services) as _),
+            worker: Worker { stop: cancel.child_token(), ..worker },
+            id,
+            record,
+            leases: plan.leases,
+            open: Open::default(),
+            view,
+            cancel,
+            journal,
+            needs_sync: false,
+            after_commit: Vec::new(),
+            disk_problem: None,
+            freeze: None,
+        }
+    }
+
+    /// Runs the plan until it has ended. After a restart, `writing` keeps all runs from writing files until each has
+    /// inspected its interrupted write.
+    pub(super) async fn run(mut self, mut inbox: mpsc::Receiver<Message>, writing: Option<Arc<OwnedMutexGuard<()>>>) {
+        let (mut freezes, mut messages) = (self.worker.context.services.mesh.freezes().watch(), Vec::new());
+        if let Some(writing) = writing {
+            self.after_commit.push(Box::new(move || drop(writing)));
+            self = self.off_thread(Self::restore).await;
+        }
+        loop {
+            let received = std::mem::take(&mut messages);
+            self = self.off_thread(|driver| driver.turn(received)).await;
+            if self.has_ended() && self.open.workers() == 0 && self.disk_problem.is_none() {
+                break;
+            }
+            tokio::select! {
+                _ = inbox.recv_many(&mut messages, MESSAGES_MAX) => {}
+                Ok(()) = freezes.changed() => {}
+                () = self.cancel.cancelled(), if !self.record.is_final() => {}
+                () = sleep(TICK), if self.freeze.is_some() || self.disk_problem.is_some() => {}
+            }
+        }
+        let (view, dir) = (self.view.borrow().clone(), self.worker.context.dir_of(self.id));
+        match blocking(move || view.save(&dir)).await {
+            Ok(view) => _ = self.view.send_replace(view),
+            Err(error) => tracing::warn!(run = %self.id.short(), %error, "cannot store the summary of a run"),
+        }
+    }
+
+    /// Adds an event to the journal's buffer and applies it.
+    pub(super) fn log(&mut self, text: &str, event: Event) {
+        // Losing a result that had no batch only repeats a free computation.
+        self.needs_sync |= match &event {
+            Event::Finished { call, .. } => self.record.batch_of(call).is_some(),
+            _ => true,
+        };
+        let at = now();
+        self.journal.push(at, visible(&self.redact(text)).into_owned(), &event);
+        self.record.apply(at, event);
+    }
+
+    /// Hides secrets, and the answers that a person has typed in this run.
+    pub(super) fn redact(&self, text: &str) -> String {
+        redact(text, &self.record.answers)
+    }
+
+    /// Returns whether new calls may start.
+    pub(super) fn is_open(&self) -> bool {
+        let is_held = self.record.is_paused || self.freeze.is_some() || self.disk_problem.is_some();
+        !is_held && self.interpreter.unreadable().is_none() && !self.has_ended() && !self.worker.stop.is_cancelled()
+    }
+
+    /// Writes the buffered events, and then replies to the workers.
+    pub(super) fn commit(&mut self) {
+        self.disk_problem = self.journal.commit(self.needs_sync).err().map(|error| {
+            format!("cannot write the run's journal: {error}; the run continues once the disk works again")
+        });
+        self.publish();
+        if self.disk_problem.is_none() {
+            self.needs_sync = false;
+            self.after_commit.drain(..).for_each(|action| action());
+        }
+    }
+
+    pub(super) fn disk_problem(&self) -> Result<(), PlanError> {
+        self.disk_problem.clone().map_or(Ok(()), |problem| Err(PlanError::Unavailable(problem)))
+    }
+
+    async fn off_thread(mut self, work: impl FnOnce(&mut Self) + Send + 'static) -> Self {
+        blocking(move || {
+            work(&mut self);
+            self
+        })
+        .await
+    }
+
+    fn turn(&mut self, messages: Vec<Message>) {
+        let (context, mut replies) = (Arc::clone(&self.worker.context), Vec::<(oneshot::Sender<_>, _)>::new());
+        // A cancelled call gets no verdict. If its batch were closed first, a crash in between would repeat the call.
+        if self.cancel.is_cancelled() {
+            self.update_state();
+        }
+        for message in messages {
+            match message {
+                Message::Open(admission) => self.open.admissions.push(admission),
+                Message::Report(report, reply) => {
+                    self.on_report(report);
+                    self.after_commit.push(Box::new(move || reply.send(()).unwrap_or_default()));
+                }
+                Message::Left(lane) => self.open.lanes.entry(lane).or_default().1 -= 1,
+                Message::Command(command, reply) => replies.push((reply, self.on_command(command))),
+            }
+        }
+        let freezes = context.freezes();
+        self.freeze = self.freeze.take().filter(|(_, before)| *before == freezes && !freezes.is_empty());
+        if self.freeze.is_none() && !freezes.is_empty() {
+            self.freeze = context.freeze().map(|reason| (reason, freezes));
+        }
+        self.advance();
+        self.start_workers();
+        self.admit();
+        self.update_state();
+        self.commit();
+        for (reply, outcome) in replies {
+            drop(reply.send(outcome.and_then(|()| self.disk_problem())));
+        }
+    }
+
+    fn on_command(&mut self, command: Command) -> Result<(), PlanError> {
+        match command {
+            Command::Flush => {}
+            _ if self.has_ended() => return Err(PlanError::Conflict(format!("the run is {}", self.record.state))),
+            Command::Pause if self.record.is_paused => {}
+            Command::Pause => self.log("the owner paused the run", Event::Paused),
+            Command::Resume(budget) => self.resume(budget.unwrap_or(self.record.budget.total))?,
+            Command::Answer(AnswerRequest { question, answer }) => {
+                let (question, inquiry) = self.record.check_answer(&question, &answer).map_err(PlanError::Invalid)?;
+                // A free text may be a password, which has no recognisable format.
+                let shown =
+                    if inquiry.topic == Topic::Text { format!("{} bytes", answer.len()) } else { answer.clone() };
+                let (request, text) = (self.open.asked.remove(&inquiry.subject), format!("answer {question}: {shown}"));
+                self.log(&text, Event::Answered { question, answer });
+                request.into_iter().for_each(|request| self.on_request(request));
+            }
+        }
+        Ok(())
+    }
+
+    fn resume(&mut self, budget: Uftns) -> Result<(), PlanError> {
+        let (old, open) = (self.record.budget, &mut self.open);
+        let used = old.spent.saturating_add(old.reserved);
+        if budget < used.min(old.total) {
+            return Err(PlanError::Invalid(format!("the budget is {budget}, but {used} is already spent or reserved")));
+        }
+        let is_stopped = self.record.is_paused || !open.failures.is_empty() || self.interpreter.unreadable().is_some();
+        let changes_nothing = budget == old.total && !is_stopped;
+        if let Some(reason) = self.record.reason.as_ref().filter(|_| changes_nothing) {
+            return Err(PlanError::Conflict(format!("the run cannot continue yet: {reason}")));
+        }
+        // Prices may have changed during the wait, so the workers start again.
+        open.admissions.clear();
+        self.interpreter.read_again();
+        let retried: Vec<_> = std::mem::take(&mut open.failures).into_keys().collect();
+        retried.iter().for_each(|failure| self.interpreter.decide(failure, Decision::Retry));
+        let text = format!("the owner resumed the run with a budget of {budget}; retried steps: {}", retried.len());
+        self.log(&text, Event::Resumed { budget, retried });
+        Ok(())
+    }
+
+    /// Opens the waiting batches that the budget allows.
+    fn admit(&mut self) {
+        if !self.is_open() {
+            return self.open.admissions.clear();
+        }
+        let tasks = self.record.batches().values().filter(|batch| batch.intent == Intent::Task).count();
+        let mut unfunded = self.open.lanes.get(&Lane::Task).map_or(0, |(_, workers)| workers.saturating_sub(tasks));
+        for admission in std::mem::take(&mut self.open.admissions) {
+            let Some(limit) = self.record.budget.grant(admission.demand, unfunded.saturating_sub(1) as u64) else {
+                self.open.admissions.push(admission);
+                continue;
+            };
+            let mut text = admission.describe(&self.record.answers);
+            let Admission { calls, intent, reply, .. } = admission;
+            let calls = calls.into_iter().map(|call| call.id).collect();
+            let id = Hash::derive("mesh30k plan batch v1", &[&self.journal.end().hash.0]);
+            if intent == Intent::Task {
+                unfunded = unfunded.saturating_sub(1);
+                text = format!("task {} for {text}", id.short());
+            }
+            let reserved = if limit.is_zero() { String::new() } else { format!("; reserved {limit}") };
+            self.log(
+                &format!("starting {text}{reserved}"),
+                Event::Opened { id, batch: Batch { calls, limit, intent } },
+            );
+            self.after_commit.push(Box::new(move || reply.send((id, limit)).unwrap_or_default()));
+        }
+    }
+
+    fn has_ended(&self) -> bool {
+        self.record.is_final() || matches!(self.interpreter.end(), Some(Err(_)))
+    }
+
+    fn update_state(&mut self) {
+        let (state, reason) = self.state();
+        let reason = reason.map(|reason| visible(&format!("{:.2000}", self.redact(&reason))).into_owned());
+        if self.has_ended() {
+            self.worker.stop.cancel();
+        }
+        if !self.record.is_final() && (state, &reason) != (self.record.state, &self.record.reason) {
+            let text = reason.as_ref().map_or_else(|| state.to_string(), |reason| format!("{state}: {reason}"));
+            self.log(&text, Event::Changed { state, reason });
+        }
+    }
+
+    fn state(&self) -> (RunState, Option<String>) {
+        let (record, open) = (&self.record, &self.open);
+        let unreadable = self.interpreter.unreadable().map(|it| format!("{it}; `mesh30k plan resume` reads it again"));
+        let (state, reason) =
+            match (self.interpreter.end(), unreadable.as_ref().or(self.freeze.as_ref().map(|it| &it.0))) {
+                _ if self.cancel.is_cancelled() => return (RunState::Cancelled, None),
+                (Some(Ok(())), _) if record.batches().is_empty() => return (RunState::Done, None),
+                (Some(Err(reason)), _) => (RunState::Failed, format!("{reason}; this run cannot be resumed")),
+                _ if record.is_paused => (RunState::Paused, "the owner has paused the run".to_owned()),
+                (_, Some(reason)) => (RunState::Paused, reason.clone()),
+                _ if open.workers() > open.admissions.len() || !open.ready.is_empty() => {
+                    return (RunState::Running, None);
+                }
+                _ => {
+                    match (open.admissions.first(), record.questions().values().next(), open.failures.first_key_value())
+                    {
+                        (Some(admission), ..) => (RunState::Paused, self.shortage(admission)),
+                        (_, Some(inquiry), _) => {
+                            (RunState::Waiting, format!("step {} asks: {}", inquiry.step, inquiry.text))
+                        }
+                        (.., Some((id, reason))) => (RunState::Failed, format!("step {id}: {reason}")),
+                        (None, None, None) => return (RunState::Running, None),
+                    }
+                }
+            };
+        (state, Some(reason))
+    }
+
+    fn shortage(&self, admission: &Admission) -> String {
+        let (budget, call) = (self.record.budget, admission.calls.first().map_or("", |call| &call.id));
+        let need = if let Demand::Exactly(price) = admission.demand { format!("up to {price}") } else { "more".into() };
+        format!(
+            "the budget has run out: {} of {} is left, and step {call} needs {need}; continue with `mesh30k plan resume \
+             {} --budget AMOUNT`",
+            budget.free(),
+            budget.total,
+            self.id.short()
+        )
+    }
+
+    fn publish(&self) {
+        let (definition, mut unconfirmed) = (&self.worker.definition, BTreeMap::new());
+        let mut view = View::new(self.id, (definition.hash, &definition.name), &self.record, now());
+        let run = &mut view.detail.run;
+        for bill in self.open.bills.values() {
+            run.cost_uftns = run.cost_uftns.saturating_add(bill.cost);
+            run.carbon_ug = run.carbon_ug.saturating_add(bill.carbon_ug);
+            for (step, count) in bill.unconfirmed.iter().flatten() {
+                *unconfirmed.entry(step.clone()).or_default() += count;
+            }
+        }
+        if let Some(problem) = &self.disk_problem {
+            (run.state, run.reason, run.ended) = (RunState::Paused, Some(problem.clone()), None);
+        }
+        run.version = run.version.max(self.view.borrow().detail.run.version + 1);
+        view.live =
+            Some(Live { observer: self.interpreter.observer(), last_step: self.last_step.clone(), unconfirmed });
+        self.view.send_replace(view);
+    }
+}
+
+impl Open {
+    fn workers(&self) -> usize {
+        self.lanes.values().map(|(_, workers)| workers).sum()
+    }
+}

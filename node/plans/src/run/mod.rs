@@ -1,0 +1,37 @@
+//! Durable execution of plans, by event sourcing and replay.
+//!
+//! Each run has a directory with its plan and a journal. After a restart, a new interpreter gets the outcomes of the
+//! finished calls from the journal, and so reaches the point where the old one stopped.
+//!
+//! # Data flow
+//! ```text
+//!                     calls             batches
+//! interpreter  <---------------> driver <-------> workers: tasks, models, files
+//!                   outcomes     |    ^  reports
+//!                  journal, view v    | commands
+//!                                  Run
+//! ```
+//! The driver is the only writer of the journal. It handles all waiting messages in one turn, which ends with at most one
+//! `fsync` (group commit). It replies to workers and clients only after that.
+//!
+//! # Invariants
+//! - A worker pays or causes an effect only after its batch is in the journal and has a reservation.
+//! - The blobs of a result are synced before the journal names them, and are leased until the run ends.
+//! - An effect whose outcome is unknown becomes a question.
+
+mod cache;
+mod context;
+mod dispatch;
+mod driver;
+mod handle;
+mod journal;
+mod message;
+mod request;
+mod runs;
+mod task;
+mod view;
+mod worker;
+mod write;
+
+pub use self::handle::Run;
+pub use self::runs::Runs;

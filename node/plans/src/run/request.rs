@@ -1,0 +1,72 @@
+//! Calls that are single requests: models, councils and events.
+
+use std::sync::Arc;
+
+use mesh30k_plans_core::interpreter::Call;
+use mesh30k_plans_core::record::{Demand, Intent};
+use mesh30k_plans_core::value::Value;
+
+use super::message::{Bill, Report, Verdict};
+use super::worker::Worker;
+use crate::actions::event::{self, Failure};
+use crate::actions::{Kind, Output, model};
+use crate::services::blocking;
+
+impl Worker {
+    pub(super) async fn request(&self, call: Call) -> Report {
+        let (services, kind) = (&self.context.services, Kind::of(&call.action));
+        self.reattached(|| self.has_servers(&call)).await;
+        let quote =
+            if kind == Some(Kind::Model) { model::quote(services, &call).await } else { Ok(Default::default()) };
+        let quote = match quote {
+            Ok(quote) => quote,
+            Err(reason) => return Report::of([call], &Verdict::Finished(Err(reason)), None),
+        };
+        let opened = self.open(std::slice::from_ref(&call), Intent::Request, Demand::Exactly(quote.price_max)).await;
+        let Some((batch, limit)) = opened else { return Report::of([call], &Verdict::Again, None) };
+        let is_freeze = self.freeze_test();
+        let answer = match kind {
+            Some(Kind::Model) => {
+                let answer = self.stop.run_until_cancelled(Box::pin(model::ask(services, &call, quote))).await;
+                answer.map(|(value, output)| (value.map_err(Failure::Known), output))
+            }
+            Some(Kind::Council) => {
+                let answer = self.stop.run_until_cancelled(Box::pin(event::council(services, &call))).await;
+                answer.map(|value| (value, Output::default()))
+            }
+            _ => Some((Box::pin(event::start(services, &call, &self.stop)).await, Output::default())),
+        };
+        // An interrupted answer has no bill, but its first tokens may have been paid.
+        let Some((value, output)) = answer else {
+            return Report::of([call], &Verdict::Again, Some(Bill { cost: limit, ..Bill::free(batch) }));
+        };
+        let bill = Some(Bill { cost: output.cost, carbon_ug: output.carbon_ug, ..Bill::free(batch) });
+        match value {
+            Err(Failure::Unknown(cause)) => Report::of([call], &Verdict::Unknown(cause), bill),
+            Err(Failure::Known(reason)) if is_freeze(&reason) => {
+                Report { freeze: Some(reason), ..Report::of([call], &Verdict::Again, bill) }
+            }
+            Err(Failure::Known(reason)) => Report::of([call], &Verdict::Finished(Err(reason)), bill),
+            Ok(value) => {
+                let context = Arc::clone(&self.context);
+                blocking(move || {
+                    let outcome = context.keep(&call, Output { value, ..output });
+                    Report::of([call], &Verdict::Finished(outcome), bill)
+                })
+                .await
+            }
+        }
+    }
+
+    /// Returns whether the model of a call is served, or else whether this node's agents are all connected.
+    async fn has_servers(&self, call: &Call) -> bool {
+        let (services, is_model) = (&self.context.services, Kind::of(&call.action) == Some(Kind::Model));
+        match call.arguments.get("model") {
+            _ if !is_model => services.attached.rows().iter().all(|row| row.is_present),
+            Some(Value::Text(name)) if name.split('@').next() != Some("auto") => {
+                !services.tasks.models().servers_of(name).await.is_empty()
+            }
+            _ => !services.tasks.models().list().await.is_empty(),
+        }
+    }
+}

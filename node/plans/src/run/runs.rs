@@ -1,0 +1,221 @@
+//! All runs of this node: starts new ones, restores stored ones, and forgets old ones.
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use mesh30k_ledger::types::{Hash, Uftns};
+use mesh30k_plans_core::api::{RunRow, RunState};
+use mesh30k_plans_core::record::{Event, RunRecord};
+use mesh30k_runtime::clock::monotonic;
+use mesh30k_runtime::private_file;
+use mesh30k_runtime::supervise::spawn;
+use tokio::sync::{OwnedMutexGuard, mpsc, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::context::Context;
+use super::driver::{Driver, MESSAGES_MAX};
+use super::handle::Run;
+use super::journal::Journal;
+use super::message::Message;
+use super::view::View;
+use super::worker::Worker;
+use crate::error::PlanError;
+use crate::prepared::{Definition, Prepared};
+use crate::services::{Services, blocking, now};
+
+/// Maximum number of runs that are neither done nor cancelled.
+const ACTIVE_MAX: usize = 100;
+/// The node remembers at most this many runs. The oldest ones that have ended are deleted first.
+const RUNS_MAX: usize = 500;
+const PLAN_FILE: &str = "plan.json";
+
+/// The runs of this node. Clones share the same state.
+#[derive(Clone)]
+pub struct Runs {
+    context: Arc<Context>,
+    runs: Arc<Mutex<BTreeMap<Hash, Run>>>,
+    /// Starts take turns, so that a repeated start finds the first one.
+    starting: Arc<Mutex<()>>,
+}
+
+impl Runs {
+    /// Loads the stored runs, and continues those that have not ended. Blocks.
+    pub(crate) fn open(services: Arc<Services>) -> io::Result<Self> {
+        let runs = Self { context: Arc::new(Context::new(services)), runs: Arc::default(), starting: Arc::default() };
+        DirBuilder::new().recursive(true).mode(0o700).create(&runs.context.dir)?;
+        let writing = Arc::new(Arc::clone(&runs.context.writing).try_lock_owned().map_err(io::Error::other)?);
+        for entry in fs::read_dir(&runs.context.dir)?.flatten() {
+            let Some(id) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
+            match View::load(&entry.path()) {
+                Ok(view) => runs.add_ended(view),
+                Err(_) => runs.restore(id, &writing),
+            }
+        }
+        Ok(runs)
+    }
+
+    /// Stores a run and starts it. If a run with the same id exists, returns that run instead. `why` names the approval
+    /// or the policy for the audit log.
+    pub(crate) async fn start(&self, id: Hash, plan: Prepared, budget: Uftns, why: String) -> Result<Run, PlanError> {
+        let runs = self.clone();
+        blocking(move || {
+            let _turn = runs.starting.lock().unwrap_or_else(PoisonError::into_inner);
+            if let Some(run) = runs.lock().get(&id) {
+                return Ok(run.clone());
+            }
+            runs.make_room()?;
+            runs.create(id, plan, budget, &why).map_err(|error| {
+                drop(fs::remove_dir_all(runs.context.dir_of(id)));
+                PlanError::Unavailable(format!("cannot store the run in {}: {error}", runs.context.dir.display()))
+            })
+        })
+        .await
+    }
+
+    /// Returns all runs, newest first.
+    #[must_use]
+    pub fn list(&self) -> Vec<RunRow> {
+        let mut rows: Vec<_> = self.lock().values().map(Run::row).collect();
+        rows.sort_by_key(|row| std::cmp::Reverse(row.started));
+        rows
+    }
+
+    /// Returns the run whose id starts with `prefix`, in hexadecimal.
+    ///
+    /// # Errors
+    /// Fails unless exactly one run matches.
+    pub fn find(&self, prefix: &str) -> Result<Run, PlanError> {
+        let (runs, shown) = (self.lock(), format!("{prefix:.64}"));
+        let bound = |filler: &str| format!("{prefix}{}", filler.repeat(64_usize.saturating_sub(prefix.len()))).parse();
+        let (Ok(first), Ok(last)): (Result<Hash, _>, _) = (bound("0"), bound("f")) else {
+            return Err(PlanError::Invalid(format!("{shown:?} is not a run id; use its first hexadecimal digits")));
+        };
+        match runs.range(first..=last).take(2).collect::<Vec<_>>().as_slice() {
+            [(_, run)] => Ok((*run).clone()),
+            [] => Err(PlanError::NotFound(format!("this node has no run {shown}; see `mesh30k plan list`"))),
+            _ => Err(PlanError::Invalid(format!("several run ids start with {shown}; add more digits"))),
+        }
+    }
+
+    fn create(&self, id: Hash, plan: Prepared, budget: Uftns, why: &str) -> io::Result<Run> {
+        let (dir, bytes) = (self.context.dir_of(id), serde_json::to_vec(&*plan.definition)?);
+        self.context.sync(&plan.leases).map_err(io::Error::other)?;
+        DirBuilder::new().mode(0o700).create(&dir)?;
+        let journal = Journal::open(&dir, id, |_, _| ())?;
+        // This also syncs the directory, and with it the journal's name.
+        private_file::replace(&dir.join(PLAN_FILE), &bytes).map_err(io::Error::other)?;
+        File::open(&self.context.dir)?.sync_all()?;
+        let text = format!(
+            "started plan {} ({}) with a budget of {budget}: {why}",
+            plan.definition.name, plan.definition.hash
+        );
+        let (mut driver, inbox) = self.driver(id, plan, (journal, RunRecord::default()), false);
+        driver.log(&text, Event::Started { definition: Hash::of(&bytes), budget });
+        driver.commit();
+        driver.disk_problem().map_err(io::Error::other)?;
+        Ok(self.launch(driver, inbox, None))
+    }
+
+    /// Continues a stored run. If its files are damaged, it is listed as failed and left as it is.
+    fn restore(&self, id: Hash, writing: &Arc<OwnedMutexGuard<()>>) {
+        let (dir, mut record, mut expected) = (self.context.dir_of(id), RunRecord::default(), None);
+        let journal = Journal::open(&dir, id, |at, event| {
+            if let Event::Started { definition, .. } = event {
+                expected = Some(definition);
+            }
+            record.apply(at, event);
+        });
+        if journal.is_ok() && expected.is_none() {
+            // The node stopped before the run had started.
+            return drop(fs::remove_dir_all(dir));
+        }
+        let bytes = fs::read(dir.join(PLAN_FILE)).unwrap_or_default();
+        let definition = serde_json::from_slice::<Definition>(&bytes).ok();
+        let (hash, name) = definition.as_ref().map(|it| (it.hash, it.name.clone())).unwrap_or_default();
+        let restored = journal.map_err(|error| error.to_string()).and_then(|journal| {
+            let intact = definition.filter(|_| expected == Some(Hash::of(&bytes)));
+            let definition = intact.ok_or_else(|| format!("{PLAN_FILE} is damaged"))?;
+            Ok((journal, Prepared::restore(&self.context.services, definition)?))
+        });
+        match restored {
+            Ok((journal, plan)) => {
+                let (driver, inbox) = self.driver(id, plan, (journal, record), true);
+                self.launch(driver, inbox, Some(Arc::clone(writing)));
+            }
+            Err(problem) => {
+                tracing::warn!(dir = %dir.display(), problem, "cannot restore a run");
+                let reason = Some(format!("the run cannot be restored: {problem}; check its effects, and cancel it"));
+                record.apply(now(), Event::Changed { state: RunState::Failed, reason });
+                let mut view = View::new(id, (hash, &name), &record, now());
+                (view.detail.run.open_questions, view.detail.questions) = (0, Vec::new());
+                self.add_ended(view);
+            }
+        }
+    }
+
+    fn driver(
+        &self,
+        id: Hash,
+        plan: Prepared,
+        stored: (Journal, RunRecord),
+        is_restored: bool,
+    ) -> (Driver, mpsc::Receiver<Message>) {
+        let (context, definition) = (Arc::clone(&self.context), Arc::clone(&plan.definition));
+        let ((driver, inbox), restored) = (mpsc::channel(MESSAGES_MAX), is_restored.then(monotonic));
+        let worker = Worker { context, definition, driver, stop: CancellationToken::new(), restored };
+        (Driver::new(id, plan, worker, stored), inbox)
+    }
+
+    fn launch(&self, driver: Driver, inbox: mpsc::Receiver<Message>, writing: Option<Arc<OwnedMutexGuard<()>>>) -> Run {
+        let (context, shutdown) = (Arc::clone(&self.context), self.context.services.shutdown.clone());
+        let run = Run::new(context, driver.view.clone(), driver.worker.driver.clone(), driver.cancel.clone());
+        self.lock().insert(driver.id, run.clone());
+        spawn("plan-run", shutdown.run_until_cancelled_owned(Box::pin(driver.run(inbox, writing))));
+        run
+    }
+
+    fn add_ended(&self, view: View) {
+        let (id, context, closed) = (view.detail.run.id, Arc::clone(&self.context), mpsc::channel(1).0);
+        self.lock().insert(id, Run::new(context, watch::Sender::new(view), closed, CancellationToken::new()));
+    }
+
+    /// Deletes the oldest runs that have ended. If too many are active, cancels the oldest failed one, or fails.
+    fn make_room(&self) -> Result<(), PlanError> {
+        let (rows, mut active) = (self.list(), Vec::new());
+        let mut surplus = (rows.len() + 1).saturating_sub(RUNS_MAX);
+        for RunRow { id, state, .. } in rows.into_iter().rev() {
+            let Some(run) = self.lock().get(&id).cloned() else { continue };
+            if run.has_driver() {
+                active.extend((state != RunState::Done && !run.cancel.is_cancelled()).then_some((state, run)));
+            } else if surplus > 0 {
+                self.forget(id);
+                surplus -= 1;
+            }
+        }
+        match active.iter().find(|(state, _)| *state == RunState::Failed) {
+            _ if active.len() < ACTIVE_MAX => {}
+            Some((_, oldest)) => oldest.cancel.cancel(),
+            None => {
+                let advice = "wait for one to end, or use `mesh30k plan cancel`";
+                return Err(PlanError::Unavailable(format!(
+                    "{ACTIVE_MAX} runs are active, which is the limit; {advice}"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes a run. The journal goes first, so that a crash in between cannot leave a run that is replayed.
+    fn forget(&self, id: Hash) {
+        let dir = self.context.dir_of(id);
+        drop(Journal::remove(&dir).and_then(|()| fs::remove_dir_all(dir)));
+        self.lock().remove(&id);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Hash, Run>> {
+        self.runs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,260 @@
+//! Calls that run as the parts of a task: programs, agents and tools.
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesh30k_blobs::Lease;
+use mesh30k_ledger::types::{Hash, NodeId, Uftns};
+use mesh30k_plans_core::action::{Action, Hazard};
+use mesh30k_plans_core::interpreter::Call;
+use mesh30k_plans_core::record::{Demand, Intent};
+use mesh30k_tasks::{Task, TaskError};
+use mesh30k_tasks_core::spec::{Program, TaskSpec};
+use mesh30k_tasks_core::status::{PartResult, TaskState, TaskStatus};
+use tokio::time::sleep;
+
+use super::context::Context;
+use super::message::{Bill, Report, Verdict};
+use super::worker::{POLL, Worker};
+use crate::actions::{Output, task};
+use crate::services::blocking;
+
+/// Looking for new results takes time for each part, so a large task waits this long per part between two looks.
+const PAUSE_PER_PART: Duration = Duration::from_micros(20);
+/// A shell reports a program that a signal has killed with an exit code above this one.
+const SIGNAL_BASE: u8 = 128;
+
+/// A task and the calls that wait for it.
+pub(super) struct Followed {
+    pub(super) id: Hash,
+    pub(super) limit: Uftns,
+    /// The calls that have no verdict yet, by part.
+    pub(super) calls: BTreeMap<u32, Call>,
+    /// True if the task was submitted before the node restarted.
+    pub(super) is_restored: bool,
+}
+
+impl Worker {
+    /// Makes calls that have the same batch key, and reports a verdict for each.
+    pub(super) async fn run_task(&self, calls: Vec<Call>) {
+        let mut next = Some((calls, Demand::Share));
+        while let Some((calls, demand)) = next.take() {
+            let Some((calls, mut spec, _inputs)) = self.prepare(calls).await else { return };
+            let is_free = spec.options.hosts == [self.context.services.mesh.me()];
+            let demand = if is_free { Demand::Exactly(Uftns::ZERO) } else { demand };
+            let Some((id, limit)) = self.open(&calls, Intent::Task, demand).await else {
+                return self.report(Report::of(calls, &Verdict::Again, None)).await;
+            };
+            (spec.id, spec.options.max_cost_uftns) = (id, Some(limit));
+            let is_freeze = self.freeze_test();
+            let followed = Followed { id, limit, calls: (0..).zip(calls).collect(), is_restored: false };
+            match self.submit(spec).await {
+                Ok(task) => next = self.follow(&task, followed, is_freeze).await,
+                Err(verdict) => {
+                    self.report(Report::of(followed.calls.into_values(), &verdict, Some(Bill::free(id)))).await;
+                }
+            }
+        }
+    }
+
+    /// Continues a batch that was open when the node stopped.
+    pub(super) async fn rejoin_task(&self, followed: Followed) {
+        if let Ok(task) = self.context.services.tasks.find(&followed.id.to_string()) {
+            let Some((calls, _)) = self.follow(&task, followed, self.freeze_test()).await else { return };
+            return self.report(Report::of(calls, &Verdict::Again, None)).await;
+        }
+        // A task is stored before it starts, so this one almost certainly never did. But a node also forgets old tasks.
+        let lost = Verdict::Unknown("the node restarted and has no record of its task".to_owned());
+        let verdict = if followed.calls.values().any(is_effect) { lost } else { Verdict::Again };
+        self.report(Report::of(followed.calls.into_values(), &verdict, Some(Bill::free(followed.id)))).await;
+    }
+
+    /// Returns the valid calls with their task and its inputs. Reports the other calls as failed.
+    async fn prepare(&self, calls: Vec<Call>) -> Option<(Vec<Call>, TaskSpec, Vec<Lease>)> {
+        let (context, services) = (Arc::clone(&self.context), &self.context.services);
+        let (calls, verdicts, spec) = blocking(move || {
+            let (spec, mut verdicts) = (|calls: &[Call]| task::spec(&context.services, Hash::ZERO, calls), Vec::new());
+            if let Ok(spec) = spec(&calls) {
+                return (calls, verdicts, Ok(spec));
+            }
+            let mut valid = Vec::new();
+            for call in calls {
+                match spec(std::slice::from_ref(&call)) {
+                    Ok(_) => valid.push(call),
+                    Err(reason) => verdicts.push((call, Verdict::Finished(Err(reason)))),
+                }
+            }
+            let spec = spec(&valid);
+            (valid, verdicts, spec)
+        })
+        .await;
+        if !verdicts.is_empty() {
+            self.report(Report { verdicts, ..Report::default() }).await;
+        }
+        if let Ok((TaskSpec { program: Program::Agent(query), .. }, _)) = &spec {
+            self.reattached(|| async {
+                !matches!(services.tasks.agent_price(*query).await, Err(TaskError::NotFound(_)))
+            })
+            .await;
+        }
+        let checked = self.check_tool(&calls.first()?.action);
+        match checked.and(spec) {
+            Ok((spec, inputs)) => return Some((calls, spec, inputs)),
+            Err(reason) => self.report(Report::of(calls, &Verdict::Finished(Err(reason)), None)).await,
+        }
+        None
+    }
+
+    /// Checks that a tool is the one that the owner has approved.
+    fn check_tool(&self, action: &Action) -> Result<(), String> {
+        let (Some(wanted), attached) = (&action.tool, &self.context.services.attached) else { return Ok(()) };
+        let is_approved = |agent| {
+            let tool = attached.tools(agent).into_iter().find(|tool| tool.name == wanted.name);
+            tool.is_some_and(|tool| Action::of_tool(&wanted.agent, &tool).version == action.version)
+        };
+        let rows = attached.rows().into_iter().filter(|row| row.is_present && row.name.to_string() == wanted.agent);
+        match rows.map(|row| is_approved(row.agent)).min() {
+            Some(true) => Ok(()),
+            Some(false) => Err(format!(
+                "the tool {} has changed since the plan was approved; run the plan again to approve the new version",
+                action.name
+            )),
+            None => Err(format!("the MCP server {} is not attached; attach it, and resume the run", wanted.agent)),
+        }
+    }
+
+    /// Submits a task, and waits while the node has too many. The error is the verdict for its calls.
+    async fn submit(&self, spec: TaskSpec) -> Result<Task, Verdict> {
+        while !self.stop.is_cancelled() {
+            match self.context.services.tasks.submit(spec.clone(), None).await {
+                Ok(task) => return Ok(task),
+                Err(TaskError::Full(_)) => sleep(POLL).await,
+                Err(error) => return Err(Verdict::Finished(Err(error.to_string()))),
+            }
+        }
+        Err(Verdict::Again)
+    }
+
+    /// Reports a task's results until it ends. Returns the calls for which its limit was too low, and what they need.
+    async fn follow(
+        &self,
+        task: &Task,
+        mut followed: Followed,
+        is_freeze: impl Fn(&str) -> bool,
+    ) -> Option<(Vec<Call>, Demand)> {
+        let mut cancel = pin!(async {
+            self.stop.cancelled().await;
+            task.cancel().await;
+            pending::<TaskStatus>().await
+        });
+        let (mut status, mut parts_seen) = (task.status(), 0);
+        while status.state == TaskState::Running {
+            // The last result is reported with the final bill, which frees the reservation for the next step.
+            if status.parts_done != parts_seen && status.parts_done < status.parts {
+                parts_seen = status.parts_done;
+                self.report(self.collect(task, &mut followed, &status).await).await;
+                sleep(PAUSE_PER_PART * status.parts).await;
+            }
+            status = tokio::select! {
+                biased;
+                never = &mut cancel => never,
+                status = task.changed(status.version) => status,
+            };
+        }
+        // A task pays nothing after it has ended, so the bill is final although the escrows are not yet refunded.
+        let mut report = self.collect(task, &mut followed, &status).await;
+        let reason = status.reason.unwrap_or_else(|| format!("task {} was cancelled", followed.id.short()));
+        if task.has_reached_limit() && !followed.calls.keys().any(|part| task.may_have_started(*part)) {
+            self.report(report).await;
+            let lacked = followed.limit.saturating_sub(status.bill.cost_uftns);
+            return Some((followed.calls.into_values().collect(), Demand::MoreThan(lacked)));
+        }
+        if !followed.calls.is_empty() && !self.stop.is_cancelled() {
+            report.freeze = is_freeze(&reason).then(|| reason.clone());
+            report.verdicts.extend(unfinished(task, followed, &reason, report.freeze.is_some()));
+        }
+        self.report(report).await;
+        None
+    }
+
+    /// Returns a report with the new results of a task, and removes their calls from `followed`.
+    async fn collect(&self, task: &Task, followed: &mut Followed, status: &TaskStatus) -> Report {
+        let (services, is_running) = (&self.context.services, status.state == TaskState::Running);
+        // If a host is caught lying, the task withdraws that host's unverified results.
+        let (me, is_private) = (services.mesh.me(), services.ledger.genesis().kind().is_private());
+        let may_withdraw = is_running && task.is_sandboxed() && !is_private;
+        let (mut results, mut unconfirmed) = (Vec::new(), BTreeMap::new());
+        for (part, result) in task.parts().into_iter().filter_map(|row| Some((row.part, row.result?))) {
+            let Some(call) = followed.calls.get(&part) else { continue };
+            if may_withdraw && result.run.is_some() && !is_confirmed(&result, me) {
+                *unconfirmed.entry(call.step.clone()).or_default() += 1;
+            } else if let Some(call) = followed.calls.remove(&part) {
+                results.push((call, result, task.output(part).await));
+            }
+        }
+        let (context, is_restored) = (Arc::clone(&self.context), followed.is_restored);
+        let verdicts = results.into_iter().map(move |(call, result, archive)| {
+            let verdict = match archive {
+                Err(_) if is_restored && !is_effect(&call) => Verdict::Again,
+                archive => verdict(&context, &call, &result, archive, is_private || is_confirmed(&result, me)),
+            };
+            (call, verdict)
+        });
+        let (cost, carbon_ug) = (status.bill.cost_uftns, status.bill.carbon_ug);
+        let bill = Some(Bill { batch: followed.id, cost, carbon_ug, unconfirmed: is_running.then_some(unconfirmed) });
+        Report { verdicts: blocking(move || verdicts.collect()).await, bill, freeze: None }
+    }
+}
+
+/// Returns whether this node has computed or verified a result. That is unknown for a result from the task cache.
+fn is_confirmed(result: &PartResult, me: NodeId) -> bool {
+    result.run.is_some_and(|run| run.is_verified || run.host == me)
+}
+
+/// Returns the verdict for a part that has a result. An untrusted result is left to the task cache, which forgets it if its
+/// host is caught lying. Blocks.
+fn verdict(
+    context: &Context,
+    call: &Call,
+    result: &PartResult,
+    archive: Result<Lease, TaskError>,
+    is_trusted: bool,
+) -> Verdict {
+    let output = archive.map_err(|error| error.to_string()).and_then(|it| task::output(&context.services, call, &it));
+    let keep = |output: Output| {
+        if is_trusted { context.keep(call, output) } else { context.sync(&output.leases).map(|()| output) }
+    };
+    match output.and_then(keep) {
+        Ok(output) if result.run.is_none() => Verdict::Reused(output),
+        Err(reason) if is_effect(call) && result.exit.code() == 0 => {
+            Verdict::Unknown(format!("it has succeeded, but its result is lost: {reason}"))
+        }
+        Err(reason) if is_effect(call) && result.exit.code() > SIGNAL_BASE => {
+            Verdict::Unknown(format!("a signal has probably killed it: {reason}"))
+        }
+        outcome => Verdict::Finished(outcome),
+    }
+}
+
+/// Returns the verdicts for the calls of a task that has ended without their results.
+fn unfinished(task: &Task, followed: Followed, reason: &str, is_frozen: bool) -> Vec<(Call, Verdict)> {
+    let is_doubtful = |(part, call): (&u32, &Call)| is_effect(call) && task.may_have_started(*part);
+    // One doubtful part ends the whole task, which is not the fault of the parts that were never sent.
+    let is_interrupted = is_frozen || followed.is_restored || followed.calls.iter().any(is_doubtful);
+    let cause = if followed.is_restored { "the node restarted" } else { reason };
+    // `task retry` would run the task outside the run.
+    let failure = reason.split("; then run `mesh30k task retry").next().unwrap_or(reason);
+    let verdicts = followed.calls.into_iter().map(|(part, call)| match is_doubtful((&part, &call)) {
+        true => (call, Verdict::Unknown(cause.to_owned())),
+        false if is_interrupted => (call, Verdict::Again),
+        false => (call, Verdict::Finished(Err(failure.to_owned()))),
+    });
+    verdicts.collect()
+}
+
+fn is_effect(call: &Call) -> bool {
+    call.action.hazard == Hazard::High
+}

@@ -1,0 +1,100 @@
+//! What clients see of a run, and the files that keep it after the run has ended.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use mesh30k_ledger::types::{Hash, TimeMs};
+use mesh30k_plans_core::api::{RunDetail, RunRow};
+use mesh30k_plans_core::interpreter::Observer;
+use mesh30k_plans_core::record::{RunRecord, SHOWN_MAX};
+use mesh30k_plans_core::value::Fields;
+use mesh30k_runtime::private_file::{self, FileError};
+use serde::{Deserialize, Serialize};
+
+/// A run that has this file has ended, and is not replayed.
+const SUMMARY_FILE: &str = "summary.json";
+const RESULTS_FILE: &str = "results.json";
+
+/// The state of a run after its driver's last turn.
+#[derive(Clone)]
+pub(super) struct View {
+    /// Its steps are empty while `live` is set.
+    pub(super) detail: RunDetail,
+    /// `None` once the run has no driver.
+    pub(super) live: Option<Live>,
+}
+
+#[derive(Clone)]
+pub(super) struct Live {
+    pub(super) observer: Observer,
+    pub(super) last_step: String,
+    /// The number of results that the interpreter does not have yet, by step.
+    pub(super) unconfirmed: BTreeMap<String, u32>,
+}
+
+/// The results of the steps that are not inside a block.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Results {
+    pub(super) last_step: String,
+    pub(super) steps: Fields,
+}
+
+impl View {
+    /// Returns the view of a run without a driver.
+    pub(super) fn new(id: Hash, (plan, name): (Hash, &str), record: &RunRecord, at: TimeMs) -> Self {
+        let run = RunRow {
+            id,
+            plan,
+            name: name.to_owned(),
+            state: record.state,
+            reason: record.reason.clone(),
+            started: record.started,
+            ended: record.ended,
+            budget_uftns: record.budget.total,
+            cost_uftns: record.budget.spent,
+            carbon_ug: record.carbon_ug,
+            calls_done: record.calls_done,
+            calls_reused: record.calls_reused,
+            open_questions: record.questions().len() as u32,
+            // Starting from the time makes the version increase across restarts, too.
+            version: at.0.saturating_mul(1_000),
+        };
+        let questions = record.questions().iter().take(SHOWN_MAX).map(|(number, it)| it.question(*number)).collect();
+        let written = record.written.iter().cloned().collect();
+        Self { detail: RunDetail { run, steps: BTreeMap::new(), questions, written }, live: None }
+    }
+
+    /// Reads the view of a run that has ended.
+    pub(super) fn load(dir: &Path) -> io::Result<Self> {
+        Ok(Self { detail: serde_json::from_slice(&fs::read(dir.join(SUMMARY_FILE))?)?, live: None })
+    }
+
+    /// Stores the view of a run that has ended, and drops its interpreter's state. Blocks.
+    pub(super) fn save(self, dir: &Path) -> Result<Self, FileError> {
+        if self.live.is_some() {
+            private_file::save(&dir.join(RESULTS_FILE), &self.results(dir)?)?;
+        }
+        let detail = self.into_detail();
+        private_file::save(&dir.join(SUMMARY_FILE), &detail)?;
+        Ok(Self { detail, live: None })
+    }
+
+    pub(super) fn into_detail(self) -> RunDetail {
+        let Some(Live { observer, unconfirmed, .. }) = self.live else { return self.detail };
+        let mut steps = observer.progress();
+        for (step, count) in unconfirmed {
+            steps.entry(step).and_modify(|progress| progress.done = progress.total.min(progress.done + count));
+        }
+        RunDetail { steps, ..self.detail }
+    }
+
+    /// Blocks.
+    pub(super) fn results(&self, dir: &Path) -> Result<Results, FileError> {
+        match &self.live {
+            Some(live) => Ok(Results { last_step: live.last_step.clone(), steps: live.observer.results() }),
+            None => private_file::load(&dir.join(RESULTS_FILE)),
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! `file.write`. The journal has each file's hash before and after the write, so recovery can tell whether it happened.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::sync::Arc;
+
+use mesh30k_blobs::Lease;
+use mesh30k_ledger::types::{Hash, Uftns};
+use mesh30k_plans_core::interpreter::Call;
+use mesh30k_plans_core::record::{Demand, FileChange, Intent};
+use mesh30k_plans_core::value::Value;
+
+use super::message::{Bill, Report, Verdict};
+use super::worker::Worker;
+use crate::actions::Output;
+use crate::folder::Folder;
+use crate::services::blocking;
+
+/// A write that has not been applied yet.
+struct Write {
+    folder: Folder,
+    path: String,
+    is_append: bool,
+    files: Vec<FileChange>,
+    /// The bytes for each of `files`.
+    contents: Vec<Lease>,
+}
+
+impl Worker {
+    /// Writes files and reports the outcome.
+    pub(super) async fn write(&self, call: Call) {
+        let _turn = self.context.writing.lock().await;
+        let (worker, planned) = (self.clone(), call.clone());
+        let write = match blocking(move || worker.plan_write(&planned)).await {
+            Ok(write) => write,
+            Err(reason) => return self.report(Report::of([call], &Verdict::Finished(Err(reason)), None)).await,
+        };
+        let intent = Intent::Write { path: write.path.clone(), files: write.files.clone() };
+        let Some((batch, _)) = self.open(std::slice::from_ref(&call), intent, Demand::Exactly(Uftns::ZERO)).await
+        else {
+            return self.report(Report::of([call], &Verdict::Again, None)).await;
+        };
+        let worker = self.clone();
+        let verdict = blocking(move || match worker.apply(&write) {
+            Ok(()) => written(&write.path),
+            // The error may have come after the rename, and a retry must not append again.
+            Err(reason) => match worker.inspect_write(&write.path, &write.files) {
+                Verdict::Again => Verdict::Finished(Err(reason)),
+                verdict => verdict,
+            },
+        });
+        self.report(Report::of([call], &verdict.await, Some(Bill::free(batch)))).await;
+    }
+
+    /// Finds out whether an interrupted write has happened. Blocks.
+    pub(super) fn inspect_write(&self, path: &str, files: &[FileChange]) -> Verdict {
+        let inspect = || {
+            let (folder, mut is_complete) = (Folder::open(&self.context.services, &self.definition.folder)?, true);
+            for FileChange { path, before, after } in files {
+                let found = folder.read(path)?.map(hash).transpose()?;
+                if found != *before && found != Some(*after) {
+                    return Err(format!("{path} has neither its old nor its new content"));
+                }
+                is_complete &= found == Some(*after);
+            }
+            // Only directories have several files. They are never appended to, so writing a file again is harmless.
+            Ok(if is_complete { written(path) } else { Verdict::Again })
+        };
+        inspect().unwrap_or_else(Verdict::Unknown)
+    }
+
+    fn plan_write(&self, Call { arguments, .. }: &Call) -> Result<Write, String> {
+        let services = &self.context.services;
+        let path = arguments.get("path").unwrap_or(&Value::Null).to_text(&**services)?.to_string();
+        let is_append = arguments.get("append") == Some(&Value::Bool(true));
+        let (paths, contents): (Vec<_>, Vec<_>) = match arguments.get("from").unwrap_or(&Value::Null) {
+            Value::Directory(_) if is_append => {
+                return Err("a directory cannot be appended; remove `append`".to_owned());
+            }
+            Value::Directory(root) => {
+                let (tree, _leases) = services.blobs.tree(services.mesh.me(), root).map_err(|it| it.to_string())?;
+                let file = |(name, blob)| Ok((format!("{}/{name}", path.trim_end_matches('/')), services.lease(blob)?));
+                tree.files().map(file).collect::<Result<_, String>>()?
+            }
+            value => (vec![path.clone()], vec![self.context.content(value)?]),
+        };
+        let folder = Folder::open(services, &self.definition.folder)?;
+        let mut write = Write { folder, path, is_append, files: Vec::new(), contents };
+        for (path, content) in paths.into_iter().zip(&write.contents) {
+            write.folder.check_writable(&path)?;
+            let before = write.folder.read(&path)?.map(hash).transpose()?;
+            let after = if is_append { hash(write.new_content(&path, content)?)? } else { content.blob().hash };
+            write.files.push(FileChange { path, before, after });
+        }
+        Ok(write)
+    }
+
+    fn apply(&self, write: &Write) -> Result<(), String> {
+        for (file, content) in write.files.iter().zip(&write.contents).filter(|(it, _)| it.before != Some(it.after)) {
+            if self.stop.is_cancelled() {
+                return Err("the run has ended".to_owned());
+            }
+            write.folder.replace(&file.path, &mut write.new_content(&file.path, content)?)?;
+        }
+        Ok(())
+    }
+}
+
+impl Write {
+    fn new_content(&self, path: &str, content: &Lease) -> Result<Box<dyn Read>, String> {
+        let added = File::open(content.path()).map_err(unreadable)?;
+        let old = if self.is_append { self.folder.read(path)? } else { None };
+        Ok(match old {
+            Some(old) => Box::new(old.chain(added)),
+            None => Box::new(added),
+        })
+    }
+}
+
+fn written(path: &str) -> Verdict {
+    Verdict::Finished(Ok(Output { value: Value::Text(Arc::from(path)), ..Output::default() }))
+}
+
+fn hash(content: impl Read) -> Result<Hash, String> {
+    Ok(Hash(*blake3::Hasher::new().update_reader(content).map_err(unreadable)?.finalize().as_bytes()))
+}
+
+fn unreadable(error: io::Error) -> String {
+    format!("cannot read a file: {error}")
+}

@@ -1,0 +1,83 @@
+//! Signing and verifying approvals.
+
+use mesh30k_ledger::key_policy::KeyPolicy;
+use mesh30k_ledger::keys::{SecretKey, verify};
+use mesh30k_ledger::types::{Hash, SpanMs, TimeMs, Uftns};
+use mesh30k_plans_core::api::{Approval, ApproveRequest, PlanRow};
+
+use crate::error::PlanError;
+
+const DAY_MS: u64 = 24 * 3_600_000;
+const SCHEDULE_VALID_MS_DEFAULT: u64 = 90 * DAY_MS;
+const VALID_MS_MAX: u64 = 366 * DAY_MS;
+const BUDGET_MAX: Uftns = Uftns::ftns(1_000_000);
+
+/// Approves a plan with the node's account key.
+pub(super) fn sign(
+    key: &SecretKey,
+    plan: &PlanRow,
+    request: ApproveRequest,
+    now: TimeMs,
+) -> Result<Approval, PlanError> {
+    let budget_uftns = request.budget_uftns.unwrap_or(plan.budget_uftns);
+    if budget_uftns > BUDGET_MAX {
+        return Err(PlanError::Invalid(format!("the budget is {budget_uftns}, but the limit is {BUDGET_MAX}")));
+    }
+    let valid_ms = request.valid_ms.unwrap_or(if plan.schedule.is_some() { SCHEDULE_VALID_MS_DEFAULT } else { DAY_MS });
+    if !(1..=VALID_MS_MAX).contains(&valid_ms) {
+        let (valid, max) = (SpanMs(valid_ms), SpanMs(VALID_MS_MAX));
+        return Err(PlanError::Invalid(format!("an approval cannot last {valid}; choose from 1 ms to {max}")));
+    }
+    let expires = now.plus_ms(valid_ms);
+    let signature = key.sign(&message(plan.hash, budget_uftns, expires).0).to_string();
+    Ok(Approval {
+        plan: plan.hash,
+        budget_uftns,
+        expires,
+        signer: KeyPolicy::single(key.public()).account(),
+        signature,
+    })
+}
+
+/// Returns the approval if `key` has signed it for the plan `hash` and it has not expired.
+pub(super) fn check<'a>(
+    key: &SecretKey,
+    hash: Hash,
+    approval: Option<&'a Approval>,
+    now: TimeMs,
+) -> Result<&'a Approval, PlanError> {
+    let id = hash.short();
+    let refused = |reason: &str| PlanError::Forbidden(format!("{reason}; review it with `mesh30k plan approve {id}`"));
+    let approval = approval.ok_or_else(|| refused(&format!("plan {id} is not approved")))?;
+    let message = message(hash, approval.budget_uftns, approval.expires);
+    if !approval.signature.parse().is_ok_and(|signature| verify(&key.public(), &message.0, &signature)) {
+        return Err(refused(&format!("the approval of plan {id} is not signed by this node's account")));
+    }
+    if now >= approval.expires {
+        return Err(refused(&format!("the approval of plan {id} expired at {}", approval.expires)));
+    }
+    Ok(approval)
+}
+
+fn message(plan: Hash, budget: Uftns, expires: TimeMs) -> Hash {
+    Hash::derive("mesh30k plan approval v1", &[&plan.0, &budget.0.to_le_bytes(), &expires.0.to_le_bytes()])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn signature_binds_the_plan_the_budget_the_expiry_and_the_key() {
+        let (key, plan) = (SecretKey::from_seed([1; 32]), Hash::of(b"plan"));
+        let signature = key.sign(&message(plan, Uftns(5), TimeMs(100)).0).to_string();
+        let signer = KeyPolicy::single(key.public()).account();
+        let good = Approval { plan, budget_uftns: Uftns(5), expires: TimeMs(100), signer, signature };
+        let passes = |key, plan, approval: &Approval, now| check(key, plan, Some(approval), TimeMs(now)).is_ok();
+        assert!(passes(&key, plan, &good, 99) && !passes(&key, plan, &good, 100));
+        assert!(!passes(&key, Hash::of(b"other"), &good, 0));
+        assert!(!passes(&key, plan, &Approval { budget_uftns: Uftns(6), ..good.clone() }, 0));
+        assert!(!passes(&key, plan, &Approval { expires: TimeMs(101), ..good.clone() }, 0));
+        assert!(!passes(&SecretKey::from_seed([2; 32]), plan, &good, 0));
+    }
+}

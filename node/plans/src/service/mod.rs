@@ -1,0 +1,197 @@
+//! The plan service: it stores plans, and decides whether and when they run.
+//!
+//! `submit` checks, hashes and simulates a plan. `start` is the only caller of [`Runs::start`], and `scheduler` uses it
+//! for each tick.
+
+mod approval;
+mod inputs;
+mod policy;
+mod scheduler;
+mod start;
+mod store;
+mod submit;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesh30k_plans_core::api::{ApproveRequest, InputRow, PlanDetail, PlanRow, RunRow, RunState};
+use mesh30k_plans_core::catalog::Catalog;
+use mesh30k_plans_core::value::Value;
+use mesh30k_runtime::supervise::spawn_restarted;
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+
+use self::policy::Policy;
+use self::store::{Record, Store};
+pub use self::submit::Proposer;
+use crate::catalog::catalog;
+use crate::error::PlanError;
+use crate::run::Runs;
+use crate::services::{Services, blocking, now};
+
+/// Maximum number of the owner's plans that are checked, simulated or started at the same time.
+const OWNER_SLOTS: usize = 4;
+/// Maximum time that a request waits for a slot.
+const SLOT_WAIT: Duration = Duration::from_secs(60);
+
+/// A cheaply cloneable handle to the node's plans.
+#[derive(Clone)]
+pub struct Plans(Arc<Shared>);
+
+struct Shared {
+    services: Arc<Services>,
+    store: Store,
+    runs: Runs,
+    owner_slots: Arc<Semaphore>,
+    /// All spending tokens share one slot, so they cannot delay the owner.
+    token_slot: Arc<Semaphore>,
+    /// Held from checking that a schedule has no active run until a run of it has started or resumed.
+    scheduling: Mutex<()>,
+}
+
+impl Plans {
+    /// Loads the stored plans, and resumes their runs and schedules.
+    ///
+    /// # Errors
+    /// Fails if the directory `plans` in the data directory cannot be created or read.
+    pub fn open(services: Services) -> io::Result<Self> {
+        let services = Arc::new(services);
+        let (store, runs) = (Store::open(&services.data_dir)?, Runs::open(Arc::clone(&services))?);
+        let [owner_slots, token_slot] = [OWNER_SLOTS, 1].map(|slots| Arc::new(Semaphore::new(slots)));
+        let plans =
+            Self(Arc::new(Shared { services, store, runs, owner_slots, token_slot, scheduling: Mutex::default() }));
+        spawn_restarted("plan-schedules", plans.clone(), |plans| {
+            Box::pin(async {
+                plans.0.services.shutdown.run_until_cancelled(plans.schedule()).await.unwrap_or_default()
+            })
+        });
+        Ok(plans)
+    }
+
+    #[must_use]
+    pub fn runs(&self) -> &Runs {
+        &self.0.runs
+    }
+
+    /// Returns what a plan can use now.
+    ///
+    /// # Errors
+    /// Fails if the policy is invalid. Only the owner learns the details.
+    pub async fn catalog(&self, is_owner: bool) -> Result<Catalog, PlanError> {
+        let hidden =
+            || PlanError::Conflict("the node's policy for plans is invalid; ask its owner to correct it".into());
+        let policy = self.blocking(Shared::policy).await.map_err(|error| if is_owner { error } else { hidden() })?;
+        Ok(Catalog { denied: policy.deny, ..catalog(&self.0.services).await })
+    }
+
+    /// Returns the stored plans, newest first.
+    pub async fn list(&self) -> Vec<PlanRow> {
+        self.blocking(|shared| {
+            let policy = shared.policy();
+            shared.store.all().iter().map(|record| shared.row_under(&policy, record)).collect()
+        })
+        .await
+    }
+
+    /// Returns a plan with its graph and its latest simulation.
+    ///
+    /// # Errors
+    /// Fails unless `id` is the start of exactly one plan's hash.
+    pub async fn detail(&self, id: String) -> Result<PlanDetail, PlanError> {
+        self.blocking(move |shared| {
+            let record = shared.store.find(&id)?;
+            Ok(shared.detail(&record))
+        })
+        .await
+    }
+
+    /// Signs an approval, which replaces any earlier one. The caller must be the owner.
+    ///
+    /// # Errors
+    /// Fails if the plan is unknown, the policy denies one of its actions, or the request exceeds a limit.
+    pub async fn approve(&self, id: String, request: ApproveRequest) -> Result<PlanRow, PlanError> {
+        self.blocking(move |shared| {
+            let record = shared.store.find(&id)?;
+            shared.policy()?.check(&record.definition.actions)?;
+            let approval = approval::sign(&shared.services.identity.account(), &record.row(), request, now())?;
+            let change = |record: &mut Record| (record.approval, record.was_approved) = (Some(approval), true);
+            Ok(shared.row(&*shared.store.update(record.definition.hash, change)?))
+        })
+        .await
+    }
+
+    /// Removes a plan's approval and stops its schedule, or deletes a proposal. Runs that have started continue.
+    ///
+    /// # Errors
+    /// Fails if the plan is unknown or the change cannot be stored.
+    pub async fn revoke(&self, id: String) -> Result<PlanRow, PlanError> {
+        self.blocking(move |shared| Ok(shared.row(&*shared.store.revoke(shared.store.find(&id)?.definition.hash)?)))
+            .await
+    }
+
+    async fn blocking<T: Send + 'static>(&self, work: impl FnOnce(&Shared) -> T + Send + 'static) -> T {
+        let shared = Arc::clone(&self.0);
+        blocking(move || work(&shared)).await
+    }
+
+    async fn slot(&self, is_owner: bool) -> Result<OwnedSemaphorePermit, PlanError> {
+        let slots = Arc::clone(if is_owner { &self.0.owner_slots } else { &self.0.token_slot });
+        let slot = tokio::time::timeout(SLOT_WAIT, slots.acquire_owned()).await.ok().and_then(Result::ok);
+        slot.ok_or_else(|| PlanError::Unavailable("the node is busy with other plans; try again later".into()))
+    }
+}
+
+/// These methods block.
+impl Shared {
+    fn policy(&self) -> Result<Policy, PlanError> {
+        Policy::load(&self.services.data_dir)
+    }
+
+    fn row(&self, record: &Record) -> PlanRow {
+        self.row_under(&self.policy(), record)
+    }
+
+    fn row_under(&self, policy: &Result<Policy, PlanError>, record: &Record) -> PlanRow {
+        let permission = policy.as_ref().map_err(Clone::clone).and_then(|policy| self.permission(policy, record));
+        let mut row = PlanRow { may_run: permission.is_ok(), ..record.row() };
+        match (&record.timetable, &record.approval, permission) {
+            (Some(timetable), Some(approval), Ok(_)) => {
+                row.next_run = timetable.next(now(), approval.expires);
+                if row.next_run.is_none() {
+                    let advice = format!("extend it with `mesh30k plan approve {}`", row.hash.short());
+                    row.problem = Some(format!("the approval expires before the next run; {advice}"));
+                }
+            }
+            (Some(_), _, Err(error)) => row.problem = Some(error.to_string()),
+            _ => {}
+        }
+        row
+    }
+
+    fn detail(&self, record: &Record) -> PlanDetail {
+        let definition = &record.definition;
+        let input = |(path, value): (&String, &Value)| {
+            let (hash, bytes) = match value {
+                Value::File(blob) => (Some(blob.hash), blob.size),
+                Value::Directory(blob) => {
+                    let tree = self.services.blobs.tree(self.services.mesh.me(), blob);
+                    (Some(blob.hash), tree.map_or(0, |(tree, _)| tree.files().map(|(_, file)| file.size).sum()))
+                }
+                _ => (None, 0),
+            };
+            InputRow { path: path.clone(), hash, bytes, is_bound_by_path: record.by_path.contains(path) }
+        };
+        PlanDetail {
+            plan: self.row(record),
+            source: definition.source.clone(),
+            steps: definition.compile().map(|program| program.rows()).unwrap_or_default(),
+            inputs: definition.inputs.iter().map(input).collect(),
+            simulation: self.store.simulation(definition.hash),
+        }
+    }
+}
+
+/// Returns whether a run may continue without the owner resuming it after a failure.
+const fn is_active(run: &RunRow) -> bool {
+    matches!(run.state, RunState::Running | RunState::Waiting | RunState::Paused)
+}

@@ -1,0 +1,135 @@
+//! The loop that starts scheduled runs. [`mesh30k_plans_core::schedule`] decides what is due.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesh30k_ledger::types::{Hash, TimeMs};
+use mesh30k_plans_core::api::{ResumeRequest, RunRow, RunState};
+use mesh30k_plans_core::compile;
+use mesh30k_plans_core::schedule::{Due, run_id};
+use mesh30k_runtime::clock::monotonic;
+
+use super::store::Record;
+use super::{Plans, Shared, is_active};
+use crate::catalog::catalog;
+use crate::error::PlanError;
+use crate::run::Run;
+use crate::services::{blocking, now};
+
+/// The loop polls, because a timer would not notice a change of the wall clock.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long after the node's start a due run waits for the mesh, and for its tools, agents and models.
+const GRACE_MS: u64 = 120_000;
+
+impl Plans {
+    /// Starts the runs that are due. Never returns.
+    pub(super) async fn schedule(&self) {
+        let begun = monotonic();
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let _turn = self.0.scheduling.lock().await;
+            for (record, due) in self.blocking(Shared::due).await {
+                if monotonic().since_ms(begun) >= GRACE_MS || self.is_ready(&record).await {
+                    self.handle(record.definition.hash, due).await;
+                }
+            }
+        }
+    }
+
+    /// Ends a run's pause, retries its failed steps and optionally changes its budget.
+    ///
+    /// # Errors
+    /// As for [`Run::pause`]. Also fails if the budget is already spent, if the run waits for something else, or if it has
+    /// failed and another run of its schedule is active.
+    pub async fn resume(&self, run: &Run, request: ResumeRequest) -> Result<RunRow, PlanError> {
+        let row = run.row();
+        if is_active(&row) {
+            return run.resume(request).await;
+        }
+        let _turn = self.0.scheduling.lock().await;
+        if let Some(other) = self.blocking(move |shared| shared.rival_of(&row)).await {
+            let (id, state) = (other.id.short(), other.state);
+            return Err(PlanError::Conflict(format!(
+                "run {id} of the same schedule is {state}; wait for it to end, or cancel it"
+            )));
+        }
+        run.resume(request).await
+    }
+
+    async fn handle(&self, plan: Hash, due: Due) {
+        let (tick, problem) = match due {
+            Due::Skip(tick) => (tick, Some("an earlier run had not ended".to_owned())),
+            Due::Start(tick) => match self.start_run(plan, run_id(plan, tick)).await {
+                // The tick stays due, so the next poll tries again.
+                Err(PlanError::Unavailable(reason)) => return self.record(plan, None, Some(reason)).await,
+                started => (tick, started.err().map(|error| error.to_string())),
+            },
+        };
+        self.record(plan, Some(tick), problem.map(|reason| format!("skipped the run of {tick}: {reason}"))).await;
+    }
+
+    async fn record(&self, plan: Hash, handled: Option<TimeMs>, problem: Option<String>) {
+        let saved = self.blocking(move |shared| {
+            if handled.is_none() && shared.store.get(plan)?.problem == problem {
+                return Ok(());
+            }
+            if let Some(problem) = &problem {
+                tracing::warn!(plan = %plan.short(), problem, "a scheduled run did not start");
+            }
+            let change = |record: &mut Record| {
+                if let (Some(timetable), Some(tick)) = (&mut record.timetable, handled) {
+                    timetable.mark(tick);
+                }
+                record.problem = problem;
+            };
+            shared.store.update(plan, change).map(drop)
+        });
+        if let Err(error) = saved.await {
+            tracing::warn!(plan = %plan.short(), %error, "cannot store the state of a schedule");
+        }
+    }
+
+    /// Returns whether everything that a plan calls is there.
+    async fn is_ready(&self, record: &Arc<Record>) -> bool {
+        let services = &self.0.services;
+        let agents = services.attached.rows();
+        let is_present = |name: &str| agents.iter().any(|row| row.name.as_str() == name && row.is_present);
+        let mut tools = record.definition.actions.iter().filter_map(|action| action.tool.as_ref());
+        if !services.mesh.not_ready().is_empty() || !tools.all(|tool| is_present(&tool.agent)) {
+            return false;
+        }
+        let (mut catalog, record) = (catalog(services).await, Arc::clone(record));
+        if let Some(names) = &mut catalog.agents {
+            names.retain(|name| is_present(name) || agents.iter().all(|row| row.name.as_str() != name));
+        }
+        blocking(move || compile(&record.definition.source, &catalog).is_ok()).await
+    }
+}
+
+impl Shared {
+    /// Returns an active run of the schedule that a failed run belongs to.
+    fn rival_of(&self, run: &RunRow) -> Option<RunRow> {
+        let own = self.store.get(run.plan);
+        let is_rival = |other: Arc<Record>| match &own {
+            Ok(own) => own.definition.schedule.is_some() && own.is_version_of(&other),
+            // The failed run's plan has been evicted.
+            Err(_) => other.definition.schedule.is_some() && other.definition.name == run.name,
+        };
+        let mut active = self.runs.list().into_iter().filter(|other| other.id != run.id && is_active(other));
+        active.find(|other| run.state == RunState::Failed && self.store.get(other.plan).is_ok_and(is_rival))
+    }
+
+    fn due(&self) -> Vec<(Arc<Record>, Due)> {
+        let due = |record: Arc<Record>| {
+            let is_busy = |tick| {
+                let is_version = |plan| self.store.get(plan).is_ok_and(|other| other.is_version_of(&record));
+                // After a crash, the tick's own run may exist. Starting it again has no effect.
+                let own = run_id(record.definition.hash, tick);
+                self.runs.list().iter().any(|run| run.id != own && is_active(run) && is_version(run.plan))
+            };
+            let due = record.timetable.as_ref()?.due(now(), record.approval.as_ref()?.expires, is_busy)?;
+            Some((record, due))
+        };
+        self.store.all().into_iter().filter_map(due).collect()
+    }
+}

@@ -1,0 +1,114 @@
+//! The approval gate: every run starts here.
+
+use std::sync::Arc;
+
+use mesh30k_ledger::types::{Hash, Uftns};
+use mesh30k_plans_core::api::{RunRow, StartAnswer};
+use mesh30k_plans_core::schedule::{Schedule, Timetable};
+
+use super::inputs::{self, Place, Snapshot};
+use super::policy::Policy;
+use super::store::Record;
+use super::submit::hash_of;
+use super::{Plans, Shared, approval};
+use crate::catalog::actions;
+use crate::error::PlanError;
+use crate::folder::Folder;
+use crate::prepared::{Definition, Prepared};
+use crate::services::now;
+
+/// The right to start one run.
+pub(super) struct Permission {
+    budget: Uftns,
+    /// For the audit log.
+    why: String,
+}
+
+impl Plans {
+    /// Starts a run, or activates the plan's schedule in place of that of an earlier version.
+    ///
+    /// # Errors
+    /// Fails unless an approval or the policy covers the plan, and its inputs and actions are unchanged.
+    pub async fn start(&self, id: String) -> Result<StartAnswer, PlanError> {
+        let record = self.blocking(move |shared| shared.store.find(&id)).await?;
+        let (hash, schedule) = (record.definition.hash, record.definition.schedule.clone());
+        let Some(schedule) = schedule else {
+            let mut id = Hash([0; 32]);
+            getrandom::fill(&mut id.0).map_err(|error| PlanError::Unavailable(format!("no random id: {error}")))?;
+            let run = Some(self.start_run(hash, id).await?);
+            return Ok(StartAnswer { plan: self.blocking(move |shared| shared.row(&record)).await, run });
+        };
+        let slot = self.slot(true).await?;
+        self.blocking(move |shared| {
+            let _slot = slot;
+            shared.admit(hash)?;
+            let timetable = Timetable::new(Schedule::parse(&schedule).map_err(PlanError::Invalid)?, now());
+            Ok(StartAnswer { plan: shared.row(&*shared.store.activate(hash, timetable)?), run: None })
+        })
+        .await
+    }
+
+    pub(super) async fn start_run(&self, hash: Hash, id: Hash) -> Result<RunRow, PlanError> {
+        let slot = self.slot(true).await?;
+        let admitted = self.blocking(move |shared| (shared.admit(hash), drop(slot)).0);
+        let (plan, Permission { budget, why }) = admitted.await?;
+        Ok(self.0.runs.start(id, plan, budget, why).await?.row())
+    }
+}
+
+impl Shared {
+    /// Returns the right to run a plan now. An approval takes precedence over the policy, but not over its denials.
+    pub(super) fn permission(&self, policy: &Policy, record: &Record) -> Result<Permission, PlanError> {
+        policy.check(&record.definition.actions)?;
+        let (key, hash) = (self.services.identity.account(), record.definition.hash);
+        match approval::check(&key, hash, record.approval.as_ref(), now()) {
+            Ok(it) => {
+                let why = format!("approved by {} until {}", it.signer, it.expires);
+                Ok(Permission { budget: it.budget_uftns, why })
+            }
+            Err(_) if policy.covers(&record.row()) => {
+                Ok(Permission { budget: record.budget, why: "allowed by the policy's auto_approve".into() })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Takes a new snapshot of a plan's inputs, and checks that the plan may run with them. Blocks.
+    fn admit(&self, hash: Hash) -> Result<(Prepared, Permission), PlanError> {
+        let record = self.store.get(hash)?;
+        self.permission(&self.policy()?, &record)?;
+        let plan = self.refresh(&record).map_err(PlanError::Conflict)?;
+        // A snapshot can take minutes, and the owner may have revoked the approval in the meantime.
+        Ok((plan, self.permission(&self.policy()?, &*self.store.get(hash)?)?))
+    }
+
+    fn refresh(&self, record: &Record) -> Result<Prepared, String> {
+        let (stored, current) = (&record.definition, actions(&self.services));
+        let every = stored.schedule.as_ref().map(|cron| format!(" --every {cron:?}")).unwrap_or_default();
+        let again = format!("simulate and approve the plan again with `mesh30k plan run FILE{every}`");
+        for action in &stored.actions {
+            let name = &action.name;
+            let gone = || format!("the tool {name} is gone; attach its MCP server with `mesh30k agent attach --mcp`");
+            let found = current.iter().find(|it| it.name == *name).ok_or_else(gone)?;
+            if (&found.version, &found.tool) != (&action.version, &action.tool) {
+                return Err(format!("the schema of {name} has changed since the plan was checked; {again}"));
+            }
+        }
+        let (program, folder) = (stored.compile()?, Folder::open(&self.services, &stored.folder)?);
+        if let Some(error) = inputs::inspect(&program, &stored.source, Place::Folder(&folder)).first() {
+            return Err(format!("line {}: {}", error.line, error.message));
+        }
+        let Snapshot { inputs, leases, .. } = Snapshot::take(&self.services, &folder, &program)?;
+        let mut bound = inputs.iter().filter(|(path, _)| !record.by_path.contains(*path));
+        if let Some((path, _)) = bound.find(|(path, value)| stored.inputs.get(*path) != Some(value)) {
+            let hint = stored.schedule.as_ref().map_or("", |_| ". To let data change, list it in `plan(inputs=[...])`");
+            return Err(format!("the input {path:?} has changed since the plan was checked; {again}{hint}"));
+        }
+        // The signature covers only the hash, so the hash must cover what is about to run.
+        let definition = Definition { inputs, ..stored.clone() };
+        if hash_of(&definition, &record.by_path) != stored.hash {
+            return Err(format!("the stored plan does not match its hash; {again}"));
+        }
+        Ok(Prepared { definition: Arc::new(definition), program: Arc::new(program), leases })
+    }
+}

@@ -1,0 +1,270 @@
+//! The stored plans. Every method blocks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fs, io};
+
+use mesh30k_files::{Access, TEMPORARY_SUFFIX};
+use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
+use mesh30k_plans_core::action::Hazard;
+use mesh30k_plans_core::api::{Approval, PlanRow, Simulation};
+use mesh30k_plans_core::schedule::Timetable;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::error::PlanError;
+use crate::folder::FOLDERS_DIR;
+use crate::prepared::Definition;
+
+/// The directory of the records and their simulations, in the data directory.
+const STORED_DIR: &str = "plans/stored";
+const RECORD: &str = "plan";
+const SIMULATION: &str = "simulation";
+/// Maximum number of plans that the owner has submitted or approved.
+const PLANS_MAX: usize = 256;
+/// Maximum number of proposals that the owner has not approved, in total and of one token.
+const PROPOSALS_MAX: usize = 32;
+const TOKEN_PROPOSALS_MAX: usize = 8;
+/// Minimum number of digits of an abbreviated hash.
+const PREFIX_DIGITS_MIN: usize = 4;
+
+/// A stored plan. It holds no leases, because each run takes a new snapshot of the inputs.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Record {
+    pub(super) definition: Definition,
+    /// The inputs whose content the hash does not cover.
+    pub(super) by_path: BTreeSet<String>,
+    pub(super) hazard: Hazard,
+    pub(super) budget: Uftns,
+    pub(super) created: TimeMs,
+    pub(super) proposed_by: Option<String>,
+    /// Stays true after the approval is revoked, because the folder may hold results.
+    pub(super) was_approved: bool,
+    pub(super) approval: Option<Approval>,
+    /// Set while the schedule is active.
+    pub(super) timetable: Option<Timetable>,
+    pub(super) problem: Option<String>,
+}
+
+type Records = BTreeMap<Hash, Arc<Record>>;
+
+/// The records by hash, each with a file.
+pub(super) struct Store {
+    dir: PathBuf,
+    folders: PathBuf,
+    records: Mutex<Records>,
+}
+
+impl Record {
+    /// Returns the summary, without the fields that depend on the time and the policy.
+    pub(super) fn row(&self) -> PlanRow {
+        PlanRow {
+            hash: self.definition.hash,
+            name: self.definition.name.clone(),
+            folder: self.definition.folder.clone(),
+            created: self.created,
+            proposed_by: self.proposed_by.clone(),
+            is_proposal: self.is_proposal(),
+            hazard: self.hazard,
+            budget_uftns: self.budget,
+            approval: self.approval.clone(),
+            may_run: false,
+            schedule: self.definition.schedule.clone(),
+            next_run: None,
+            problem: self.problem.clone(),
+        }
+    }
+
+    /// Returns whether both are versions of one plan.
+    pub(super) fn is_version_of(&self, other: &Self) -> bool {
+        (&self.definition.folder, &self.definition.name) == (&other.definition.folder, &other.definition.name)
+    }
+
+    /// Returns whether a token has proposed the plan and the owner has never approved it.
+    pub(super) const fn is_proposal(&self) -> bool {
+        self.proposed_by.is_some() && !self.was_approved
+    }
+}
+
+impl Store {
+    /// Loads the records. A damaged one is logged and left out.
+    pub(super) fn open(data_dir: &Path) -> io::Result<Self> {
+        let (dir, folders) = (data_dir.join(STORED_DIR), data_dir.join(FOLDERS_DIR));
+        fs::create_dir_all(&dir)?;
+        fs::create_dir_all(&folders)?;
+        let mut records = Records::new();
+        for entry in fs::read_dir(&dir)? {
+            let path = entry?.path();
+            if path.to_string_lossy().ends_with(TEMPORARY_SUFFIX) {
+                fs::remove_file(&path)?;
+            } else if path.extension().is_some_and(|extension| extension == RECORD) {
+                match load::<Record>(&path) {
+                    Ok(record) => drop(records.insert(record.definition.hash, Arc::new(record))),
+                    Err(error) => tracing::warn!(path = %path.display(), %error, "cannot read a plan; submit it again"),
+                }
+            }
+        }
+        Ok(Self { dir, folders: folders.canonicalize()?, records: Mutex::new(records) })
+    }
+
+    /// Returns the path of a folder that the node creates for a plan.
+    pub(super) fn folder(&self, id: Hash) -> PathBuf {
+        self.folders.join(format!("{:.32}", id.to_string()))
+    }
+
+    /// Returns the records, newest first.
+    pub(super) fn all(&self) -> Vec<Arc<Record>> {
+        let mut all: Vec<_> = self.lock().values().cloned().collect();
+        all.sort_by_key(|record| std::cmp::Reverse(record.created));
+        all
+    }
+
+    pub(super) fn get(&self, hash: Hash) -> Result<Arc<Record>, PlanError> {
+        self.lock().get(&hash).cloned().ok_or_else(|| unknown(&hash.short()))
+    }
+
+    /// Finds a record by its hash, which may be abbreviated.
+    pub(super) fn find(&self, prefix: &str) -> Result<Arc<Record>, PlanError> {
+        let records = self.lock();
+        let mut found = records.iter().filter(|(hash, _)| hash.to_string().starts_with(prefix));
+        match (found.next(), found.next()) {
+            (None, _) => Err(unknown(prefix)),
+            (Some((_, record)), None) if prefix.len() >= PREFIX_DIGITS_MIN => Ok(Arc::clone(record)),
+            _ => Err(PlanError::Invalid(format!("{prefix:?} is too short to identify a plan; give more digits"))),
+        }
+    }
+
+    pub(super) fn simulation(&self, hash: Hash) -> Option<Simulation> {
+        load(&self.path(hash, SIMULATION)).ok()
+    }
+
+    /// Stores a plan. If it is already stored, it keeps its proposer, approval and schedule. `runs` tells for each plan
+    /// that has a run whether one is still active.
+    pub(super) fn insert(
+        &self,
+        mut record: Record,
+        simulation: Option<&Simulation>,
+        runs: &BTreeMap<Hash, bool>,
+    ) -> Result<Arc<Record>, PlanError> {
+        let (mut records, hash) = (self.lock(), record.definition.hash);
+        let evicted = match records.get(&hash) {
+            Some(old) => {
+                record = Record { definition: record.definition, created: record.created, ..Record::clone(old) };
+                None
+            }
+            None => victim(&records, &record, runs)?,
+        };
+        let record = self.save(&mut records, record)?;
+        if let Some(evicted) = evicted {
+            self.remove(&mut records, evicted);
+        }
+        simulation.map_or(Ok(()), |simulation| write(&self.path(hash, SIMULATION), simulation))?;
+        Ok(record)
+    }
+
+    /// Changes a record durably.
+    pub(super) fn update(&self, hash: Hash, change: impl FnOnce(&mut Record)) -> Result<Arc<Record>, PlanError> {
+        let mut records = self.lock();
+        let mut record = Record::clone(records.get(&hash).ok_or_else(|| unknown(&hash.short()))?);
+        change(&mut record);
+        self.save(&mut records, record)
+    }
+
+    /// Activates a plan's schedule unless it is active, and stops those of the plan's other versions.
+    pub(super) fn activate(&self, hash: Hash, timetable: Timetable) -> Result<Arc<Record>, PlanError> {
+        let mut records = self.lock();
+        let mut record = Record::clone(records.get(&hash).ok_or_else(|| unknown(&hash.short()))?);
+        let timetable = record.timetable.take().unwrap_or(timetable);
+        let others = records.values().filter(|it| it.timetable.is_some() && it.definition.hash != hash);
+        for old in others.filter(|it| it.is_version_of(&record)).cloned().collect::<Vec<_>>() {
+            let problem = Some(format!("plan {} has replaced this schedule", hash.short()));
+            self.save(&mut records, Record { timetable: None, problem, ..Record::clone(&old) })?;
+        }
+        self.save(&mut records, Record { timetable: Some(timetable), problem: None, ..record })
+    }
+
+    /// Removes a plan's approval and stops its schedule. A proposal that was never approved is deleted.
+    pub(super) fn revoke(&self, hash: Hash) -> Result<Arc<Record>, PlanError> {
+        let mut records = self.lock();
+        let old = records.get(&hash).cloned().ok_or_else(|| unknown(&hash.short()))?;
+        if old.is_proposal() {
+            self.remove(&mut records, hash);
+            return Ok(old);
+        }
+        self.save(&mut records, Record { approval: None, timetable: None, problem: None, ..Record::clone(&old) })
+    }
+
+    fn remove(&self, records: &mut Records, hash: Hash) {
+        for extension in [SIMULATION, RECORD] {
+            fs::remove_file(self.path(hash, extension)).unwrap_or_default();
+        }
+        if let Some(old) = records.remove(&hash) {
+            self.remove_folder(records, &old.definition.folder);
+        }
+    }
+
+    /// Deletes a folder if the node has created it and no stored plan uses it.
+    pub(super) fn release_folder(&self, folder: &Path) {
+        self.remove_folder(&self.lock(), folder);
+    }
+
+    fn remove_folder(&self, records: &Records, folder: &Path) {
+        if folder.parent() == Some(&self.folders) && records.values().all(|it| it.definition.folder != folder) {
+            fs::remove_dir_all(folder).unwrap_or_default();
+        }
+    }
+
+    fn save(&self, records: &mut Records, record: Record) -> Result<Arc<Record>, PlanError> {
+        let (hash, record) = (record.definition.hash, Arc::new(record));
+        write(&self.path(hash, RECORD), &*record)?;
+        records.insert(hash, Arc::clone(&record));
+        Ok(record)
+    }
+
+    fn path(&self, hash: Hash, extension: &str) -> PathBuf {
+        self.dir.join(format!("{hash}.{extension}"))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Records> {
+        self.records.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns the plan that must be evicted to make room for `new`. A proposal evicts only a proposal of the same token.
+fn victim(records: &Records, new: &Record, runs: &BTreeMap<Hash, bool>) -> Result<Option<Hash>, PlanError> {
+    let mut rivals: Vec<_> = records.iter().filter(|(_, it)| it.is_proposal() == new.is_proposal()).collect();
+    let limit = if new.is_proposal() { PROPOSALS_MAX } else { PLANS_MAX };
+    let mut is_full = rivals.len() >= limit;
+    if new.is_proposal() {
+        rivals.retain(|(_, it)| it.proposed_by == new.proposed_by);
+        is_full |= rivals.len() >= TOKEN_PROPOSALS_MAX;
+    }
+    if !is_full {
+        return Ok(None);
+    }
+    let idle = rivals.into_iter().filter(|(hash, it)| it.timetable.is_none() && runs.get(hash) != Some(&true));
+    let is_approved = |it: &Record| it.approval.as_ref().is_some_and(|approval| approval.expires > new.created);
+    let least_used = idle.min_by_key(|(hash, it)| (is_approved(it), runs.contains_key(hash), it.created));
+    least_used.map(|(hash, _)| Some(*hash)).ok_or_else(|| {
+        PlanError::Conflict(if new.is_proposal() {
+            format!("{limit} proposals are waiting, which is the limit; ask the node's owner to approve or revoke one")
+        } else {
+            format!("{limit} plans are scheduled or running, which is the limit; revoke a schedule or cancel a run")
+        })
+    })
+}
+
+fn unknown(prefix: &str) -> PlanError {
+    PlanError::NotFound(format!("no plan has the hash {:?}; see `mesh30k plan list`", format!("{prefix:.64}")))
+}
+
+fn load<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
+    Ok(serde_json::from_slice(&fs::read(path)?)?)
+}
+
+fn write(path: &Path, value: &impl Serialize) -> Result<(), PlanError> {
+    let bytes = serde_json::to_vec(value).map_err(io::Error::from);
+    let written = bytes.and_then(|bytes| mesh30k_files::replace(path, &bytes, Access::Owner));
+    written.map_err(|error| PlanError::Unavailable(format!("cannot store the plan: {error}")))
+}

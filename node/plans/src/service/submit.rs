@@ -1,0 +1,238 @@
+//! Checking, hashing, simulating and storing a plan.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use mesh30k_ledger::types::{Hash, visible};
+use mesh30k_plans_core::api::{CheckAnswer, Diagnostic, PlanDetail, PlanRequest};
+use mesh30k_plans_core::catalog::Catalog;
+use mesh30k_plans_core::compile;
+use mesh30k_plans_core::program::Program;
+use mesh30k_plans_core::schedule::Schedule;
+use mesh30k_runtime::supervise::spawn;
+use serde_json::json;
+
+use super::inputs::{self, Place, Snapshot};
+use super::store::Record;
+use super::{Plans, Shared, is_active};
+use crate::error::PlanError;
+use crate::folder::{self, Folder};
+use crate::prepared::{Definition, Prepared};
+use crate::services::now;
+use crate::simulation::simulate;
+
+/// Maximum total size of the files of a request, in bytes.
+const FILES_BYTES_MAX: usize = 1 << 20;
+/// Maximum number of names in all their paths, which bounds the files and directories that a request creates.
+const FILE_NAMES_MAX: usize = 128;
+const NAME_CHARS_MAX: usize = 64;
+
+/// The spending token that sends a request.
+#[derive(Clone, Debug)]
+pub struct Proposer {
+    pub token: Hash,
+    pub name: String,
+}
+
+/// A request whose plan is valid. Its name, schedule and folder are normalised.
+struct Checked {
+    request: PlanRequest,
+    program: Program,
+}
+
+impl Plans {
+    /// Checks a plan and the paths that it uses, and stores nothing. `proposer` is `None` for the owner.
+    ///
+    /// # Errors
+    /// Fails if the folder, the files or the schedule are invalid. Mistakes in the plan are part of the answer.
+    pub async fn check(&self, request: PlanRequest, proposer: Option<Proposer>) -> Result<CheckAnswer, PlanError> {
+        let is_owner = proposer.is_none();
+        let (slot, catalog) = (self.slot(is_owner).await?, self.catalog(is_owner).await?);
+        self.blocking(move |shared| {
+            let _slot = slot;
+            Ok(match shared.check(request, is_owner, &catalog)? {
+                Ok(checked) => CheckAnswer { errors: Vec::new(), steps: checked.program.rows() },
+                Err(errors) => CheckAnswer { errors, steps: Vec::new() },
+            })
+        })
+        .await
+    }
+
+    /// Checks, simulates and stores a plan. The same request with the same inputs gives the same hash.
+    ///
+    /// # Errors
+    /// Fails like [`Self::check`], if the plan has mistakes, and if there is no room for it.
+    pub async fn submit(&self, request: PlanRequest, proposer: Option<Proposer>) -> Result<PlanDetail, PlanError> {
+        let (plans, is_owner) = (self.clone(), proposer.is_none());
+        let (slot, catalog) = (self.slot(is_owner).await?, self.catalog(is_owner).await?);
+        // A client that disconnects must neither free its slot early nor leave a folder behind.
+        let work = spawn("plan-submit", async move {
+            let _slot = slot;
+            let checked = plans.blocking(move |shared| {
+                let (name, source) = (name_of(&request.name), request.source.clone());
+                shared.check(request, is_owner, &catalog)?.map_err(|errors| rendered(&errors, &name, &source))
+            });
+            let checked = checked.await?;
+            let folder = checked.request.folder.clone();
+            let folder = folder.unwrap_or_else(|| plans.0.store.folder(checked.folder_id(proposer.as_ref())));
+            let detail = Box::pin(plans.store(checked, folder.clone(), proposer)).await;
+            plans.blocking(move |shared| shared.store.release_folder(&folder)).await;
+            detail
+        });
+        let mut detail =
+            work.await.map_err(|_| PlanError::Unavailable("the plan was not stored; try again".into()))??;
+        if !is_owner {
+            (detail.plan.folder, detail.plan.problem) = (PathBuf::new(), None);
+        }
+        Ok(detail)
+    }
+
+    async fn store(&self, checked: Checked, folder: PathBuf, by: Option<Proposer>) -> Result<PlanDetail, PlanError> {
+        let (is_approval_enough, path) = (checked.request.is_approval_enough, folder.clone());
+        let is_dry_run = checked.request.is_dry_run;
+        if by.is_some()
+            && let Some(detail) = self.blocking(move |shared| shared.taken_over(&path)).await
+        {
+            return detail;
+        }
+        let (record, plan, may_run) = self
+            .blocking(move |shared| {
+                let (record, plan) = shared.prepare(checked, folder, by).map_err(PlanError::Invalid)?;
+                let stored = shared.store.get(record.definition.hash).ok();
+                let may_run = shared.row(stored.as_deref().unwrap_or(&record)).may_run;
+                Ok::<_, PlanError>((record, plan, may_run))
+            })
+            .await?;
+        let simulation =
+            if is_approval_enough && may_run { None } else { Some(simulate(&self.0.services, &plan).await) };
+        self.blocking(move |shared| {
+            if is_dry_run {
+                return Ok(PlanDetail { simulation, ..shared.detail(&record) });
+            }
+            let mut runs = BTreeMap::new();
+            shared.runs.list().iter().for_each(|run| *runs.entry(run.plan).or_default() |= is_active(run));
+            let record = match shared.store.get(record.definition.hash) {
+                Ok(stored) if simulation.is_none() => stored,
+                _ => shared.store.insert(record, simulation.as_ref(), &runs)?,
+            };
+            Ok(shared.detail(&record))
+        })
+        .await
+    }
+}
+
+impl Shared {
+    fn check(
+        &self,
+        mut request: PlanRequest,
+        is_owner: bool,
+        catalog: &Catalog,
+    ) -> Result<Result<Checked, Vec<Diagnostic>>, PlanError> {
+        if request.folder.is_some() && !is_owner {
+            return Err(PlanError::Forbidden("only the node's owner may set `folder`; send `files` instead".into()));
+        }
+        let folder = self.normalise(&mut request).map_err(PlanError::Invalid)?;
+        Ok(compile(&request.source, catalog).and_then(|program| {
+            let place = folder.as_ref().map_or(Place::Files(&request.files), Place::Folder);
+            let errors = inputs::inspect(&program, &request.source, place);
+            request.name = name_of(program.name.as_ref().unwrap_or(&request.name));
+            if errors.is_empty() { Ok(Checked { request, program }) } else { Err(errors) }
+        }))
+    }
+
+    /// Validates everything but the source, and opens the request's folder.
+    fn normalise(&self, request: &mut PlanRequest) -> Result<Option<Folder>, String> {
+        request.schedule = request.schedule.as_deref().map(Schedule::parse).transpose()?.map(String::from);
+        let bytes: usize = request.files.values().map(String::len).sum();
+        let names: usize = request.files.keys().map(|path| path.split('/').count()).sum();
+        if bytes > FILES_BYTES_MAX || names > FILE_NAMES_MAX {
+            return Err(format!(
+                "`files` has {bytes} bytes and {names} names in its paths, but the limits are {FILES_BYTES_MAX} and \
+                 {FILE_NAMES_MAX}; use fewer or smaller files"
+            ));
+        }
+        request.files.keys().try_for_each(|path| folder::check(path))?;
+        let Some(path) = &mut request.folder else { return Ok(None) };
+        if names > 0 {
+            return Err("set either `folder` or `files`, not both".into());
+        }
+        *path = Folder::resolve(path)?;
+        path.to_str().ok_or_else(|| format!("the path {path:?} is not UTF-8; rename the folder"))?;
+        Folder::open(&self.services, path).map(Some)
+    }
+
+    /// Answers a repeated proposal once the owner has used its folder, which may now hold results that are private.
+    fn taken_over(&self, folder: &Path) -> Option<Result<PlanDetail, PlanError>> {
+        let mut records = self.store.all();
+        records.retain(|record| record.definition.folder == folder);
+        if records.iter().all(|record| record.is_proposal()) {
+            return None;
+        }
+        let proposal = records.iter().find(|record| record.proposed_by.is_some());
+        let detail = proposal.map(|record| PlanDetail { inputs: Vec::new(), simulation: None, ..self.detail(record) });
+        Some(detail.ok_or_else(|| PlanError::Conflict("this plan was already proposed; give it another name".into())))
+    }
+
+    fn prepare(&self, checked: Checked, path: PathBuf, by: Option<Proposer>) -> Result<(Record, Prepared), String> {
+        let Checked { request: PlanRequest { source, name, folder: named, files, schedule, .. }, program } = checked;
+        if named.is_none() {
+            std::fs::create_dir_all(&path).map_err(|error| format!("cannot create the plan's folder: {error}"))?;
+        }
+        let folder = Folder::open(&self.services, &path)?;
+        for (path, text) in &files {
+            // An earlier run may have changed the file.
+            if folder.read(path)?.is_none() {
+                folder.replace(path, &mut text.as_bytes())?;
+            }
+        }
+        let Snapshot { inputs, leases, .. } = Snapshot::take(&self.services, &folder, &program)?;
+        let by_path = if schedule.is_some() { program.inputs.clone() } else { BTreeSet::new() };
+        let actions = program.actions().into_values().cloned().collect();
+        let mut definition = Definition { hash: Hash([0; 32]), name, source, actions, folder: path, inputs, schedule };
+        definition.hash = hash_of(&definition, &by_path);
+        let record = Record {
+            definition: definition.clone(),
+            by_path,
+            hazard: program.hazard(),
+            budget: program.budget,
+            created: now(),
+            proposed_by: by.map(|proposer| proposer.name),
+            was_approved: false,
+            approval: None,
+            timetable: None,
+            problem: None,
+        };
+        Ok((record, Prepared { definition: Arc::new(definition), program: Arc::new(program), leases }))
+    }
+}
+
+impl Checked {
+    /// Names the folder that the node creates. Each token has its own folders, and therefore its own hashes.
+    fn folder_id(&self, proposer: Option<&Proposer>) -> Hash {
+        let PlanRequest { source, name, files, schedule, .. } = &self.request;
+        let all = json!([proposer.map(|it| it.token), name, source, files, schedule]);
+        Hash::derive("mesh30k plan folder v1", &[all.to_string().as_bytes()])
+    }
+}
+
+/// Returns the hash that an approval signs. The inputs in `by_path` count without their content.
+pub(super) fn hash_of(definition: &Definition, by_path: &BTreeSet<String>) -> Hash {
+    let Definition { hash: _, name, source, actions, folder, inputs, schedule } = definition;
+    let actions: Vec<_> = actions.iter().map(|action| (&action.name, &action.version, &action.tool)).collect();
+    let inputs: Vec<_> =
+        inputs.iter().map(|(path, value)| (path, (!by_path.contains(path)).then_some(value))).collect();
+    let all = serde_json::to_vec(&(name, source, actions, folder.to_string_lossy(), inputs, schedule));
+    Hash::derive("mesh30k plan v1", &[&all.unwrap_or_default()])
+}
+
+/// Returns a name that is short and safe to print.
+fn name_of(text: &str) -> String {
+    let name = if text.trim().is_empty() { "plan" } else { text.trim() };
+    format!("{:.NAME_CHARS_MAX$}", visible(&format!("{name:.NAME_CHARS_MAX$}")))
+}
+
+fn rendered(errors: &[Diagnostic], name: &str, source: &str) -> PlanError {
+    let errors: Vec<_> = errors.iter().map(|error| error.render(name, source)).collect();
+    PlanError::Invalid(format!("the plan is invalid:\n{}", errors.join("\n")))
+}

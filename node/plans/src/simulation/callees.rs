@@ -1,0 +1,108 @@
+//! Estimates the calls that a simulation never makes, from the prices and speeds that their callees advertise.
+
+use mesh30k_api::calls::AgentAddress;
+use mesh30k_ledger::types::{NodeId, Skill, Uftns};
+use mesh30k_plans_core::api::Estimate;
+use mesh30k_plans_core::interpreter::Call;
+use mesh30k_plans_core::value::Value;
+use mesh30k_tasks_core::models::token_price;
+use mesh30k_tasks_core::schedule::Candidate;
+use mesh30k_tasks_core::spec::AgentQuery;
+
+use super::market::{Market, add};
+use super::samples::bytes_of;
+use crate::actions::{Kind, model};
+use crate::services::Services;
+
+/// Assumptions for what is not advertised.
+const CALL_MS: u64 = 1_000;
+const AGENT_SLOTS: u64 = 4;
+const TOKENS_PER_S: u32 = 20;
+const BYTES_PER_TOKEN: u64 = 4;
+const UNKNOWN_TEXT_BYTES: u64 = 2_000;
+/// The default of `max_tokens`.
+const ANSWER_TOKENS: u64 = 1_024;
+
+/// Estimates the calls that one step makes at one time. People take no time and cost nothing.
+pub(super) async fn estimate(
+    services: &Services,
+    market: &Market,
+    kind: Option<Kind>,
+    calls: &[Call],
+) -> Result<Estimate, String> {
+    let Some(first) = calls.first() else { return Ok(Estimate::default()) };
+    let wait = |name| Ok(Estimate { time_ms: number(first, name).unwrap_or(CALL_MS), ..Estimate::default() });
+    match (kind, &first.action.tool) {
+        (_, Some(tool)) => agent(services, market, &tool.agent, calls).await,
+        (Some(Kind::Agent), _) => agent(services, market, word(first, "agent").unwrap_or_default(), calls).await,
+        (Some(Kind::Model), _) => ask_model(services, market, first, calls).await,
+        (Some(Kind::Council), _) => wait("wait"),
+        (Some(Kind::Event), _) => wait("in"),
+        _ => Ok(Estimate::default()),
+    }
+}
+
+async fn agent(services: &Services, market: &Market, address: &str, calls: &[Call]) -> Result<Estimate, String> {
+    let AgentAddress { name, owner } = address.parse()?;
+    let mut own = services.attached.rows().into_iter().filter(|row| row.is_present);
+    let own = own.find(|row| row.name == name && owner.is_none_or(|owner| owner == row.owner));
+    let (skill, rate) = match &own {
+        Some(row) => (row.skill, Uftns::ZERO),
+        None => {
+            let query = AgentQuery { skill: None, name: Some(name), owner };
+            services.tasks.agent_price(query).await.map_err(|error| error.to_string())?
+        }
+    };
+    let host = Candidate { is_local: own.is_some(), ..market.outlook.own };
+    let bill = |call| match skill {
+        Skill::Infer => bill_tokens(market, &host, rate, call),
+        Skill::Run | Skill::Review => market.bill(&host, rate, 0, 0),
+    };
+    let call_ms = own.as_ref().and_then(|row| row.work_us).map_or(CALL_MS, |(median_us, _)| median_us / 1_000);
+    let rounds = (calls.len() as u64).div_ceil(own.map_or(AGENT_SLOTS, |row| row.slots.max(1).into()));
+    Ok(Estimate { time_ms: rounds.saturating_mul(call_ms), ..calls.iter().map(bill).fold(Estimate::default(), add) })
+}
+
+/// Assumes that every answer has `max_tokens`, and that the dearest server gives it.
+async fn ask_model(services: &Services, market: &Market, first: &Call, calls: &[Call]) -> Result<Estimate, String> {
+    let (models, name) = (services.tasks.models(), word(first, "model").unwrap_or("auto"));
+    let is_auto = name.split('@').next() == Some("auto");
+    let servers = if is_auto { models.list().await } else { models.servers_of(name).await };
+    // `auto` does not use every server.
+    let is_free = model::quote(services, first).await?.price_max.is_zero();
+    let usable = || servers.iter().filter(|server| !is_free || server.price_uftns.is_zero());
+    let server = usable().max_by_key(|server| server.price_uftns);
+    let server = server.ok_or_else(|| format!("no node serves the model {name} now"))?;
+    let host = host_or_own(market, server.host);
+    let bills = calls.iter().map(|call| bill_tokens(market, &host, server.price_uftns, call));
+    let slots: u64 = usable().map(|server| u64::from(server.slots)).sum();
+    let call_ms = answer_tokens(first) * 1_000 / u64::from(server.tokens_per_s.unwrap_or(TOKENS_PER_S).max(1));
+    let time_ms = (calls.len() as u64).div_ceil(slots.max(1)).saturating_mul(call_ms);
+    Ok(Estimate { time_ms, ..bills.fold(Estimate::default(), add) })
+}
+
+/// A host that takes no sandboxed jobs is assumed to be on the same grid as this node.
+fn host_or_own(market: &Market, id: NodeId) -> Candidate {
+    let own = market.outlook.own;
+    let quoted = market.outlook.others.iter().find(|host| host.id.host == id);
+    quoted.copied().unwrap_or(Candidate { is_local: id == own.id.host, ..own })
+}
+
+fn bill_tokens(market: &Market, host: &Candidate, rate: Uftns, call: &Call) -> Estimate {
+    let texts = ["prompt", "system", "input"].into_iter().filter_map(|name| call.arguments.get(name));
+    let bytes = texts.map(|text| if text.is_known() { bytes_of(text) } else { UNKNOWN_TEXT_BYTES });
+    let tokens = bytes.fold(0, u64::saturating_add) / BYTES_PER_TOKEN + answer_tokens(call);
+    market.bill(host, token_price(tokens, rate), 0, tokens)
+}
+
+fn answer_tokens(call: &Call) -> u64 {
+    number(call, "max_tokens").unwrap_or(ANSWER_TOKENS)
+}
+
+fn word<'a>(call: &'a Call, name: &str) -> Option<&'a str> {
+    if let Value::Text(text) = call.arguments.get(name)? { Some(text) } else { None }
+}
+
+fn number(call: &Call, name: &str) -> Option<u64> {
+    if let Value::Number(number) = call.arguments.get(name)? { Some(*number as u64) } else { None }
+}

@@ -1,0 +1,145 @@
+//! Lists what a plan can change and disclose. Both lists come from the program, and have one entry for each such step.
+
+use std::collections::BTreeSet;
+
+use mesh30k_plans_core::action::{Action, Hazard};
+use mesh30k_plans_core::api::{Disclosure, Effect};
+use mesh30k_plans_core::expression::Expression;
+use mesh30k_plans_core::program::{Body, SOURCE_BYTES_MAX, Step};
+use mesh30k_plans_core::value::Value;
+
+use super::flow::word;
+use super::report::Report;
+use crate::actions::{Kind, shortened};
+
+/// Maximum length of a computed argument, in characters. Constants are shown in full.
+const COMPUTED_CHARS_MAX: usize = 200;
+/// Maximum size of all constants together, in bytes. Only a plan that uses a long value many times reaches it.
+const CONSTANT_BYTES_MAX: usize = 4 * SOURCE_BYTES_MAX;
+/// Maximum number of sources of one disclosure, and maximum length of each in characters.
+const SOURCES_MAX: usize = 16;
+const SOURCE_CHARS_MAX: usize = 200;
+
+/// Returns an effect for every step with a medium or high hazard, whether or not the simulation has reached it.
+pub(super) fn effects(report: &Report<'_>) -> Vec<Effect> {
+    let (mut effects, mut bytes_left) = (Vec::new(), CONSTANT_BYTES_MAX);
+    for (index, place) in report.flow.steps.iter().enumerate() {
+        let Body::Call { action, arguments } = &place.step.body else { continue };
+        if action.hazard < Hazard::Medium {
+            continue;
+        }
+        let given = action.parameters.iter().filter_map(|it| arguments.get_key_value(&it.name));
+        let shown = given.map(|(name, expression)| {
+            let shown = seen(report, index, name).filter(|_| !matches!(expression, Expression::Constant(_)));
+            let shown = shown.unwrap_or_else(|| shortened(&outline(expression), bytes_left.max(COMPUTED_CHARS_MAX)));
+            bytes_left = bytes_left.saturating_sub(shown.len());
+            format!("{name}={shown}")
+        });
+        let description = format!("{}({})", action.name, shown.collect::<Vec<_>>().join(", "));
+        let (step, is_conditional) = (place.step.path.clone(), place.is_conditional);
+        effects.push(Effect { step, hazard: action.hazard, description, is_conditional });
+    }
+    effects
+}
+
+/// Returns a disclosure for every step that can send its arguments away from this node.
+pub(super) fn disclosures(report: &Report<'_>) -> Vec<Disclosure> {
+    let steps = report.flow.steps.iter().enumerate();
+    let mut sources: Vec<_> = steps.clone().filter_map(|(index, place)| Some((index, source(place.step)?))).collect();
+    // If a list is cut, it should keep the files.
+    sources.sort_by_key(|(index, _)| report.flow.steps[*index].step.action().and_then(Kind::of) != Some(Kind::Read));
+    let reached = report.flow.reach(sources.iter().map(|(index, _)| *index), SOURCES_MAX + 1);
+    let disclosures = steps.filter_map(|(index, place)| {
+        let (to, tally) = (recipient(place.step, place.step.action()?)?, &report.tallies[index]);
+        let nodes = place.arguments.values().chain([&place.control, &place.start]);
+        let found: BTreeSet<_> = nodes.flat_map(|node| &reached[*node]).collect();
+        let mut names = Vec::new();
+        for name in found.iter().take(SOURCES_MAX).map(|position| shortened(&sources[**position].1, SOURCE_CHARS_MAX)) {
+            names.extend((!names.contains(&name)).then_some(name));
+        }
+        names.extend((found.len() > SOURCES_MAX).then(|| "and more".to_owned()));
+        // A directory's size is only that of its listing.
+        let mut has_directory = false;
+        let mut look = |leaf: &Value| has_directory |= matches!(leaf, Value::Directory(_));
+        tally.values.values().flat_map(|(values, _)| values).for_each(|value| value.for_each_leaf(&mut look));
+        let is_known =
+            !has_directory && report.has_seen_all_calls(index) && report.flow.has_exact_arguments(index, None);
+        Some(Disclosure { step: place.step.path.clone(), to, sources: names, bytes: is_known.then_some(tally.bytes) })
+    });
+    disclosures.collect()
+}
+
+/// Returns a text expression with `*` for each computed part.
+pub(super) fn pattern(expression: &Expression) -> String {
+    match expression {
+        Expression::Constant(Value::Text(text)) => text.to_string(),
+        Expression::Template(parts) => parts.iter().map(pattern).collect(),
+        _ => "*".to_owned(),
+    }
+}
+
+/// Shows the values that an argument had in the simulation, if the run will have them too.
+fn seen(report: &Report<'_>, index: usize, name: &str) -> Option<String> {
+    let is_exact = report.flow.is_exact(*report.flow.steps[index].arguments.get(name)?);
+    let (values, omitted) = report.tallies[index].values.get(name).filter(|_| is_exact)?;
+    let shown = values.iter().map(|value| shortened(&literal(value), COMPUTED_CHARS_MAX));
+    let omitted = (*omitted > 0).then(|| format!("[{omitted} more not shown]"));
+    let unknown = (!report.has_seen_all_calls(index)).then(|| "?".to_owned());
+    Some(shown.chain(omitted).chain(unknown).collect::<Vec<_>>().join(" | "))
+}
+
+/// Shows the constant parts of an expression, with `?` for the others.
+fn outline(expression: &Expression) -> String {
+    match expression {
+        Expression::Constant(value) => literal(value),
+        Expression::Template(parts) => {
+            let part = |part: &_| if matches!(part, Expression::Constant(_)) { pattern(part) } else { "${?}".into() };
+            literal(&Value::text(&parts.iter().map(part).collect::<String>()))
+        }
+        Expression::List(items) => format!("[{}]", items.iter().map(outline).collect::<Vec<_>>().join(", ")),
+        Expression::Record(fields) => record(fields.iter().map(|(name, field)| (name, outline(field)))),
+        _ => "?".to_owned(),
+    }
+}
+
+/// Shows a value in full, with control characters escaped. Redaction would let a plan hide text behind a fake secret.
+fn literal(value: &Value) -> String {
+    match value {
+        Value::Null => "null".to_owned(),
+        Value::Unknown => "?".to_owned(),
+        Value::Bool(truth) => truth.to_string(),
+        Value::Number(number) => number.to_string(),
+        Value::Text(text) => format!("{text:?}"),
+        Value::File(blob) => format!("<file of {} bytes>", blob.size),
+        Value::Directory(_) => "<directory>".to_owned(),
+        Value::List(items) => format!("[{}]", items.iter().map(literal).collect::<Vec<_>>().join(", ")),
+        Value::Record(fields) => record(fields.iter().map(|(name, field)| (name, literal(field)))),
+    }
+}
+
+fn record<'a>(fields: impl Iterator<Item = (&'a String, String)>) -> String {
+    format!("{{{}}}", fields.map(|(name, field)| format!("{name:?}: {field}")).collect::<Vec<_>>().join(", "))
+}
+
+/// Names the data that enters the run at a step.
+fn source(step: &Step) -> Option<String> {
+    match Kind::of(step.action()?)? {
+        Kind::Read => Some(word(step, "path")?.to_owned()),
+        Kind::Tool => Some(format!("the result of {}", step.path)),
+        Kind::Confirm | Kind::Ask => Some(format!("your answer to {}", step.path)),
+        Kind::Agent | Kind::Model | Kind::Council => Some(format!("the answer of {}", step.path)),
+        Kind::Split | Kind::Join | Kind::List | Kind::Write | Kind::Wasm | Kind::Event => None,
+    }
+}
+
+fn recipient(step: &Step, action: &Action) -> Option<String> {
+    Some(match Kind::of(action)? {
+        Kind::Wasm if word(step, "on") != Some("local") => "any host".to_owned(),
+        Kind::Agent => format!("agent {}", word(step, "agent").unwrap_or_default()),
+        Kind::Model => format!("the hosts of model {}", word(step, "model").unwrap_or("auto")),
+        Kind::Tool => format!("tool {}", action.name),
+        Kind::Council => "the members of a council".to_owned(),
+        Kind::Event => "the agents of an event".to_owned(),
+        _ => return None,
+    })
+}

@@ -1,0 +1,238 @@
+//! Static data-flow analysis (taint tracking): which values of a plan can depend on which steps.
+
+use std::collections::BTreeMap;
+
+use mesh30k_plans_core::expression::Expression;
+use mesh30k_plans_core::program::{Body, OnFailure, Program, Step};
+use mesh30k_plans_core::value::Value;
+
+use crate::actions::Kind;
+
+/// A node of the graph: an argument, a result, or what decides whether and how often a step runs.
+pub(super) type Node = usize;
+
+/// The data-flow graph of one program.
+pub(super) struct Flow<'a> {
+    /// All steps in the order of the source.
+    pub(super) steps: Vec<Place<'a>>,
+    by_path: BTreeMap<&'a str, usize>,
+    /// The nodes that each node's value flows into.
+    edges: Vec<Vec<Node>>,
+    is_inexact: Vec<bool>,
+}
+
+/// One step and its nodes.
+pub(super) struct Place<'a> {
+    pub(super) step: &'a Step,
+    /// Whether and how often the step runs.
+    pub(super) control: Node,
+    /// Whether the steps that it waits for succeed, and whether it succeeds itself. Only disclosures use these two.
+    pub(super) start: Node,
+    end: Node,
+    pub(super) result: Node,
+    pub(super) arguments: BTreeMap<&'a str, Node>,
+    /// True if the step or an enclosing block has `when`.
+    pub(super) is_conditional: bool,
+    /// True if the step or an enclosing block has `each` or `repeat`.
+    pub(super) is_looped: bool,
+}
+
+/// The names in scope. The last node of a name hides the others.
+type Names<'a> = BTreeMap<&'a str, Vec<Node>>;
+
+impl<'a> Flow<'a> {
+    /// Builds the graph. What can differ in a run, whatever the simulation finds, is inexact from the start.
+    pub(super) fn new(program: &'a Program, is_scheduled: bool) -> Self {
+        let mut flow = Self { steps: Vec::new(), by_path: BTreeMap::new(), edges: Vec::new(), is_inexact: Vec::new() };
+        flow.add_block(&program.steps, None, &mut Names::new());
+        for index in 0..flow.steps.len() {
+            let Place { step, control, result, .. } = flow.steps[index];
+            let may_skip = step.on_failure != OnFailure::Stop;
+            let may_differ = match step.action().and_then(Kind::of) {
+                Some(Kind::Read) => is_scheduled && word(step, "path").is_some_and(|it| program.inputs.contains(it)),
+                // The run does not reuse the sample, and another host can return anything.
+                Some(Kind::Wasm) => {
+                    step.constant("cache") == Some(&Value::Bool(false)) && word(step, "on") != Some("local")
+                }
+                // The owner can skip a write whose outcome is unknown.
+                Some(Kind::Write) => true,
+                _ => false,
+            };
+            if matches!(step.body, Body::Block(_)) && (may_skip || step.retries > 0) {
+                // A failure ends such a block early, so the run may reach steps that the simulation has not.
+                flow.mark(control);
+            } else if may_skip || may_differ {
+                flow.mark(result);
+            }
+        }
+        flow
+    }
+
+    /// Returns the position in [`Self::steps`] of the step with this path.
+    pub(super) fn index(&self, path: &str) -> Option<usize> {
+        self.by_path.get(path).copied()
+    }
+
+    /// Records that the run may get another result for a step than the simulation did.
+    pub(super) fn mark_inexact(&mut self, index: usize) {
+        self.mark(self.steps[index].result);
+    }
+
+    pub(super) fn mark_all_inexact(&mut self) {
+        self.is_inexact.fill(true);
+    }
+
+    /// Returns whether the node has, so far, had the values that it will have in the run.
+    pub(super) fn is_exact(&self, node: Node) -> bool {
+        !self.is_inexact[node]
+    }
+
+    /// Returns whether all arguments of a step are exact, except for the one named `except`.
+    pub(super) fn has_exact_arguments(&self, index: usize, except: Option<&str>) -> bool {
+        self.steps[index].arguments.iter().all(|(name, node)| Some(*name) == except || self.is_exact(*node))
+    }
+
+    /// Returns for each node the positions of the first `count_max` of `sources` whose results can reach it.
+    pub(super) fn reach(&self, sources: impl Iterator<Item = usize>, count_max: usize) -> Vec<Vec<usize>> {
+        let mut found = vec![Vec::new(); self.edges.len()];
+        for (position, source) in sources.enumerate() {
+            // Everything after a full node is full too, so each edge is followed at most `count_max` times.
+            spread(&self.edges, self.steps[source].result, |node| {
+                let is_new = found[node].len() < count_max && found[node].last() != Some(&position);
+                found[node].extend(is_new.then_some(position));
+                is_new
+            });
+        }
+        found
+    }
+
+    fn mark(&mut self, node: Node) {
+        let is_inexact = &mut self.is_inexact;
+        spread(&self.edges, node, |node| !std::mem::replace(&mut is_inexact[node], true));
+    }
+
+    /// The checker bounds the nesting of blocks.
+    fn add_block(&mut self, steps: &'a [Step], parent: Option<usize>, names: &mut Names<'a>) {
+        let mut ends: Vec<Node> = Vec::new();
+        for step in steps {
+            let (index, result) = (self.steps.len(), self.add_step(step, parent, names));
+            step.needs.iter().for_each(|need| self.edges[ends[*need]].push(self.steps[index].start));
+            ends.push(self.add_outcome(index, parent));
+            names.entry(&step.name).or_default().push(result);
+            if let Some(parent) = parent.filter(|_| step.is_named()) {
+                self.edges[result].push(self.steps[parent].result);
+            }
+        }
+        steps.iter().for_each(|step| _ = names.get_mut(step.name.as_str()).map(Vec::pop));
+    }
+
+    /// Connects what can make a step fail, and returns the node of its end. A failure keeps later steps from starting,
+    /// which a recipient can observe.
+    fn add_outcome(&mut self, index: usize, parent: Option<usize>) -> Node {
+        let Place { step, control, start, end, result, ref arguments, .. } = self.steps[index];
+        let can_fail_on_result = step.check.is_some() || matches!(step.body, Body::Value(_));
+        let causes = arguments.values().copied().chain([control, start]).chain(can_fail_on_result.then_some(result));
+        causes.for_each(|cause| self.edges[cause].push(end));
+        self.edges[end].extend((step.repeat.is_some() || step.retries > 0).then_some(start));
+        if let Some(parent) = parent {
+            self.edges[self.steps[parent].start].push(start);
+            self.edges[end].push(self.steps[parent].end);
+        }
+        end
+    }
+
+    /// Adds a step, and returns the node of its result.
+    fn add_step(&mut self, step: &'a Step, parent: Option<usize>, names: &mut Names<'a>) -> Node {
+        let (index, [items, control, start, end, result]) = (self.steps.len(), [(); 5].map(|()| self.node()));
+        let outer = parent.map(|parent| &self.steps[parent]);
+        let is_conditional = step.when.is_some() || outer.is_some_and(|outer| outer.is_conditional);
+        let is_looped = step.each.is_some() || step.repeat.is_some() || outer.is_some_and(|outer| outer.is_looped);
+        outer.inspect(|outer| self.edges[outer.control].push(control));
+        self.edges[items].push(control);
+        self.edges[control].push(result);
+        self.steps.push(Place {
+            step,
+            control,
+            start,
+            end,
+            result,
+            arguments: BTreeMap::new(),
+            is_conditional,
+            is_looped,
+        });
+        self.by_path.insert(&step.path, index);
+
+        let mut bound = Vec::new();
+        let mut bind = |names: &mut Names<'a>, name: &'a str, node| {
+            names.entry(name).or_default().push(node);
+            bound.push(name);
+        };
+        if let Some(each) = &step.each {
+            self.connect(each, items, names);
+            bind(names, "item", items);
+            bind(names, "index", items);
+        }
+        step.when.iter().for_each(|when| self.connect(when, control, names));
+        if step.repeat.is_some() {
+            bind(names, "previous", result);
+        }
+        match &step.body {
+            Body::Value(expression) => self.connect(expression, result, names),
+            Body::Block(steps) => self.add_block(steps, Some(index), names),
+            Body::Call { arguments, .. } => {
+                for (name, expression) in arguments {
+                    let node = self.node();
+                    self.connect(expression, node, names);
+                    self.edges[node].push(result);
+                    self.steps[index].arguments.insert(name, node);
+                }
+            }
+        }
+        bind(names, "result", result);
+        step.until.iter().for_each(|until| self.connect(until, control, names));
+        step.check.iter().for_each(|check| self.connect(check, result, names));
+        bound.into_iter().for_each(|name| _ = names.get_mut(name).map(Vec::pop));
+        result
+    }
+
+    fn node(&mut self) -> Node {
+        self.edges.push(Vec::new());
+        self.is_inexact.push(false);
+        self.edges.len() - 1
+    }
+
+    /// Adds an edge to `to` from each name in an expression.
+    fn connect(&mut self, expression: &Expression, to: Node, names: &Names<'a>) {
+        let mut open = vec![expression];
+        while let Some(expression) = open.pop() {
+            match expression {
+                Expression::Constant(_) => {}
+                Expression::Name(name) => {
+                    let from = names.get(name.as_str()).and_then(|nodes| nodes.last());
+                    from.inspect(|from| self.edges[**from].push(to));
+                }
+                Expression::Template(parts) | Expression::List(parts) | Expression::Function(_, parts) => {
+                    open.extend(parts);
+                }
+                Expression::Record(fields) => open.extend(fields.iter().map(|(_, field)| field)),
+                Expression::Index(left, right) | Expression::Binary(_, left, right) => open.extend([&**left, right]),
+                Expression::Not(operand) => open.push(operand),
+            }
+        }
+    }
+}
+
+/// Returns an argument if it is a constant text.
+pub(super) fn word<'a>(step: &'a Step, name: &str) -> Option<&'a str> {
+    if let Value::Text(text) = step.constant(name)? { Some(text) } else { None }
+}
+
+/// Visits `start` and follows the edges of each node for which `visit` returns true.
+fn spread(edges: &[Vec<Node>], start: Node, mut visit: impl FnMut(Node) -> bool) {
+    let mut open = vec![start];
+    while let Some(node) = open.pop() {
+        if visit(node) {
+            open.extend(&edges[node]);
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Chooses the calls to sample, and extrapolates from them to the others by input size.
+
+use std::collections::BTreeMap;
+
+use mesh30k_plans_core::value::Value;
+
+/// Number of calls that are run of those that a step makes at one time.
+pub(super) const SAMPLES_MAX: usize = 5;
+
+/// One measured call.
+#[derive(Clone, Debug)]
+pub(super) struct Sample {
+    pub(super) input_bytes: u64,
+    pub(super) fuel: u64,
+    pub(super) output: Value,
+}
+
+/// The measured calls of one step.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Samples {
+    /// The sums of the fuel and the output sizes, and the number of samples, by input size.
+    sums: BTreeMap<u64, ([u128; 2], u128)>,
+    /// One output for each output size.
+    outputs: BTreeMap<u64, Value>,
+    /// The predicted size of all outputs so far, less that of their stand-ins, in bytes.
+    carry_bytes: i128,
+}
+
+/// Returns the size of the texts, files and directory listings in a value, in bytes.
+pub(super) fn bytes_of(value: &Value) -> u64 {
+    let mut bytes = 0_u64;
+    value.for_each_leaf(&mut |leaf| {
+        bytes = bytes.saturating_add(match leaf {
+            Value::Text(text) => text.len() as u64,
+            Value::File(blob) | Value::Directory(blob) => blob.size,
+            _ => 0,
+        });
+    });
+    bytes
+}
+
+/// Returns the positions of at most `count` inputs at evenly spaced quantiles of their sizes. The median is first, so
+/// that it is the one that finishes if time is short.
+pub(super) fn choose(sizes: &[u64], count: usize) -> Vec<usize> {
+    let mut order: Vec<usize> = (0..sizes.len()).collect();
+    order.sort_by_key(|position| sizes[*position]);
+    let (count, last) = (count.min(sizes.len()), sizes.len().saturating_sub(1));
+    let rank = |number: usize| (number * last).checked_div(count - 1).unwrap_or(last / 2);
+    let mut chosen: Vec<usize> = (0..count).map(|number| order[rank(number)]).collect();
+    chosen.rotate_left(count / 2);
+    chosen
+}
+
+impl Samples {
+    pub(super) fn add(&mut self, Sample { input_bytes, fuel, output }: Sample) {
+        let (([fuel_sum, bytes_sum], count), bytes) = (self.sums.entry(input_bytes).or_default(), bytes_of(&output));
+        (*fuel_sum, *bytes_sum, *count) = (*fuel_sum + u128::from(fuel), *bytes_sum + u128::from(bytes), *count + 1);
+        if output.is_known() {
+            self.outputs.entry(bytes).or_insert(output);
+        }
+    }
+
+    /// Predicts the fuel of a call. Returns `None` if there is no sample.
+    pub(super) fn fuel(&self, input_bytes: u64) -> Option<u64> {
+        self.predict(0, input_bytes)
+    }
+
+    /// Returns a sample's output to use in place of a call's own. The choice diffuses the error, so that the total size
+    /// of the stand-ins stays near the predicted one. The estimates of later steps depend on that size.
+    pub(super) fn stand_in(&mut self, input_bytes: u64) -> Value {
+        let wanted = self.predict(1, input_bytes).map_or(0, i128::from) + self.carry_bytes;
+        let key = u64::try_from(wanted).unwrap_or(0);
+        let around = self.outputs.range(..key).next_back().into_iter().chain(self.outputs.range(key..).next());
+        let Some((bytes, output)) = around.min_by_key(|(bytes, _)| bytes.abs_diff(key)) else { return Value::Unknown };
+        self.carry_bytes = wanted - i128::from(*bytes);
+        output.clone()
+    }
+
+    /// Interpolates linearly between the nearest samples. Above the largest one, it assumes proportional growth.
+    fn predict(&self, column: usize, input_bytes: u64) -> Option<u64> {
+        let mean = |(size, (sums, count)): (&u64, &([u128; 2], u128))| (*size as f64, (sums[column] / count) as f64);
+        let below = self.sums.range(..input_bytes).next_back().map(mean);
+        let predicted = match (below, self.sums.range(input_bytes..).next().map(mean), input_bytes as f64) {
+            (Some((x0, y0)), Some((x1, y1)), x) => y0 + (y1 - y0) * (x - x0) / (x1 - x0),
+            // The fuel for a tiny input is mostly the program's start.
+            (Some((x0, y0)), None, x) => y0 * (x + 1_000.0) / (x0 + 1_000.0),
+            (None, above, _) => above?.1,
+        };
+        Some(predicted.round() as u64)
+    }
+}

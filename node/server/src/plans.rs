@@ -1,0 +1,83 @@
+//! Plan routes, as described in [`mesh30k_plans_core::api`].
+
+use axum::Json;
+use axum::extract::State;
+use mesh30k_plans::{PlanError, Proposer};
+use mesh30k_plans_core::api::{ApproveRequest, CheckAnswer, PlanDetail, PlanRequest, PlanRow, StartAnswer};
+use mesh30k_plans_core::catalog::Catalog;
+
+use super::bearer::{Caller, Owner};
+use super::extract::{Body, Segment};
+use super::problem::ApiError;
+use super::routes::Routes;
+use super::state::ApiState;
+
+type Answer<T> = Result<Json<T>, ApiError>;
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .get("/v1/plans/catalog", catalog, "List the actions, agents and models that a plan can use")
+        .post("/v1/plans/check", check, "Check a plan without storing it")
+        .post("/v1/plans", submit, "Check, simulate and store a plan")
+        .get("/v1/plans", list, "List the stored plans, newest first")
+        .get("/v1/plans/{id}", show, "Get a plan with its steps, inputs and latest simulation")
+        .post("/v1/plans/{id}/approve", approve, "Approve a plan with a budget and an expiry")
+        .post("/v1/plans/{id}/revoke", revoke, "Revoke a plan's approval and stop its schedule, or delete a proposal")
+        .post("/v1/plans/{id}/run", run, "Start a run of an approved plan, or activate its schedule")
+}
+
+async fn catalog(State(state): State<ApiState>, caller: Caller) -> Answer<Catalog> {
+    Ok(Json(state.member()?.plans.catalog(matches!(caller, Caller::Owner)).await?))
+}
+
+async fn check(State(state): State<ApiState>, caller: Caller, Body(request): Body<PlanRequest>) -> Answer<CheckAnswer> {
+    Ok(Json(state.member()?.plans.check(request, proposer(&state, caller)?).await?))
+}
+
+async fn submit(State(state): State<ApiState>, caller: Caller, Body(request): Body<PlanRequest>) -> Answer<PlanDetail> {
+    Ok(Json(state.member()?.plans.submit(request, proposer(&state, caller)?).await?))
+}
+
+async fn list(State(state): State<ApiState>, _: Owner) -> Answer<Vec<PlanRow>> {
+    Ok(Json(state.member()?.plans.list().await))
+}
+
+async fn show(State(state): State<ApiState>, _: Owner, Segment(id): Segment<String>) -> Answer<PlanDetail> {
+    Ok(Json(state.member()?.plans.detail(id).await?))
+}
+
+async fn approve(
+    State(state): State<ApiState>,
+    _: Owner,
+    Segment(id): Segment<String>,
+    Body(request): Body<ApproveRequest>,
+) -> Answer<PlanRow> {
+    Ok(Json(state.member()?.plans.approve(id, request).await?))
+}
+
+async fn revoke(State(state): State<ApiState>, _: Owner, Segment(id): Segment<String>) -> Answer<PlanRow> {
+    Ok(Json(state.member()?.plans.revoke(id).await?))
+}
+
+async fn run(State(state): State<ApiState>, _: Owner, Segment(id): Segment<String>) -> Answer<StartAnswer> {
+    Ok(Json(state.member()?.plans.start(id).await?))
+}
+
+fn proposer(state: &ApiState, caller: Caller) -> Result<Option<Proposer>, ApiError> {
+    let Caller::Spender(token) = caller else { return Ok(None) };
+    let row = state.tokens().row(token).ok_or_else(|| ApiError::unauthorized("the token has been revoked"))?;
+    Ok(Some(Proposer { token, name: row.name.to_string() }))
+}
+
+impl From<PlanError> for ApiError {
+    fn from(error: PlanError) -> Self {
+        match error {
+            PlanError::Invalid(detail) => Self::bad_request(detail),
+            PlanError::NotFound(detail) => Self::not_found(detail),
+            // The problem type `forbidden` is about hosts and origins.
+            PlanError::Forbidden(detail) => Self::refused(detail),
+            PlanError::Conflict(detail) => Self::conflict(detail),
+            PlanError::Unavailable(detail) => Self::unavailable(detail),
+        }
+    }
+}

@@ -1,0 +1,63 @@
+"""A deterministic model for the example plans. It answers in the requested JSON schema, and logs each prompt.
+
+It has two flaws that the examples must deal with: it cannot multiply, and it invents a quote about the weather.
+"""
+
+import json
+import re
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+
+def answer(prompt, schema):
+    fields = schema.get("properties", {})
+    last = prompt.splitlines()[-1]
+    if schema.get("type") == "array":
+        number = int(re.search(r"round (\d)", prompt)[1])
+        operators = "*****" if "*" in prompt else "+-*+-"
+        return [{"left": 10 * number + place, "operator": it, "right": 7} for place, it in enumerate(operators)]
+    if "parts" in fields:
+        return {"parts": ["battery", "weather", "chemistry"]}
+    if "route" in fields:
+        return {"question": f"What about the {last.split()[-1]}?", "route": "expert" if "chemistry" in last else "notes"}
+    if "quote" in fields:
+        return {"answer": "See the quote.", "quote": prompt.splitlines()[1] if "battery" in last else "It never snows here."}
+    if "answer" in fields:
+        left, operator, right = re.search(r"(\d+) (.) (\d+)", prompt).groups()
+        return {"answer": int(left) - int(right) if operator == "-" else int(left) + int(right)}
+    if "label" in fields:
+        return {"label": "billing" if re.search("invoice|refund", prompt) else "feature" if "add" in prompt else "bug"}
+    return f"An answer to: {last}"
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        if self.path != "/v1/models":
+            return self.send_error(404)
+        self.reply("application/json", json.dumps({"object": "list", "data": [{"id": "stand-in", "object": "model"}]}))
+
+    def do_POST(self):
+        request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        prompt = request["messages"][-1]["content"]
+        with open("prompts.jsonl", "a") as log:
+            log.write(json.dumps(prompt) + "\n")
+        schema = request.get("response_format", {}).get("json_schema", {}).get("schema", {})
+        content = json.dumps(answer(prompt, schema)) if schema else answer(prompt, schema)
+        part = "delta" if request.get("stream") else "message"
+        choice = {"index": 0, part: {"role": "assistant", "content": content}, "finish_reason": "stop"}
+        usage = {"prompt_tokens": 9, "completion_tokens": 3, "total_tokens": 12}
+        body = json.dumps({"id": "1", "created": 0, "model": "stand-in", "choices": [choice], "usage": usage})
+        if request.get("stream"):
+            return self.reply("text/event-stream", f"data: {body}\n\ndata: [DONE]\n\n")
+        self.reply("application/json", body)
+
+    def reply(self, kind, body):
+        self.send_response(200)
+        self.send_header("Content-Type", kind)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body.encode())
+
+
+server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+print(f"http://127.0.0.1:{server.server_port} listens", flush=True)
+server.serve_forever()

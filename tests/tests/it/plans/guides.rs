@@ -1,0 +1,164 @@
+//! `mesh30k plan`: its guides, its examples and its prompts, on a mesh of one machine.
+
+use std::collections::BTreeMap;
+use std::{fs, thread};
+
+use mesh30k_client::ApiClient;
+use mesh30k_plans_core::api::{PlanDetail, PlanRequest};
+use mesh30k_testnet::ports::Ports;
+use mesh30k_tests::cli::{Background, CommandOutput, Shell, unwrapped};
+use mesh30k_tests::guide;
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+use serde_json::{Value, json};
+
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/plans");
+
+#[test]
+fn guides_and_examples_work_on_one_machine() {
+    let (home, mut ports) = (tempfile::tempdir().unwrap(), Ports::default());
+    let (shell, [p2p, api]) = (Shell::new(home.path()), [(); 2].map(|()| ports.free().unwrap()));
+    let init =
+        format!("exec mesh30k init lab --region KE --listen /ip4/127.0.0.1/tcp/{p2p} --api-listen 127.0.0.1:{api}");
+    let start = || {
+        let node = shell.paste("node", &init);
+        node.wait_for("Ctrl-C stops the node");
+        node
+    };
+    checks_without_node(&shell);
+    let node = start();
+    let address = format!("http://127.0.0.1:{api}");
+    thread::scope(|scope| {
+        let elsewhere = tempfile::tempdir().unwrap();
+        scope.spawn(|| first_guide(&shell));
+        examples(&Shell::new(elsewhere.path()).with("MESH30K_API", &address));
+    });
+    let terminal = shell.paste("terminal", &format!("exec python3 {FOLDER}/terminal.py")).ended();
+    assert_eq!(terminal.code, Some(0), "{terminal:?}");
+    proposal_is_shown_in_full(&shell, &address);
+    follows_across_restart(&shell, node, start);
+}
+
+fn plan(shell: &Shell, arguments: &str, code: i32) -> CommandOutput {
+    let output = shell.run(&["plan"].into_iter().chain(arguments.split(' ')).collect::<Vec<_>>());
+    assert_eq!(output.code, Some(code), "{arguments}: {output:?}");
+    output
+}
+
+fn read(shell: &Shell, path: &str) -> String {
+    fs::read_to_string(shell.home().join(path)).unwrap()
+}
+
+fn checks_without_node(shell: &Shell) {
+    plan(shell, "examples aggregate --out copy", 0);
+    assert!(plan(shell, "examples aggregate --out copy", 2).stderr.contains("already exists"));
+    let valid = plan(shell, "check copy/aggregate.plan", 0);
+    assert!(valid.stdout.contains("file.read") && valid.stderr.contains("No node"), "{valid:?}");
+    fs::write(shell.home().join("bad.plan"), "a = 1;\nb = wasm.rnu();\n").unwrap();
+    assert!(plan(shell, "check bad.plan", 1).stderr.contains("bad.plan:2:5"));
+}
+
+fn first_guide(shell: &Shell) {
+    let said = guide::run_in(shell, "docs/guides/plans.md");
+    assert_eq!(read(shell, "first-plan/totals.csv"), "Lima,2,32.000\nOslo,1,5.000\n");
+    for words in [r#"["LIMA","OSLO"] after 3 rounds"#, "no sums today\n", "is intact", "no longer scheduled"] {
+        assert!(said.contains(words), "no `{words}` in {said}");
+    }
+}
+
+fn examples(shell: &Shell) {
+    let model = shell.paste("model", &format!("exec python3 {FOLDER}/guide_model.py"));
+    model.wait_for("listens");
+    let server = model.said().split(' ').next().unwrap().to_owned();
+    let agent =
+        shell.paste("agent", &format!("exec mesh30k agent attach --model stand-in --server {server} --no-trial"));
+    wait_until("the model is attached", OUTCOME_TIMEOUT, || {
+        shell.run_ok("model list").contains("stand-in").then_some(()).ok_or_else(|| agent.said())
+    });
+    let _ = guide::run_in(shell, "docs/guides/plan-examples.md");
+    check_aggregate(shell);
+    check_teach(shell);
+
+    let answer = read(shell, "answer.txt");
+    let sources: Vec<_> = answer.lines().filter_map(|line| line.strip_prefix("Source: ")).collect();
+    let unverified = "the model's knowledge, not verified";
+    assert_eq!(sources, ["notes.txt: The observatory's battery stores 12 kWh.", unverified, unverified], "{answer}");
+
+    let (tickets, labels) =
+        (read(shell, "review/tickets.csv"), ["label", "bug", "billing", "feature", "bug", "billing"]);
+    let expected: String = tickets.lines().zip(labels).map(|(row, label)| format!("{row},{label}\n")).collect();
+    assert_eq!(read(shell, "review/labels.csv"), expected);
+    let prompts = read(shell, "prompts.jsonl");
+    let asked: Vec<_> = tickets.lines().map(|row| prompts.matches(&json!(row).to_string()).count()).collect();
+    assert_eq!(asked, [0, 0, 1, 1, 1, 1], "only new rows reach the model, and only once");
+}
+
+fn check_aggregate(shell: &Shell) {
+    let (data, mut regions) = (read(shell, "aggregate/earthquakes.csv"), BTreeMap::<&str, (u64, u64)>::new());
+    for row in data.lines().skip(1) {
+        let fields: Vec<_> = row.split(',').collect();
+        let region = regions.entry(fields[1]).or_default();
+        *region = (region.0 + 1, region.1 + fields[4].parse::<u64>().unwrap());
+    }
+    let rows: String = regions.iter().map(|(region, (rows, felt))| format!("{region},{rows},{felt}.000\n")).collect();
+    assert_eq!(read(shell, "aggregate/by-region.csv"), format!("region,earthquakes,felt_reports\n{rows}"));
+}
+
+/// The stand-in fails every multiplication, and writes only multiplications once it has been shown one.
+fn check_teach(shell: &Shell) {
+    assert_eq!(read(shell, "teach/scores.csv"), "round,right,exercises\n1,4,5\n2,0,5\n3,0,5\n");
+    let training = read(shell, "teach/training.jsonl");
+    assert_eq!(training.lines().count(), 15);
+    for line in training.lines() {
+        let example: Value = serde_json::from_str(line).unwrap();
+        let words: Vec<_> = example["prompt"].as_str().unwrap().split([' ', '?']).collect();
+        let [left, right] = [words[2], words[4]].map(|word| word.parse::<i64>().unwrap());
+        let solutions = BTreeMap::from([("+", left + right), ("-", left - right), ("*", left * right)]);
+        assert_eq!(example["completion"], format!("The answer is {}.", solutions[words[3]]), "{line}");
+    }
+}
+
+fn proposal_is_shown_in_full(shell: &Shell, address: &str) {
+    let token = shell.run_ok("token new helper");
+    let request = PlanRequest {
+        source: "# a remark\nfile.write(from=file(\"code/run.py\"), path=\"copy.py\");".into(),
+        name: "proposal".into(),
+        files: BTreeMap::from([("code/run.py".into(), "print(1)\n\u{1b}[2J\u{202e}".into())]),
+        ..PlanRequest::default()
+    };
+    let stored: PlanDetail = ApiClient::new(address).with_token(token.trim()).post("/v1/plans", &request).unwrap();
+    let hash = format!("{:.16}", stored.plan.hash.to_string());
+    assert!(unwrapped(&plan(shell, "list", 0).stdout).contains(&format!("{hash} proposal medium")));
+    let report = plan(shell, &format!("run {hash}"), 4).stderr;
+    for words in
+        ["\n  | # a remark\n", "\n  | print(1)\n  | \\u001b[2J\\u202e\n", &format!("mesh30k plan approve {hash}")]
+    {
+        assert!(report.contains(words), "no `{words}` in {report}");
+    }
+    plan(shell, "approve proposal", 2);
+    assert!(plan(shell, &format!("approve {hash}"), 4).stderr.contains("\n  | # a remark\n"));
+    plan(shell, &format!("run {hash}"), 4);
+    plan(shell, &format!("approve {hash} --yes"), 0);
+    assert_eq!(plan(shell, &format!("run {hash}"), 0).stdout, "");
+}
+
+fn follows_across_restart(shell: &Shell, node: Background, start: impl Fn() -> Background) {
+    fs::write(shell.home().join("slow.plan"), r#"human.ask(question="Which word?", check=result == "right");"#)
+        .unwrap();
+    let run = shell.paste("run", "exec mesh30k plan run slow.plan --yes 2>&1");
+    run.wait_for("mesh30k plan answer");
+    drop(node);
+    run.wait_for("The node is unavailable");
+    let _node = start();
+    plan(shell, "answer slow wrong", 0);
+    assert_eq!(run.ended().code, Some(1));
+    let log = plan(shell, "logs slow", 0).stdout;
+    assert!(log.contains("[redacted]") && !log.contains("wrong"), "{log}");
+    plan(shell, "resume slow", 0);
+    plan(shell, "answer slow", 0);
+    plan(shell, "pause slow", 0);
+    plan(shell, "watch slow", 6);
+    plan(shell, "resume slow", 0);
+    plan(shell, "answer slow right", 0);
+    let report: Value = serde_json::from_str(&plan(shell, "watch --json", 0).stdout).unwrap();
+    assert_eq!((&report["run"]["state"], &report["result"]), (&json!("done"), &json!("right")));
+}

@@ -1,0 +1,9 @@
+//! Plans on real nodes.
+
+mod approval;
+mod drafts;
+mod events;
+mod guides;
+mod runs;
+mod simulation;
+mod tools;

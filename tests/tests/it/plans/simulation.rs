@@ -1,0 +1,119 @@
+//! A simulation predicts a run's bill, and changes and pays nothing.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use mesh30k_plans_core::api::{PlanDetail, RunDetail, Simulation};
+use mesh30k_tests::audit::Audit;
+use mesh30k_tests::mesh::TestMesh;
+
+use crate::tasks::Requester;
+
+/// The ratios of the estimate to the bill that count as accurate.
+const ACCURATE: std::ops::RangeInclusive<f64> = 0.8..=1.2;
+
+#[test]
+fn simulation_predicts_the_bill_and_has_no_effect() {
+    let mesh = TestMesh::start(2, 1, 20);
+    let user = Requester::at(&mesh, 1);
+    // The host takes the two unsampled parts at once, at its idle rate. With more, the cost depends on timing.
+    let (cost, carbon) = accuracy(&mesh, &user, "few", 7, "remote", 100);
+    assert!(ACCURATE.contains(&cost) && ACCURATE.contains(&carbon), "{cost} {carbon}");
+    let (_, carbon) = accuracy(&mesh, &user, "many", 20, "remote", 100);
+    assert!(ACCURATE.contains(&carbon), "{carbon}");
+    only_exact_content_has_a_diff(&user);
+    failures_are_reported(&user);
+}
+
+#[test]
+#[ignore = "takes minutes, and the hosts' rates depend on timing: make soak"]
+fn estimates_are_within_a_fifth_on_several_hosts() {
+    let mesh = TestMesh::start(4, 4, 40);
+    let user = Requester::at(&mesh, 1);
+    let mut ratios = Vec::new();
+    for (parts, rows) in [(30, 100), (30, 2_000), (100, 500)] {
+        ratios.push(accuracy(&mesh, &user, &format!("remote{parts}x{rows}"), parts, "remote", rows));
+        // How many parts stay on the node depends on timing, so this is only reported.
+        accuracy(&mesh, &user, &format!("any{parts}x{rows}"), parts, "any", rows);
+    }
+    assert!(ratios.iter().all(|(cost, carbon)| ACCURATE.contains(cost) && ACCURATE.contains(carbon)), "{ratios:?}");
+}
+
+/// Simulates and runs three steps on files whose sizes differ a hundredfold. Returns the ratios of the estimated cost
+/// and carbon to the run's.
+fn accuracy(mesh: &TestMesh, user: &Requester, name: &str, parts: usize, on: &str, rows_min: usize) -> (f64, f64) {
+    for part in 0..parts {
+        let mut csv = "NAME,K,V\n".to_owned();
+        let rows = rows_min * ((part * 7 % parts) * 10 / parts + 1).pow(2) + part * 13;
+        (0..rows).for_each(|row| writeln!(csv, "{name},{name}{part}-{},{row}.5", row % 9).unwrap());
+        user.write(&format!("{name}/data/{part}.csv"), csv);
+    }
+    let source = format!(
+        r#"files = file.list(from=file("data"));
+        upper = wasm.run(program="builtin:toolbox", args=["upper"], each=files.content, on="{on}");
+        sums = wasm.run(program="builtin:colstats", args=["K", "V"], each=upper, on="{on}");
+        total = wasm.run(program="builtin:colstats", args=["--merge"], stdin=file.join(from=sums), on="{on}");
+        file.write(from=total, path="total.csv");"#
+    );
+    let (file, written) = (format!("{name}/job.plan"), user.path(&format!("{name}/total.csv")));
+    let audit = Audit::of(mesh.api(1), user.api().node_account(mesh.id(1)).unwrap());
+    let simulation = simulate(user, &file, &source);
+    assert!(audit.finish().escrows.is_empty() && !written.exists(), "the simulation had an effect");
+    assert_eq!(std::fs::read_dir(user.path(name)).unwrap().count(), 2);
+    assert!(simulation.warnings.is_empty() && simulation.writes[0].diff.is_none(), "{simulation:?}");
+    assert!(simulation.disclosures.iter().all(|it| it.to == "any host" && it.sources == ["data"]), "{simulation:?}");
+
+    // Hosts run other nodes' jobs at the lowest priority, so a busy machine delays them for long.
+    let ran = user.start("run", &format!("--json plan run --yes {file}")).ended_within(Duration::from_secs(600));
+    let RunDetail { run, .. } = serde_json::from_str(&ran.stdout).unwrap_or_else(|_| panic!("{ran:?}"));
+    assert!(written.exists());
+    let (cost, carbon) = (simulation.total.cost_uftns.0 as f64, simulation.total.carbon_ug as f64);
+    let ratios = (cost / run.cost_uftns.0 as f64, carbon / run.carbon_ug as f64);
+    let time_ms = (simulation.total.time_ms, run.ended.unwrap().since_ms(run.started));
+    println!("{name}: estimate / bill {ratios:.2?} of {} and {} ug; ms {time_ms:?}", run.cost_uftns, run.carbon_ug);
+    ratios
+}
+
+fn only_exact_content_has_a_diff(user: &Requester) {
+    user.write("diff/exact.txt", "A\nold\n");
+    let source = r#"ok = human.confirm(question="Write?");
+        exact = wasm.run(program="builtin:toolbox", args=["upper"], stdin="a\nnew\n");
+        file.write(from=exact, path="exact.txt", when=ok);
+        maybe = wasm.run(program="builtin:toolbox", args=["echo", "yes"], when=ok);
+        file.write(from=maybe ?? "no", path="maybe.txt");
+        file.write(from="never", path="never.txt", when=len(exact) == 0);
+        file.write(from="x", path="job.plan");
+        file.write(from=[file("new")][sum([ok])], path="src");
+        file.write(from=file("new"), path="src/");"#;
+    for directory in ["new", "src"] {
+        user.write(&format!("diff/{directory}/a"), directory);
+    }
+    let Simulation { effects, writes, warnings, .. } = simulate(user, "diff/job.plan", source);
+    let diffs: Vec<_> = writes.iter().take(2).map(|write| (write.path.as_str(), write.diff.as_deref())).collect();
+    let diff = "--- exact.txt\n+++ exact.txt\n@@ -1,2 +1,2 @@\n A\n-old\n+NEW\n";
+    assert_eq!(diffs, [("exact.txt", Some(diff)), ("maybe.txt", None)]);
+    let last: Vec<_> = writes.iter().rev().take(2).map(|write| (write.path.as_str(), write.exists)).collect();
+    assert_eq!(last, [("src/a", true), ("src/*", false)]);
+    assert!(effects.len() == 6 && effects[2].description.contains("never.txt"), "{effects:?}");
+    assert!(warnings.concat().contains("overwrites the plan itself"), "{warnings:?}");
+    assert_eq!((user.read("diff/exact.txt"), user.read("diff/job.plan")), (b"A\nold\n".into(), source.into()));
+}
+
+fn failures_are_reported(user: &Requester) {
+    let source = r#"plan(budget=0);
+        bad = wasm.run(program="builtin:toolbox", args=["cat", "/missing"]);
+        next = wasm.run(program="builtin:toolbox", args=["cat"], each=lines(bad), on="remote");"#;
+    let Simulation { steps, failures, warnings, .. } = simulate(user, "failures/job.plan", source);
+    let [failure] = &failures[..] else { panic!("{failures:?}") };
+    assert!(failure.starts_with("step bad (line 2) fails") && failure.contains("toolbox: /missing"), "{failure}");
+    for words in ["exceeds the budget", "number of calls of next"] {
+        assert!(warnings.concat().contains(words), "{words}: {warnings:?}");
+    }
+    assert_eq!(steps.iter().map(|step| step.calls).collect::<Vec<_>>(), [Some(1), None]);
+}
+
+fn simulate(user: &Requester, file: &str, source: &str) -> Simulation {
+    user.write(file, source);
+    let detail: PlanDetail = serde_json::from_str(&user.ok(&format!("--json plan simulate {file}"))).unwrap();
+    detail.simulation.unwrap()
+}
