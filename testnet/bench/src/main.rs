@@ -9,10 +9,12 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, Parser, Subcommand};
 use mesh30k_bench::arrival::command::{self as arrival, ArrivalOptions};
+use mesh30k_bench::drafts::DraftsArgs;
 use mesh30k_bench::ledger::{self, LedgerOptions, replica};
 use mesh30k_bench::mesh::{self, MeshOptions};
 use mesh30k_bench::messages::{self, MessagesOptions};
 use mesh30k_bench::models::ModelsArgs;
+use mesh30k_bench::plans::PlansArgs;
 use mesh30k_bench::registry::{self, RegistryOptions};
 use mesh30k_bench::tasks::TaskBench;
 use mesh30k_bench::triage::TriageArgs;
@@ -53,9 +55,15 @@ enum Bench {
     /// Benchmark streamed model calls against LiteLLM's proxy, which the first run installs with pip.
     #[command(after_help = "Example: mesh30k-bench models")]
     Models(ModelsArgs),
+    /// Benchmark plans against Temporal, which must be on PATH, and Snakemake, which the first run installs with pip.
+    #[command(after_help = "Example: mesh30k-bench plans")]
+    Plans(PlansArgs),
     /// Benchmark the accuracy and cost of the model `auto` with two real models; run .tools/clients.sh first.
     #[command(after_help = "Example: mesh30k-bench triage")]
     Triage(TriageArgs),
+    /// Evaluate `plan draft` with a real small model; run .tools/clients.sh and .tools/wasi-programs.sh first.
+    #[command(after_help = "Example: mesh30k-bench drafts")]
+    Drafts(DraftsArgs),
     #[command(flatten)]
     Tasks(TaskBench),
 }
@@ -207,7 +215,9 @@ impl Bench {
             Self::Mesh(args) => args.run(json),
             Self::Ledger(args) => args.run(json),
             Self::Models(args) => args.run(json),
+            Self::Plans(args) => args.run(json),
             Self::Triage(args) => args.run(json),
+            Self::Drafts(args) => args.run(json),
             Self::Tasks(bench) => {
                 let report = bench.run(json)?;
                 print(json, &report, &report.lines())

@@ -1,7 +1,7 @@
 //! Benchmark of the model `auto` against fixed and random routing. `run.py` does the work.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
@@ -30,16 +30,26 @@ impl TriageArgs {
     /// # Errors
     /// Fails with `json`, if `python3` or llama.cpp is missing, or if a download or a request fails.
     pub fn run(&self, json: bool) -> Result<()> {
-        ensure!(!json, "this benchmark prints only text; remove --json");
-        let (program, folder) = (program::mesh30k(self.program.as_deref())?, Folder::of(None)?);
-        fs::create_dir_all(&folder.path)?;
-        for (name, text) in SCRIPTS {
-            fs::write(folder.path.join(name), text).with_context(|| format!("cannot write {name}"))?;
-        }
-        let mut python = Command::new("python3");
-        python.arg(folder.path.join("run.py")).arg(program).arg(CONVERTER).args(&self.models);
-        let status = python.status().context("cannot start python3")?;
-        ensure!(status.success(), "the benchmark failed ({status})");
-        Ok(())
+        run_script(&SCRIPTS, self.program.as_deref(), &self.models, json)
     }
+}
+
+/// Writes `scripts` and `harness.py` to a temporary folder, and runs `run.py MESH30K CONVERTER FILES...` there.
+pub(crate) fn run_script(
+    scripts: &[(&str, &str)],
+    program: Option<&Path>,
+    files: &[PathBuf],
+    json: bool,
+) -> Result<()> {
+    ensure!(!json, "this benchmark prints only text; remove --json");
+    let (program, folder) = (program::mesh30k(program)?, Folder::of(None)?);
+    fs::create_dir_all(&folder.path)?;
+    for (name, text) in scripts.iter().chain([&("harness.py", include_str!("harness.py"))]) {
+        fs::write(folder.path.join(name), text).with_context(|| format!("cannot write {name}"))?;
+    }
+    let mut python = Command::new("python3");
+    python.arg(folder.path.join("run.py")).arg(program).arg(CONVERTER).args(files);
+    let status = python.status().context("cannot start python3")?;
+    ensure!(status.success(), "the benchmark failed ({status})");
+    Ok(())
 }

@@ -11,26 +11,17 @@ import json
 import os
 import random
 import re
-import socket
 import subprocess
 import sys
 import tempfile
 import threading
-import time
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from harness import CACHE, DEFAULT_MODELS, call, free_port, install, running, wait_for
 from questions import questions
 
-CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "mesh30k"
-DEFAULT_MODELS = {
-    "SmolLM2-360M-Instruct": "a10cc1512eabd3dde888204e902eca88bddb4951",
-    "SmolLM2-1.7B-Instruct": "31b70e2e869a7173562077fd711b654946d38674",
-}
 RESAMPLES = 10_000
-START_MAX_S = 300
-HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 def request(model, text):
@@ -38,47 +29,6 @@ def request(model, text):
     turns = [("system", "Answer briefly."), ("user", text), ("assistant", "The answer is")]
     messages = [{"role": role, "content": content} for role, content in turns]
     return {"model": model, "messages": messages, "temperature": 0, "max_tokens": 8, "stop": ["\n"]}
-
-
-def call(url, body=None, token=""):
-    headers = {"Content-Type": "application/json", "Authorization": f"Bearer {token}"}
-    with HTTP.open(urllib.request.Request(url, body and json.dumps(body).encode(), headers), timeout=600) as answer:
-        return json.load(answer)
-
-
-def wait_for(look):
-    deadline = time.monotonic() + START_MAX_S
-    while time.monotonic() < deadline:
-        with contextlib.suppress(OSError):
-            if found := look():
-                return found
-        time.sleep(0.2)
-    sys.exit(f"a server did not start within {START_MAX_S} s")
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return str(listener.getsockname()[1])
-
-
-@contextlib.contextmanager
-def running(*command, **options):
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, **options) as process:
-        try:
-            yield
-        finally:
-            process.terminate()
-
-
-def install(converter, name, revision):
-    file = CACHE / "triage" / f"{name}.gguf"
-    if not file.exists():
-        print(f"downloading and converting {name}", file=sys.stderr)
-        constants = f"MODEL, REVISION = 'HuggingFaceTB/{name}', '{revision}'"
-        source = re.sub(r"(?m)^MODEL = .*\nREVISION = .*", constants, converter)
-        subprocess.run([CACHE / "clients/python/bin/python", "-c", source, f"{file}.part"], check=True)
-        os.rename(f"{file}.part", file)
-    return file
 
 
 def record(file, asked):
