@@ -45,7 +45,7 @@ impl Plans {
     /// Checks a plan and the paths that it uses, and stores nothing. `proposer` is `None` for the owner.
     ///
     /// # Errors
-    /// Fails if the folder, the files or the schedule are invalid. Mistakes in the plan are part of the answer.
+    /// Fails if the folder, the files or the schedule are invalid. Errors in the plan are part of the answer.
     pub async fn check(&self, request: PlanRequest, proposer: Option<Proposer>) -> Result<CheckAnswer, PlanError> {
         let is_owner = proposer.is_none();
         let (slot, catalog) = (self.slot(is_owner).await?, self.catalog(is_owner).await?);

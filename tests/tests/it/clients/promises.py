@@ -88,7 +88,7 @@ async def legacy_client_without_token_is_read_only(account):
     server = StdioServerParameters(command="mesh30k", args=["mcp"], env=dict(os.environ))
     async with Client(server, mode="legacy") as mesh:
         tools = (await mesh.list_tools()).tools
-        same([tool.name for tool in tools if not tool.annotations.read_only_hint], ["ask", "council", "submit", "run", "save", "cancel"])
+        same([tool.name for tool in tools if not tool.annotations.read_only_hint], ["ask", "council", "submit", "run", "save", "cancel", "plan_simulate"])
         for arguments, words in [({"question": "a"}, "token"), ({}, "`question`")]:
             refusal = await call(mesh, "ask", **arguments)
             assert words in refusal, refusal
