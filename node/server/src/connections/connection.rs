@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -37,6 +37,8 @@ pub(super) struct Connection {
     position: AtomicU64,
     evicted: CancellationToken,
     stall_limit: Mutex<Duration>,
+    /// Whether a part of the current request's body has not been read.
+    pub(super) has_unread_body: AtomicBool,
 }
 
 impl Connection {
@@ -47,6 +49,7 @@ impl Connection {
             position: AtomicU64::new(0),
             evicted: CancellationToken::new(),
             stall_limit: Mutex::new(stall_limit),
+            has_unread_body: AtomicBool::new(false),
         };
         connection.enter_queue();
         Arc::new(connection)

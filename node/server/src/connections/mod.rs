@@ -12,11 +12,13 @@ mod tests;
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::Router;
 use hyper::Request;
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -127,8 +129,17 @@ async fn serve_one(
     let app = TowerToHyperService::new(app);
     let service = service_fn(move |request: Request<Incoming>| {
         let busy = connection.begin_request(limits.stall_of(request.uri().path()));
+        connection.has_unread_body.store(!request.body().is_end_stream(), Ordering::Relaxed);
         let response = app.call(request.map(|body| StallTimeout::new(body, &connection)));
-        async move { Ok::<_, Infallible>(response.await?.map(|body| ResponseBody::new(body, busy))) }
+        let connection = Arc::clone(&connection);
+        async move {
+            let mut response = response.await?;
+            // Hyper may close such a connection without saying so, and the client's next request would then fail.
+            if connection.has_unread_body.load(Ordering::Relaxed) {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            Ok::<_, Infallible>(response.map(|body| ResponseBody::new(body, busy)))
+        }
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(limits.idle).max_buf_size(BUFFER_BYTES_MAX);

@@ -3,6 +3,7 @@
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
 use axum::body::{Bytes, HttpBody};
@@ -44,6 +45,9 @@ impl HttpBody for StallTimeout<Incoming> {
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let progress = Pin::new(&mut self.inner).poll_frame(context);
+        if matches!(progress, Poll::Ready(None)) || self.inner.is_end_stream() {
+            self.connection.has_unread_body.store(false, Ordering::Relaxed);
+        }
         self.watch(context, progress).map(|result| match result {
             Ok(frame) => frame.map(|frame| frame.map_err(io::Error::other)),
             Err(stalled) => Some(Err(stalled)),

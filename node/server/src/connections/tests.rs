@@ -135,3 +135,12 @@ async fn api_client_reconnects_after_an_idle_close() {
         sleep(2 * SHORT).await;
     }
 }
+
+#[tokio::test]
+async fn response_announces_the_close_if_the_request_body_was_not_read() {
+    let server = Server::start(4, NEVER, NEVER).await;
+    let post = |path: &str, body: &str| format!("POST {path} HTTP/1.1\r\nContent-Length: 2\r\n\r\n{body}");
+    let answers = until_closed(server.send(&(post("/echo", "{}") + &post("/healthz", ""))).await).await;
+    let (echo, refusal) = answers.split_once("{}").unwrap();
+    assert!(!echo.contains("connection: close") && refusal.contains("connection: close"), "{answers}");
+}
