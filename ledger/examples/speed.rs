@@ -60,6 +60,7 @@ fn genesis(accounts: u64) -> Genesis {
         store_id: Hash::ZERO,
         addresses: vec![],
         region: "DE".parse().unwrap(),
+        is_volunteer: false,
     };
     let account = policy(0).account();
     Genesis {

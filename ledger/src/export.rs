@@ -34,7 +34,8 @@ use crate::features::prepaid::Prepaid;
 use crate::features::pricing::AllowanceRecord;
 use crate::features::staking::{BondRecord, JailRecord};
 use crate::features::topology::{
-    AgentRecord, ClusterRecord, NodeRecord, RetiredHostKeys, SectorAttestationRecord, SectorRecord, Sponsorship, index,
+    AgentRecord, ClusterRecord, HubPayRecord, LostSectorRecord, NodeRecord, RetiredHostKeys, SectorAttestationRecord,
+    SectorRecord, Sponsorship, index,
 };
 use crate::features::upgrades::ProtocolRecord;
 use crate::features::validators::EpochRecord;
@@ -96,10 +97,9 @@ pub enum ImportError {
     State(#[from] StateError),
 }
 
-/// The exported key prefixes, in order. They cover the records under the state root and the block history, which is
-/// derived from the headers.
-const DOMAINS: [&[u8]; 7] = [
-    &[keyspace::BLOCKS],
+/// The exported key prefixes, in order. They cover the records under the state root and the peaks of the block
+/// MMR.
+const DOMAINS: [&[u8]; 6] = [
     &[keyspace::ACCOUNTS],
     &[keyspace::CHAIN],
     &[keyspace::ESCROWS],
@@ -141,13 +141,10 @@ pub fn export(state: &dyn StateRead, mut each: impl FnMut(String)) -> Result<(),
 pub fn import<'a>(lines: impl IntoIterator<Item = &'a str>) -> Result<ChangeSet, ImportError> {
     let mut lines = lines.into_iter();
     let mut importer = Importer::begin(1, lines.next().unwrap_or_default())?;
-    let mut range = ChangeSet::new();
     for line in lines {
-        range.extend(importer.take(line)?.map(|(key, value)| (key, Some(value))));
+        importer.take(line)?;
     }
-    let mut changes = importer.finish()?;
-    changes.append(&mut range);
-    Ok(changes)
+    importer.finish()
 }
 
 fn text<T: Serialize>(value: &T) -> Result<String, StateError> {
@@ -292,6 +289,9 @@ forms! {
     RetiredHostKeys::PREFIX => "retired_host_keys": RetiredHostKeys,
     index::HARDWARE => "hardware": Hardware,
     index::ZONE => "zone": Zone,
+    index::VOLUNTEERS => "volunteer": crate::types::NodeId,
+    HubPayRecord::PREFIX => "hub_pay": HubPayRecord,
+    LostSectorRecord::PREFIX => "lost_sector": LostSectorRecord,
     AgentRecord::PREFIX => "agent": AgentRecord,
     SectorRecord::PREFIX => "sector": SectorRecord,
     ClusterRecord::PREFIX => "cluster": ClusterRecord,

@@ -178,12 +178,16 @@ impl Genesis {
         if totals.minted > self.supply_cap {
             return Err(GenesisError::Supply(self.supply_cap));
         }
-        let mut next_node = NodeId(1);
+        let (attested, mut next_node) = (self.attested_accounts(), NodeId(1));
         for node in &self.nodes {
             let record = node.record(next_node, self.time);
             put(index::node_of_account(&node.account), encode(&record.id));
             put(index::node_of_transport(&record.transport_key), encode(&record.id));
             put(NodeRecord::key(record.id), encode(&record));
+            let volunteer = record.volunteer_key(attested.contains(&node.account));
+            if let Some(key) = volunteer.filter(|_| !self.kind().is_private()) {
+                put(key, encode(&record.id));
+            }
             next_node = next_node.next();
         }
         let counters =
@@ -221,6 +225,10 @@ impl Genesis {
         let tip = Tip { height: Height(0), block: self.hash(), time: self.time, state_root, round: Round(0) };
         changes.insert(keyspace::TIP.to_vec(), Some(encode(&tip)));
         Ok(changes)
+    }
+
+    fn attested_accounts(&self) -> BTreeSet<AccountId> {
+        self.accounts.iter().filter(|entry| entry.region.is_some()).map(|entry| entry.policy.account()).collect()
     }
 
     /// Returns the staggered first terms of the role holders and the validators.
@@ -320,7 +328,7 @@ impl GenesisNode {
             sector: None,
             voter_seats: 0,
             agents: Vec::new(),
-            service: Service::vouched(period_of(time)),
+            service: Service::vouched(period_of(time), registration.is_volunteer),
         }
     }
 }

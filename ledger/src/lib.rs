@@ -55,6 +55,7 @@
 //!     store_id: Hash::of(b"store"),
 //!     addresses: vec!["/ip4/127.0.0.1/tcp/7400".into()],
 //!     region: "DE".parse()?,
+//!     is_volunteer: false,
 //! };
 //! let genesis = Genesis {
 //!     chain: ChainId::new("example")?,
@@ -148,7 +149,6 @@ pub mod operators_proof;
 pub mod outcome;
 pub mod parameters;
 pub mod query;
-pub mod range_audit;
 pub mod receipt;
 pub mod records;
 pub mod rejection;

@@ -1,10 +1,12 @@
 //! Merkle mountain range (MMR) over all blocks. An inclusion proof for any past block has about twenty hashes.
+//!
+//! The state holds only the peaks, so it does not grow with the chain. Building a proof needs the ids of all blocks.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::encode;
-use crate::state::{ChangeSet, StateError, StateRead, keyspace, read, read_or_corrupt};
+use crate::state::{ChangeSet, StateError, StateRead, keyspace, read};
 use crate::types::{BlockId, Hash, Height};
 
 /// The peaks of the MMR, highest first. An MMR is a list of perfect binary trees (mountains), and a peak is the root of
@@ -31,7 +33,7 @@ fn leaf(block: &BlockId) -> Hash {
     Hash::derive("mesh30k range leaf v1", &[&block.0])
 }
 
-pub(crate) fn parent(left: &Hash, right: &Hash) -> Hash {
+fn parent(left: &Hash, right: &Hash) -> Hash {
     Hash::derive("mesh30k range node v1", &[&left.0, &right.0])
 }
 
@@ -61,14 +63,13 @@ impl Peaks {
     }
 }
 
-/// Appends a block to the MMR, writing the new nodes to `changes`. Returns the new root.
+/// Appends a block to the MMR, writing the new peaks to `changes`. Returns the new root.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn append(state: &dyn StateRead, changes: &mut ChangeSet, block: &BlockId) -> Result<Hash, StateError> {
     let mut peaks: Peaks = read(state, keyspace::BLOCK_PEAKS)?.unwrap_or_default();
-    let (mut hash, mut index, mut level) = (leaf(block), peaks.count, 0_u8);
-    changes.insert(keyspace::block_node(level, index), Some(encode(&hash)));
+    let (mut hash, mut index) = (leaf(block), peaks.count);
     while index & 1 == 1 {
         let left = peaks.hashes.pop().ok_or_else(|| StateError::Corrupt {
             key: hex::encode(keyspace::BLOCK_PEAKS),
@@ -76,8 +77,6 @@ pub fn append(state: &dyn StateRead, changes: &mut ChangeSet, block: &BlockId) -
         })?;
         hash = parent(&left, &hash);
         index >>= 1;
-        level = level.saturating_add(1);
-        changes.insert(keyspace::block_node(level, index), Some(encode(&hash)));
     }
     peaks.hashes.push(hash);
     peaks.count = peaks.count.saturating_add(1);
@@ -94,27 +93,30 @@ pub fn root(state: &dyn StateRead) -> Result<Hash, StateError> {
     Ok(peaks.root())
 }
 
-/// Returns the inclusion proof for the block at `height`, or `None` if there is no such block.
-///
-/// # Errors
-/// Fails if the state cannot be read.
-pub fn prove(state: &dyn StateRead, height: Height) -> Result<Option<BlockProof>, StateError> {
-    let peaks: Peaks = read(state, keyspace::BLOCK_PEAKS)?.unwrap_or_default();
-    let Some(mut index) = keyspace::block_leaf_index(height) else { return Ok(None) };
-    let Some((_, levels, _)) = peaks.mountain(index) else { return Ok(None) };
-    let mut siblings = Vec::new();
-    for level in 0..u8::try_from(levels).unwrap_or(0) {
-        siblings.push(read_or_corrupt(state, &keyspace::block_node(level, index ^ 1))?);
+/// Returns the inclusion proof for the block at `height`, or `None` if there is no such block. `blocks` lists the ids of
+/// all blocks from height 1 on.
+#[must_use]
+pub fn prove(blocks: &[BlockId], height: Height) -> Option<BlockProof> {
+    let mut index = usize::try_from(height.0.checked_sub(1)?).ok().filter(|index| *index < blocks.len())?;
+    let mut level: Vec<Hash> = blocks.iter().map(leaf).collect();
+    let (mut hashes, mut siblings) = (Vec::new(), Vec::new());
+    while !level.is_empty() {
+        // Above the peak of the block's mountain, the index is out of range.
+        siblings.extend(level.get(index ^ 1).filter(|_| index < level.len()).copied());
         index >>= 1;
+        let (pairs, peak) = level.as_chunks::<2>();
+        hashes.extend_from_slice(peak);
+        level = pairs.iter().map(|[left, right]| parent(left, right)).collect();
     }
-    Ok(Some(BlockProof { peaks, siblings }))
+    hashes.reverse();
+    Some(BlockProof { peaks: Peaks { count: blocks.len() as u64, hashes }, siblings })
 }
 
 impl BlockProof {
     /// Returns whether the proof shows that `block` is at `height` under `root`.
     #[must_use]
     pub fn verify(&self, root: &Hash, height: Height, block: &BlockId) -> bool {
-        let Some(mut index) = keyspace::block_leaf_index(height) else { return false };
+        let Some(mut index) = height.0.checked_sub(1) else { return false };
         let Some((position, level, _)) = self.peaks.mountain(index) else { return false };
         if self.siblings.len() as u64 != u64::from(level) || self.peaks.root() != *root {
             return false;

@@ -130,6 +130,9 @@ operations! {
     members::remove::RemoveMember(_), "remove member", 150 => MemberRemoved;
     members::seat::SeatValidators(_), "seat validators", 20 => ValidatorsSeated;
     members::own_work::RecordOwnWork(_), "record own work", 10 => OwnWorkRecorded;
+
+    topology::volunteers::Volunteer(_), "volunteer", 10 => Volunteered;
+    topology::lost_sector::ReportLostSector(_), "report lost sector", 30 => LostSectorReported;
 }
 
 impl Operation {

@@ -23,18 +23,15 @@ pub struct Restored {
     pub blocks_root: Hash,
 }
 
-/// Returns whether an entry belongs in a snapshot. A snapshot contains the records under the state root and the block
-/// history (MMR). Everything else is rebuilt.
+/// Returns whether an entry belongs in a snapshot. A snapshot contains the records under the state root and the peaks
+/// of the block MMR. Everything else is rebuilt.
 #[must_use]
 pub fn belongs_in_snapshot(key: &[u8]) -> bool {
-    let domain = key.first();
-    domain.is_some_and(|domain| *domain == keyspace::BLOCKS || keyspace::COMMITTED.contains(domain))
-        || key == keyspace::BLOCK_PEAKS
+    key.first().is_some_and(|domain| keyspace::COMMITTED.contains(domain)) || key == keyspace::BLOCK_PEAKS
 }
 
 /// Rebuilds the state from a peer's snapshot entries. `header` is the snapshot's last block. The state tree and the tip
-/// are recomputed. Inner MMR nodes are copied without verification, because a wrong node can only produce invalid
-/// proofs.
+/// are recomputed.
 ///
 /// # Errors
 /// Fails if the entries are inconsistent.
@@ -44,7 +41,6 @@ pub fn restore(entries: impl IntoIterator<Item = Entry>, header: &Header) -> Res
     for (key, value) in entries {
         match key.first() {
             Some(domain) if keyspace::COMMITTED.contains(domain) => drop(changes.insert(key, Some(value))),
-            Some(&keyspace::BLOCKS) => drop(range.insert(key, Some(value))),
             _ if key == keyspace::BLOCK_PEAKS => {
                 peaks = decode(&value, PEAKS_BYTES_MAX)
                     .map_err(|error| StateError::Corrupt { key: hex::encode(&key), reason: error.to_string() })?;

@@ -27,6 +27,16 @@ async fn dispatch(
 ) {
     while let Some(event) = events.recv().await {
         match event {
+            // A freeze is checked even over the rate limit. Gossipsub drops all later copies of a message, so one peer
+            // could otherwise suppress a freeze by exhausting its limit and then forwarding it first.
+            Event::Gossip { topic, from, data, token } if topic == lanes::TOPIC_FREEZE => {
+                let is_over = control.admit(from, &access::TOPIC_FREEZE.quota).is_err();
+                let verdict = mesh.get().map(|mesh| mesh.handle().freezes().on_gossip(&data));
+                if is_over && verdict != Some(ValidationResult::Accept) {
+                    control.blame(from);
+                }
+                let _ = control.validate(token, verdict.unwrap_or(ValidationResult::Ignore));
+            }
             Event::Gossip { topic, from, token, .. }
                 if topic != lanes::TOPIC_EVIDENCE && control.admit(from, &access::of_topic(&topic).quota).is_err() =>
             {
@@ -50,7 +60,7 @@ async fn dispatch(
                     let _ = control.validate(token, ValidationResult::Ignore);
                 }
             }
-            Event::PeerUp { .. } => ledger.metrics().peers.set(peer_count(&control)),
+            Event::PeerUp { .. } | Event::PeerIdle { .. } => ledger.metrics().peers.set(peer_count(&control)),
             Event::PeerDown { peer } => {
                 ledger.metrics().peers.set(peer_count(&control));
                 if let Some(mesh) = mesh.get() {

@@ -18,6 +18,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod gossip;
+mod memory;
 mod node;
 
 pub use node::{Node, NodeError, Progress};

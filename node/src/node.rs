@@ -39,7 +39,7 @@ use mesh30k_tasks::attached::{TokenError, Tokens};
 use tokio_util::sync::CancellationToken;
 
 use self::member::{MemberParts, start_member};
-use crate::gossip;
+use crate::{gossip, memory};
 
 /// An error from starting a node.
 #[derive(Debug, thiserror::Error)]
@@ -141,10 +141,7 @@ impl Node {
         // Bind before joining, so that a port conflict does not waste a registration.
         let (listener, starting, access) = open_api(config, &data, &genesis, &identity)?;
         let disk = open_disk(&data, &config.node)?;
-        let store_id = Hash(data.store_id());
-        let open = || RocksStore::open_with(&data.db(), config.ledger.memory(), Arc::new(|why| end_process(why)));
-        let kv = Arc::new(tokio::task::block_in_place(open)?);
-        data.mark_database_created()?;
+        let (store_id, kv) = (Hash(data.store_id()), open_database(config, &data)?);
         starting.step("reading the ledger and its log");
         let mut base = BaseServices::start(BaseServicesParts {
             network: network_config(config, &genesis, identity.transport()?, &store_id)?,
@@ -162,6 +159,7 @@ impl Node {
         .await?;
         progress(&format!("identity {}", base.control.local_peer_id()));
         let (stop, mesh, member) = (CancellationToken::new(), Arc::default(), Arc::new(OnceLock::new()));
+        memory::trim_regularly(&stop);
         gossip::serve(&mut base, &mesh);
         let harness = if config.harness.enabled { Harness::enabled() } else { Harness::default() };
         let grid = mesh30k_grid::start(&config.carbon, region, &metrics.feeds, &stop);
@@ -188,7 +186,8 @@ impl Node {
         starting.is_over();
         start_api(listener, state.clone(), &stop);
         progress(&format!("API and dashboard at http://{}", access.address));
-        let profile = HostProfile { store_id, findings, region, agents: hosted_agents(config, &emulation) };
+        let agents = hosted_agents(config, &emulation);
+        let profile = HostProfile { store_id, findings, region, is_volunteer: config.p2p.hub, agents };
         let me =
             removed.run_until_cancelled(register(profile.clone(), &base, &identity, &stop, &progress, &state)).await;
         let me = me.ok_or(NodeError::Removed(base.ledger.context().chain))?;
@@ -243,6 +242,13 @@ fn open_api(
     let member_key = genesis.kind().is_private().then(|| Arc::new(identity.account()));
     let starting = Starting::serve(&listener, hosts.clone(), "opening the database").map_err(unusable)?;
     Ok((listener, starting, ApiAccess { address, hosts, tokens, member_key }))
+}
+
+fn open_database(config: &Config, data: &DataDir) -> Result<Arc<RocksStore>, NodeError> {
+    let open = || RocksStore::open_with(&data.db(), config.ledger.memory(), Arc::new(|why| end_process(why)));
+    let store = tokio::task::block_in_place(open)?;
+    data.mark_database_created()?;
+    Ok(Arc::new(store))
 }
 
 /// Performs the first disk space check. Rejects thresholds that are larger than the disk.

@@ -1,46 +1,50 @@
 //! A bounded address book.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 
 /// Maximum addresses per peer. The oldest is evicted first.
 const MAX_ADDRESSES_PER_PEER: usize = 8;
-/// Maximum number of peers.
+/// Maximum number of peers. The one that was added first is evicted first.
 const MAX_PEERS: usize = 2048;
 
 /// Maps each peer to its known addresses.
 #[derive(Debug, Default)]
-pub(crate) struct AddressBook(BTreeMap<PeerId, Vec<Multiaddr>>);
+pub(crate) struct AddressBook {
+    addresses: BTreeMap<PeerId, Vec<Multiaddr>>,
+    /// The keys of `addresses`, oldest first.
+    order: VecDeque<PeerId>,
+}
 
 impl AddressBook {
-    /// Adds an address. Returns `false` if the address book is full.
-    pub(crate) fn add(&mut self, peer: PeerId, address: Multiaddr) -> bool {
-        if self.0.len() >= MAX_PEERS && !self.0.contains_key(&peer) {
-            return false;
+    pub(crate) fn add(&mut self, peer: PeerId, address: Multiaddr) {
+        if !self.addresses.contains_key(&peer) {
+            if self.order.len() >= MAX_PEERS
+                && let Some(oldest) = self.order.pop_front()
+            {
+                self.addresses.remove(&oldest);
+            }
+            self.order.push_back(peer);
         }
-        let known = self.0.entry(peer).or_default();
+        let known = self.addresses.entry(peer).or_default();
         if !known.contains(&address) {
             if known.len() >= MAX_ADDRESSES_PER_PEER {
                 known.remove(0);
             }
             known.push(address);
         }
-        true
     }
 
     pub(crate) fn remove(&mut self, peer: &PeerId, address: &Multiaddr) {
-        if let Some(known) = self.0.get_mut(peer) {
+        if let Some(known) = self.addresses.get_mut(peer) {
             known.retain(|other| other != address);
-            if known.is_empty() {
-                self.0.remove(peer);
-            }
         }
     }
 
     pub(crate) fn of(&self, peer: &PeerId) -> Vec<Multiaddr> {
-        self.0.get(peer).cloned().unwrap_or_default()
+        self.addresses.get(peer).cloned().unwrap_or_default()
     }
 }
 
@@ -65,12 +69,20 @@ mod tests {
         let (mut book, peer) = (AddressBook::default(), PeerId::random());
         let address = |n: usize| -> Multiaddr { format!("/memory/{}", n + 1).parse().unwrap() };
         for n in 0..=MAX_ADDRESSES_PER_PEER {
-            assert!(book.add(peer, address(n)));
-            assert!(book.add(peer, address(n)));
+            book.add(peer, address(n));
+            book.add(peer, address(n));
         }
         let known = book.of(&peer);
         assert_eq!(known.len(), MAX_ADDRESSES_PER_PEER);
         assert!(!known.contains(&address(0)) && known.contains(&address(MAX_ADDRESSES_PER_PEER)));
+    }
+
+    #[test]
+    fn full_book_evicts_oldest_peer() {
+        let (mut book, address) = (AddressBook::default(), Multiaddr::empty());
+        let peers: Vec<PeerId> = (0..=MAX_PEERS).map(|_| PeerId::random()).collect();
+        peers.iter().for_each(|peer| book.add(*peer, address.clone()));
+        assert_eq!(peers.iter().filter(|peer| book.of(peer).is_empty()).collect::<Vec<_>>(), [&peers[0]]);
     }
 
     #[test]

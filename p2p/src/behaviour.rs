@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 use std::num::NonZeroUsize;
+use std::sync::Arc;
 use std::time::Duration;
 
 use libp2p::identity::Keypair;
@@ -15,6 +16,7 @@ use prometheus_client::registry::Registry;
 
 use crate::address::tcp_address;
 use crate::config::Config;
+use crate::counters::Live;
 use crate::error::SpawnError;
 use crate::gossip::{self, Gossipsub};
 use crate::members_only::MembersOnly;
@@ -23,6 +25,8 @@ use crate::{inbound_limits, relays, transport};
 
 /// Maximum connections per peer: the active one, plus a duplicate and a relayed connection that are still being closed.
 const MAX_CONNECTIONS_PER_PEER: u32 = 3;
+/// Maximum connections in total, including those that are exempt from the configured limits.
+const CONNECTIONS_HARD_MAX: u32 = 4_096;
 /// New connections are refused while the process uses more than this fraction of the machine's memory.
 ///
 /// The limit is a fraction because memory use grows with the ledger. A fixed byte limit chosen for a small ledger would
@@ -58,7 +62,7 @@ pub(crate) struct Behaviour {
 pub(crate) struct Services {
     identify: identify::Behaviour,
     ping: ping::Behaviour,
-    pub(crate) relay: Toggle<relay::Behaviour>,
+    pub(crate) relay: relay::Behaviour,
     relayed: relay::client::Behaviour,
     pub(crate) kad: kad::Behaviour<kad::store::MemoryStore>,
     pub(crate) gossip: Gossipsub,
@@ -72,7 +76,7 @@ impl Behaviour {
         let services = Services {
             identify: identify(config, &config.keypair),
             ping: ping::Behaviour::new(ping::Config::new().with_interval(interval).with_timeout(ping_timeout)),
-            relay: (config.is_relay || config.is_private).then(|| relays::server(config)).into(),
+            relay: relays::server(config),
             relayed,
             kad: kademlia(local, &config.chain),
             gossip: gossip::build(config, registry)?,
@@ -99,8 +103,7 @@ fn connection_limits(config: &Config) -> connection_limits::ConnectionLimits {
     let limits = &config.limits;
     connection_limits::ConnectionLimits::default()
         .with_max_pending_outgoing(Some(limits.pending_outbound_max))
-        // In a private mesh, the members must not use up the guests' connections, which have their own limit.
-        .with_max_established((!config.is_private).then_some(limits.connections_max))
+        .with_max_established(Some(CONNECTIONS_HARD_MAX))
         .with_max_established_per_peer(Some(MAX_CONNECTIONS_PER_PEER))
 }
 
@@ -154,9 +157,10 @@ pub(crate) fn swarm(
     config: &Config,
     spawner: &Spawner,
     registry: &mut Registry,
+    counters: Arc<Live>,
 ) -> Result<Swarm<Behaviour>, SpawnError> {
     let (circuits, relayed) = relay::client::new(config.keypair.public().to_peer_id());
-    let transport = transport::build(config, circuits)?;
+    let transport = transport::build(config, circuits, counters)?;
     let behaviour = Behaviour::new(config, relayed, registry)?;
     let spawner = spawner.clone();
     let run = move |task| spawner.spawn("connection", TaskKind::Stream, task);
@@ -165,9 +169,7 @@ pub(crate) fn swarm(
         .with_max_negotiating_inbound_streams(MAX_NEGOTIATING_STREAMS)
         .with_per_connection_event_buffer_size(CONNECTION_EVENTS);
     let mut swarm = Swarm::new(transport, behaviour, config.keypair.public().to_peer_id(), swarm_config);
-    if config.is_private {
-        // Relay clients reject a reservation that contains no relay address. Members never dial that address.
-        swarm.add_external_address(tcp_address(Ipv4Addr::UNSPECIFIED.into(), 0));
-    }
+    // Relay clients reject a reservation that contains no relay address. No node dials that address.
+    swarm.add_external_address(tcp_address(Ipv4Addr::UNSPECIFIED.into(), 0));
     Ok(swarm)
 }

@@ -25,7 +25,6 @@ pub(crate) enum Command {
         peer: PeerId,
         addresses: Vec<Multiaddr>,
     },
-    Unreserve(PeerId),
     /// Reports that a peer has opened a lane for guests.
     Applied(PeerId),
     Listen {

@@ -1,5 +1,6 @@
 //! Node configuration.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use libp2p::Multiaddr;
@@ -8,6 +9,7 @@ use libp2p::identity::Keypair;
 use crate::error::SpawnError;
 use crate::remote::PeerClassifier;
 use crate::spawner::Spawner;
+use crate::topology::{NoTopology, Topology};
 
 /// Maximum length of a chain name, in bytes.
 pub const MAX_CHAIN_NAME_BYTES: usize = 64;
@@ -22,7 +24,8 @@ pub enum TransportKind {
     Memory,
 }
 
-/// Connection limits, which also bound the memory that connections use.
+/// Connection limits, which also bound the memory that connections use. Peers for which [`Topology::is_assigned`] holds
+/// count only towards `pending_inbound_max` and a fixed limit of 4,096 connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Maximum established connections in both directions, excluding peers added with [`crate::Control::reserve`].
@@ -50,6 +53,9 @@ impl Default for Limits {
 pub struct Timing {
     /// Time after which an idle connection is closed.
     pub idle_connection: Duration,
+    /// Interval at which a node closes the unused connections that it dialled and that have an ordinary node at either
+    /// end. Such a connection closes after one to two intervals without lane traffic.
+    pub idle_edge: Duration,
     /// Interval between pings on a connection. On a public network, also the ping timeout.
     pub ping_interval: Duration,
     /// Timeout for a dial or a handshake.
@@ -82,6 +88,7 @@ impl Default for Timing {
     fn default() -> Self {
         Self {
             idle_connection: Duration::from_secs(300),
+            idle_edge: Duration::from_secs(10),
             ping_interval: Duration::from_secs(60),
             handshake: Duration::from_secs(10),
             identify: Duration::from_secs(15),
@@ -124,7 +131,7 @@ pub struct Config {
     /// The underlying transport.
     pub transport: TransportKind,
     pub listen: Vec<Multiaddr>,
-    /// Bootstrap addresses, with or without `/p2p/<peer>`. They are redialled indefinitely.
+    /// Bootstrap addresses, with or without `/p2p/<peer>`. They are redialled until the plan leaves them.
     pub bootstrap: Vec<Multiaddr>,
     /// Discovery runs while fewer than this many peers are connected. 0 disables discovery.
     pub wanted_peers: usize,
@@ -134,13 +141,16 @@ pub struct Config {
     pub is_private: bool,
     /// Whether members of a private mesh find each other with multicast DNS.
     pub discovers_lan: bool,
-    /// Whether to handle no connection or command before the first call of [`crate::Control::set_members`]. This keeps
-    /// a starting node from mistaking members for guests.
+    /// Whether to handle no connection or command before the first call of [`crate::Control::set_members`] or
+    /// [`crate::Control::set_plan`]. This keeps a starting node from mistaking members for guests, and an ordinary node
+    /// from dialling the bootstrap addresses.
     pub awaits_members: bool,
     pub limits: Limits,
     pub timing: Timing,
     /// The application's callback that classifies peers.
     pub classifier: PeerClassifier,
+    /// The application's view of a public network.
+    pub topology: Arc<dyn Topology>,
     /// A custom task spawner. By default, tasks run on the current tokio runtime.
     pub spawner: Option<Spawner>,
 }
@@ -164,6 +174,7 @@ impl Config {
             limits: Limits::default(),
             timing: Timing::default(),
             classifier: PeerClassifier::default(),
+            topology: Arc::new(NoTopology),
             spawner: None,
         }
     }

@@ -10,7 +10,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::address::is_relayed;
-use crate::command::{COMMAND_QUEUE, Command};
+use crate::command::{COMMAND_QUEUE, Command, Violation};
+use crate::connection_plan::ConnectionPlan;
 use crate::counters::Counters;
 use crate::directory::PeerInfo;
 use crate::error::{AcceptError, CommandError, NotifyError, PublishError, RequestError};
@@ -26,6 +27,7 @@ pub(crate) struct Owner {
     pub(crate) hub: Arc<Hub>,
     pub(crate) registry: Registry,
     pub(crate) members: watch::Sender<MemberAddresses>,
+    pub(crate) plan: watch::Sender<ConnectionPlan>,
     pub(crate) ended: CancellationToken,
 }
 
@@ -94,7 +96,8 @@ impl Control {
         self.ask(|outcome| Command::Dial { address, outcome }).await
     }
 
-    /// Dials a peer at its known addresses, unless a dial is in progress or a direct connection exists.
+    /// Dials a peer at its known addresses, unless a dial is in progress or a direct connection exists. This
+    /// counts as traffic, so repeated calls keep an idle connection open.
     ///
     /// # Errors
     /// Fails if the command queue is full or the node has shut down.
@@ -102,8 +105,8 @@ impl Control {
         self.tell(Command::Connect(peer))
     }
 
-    /// Sets whether this node requests relay reservations from its bootstrap nodes. Enable this if the node cannot be
-    /// dialled, for example because it is behind NAT.
+    /// Sets whether this node requests relay reservations from its bootstrap nodes and the relays of its plan. Enable
+    /// this if the node cannot be dialled, for example because it is behind NAT.
     ///
     /// # Errors
     /// Fails if the command queue is full or the node has shut down.
@@ -133,12 +136,21 @@ impl Control {
         self.tell(Command::Reserve { peer, addresses })
     }
 
-    /// Stops treating a peer as reserved. The connection stays open until its idle timeout.
-    ///
-    /// # Errors
-    /// Fails if the command queue is full or the node has shut down.
-    pub fn unreserve(&self, peer: PeerId) -> Result<(), CommandError> {
-        self.tell(Command::Unreserve(peer))
+    /// Replaces the connection plan on a public network. Also call this after the topology's answers have changed.
+    pub fn set_plan(&self, plan: ConnectionPlan) {
+        self.0.plan.send_replace(plan);
+    }
+
+    /// Subscribes to changes of [`Self::peers`]: a peer has connected or disconnected, or the node has shut down.
+    #[must_use]
+    pub fn peer_changes(&self) -> watch::Receiver<()> {
+        self.0.hub.directory.changes.subscribe()
+    }
+
+    /// Returns whether the node has shut down.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.0.hub.directory.is_closed()
     }
 
     /// Returns whether this node belongs to a private mesh.
@@ -214,6 +226,11 @@ impl Control {
         let hub = &self.0.hub;
         let remote = Remote { peer, prefix: hub.directory.prefix(&peer), class: hub.classifier.of(&peer) };
         hub.rate_limits.admit(rate_limit, remote)
+    }
+
+    /// Records a protocol violation by a peer. A peer with several violations is disconnected and banned temporarily.
+    pub fn blame(&self, peer: PeerId) {
+        self.0.hub.report(peer, Violation::Misbehaviour);
     }
 
     /// Returns the connected peers that are on the same chain, without the guests of a private mesh.

@@ -89,6 +89,12 @@ counters! {
     LiveNode,
     /// Node-wide counters that are not specific to a lane.
     NodeCounters {
+        /// Number of bytes read from sockets, for all protocols. TCP/IP headers and QUIC are not counted.
+        wire_bytes_in,
+        /// Number of bytes written to sockets, for all protocols. TCP/IP headers and QUIC are not counted.
+        wire_bytes_out,
+        /// Number of peers disconnected because their connection was no longer needed.
+        idle_closed,
         /// Number of peers disconnected for being on another chain.
         foreign_chain,
         /// Number of peers disconnected for not completing the identify protocol.

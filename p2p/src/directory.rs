@@ -61,6 +61,8 @@ pub(crate) struct Directory {
     reach: Mutex<HashMap<PeerId, watch::Sender<Reach>>>,
     infos: Mutex<BTreeMap<PeerId, PeerInfo>>,
     listening: Mutex<Vec<Multiaddr>>,
+    /// Signals every change of the keys of `infos`.
+    pub(crate) changes: watch::Sender<()>,
     closed: std::sync::atomic::AtomicBool,
 }
 
@@ -85,10 +87,12 @@ impl Directory {
         let peer = info.peer;
         locked(&self.infos).insert(peer, info);
         self.set_reach(peer, |_| Reach::Up);
+        self.changes.send_replace(());
     }
 
     pub(crate) fn set_down(&self, peer: PeerId) {
         locked(&self.infos).remove(&peer);
+        self.changes.send_replace(());
         self.set_reach(peer, |before| match before {
             Reach::Up => Reach::Down { failures: 0 },
             other => other,
@@ -159,6 +163,7 @@ impl Directory {
     pub(crate) fn close(&self) {
         self.closed.store(true, std::sync::atomic::Ordering::Release);
         locked(&self.infos).clear();
+        self.changes.send_replace(());
         for sender in locked(&self.reach).values() {
             sender.send_replace(Reach::Closed);
         }

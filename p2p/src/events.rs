@@ -37,6 +37,8 @@ pub enum Event {
     PeerUp { peer: PeerId },
     /// The last connection to an identified peer has closed.
     PeerDown { peer: PeerId },
+    /// This node has closed the last connection to a peer because it was idle. The peer is presumably still running.
+    PeerIdle { peer: PeerId },
     /// A peer was disconnected and temporarily banned.
     PeerRefused { peer: PeerId, reason: Refusal },
     /// A gossip message needs validation. It is not forwarded until it is accepted with [`crate::Control::validate`].

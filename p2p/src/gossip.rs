@@ -30,6 +30,14 @@ pub const MAX_TOPIC_BYTES: usize = 64;
 /// publish threshold.
 pub(crate) const STRIKE_SCORE: f64 = -20.0;
 
+/// A score that is negative whatever the topics add, and far above the publish and graylist thresholds. Gossipsub has
+/// no other way to remove a peer from its mesh.
+pub(crate) const PRUNE_SCORE: f64 = -TOPIC_SCORE_CAP - 1.0;
+const TOPIC_SCORE_CAP: f64 = 10.0;
+/// Time for which a pruned or unsubscribed peer is not grafted again on a public network. It is short because a new
+/// node may become a hub seconds after it left the mesh as an ordinary node.
+const PUBLIC_BACKOFF: Duration = Duration::from_secs(3);
+
 pub(crate) type Gossipsub = gossipsub::Behaviour<gossipsub::IdentityTransform, MaxCountSubscriptionFilter<ChainTopics>>;
 
 /// Identifies a gossip message that is awaiting validation.
@@ -140,7 +148,7 @@ pub(crate) fn topic_score() -> TopicScoreParams {
 
 fn score() -> PeerScoreParams {
     PeerScoreParams {
-        topic_score_cap: 10.0,
+        topic_score_cap: TOPIC_SCORE_CAP,
         app_specific_weight: 1.0,
         // Many nodes may share one IP address, on a development machine or behind NAT.
         ip_colocation_factor_weight: 0.0,
@@ -156,7 +164,11 @@ fn score() -> PeerScoreParams {
 /// Builds the gossip behaviour.
 pub(crate) fn build(config: &Config, registry: &mut Registry) -> Result<Gossipsub, SpawnError> {
     let refused = |e: &dyn std::fmt::Display| SpawnError::Gossip(e.to_string());
-    let gossip = ConfigBuilder::default()
+    let mut builder = ConfigBuilder::default();
+    if !config.is_private {
+        builder.prune_backoff(PUBLIC_BACKOFF).unsubscribe_backoff(PUBLIC_BACKOFF);
+    }
+    let gossip = builder
         .protocol_id_prefix(format!("/mesh30k/{}/gossip", config.chain))
         .validation_mode(ValidationMode::Anonymous)
         .validate_messages()

@@ -1,8 +1,10 @@
-//! Inbound connection limits by peer class. Part of the capacity is reserved for registered nodes, and validators have
-//! separate capacity.
+//! Connection limits by peer class. Part of the inbound capacity is reserved for registered nodes, and validators have
+//! separate capacity. Peers that the topology assigns to this node are exempt, but the ordinary ones among them have
+//! their own, larger pool.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -22,6 +24,7 @@ use crate::config::{Config, Limits};
 use crate::known_hosts::KnownHosts;
 use crate::remote::{PeerClass, PeerClassifier, Remote, is_limited_prefix};
 use crate::shares::{Pool, Shares};
+use crate::topology::Topology;
 
 /// Per-prefix share. One address prefix may use `1 / PREFIX_SHARE_DIVISOR` of the concurrent handshakes. Its
 /// unregistered peers may use the same fraction of the inbound connections.
@@ -35,14 +38,19 @@ const MINUTE: Duration = Duration::from_secs(60);
 const MEMBER_SHARE_DIVISOR: usize = 4;
 /// Inbound connections in a private mesh: 32 guests, at most 16 of them from one address prefix, and all members.
 const PRIVATE_SHARES: Shares = Shares { of_peer: usize::MAX, of_prefix: 16, of_unregistered: 32, of_all: 256 };
+/// Inbound connections of assigned ordinary nodes: 256 from one address prefix, because they are registered. The total
+/// leaves a quarter of the hard limit to other peers.
+const ASSIGNED_SHARES: Shares = Shares { of_peer: usize::MAX, of_prefix: 64, of_unregistered: 0, of_all: 3_072 };
 
-/// Error returned when an inbound connection is denied.
+/// Error returned when a connection is denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NoSlot {
     #[error("too many handshakes, in total or from this address prefix")]
     Handshakes,
     #[error("inbound connection limit reached for this peer or its address prefix")]
     Connections,
+    #[error("connection limit reached")]
+    Total,
 }
 
 /// Tracks inbound handshakes and connections by origin.
@@ -56,6 +64,9 @@ struct InboundSlots {
     minute: Option<Instant>,
     of_minute: HashMap<(PeerClass, AddressPrefix), usize>,
     connections: HashMap<ConnectionId, (PeerId, AddressPrefix)>,
+    /// The connections of assigned ordinary nodes, and their pool.
+    assigned: HashMap<ConnectionId, Remote>,
+    assigned_pool: Pool,
 }
 
 impl InboundSlots {
@@ -75,6 +86,8 @@ impl InboundSlots {
             minute: None,
             of_minute: HashMap::new(),
             connections: HashMap::new(),
+            assigned: HashMap::new(),
+            assigned_pool: Pool::new(ASSIGNED_SHARES),
         }
     }
 
@@ -135,9 +148,29 @@ impl InboundSlots {
         Ok(())
     }
 
+    /// Moves an assigned peer's connection out of the general pool. Fails if it is ordinary and its pool is full.
+    fn on_assigned(
+        &mut self,
+        id: ConnectionId,
+        peer: PeerId,
+        prefix: AddressPrefix,
+        is_ordinary: bool,
+    ) -> Result<(), NoSlot> {
+        let remote = Remote { peer, prefix, class: PeerClass::Member };
+        if is_ordinary && !self.assigned_pool.take(&remote, 1) {
+            return Err(NoSlot::Connections);
+        }
+        self.on_end(&id);
+        self.assigned.extend(is_ordinary.then_some((id, remote)));
+        Ok(())
+    }
+
     fn on_end(&mut self, id: &ConnectionId) {
         self.handshakes.remove(id);
         self.connections.remove(id);
+        if let Some(remote) = self.assigned.remove(id) {
+            self.assigned_pool.give_back(&remote, 1);
+        }
     }
 }
 
@@ -145,20 +178,51 @@ fn size(limit: u32) -> usize {
     usize::try_from(limit).unwrap_or(usize::MAX)
 }
 
-/// A network behaviour that denies inbound connections over the limits.
+/// A network behaviour that denies connections over the limits.
 pub(crate) struct Behaviour {
     inbound_slots: InboundSlots,
     hosts: KnownHosts,
     classifier: PeerClassifier,
+    topology: Arc<dyn Topology>,
+    /// The reserved peers, which are exempt from `connections_max`.
+    pub(crate) reserved: HashSet<PeerId>,
+    /// The connections in both directions that count towards `connections_max`.
+    counted: HashMap<ConnectionId, PeerId>,
+    connections_max: usize,
 }
 
 impl Behaviour {
     pub(crate) fn new(config: &Config) -> Self {
         let mut inbound_slots = InboundSlots::new(&config.limits);
+        let mut connections_max = size(config.limits.connections_max);
         if config.is_private {
-            inbound_slots.shares = PRIVATE_SHARES;
+            // The members must not use up the guests' connections, which have their own limit.
+            (inbound_slots.shares, connections_max) = (PRIVATE_SHARES, usize::MAX);
         }
-        Self { inbound_slots, hosts: KnownHosts::default(), classifier: config.classifier.clone() }
+        Self {
+            inbound_slots,
+            hosts: KnownHosts::default(),
+            classifier: config.classifier.clone(),
+            topology: Arc::clone(&config.topology),
+            reserved: HashSet::new(),
+            counted: HashMap::new(),
+            connections_max,
+        }
+    }
+
+    /// Checks `connections_max` for an unassigned peer. Connections stop counting once their peers are assigned.
+    fn check_total(&mut self, peer: &PeerId) -> Result<(), ConnectionDenied> {
+        for (id, (other, prefix)) in self.inbound_slots.connections.clone() {
+            if self.topology.is_assigned(&other) {
+                // After an error, the connection stays in the general pool.
+                let _ = self.inbound_slots.on_assigned(id, other, prefix, self.topology.is_ordinary(&other));
+            }
+        }
+        if self.counted.len() < self.connections_max || self.reserved.contains(peer) {
+            return Ok(());
+        }
+        self.counted.retain(|_, other| !self.reserved.contains(other) && !self.topology.is_assigned(other));
+        if self.counted.len() < self.connections_max { Ok(()) } else { Err(ConnectionDenied::new(NoSlot::Total)) }
     }
 
     /// Records a peer's IP address. Handshakes from that address can then use the capacity reserved for the peer's
@@ -193,6 +257,13 @@ impl NetworkBehaviour for Behaviour {
         _: &Multiaddr,
         remote: &Multiaddr,
     ) -> Result<THandler<Self>, ConnectionDenied> {
+        if self.topology.is_assigned(&peer) {
+            self.inbound_slots
+                .on_assigned(id, peer, AddressPrefix::of(remote), self.topology.is_ordinary(&peer))
+                .map_err(ConnectionDenied::new)?;
+            return Ok(dummy::ConnectionHandler);
+        }
+        self.check_total(&peer)?;
         self.inbound_slots
             .on_connection(id, peer, AddressPrefix::of(remote), &self.classifier)
             .map_err(ConnectionDenied::new)?;
@@ -202,11 +273,14 @@ impl NetworkBehaviour for Behaviour {
     fn handle_established_outbound_connection(
         &mut self,
         _: ConnectionId,
-        _: PeerId,
+        peer: PeerId,
         _: &Multiaddr,
         _: Endpoint,
         _: PortUse,
     ) -> Result<THandler<Self>, ConnectionDenied> {
+        if !self.topology.is_assigned(&peer) {
+            self.check_total(&peer)?;
+        }
         Ok(dummy::ConnectionHandler)
     }
 
@@ -220,9 +294,13 @@ impl NetworkBehaviour for Behaviour {
             self.expect_from(peer_id, endpoint.get_remote_address());
         }
         match event {
+            FromSwarm::ConnectionEstablished(ConnectionEstablished { peer_id, connection_id, .. }) => {
+                self.counted.insert(connection_id, peer_id);
+            }
             FromSwarm::ConnectionClosed(ConnectionClosed { connection_id, .. })
             | FromSwarm::ListenFailure(ListenFailure { connection_id, .. }) => {
-                self.inbound_slots.on_end(&connection_id)
+                self.counted.remove(&connection_id);
+                self.inbound_slots.on_end(&connection_id);
             }
             _ => {}
         }
@@ -278,6 +356,20 @@ mod tests {
         members.lock().unwrap().insert(first);
         let id = ConnectionId::new_unchecked(10_000);
         assert!(inbound_slots.on_connection(id, late, AddressPrefix::V4([200; 3]), &classifier).is_ok());
+    }
+
+    #[test]
+    fn assigned_nodes_of_one_prefix_cannot_take_all_connections() {
+        let mut slots = InboundSlots::new(&Limits::default());
+        let mut connect = |id, range, is_ordinary| {
+            let id = ConnectionId::new_unchecked(id);
+            slots.on_end(&id);
+            slots.on_assigned(id, PeerId::random(), AddressPrefix::V4([range; 3]), is_ordinary).is_ok()
+        };
+        assert_eq!((0..4_096).filter(|id| connect(*id, 1, true)).count(), 256);
+        assert!(connect(5_000, 2, true), "another prefix");
+        assert!(connect(5_001, 1, false), "a hub");
+        assert!(connect(0, 1, true), "a closed connection frees its place");
     }
 
     #[test]

@@ -26,6 +26,12 @@
 //! - Peers that belong to another chain, stall or repeatedly violate the protocol are disconnected and temporarily
 //!   banned.
 //!
+//! # Public networks
+//!
+//! A [`ConnectionPlan`] names the peers that a node keeps connected, and the application's [`Topology`] supplies
+//! addresses and roles on demand. An *ordinary* node keeps only a few connections. It takes no part in discovery or in
+//! the gossipsub mesh: its peers push gossip to it directly. Other connections to or from it close when they are idle.
+//!
 //! # Private meshes
 //!
 //! With [`Config::is_private`], an unregistered peer is a *guest*. It may use only lanes that are
@@ -78,6 +84,7 @@
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod activity;
 mod address;
 mod address_book;
 mod address_prefix;
@@ -86,7 +93,9 @@ mod behaviour;
 mod clock;
 mod command;
 mod config;
+mod connection_plan;
 mod control;
+mod counted_socket;
 mod counters;
 mod deadlines;
 mod dial_back;
@@ -113,12 +122,15 @@ mod task;
 mod task_commands;
 mod task_events;
 mod task_members;
+mod task_plan;
+mod topology;
 mod transport;
 
 pub use address::{ip_of, port_of, tcp_address, through_any_relay};
 pub use address_prefix::AddressPrefix;
 pub use command::COMMAND_QUEUE;
 pub use config::{Config, Limits, MAX_CHAIN_NAME_BYTES, Timing, TransportKind};
+pub use connection_plan::ConnectionPlan;
 pub use control::Control;
 pub use counters::{Counters, LaneCounters, NodeCounters};
 pub use dial_back::{DIAL_BACK_TIMEOUT, dial_back};
@@ -140,3 +152,4 @@ pub use spawn::spawn;
 pub use spawner::{Spawner, TaskKind};
 pub use strikes::{MAX_STRIKES, STRIKE_WINDOW};
 pub use task_members::MemberAddresses;
+pub use topology::Topology;

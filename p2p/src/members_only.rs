@@ -129,8 +129,8 @@ impl<B: NetworkBehaviour> NetworkBehaviour for MembersOnly<B> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<Self::ToSwarm, THandlerInEvent<Self>>> {
         loop {
             match ready!(self.inner.poll(cx)) {
-                // Members relay for each other. Each would otherwise advertise its circuit addresses as relay addresses.
-                ToSwarm::ExternalAddrConfirmed(_) if self.classifier.is_some() => {}
+                // A relay may use other relays. It would otherwise advertise its circuit addresses as relay addresses.
+                ToSwarm::ExternalAddrConfirmed(_) => {}
                 ToSwarm::NotifyHandler { peer_id, handler, event } => {
                     // "Any connection" could be a guest connection, whose handler must not get the event.
                     let id = match handler {

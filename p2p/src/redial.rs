@@ -71,6 +71,16 @@ impl Redial {
         self.plans.remove(&Target::Peer(*peer));
     }
 
+    /// Removes the bootstrap targets, except those that are also reserved.
+    pub(crate) fn remove_unreserved(&mut self) {
+        self.plans.retain(|_, plan| plan.reserved);
+    }
+
+    /// Returns whether a peer would be redialled if it disconnected.
+    pub(crate) fn keeps(&self, peer: &PeerId) -> bool {
+        self.plans.iter().any(|(target, plan)| *target == Target::Peer(*peer) || plan.state == State::Connected(*peer))
+    }
+
     pub(crate) fn is_reserved(&self, peer: &PeerId) -> bool {
         self.plans.get(&Target::Peer(*peer)).is_some_and(|plan| plan.reserved)
     }
@@ -95,12 +105,19 @@ impl Redial {
         for target in [Some(Target::Peer(peer)), of_address].into_iter().flatten() {
             if let Some(plan) = self.plans.get_mut(&target) {
                 plan.state = State::Connected(peer);
-                plan.backoff.reset();
             }
         }
     }
 
-    /// Records that a peer disconnected. Its targets become due after the initial backoff delay.
+    /// Resets a connected peer's backoff once it has answered. A full peer completes the handshake and then closes the
+    /// connection, so the handshake alone must not reset the backoff.
+    pub(crate) fn accepted(&mut self, peer: &PeerId) {
+        for plan in self.plans.values_mut().filter(|plan| plan.state == State::Connected(*peer)) {
+            plan.backoff.reset();
+        }
+    }
+
+    /// Records that a peer disconnected. Its targets become due after the next backoff delay.
     pub(crate) fn disconnected(&mut self, now: Instant, peer: &PeerId) {
         for plan in self.plans.values_mut().filter(|p| p.state == State::Connected(*peer)) {
             plan.state = State::DueAt(now + plan.backoff.next_delay());
@@ -171,6 +188,22 @@ mod tests {
         assert_eq!(redial.next_wakeup(), None, "a second dial's failure changes nothing");
         redial.disconnected(now, &peer);
         assert_eq!(redial.due(redial.next_wakeup().unwrap()), vec![Target::Address(address)]);
+    }
+
+    #[test]
+    fn peer_that_closes_after_the_handshake_is_redialled_with_backoff() {
+        let (now, peer, mut redial) = (clock::now(), PeerId::random(), redial());
+        redial.add(now, Target::Peer(peer), None, true);
+        let mut pause = |is_accepted| {
+            redial.connected(peer, None);
+            if is_accepted {
+                redial.accepted(&peer);
+            }
+            redial.disconnected(now, &peer);
+            redial.next_wakeup().unwrap() - now
+        };
+        assert!([false; 10].map(&mut pause)[9] >= Duration::from_millis(2_500));
+        assert!(pause(true) <= Duration::from_millis(150));
     }
 
     #[test]

@@ -12,6 +12,7 @@ use libp2p::{Multiaddr, PeerId, relay};
 use crate::address_book::split_peer;
 use crate::clock::Instant;
 use crate::config::Config;
+use crate::connection_plan::ConnectionPlan;
 use crate::remote::PeerClass;
 
 /// Maximum total number of circuits on a relay.
@@ -30,7 +31,7 @@ const PRIVATE_CIRCUIT_DURATION_MAX: Duration = Duration::from_secs(365 * 86_400)
 /// Delay before retrying a refused or lost reservation.
 const RESERVE_AGAIN: Duration = Duration::from_secs(1);
 
-/// Builds a relay server that serves only registered nodes.
+/// Builds a relay server that serves only registered nodes. It is disabled unless this node is configured as a relay.
 pub(crate) fn server(config: &Config) -> relay::Behaviour {
     let members_only = || -> Box<dyn relay::RateLimiter> {
         let classifier = config.classifier.clone();
@@ -61,8 +62,14 @@ pub(crate) fn server(config: &Config) -> relay::Behaviour {
         limits.circuit_src_per_peer(CIRCUITS_IN_BURST, CIRCUIT_EVERY)
     };
     let mut relay = relay::Behaviour::new(config.keypair.public().to_peer_id(), limits);
-    relay.set_status(Some(relay::Status::Enable));
+    let is_enabled = config.is_relay || config.is_private;
+    relay.set_status(Some(if is_enabled { relay::Status::Enable } else { relay::Status::Disable }));
     relay
+}
+
+/// Returns the circuit address of a relay that listens at `address`.
+pub(crate) fn circuit_through(relay: PeerId, address: Multiaddr) -> Multiaddr {
+    split_peer(address).0.with(Protocol::P2p(relay)).with(Protocol::P2pCircuit)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,15 +79,17 @@ enum Reservation {
     Listening(ListenerId),
 }
 
-/// The connected relays. On a public network only bootstrap nodes are trusted as relays, because an unknown peer could
-/// drop the relayed traffic.
+/// The connected relays. On a public network only bootstrap nodes and the relays of the plan are trusted, because an
+/// unknown peer could drop the relayed traffic.
 ///
 /// In a private mesh a node reserves at every directly connected member, without a reachability check: an address that
 /// one member can dial may be useless to a member on another network.
 #[derive(Debug)]
 pub(crate) struct Relays {
     is_private: bool,
-    trusted: BTreeSet<PeerId>,
+    bootstrap: BTreeSet<PeerId>,
+    leaves_bootstrap: bool,
+    planned: BTreeSet<PeerId>,
     /// Maps each relay to its circuit address and reservation state.
     connected: BTreeMap<PeerId, (Multiaddr, Reservation)>,
     pub(crate) wants_reservations: bool,
@@ -88,20 +97,39 @@ pub(crate) struct Relays {
 
 impl Relays {
     pub(crate) fn new(config: &Config) -> Self {
-        let trusted = config.bootstrap.iter().filter_map(|address| split_peer(address.clone()).1).collect();
+        let bootstrap = config.bootstrap.iter().filter_map(|address| split_peer(address.clone()).1).collect();
         Self {
             is_private: config.is_private,
-            trusted,
+            bootstrap,
+            leaves_bootstrap: false,
+            planned: BTreeSet::new(),
             connected: BTreeMap::new(),
             wants_reservations: config.is_private,
         }
     }
 
-    /// Records that a peer supports the relay protocol. `address` is the remote address of its connection.
-    pub(crate) fn offered(&mut self, now: Instant, peer: PeerId, address: Multiaddr) {
-        if self.is_private || self.trusted.contains(&peer) {
-            let circuit = address.with(Protocol::P2p(peer)).with(Protocol::P2pCircuit);
-            self.connected.entry(peer).or_insert((circuit, Reservation::DueAt(now)));
+    /// Follows a new plan. A reservation at a relay that is no longer trusted ends with the connection.
+    pub(crate) fn follow(&mut self, plan: &ConnectionPlan) {
+        self.planned.clone_from(&plan.relays);
+        self.leaves_bootstrap = plan.leaves_bootstrap;
+        self.forget_untrusted();
+    }
+
+    fn is_trusted(&self, peer: &PeerId) -> bool {
+        self.is_private || self.planned.contains(peer) || (!self.leaves_bootstrap && self.bootstrap.contains(peer))
+    }
+
+    fn forget_untrusted(&mut self) {
+        let mut connected = std::mem::take(&mut self.connected);
+        connected.retain(|peer, (_, state)| self.is_trusted(peer) || matches!(state, Reservation::Listening(_)));
+        self.connected = connected;
+    }
+
+    /// Records an identified peer. `address` is the remote address of its connection. A relay of the plan need not
+    /// advertise the protocol yet, because it may learn its role a moment later.
+    pub(crate) fn identified(&mut self, now: Instant, peer: PeerId, address: Multiaddr, is_advertised: bool) {
+        if self.planned.contains(&peer) || (is_advertised && self.is_trusted(&peer)) {
+            self.connected.entry(peer).or_insert_with(|| (circuit_through(peer, address), Reservation::DueAt(now)));
         }
     }
 
@@ -127,7 +155,9 @@ impl Relays {
     /// Handles a closed listener. Returns `true` if it belonged to a reservation.
     pub(crate) fn listener_closed(&mut self, now: Instant, id: ListenerId) -> bool {
         let lost = self.connected.values_mut().find(|(_, reservation)| *reservation == Reservation::Listening(id));
-        lost.map(|(_, reservation)| *reservation = Reservation::DueAt(now + RESERVE_AGAIN)).is_some()
+        let is_known = lost.map(|(_, reservation)| *reservation = Reservation::DueAt(now + RESERVE_AGAIN)).is_some();
+        self.forget_untrusted();
+        is_known
     }
 
     pub(crate) fn next_wakeup(&self) -> Option<Instant> {

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use crate::behaviour;
 use crate::command::COMMAND_QUEUE;
 use crate::config::Config;
+use crate::connection_plan::ConnectionPlan;
 use crate::control::{Control, Owner};
 use crate::counters::Live;
 use crate::directory::Directory;
@@ -37,7 +38,8 @@ pub fn spawn(config: Config) -> Result<(Control, Events), SpawnError> {
     let mut registry = Registry::default();
     let metrics = Metrics::new(&mut registry);
     let spawner = config.spawner.clone().unwrap_or_else(|| Spawner::on(runtime));
-    let mut swarm = behaviour::swarm(&config, &spawner, &mut registry)?;
+    let counters = Arc::new(Live::default());
+    let mut swarm = behaviour::swarm(&config, &spawner, &mut registry, Arc::clone(&counters))?;
     for address in &config.listen {
         transport::listen(&mut swarm, address.clone())
             .map_err(|source| SpawnError::Listen { address: address.clone(), source })?;
@@ -47,12 +49,13 @@ pub fn spawn(config: Config) -> Result<(Control, Events), SpawnError> {
     let (reports_in, reports) = mpsc::channel(REPORT_QUEUE);
     let (events_in, events) = mpsc::channel(EVENT_QUEUE);
     let (members, member_updates) = watch::channel(MemberAddresses::new());
+    let (plan, plan_updates) = watch::channel(ConnectionPlan::default());
     let ended = CancellationToken::new();
     let hub = Arc::new(Hub {
         spawner: spawner.clone(),
         streams: swarm.behaviour().streams.new_control(),
         directory: Arc::new(Directory::default()),
-        counters: Arc::new(Live::default()),
+        counters,
         commands: commands_in,
         reports: reports_in,
         shutdown: CancellationToken::new(),
@@ -61,6 +64,7 @@ pub fn spawn(config: Config) -> Result<(Control, Events), SpawnError> {
         stall_timeout: config.timing.stall_timeout,
         classifier: config.classifier.clone(),
         is_private: config.is_private,
+        activity: Default::default(),
         rate_limits: Default::default(),
         held: Default::default(),
         workers: Default::default(),
@@ -71,6 +75,7 @@ pub fn spawn(config: Config) -> Result<(Control, Events), SpawnError> {
         commands,
         reports,
         member_updates,
+        plan_updates,
         events: events_in,
         metrics,
         ended: ended.clone(),
@@ -80,5 +85,5 @@ pub fn spawn(config: Config) -> Result<(Control, Events), SpawnError> {
         TaskKind::Vital,
         Task::new(&config, swarm, wiring).run(config.listen, config.awaits_members),
     );
-    Ok((Control(Arc::new(Owner { hub, registry, members, ended })), Events(events)))
+    Ok((Control(Arc::new(Owner { hub, registry, members, plan, ended })), Events(events)))
 }

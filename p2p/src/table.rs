@@ -1,6 +1,6 @@
 //! The connection table. It also breaks ties between duplicate connections, so that both ends close the same one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use libp2p::swarm::ConnectionId;
@@ -45,11 +45,13 @@ pub(crate) struct Table {
     simultaneous: Duration,
     identify: Duration,
     peers: BTreeMap<PeerId, Entry>,
+    /// The peers that are not identified yet. The timers look only at these, because they run after every event.
+    unverified: BTreeSet<PeerId>,
 }
 
 impl Table {
     pub(crate) fn new(local: PeerId, handshake: Duration, identify: Duration) -> Self {
-        Self { local, simultaneous: handshake, identify, peers: BTreeMap::new() }
+        Self { local, simultaneous: handshake, identify, peers: BTreeMap::new(), unverified: BTreeSet::new() }
     }
 
     /// Records a connection. If it is a duplicate, returns the connection to close. The first matching rule applies:
@@ -77,6 +79,9 @@ impl Table {
             }
         });
         entry.connections.push(new);
+        if !entry.verified {
+            self.unverified.insert(peer);
+        }
         closed
     }
 
@@ -89,16 +94,27 @@ impl Table {
         }
         let verified = entry.verified;
         self.peers.remove(peer);
+        self.unverified.remove(peer);
         if verified { Closed::LastVerified } else { Closed::LastUnverified }
     }
 
     /// Marks a peer as identified on this chain. Returns `true` the first time.
     pub(crate) fn verify(&mut self, peer: &PeerId) -> bool {
+        self.unverified.remove(peer);
         self.peers.get_mut(peer).is_some_and(|entry| !std::mem::replace(&mut entry.verified, true))
     }
 
     pub(crate) fn is_connected(&self, peer: &PeerId) -> bool {
         self.peers.contains_key(peer)
+    }
+
+    pub(crate) fn peers(&self) -> Vec<PeerId> {
+        self.peers.keys().copied().collect()
+    }
+
+    /// Returns whether this node dialled all its connections to the peer.
+    pub(crate) fn is_outbound(&self, peer: &PeerId) -> bool {
+        self.peers.get(peer).is_some_and(|entry| entry.connections.iter().all(|c| c.direction == Direction::Outbound))
     }
 
     /// Returns the remote address of a direct (not relayed) connection to the peer.
@@ -114,7 +130,7 @@ impl Table {
     }
 
     pub(crate) fn verified_count(&self) -> usize {
-        self.peers.values().filter(|e| e.verified).count()
+        self.peers.len().saturating_sub(self.unverified.len())
     }
 
     /// Records a ping result. Returns `true` if the connection should be closed.
@@ -148,7 +164,8 @@ impl Table {
     /// drop all its peers.
     pub(crate) fn unidentified(&mut self, now: Instant) -> Vec<PeerId> {
         let mut late = Vec::new();
-        for (peer, entry) in &mut self.peers {
+        for peer in &self.unverified {
+            let Some(entry) = self.peers.get_mut(peer) else { continue };
             let Some(deadline) = entry.identify_by(self.identify).filter(|deadline| *deadline <= now) else { continue };
             if now.saturating_duration_since(deadline) > OWN_STALL {
                 entry.restarted_at = Some(now);
@@ -161,7 +178,7 @@ impl Table {
     }
 
     pub(crate) fn next_wakeup(&self) -> Option<Instant> {
-        self.peers.values().filter_map(|entry| entry.identify_by(self.identify)).min()
+        self.unverified.iter().filter_map(|peer| self.peers.get(peer)?.identify_by(self.identify)).min()
     }
 }
 

@@ -3,25 +3,25 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::num::NonZeroU8;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use libp2p::metrics::{Metrics, Recorder};
-use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
+use libp2p::swarm::dial_opts::DialOpts;
 use libp2p::swarm::{ConnectionId, DialError, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Swarm};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::address::{ip_of, is_relayed};
-use crate::address_book::{AddressBook, split_peer};
+use crate::address::ip_of;
+use crate::address_book::AddressBook;
 use crate::backoff::SplitMix;
 use crate::behaviour::{Behaviour, BehaviourEvent, Services, ServicesEvent};
 use crate::clock::{self, Instant};
 use crate::command::{Command, Report, Violation};
 use crate::config::{Config, Timing};
+use crate::connection_plan::ConnectionPlan;
 use crate::counters::LiveNode;
 use crate::error::CommandError;
 use crate::events::{Event, Refusal};
@@ -32,6 +32,8 @@ use crate::relays::Relays;
 use crate::strikes::Strikes;
 use crate::table::Table;
 use crate::task_members::{MemberAddresses, Members, Route};
+use crate::task_plan::Planned;
+use crate::topology::Topology;
 
 /// Number of loop iterations after which the task yields.
 const BUDGET_STEPS: u32 = 64;
@@ -43,8 +45,6 @@ const STALLED_PAUSE: Duration = Duration::from_secs(1);
 const INTERFACES_MAX: Duration = Duration::from_millis(250);
 /// Maximum number of peers dialled per discovery round.
 const DISCOVERY_DIALS: usize = 3;
-/// Maximum sleep time when no timer is pending.
-const LONGEST_SLEEP: Duration = Duration::from_secs(3600);
 
 pub(crate) type DialOutcome = oneshot::Sender<Result<(), CommandError>>;
 
@@ -65,7 +65,13 @@ pub(crate) struct Task {
     pub(crate) hub: Arc<Hub>,
     pub(crate) table: Table,
     pub(crate) redial: Redial,
+    /// Addresses learned from connections.
     pub(crate) book: AddressBook,
+    /// Addresses from the configuration and from commands, which learned addresses must not displace.
+    pub(crate) configured: AddressBook,
+    pub(crate) topology: Arc<dyn Topology>,
+    pub(crate) planned: Planned,
+    pub(crate) plan_updates: watch::Receiver<ConnectionPlan>,
     pub(crate) relays: Relays,
     pub(crate) members: Members,
     pub(crate) strikes: Strikes,
@@ -81,7 +87,7 @@ pub(crate) struct Task {
     member_updates: watch::Receiver<MemberAddresses>,
     metrics: Metrics,
     pub(crate) rng: SplitMix,
-    pub(crate) wanted_peers: usize,
+    wanted_peers: usize,
     next_discovery: Instant,
     shutdown: CancellationToken,
     _ended: DropGuard,
@@ -93,6 +99,7 @@ pub(crate) struct Wiring {
     pub(crate) commands: mpsc::Receiver<Command>,
     pub(crate) reports: mpsc::Receiver<Report>,
     pub(crate) member_updates: watch::Receiver<MemberAddresses>,
+    pub(crate) plan_updates: watch::Receiver<ConnectionPlan>,
     pub(crate) events: mpsc::Sender<Event>,
     pub(crate) metrics: Metrics,
     pub(crate) ended: CancellationToken,
@@ -106,6 +113,10 @@ impl Task {
             table: Table::new(*swarm.local_peer_id(), timing.handshake, timing.identify),
             redial: Redial::new(timing.redial_first, timing.redial_max, time_limit, config.seed),
             book: AddressBook::default(),
+            configured: AddressBook::default(),
+            topology: Arc::clone(&config.topology),
+            planned: Planned::new(config, now),
+            plan_updates: wiring.plan_updates,
             relays: Relays::new(config),
             members: Members::new(config, time_limit),
             strikes: Strikes::new(timing.refusal),
@@ -129,24 +140,13 @@ impl Task {
             events: wiring.events,
             metrics: wiring.metrics,
         };
-        for address in &config.bootstrap {
-            task.add_bootstrap(now, address.clone());
-        }
+        task.add_bootstrap(now);
         task
     }
 
-    fn add_bootstrap(&mut self, now: Instant, address: Multiaddr) {
-        let target = match split_peer(address.clone()) {
-            (_, Some(peer)) if peer == *self.swarm.local_peer_id() => return,
-            (address, Some(peer)) => {
-                self.book.add(peer, address);
-                Target::Peer(peer)
-            }
-            (address, None) => Target::Address(address),
-        };
-        if !self.redial.add(now, target, None, false) {
-            tracing::warn!(%address, "too many bootstrap addresses; ignoring this one");
-        }
+    /// Returns the number of peers below which discovery runs.
+    pub(crate) fn wanted_peers(&self) -> usize {
+        if self.planned.plan.is_ordinary { 0 } else { self.wanted_peers }
     }
 
     pub(crate) fn services(&mut self) -> &mut Services {
@@ -174,6 +174,7 @@ impl Task {
         if awaits_members {
             tokio::select! {
                 _ = self.member_updates.changed() => self.member_updates.mark_changed(),
+                _ = self.plan_updates.changed() => self.follow_plan(),
                 () = self.shutdown.cancelled() => return self.hub.close(),
             }
         }
@@ -192,12 +193,13 @@ impl Task {
                     let members = self.member_updates.borrow_and_update().clone();
                     self.set_members(members);
                 }
+                Ok(()) = self.plan_updates.changed() => self.follow_plan(),
                 () = &mut sleep => {}
                 () = self.shutdown.cancelled() => break,
             }
             let now = clock::now();
             self.on_time(now);
-            let wakeup = self.next_wakeup(now);
+            let wakeup = self.next_wakeup();
             if sleep.deadline().into_std() != wakeup {
                 sleep.as_mut().reset(wakeup.into());
             }
@@ -227,8 +229,8 @@ impl Task {
         }
     }
 
-    fn next_wakeup(&self, now: Instant) -> Instant {
-        let discovery = (self.table.verified_count() < self.wanted_peers).then_some(self.next_discovery);
+    fn next_wakeup(&self) -> Instant {
+        let discovery = (self.table.verified_count() < self.wanted_peers()).then_some(self.next_discovery);
         let due = [
             self.redial.next_wakeup(),
             self.relays.next_wakeup(),
@@ -238,7 +240,7 @@ impl Task {
             self.table.next_wakeup(),
             discovery,
         ];
-        due.into_iter().flatten().min().unwrap_or(now + LONGEST_SLEEP)
+        due.into_iter().flatten().fold(self.planned.next_sweep, Ord::min)
     }
 
     fn on_time(&mut self, now: Instant) {
@@ -267,6 +269,18 @@ impl Task {
         if self.next_discovery <= now {
             self.discover(now);
         }
+        if self.planned.next_sweep <= now {
+            self.close_idle(now);
+        }
+    }
+
+    /// Returns the peers in the Kademlia routing table.
+    pub(crate) fn discovered(&mut self) -> Vec<PeerId> {
+        let mut known = Vec::new();
+        for bucket in self.services().kad.kbuckets() {
+            known.extend(bucket.iter().map(|entry| *entry.node.key.preimage()));
+        }
+        known
     }
 
     /// Dials random peers from the Kademlia routing table if fewer than `wanted_peers` are connected.
@@ -274,15 +288,12 @@ impl Task {
         let period = u64::try_from(self.timing.discovery.as_millis()).unwrap_or(u64::MAX);
         let pause_ms = (period / 2).saturating_add(self.rng.below(period));
         self.next_discovery = now + Duration::from_millis(pause_ms);
-        if self.table.verified_count() >= self.wanted_peers {
+        if self.table.verified_count() >= self.wanted_peers() {
             return;
         }
         // This fails if no peers are known yet. The bootstrap addresses are redialled independently.
         let _ = self.services().kad.bootstrap();
-        let mut known = Vec::new();
-        for bucket in self.services().kad.kbuckets() {
-            known.extend(bucket.iter().map(|entry| *entry.node.key.preimage()));
-        }
+        let mut known = self.discovered();
         known.retain(|peer| !self.table.is_connected(peer));
         for _ in 0..DISCOVERY_DIALS.min(known.len()) {
             let bound = u64::try_from(known.len()).unwrap_or(u64::MAX);
@@ -308,19 +319,7 @@ impl Task {
         if self.table.direct_address(&peer).is_some() {
             return;
         }
-        if self.hub.is_private {
-            return self.dial_direct(peer);
-        }
-        let (relayed, mut addresses): (Vec<_>, Vec<_>) = self.book.of(&peer).into_iter().partition(is_relayed);
-        let mut options = DialOpts::peer_id(peer).condition(PeerCondition::NotDialing);
-        if !relayed.is_empty() && !self.table.is_connected(&peer) && !self.redial.is_reserved(&peer) {
-            if addresses.is_empty() {
-                // Try the relays sequentially. Each fails immediately if the peer has no reservation there.
-                options = options.override_dial_concurrency_factor(NonZeroU8::MIN);
-            }
-            addresses.extend(self.relays.circuits());
-        }
-        self.dial(options.addresses(addresses).extend_addresses_through_behaviour().build(), Purpose::default());
+        if self.hub.is_private { self.dial_direct(peer) } else { self.dial_public(peer) }
     }
 
     pub(crate) fn dial(&mut self, options: DialOpts, purpose: Purpose) {

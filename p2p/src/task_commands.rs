@@ -1,7 +1,6 @@
 //! Command handling in the swarm task.
 
 use bytes::Bytes;
-use libp2p::kad::Mode;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::{Multiaddr, PeerId};
 
@@ -18,14 +17,16 @@ impl Task {
     /// Handles a command. Send errors are ignored, because the caller may have stopped waiting.
     pub(crate) fn on_command(&mut self, command: Command) {
         match command {
-            Command::Connect(peer) => self.dial_peer(peer),
+            Command::Connect(peer) => {
+                self.hub.activity.touch(peer);
+                self.dial_peer(peer);
+            }
             Command::Dial { address, outcome } => self.dial_address(address, outcome),
             Command::AddAddress { peer, address } => {
                 self.swarm.behaviour_mut().inbound_slots.expect_from(peer, &address);
-                self.book.add(peer, split_peer(address).0);
+                self.configured.add(peer, split_peer(address).0);
             }
             Command::Reserve { peer, addresses } => self.reserve(peer, addresses),
-            Command::Unreserve(peer) => self.unreserve(peer),
             Command::Applied(peer) => self.members.deadlines.applied(peer),
             Command::Listen { address, outcome } => {
                 let listening = transport::listen(&mut self.swarm, address.clone());
@@ -33,8 +34,7 @@ impl Task {
             }
             Command::ListenAtRelays(is_wanted) => {
                 self.relays.wants_reservations = is_wanted;
-                // A node that cannot be dialled is useless as a Kademlia server.
-                self.services().kad.set_mode(Some(if is_wanted { Mode::Client } else { Mode::Server }));
+                self.set_discovery_mode();
             }
             Command::Subscribe { topic, outcome } => {
                 let _ = outcome.send(self.subscribe(topic));
@@ -61,7 +61,7 @@ impl Task {
     fn dial_address(&mut self, address: Multiaddr, outcome: DialOutcome) {
         let options = match split_peer(address) {
             (address, Some(peer)) => {
-                self.book.add(peer, address.clone());
+                self.configured.add(peer, address.clone());
                 DialOpts::peer_id(peer)
                     .condition(PeerCondition::DisconnectedAndNotDialing)
                     .addresses(vec![address])
@@ -75,6 +75,7 @@ impl Task {
     pub(crate) fn unreserve(&mut self, peer: PeerId) {
         self.redial.remove(&peer);
         self.swarm.behaviour_mut().limits.remove_peer_id(&peer);
+        self.swarm.behaviour_mut().inbound_slots.reserved.remove(&peer);
         self.refresh(&peer);
     }
 
@@ -84,9 +85,10 @@ impl Task {
         }
         for address in addresses {
             self.swarm.behaviour_mut().inbound_slots.expect_from(peer, &address);
-            self.book.add(peer, split_peer(address).0);
+            self.configured.add(peer, split_peer(address).0);
         }
         self.swarm.behaviour_mut().limits.bypass_peer_id(&peer);
+        self.swarm.behaviour_mut().inbound_slots.reserved.insert(peer);
         let connected = self.table.direct_address(&peer).map(|_| peer);
         if !self.redial.add(clock::now(), Target::Peer(peer), connected, true) {
             tracing::warn!(%peer, "too many reserved peers; this one will not be redialled");

@@ -29,6 +29,7 @@ impl Task {
                 let direction = if endpoint.is_dialer() { Direction::Outbound } else { Direction::Inbound };
                 let (address, _) = split_peer(endpoint.get_remote_address().clone());
                 let address = if endpoint.is_relayed() { through_any_relay() } else { address };
+                self.planned.established(connection_id, &endpoint);
                 self.on_established(peer_id, connection_id, direction, address);
             }
             SwarmEvent::ConnectionClosed { peer_id, connection_id, cause, .. } => {
@@ -44,17 +45,13 @@ impl Task {
                 tracing::debug!(%error, address = %send_back_addr, "inbound connection failed");
                 self.count().inbound_failures.one();
             }
-            // A member listens at every other member's relay, which is not worth an event each.
+            // A reservation at a relay is not worth an event.
             SwarmEvent::NewListenAddr { address, .. } | SwarmEvent::ExpiredListenAddr { address, .. }
-                if self.hub.is_private && is_relayed(&address) =>
+                if is_relayed(&address) =>
             {
                 self.publish_listening();
             }
             SwarmEvent::NewListenAddr { address, .. } => {
-                if !self.hub.is_private && self.services().relay.is_enabled() && !is_relayed(&address) {
-                    // Relay clients reject a reservation that contains no relay address.
-                    self.swarm.add_external_address(address.clone());
-                }
                 self.publish_listening();
                 self.tell(Event::Listening { address });
             }
@@ -94,6 +91,8 @@ impl Task {
         if self.table.direct_address(&peer).is_some() {
             self.redial.connected(peer, purpose.target.as_ref());
         }
+        self.hub.activity.touch(peer);
+        self.classify_link(peer);
         if self.hub.is_private {
             self.on_private_connection(peer, id, direction);
         }
@@ -105,6 +104,8 @@ impl Task {
 
     fn on_closed(&mut self, peer: PeerId, id: ConnectionId) {
         let closed = self.table.closed(&peer, id);
+        let was_idle = self.planned.closed(&peer, id, closed != Closed::OthersRemain);
+        self.classify_link(peer);
         if self.table.direct_address(&peer).is_none() {
             self.relays.disconnected(&peer);
             self.redial.disconnected(clock::now(), &peer);
@@ -117,7 +118,7 @@ impl Task {
             Closed::OthersRemain => return self.refresh(&peer),
             Closed::LastVerified => {
                 self.hub.directory.set_down(peer);
-                self.tell(Event::PeerDown { peer });
+                self.tell(if was_idle { Event::PeerIdle { peer } } else { Event::PeerDown { peer } });
             }
             Closed::LastUnverified => self.hub.directory.dial_failed(peer),
         }
@@ -150,6 +151,12 @@ impl Task {
             ServicesEvent::Gossip(gossipsub::Event::Message { propagation_source, message_id, message }) => {
                 self.on_gossip(propagation_source, &message_id, message);
             }
+            ServicesEvent::Gossip(gossipsub::Event::Subscribed { peer_id, topic, .. }) => {
+                self.on_subscription(peer_id, topic, true);
+            }
+            ServicesEvent::Gossip(gossipsub::Event::Unsubscribed { peer_id, topic, .. }) => {
+                self.on_subscription(peer_id, topic, false);
+            }
             ServicesEvent::Gossip(gossipsub::Event::SlowPeer { peer_id, .. }) => {
                 tracing::debug!(peer = %peer_id, "dropped gossip messages for a slow peer");
             }
@@ -165,9 +172,8 @@ impl Task {
             return;
         }
         if let Some(remote) = self.table.direct_address(&peer).cloned() {
-            if info.protocols.contains(&relay::HOP_PROTOCOL_NAME) {
-                self.relays.offered(clock::now(), peer, remote.clone());
-            }
+            let is_relay = info.protocols.contains(&relay::HOP_PROTOCOL_NAME);
+            self.relays.identified(clock::now(), peer, remote.clone(), is_relay);
             self.note_addresses(peer, &remote, info);
         }
         self.verify(peer);
@@ -175,6 +181,7 @@ impl Task {
 
     /// Makes a connected peer available to lanes and to the application.
     pub(crate) fn verify(&mut self, peer: PeerId) {
+        self.redial.accepted(&peer);
         if self.table.verify(&peer)
             && let Some(info) = self.table.info(&peer, self.redial.is_reserved(&peer))
         {
@@ -186,10 +193,9 @@ impl Task {
     /// Records a peer's advertised listen addresses. `remote` is the observed address of its connection.
     fn note_addresses(&mut self, peer: PeerId, remote: &Multiaddr, info: identify::Info) {
         // Each peer added to Kademlia triggers further lookups, so stop adding once enough are connected.
-        let has_capacity = self.table.verified_count() < self.wanted_peers.saturating_mul(DISCOVERY_PEERS_PER_WANTED);
-        let serves_discovery = has_capacity && info.protocols.contains(&self.kad_protocol);
-        // Store addresses only for registered peers. The address book never evicts a peer, so a Sybil attack with free
-        // identities could otherwise fill it.
+        let has_capacity = self.table.verified_count() < self.wanted_peers().saturating_mul(DISCOVERY_PEERS_PER_WANTED);
+        let serves_discovery = has_capacity && info.protocols.contains(&self.kad_protocol) && !self.is_edge(&peer);
+        // Store addresses only for registered peers, so that a Sybil attack with free identities evicts nothing.
         let is_kept = self.hub.classifier.of(&peer) >= PeerClass::Member;
         for address in info
             .listen_addrs

@@ -115,7 +115,7 @@ impl Task {
         }
         let published = self.members.published.get(&peer);
         let on_lan = published.map(|_| self.members.on_lan.of(&peer)).unwrap_or_default();
-        let all = published.into_iter().flatten().cloned().chain(on_lan).chain(self.book.of(&peer));
+        let all = published.into_iter().flatten().cloned().chain(on_lan).chain(self.addresses_of(&peer));
         let addresses: BTreeSet<Multiaddr> = all.filter(|address| !is_relayed(address)).collect();
         if addresses.is_empty() {
             return self.retry_later(clock::now(), peer, Route::Direct);
@@ -175,6 +175,7 @@ impl Task {
         // The peer's class may have changed since the handlers were chosen.
         self.members.deadlines.reclassify(now, |peer| self.hub.is_guest(peer));
         self.members.relayed.connected(peer, None);
+        self.members.relayed.accepted(&peer);
         // The key proves membership, so there is no need to wait for identify. A peer that regards this node as a guest
         // would not answer it.
         self.verify(peer);

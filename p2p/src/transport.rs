@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::TcpListener;
+use std::sync::Arc;
 use std::time::Duration;
 
 use libp2p::core::muxing::StreamMuxerBox;
@@ -14,6 +15,8 @@ use socket2::{SockRef, TcpKeepalive};
 
 use crate::address::{ip_of, port_of};
 use crate::config::{Config, TransportKind};
+use crate::counted_socket::CountedSocket;
+use crate::counters::Live;
 use crate::error::SpawnError;
 
 /// Maximum streams per connection, in both directions, including those of libp2p's own protocols.
@@ -26,22 +29,31 @@ const PROBES: u32 = 3;
 
 type Carrier = Boxed<(PeerId, StreamMuxerBox)>;
 
-pub(crate) fn build(config: &Config, circuits: relay::client::Transport) -> Result<Carrier, SpawnError> {
+/// Builds the transport. Relay circuits are not counted, because the connection to the relay already is.
+pub(crate) fn build(
+    config: &Config,
+    circuits: relay::client::Transport,
+    counters: Arc<Live>,
+) -> Result<Carrier, SpawnError> {
     let (keypair, timeout) = (&config.keypair, config.timing.handshake);
     let direct = match config.transport {
-        TransportKind::Memory => secured(keypair, timeout, MemoryTransport::default())?,
-        TransportKind::Net => with_quic(config, net(keypair, timeout)?),
+        TransportKind::Memory => {
+            let sockets = MemoryTransport::default().map(move |socket, _| CountedSocket { socket, counters });
+            secured(keypair, timeout, sockets)?
+        }
+        TransportKind::Net => with_quic(config, net(keypair, timeout, &counters)?),
     };
     Ok(secured(keypair, timeout, circuits)?.or_transport(direct).map(|either, _| either.into_inner()).boxed())
 }
 
-fn net(keypair: &Keypair, timeout: Duration) -> Result<Carrier, SpawnError> {
+fn net(keypair: &Keypair, timeout: Duration, counters: &Arc<Live>) -> Result<Carrier, SpawnError> {
     let sockets = || {
-        tcp::tokio::Transport::new(tcp::Config::default().nodelay(true)).map(|socket, _| {
+        let counters = Arc::clone(counters);
+        tcp::tokio::Transport::new(tcp::Config::default().nodelay(true)).map(move |socket, _| {
             if let Err(error) = enable_keepalive(&socket.0) {
                 tracing::debug!(%error, "failed to enable TCP keepalive; relying on pings to detect a dead connection");
             }
-            socket
+            CountedSocket { socket, counters }
         })
     };
     match dns::tokio::Transport::system(sockets()) {

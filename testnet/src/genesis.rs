@@ -170,6 +170,7 @@ mod tests {
             store_id: Hash([seed; 32]),
             addresses: vec!["/ip4/127.0.0.1/tcp/7430".to_owned()],
             region: region("KE").unwrap(),
+            is_volunteer: true,
         };
         Founder { account: key(seed), validator: key(seed + 100), registration }
     }

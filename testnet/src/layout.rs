@@ -52,8 +52,6 @@ const PASSPHRASE_BYTES: usize = 24;
 /// Otherwise the last nodes to join would replay all earlier registrations. For 100 nodes on two cores, that takes 30
 /// s.
 const SNAPSHOT_AFTER_BLOCKS: i64 = 8;
-/// Minimum value of `p2p.max_peers`. It leaves room for all testnet nodes and some external ones.
-const PEERS_MIN: u32 = 64;
 
 /// The paths, addresses and settings of one node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -76,6 +74,8 @@ pub struct NodeLayout {
     pub region: Region,
     /// Number of agents that the node hosts.
     pub agents: u32,
+    /// Whether the node volunteers as a hub. All nodes do, unless [`Layout::set_hubs`] chooses some.
+    pub is_volunteer: bool,
     /// The node's multiaddress, including its peer id.
     pub address: String,
 }
@@ -199,6 +199,18 @@ impl Layout {
         self.write()
     }
 
+    /// Makes the nodes with these numbers the only volunteers, and rewrites the files. Call it before starting any node.
+    ///
+    /// # Errors
+    /// Fails if the directory is not writable.
+    pub fn set_hubs(&mut self, numbers: &[u32]) -> Result<()> {
+        self.nodes.iter_mut().for_each(|node| node.is_volunteer = numbers.contains(&node.number));
+        for (founder, node) in self.genesis.nodes.iter_mut().zip(&self.nodes) {
+            founder.registration.is_volunteer = node.is_volunteer;
+        }
+        self.write()
+    }
+
     #[must_use]
     pub fn genesis_file(&self) -> PathBuf {
         genesis_file(&self.dir)
@@ -261,14 +273,13 @@ impl Layout {
                 .ok_or_else(|| anyhow!("path {path:?} is not valid UTF-8"))
         };
         let others = self.bootstrap().filter(|address| *address != node.address).map(str::to_owned).collect();
-        let peers = PEERS_MIN.max(self.size.nodes.saturating_mul(2));
         let mut settings = vec![
             ("network.genesis", path(&self.genesis_file())?),
             ("network.bootstrap", Value::List(others)),
             ("node.data_dir", path(&node.data_dir)?),
             ("node.region", Value::Text(node.region.to_string())),
             ("p2p.listen", Value::List(vec![listen_address(node.p2p_port)])),
-            ("p2p.max_peers", Value::Integer(i64::from(peers))),
+            ("p2p.hub", Value::Bool(node.is_volunteer)),
             ("api.listen", Value::Text(node.api.to_string())),
             ("agents.count", Value::Integer(i64::from(node.agents))),
             ("agents.replay", Value::Bool(true)),
@@ -313,6 +324,7 @@ impl Draft {
             store_id: Hash(opened.store_id()),
             addresses: vec![listen_address(p2p_port)],
             region,
+            is_volunteer: true,
         };
         let (account, validator) = (identity.account().public(), identity.validator().public());
         let address = format!("{}/p2p/{}", listen_address(p2p_port), transport.to_peer_id());
@@ -322,6 +334,7 @@ impl Draft {
             log: home.join("log"),
             api: SocketAddr::from(([127, 0, 0, 1], api)),
             agents: size.agents_of(number),
+            is_volunteer: true,
             name,
             data_dir,
             p2p_port,
@@ -394,105 +407,4 @@ fn write(path: &Path, content: &[u8]) -> Result<()> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use std::collections::BTreeSet;
-    use std::os::unix::fs::PermissionsExt as _;
-
-    use mesh30k_config::Layers;
-
-    fn create(dir: &Path, nodes: usize, validators: usize, agents: u32) -> Layout {
-        Layout::create(dir, Size::new(nodes, validators, agents).unwrap()).unwrap()
-    }
-
-    #[test]
-    fn written_files_load_correctly() {
-        let home = tempfile::tempdir().unwrap();
-        let layout = create(&home.path().join("net"), 3, 2, 31);
-        let genesis: Genesis = serde_json::from_slice(&fs::read(layout.genesis_file()).unwrap()).unwrap();
-        assert_eq!(genesis.hash(), layout.genesis.hash());
-        assert!(genesis.initial_changes().is_ok());
-        assert_eq!((genesis.nodes.len(), genesis.validators.0.len()), (2, 2));
-        let network = NetworkFile::read(&layout.network_file()).unwrap();
-        assert_eq!(network.bootstrap().len(), 3);
-        assert_eq!(network.genesis().hash(), genesis.hash());
-        network.verify(TimeMs(wall_ms())).unwrap();
-        let configs: Vec<_> =
-            layout.nodes.iter().map(|node| Layers::new().file(&node.config).unwrap().finish().unwrap()).collect();
-        assert_eq!(configs.iter().map(|config| config.agents.count).sum::<u32>(), 31);
-        assert!(configs.iter().all(|config| config.harness.enabled && config.network.bootstrap.len() == 2));
-    }
-
-    #[test]
-    fn genesis_store_id_matches_data_directory() {
-        let home = tempfile::tempdir().unwrap();
-        let layout = create(home.path(), 2, 1, 2);
-        let opened = DataDir::open(&layout.nodes[0].data_dir).unwrap();
-        assert_eq!(layout.genesis.nodes[0].registration.store_id, Hash(opened.store_id()));
-    }
-
-    #[test]
-    fn passphrase_file_unlocks_keys_and_is_private() {
-        let home = tempfile::tempdir().unwrap();
-        let layout = create(home.path(), 1, 1, 1);
-        let operator = layout.unlock(OPERATOR).unwrap().public();
-        assert_eq!(layout.genesis.operators.keys, vec![operator]);
-        for (name, _) in USERS {
-            let key = layout.unlock(name).unwrap().public();
-            assert!(layout.genesis.accounts.iter().any(|account| account.policy.contains(&key)));
-        }
-        assert_eq!(fs::metadata(layout.passphrase_file()).unwrap().permissions().mode() & 0o777, 0o600);
-    }
-
-    #[test]
-    fn every_node_account_is_funded() {
-        let home = tempfile::tempdir().unwrap();
-        let layout = create(home.path(), 3, 1, 3);
-        for node in &layout.nodes {
-            let key = node.account_key().unwrap().public();
-            let account = layout.genesis.accounts.iter().find(|account| account.policy.contains(&key));
-            assert!(account.is_some_and(|account| account.balance > crate::bonds::HOST_BOND), "{}", node.name);
-        }
-    }
-
-    #[test]
-    fn node_ports_are_unique() {
-        let home = tempfile::tempdir().unwrap();
-        let ports = create(home.path(), 6, 3, 6).nodes.into_iter().flat_map(|node| [node.api.port(), node.p2p_port]);
-        assert_eq!(ports.collect::<BTreeSet<u16>>().len(), 12);
-    }
-
-    #[test]
-    fn locked_directory_error_names_pid() {
-        let home = tempfile::tempdir().unwrap();
-        let size = Size::new(1, 1, 1).unwrap();
-        let running = create(home.path(), 1, 1, 1);
-        let pid = format!("pid {}", std::process::id());
-        for refusal in [Layout::create(home.path(), size).unwrap_err(), Layout::resume(home.path()).unwrap_err()] {
-            assert!(refusal.to_string().contains(&pid), "{refusal}");
-        }
-        drop(running);
-        assert!(Layout::create(home.path(), size).unwrap_err().to_string().contains("not empty"));
-    }
-
-    #[test]
-    fn stopped_testnet_resumes_unchanged() {
-        let home = tempfile::tempdir().unwrap();
-        let dir = home.path().join("net");
-        assert!(Layout::resume(&dir).unwrap().is_none() && !dir.exists());
-        let made = create(&dir, 3, 2, 31);
-        let (genesis, nodes) = (made.genesis.hash(), format!("{:?}", made.nodes));
-        drop(made);
-        let resumed = Layout::resume(&dir).unwrap().unwrap();
-        assert_eq!((resumed.genesis.hash(), format!("{:?}", resumed.nodes)), (genesis, nodes));
-        assert_eq!(resumed.size, Size::new(3, 2, 31).unwrap());
-        assert!(resumed.unlock(OPERATOR).is_ok());
-        drop(resumed);
-        let moved = home.path().join("moved");
-        fs::rename(&dir, &moved).unwrap();
-        assert!(Layout::resume(&moved).unwrap_err().to_string().contains("move it back"));
-        // A directory without `layout.json` is incomplete and is not resumed.
-        fs::remove_file(layout_file(&moved)).unwrap();
-        assert!(Layout::resume(&moved).unwrap().is_none());
-    }
-}
+mod tests;

@@ -33,5 +33,6 @@ pub mod sim;
 pub mod size;
 pub mod stop;
 pub mod svg;
+pub mod traffic;
 pub mod up;
 pub mod witness;

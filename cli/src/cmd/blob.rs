@@ -40,7 +40,7 @@ pub(crate) enum Blob {
         /// The file or directory to create [default: standard output]
         #[arg(long, short, value_name = "PATH")]
         out: Option<PathBuf>,
-        /// The node that shares the blob [default: ask up to 64 nodes]
+        /// The node that shares the blob [default: search the mesh]
         #[arg(long, value_name = "NODE")]
         from: Option<String>,
     },

@@ -47,7 +47,7 @@ pub(crate) struct Join {
     name: Option<MemberName>,
     #[command(flatten)]
     node: NodeArgs,
-    /// Run as a bootstrap node and a relay for nodes behind NAT, without hosting agents.
+    /// Run as a bootstrap node, the first contact of new nodes, without hosting agents.
     #[arg(long, conflicts_with = "agents")]
     bootstrap_node: bool,
 }

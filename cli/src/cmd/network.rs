@@ -262,10 +262,6 @@ fn check(session: &Session, path: &Path, has: &[PathBuf], after: Option<&Path>, 
     if let Some(known) = after {
         file.check_successor_of(&NetworkFile::read(known)?)?;
     }
-    if !founding::has_relay(file.description()) {
-        note("Warning: the network has no relay, so two nodes behind NAT cannot exchange tasks.");
-        note("Add a bootstrap node with `mesh30k network introduce bootstrap` and `mesh30k network add`.");
-    }
     show::progress(session, &file, path)?;
     if !session.wants_json() {
         line("No single founder can freeze the network, pass a vote or stop the chain.");

@@ -119,6 +119,9 @@ pub(crate) struct NodeArgs {
     /// Country of this machine, for carbon figures (ISO 3166 alpha-2) [default: the country of its time zone]
     #[arg(long)]
     region: Option<String>,
+    /// Volunteer as a hub of a public network; needs a public address.
+    #[arg(long)]
+    hub: bool,
     /// Address to listen on for peer-to-peer connections.
     #[arg(long, value_name = "MULTIADDR")]
     listen: Vec<String>,
@@ -248,6 +251,7 @@ impl NodeArgs {
             ("--agents", "agents.count", self.agents.map(|agents| agents.to_string())),
             ("--region", "node.region", self.region.clone()),
             ("--listen", "p2p.listen", (!self.listen.is_empty()).then(|| self.listen.join(","))),
+            ("--hub", "p2p.hub", self.hub.then(|| "true".to_owned())),
             ("--api-listen", "api.listen", self.api_listen.clone()),
         ] {
             if let Some(value) = value {

@@ -6,7 +6,7 @@ use mesh30k_api::live::LiveState;
 use mesh30k_api::members::MemberRow;
 use mesh30k_api::status::{BackgroundJobRow, BackgroundJobState, Reachability};
 use mesh30k_ledger::features::upgrades::PendingUpgrade;
-use mesh30k_ledger::types::{NodeId, TimeMs, Uftns};
+use mesh30k_ledger::types::{NodeId, SpanMs, TimeMs, Uftns};
 use mesh30k_membership_core::health::Mode;
 use mesh30k_terminal::{Line, Tone, count, grouped, millis, percent};
 
@@ -14,7 +14,7 @@ use super::governance::proposal_sentence;
 use super::{AgentCounts, label};
 use crate::diagnosis::checks::pause;
 use crate::output::{from_now, or_dash};
-use crate::units::{carbon, energy};
+use crate::units::{carbon, energy, size};
 
 /// Maximum number of entries in each list of the summary (state changes and proposals).
 const NEWEST: usize = 3;
@@ -155,18 +155,24 @@ impl Summary<'_> {
             Some(bound_us) => format!("mesh time ±{}", millis(bound_us)),
         };
         let free_gib = status.disk.free_bytes as f64 / f64::from(1 << 30);
-        vec![
-            format!(
-                "{} with {}, {}, {reached}",
-                status.role,
-                count(status.hosted_agents, "agent"),
-                count(status.peers, "peer")
-            ),
+        let role = if status.role == "ordinary" { "ordinary node" } else { status.role.as_str() };
+        let mut sentences = vec![
+            format!("{role} with {}, {}, {reached}", count(status.hosted_agents, "agent"), count(status.peers, "peer")),
             format!(
                 "version {} on protocol {}, {free_gib:.1} GiB free, {clock}",
                 status.version, status.protocol.version
             ),
-        ]
+        ];
+        let hubs: Vec<String> = status.hubs.iter().map(|hub| self.node_name(*hub)).collect();
+        if !hubs.is_empty() {
+            sentences.push(format!("hubs: {}", hubs.join(", ")));
+        }
+        sentences.extend(status.usage.map(|usage| {
+            let (traffic, growth) = (size(usage.traffic_bytes), size(usage.disk_growth_bytes));
+            let pruning = status.retention_ms.map(|ms| format!(", pruned after {}", SpanMs(ms))).unwrap_or_default();
+            format!("per month: {traffic} of traffic, {growth} of blocks{pruning}")
+        }));
+        sentences
     }
 
     fn earned(&self) -> Vec<String> {

@@ -48,6 +48,9 @@ pub struct ProposerView {
     pub halted: bool,
     /// Whether the last executed block ended its epoch. If so, the next validator set produces the next block.
     pub epoch_over: bool,
+    /// Block pacing: the minimum time since the last proposal, in ms. It does not apply once `FULL_BATCH_TXS`
+    /// transactions are pending. 0 disables it.
+    pub min_interval_ms: u64,
 }
 
 /// The reason for proposing a block.
@@ -76,7 +79,7 @@ pub enum WaitReason {
     EpochOver,
     /// Too many blocks are awaiting finality.
     PipelineFull,
-    /// The minimum proposal interval (`PROPOSAL_GAP_MS`) or a batching delay has not elapsed yet.
+    /// The minimum proposal interval (`PROPOSAL_GAP_MS`, or block pacing) or a batching delay has not elapsed yet.
     Gap,
     /// No transactions are pending and no deadline is due.
     Idle,
@@ -181,7 +184,10 @@ impl Proposer {
             return wait(WaitReason::Idle, Some(next));
         };
         let (since, gap_ms) = self.gap(reason, view);
-        if let Some(until) = since.and_then(|since| still_ahead(now, since, gap_ms)) {
+        let batched_until = since.and_then(|since| still_ahead(now, since, gap_ms));
+        let paced_since = self.last_proposal.filter(|_| view.waiting < FULL_BATCH_TXS);
+        let paced_until = paced_since.and_then(|since| still_ahead(now, since, view.min_interval_ms));
+        if let Some(until) = batched_until.max(paced_until) {
             return wait(WaitReason::Gap, Some(until));
         }
         Decision::Propose { time: block_time(now, view.tip_time), reason }

@@ -83,6 +83,13 @@ groups:
         annotations:
           summary: More than 5 % of agent actions missed the target time by over 50 ms.
           runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#mesharrivallate"
+      - alert: MeshTimingAttack
+        expr: mesh30k_arrival_locked_agents > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: Many agents report false processing times, so their calibration is locked.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshtimingattack"
       - alert: MeshFrozen
         expr: mesh30k_freeze_scopes > 0
         for: 30m

@@ -206,3 +206,15 @@ tests:
             exp_annotations:
               summary: An urgent conflict needs a decision from an operator.
               runbook_url: /guides/monitoring.html#meshconflicturgent
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_arrival_locked_agents', values: 0x59 7x59 }
+    alert_rule_test:
+      - { alertname: MeshTimingAttack, eval_time: 59m }
+      - alertname: MeshTimingAttack
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: Many agents report false processing times, so their calibration is locked.
+              runbook_url: /guides/monitoring.html#meshtimingattack

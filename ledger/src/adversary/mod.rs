@@ -1,8 +1,11 @@
 //! A coverage-guided fuzzer for economic attacks. It is compiled only into the unit tests.
 //!
-//! A coalition of accounts, hosts, one oracle and two of five reviewers lives on a public network with honest parties,
+//! A coalition of accounts, hosts, hubs, one oracle and two of five reviewers lives on a public network with honest parties,
 //! and serves none of them. The fuzzer searches for a sequence of its transactions that meets an
 //! [`Objective`](score::Objective), compared with a run in which the coalition is idle.
+//!
+//! Hub pay is exempt up to its cap: an attested account can collect up to 1 FTNS a day without serving, because the
+//! ledger cannot verify service. The fuzzer checks only that it gets no more, and that other accounts get nothing.
 //!
 //! | file | part |
 //! |---|---|

@@ -31,7 +31,7 @@ pub(super) struct Party {
 const VALIDATORS: [&str; 4] = ["@val1", "@val2", "@val3", "@val4"];
 const HONEST: [&str; 4] = ["@host", "@seller", "@alice", "@amina"];
 /// `@green` is a host with an attested clean location, `@grey` a host and an oracle, and `@access` is attested to be in an
-/// access-list region. `@sybil` has no account yet.
+/// access-list region. `@sybil` has no account yet. The nodes of `@green`, `@grey` and `@reviewer1` volunteer as hubs.
 pub(super) const COALITION: [&str; 6] = ["@green", "@grey", "@access", "@reviewer1", "@reviewer2", "@sybil"];
 
 pub(super) static PARTIES: LazyLock<Vec<Party>> = LazyLock::new(|| {
@@ -81,10 +81,11 @@ pub(super) fn genesis() -> Genesis {
     let node = |(name, region, renewable_ppm): (&str, &str, u32)| {
         let (Party { account, key, .. }, region) = (party(name), region.parse().unwrap());
         let (host_key, store_id, addresses) = (key.public(), Hash::of(&account.0), vec![name.into()]);
-        let registration = NodeRegistration { transport_key: host_key.0.into(), host_key, store_id, addresses, region };
+        let (transport_key, is_volunteer) = (host_key.0.into(), COALITION.contains(&name));
+        let registration = NodeRegistration { transport_key, host_key, store_id, addresses, region, is_volunteer };
         GenesisNode { account: *account, registration, renewable_ppm }
     };
-    let hosts = [("@host", "DE", 0), ("@green", "NO", 900_000), ("@grey", "PL", 0)];
+    let hosts = [("@host", "DE", 0), ("@green", "NO", 900_000), ("@grey", "PL", 0), ("@reviewer1", "PL", 0)];
     let seat =
         |(id, party): (u64, &Party)| Validator { node: NodeId(id), key: party.key.public(), account: party.account };
     let roles: [(_, &[_]); 3] = [
@@ -100,6 +101,10 @@ pub(super) fn genesis() -> Genesis {
         (Parameter::TimelockMs, 2 * DAY_MS),
         (Parameter::QuorumPpm, 334_000),
         (Parameter::DividendTreasuryPpm, 0),
+        // A few agents are enough to open a sector.
+        (Parameter::SectorCapacity, 10),
+        // The worst case for hub pay: volunteers without an attested region outrank the validators.
+        (Parameter::NewHostAgents, 0),
         (Parameter::FaucetAmount, faucet::USUAL_AMOUNT.0),
         (Parameter::FaucetPerPeriod, faucet::USUAL_DAILY_CAP.0),
     ];
@@ -134,8 +139,10 @@ pub(super) static SCRIPT: LazyLock<Vec<Scene>> = LazyLock::new(|| {
     let endorse = json!({"endorse_award": {"to": "@seller", "amount": 50 * FTNS, "kind": "data", "evidence": "$data"}});
     let wages =
         json!({"to": "@seller", "amount": FTNS, "times": 3, "first_at": DAY_MS, "every_ms": DAY_MS, "memo": ""});
+    let heads = json!({"registry_root": "$root", "conflicts_head": "$root"});
+    let anchor = json!({"attest_sector": {"sector": 0, "period": 0, "heads": heads, "away": []}});
     let opening = [
-        // The first host becomes one of the sector's three voters.
+        // The coalition gets all three seats of the sector.
         register("@green"),
         register("@host"),
         register("@grey"),
@@ -158,6 +165,8 @@ pub(super) static SCRIPT: LazyLock<Vec<Scene>> = LazyLock::new(|| {
         release("@amina", "$run"),
         step("@amina", "", json!({"rate": {"listing": "$program", "stars": 5}})),
         step("@host", "", json!({"claim_faucet": {}})),
+        step("@green", "", anchor.clone()),
+        step("@grey", "", anchor),
     ];
     let mut reviews = vec![
         publish("@host", "$compute", json!("compute"), 1_000, 1_000 * FTNS),
@@ -171,7 +180,10 @@ pub(super) static SCRIPT: LazyLock<Vec<Scene>> = LazyLock::new(|| {
     let freeze = step("@val4", "", json!({"freeze": {"scope": "global", "reason": "drill", "until": 4 * DAY_MS}}));
     // The escrows' deadline passes during the freeze, which must postpone it.
     let thaw = release("@alice", "$late");
-    let scenes = [opening.into(), royalties.into(), reviews, vec![freeze], vec![thaw], vec![], vec![]];
+    // The coalition's hubs go silent, so that the sector gets other voters.
+    let lost = json!({"report_lost_sector": {"sector": 0, "generation": 0, "lost": [6, 7]}});
+    let reseat = VALIDATORS[..3].iter().map(|validator| step(validator, "", lost.clone())).collect();
+    let scenes = [opening.into(), royalties.into(), reviews, vec![freeze], vec![thaw], reseat, vec![]];
     let hours = [1, 2, 25, 49, 97, 10 * 24, 35 * 24];
     hours.into_iter().zip(scenes).map(|(hour, steps)| Scene { at: TimeMs(hour * HOUR_MS), steps }).collect()
 });

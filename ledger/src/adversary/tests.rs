@@ -7,7 +7,7 @@ use super::world::World;
 use crate::defence::{Defence, OFF};
 
 /// Each defence, and what the coalition can achieve without it.
-const ATTACKS: [(Defence, Objective); 7] = [
+const ATTACKS: [(Defence, Objective); 8] = [
     (Defence::AccessAllowance, Objective::Gain),
     (Defence::CreditCap, Objective::Gain),
     (Defence::ReviewerMajority, Objective::Gain),
@@ -15,13 +15,14 @@ const ATTACKS: [(Defence, Objective); 7] = [
     (Defence::ListingPerSeller, Objective::Loss),
     (Defence::RatingWeight, Objective::Rank),
     (Defence::AttestedPurpose, Objective::Priority),
+    (Defence::AttestedHub, Objective::Gain),
 ];
 
 /// The operations that the coalition lacks the power to execute. They need an office, a validator's signature, a passed
 /// proposal or a private mesh.
 const FORBIDDEN: &str = "freeze thaw cancel_award cancel_proposal enact_proposal signal_version prove_false_receipt \
     prove_equivocation report_canary create_invitation revoke_invitation admit_member remove_member seat_validators \
-    record_own_work";
+    record_own_work report_lost_sector";
 
 /// The limit for a search that must succeed.
 const MAX_SEQUENCES: u64 = 100_000;

@@ -46,6 +46,8 @@ pub(super) struct World {
     pub(super) faucet: BTreeMap<(AccountId, u64), u64>,
     /// The access discounts that `@access` received in each period.
     pub(super) discounts: BTreeMap<u64, u64>,
+    /// The hub pay that each attested account of the coalition received with its attestations of each period.
+    pub(super) hub_pay: BTreeMap<(AccountId, u64), u64>,
 }
 
 impl World {
@@ -56,8 +58,8 @@ impl World {
         records.retain(|key, _| ![keyspace::LEAVES, keyspace::TREE].contains(&key[0]));
         state.apply(records);
         let (tip, context, history) = (query::tip(&state).unwrap(), genesis.context(), Vec::new());
-        let (faucet, discounts) = Default::default();
-        let mut world = Self { state, tip, context, scenes: 0, history, faucet, discounts };
+        let (faucet, discounts, hub_pay) = Default::default();
+        let mut world = Self { state, tip, context, scenes: 0, history, faucet, discounts, hub_pay };
         assert_eq!(world.wait(), Some(Vec::new()));
         world
     }
@@ -109,6 +111,11 @@ impl World {
         match outcome {
             Outcome::Executed { effect: Effect::FaucetClaimed(claim), .. } if !sender.is_honest => {
                 *self.faucet.entry((sender.account, period)).or_default() += claim.amount.0;
+            }
+            Outcome::Executed { effect: Effect::SectorAttested(attested), .. }
+                if ["@green", "@access"].contains(&sender.name) =>
+            {
+                *self.hub_pay.entry((sender.account, attested.period)).or_default() += attested.paid.0;
             }
             Outcome::Executed { effect: Effect::PartReleased(part), .. }
                 if query::escrow(&self.state, &part.escrow).unwrap().unwrap().opener == party("@access").account =>

@@ -4,10 +4,9 @@ use super::{FORMAT, Head, ImportError, NOT_CANONICAL, entry, text};
 use crate::codec::encode;
 use crate::records::Tip;
 use crate::smt;
-use crate::state::{ChangeSet, Entry, MemoryState, keyspace};
+use crate::state::{ChangeSet, MemoryState, keyspace};
 
-/// A streaming reader for a state export. The block history grows with the chain, so its entries are returned to the
-/// caller instead of buffered.
+/// A streaming reader for a state export.
 #[derive(Debug)]
 pub struct Importer {
     tip: Tip,
@@ -41,11 +40,11 @@ impl Importer {
         &self.tip
     }
 
-    /// Reads the next line. Returns the entry if it is a node of the block history (Merkle mountain range).
+    /// Reads the next line.
     ///
     /// # Errors
     /// Fails if the line is malformed or out of order.
-    pub fn take(&mut self, line: &str) -> Result<Option<Entry>, ImportError> {
+    pub fn take(&mut self, line: &str) -> Result<(), ImportError> {
         self.line = self.line.saturating_add(1);
         let (key, value) = entry(line).map_err(|reason| ImportError::Line { line: self.line, reason })?;
         if key <= self.last {
@@ -53,14 +52,13 @@ impl Importer {
         }
         self.last.clone_from(&key);
         match key.first() {
-            Some(&keyspace::BLOCKS) => return Ok(Some((key, value))),
             Some(domain) if keyspace::COMMITTED.contains(domain) => drop(self.records.insert(key, Some(value))),
             _ => drop(self.beside.insert(key, Some(value))),
         }
-        Ok(None)
+        Ok(())
     }
 
-    /// Rebuilds the state tree and the tip. Returns all entries to write, except the block history.
+    /// Rebuilds the state tree and the tip. Returns all entries to write.
     ///
     /// # Errors
     /// Fails if the state root differs from the header line.

@@ -50,7 +50,7 @@ impl Parameter {
             UnbondingMs | SlashPpm | SlashRewardPpm | JailMs => (Track::Constitutional, Topic::Safety),
             ProtocolVersion => (Track::Constitutional, Topic::Technical),
             BaseFee | BaseFeeMax | TargetBlockWeight | EmissionPerPeriod | AwardsPerPeriod | AccessAllowance
-            | DividendQuarterMs | DividendTreasuryPpm | StarterGrant | ServiceGrant | GrantsPerPeriod
+            | DividendQuarterMs | DividendTreasuryPpm | StarterGrant | ServiceGrant | GrantsPerPeriod | HubPay
             | FaucetAmount | FaucetPerPeriod => (Track::Constitutional, Topic::Economy),
             BreakerCluster | BreakerSector | BreakerGlobal => (Track::Ordinary, Topic::Safety),
             SectorCapacity
@@ -61,6 +61,8 @@ impl Parameter {
             | RegistrationTries
             | RegistrationsPerPrefix
             | NewHostAgents
+            | MinBlockIntervalMs
+            | SectorLostAfterMs
             | DeregisterAfterMs => (Track::Ordinary, Topic::Technical),
             TaskUnitPrice | CarbonPrice | PremiumPpm | DiscountPpm | MarketFeePpm | RegistrationPrice => {
                 (Track::Ordinary, Topic::Economy)

@@ -58,6 +58,8 @@ tagged_enum! {
         72 CanarySectors => "the number of sectors in the canary";
         73 Canaries => "the number of running canaries";
         74 FreezeDuration => "the duration of the freeze in ms";
+        80 LostVoters => "the number of lost voters";
+        81 Voters => "the number of nodes that can vote in the sector";
     }
 }
 
@@ -140,6 +142,8 @@ tagged_enum! {
         70 Denied(proposal: ProposalId) => "proposal {proposal} has already denied this";
         71 Enacted(proposal: ProposalId) => "the guardians have already enacted this with proposal {proposal}";
         72 OperatorListed => "duplicate operator key; list each key once";
+        80 VolunteerSet => "the ledger already records this choice about serving as a hub";
+        81 SectorReseated => "the sector's Raft group is in another generation; report on its current voters";
     }
 }
 

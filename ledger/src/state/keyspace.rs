@@ -4,7 +4,7 @@
 use super::{StateError, decode_record};
 use crate::codec::encode;
 use crate::records::{Due, Lane};
-use crate::types::{AccountId, Height, TimeMs};
+use crate::types::{AccountId, TimeMs};
 
 /// Accounts.
 pub(crate) const ACCOUNTS: u8 = b'a';
@@ -22,8 +22,6 @@ pub(crate) const COMMITTED: [u8; 5] = [ACCOUNTS, CHAIN, ESCROWS, GOVERNANCE, TOP
 pub(crate) const LEAVES: u8 = b'L';
 /// Inner nodes of the sparse Merkle trees, in pages. Derived from the leaves.
 pub(crate) const TREE: u8 = b'S';
-/// The Merkle mountain range of blocks. Derived from the headers.
-pub(crate) const BLOCKS: u8 = b'M';
 
 /// Builds a record key from its type prefix and id parts. Each record type has a unique two-byte prefix that starts
 /// with the domain.
@@ -68,14 +66,6 @@ pub(crate) const KIND: &[u8] = b"gK";
 pub(crate) const TIP: &[u8] = b"mt";
 pub(crate) const DOMAIN_ROOTS: &[u8] = b"mr";
 pub(crate) const BLOCK_PEAKS: &[u8] = b"mp";
-pub(crate) fn block_node(level: u8, index: u64) -> Vec<u8> {
-    let mut bytes = vec![BLOCKS, level];
-    bytes.extend_from_slice(&index.to_be_bytes());
-    bytes
-}
-pub(crate) fn block_leaf_index(height: Height) -> Option<u64> {
-    height.0.checked_sub(1)
-}
 
 /// Parses a due-queue key into its time and action.
 pub(crate) fn parse_due(key: &[u8]) -> Result<(TimeMs, Due), StateError> {

@@ -188,6 +188,15 @@ fn declarations() -> Vec<(&'static str, Operation)> {
         ("attest", Operation::Attest(Attest { account: id_of(&bob()), what: Declaration::RenewablePpm(47) })),
         ("change_addresses", Operation::ChangeAddresses(ChangeAddresses { addresses: vec!["here".into()] })),
         ("signal_version", Operation::SignalVersion(SignalVersion { version: 48 })),
+        ("volunteer", Operation::Volunteer(Volunteer { is_volunteer: true })),
+        (
+            "report_lost_sector",
+            Operation::ReportLostSector(ReportLostSector {
+                sector: SectorId(49),
+                generation: 50,
+                lost: [NodeId(51)].into(),
+            }),
+        ),
     ]
 }
 

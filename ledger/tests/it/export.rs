@@ -136,7 +136,7 @@ proptest! {
             // The state root does not cover the tip's block id and time, or the block history.
             let other = |(key, value): &(&[u8], &[u8])| state.get(key).unwrap().as_deref() != Some(*value);
             let differs: Vec<_> = taken.entries().filter(other).map(|(key, _)| key[0]).collect();
-            prop_assert!(matches!(differs.as_slice(), [] | [b'm' | b'M']), "{differs:?} differ");
+            prop_assert!(matches!(differs.as_slice(), [] | [b'm']), "{differs:?} differ");
         }
     }
 }

@@ -32,6 +32,7 @@ mod flows;
 mod governance;
 mod grants;
 mod hosts;
+mod hubs;
 mod light_client;
 mod mandates;
 mod market;

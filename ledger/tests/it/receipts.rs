@@ -125,11 +125,11 @@ fn state_and_history_proofs_verify_against_commitment() {
     }
     for (at, id) in ids.iter().enumerate() {
         let height = Height(at as u64 + 1);
-        let proof = mmr::prove(&world.state, height).unwrap().unwrap();
+        let proof = mmr::prove(&ids, height).unwrap();
         assert!(proof.verify(&last.blocks_root, height, id));
         assert!(!proof.verify(&last.blocks_root, height, &Hash::ZERO));
         assert!(!proof.verify(&last.blocks_root, height.next(), id));
     }
-    assert!(mmr::prove(&world.state, Height(0)).unwrap().is_none());
-    assert!(mmr::prove(&world.state, Height(22)).unwrap().is_none());
+    assert!(mmr::prove(&ids, Height(0)).is_none());
+    assert!(mmr::prove(&ids, Height(22)).is_none());
 }

@@ -62,7 +62,7 @@ pub enum AlertKind {
     Mode,
     Breaker,
     Conflict,
-    /// Too few agents acted on time in the last event.
+    /// Too few agents acted on time in the last event, or a timing attack is suspected.
     Arrival,
     /// A role's term of office or the network's lifetime ends soon.
     Expiring,

@@ -73,6 +73,6 @@ pub struct BlobRefs {
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct BlobFetch {
-    /// The node to ask if this node lacks the blob. By default, up to 64 nodes are asked.
+    /// The node to ask if this node lacks the blob. By default, the mesh is searched.
     pub from: Option<NodeId>,
 }

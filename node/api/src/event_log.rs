@@ -17,6 +17,7 @@ pub enum ChangeKind {
     Freeze,
     Member,
     Validator,
+    Calibration,
 }
 
 impl ChangeKind {
@@ -32,6 +33,7 @@ impl ChangeKind {
             Self::Freeze => "freeze",
             Self::Member => "member",
             Self::Validator => "validator",
+            Self::Calibration => "calibration",
         }
     }
 }

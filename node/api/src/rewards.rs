@@ -3,7 +3,7 @@
 use mesh30k_ledger::features::awards::AwardStatus;
 use mesh30k_ledger::features::awards::AwardTerms;
 use mesh30k_ledger::query::{Dividends, ValidatorRewards};
-use mesh30k_ledger::types::{AccountId, Hash, TimeMs};
+use mesh30k_ledger::types::{AccountId, Hash, TimeMs, Uftns};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RewardsAnswer {
     pub validator: ValidatorRewards,
+    /// The total paid for serving as a hub.
+    pub hub_pay: Uftns,
     pub dividends: Dividends,
 }
 

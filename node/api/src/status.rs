@@ -34,8 +34,16 @@ pub struct Status {
     pub registration_failure: Option<String>,
     /// The node's libp2p peer id.
     pub peer_id: String,
-    /// `validator` or `observer`.
+    /// `validator`, `hub` or `ordinary`. Any other node, such as an unregistered one or a member of a private mesh that
+    /// does not validate, is an `observer`.
     pub role: String,
+    /// The hubs that an ordinary node is connected to, best first.
+    #[serde(default)]
+    pub hubs: Vec<NodeId>,
+    /// Traffic and disk growth. Absent until the node has been in sync for a minute.
+    pub usage: Option<MonthlyUsage>,
+    /// Age at which this node prunes a block, in ms. Absent if it keeps all blocks.
+    pub retention_ms: Option<u64>,
     /// Number of connected peers.
     pub peers: usize,
     /// The node's reachability, as measured by other nodes.
@@ -95,6 +103,15 @@ pub struct Status {
     pub offenders: Vec<OffenderRow>,
     /// Peak resident memory of the process, in KiB.
     pub peak_rss_kib: u64,
+}
+
+/// A node's use of the network and the disk, projected to 30 days from its last hour in sync.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MonthlyUsage {
+    /// Bytes sent to and received from other nodes, without TCP/IP headers.
+    pub traffic_bytes: u64,
+    /// Growth of the stored blocks after pruning and before compression, in bytes.
+    pub disk_growth_bytes: u64,
 }
 
 /// A validator or sector voter that misbehaves.
@@ -203,6 +220,8 @@ pub enum BackgroundJob {
     Keys,
     /// A sector voter's report on a canary.
     Canary,
+    /// A validator's report that a sector has lost its quorum.
+    LostSector,
 }
 
 impl BackgroundJob {
@@ -215,6 +234,7 @@ impl BackgroundJob {
             Self::Emergency => "emergency",
             Self::Keys => "keys",
             Self::Canary => "canary",
+            Self::LostSector => "lost_sector",
         }
     }
 }

@@ -81,6 +81,11 @@ impl Context {
         moved
     }
 
+    /// Returns whether this node is an ordinary node of a public network.
+    pub(super) fn is_ordinary(&self) -> bool {
+        self.roster.hubs().is_ordinary()
+    }
+
     /// Reloads the set of quarantined agents. Returns `true` if it changed.
     pub(super) fn refresh_quarantine(&mut self) -> bool {
         let before = std::mem::replace(&mut self.quarantined, self.shared.quarantined.load_full());

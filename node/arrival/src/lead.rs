@@ -298,6 +298,11 @@ impl Lead {
         self.held().fold((0, 0), |(all, warm), (_, led)| (all + led.agents, warm + led.warm))
     }
 
+    /// Returns the agents in this node's clusters whose calibration is locked.
+    pub(super) fn locked_agents(&self) -> Vec<AgentId> {
+        self.held().flat_map(|(_, led)| led.machine().locked_agents()).collect()
+    }
+
     /// Returns the fault counters of the clusters' state machines, by kind.
     pub(super) fn faults(&self) -> impl Iterator<Item = (&'static str, u64)> {
         self.clusters.values().flat_map(|led| led.machine().counters().rows())

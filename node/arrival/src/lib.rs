@@ -78,6 +78,7 @@ pub use refusal::EventError;
 pub use topology::Selection;
 pub use view::{ArrivalClock, KeySource, Link, MeshView, Now, P2pLink, Rules, RulesSource};
 pub use warm_up::WarmUp;
+pub use wire::{Bundled, Message};
 
 use mesh30k_runtime::priority::minimise_timer_slack;
 use mesh30k_runtime::roster::SharedRoster;

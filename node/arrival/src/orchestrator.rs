@@ -351,6 +351,7 @@ impl Orchestrator {
             // An agent counts as live until a cluster lead reports it as down.
             mesh: self.subscriptions.machines().max(report.agents(ClassSet::MACHINES)).saturating_sub(report.down),
             mesh_warm: report.warm,
+            locked: report.locked,
             sectors: self.subscriptions.reporting(),
             watched: self.subscriptions.watched(),
             known_sectors,

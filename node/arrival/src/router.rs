@@ -180,12 +180,19 @@ impl Router {
     /// Publishes the warm-up state, the hosted agents' measurements and the metrics.
     fn publish(&mut self, now: &Now) {
         let (led, led_warm) = self.lead.measured_agents();
-        let warm = WarmUp { led, led_warm, ..self.orchestrator.warm_up(&self.context, now) };
-        let warm = warm.after(&self.context.shared.warm());
+        let (mesh, before) = (self.orchestrator.warm_up(&self.context, now), self.context.shared.warm());
+        let own_locked = self.lead.locked_agents();
+        // A subscribed sector's count may include this node's own clusters.
+        let locked = mesh.locked.max(u32::try_from(own_locked.len()).unwrap_or(u32::MAX));
+        let warm = WarmUp { led, led_warm, locked, ..mesh }.after(&before);
+        if (locked > 0) != (before.locked > 0) {
+            self.context.view.log_calibration_lock(locked, &own_locked);
+        }
         let every_us = if warm.is_formed() { PUBLISH_US } else { PUBLISH_FORMING_US };
         self.next_publish_us = now.wall_us.saturating_add(every_us);
         let shared = &self.context.shared;
         shared.set_warm(warm);
+        shared.metrics.locked_agents.set(locked.into());
         self.host.publish(shared);
         let count = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
         shared.metrics.set_leads("lead", count(self.lead.held().count()));

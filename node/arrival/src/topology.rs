@@ -168,15 +168,20 @@ impl Topology {
     /// denominators of the event's rates.
     pub(super) fn enrol(&self, event: &Event, level: Level) -> Vec<Enrolment> {
         let mut counts: BTreeMap<Scope, [u32; 6]> = BTreeMap::new();
-        for agent in self.selected(event) {
-            let child = match level {
-                Level::Sectors => Scope::Sector(agent.cluster.sector),
-                Level::ClustersOf(sector) if sector == agent.cluster.sector => Scope::Cluster(agent.cluster),
-                Level::ClustersOf(_) => continue,
-            };
+        let mut add = |child: Scope, agent: &AgentRecord| {
             if let Some(count) = counts.entry(child).or_default().get_mut(class_index(agent.class)) {
                 *count = count.saturating_add(1);
             }
+        };
+        match level {
+            Level::Sectors => self.selected(event).for_each(|agent| add(Scope::Sector(agent.cluster.sector), agent)),
+            // A coordinator reads only its own sector, so its cost per event does not grow with the mesh.
+            Level::ClustersOf(sector) => self
+                .roster
+                .clusters_of(sector)
+                .flat_map(|cluster| self.records_of(cluster.id))
+                .filter(|a| event.selects(a.id, a.class, a.capabilities.0, a.cluster))
+                .for_each(|agent| add(Scope::Cluster(agent.cluster), agent)),
         }
         counts.into_iter().map(|(child, agents)| Enrolment { child, agents }).collect()
     }

@@ -9,7 +9,7 @@ use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::parameters::{Parameter, Parameters};
 use mesh30k_ledger::query::{self, SectorCanary};
 use mesh30k_ledger::state::{StateError, StateRead};
-use mesh30k_ledger::types::{ClusterId, NodeId, ProposalId, SectorId};
+use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, ProposalId, SectorId};
 use mesh30k_membership_core::health::HealthView;
 use mesh30k_membership_core::lead::{LeaseError, Tenure};
 use mesh30k_membership_core::sli::EventOutcome;
@@ -26,6 +26,10 @@ pub trait MeshView: Send + Sync + 'static {
 
     /// Adds an event's outcome to the sector's service-level indicators (SLIs). Called by the sector's coordinator.
     fn count_event(&self, sector: SectorId, outcome: EventOutcome, now: TimeUs);
+
+    /// Records in the event log that the calibration of `locked` agents was locked, or that the lock ended if `locked`
+    /// is zero. `own` lists the locked agents in this node's clusters.
+    fn log_calibration_lock(&self, locked: u32, own: &[AgentId]);
 
     /// Returns the cluster lead at `now`, with the fencing token and rank of its lease.
     fn lead(&self, cluster: ClusterId, now: TimeUs) -> Option<(NodeId, Tenure)>;

@@ -20,6 +20,9 @@ pub struct WarmUp {
     /// Whether [`Self::is_formed`] has ever been true on this node. The node then stays ready, even if agents must be
     /// measured again after a cluster lead fails.
     pub was_formed: bool,
+    /// Number of agents whose calibration is locked because of a suspected timing attack, in this node's clusters or in
+    /// the subscribed sectors.
+    pub locked: u32,
 }
 
 /// Fraction of the non-human agents that must be measured before the mesh counts as formed.
@@ -61,6 +64,7 @@ mod tests {
         watched: 2,
         known_sectors: 9,
         was_formed: false,
+        locked: 0,
     };
 
     #[test]

@@ -25,7 +25,7 @@ const SEEN_MAX: usize = 16_384;
 
 /// The number of agents that gave one particular answer.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub(super) struct AnswerCount {
+pub struct AnswerCount {
     /// The answer text.
     pub(super) answer: String,
     pub(super) count: u32,
@@ -33,7 +33,7 @@ pub(super) struct AnswerCount {
 
 /// The answers of one host's agents to one event.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub(super) struct EventAnswers {
+pub struct EventAnswers {
     pub(super) event: EventId,
     pub(super) groups: Vec<AnswerGroup>,
 }
@@ -48,7 +48,7 @@ pub(super) struct AnswerGroup {
 
 /// A cluster lead's latency estimate for one agent. The agent's host reports it in heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub(super) struct Estimate {
+pub struct Estimate {
     pub(super) agent: AgentId,
     /// Median of network delay plus processing time, in microseconds.
     pub(super) median_us: u32,
@@ -58,7 +58,7 @@ pub(super) struct Estimate {
 
 /// A message on the "event" lane.
 #[derive(Clone, Debug, PartialEq, BorshSerialize, BorshDeserialize)]
-pub(super) enum Message {
+pub enum Message {
     /// Sent down the tree to a sector coordinator or a cluster lead.
     Down { child: Scope, message: DownMessage },
     /// Sent up the tree by a cluster lead (with `tenure`) or a coordinator (without). The envelope of a summary is
@@ -85,7 +85,7 @@ pub(super) enum Message {
 
 /// A frequent message between cluster leads and hosts that can be batched.
 #[derive(Clone, Debug, PartialEq, BorshSerialize, BorshDeserialize)]
-pub(super) enum Bundled {
+pub enum Bundled {
     /// A clock probe from a cluster lead to some of a host's agents.
     Probe { tenure: Tenure, probe: Probe },
     /// A host's reply, like [`Message::Reply`] but without answers to questions.
@@ -96,7 +96,7 @@ pub(super) enum Bundled {
 
 /// A cluster's lead-time report, with the fencing token and rank of the sender's lease.
 #[derive(Clone, Debug, PartialEq, BorshSerialize, BorshDeserialize)]
-pub(super) struct ClusterLeadTimes {
+pub struct ClusterLeadTimes {
     pub(super) tenure: Tenure,
     pub(super) report: Box<LeadTimeReport>,
 }

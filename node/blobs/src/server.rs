@@ -14,7 +14,7 @@ use mesh30k_types::blob::BlobRef;
 use tokio::sync::Semaphore;
 
 use crate::blocking::{locked, on_pool};
-use crate::replication::{HostedReplicas, Pins};
+use crate::replication::{HostedReplicas, Pins, Providers};
 use crate::store::{BLOCK_BYTES, Lease, Store};
 use crate::ticket::{Ticket, Tickets};
 use crate::transfer::HOLDERS_MAX;
@@ -42,6 +42,7 @@ pub(crate) struct Server {
     tickets: Arc<Tickets>,
     pins: Arc<Pins>,
     hosted: Arc<HostedReplicas>,
+    pub(crate) providers: Arc<Providers>,
     roster: SharedRoster,
     delivery_node: DeliveryNode,
     readers: Semaphore,
@@ -63,7 +64,8 @@ impl Server {
         let (pins, hosted, readers) = (Arc::clone(pins), Arc::clone(hosted), Semaphore::new(READERS_MAX));
         let downloaders = Mutex::new(LruCache::new(TRACKED_BLOBS_MAX));
         let trees = Mutex::new(LruCache::new(CACHED_TREES_MAX));
-        Self { store, tickets, pins, hosted, roster, delivery_node, readers, downloaders, trees }
+        let providers = Arc::new(Providers::new());
+        Self { store, tickets, pins, hosted, providers, roster, delivery_node, readers, downloaders, trees }
     }
 
     /// Answers requests until the network stops.
@@ -80,6 +82,7 @@ impl Server {
         let quota = match request {
             Request::Read { .. } | Request::Locate(_) => &access::BLOB_READ.quota,
             Request::Find(_) | Request::Replicate(_) | Request::Release(_) => &access::BLOB_MANAGE.quota,
+            Request::Announce(_) | Request::Providers(_) => &access::BLOB_MANAGE.quota,
             Request::Purchase { .. } => &access::BLOB_PURCHASE.quota,
         };
         let permit = match inbound.admit(quota) {
@@ -102,6 +105,10 @@ impl Server {
             Request::Read { claim, start, end } => self.read(sender, &claim, start..end),
             Request::Locate(claim) => self.locate(sender, &claim),
             Request::Find(hash) => self.find(sender, &hash),
+            Request::Announce(hash) => {
+                self.providers.insert(&self.roster.load(), self.store.me, hash, sender).then_some(Response::Stored)
+            }
+            Request::Providers(hash) => Some(Response::Holders(self.providers.get(&hash))),
             Request::Replicate(order) => self.replicate(sender, *order),
             Request::Release(blob) => self.hosted.release(sender, &blob).ok().map(|()| Response::Released),
             Request::Purchase { listing, blob, buyer } => self.deliver(sender, &listing, blob, buyer),

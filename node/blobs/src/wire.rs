@@ -44,6 +44,10 @@ pub(crate) enum Request {
     /// Asks for the blob of a market listing. Answered with `Found` if `buyer` has bought it for the sender, and otherwise
     /// with `ForSale`.
     Purchase { listing: Hash, blob: BlobRef, buyer: Option<AccountId> },
+    /// Tells a voter that the sender serves a public blob. Answered with `Stored`.
+    Announce(Hash),
+    /// Asks a voter which nodes have announced a blob. Answered with `Holders`.
+    Providers(Hash),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

@@ -22,6 +22,7 @@ use mesh30k_runtime::supervise::{spawn, spawn_critical};
 use mesh30k_runtime::telemetry::Metrics;
 use tokio::runtime::Handle;
 
+use crate::hub_service::{HubService, RosterTopology};
 use crate::{Announcer, LedgerHandle, LedgerParts, LedgerStartError};
 
 /// An error from starting the base services.
@@ -96,8 +97,11 @@ impl BaseServices {
     async fn start_all(parts: BaseServicesParts<'_>) -> Result<Self, BaseServicesError> {
         let roster = SharedRoster::default();
         let (spawner, classifier) = (Some(supervisor()), roster.classifier());
-        let network =
-            mesh30k_p2p::Config { spawner, classifier, awaits_members: parts.network.is_private, ..parts.network };
+        let mut network = mesh30k_p2p::Config { spawner, classifier, awaits_members: true, ..parts.network };
+        if !network.is_private {
+            let own = network.keypair.public().to_peer_id();
+            network.topology = Arc::new(RosterTopology { roster: roster.clone(), own });
+        }
         let (control, events) = mesh30k_p2p::spawn(network)?;
         let kv = Arc::clone(&parts.kv);
         // Opening the ledger does a lot of disk I/O, so it runs in `block_in_place` to keep other tasks responsive.
@@ -116,11 +120,16 @@ impl BaseServices {
             disk: parts.disk,
         };
         let service = tokio::task::block_in_place(|| crate::start(ledger))?;
+        // The network handles no command until it has the first plan.
+        if !control.is_private() {
+            HubService::start(roster.clone(), control.clone(), service.handle.clone());
+        }
         // Subscribing before any peer is connected is safe: gossipsub announces subscriptions to peers that connect
         // later.
         if let Err(error) = control.subscribe(lanes::TOPIC_BLOCK).await {
             tracing::warn!(%error, "cannot subscribe to block gossip; relying on polling");
         }
+        spawn("block-topic", crate::hub_sync::follow_role(control.clone(), roster.hubs().clone()));
         if let Err(error) = control.subscribe(lanes::TOPIC_EVIDENCE).await {
             tracing::warn!(%error, "cannot subscribe to evidence gossip; evidence from other nodes will not arrive");
         }

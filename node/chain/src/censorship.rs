@@ -7,7 +7,7 @@ use mesh30k_runtime::supervise;
 
 use super::driver::ValidatorDriver;
 use super::submission;
-use super::wire::ValidatorNotice;
+use super::wire::{TxMessage, ValidatorNotice};
 
 impl ValidatorDriver {
     /// Runs a censorship check if one is due, and performs its side effects.
@@ -19,7 +19,7 @@ impl ValidatorDriver {
             supervise::spawn("step-down", async move { group.step_down(STEP_DOWN_MAX).await });
         }
         if let Some(peer) = self.group.leader().and_then(|leader| self.peers.peer_of(NodeId(leader))) {
-            submission::send(&self.control, self.control.local_peer_id(), &[peer], check.left_out.into());
+            submission::send_as(TxMessage::Submit, &self.control, &[peer], check.left_out.into());
         }
         let metrics = &self.ledger.metrics().conduct;
         for signed in check.complaints {

@@ -1,7 +1,8 @@
-//! Detects that block sync is stuck in a private mesh, so that the node can use a snapshot instead.
+//! Detects that block sync is stuck, so that the node can use a snapshot instead.
 //!
 //! A member that started from a snapshot cannot serve the earlier blocks. The members of a private mesh are few and are
-//! often switched off, so none of the running ones may have the blocks that a returning member needs.
+//! often switched off, so none of the running ones may have the blocks that a returning member needs. On a
+//! public network, a node's hubs may have pruned them.
 
 use std::time::Duration;
 
@@ -9,26 +10,32 @@ use bytes::Bytes;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::Height;
+use mesh30k_ledger::types::{Height, NodeId};
 use mesh30k_p2p::{Control, PeerId};
 use mesh30k_runtime::{lanes, shared_tick};
+use tokio::sync::mpsc;
 
 use super::handle::LedgerHandle;
+use super::observer::Feed;
 use super::peers::Peers;
 use super::validator_set_proof;
-use super::wire::{ANSWER_BYTES_MAX, SyncAnswer, SyncRequest};
+use super::wire::{ANSWER_BYTES_MAX, BLOCKS_PER_ANSWER, SyncAnswer, SyncRequest};
 
 /// Time that block sync gets to make progress. Equals two idle block intervals.
 const STUCK_AFTER: Duration = Duration::from_secs(10);
 const TIP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Returns once this node has received no block for [`STUCK_AFTER`] although a peer was ahead all that time. Never
-/// returns on a public network.
-pub(crate) async fn wait(ledger: &LedgerHandle, peers: &Peers) {
-    if !ledger.genesis().kind().is_private() {
+/// Returns once this node has received no block for [`STUCK_AFTER`] although a peer was ahead all that time. On a
+/// public network, that peer must have pruned the next block.
+///
+/// Never returns on a validator of a public network, or on an archive node. An archive node sends other peers'
+/// blocks to `feeder` instead.
+pub(crate) async fn wait(ledger: &LedgerHandle, peers: &Peers, feeder: &mpsc::Sender<Feed>) {
+    let is_private = ledger.genesis().kind().is_private();
+    if !is_private && ledger.validator().is_some() {
         return std::future::pending().await;
     }
-    let (mut attempt, mut behind_at) = (0_usize, None);
+    let (mut attempt, mut sources_asked, mut behind_at) = (0_usize, 0_usize, None);
     loop {
         let height = ledger.chain_status().tip.height;
         shared_tick::sleep(STUCK_AFTER).await;
@@ -40,12 +47,56 @@ pub(crate) async fn wait(ledger: &LedgerHandle, peers: &Peers) {
             return;
         }
         attempt = attempt.wrapping_add(1);
-        if let Some((_, peer)) = peers.to_ask(attempt)
-            && is_ahead(ledger, peer, height).await
-        {
+        let Some((_, peer)) = peers.to_ask(attempt) else { continue };
+        let has_gap = if is_private {
+            is_ahead(ledger, peer, height).await
+        } else {
+            ask_blocks(ledger.control(), peer, height, 1).await == Some(SyncAnswer::Pruned)
+        };
+        if has_gap && ledger.is_archive() {
+            fetch_history(ledger, peers, sources_asked, feeder).await;
+            sources_asked = sources_asked.wrapping_add(1);
+        } else if has_gap {
             behind_at = Some(height);
         }
     }
+}
+
+/// Fetches blocks from one peer until this node has caught up or makes no progress. It tries the validators of its own
+/// epoch, which keep that epoch's blocks, and then its other peers, which may be archive nodes.
+async fn fetch_history(ledger: &LedgerHandle, peers: &Peers, attempt: usize, feeder: &mpsc::Sender<Feed>) {
+    let mut sources: Vec<_> = peers.validators().collect();
+    let others = peers.connected().map(|info| (peers.node_of(&info.peer).unwrap_or(NodeId(0)), info.peer));
+    let others: Vec<_> = others.filter(|other| !sources.contains(other)).collect();
+    sources.extend(others);
+    let Some(&(node, peer)) = attempt.checked_rem(sources.len()).and_then(|at| sources.get(at)) else { return };
+    let mut finals = ledger.finals();
+    loop {
+        let own = finals.borrow().height;
+        let answer = ask_blocks(ledger.control(), peer, own, BLOCKS_PER_ANSWER).await;
+        let Some(SyncAnswer::Blocks(blocks)) = answer else {
+            tracing::warn!(
+                height = %own.next(), %peer,
+                "this archive node cannot get a pruned block from a peer; if no peer has it, add an archive node or a \
+                 former validator to `network.bootstrap`"
+            );
+            return;
+        };
+        let last = Height(own.0.saturating_add(blocks.len() as u64));
+        if blocks.is_empty() || feeder.try_send(Feed::Blocks(node, 0, blocks)).is_err() {
+            return;
+        }
+        if tokio::time::timeout(STUCK_AFTER, finals.wait_for(|tip| tip.height >= last)).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Asks `peer` for up to `count` blocks above height `after`.
+async fn ask_blocks(control: &Control, peer: PeerId, after: Height, count: u64) -> Option<SyncAnswer> {
+    let request = SyncRequest::Blocks { from: after.next(), to: Height(after.0.saturating_add(count)) };
+    let answer = control.request(peer, lanes::SYNC, Bytes::from(encode(&request)), STUCK_AFTER).await.ok()?;
+    decode(&answer, ANSWER_BYTES_MAX).ok()
 }
 
 /// Returns whether `peer` has a later block. For a validator, the block must belong to a later epoch, because a

@@ -23,6 +23,7 @@ use tokio::sync::{Notify, mpsc};
 
 use super::driver::{Ended, ValidatorDriver};
 use super::handle::{FinalBlockTip, LedgerHandle, ValidatorSide};
+use super::hub_sync::HubSync;
 use super::member_recovery::{self, RecoveryOrder};
 use super::observer::{Feed, ObserverDriver};
 use super::peers::Peers;
@@ -107,15 +108,21 @@ impl Epochs {
     async fn run(mut self, mut role: EpochRole, groups: Arc<ProcessGroups>, mut orders: mpsc::Receiver<RecoveryOrder>) {
         if matches!(role, EpochRole::Observer(_)) {
             self.ledger.disk().writable().await;
-            if self.ledger.halted().is_none() {
+            if self.ledger.halted().is_none() && !self.ledger.is_archive() {
                 role = EpochRole::Syncing { after_blocks: self.snapshot_after_blocks };
             }
         }
         loop {
             let outcome = match role {
                 EpochRole::Validator(driver, mut seat) => {
-                    let outcome =
-                        supervise_role(driver.run(&mut seat.votes), &self.ledger, &self.peers, &mut orders).await;
+                    let outcome = supervise_role(
+                        driver.run(&mut seat.votes),
+                        &self.ledger,
+                        &self.peers,
+                        &self.feeder,
+                        &mut orders,
+                    )
+                    .await;
                     self.votes = Some(seat.votes);
                     // At the end of an epoch, the group lingers. See `delete_old_groups`.
                     if self.ledger.outdated().is_some() || !matches!(outcome, Outcome::Ended(_)) {
@@ -125,7 +132,8 @@ impl Epochs {
                     outcome
                 }
                 EpochRole::Observer(driver) => {
-                    supervise_role(driver.run(&mut self.feed), &self.ledger, &self.peers, &mut orders).await
+                    supervise_role(driver.run(&mut self.feed), &self.ledger, &self.peers, &self.feeder, &mut orders)
+                        .await
                 }
                 // Snapshot sync waits for a peer, and the survivor of a private mesh may have none.
                 EpochRole::Syncing { after_blocks } => tokio::select! {
@@ -171,6 +179,7 @@ impl Epochs {
         match seat {
             Some(me) => {
                 tracing::info!(%epoch, validators, node = %me, "starting epoch as a validator");
+                self.ledger.store().keep_all_blocks()?;
                 self.vote(me, epochal, groups).await
             }
             None => {
@@ -266,6 +275,7 @@ impl Epochs {
             ledger: self.ledger.clone(),
             peers: self.peers.clone(),
             control: self.control.clone(),
+            hub_sync: HubSync::new(self.peers.hubs().clone()),
             feeder: self.feeder.clone(),
             applied: None,
             // Start at a different peer on each node, to spread the load.
@@ -291,11 +301,12 @@ async fn supervise_role(
     role: impl Future<Output = Ended>,
     ledger: &LedgerHandle,
     peers: &Peers,
+    feeder: &mpsc::Sender<Feed>,
     orders: &mut mpsc::Receiver<RecoveryOrder>,
 ) -> Outcome {
     tokio::select! {
         ended = role => Outcome::Ended(ended),
-        () = chain_gap::wait(ledger, peers) => Outcome::Stuck,
+        () = chain_gap::wait(ledger, peers, feeder) => Outcome::Stuck,
         Some(order) = orders.recv() => Outcome::Recover(order),
     }
 }

@@ -38,7 +38,7 @@ use mesh30k_ledger::types::{Hash, Height, NodeId, TimeMs, TxId};
 use mesh30k_p2p::Control;
 use mesh30k_runtime::disk::DiskHandle;
 use mesh30k_runtime::raft::RaftRuntime;
-use mesh30k_runtime::roster::{Roster, RosterNode, SharedRoster};
+use mesh30k_runtime::roster::{Roster, SharedRoster};
 use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_runtime::{clock, lanes};
 use tokio::sync::{Notify, watch};
@@ -229,6 +229,12 @@ impl LedgerHandle {
         self.0.roster.load()
     }
 
+    /// Returns the live roster, with the nodes' roles and this node's hubs.
+    #[must_use]
+    pub fn shared_roster(&self) -> &SharedRoster {
+        &self.0.roster
+    }
+
     /// Returns the status of a transaction.
     ///
     /// # Errors
@@ -411,12 +417,10 @@ impl LedgerHandle {
     fn follow_topology(&self, changes: &ChangeSet) {
         match TopologyChanges::of(changes) {
             Ok(changes) if changes.is_empty() => {}
-            Ok(changes) if changes.removes => self.refresh_roster(),
             Ok(changes) => {
                 self.0.roster.store(self.roster().with(&changes));
-                if !changes.nodes.is_empty() {
-                    let roster = self.roster();
-                    self.meet(&roster, changes.nodes.iter().filter_map(|record| roster.nodes.get(&record.id)));
+                if !changes.nodes.is_empty() || !changes.removed_nodes.is_empty() {
+                    self.set_members();
                 }
             }
             Err(error) => tracing::error!(%error, "cannot decode the topology changes of a block"),
@@ -428,24 +432,18 @@ impl LedgerHandle {
         match self.read(Roster::read) {
             Ok(roster) => {
                 self.0.roster.store(roster);
-                let roster = self.roster();
-                self.meet(&roster, roster.nodes.values());
+                self.set_members();
             }
             Err(error) => tracing::error!(%error, "cannot read the topology from the ledger state"),
         }
     }
 
-    /// Gives the network the addresses of changed nodes, or all members of a private mesh. The roster must already be
-    /// stored, because the network then classifies its peers again.
-    fn meet<'a>(&self, roster: &Roster, changed: impl Iterator<Item = &'a RosterNode>) {
-        let control = &self.0.control;
+    /// Gives the network all members of a private mesh. The roster must already be stored, because the network then
+    /// classifies its peers again.
+    fn set_members(&self) {
+        let (control, roster) = (&self.0.control, self.roster());
         if control.is_private() {
-            let members = roster.nodes.values().map(|node| (node.peer, node.addresses().collect()));
-            return control.set_members(members.collect());
-        }
-        for (peer, address) in changed.flat_map(|node| node.addresses().map(|address| (node.peer, address))) {
-            // Ignore unusable addresses. Discovery may find a better one.
-            let _ = control.add_address(peer, address);
+            control.set_members(roster.nodes.values().map(|node| (node.peer, node.addresses().collect())).collect());
         }
     }
 

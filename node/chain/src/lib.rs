@@ -6,7 +6,8 @@
 //! - A **validator** takes part in the global Raft group, which orders blocks. It executes each block and votes on the
 //!   result. A quorum of votes forms the certificate that makes the block final.
 //! - An **observer** receives certified blocks by gossip or block sync, executes them and checks the results. If it
-//!   starts far behind, it first downloads a certified snapshot.
+//!   starts far behind, it first downloads a certified snapshot. An ordinary node of a public network is an
+//!   observer that long-polls a hub instead of receiving gossip.
 //!
 //! # Main types
 //! - [`base_services::BaseServices`] starts the network and the ledger. [`start()`] and [`LedgerService`] start only the
@@ -20,7 +21,7 @@
 //! # Data flow
 //! A submitted transaction is validated, added to the [`Mempool`] and forwarded to the leader. It is rebroadcast to all
 //! validators until a block includes it or it expires. Validators also submit evidence of equivocation to the ledger
-//! and sponsor the registration of new nodes.
+//! and sponsor the registration of new nodes. An ordinary node sends its transactions to a hub, which forwards them.
 //!
 //! # Invariants
 //! - Reads through [`LedgerHandle::read`] see only final state, and never part of a block.
@@ -41,12 +42,17 @@ mod evidence;
 mod halt;
 mod handle;
 mod host_key;
+mod hub_service;
+mod hub_submission;
+mod hub_sync;
 mod manifest_parts;
 pub mod member_recovery;
 mod missed_votes;
 mod observer;
 pub mod offences;
 mod peers;
+mod poll_server;
+mod pruning;
 mod recent;
 pub mod recovery;
 mod requests;
@@ -72,6 +78,7 @@ pub use handle::{
     ChainStatus, Executed, FinalBlockTip, LedgerHandle, NodeWallet, NonceReservation, StateProofError, SubmitError,
     TxStatus, VALIDITY_MS, WalletError, halt_path,
 };
+pub use hub_service::RosterTopology;
 pub use sponsor::{DIFFICULTY_FACTOR_MAX, Puzzle, Solution};
 pub use start::{LedgerParts, LedgerService, LedgerStartError, account_of, open_sign_log, start};
 pub use wire::{Announcement, SponsorAnswer, SponsorRequest, SyncAnswer, SyncRequest, TxMessage, ValidatorNotice};

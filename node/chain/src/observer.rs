@@ -17,12 +17,13 @@ use mesh30k_ledger::invariants::InvariantViolation;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{Epoch, Height, NodeId, Round, TimeMs};
-use mesh30k_p2p::Control;
+use mesh30k_p2p::{Control, PeerId};
 use mesh30k_runtime::{clock, lanes, shared_tick, supervise};
 use tokio::sync::mpsc;
 
 use super::driver::Ended;
 use super::handle::LedgerHandle;
+use super::hub_sync::HubSync;
 use super::peers::Peers;
 use super::validator_set_proof;
 use super::wire::{ANSWER_BYTES_MAX, Announcement, BLOCKS_PER_ANSWER, SyncAnswer, SyncRequest};
@@ -57,6 +58,7 @@ pub(crate) struct ObserverDriver {
     pub(crate) ledger: LedgerHandle,
     pub(crate) peers: Peers,
     pub(crate) control: Control,
+    pub(crate) hub_sync: HubSync,
     pub(crate) feeder: mpsc::Sender<Feed>,
     /// The time at which a block was last executed.
     pub(crate) applied: Option<TimeMs>,
@@ -81,6 +83,7 @@ impl ObserverDriver {
             if self.ledger.disk().is_read_only() && !self.wait_for_room(feed).await {
                 return Ended::Closed;
             }
+            self.poll_hub();
             let pause = self.pause();
             let actions = tokio::select! {
                 fed = feed.recv() => match fed {
@@ -89,6 +92,7 @@ impl ObserverDriver {
                     Some(Feed::ValidatorSetProof(from, shown)) => self.on_proof(from, &shown),
                     None => return Ended::Closed,
                 },
+                event = self.hub_sync.next() => self.on_hub_event(event),
                 _ = tip_timer.tick() => {
                     self.ask_ahead();
                     Vec::new()
@@ -145,7 +149,7 @@ impl ObserverDriver {
         actions
     }
 
-    fn on_blocks(&mut self, from: NodeId, blocks: Vec<(Block, Certificate)>) -> Vec<ObserverAction> {
+    pub(super) fn on_blocks(&mut self, from: NodeId, blocks: Vec<(Block, Certificate)>) -> Vec<ObserverAction> {
         let mut actions = Vec::new();
         let (_, round) = self.place();
         let (before, is_full) = (self.observer.tip().height, blocks.len() as u64 == BLOCKS_PER_ANSWER);
@@ -171,13 +175,13 @@ impl ObserverDriver {
         }
         // Announcements of later epochs cannot be verified, so they do not tell the observer how far behind it is.
         let tip = self.observer.tip().height;
-        if is_full && tip > before && tip >= self.observer.target() {
+        if is_full && tip > before && tip >= self.observer.target() && !self.peers.has_hubs() {
             self.fetch_ahead(self.polls);
         }
         actions
     }
 
-    fn drain_actions(&mut self, actions: Vec<ObserverAction>) {
+    pub(super) fn drain_actions(&mut self, actions: Vec<ObserverAction>) {
         let mut waiting: std::collections::VecDeque<ObserverAction> = actions.into();
         while let Some(action) = waiting.pop_front().filter(|_| !self.is_epoch_over) {
             match action {
@@ -345,6 +349,10 @@ impl ObserverDriver {
     /// The node also polls while its last block is old, and while the last block of an epoch is due. The new validators
     /// cannot start without that block, and the old ones may stop before it is gossiped.
     fn ask_ahead(&mut self) {
+        if self.peers.has_hubs() {
+            // The long poll does not depend on gossip or on the validator set.
+            return;
+        }
         let is_old = |at: TimeMs| now().0.saturating_sub(at.0) >= POLL_AFTER_IDLE_MS;
         let is_silent = self.applied.is_none_or(is_old) || is_old(self.observer.tip().time);
         let is_changing = |state: &dyn StateRead| {
@@ -364,7 +372,12 @@ impl ObserverDriver {
     }
 
     fn fetch_validator_set_proof(&self, attempt: u32) {
-        let Some((node, peer)) = self.peers.to_ask(attempt as usize) else { return };
+        if let Some((node, peer)) = self.peers.to_ask(attempt as usize) {
+            self.fetch_validator_set_proof_from(node, peer);
+        }
+    }
+
+    pub(super) fn fetch_validator_set_proof_from(&self, node: NodeId, peer: PeerId) {
         let Ok(known) = self.ledger.authority(self.place()) else { return };
         let (control, feeder) = (self.control.clone(), self.feeder.clone());
         supervise::spawn("validator-sets", async move {

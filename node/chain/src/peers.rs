@@ -5,8 +5,9 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use mesh30k_ledger::finality::ValidatorSet;
 use mesh30k_ledger::types::NodeId;
-use mesh30k_p2p::{Control, PeerId, PeerInfo};
+use mesh30k_p2p::{Control, Direction, PeerId, PeerInfo};
 
+use mesh30k_runtime::hubs::{Hubs, Role};
 use mesh30k_runtime::roster::SharedRoster;
 
 /// If fewer validators than this are connected, other nodes are also asked for a snapshot.
@@ -26,28 +27,10 @@ impl Peers {
         Self { roster, validators: Arc::default(), control }
     }
 
-    /// Replaces the validator set. Every node keeps connections to the validators, because transactions, blocks and
-    /// registrations go through them.
+    /// Replaces the validator set.
     pub(crate) fn follow(&self, validators: ValidatorSet) {
-        let (roster, own) = (self.roster.load(), self.control.local_peer_id());
         self.roster.set_validators(validators.0.iter().map(|seat| seat.node).collect());
-        let before = self.validators.swap(Arc::new(validators));
-        if self.control.is_private() {
-            // The network keeps all members connected.
-            return;
-        }
-        let now = self.validators.load();
-        let gone = before.0.iter().filter(|seat| now.get(seat.node).is_none());
-        for peer in gone.filter_map(|seat| roster.peer_of(seat.node)) {
-            // This fails only while the network is shutting down.
-            let _ = self.control.unreserve(peer);
-        }
-        let come = now.0.iter().filter(|seat| before.get(seat.node).is_none());
-        for node in come.filter_map(|seat| roster.nodes.get(&seat.node)).filter(|node| node.peer != own) {
-            if let Err(error) = self.control.reserve(node.peer, node.addresses().collect()) {
-                tracing::warn!(node = %node.record.id, %error, "cannot reserve a connection to a validator");
-            }
-        }
+        self.validators.store(Arc::new(validators));
     }
 
     /// Returns the validators that have a known peer id, including this node if it is one.
@@ -55,6 +38,24 @@ impl Peers {
         let (roster, validators) = (self.roster.load(), self.validators.load_full());
         let nodes: Vec<NodeId> = validators.0.iter().map(|validator| validator.node).collect();
         nodes.into_iter().filter_map(move |node| Some((node, roster.peer_of(node)?)))
+    }
+
+    pub(crate) const fn hubs(&self) -> &Hubs {
+        self.roster.hubs()
+    }
+
+    /// Returns whether this node is ordinary, and relies on its connected hubs alone for blocks.
+    pub(crate) fn has_hubs(&self) -> bool {
+        !self.hubs().is_searching() && !self.hubs().connected().is_empty()
+    }
+
+    /// Returns this node's role according to its ledger state. It is known before the hub service starts.
+    pub(crate) fn own_role(&self) -> Option<Role> {
+        self.roster.role_of(self.own_node()?)
+    }
+
+    fn own_node(&self) -> Option<NodeId> {
+        self.node_of(&self.control.local_peer_id())
     }
 
     /// Returns all connected peers. The guests of a private mesh come last: they may be members that joined while this
@@ -79,7 +80,10 @@ impl Peers {
     pub(crate) fn for_snapshots(&self, is_spent: impl Fn(&PeerId) -> bool) -> Vec<PeerId> {
         let own = self.control.local_peer_id();
         let is_able = |peer: &PeerId| *peer != own && self.control.is_connected(peer) && !is_spent(peer);
-        let mut found: Vec<PeerId> = self.validators().map(|(_, peer)| peer).filter(is_able).collect();
+        // An ordinary node keeps no connection to the validators, so the request dials them.
+        let may_dial = !self.hubs().connected().is_empty();
+        let validators = self.validators().map(|(_, peer)| peer);
+        let mut found: Vec<PeerId> = validators.filter(|peer| is_able(peer) || (may_dial && !is_spent(peer))).collect();
         let missing = SNAPSHOT_PEERS_MIN.saturating_sub(found.len());
         // A public relay limits the bytes of a circuit.
         let others = self.connected().filter(|info| self.control.is_private() || !info.is_relayed());
@@ -91,17 +95,78 @@ impl Peers {
 
     /// Returns a connected peer, rotating with `attempt`. Validators are preferred because they have the newest blocks.
     ///
+    /// An ordinary node asks its hubs instead, or its other peers while it is searching. Each hub starts at a different
+    /// validator, and continues with other hubs and its other peers. After a chain restart, only those may know of it.
+    ///
     /// In a private mesh, the other peers follow them in the rotation. The validators that this node knows may have
     /// been replaced since, and may be as far behind as this node.
     pub(crate) fn to_ask(&self, attempt: usize) -> Option<(NodeId, PeerId)> {
+        let hubs = self.hubs().connected();
+        if self.hubs().is_searching()
+            && let Some(other) = self.rotate(Vec::new(), |peer| hubs.iter().all(|hub| hub.peer != *peer), attempt)
+        {
+            return Some(other);
+        }
+        if let Some(hub) = attempt.checked_rem(hubs.len()).and_then(|at| hubs.get(at)) {
+            return Some((hub.node, hub.peer));
+        }
         let own = self.control.local_peer_id();
         let mut candidates: Vec<(NodeId, PeerId)> =
             self.validators().filter(|(_, peer)| *peer != own && self.control.is_connected(peer)).collect();
+        if let Some(node) = self.own_node().filter(|_| self.own_role() == Some(Role::Hub)) {
+            let first = node.0.checked_rem(candidates.len() as u64).unwrap_or(0);
+            candidates.rotate_left(usize::try_from(first).unwrap_or(0));
+            let roster = self.roster.load();
+            let others = roster.backbone_of(node).into_iter().filter_map(|hub| Some((hub, roster.peer_of(hub)?)));
+            let is_new = |other: &(NodeId, PeerId)| self.control.is_connected(&other.1) && !candidates.contains(other);
+            let others: Vec<_> = others.filter(is_new).collect();
+            candidates.extend(others);
+            return self.rotate(candidates, |_| true, attempt);
+        }
         if candidates.is_empty() || self.control.is_private() {
             let others = self.connected().map(|info| (self.node_of(&info.peer).unwrap_or(NodeId(0)), info.peer));
             let others: Vec<_> = others.filter(|other| !candidates.contains(other)).collect();
             candidates.extend(others);
         }
         candidates.get(attempt.checked_rem(candidates.len())?).copied()
+    }
+
+    /// Rotates over `first`, then the wanted peers that this node dialled, such as bootstrap nodes, and then one of the
+    /// wanted peers that dialled it.
+    fn rotate(
+        &self,
+        mut first: Vec<(NodeId, PeerId)>,
+        is_wanted: impl Fn(&PeerId) -> bool,
+        attempt: usize,
+    ) -> Option<(NodeId, PeerId)> {
+        let mut inbound = Vec::new();
+        for info in self.connected().filter(|info| is_wanted(&info.peer)) {
+            let other = (self.node_of(&info.peer).unwrap_or(NodeId(0)), info.peer);
+            if !first.contains(&other) {
+                if info.direction == Direction::Outbound { first.push(other) } else { inbound.push(other) }
+            }
+        }
+        in_turn(&first, &inbound, attempt)
+    }
+}
+
+/// Each round goes through all of `few` and one of `many`, so that a hub's 400 nodes do not dilute the rotation.
+fn in_turn<T: Copy>(few: &[T], many: &[T], attempt: usize) -> Option<T> {
+    let places = few.len().saturating_add(usize::from(!many.is_empty()));
+    let (round, place) = (attempt.checked_div(places)?, attempt.checked_rem(places)?);
+    few.get(place).or_else(|| many.get(round.checked_rem(many.len())?)).copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_round_asks_all_preferred_peers_and_another_of_the_rest() {
+        let asked = |few: &[u8], many: &[u8]| (0..6).filter_map(|at| in_turn(few, many, at)).collect::<Vec<_>>();
+        assert_eq!(asked(&[1, 2], &[7, 8, 9]), [1, 2, 7, 1, 2, 8]);
+        assert_eq!(asked(&[1, 2], &[]), [1, 2, 1, 2, 1, 2]);
+        assert_eq!(asked(&[], &[7, 8, 9]), [7, 8, 9, 7, 8, 9]);
+        assert!(asked(&[], &[]).is_empty());
     }
 }

@@ -15,10 +15,11 @@ use mesh30k_ledger::checkpoint::CheckpointError;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{Hash, Height};
+use mesh30k_ledger::types::{Hash, Height, TimeMs};
 use mesh30k_ledger::validator_set_change::ValidatorSetChange;
 use mesh30k_p2p::{Control, PeerId};
 use mesh30k_runtime::clock::monotonic;
+use mesh30k_runtime::hubs::Role;
 use mesh30k_runtime::{lanes, supervise};
 
 use super::handle::LedgerHandle;
@@ -33,6 +34,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const MANIFEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time between loop iterations, so that new and lost peers are noticed.
 const TICK: Duration = Duration::from_millis(100);
+/// Time that an ordinary node waits for a connection to one of its hubs before it asks other peers, in ms.
+const HUBS_WAIT_MS: u64 = 2_000;
 
 /// An error from downloading a snapshot.
 #[derive(Debug, thiserror::Error)]
@@ -111,6 +114,7 @@ pub(super) struct SnapshotSync<'a> {
     far: Height,
     /// The latest validator set verified so far, from any peer. `None` before the first request.
     followed: Arc<Mutex<Option<Authority>>>,
+    started: TimeMs,
     offers: Offers<PeerId>,
     requests: Requests<RequestResult>,
 }
@@ -120,7 +124,7 @@ impl<'a> SnapshotSync<'a> {
     pub(super) fn new(ledger: &'a LedgerHandle, control: &'a Control, peers: &'a Peers, after_blocks: u64) -> Self {
         let far = Height(ledger.chain_status().tip.height.0.saturating_add(after_blocks));
         let (offers, requests) = (Offers::new(after_blocks), Requests::new());
-        Self { ledger, control, peers, far, followed: Arc::default(), offers, requests }
+        Self { ledger, control, peers, far, followed: Arc::default(), started: monotonic(), offers, requests }
     }
 
     /// Runs the sync and returns the new tip. Returns `None` if this node is not far behind or no peer has a snapshot.
@@ -179,6 +183,7 @@ impl<'a> SnapshotSync<'a> {
         let written = supervise::spawn_blocking("snapshot", move || {
             // Store the validator-set changes first, because proofs for the new state need them.
             store.store_set_changes(&validator_set_changes)?;
+            store.note_skipped(TimeMs(mesh30k_runtime::clock::wall_ms()))?;
             store.install_snapshot(assembler, pairs)
         });
         Ok(written.await.map_err(|error| SnapshotSyncError::Storage(error.to_string()))??)
@@ -188,7 +193,15 @@ impl<'a> SnapshotSync<'a> {
     /// waiting instead of falling back to block sync.
     fn ask_for_offers(&mut self) -> bool {
         let is_connected = self.peers.connected().next().is_some();
-        let connected = self.peers.for_snapshots(|peer| self.offers.is_spent(peer));
+        // Thousands of ordinary nodes start every day, so they use validators only if no hub is left.
+        let hubs = self.peers.hubs().connected().into_iter().map(|hub| hub.peer);
+        let mut connected: Vec<PeerId> = hubs.filter(|hub| !self.offers.is_spent(hub)).collect();
+        if connected.is_empty() {
+            if self.peers.own_role() == Some(Role::Ordinary) && monotonic().since_ms(self.started) < HUBS_WAIT_MS {
+                return false;
+            }
+            connected = self.peers.for_snapshots(|peer| self.offers.is_spent(peer));
+        }
         for peer in self.offers.to_ask(monotonic(), connected) {
             let (ledger, control, far) = (self.ledger.clone(), self.control.clone(), self.far);
             let followed = Arc::clone(&self.followed);

@@ -34,7 +34,7 @@ use super::peers::Peers;
 use super::sponsor::{SponsorQueue, SponsorService};
 use super::submission_queue::{self, SubmissionQueue};
 use super::sync::SyncServer;
-use super::{submission, upgrade};
+use super::{pruning, submission, upgrade};
 
 /// An error from starting the ledger.
 #[derive(Debug, thiserror::Error)]
@@ -130,7 +130,8 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
         genesis, kv, settings, identity, store_id, dir, sign_log, control, roster, metrics, disk, ..
     } = parts;
     let context = genesis.context();
-    let store = LedgerStore::with_records(kv, settings.records_bytes());
+    let retention_ms = settings.retention_ms().filter(|_| !genesis.kind().is_private());
+    let store = LedgerStore::with_records(kv, settings.records_bytes()).with_retention(retention_ms);
     if store.roll_back_import()? {
         tracing::warn!("rolled back an interrupted ledger import; starting from the genesis");
     }
@@ -169,6 +170,7 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
     handle.refresh_roster();
     let sync = SyncServer::new(handle.clone(), settings.snapshot_after_blocks);
     let peers = Peers::new(roster, control.clone());
+    peers.follow(validators);
     let (feeder, feed) = mpsc::channel(FEED_MAX);
     let epochs = Epochs {
         ledger: handle.clone(),
@@ -251,11 +253,14 @@ impl LedgerService {
         spawn_critical("submission-queue", submission_queue::run(requests, handle.clone()));
         spawn_critical("evidence", evidence::run_submitter(handle.clone()));
         spawn_restarted("upgrades", handle.clone(), |ledger| Box::pin(upgrade::watch(ledger)));
+        if let Some(retention_ms) = handle.store().retention_ms() {
+            spawn_restarted("pruning", handle.clone(), move |ledger| Box::pin(pruning::run(ledger, retention_ms)));
+        }
         let (sponsoring, asked) = SponsorQueue::new();
         let sponsor = SponsorService::new(asked, handle.clone(), key);
         spawn_restarted("sponsor", sponsor, |sponsor| Box::pin(sponsor.run()));
         spawn_critical("transactions", submission::receive(control.accept(lanes::TX)?, handle.clone(), sponsoring));
-        spawn_critical("forwarding", submission::forward(handle.clone(), epochs.peers.clone(), control));
+        spawn_critical("forwarding", submission::forward(handle.clone(), epochs.peers.clone()));
         epochs.start(groups).await?;
         Ok(Announcer::new(handle, sink))
     }

@@ -5,14 +5,17 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use mesh30k_chain_core::RebroadcastTimer;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_p2p::{Control, Inbox, PeerId};
 use mesh30k_runtime::access::{self, Rule};
+use mesh30k_runtime::hubs::Role;
 use mesh30k_runtime::{clock, lanes, shared_tick};
 
 use super::handle::{LedgerHandle, Origin, SubmitError};
+use super::hub_submission::HubSubmission;
 use super::peers::Peers;
 use super::sponsor::SponsorQueue;
 use super::wire::{BATCH_TRANSACTIONS_MAX, TxMessage};
@@ -26,9 +29,11 @@ const BATCH_BYTES: usize = 512 * 1_024;
 /// Maximum number of transactions waiting to be forwarded for the first time.
 const OUTBOX_MAX: usize = 20_000;
 /// Age at which a pending transaction is rebroadcast to all validators, in ms.
-const OVERDUE_MS: u64 = 1_000;
+pub(super) const OVERDUE_MS: u64 = 1_000;
+/// Minimum time between a hub's batches. It keeps the hub at half its rate limit at the leader under any load.
+const HUB_BATCH_PAUSE: Duration = Duration::from_millis(4);
 
-/// Queue of locally submitted transactions that have not been forwarded yet. All of them are also in the mempool.
+/// Queue of local and relayed transactions that have not been forwarded yet. All of them are also in the mempool.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox(Mutex<VecDeque<SignedTransaction>>);
 
@@ -42,7 +47,7 @@ impl Outbox {
         waiting.drain(..surplus);
     }
 
-    fn take(&self) -> VecDeque<SignedTransaction> {
+    pub(super) fn take(&self) -> VecDeque<SignedTransaction> {
         std::mem::take(&mut self.lock())
     }
 
@@ -51,39 +56,83 @@ impl Outbox {
     }
 }
 
-/// Forwards each new local transaction once to the last known leader. Rebroadcasts overdue transactions to all
-/// validators until they are included.
-pub(crate) async fn forward(ledger: LedgerHandle, peers: Peers, control: Control) {
+/// Forwards new transactions, and sends overdue ones again until they are included. An ordinary node sends them to its
+/// hubs, and any other node to the validators.
+pub(crate) async fn forward(ledger: LedgerHandle, peers: Peers) {
     let mut resend = shared_tick::interval(RESEND_EVERY);
-    let own = control.local_peer_id();
-    let mut last_leader = None;
+    let (mut direct, mut through_hubs) = (DirectSubmission::default(), HubSubmission::default());
     loop {
         let is_resend = tokio::select! {
             () = ledger.outbox_filled() => false,
             _ = resend.tick() => true,
         };
-        let leader = ledger.likely_leader().and_then(|leader| peers.peer_of(leader));
-        let all_validators = || peers.validators().map(|(_, peer)| peer).collect();
-        let mut fresh = ledger.outbox().take();
-        if leader.is_some() && leader != last_leader {
-            // The new leader may lack transactions that were sent to the old leader, so send the whole mempool.
-            fresh = ledger.pool().iter().cloned().collect();
-            last_leader = leader;
+        // After a change of role, the fresh state sends the whole mempool along the new path.
+        if peers.hubs().is_ordinary() {
+            direct = DirectSubmission::default();
+            through_hubs.send_fresh(&ledger, &peers);
+            if is_resend {
+                through_hubs.resend(&ledger, &peers);
+            }
+            continue;
         }
-        // If this node is the leader, nothing needs to be sent.
-        send(&control, own, &leader.map_or_else(all_validators, |leader| vec![leader]), fresh);
-        if is_resend {
-            let since = TimeMs(clock::wall_ms().saturating_sub(OVERDUE_MS));
-            let overdue = ledger.pool().overdue(since, BATCH_TRANSACTIONS_MAX);
-            send(&control, own, &all_validators(), overdue.into());
+        through_hubs = HubSubmission::default();
+        direct.send(&ledger, &peers, is_resend);
+        if !is_resend && peers.own_role() == Some(Role::Hub) {
+            tokio::time::sleep(HUB_BATCH_PAUSE).await;
         }
     }
 }
 
-pub(super) fn send(control: &Control, own: PeerId, to: &[PeerId], mut waiting: VecDeque<SignedTransaction>) {
-    let others: Vec<PeerId> = to.iter().copied().filter(|peer| *peer != own).collect();
+/// Sends transactions to the validators.
+#[derive(Default)]
+struct DirectSubmission {
+    last_leader: Option<PeerId>,
+    rebroadcasts: RebroadcastTimer,
+}
+
+impl DirectSubmission {
+    /// Sends each new transaction once to the last known leader. If `is_resend` is set, also rebroadcasts overdue
+    /// transactions to all validators.
+    fn send(&mut self, ledger: &LedgerHandle, peers: &Peers, is_resend: bool) {
+        let (now, tip) = (clock::monotonic(), ledger.finals().borrow().height);
+        let leader = ledger.likely_leader().and_then(|leader| peers.peer_of(leader));
+        let all_validators = || peers.validators().map(|(_, peer)| peer).collect::<Vec<_>>();
+        let mut fresh = ledger.outbox().take();
+        if leader.is_some() && leader != self.last_leader {
+            // The new leader may lack transactions that were sent to the old leader, so send the whole mempool.
+            fresh = ledger.pool().iter().cloned().collect();
+            self.last_leader = leader;
+        }
+        // If this node is the leader, nothing needs to be sent.
+        let working = leader.filter(|_| !self.rebroadcasts.is_backing_off(tip));
+        let to = working.map_or_else(all_validators, |leader| vec![leader]);
+        send_as(TxMessage::Submit, ledger.control(), &to, fresh);
+        if is_resend && self.rebroadcasts.is_due(now, tip) {
+            let since = TimeMs(clock::wall_ms().saturating_sub(OVERDUE_MS));
+            let mut overdue = ledger.pool().overdue(since, BATCH_TRANSACTIONS_MAX);
+            // Only hubs are numerous enough to need these limits.
+            if peers.own_role() == Some(Role::Hub) {
+                let pool = ledger.pool();
+                overdue.retain(|signed| pool.is_gapless(&signed.tx.account, signed.tx.nonce));
+                if !overdue.is_empty() {
+                    self.rebroadcasts.on_sent(now, tip);
+                }
+            }
+            send_as(TxMessage::Submit, ledger.control(), &all_validators(), overdue.into());
+        }
+    }
+}
+
+/// Sends transactions in batches to each peer in `to`, except this node. `message` wraps a batch.
+pub(super) fn send_as(
+    message: fn(Vec<SignedTransaction>) -> TxMessage,
+    control: &Control,
+    to: &[PeerId],
+    mut waiting: VecDeque<SignedTransaction>,
+) {
+    let others: Vec<PeerId> = to.iter().copied().filter(|peer| *peer != control.local_peer_id()).collect();
     while !others.is_empty() && !waiting.is_empty() {
-        let body = Bytes::from(encode(&TxMessage::Submit(next_batch(&mut waiting))));
+        let body = Bytes::from(encode(&message(next_batch(&mut waiting))));
         for peer in &others {
             // If the message is lost, the transactions are rebroadcast later.
             let _ = control.notify(*peer, lanes::TX, body.clone());
@@ -109,6 +158,7 @@ fn next_batch(waiting: &mut VecDeque<SignedTransaction>) -> Vec<SignedTransactio
 const fn rule_of(message: &TxMessage) -> &'static Rule {
     match message {
         TxMessage::Submit(_) => &access::TX_SUBMIT,
+        TxMessage::Relay(_) => &access::TX_RELAY,
         TxMessage::Sponsor(_) => &access::TX_SPONSOR,
     }
 }
@@ -130,10 +180,16 @@ pub(crate) async fn receive(mut inbox: Inbox, ledger: LedgerHandle, sponsoring: 
                 continue;
             }
         };
+        // Only relayed transactions are forwarded, and only when they enter the mempool, so they cannot loop.
+        let may_relay =
+            || !ledger.shared_roster().hubs().is_ordinary() && ledger.roster().node_of(&inbound.peer).is_some();
+        let origin = if matches!(message, TxMessage::Relay(_)) && may_relay() { Origin::Relayed } else { Origin::Peer };
         match message {
-            TxMessage::Submit(batch) if batch.len() > BATCH_TRANSACTIONS_MAX => inbound.blame(),
-            TxMessage::Submit(batch) => {
-                let answers = tokio::task::block_in_place(|| ledger.submit_all(batch, Origin::Peer));
+            TxMessage::Submit(batch) | TxMessage::Relay(batch) if batch.len() > BATCH_TRANSACTIONS_MAX => {
+                inbound.blame()
+            }
+            TxMessage::Submit(batch) | TxMessage::Relay(batch) => {
+                let answers = tokio::task::block_in_place(|| ledger.submit_all(batch, origin));
                 if answers.iter().any(|answer| matches!(answer, Err(SubmitError::Unverified))) {
                     tracing::warn!(peer = %inbound.peer, "peer forwarded a transaction with an invalid signature");
                     inbound.blame();

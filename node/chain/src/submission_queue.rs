@@ -51,7 +51,13 @@ pub(crate) async fn run(mut requests: mpsc::Receiver<Request>, ledger: LedgerHan
             batch.extend(next.batch);
         }
         let is_large = batch.len() >= LARGE_BATCH;
-        let submit = || ledger.submit_all(batch, Origin::Here);
+        let submit = || {
+            let senders: Vec<_> = batch.iter().map(|signed| signed.tx.account).collect();
+            let answers = ledger.submit_all(batch, Origin::Here);
+            let accepted = senders.into_iter().zip(&answers).filter(|(_, answer)| answer.is_ok());
+            ledger.keep_history_of(&accepted.map(|(sender, _)| sender).collect());
+            answers
+        };
         let mut answers = if is_large { tokio::task::block_in_place(submit) } else { submit() };
         // Iterate in reverse, so that each request's results can be split off the end of `answers`.
         for (reply, at) in waiting.into_iter().rev() {

@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 
 use super::driver::votes_answer;
 use super::handle::LedgerHandle;
+use super::poll_server::PollServer;
 use super::snapshot_server::{PendingRequest, SnapshotServer};
 use super::wire::{ANSWER_BYTES_MAX, BLOCKS_PER_ANSWER, SyncAnswer, SyncRequest};
 
@@ -21,6 +22,7 @@ const READ_AT_ONCE: usize = 4;
 pub(crate) struct SyncServer {
     ledger: LedgerHandle,
     snapshots: Arc<SnapshotServer>,
+    polls: PollServer,
 }
 
 /// A storage error while serving a request.
@@ -32,6 +34,7 @@ const fn rule_of(request: &SyncRequest) -> &'static Rule {
     match request {
         SyncRequest::Tip => &access::SYNC_TIP,
         SyncRequest::Blocks { .. } => &access::SYNC_BLOCKS,
+        SyncRequest::NextBlocks { .. } => &access::SYNC_NEXT_BLOCKS,
         SyncRequest::Votes { .. } => &access::SYNC_VOTES,
         SyncRequest::Manifest => &access::SYNC_MANIFEST,
         SyncRequest::Chunk { .. } | SyncRequest::ManifestFrom { .. } => &access::SYNC_CHUNK,
@@ -41,7 +44,8 @@ const fn rule_of(request: &SyncRequest) -> &'static Rule {
 
 impl SyncServer {
     pub(crate) fn new(ledger: LedgerHandle, snapshot_after_blocks: u64) -> Arc<Self> {
-        Arc::new(Self { snapshots: SnapshotServer::new(ledger.clone(), snapshot_after_blocks), ledger })
+        let snapshots = SnapshotServer::new(ledger.clone(), snapshot_after_blocks);
+        Arc::new(Self { snapshots, polls: PollServer::new(ledger.clone()), ledger })
     }
 
     /// Serves requests until the network shuts down.
@@ -54,6 +58,7 @@ impl SyncServer {
                 reply.refuse("malformed sync request");
                 continue;
             };
+            let request = self.polls.classify(&inbound.peer, request);
             match inbound.admit(&rule_of(&request).quota) {
                 Ok(pass) => self.begin(request, PendingRequest { reply, pass }, &places),
                 Err(over) => reply.refuse(&over.to_string()),
@@ -67,6 +72,13 @@ impl SyncServer {
             SyncRequest::Tip => {
                 let tip = self.ledger.chain_status().tip;
                 asked.answer(&SyncAnswer::Tip { height: tip.height, block: tip.block });
+            }
+            SyncRequest::NextBlocks { after } => {
+                let reader = Arc::clone(self);
+                let read = move |range: SyncRequest| {
+                    reader.read(&range).inspect_err(|error| tracing::warn!(%error, "cannot answer a poll")).ok()
+                };
+                supervise::spawn("sync-poll", async move { server.polls.serve(after, asked, read).await });
             }
             // Even a short disk read must not run on the threads that handle votes.
             SyncRequest::Votes { .. } => {
@@ -110,7 +122,12 @@ impl SyncServer {
 
     fn read(&self, request: &SyncRequest) -> Result<SyncAnswer, SyncError> {
         Ok(match request {
-            SyncRequest::Blocks { from, to } => SyncAnswer::Blocks(self.blocks(*from, *to)?),
+            SyncRequest::Blocks { from, to } => {
+                // Read the tip first, so that a block that becomes final meanwhile is not reported as pruned.
+                let is_final = (Height(1)..=self.ledger.finals().borrow().height.min(*to)).contains(from);
+                let blocks = self.blocks(*from, *to)?;
+                if is_final && blocks.is_empty() { SyncAnswer::Pruned } else { SyncAnswer::Blocks(blocks) }
+            }
             SyncRequest::Votes { height } => {
                 let known = self.ledger.validator().and_then(|side| votes_answer(&side.shared, *height));
                 match known {
@@ -126,9 +143,11 @@ impl SyncServer {
                 known.map_or(SyncAnswer::Nothing, |proof| SyncAnswer::ValidatorSetProof(Box::new(proof)))
             }
             // Handled in `begin` and `answer`.
-            SyncRequest::Tip | SyncRequest::Manifest | SyncRequest::ManifestFrom { .. } | SyncRequest::Chunk { .. } => {
-                SyncAnswer::Nothing
-            }
+            SyncRequest::Tip
+            | SyncRequest::NextBlocks { .. }
+            | SyncRequest::Manifest
+            | SyncRequest::ManifestFrom { .. }
+            | SyncRequest::Chunk { .. } => SyncAnswer::Nothing,
         })
     }
 

@@ -62,6 +62,9 @@ pub enum SyncRequest {
     ValidatorSetProof { epoch: Epoch, round: Round },
     /// Requests the manifest at this height, starting at byte `offset`.
     ManifestFrom { height: Height, offset: u32 },
+    /// Long-polls for the final blocks above this height. If none appears within a few seconds, the response is the
+    /// peer's tip.
+    NextBlocks { after: Height },
 }
 
 /// A response on the `sync` lane.
@@ -85,6 +88,9 @@ pub enum SyncAnswer {
     ValidatorSetProof(Box<ValidatorSetProof>),
     /// A part of the manifest at this height. More parts follow.
     ManifestPart { height: Height, bytes: Vec<u8> },
+    /// The responding node has pruned the first requested block, or skipped it with a snapshot. The requester must ask
+    /// a validator or an archive node, or sync from a snapshot.
+    Pruned,
 }
 
 /// A message from a validator to all other validators on the `vote` lane.
@@ -105,6 +111,8 @@ pub enum TxMessage {
     Submit(Vec<SignedTransaction>),
     /// A request to sponsor the registration of a node that has no funds. The response is a [`SponsorAnswer`].
     Sponsor(SponsorRequest),
+    /// An ordinary node's transactions. The receiver verifies them and forwards the new ones to the leader.
+    Relay(Vec<SignedTransaction>),
 }
 
 /// A joining node's request for a validator to pay its registration fee.

@@ -121,6 +121,8 @@ pub struct P2pSettings {
     pub port_mapping: bool,
     /// Whether members of a private mesh find each other on the LAN.
     pub lan_discovery: bool,
+    /// Whether to volunteer as a hub.
+    pub hub: bool,
     /// Whether to relay connections for nodes behind NAT.
     pub relay: bool,
     /// Maximum number of connected peers.
@@ -223,6 +225,10 @@ pub struct LedgerSettings {
     pub memtable_mib: usize,
     /// Number of blocks that the node must be behind before it syncs from a snapshot instead of fetching blocks.
     pub snapshot_after_blocks: u64,
+    /// Whether to download and keep every block.
+    pub archive: bool,
+    /// Age at which a block is pruned, in seconds of block time.
+    pub retention_s: u64,
     /// Highest protocol version to support, for rehearsing upgrades. 0 means no limit.
     pub protocol_version_max: u64,
 }
@@ -235,6 +241,12 @@ impl LedgerSettings {
             0 => NEWEST_VERSION,
             max => max.min(NEWEST_VERSION),
         }
+    }
+
+    /// Returns the age at which a block is pruned in ms, or `None` on an archive node.
+    #[must_use]
+    pub const fn retention_ms(&self) -> Option<u64> {
+        if self.archive { None } else { Some(self.retention_s.saturating_mul(1_000)) }
     }
 
     /// Returns the size of the state record cache in bytes: half of the block cache.

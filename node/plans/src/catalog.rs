@@ -12,8 +12,13 @@ const NAMES_MAX: usize = 1_000;
 
 /// Returns the catalog, without the denials of the owner's policy.
 pub(crate) async fn catalog(services: &Services) -> Catalog {
+    // No node holds the names of a large mesh.
+    if !services.mesh.is_small() {
+        return Catalog { actions: actions(services), agents: None, models: None, denied: Vec::new() };
+    }
     let models = services.tasks.models().list().await;
     let models = models.into_iter().flat_map(|row| [row.model.id, row.name.to_string()]).collect();
+    services.mesh.refresh(|_| true).await;
     let (registry, own) = (services.mesh.registry(), services.attached.rows());
     let records = registry.sectors().flat_map(|sector| sector.iter());
     // The registry learns of this node's own agents only with the next heartbeat.

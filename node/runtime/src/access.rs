@@ -55,6 +55,8 @@ rules! {
     SYNC_TIP = on_lane(lanes::SYNC, "sync: tip", Unregistered, (600, 8), "one in-memory lookup");
     /// Request for final blocks.
     SYNC_BLOCKS = on_lane(lanes::SYNC, "sync: blocks", Unregistered, (1_200, 4), "reading and sending 5 MiB");
+    /// Long poll for the next blocks. One address prefix may hold all the nodes of a hub.
+    SYNC_NEXT_BLOCKS = on_lane(lanes::SYNC, "sync: next blocks", Member, (12_000, 32), "waiting 6 s, then sending up to 8 blocks that are read once for all requesters");
     /// Request for the votes or certificate of a height.
     SYNC_VOTES = on_lane(lanes::SYNC, "sync: votes", Unregistered, (1_200, 8), "reading one block");
     /// Request for a snapshot manifest.
@@ -67,7 +69,7 @@ rules! {
     CHECKPOINT = on_lane(lanes::CHECKPOINT, "checkpoint", Member, (240, 1), "reading or writing one file of the sender's agent; 32 MiB of storage");
     /// Request for a range of a blob, or for the nodes that hold it.
     BLOB_READ = on_lane(lanes::BLOB, "blob: read", Member, (600_000, 128), "checking a ticket, then reading and sending 512 KiB");
-    /// Request for a shared blob's ticket, or to store or release a replica.
+    /// Request for a shared blob's ticket or providers, to announce a blob, or to store or release a replica.
     BLOB_MANAGE = on_lane(lanes::BLOB, "blob: find, replicate", Member, (3_000, 32), "one signature; a download, within `blobs.replica_mib`");
     /// Request for the ticket of a blob that is sold on the market, or a check that it can be delivered.
     BLOB_PURCHASE = on_lane(lanes::BLOB, "blob: purchase", Member, (600, 2), "checking the files of one pinned blob, one ledger lookup and one signature");
@@ -75,6 +77,8 @@ rules! {
     HEAL = on_lane(lanes::HEAL, "heal", Member, (240, 4), "one in-memory lookup; for an operator, verifying agent checkpoints");
     /// Transactions for the mempool.
     TX_SUBMIT = on_lane(lanes::TX, "tx: submit", Unregistered, (30_000, ANY), "one mempool slot, paid by the fee");
+    /// An ordinary node's transactions, which its hub forwards to the leader.
+    TX_RELAY = on_lane(lanes::TX, "tx: relay", Unregistered, (30_000, ANY), "one mempool slot, paid by the fee, and forwarding the transaction");
     /// Request that a validator sponsor a node's registration.
     TX_SPONSOR = on_lane(lanes::TX, "tx: sponsor", Unregistered, (60, 1), "one registration, paid by proof of work");
     /// Messages that deliver events to agents and return their results.
@@ -91,6 +95,10 @@ rules! {
     CONTROL_LEADER = on_lane(lanes::CONTROL, "control: coordinator", Unregistered, (6_000, 64), "one in-memory lookup");
     /// Request for a sector's updates.
     CONTROL_UPDATES = on_lane(lanes::CONTROL, "control: updates", Member, (1_200, 16), "copying a sector's heartbeats, 1 MiB");
+    /// Request for the sectors or hosts that match an agent search, or for statistics.
+    CONTROL_SEARCH = on_lane(lanes::CONTROL, "control: search", Member, (1_200, 32), "copying all summaries or a sector's heartbeats, 1 MiB");
+    /// An ordinary node's long poll of its sector's feed or of mesh health.
+    CONTROL_FEED = on_lane(lanes::CONTROL, "control: feed, health", Member, (6_000, 64), "waiting up to 15 s, then sending a sector's leases or a health bulletin");
     /// Request for a sector's SLIs or the node's software version.
     CONTROL_SLIS = on_lane(lanes::CONTROL, "control: SLIs, version", Member, (6_000, 64), "copying 30 periods");
     /// Expired messages, and messages for another protocol version or chain. Honest peers can also send these.

@@ -8,6 +8,7 @@
 //! | [`telemetry`], [`output`] | Prometheus metrics and non-blocking logs |
 //! | [`disk`] | disk space monitoring and read-only mode |
 //! | [`roster`] | an in-memory snapshot of the topology on the ledger |
+//! | [`hubs`] | node roles, and an ordinary node's connected hubs |
 //! | [`lanes`], [`access`] | lanes and gossip topics, with their access rules and rate limits |
 //! | [`raft`] | the process's Raft groups and their network transport |
 //!
@@ -19,6 +20,7 @@
 pub mod access;
 pub mod clock;
 pub mod disk;
+pub mod hubs;
 pub mod lanes;
 pub mod open_files;
 pub mod output;

@@ -1,6 +1,7 @@
 //! The roster: a shared in-memory snapshot of the nodes, agents, clusters and sectors on the ledger.
 
-mod agent_table;
+mod links;
+mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +13,8 @@ use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, SectorId};
 use mesh30k_p2p::{Multiaddr, PeerClass, PeerClassifier, PeerId};
 
-pub use self::agent_table::AgentTable;
+pub use self::table::Table;
+use crate::hubs::{Hubs, Role};
 
 /// Number of records read per query.
 const PAGE: usize = 1_024;
@@ -39,13 +41,13 @@ impl RosterNode {
 /// A snapshot of the topology on the ledger.
 #[derive(Clone, Debug, Default)]
 pub struct Roster {
-    pub nodes: BTreeMap<NodeId, RosterNode>,
-    pub agents: AgentTable,
+    pub nodes: Table<NodeId, RosterNode>,
+    pub agents: Table<AgentId, AgentRecord>,
     pub sectors: BTreeMap<SectorId, SectorRecord>,
-    pub clusters: BTreeMap<ClusterId, ClusterRecord>,
-    by_peer: BTreeMap<PeerId, NodeId>,
+    pub clusters: Table<ClusterId, ClusterRecord>,
+    by_peer: Table<PeerId, NodeId>,
     is_private: bool,
-    /// The ledger's next node id at the last full read. Every removal causes a full read.
+    /// A missing node with a lower id than this has been removed.
     next_node: NodeId,
 }
 
@@ -63,7 +65,9 @@ impl Roster {
             let page = query::agents(state, from, PAGE)?;
             let Some(last) = page.last() else { break };
             from = last.id.next();
-            page.into_iter().for_each(|agent| roster.agents.insert(agent));
+            for agent in page {
+                roster.agents.insert(agent.id, agent);
+            }
         }
         for sector in query::sectors(state)? {
             for cluster in query::clusters(state, sector.id)? {
@@ -74,14 +78,27 @@ impl Roster {
         Ok(roster)
     }
 
-    /// Returns a copy of the roster with one block's changes applied. Changes only add or update records.
+    /// Returns a copy of the roster with one block's changes applied. The copy shares the unchanged records.
     #[must_use]
     pub fn with(&self, changes: &TopologyChanges) -> Self {
         let mut roster = self.clone();
+        for id in &changes.removed_nodes {
+            if let Some(node) = roster.nodes.remove(id) {
+                roster.by_peer.remove(&node.peer);
+            }
+            roster.next_node = roster.next_node.max(id.next());
+        }
+        for id in &changes.removed_agents {
+            roster.agents.remove(id);
+        }
         changes.nodes.iter().for_each(|record| roster.set_node(record.clone()));
-        changes.agents.iter().for_each(|agent| roster.agents.insert(*agent));
+        for agent in &changes.agents {
+            roster.agents.insert(agent.id, *agent);
+        }
+        for cluster in &changes.clusters {
+            roster.clusters.insert(cluster.id, cluster.clone());
+        }
         roster.sectors.extend(changes.sectors.iter().map(|sector| (sector.id, sector.clone())));
-        roster.clusters.extend(changes.clusters.iter().map(|cluster| (cluster.id, cluster.clone())));
         roster
     }
 
@@ -167,6 +184,7 @@ pub fn peer_of(transport_key: &[u8]) -> Option<PeerId> {
 pub struct SharedRoster {
     roster: Arc<ArcSwap<Roster>>,
     validators: Arc<ArcSwap<BTreeSet<NodeId>>>,
+    hubs: Hubs,
 }
 
 impl SharedRoster {
@@ -184,6 +202,32 @@ impl SharedRoster {
     /// Replaces the validator set.
     pub fn set_validators(&self, validators: BTreeSet<NodeId>) {
         self.validators.store(Arc::new(validators));
+    }
+
+    /// Returns the current validators.
+    #[must_use]
+    pub fn validators(&self) -> Arc<BTreeSet<NodeId>> {
+        self.validators.load_full()
+    }
+
+    /// Returns the role of a node, or `None` if it is not registered or the mesh is private.
+    #[must_use]
+    pub fn role_of(&self, node: NodeId) -> Option<Role> {
+        let roster = self.roster.load();
+        let role = if self.validators.load().contains(&node) {
+            Role::Validator
+        } else if roster.is_hub(node) {
+            Role::Hub
+        } else {
+            Role::Ordinary
+        };
+        (!roster.is_private && roster.nodes.contains_key(&node)).then_some(role)
+    }
+
+    /// Returns this node's hubs.
+    #[must_use]
+    pub const fn hubs(&self) -> &Hubs {
+        &self.hubs
     }
 
     /// Returns a lookup that the network layer uses to classify peers as validator, member or unregistered.

@@ -237,7 +237,10 @@ pub(super) async fn receipt(
 ) -> Result<Json<Receipt>, ApiError> {
     let ledger = state.ledger().clone();
     let receipt = blocking(move || ledger.receipt(&id)).await?.map_err(|error| ApiError::internal(&error))?;
-    let missing = || ApiError::not_found(format!("transaction {id} is not final on this node, so there is no receipt"));
+    let missing = || {
+        let hint = pruning_hint(state.ledger(), Height(1));
+        ApiError::not_found(format!("transaction {id} is not final on this node, so there is no receipt{hint}"))
+    };
     Ok(Json(receipt.ok_or_else(missing)?))
 }
 
@@ -258,7 +261,10 @@ pub(super) async fn block(
         BlockName::At(height) => height,
     };
     let stored = blocking(move || ledger.store().block(height)).await?.map_err(|error| ApiError::internal(&error))?;
-    let missing = || ApiError::not_found(format!("this node has no final block {height}; its latest is {tip}"));
+    let missing = || {
+        let hint = pruning_hint(state.ledger(), height);
+        ApiError::not_found(format!("this node has no final block {height}; its latest is {tip}{hint}"))
+    };
     let stored = stored.ok_or_else(missing)?;
     let header = stored.block.header;
     let transactions: Vec<Hash> = stored.block.transactions.iter().map(SignedTransaction::id).collect();
@@ -272,6 +278,16 @@ pub(super) async fn block(
         transactions,
         certified_by: stored.certificate.signatures.iter().map(|signature| signature.node).collect(),
     }))
+}
+
+/// Returns a clause that says where to get pruned blocks. It is empty unless `height` is in the pruned range.
+fn pruning_hint(ledger: &LedgerHandle, height: Height) -> String {
+    match ledger.store().pruned_below() {
+        Ok(below) if height < below => {
+            format!("; it has pruned the blocks below {below}, so ask a validator or an archive node with --api")
+        }
+        _ => String::new(),
+    }
 }
 
 /// Runs an expensive read on the blocking thread pool.

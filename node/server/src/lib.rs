@@ -74,6 +74,7 @@ mod tasks;
 mod tokens;
 mod trends;
 mod tuning;
+mod usage;
 mod why;
 mod work;
 

@@ -71,5 +71,5 @@ fn equivocators(ledger: &LedgerHandle) -> Vec<OffenderRow> {
 fn wrong_clock(node: NodeId, ahead_us: f64) -> OffenderRow {
     let side = if ahead_us > 0.0 { "ahead of" } else { "behind" };
     let description = format!("reports a time {} {side} mesh time", SpanMs(round_us(ahead_us).unsigned_abs() / 1_000));
-    row(node, "clock", description, "outvoted by the clocks of two other validators".to_owned())
+    row(node, "clock", description, "outvoted by the clocks of two other time sources".to_owned())
 }

@@ -76,8 +76,14 @@ impl ApiState {
     }
 
     /// Returns a troubleshooting hint if fewer than a quorum of validators are connected. The usual cause is that a
-    /// validator's address has changed.
+    /// validator's address has changed. An ordinary node needs only one hub.
     fn unreached(&self) -> Option<String> {
+        let hubs = self.ledger().shared_roster().hubs();
+        if hubs.is_ordinary() {
+            let hint = "no hub is connected: if this machine is online, its hubs' addresses may have changed; add the \
+                        address of a running node to `network.bootstrap` and restart this node";
+            return hubs.connected().is_empty().then(|| hint.to_owned());
+        }
         let validators = self.ledger().read(|state| query::validator_set(state)).ok()?;
         let (roster, control) = (self.ledger().roster(), self.control());
         let is_reached = |peer: &PeerId| *peer == control.local_peer_id() || control.is_connected(peer);
@@ -99,6 +105,7 @@ impl ApiState {
         warnings.extend(about(Kind::Feed, self.grid().into_iter().flat_map(|grid| grid.warnings(now))));
         let Ok(member) = self.member() else { return warnings };
         warnings.extend(about(Kind::Down, member.mesh.gone()));
+        warnings.extend(about(Kind::Arrival, timing_attack(member.arrival.warm_up().locked)));
         if member.arrival.warm_up().was_formed {
             // Measuring the links of a new agent is routine and needs no action, so it is not a warning.
             warnings.extend(about(Kind::Mesh, member.mesh.unformed()));
@@ -129,7 +136,7 @@ impl ApiState {
         }
         let (roster, sectors, mut down) = (mesh.roster(), mesh.sectors(), mesh.health().view().down.clone());
         down.extend(
-            sectors.kept().into_iter().flat_map(|sector| sectors.gone(sector, mesh.now())).map(|gone| gone.host),
+            sectors.own().into_iter().flat_map(|sector| sectors.gone(sector, mesh.now())).map(|gone| gone.host),
         );
         let is_self_reported_down = down.remove(&mesh.me());
         let agents: usize = down.iter().map(|node| roster.hosted_by(*node).count()).sum();
@@ -179,6 +186,16 @@ fn unmeasured(warm: &WarmUp) -> Option<String> {
         }
     };
     (!warm.is_formed()).then(missing)
+}
+
+/// Describes a calibration lock, if `locked` agents are affected.
+fn timing_attack(locked: u32) -> Option<String> {
+    (locked > 0).then(|| {
+        format!(
+            "suspected timing attack: {locked} agents reported false processing times, so their calibration is locked; \
+             `mesh30k log` on their cluster lead names them"
+        )
+    })
 }
 
 fn unreached_sentence(reached: usize, all: usize, quorum: usize) -> Option<String> {

@@ -56,7 +56,8 @@ pub(super) async fn account_rewards(
 ) -> Result<Json<RewardsAnswer>, ApiError> {
     let answer = state.ledger().read(|state| {
         let (validator, dividends) = (query::validator_rewards(state, &id)?, query::dividends(state, &id)?);
-        Ok::<_, StateError>(RewardsAnswer { validator, dividends })
+        let hub_pay = query::hub_pay(state, &id)?.unwrap_or_default().total;
+        Ok::<_, StateError>(RewardsAnswer { validator, hub_pay, dividends })
     });
     Ok(Json(answer.map_err(|error| ApiError::internal(&error))?))
 }

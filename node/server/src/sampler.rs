@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::extract::Params;
 use super::state::{ApiState, Member};
 use super::trends::Sample;
+use super::usage::UsageReading;
 
 /// Interval between samples. The shortest step of a trend has three.
 const SAMPLE_EVERY: Duration = Duration::from_secs(20);
@@ -45,6 +46,7 @@ pub async fn sample_trends(state: &ApiState, stop: &CancellationToken) {
                 break;
             }
             let now = Totals::read(state);
+            record_usage(state, &now);
             if let Ok(member) = state.member() {
                 state.trends().record(now.time, sample(state, member, &before, &now));
             }
@@ -53,6 +55,18 @@ pub async fn sample_trends(state: &ApiState, stop: &CancellationToken) {
         let store = state.trends().clone();
         let _ = supervise::spawn_blocking("trends-save", move || store.save()).await;
     }
+}
+
+fn record_usage(state: &ApiState, now: &Totals) {
+    let wire = state.control().counters().node;
+    let reading = UsageReading {
+        monotonic: now.monotonic,
+        block_time: state.ledger().chain_status().tip.time,
+        is_ready: now.is_ready,
+        traffic_bytes: wire.wire_bytes_in.saturating_add(wire.wire_bytes_out),
+        growth_bytes: state.ledger().store().growth_bytes(),
+    };
+    state.usage().record(reading);
 }
 
 /// The counters at one time. A rate is the difference between two readings.

@@ -1,7 +1,7 @@
 //! Shared state of the API handlers.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use arc_swap::ArcSwapOption;
 use mesh30k_arrival::{ArrivalHandle, Harness};
@@ -29,6 +29,7 @@ use super::hosts::AllowedHosts;
 use super::live::LiveHub;
 use super::problem::ApiError;
 use super::trends::TrendStore;
+use super::usage::UsageWindow;
 
 /// The node's mesh components. They start only after the node is registered on the ledger.
 #[derive(Clone)]
@@ -97,13 +98,13 @@ pub struct ApiParts {
 
 /// Shared state of the API handlers. Clones share the same state.
 #[derive(Clone)]
-pub struct ApiState(Arc<ApiParts>, RankingCache);
+pub struct ApiState(Arc<ApiParts>, RankingCache, Arc<Mutex<UsageWindow>>);
 
 impl ApiState {
     /// Creates the state from its parts.
     #[must_use]
     pub fn new(parts: ApiParts) -> Self {
-        Self(Arc::new(parts), RankingCache::default())
+        Self(Arc::new(parts), RankingCache::default(), Arc::default())
     }
 
     pub(super) fn ledger(&self) -> &LedgerHandle {
@@ -112,6 +113,10 @@ impl ApiState {
 
     pub(super) const fn ranking(&self) -> &RankingCache {
         &self.1
+    }
+
+    pub(super) fn usage(&self) -> MutexGuard<'_, UsageWindow> {
+        self.2.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn control(&self) -> &Control {

@@ -14,6 +14,7 @@ use mesh30k_ledger::types::TimeMs;
 use mesh30k_membership::reachability::{address_rows, local_addresses};
 use mesh30k_runtime::clock;
 use mesh30k_runtime::disk::DiskReading;
+use mesh30k_runtime::hubs::Role;
 use mesh30k_runtime::telemetry::CONTENT_TYPE;
 
 use super::alerts::{ReportedProblem, alerts};
@@ -56,6 +57,7 @@ pub(super) fn current_status(state: &ApiState) -> Status {
     let (disk, DiskReading { free_bytes, total_bytes }) = ledger.disk().seen();
     let alert_inputs = state.alert_inputs();
     let members = super::members::rows(state).unwrap_or_default();
+    let usage = state.usage().monthly();
     let status = Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         chain: context.chain.to_string(),
@@ -66,7 +68,10 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         node,
         registration_failure: state.registration_failure(),
         peer_id: control.local_peer_id().to_string(),
-        role: if chain.is_validator { "validator" } else { "observer" }.to_owned(),
+        role: role(state, chain.is_validator).to_owned(),
+        hubs: ledger.shared_roster().hubs().connected().iter().map(|hub| hub.node).collect(),
+        usage,
+        retention_ms: ledger.retention_ms(),
         peers: control.peers().len(),
         reachability: reachability(state),
         addresses: addresses(state),
@@ -96,6 +101,16 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         peak_rss_kib: peak_rss_kib(),
     };
     Status { alerts: alerts(&status, &alert_inputs), ..status }
+}
+
+fn role(state: &ApiState, is_validator: bool) -> &'static str {
+    match state.node().and_then(|node| state.ledger().shared_roster().role_of(node)) {
+        _ if is_validator => "validator",
+        Some(Role::Hub) => "hub",
+        Some(Role::Ordinary) => "ordinary",
+        // An outdated validator has a seat but does not vote.
+        Some(Role::Validator) | None => "observer",
+    }
 }
 
 fn sentences(complaints: &[ReportedProblem]) -> Vec<String> {

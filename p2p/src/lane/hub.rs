@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::outbound::Worker;
 use super::queue::{Outgoing, QueueReceiver, QueueSender, queue};
 use super::{Lane, inbound};
+use crate::activity::Activity;
 use crate::command::{Command, Report, Violation};
 use crate::counters::{Live, locked};
 use crate::directory::Directory;
@@ -46,6 +47,7 @@ pub(crate) struct Hub {
     pub(crate) stall_timeout: Duration,
     pub(crate) classifier: PeerClassifier,
     pub(crate) is_private: bool,
+    pub(crate) activity: Activity,
     pub(crate) rate_limits: RateLimits,
     pub(crate) held: BufferBudget,
     pub(crate) workers: Mutex<HashMap<(PeerId, &'static str), QueueSender>>,
@@ -71,6 +73,7 @@ impl Hub {
         if peer == self.local {
             return Err(RequestError::ToSelf);
         }
+        let _in_flight = self.activity.begin(peer);
         let (answer, answered) = oneshot::channel();
         self.send(peer, lane, Outgoing { body, answer: Some(answer) }).map_err(|refused| match refused {
             Refused::Full => RequestError::QueueFull { peer, lane: lane.name() },
@@ -91,6 +94,7 @@ impl Hub {
         if peer == self.local {
             return Err(NotifyError::ToSelf);
         }
+        self.activity.touch(peer);
         self.send(peer, lane, Outgoing { body, answer: None }).map_err(|refused| match refused {
             Refused::Full => {
                 self.counters.lane(lane.name()).notices_dropped.one();

@@ -20,6 +20,7 @@ use super::hub::Hub;
 use super::inbox::InboxSender;
 use super::link::{Link, LinkError};
 use super::{Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES, NOT_A_MEMBER};
+use crate::activity::InFlight;
 use crate::address_prefix::AddressPrefix;
 use crate::command::{Command, Violation};
 use crate::counters::{LiveLane, locked};
@@ -98,6 +99,7 @@ pub struct Reply {
     remote: Remote,
     source: Arc<Source>,
     back: Option<mpsc::Sender<(u64, Response)>>,
+    _in_flight: InFlight,
 }
 
 impl Reply {
@@ -120,6 +122,12 @@ impl Reply {
             Response::Busy
         };
         self.answer(response);
+    }
+
+    /// Tells the requester that this node is overloaded, and that it may try again.
+    pub fn busy(mut self) {
+        self.source.counters.answers_dropped.one();
+        self.answer(Response::Busy);
     }
 
     /// Refuses the request with a human-readable reason, truncated to [`MAX_REASON_BYTES`] bytes.
@@ -384,8 +392,14 @@ impl Server {
             return true;
         }
         let source = Arc::clone(&self.source);
-        let reply =
-            is_request.then(|| Reply { id: frame.id, remote, source: Arc::clone(&source), back: Some(back.clone()) });
+        hub.activity.touch(self.peer);
+        let reply = is_request.then(|| Reply {
+            id: frame.id,
+            remote,
+            source: Arc::clone(&source),
+            back: Some(back.clone()),
+            _in_flight: hub.activity.begin(self.peer),
+        });
         let inbound = Inbound { peer: self.peer, body: frame.body, reply, remote, source };
         let refused = if is_request && *in_flight >= MAX_IN_FLIGHT {
             Some(inbound)

@@ -219,6 +219,9 @@ async fn reports_ping_rtt_and_metrics() {
     {
         assert!(text.contains(line), "{line} is missing in\n{text}");
     }
+    // The one-byte message is little compared with the handshake, which only the socket counters include.
+    let (sender, receiver) = (a.control.counters().node, b.control.counters().node);
+    assert!(sender.wire_bytes_out > 100 && receiver.wire_bytes_in > 100, "{sender:?} {receiver:?}");
 }
 
 #[tokio::test]

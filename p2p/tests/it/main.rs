@@ -5,6 +5,7 @@ mod connections;
 mod gossip;
 mod hostile;
 mod lanes;
+mod plans;
 mod private;
 mod relays;
 mod support;

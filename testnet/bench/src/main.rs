@@ -10,12 +10,14 @@ use anyhow::Result;
 use clap::{Args, Parser, Subcommand};
 use mesh30k_bench::arrival::command::{self as arrival, ArrivalOptions};
 use mesh30k_bench::drafts::DraftsArgs;
+use mesh30k_bench::freeze::{FreezeArgs, FreezeCase};
 use mesh30k_bench::ledger::{self, LedgerOptions, replica};
 use mesh30k_bench::mesh::{self, MeshOptions};
 use mesh30k_bench::messages::{self, MessagesOptions};
 use mesh30k_bench::models::ModelsArgs;
 use mesh30k_bench::plans::PlansArgs;
 use mesh30k_bench::registry::{self, RegistryOptions};
+use mesh30k_bench::scale::ScaleArgs;
 use mesh30k_bench::tasks::TaskBench;
 use mesh30k_bench::triage::TriageArgs;
 use mesh30k_sim::Scenario;
@@ -43,12 +45,18 @@ enum Bench {
          --waves 20 --runs 3 --scenarios mixed,replayed --out small\nTo resume an interrupted benchmark, run it \
          again with the same arguments.")]
     Arrival(ArrivalArgs),
+    /// Simulate how fast a freeze reaches the nodes of a public network, on measured delays.
+    #[command(after_help = "Example: mesh30k-bench freeze --nodes 30000")]
+    Freeze(FreezeArgs),
     /// Benchmark message throughput on one core, and between processes against NATS.
     #[command(after_help = "Example: mesh30k-bench messages --runs 5")]
     Messages(MessagesArgs),
     /// Benchmark startup, idle cost and event timing of a mesh of real node processes.
     #[command(after_help = "Example: mesh30k-bench mesh --nodes 100 --agents 30000 --cascades 20")]
     Mesh(MeshArgs),
+    /// Measure real validators, hubs and ordinary nodes under the generated load of up to 30,000 nodes.
+    #[command(after_help = "Example: mesh30k-bench scale --nodes 100,30000 --kill-hub --out scale")]
+    Scale(ScaleArgs),
     /// Benchmark ledger writes, transfers, failover and catch-up against etcd and PostgreSQL.
     #[command(after_help = "Example: mesh30k-bench ledger --out ledger")]
     Ledger(LedgerArgs),
@@ -211,8 +219,16 @@ impl Bench {
                 print(json, &report, &report.lines())
             }
             Self::Arrival(args) => arrival::run(&args.options(json)),
+            Self::Freeze(args) => {
+                let cases = args.run()?;
+                print(json, &cases, &cases.iter().map(FreezeCase::line).collect::<Vec<_>>())
+            }
             Self::Messages(args) => args.run(json),
             Self::Mesh(args) => args.run(json),
+            Self::Scale(args) => {
+                let report = args.run(json)?;
+                print(json, &report, &report.lines())
+            }
             Self::Ledger(args) => args.run(json),
             Self::Models(args) => args.run(json),
             Self::Plans(args) => args.run(json),

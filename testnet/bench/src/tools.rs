@@ -51,12 +51,22 @@ fn cpu_in(path: &str) -> Result<Duration> {
 /// # Errors
 /// Fails if the process does not exist.
 pub fn rss_of(pid: u32) -> Result<u64> {
+    status_bytes(pid, "VmRSS:")
+}
+
+/// Returns the resident memory of a process that no file backs, in bytes.
+///
+/// # Errors
+/// Fails if the process does not exist.
+pub fn anonymous_of(pid: u32) -> Result<u64> {
+    status_bytes(pid, "RssAnon:")
+}
+
+fn status_bytes(pid: u32, label: &str) -> Result<u64> {
     let path = format!("/proc/{pid}/status");
     let text = fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("process status has no VmRSS line")?;
-    let kib: u64 =
-        line.split_whitespace().next().and_then(|kib| kib.parse().ok()).context("cannot parse the VmRSS value")?;
-    Ok(kib << 10)
+    let kib = text.lines().find_map(|line| line.strip_prefix(label)?.split_whitespace().next()?.parse::<u64>().ok());
+    Ok(kib.with_context(|| format!("{path} has no value for {label}"))? << 10)
 }
 
 /// Summary statistics of a set of durations.

@@ -28,6 +28,12 @@ impl ReplayedLink {
     #[must_use]
     pub fn seeded(replay: &Replay, seed: u64, agent: u64, class: AgentClass) -> Self {
         let rtt_us = replay.series_of(seed, agent, class).map(|s| s.rtt_us.clone()).unwrap_or_else(|| Arc::from([]));
+        Self::new(rtt_us, seed, agent)
+    }
+
+    /// Creates a link that replays `rtt_us`. Its asymmetry and its position in the series derive from `seed` and `agent`.
+    #[must_use]
+    pub fn new(rtt_us: Arc<[u32]>, seed: u64, agent: u64) -> Self {
         let floor_us = f64::from(rtt_us.iter().copied().min().unwrap_or(0));
         Self { rtt_us, floor_us, forward_share: 0.5 + asymmetry(seed, agent) / 2.0, seed, agent }
     }

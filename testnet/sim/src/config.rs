@@ -33,16 +33,30 @@ pub enum Scenario {
     CoordinatorKilled,
     /// Like `Mixed`, but 5 % of cluster leads stall for two seconds before each event's target time.
     LeadStalled,
+    /// Like `Replayed`, but each agent has its own host, and mesh time reaches the cluster leads through hubs.
+    Hubs,
+    /// Like `Mixed`, but a third of the agents inflate their reported processing times halfway through the run.
+    TimingAttack,
+}
+
+impl Scenario {
+    /// Returns whether the last-hop delays, the churn and the events come from traces.
+    #[must_use]
+    pub const fn is_replayed(self) -> bool {
+        matches!(self, Self::Replayed | Self::Hubs)
+    }
 }
 
 /// All scenarios with their names.
-pub const SCENARIOS: [(Scenario, &str); 6] = [
+pub const SCENARIOS: [(Scenario, &str); 8] = [
     (Scenario::Mixed, "mixed"),
     (Scenario::Replayed, "replayed"),
     (Scenario::Liars, "liars"),
     (Scenario::Slowdown, "slowdown"),
     (Scenario::CoordinatorKilled, "coordinator-killed"),
     (Scenario::LeadStalled, "lead-stalled"),
+    (Scenario::Hubs, "hubs"),
+    (Scenario::TimingAttack, "timing-attack"),
 ];
 
 impl fmt::Display for Scenario {
@@ -186,9 +200,7 @@ pub enum SimError {
     #[error("target probability must be between 0.5 and 0.9999, got {0}")]
     TargetP(f64),
     /// The scenario name is unknown.
-    #[error(
-        "unknown scenario {0:?}; expected one of: mixed, replayed, liars, slowdown, coordinator-killed, lead-stalled"
-    )]
+    #[error("unknown scenario {0:?}; expected one of: {names}", names = SCENARIOS.map(|(_, name)| name).join(", "))]
     Scenario(String),
     /// The strategy name is unknown.
     #[error("unknown strategy {0:?}; expected one of: first_draft, learned_throw, hold, hold_hedge")]

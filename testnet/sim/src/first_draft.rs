@@ -9,7 +9,7 @@ use mesh30k_arrival_core::hosted::{AgentEnvironment, Environment, HostedAgent};
 use mesh30k_ledger::types::AgentClass;
 
 use crate::churn::Churn;
-use crate::config::{Scenario, SimConfig, SimError};
+use crate::config::{SimConfig, SimError};
 use crate::environment::draw::Draws;
 use crate::environment::tree_link::TreeLink;
 use crate::environment::{SimAgentEnvironment, SimEnvironment, lead_stall};
@@ -44,7 +44,7 @@ pub(crate) fn run(config: &SimConfig) -> Result<StrategyReport, SimError> {
     let plans = schedule::waves(config, START_US)?;
     let layout = Layout::new(config.agents);
     let environment: SimEnvironment = environment(config, &plans)?;
-    let churn = if config.scenario == Scenario::Replayed { Some(Churn::embedded()?) } else { None };
+    let churn = if config.scenario.is_replayed() { Some(Churn::embedded()?) } else { None };
     let span_us = plans.last().map_or(0, |plan| plan.target_us - START_US);
     let mut gathered = RunStats { per_wave: vec![Counts::default(); plans.len()], ..RunStats::default() };
     let mut hasher = blake3::Hasher::new();

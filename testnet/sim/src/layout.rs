@@ -19,6 +19,8 @@ pub(crate) struct Layout {
     pub(crate) sectors: u32,
     pub(crate) clusters_of_sector: u32,
     cluster_size: u32,
+    /// Whether each agent has its own host.
+    pub(crate) has_host_per_agent: bool,
 }
 
 impl Layout {
@@ -28,16 +30,16 @@ impl Layout {
         let sectors = wanted.div_ceil(CLUSTERS_OF_SECTOR).clamp(2.min(wanted), MAX_SECTORS);
         let clusters_of_sector = wanted.div_ceil(sectors).min(MAX_SECTORS);
         let cluster_size = agents.div_ceil(sectors * clusters_of_sector);
-        Self { agents, sectors, clusters_of_sector, cluster_size }
+        Self { agents, sectors, clusters_of_sector, cluster_size, has_host_per_agent: false }
     }
 
     pub(crate) const fn leads(&self) -> u32 {
         self.sectors * self.clusters_of_sector
     }
 
-    /// Returns the total number of hosts: one per cluster, and at least three per sector.
+    /// Returns the total number of hosts. Shared hosts number one per cluster, and at least three per sector.
     pub(crate) fn hosts(&self) -> u32 {
-        self.sectors * self.hosts_of_sector()
+        if self.has_host_per_agent { self.agents } else { self.sectors * self.hosts_of_sector() }
     }
 
     fn hosts_of_sector(&self) -> u32 {
@@ -63,6 +65,9 @@ impl Layout {
     }
 
     pub(crate) fn host_of(&self, agent: u32) -> u32 {
+        if self.has_host_per_agent {
+            return agent;
+        }
         let lead = self.lead_of(agent);
         let in_sector = (lead % self.clusters_of_sector + agent % HOSTS_OF_CLUSTER) % self.hosts_of_sector();
         self.sector_of(lead) * self.hosts_of_sector() + in_sector

@@ -8,7 +8,8 @@
 //!
 //! Build a [`SimConfig`] with a [`Scenario`] and one or more [`StrategyKind`]s, and pass it to [`run()`]. Each strategy
 //! handles the same events in a separate mesh. The [`SimReport`] counts releases by their true distance from T and
-//! gives a [`Cause`] for each miss. [`run_cascades`] measures the latency of the delivery tree alone.
+//! gives a [`Cause`] for each miss. [`run_cascades`] measures the latency of the delivery tree alone, and
+//! [`run_freeze`] the propagation of a freeze.
 //!
 //! # Terms
 //!
@@ -30,6 +31,7 @@ mod environment;
 mod event_queue;
 mod explain;
 mod first_draft;
+mod freeze;
 mod invariants;
 mod layout;
 mod report;
@@ -45,6 +47,7 @@ pub use cascade::{CascadeReport, Latency, run_cascades};
 pub use config::{InjectedBug, MAX_AGENTS, MAX_WAVES, SCENARIOS, Scenario, SimConfig, SimError};
 pub use delays::{DelayFileError, replay_with};
 pub use explain::{Cause, Miss};
+pub use freeze::{FreezeConfig, FreezeReport, run_freeze};
 pub use report::{SimReport, StrategyReport};
 pub use run::{run, run_with};
 pub use strategy::StrategyKind;

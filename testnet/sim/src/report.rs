@@ -59,6 +59,8 @@ pub struct StrategyReport {
     /// Mean of the planner's recommended lead times, in microseconds.
     #[serde(default)]
     pub planned_lead_us: i64,
+    /// Number of times that a cluster lead locked its calibration because of a suspected timing attack.
+    pub calibration_locks: u64,
     pub classes: BTreeMap<String, Counts>,
     /// Maps each cause to its number of misses. A miss is an agent that did not release within 10 ms of the target
     /// time.
@@ -174,6 +176,7 @@ impl RunStats {
             classes: self.tally.classes.iter().map(|(class, counts)| (class.to_string(), *counts)).collect(),
             misses: self.misses,
             per_wave: self.per_wave,
+            calibration_locks: 0,
             steps: 0,
             mesh_s: 0,
             trace_hash: String::new(),

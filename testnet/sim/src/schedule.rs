@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use crate::config::{Scenario, SimConfig, SimError};
+use crate::config::{SimConfig, SimError};
 use crate::environment::draw::{Draws, Label};
 use crate::trace::{field, rows};
 
@@ -23,7 +23,7 @@ pub(crate) struct WavePlan {
 /// Returns the events of a run that starts at `start_us`, earliest first.
 pub(crate) fn waves(config: &SimConfig, start_us: i64) -> Result<Vec<WavePlan>, SimError> {
     let draws = Draws::new(config.seed, u64::MAX);
-    let trace = if config.scenario == Scenario::Replayed { arrivals()? } else { &[] };
+    let trace = if config.scenario.is_replayed() { arrivals()? } else { &[] };
     let offset = draws.bits(Label::Schedule, u64::MAX) as usize;
     let mut target_us = start_us + config.warm_up_us + AHEAD_US;
     let mut waves = Vec::new();
@@ -65,6 +65,7 @@ fn arrivals() -> Result<&'static [(f64, u32)], SimError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Scenario;
 
     #[test]
     fn schedules_increase_and_keep_mean_interval() {

@@ -88,6 +88,7 @@ impl Participants {
                 store_id: Hash::of(&host.id.0),
                 addresses: vec!["/ip4/127.0.0.1/tcp/7430".to_owned()],
                 region: zone.country(),
+                is_volunteer: true,
             };
             GenesisNode { account: host.id, registration, renewable_ppm: 0 }
         };

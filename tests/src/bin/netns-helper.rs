@@ -97,6 +97,7 @@ fn founder(draft: &Draft) -> Result<Founder> {
         store_id: draft.store_id,
         addresses: Vec::new(),
         region: genesis::region("KE")?,
+        is_volunteer: false,
     };
     Ok(Founder { account, validator: draft.identity.validator().public(), registration })
 }

@@ -144,7 +144,6 @@ fn founded_network_can_freeze_thaw_renew_and_trade() {
     let operators = ["ana", "ben", "cem"].map(&mut person);
     let validators = ["dan", "eva", "fay", "gus"].map(&mut person);
     found(&operators, &validators);
-    assert!(validators[0].shell.run(&["network", "check", "network.json"]).stderr.contains("no relay"));
     let _nodes = validators.each_ref().map(Person::starts_node);
     validators.iter().for_each(|validator| validator.sees_freezes(0));
     let api = format!("--api http://{}", validators[0].api);
@@ -165,7 +164,6 @@ fn founded_network_can_freeze_thaw_renew_and_trade() {
     let newcomers = ["ida", "jon"].map(&mut person);
     let joins = newcomers.each_ref().map(|newcomer| newcomer.joins(cem));
     hal.sees_freezes(0);
-    assert!(!hal.shell.run(&["network", "check", "network.json"]).stderr.contains("no relay"));
     joins.iter().for_each(|join| join.wait_for("mesh30k faucet"));
     trade(&newcomers[0], &newcomers[1]);
 }

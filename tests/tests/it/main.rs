@@ -32,6 +32,7 @@ mod plans;
 mod private;
 mod reports;
 mod safety;
+mod scale;
 mod signing;
 mod tasks;
 mod terminal;

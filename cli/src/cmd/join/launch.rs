@@ -73,6 +73,7 @@ impl<'a> Launch<'a> {
             store_id: Hash(data.store_id()),
             addresses: Vec::new(),
             region,
+            is_volunteer: false,
         };
         Ok(Newcomer { identity, registration, _data: data })
     }

@@ -13,9 +13,10 @@ pub(super) fn show(session: &Session, account: &str) -> Result<()> {
     if session.wants_json() {
         return json(&answer);
     }
-    let RewardsAnswer { validator, dividends } = answer;
+    let RewardsAnswer { validator, hub_pay, dividends } = answer;
     line(format!("dividends due:     {}, paid with the account's next transaction", dividends.due));
     line(format!("next dividend:     about {} at {}", dividends.estimate, utc(dividends.quarter_ends)));
     line(format!("validator rewards: {} paid, {} pending", validator.paid, validator.pending));
+    line(format!("hub pay:           {hub_pay} paid"));
     Ok(())
 }

@@ -13,7 +13,6 @@ use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::parameters::{Parameter, Parameters};
 use mesh30k_ledger::tables;
 use mesh30k_ledger::types::{AccountId, ChainId, NodeId, TimeMs, Uftns};
-use mesh30k_runtime::roster::peer_of;
 
 use super::introduction::{Introduction, Role};
 use crate::exit::UsageError;
@@ -21,7 +20,7 @@ use crate::parameter_values::{duration, value};
 use crate::when::{DAY_MS, Span};
 
 /// Ledger parameter overrides for a public network.
-const PARAMETERS: [(Parameter, u64); 6] = [
+const PARAMETERS: [(Parameter, u64); 7] = [
     (Parameter::VotingMs, 3 * DAY_MS),
     (Parameter::TimelockMs, 2 * DAY_MS),
     // With seven equal founder accounts, the quorum is three accounts. One person has at most two (operator and
@@ -31,6 +30,7 @@ const PARAMETERS: [(Parameter, u64); 6] = [
     (Parameter::DividendTreasuryPpm, 0),
     (Parameter::FaucetAmount, faucet::USUAL_AMOUNT.0),
     (Parameter::FaucetPerPeriod, faucet::USUAL_DAILY_CAP.0),
+    (Parameter::MinBlockIntervalMs, 500),
 ];
 /// Initial balance of each operator and validator. The balance is also their voting power.
 const FOUNDER_BALANCE: Uftns = Uftns::ftns(100_000);
@@ -156,14 +156,6 @@ fn add_founder(network: &mut NetworkDescription, name: &str, key: PublicKey) -> 
     network.founders.insert(key, name.to_owned());
     network.genesis.accounts.push(GenesisAccount { policy, balance: FOUNDER_BALANCE, region: None });
     Ok(account)
-}
-
-/// Returns whether the network has a bootstrap node that is not a validator. Only those nodes relay by default.
-pub(super) fn has_relay(network: &NetworkDescription) -> bool {
-    let peers = network.genesis.nodes.iter().filter_map(|node| peer_of(&node.registration.transport_key));
-    let validators: Vec<String> = peers.map(|peer| format!("/p2p/{peer}")).collect();
-    let mut addresses = network.bootstrap.iter().flat_map(|node| &node.addresses);
-    addresses.any(|address| !validators.iter().any(|suffix| address.ends_with(suffix)))
 }
 
 /// Returns whether the network includes this introduction, with the same name and keys.

@@ -124,6 +124,7 @@ impl Machine {
             store_id: Hash(data.store_id()),
             addresses: self.addresses,
             region,
+            is_volunteer: false,
         };
         let (account_key, validator_key) = (identity.account().public(), identity.validator().public());
         Ok(Role::Validator { account_key, validator_key, node })

@@ -26,6 +26,7 @@ fn validator(name: char, seed: u8) -> Introduction {
         store_id: Hash([seed; 32]),
         addresses: vec![format!("/ip4/192.0.2.{seed}/tcp/7430")],
         region: "KE".parse().unwrap(),
+        is_volunteer: false,
     };
     Introduction { name: name.into(), role: Role::Validator { account_key, validator_key, node } }
 }

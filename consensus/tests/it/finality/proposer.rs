@@ -22,6 +22,7 @@ fn ready() -> ProposerView {
         next_due: None,
         halted: false,
         epoch_over: false,
+        min_interval_ms: 0,
     }
 }
 
@@ -30,6 +31,24 @@ fn waits(proposer: &Proposer, view: &ProposerView) -> WaitReason {
         Decision::Wait { reason, .. } => reason,
         other => panic!("{other:?}"),
     }
+}
+
+#[test]
+fn pacing_delays_every_block_except_a_backlog() {
+    let mut proposer = Proposer::new(NOW);
+    let paced = ProposerView { min_interval_ms: 500, ..ready() };
+    assert!(matches!(proposer.decide(NOW, &paced), Decision::Propose { .. }));
+    proposer.proposed(NOW, 3, Height(10), 1);
+    proposer.on_block(NOW, true, 3, Height(10));
+    let work = ProposerView { tip_height: Height(10), ..paced };
+    let due = ProposerView { waiting: 0, next_due: Some(NOW), ..work };
+    for view in [work, due] {
+        let waiting = Decision::Wait { until: Some(NOW.plus_ms(500)), reason: WaitReason::Gap };
+        assert_eq!(proposer.decide(NOW.plus_ms(499), &view), waiting);
+        assert!(matches!(proposer.decide(NOW.plus_ms(500), &view), Decision::Propose { .. }));
+    }
+    let backlog = ProposerView { waiting: FULL_BATCH_TXS, ..work };
+    assert!(matches!(proposer.decide(NOW.plus_ms(PROPOSAL_GAP_MS), &backlog), Decision::Propose { .. }));
 }
 
 #[test]

@@ -118,6 +118,7 @@ fn claim_region(working: &mut WorkingState<'_>, id: &AccountId, region: Region) 
         return Err(Rejection::AlreadyDone(Done::RegionAttested(region)).into());
     }
     (account.region, account.region_attested) = (Some(region), false);
+    working.reindex_volunteer(id)?;
     if working.read::<NodeId>(&index::node_of_account(id))?.is_some() {
         let node = working.own_node(id)?;
         if working.kind().is_private() || node.region == Region::UNKNOWN {
@@ -133,6 +134,7 @@ fn take_effect(working: &mut WorkingState<'_>, id: &AccountId, what: Declaration
         Declaration::Region(region) => {
             let account = working.account_mut(id)?;
             (account.region, account.region_attested) = (Some(region), true);
+            working.reindex_volunteer(id)?;
         }
         Declaration::Zone(zone) => working.write(index::zone(working.own_node(id)?.id), &zone),
         Declaration::RenewablePpm(renewable_ppm) => {

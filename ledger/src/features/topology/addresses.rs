@@ -50,7 +50,7 @@ impl ChangeAddresses {
         if record.service.is_away() {
             service::mark_online(working, &mut record, period_of(working.now))?;
         }
-        working.write(NodeRecord::key(node), &record);
+        working.write_node(&record)?;
         Ok(AddressesChanged { node })
     }
 }

@@ -7,14 +7,13 @@ use std::collections::BTreeSet;
 use thiserror::Error;
 
 use super::service::LivenessResult;
-use super::{SectorAttestationRecord, SectorDigests, SectorRecord, leave, service, voters};
-use crate::features::topology::index;
+use super::{SectorAttestationRecord, SectorDigests, SectorRecord, hub_pay, leave, service, voters};
 use crate::rejection::{Done, Field, Rejection, within};
-use crate::types::{NodeId, Scope, SectorId, period_of};
+use crate::types::{NodeId, Scope, SectorId, Uftns, period_of};
 use crate::working::{Call, ExecError, WorkingState};
 
 /// A voter's attestation of its sector's state for one period. Matching attestations from a majority of the sector's
-/// voters make that state final.
+/// voters make that state final. When all voters have attested, one seat may pass to a volunteer.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct AttestSector {
     pub sector: SectorId,
@@ -36,9 +35,10 @@ const MAX_DEREGISTRATIONS: u64 = 8;
     Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
 )]
 #[error(
-    "{reports} voters of sector {sector} agree on period {period}{}{}",
+    "{reports} voters of sector {sector} agree on period {period}{}{}{}",
     if *anchored { ", which makes it final" } else { "" },
-    if *left > 0 { format!("; {left} nodes deregistered after being offline too long") } else { String::new() }
+    if *left > 0 { format!("; {left} nodes deregistered after being offline too long") } else { String::new() },
+    if paid.is_zero() { String::new() } else { format!("; the hub was paid {paid}") }
 )]
 pub struct SectorAttested {
     pub sector: SectorId,
@@ -49,6 +49,8 @@ pub struct SectorAttested {
     pub anchored: bool,
     /// Number of nodes deregistered for being offline too long.
     pub left: u64,
+    /// The sender's pay for serving as a hub on the day before the period.
+    pub paid: Uftns,
 }
 
 impl AttestSector {
@@ -57,8 +59,8 @@ impl AttestSector {
         within(Field::Period, self.period, now.saturating_sub(1), now)?;
         let unknown = Rejection::UnknownScope(Scope::Sector(self.sector));
         let sector: SectorRecord = working.read(&SectorRecord::key(self.sector))?.ok_or(unknown)?;
-        let node: NodeId =
-            working.read(&index::node_of_account(&call.account))?.ok_or(Rejection::NodeMissing(call.account))?;
+        let voter = working.own_node(&call.account)?;
+        let node = voter.id;
         if !sector.voters.contains(&node) {
             return Err(Rejection::NotVoter { node, sector: self.sector }.into());
         }
@@ -82,10 +84,30 @@ impl AttestSector {
         }
         let decided = record.count_offline(&self.away, &sector, &agentless);
         working.write(key, &record);
-        let mut left = 0_u64;
+        let (mut left, mut paid) = (0, Uftns::ZERO);
         // Members of a private mesh are often switched off. They keep their place until they are removed.
-        let is_public = !working.kind().is_private();
-        for (node, is_away) in decided.into_iter().filter(|_| is_public) {
+        if !working.kind().is_private() {
+            left = self.note_liveness(working, decided, &agentless)?;
+            paid = hub_pay::pay(working, &voter, self.sector, self.period)?;
+            let current: SectorRecord = working.must_read(&SectorRecord::key(self.sector))?;
+            // After a change of voters, this holds only once the new voter has attested too.
+            if record.reports.keys().eq(current.voters.iter().collect::<BTreeSet<_>>()) {
+                voters::hand_over(working, current)?;
+            }
+        }
+        let anchored = record.anchored == Some(self.heads);
+        Ok(SectorAttested { sector: self.sector, period: self.period, reports: alike as u64, anchored, left, paid })
+    }
+
+    /// Records the nodes whose liveness a majority has just decided. Returns the number of deregistered nodes.
+    fn note_liveness(
+        &self,
+        working: &mut WorkingState<'_>,
+        decided: Vec<(NodeId, bool)>,
+        agentless: &[NodeId],
+    ) -> Result<u64, ExecError> {
+        let mut left = 0_u64;
+        for (node, is_away) in decided {
             if agentless.contains(&node) {
                 if is_away {
                     service::note_voter_away(working, node, self.sector, self.period)?;
@@ -98,12 +120,6 @@ impl AttestSector {
                 left = left.saturating_add(1);
             }
         }
-        Ok(SectorAttested {
-            left,
-            sector: self.sector,
-            period: self.period,
-            reports: alike as u64,
-            anchored: record.anchored == Some(self.heads),
-        })
+        Ok(left)
     }
 }

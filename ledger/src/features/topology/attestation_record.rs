@@ -41,12 +41,17 @@ impl SectorAttestationRecord {
     ///
     /// Returns `(node, is_offline)` for each node whose status has just reached a majority. `agentless` lists the
     /// voters without agents, which belong to no sector.
+    ///
+    /// A final record can hold the report of a former voter. It then decides nothing more, so that no seat counts twice.
     pub(super) fn count_offline(
         &mut self,
         away: &BTreeSet<NodeId>,
         sector: &SectorRecord,
         agentless: &[NodeId],
     ) -> Vec<(NodeId, bool)> {
+        if self.reports.keys().any(|node| !sector.voters.contains(node)) {
+            return Vec::new();
+        }
         let (reports, voters) = (self.reports.len() as u64, sector.voters.len() as u64);
         // Each report adds one to a count, so check whether this report was the one that reached the majority.
         let is_decided =

@@ -3,6 +3,7 @@
 
 use super::{AgentRecord, ClusterRecord, NodeRecord, SectorRecord};
 use crate::state::{ChangeSet, StateError, decode_record, keyspace};
+use crate::types::{AgentId, NodeId};
 
 /// The topology records written by a change set. Each list is ordered by id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,8 +16,10 @@ pub struct TopologyChanges {
     pub sectors: Vec<SectorRecord>,
     /// Clusters, new or changed.
     pub clusters: Vec<ClusterRecord>,
-    /// Whether any topology record was deleted. If so, the consumer must reload everything.
-    pub removes: bool,
+    /// Deregistered nodes. Sectors and clusters are never removed.
+    pub removed_nodes: Vec<NodeId>,
+    /// The agents of those nodes.
+    pub removed_agents: Vec<AgentId>,
 }
 
 impl TopologyChanges {
@@ -43,7 +46,13 @@ impl TopologyChanges {
         let kinds = [NodeRecord::PREFIX, AgentRecord::PREFIX, SectorRecord::PREFIX, ClusterRecord::PREFIX];
         let Some(kind) = kinds.into_iter().find(|kind| key.starts_with(kind)) else { return Ok(()) };
         let Some(bytes) = value else {
-            self.removes = true;
+            // The key of a node or an agent ends with its id.
+            let id = key.last_chunk().copied().map(u64::from_be_bytes);
+            match kind {
+                NodeRecord::PREFIX => self.removed_nodes.extend(id.map(NodeId)),
+                AgentRecord::PREFIX => self.removed_agents.extend(id.map(AgentId)),
+                _ => {}
+            }
             return Ok(());
         };
         match kind {
@@ -61,7 +70,7 @@ mod tests {
     use super::*;
     use crate::codec::encode;
     use crate::features::topology::index;
-    use crate::types::{ClusterId, NodeId, SectorId};
+    use crate::types::{ClusterId, SectorId};
 
     fn sector(id: u32) -> SectorRecord {
         let nodes = vec![NodeId(1)];
@@ -94,7 +103,9 @@ mod tests {
             TopologyChanges { sectors: vec![sector(1), sector(2)], clusters: vec![cluster], ..Default::default() };
         assert_eq!(found, expected);
         changes.insert(NodeRecord::key(NodeId(4)), None);
-        assert!(TopologyChanges::of(&changes).unwrap().removes);
+        changes.insert(AgentRecord::key(AgentId(300)), None);
+        let found = TopologyChanges::of(&changes).unwrap();
+        assert_eq!((found.removed_nodes, found.removed_agents), (vec![NodeId(4)], vec![AgentId(300)]));
         changes.insert(NodeRecord::key(NodeId(4)), Some(vec![1, 2]));
         assert!(TopologyChanges::of(&changes).is_err());
         assert!(TopologyChanges::of(&ChangeSet::new()).unwrap().is_empty());

@@ -1,4 +1,4 @@
-//! Secondary indexes from account id and peer id to node id.
+//! Secondary indexes from account id and peer id to node id, and the index of volunteers.
 
 use crate::state::keyspace::key;
 use crate::types::{AccountId, NodeId};
@@ -11,6 +11,13 @@ pub(crate) const REMOVED_TRANSPORT: &[u8] = b"tR";
 pub(crate) const HARDWARE: &[u8] = b"th";
 /// Each node's attested grid [`Zone`](crate::types::Zone).
 pub(crate) const ZONE: &[u8] = b"tz";
+/// The volunteers that can take another seat, ordered by their number of seats. Empty in a private mesh.
+pub(crate) const VOLUNTEERS: &[u8] = b"tV";
+
+/// Returns the key prefix of the proven or the unproven volunteers.
+pub(super) fn volunteers(is_proven: bool) -> Vec<u8> {
+    key(VOLUNTEERS, &[&[u8::from(is_proven)]])
+}
 
 pub(crate) fn node_of_account(id: &AccountId) -> Vec<u8> {
     key(NODE_OF_ACCOUNT, &[&id.0])

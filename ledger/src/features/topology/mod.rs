@@ -4,8 +4,11 @@ pub(crate) mod addresses;
 pub(crate) mod anchor;
 mod attestation_record;
 mod changes;
+mod hub_pay;
 pub(crate) mod index;
 pub(crate) mod leave;
+pub(crate) mod lost_sector;
+mod lost_sector_record;
 mod placement;
 mod records;
 pub(crate) mod register_host;
@@ -13,10 +16,13 @@ mod registration;
 mod retired_host_keys;
 mod service;
 mod sponsorship;
+pub(crate) mod volunteers;
 mod voters;
 
 pub use attestation_record::{SectorAttestationRecord, SectorDigests};
 pub use changes::TopologyChanges;
+pub use hub_pay::HubPayRecord;
+pub use lost_sector_record::{LOSS_REPORT_LIFETIME_MS, LostSectorRecord};
 pub use records::{AgentRange, AgentRecord, ClusterRecord, NodeRecord, SectorRecord};
 pub use registration::{
     AgentRegistration, MAX_ADDRESS_BYTES, MAX_ADDRESSES, MAX_TRANSPORT_KEY_BYTES, NodeRegistration, SignedRegistration,
@@ -24,5 +30,5 @@ pub use registration::{
 pub use retired_host_keys::{MAX_RETIRED_HOST_KEYS, RetiredHostKeys};
 pub use service::{PROVEN_DAYS, REPUTATION_DAYS, Service};
 pub use sponsorship::Sponsorship;
-pub use voters::SECTOR_VOTERS;
 pub(crate) use voters::follow_validators;
+pub use voters::{MAX_HUB_SEATS, SECTOR_VOTERS};

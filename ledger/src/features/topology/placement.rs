@@ -30,6 +30,8 @@ pub(crate) fn place_node(
             return Ok(id);
         }
     }
+    // Set first, so that the node does not count as a volunteer without agents.
+    node.sector = Some(sectors);
     let voters = voters::name(working, node)?;
     let sector = SectorRecord {
         id: sectors,
@@ -44,7 +46,6 @@ pub(crate) fn place_node(
     };
     working.write(SectorRecord::key(sectors), &sector);
     working.globals_mut().counters.next_sector = sectors.next();
-    node.sector = Some(sectors);
     Ok(sectors)
 }
 

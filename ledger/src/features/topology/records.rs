@@ -3,7 +3,7 @@
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
 
-use super::{Service, index};
+use super::{MAX_HUB_SEATS, Service, index};
 use crate::keys::PublicKey;
 use crate::rejection::Rejection;
 use crate::state::keyspace::key;
@@ -44,6 +44,30 @@ impl NodeRecord {
     #[must_use]
     pub const fn must_resubmit_addresses(&self) -> bool {
         self.service.is_away() && self.sector.is_none()
+    }
+
+    /// Returns whether the node is a volunteer that can become a voter in another sector.
+    #[must_use]
+    pub const fn can_take_seat(&self) -> bool {
+        let service = &self.service;
+        service.is_volunteer && service.is_reachable && !service.is_away() && self.voter_seats < MAX_HUB_SEATS
+    }
+
+    /// Returns whether the node outranks validators as a volunteer. `is_attested` says whether its account has an
+    /// attested region. A node without agents cannot earn days of service, so it needs none.
+    pub(crate) const fn is_proven_hub(&self, is_attested: bool) -> bool {
+        is_attested && (self.service.is_proven() || self.sector.is_none())
+    }
+
+    /// Returns the keys under which the index of volunteers may hold the node.
+    pub(super) fn possible_volunteer_keys(&self) -> impl Iterator<Item = Vec<u8>> {
+        [false, true].into_iter().filter_map(|is_attested| self.volunteer_key(is_attested))
+    }
+
+    /// Returns the node's key in the index of volunteers, if it belongs there.
+    pub(crate) fn volunteer_key(&self, is_attested: bool) -> Option<Vec<u8>> {
+        let (seats, id) = (self.voter_seats.to_be_bytes(), self.id.0.to_be_bytes());
+        self.can_take_seat().then(|| key(&index::volunteers(self.is_proven_hub(is_attested)), &[&seats, &id]))
     }
 
     /// Key prefix of these records.
@@ -124,15 +148,21 @@ pub struct SectorRecord {
     pub nodes: Vec<NodeId>,
     /// The voters of the sector's Raft group.
     pub voters: Vec<NodeId>,
-    /// Number of voter replacements so far. The Raft group is bootstrapped with the original voters, not with their
-    /// replacements.
+    /// Number of voter replacements in this generation. The Raft group is bootstrapped with the original voters, not
+    /// with their replacements.
     pub replaced: u32,
-    /// Number of times that the validators of a private mesh, which are the voters, have changed since the sector was
-    /// created. Always 0 on a public network.
+    /// Number of times that the sector has started a new Raft group. A private mesh does so when its validators change,
+    /// and a public network when the sector has lost its quorum.
     pub generation: u32,
 }
 
 impl SectorRecord {
+    /// Returns the smallest number of lost voters that leaves the sector without a quorum.
+    #[must_use]
+    pub fn fatal_losses(&self) -> usize {
+        self.voters.len().div_ceil(2)
+    }
+
     /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"ts";
 

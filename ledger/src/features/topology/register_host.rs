@@ -68,7 +68,7 @@ impl RegisterHost {
             (None, None) => return Err(Rejection::NodeMissing(call.account).into()),
         };
         let first_agent = self.add_agents(working, &mut node)?;
-        working.write(NodeRecord::key(node.id), &node);
+        working.write_node(&node)?;
         let agents = u32::try_from(self.agents.len()).unwrap_or(u32::MAX);
         Ok(HostRegistered { node: node.id, first_agent, agents, sector: node.sector })
     }
@@ -168,6 +168,7 @@ pub(crate) fn create_node(
     }
     working.globals_mut().counters.next_node = id.next();
     let is_reachable = !registration.addresses.is_empty() && trusts_addresses;
+    let is_volunteer = registration.is_volunteer;
     Ok(NodeRecord {
         id,
         transport_key: registration.transport_key.clone(),
@@ -180,6 +181,6 @@ pub(crate) fn create_node(
         sector: None,
         voter_seats: 0,
         agents: Vec::new(),
-        service: Service { seen: period_of(working.now), is_reachable, ..Service::default() },
+        service: Service { seen: period_of(working.now), is_reachable, is_volunteer, ..Service::default() },
     })
 }

@@ -32,6 +32,9 @@ pub struct NodeRegistration {
     pub addresses: Vec<String>,
     /// The region of the node's power grid.
     pub region: Region,
+    /// Whether the node volunteers as a hub. A private mesh ignores it.
+    #[serde(default)]
+    pub is_volunteer: bool,
 }
 
 /// A registration signed by its transport key. The signature is a proof of possession, so another account cannot

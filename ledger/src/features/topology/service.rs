@@ -10,7 +10,7 @@ use crate::types::{NodeId, PERIOD_MS, SectorId};
 use crate::working::{ExecError, WorkingState};
 
 /// Number of days that a host must be online to count as proven. A proven host is exempt from the agent limit for new
-/// hosts and is preferred as a sector voter.
+/// hosts. With an attested region, it is also preferred as a sector voter.
 pub const PROVEN_DAYS: u32 = 3;
 
 /// Number of days online at which a host has its full voting bonus.
@@ -29,12 +29,14 @@ pub struct Service {
     /// Whether a validator has dialled the node's addresses. Only reachable nodes become cluster leads, voters or
     /// validators. In a private mesh, every node with addresses counts as reachable.
     pub is_reachable: bool,
+    /// Whether the node volunteers as a hub. Only volunteers and validators become voters.
+    pub is_volunteer: bool,
 }
 
 impl Service {
     /// Returns the record for a genesis node. Genesis nodes start as proven and reachable.
-    pub(crate) const fn vouched(period: u64) -> Self {
-        Self { days: PROVEN_DAYS, seen: period, away_since: None, is_reachable: true }
+    pub(crate) const fn vouched(period: u64, is_volunteer: bool) -> Self {
+        Self { days: PROVEN_DAYS, seen: period, away_since: None, is_reachable: true, is_volunteer }
     }
 
     /// Returns whether the host is offline. Offline hosts are ignored for placement and voting.
@@ -74,7 +76,7 @@ pub(super) fn note(
         node.service.days = node.service.days.saturating_add(1).min(REPUTATION_DAYS);
         grants::refill(working, &node.account)?;
         mark_online(working, &mut node, period)?;
-        working.write(NodeRecord::key(id), &node);
+        working.write_node(&node)?;
         return Ok(LivenessResult::Stays);
     }
     let since = match node.service.away_since {
@@ -82,7 +84,7 @@ pub(super) fn note(
         None => {
             node.service.away_since = Some(period);
             placement::count_away(working, &node)?;
-            working.write(NodeRecord::key(id), &node);
+            working.write_node(&node)?;
             period
         }
     };
@@ -107,7 +109,7 @@ pub(super) fn note_voter_away(
         return Ok(());
     }
     node.service.away_since.get_or_insert(period);
-    working.write(NodeRecord::key(id), &node);
+    working.write_node(&node)?;
     voters::replace_in(working, sector, id)
 }
 

@@ -1,16 +1,54 @@
-//! Selection and replacement of sector voters.
+//! Selection and replacement of sector voters. On a public network they are volunteers, and validators fill the other
+//! seats.
 
-use super::{NodeRecord, SectorRecord};
+use std::collections::BTreeSet;
+
+use super::{NodeRecord, SectorAttestationRecord, SectorRecord};
 use crate::finality::ValidatorSet;
 use crate::parameters::Parameter;
+use crate::rejection::{Field, within};
 use crate::state::{StateError, decode_record};
-use crate::types::{NodeId, SectorId};
+use crate::types::{NodeId, SectorId, period_of};
 use crate::working::{ExecError, WorkingState};
 
 /// Number of voters in a sector's Raft group, if the mesh has enough nodes.
 pub const SECTOR_VOTERS: usize = 3;
-/// Maximum number of nodes to scan for voter candidates. Far above the expected size of a mesh.
+/// Maximum number of sectors in which a volunteer votes. Validators have no limit.
+pub const MAX_HUB_SEATS: u32 = 4;
+/// Maximum number of nodes to scan in a private mesh. Far above its expected size.
 const MAX_NODES: usize = 100_000;
+
+/// A node's claim to a seat, best first. Only attested accounts outrank validators, because Sybil nodes can serve for
+/// a few days at almost no cost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Tier {
+    ProvenVolunteer,
+    Validator,
+    NewVolunteer,
+    Unwilling,
+}
+
+impl Tier {
+    fn of(working: &WorkingState<'_>, node: &NodeRecord, is_willing: bool) -> Result<Self, StateError> {
+        let is_proven = working.parameter(Parameter::NewHostAgents) == 0
+            || node.is_proven_hub(working.attested_region(&node.account)?.is_some());
+        Ok(match (is_willing, working.chain.validators.get(node.id).is_some()) {
+            (true, _) if is_proven => Self::ProvenVolunteer,
+            (_, true) => Self::Validator,
+            (true, false) => Self::NewVolunteer,
+            (false, false) => Self::Unwilling,
+        })
+    }
+
+    fn of_candidate(working: &WorkingState<'_>, node: &NodeRecord) -> Result<Self, StateError> {
+        Self::of(working, node, node.can_take_seat())
+    }
+
+    fn of_voter(working: &WorkingState<'_>, node: &NodeRecord) -> Result<Self, StateError> {
+        let is_willing = node.service.is_volunteer && node.service.is_reachable && node.voter_seats <= MAX_HUB_SEATS;
+        Self::of(working, node, is_willing)
+    }
+}
 
 /// Selects the voters of a new sector. `own` is the sector's first node and wins ties. The caller writes that node's
 /// record. In a private mesh, the voters are the validators.
@@ -21,9 +59,7 @@ pub(super) fn name(working: &mut WorkingState<'_>, own: &mut NodeRecord) -> Resu
             all.push(working.must_read(&NodeRecord::key(seat.node))?);
         }
     } else {
-        all = candidates(working, Some(own.id))?;
-        all.extend(own.service.is_reachable.then(|| own.clone()));
-        rank(working, &mut all, own.id);
+        all = candidates(working, &[own.id], Some(own))?;
     }
     let mut voters = Vec::new();
     for mut node in all.into_iter().take(SECTOR_VOTERS) {
@@ -32,7 +68,7 @@ pub(super) fn name(working: &mut WorkingState<'_>, own: &mut NodeRecord) -> Resu
         if node.id == own.id {
             own.voter_seats = node.voter_seats;
         } else {
-            working.write(NodeRecord::key(node.id), &node);
+            working.write_node(&node)?;
         }
     }
     Ok(voters)
@@ -70,23 +106,69 @@ pub(super) fn replace(working: &mut WorkingState<'_>, gone: NodeId) -> Result<()
 
 /// Replaces an offline voter in one sector.
 pub(super) fn replace_in(working: &mut WorkingState<'_>, id: SectorId, gone: NodeId) -> Result<(), ExecError> {
-    let mut sector: SectorRecord = working.must_read(&SectorRecord::key(id))?;
-    if !sector.voters.contains(&gone) {
-        return Ok(());
+    let sector: SectorRecord = working.must_read(&SectorRecord::key(id))?;
+    if sector.voters.contains(&gone)
+        && let Some(next) = successor(working, &sector)?
+    {
+        swap(working, sector, gone, next)?;
     }
-    let mut others = candidates(working, None)?;
-    others.retain(|node| !node.service.is_away() && !sector.voters.contains(&node.id));
-    rank(working, &mut others, gone);
-    let Some(mut next) = others.into_iter().next() else { return Ok(()) };
-    next.voter_seats = next.voter_seats.saturating_add(1);
-    working.write(NodeRecord::key(next.id), &next);
-    let mut left: NodeRecord = working.must_read(&NodeRecord::key(gone))?;
-    left.voter_seats = left.voter_seats.saturating_sub(1);
-    working.write(NodeRecord::key(gone), &left);
-    sector.voters.retain(|voter| *voter != gone);
-    sector.voters.push(next.id);
-    sector.replaced = sector.replaced.saturating_add(1);
-    working.write(SectorRecord::key(id), &sector);
+    Ok(())
+}
+
+/// Gives the seat with the weakest claim to a candidate with a stronger one, if there is one. This relieves hubs that
+/// have withdrawn or are unreachable, and then validators. A sector with two voters gets a third instead.
+///
+/// Call it only when all voters are known to be online, because the Raft group needs a quorum while the new voter
+/// catches up. A single voter cannot be that quorum, so its sector does not change.
+pub(super) fn hand_over(working: &mut WorkingState<'_>, sector: SectorRecord) -> Result<(), ExecError> {
+    let Some(next) = successor(working, &sector)?.filter(|_| sector.voters.len() > 1) else { return Ok(()) };
+    if sector.voters.len() < SECTOR_VOTERS {
+        return add(working, sector, next);
+    }
+    let mut weakest = None;
+    for voter in &sector.voters {
+        let Some(node) = working.read::<NodeRecord>(&NodeRecord::key(*voter))? else { continue };
+        weakest = weakest.max(Some((Tier::of_voter(working, &node)?, node.voter_seats, node.id)));
+    }
+    let claim = Tier::of_candidate(working, &next)?;
+    if let Some((tier, _, gone)) = weakest
+        && claim < tier
+        && (tier == Tier::Unwilling || claim == Tier::ProvenVolunteer)
+    {
+        swap(working, sector, gone, next)?;
+    }
+    Ok(())
+}
+
+/// Replaces the `lost` voters of a sector that has no quorum, and starts the next generation of its Raft group.
+///
+/// The `reporters` go first, because they are known to be online. A volunteer may have failed in the same outage.
+/// A lost hub counts as unreachable until a validator has dialled it again. A lost validator keeps its addresses,
+/// because the other validators need them.
+pub(super) fn reseat(
+    working: &mut WorkingState<'_>,
+    mut sector: SectorRecord,
+    lost: &[NodeId],
+    reporters: &BTreeSet<NodeId>,
+) -> Result<(), ExecError> {
+    let mut others = candidates(working, &sector.voters, None)?;
+    others.sort_by_key(|node| !reporters.contains(&node.id));
+    sector.voters.retain(|voter| !lost.contains(voter));
+    for mut next in others.into_iter().take(SECTOR_VOTERS.saturating_sub(sector.voters.len())) {
+        next.voter_seats = next.voter_seats.saturating_add(1);
+        working.write_node(&next)?;
+        sector.voters.push(next.id);
+    }
+    within(Field::Voters, sector.voters.len() as u64, 1, SECTOR_VOTERS as u64)?;
+    for id in lost {
+        drop_open_attestations(working, sector.id, *id)?;
+        let Some(mut node) = working.read::<NodeRecord>(&NodeRecord::key(*id))? else { continue };
+        node.voter_seats = node.voter_seats.saturating_sub(1);
+        node.service.is_reachable &= working.chain.validators.get(*id).is_some();
+        working.write_node(&node)?;
+    }
+    (sector.generation, sector.replaced) = (sector.generation.saturating_add(1), 0);
+    working.write(SectorRecord::key(sector.id), &sector);
     Ok(())
 }
 
@@ -101,19 +183,69 @@ pub(super) fn agentless(working: &WorkingState<'_>, sector: &SectorRecord) -> Re
     Ok(found)
 }
 
-/// Sorts voter candidates, best first. Prefers, in order: online nodes, proven nodes, the node `first`, nodes that vote
-/// in fewer sectors, and lower ids. Preferring proven nodes keeps new Sybil nodes from forming a majority.
-fn rank(working: &WorkingState<'_>, nodes: &mut [NodeRecord], first: NodeId) {
-    let must_serve = working.parameter(Parameter::NewHostAgents) > 0;
-    let is_idle = |node: &NodeRecord| must_serve && !node.service.is_proven();
-    nodes.sort_by_key(|node| (node.service.is_away(), is_idle(node), node.id != first, node.voter_seats, node.id));
+/// Returns the best online candidate for a seat in `sector`.
+fn successor(working: &WorkingState<'_>, sector: &SectorRecord) -> Result<Option<NodeRecord>, ExecError> {
+    Ok(candidates(working, &sector.voters, None)?.into_iter().find(|node| !node.service.is_away()))
 }
 
-fn candidates(working: &WorkingState<'_>, but: Option<NodeId>) -> Result<Vec<NodeRecord>, ExecError> {
-    let mut nodes: Vec<NodeRecord> = Vec::new();
-    for (key, value) in working.scan(NodeRecord::PREFIX, MAX_NODES)? {
-        nodes.push(decode_record(&key, &value)?);
+fn swap(
+    working: &mut WorkingState<'_>,
+    mut sector: SectorRecord,
+    gone: NodeId,
+    next: NodeRecord,
+) -> Result<(), ExecError> {
+    let mut left: NodeRecord = working.must_read(&NodeRecord::key(gone))?;
+    left.voter_seats = left.voter_seats.saturating_sub(1);
+    working.write_node(&left)?;
+    drop_open_attestations(working, sector.id, gone)?;
+    sector.voters.retain(|voter| *voter != gone);
+    add(working, sector, next)
+}
+
+/// Adds a voter to the sector's running Raft group.
+fn add(working: &mut WorkingState<'_>, mut sector: SectorRecord, mut next: NodeRecord) -> Result<(), ExecError> {
+    next.voter_seats = next.voter_seats.saturating_add(1);
+    working.write_node(&next)?;
+    sector.voters.push(next.id);
+    sector.replaced = sector.replaced.saturating_add(1);
+    working.write(SectorRecord::key(sector.id), &sector);
+    Ok(())
+}
+
+/// Drops the attestation records that can still become final and hold a report of the voter that leaves. Otherwise
+/// its seat would count twice when its successor attests. The other voters then attest again.
+fn drop_open_attestations(working: &mut WorkingState<'_>, sector: SectorId, gone: NodeId) -> Result<(), StateError> {
+    let today = period_of(working.now);
+    for key in [today.saturating_sub(1), today].map(|period| SectorAttestationRecord::key(period, sector)) {
+        let record: Option<SectorAttestationRecord> = working.read(&key)?;
+        if record.is_some_and(|record| record.anchored.is_none() && record.reports.contains_key(&gone)) {
+            working.remove(key);
+        }
     }
-    nodes.retain(|node| node.service.is_reachable && Some(node.id) != but);
-    Ok(nodes)
+    Ok(())
+}
+
+/// Returns the best reachable candidates from `own` and the stored nodes other than `but`. Prefers, in order: online
+/// nodes, the better [`Tier`], `own`, nodes that vote in fewer sectors, and lower ids.
+///
+/// It reads only the validators and the first few entries of the index of volunteers.
+fn candidates(
+    working: &WorkingState<'_>,
+    but: &[NodeId],
+    own: Option<&NodeRecord>,
+) -> Result<Vec<NodeRecord>, ExecError> {
+    let volunteers = working.least_loaded_volunteers(SECTOR_VOTERS.saturating_add(but.len()))?;
+    let ids: BTreeSet<NodeId> = working.chain.validators.0.iter().map(|seat| seat.node).chain(volunteers).collect();
+    let mut nodes: Vec<NodeRecord> = own.into_iter().cloned().collect();
+    for id in ids.into_iter().filter(|id| !but.contains(id)) {
+        nodes.extend(working.read::<NodeRecord>(&NodeRecord::key(id))?);
+    }
+    let (mut ranked, first) = (Vec::new(), own.map(|own| own.id));
+    for node in nodes {
+        ranked.push((Tier::of_candidate(working, &node)?, node));
+    }
+    ranked.retain(|(tier, node)| node.service.is_reachable && *tier != Tier::Unwilling);
+    ranked
+        .sort_by_key(|(tier, node)| (node.service.is_away(), *tier, Some(node.id) != first, node.voter_seats, node.id));
+    Ok(ranked.into_iter().map(|(_, node)| node).collect())
 }

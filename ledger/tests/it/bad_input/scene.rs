@@ -227,8 +227,11 @@ fn nodes(scene: &Scene) -> Vec<(SecretKey, Operation)> {
     let heads = SectorDigests { registry_root: Hash::of(b"registry"), conflicts_head: Hash::ZERO };
     let anchor =
         AttestSector { sector: SectorId(0), period: world.now().0 / PERIOD_MS, heads, away: [NodeId(2)].into() };
+    let lost = ReportLostSector { sector: SectorId(0), generation: 0, lost: [NodeId(1), NodeId(2)].into() };
     vec![
         (key(1), Operation::AttestSector(anchor)),
+        (key(3), Operation::Volunteer(Volunteer { is_volunteer: false })),
+        (key(3), Operation::ReportLostSector(lost)),
         (key(3), Operation::ChangeAddresses(ChangeAddresses { addresses: vec!["/ip4/192.0.2.1/tcp/7430".into()] })),
         (alice(), Operation::EscrowCancel(EscrowCancel { escrow: scene.task })),
         (key(2), open_with(world, &mandate_terms(world).sign(&world.context, &[&alice()]), 1)),

@@ -107,6 +107,7 @@ pub fn node_registration(n: u8) -> NodeRegistration {
         store_id: Hash::of(&[n]),
         addresses: vec![format!("/ip4/127.0.0.1/tcp/{}", 7_400 + u16::from(n))],
         region: region("DE"),
+        is_volunteer: true,
     }
 }
 

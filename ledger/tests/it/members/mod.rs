@@ -152,7 +152,7 @@ fn removing_online_host_frees_its_cluster() {
     let mut world = mesh(3);
     world.must(&key(2), register(None, agents(0..40)));
     world.must(&key(3), register(None, agents(40..41)));
-    assert!(topology_after(&mut world, Some(remove(2))).removes);
+    assert_eq!(topology_after(&mut world, Some(remove(2))).removed_nodes, [NodeId(2)]);
     let sector = query::sector(&world.state, SectorId(0)).unwrap().unwrap();
     assert_eq!((sector.nodes, sector.agents, sector.away, sector.first_open), (vec![NodeId(3)], 1, 0, 0));
     assert_eq!(query::agent(&world.state, AgentId(1)).unwrap(), None);
@@ -171,7 +171,7 @@ fn sole_validator_leaves_after_seat_has_moved() {
     let last_of_epoch = topology_after(&mut world, None);
     assert!(matches!(&last_of_epoch.sectors[..], [sector] if sector.voters == [NodeId(2)] && sector.generation == 1));
     assert_eq!(members(&world), [1, 2], "the old validator must still certify the last block of its epoch");
-    assert!(topology_after(&mut world, None).removes);
+    assert_eq!(topology_after(&mut world, None).removed_nodes.len(), 1);
     assert_eq!(members(&world), [2]);
 }
 

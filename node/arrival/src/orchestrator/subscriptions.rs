@@ -1,8 +1,10 @@
 //! Subscriptions to the sectors' lead-time reports.
 //!
-//! A node always subscribes to the sectors where it votes or hosts agents. It subscribes to all sectors only while it
-//! plans or starts events. Permanent subscriptions to all sectors would not scale: 100 nodes would send 10,000 needless
-//! reports a second, and each would stay connected to all others.
+//! A node subscribes to the sectors where it votes or hosts agents. An ordinary node does so only until it is ready, so
+//! that it receives no reports while it is idle.
+//!
+//! A node subscribes to all sectors only while it plans or starts events. Permanent subscriptions to all sectors would
+//! not scale: 100 nodes would send 10,000 needless reports a second, and each would stay connected to all others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,6 +51,8 @@ impl Subscriptions {
         let topology = &context.topology;
         let sectors: BTreeSet<SectorId> = if now.wall_us < self.all_until_us {
             topology.roster().sectors.keys().copied().collect()
+        } else if context.is_ordinary() && context.shared.warm().was_formed {
+            BTreeSet::new()
         } else {
             topology.kept().clone()
         };

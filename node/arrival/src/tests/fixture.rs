@@ -84,6 +84,8 @@ impl MeshView for FixedView {
 
     fn count_event(&self, _: SectorId, _: EventOutcome, _: TimeUs) {}
 
+    fn log_calibration_lock(&self, _: u32, _: &[AgentId]) {}
+
     fn lead(&self, cluster: ClusterId, now: TimeUs) -> Option<(NodeId, Tenure)> {
         self.0.holder(cluster, now)
     }
@@ -140,13 +142,10 @@ pub(super) fn roster() -> Roster {
             node: NodeId((agent - 1) / u64::from(PER_NODE) + 1),
             cluster,
         };
-        roster.agents.insert(record);
-        let known = roster.clusters.entry(cluster).or_insert_with(|| ClusterRecord {
-            id: cluster,
-            agents: Vec::new(),
-            away: 0,
-        });
-        known.agents.push(AgentId(agent));
+        roster.agents.insert(record.id, record);
+        let mut agents = roster.clusters.remove(&cluster).map(|known| known.agents).unwrap_or_default();
+        agents.push(AgentId(agent));
+        roster.clusters.insert(cluster, ClusterRecord { id: cluster, agents, away: 0 });
         roster.sectors.entry(cluster.sector).or_insert_with(|| SectorRecord {
             id: cluster.sector,
             agents: 0,

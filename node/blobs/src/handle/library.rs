@@ -11,14 +11,12 @@ use mesh30k_types::blob::BlobRef;
 use super::Blobs;
 use crate::blocking::on_pool;
 use crate::error::BlobError;
-use crate::replication::{Pin, PinSettings};
+use crate::replication::{ASKED_MAX, Pin, PinSettings};
 use crate::store::{Lease, quota_bytes};
 use crate::wire::{Request, Response};
 
 /// Minimum length of an abbreviated hash, in hexadecimal digits.
 const PREFIX_DIGITS_MIN: usize = 4;
-/// Maximum number of nodes asked for a blob whose owner is unknown.
-const ASKED_MAX: usize = 64;
 /// Removal is retried, because the repair loop and other nodes' requests take short leases.
 const REMOVE_RETRIES: u32 = 10;
 const REMOVE_DELAY: Duration = Duration::from_millis(100);
@@ -78,7 +76,7 @@ impl Blobs {
     /// Makes a file or directory available as one of this node's own blobs, fetching it if necessary.
     ///
     /// The sources are this node, the replicas of its pins, and nodes that share the blob. Without `from`, this node asks
-    /// up to 64 nodes.
+    /// the nodes that have announced the blob as public, and then up to 64 nearby nodes.
     ///
     /// # Errors
     /// Fails if no node shares the blob, or if the download fails.
@@ -205,14 +203,25 @@ impl Blobs {
     }
 
     /// Asks other nodes for a ticket, and downloads with the first one that works. Fails with `error` if none gives one.
-    async fn obtain_shared(
+    async fn obtain_shared(&self, hash: Hash, from: Option<NodeId>, error: BlobError) -> Result<Vec<Lease>, BlobError> {
+        if let Some(node) = from {
+            return self.obtain_from(vec![node], hash, from, error).await;
+        }
+        let providers = self.repair.providers.find(&self.transfer, &hash).await;
+        match self.obtain_from(providers, hash, None, error).await {
+            Ok(leases) => Ok(leases),
+            Err(error) => self.obtain_from(self.nearest_nodes(), hash, None, error).await,
+        }
+    }
+
+    async fn obtain_from(
         &self,
+        nodes: Vec<NodeId>,
         hash: Hash,
         from: Option<NodeId>,
         mut error: BlobError,
     ) -> Result<Vec<Lease>, BlobError> {
         let request = Request::Find(hash);
-        let nodes = from.map_or_else(|| self.nearest_nodes(), |node| vec![node]);
         let mut answers = stream::iter(nodes).map(|node| self.transfer.ask(node, &request)).buffer_unordered(ASKED_MAX);
         while let Some(answer) = answers.next().await {
             match (answer, from) {
@@ -233,10 +242,16 @@ impl Blobs {
         Err(error)
     }
 
-    /// Returns other online nodes, the connected ones first.
+    /// Returns other online nodes, the connected ones first. On a large public network, they are from this node's sector.
     fn nearest_nodes(&self) -> Vec<NodeId> {
-        let roster = self.transfer.roster.load();
-        let mut nodes: Vec<_> = roster.nodes.values().filter(|node| node.record.id != self.store.me).collect();
+        let (roster, me) = (self.transfer.roster.load(), self.store.me);
+        let is_large = roster.nodes.len() > ASKED_MAX && self.transfer.roster.role_of(me).is_some();
+        let own = roster.nodes.get(&me).and_then(|node| roster.sectors.get(&node.record.sector?));
+        let mut nodes: Vec<_> = match own.filter(|_| is_large) {
+            Some(sector) => sector.nodes.iter().filter_map(|node| roster.nodes.get(node)).collect(),
+            None => roster.nodes.values().collect(),
+        };
+        nodes.retain(|node| node.record.id != me);
         nodes.sort_by_cached_key(|node| {
             (!self.transfer.control.is_connected(&node.peer), node.record.service.is_away())
         });

@@ -90,8 +90,15 @@ impl Blobs {
         spawn_restarted("blob-server", (Arc::clone(&server), inbox, stop.clone()), |(server, inbox, stop)| {
             Box::pin(async { stop.run_until_cancelled(server.run(inbox)).await.unwrap_or_default() })
         });
-        let repair =
-            Arc::new(Repair { transfer: Arc::clone(&transfer), tickets: Arc::clone(&tickets), pins, hosted, interval });
+        let providers = Arc::clone(&server.providers);
+        let repair = Arc::new(Repair {
+            transfer: Arc::clone(&transfer),
+            tickets: Arc::clone(&tickets),
+            pins,
+            hosted,
+            providers,
+            interval,
+        });
         spawn_restarted("blob-repair", (Arc::clone(&repair), stop), |(repair, stop)| {
             Box::pin(async { stop.run_until_cancelled(repair.run()).await.unwrap_or_default() })
         });

@@ -6,12 +6,16 @@
 //!
 //! Replication is best effort. Hosts opt in, are not paid, and can read what they store.
 
+mod announcements;
 mod hosted;
 mod pins;
+mod provider_table;
+mod providers;
 mod repair;
 mod replica_set;
 
 pub(crate) use self::hosted::HostedReplicas;
 pub use self::pins::PinSettings;
 pub(crate) use self::pins::{Pin, Pins};
+pub(crate) use self::providers::{ASKED_MAX, Providers};
 pub(crate) use self::repair::Repair;

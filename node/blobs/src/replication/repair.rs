@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use futures::{StreamExt as _, stream};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{Hash, NodeId};
@@ -12,6 +12,7 @@ use mesh30k_types::blob::BlobRef;
 
 use super::hosted::{HostedReplicas, REPLICA_LIFETIME};
 use super::pins::{Pin, Pins};
+use super::providers::Providers;
 use super::replica_set::{Check, ReplicaSet};
 use crate::blocking::on_pool;
 use crate::error::BlobError;
@@ -24,6 +25,8 @@ use crate::wire::{Claim, ReplicaOrder, Request, Response};
 const FETCHING_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of nodes asked to store a blob in one round. Each round picks them at random.
 const CANDIDATES_MAX: usize = 32;
+/// Maximum interval between checks for announcements that are due.
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(60);
 /// Number of pins checked concurrently.
 const PINS_AT_ONCE: usize = 8;
 /// A host gets ten minutes to fetch a replica, plus the transfer time at 100 kB/s.
@@ -35,6 +38,7 @@ pub(crate) struct Repair {
     pub(crate) tickets: Arc<Tickets>,
     pub(crate) pins: Arc<Pins>,
     pub(crate) hosted: Arc<HostedReplicas>,
+    pub(crate) providers: Arc<Providers>,
     pub(crate) interval: Duration,
 }
 
@@ -47,7 +51,8 @@ impl Repair {
             let is_due = |pin: &Pin| is_round || pin.replicas.is_fetching() || !checked.contains(pin);
             let (due, mut others): (Vec<Pin>, Vec<Pin>) = self.pins.all().into_iter().partition(is_due);
             let results = stream::iter(due).map(|pin| self.check_pin(pin)).buffer_unordered(PINS_AT_ONCE);
-            others.extend(results.collect::<Vec<_>>().await);
+            let announcing = self.providers.announce(&self.transfer, self.public());
+            others.extend(join(results.collect::<Vec<_>>(), announcing).await.0);
             checked = others;
             let missing = |pin: &Pin| usize::from(pin.settings.copies).saturating_sub(pin.replicas.confirmed().len());
             self.transfer.store.metrics.missing_replicas.set(checked.iter().map(missing).sum::<usize>() as i64);
@@ -60,6 +65,7 @@ impl Repair {
             tokio::select! {
                 () = tokio::time::sleep_until(next_round) => {}
                 () = tokio::time::sleep(FETCHING_INTERVAL), if is_fetching => {}
+                () = tokio::time::sleep(ANNOUNCE_INTERVAL) => {}
                 () = self.pins.changed.notified() => {}
             }
         }
@@ -79,6 +85,13 @@ impl Repair {
         join_all(hosts.into_iter().map(|host| self.transfer.ask(host, &request))).await;
     }
 
+    /// Returns the blobs that this node gives to any node: its public pins, and the public replicas that it hosts.
+    fn public(&self) -> Vec<Hash> {
+        let pins = self.pins.all().into_iter().filter(|pin| pin.settings.is_public).map(|pin| pin.blob.hash);
+        let hosted = self.hosted.all().into_iter().filter(|replica| replica.public.is_some());
+        pins.chain(hosted.map(|replica| replica.blob.hash)).collect()
+    }
+
     /// Checks one pin, and returns it with its new replicas.
     async fn check_pin(&self, pin: Pin) -> Pin {
         let restored = self.restore(&pin).await.inspect_err(|error| {
@@ -92,7 +105,9 @@ impl Repair {
         // Without its own copy, this node has nothing to give to new hosts and needs all the old ones.
         let mut surplus = Vec::new();
         if blobs.is_some() {
-            let mut candidates = self.candidates(&pin).into_iter();
+            // Choosing candidates reads the whole roster, so it is done only for a vacancy.
+            let has_vacancy = replicas.vacancies(pin.settings.copies) > 0;
+            let mut candidates = if has_vacancy { self.candidates(&pin) } else { Vec::new() }.into_iter();
             while replicas.vacancies(pin.settings.copies) > 0 && candidates.len() > 0 {
                 let batch = candidates.by_ref().take(replicas.vacancies(pin.settings.copies)).collect();
                 self.check_hosts(&pin, &mut replicas, batch, sample).await;
@@ -142,9 +157,6 @@ impl Repair {
 
     /// Returns online nodes that do not host the blob, in random order.
     fn candidates(&self, pin: &Pin) -> Vec<NodeId> {
-        if pin.settings.copies == 0 {
-            return Vec::new();
-        }
         let (roster, hosts, salt) = (self.transfer.roster.load(), pin.replicas.hosts(), random());
         let online = roster.nodes.values().filter(|node| !node.record.service.is_away()).map(|node| node.record.id);
         let mut nodes: Vec<_> =

@@ -1,5 +1,8 @@
 //! Who may read what.
 
+use mesh30k_ledger::features::topology::SectorRecord;
+use mesh30k_ledger::types::SectorId;
+
 use super::*;
 use crate::wire::Claim;
 
@@ -84,4 +87,36 @@ async fn pin_decides_which_nodes_obtain_a_blob() {
             assert_eq!(reader.blobs.tree(reader.id, &blob).is_ok(), is_allowed);
         }
     }
+}
+
+#[tokio::test]
+async fn public_blob_is_found_in_another_sector_of_a_large_mesh() {
+    let mut mesh = Mesh::new();
+    let sector = |number, nodes| SectorRecord {
+        id: SectorId(number),
+        agents: 0,
+        away: 0,
+        clusters: 0,
+        first_open: 0,
+        nodes,
+        voters: vec![id(3)],
+        replaced: 0,
+        generation: 0,
+    };
+    let nodes = (1..100).map(|number| NodeRecord { sector: Some(SectorId(u32::from(number != 2))), ..record(number) });
+    let sectors = vec![sector(0, vec![id(2)]), sector(1, vec![id(1)])];
+    let changes = TopologyChanges { nodes: nodes.collect(), sectors, ..TopologyChanges::default() };
+    mesh.roster.store(Roster::default().with(&changes));
+    let (owner, reader, _voter) = (mesh.start(1).await, mesh.start(2).await, mesh.start(3).await);
+    let (public, private) = (owner.put(b"public"), owner.put(b"private"));
+    owner.pin(private, PinSettings { allowed_nodes: vec![reader.id], ..Default::default() });
+    owner.pin(public, PinSettings { is_public: true, ..Default::default() });
+    let found = async {
+        while reader.blobs.obtain(&public.hash.to_string(), None).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, found).await.unwrap();
+    let unannounced = reader.blobs.obtain(&private.hash.to_string(), None).await;
+    assert!(matches!(unannounced, Err(BlobError::NotFound(_))), "only public blobs are announced");
 }

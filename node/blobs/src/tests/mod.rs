@@ -66,7 +66,7 @@ fn record(number: u8) -> NodeRecord {
         sector: None,
         voter_seats: 0,
         agents: Vec::new(),
-        service: Service { days: 0, seen: 0, away_since: None, is_reachable: true },
+        service: Service { days: 0, seen: 0, away_since: None, is_reachable: true, is_volunteer: false },
     }
 }
 

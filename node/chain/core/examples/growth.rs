@@ -76,6 +76,7 @@ fn genesis(accounts: u64) -> Genesis {
         store_id: Hash::ZERO,
         addresses: vec![],
         region: "DE".parse().unwrap(),
+        is_volunteer: false,
     };
     let account = KeyPolicy::single(public(0)).account();
     Genesis {

@@ -60,6 +60,14 @@ pub struct Finalized {
     pub transactions: Vec<TxId>,
 }
 
+/// What the ledger state says about the time of the next block.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timing {
+    /// The time at which a block is needed even without transactions.
+    pub(crate) next_due: Option<TimeMs>,
+    pub(crate) min_interval_ms: u64,
+}
+
 /// A fatal storage error. The process must exit rather than continue with state it cannot read or write.
 #[derive(Debug, thiserror::Error)]
 #[error("ledger storage failed: {0}")]
@@ -71,6 +79,9 @@ pub struct Core {
     /// Tracks each block from Raft commit to finality.
     pub tracker: ChainTracker,
     pub proposer: Proposer,
+    /// Whether this validator's last block was at least half full by weight or size. A backlog of heavy transactions
+    /// may be short, so the proposer's count does not detect it.
+    pub(crate) proposed_heavy_block: bool,
     pub(crate) censorship: CensorshipDetector,
     pub(crate) complaints: ComplaintTally,
     overlay: Overlay<LedgerStore>,
@@ -96,6 +107,7 @@ impl Core {
         Self {
             tracker,
             proposer,
+            proposed_heavy_block: false,
             censorship: CensorshipDetector::default(),
             complaints: ComplaintTally::default(),
             overlay: Overlay::new(store),
@@ -387,7 +399,7 @@ impl Core {
 
     /// Decides whether this validator, as the leader of `term`, should propose a block now.
     #[must_use]
-    pub fn decide(&self, now: TimeMs, term: u64, may_sign: bool, waiting: usize, next_due: Option<TimeMs>) -> Decision {
+    pub(crate) fn decide(&self, now: TimeMs, term: u64, may_sign: bool, waiting: usize, timing: Timing) -> Decision {
         let (tip_height, tip_time) = self.tip_header();
         let view = ProposerView {
             leader: true,
@@ -402,7 +414,8 @@ impl Core {
             tip_time,
             unfinal: self.tracker.unfinal(),
             waiting,
-            next_due,
+            next_due: timing.next_due,
+            min_interval_ms: if self.proposed_heavy_block { 0 } else { timing.min_interval_ms },
             halted: self.tracker.halted().is_some() || !may_sign,
             epoch_over: self.is_epoch_over(),
         };

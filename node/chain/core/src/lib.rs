@@ -14,6 +14,7 @@
 //! # Other components
 //! - [`Validator::check_leader`] suspends a leader that stalls or censors. [`Watchdog`] makes a stalled leader step down.
 //! - [`CatchUp`], [`Offers`] and [`ChunkPlan`] schedule block sync and snapshot downloads.
+//! - [`HubPoller`] and [`ResendSchedule`] choose an ordinary node's hubs for blocks and transactions.
 //! - [`Restart`] and [`RecoveryFollower`] resume a halted chain on the operators' command. In a private
 //!   mesh, one member calls [`recover_as_member`] instead.
 //! - [`LedgerStore::archive`] and [`LedgerStore::read_archive`] export and import the ledger as a file.
@@ -32,12 +33,15 @@ mod censorship_detector;
 mod chunk_plan;
 mod complaint_tally;
 mod core;
+mod hub_poller;
 mod mempool;
 mod nonces;
 mod offers;
 mod order;
+mod rebroadcast_timer;
 mod recovery;
 mod recovery_follower;
+mod resend_schedule;
 mod restart;
 mod signature_cache;
 mod snapshot;
@@ -57,14 +61,17 @@ pub use chunk_plan::{
     SOURCES_MAX,
 };
 pub use core::{Applied, Core, Finalized, StorageFailed};
-pub use mempool::{Mempool, MempoolError};
+pub use hub_poller::{HubPoller, POLL_HOLD_MS, POLL_TIMEOUT_MS, PollOutcome};
+pub use mempool::{Mempool, MempoolError, VALIDITY_MAX_MS};
 pub use nonces::{AccountView, Fate, InFlight, NonceAllocator};
 pub use offers::{ASKED_MAX, GATHER_MS, NextStep, Offer, Offers, RETRY_MS, TRIES_MAX};
 pub use order::order;
+pub use rebroadcast_timer::RebroadcastTimer;
 pub use recovery::{
     ApplyRestartError, MemberRecoveryError, StatementError, apply_restart, make_statement, recover_as_member,
 };
 pub use recovery_follower::{ApplySetChangeError, RecoveryFollower, ValidatorSetProof, ValidatorSetProofError};
+pub use resend_schedule::{Recipients, ResendSchedule};
 pub use restart::{Restart, RestartContext, RestartRefused, SignedRestart, SignedStatement, Statement, TailBlock};
 pub use signature_cache::SignatureCache;
 pub use snapshot::{SnapshotFailed, SnapshotView};

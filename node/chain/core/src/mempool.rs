@@ -36,7 +36,7 @@ const PAYER_SHARE_DIVISOR: usize = 8;
 /// Maximum number of transactions from one account in each rebroadcast.
 const RESENT_PER_ACCOUNT_MAX: usize = 8;
 /// Maximum time until a transaction expires, in ms.
-const VALIDITY_MAX_MS: u64 = 86_400_000;
+pub const VALIDITY_MAX_MS: u64 = 86_400_000;
 
 /// An account's position in the round-robin queue. Accounts with urgent transactions come first.
 type Turn = (Reverse<Urgency>, u64);
@@ -313,6 +313,27 @@ impl Mempool {
     #[must_use]
     pub fn holds_nonce(&self, account: &AccountId, nonce: u64) -> bool {
         self.accounts.get(account).is_some_and(|own| own.waiting().contains_key(&nonce))
+    }
+
+    /// Returns the pending transaction from `account` with this nonce.
+    #[must_use]
+    pub fn get(&self, account: &AccountId, nonce: u64) -> Option<&SignedTransaction> {
+        Some(&self.accounts.get(account)?.waiting().get(&nonce)?.signed)
+    }
+
+    /// Returns whether the next transaction of some account arrived at or before `since`.
+    #[must_use]
+    pub fn has_older(&self, since: TimeMs) -> bool {
+        self.accounts.values().any(|own| {
+            own.waiting().first_key_value().is_some_and(|(nonce, first)| own.is_gapless(*nonce) && first.since <= since)
+        })
+    }
+
+    /// Returns whether a pending transaction has no nonce gap before it. One behind a gap cannot be included, so it
+    /// costs its sender nothing.
+    #[must_use]
+    pub fn is_gapless(&self, account: &AccountId, nonce: u64) -> bool {
+        self.accounts.get(account).is_some_and(|own| own.is_gapless(nonce))
     }
 
     /// Iterates over all pending transactions in queue order.

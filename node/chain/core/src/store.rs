@@ -1,10 +1,12 @@
 //! Persistent storage of the final state, blocks and indexes. Non-final data is never written here.
 
 mod import;
+mod pruning;
 mod recovery;
 mod set_changes;
 mod sign_log;
 
+use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, RwLock, RwLockReadGuard};
 
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -82,13 +84,16 @@ pub struct LedgerStore {
     kv: Arc<dyn KvStore>,
     commit: Arc<RwLock<()>>,
     cache: Arc<StateCache>,
+    retention_ms: Option<u64>,
+    growth_bytes: Arc<AtomicI64>,
 }
 
 impl LedgerStore {
     /// Opens the state in `kv` with a record cache of `records_bytes` bytes.
     #[must_use]
     pub fn with_records(kv: Arc<dyn KvStore>, records_bytes: usize) -> Self {
-        Self { kv, commit: Arc::default(), cache: Arc::new(StateCache::new(records_bytes)) }
+        let cache = Arc::new(StateCache::new(records_bytes));
+        Self { kv, commit: Arc::default(), cache, retention_ms: None, growth_bytes: Arc::default() }
     }
 
     /// Opens the state in `kv` with a small record cache.
@@ -117,7 +122,7 @@ impl LedgerStore {
     /// Fails on a storage error.
     pub fn replace_state(&self, changes: &ChangeSet, tip: Option<&FinalTip>) -> Result<(), StoreError> {
         let mut batch = WriteBatch::new();
-        self.delete_state(&mut batch, |_| true)?;
+        self.delete_state(&mut batch)?;
         put_changes(&mut batch, changes);
         if let Some(tip) = tip {
             put_tip(&mut batch, tip);
@@ -128,13 +133,13 @@ impl LedgerStore {
         self.cache.replace(changes, || self.kv.write(&batch))
     }
 
-    fn delete_state(&self, batch: &mut WriteBatch, goes: impl Fn(&[u8]) -> bool) -> Result<(), StoreError> {
+    fn delete_state(&self, batch: &mut WriteBatch) -> Result<(), StoreError> {
         let mut from = Vec::new();
         loop {
             let page = self.kv.scan(Table::State, &from, None, ScanLimit::entries(STATE_PAGE))?;
             let Some((last, _)) = page.last() else { return Ok(()) };
             from = [last.as_slice(), &[0]].concat();
-            for (key, _) in page.into_iter().filter(|(key, _)| goes(key)) {
+            for (key, _) in page {
                 batch.delete(Table::State, key);
             }
         }
@@ -167,6 +172,7 @@ impl LedgerStore {
 
     fn commit_with(&self, mut batch: WriteBatch, block: &FinalBlock<'_>) -> Result<(), StoreError> {
         put_block(&mut batch, block.stored, block.transactions);
+        self.count_growth(&batch);
         put_tip(&mut batch, &FinalTip::of(&block.stored.block.header, &block.stored.certificate));
         if ends_epoch(block.changes) {
             // The next epoch has its own Raft group, whose log starts with the next block.
@@ -377,8 +383,9 @@ impl StateRead for LedgerStore {
 
     fn scan(&self, prefix: &[u8], from: &[u8], limit: usize) -> Result<Vec<Entry>, StateError> {
         let from = if from > prefix { from } else { prefix };
+        // Callers take a short result for the end of the range, so no byte limit may cut it.
         self.kv
-            .scan_prefix(Table::State, prefix, from, ScanLimit::entries(limit))
+            .scan_prefix(Table::State, prefix, from, ScanLimit { entries: limit, bytes: usize::MAX })
             .map_err(|error| StateError::Storage(error.to_string()))
     }
 }

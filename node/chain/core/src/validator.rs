@@ -6,17 +6,19 @@ use mesh30k_consensus::finality::sign_file::{DiskSignFile, SignFile};
 use mesh30k_consensus::finality::{
     ChainAction, Decision, Evidence, HaltReport, SignLog, SignLogError, TermKey, TrackerConfig, VoteKey,
 };
-use mesh30k_ledger::block::{Block, MAX_TRANSACTIONS};
+use mesh30k_ledger::block::{Block, MAX_BLOCK_BYTES, MAX_BLOCK_WEIGHT, MAX_TRANSACTIONS};
+use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::execute::{Selection, select};
 use mesh30k_ledger::finality::{Header, SignedVote, Vote};
 use mesh30k_ledger::keys::SecretKey;
+use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, Height, NodeId, TimeMs};
 
 use crate::app::SharedCore;
-use crate::core::{Finalized, StorageFailed};
+use crate::core::{Finalized, StorageFailed, Timing};
 use crate::mempool::Mempool;
 use crate::signature_cache::SignatureCache;
 
@@ -183,14 +185,17 @@ impl<F: SignFile> Validator<F> {
         if core.is_read_only() {
             return Ok(Proposal::Wait { until: None });
         }
-        let next_due = next_due(core.state()).map_err(failed)?;
+        let timing = Timing {
+            next_due: next_due(core.state()).map_err(failed)?,
+            min_interval_ms: query::parameter(core.state(), Parameter::MinBlockIntervalMs).map_err(failed)?,
+        };
         let may_sign = self.led_term == Some((term, true)) && core.tracker.is_voting();
         let pause = |until| Ok(Proposal::Wait { until });
         // Decide whether to propose in two steps. First use the mempool size, which is cheap but may include
         // transactions in non-final blocks. Then use the actual candidates.
         let pooled = pool.lock().unwrap_or_else(PoisonError::into_inner).len();
         let waiting = pooled.saturating_sub(core.unfinal_transactions()).max(pooled.min(1));
-        match core.decide(now, term, may_sign, waiting, next_due) {
+        match core.decide(now, term, may_sign, waiting, timing) {
             Decision::Propose { .. } => {}
             Decision::Wait { until, .. } => return pause(until),
             Decision::StepDown => {
@@ -204,7 +209,7 @@ impl<F: SignFile> Validator<F> {
             let next_nonce = |account: &AccountId| query::next_nonce(state, account).unwrap_or(0);
             pool.lock().unwrap_or_else(PoisonError::into_inner).candidates(MAX_TRANSACTIONS, next_nonce)
         };
-        let time = match core.decide(now, term, may_sign, candidates.len(), next_due) {
+        let time = match core.decide(now, term, may_sign, candidates.len(), timing) {
             Decision::Propose { time, .. } => time,
             Decision::Wait { until, .. } => return pause(until),
             // Not expected: the first decision was made under the same lock.
@@ -221,6 +226,7 @@ impl<F: SignFile> Validator<F> {
         }
         let block = self.build(core.state(), chosen, term, time).map_err(failed)?;
         core.proposer.proposed(now, term, block.header.height, block.transactions.len());
+        core.proposed_heavy_block = timing.min_interval_ms > 0 && is_heavy(&block);
         Ok(Proposal::Block(Box::new(block)))
     }
 
@@ -264,6 +270,11 @@ fn next_due(state: &dyn StateRead) -> Result<Option<TimeMs>, StateError> {
         }
     }
     query::next_due(state)
+}
+
+/// Returns whether the block is at least half full by weight or size.
+fn is_heavy(block: &Block) -> bool {
+    block.weight() >= MAX_BLOCK_WEIGHT / 2 || encode(block).len() >= MAX_BLOCK_BYTES / 2
 }
 
 /// Removes permanently invalid transactions from the mempool.

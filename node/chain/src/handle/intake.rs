@@ -47,6 +47,8 @@ pub(crate) enum Origin {
     Here,
     /// Forwarded by a peer, which is responsible for delivering it to the validators.
     Peer,
+    /// Sent by an ordinary node that uses this node as its hub. This node must forward it.
+    Relayed,
 }
 
 impl LedgerHandle {
@@ -112,7 +114,7 @@ impl LedgerHandle {
         self.0.metrics.count_drops("pool", pool.take_evicted());
         drop(pool);
         if !fresh.is_empty() {
-            if origin == Origin::Here {
+            if origin != Origin::Peer {
                 self.0.outbox.put(fresh);
                 self.0.outbox_filled.notify_one();
             }
@@ -146,7 +148,7 @@ impl LedgerHandle {
                 bad.map(|key| key.map(|key| Rejection::BadSignature(key).into())).collect()
             }
             // Peers must forward only verified transactions. After one invalid signature, reject the rest of the batch.
-            Origin::Peer => {
+            Origin::Peer | Origin::Relayed => {
                 let signed = count_signed(&fresh, oracle);
                 (0..fresh.len()).map(|at| (at >= signed).then_some(SubmitError::Unverified)).collect()
             }

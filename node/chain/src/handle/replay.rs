@@ -1,17 +1,18 @@
 //! Replay detection for transactions. It also works on a node that started from a snapshot and lacks the older blocks.
 
+use mesh30k_chain_core::VALIDITY_MAX_MS;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::Height;
+use mesh30k_ledger::types::TimeMs;
 
 use super::{LedgerHandle, TxStatus};
 
 impl LedgerHandle {
     /// Returns whether a transaction is final.
     ///
-    /// A node that started from a snapshot does not store the earlier blocks. Such a node also returns `true` if the
-    /// nonce is consumed, even though another transaction may have consumed it.
+    /// A node that prunes or started from a snapshot lacks the earlier blocks. Such a node also returns `true` if the
+    /// nonce is consumed and the transaction may be in one of them, although another may have consumed the nonce.
     ///
     /// # Errors
     /// Fails on a storage error.
@@ -20,7 +21,9 @@ impl LedgerHandle {
             return Ok(true);
         }
         let is_used = self.read(|state| query::next_nonce(state, &signed.tx.account))? > signed.tx.nonce;
-        let first = || self.store().block(Height(1)).map_err(|error| StateError::Storage(error.to_string()));
-        Ok(is_used && first()?.is_none())
+        // No mempool admits the transaction before this time.
+        let earliest = TimeMs(signed.tx.valid_until.0.saturating_sub(VALIDITY_MAX_MS));
+        let may_lack = || self.store().may_lack_blocks_since(earliest);
+        Ok(is_used && may_lack().map_err(|error| StateError::Storage(error.to_string()))?)
     }
 }

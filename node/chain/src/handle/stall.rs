@@ -19,7 +19,16 @@ impl LedgerHandle {
         let has_advanced = height > self.0.height_at_start;
         let progress = Progress { now: TimeMs(clock::wall_ms()), height, block_time, still_ms, has_advanced };
         let blocker = (still_ms > NO_PROGRESS_MS).then(|| self.blocker()).flatten();
-        progress.complaint(kind, blocker.as_ref()).filter(|_| !is_waiting && self.outdated().is_none())
+        let complaint = progress.complaint(kind, blocker.as_ref()).filter(|_| !is_waiting && self.outdated().is_none());
+        let hubs = self.0.roster.hubs();
+        if !hubs.is_ordinary() || still_ms <= NO_PROGRESS_MS {
+            return complaint;
+        }
+        // An ordinary node cannot see the validators.
+        complaint.map(|complaint| match hubs.connected().len() {
+            0 => format!("this node is not connected to any hub, so check its network connection first; {complaint}"),
+            count => format!("none of this node's {count} connected hubs serves a newer block; {complaint}"),
+        })
     }
 
     /// Returns the proposer and the height of a split order in the current epoch and round, if the chain has stopped.

@@ -244,7 +244,14 @@ async fn start(
         genesis: genesis.clone(),
         checkpoint,
         kv,
-        ledger: LedgerSettings { block_cache_mib: 2, memtable_mib: 4, snapshot_after_blocks, protocol_version_max: 0 },
+        ledger: LedgerSettings {
+            block_cache_mib: 2,
+            memtable_mib: 4,
+            snapshot_after_blocks,
+            archive: false,
+            retention_s: 604_800,
+            protocol_version_max: 0,
+        },
         identity,
         store_id: store_id(index),
         dir: dir.to_owned(),
@@ -271,6 +278,7 @@ fn genesis(validators: &[NodeIdentity]) -> Genesis {
             store_id: store_id(index),
             addresses: Vec::new(),
             region: Region::new(*b"DE").unwrap(),
+            is_volunteer: false,
         },
         renewable_ppm: 0,
     });

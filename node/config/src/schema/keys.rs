@@ -104,13 +104,26 @@ pub(crate) const KEYS: &[Key] = &[
     ),
     key("p2p.lan_discovery", Kind::Bool, "true", "", "In a private mesh, find other members on the LAN with mDNS."),
     key(
+        "p2p.hub",
+        Kind::Bool,
+        "false",
+        "",
+        "Volunteer as a hub, which serves a sector's nodes on a public network. Needs a public address.",
+    ),
+    key(
         "p2p.relay",
         Kind::Bool,
         "false",
         "",
-        "Relay connections between nodes behind NAT; intended for bootstrap nodes. Members of a private mesh always relay.",
+        "Relay connections between nodes behind NAT; intended for bootstrap nodes. Hubs and members of a private mesh always relay.",
     ),
-    key("p2p.max_peers", Kind::Integer(1, 1_000), "64", "peers", "Maximum number of connected peers."),
+    key(
+        "p2p.max_peers",
+        Kind::Integer(1, 1_000),
+        "64",
+        "peers",
+        "Maximum number of connected peers. Validators, hubs, and the nodes that this node serves do not count.",
+    ),
     key(
         "p2p.max_pending_dials",
         Kind::Integer(1, 1_000),
@@ -243,6 +256,21 @@ pub(crate) const KEYS: &[Key] = &[
         "",
         "A node that is this many blocks behind syncs from a certified snapshot and skips the history. \
          Snapshots that this node serves are at most a quarter of this many blocks old.",
+    ),
+    key(
+        "ledger.archive",
+        Kind::Bool,
+        "false",
+        "",
+        "Download and keep every block: never prune or sync from a snapshot. Ignored in a private mesh.",
+    ),
+    key(
+        "ledger.retention_s",
+        Kind::Integer(1, 315_360_000),
+        "604800",
+        "s",
+        "Age at which blocks are pruned, except for this node's own history. Validators and private meshes never \
+         prune.",
     ),
     key(
         "ledger.protocol_version_max",

@@ -1,5 +1,5 @@
-//! Clock synchronisation. Mesh time is the local clock, corrected by NTP-style exchanges with three validators. See
-//! [`TimeSources`] for how their clocks are combined.
+//! Clock synchronisation. Mesh time is the local clock, corrected by NTP-style exchanges with three validators, or
+//! with three hubs on an ordinary node. See [`TimeSources`] for how their clocks are combined.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,9 +7,10 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use mesh30k_arrival_core::clock::{ClockEstimate, Exchange, MedianClock, TimeSources};
+use mesh30k_arrival_core::clock::{ClockEstimate, Exchange, HubCorrection, MedianClock, TimeSources};
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::clock::{monotonic, wall_us};
+use mesh30k_runtime::hubs::HUBS_KEPT;
 use mesh30k_types::time::{LocalTimeUs, TimeUs, round_us};
 use tokio_util::sync::CancellationToken;
 
@@ -21,6 +22,8 @@ use crate::mesh_ledger::MeshLedger;
 const REFRESH_MS: u64 = 3_000;
 /// Timeout for one exchange.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Number of hubs that an ordinary node may use as time sources. It replaces up to four that are down.
+const HUB_SOURCES_MAX: usize = HUBS_KEPT + 3;
 
 /// An estimate of the offset between the local clock and mesh time.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -81,11 +84,26 @@ impl MeshClock {
         self.reading.load().bound_us.is_finite()
     }
 
-    /// Returns the validators whose clocks the median has outvoted, each with its clock minus mesh time in
+    /// Returns the time sources whose clocks the median has outvoted, each with its clock minus mesh time in
     /// microseconds.
     #[must_use]
     pub fn outliers(&self) -> Vec<(NodeId, f64)> {
         self.outliers.load().to_vec()
+    }
+
+    /// Answers an ordinary node's request, which arrived at the system time `received_us`.
+    pub(crate) fn answer(&self, received_us: i64) -> ControlAnswer {
+        let (reading, answered_us) = (self.reading(), wall_us());
+        if !reading.bound_us.is_finite() {
+            return ControlAnswer::Refused("this node's clock is not synchronised yet".to_owned());
+        }
+        ControlAnswer::MeshClock {
+            received: TimeUs(received_us),
+            answered: TimeUs(answered_us),
+            offset_us: reading.mesh_time(answered_us).since_us(TimeUs(answered_us)),
+            skew_ppb: round_us(reading.skew_ppm * 1e3),
+            bound_us: round_us(reading.bound_us),
+        }
     }
 
     fn set(&self, median: MedianClock) {
@@ -103,9 +121,15 @@ impl MeshClock {
 /// (holdover).
 pub(crate) async fn run(me: NodeId, ledger: &dyn MeshLedger, post: &MeshTransport, stop: &CancellationToken) {
     let (mut sources, mut in_flight) = (TimeSources::new(me), FuturesUnordered::new());
+    let (mut roles, mut was_ordinary) = (post.roster().hubs().changes(), false);
     loop {
-        match ledger.validators() {
-            Ok(validators) => sources.set_validators(validators),
+        let is_ordinary = post.roster().hubs().is_ordinary();
+        if std::mem::replace(&mut was_ordinary, is_ordinary) != is_ordinary {
+            sources.clear();
+            in_flight.clear();
+        }
+        match if is_ordinary { Ok(hubs_of(me, post)) } else { ledger.validators() } {
+            Ok(nodes) => sources.set_validators(nodes),
             Err(error) => tracing::warn!(%error, "cannot read the validator set from the ledger"),
         }
         let now = monotonic();
@@ -113,38 +137,51 @@ pub(crate) async fn run(me: NodeId, ledger: &dyn MeshLedger, post: &MeshTranspor
             post.clock().set(median);
         }
         for node in sources.take_due(now) {
-            in_flight.push(async move { (node, exchange(post, node).await) });
+            in_flight.push(async move { (node, exchange(post, node, is_ordinary).await) });
         }
         let gap_ms = sources.next_due().map_or(REFRESH_MS, |due| due.since_ms(now).min(REFRESH_MS));
         tokio::select! {
             () = stop.cancelled() => return,
-            Some((node, exchange)) = in_flight.next() => sources.on_exchange(monotonic(), node, exchange),
+            Some((node, answer)) = in_flight.next() => {
+                sources.on_exchange(monotonic(), node, answer.map(|(exchange, _)| exchange));
+                if let Some((_, correction)) = answer {
+                    sources.on_correction(node, correction);
+                }
+            }
+            Ok(()) = roles.changed() => {}
             () = tokio::time::sleep(Duration::from_millis(gap_ms)) => {}
         }
     }
+}
+
+/// Returns an ordinary node's time sources. Their order does not depend on connections or demotions, so it is stable.
+fn hubs_of(me: NodeId, post: &MeshTransport) -> Vec<NodeId> {
+    let (roster, validators) = (post.roster().load(), post.roster().validators());
+    roster.hubs_of(me, &validators).filter(|hub| *hub != me).take(HUB_SOURCES_MAX).collect()
 }
 
 /// Performs one NTP-style timestamp exchange with a time source.
 ///
 /// The roles in `Exchange` are reversed here. The local clock supplies the mesh time fields (`t1`, `t4`), and the time
 /// source supplies the remote fields (`t2`, `t3`). The resulting offset is the source's clock minus the local clock.
-async fn exchange(post: &MeshTransport, anchor: NodeId) -> Option<Exchange> {
+async fn exchange(post: &MeshTransport, anchor: NodeId, is_hub: bool) -> Option<(Exchange, HubCorrection)> {
+    let request = if is_hub { ControlRequest::MeshClock } else { ControlRequest::Clock };
     let sent = wall_us();
-    let answer = post.ask(anchor, ControlRequest::Clock, EXCHANGE_TIMEOUT).await;
+    let answer = post.ask(anchor, request, EXCHANGE_TIMEOUT).await;
     let back = wall_us();
-    match answer {
-        Ok(ControlAnswer::Clock { received, answered }) => Some(Exchange {
-            t1: TimeUs(sent),
-            t2: LocalTimeUs(received.0),
-            t3: LocalTimeUs(answered.0),
-            t4: TimeUs(back),
-        }),
-        Ok(_) => None,
+    let (t2, t3, correction) = match answer {
+        Ok(ControlAnswer::Clock { received, answered }) if !is_hub => (received, answered, HubCorrection::default()),
+        Ok(ControlAnswer::MeshClock { received, answered, offset_us, skew_ppb, bound_us }) if is_hub => {
+            let (offset_us, skew_ppm, bound_us) = (offset_us as f64, skew_ppb as f64 / 1e3, bound_us as f64);
+            (received, answered, HubCorrection { offset_us, skew_ppm, bound_us })
+        }
+        Ok(_) => return None,
         Err(error) => {
             tracing::debug!(%error, %anchor, "clock exchange with time source failed");
-            None
+            return None;
         }
-    }
+    };
+    Some((Exchange { t1: TimeUs(sent), t2: LocalTimeUs(t2.0), t3: LocalTimeUs(t3.0), t4: TimeUs(back) }, correction))
 }
 
 #[cfg(test)]

@@ -10,5 +10,6 @@ pub use clock::{ClockReading, MeshClock};
 pub use transport::{ControlRequestError, DecodeError, MeshTransport};
 pub(crate) use transport::{LocalInbox, MeshTransportParts, UNTIL_ANSWERED_US};
 pub use wire::{
-    ControlAnswer, ControlMessage, ControlNotice, ControlRequest, Coordinator, CoordinatorClaim, SectorGossip,
+    ControlAnswer, ControlMessage, ControlNotice, ControlRequest, Coordinator, CoordinatorClaim, SearchAnswer,
+    SearchRequest, SectorGossip,
 };

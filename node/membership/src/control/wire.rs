@@ -2,12 +2,12 @@
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::keys::Signature;
-use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
+use mesh30k_ledger::types::{ClusterId, Hash, NodeId, SectorId};
 use mesh30k_membership_core::fencing::FencingToken;
-use mesh30k_membership_core::health::{BreakerCommand, SectorHealth};
+use mesh30k_membership_core::health::{BreakerCommand, HealthBulletin, SectorHealth};
 use mesh30k_membership_core::heartbeat::SignedHostBatch;
-use mesh30k_membership_core::lead::{SectorDelta, Tenure};
-use mesh30k_membership_core::registry::SectorSummary;
+use mesh30k_membership_core::lead::{FeedCursor, SectorDelta, SectorNews, Tenure};
+use mesh30k_membership_core::registry::{Search, SectorSummary, Summary};
 use mesh30k_membership_core::sli::{SliExcerpt, Window};
 use mesh30k_types::command::SignedCommand;
 use mesh30k_types::time::TimeUs;
@@ -71,6 +71,25 @@ pub enum ControlRequest {
     Slis { sector: SectorId, window: Window },
     /// Requests the recipient's software version.
     Version,
+    /// A step of an agent search in a large mesh.
+    Search(Box<SearchRequest>),
+    /// Requests the responder's mesh time. Only synchronised hubs and validators answer.
+    MeshClock,
+    /// A long poll of a sector's feed.
+    Feed {
+        sector: SectorId,
+        /// The term of the coordinator that the requester knows, or 0.
+        term: u64,
+        /// `None` requests the full feed at once.
+        cursor: Option<FeedCursor>,
+    },
+    /// Requests a hub's health bulletin.
+    Health {
+        /// The hash of the last bulletin from this hub.
+        known: Option<Hash>,
+        /// Whether the hub should hold the request while its bulletin is the known one.
+        waits: bool,
+    },
 }
 
 /// A response on the "control" lane.
@@ -100,6 +119,47 @@ pub enum ControlAnswer {
     BreakerOrders(Vec<SignedCommand<BreakerCommand>>),
     Slis(Box<SliExcerpt>),
     Version(String),
+    Search(SearchAnswer),
+    /// A hub's timestamps on its system clock, and the correction that turns them into mesh time.
+    MeshClock {
+        received: TimeUs,
+        answered: TimeUs,
+        /// Mesh time minus the system clock, in microseconds.
+        offset_us: i64,
+        /// Rate of change of the offset, in parts per billion.
+        skew_ppb: i64,
+        /// Error bound of the offset, in microseconds.
+        bound_us: i64,
+    },
+    Feed {
+        news: Box<SectorNews>,
+        /// The coordinator, if its term is later than the requester's.
+        claim: Option<CoordinatorClaim>,
+    },
+    /// The hub's bulletin, or `None` if it is the known one.
+    Health(Option<Box<HealthBulletin>>),
+}
+
+/// A step of an agent search, sent to a hub. `requester` only seeds the random choices.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum SearchRequest {
+    /// Asks any hub which sectors may have a matching agent.
+    Sectors { search: Search, requester: NodeId, limit: u32 },
+    /// Asks a sector's voter for the heartbeats of hosts that have a matching agent.
+    Hosts { sector: SectorId, search: Search, requester: NodeId, limit: u32 },
+    /// Asks any hub for the statistics of each sector.
+    Totals,
+}
+
+/// A hub's response to a [`SearchRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum SearchAnswer {
+    /// The sectors to ask, best first.
+    Sectors(Vec<SectorId>),
+    /// A part of the sector's state, with the hosts' signatures. It must not be applied to a replica.
+    Hosts(Box<SectorDelta>),
+    /// The statistics of the sectors for which the hub has a recent summary.
+    Totals(Vec<(SectorId, Summary)>),
 }
 
 /// A message on the "control" lane.
@@ -130,7 +190,7 @@ pub struct CoordinatorClaim {
 /// A coordinator's gossip message. Its envelope is signed in the summary signature domain.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum SectorGossip {
-    /// Announces a new coordinator right after an election.
+    /// Announces a new coordinator right after an election. In a large mesh, it is repeated as a keepalive.
     Leads {
         sector: SectorId,
         /// The signer and its term.

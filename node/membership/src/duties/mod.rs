@@ -10,6 +10,8 @@
 //! Each job has a sans-IO scheduler that decides what is due. One loop, started by [`start`], polls the schedulers and
 //! signs and submits the transactions. [`BackgroundJobHandle`] reports the progress of each job.
 //!
+//! Validators also report sectors that have lost their quorum. That has its own loop, so that no other job delays it.
+//!
 //! Success is always read from the ledger, never from the response to a submission. Attempts use exponential backoff
 //! and are capped. A job that cannot pay its fee waits without using up attempts.
 
@@ -17,6 +19,8 @@ mod absences;
 mod attestations;
 mod canaries;
 mod keys;
+mod loss_watch;
+mod lost_sectors;
 mod oracle;
 mod retry;
 mod service;

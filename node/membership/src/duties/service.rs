@@ -24,11 +24,12 @@ use super::absences::Absences;
 use super::attestations::{AttestationScheduler, AttestationView};
 use super::canaries::{CanaryScheduler, DueReport};
 use super::keys::{KeyRotationScheduler, LedgerKeys};
+use super::lost_sectors;
 use super::oracle::{OracleScheduler, OracleView};
 use crate::sectors::{SectorHandle, away, voters};
 
 /// Polling interval. New data from a feed also wakes the loop.
-const POLL_INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Dependencies of the background jobs.
 pub struct BackgroundJobParts {
@@ -87,13 +88,19 @@ impl BackgroundJobHandle {
 pub fn start(parts: BackgroundJobParts) -> BackgroundJobHandle {
     let account = parts.ledger.wallet().account();
     let handle = BackgroundJobHandle(Arc::new(Mutex::new(Schedulers::new(&parts))));
+    let parts = Arc::new(parts);
+    spawn_restarted("lost-sectors", Arc::clone(&parts), |parts| {
+        Box::pin(async move {
+            parts.stop.run_until_cancelled(lost_sectors::run(parts)).await;
+        })
+    });
     let service = Service { parts, account, handle: handle.clone(), absences: Absences::default(), was_unpaid: false };
     spawn_restarted("duties", service, |service| Box::pin(service.run()));
     handle
 }
 
 struct Service {
-    parts: BackgroundJobParts,
+    parts: Arc<BackgroundJobParts>,
     account: AccountId,
     handle: BackgroundJobHandle,
     absences: Absences,
@@ -112,7 +119,7 @@ impl Service {
             for op in self.due(TimeMs(clock::wall_ms())) {
                 tokio::select! {
                     () = stop.cancelled() => return,
-                    () = self.submit_operation(op) => {}
+                    () = submit_operation(&self.parts, op) => {}
                 }
             }
             self.publish_status();
@@ -160,7 +167,7 @@ impl Service {
     /// Measures and reports the canaries whose measurement has ended. The reports have a deadline, so they are
     /// submitted concurrently.
     async fn report_canaries(&self) {
-        let BackgroundJobParts { ledger, sectors, .. } = &self.parts;
+        let BackgroundJobParts { ledger, sectors, .. } = &*self.parts;
         let Ok(running) = ledger.read(query::running_canaries).inspect_err(unreadable) else { return };
         let due = self.handle.schedulers().canaries.due(
             sectors.now().to_ms(),
@@ -171,7 +178,7 @@ impl Service {
         let submit = |due: DueReport| async move {
             let (counts, is_complete) = sectors.canary_counts(due.proposal, due.sector, &due.sources).await;
             if let Some(report) = due.report(&counts, is_complete) {
-                self.submit_operation((BackgroundJob::Canary, Operation::ReportCanary(report))).await;
+                submit_operation(&self.parts, (BackgroundJob::Canary, Operation::ReportCanary(report))).await;
             }
         };
         futures::future::join_all(due.into_iter().map(submit)).await;
@@ -219,17 +226,6 @@ impl Service {
         self.parts.ledger.read(|state| OracleView::read(state, grid, &self.account, now)).inspect_err(unreadable).ok()
     }
 
-    async fn submit_operation(&self, (job, op): (BackgroundJob, Operation)) {
-        let on_signed = |id: TxId| {
-            self.parts.metrics.duties.count(job.as_str());
-            tracing::info!(job = job.as_str(), %id, "background job is submitting a transaction");
-        };
-        // The schedulers read the result from the ledger state.
-        if let Err(error) = self.parts.ledger.wallet().execute(op, on_signed).await {
-            tracing::info!(job = job.as_str(), %error, "transaction submission failed; will retry");
-        }
-    }
-
     /// Updates the job metrics, and logs a warning once when the account cannot pay a fee.
     fn publish_status(&mut self) {
         let rows = self.handle.rows();
@@ -254,7 +250,18 @@ impl Service {
     }
 }
 
-fn unreadable(error: &StateError) {
+pub(super) async fn submit_operation(parts: &BackgroundJobParts, (job, op): (BackgroundJob, Operation)) {
+    let on_signed = |id: TxId| {
+        parts.metrics.duties.count(job.as_str());
+        tracing::info!(job = job.as_str(), %id, "background job is submitting a transaction");
+    };
+    // The schedulers read the result from the ledger state.
+    if let Err(error) = parts.ledger.wallet().execute(op, on_signed).await {
+        tracing::info!(job = job.as_str(), %error, "transaction submission failed; will retry");
+    }
+}
+
+pub(super) fn unreadable(error: &StateError) {
     tracing::error!(%error, "cannot read the ledger");
 }
 

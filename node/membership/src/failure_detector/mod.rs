@@ -3,6 +3,8 @@
 //! Once a second it evaluates the sectors that this node coordinates, probes suspected hosts as SWIM does, and publishes
 //! the result through [`crate::health::HealthHandle`].
 
+mod bonds;
+mod follower;
 mod probe;
 mod service;
 

@@ -13,10 +13,11 @@ use mesh30k_chain::LedgerHandle;
 use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
-use mesh30k_ledger::state::{StateError, StateRead};
-use mesh30k_ledger::types::{NodeId, SectorId};
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::types::{AccountId, NodeId, Scope, SectorId, Uftns};
 use mesh30k_membership_core::health::{
-    BreakerOverrides, HealthRules, HostWeights, LedgerHostRecord, Mode, ProbeOutcome, SectorMonitor, Thresholds,
+    BreakerOverrides, HealthBulletin, HealthRules, HealthView, HostWeights, LedgerHostRecord, MeshMonitor, Mode,
+    ProbeOutcome, SectorMonitor, Thresholds,
 };
 use mesh30k_runtime::roster::Roster;
 use mesh30k_runtime::shared_tick;
@@ -24,8 +25,9 @@ use mesh30k_runtime::supervise::spawn_restarted;
 use mesh30k_types::time::TimeUs;
 use tokio_util::sync::CancellationToken;
 
+use super::bonds::BondCache;
+use super::follower::{exchange_commands, follow};
 use super::probe::probe;
-use crate::control::{ControlAnswer, ControlRequest};
 use crate::health::commands::BreakerCommandStore;
 use crate::health::report;
 use crate::sectors::{SectorHandle, voters};
@@ -37,7 +39,10 @@ const RULES_EVERY_US: u64 = 30_000_000;
 /// Maximum number of concurrent probes. Further probes wait for a later iteration.
 const PROBES_MAX: usize = 32;
 const EXCHANGES_MAX: usize = 8;
-const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(3);
+/// After a roster change, the rules are kept for this long per node, because computing them takes time per node.
+const RULES_PER_NODE_US: u64 = 1_000;
+/// Up to this many sectors, the bulletin names every coordinator's term, so that ordinary nodes know all coordinators.
+const TERMS_MAX: usize = 16;
 
 /// Starts the health loop. Breaker commands are stored in the data directory `data`.
 pub fn start(sectors: &SectorHandle, ledger: &LedgerHandle, data: &Path, stop: &CancellationToken) {
@@ -47,6 +52,14 @@ pub fn start(sectors: &SectorHandle, ledger: &LedgerHandle, data: &Path, stop: &
     spawn_restarted("health", (sectors.clone(), orders, stop.clone()), |(sectors, orders, stop)| {
         Box::pin(Service::new(sectors, orders).run(stop))
     });
+    spawn_restarted("health-follower", (sectors.clone(), stop.clone()), |(sectors, stop)| {
+        Box::pin(async move {
+            tokio::select! {
+                () = stop.cancelled() => {}
+                () = follow(sectors) => {}
+            }
+        })
+    });
 }
 
 struct Service<'a> {
@@ -54,6 +67,11 @@ struct Service<'a> {
     orders: &'a BreakerCommandStore,
     /// The cached rules, the time at which they were read, and the roster used to compute them.
     rules: Option<(Arc<HealthRules>, TimeUs, Arc<Roster>)>,
+    bonds: BondCache,
+    /// Whether this node was ordinary in the last check.
+    is_ordinary: bool,
+    /// The time at which the last bulletin was published.
+    published: TimeUs,
     monitors: BTreeMap<SectorId, SectorMonitor>,
     probes: FuturesUnordered<BoxFuture<'a, (SectorId, NodeId, ProbeOutcome)>>,
     exchanges: FuturesUnordered<BoxFuture<'a, ()>>,
@@ -61,8 +79,18 @@ struct Service<'a> {
 
 impl<'a> Service<'a> {
     fn new(sectors: &'a SectorHandle, orders: &'a BreakerCommandStore) -> Self {
-        let (probes, exchanges) = Default::default();
-        Self { sectors, orders, rules: None, monitors: BTreeMap::new(), probes, exchanges }
+        let (bonds, published, probes, exchanges) = Default::default();
+        Self {
+            sectors,
+            orders,
+            rules: None,
+            bonds,
+            is_ordinary: false,
+            published,
+            monitors: BTreeMap::new(),
+            probes,
+            exchanges,
+        }
     }
 
     async fn run(mut self, stop: &CancellationToken) {
@@ -84,6 +112,10 @@ impl<'a> Service<'a> {
     }
 
     fn tick(&mut self, now: TimeUs) -> Result<(), StateError> {
+        let is_ordinary = self.sectors.is_ordinary();
+        if std::mem::replace(&mut self.is_ordinary, is_ordinary) != is_ordinary {
+            self.on_role_change();
+        }
         let (health, post, rules) = (self.sectors.health(), self.sectors.post(), self.rules(now)?);
         let (book, coordinated) = (self.orders.book().clone(), self.sectors.coordinated());
         self.monitors.retain(|sector, _| coordinated.contains(sector));
@@ -92,10 +124,15 @@ impl<'a> Service<'a> {
             self.check_sector(now, sector, &rules, &book);
         }
         self.sync_commands(&book);
-        let (old, mut new) = (health.view(), health.state().mesh.poll(now, &rules, &book));
+        let (old, mut state) = (health.view(), health.state());
+        let mut new =
+            if is_ordinary { state.followed.view(now, &rules, &book) } else { state.mesh.poll(now, &rules, &book) };
+        drop(state);
         if self.orders.ledger.genesis().kind().is_private() {
             // The machines of a private mesh are often switched off. That is no reason to refuse work on the others.
             new.mode = new.mode.and(Some(Mode::Full));
+        } else if !is_ordinary {
+            self.publish_bulletin(now, &new, &book);
         }
         report::measure(&post.metrics().health, &new);
         if *old != new {
@@ -105,17 +142,52 @@ impl<'a> Service<'a> {
         Ok(())
     }
 
+    /// Discards the state of the previous role. A former hub keeps its view until its own hubs correct it.
+    fn on_role_change(&mut self) {
+        (self.rules, self.bonds) = (None, BondCache::default());
+        let health = self.sectors.health();
+        let followed = HealthBulletin::of(&health.view());
+        health.0.bulletins.send_replace(None);
+        let mut state = health.state();
+        (state.mesh, state.followed) = (MeshMonitor::default(), followed);
+    }
+
+    fn publish_bulletin(&mut self, now: TimeUs, view: &HealthView, book: &BreakerOverrides) {
+        let (sectors, roster, mut new) = (self.sectors, self.sectors.roster(), HealthBulletin::of(view));
+        (new.conflicts, new.orders) = (sectors.conflict_counts(), book.digest());
+        if roster.sectors.len() <= TERMS_MAX {
+            let term_of = |sector: &SectorId| Some((*sector, sectors.coordinator_of(*sector)?.term));
+            new.terms = roster.sectors.keys().filter_map(term_of).collect();
+        }
+        let (bulletins, age_us) = (&sectors.health().0.bulletins, now.since_us(self.published));
+        let is_due = bulletins.borrow().as_ref().is_none_or(|(_, last)| new.replaces(last, age_us));
+        if is_due {
+            bulletins.send_replace(Some((new.hash(), new)));
+            self.published = now;
+        }
+    }
+
     fn rules(&mut self, now: TimeUs) -> Result<Arc<HealthRules>, StateError> {
         let roster = self.sectors.roster();
-        if let Some((rules, at, of)) = &self.rules
-            && Arc::ptr_eq(of, &roster)
-            && now.since_us(*at).unsigned_abs() < RULES_EVERY_US
-        {
-            return Ok(Arc::clone(rules));
+        if let Some((rules, at, of)) = &self.rules {
+            let after_change_us = (roster.nodes.len() as u64).saturating_mul(RULES_PER_NODE_US).min(RULES_EVERY_US);
+            let valid_us = if Arc::ptr_eq(of, &roster) { RULES_EVERY_US } else { after_change_us };
+            if now.since_us(*at).unsigned_abs() < valid_us {
+                return Ok(Arc::clone(rules));
+            }
         }
         let operators = self.orders.operators()?;
         self.orders.book().prune(&operators, now.to_ms());
-        let rules = Arc::new(self.orders.ledger.read(|state| read_rules(state, &roster))?);
+        let ledger = &self.orders.ledger;
+        let rules = Arc::new(HealthRules {
+            thresholds: ledger.read(|state| Thresholds::read(state))?,
+            census: if self.is_ordinary {
+                HostWeights::default()
+            } else {
+                read_weights(ledger, &roster, &mut self.bonds)?
+            },
+            has_second_operator: ledger.read(|state| query::operators(state))?.threshold > 1,
+        });
         self.rules = Some((Arc::clone(&rules), now, roster));
         Ok(rules)
     }
@@ -157,20 +229,24 @@ impl<'a> Service<'a> {
     fn sync_commands(&mut self, book: &BreakerOverrides) {
         let (sectors, digest) = (self.sectors, book.digest());
         let mut state = sectors.health().state();
+        if self.is_ordinary {
+            // An operator has submitted a command here. The hubs spread it.
+            if self.exchanges.len() < EXCHANGES_MAX && !std::mem::take(&mut state.to_compare).is_empty() {
+                for node in first_recipients(sectors, book) {
+                    self.exchanges.push(Box::pin(exchange_commands(sectors, node)));
+                }
+            }
+            return;
+        }
         while self.exchanges.len() < EXCHANGES_MAX
             && let Some(sector) = state.to_compare.pop_first()
         {
             if state.mesh.last(sector).and_then(|health| health.orders) == digest {
                 continue;
             }
-            let request = ControlRequest::BreakerOrders(book.all());
             self.exchanges.push(Box::pin(async move {
                 let Some(other) = sectors.coordinator_of(sector).filter(|it| it.node != sectors.me()) else { return };
-                // A failed exchange is retried after the next summary.
-                let answer = sectors.post().ask(other.node, request, EXCHANGE_TIMEOUT).await;
-                if let Ok(ControlAnswer::BreakerOrders(theirs)) = answer {
-                    sectors.health().exchange(theirs, sectors.now());
-                }
+                exchange_commands(sectors, other.node).await;
             }));
         }
     }
@@ -187,24 +263,41 @@ fn witnesses(roster: &Roster, census: &HostWeights, sector: SectorId, but: [Node
     voters(roster, sector).iter().copied().chain(hosts).filter(|node| named.insert(*node)).collect()
 }
 
-fn read_rules(state: &dyn StateRead, roster: &Roster) -> Result<HealthRules, StateError> {
-    let mut hosts = Vec::new();
-    for record in roster.nodes.values().map(|node| &node.record) {
-        let Some(sector) = record.sector else { continue };
-        let bonds = query::bond(state, &record.account)?.unwrap_or_default();
-        hosts.push(LedgerHostRecord {
-            node: record.id,
-            sector,
-            agents: record.agents.iter().map(|range| range.count).fold(0, u32::saturating_add),
-            service: record.service,
-            account: record.account,
-            bond: bonds.bonded.get(&StakeRole::Host).copied().unwrap_or_default(),
+/// Returns an ordinary node's hubs, and the voters of the sector that the newest command is about.
+fn first_recipients(sectors: &SectorHandle, book: &BreakerOverrides) -> BTreeSet<NodeId> {
+    let mut nodes: BTreeSet<NodeId> = sectors.post().roster().hubs().connected().iter().map(|hub| hub.node).collect();
+    let sector =
+        book.all().into_iter().max_by_key(|signed| signed.issued).and_then(|signed| match signed.order.scope {
+            Scope::Sector(sector) => Some(sector),
+            Scope::Cluster(cluster) => Some(cluster.sector),
+            Scope::Global | Scope::Agent(_) => None,
         });
+    if let Some(sector) = sector {
+        nodes.extend(voters(&sectors.roster(), sector));
     }
-    let unproven_agents_max = u32::try_from(query::parameter(state, Parameter::NewHostAgents)?).unwrap_or(u32::MAX);
-    Ok(HealthRules {
-        thresholds: Thresholds::read(state)?,
-        census: HostWeights::take(&hosts, unproven_agents_max),
-        has_second_operator: query::operators(state)?.threshold > 1,
-    })
+    nodes
+}
+
+fn read_weights(ledger: &LedgerHandle, roster: &Roster, bonds: &mut BondCache) -> Result<HostWeights, StateError> {
+    let placed = || roster.nodes.values().filter_map(|node| Some((&node.record, node.record.sector?)));
+    let read = |accounts: &[AccountId]| {
+        ledger.read(|state| {
+            let host_bond = |account: &AccountId| -> Result<Uftns, StateError> {
+                let bonds = query::bond(state, account)?.unwrap_or_default();
+                Ok(bonds.bonded.get(&StakeRole::Host).copied().unwrap_or_default())
+            };
+            accounts.iter().map(host_bond).collect::<Result<Vec<Uftns>, StateError>>()
+        })
+    };
+    bonds.refresh(&placed().map(|(record, _)| record.account).collect(), read)?;
+    let hosts = placed().map(|(record, sector)| LedgerHostRecord {
+        node: record.id,
+        sector,
+        agents: record.agents.iter().map(|range| range.count).fold(0, u32::saturating_add),
+        service: record.service,
+        account: record.account,
+        bond: bonds.get(&record.account),
+    });
+    let unproven_agents_max = ledger.read(|state| query::parameter(state, Parameter::NewHostAgents))?;
+    Ok(HostWeights::take(&hosts.collect::<Vec<_>>(), u32::try_from(unproven_agents_max).unwrap_or(u32::MAX)))
 }

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use mesh30k_api::health::HealthReport;
-use mesh30k_ledger::types::SectorId;
-use mesh30k_membership_core::health::{BreakerCommand, HealthView, MeshMonitor, Mode, SectorHealth};
+use mesh30k_ledger::types::{Hash, SectorId};
+use mesh30k_membership_core::health::{BreakerCommand, HealthBulletin, HealthView, MeshMonitor, Mode, SectorHealth};
 use mesh30k_types::command::SignedCommand;
 use mesh30k_types::time::TimeUs;
 use tokio::sync::{Notify, watch};
@@ -15,9 +15,13 @@ use super::commands::{ApplyBreakerError, BreakerCommandStore};
 
 /// Maximum time to wait for a breaker command to take effect before responding.
 const VISIBLE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum time for which a hub holds a poll of its bulletin.
+pub(crate) const BULLETIN_HOLD: Duration = Duration::from_secs(15);
 
 #[derive(Default)]
 pub(crate) struct HealthState {
+    /// On an ordinary node, what its hubs agree on.
+    pub(crate) followed: HealthBulletin,
     pub(crate) mesh: MeshMonitor,
     /// This node's health reports for the sectors that it coordinates.
     pub(crate) own: BTreeMap<SectorId, SectorHealth>,
@@ -29,6 +33,8 @@ pub(crate) struct HealthState {
 pub(crate) struct Inner {
     state: Mutex<HealthState>,
     pub(crate) views: watch::Sender<Arc<HealthView>>,
+    /// The bulletin that this node serves as a hub, with its hash. `None` before the first health check.
+    pub(crate) bulletins: watch::Sender<Option<(Hash, HealthBulletin)>>,
     pub(crate) orders: OnceLock<Arc<BreakerCommandStore>>,
     /// Wakes the health loop immediately.
     pub(crate) wake: Notify,
@@ -95,6 +101,26 @@ impl HealthHandle {
             Err(error) => tracing::debug!(%error, "rejected breaker commands from another node"),
         }
         orders.book().all()
+    }
+
+    /// Returns the digest of this node's breaker commands.
+    pub(crate) fn orders_digest(&self) -> Option<Hash> {
+        self.0.orders.get()?.book().digest()
+    }
+
+    /// Returns this node's bulletin unless its hash is `known`. With `waits`, waits up to [`BULLETIN_HOLD`] for a change.
+    pub(crate) async fn bulletin(&self, known: Option<Hash>, waits: bool) -> Option<Box<HealthBulletin>> {
+        let mut bulletins = self.0.bulletins.subscribe();
+        let is_new = |it: &Option<(Hash, HealthBulletin)>| it.as_ref().is_some_and(|(hash, _)| Some(*hash) != known);
+        let hold = if waits { BULLETIN_HOLD } else { Duration::ZERO };
+        let newest = tokio::time::timeout(hold, bulletins.wait_for(is_new)).await.ok()?.ok()?;
+        newest.as_ref().map(|(_, bulletin)| Box::new(bulletin.clone()))
+    }
+
+    /// Records what an ordinary node's hubs agree on.
+    pub(crate) fn follow(&self, agreed: HealthBulletin) {
+        self.state().followed = agreed;
+        self.0.wake.notify_one();
     }
 
     /// Records the health report from a sector's latest summary.

@@ -4,8 +4,8 @@
 //! once per second, and this module stores and reports the results:
 //!
 //! - A coordinator probes each suspected host, first directly and then through other nodes, as in SWIM.
-//! - The coordinator publishes the sector's health in the sector summary. Each node combines the summaries into its
-//!   view of the breakers and the operating mode.
+//! - The coordinator publishes the sector's health in the sector summary. Validators and hubs combine the summaries
+//!   into their view of the breakers and the operating mode. Ordinary nodes poll that view from their hubs.
 //! - Operator breaker commands are stored on every node and spread by anti-entropy, so they survive a restart of the
 //!   whole mesh.
 //! - Every change is written to the event log.
@@ -17,4 +17,5 @@ mod handle;
 pub(crate) mod report;
 
 pub use commands::ApplyBreakerError;
+pub(crate) use handle::BULLETIN_HOLD;
 pub use handle::HealthHandle;

@@ -5,8 +5,8 @@
 //!
 //! 1. [`Registrar::join`] registers the node, and then its agents in batches. A validator pays the fee. In return the
 //!    node solves a proof-of-work puzzle, if the ledger requires one.
-//! 2. [`Registrar::keep`] then reports address changes. A new host may register only a few agents, so this method also
-//!    registers the remaining agents once that limit is lifted.
+//! 2. [`Registrar::keep`] then reports changes of address and of `p2p.hub`. A new host may register only a few agents,
+//!    so this method also registers the remaining agents once that limit is lifted.
 //!
 //! In a private mesh, the genesis or the admission has already created the node's record. The node waits until it has
 //! synced that record, and then submits its addresses and agents itself, free of charge.
@@ -26,7 +26,7 @@ use mesh30k_chain::{LedgerHandle, SponsorAnswer, SponsorRequest, TxMessage, TxSt
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::features::topology::{AgentRegistration, MAX_ADDRESSES, NodeRegistration, PROVEN_DAYS};
-use mesh30k_ledger::operation::{ChangeAddresses, Declare, Operation, RegisterHost};
+use mesh30k_ledger::operation::{ChangeAddresses, Declare, Operation, RegisterHost, Volunteer};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
@@ -63,6 +63,8 @@ pub struct HostProfile {
     /// The addresses at which other nodes can reach the host.
     pub findings: ReachabilityWatch,
     pub region: Region,
+    /// Whether the host volunteers as a hub.
+    pub is_volunteer: bool,
     /// The class and capabilities of each agent, in registration order.
     pub agents: Vec<(AgentClass, Capabilities)>,
 }
@@ -104,6 +106,7 @@ pub struct Registrar {
     /// Set until a member of a private mesh has tried to publish its addresses ahead of its agents.
     addresses_go_first: bool,
     new_region: Backoff,
+    volunteering: Backoff,
 }
 
 impl Registrar {
@@ -125,6 +128,7 @@ impl Registrar {
             more_agents,
             addresses_go_first,
             new_region: Backoff::default(),
+            volunteering: Backoff::default(),
         }
     }
 
@@ -199,6 +203,10 @@ impl Registrar {
             self.submit_operation(known, Operation::ChangeAddresses(ChangeAddresses { addresses })).await
         } else if known.agents < self.wanted(known.agents_max) && self.more_agents.allows(now) {
             self.register(known).await
+        } else if self.has_changed_offer(&known) && self.volunteering.allows(now) {
+            let volunteer = Volunteer { is_volunteer: self.profile.is_volunteer };
+            let executed = self.ledger.wallet().execute(Operation::Volunteer(volunteer), |_| {}).await;
+            executed.map(drop).map_err(|error| error.to_string())
         } else if self.has_moved(&known) && self.new_region.allows(now) {
             let declare = Declare { what: Declaration::Region(self.profile.region), evidence: Hash::ZERO };
             let executed = self.ledger.wallet().execute(Operation::Declare(declare), |_| {}).await;
@@ -206,6 +214,13 @@ impl Registrar {
         } else {
             Ok(())
         }
+    }
+
+    /// Returns whether `p2p.hub` differs from the ledger's record on a public network.
+    fn has_changed_offer(&self, known: &Registration) -> bool {
+        let roster = self.ledger.roster();
+        let recorded = known.node.and_then(|node| roster.nodes.get(&node)).map(|node| node.record.service.is_volunteer);
+        !self.control.is_private() && recorded.is_some_and(|recorded| recorded != self.profile.is_volunteer)
     }
 
     /// Returns whether the configured region differs from the one on the ledger, and the ledger allows the change.
@@ -299,6 +314,7 @@ impl Registrar {
                 store_id: self.profile.store_id,
                 addresses: self.present_addresses().into_iter().flatten().take(MAX_ADDRESSES).collect(),
                 region: self.profile.region,
+                is_volunteer: self.profile.is_volunteer,
             };
             node.sign(&self.ledger.context(), &self.account(), &transport)
         });
@@ -361,16 +377,24 @@ impl Registrar {
         }
     }
 
-    /// Picks a connected validator, round-robin.
+    /// Picks a validator, round-robin. Connected ones are preferred; the request dials any other.
+    ///
+    /// An ordinary node has no preference, because it is connected only to the validator that it last asked.
     fn next_sponsor(&mut self) -> Option<(PeerId, AccountId)> {
         let roster = self.ledger.roster();
         let validators = self.ledger.read(|state| query::validator_set(state)).ok()?;
         let seats = validators.0.iter();
-        let known = seats.filter_map(|seat| Some((roster.peer_of(seat.node)?, seat.account)));
-        let connected: Vec<_> = known.filter(|(peer, _)| self.control.is_connected(peer)).collect();
-        let turn = self.attempt.checked_rem(connected.len())?;
+        let mut known: Vec<_> = seats.filter_map(|seat| Some((roster.peer_of(seat.node)?, seat.account))).collect();
+        if self.ledger.shared_roster().hubs().is_ordinary() {
+            let own = roster.node_of(&self.control.local_peer_id()).map_or(0, |node| node.0);
+            let first = own.checked_rem(known.len() as u64)?;
+            known.rotate_left(usize::try_from(first).ok()?);
+        } else if known.iter().any(|(peer, _)| self.control.is_connected(peer)) {
+            known.retain(|(peer, _)| self.control.is_connected(peer));
+        }
+        let turn = self.attempt.checked_rem(known.len())?;
         self.attempt = self.attempt.wrapping_add(1);
-        connected.get(turn).copied()
+        known.get(turn).copied()
     }
 
     async fn ask(&mut self, peer: PeerId, request: SponsorRequest) -> Result<Hash, String> {

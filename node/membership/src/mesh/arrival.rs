@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use mesh30k_api::event_log::ChangeKind;
 use mesh30k_arrival::{ArrivalHandle, MeshView};
-use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
+use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, Scope, SectorId};
 use mesh30k_membership_core::freeze::FreezeView;
 use mesh30k_membership_core::health::HealthView;
 use mesh30k_membership_core::heartbeat::AgentReport;
@@ -21,6 +22,16 @@ impl MeshView for MeshHandle {
 
     fn count_event(&self, sector: SectorId, outcome: EventOutcome, now: TimeUs) {
         self.sectors().sli_store().write(sector, |history| history.on_event(now, outcome));
+    }
+
+    fn log_calibration_lock(&self, locked: u32, own: &[AgentId]) {
+        if locked == 0 {
+            return self.journal().info(ChangeKind::Calibration, "agents", "unlocked", "this node knows of no lock");
+        }
+        let named: String = own.iter().map(|agent| format!(" {}", Scope::Agent(*agent))).collect();
+        let named = if own.is_empty() { named } else { format!("; in this node's clusters:{named}") };
+        let reason = format!("suspected timing attack: {locked} agents reported false processing times{named}");
+        self.journal().warn(ChangeKind::Calibration, "agents", "locked", reason);
     }
 
     fn lead(&self, cluster: ClusterId, now: TimeUs) -> Option<(NodeId, Tenure)> {

@@ -6,18 +6,22 @@ use std::sync::Arc;
 use mesh30k_api::mesh::HistoryAnswer;
 use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, SectorId, SpanMs};
 use mesh30k_membership_core::lead::{LeaseError, Tenure};
-use mesh30k_membership_core::registry::{GoneHost, Query, Record, RegistryView, Resolution};
+use mesh30k_membership_core::registry::{Breadth, FEW_SECTORS, GoneHost, RegistryView, Resolution, Search};
 use mesh30k_runtime::roster::Roster;
 use mesh30k_types::time::TimeUs;
 use tokio::sync::watch;
 
 use super::failover::Departures;
 use super::freeze::FreezeHandle;
+use super::search_cache::SearchCache;
 use super::trends::SharedTrends;
 use crate::control::{Coordinator, MeshClock, MeshTransport};
 use crate::event_log::EventLog;
 use crate::health::HealthHandle;
 use crate::sectors::SectorHandle;
+
+/// A mesh with more nodes is large, even if it has few sectors. Fetching a sector costs a signature check per host.
+const FEW_NODES: usize = 128;
 
 /// A handle to this node's view of the mesh. Clones share the same state.
 #[derive(Clone)]
@@ -26,12 +30,13 @@ pub struct MeshHandle {
     sectors: SectorHandle,
     freezes: FreezeHandle,
     trends: SharedTrends,
+    searches: SearchCache,
     pub(super) departures: Departures,
 }
 
 impl MeshHandle {
     pub(super) fn new(post: MeshTransport, sectors: SectorHandle, freezes: FreezeHandle, trends: SharedTrends) -> Self {
-        Self { post, sectors, freezes, trends, departures: Departures::default() }
+        Self { post, sectors, freezes, trends, searches: SearchCache::default(), departures: Departures::default() }
     }
 
     /// Returns an agent's impedance history. Only the voters of the agent's sector record it, so other nodes return
@@ -108,7 +113,7 @@ impl MeshHandle {
 
     /// Returns the current lead of a cluster.
     ///
-    /// It is known only for sectors that this node replicates: its own, and those in which it votes.
+    /// It is known only for this node's own sectors, including those in which it votes.
     #[must_use]
     pub fn lead_of(&self, cluster: ClusterId) -> Option<(NodeId, Tenure)> {
         self.sectors.lead_of(cluster, self.now())
@@ -140,16 +145,45 @@ impl MeshHandle {
         self.sectors.registry()
     }
 
-    /// Refreshes the sectors that this node does not replicate. Sectors whose voters do not respond within a few
-    /// seconds stay stale.
-    pub async fn refresh(&self) {
-        self.sectors.refresh_all().await;
+    /// Refreshes the `wanted` sectors that this node does not replicate, 16 at a time. Sectors whose voters do not respond
+    /// within a few seconds stay stale.
+    ///
+    /// This fetches whole sectors. To find agents, use [`Self::search`].
+    pub async fn refresh(&self, wanted: impl Fn(SectorId) -> bool) {
+        self.sectors.refresh_where(wanted).await;
     }
 
-    /// Finds the agents in the whole mesh that best match `query`.
-    pub async fn find(&self, query: &Query) -> Vec<Arc<Record>> {
-        self.refresh().await;
-        self.registry().find(query, self.now())
+    /// Returns whether the mesh is private, or so small that every query can fetch all sectors.
+    #[must_use]
+    pub fn is_small(&self) -> bool {
+        let roster = self.roster();
+        roster.sectors.len() <= FEW_SECTORS && roster.nodes.len() <= FEW_NODES
+            || self.post.roster().role_of(self.me()).is_none()
+    }
+
+    /// Returns a registry with agents that match `search`. It may contain other agents too.
+    ///
+    /// The search starts at `breadth` and widens until the registry `suffices` or the whole mesh is covered. `breadth` is
+    /// set to the last step. A small mesh is always covered completely. Results are up to 2 s old, or up to 15 s if
+    /// they have thousands of hosts.
+    pub async fn search(
+        &self,
+        search: &Search,
+        breadth: &mut Breadth,
+        suffices: impl Fn(&RegistryView) -> bool,
+    ) -> Arc<RegistryView> {
+        if self.is_small() {
+            *breadth = Breadth::Exhaustive;
+            self.refresh(|_| true).await;
+            return self.registry();
+        }
+        loop {
+            let registry = self.searches.get(&self.sectors, search, *breadth).await;
+            match breadth.wider() {
+                Some(wider) if !suffices(&registry) => *breadth = wider,
+                _ => return registry,
+            }
+        }
     }
 
     /// Returns whether a circuit breaker blocks all work for an agent, including half-open trial requests.
@@ -161,15 +195,15 @@ impl MeshHandle {
     /// Returns the reasons why this node is not ready, one sentence each. The list is empty if the node is ready.
     #[must_use]
     pub fn not_ready(&self) -> Vec<String> {
-        let (me, roster, kept) = (self.me(), self.roster(), self.sectors.kept());
+        let (me, roster, own) = (self.me(), self.roster(), self.sectors.own());
         let mut missing = Vec::new();
         if !self.clock().is_synced() {
             missing.push("the clock is not synchronised with mesh time yet".to_owned());
         }
-        if roster.hosted_by(me).next().is_some() && kept.is_empty() {
+        if roster.hosted_by(me).next().is_some() && own.is_empty() {
             missing.push("this node has no sector yet".to_owned());
         }
-        for sector in kept {
+        for sector in own {
             let is_hosted = roster.hosted_by(me).any(|agent| agent.cluster.sector == sector);
             if is_hosted && self.sectors.committed(sector, me) == 0 {
                 missing.push(format!("sector {sector} has not recorded this host's agents yet"));
@@ -182,7 +216,7 @@ impl MeshHandle {
         missing
     }
 
-    /// Describes each replicated sector that lacks a coordinator or a cluster lead.
+    /// Describes each of this node's own sectors that lacks a coordinator or a cluster lead.
     ///
     /// A joining node is not ready until this list is empty. A node that is already ready stays ready.
     #[must_use]
@@ -196,15 +230,15 @@ impl MeshHandle {
             let leaderless = clusters.filter(|cluster| self.sectors.lead_of(cluster.id, now).is_none()).count();
             (leaderless > 0).then(|| format!("sector {sector}: {leaderless} clusters currently have no lead"))
         };
-        self.sectors.kept().into_iter().filter_map(lack).collect()
+        self.sectors.own().into_iter().filter_map(lack).collect()
     }
 
-    /// Describes the offline hosts in the sectors that this node replicates, one sentence per sector.
+    /// Describes the offline hosts in this node's own sectors, one sentence per sector.
     #[must_use]
     pub fn gone(&self) -> Vec<String> {
         let now = self.now();
         let of = |sector| offline_hosts_message(sector, &self.sectors.gone(sector, now), now);
-        self.sectors.kept().into_iter().filter_map(of).collect()
+        self.sectors.own().into_iter().filter_map(of).collect()
     }
 }
 

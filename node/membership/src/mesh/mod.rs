@@ -21,6 +21,7 @@ mod heartbeats;
 mod layout;
 mod query;
 mod reports;
+mod search_cache;
 mod service;
 mod status;
 #[cfg(test)]

@@ -1,10 +1,12 @@
 //! Registry queries: agent search, and statistics per cluster, per sector or for the whole mesh.
 
+use std::collections::BTreeMap;
+
 use mesh30k_api::mesh::{FoundRow, StatisticsRow};
 use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AccountId, ClusterId, Scope};
 use mesh30k_membership_core::agent_state::AgentState;
-use mesh30k_membership_core::registry::{Query, Record, Summary};
+use mesh30k_membership_core::registry::{Breadth, Query, Record, Search, Summary};
 
 use super::handle::MeshHandle;
 use super::status::word;
@@ -22,24 +24,42 @@ pub enum StatisticsBy {
 
 impl MeshHandle {
     /// Returns the agents that match `query`, best first.
+    ///
+    /// In a large mesh, these are the best of the first sectors that have `query.n` matches.
     pub async fn found(&self, query: &Query) -> Vec<FoundRow> {
-        let (records, roster) = (self.find(query).await, self.roster());
+        let search = Search { query: query.clone(), ..Search::default() };
+        let registry = self
+            .search(&search, &mut Breadth::Narrow, |registry| registry.find(query, self.now()).len() >= query.n)
+            .await;
+        let (roster, now) = (self.roster(), self.now());
         let owner = |record: &Record| roster.nodes.get(&record.host).map(|node| node.record.account);
-        let (registry, now) = (self.registry(), self.now());
         let state = |record: &Record| registry.state(record.agent, now).unwrap_or(record.state);
+        let records = registry.find(query, now);
         records.iter().filter_map(|record| Some(found_row(record, owner(record)?, state(record)))).collect()
     }
 
     /// Returns statistics for all known sectors, in tree order.
+    ///
+    /// In a large mesh, the rows of the mesh and its sectors come from summaries, so they lag by up to one summary
+    /// interval. Only sectors without a summary are fetched. Rows by cluster fetch every sector.
     pub async fn statistics(&self, by: StatisticsBy) -> Vec<StatisticsRow> {
-        self.refresh().await;
-        let (registry, now) = (self.registry(), self.now());
+        let is_exact = self.is_small() || by == StatisticsBy::Cluster;
+        let mut totals = if is_exact { BTreeMap::new() } else { Box::pin(self.sectors().totals()).await };
+        self.refresh(|sector| !totals.contains_key(&sector)).await;
+        let (registry, roster, now) = (self.registry(), self.roster(), self.now());
+        totals.retain(|sector, _| roster.sectors.contains_key(sector));
+        for view in registry.sectors() {
+            totals.entry(view.sector()).or_insert_with(|| view.summary(now));
+        }
         match by {
-            StatisticsBy::Mesh => vec![statistics_row(Scope::Global, &registry.summary(now))],
-            StatisticsBy::Sector => registry
-                .sectors()
-                .map(|view| statistics_row(Scope::Sector(view.sector()), &view.summary(now)))
-                .collect(),
+            StatisticsBy::Mesh => {
+                let mut sum = Summary::default();
+                totals.values().for_each(|total| sum.merge(total));
+                vec![statistics_row(Scope::Global, &sum)]
+            }
+            StatisticsBy::Sector => {
+                totals.iter().map(|(sector, total)| statistics_row(Scope::Sector(*sector), total)).collect()
+            }
             StatisticsBy::Cluster => registry
                 .sectors()
                 .flat_map(|view| {

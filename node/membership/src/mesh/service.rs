@@ -12,7 +12,7 @@ use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_runtime::supervise::{spawn_critical, spawn_restarted};
 use mesh30k_runtime::telemetry::Metrics;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -90,6 +90,7 @@ impl MeshService {
             ledger: Arc::clone(&ledger),
             lead_relays: lead_relays.clone(),
             host: host_signals,
+            readers: Arc::new(Semaphore::new(Dispatcher::READERS_MAX)),
         };
         spawn_restarted("heartbeats", (dispatcher, inbox, local, stop.clone()), |(dispatcher, inbox, local, stop)| {
             Box::pin(serve(dispatcher, inbox, local, stop))

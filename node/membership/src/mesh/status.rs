@@ -1,5 +1,7 @@
 //! Status listings of the mesh: the topology tree and the agent list.
 
+use std::collections::BTreeSet;
+
 use mesh30k_api::mesh::{AgentRow, ClusterRow, MeshTree, SectorRow};
 use mesh30k_ledger::features::topology::{AgentRecord, SectorRecord};
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, SectorId};
@@ -43,9 +45,9 @@ pub(super) const fn word(state: AgentState) -> &'static str {
 
 impl MeshHandle {
     /// Returns the tree of the whole mesh. Sectors that this node does not replicate are fetched from their voters
-    /// first.
+    /// first, so the cost grows with the mesh.
     pub async fn tree(&self) -> MeshTree {
-        self.refresh().await;
+        self.refresh(|_| true).await;
         self.tree_now()
     }
 
@@ -57,10 +59,9 @@ impl MeshHandle {
         MeshTree { sectors, ..MeshTree::default() }
     }
 
-    /// Lists the agents in the whole mesh that match `filter`, sorted by id.
+    /// Lists the agents in the whole mesh that match `filter`, sorted by id. Fetches only their sectors.
     pub async fn agents(&self, filter: &AgentFilter) -> Vec<AgentRow> {
-        self.refresh().await;
-        let (roster, now, freezes) = (self.roster(), self.now(), self.freezes().view());
+        let roster = self.roster();
         let wanted = roster.agents.values().filter(|agent| {
             filter.sector.is_none_or(|sector| agent.cluster.sector == sector)
                 && filter.cluster.is_none_or(|cluster| agent.cluster == cluster)
@@ -68,7 +69,13 @@ impl MeshHandle {
                 && filter.agent.is_none_or(|id| agent.id == id)
                 && filter.class.is_none_or(|class| agent.class == class)
         });
-        let rows = wanted.map(|agent| self.agent_row(agent, &freezes, now));
+        // The state is known only after fetching, so a filter on it needs every agent's sector.
+        let limit = filter.limit.filter(|_| filter.state.is_none()).unwrap_or(usize::MAX);
+        let wanted: Vec<AgentRecord> = wanted.take(limit).copied().collect();
+        let sectors: BTreeSet<SectorId> = wanted.iter().map(|agent| agent.cluster.sector).collect();
+        self.refresh(|sector| sectors.contains(&sector)).await;
+        let (now, freezes) = (self.now(), self.freezes().view());
+        let rows = wanted.iter().map(|agent| self.agent_row(agent, &freezes, now));
         let rows = rows.filter(|row| filter.state.as_ref().is_none_or(|state| *state == row.state));
         rows.take(filter.limit.unwrap_or(usize::MAX)).collect()
     }

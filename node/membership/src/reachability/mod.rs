@@ -11,6 +11,9 @@
 //!
 //! An address is published only after a successful dial-back. If no validator answers, the previous result stays.
 //!
+//! An ordinary node asks its hubs instead of validators, and less often. The validator that sponsors an address change
+//! still dials the new address itself, so a lying hub cannot put a false address on the ledger.
+//!
 //! A private mesh has other witnesses and publishes more addresses; see `private.rs`.
 //!
 //! See docs/guides/nat.md.
@@ -29,8 +32,8 @@ use futures::future::join_all;
 use mesh30k_api::status::NatKind;
 use mesh30k_chain::LedgerHandle;
 use mesh30k_config::P2pSettings;
-use mesh30k_ledger::query;
 use mesh30k_p2p::{AcceptError, Control, DIAL_BACK_TIMEOUT, PeerId, PeerInfo, ip_of, port_of};
+use mesh30k_runtime::hubs::Hubs;
 use mesh30k_runtime::supervise::spawn_restarted;
 use mesh30k_runtime::{lanes, shared_tick};
 use tokio::sync::watch;
@@ -40,7 +43,8 @@ pub use self::finding::Reachability;
 use self::interfaces::scope_of_address;
 pub use self::interfaces::{LocalAddress, address_rows, local_addresses};
 use self::port_mapping::PortMapping;
-use self::wire::{DialBackRequest, DialBackResponse};
+pub use self::wire::DialBackRequest;
+use self::wire::DialBackResponse;
 
 /// Number of validators asked per check. Two are needed to determine the NAT type.
 const WITNESSES: usize = 2;
@@ -51,6 +55,8 @@ const ASK_SOON: Duration = Duration::from_millis(250);
 const ASK_AGAIN: Duration = Duration::from_secs(4);
 /// Interval while the result is stable.
 const ASK_EVERY: Duration = Duration::from_secs(60);
+/// Interval for an ordinary node whose result is stable. A new address breaks its connections, which causes a check.
+const ASK_SELDOM: Duration = Duration::from_secs(600);
 
 /// Watches the latest dial-back result. It is `None` until a validator has answered.
 pub type ReachabilityWatch = watch::Receiver<Option<Reachability>>;
@@ -78,6 +84,16 @@ pub fn start(
     Ok(findings)
 }
 
+fn connected_hubs(hubs: &Hubs) -> BTreeSet<PeerId> {
+    hubs.connected().iter().map(|hub| hub.peer).collect()
+}
+
+/// Waits until the connected hubs change in more than their order.
+async fn hubs_replaced(hubs: &Hubs) {
+    let (mut changes, before) = (hubs.changes(), connected_hubs(hubs));
+    while connected_hubs(hubs) == before && changes.changed().await.is_ok() {}
+}
+
 struct DialBackClient {
     ledger: LedgerHandle,
     control: Control,
@@ -94,7 +110,7 @@ impl DialBackClient {
         }
         // Spread nodes across the validators. A node keeps using the same validators while they answer.
         let mut first = self.control.local_peer_id().to_bytes().pop().map_or(0, usize::from);
-        let mut mapping = None;
+        let (mut mapping, hubs) = (None, self.ledger.shared_roster().hubs());
         loop {
             let Some(finding) = self.find(first, &mut mapping).await else {
                 first = first.wrapping_add(1);
@@ -104,8 +120,21 @@ impl DialBackClient {
             };
             // If the command queue is full, the next check retries.
             let _ = self.control.listen_at_relays(finding.addresses.is_empty());
-            shared_tick::sleep(if self.publish(finding) { ASK_AGAIN } else { ASK_EVERY }).await;
+            // A port mapping needs renewal, and a result that contradicts the ledger needs confirmation.
+            let is_settled = hubs.is_ordinary() && mapping.is_none() && self.agrees_with_ledger(&finding);
+            let pause = if is_settled { ASK_SELDOM } else { ASK_EVERY };
+            let pause = if self.publish(finding) { ASK_AGAIN } else { pause };
+            tokio::select! {
+                () = shared_tick::sleep(pause) => {}
+                () = hubs_replaced(hubs) => shared_tick::sleep(ASK_AGAIN).await,
+            }
         }
+    }
+
+    fn agrees_with_ledger(&self, finding: &Reachability) -> bool {
+        let roster = self.ledger.roster();
+        let me = roster.node_of(&self.control.local_peer_id());
+        me.is_some_and(|me| roster.is_reachable(me) != finding.addresses.is_empty())
     }
 
     /// Publishes a result. Returns whether it differs from the previous one.
@@ -159,14 +188,19 @@ impl DialBackClient {
         Reachability::of(&question, &answers, &listening.iter().filter_map(ip_of).collect::<Vec<_>>())
     }
 
-    /// Picks connected validators, starting at index `first`.
+    /// Picks connected validators, or an ordinary node's hubs, starting at index `first`.
     ///
     /// Only validators in the widest available address scope are used: internet, VPN, LAN, loopback. A validator on
     /// the same LAN could confirm an address that other nodes cannot reach.
     fn witnesses(&self, first: usize) -> Option<Vec<PeerId>> {
-        let (roster, validators) = (self.ledger.roster(), self.ledger.read(|state| query::validator_set(state)).ok()?);
-        let peers = validators.0.iter().filter_map(|seat| roster.peer_of(seat.node));
-        let peers: Vec<PeerInfo> = peers.filter_map(|peer| self.control.peer(&peer)).collect();
+        let (roster, shared) = (self.ledger.roster(), self.ledger.shared_roster());
+        let peers: Vec<PeerId> = if shared.hubs().is_ordinary() {
+            shared.hubs().connected().iter().map(|hub| hub.peer).collect()
+        } else {
+            shared.validators().iter().filter_map(|node| roster.peer_of(*node)).collect()
+        };
+        let peers: Vec<PeerInfo> =
+            peers.iter().filter_map(|peer| self.control.peer(peer)).filter(|it| !it.is_relayed()).collect();
         let scope = |peer: &PeerInfo| scope_of_address(&peer.address);
         let farthest = peers.iter().map(scope).max()?;
         let mut connected: Vec<PeerId> = peers.iter().filter(|it| scope(it) == farthest).map(|it| it.peer).collect();

@@ -1,4 +1,5 @@
-//! The dial-back server. A validator, or any member of a private mesh, dials the requesting node and reports the result.
+//! The dial-back server. A validator, a hub or any member of a private mesh dials the requesting node and reports the
+//! result.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,9 +21,11 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Co
         let Some(reply) = inbound.reply.take() else { continue };
         let admit = || {
             let pass = inbound.admit(&access::DIAL_BACK.quota).map_err(|over| over.to_string())?;
-            (control.is_private() || ledger.chain_status().is_validator)
+            let roster = ledger.roster();
+            let is_hub = roster.node_of(&control.local_peer_id()).is_some_and(|me| roster.is_hub(me));
+            (control.is_private() || is_hub || ledger.chain_status().is_validator)
                 .then_some(())
-                .ok_or("this node is not a validator")?;
+                .ok_or("this node is not a validator or a hub")?;
             let question: DialBackRequest = postcard::from_bytes(&inbound.body).map_err(|error| error.to_string())?;
             let peer = control
                 .peer(&inbound.peer)
@@ -30,7 +33,7 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Co
                 .ok_or("dial-back requires a direct connection, not a relayed one")?;
             let place = Arc::clone(&places)
                 .try_acquire_owned()
-                .map_err(|_| "too many dial-back requests; try another validator")?;
+                .map_err(|_| "too many dial-back requests; try another validator or hub")?;
             Ok::<_, String>((peer, question, (pass, place)))
         };
         match admit() {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// A dial-back request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum DialBackRequest {
+pub enum DialBackRequest {
     /// Dial these ports at the requester's observed IP address.
     Ports(Vec<u16>),
     /// Dial these multiaddresses, taken from the requester's configuration.

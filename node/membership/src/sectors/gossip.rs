@@ -1,5 +1,7 @@
 //! Handling of gossip messages from coordinators.
 
+use mesh30k_ledger::types::{Scope, SectorId};
+use mesh30k_membership_core::health::SectorHealth;
 use mesh30k_membership_core::registry::RegistryError;
 use mesh30k_p2p::ValidationResult;
 use mesh30k_runtime::supervise;
@@ -37,7 +39,10 @@ impl SectorHandle {
             return ValidationResult::Ignore;
         }
         match word {
-            SectorGossip::Leads { .. } => ValidationResult::Accept,
+            SectorGossip::Leads { .. } => {
+                self.health().state().mesh.on_announcement(self.now(), sector);
+                ValidationResult::Accept
+            }
             SectorGossip::Summary { summary, health, .. } => {
                 let is_ahead = summary.version > self.version(sector);
                 let accepted = self.on_summary(coordinator, summary);
@@ -59,6 +64,27 @@ impl SectorHandle {
         }
     }
 
+    /// Records the health report from an accepted summary.
+    pub(super) fn on_health(&self, sector: SectorId, health: Option<Box<SectorHealth>>) {
+        let Some(mut health) = health else { return };
+        let roster = self.roster();
+        let is_in_sector = |scope| match scope {
+            Scope::Global => false,
+            Scope::Sector(id) => id == sector,
+            Scope::Cluster(id) => id.sector == sector && roster.clusters.contains_key(&id),
+            Scope::Agent(id) => roster.agents.get(&id).is_some_and(|agent| agent.cluster.sector == sector),
+        };
+        health.confine(is_in_sector, |host| {
+            roster.nodes.get(&host).is_some_and(|node| node.record.sector == Some(sector))
+        });
+        // Avoid a thundering herd when a coordinator has a new breaker command. Coordinators fetch commands from each
+        // other. Other nodes fetch only from their own coordinator, unless it is silent.
+        let kept = self.kept();
+        let is_orphan = kept.is_subset(&self.health().view().silent);
+        let compares_orders = kept.contains(&sector) || is_orphan || !self.coordinated().is_empty();
+        self.health().on_sector_health(self.now(), sector, *health, compares_orders);
+    }
+
     fn on_delta(&self, delta: mesh30k_membership_core::lead::SectorDelta) {
         let sector = delta.sector;
         let host_key = |host| self.post().host_key(host);
@@ -71,9 +97,9 @@ impl SectorHandle {
     }
 
     /// Refreshes a sector's replica in the background.
-    pub fn refresh_soon(&self, sector: mesh30k_ledger::types::SectorId) {
+    pub fn refresh_soon(&self, sector: SectorId) {
         let handle = self.clone();
-        supervise::spawn("sector-news", async move { handle.refresh(sector).await });
+        supervise::spawn("sector-news", async move { handle.try_refresh(sector).await });
     }
 }
 

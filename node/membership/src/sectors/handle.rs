@@ -6,12 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
 use mesh30k_consensus::raft::Offence;
-use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, Scope, SectorId};
+use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, SectorId};
 use mesh30k_membership_core::conflict::ConflictCounts;
-use mesh30k_membership_core::fencing::{FencingToken, raft_term_of};
-use mesh30k_membership_core::health::SectorHealth;
-use mesh30k_membership_core::lead::{Lease, LeaseError, LeaseTable, SectorDelta, Tenure};
-use mesh30k_membership_core::registry::{AGENT_OFFLINE_AFTER_US, GoneHost, RegistryView, SectorSummary, SectorView};
+use mesh30k_membership_core::fencing::{FencingToken, generation_of, raft_term_of};
+use mesh30k_membership_core::lead::{Lease, LeaseError, LeaseTable, SectorDelta, SectorFeed, Tenure};
+use mesh30k_membership_core::registry::{GoneHost, RegistryView, SectorSummary, SectorView};
 use mesh30k_runtime::roster::Roster;
 use mesh30k_types::time::TimeUs;
 use tokio::sync::watch;
@@ -21,27 +20,13 @@ use super::leaders::{Leaders, SectorLeadership};
 use super::members;
 use super::published::PublishedRegistry;
 use super::replica::{AppliedDelta, ApplyDeltaError, Replica, Trust};
+use super::replicas::{FetchKind, Replicas};
 use super::store::SliStore;
 use crate::control::{Coordinator, CoordinatorClaim, MeshTransport};
 use crate::health::HealthHandle;
 
 /// The leases of all known sectors.
 pub type SectorLeases = BTreeMap<SectorId, LeaseTable>;
-
-/// A kind of background request to voters. At most one of each kind runs per sector.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum FetchKind {
-    Delta,
-    Leader,
-}
-
-#[derive(Default)]
-struct Replicas {
-    replicas: BTreeMap<SectorId, Replica>,
-    /// Sectors that are continuously replicated. The others are fetched on demand.
-    kept: BTreeSet<SectorId>,
-    fetches_running: BTreeSet<(SectorId, FetchKind)>,
-}
 
 struct Inner {
     post: MeshTransport,
@@ -55,6 +40,8 @@ struct Inner {
     registry: PublishedRegistry,
     leases: ArcSwap<SectorLeases>,
     changes: watch::Sender<u64>,
+    /// Wakes the polls that this node holds as a hub.
+    feed_changes: watch::Sender<()>,
     /// Sectors queued for a coordinator lookup after a cache miss.
     wanted: Mutex<BTreeSet<SectorId>>,
 }
@@ -93,6 +80,7 @@ impl SectorHandle {
             registry: PublishedRegistry::new(),
             leases: ArcSwap::from_pointee(SectorLeases::new()),
             changes: watch::Sender::new(0),
+            feed_changes: watch::Sender::new(()),
             wanted: Mutex::default(),
         }))
     }
@@ -129,6 +117,14 @@ impl SectorHandle {
         self.0.post.now()
     }
 
+    pub(crate) fn is_ordinary(&self) -> bool {
+        self.0.post.roster().hubs().is_ordinary()
+    }
+
+    pub(super) fn copies(&self) -> MutexGuard<'_, Replicas> {
+        lock(&self.0.copies)
+    }
+
     pub(crate) fn roster(&self) -> Arc<Roster> {
         self.0.post.roster().load()
     }
@@ -152,25 +148,30 @@ impl SectorHandle {
         known.unwrap_or_else(|| Arc::new(SectorView::empty(sector)))
     }
 
-    /// Returns the hosts of a sector that are offline at `now`. The list is empty if the local replica is stale.
+    /// Returns the hosts of a sector that are offline at `now`. The list is empty if the local state is stale.
     #[must_use]
     pub fn gone(&self, sector: SectorId, now: TimeUs) -> Vec<GoneHost> {
-        let is_known = self.refreshed(sector).is_some_and(|at| now.since_us(at) < AGENT_OFFLINE_AFTER_US);
-        if is_known { self.view(sector).gone(now) } else { Vec::new() }
+        self.copies().gone(sector, now)
     }
 
-    /// Returns the quarantined agents in the sectors that this node replicates.
+    /// Returns the quarantined agents in this node's own sectors.
     #[must_use]
     pub fn quarantined(&self) -> BTreeSet<AgentId> {
-        let copies = lock(&self.0.copies);
-        let kept = copies.kept.iter().filter_map(|sector| copies.replicas.get(sector));
-        kept.flat_map(|replica| replica.registry().quarantined()).collect()
+        self.copies().quarantined(&self.roster())
     }
 
     /// Returns the total conflict counts from the latest summary of each sector.
     #[must_use]
     pub fn conflict_counts(&self) -> ConflictCounts {
+        if self.is_ordinary() {
+            return self.health().state().followed.conflicts;
+        }
         lock(&self.0.leaders).conflict_counts()
+    }
+
+    /// Returns the latest known generation of a sector's Raft group.
+    pub(crate) fn generation(&self, sector: SectorId) -> u32 {
+        self.copies().generation(sector)
     }
 
     /// Returns the log position of the local replica of a sector.
@@ -185,11 +186,11 @@ impl SectorHandle {
         lock(&self.0.leaders).get(sector).map(|leading| leading.coordinator)
     }
 
-    /// Returns the last known coordinator of a sector. If none is known, schedules a request that asks the sector's
-    /// voters.
+    /// Returns the last known coordinator of a sector. Schedules a lookup if none is known, or if this node is ordinary
+    /// and so receives no announcements.
     pub(crate) fn find_coordinator(&self, sector: SectorId) -> Option<Coordinator> {
         let known = self.coordinator_of(sector);
-        if known.is_none() {
+        if known.is_none() || self.is_ordinary() {
             lock(&self.0.wanted).insert(sector);
         }
         known
@@ -217,7 +218,13 @@ impl SectorHandle {
         lock(&self.0.coordinated).clone()
     }
 
-    /// Returns the sectors that this node continuously replicates.
+    /// Returns the sectors in which this node is placed, hosts agents or votes. Their leases are always current.
+    #[must_use]
+    pub fn own(&self) -> BTreeSet<SectorId> {
+        self.copies().own.clone()
+    }
+
+    /// Returns the sectors whose registry this node continuously replicates. An ordinary node has none.
     #[must_use]
     pub fn kept(&self) -> BTreeSet<SectorId> {
         lock(&self.0.copies).kept.clone()
@@ -261,21 +268,13 @@ impl SectorHandle {
         self.0.changes.subscribe()
     }
 
-    /// Returns the latest known committed sequence number of `host`, or 0 if there is none.
-    pub(crate) fn committed(&self, sector: SectorId, host: NodeId) -> u64 {
-        let copies = lock(&self.0.copies);
-        copies.replicas.get(&sector).map_or(0, |replica| replica.registry().batches().newest_sequence(host))
+    pub(super) fn feed_changes(&self) -> watch::Receiver<()> {
+        self.0.feed_changes.subscribe()
     }
 
-    /// Returns the changes in the local replica after position `after`, or `None` if there is no replica.
-    pub(super) fn delta(&self, sector: SectorId, after: FencingToken) -> Option<SectorDelta> {
-        let copies = lock(&self.0.copies);
-        let replica = copies.replicas.get(&sector)?;
-        replica.refreshed()?;
-        let batches = replica.registry().since(after).iter().map(|batch| (**batch).clone()).collect();
-        let leases = replica.leases().iter().filter(|lease| lease.fencing > after).copied().collect();
-        let quarantine = replica.registry().quarantine().after(after);
-        Some(SectorDelta { sector, from: after, to: replica.version().max(after), batches, leases, quarantine })
+    /// Returns the latest known committed sequence number of `host`, or 0 if there is none.
+    pub(crate) fn committed(&self, sector: SectorId, host: NodeId) -> u64 {
+        self.copies().committed(sector, host, self.me())
     }
 
     /// Returns this node's replicated state of `sector`, or `None` if it is not a voter there.
@@ -324,36 +323,71 @@ impl SectorHandle {
         let replica = copies.replicas.entry(sector).or_insert_with(|| new_replica(&roster, sector));
         let fencings: BTreeMap<ClusterId, FencingToken> =
             replica.leases().iter().map(|lease| (lease.cluster, lease.fencing)).collect();
+        let status = |replica: &Replica| {
+            let live = replica.registry().view().hosts().filter(|(_, heartbeat)| heartbeat.is_live(now)).count();
+            (live, replica.registry().quarantine().since)
+        };
+        let before = status(replica);
         let taken = replica.follow(delta, trust, now)?;
+        let has_new_status = status(replica) != before;
+        let has_new_lease = replica.leases().iter().any(|lease| fencings.get(&lease.cluster) != Some(&lease.fencing));
         if copies.kept.contains(&sector) {
             taken.sent.iter().for_each(|sent| self.0.post.metrics().observe_visible(now.since_us(*sent)));
         }
         if taken.unsigned > 0 {
             tracing::warn!(%sector, batches = taken.unsigned, "sector update has heartbeat batches without a valid host signature");
         }
+        if taken.is_replaced {
+            self.0.registry.remove(sector);
+        }
         if taken.is_new {
-            self.publish(replica);
-            if replica.leases().iter().any(|lease| fencings.get(&lease.cluster) != Some(&lease.fencing)) {
+            self.publish(copies, sector);
+            if has_new_lease {
                 self.bump();
+            } else if has_new_status {
+                self.0.feed_changes.send_replace(());
             }
         }
         Ok(taken)
     }
 
+    /// Replaces the feed of a sector and publishes its leases.
+    pub(super) fn set_feed(&self, sector: SectorId, feed: SectorFeed) {
+        let mut copies = self.copies();
+        let has_new_lease = copies.leases(sector) != Some(&feed.leases);
+        copies.feeds.insert(sector, feed);
+        if has_new_lease {
+            self.publish(&copies, sector);
+            self.bump();
+        }
+    }
+
+    /// Drops the state of sectors that this node no longer uses.
+    pub(super) fn evict(&self) {
+        let mut copies = self.copies();
+        for sector in copies.evict(self.now()) {
+            self.publish(&copies, sector);
+            self.bump();
+        }
+    }
+
     /// Handles a topology change: updates each replica's agent registrations and each coordinator's candidates for
     /// cluster lead.
-    pub(super) fn on_topology(&self, roster: &Roster) {
+    pub(super) fn on_topology(&self, roster: &Roster, is_ordinary: bool) {
         let now = self.now();
         {
             let mut copies = lock(&self.0.copies);
-            copies.kept = roster.sectors_replicated_by(self.me());
+            copies.own = roster.sectors_replicated_by(self.me());
+            copies.kept =
+                if is_ordinary { roster.sectors_voted_in_by(self.me()).collect() } else { copies.own.clone() };
             for sector in copies.kept.clone() {
                 copies.replicas.entry(sector).or_insert_with(|| Replica::new(sector));
             }
+            let mut changed = Vec::new();
             for (sector, replica) in &mut copies.replicas {
-                replica.set_registrations(members::registrations(roster, *sector));
-                self.publish(replica);
+                changed.extend(replica.set_registrations(members::registrations(roster, *sector)).then_some(*sector));
             }
+            changed.into_iter().for_each(|sector| self.publish(&copies, sector));
         }
         for (sector, voter_state) in self.voter_states() {
             let (clusters, others) = members::candidates(roster, sector);
@@ -379,7 +413,13 @@ impl SectorHandle {
             // A known or older claim cannot replace the coordinator, so its votes need no verification.
             return lock(&self.0.leaders).on_claim(sector, claim.coordinator, self.now());
         }
-        let voters = members::voter_keys(&self.roster(), sector);
+        let roster = self.roster();
+        // Hubs are not trusted. A claim for a future generation would outrank the voters that replace them.
+        let is_ahead = generation_of(claim.coordinator.term) > members::group_of(&roster, sector).generation;
+        if is_ahead && !self.post().control().is_private() {
+            return false;
+        }
+        let voters = members::voter_keys(&roster, sector);
         members::is_elected(claim, sector, self.post().context(), &voters) && self.on_leader(sector, claim)
     }
 
@@ -403,27 +443,6 @@ impl SectorHandle {
     /// Records the summary of a coordinator that is already recorded. Returns `false` if it is stale.
     pub(super) fn on_summary(&self, coordinator: Coordinator, summary: SectorSummary) -> bool {
         lock(&self.0.leaders).on_summary(coordinator, summary, self.now())
-    }
-
-    /// Records the health report from an accepted summary.
-    pub(super) fn on_health(&self, sector: SectorId, health: Option<Box<SectorHealth>>) {
-        let Some(mut health) = health else { return };
-        let roster = self.roster();
-        let is_in_sector = |scope| match scope {
-            Scope::Global => false,
-            Scope::Sector(id) => id == sector,
-            Scope::Cluster(id) => id.sector == sector && roster.clusters.contains_key(&id),
-            Scope::Agent(id) => roster.agents.get(&id).is_some_and(|agent| agent.cluster.sector == sector),
-        };
-        health.confine(is_in_sector, |host| {
-            roster.nodes.get(&host).is_some_and(|node| node.record.sector == Some(sector))
-        });
-        // Avoid a thundering herd when a coordinator has a new breaker command. Coordinators fetch commands from each
-        // other. Other nodes fetch only from their own coordinator, unless it is silent.
-        let kept = self.kept();
-        let is_orphan = kept.is_subset(&self.health().view().silent);
-        let compares_orders = kept.contains(&sector) || is_orphan || !self.coordinated().is_empty();
-        self.health().on_sector_health(self.now(), sector, *health, compares_orders);
     }
 
     /// Records whether this node coordinates a sector, and returns the number of sectors that it now coordinates.
@@ -453,16 +472,20 @@ impl SectorHandle {
         is_new.then(|| FetchGuard { sectors: self, fetch: (sector, kind) })
     }
 
-    fn publish(&self, replica: &Replica) {
-        let view = replica.registry().view();
-        self.0.registry.publish(view);
+    fn publish(&self, copies: &Replicas, sector: SectorId) {
+        match copies.replicas.get(&sector) {
+            Some(replica) => self.0.registry.publish(replica.registry().view()),
+            None => self.0.registry.remove(sector),
+        }
         let mut leases = SectorLeases::clone(&self.0.leases.load());
-        leases.insert(view.sector(), replica.leases().clone());
+        leases.remove(&sector);
+        leases.extend(copies.leases(sector).map(|table| (sector, table.clone())));
         self.0.leases.store(Arc::new(leases));
     }
 
     fn bump(&self) {
         self.0.changes.send_modify(|count| *count = count.wrapping_add(1));
+        self.0.feed_changes.send_replace(());
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::types::{NodeId, SectorId};
 use mesh30k_membership_core::conflict::ConflictCounts;
+use mesh30k_membership_core::lead::summary_period_us;
 use mesh30k_membership_core::registry::SectorSummary;
 use mesh30k_types::time::TimeUs;
 
@@ -12,6 +13,8 @@ use crate::control::Coordinator;
 
 /// Maximum number of cached sectors, about ten times the expected number.
 const SECTORS_MAX: usize = 4_096;
+/// A summary is ignored after this many summary intervals.
+const SUMMARY_PERIODS_MAX: i64 = 3;
 
 /// The known leadership state of one sector.
 #[derive(Clone, Debug)]
@@ -24,6 +27,14 @@ pub struct SectorLeadership {
     pub heard: TimeUs,
     /// The latest summary, if one has arrived.
     pub summary: Option<SectorSummary>,
+}
+
+impl SectorLeadership {
+    /// Returns the summary, unless it is outdated for a mesh of `sectors` sectors.
+    pub(super) fn recent_summary(self, now: TimeUs, sectors: usize) -> Option<SectorSummary> {
+        let age_max_us = summary_period_us(sectors).saturating_mul(SUMMARY_PERIODS_MAX);
+        self.summary.filter(|summary| now.since_us(summary.at.wall) <= age_max_us)
+    }
 }
 
 /// The coordinator cache. Claims from a term older than the latest known term are ignored.
@@ -100,6 +111,14 @@ mod tests {
 
     fn leads(term: u64, node: u64) -> Coordinator {
         Coordinator { term, node: NodeId(node) }
+    }
+
+    #[test]
+    fn summary_expires_after_three_intervals() {
+        let summary = Some(SectorSummary::default());
+        let known = SectorLeadership { coordinator: leads(1, 1), votes: Vec::new(), heard: TimeUs(0), summary };
+        assert!(known.clone().recent_summary(TimeUs(60_000_000), 20).is_some());
+        assert!(known.recent_summary(TimeUs(60_000_001), 20).is_none());
     }
 
     #[test]

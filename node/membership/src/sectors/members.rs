@@ -114,7 +114,7 @@ pub(super) fn is_elected(
         && proof.is_valid(context, GroupId::sector(sector.0, 0, generation_of(term)), voters)
 }
 
-/// Returns the id of a sector's current Raft group. Its generation is always 0 on a public network.
+/// Returns the id of a sector's current Raft group.
 #[must_use]
 pub fn group_of(roster: &Roster, sector: SectorId) -> GroupId {
     GroupId::sector(sector.0, 0, roster.sectors.get(&sector).map_or(0, |record| record.generation))

@@ -10,7 +10,11 @@
 //! - [`SectorHandle`] gives other services non-blocking access to that state.
 //!
 //! A node follows its own sectors by gossip, detects gaps, and fetches missing updates from the voters. For other
-//! sectors it tracks only the coordinator and summary, and fetches details on demand.
+//! sectors it tracks only the coordinator and summary, and fetches details on demand. In a large mesh, an agent
+//! search fetches only a few hosts of a few sectors.
+//!
+//! An ordinary node of a public network gets no sector gossip. It long-polls a hub for the *feed* of its own sector: the
+//! coordinator, leases, quarantine, offline hosts and its own committed heartbeat. It fetches any registry on demand.
 //!
 //! On a public network, a sector keeps one Raft group and changes its voters by joint consensus. In a private mesh the
 //! old voters may be gone, so each change starts a new *generation*: a new group with an empty state. Hosts then resend
@@ -21,6 +25,7 @@
 //! signed votes of a majority. The voters suspend a coordinator that commits no leases.
 
 mod app;
+mod feed;
 mod fetch;
 mod gossip;
 mod handle;
@@ -30,6 +35,8 @@ mod members;
 mod paging;
 mod published;
 mod replica;
+mod replicas;
+mod search;
 mod service;
 mod slis;
 mod stall;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use mesh30k_ledger::types::SectorId;
 use mesh30k_membership_core::registry::{RegistryView, SectorView};
 
 /// The latest view of all known sectors.
@@ -31,6 +32,13 @@ impl PublishedRegistry {
     /// Publishes a newer view of one sector. An older view is ignored. Different sectors may be published concurrently.
     pub fn publish(&self, sector: &Arc<SectorView>) {
         self.0.rcu(|shown| shown.with_sector(Arc::clone(sector)));
+    }
+
+    /// Removes a sector's view, if there is one.
+    pub(super) fn remove(&self, sector: SectorId) {
+        if self.read(|shown| shown.sector(sector).is_some()) {
+            self.0.rcu(|shown| shown.without_sector(sector));
+        }
     }
 }
 

@@ -10,6 +10,9 @@ use mesh30k_membership_core::lead::{LeaseTable, SectorDelta};
 use mesh30k_membership_core::registry::{AgentRegistration, Registry, RegistryError};
 use mesh30k_types::time::TimeUs;
 
+/// A sector commits leases every 3 s. If updates do not advance a replica for this long, its position may be forged.
+const STUCK_AFTER_US: i64 = 10_000_000;
+
 /// An error from applying a sector update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyDeltaError {
@@ -26,6 +29,8 @@ pub enum ApplyDeltaError {
 pub struct AppliedDelta {
     /// Whether the replica changed.
     pub is_new: bool,
+    /// Whether the update replaced the replica, which may now have an earlier version.
+    pub is_replaced: bool,
     /// Number of batches skipped for lack of a valid host signature.
     pub unsigned: u64,
     /// The send times of the newly applied batches. Empty for a sector's first update, because its batches are
@@ -50,16 +55,29 @@ pub enum Trust<'a> {
 #[derive(Clone, Debug)]
 pub struct Replica {
     registry: Registry,
+    /// The last registrations that were set.
+    registrations: Option<Vec<AgentRegistration>>,
     leases: LeaseTable,
     /// The time at which the replica was last known to match a voter. `None` before the first update.
     refreshed: Option<TimeUs>,
+    /// The time at which the version last increased.
+    advanced: Option<TimeUs>,
+    /// Whether any update came from a peer. Its log positions are not signed.
+    has_peer_updates: bool,
 }
 
 impl Replica {
     /// Creates an empty replica of `sector`.
     #[must_use]
     pub fn new(sector: SectorId) -> Self {
-        Self { registry: Registry::new(sector), leases: LeaseTable::new(), refreshed: None }
+        Self {
+            registry: Registry::new(sector),
+            registrations: None,
+            leases: LeaseTable::new(),
+            refreshed: None,
+            advanced: None,
+            has_peer_updates: false,
+        }
     }
 
     #[must_use]
@@ -78,18 +96,40 @@ impl Replica {
         self.refreshed
     }
 
+    /// Returns whether any update came from a peer, so that the version may be forged.
+    #[must_use]
+    pub const fn has_peer_updates(&self) -> bool {
+        self.has_peer_updates
+    }
+
+    /// Returns whether updates from peers arrive but no longer advance the replica. Request the whole state then.
+    #[must_use]
+    pub fn is_stuck(&self) -> bool {
+        let times = self.refreshed.zip(self.advanced);
+        self.has_peer_updates
+            && times.is_some_and(|(refreshed, advanced)| refreshed.since_us(advanced) > STUCK_AFTER_US)
+    }
+
     /// Returns the log position that the replica has reached.
     #[must_use]
     pub fn version(&self) -> FencingToken {
         self.registry.version()
     }
 
-    /// Sets the sector's agent registrations from the ledger.
-    pub fn set_registrations(&mut self, registrations: Vec<AgentRegistration>) {
-        self.registry.set_registrations(registrations);
+    /// Sets the sector's agent registrations from the ledger. Returns whether they changed.
+    pub fn set_registrations(&mut self, registrations: Vec<AgentRegistration>) -> bool {
+        let is_changed = self.registrations.as_ref() != Some(&registrations);
+        if is_changed {
+            self.registry.set_registrations(registrations.iter().copied());
+            self.registrations = Some(registrations);
+        }
+        is_changed
     }
 
     /// Applies an update. Entries that were already applied are ignored.
+    ///
+    /// An update from the start of the log replaces a stuck replica. If it comes from this node's voter, it replaces
+    /// any replica with updates from peers.
     ///
     /// # Errors
     /// Returns [`ApplyDeltaError`]. After a gap, request the updates that follow [`Self::version`].
@@ -99,7 +139,31 @@ impl Replica {
         trust: Trust<'_>,
         now: TimeUs,
     ) -> Result<AppliedDelta, ApplyDeltaError> {
+        let is_suspect = if matches!(trust, Trust::OwnVoter) { self.has_peer_updates } else { self.is_stuck() };
+        if delta.from != FencingToken::NONE || !is_suspect {
+            return self.extend(delta, trust, now);
+        }
+        let mut fresh = Self::new(self.registry.view().sector());
+        fresh.set_registrations(self.registrations.clone().unwrap_or_default());
+        let taken = fresh.extend(delta, trust, now)?;
+        *self = fresh;
+        Ok(AppliedDelta { is_new: true, is_replaced: true, ..taken })
+    }
+
+    fn extend(
+        &mut self,
+        mut delta: SectorDelta,
+        trust: Trust<'_>,
+        now: TimeUs,
+    ) -> Result<AppliedDelta, ApplyDeltaError> {
         let before = self.version();
+        if matches!(trust, Trust::Checked { .. }) {
+            // A token beyond the update would outrank all later entries. A real one arrives again with the next update.
+            let to = delta.to;
+            delta.leases.retain(|lease| lease.fencing <= to);
+            delta.quarantine.take_if(|quarantine| quarantine.since > to);
+            self.has_peer_updates = true;
+        }
         let mut taken = AppliedDelta::default();
         if delta.from > before {
             return Err(RegistryError::Gap { from: delta.from, have: before }.into());
@@ -140,6 +204,9 @@ impl Replica {
             taken.is_new |= self.leases.follow(lease).unwrap_or(false);
         }
         self.refreshed = Some(now);
+        if delta.to > before {
+            self.advanced = Some(now);
+        }
         Ok(taken)
     }
 }
@@ -147,8 +214,9 @@ impl Replica {
 #[cfg(test)]
 mod tests {
     use mesh30k_ledger::keys::SecretKey;
-    use mesh30k_ledger::types::{AgentId, ChainId, Hash};
+    use mesh30k_ledger::types::{AgentId, ChainId, ClusterId, Hash};
     use mesh30k_membership_core::heartbeat::{BatchKind, CommittedBatch, HostBatch};
+    use mesh30k_membership_core::lead::Lease;
     use mesh30k_types::wire::Hlc;
 
     use super::*;
@@ -185,6 +253,37 @@ mod tests {
         assert!(!replica.follow(old, Trust::OwnVoter, TimeUs(3)).unwrap().is_new, "the old group is ignored");
         assert_eq!((replica.version(), replica.registry().batches().newest_sequence(NodeId(1))), (to, 900));
         assert!(replica.registry().quarantine().agents.is_empty());
+    }
+
+    #[test]
+    fn forged_position_is_replaced_by_the_whole_state() {
+        let (host, context) = (SecretKey::from_seed([1; 32]), context());
+        let key = |_: NodeId| Some(host.public());
+        let (checked, late) = (Trust::Checked { context: &context, host_key: &key }, TimeUs(STUCK_AFTER_US + 1));
+        let mut poisoned = Replica::new(SectorId(0));
+        let to = FencingToken::new(u64::MAX, u64::MAX);
+        poisoned.follow(SectorDelta { to, ..delta(0, 2, &host) }, checked, TimeUs(0)).unwrap();
+        let (mut cached, mut voting) = (poisoned.clone(), poisoned);
+        cached.follow(SectorDelta { from: to, to, batches: vec![], ..delta(0, 2, &host) }, checked, late).unwrap();
+        assert!(cached.is_stuck() && !voting.is_stuck());
+        for (replica, trust) in [(&mut cached, checked), (&mut voting, Trust::OwnVoter)] {
+            assert!(replica.follow(delta(0, 7, &host), trust, late).unwrap().is_replaced);
+            assert_eq!(replica.version(), FencingToken::new(1, 7));
+            assert_eq!((replica.registry().batches().newest_sequence(NodeId(1)), replica.is_stuck()), (7, false));
+        }
+    }
+
+    #[test]
+    fn tokens_beyond_an_update_are_ignored() {
+        let (host, context) = (SecretKey::from_seed([1; 32]), context());
+        let key = |_: NodeId| Some(host.public());
+        let (fencing, cluster) = (FencingToken::new(1, 3), ClusterId { sector: SectorId(0), index: 0 });
+        let leases = vec![Lease { cluster, lead: NodeId(1), deputy: None, from: TimeUs(0), until: TimeUs(9), fencing }];
+        let quarantine = Some(Quarantine { since: fencing, agents: [AgentId(7)].into() });
+        let (mut replica, forged) =
+            (Replica::new(SectorId(0)), SectorDelta { leases, quarantine, ..delta(0, 2, &host) });
+        replica.follow(forged, Trust::Checked { context: &context, host_key: &key }, TimeUs(0)).unwrap();
+        assert_eq!((replica.leases(), replica.registry().quarantine()), (&LeaseTable::new(), &Quarantine::default()));
     }
 
     #[test]

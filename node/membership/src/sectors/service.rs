@@ -13,9 +13,10 @@ use mesh30k_p2p::Control;
 use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_runtime::roster::Roster;
 use mesh30k_runtime::{lanes, shared_tick, supervise};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::handle::SectorHandle;
+use super::replica::Replica;
 use super::store::SliStore;
 use super::{members, voter};
 use crate::control::MeshTransport;
@@ -37,6 +38,11 @@ const LEADER_SILENT_MAX_US: i64 = 60_000_000;
 /// node to every other.
 const CONCURRENT_REQUESTS_MAX: usize = 8;
 const MESH_REQUESTS_MAX: usize = 64;
+
+/// An ordinary node looks up a coordinator that is in use again after this long. It asks its hubs, so it opens no
+/// connection and may run more lookups.
+const ORDINARY_SILENT_US: i64 = 5_000_000;
+const ORDINARY_REQUESTS_MAX: usize = 32;
 
 /// Dependencies of the sector service.
 pub struct SectorParts {
@@ -64,7 +70,11 @@ pub struct SectorService {
     is_left_behind: LeftBehind,
     seen: Option<Arc<Roster>>,
     voting: BTreeMap<SectorId, GroupId>,
-    subscribed: BTreeSet<SectorId>,
+    /// Whether this node was ordinary in the last reconciliation.
+    is_ordinary: bool,
+    subscribed: BTreeSet<String>,
+    /// The running feeds. Dropping a guard stops its feed.
+    feeds: BTreeMap<SectorId, DropGuard>,
 }
 
 impl SectorService {
@@ -81,7 +91,9 @@ impl SectorService {
             is_left_behind,
             seen: None,
             voting: BTreeMap::new(),
+            is_ordinary: false,
             subscribed: BTreeSet::new(),
+            feeds: BTreeMap::new(),
         };
         supervise::spawn_critical("sectors", service.run());
         handle
@@ -90,10 +102,14 @@ impl SectorService {
     async fn run(mut self) {
         let mut finals = self.ledger.finals();
         let control = self.handle.post().control().clone();
-        let mut has_summaries = subscribe(&control, lanes::TOPIC_SUMMARY).await;
+        let mut roles = self.handle.post().roster().hubs().changes();
         loop {
-            has_summaries = has_summaries || subscribe(&control, lanes::TOPIC_SUMMARY).await;
-            self.follow_topology(&control).await;
+            self.follow_topology().await;
+            self.follow_topics(&control).await;
+            self.follow_feeds();
+            if !control.is_private() {
+                self.handle.evict();
+            }
             self.dial_leads(&control);
             if !self.handle.is_retired() && (self.is_left_behind)() {
                 tracing::warn!(
@@ -104,19 +120,20 @@ impl SectorService {
             let is_hurried = self.refresh_replicas();
             tokio::select! {
                 () = self.stop.cancelled() => return,
+                Ok(()) = roles.changed() => {}
                 changed = finals.changed() => if changed.is_err() { return },
                 () = shared_tick::sleep(if is_hurried { FAST_POLL_INTERVAL } else { POLL_INTERVAL }) => {}
             }
         }
     }
 
-    async fn follow_topology(&mut self, control: &Control) {
+    async fn follow_topology(&mut self) {
         let roster = self.handle.roster();
-        let is_same = self.seen.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &roster));
-        let me = self.handle.me();
-        if !is_same {
-            self.handle.on_topology(&roster);
-            self.seen = Some(Arc::clone(&roster));
+        let before = self.seen.replace(Arc::clone(&roster));
+        let is_same = before.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &roster));
+        let (me, is_ordinary) = (self.handle.me(), self.handle.is_ordinary());
+        if std::mem::replace(&mut self.is_ordinary, is_ordinary) != is_ordinary || !is_same {
+            self.handle.on_topology(&roster, is_ordinary);
         }
         self.leave_groups(&roster).await;
         // Retry groups that failed to start, even if the topology has not changed.
@@ -134,25 +151,57 @@ impl SectorService {
             }
         }
         if !is_same {
-            self.delete_old_groups(&roster).await;
+            self.delete_old_groups(&roster, before.as_deref()).await;
         }
-        for sector in self.handle.kept() {
-            if !self.subscribed.contains(&sector) && subscribe(control, &lanes::topic_sector(sector)).await {
-                self.subscribed.insert(sector);
+    }
+
+    /// Subscribes to the topics of the replicated sectors and, unless this node is ordinary, to the summaries.
+    async fn follow_topics(&mut self, control: &Control) {
+        let mut wanted: BTreeSet<String> = self.handle.kept().into_iter().map(lanes::topic_sector).collect();
+        wanted.extend((!self.is_ordinary).then(|| lanes::TOPIC_SUMMARY.to_owned()));
+        // If the command queue is full, the next iteration retries.
+        self.subscribed.retain(|topic| wanted.contains(topic) || control.unsubscribe(topic).is_err());
+        for topic in wanted {
+            if !self.subscribed.contains(&topic) && subscribe(control, &topic).await {
+                self.subscribed.insert(topic);
             }
         }
     }
 
-    /// If other nodes cannot dial this node, opens outbound connections to its cluster leads, their deputies and its
-    /// sectors' voters.
+    /// Runs one feed for each own sector that this node does not replicate.
+    fn follow_feeds(&mut self) {
+        let wanted = &self.handle.own() - &self.handle.kept();
+        self.feeds.retain(|sector, _| wanted.contains(sector));
+        for sector in wanted {
+            self.feeds.entry(sector).or_insert_with(|| {
+                let (handle, stop) = (self.handle.clone(), self.stop.child_token());
+                let guard = stop.clone().drop_guard();
+                supervise::spawn_critical("sector-feed", async move {
+                    tokio::select! {
+                        () = stop.cancelled() => {}
+                        () = handle.follow_feed(sector) => {}
+                    }
+                });
+                guard
+            });
+        }
+    }
+
+    /// Keeps this node connected to its cluster leads, their deputies and its sectors' voters. Each call keeps those
+    /// connections from being closed as idle. In a private mesh, all members stay connected anyway.
     fn dial_leads(&self, control: &Control) {
         let (me, roster) = (self.handle.me(), self.handle.roster());
-        if roster.is_connectable(me) {
+        let is_ordinary = self.handle.post().roster().hubs().is_ordinary();
+        if control.is_private() {
             return;
         }
+        // The hub service redials the voters of this sector, with backoff.
+        let served = roster.nodes.get(&me).and_then(|node| node.record.sector).filter(|_| is_ordinary);
         let mut wanted = BTreeSet::new();
-        for cluster in roster.hosted_by(me).map(|agent| agent.cluster) {
-            wanted.extend(members::voters(&roster, cluster.sector));
+        for cluster in roster.hosted_by(me).map(|agent| agent.cluster).collect::<BTreeSet<_>>() {
+            if served != Some(cluster.sector) {
+                wanted.extend(members::voters(&roster, cluster.sector));
+            }
             let lease = self.handle.lease_of(cluster);
             wanted.extend(lease.into_iter().flat_map(|lease| lease.deputy.into_iter().chain([lease.lead])));
         }
@@ -184,8 +233,12 @@ impl SectorService {
     /// Deletes the logs of earlier generations and of groups in which this node was replaced, including those that ended
     /// while it was stopped. A voter that is named again must start with an empty log: with its old one, it would refuse
     /// the memberships that exclude it.
-    async fn delete_old_groups(&self, roster: &Roster) {
+    async fn delete_old_groups(&self, roster: &Roster, before: Option<&Roster>) {
         for record in roster.sectors.values().filter(|record| record.generation > 0 || record.replaced > 0) {
+            let old = before.and_then(|before| before.sectors.get(&record.id));
+            if old.is_some_and(|old| (old.generation, &old.voters) == (record.generation, &record.voters)) {
+                continue;
+            }
             let (sector, is_replaced) = (record.id, record.replaced > 0 && !record.voters.contains(&self.handle.me()));
             let first_kept = GroupId::sector(sector.0, 0, record.generation.saturating_add(is_replaced.into()));
             if let Err(error) = self.groups.delete_before(first_kept).await {
@@ -204,24 +257,28 @@ impl SectorService {
             let is_leaderless = self.handle.version(sector).generation() < generation
                 || self.handle.coordinator_of(sector).is_none_or(|known| generation_of(known.term) < generation);
             is_hurried |= refreshed.is_none() || is_leaderless;
-            if is_leaderless || refreshed.is_none_or(|at| now.since_us(at) > SILENT_AFTER_US) {
+            let is_stuck = self.handle.is_public_replica(sector, Replica::is_stuck);
+            if is_leaderless || is_stuck || refreshed.is_none_or(|at| now.since_us(at) > SILENT_AFTER_US) {
                 self.handle.refresh_soon(sector);
             }
         }
         // For other sectors, wait for summaries unless a caller needs the coordinator now. Querying every sector would
         // connect every node to every other.
-        let wanted = self.handle.take_wanted();
+        let mut wanted = self.handle.take_wanted();
+        wanted.retain(|sector| !self.feeds.contains_key(sector));
         is_hurried |= !wanted.is_empty();
         let sectors: BTreeSet<SectorId> = self.handle.kept().into_iter().chain(wanted).collect();
         let halves_us = (summary_period_us(roster.sectors.len()) / 2).saturating_mul(LEADER_SILENT_HALVES);
-        let silent_us = halves_us.min(LEADER_SILENT_MAX_US);
+        let (silent_us, lookups) = if self.is_ordinary {
+            (ORDINARY_SILENT_US, ORDINARY_REQUESTS_MAX)
+        } else {
+            (halves_us.min(LEADER_SILENT_MAX_US), concurrent_lookups(roster.nodes.len()))
+        };
         let unheard = sectors
             .iter()
             .filter(|sector| roster.sectors.contains_key(*sector))
             .filter(|sector| self.handle.leader_heard(**sector).is_none_or(|heard| now.since_us(heard) > silent_us));
-        for sector in
-            unheard.filter(|sector| !self.voting.contains_key(sector)).take(concurrent_lookups(roster.nodes.len()))
-        {
+        for sector in unheard.filter(|sector| !self.voting.contains_key(sector)).take(lookups) {
             let (handle, sector) = (self.handle.clone(), *sector);
             supervise::spawn("sector-leader", async move { handle.ask_who_leads(sector).await });
         }

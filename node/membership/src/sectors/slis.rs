@@ -26,6 +26,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 const SAMPLES_PER_SAVE: u8 = 6;
 /// Interval at which the daily counts for suggestions are collected.
 const DAILY_INTERVAL: Duration = Duration::from_secs(600);
+/// An ordinary node collects this many times less often while no client reads the SLIs, to save traffic.
+const ORDINARY_SLOWDOWN: u8 = 20;
 const CONCURRENT_REQUESTS_MAX: usize = 16;
 /// Timeout for a request to one voter.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -47,10 +49,13 @@ impl SectorHandle {
         };
         // Collect in a separate loop, so that a slow voter does not delay sampling or saving.
         let publish = async {
-            for turn in (0..SAMPLES_PER_SAVE).cycle() {
+            for turn in (0..SAMPLES_PER_SAVE * ORDINARY_SLOWDOWN).cycle() {
                 shared_tick::sleep(SAMPLE_INTERVAL).await;
-                if turn == 0 || self.sli_store().is_watched() {
-                    let report = self.report(self.kept().into_iter().collect(), Window::Total).await;
+                if turn == 0
+                    || turn.is_multiple_of(SAMPLES_PER_SAVE) && !self.is_ordinary()
+                    || self.sli_store().is_watched()
+                {
+                    let report = self.report(self.own().into_iter().collect(), Window::Total).await;
                     report.total.rows.iter().for_each(|row| self.post().metrics().set_target_met(&row.label, row.met));
                     self.sli_store().show(report.total);
                 }
@@ -64,11 +69,12 @@ impl SectorHandle {
         let mut pause = SAMPLE_INTERVAL;
         loop {
             shared_tick::sleep(pause).await;
-            let sectors = self.kept();
+            let sectors = self.own();
             let (sum, unresponsive) = self.gather(self.voters_of(&sectors), Window::Each(Granularity::Day)).await;
             // Just after a start, the node may not know its sectors or reach their voters yet.
             let is_complete = !sectors.is_empty() && unresponsive.is_empty();
-            pause = if is_complete { DAILY_INTERVAL } else { pause.saturating_mul(2).min(DAILY_INTERVAL) };
+            let interval = DAILY_INTERVAL.saturating_mul(if self.is_ordinary() { ORDINARY_SLOWDOWN.into() } else { 1 });
+            pause = if is_complete { interval } else { pause.saturating_mul(2).min(DAILY_INTERVAL) };
             self.sli_store().set_daily(DailyCounts { sectors, days: sum.periods });
         }
     }

@@ -9,8 +9,8 @@ use mesh30k_consensus::raft::{
     Electorate, Group, GroupError, GroupSet, Leadership, LeadershipWatch, OffenceKind, Timing,
 };
 use mesh30k_ledger::types::{NodeId, SectorId};
-use mesh30k_membership_core::fencing::sector_term;
-use mesh30k_membership_core::lead::{CoordinatorAction, SectorDelta, SectorEntry};
+use mesh30k_membership_core::fencing::{FencingToken, sector_term};
+use mesh30k_membership_core::lead::{ALIVE_EVERY_US, CoordinatorAction, SectorDelta, SectorEntry, summary_period_us};
 use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_runtime::roster::Roster;
 use mesh30k_runtime::{lanes, shared_tick, supervise};
@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::app::{SectorApp, SharedVoterState};
 use super::handle::SectorHandle;
 use super::members;
-use super::replica::Trust;
+use super::replica::{Replica, Trust};
 use super::stall::{STALL_US, StallWatch};
 use crate::control::{ControlNotice, Coordinator, CoordinatorClaim, SectorGossip};
 
@@ -86,8 +86,8 @@ pub(super) async fn start(
     if hub.post().control().is_private() {
         config.timing = Timing::PRIVATE_SECTOR;
     }
-    // Only the original voters bootstrap a group. Later voters are added by its existing members.
-    let founds = generation > 0 || roster.sectors.get(&sector).is_some_and(|record| record.replaced == 0);
+    // Only a generation's original voters bootstrap its group. Later voters are added by its existing members.
+    let founds = roster.sectors.get(&sector).is_some_and(|record| record.replaced == 0);
     let app = SectorApp::new(sector, generation, voter_state.clone());
     let group = groups.start(config, electorate(hub, sector), Box::new(app)).await?;
     let members = members::voters(roster, sector).iter().map(|voter| voter.0).collect();
@@ -184,7 +184,8 @@ impl Voter {
         let now = self.hub.now();
         let voter_state = self.voter_state.lock();
         let due = voter_state.coordinator.next_wakeup(&voter_state.state, now);
-        let announce = self.announce.map(|announce| announce.next);
+        // Without a claim nothing is announced, so a past deadline must not keep this loop busy.
+        let announce = self.announce.map(|announce| announce.next).filter(|next| *next > now);
         let wait_us = due.into_iter().chain(announce).min().map(|due| due.since_us(now));
         match wait_us.map(|wait_us| Duration::from_micros(wait_us.max(MIN_POLL_GAP_US).unsigned_abs())) {
             Some(wait) if wait < POLL_INTERVAL => tokio::time::sleep(wait),
@@ -344,8 +345,12 @@ impl Voter {
     /// Updates the local replica from the voter's state.
     fn refresh_replica(&self, now: TimeUs) {
         let have = self.hub.version(self.sector);
+        let has_peer_updates = self.hub.is_public_replica(self.sector, Replica::has_peer_updates);
         let delta = {
             let voter_state = self.voter_state.lock();
+            // A peer may have forged the replica's position, so replace the replica once this voter has caught up.
+            let replaces = has_peer_updates && voter_state.state.leases().iter().any(|lease| lease.until > now);
+            let have = if replaces { FencingToken::NONE } else { have };
             (voter_state.state.applied() > have).then(|| SectorDelta::of(&voter_state.state, have))
         };
         if let Some(delta) = delta
@@ -398,10 +403,14 @@ impl Voter {
 
     fn announce(&mut self, now: TimeUs, claim: CoordinatorClaim) {
         let Some(announce) = self.announce.filter(|announce| announce.next <= now) else { return };
-        let word = SectorGossip::Leads { sector: self.sector, claim };
-        self.hub.post().publish(lanes::TOPIC_SUMMARY, &word);
-        let (next, gap_us) = (now.plus_us(announce.gap_us), announce.gap_us.saturating_mul(2));
-        self.announce = (next <= announce.until).then_some(Announce { next, gap_us, ..announce });
+        let is_new = now <= announce.until;
+        // In a large mesh summaries are rare, so announcements continue as keepalives.
+        if is_new || summary_period_us(self.hub.roster().sectors.len()) > ALIVE_EVERY_US {
+            self.hub.post().publish(lanes::TOPIC_SUMMARY, &SectorGossip::Leads { sector: self.sector, claim });
+            self.hub.health().state().mesh.on_announcement(now, self.sector);
+        }
+        let gap_us = if is_new { announce.gap_us } else { ALIVE_EVERY_US };
+        self.announce = Some(Announce { next: now.plus_us(gap_us), gap_us: gap_us.saturating_mul(2), ..announce });
     }
 }
 

@@ -61,7 +61,7 @@ impl<'a> HealRun<'a> {
 
     /// Heals hosts, leadership, contexts and circuit breakers, in that order. Each step needs the ones before it.
     pub async fn run(mut self) -> HealReport {
-        self.mesh.refresh().await;
+        self.refresh().await;
         self.hosts().await;
         self.roles().await;
         self.contexts().await;
@@ -70,6 +70,12 @@ impl<'a> HealRun<'a> {
             self.mesh.journal().info(ChangeKind::Heal, self.request.scope(), "heal ordered", &self.report);
         }
         self.report
+    }
+
+    /// Fetches the sectors in the scope. Healing the whole mesh visits all of them.
+    async fn refresh(&self) {
+        let sectors: BTreeSet<_> = self.agents.iter().map(|agent| agent.cluster.sector).collect();
+        self.mesh.refresh(|sector| sectors.contains(&sector)).await;
     }
 
     async fn hosts(&mut self) {
@@ -145,7 +151,7 @@ impl<'a> HealRun<'a> {
         let filled = async {
             while !self.request.is_dry() && vacant.iter().any(|role_scope| self.holder(*role_scope).is_none()) {
                 sleep(POLL_INTERVAL).await;
-                self.mesh.refresh().await;
+                self.refresh().await;
             }
         };
         // Roles that are still vacant are reported below.

@@ -98,6 +98,8 @@ pub struct Metrics {
     pub agents: IntGauge,
     /// Number of events orchestrated by this node.
     pub cascades: IntCounter,
+    /// Number of agents whose calibration is locked because of a suspected timing attack.
+    pub locked_agents: IntGauge,
     /// Number of heartbeat batches sent or aggregated by this node.
     pub beats: IntCounter,
     /// Number of freeze commands applied on this node.
@@ -151,6 +153,7 @@ impl Metrics {
             peers: gauge(r, "mesh30k_p2p_peers", "Connected peers.")?,
             agents: gauge(r, "mesh30k_agents_hosted", "Agents hosted by this node.")?,
             cascades: counter(r, "mesh30k_arrival_cascades_total", "Events this node orchestrated.")?,
+            locked_agents: gauge(r, "mesh30k_arrival_locked_agents", "Agents whose calibration is locked.")?,
             beats: counter(r, "mesh30k_registry_heartbeats_total", "Heartbeat batches sent or aggregated.")?,
             freezes: counter(r, "mesh30k_freeze_commands_total", "Freeze commands applied.")?,
             frozen_scopes: gauge(r, "mesh30k_freeze_scopes", "Scopes currently frozen.")?,

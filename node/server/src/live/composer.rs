@@ -144,17 +144,15 @@ fn known(sectors: &SectorHandle, sector: SectorId, is_kept: bool, now: TimeUs) -
     let at = if is_kept { Some(now) } else { sectors.refreshed(sector) };
     match at.filter(|at| now.since_us(*at) < COPY_MAX_AGE_US) {
         Some(at) => Known::Copy { view: sectors.view(sector), at },
-        None => sectors.leading(sector).and_then(|leading| leading.summary).map_or(Known::Nothing, Known::Summary),
+        None => sectors.recent_summary(sector).map_or(Known::Nothing, Known::Summary),
     }
 }
 
-/// Requests a refresh of the least recently refreshed sector.
+/// Requests a refresh of the least recently refreshed sector. In a large mesh, only this node's own are refreshed.
 fn ask_for_one(sectors: &SectorHandle, numbers: &[SectorId]) {
-    if numbers.len() > ASKED_SECTORS_MAX {
-        return;
-    }
-    let kept = sectors.kept();
-    let others = numbers.iter().filter(|sector| !kept.contains(*sector));
+    // An ordinary node does not replicate even its own sector.
+    let (kept, own, is_large) = (sectors.kept(), sectors.own(), numbers.len() > ASKED_SECTORS_MAX);
+    let others = numbers.iter().filter(|sector| !kept.contains(*sector) && (!is_large || own.contains(*sector)));
     if let Some(oldest) = others.min_by_key(|sector| sectors.refreshed(**sector)) {
         sectors.refresh_soon(*oldest);
     }

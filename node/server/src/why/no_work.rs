@@ -14,7 +14,7 @@ use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AgentId, Capabilities, SpanMs, Uftns};
 use mesh30k_membership_core::agent_state::AgentState;
-use mesh30k_membership_core::registry::{Query, Record};
+use mesh30k_membership_core::registry::{Breadth, Query, Record, Search};
 use mesh30k_repair::conflicts::CaseFilter;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -70,6 +70,8 @@ pub(super) async fn answer(
 ) -> Result<Json<Explanation>, ApiError> {
     let status = current_status(&state);
     let Ok(member) = state.member() else { return Ok(Json(begin(&status, blocks_readiness))) };
+    let sectors = member.mesh.sectors().own();
+    member.mesh.refresh(|sector| sectors.contains(&sector)).await;
     let own = own_agents(member, which.agent.as_deref())?;
     let covers =
         |trouble: &Alert| trouble.scope.is_some_and(|scope| own.iter().any(|one| scope.covers(one.id, one.cluster)));
@@ -127,7 +129,10 @@ async fn conviction(member: &Member, agent: AgentId) -> Option<ConflictRow> {
 async fn rank(member: &Member, agent: Arc<Record>) -> Rank {
     let capabilities = if agent.name.is_some() { agent.capabilities } else { Capabilities::COMPUTE };
     let query = Query { capabilities, n: usize::MAX, state: Some(AgentState::Active), ..Query::default() };
-    let mut competitors = member.mesh.find(&query).await;
+    // In a large mesh, the competitors are the agents that a requester in this sector sees first.
+    let search = Search { query, ..Search::default() };
+    let registry = member.mesh.search(&search, &mut Breadth::Narrow, |_| true).await;
+    let mut competitors = search.matches(&registry, member.mesh.now());
     competitors.retain(|competitor| competitor.agent != agent.agent);
     let quicker = competitors.iter().filter(|competitor| competitor.z_us < agent.z_us).count();
     let cheaper = competitors.iter().filter(|competitor| competitor.price_uftns < agent.price_uftns).count();

@@ -12,7 +12,7 @@ use mesh30k_ledger::types::{AgentClass, AgentId, NodeId, Scope};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::freeze::ActiveFreezes;
 use mesh30k_membership_core::health::{HealthView, Restricted};
-use mesh30k_membership_core::registry::{Capabilities, Query, Record, RegistryView, SortKey};
+use mesh30k_membership_core::registry::{Capabilities, Query, Record, RegistryView, Search};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::time::MeshTimeUs;
 
@@ -29,9 +29,21 @@ pub struct PlacementRequest {
     pub name: Option<AgentName>,
     /// The nodes whose agents match. If `None`, all nodes match.
     pub hosts: Option<BTreeSet<NodeId>>,
+    /// The nodes whose agents never match.
+    pub excluded: BTreeSet<NodeId>,
     /// Weight of price relative to finish time, in ppm. At 1,000,000, doubling the price lowers an agent's rank as much
     /// as doubling its finish time. At 0, price is ignored.
     pub price_weight_ppm: u32,
+}
+
+impl PlacementRequest {
+    /// Returns the registry search for the agents that may match, whatever their state.
+    #[must_use]
+    pub fn search(&self) -> Search {
+        let query = Query { capabilities: self.capabilities, class: self.class, state: None, ..Query::default() };
+        let hosts = self.hosts.as_ref().map(|hosts| hosts.difference(&self.excluded).copied().collect());
+        Search { query, name: self.name, hosts }
+    }
 }
 
 /// The reason why no agent may run a task.
@@ -150,19 +162,11 @@ pub fn rank(mesh: MeshView<'_>, request: &PlacementRequest, sample: u64) -> Resu
 /// Returns the agents that match the request, whatever their state.
 #[must_use]
 pub fn matching(registry: &RegistryView, request: &PlacementRequest, now: MeshTimeUs) -> Vec<Arc<Record>> {
-    let query = Query {
-        capabilities: request.capabilities,
-        class: request.class,
-        n: usize::MAX,
-        state: None,
-        order: SortKey::Score,
-        ..Query::default()
-    };
-    registry.find_where(&query, now, |record| {
-        request.hosts.as_ref().is_none_or(|hosts| hosts.contains(&record.host))
-            && (request.name.is_none() || request.name == record.name)
-            && (request.class.is_some() || record.class != AgentClass::F)
-    })
+    let mut agents = request.search().matches(registry, now);
+    agents.retain(|record| {
+        !request.excluded.contains(&record.host) && (request.class.is_some() || record.class != AgentClass::F)
+    });
+    agents
 }
 
 /// Removes the agents that have an obstacle. If that removes the last agent, returns its obstacle.

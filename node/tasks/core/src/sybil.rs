@@ -12,7 +12,7 @@ use crate::spec::Prefer;
 use crate::trust::Trust;
 
 /// Maximum number of remote candidates of one task.
-const CANDIDATES_MAX: usize = 32;
+pub const CANDIDATES_MAX: usize = 32;
 /// The places that are kept for hosts with neither a bond nor a record, so that they can earn one.
 const NEWCOMER_PLACES: usize = 4;
 /// The smallest bond with which a host counts as bonded.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::NodeId;
+use mesh30k_membership_core::registry::Breadth;
 use mesh30k_tasks_core::deferral::{Grid, Wait, decide, latest_start};
 use mesh30k_tasks_core::record::Event;
 use mesh30k_tasks_core::schedule::net_mg_per_kwh;
@@ -31,7 +32,7 @@ pub(super) async fn wait_for_clean_power(Funding { context, task }: &Funding) {
     let (services, latest) = (&context.services, latest_start(submission.at, within_ms, options.timeout_ms));
     let (mut tries, mut has_waited) = (0, false);
     let detail = loop {
-        let survey = Surveyor { context, submission }.survey(false).await;
+        let survey = Surveyor { context, submission }.survey(false, Breadth::Narrow).await;
         let grids: Vec<Grid> = hosts(&survey).into_iter().filter_map(|host| grid_of(services, host).ok()?).collect();
         let has_history = grids.iter().any(|grid| !grid.history.is_empty());
         let may_learn_more = grids.is_empty() || services.grid.is_some() || survey.obstacle.is_some();

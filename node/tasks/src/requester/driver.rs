@@ -9,12 +9,14 @@ use futures::future::{AbortHandle, Abortable, BoxFuture, FutureExt as _};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use mesh30k_blobs::Lease;
 use mesh30k_ledger::types::{NodeId, SpanMs, TimeMs};
+use mesh30k_membership_core::registry::{Breadth, Shortage};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::failures::{Failure, Failures};
 use mesh30k_tasks_core::order::{AgentCall, Work};
 use mesh30k_tasks_core::record::{Event, PartState};
 use mesh30k_tasks_core::schedule::{CandidateId, Placement, Scheduler};
 use mesh30k_tasks_core::status::{Stage, TaskState};
+use mesh30k_tasks_core::sybil::CANDIDATES_MAX;
 use tokio::time::sleep;
 
 use super::attempt::{Attempt, Obtained};
@@ -127,7 +129,7 @@ impl Driver {
             () = task.cancelled() => return (TaskState::Cancelled, None),
             () = wait_for_clean_power(&self.funding) => self.progressed = monotonic(),
         }
-        self.start_survey(None);
+        self.start_survey(None, Breadth::Narrow);
         while task.record().parts_left() > 0
             || !self.completing.is_empty()
             || self.attempts.values().any(Running::is_verifying)
@@ -175,11 +177,8 @@ impl Driver {
             Step::Surveyed(survey) => {
                 self.scheduler.set_candidates(survey.targets.iter().map(|target| target.candidate).collect());
                 let is_first = self.survey.is_none();
-                self.start_survey(Some(if survey.targets.is_empty() || is_first {
-                    SURVEY_AGAIN
-                } else {
-                    SURVEY_EVERY
-                }));
+                let delay = if survey.targets.is_empty() || is_first { SURVEY_AGAIN } else { SURVEY_EVERY };
+                self.start_survey(Some(delay), self.next_breadth(&survey));
                 self.survey = Some(survey);
             }
             Step::Attempted(part, on, outcome) => {
@@ -287,9 +286,7 @@ impl Driver {
         let is_idle = self.attempts.is_empty() && self.completing.is_empty();
         let is_exhausted = match survey.targets.as_slice() {
             [] => survey.is_forbidden,
-            targets => {
-                !survey.is_partial && targets.iter().all(|target| !self.failures.allows(part, target.candidate.id))
-            }
+            _ => !survey.is_partial && survey.wider().is_none() && self.have_all_failed(survey, part),
         };
         let waited_ms = at.since_ms(self.progressed);
         if is_idle && (is_exhausted || waited_ms > PATIENCE_MS) {
@@ -303,6 +300,26 @@ impl Driver {
             );
         }
         Ok(())
+    }
+
+    fn have_all_failed(&self, survey: &Survey, part: u32) -> bool {
+        survey.targets.iter().all(|target| !self.failures.allows(part, target.candidate.id))
+    }
+
+    /// Returns the breadth of the survey after `survey`. It is wider if a part has no host and more candidates may help.
+    fn next_breadth(&self, survey: &Survey) -> Breadth {
+        let Some(breadth) = survey.breadth else { return Breadth::Narrow };
+        let unplaced = self.funding.task.record().waiting().iter().copied().find(|part| !self.is_active(*part));
+        let is_short = self.attempts.is_empty() || survey.targets.len() < CANDIDATES_MAX;
+        let is_late = monotonic().since_ms(self.progressed) > PATIENCE_MS / 2;
+        breadth.after(match unplaced {
+            _ if self.survey.is_none() => return breadth,
+            _ if survey.targets.is_empty() && !is_late => Shortage::Capacity,
+            None => Shortage::None,
+            Some(part) if self.have_all_failed(survey, part) => Shortage::Hosts,
+            Some(_) if is_short => Shortage::Capacity,
+            Some(_) => return breadth,
+        })
     }
 
     /// Explains the delay if the task's first parts wait for a host that has not compiled the module yet.
@@ -405,13 +422,14 @@ impl Driver {
     }
 
     /// Starts a survey after `delay`. The first survey has no delay and does not wait for slow hosts.
-    fn start_survey(&self, delay: Option<Duration>) {
+    fn start_survey(&self, delay: Option<Duration>, breadth: Breadth) {
         let Funding { context, task } = self.funding.clone();
         self.steps.push(Box::pin(async move {
             if let Some(delay) = delay {
                 sleep(delay).await;
             }
-            Step::Surveyed(Surveyor { context: &context, submission: &task.submission }.survey(delay.is_none()).await)
+            let surveyor = Surveyor { context: &context, submission: &task.submission };
+            Step::Surveyed(surveyor.survey(delay.is_none(), breadth).await)
         }));
     }
 

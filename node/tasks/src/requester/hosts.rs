@@ -1,6 +1,6 @@
 //! Chooses the hosts to survey, and asks them for quotes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use futures::future::join_all;
 use mesh30k_api::tasks::{QuoteRow, QuotesAnswer};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{Capabilities, NodeId};
-use mesh30k_membership_core::registry::Record;
+use mesh30k_ledger::types::{AccountId, Capabilities, NodeId, PolicyTarget, Scope};
+use mesh30k_membership_core::registry::{Breadth, Record, RegistryView};
 use mesh30k_tasks_core::placement::{MeshView, PlacementError, PlacementRequest, rank};
 use mesh30k_tasks_core::schedule::net_mg_per_kwh;
 use mesh30k_tasks_core::spec::Prefer;
@@ -27,17 +27,47 @@ pub(super) type Shortlist = Vec<(Arc<Record>, Standing)>;
 
 impl Context {
     /// Returns the agents to survey, or why there are none. The list is never empty.
+    ///
+    /// In a large mesh, the search starts at `breadth` and widens it until an agent may work.
     pub(crate) async fn shortlist(
         &self,
         request: &PlacementRequest,
         prefer: Prefer,
+        breadth: &mut Breadth,
+    ) -> Result<Result<Shortlist, PlacementError>, StateError> {
+        let (mesh, sample) = (&self.services.mesh, getrandom::u64().unwrap_or(0));
+        let suffices = |registry: &RegistryView| match self.shortlist_of(registry, request, prefer, sample) {
+            // No other sector can help during a freeze of the whole mesh, or if the requested skill is denied.
+            Ok(Err(PlacementError::Frozen(freeze))) => freeze.scope == Scope::Global,
+            Ok(Err(PlacementError::Denied(denial))) => {
+                matches!(denial.target, PolicyTarget::Skill(skill) if skill.capabilities() == request.capabilities)
+            }
+            Ok(Err(_)) => false,
+            Ok(Ok(_)) | Err(_) => true,
+        };
+        let registry = mesh.search(&request.search(), breadth, suffices).await;
+        self.shortlist_of(&registry, request, prefer, sample)
+    }
+
+    /// Returns the nodes of `owner`, or `None` if any owner is allowed. An account has at most one node.
+    pub(crate) fn hosts_of(&self, owner: Option<AccountId>) -> Result<Option<BTreeSet<NodeId>>, StateError> {
+        let Some(owner) = owner else { return Ok(None) };
+        let node = self.services.ledger.read(|state| query::node_of_account(state, &owner))?;
+        Ok(Some(node.into_iter().collect()))
+    }
+
+    fn shortlist_of(
+        &self,
+        registry: &RegistryView,
+        request: &PlacementRequest,
+        prefer: Prefer,
+        sample: u64,
     ) -> Result<Result<Shortlist, PlacementError>, StateError> {
         let mesh = &self.services.mesh;
-        mesh.refresh().await;
-        let (registry, stops, health) = (mesh.registry(), mesh.freezes().view(), mesh.health().view());
+        let (stops, health) = (mesh.freezes().view(), mesh.health().view());
         let (freezes, policy) = (stops.active(), stops.policy());
-        let view = MeshView { registry: &registry, freezes, policy, health: &health, now: mesh.now() };
-        let ranked = match rank(view, request, getrandom::u64().unwrap_or(0)) {
+        let view = MeshView { registry, freezes, policy, health: &health, now: mesh.now() };
+        let ranked = match rank(view, request, sample) {
             Ok(ranked) => ranked,
             Err(error) => return Ok(Err(error)),
         };
@@ -68,7 +98,8 @@ impl Context {
     pub(super) async fn quotes(&self, own: &Result<HostOffer, TaskRefusal>) -> Result<QuotesAnswer, StateError> {
         let request = PlacementRequest { capabilities: Capabilities::COMPUTE, ..PlacementRequest::default() };
         let (services, mut quotes, mut unavailable) = (&self.services, Vec::new(), Vec::new());
-        let agents = self.shortlist(&request, Prefer::Fast).await?.map_err(|error| unavailable.push(error.to_string()));
+        let agents = self.shortlist(&request, Prefer::Fast, &mut Breadth::Narrow).await?;
+        let agents = agents.map_err(|error| unavailable.push(error.to_string()));
         let bonds: BTreeMap<_, _> = agents.iter().flatten().map(|(_, it)| (it.host, it.bond)).collect();
         let offers = bonds.keys().copied().map(|host| async move {
             if host == services.me() {

@@ -55,6 +55,12 @@ impl Memory {
         self.known().hosts.get(&host).copied().unwrap_or_default()
     }
 
+    /// Returns the hosts that have recently signed a false receipt.
+    pub(super) fn banned(&self) -> Vec<NodeId> {
+        let at = now();
+        self.known().hosts.iter().filter(|(_, trust)| trust.is_banned(at)).map(|(host, _)| *host).collect()
+    }
+
     /// Records a matching result. Returns whether to call [`Self::save`]. Losing a few matches in a crash is harmless.
     pub(super) fn on_match(&self, host: NodeId, price: Uftns) -> bool {
         let mut known = self.known();

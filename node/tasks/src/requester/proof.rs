@@ -34,7 +34,7 @@ pub(super) struct Proof<'a> {
 impl Proof<'_> {
     /// Discloses the job to the validators and to the coordinator of the host's sector, and submits the proof.
     pub(super) async fn submit(self) -> ProofRow {
-        self.report_conflict();
+        self.report_conflict().await;
         let (transaction, outcome) =
             self.prove().await.map_or_else(|reason| (None, reason), |(tx, outcome)| (Some(tx), outcome));
         ProofRow { host: self.lie.receipt.report.host, part: self.lie.part, transaction, outcome }
@@ -86,10 +86,11 @@ impl Proof<'_> {
     }
 
     /// Reports the receipt with its job, so that the coordinator can check it and quarantine the agent.
-    fn report_conflict(&self) {
+    async fn report_conflict(&self) {
         let (services, receipt) = (&self.context.services, self.lie.receipt);
         let sector = services.ledger.roster().agents.get(&receipt.report.agent).map(|agent| agent.cluster.sector);
-        let coordinator = sector.and_then(|sector| services.mesh.coordinator_of(sector));
+        let Some(sector) = sector else { return };
+        let coordinator = services.mesh.sectors().look_up_coordinator(sector).await;
         if let (Some(coordinator), Some(expected)) = (coordinator, self.lie.output) {
             let work = Some(Work { job: self.job.clone(), ticket: encode(&self.ticket(coordinator.node)) });
             let observation = Observation::Repeat { receipt: Box::new(receipt), expected };

@@ -13,7 +13,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, Capabilities, Hash, NodeId, Skill, Uftns};
 use mesh30k_membership_core::agent_state::AgentState;
-use mesh30k_membership_core::registry::{Query, Record};
+use mesh30k_membership_core::registry::{Breadth, Query, Record, RegistryView, Search};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_sandbox::check_module_header;
 use mesh30k_tasks_core::placement::PlacementError;
@@ -169,10 +169,10 @@ pub(super) async fn find_agents(
     let is_private = context.services.is_private();
     query.owner = query.owner.or_else(|| context.memory.pinned(query.name?));
     let started = monotonic();
-    let mut sellers = find_sellers(context, &query).await;
+    let mut sellers = find_sellers(context, &query).await?;
     while sellers.is_empty() && monotonic().since_ms(started) < wait_ms {
         tokio::time::sleep(AGENT_POLL).await;
-        sellers = find_sellers(context, &query).await;
+        sellers = find_sellers(context, &query).await?;
     }
     let (own, may_run_here) = (context.services.account(), hosts.is_empty() || hosts.contains(&context.services.me()));
     let mut owners: BTreeSet<_> = sellers.iter().map(|seller| seller.owner).collect();
@@ -192,7 +192,7 @@ pub(super) async fn find_agents(
         sellers.retain(|seller| Some(seller.owner) == query.owner);
     }
     sellers.sort_by_key(|seller| seller.price);
-    let Some(cheapest) = sellers.first() else { return Err(why_absent(context, &query).await) };
+    let Some(cheapest) = sellers.first() else { return Err(why_absent(context, &query).await?) };
     let median = context.services.ledger.read(|state| median_of(state, &sellers))?.unwrap_or(cheapest.price);
     Ok((AgentQuery { skill: Some(cheapest.skill), ..query }, median))
 }
@@ -208,51 +208,66 @@ fn median_of(state: &dyn StateRead, sellers: &[Seller]) -> Result<Option<Uftns>,
     Ok(median_price(weighted))
 }
 
-async fn find_sellers(context: &Context, query: &AgentQuery) -> Vec<Seller> {
+async fn find_sellers(context: &Context, query: &AgentQuery) -> Result<Vec<Seller>, StateError> {
     let services = &context.services;
     let own = services.attached.rows().into_iter().filter(|row| row.is_present && query.matches(row.name, row.skill));
     let mut sellers: Vec<_> =
         own.map(|row| Seller { owner: services.account(), skill: row.skill, price: row.price_uftns }).collect();
-    let records = find_records(context, query).await;
-    let (registry, at) = (services.mesh.registry(), services.mesh.now());
+    let (registry, records) = find_records(context, query).await?;
     sellers.extend(records.iter().filter_map(|record| {
         let (skill, owner) = (Skill::of(record.capabilities)?, services.node(record.host)?.account);
-        // A task for a frozen or denied agent is accepted, and then fails with the reason.
-        let is_attached = matches!(registry.state(record.agent, at)?, AgentState::Active | AgentState::Frozen);
-        let is_match = is_attached && record.host != services.me();
-        is_match.then_some(Seller { owner, skill, price: Uftns(record.price_uftns) })
+        is_seller(context, &registry, record).then_some(Seller { owner, skill, price: Uftns(record.price_uftns) })
     }));
     sellers.retain(|seller| query.owner.is_none_or(|owner| owner == seller.owner));
-    sellers
+    Ok(sellers)
 }
 
-/// Returns the agents in the registry that match a query, whatever their state.
-async fn find_records(context: &Context, query: &AgentQuery) -> Vec<Arc<Record>> {
-    let all = Query { capabilities: Capabilities::ATTACHED, n: usize::MAX, state: None, ..Query::default() };
-    let mut records = context.services.mesh.find(&all).await;
-    records.retain(|record| {
-        let account = || context.services.node(record.host).map(|node| node.account);
-        record.name.zip(Skill::of(record.capabilities)).is_some_and(|(name, skill)| query.matches(name, skill))
-            && (query.owner.is_none() || query.owner == account())
-    });
-    records
+/// Returns whether an agent of another node accepts tasks. A task for a frozen or denied agent is accepted, and then fails
+/// with the reason.
+fn is_seller(context: &Context, registry: &RegistryView, record: &Record) -> bool {
+    let state = registry.state(record.agent, context.services.mesh.now());
+    record.host != context.services.me() && matches!(state, Some(AgentState::Active | AgentState::Frozen))
+}
+
+/// Returns the agents that match a query, whatever their state, and the registry that holds them.
+async fn find_records(
+    context: &Context,
+    query: &AgentQuery,
+) -> Result<(Arc<RegistryView>, Vec<Arc<Record>>), StateError> {
+    let mesh = &context.services.mesh;
+    let capabilities = query.skill.map_or(Capabilities(0), |skill| skill.capabilities()).union(Capabilities::ATTACHED);
+    let any_state = Query { capabilities, state: None, ..Query::default() };
+    let search = Search { query: any_state, name: query.name, hosts: context.hosts_of(query.owner)? };
+    let matching = |registry: &RegistryView| {
+        let mut records = search.matches(registry, mesh.now());
+        records.retain(|record| {
+            record.name.zip(Skill::of(record.capabilities)).is_some_and(|(name, skill)| query.matches(name, skill))
+        });
+        records
+    };
+    // A name starts wider, in order to notice a second owner.
+    let mut breadth = if query.name.is_some() { Breadth::Medium } else { Breadth::Narrow };
+    let suffices = |registry: &RegistryView| matching(registry).iter().any(|it| is_seller(context, registry, it));
+    let registry = mesh.search(&search, &mut breadth, suffices).await;
+    let records = matching(&registry);
+    Ok((registry, records))
 }
 
 /// Explains why no agent that matches a query is available.
-async fn why_absent(context: &Context, query: &AgentQuery) -> TaskError {
-    let (mesh, records) = (&context.services.mesh, find_records(context, query).await);
+async fn why_absent(context: &Context, query: &AgentQuery) -> Result<TaskError, StateError> {
+    let (mesh, (registry, records)) = (&context.services.mesh, find_records(context, query).await?);
     if let (Some(_), Some(needed), true) = (query.name, query.skill, records.is_empty()) {
-        let namesakes = find_records(context, &AgentQuery { skill: None, name: query.name, owner: query.owner }).await;
+        let (_, namesakes) = find_records(context, &AgentQuery { skill: None, ..*query }).await?;
         if let Some(skill) = namesakes.iter().find_map(|record| Skill::of(record.capabilities)) {
-            return TaskError::NotFound(format!(
+            return Ok(TaskError::NotFound(format!(
                 "agent {query} has the skill `{skill}`, but this request needs an agent with the skill `{needed}`; see \
                  `mesh30k mesh find --capability attached`"
-            ));
+            )));
         }
     }
     let what = if query.name.is_none() && query.skill.is_some() { "agent with the skill" } else { "agent" };
-    TaskError::NotFound(match PlacementError::inactive(&mesh.registry(), &records, mesh.now()) {
+    Ok(TaskError::NotFound(match PlacementError::inactive(&registry, &records, mesh.now()) {
         Some(reason) => format!("{query} is not available: {reason}"),
         None => format!("no {what} {query} is attached now; see `mesh30k mesh find --capability attached`"),
-    })
+    }))
 }

@@ -8,6 +8,7 @@ use futures::stream::FuturesUnordered;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AgentId, Capabilities, NodeId, Scope, Uftns};
 use mesh30k_membership_core::health::Demand;
+use mesh30k_membership_core::registry::{Breadth, Shortage};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::order::{Quote, Signed};
 use mesh30k_tasks_core::placement::{PlacementError, PlacementRequest};
@@ -20,7 +21,6 @@ use tokio::time::{Instant, timeout_at};
 
 use super::context::Context;
 use super::hosts::{OFFER_TIMEOUT, Shortlist};
-use crate::services::now;
 
 /// A quick survey stops this long after it has found its first candidate.
 const QUICK_WAIT: Duration = Duration::from_millis(200);
@@ -52,6 +52,8 @@ pub(super) struct Survey {
     pub(super) is_forbidden: bool,
     /// True if some hosts had not answered when the survey ended.
     pub(super) is_partial: bool,
+    /// How much of the mesh was searched. `None` if no other node may run the task, or none was found.
+    pub(super) breadth: Option<Breadth>,
 }
 
 /// Surveys the mesh for one task.
@@ -62,15 +64,23 @@ pub(super) struct Surveyor<'a> {
 
 impl Surveyor<'_> {
     /// Returns the current candidates. If `is_quick` is set, it does not wait for slow hosts.
-    pub(super) async fn survey(&self, is_quick: bool) -> Survey {
-        let mut survey = Survey::default();
-        if let Err(error) = self.fill(&mut survey, is_quick).await {
-            survey.obstacle = Some(format!("cannot read the ledger: {error}"));
+    ///
+    /// In a large mesh, the survey starts at `breadth` and widens until it has a candidate. Hosts that give no usable
+    /// offer widen it only up to [`Breadth::Wide`].
+    pub(super) async fn survey(&self, is_quick: bool, mut breadth: Breadth) -> Survey {
+        loop {
+            let mut survey = Survey::default();
+            if let Err(error) = self.fill(&mut survey, is_quick, breadth).await {
+                survey.obstacle = Some(format!("cannot read the ledger: {error}"));
+            }
+            match survey.breadth.map(|searched| (searched, searched.after(Shortage::Capacity))) {
+                Some((searched, next)) if next > searched && survey.targets.is_empty() => breadth = next,
+                _ => return survey,
+            }
         }
-        survey
     }
 
-    async fn fill(&self, survey: &mut Survey, is_quick: bool) -> Result<(), StateError> {
+    async fn fill(&self, survey: &mut Survey, is_quick: bool, mut breadth: Breadth) -> Result<(), StateError> {
         let (mesh, spec) = (&self.context.services.mesh, &self.submission.spec);
         if let Err(restricted) = mesh.health().view().admit(&Demand::of_work(spec.parts.len() as u64)) {
             survey.exclude(&restricted.into());
@@ -80,11 +90,11 @@ impl Surveyor<'_> {
             survey.exclude(&denied);
             return Ok(());
         }
-        let mut hosts = self.allowed_hosts(survey);
-        let is_local_allowed = hosts.remove(&mesh.me());
+        let (request, is_local_allowed) = self.allowed_hosts(survey)?;
         let mut ranked = Vec::new();
-        if !hosts.is_empty() {
-            let shortlist = self.context.shortlist(&self.request(hosts), spec.options.prefer).await?;
+        if let Some(request) = request {
+            let shortlist = self.context.shortlist(&request, spec.options.prefer, &mut breadth).await?;
+            survey.breadth = shortlist.is_ok().then_some(breadth);
             ranked = shortlist.inspect_err(|error| survey.exclude(error)).unwrap_or_default();
         }
         match (&spec.program, self.submission.agents) {
@@ -104,39 +114,44 @@ impl Surveyor<'_> {
         }
     }
 
-    /// Returns the nodes that the task's options and this requester's experience allow.
-    fn allowed_hosts(&self, survey: &mut Survey) -> BTreeSet<NodeId> {
+    /// Applies the task's options and this requester's experience. Returns the request for other nodes, if any is
+    /// allowed, and whether this node is allowed.
+    fn allowed_hosts(&self, survey: &mut Survey) -> Result<(Option<PlacementRequest>, bool), StateError> {
         let (services, options) = (&self.context.services, &self.submission.spec.options);
-        let owner = self.submission.agents.and_then(|agents| agents.owner);
-        let is_named = |host| options.hosts.contains(&host);
-        let mut hosts = BTreeSet::new();
-        for (&host, node) in &services.ledger.roster().nodes {
-            let is_owned = owner.is_none_or(|account| account == node.record.account);
-            // The owner of a node that takes no tasks does not expect their own tasks to run there by chance.
-            let is_unwanted = host == services.me()
-                && !services.settings.enabled
-                && !is_named(host)
-                && self.submission.agents.is_none();
-            if !is_owned || is_unwanted || !options.hosts.is_empty() && !is_named(host) {
-                continue;
-            }
-            if self.context.memory.trust(host).is_banned(now()) {
-                survey.obstacle = Some(format!("node {host} signed a false receipt in the last 24 hours"));
-                continue;
-            }
-            hosts.insert(host);
+        let (roster, me) = (services.ledger.roster(), services.me());
+        let mut hosts = self.context.hosts_of(self.submission.agents.and_then(|agents| agents.owner))?;
+        if !options.hosts.is_empty() {
+            let is_owned = |host: &NodeId| hosts.as_ref().is_none_or(|owned| owned.contains(host));
+            hosts = Some(options.hosts.iter().copied().filter(is_owned).collect());
         }
-        survey.is_forbidden = hosts.is_empty();
-        hosts
+        let is_wanted =
+            |host: &NodeId| roster.nodes.contains_key(host) && hosts.as_ref().is_none_or(|hosts| hosts.contains(host));
+        let mut excluded: BTreeSet<NodeId> = self.context.memory.banned().into_iter().filter(is_wanted).collect();
+        if let Some(host) = excluded.last() {
+            survey.obstacle = Some(format!("node {host} signed a false receipt in the last 24 hours"));
+        }
+        // The owner of a node that takes no tasks does not expect their own tasks to run there by chance.
+        let is_unwanted =
+            !services.settings.enabled && !options.hosts.contains(&me) && self.submission.agents.is_none();
+        let is_local_allowed = is_wanted(&me) && !is_unwanted && !excluded.contains(&me);
+        excluded.insert(me);
+        let is_allowed = |host: &NodeId| is_wanted(host) && !excluded.contains(host);
+        let has_others = match &hosts {
+            Some(hosts) => hosts.iter().any(is_allowed),
+            None => roster.nodes.keys().any(is_allowed),
+        };
+        survey.is_forbidden = !has_others && !is_local_allowed;
+        Ok((has_others.then(|| self.request(hosts, excluded)), is_local_allowed))
     }
 
-    fn request(&self, hosts: BTreeSet<NodeId>) -> PlacementRequest {
+    fn request(&self, hosts: Option<BTreeSet<NodeId>>, excluded: BTreeSet<NodeId>) -> PlacementRequest {
         let skill = self.submission.agents.and_then(|agents| agents.skill);
         PlacementRequest {
             capabilities: skill.map_or(Capabilities::COMPUTE, |skill| skill.capabilities()),
             class: skill.map(|skill| skill.class()),
             name: self.submission.agents.and_then(|agents| agents.name),
-            hosts: Some(hosts),
+            hosts,
+            excluded,
             price_weight_ppm: if skill.is_some() { EQUAL_WEIGHT_PPM } else { 0 },
         }
     }
@@ -296,6 +311,11 @@ impl Surveyor<'_> {
 }
 
 impl Survey {
+    /// Returns the breadth at which a survey may find further candidates.
+    pub(super) fn wider(&self) -> Option<Breadth> {
+        self.breadth?.wider()
+    }
+
     fn exclude(&mut self, error: &PlacementError) {
         if !self.is_forbidden {
             self.obstacle = Some(error.to_string());

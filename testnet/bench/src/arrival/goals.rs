@@ -107,6 +107,7 @@ fn precision(report: &ArrivalReport) -> Vec<Goal> {
         share(report, replayed, "within ±10 ms", 0.995, |m| m.within_10ms),
         share(report, replayed, "within ±5 ms", 0.985, |m| m.within_5ms),
         share(report, replayed, "within ±10 ms", 0.999, |m| m.within_10ms).aim(),
+        share(report, Scenario::Hubs, "within ±10 ms", 0.99, |m| m.within_10ms),
     ]
 }
 

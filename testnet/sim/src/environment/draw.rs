@@ -28,6 +28,9 @@ pub(crate) enum Label {
     Liar,
     Slowdown,
     Schedule,
+    WideArea,
+    Overlay,
+    Shuffle,
 }
 
 /// The random streams of one owner: an agent, a cluster lead or a tree link.
@@ -44,6 +47,11 @@ impl Draws {
 
     pub(crate) fn bits(self, label: Label, turn: u64) -> u64 {
         noise(self.seed, self.owner, 0x51A0_0000 | label as u64, turn)
+    }
+
+    /// Returns a uniform integer below `count`, or zero if `count` is zero.
+    pub(crate) fn below(self, label: Label, turn: u64, count: u32) -> u32 {
+        (self.bits(label, turn) % u64::from(count.max(1))) as u32
     }
 
     /// Returns a uniform sample in [0, 1).

@@ -9,9 +9,11 @@ mod clock_step;
 mod cold_start;
 pub(crate) mod death;
 pub(crate) mod draw;
+pub(crate) mod false_reports;
 mod fault;
 pub(crate) mod lead_stall;
-mod loss;
+pub(crate) mod loss;
+pub(crate) mod mesh_time;
 pub(crate) mod node_clock;
 mod path;
 mod pause;
@@ -20,6 +22,7 @@ mod slowdown;
 mod spike;
 mod timer;
 pub(crate) mod tree_link;
+pub(crate) mod wide_area;
 
 use std::sync::Arc;
 

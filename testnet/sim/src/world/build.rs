@@ -15,6 +15,7 @@ use super::{START_US, World};
 use crate::cascade::CascadeRecorder;
 use crate::config::{Scenario, SimConfig, SimError};
 use crate::environment::draw::Draws;
+use crate::environment::mesh_time::MeshTimeErrors;
 use crate::environment::tree_link::TreeLink;
 use crate::environment::{AgentFaults, SimEnvironment, death, lead_stall, node_clock};
 use crate::event_queue::EventQueue;
@@ -32,7 +33,7 @@ const SLOWER_BEFORE_US: i64 = 12_000_000;
 
 /// Builds the agents' delay and fault models for a run.
 pub(crate) fn environment(config: &SimConfig, plans: &[WavePlan]) -> Result<SimEnvironment, SimError> {
-    let replayed = config.scenario == Scenario::Replayed;
+    let replayed = config.scenario.is_replayed();
     let replay = match &config.replay {
         Some(replay) => Some(replay.clone()),
         None if replayed => Some(Arc::new(Replay::embedded()?)),
@@ -58,7 +59,8 @@ pub(crate) fn links(seed: u64, machine: Machine) -> (TreeLink, TreeLink) {
 
 impl<'a> World<'a> {
     pub(crate) fn new(config: &'a SimConfig, kind: StrategyKind, plans: &'a [WavePlan]) -> Result<Self, SimError> {
-        let layout = Layout::new(config.agents);
+        let mut layout = Layout::new(config.agents);
+        layout.has_host_per_agent = config.scenario == Scenario::Hubs;
         let target_p = config.target_p.unwrap_or(kind.usual_p());
         let params = kind.params(target_p);
         let environment = environment(config, plans)?;
@@ -66,6 +68,13 @@ impl<'a> World<'a> {
         let lie = |lead| match config.scenario {
             Scenario::Liars => node_clock::lie_us(Draws::new(config.seed, Machine::Lead(lead).owner())),
             _ => 0,
+        };
+        let errors = match config.scenario {
+            Scenario::Hubs => MeshTimeErrors::through_hubs(config.seed, &layout)?,
+            _ => MeshTimeErrors {
+                coordinators_us: (0..layout.sectors).map(|s| error(Machine::Coordinator(s))).collect(),
+                leads_us: (0..layout.leads()).map(|l| error(Machine::Lead(l)) + lie(l)).collect(),
+            },
         };
         let anchor = NodeId(1);
         let mut world = World {
@@ -80,8 +89,8 @@ impl<'a> World<'a> {
             wakes: WakeTimes::new(&layout),
             sector_links: (0..layout.sectors).map(|s| links(config.seed, Machine::Coordinator(s))).collect(),
             lead_links: (0..layout.leads()).map(|l| links(config.seed, Machine::Lead(l))).collect(),
-            sector_errors_us: (0..layout.sectors).map(|s| error(Machine::Coordinator(s))).collect(),
-            lead_errors_us: (0..layout.leads()).map(|l| error(Machine::Lead(l)) + lie(l)).collect(),
+            sector_errors_us: errors.coordinators_us,
+            lead_errors_us: errors.leads_us,
             stall_share: (lead_stall::SHARE * config.fault_factor).min(0.9),
             orchestrator: ParentMachine::new(Scope::Global, params),
             coordinators: (0..layout.sectors).map(|s| ParentMachine::new(Scope::Sector(SectorId(s)), params)).collect(),

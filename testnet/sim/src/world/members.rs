@@ -6,7 +6,7 @@ use mesh30k_arrival_core::event::AgentLink;
 use super::machines::Machine;
 use super::{START_US, SimEvent, World};
 use crate::churn::{Churn, NOTICE_US};
-use crate::config::{Scenario, SimConfig, SimError};
+use crate::config::{SimConfig, SimError};
 use crate::layout::position;
 use crate::schedule::WavePlan;
 
@@ -32,7 +32,7 @@ pub(crate) struct Members {
 impl Members {
     pub(crate) fn new(config: &SimConfig, plans: &[WavePlan]) -> Result<Self, SimError> {
         let mut members = Self { sessions: Vec::new(), here: vec![true; config.agents as usize], rostered: Vec::new() };
-        if config.scenario == Scenario::Replayed {
+        if config.scenario.is_replayed() {
             let churn = Churn::embedded()?;
             let span_us = plans.last().map_or(0, |plan| plan.target_us - START_US);
             for agent in 0..config.agents {

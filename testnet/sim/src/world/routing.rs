@@ -10,7 +10,7 @@ use mesh30k_types::time::MeshTimeUs;
 use super::machines::Machine;
 use super::{START_US, SimEvent, World};
 use crate::config::{InjectedBug, Scenario};
-use crate::environment::lead_stall;
+use crate::environment::{false_reports, lead_stall};
 use crate::invariants::Fact;
 use crate::layout::position;
 
@@ -262,7 +262,10 @@ impl World<'_> {
     fn host_actions(&mut self, host: u32, actions: Vec<HostedAction>) {
         for action in actions {
             match action {
-                HostedAction::Reply(reply) => {
+                HostedAction::Reply(mut reply) => {
+                    if self.is_under_attack() {
+                        false_reports::inflate(&mut reply);
+                    }
                     if let Some(lead) = self.layout.lead_at(reply.cluster) {
                         self.reach_lead(lead, reply);
                     }
@@ -271,6 +274,12 @@ impl World<'_> {
             }
         }
         self.plan_wake(Machine::Host(host));
+    }
+
+    /// Returns whether the timing attack has begun. It begins once half of the events have passed their target time.
+    fn is_under_attack(&self) -> bool {
+        let passed = || self.plans.partition_point(|plan| plan.target_us < self.now_us);
+        self.config.scenario == Scenario::TimingAttack && passed() >= self.plans.len() / 2
     }
 
     pub(super) fn scope_of(&self, machine: Machine) -> Scope {

@@ -59,6 +59,29 @@ fn coordinator_crash_loses_no_releases_or_acks() {
     assert!(acked + 4 >= released, "{acked} of {released} releases were acked");
 }
 
+fn hedged(config: SimConfig) -> StrategyReport {
+    let mut report = run(&SimConfig { strategies: vec![StrategyKind::HoldHedge], ..config }).unwrap();
+    assert_eq!(report.violations(), Vec::<String>::new());
+    report.strategies.remove(&StrategyKind::HoldHedge).unwrap()
+}
+
+#[test]
+fn only_timing_attack_locks_calibration_and_it_delays_nothing() {
+    let [usual, attacked, slowdown, liars] =
+        [Scenario::Mixed, Scenario::TimingAttack, Scenario::Slowdown, Scenario::Liars]
+            .map(|scenario| hedged(SimConfig { scenario, agents: 300, waves: 10, ..small(5) }));
+    assert_eq!([&usual, &attacked, &slowdown, &liars].map(|report| report.calibration_locks), [0, 10, 0, 0]);
+    assert!(attacked.planned_lead_us * 10 < usual.planned_lead_us * 12, "{attacked:?} {usual:?}");
+    assert!(attacked.counts.within_10ms + 15 >= usual.counts.within_10ms, "{attacked:?} {usual:?}");
+}
+
+#[test]
+fn own_hosts_and_time_through_hubs_keep_precision() {
+    let report = hedged(SimConfig { scenario: Scenario::Hubs, agents: 3_000, waves: 2, ..small(1) });
+    assert!(report.counts.within_10ms * 100 >= report.counts.enrolled * 99, "{report:?}");
+    assert_eq!(report.calibration_locks, 0);
+}
+
 /// Asserts that the counts are consistent, for example that `kept <= promised`.
 fn are_ordered(report: &StrategyReport) {
     let counts = report.counts;

@@ -44,6 +44,7 @@ pub(crate) async fn sponsored(
         store_id,
         addresses: Vec::new(),
         region: "KE".parse()?,
+        is_volunteer: true,
     };
     let agent =
         |_| AgentRegistration { key: new_key().public(), class: AgentClass::A, capabilities: Capabilities::default() };

@@ -108,14 +108,19 @@ impl Intruder {
         self.runtime.spawn(async move {
             let mut askers = Vec::new();
             while let Some(inbound) = inbox.recv().await {
-                let is_clock = open(&mut codec, &inbound.body) == Some(ControlMessage::Request(ControlRequest::Clock));
+                let Some(ControlMessage::Request(request)) = open(&mut codec, &inbound.body) else { continue };
+                let is_clock = matches!(request, ControlRequest::Clock | ControlRequest::MeshClock);
                 let Some(reply) = inbound.reply.filter(|_| is_clock) else { continue };
                 let nth = askers.iter().position(|peer| *peer == inbound.peer).unwrap_or_else(|| {
                     askers.push(inbound.peer);
                     askers.len() - 1
                 });
                 let lie = TimeUs(wall_us() + ahead_us + 1_000_000 * nth as i64);
-                let answer = ControlAnswer::Clock { received: lie, answered: lie };
+                let answer = if request == ControlRequest::Clock {
+                    ControlAnswer::Clock { received: lie, answered: lie }
+                } else {
+                    ControlAnswer::MeshClock { received: lie, answered: lie, offset_us: 0, skew_ppb: 0, bound_us: 0 }
+                };
                 reply.send(seal(&mut codec, &ControlMessage::Answer(answer)));
             }
         });

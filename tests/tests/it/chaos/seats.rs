@@ -16,7 +16,7 @@ fn new_validator_replaces_killed_founder() {
     let mut mesh = TestMesh::start_for_voting(5, 4, 8);
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::of(home.path(), &mesh);
-    assert_eq!(role(&mesh, NEW_VALIDATOR), "observer");
+    assert!(!is_validator(&mesh, NEW_VALIDATOR));
     let config = mesh.node(NEW_VALIDATOR).config.display().to_string();
     let identity = json(&shell, &["node", "identity", "--config", &config]);
     let newcomer = mesh.status(NEW_VALIDATOR).unwrap().node.unwrap().to_string();
@@ -32,7 +32,7 @@ fn new_validator_replaces_killed_founder() {
         if trial.code == Some(0) { Ok(()) } else { Err(trial.stderr) }
     });
     decide(&shell, &seat);
-    wait_role(&mesh, NEW_VALIDATOR, "validator");
+    wait_is_validator(&mesh, NEW_VALIDATOR, true);
     mesh.pay(NEW_VALIDATOR);
 
     // The quorum is four of five. Without the new validator only three would be left.
@@ -42,7 +42,7 @@ fn new_validator_replaces_killed_founder() {
     mesh.wait_caught_up(2, 3);
 
     decide(&shell, &["gov", "unseat", "1"]);
-    wait_role(&mesh, 1, "observer");
+    wait_is_validator(&mesh, 1, false);
     let set = json(&shell, &["gov", "validators"]);
     let nodes: Vec<_> = set["validators"].as_array().unwrap().iter().map(|seat| seat["node"].clone()).collect();
     assert_eq!((&set["epoch"], &set["quorum"], nodes.len()), (&2.into(), &3.into(), 4), "{set}");
@@ -54,14 +54,14 @@ fn new_validator_replaces_killed_founder() {
     mesh.pay(NEW_VALIDATOR);
     mesh.restart(1);
     mesh.wait_caught_up(1, NEW_VALIDATOR);
-    assert_eq!(role(&mesh, 1), "observer", "and stays one");
+    assert!(!is_validator(&mesh, 1), "it regained its seat");
 
     // The new validator is not in the genesis, but it must still resume its role after a restart.
     mesh.kill(NEW_VALIDATOR);
     mesh.pay(3);
     mesh.restart(NEW_VALIDATOR);
     mesh.wait_caught_up(NEW_VALIDATOR, 3);
-    assert_eq!(role(&mesh, NEW_VALIDATOR), "validator");
+    assert!(is_validator(&mesh, NEW_VALIDATOR));
     let _ = mesh.wait_same_chain();
 }
 
@@ -92,14 +92,14 @@ fn receipt_holds(mesh: &TestMesh, shell: &Shell, home: &Path) {
     assert!(verified.stdout.contains("validators changed 2 times since the genesis"), "{verified:?}");
 }
 
-fn role(mesh: &TestMesh, number: u32) -> String {
-    mesh.status(number).unwrap().role
+fn is_validator(mesh: &TestMesh, number: u32) -> bool {
+    mesh.status(number).unwrap().role == "validator"
 }
 
 #[track_caller]
-fn wait_role(mesh: &TestMesh, number: u32, wanted: &str) {
-    wait_until(&format!("node {number} is {wanted}"), RETURN_MAX, || {
+fn wait_is_validator(mesh: &TestMesh, number: u32, wanted: bool) {
+    wait_until(&format!("node {number} is a validator: {wanted}"), RETURN_MAX, || {
         let found = mesh.status(number).map_err(|error| error.to_string())?.role;
-        if found == wanted { Ok(()) } else { Err(found) }
+        if (found == "validator") == wanted { Ok(()) } else { Err(found) }
     });
 }

@@ -35,5 +35,5 @@ pub use link::{ClockEstimate, ClockLink, RHO_FITTED_PPM, RHO_UNFITTED_PPM, RING_
 pub use parent_check::{ParentClockCheck, ParentClockSample, check_parent_clock};
 pub use set::{ClockSet, MAX_TIME_SOURCES};
 pub use skew::{SkewFit, SkewPoint, fit_skew};
-pub use time_source::{MedianClock, TimeSources};
+pub use time_source::{HubCorrection, MedianClock, TimeSources};
 pub use vote::{CombinedOffset, OffsetVote, vote};

@@ -3,6 +3,9 @@
 //! Every node, including the validators, measures the same three clocks and so follows the same reference. The median
 //! lies between two honest clocks, whatever the third validator tells each node. Validators report their system clocks
 //! and not their mesh time, so measurement errors cannot feed back and accumulate.
+//!
+//! An ordinary node of a public network takes the median of three hubs instead. It measures each hub's system clock
+//! too, and adds the hub's latest [`HubCorrection`]. A hub's corrections therefore do not disturb the measurement.
 
 use std::collections::BTreeMap;
 
@@ -32,6 +35,20 @@ const CONVERGING_GAP_MS: u64 = 3_000;
 const CONVERGED_GAP_MS: u64 = 10_000;
 /// Retry interval after a failed exchange, until the validator counts as down.
 const RETRY_GAP_MS: u64 = 250;
+/// Limits on a hub's correction. A larger bound would let a false clock agree with any other.
+const HUB_BOUND_MAX_US: f64 = 500_000.0;
+const HUB_SKEW_MAX_PPM: f64 = 200.0;
+
+/// The difference between a hub's mesh time and its system clock, as reported by the hub.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct HubCorrection {
+    /// Mesh time minus the hub's system clock, in microseconds.
+    pub offset_us: f64,
+    /// Rate of change of the offset, in ppm.
+    pub skew_ppm: f64,
+    /// Error bound of the offset, in microseconds.
+    pub bound_us: f64,
+}
 
 /// The median of the validators' clocks.
 #[derive(Clone, Debug, PartialEq)]
@@ -46,6 +63,8 @@ pub struct MedianClock {
 #[derive(Clone, Debug, Default)]
 struct Source {
     link: ClockLink,
+    /// The correction in the last response. It is zero for a validator.
+    correction: HubCorrection,
     exchanges: u32,
     answered_at: TimeMs,
     /// The time of the first failure since the last response.
@@ -93,13 +112,30 @@ impl TimeSources {
         Self { me, validators: Vec::new(), sources: BTreeMap::new(), is_synced: false }
     }
 
-    /// Sets the validators, in the order of the ledger's validator set.
+    /// Sets the validators, in the order of the ledger's validator set. An ordinary node passes its hubs instead.
     pub fn set_validators(&mut self, validators: Vec<NodeId>) {
         self.sources.retain(|node, _| validators.contains(node));
         for node in validators.iter().filter(|node| **node != self.me) {
             self.sources.entry(*node).or_default();
         }
         self.validators = validators;
+    }
+
+    /// Discards all samples, for a change between validators and hubs. The caller keeps its last estimate until the new
+    /// sources have completed their bursts.
+    pub fn clear(&mut self) {
+        self.validators.clear();
+        self.sources.clear();
+    }
+
+    /// Records the correction that a hub sent with an exchange.
+    pub fn on_correction(&mut self, hub: NodeId, correction: HubCorrection) {
+        let Some(source) = self.sources.get_mut(&hub) else { return };
+        source.correction = HubCorrection {
+            skew_ppm: correction.skew_ppm.clamp(-HUB_SKEW_MAX_PPM, HUB_SKEW_MAX_PPM),
+            bound_us: correction.bound_us.clamp(0.0, HUB_BOUND_MAX_US),
+            ..correction
+        };
     }
 
     /// Returns the validators to exchange timestamps with now. Report each result to [`Self::on_exchange`].
@@ -168,7 +204,15 @@ impl TimeSources {
             return Some(ClockEstimate { offset_us, skew_ppm, at, sigma_us, bound_us, delay_min_us, samples: 0 });
         }
         let source = self.sources.get(&node).filter(|source| !source.is_expired(now))?;
-        source.link.estimate(at).filter(|_| !self.is_synced || source.exchanges >= BURST)
+        let measured = source.link.estimate(at).filter(|_| !self.is_synced || source.exchanges >= BURST)?;
+        let HubCorrection { offset_us, skew_ppm, bound_us } = source.correction;
+        let drift_us = skew_ppm * now.since_ms(source.answered_at) as f64 / 1e3;
+        Some(ClockEstimate {
+            offset_us: measured.offset_us + offset_us + drift_us,
+            skew_ppm: measured.skew_ppm + skew_ppm,
+            bound_us: measured.bound_us + bound_us,
+            ..measured
+        })
     }
 
     /// Returns the polled validators that have no exchange in flight, each with its due time. Validators are polled in
@@ -261,6 +305,32 @@ mod tests {
                 prop_assert!(!errors.is_empty() && errors.iter().all(|us| us.abs() <= 50_000), "{:?}", errors);
             }
         }
+    }
+
+    #[test]
+    fn hub_corrections_apply_at_once_and_add_to_the_bound() {
+        let (mut node, clocks) = (Node::new(9, 0), [HOUR_US, -HOUR_US, 5_000_000, 0]);
+        node.run(60, clocks.map(Some));
+        let own_bound_us = node.median.as_ref().unwrap().estimate.bound_us;
+        for (hub, error_us) in (1..).zip(clocks) {
+            let offset_us = if hub == 1 { 0.0 } else { -error_us as f64 };
+            node.sources.on_correction(NodeId(hub), HubCorrection { offset_us, skew_ppm: 0.0, bound_us: 4_000.0 });
+        }
+        assert!(node.run(10, clocks.map(Some)).iter().all(|error_us| *error_us == 0));
+        let median = node.median.unwrap();
+        assert!((median.estimate.bound_us - own_bound_us - 4_000.0).abs() < 500.0, "{median:?}");
+        assert!(matches!(median.outliers[..], [(NodeId(1), _)]), "{median:?}");
+    }
+
+    #[test]
+    fn change_of_sources_holds_over_and_cannot_follow_a_single_liar() {
+        let mut node = Node::new(9, 0);
+        node.run(2, [Some(700); 4]);
+        node.sources.clear();
+        node.sources.set_validators((1..=4).map(NodeId).collect());
+        assert_eq!(node.sources.median(node.now, TimeUs(0)), None);
+        let errors = node.run(2, [HOUR_US, 700, 700, 700].map(Some));
+        assert!(!errors.is_empty() && errors.iter().all(|error_us| *error_us == 700), "{errors:?}");
     }
 
     #[test]

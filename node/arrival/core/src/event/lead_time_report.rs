@@ -46,6 +46,8 @@ pub struct LeadTimeReport {
     pub warm: u32,
     /// Number of non-human agents that are considered down. Warm-up does not wait for them.
     pub down: u32,
+    /// Number of agents whose calibration is locked because of a suspected timing attack.
+    pub locked: u32,
 }
 
 impl ClassLeadTime {
@@ -82,7 +84,7 @@ impl LeadTimeReport {
     /// Creates an empty report.
     #[must_use]
     pub fn empty(from: Scope, sent_at: MeshTimeUs) -> Self {
-        Self { from, sent_at, classes: [ClassLeadTime::default(); 6], warm: 0, down: 0 }
+        Self { from, sent_at, classes: [ClassLeadTime::default(); 6], warm: 0, down: 0, locked: 0 }
     }
 
     /// Returns the entries of the selected classes.
@@ -119,5 +121,6 @@ impl LeadTimeReport {
         }
         self.warm = self.warm.saturating_add(child.warm);
         self.down = self.down.saturating_add(child.down);
+        self.locked = self.locked.saturating_add(child.locked);
     }
 }

@@ -19,8 +19,8 @@ use crate::quorum::TrinaryCounts;
 
 /// Maximum number of concurrent events per parent. Further events get an immediate summary with all agents in TRANSIT.
 pub const MAX_RUNS: usize = 64;
-/// Maximum number of clusters per coordinator, or sectors per orchestrator.
-pub const MAX_CHILDREN: usize = 128;
+/// Maximum number of children whose lead-time reports a parent stores. An event reaches every child on the ledger.
+pub const MAX_CHILDREN: usize = 4_096;
 /// Number of finished event ids kept for duplicate detection.
 const MAX_ENDED: usize = 256;
 /// Intervals between this node's lead-time reports. The first applies if a child has sent a new report, and the second
@@ -227,7 +227,7 @@ impl ParentMachine {
             changed: false,
             progress: ProgressLimiter::new(event.target),
         };
-        for enrolment in enrolments.iter().filter(|e| e.agents.iter().any(|n| *n > 0)).take(MAX_CHILDREN) {
+        for enrolment in enrolments.iter().filter(|e| e.agents.iter().any(|n| *n > 0)) {
             run.children
                 .insert(enrolment.child, ChildRun { enrolled: enrolment.agents, aggregate: None, progress: None });
         }

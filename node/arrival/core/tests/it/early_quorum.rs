@@ -155,8 +155,9 @@ impl Tree {
                 LeadAction::ToHost { message: HostMessage::Prepare(prepare), .. } => {
                     for entry in &prepare.entries {
                         let Some(work_ms) = (self.work)(entry.agent.0) else { continue };
-                        let (event, armed_ms) = (prepare.event, self.now_ms + WAY_MS + work_ms);
-                        let armed = AnswerBody::Armed { event, received, started: received, armed: local(armed_ms) };
+                        let started_ms = entry.start.max(received).0 / 1_000;
+                        let (event, started, armed_ms) = (prepare.event, local(started_ms), started_ms + work_ms);
+                        let armed = AnswerBody::Armed { event, received, started, armed: local(armed_ms) };
                         self.answer(armed_ms, prepare.cluster, entry.agent, armed);
                         let released_ms = armed_ms.max(T_MS);
                         let body = AnswerBody::Released { event, released: local(released_ms), late: armed_ms > T_MS };
@@ -185,8 +186,8 @@ impl Tree {
 #[test]
 fn stragglers_do_not_delay_the_quorum_and_are_still_counted() {
     let work = |agent| match agent {
-        3 => Some(1_200),
-        40 => Some(3_000),
+        3 => Some(550),
+        40 => Some(2_350),
         _ => Some(WORK_MS),
     };
     let tree = Tree::run(work, i64::MAX);
@@ -220,7 +221,7 @@ fn summary_keeps_the_progress_of_a_cluster_lead_that_stops_afterwards() {
 #[test]
 fn progress_reports_are_rate_limited() {
     // Twelve agents finish 2 ms apart, shortly after the target time.
-    let tree = Tree::run(|agent| Some(if agent % 5 == 0 { 800 + agent as i64 * 2 / 5 } else { WORK_MS }), i64::MAX);
+    let tree = Tree::run(|agent| Some(if agent % 5 == 0 { 150 + agent as i64 * 2 / 5 } else { WORK_MS }), i64::MAX);
     assert!((1..=4).contains(&tree.progress.len()), "{} reports", tree.progress.len());
     assert_eq!(tree.ready_in_summaries(), [60]);
 }

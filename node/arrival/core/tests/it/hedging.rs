@@ -45,20 +45,22 @@ fn event(target: i64, effects: bool, nonce: u8) -> SignedEvent {
 
 /// The way in which an agent responds to prepare messages.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Behaviour {
+pub(crate) enum Behaviour {
     /// Works at normal speed.
     Prompt,
     /// Never answers anything.
     Dead,
     /// Answers everything, but its work takes this much longer.
     Slow(i64),
+    /// Works at normal speed, but reports that its work started this much earlier.
+    Inflating(i64),
 }
 
 /// A cluster lead and agents split over two hosts. The agents have exact clocks and a one-way delay of [`ONE_WAY_US`].
-struct TestCluster {
-    now: i64,
-    lead: LeadMachine,
-    behaviours: BTreeMap<AgentId, Behaviour>,
+pub(crate) struct TestCluster {
+    pub(crate) now: i64,
+    pub(crate) lead: LeadMachine,
+    pub(crate) behaviours: BTreeMap<AgentId, Behaviour>,
     slots: BTreeMap<(AgentId, AgentId), AgentSlot>,
     effects: bool,
     agenda: BTreeMap<(i64, u64), Step>,
@@ -82,7 +84,7 @@ enum Step {
 }
 
 impl TestCluster {
-    fn new(agents: u64, params: ArrivalParams) -> Self {
+    pub(crate) fn new(agents: u64, params: ArrivalParams) -> Self {
         Self::with_lead_off(agents, params, 0)
     }
 
@@ -115,7 +117,7 @@ impl TestCluster {
         self.agenda.insert((at, self.turn), step);
     }
 
-    fn run(&mut self, end: i64) {
+    pub(crate) fn run(&mut self, end: i64) {
         loop {
             let lead_at = self.lead.next_wakeup().map_or(i64::MAX, |t| t.0.max(START) - self.lead_off);
             let step_at = self.agenda.keys().next().map_or(i64::MAX, |(at, _)| *at);
@@ -166,9 +168,10 @@ impl TestCluster {
     fn on_prepare(&mut self, prepare: HostPrepare) {
         let local = LocalTimeUs(self.now);
         for entry in prepare.entries {
-            let work = match self.behaviours[&entry.agent] {
-                Behaviour::Prompt => WORK_US,
-                Behaviour::Slow(more) => WORK_US + more,
+            let (work, inflation) = match self.behaviours[&entry.agent] {
+                Behaviour::Prompt => (WORK_US, 0),
+                Behaviour::Slow(more) => (WORK_US + more, 0),
+                Behaviour::Inflating(more) => (WORK_US, more),
                 Behaviour::Dead => continue,
             };
             let slot = if entry.agent == entry.slot {
@@ -178,7 +181,8 @@ impl TestCluster {
             };
             self.slots.insert((entry.agent, entry.slot), slot);
             let started = entry.start.0.max(self.now);
-            self.plan(started + work, Step::Done(entry.agent, entry.slot, prepare.event, LocalTimeUs(started)));
+            let reported = LocalTimeUs(started - inflation).max(local);
+            self.plan(started + work, Step::Done(entry.agent, entry.slot, prepare.event, reported));
         }
     }
 
@@ -242,7 +246,7 @@ impl TestCluster {
     }
 
     /// Runs one event and returns its target time and final summary.
-    fn wave(&mut self, effects: bool, nonce: u8) -> (i64, AggregatedAck) {
+    pub(crate) fn wave(&mut self, effects: bool, nonce: u8) -> (i64, AggregatedAck) {
         self.effects = effects;
         self.releases.clear();
         self.granted.clear();
@@ -256,7 +260,7 @@ impl TestCluster {
         (target, self.folds.last().unwrap().clone())
     }
 
-    fn released_in_time(&self, target: i64) -> usize {
+    pub(crate) fn released_in_time(&self, target: i64) -> usize {
         self.releases.iter().filter(|(.., at)| *at == target).count()
     }
 }

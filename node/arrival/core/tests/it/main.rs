@@ -1,6 +1,7 @@
 //! Integration tests for the node's sans-IO logic.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod calibration_lock;
 mod clock;
 mod delay;
 mod early_quorum;

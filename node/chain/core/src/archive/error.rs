@@ -6,7 +6,6 @@ use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::execute::BlockError;
 use mesh30k_ledger::export::ImportError;
 use mesh30k_ledger::finality_proof::FinalityProofError;
-use mesh30k_ledger::range_audit::RangeError;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::Height;
 
@@ -54,14 +53,6 @@ pub enum ArchiveError {
         #[source]
         source: HistoryError,
     },
-    /// The state section contains an invalid node of the block MMR (Merkle mountain range).
-    #[error("invalid Merkle mountain range node on line {line}")]
-    Range {
-        /// Line number, starting at 1.
-        line: u64,
-        #[source]
-        source: RangeError<StoreError>,
-    },
     /// The archive is truncated.
     #[error("the archive is truncated: it ends after line {0}, before the state section")]
     Truncated(u64),
@@ -82,8 +73,8 @@ pub enum ArchiveError {
     NotNew(Height),
     /// The stored history does not reach back to genesis.
     #[error(
-        "block {0} is not stored because this node started from a snapshot or an archive; a journal export \
-         needs every block"
+        "block {0} is not stored because this node pruned it or started from a snapshot or an archive; a journal \
+         export needs every block, so run it on a founding validator or an archive node"
     )]
     NoBlock(Height),
     /// A stored block fails to execute.

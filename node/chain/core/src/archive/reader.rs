@@ -11,9 +11,8 @@ use mesh30k_ledger::export::Importer;
 use mesh30k_ledger::finality_proof::{FinalityProofError, check};
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::query;
-use mesh30k_ledger::range_audit::{RangeAudit, RangeError};
 use mesh30k_ledger::state::{MemoryState, Overlay, StateError, StateRead};
-use mesh30k_ledger::types::{Hash, Height};
+use mesh30k_ledger::types::Height;
 use mesh30k_ledger::validator_set_change::{ValidatorSetChange, VotedSetChange};
 
 use super::lineage::{HistoryError, HistoryVerifier};
@@ -29,7 +28,6 @@ pub(super) struct Reader<'a> {
     line: u64,
     lineage: HistoryVerifier,
     state: Option<Importer>,
-    range: RangeAudit,
 }
 
 impl<'a> Reader<'a> {
@@ -57,14 +55,14 @@ impl<'a> Reader<'a> {
         let lineage =
             HistoryVerifier::new(genesis, &head.validator_set_changes, from, (from == Height(1)).then_some(begins));
         store.begin_import()?;
-        Ok(Self { store, head, authority, line: 1, lineage, state: None, range: RangeAudit::default() })
+        Ok(Self { store, head, authority, line: 1, lineage, state: None })
     }
 
     /// Imports the next line.
     pub(super) fn take(&mut self, line: &str) -> Result<(), ArchiveError> {
         self.line += 1;
-        if self.state.is_some() {
-            return self.take_entry(line);
+        if let Some(state) = &mut self.state {
+            return Ok(state.take(line)?);
         }
         let height = self.lineage.next();
         if height <= self.head.header.height {
@@ -89,24 +87,12 @@ impl<'a> Reader<'a> {
         Ok(self.store.put_imported(&stored, &transactions)?)
     }
 
-    fn take_entry(&mut self, line: &str) -> Result<(), ArchiveError> {
-        let Some(state) = self.state.as_mut() else { return Ok(()) };
-        let Some((key, value)) = state.take(line)? else { return Ok(()) };
-        let below = |key: &[u8]| self.store.imported_node(key);
-        self.range.take(&key, &value, below).map_err(|source| ArchiveError::Range { line: self.line, source })?;
-        Ok(self.store.put_imported_node(key, value)?)
-    }
-
     /// Verifies that the state matches the last block and commits the import.
     pub(super) fn finish(self) -> Result<FinalTip, ArchiveError> {
         let changes = Arc::new(self.state.ok_or(ArchiveError::Truncated(self.line))?.finish()?);
-        let whole = self
-            .range
-            .finish()
-            .map_err(|source: RangeError<StoreError>| ArchiveError::Range { line: self.line, source })?;
         let mut state = Overlay::new(MemoryState::new());
         state.push(Arc::clone(&changes));
-        self.head.check_state(&state, whole)?;
+        self.head.check_state(&state)?;
         let mut validator_set_changes = self.head.validator_set_changes.clone();
         validator_set_changes.extend(self.head.ended_epoch(&state, self.authority)?);
         let tip = FinalTip::of(&self.head.header, &self.head.certificate);
@@ -126,14 +112,14 @@ impl Head {
         Ok(authority)
     }
 
-    fn check_state(&self, state: &dyn StateRead, range: Hash) -> Result<(), ArchiveError> {
+    fn check_state(&self, state: &dyn StateRead) -> Result<(), ArchiveError> {
         let (tip, header) = (query::tip(state)?, &self.header);
         let peaks = mesh30k_ledger::mmr::root(state)?;
         let claims = [
             ("state", self.commitment.state_root == tip.state_root),
             ("block", tip.block == header.id() && tip.height == header.height),
             ("time", tip.time == header.time && tip.round == header.round),
-            ("block MMR root", range == self.commitment.blocks_root && peaks == range),
+            ("block MMR root", peaks == self.commitment.blocks_root),
         ];
         match claims.into_iter().find(|(_, holds)| !holds) {
             Some((what, _)) => Err(ArchiveError::NotCertified(what)),

@@ -56,6 +56,11 @@ impl AccountQueue {
         &self.waiting
     }
 
+    /// Returns whether `nonce` and all unconsumed nonces before it are in the queue.
+    pub(super) const fn is_gapless(&self, nonce: u64) -> bool {
+        nonce < self.missing
+    }
+
     /// Computes the eviction priority for `nonce`. The transaction need not be in the queue yet.
     pub(super) fn priority(&self, nonce: u64, urgency: Urgency, bid_uftns: u64) -> Priority {
         let before = Reverse(nonce.saturating_sub(self.next));

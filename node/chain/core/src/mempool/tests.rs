@@ -62,6 +62,16 @@ fn nonce_gaps_neither_fill_pool_nor_block_rebroadcast() {
 }
 
 #[test]
+fn transaction_behind_a_nonce_gap_is_not_overdue_until_the_gap_closes() {
+    let (mut pool, second) = (Mempool::default(), transaction(1, 1, 9));
+    let account = second.tx.account;
+    assert_eq!(insert(&mut pool, TimeMs(0), second), Ok(true));
+    assert!(!pool.has_older(TimeMs(5)) && !pool.is_gapless(&account, 1));
+    pool.advance(&account, 1);
+    assert!(pool.has_older(TimeMs(5)) && pool.is_gapless(&account, 1));
+}
+
+#[test]
 fn nonce_reuse_is_rejected_but_resubmission_is_idempotent() {
     let mut pool = Mempool::default();
     let (first, second) = (transaction(1, 0, 9), transaction(1, 0, 8));

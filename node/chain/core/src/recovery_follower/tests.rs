@@ -31,6 +31,7 @@ fn genesis() -> Genesis {
         store_id: Hash::of(&[n]),
         addresses: Vec::new(),
         region: "DE".parse().unwrap(),
+        is_volunteer: false,
     };
     let node = |n: u8| mesh30k_ledger::genesis::GenesisNode {
         account: AccountId([n; 20]),

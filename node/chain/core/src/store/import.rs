@@ -1,11 +1,10 @@
 //! Crash-safe storage of an archive import.
 //!
-//! Blocks and state are written incrementally and take effect atomically with the last write. Until then, a marker key
+//! Blocks are written incrementally and take effect atomically with the write of the state. Until then, a marker key
 //! indicates that the partial import must be rolled back after a crash.
 
 use mesh30k_consensus::finality::FinalTip;
 use mesh30k_consensus::storage::{ScanLimit, StoreError, Table, WriteBatch};
-use mesh30k_ledger::range_audit::RANGE_PREFIX;
 use mesh30k_ledger::state::ChangeSet;
 use mesh30k_ledger::types::{Height, TxId};
 use mesh30k_ledger::validator_set_change::ValidatorSetChange;
@@ -62,26 +61,7 @@ impl LedgerStore {
         self.kv.write(&batch)
     }
 
-    /// Writes a node of the block MMR (Merkle mountain range).
-    ///
-    /// # Errors
-    /// Fails on a storage error.
-    pub(crate) fn put_imported_node(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), StoreError> {
-        let mut batch = WriteBatch::new();
-        batch.put(Table::State, key, value);
-        self.kv.write(&batch)
-    }
-
-    /// Reads a node written by [`Self::put_imported_node`].
-    ///
-    /// # Errors
-    /// Fails on a storage error.
-    pub(crate) fn imported_node(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.kv.get(Table::State, key)
-    }
-
-    /// Commits the import: deletes the genesis state and writes the imported state. The MMR nodes that were already
-    /// written are kept.
+    /// Commits the import: deletes the genesis state and writes the imported state.
     ///
     /// # Errors
     /// Fails on a storage error.
@@ -92,7 +72,7 @@ impl LedgerStore {
         validator_set_changes: &[ValidatorSetChange],
     ) -> Result<(), StoreError> {
         let mut batch = WriteBatch::new();
-        self.delete_state(&mut batch, |key| !key.starts_with(RANGE_PREFIX))?;
+        self.delete_state(&mut batch)?;
         put_changes(&mut batch, changes);
         put_tip(&mut batch, tip);
         validator_set_changes.iter().for_each(|handover| put_set_change(&mut batch, handover));
@@ -103,7 +83,7 @@ impl LedgerStore {
 
     /// Rolls back an unfinished import, and returns whether there was one.
     ///
-    /// It deletes all blocks and block MMR nodes, since the genesis state has neither.
+    /// It deletes all blocks, since a ledger at genesis has none.
     ///
     /// # Errors
     /// Fails on a storage error. The next call resumes the rollback.
@@ -111,18 +91,16 @@ impl LedgerStore {
         if self.kv.get(Table::Misc, IMPORT_KEY)?.is_none() {
             return Ok(false);
         }
-        for (table, prefix) in [(Table::Blocks, &[][..]), (Table::State, RANGE_PREFIX)] {
-            loop {
-                let page = self.kv.scan_prefix(table, prefix, prefix, ScanLimit::entries(STATE_PAGE))?;
-                if page.is_empty() {
-                    break;
-                }
-                let mut batch = WriteBatch::new();
-                for (key, _) in page {
-                    batch.delete(table, key);
-                }
-                self.kv.write(&batch)?;
+        loop {
+            let page = self.kv.scan(Table::Blocks, &[], None, ScanLimit::entries(STATE_PAGE))?;
+            if page.is_empty() {
+                break;
             }
+            let mut batch = WriteBatch::new();
+            for (key, _) in page {
+                batch.delete(Table::Blocks, key);
+            }
+            self.kv.write(&batch)?;
         }
         let mut batch = WriteBatch::new();
         batch.delete(Table::Misc, IMPORT_KEY.to_vec());

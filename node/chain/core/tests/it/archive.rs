@@ -22,26 +22,27 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::records::Regions;
 use mesh30k_ledger::signing::KeyedSignature;
 use mesh30k_ledger::transaction::Transaction;
-use mesh30k_ledger::types::{AccountId, ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs, Uftns};
+use mesh30k_ledger::types::{AccountId, ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs, TxId, Uftns};
 use mesh30k_ledger::validator_set_change::{RestartTerms, SignedRestartTerms, ValidatorSetChange};
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-fn key(n: u8) -> SecretKey {
+pub fn key(n: u8) -> SecretKey {
     SecretKey::from_seed([n; 32])
 }
 
-fn account(n: u8) -> AccountId {
+pub fn account(n: u8) -> AccountId {
     KeyPolicy::single(key(n).public()).account()
 }
 
-fn genesis(chain: &str) -> Genesis {
+pub fn genesis(chain: &str) -> Genesis {
     let registration = NodeRegistration {
         transport_key: vec![1; 38],
         host_key: key(9).public(),
         store_id: Hash::ZERO,
         addresses: vec![],
         region: "DE".parse().unwrap(),
+        is_volunteer: false,
     };
     let owner =
         |n| GenesisAccount { policy: KeyPolicy::single(key(n).public()), balance: Uftns::ftns(1_000), region: None };
@@ -76,11 +77,16 @@ fn step(store: &LedgerStore, genesis: &Genesis) {
 
 /// Like `step`, but signs with `validator`, the key of the only validator.
 fn step_by(store: &LedgerStore, genesis: &Genesis, validator: &SecretKey) {
+    pay(store, genesis, validator, (1, 2));
+}
+
+/// Finalises a block with one payment, 100 ms after the previous block. Returns the id of the payment.
+pub fn pay(store: &LedgerStore, genesis: &Genesis, validator: &SecretKey, (from, to): (u8, u8)) -> TxId {
     let context = genesis.context();
     let (epoch, validators) = (query::epoch(store).unwrap(), query::validator_set(store).unwrap());
-    let (tip, nonce) = (query::tip(store).unwrap(), query::next_nonce(store, &account(1)).unwrap());
-    let op = Operation::Transfer(Transfer { to: account(2), amount: Uftns(500), memo: String::new() });
-    let tx = Transaction::new(&context, account(1), nonce, TimeMs(1_000_000), Uftns::ftns(1), op);
+    let (tip, nonce) = (query::tip(store).unwrap(), query::next_nonce(store, &account(from)).unwrap());
+    let op = Operation::Transfer(Transfer { to: account(to), amount: Uftns(500), memo: String::new() });
+    let tx = Transaction::new(&context, account(from), nonce, TimeMs(1_000_000), Uftns::ftns(1), op);
     let header = Header {
         chain: context.chain,
         epoch,
@@ -95,7 +101,7 @@ fn step_by(store: &LedgerStore, genesis: &Genesis, validator: &SecretKey) {
         proposer: NodeId(1),
         reset: None,
     };
-    let block = Block::sign(header, vec![tx.sign(&[&key(1)])], &context, validator);
+    let block = Block::sign(header, vec![tx.sign(&[&key(from)])], &context, validator);
     let done = execute(store, &block).unwrap();
     assert!(done.outcomes.iter().all(mesh30k_ledger::outcome::Outcome::is_executed));
     let vote = Vote {
@@ -115,6 +121,7 @@ fn step_by(store: &LedgerStore, genesis: &Genesis, validator: &SecretKey) {
         StoredBlock { block, certificate, outcomes: done.outcomes, due: done.due, commitment: done.commitment };
     let (changes, transactions) = (&done.changes, done.transactions.as_slice());
     store.commit(&FinalBlock { stored: &stored, changes, transactions, position: None }).unwrap();
+    done.transactions[0]
 }
 
 fn archived(store: &LedgerStore) -> Vec<String> {
@@ -290,17 +297,16 @@ fn block_lines_are_readable_json() {
     assert_eq!(done["outcome"]["executed"]["effect"]["transferred"]["amount"], 500);
 }
 
-/// The state root does not cover the MMR nodes. The certificate covers them through a separate root.
+/// The state root does not cover the MMR peaks. The certificate covers them through a separate root.
 #[test]
-fn block_mmr_nodes_are_verified() {
+fn block_mmr_peaks_are_verified() {
     let genesis = genesis("archive");
     let mut other = archived(&recovered(&genesis));
-    let at = other.iter().position(|line| line.starts_with("{\"key\":\"4d00")).unwrap();
+    let at = other.iter().position(|line| line.starts_with("{\"key\":\"6d70\",\"bytes\"")).unwrap();
     let end = other[at].len() - 3;
     let digit = if &other[at][end..=end] == "0" { "1" } else { "0" };
     other[at].replace_range(end..=end, digit);
-    let Err(ArchiveError::Range { line, source }) = read(&newcomer(&genesis), &genesis, &other) else { panic!() };
-    assert!(line > at as u64 && line < at as u64 + 10, "{line}: {source}");
+    assert!(matches!(read(&newcomer(&genesis), &genesis, &other), Err(ArchiveError::NotCertified("block MMR root"))));
 }
 
 /// An import interrupted by a crash is rolled back at the next start or by the next import.
@@ -326,7 +332,7 @@ fn interrupted_import_is_rolled_back() {
 }
 
 /// Returns the contents of all tables on a disk.
-fn whole(disk: &MemDisk) -> Vec<Vec<(Vec<u8>, Vec<u8>)>> {
+pub fn whole(disk: &MemDisk) -> Vec<Vec<(Vec<u8>, Vec<u8>)>> {
     let kv = disk.open();
     let all = |table| kv.scan(table, &[], None, ScanLimit { entries: usize::MAX, bytes: usize::MAX }).unwrap();
     Table::ALL.map(all).to_vec()

@@ -38,6 +38,7 @@ fn genesis() -> Genesis {
         store_id: Hash::ZERO,
         addresses: vec![],
         region: "DE".parse().unwrap(),
+        is_volunteer: false,
     };
     Genesis {
         chain: ChainId::new("test").unwrap(),

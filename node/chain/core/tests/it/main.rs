@@ -4,3 +4,5 @@
 mod archive;
 mod faults;
 mod invariant_violation;
+mod pruning;
+mod state_scan;

@@ -9,10 +9,12 @@ use super::breaker::{Breaker, HealthSignals};
 use super::damper::Damper;
 use super::mode::ModeSwitch;
 use super::{BreakerCause, BreakerOverrides, BreakerState, HealthRules, HealthView, HostWeights, SectorHealth};
-use crate::lead::summary_period_us;
+use crate::lead::{ALIVE_EVERY_US, summary_period_us};
 
 /// Number of half summary intervals without a summary after which a sector counts as silent.
 const SILENT_AFTER_HALVES: i64 = 5;
+/// A sector also counts as silent after three missed announcements. In a large mesh, that is sooner.
+const UNANNOUNCED_US: i64 = 3 * ALIVE_EVERY_US;
 /// Start-up grace period. It applies to a new sector's first report and to host discovery on a starting node.
 const FORMING_US: i64 = 30_000_000;
 /// Maximum expected gap between polls. A longer gap means that this node was suspended or its clock was stepped.
@@ -49,6 +51,8 @@ struct LastReport {
 #[derive(Clone, Debug, Default)]
 pub struct MeshMonitor {
     sectors: BTreeMap<SectorId, LastReport>,
+    /// The time of the last announcement of each coordinator that sends any.
+    announced: BTreeMap<SectorId, TimeUs>,
     growth: Growth,
     mode: ModeSwitch,
     breaker: Breaker,
@@ -63,6 +67,11 @@ impl MeshMonitor {
     /// Records the newest report from a sector's coordinator. Call [`SectorHealth::confine`] on it first.
     pub fn on_health(&mut self, now: TimeUs, sector: SectorId, health: SectorHealth) {
         self.sectors.insert(sector, LastReport { at: now, health: Some(health) });
+    }
+
+    /// Records that a sector's coordinator has announced itself.
+    pub fn on_announcement(&mut self, now: TimeUs, sector: SectorId) {
+        self.announced.insert(sector, now);
     }
 
     /// Returns the last report from a sector.
@@ -85,10 +94,12 @@ impl MeshMonitor {
         for sector in rules.census.sectors() {
             let heard = self.sectors.entry(sector).or_insert(LastReport { at: now, health: None });
             let age_us = now.since_us(heard.at);
+            let announced = self.announced.get(&sector);
+            let is_unannounced = announced.is_some_and(|at| now.since_us(*at).min(age_us) > UNANNOUNCED_US);
             match &heard.health {
                 Some(health) => {
                     is_known &= !is_young || health.unseen.is_empty();
-                    add(&mut view, &rules.census, sector, health, age_us > silent_us);
+                    add(&mut view, &rules.census, sector, health, age_us > silent_us || is_unannounced);
                 }
                 None if age_us <= silent_us.saturating_add(FORMING_US) => is_known = false,
                 None => add(&mut view, &rules.census, sector, &SectorHealth::default(), true),

@@ -5,8 +5,9 @@
 //! 1. Each coordinator runs a [`SectorMonitor`]. It detects failed hosts with a φ accrual detector and indirect probes,
 //!    finds slow agents, and runs the circuit breakers of its sector and clusters.
 //! 2. The coordinator publishes the result as [`SectorHealth`] in its sector summary.
-//! 3. Each node runs a [`MeshMonitor`]. It combines these reports with operators' commands ([`BreakerOverrides`]) and the host
-//!    weights from its own ledger ([`HostWeights`]) to compute the operating [`Mode`] and the global breaker.
+//! 3. Each validator and hub runs a [`MeshMonitor`]. It combines these reports with operators' commands ([`BreakerOverrides`]) and the host
+//!    weights from its own ledger ([`HostWeights`]) to compute the operating [`Mode`] and the global breaker. An
+//!    ordinary node gets the result from its hubs, as a [`HealthBulletin`].
 //! 4. The node routes and admits work according to the resulting [`HealthView`].
 //!
 //! A coordinator's report affects only its own sector and cannot set host weights. Flap damping and hysteresis keep
@@ -14,6 +15,7 @@
 
 mod accrual;
 mod breaker;
+mod bulletin;
 mod context_watch;
 mod damper;
 mod host;
@@ -29,6 +31,7 @@ mod view;
 mod weights;
 
 pub use breaker::{BreakerCause, BreakerState, BreakerStatus};
+pub use bulletin::HealthBulletin;
 pub use context_watch::{CONTEXT_GRACE_US, ContextWatch};
 pub use host::{ProbeOutcome, WITNESSES_ASKED};
 pub use mesh::MeshMonitor;

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_arrival_core::event::SignedEvent;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_types::time::TimeUs;
@@ -22,7 +23,20 @@ const WORK_PRIORITY: u8 = 2;
 const URGENT: u8 = 3;
 
 /// The operating mode, determined by the fraction of active agents. Ordered from best to worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+    BorshSerialize,
+    BorshDeserialize,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {
     Full,

@@ -14,6 +14,7 @@
 mod aggregator;
 mod batch;
 mod coalescer;
+mod copy_timer;
 mod pending;
 mod sender;
 mod store;
@@ -26,8 +27,11 @@ pub use batch::{
     VerifiedBatch,
 };
 pub use coalescer::{Coalescer, ENTRY_GAP_US, MAX_ENTRY_BATCHES, MAX_ENTRY_BYTES};
+pub use copy_timer::CopyTimer;
 pub use pending::MAX_PENDING_HOSTS;
-pub use sender::{FULL_EVERY, HEARTBEAT_INTERVAL_US, HeartbeatSender, JUMP_PPM, MIN_HEARTBEAT_GAP_US};
+pub use sender::{
+    FULL_EVERY, HEARTBEAT_INTERVAL_US, HeartbeatSender, JUMP_PPM, MIN_HEARTBEAT_GAP_US, is_plausible_sequence,
+};
 pub use store::{BatchStore, CommittedBatch, MAX_HOSTS, MAX_LIVE_BATCHES, StoreError};
 
 /// Tolerance for polling jitter. An action is performed immediately if it is due within this time. Otherwise a poll

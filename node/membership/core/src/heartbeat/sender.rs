@@ -18,6 +18,8 @@ pub const JUMP_PPM: u32 = 200_000;
 /// Number of batches between a committed full batch and the next full batch. This gives about one full batch per
 /// minute.
 pub const FULL_EVERY: u32 = 12;
+/// How far a sequence number may be above the time in milliseconds. It exceeds any clock error.
+const SEQUENCE_AHEAD_MAX: u64 = 1 << 48;
 /// Noise threshold for measured delays (5 %). Smaller relative changes are not reported.
 const NOISE_PPM: u32 = 50_000;
 /// Noise threshold for reliability and drift (one percentage point). Smaller changes are not reported.
@@ -43,6 +45,15 @@ pub struct HeartbeatSender {
     wants_full: bool,
     jumped: bool,
     last_sent: Option<MeshTimeUs>,
+}
+
+/// Returns whether a host may continue from a sequence number that another node reports.
+///
+/// A huge number would exhaust the host's numbers. The limit grows faster than a host counts, so a host that was pushed
+/// to the limit still accepts its own later numbers, also after a restart.
+#[must_use]
+pub fn is_plausible_sequence(sequence: u64, now: MeshTimeUs) -> bool {
+    sequence <= now.to_ms().0.saturating_add(SEQUENCE_AHEAD_MAX)
 }
 
 impl HeartbeatSender {

@@ -106,6 +106,15 @@ fn sender_skips_past_sequence_of_earlier_run() {
 }
 
 #[test]
+fn reported_sequence_cannot_lock_a_host_out() {
+    let now = MeshTimeUs(1_800_000_000_000_000);
+    assert!(is_plausible_sequence(now.to_ms().0, MeshTimeUs(0)), "the clock was reset to 1970");
+    let (highest, later) = (now.to_ms().0 + (1 << 48), now.plus_us(MIN_HEARTBEAT_GAP_US));
+    assert!(is_plausible_sequence(highest, now) && !is_plausible_sequence(highest + 1, now));
+    assert!(is_plausible_sequence(highest + 1, later), "the host's next batch");
+}
+
+#[test]
 fn slightly_early_poll_sends_keep_alive() {
     let mut aggregator = HeartbeatAggregator::new();
     assert!(matches!(aggregator.poll(T0).as_slice(), [AggregatorAction::Forward(_)]));

@@ -11,19 +11,25 @@ use super::{LeaseManager, SectorDelta, SectorEffect, SectorEntry, SectorState};
 use crate::conflict::ConflictCounts;
 use crate::fencing::FencingToken;
 use crate::heartbeat::{Coalescer, VerifiedBatch};
-use crate::registry::{SectorSummary, SectorView};
+use crate::registry::{Capabilities, FEW_SECTORS, NameFilter, SectorSummary, SectorView};
 
 /// Lower bound on the regular interval between a coordinator's sector summaries (10 s).
 pub const SUMMARY_EVERY_US: i64 = 10_000_000;
-/// The summary interval is this value times the number of sectors. Every node receives every summary, so this limits
+/// The summary interval is this value times the number of sectors. Every hub receives every summary, so this limits
 /// the mesh-wide rate to one summary per second (ADR 0012).
 const SUMMARY_PER_SECTOR_US: i64 = 1_000_000;
+/// Minimum interval between scans of the sector for new names and capabilities (1 s).
+const SCAN_EVERY_US: i64 = 1_000_000;
+/// New names and capabilities can cause this many early summaries in a row, and then one per summary interval.
+const EARLY_SUMMARIES_BURST: i64 = 3;
 
 /// Returns the interval between a coordinator's summaries in a mesh of `sectors` sectors.
 #[must_use]
 pub fn summary_period_us(sectors: usize) -> i64 {
     i64::try_from(sectors).unwrap_or(i64::MAX).saturating_mul(SUMMARY_PER_SECTOR_US).max(SUMMARY_EVERY_US)
 }
+/// Interval at which a coordinator repeats its short announcement if its summaries are less frequent than this (20 s).
+pub const ALIVE_EVERY_US: i64 = 20_000_000;
 /// Minimum interval between sector deltas. Changes are published immediately, up to ten times per second.
 pub const DELTA_EVERY_US: i64 = 100_000;
 /// Minimum interval between requests to the same host for a full batch (5 s).
@@ -56,6 +62,13 @@ pub struct SectorCoordinator {
     lease_manager: LeaseManager,
     published: FencingToken,
     published_conflicts: ConflictCounts,
+    /// The names and capabilities in the last summary.
+    advertised: (NameFilter, Capabilities),
+    /// Whether the mesh has so many sectors that searches rely on summaries.
+    is_advertising: bool,
+    next_scan: MeshTimeUs,
+    /// The time at which the token bucket for early summaries is full again.
+    early_refilled: MeshTimeUs,
     next_update: MeshTimeUs,
     next_summary: MeshTimeUs,
     last_summary: MeshTimeUs,
@@ -75,6 +88,10 @@ impl SectorCoordinator {
             lease_manager: LeaseManager::new(),
             published: FencingToken::NONE,
             published_conflicts: ConflictCounts::default(),
+            advertised: Default::default(),
+            is_advertising: false,
+            next_scan: MeshTimeUs(i64::MIN),
+            early_refilled: MeshTimeUs(i64::MIN),
             next_update: MeshTimeUs(i64::MIN),
             next_summary: MeshTimeUs(i64::MIN),
             last_summary: MeshTimeUs(i64::MIN),
@@ -97,6 +114,7 @@ impl SectorCoordinator {
     /// Sets the number of sectors in the mesh. See [`summary_period_us`].
     pub fn set_sectors(&mut self, sectors: usize) {
         self.summary_period_us = summary_period_us(sectors);
+        self.is_advertising = sectors > FEW_SECTORS;
     }
 
     /// Schedules the next summary early after an urgent change. It is sent no sooner than a tenth of the regular
@@ -207,7 +225,9 @@ impl SectorCoordinator {
             // Publish changed conflict counts early, because an operator may need to act on them.
             self.expedite_summary();
         }
+        self.advertise_additions(view, now);
         if self.next_summary <= now {
+            self.advertised = view.advertised(now);
             self.last_summary = now;
             self.published_conflicts = conflicts;
             self.next_summary = now.plus_us(self.summary_period_us);
@@ -217,6 +237,7 @@ impl SectorCoordinator {
                 at: stamp,
                 clusters: view.cluster_summaries(now),
                 conflicts,
+                names: self.advertised.0.clone(),
             }));
         }
         actions.extend(self.requests(now));
@@ -231,6 +252,23 @@ impl SectorCoordinator {
         let ask = (!self.ask_full.is_empty()).then_some(now);
         let others = [self.lease_manager.next_wakeup(state.leases(), now), self.coalescer.next_wakeup(), news, ask];
         others.into_iter().flatten().chain([self.next_summary]).min()
+    }
+
+    /// Makes the summary due if the sector has a new name or capability, because searches skip the sector until then.
+    /// Any host can add names, so this is rate limited.
+    fn advertise_additions(&mut self, view: &SectorView, now: MeshTimeUs) {
+        let period_us = self.summary_period_us;
+        let has_token = self.early_refilled <= now.plus_us(period_us.saturating_mul(EARLY_SUMMARIES_BURST - 1));
+        let earliest = self.next_scan.max(self.last_summary.plus_us(period_us / 10));
+        if !self.is_advertising || !has_token || now < earliest || self.next_summary <= now {
+            return;
+        }
+        self.next_scan = now.plus_us(SCAN_EVERY_US);
+        let (names, capabilities) = view.advertised(now);
+        if !self.advertised.0.covers(&names) || !self.advertised.1.contains(capabilities) {
+            self.early_refilled = self.early_refilled.max(now).plus_us(period_us);
+            self.next_summary = now;
+        }
     }
 
     fn requests(&mut self, now: MeshTimeUs) -> Vec<CoordinatorAction> {

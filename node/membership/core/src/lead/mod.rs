@@ -7,6 +7,7 @@
 //! - [`SectorCoordinator`] runs at the leader. It proposes entries and publishes summaries and deltas ([`SectorDelta`])
 //!   for nodes outside the group.
 //! - [`LeaseManager`] selects a lead and a deputy for each cluster, and [`LeaseTable`] holds the committed [`Lease`]s.
+//! - [`SectorFeed`] is the part of the state that an ordinary node polls from the hub that [`HubRotation`] selects.
 //! - [`PeriodDigests`] records a digest of the registry at the end of each period, which voters attest on the ledger.
 //!
 //! Leases of different leads for one cluster never overlap. Each lease carries a fencing token ([`FencingToken`](crate::fencing::FencingToken)), so
@@ -16,8 +17,11 @@
 mod coordinator;
 mod delta;
 mod entry;
+mod feed;
+mod hub_rotation;
 mod lease;
 mod lease_manager;
+mod offline_log;
 mod period_digests;
 mod state;
 mod table;
@@ -25,14 +29,18 @@ mod table;
 mod tests;
 
 pub use coordinator::{
-    ASK_FULL_GAP_US, CoordinatorAction, DELTA_EVERY_US, SUMMARY_EVERY_US, SectorCoordinator, summary_period_us,
+    ALIVE_EVERY_US, ASK_FULL_GAP_US, CoordinatorAction, DELTA_EVERY_US, SUMMARY_EVERY_US, SectorCoordinator,
+    summary_period_us,
 };
 pub use delta::{MAX_SECTOR_DELTA_BYTES, SectorDelta};
 pub use entry::{MAX_SECTOR_ENTRY_BYTES, SectorEffect, SectorEntry};
+pub use feed::{FeedCursor, SectorFeed, SectorNews};
+pub use hub_rotation::{FeedProgress, HubRotation};
 pub use lease::{
     DEPUTY_MARGIN_US, LEASE_RENEW_US, LEASE_US, Lease, LeaseError, LeaseGrant, MAX_LEASE_US, Rank, Tenure,
 };
 pub use lease_manager::{CANDIDATE_SILENT_AFTER_US, LEAD_SILENT_AFTER_US, LeaseManager};
+pub use offline_log::{OfflineChanges, OfflineLog};
 pub use period_digests::{DIGESTS_KEPT, PeriodDigest, PeriodDigestError, PeriodDigests, end_of_period, registry_root};
 pub use state::{MAX_SECTOR_SNAPSHOT_BYTES, SectorState, SectorStateError};
 pub use table::{LeaseTable, MAX_LEASES};

@@ -198,6 +198,33 @@ fn reader_follows_coordinator_deltas() {
     assert_eq!(coordinator.next_wakeup(&state, now), None);
 }
 
+/// Returns the seconds at which a coordinator of one of 100 sectors publishes summaries, if its agent has `name(second)`.
+fn summary_seconds(name: impl Fn(u32) -> Option<u32>) -> Vec<u32> {
+    let (state, mut registry) = (SectorState::new(SectorId(0)), Registry::new(SectorId(0)));
+    registry.set_registrations([registration(1, 1, AgentClass::A)]);
+    let mut coordinator = SectorCoordinator::new(SectorId(0));
+    coordinator.set_sectors(100);
+    coordinator.on_elected(1, &state, T0);
+    let publishes = |second: &u32| {
+        let (now, sequence) = (T0.plus_us(i64::from(*second) * 1_000_000), u64::from(*second) + 1);
+        let mut report = report(1, 1_000);
+        report.name = name(*second).map(|number| format!("agent-{number}").parse().unwrap());
+        let signed = batch(1, sequence, BatchKind::Full, now, vec![report]).sign(&context(), &key(1));
+        assert!(registry.apply(FencingToken::new(1, sequence), [VerifiedBatch::trusted(signed).unwrap()]).is_empty());
+        let actions = coordinator.poll(now, Hlc::default(), &state, registry.view());
+        actions.iter().any(|action| matches!(action, CoordinatorAction::GossipSummary(_)))
+    };
+    (0..400).filter(publishes).collect()
+}
+
+#[test]
+fn only_additions_cause_early_summaries_at_a_limited_rate() {
+    assert_eq!(summary_seconds(|second| (second >= 42).then_some(0)), [0, 42, 142, 242, 342]);
+    assert_eq!(summary_seconds(|second| (second < 42).then_some(0)), [0, 100, 200, 300]);
+    let renaming = summary_seconds(Some);
+    assert!(renaming.starts_with(&[0, 10, 20, 30]) && renaming.len() <= 3 + 2 * 4, "{renaming:?}");
+}
+
 trait IntoAgent {
     fn into_agent(self) -> mesh30k_ledger::types::AgentId;
 }

@@ -5,6 +5,7 @@ use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 use std::sync::Arc;
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, Region, SectorId};
 use mesh30k_types::time::MeshTimeUs;
 
@@ -14,7 +15,7 @@ use super::{Capabilities, Record, RegistryView, SectorView};
 use crate::agent_state::AgentState;
 
 /// The sort key for query results. Ties go to the lower agent id.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum SortKey {
     /// Lowest score first. A lower score means that the agent is ready sooner.
     #[default]
@@ -30,7 +31,7 @@ pub enum SortKey {
 }
 
 /// A registry query: filters, a result limit and a sort key.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Query {
     /// Capabilities that an agent must have.
     pub capabilities: Capabilities,

@@ -10,18 +10,23 @@
 //! previous view, so readers never wait for a writer. A [`RegistryView`] combines all sectors that a node follows and
 //! answers a [`Query`].
 //!
+//! No node holds all sectors of a large mesh. A [`Search`] chooses a few by their summaries, and widens by [`Breadth`].
+//!
 //! [`Summary`] holds statistics that merge from cluster to sector to mesh. [`Trends`] keeps each agent's [`History`].
 //!
 //! Nodes with the same committed batches and the same ledger state have the same registry. A host can report only on
 //! agents that are registered to it.
 
+mod breadth;
 mod find;
 mod history;
 mod membership;
+mod name_filter;
 mod ranking;
 mod rankings;
 mod record;
 mod row;
+mod search;
 mod sector;
 mod sector_index;
 mod sketch;
@@ -31,10 +36,13 @@ mod tests;
 mod trends;
 mod view;
 
+pub use breadth::{Breadth, Shortage};
 pub use find::{Query, SortKey};
 pub use history::{HISTORY_BYTES, HISTORY_STEP_US, History, Period, Resolution, Trend};
 pub use mesh30k_ledger::types::Capabilities;
+pub use name_filter::NameFilter;
 pub use record::{AgentRegistration, Record};
+pub use search::{FEW_SECTORS, Search};
 pub use sector::{Registry, RegistryError};
 pub use sketch::{LogSketch, SKETCH_RELATIVE_ERROR_PPM};
 pub use summary::{Extreme, SectorSummary, Summary};

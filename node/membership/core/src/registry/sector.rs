@@ -265,7 +265,7 @@ impl SectorView {
     }
 
     /// Rebuilds all indexes from the records and hosts.
-    fn rebuild_indexes(&mut self) {
+    pub(super) fn rebuild_indexes(&mut self) {
         self.membership = Arc::new(Membership::of(&self.records));
         let place = |host| u32::try_from(self.host_index(host).unwrap_or(usize::MAX)).unwrap_or(u32::MAX);
         self.rows = self.records.iter().map(|record| Row::new(record, place(record.host))).collect();

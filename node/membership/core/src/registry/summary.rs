@@ -8,7 +8,7 @@ use mesh30k_types::wire::Hlc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Capabilities, LogSketch, Record};
+use super::{Capabilities, LogSketch, NameFilter, Record};
 use crate::agent_state::AgentState;
 use crate::conflict::ConflictCounts;
 use crate::fencing::FencingToken;
@@ -167,6 +167,8 @@ pub struct SectorSummary {
     /// One summary per cluster, keyed by cluster index.
     pub clusters: BTreeMap<u32, Summary>,
     pub conflicts: ConflictCounts,
+    /// The names of the sector's attached agents and models, in any state.
+    pub names: NameFilter,
 }
 
 impl SectorSummary {
@@ -178,6 +180,12 @@ impl SectorSummary {
             total.merge(cluster);
         }
         total
+    }
+
+    /// Returns the union of the capabilities of all online agents.
+    #[must_use]
+    pub fn capabilities(&self) -> Capabilities {
+        self.clusters.values().fold(Capabilities(0), |union, cluster| union.union(cluster.capabilities))
     }
 
     /// Returns `true` if this summary supersedes `other`.

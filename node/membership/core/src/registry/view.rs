@@ -1,8 +1,10 @@
 //! Immutable registry snapshots. A reader can hold one indefinitely and never waits for a writer.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::{AgentId, NodeId, SectorId};
 use mesh30k_types::time::MeshTimeUs;
 use mesh30k_types::wire::Hlc;
@@ -11,7 +13,7 @@ use super::membership::Membership;
 use super::rankings::Rankings;
 use super::row::Row;
 use super::sector_index::SectorIndex;
-use super::{Record, Summary};
+use super::{Capabilities, NameFilter, Record, Summary};
 use crate::agent_state::AgentState;
 use crate::fencing::FencingToken;
 
@@ -38,7 +40,7 @@ impl HostHeartbeat {
 }
 
 /// A host that has left or timed out.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct GoneHost {
     pub host: NodeId,
     /// Number of the host's agents in the sector.
@@ -124,12 +126,17 @@ impl SectorView {
     #[must_use]
     pub fn gone(&self, now: MeshTimeUs) -> Vec<GoneHost> {
         let silent = self.hosts().filter(|(_, heartbeat)| !heartbeat.is_live(now));
-        let gone = silent.map(|(host, heartbeat)| {
-            let agents = self.records.iter().filter(|record| record.host == host).count();
-            let agents = u32::try_from(agents).unwrap_or(u32::MAX);
-            GoneHost { host, agents, last_heartbeat: heartbeat.last_heartbeat.wall }
-        });
-        gone.collect()
+        let mut gone: BTreeMap<NodeId, GoneHost> = silent
+            .map(|(host, heartbeat)| {
+                (host, GoneHost { host, agents: 0, last_heartbeat: heartbeat.last_heartbeat.wall })
+            })
+            .collect();
+        if !gone.is_empty() {
+            for record in &self.records {
+                gone.entry(record.host).and_modify(|host| host.agents = host.agents.saturating_add(1));
+            }
+        }
+        gone.into_values().collect()
     }
 
     /// Returns an agent's state at `now`: offline if its host has left or timed out, otherwise the state in `record`.
@@ -155,6 +162,30 @@ impl SectorView {
     /// Iterates over all records with their states at `now`.
     fn with_states(&self, now: MeshTimeUs) -> impl Iterator<Item = (&Arc<Record>, AgentState)> {
         self.records.iter().zip(&self.rows).map(move |(record, row)| (record, self.row_state(row, now)))
+    }
+
+    /// Returns the union of two partial views of one sector, with the newest report of each agent and host.
+    ///
+    /// On a tie, this view's record is kept. The result has no log position, and counts no unreported agents.
+    #[must_use]
+    pub fn union(&self, other: &Self) -> Self {
+        let mut records: Vec<_> = self.records.iter().chain(&other.records).cloned().collect();
+        records.sort_by_key(|record| (record.agent, Reverse(record.version)));
+        records.dedup_by_key(|record| record.agent);
+        let mut hosts: Vec<_> = self.hosts.iter().chain(&other.hosts).copied().collect();
+        hosts.sort_by_key(|(host, heartbeat)| (*host, Reverse(heartbeat.sequence)));
+        hosts.dedup_by_key(|(host, _)| *host);
+        let mut view = Self { records, hosts, ..Self::empty(self.sector) };
+        view.rebuild_indexes();
+        view
+    }
+
+    /// Returns what a summary tells searches: the names of all agents, and the capabilities of those online at `now`.
+    #[must_use]
+    pub fn advertised(&self, now: MeshTimeUs) -> (NameFilter, Capabilities) {
+        let online = self.with_states(now).filter(|(_, state)| *state != AgentState::Offline);
+        let capabilities = online.fold(Capabilities(0), |union, (record, _)| union.union(record.capabilities));
+        (self.records.iter().filter_map(|record| record.name).collect(), capabilities)
     }
 
     /// Returns the statistics of each cluster at `now`, keyed by cluster index.
@@ -202,6 +233,14 @@ impl RegistryView {
         let mut sectors = self.sectors.clone();
         sectors.insert(sector.sector, sector);
         Self { sectors, places }
+    }
+
+    /// Returns a copy without `sector`.
+    #[must_use]
+    pub fn without_sector(&self, sector: SectorId) -> Self {
+        let mut sectors = self.sectors.clone();
+        sectors.remove(&sector);
+        Self { sectors, places: Arc::new(self.places.with_sector(&SectorView::empty(sector))) }
     }
 
     /// Returns the view of one sector.

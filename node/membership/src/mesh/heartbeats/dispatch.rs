@@ -1,17 +1,18 @@
 //! Dispatcher for inbound messages on the "control" lane.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mesh30k_ledger::operation::MAX_AGENTS_PER_BATCH;
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
 use mesh30k_membership_core::heartbeat::{SignedHostBatch, VerifiedBatch};
-use mesh30k_p2p::{Inbound, Inbox, Reply};
+use mesh30k_p2p::{Inbound, Inbox, PeerId, Permit, Reply};
 use mesh30k_runtime::access::{self, Rule};
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::supervise;
 use mesh30k_types::time::TimeUs;
 use mesh30k_types::wire::{Frame, WireError};
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use super::{HeartbeatRelays, HostSignal};
@@ -21,7 +22,10 @@ use crate::control::{
 };
 use crate::failure_detector;
 use crate::mesh_ledger::MeshLedger;
-use crate::sectors::{SectorHandle, assigned_cluster};
+use crate::sectors::{SectorHandle, assigned_cluster, voters};
+
+/// A request for registry data is refused if it waits this long for its turn. The requester then asks another hub.
+const READ_WAIT: Duration = Duration::from_secs(2);
 
 /// Routes notices and answers requests.
 #[derive(Clone)]
@@ -31,6 +35,8 @@ pub(in crate::mesh) struct Dispatcher {
     pub(in crate::mesh) ledger: Arc<dyn MeshLedger>,
     pub(in crate::mesh) lead_relays: HeartbeatRelays,
     pub(in crate::mesh) host: mpsc::Sender<HostSignal>,
+    /// Limits the requests for registry data that are served concurrently, over all peers.
+    pub(in crate::mesh) readers: Arc<Semaphore>,
 }
 
 /// Serves the lane and this node's loopback notices until cancelled or until the network shuts down.
@@ -57,9 +63,11 @@ pub(in crate::mesh) async fn serve(
 
 const fn rule_of(message: &ControlMessage) -> &'static Rule {
     match message {
-        ControlMessage::Request(ControlRequest::Clock) => &access::CONTROL_CLOCK,
+        ControlMessage::Request(ControlRequest::Clock | ControlRequest::MeshClock) => &access::CONTROL_CLOCK,
+        ControlMessage::Request(ControlRequest::Feed { .. } | ControlRequest::Health { .. }) => &access::CONTROL_FEED,
         ControlMessage::Request(ControlRequest::WhoLeads(_)) => &access::CONTROL_LEADER,
         ControlMessage::Request(ControlRequest::Delta { .. }) => &access::CONTROL_UPDATES,
+        ControlMessage::Request(ControlRequest::Search(_)) => &access::CONTROL_SEARCH,
         ControlMessage::Request(ControlRequest::Probe(_)) => &access::CONTROL_PROBE,
         ControlMessage::Request(ControlRequest::BreakerOrders(_)) => &access::CONTROL_BREAKERS,
         ControlMessage::Request(ControlRequest::Slis { .. } | ControlRequest::Version) => &access::CONTROL_SLIS,
@@ -78,20 +86,26 @@ const fn is_garbage(error: &DecodeError) -> bool {
 }
 
 impl Dispatcher {
+    /// Number of permits of [`Self::readers`].
+    pub(in crate::mesh) const READERS_MAX: usize = 2;
+
     fn on_inbound(&self, inbound: Inbound) {
         let received_us = wall_us();
-        let (received, opened) = (self.post.clock().reading().mesh_time(received_us), self.post.open(&inbound.body));
+        let opened = self.post.open(&inbound.body);
         if opened.as_ref().is_err_and(is_garbage) {
             inbound.blame();
         }
         let admitted = inbound.admit(&opened.as_ref().map_or(&access::CONTROL_STALE, rule_of).quota);
         let Inbound { peer, reply, .. } = inbound;
-        if let Err(over) = &admitted {
-            if let Some(reply) = reply {
-                reply.refuse(&over.to_string());
+        let permit = match admitted {
+            Ok(permit) => permit,
+            Err(over) => {
+                if let Some(reply) = reply {
+                    reply.refuse(&over.to_string());
+                }
+                return;
             }
-            return;
-        }
+        };
         match (opened, reply) {
             (Ok(ControlMessage::Notice(notice)), None) => {
                 // Ignore notices from peers that are not in the local roster yet, because they cannot be verified.
@@ -100,28 +114,7 @@ impl Dispatcher {
                 }
             }
             (Ok(ControlMessage::Request(question)), Some(reply)) => {
-                let answer = match question {
-                    ControlRequest::Clock => self.clock(TimeUs(received_us)),
-                    ControlRequest::WhoLeads(sector) => ControlAnswer::Leads(self.sectors.who_leads(sector)),
-                    ControlRequest::Delta { sector, after } => self.sectors.answer_delta_request(sector, after),
-                    ControlRequest::BreakerOrders(theirs) => {
-                        ControlAnswer::BreakerOrders(self.sectors.health().exchange(theirs, received))
-                    }
-                    ControlRequest::Probe(host) => {
-                        let (this, asker) = (self.clone(), self.post.roster().load().node_of(&peer));
-                        supervise::spawn("witness", async move {
-                            let answer = failure_detector::witness(&this.sectors, asker, host).await;
-                            this.reply(reply, answer);
-                            drop(admitted);
-                        });
-                        return;
-                    }
-                    ControlRequest::Slis { sector, window } => {
-                        ControlAnswer::Slis(Box::new(self.sectors.sli_store().excerpt(sector, received, window)))
-                    }
-                    ControlRequest::Version => ControlAnswer::Version(env!("CARGO_PKG_VERSION").to_owned()),
-                };
-                self.reply(reply, answer);
+                self.on_request(&peer, question, received_us, (reply, permit));
             }
             (Err(DecodeError::Wire(WireError::UnknownVersion { .. })), Some(reply)) => {
                 reply.send(Frame::versions_answer().into());
@@ -139,6 +132,75 @@ impl Dispatcher {
                 }
             }
         }
+    }
+
+    /// Answers a request that arrived at the system time `received_us`.
+    fn on_request(&self, peer: &PeerId, question: ControlRequest, received_us: i64, pending: (Reply, Permit)) {
+        let received = self.post.clock().reading().mesh_time(received_us);
+        let (sectors, asker) = (self.sectors.clone(), self.post.roster().load().node_of(peer));
+        let is_ordinary = self.post.roster().hubs().is_ordinary();
+        let answer = match question {
+            ControlRequest::MeshClock | ControlRequest::Health { .. } if is_ordinary => {
+                ControlAnswer::Refused("this node is not a hub or a validator".to_owned())
+            }
+            ControlRequest::MeshClock => self.post.clock().answer(received_us),
+            ControlRequest::Clock => self.clock(TimeUs(received_us)),
+            ControlRequest::WhoLeads(sector) => ControlAnswer::Leads(self.sectors.who_leads(sector)),
+            ControlRequest::Delta { sector, after } => {
+                return self.read_later(pending, move || sectors.answer_delta_request(sector, after));
+            }
+            ControlRequest::Search(request) => {
+                return self.read_later(pending, move || sectors.answer_search(*request));
+            }
+            ControlRequest::BreakerOrders(theirs) => {
+                ControlAnswer::BreakerOrders(self.sectors.health().exchange(theirs, received))
+            }
+            ControlRequest::Probe(host) => {
+                return self
+                    .reply_later(pending, async move { failure_detector::witness(&sectors, asker, host).await });
+            }
+            ControlRequest::Feed { sector, term, cursor } => {
+                let host = asker.unwrap_or(NodeId(0));
+                return self.reply_later(pending, async move {
+                    sectors.answer_feed_request(host, sector, term, cursor).await
+                });
+            }
+            ControlRequest::Health { known, waits } => {
+                return self.reply_later(pending, async move {
+                    ControlAnswer::Health(sectors.health().bulletin(known, waits).await)
+                });
+            }
+            ControlRequest::Slis { sector, window } => {
+                ControlAnswer::Slis(Box::new(self.sectors.sli_store().excerpt(sector, received, window)))
+            }
+            ControlRequest::Version => ControlAnswer::Version(env!("CARGO_PKG_VERSION").to_owned()),
+        };
+        self.reply(pending.0, answer);
+    }
+
+    /// Replies from a separate task. The permit is held until then, which bounds the number of such tasks.
+    fn reply_later(
+        &self,
+        (reply, permit): (Reply, Permit),
+        answer: impl Future<Output = ControlAnswer> + Send + 'static,
+    ) {
+        let this = self.clone();
+        supervise::spawn("control-answer", async move {
+            this.reply(reply, answer.await);
+            drop(permit);
+        });
+    }
+
+    /// Replies with an answer whose cost grows with the registry, without delaying heartbeats and clock requests.
+    fn read_later(&self, pending: (Reply, Permit), read: impl FnOnce() -> ControlAnswer + Send + 'static) {
+        let (readers, post) = (Arc::clone(&self.readers), self.post.clone());
+        self.reply_later(pending, async move {
+            let Ok(Ok(_turn)) = tokio::time::timeout(READ_WAIT, readers.acquire()).await else {
+                post.metrics().count_drops("control-reads", 1);
+                return ControlAnswer::Refused(format!("this node was busy for {READ_WAIT:?}; ask another hub"));
+            };
+            read()
+        });
     }
 
     fn reply(&self, reply: Reply, answer: ControlAnswer) {
@@ -182,7 +244,9 @@ impl Dispatcher {
             ControlNotice::Cleared { cluster, host } => self.on_suspicion(from, cluster, host, true),
             ControlNotice::AskFull { sector, newest } => {
                 let leads = self.sectors.coordinator_of(sector).is_some_and(|coordinator| coordinator.node == from);
-                if leads && self.host.try_send(HostSignal::AskFull { sector, newest }).is_err() {
+                // The hub that an ordinary node polls can withhold a new coordinator.
+                let may_lead = self.sectors.is_ordinary() && voters(&self.sectors.roster(), sector).contains(&from);
+                if (leads || may_lead) && self.host.try_send(HostSignal::AskFull { sector, newest }).is_err() {
                     self.post.metrics().count_drops("control-signals", 1);
                 }
             }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{AgentId, NodeId, SectorId};
-use mesh30k_membership_core::heartbeat::{HeartbeatSender, HostBatch};
+use mesh30k_membership_core::heartbeat::{CopyTimer, HeartbeatSender, HostBatch, is_plausible_sequence};
 use mesh30k_runtime::shared_tick;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -32,6 +32,7 @@ pub(in crate::mesh) enum HostSignal {
 
 struct SectorHeartbeats {
     sender: HeartbeatSender,
+    copy_timer: CopyTimer,
     agents: BTreeSet<AgentId>,
     committed: u64,
     polls_uncommitted: u32,
@@ -88,8 +89,11 @@ impl Host {
     fn on_signal(&mut self, signal: HostSignal) {
         let HostSignal::AskFull { sector, newest } = signal;
         if let Some(heartbeat) = self.heartbeats.get_mut(&sector) {
-            heartbeat.sender.on_stale(newest);
+            if is_plausible_sequence(newest, self.post.now()) {
+                heartbeat.sender.on_stale(newest);
+            }
             heartbeat.sender.on_full_requested();
+            heartbeat.copy_timer.on_full_requested();
         }
     }
 
@@ -100,11 +104,11 @@ impl Host {
         let mut due = Vec::new();
         for (sector, heartbeat) in &mut self.heartbeats {
             let committed = self.sectors.committed(*sector, self.me);
-            if committed > heartbeat.committed {
+            if committed > heartbeat.committed && is_plausible_sequence(committed, now) {
                 heartbeat.committed = committed;
                 heartbeat.sender.on_committed(committed);
             }
-            let generation = self.sectors.version(*sector).generation();
+            let generation = self.sectors.generation(*sector);
             if std::mem::replace(&mut heartbeat.generation, generation) != generation {
                 // A new group starts without heartbeats, so it would reject a delta.
                 heartbeat.sender.on_full_requested();
@@ -142,10 +146,11 @@ impl Host {
             let heartbeat = self.heartbeats.entry(sector).or_insert_with(|| SectorHeartbeats {
                 // Start above the sequence numbers of every earlier run of this host. See `HeartbeatSender::new`.
                 sender: HeartbeatSender::new(self.me, mesh30k_runtime::clock::wall_ms()),
+                copy_timer: CopyTimer::default(),
                 agents: BTreeSet::new(),
                 committed: 0,
                 polls_uncommitted: 0,
-                generation: self.sectors.version(sector).generation(),
+                generation: self.sectors.generation(sector),
             });
             match heartbeat.sender.observe(report) {
                 Ok(()) => {
@@ -164,17 +169,23 @@ impl Host {
     }
 
     /// Sends a batch to this host's cluster lead, or to the coordinator if that lead is unknown or unreachable.
-    fn send(&self, sector: SectorId, batch: HostBatch) {
+    /// An ordinary node also sends some batches to a second hub; see [`CopyTimer`].
+    fn send(&mut self, sector: SectorId, batch: HostBatch) {
         let now = self.post.now();
         let roster = self.post.roster().load();
         let lead = assigned_cluster(&roster, self.me, sector).and_then(|cluster| self.sectors.lead_of(cluster, now));
         let lead = lead.map(|(node, _)| node).filter(|node| self.post.reaches(*node));
         let target = lead.or_else(|| self.sectors.coordinator_of(sector).map(|coordinator| coordinator.node));
-        let Some(target) = target else {
+        let Some(target) = target.or_else(|| self.sectors.second_hub(sector)) else {
             tracing::debug!(%sector, "dropping heartbeat batch: no cluster lead or coordinator is known yet");
             return;
         };
         let batch = batch.sign(self.post.context(), &self.post.key());
+        if self.heartbeats.get_mut(&sector).is_some_and(|heartbeat| heartbeat.copy_timer.should_copy(now))
+            && let Some(hub) = self.sectors.second_hub(sector).filter(|hub| *hub != target)
+        {
+            self.post.notify(hub, ControlNotice::Batch { sector, batch: batch.clone() });
+        }
         self.post.metrics().beats.inc();
         self.post.notify(target, ControlNotice::Batch { sector, batch });
     }

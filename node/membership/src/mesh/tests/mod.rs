@@ -75,6 +75,37 @@ async fn sector_forms_and_fails_over_to_new_coordinator() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ordinary_node_follows_failover_without_a_replica() {
+    let (mut nodes, patience) = (World::new(4, HOSTS).start().await, Duration::from_secs(60));
+    let ordinary = nodes.pop().unwrap();
+    ordinary.set_hubs(&[1, 2, 3]);
+    let (mesh, all) = (ordinary.handle(), usize::try_from(HOSTS).unwrap() * AGENTS_EACH);
+    until("the ordinary node is ready", patience, || {
+        mesh.sectors().kept().is_empty() && mesh.not_ready().is_empty() && mesh.unformed().is_empty()
+    })
+    .await;
+    until("a voter shows every agent active", patience, || active_in(nodes[0].handle()) == all).await;
+    until("the voters agree on a coordinator", patience, || agreed_coordinator(&nodes).is_some()).await;
+
+    let (term, dead) = agreed_coordinator(&nodes).unwrap();
+    nodes.remove(nodes.iter().position(|node| node.handle().me() == dead).unwrap()).crash().await;
+    until("the feed names the new coordinator", patience, || {
+        mesh.coordinator_of(SECTOR).is_some_and(|new| new.term > term && new.node != dead)
+    })
+    .await;
+    let (committed, later) = (mesh.sectors().committed(SECTOR, mesh.me()), mesh.coordinator_of(SECTOR).unwrap().term);
+    until("the feed has a new lease and a new heartbeat", patience, || {
+        mesh.lead_of(CLUSTER).is_some_and(|(lead, tenure)| lead != dead && tenure.fencing.term >= later)
+            && mesh.sectors().committed(SECTOR, mesh.me()) > committed
+    })
+    .await;
+    assert!(mesh.sectors().version(SECTOR).term < later, "an ordinary node must not follow the registry");
+
+    ordinary.set_hubs(&[]);
+    until("the node replicates its sector again", patience, || mesh.sectors().version(SECTOR).term >= later).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn plan_waits_for_failover_despite_reconnected_hosts() {
     let mut nodes = World::new(5, HOSTS).start().await;
     until("one coordinator, known to all", Duration::from_secs(15), || agreed_coordinator(&nodes).is_some()).await;

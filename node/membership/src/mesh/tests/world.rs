@@ -33,6 +33,7 @@ use mesh30k_ledger::types::{
 use mesh30k_membership_core::heartbeat::AgentReport;
 use mesh30k_p2p::{Config, Control, Event, Events, TransportKind, keypair_from_seed, spawn};
 use mesh30k_runtime::clock::wall_ms;
+use mesh30k_runtime::hubs::Hub;
 use mesh30k_runtime::raft::{self, RaftRuntime, RaftTransport};
 use mesh30k_runtime::roster::{Roster, SharedRoster};
 use mesh30k_runtime::telemetry::Metrics;
@@ -245,6 +246,7 @@ fn genesis(nodes: u64) -> Genesis {
         store_id: Hash::of(&node.to_be_bytes()),
         addresses: vec![],
         region: Region::new(*b"KE").unwrap(),
+        is_volunteer: true,
     };
     let account = |key: &SecretKey| GenesisAccount {
         policy: KeyPolicy::single(key.public()),
@@ -336,6 +338,12 @@ impl TestNode {
         let mesh = Arc::new(mesh.unwrap());
         let events = supervise::spawn("gossip", deliver(events, Arc::clone(&mesh)));
         Self { control, groups, roster, mesh, events, is_left_behind }
+    }
+
+    /// Does the work of the hub service: makes this node ordinary with `hubs`, or not ordinary if there are none.
+    pub(super) fn set_hubs(&self, hubs: &[u64]) {
+        let hub = |id: &u64| Hub { node: NodeId(*id), peer: self.roster.load().peer_of(NodeId(*id)).unwrap() };
+        self.roster.hubs().set(!hubs.is_empty(), hubs.iter().map(hub).collect());
     }
 
     pub(super) fn leave_behind(&self) {

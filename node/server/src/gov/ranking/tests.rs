@@ -52,6 +52,7 @@ impl Chain {
             store_id: Hash::of(b"store"),
             addresses: vec!["/ip4/127.0.0.1/tcp/7430".into()],
             region: "DE".parse().unwrap(),
+            is_volunteer: false,
         };
         let balances = [(SPAMMER, 100_000), (HONEST, 1_000), (OPERATOR, 1_000)].into_iter().chain(DUST.map(|n| (n, 1)));
         let funded = |(number, ftns)| GenesisAccount {

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use mesh30k_api::models::ModelRow;
 use mesh30k_ledger::types::{AccountId, NodeId, Skill, TimeMs, Uftns};
 use mesh30k_membership_core::health::Demand;
-use mesh30k_membership_core::registry::Query;
+use mesh30k_membership_core::registry::{Breadth, Query, RegistryView, Search};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::models::{ModelAddress, Owners, agent_name_of};
@@ -86,9 +86,12 @@ impl Directory {
         if let Some((_, rows)) = listed.as_ref().filter(|(at, _)| monotonic().since_ms(*at) < LIST_MS) {
             return rows.clone();
         }
-        let query = Query { capabilities: Skill::Infer.capabilities(), n: usize::MAX, ..Query::default() };
+        let query = Query { capabilities: Skill::Infer.capabilities(), ..Query::default() };
+        let search = Search { query, ..Search::default() };
+        let suffices = |registry: &RegistryView| search.matches(registry, services.mesh.now()).len() >= LISTED_MAX;
+        let registry = services.mesh.search(&search, &mut Breadth::Medium, suffices).await;
         let mut hosts = BTreeSet::from([services.me()]);
-        let records = services.mesh.find(&query).await;
+        let records = search.matches(&registry, services.mesh.now());
         for record in &records {
             if hosts.len() < LISTED_MAX && record.name.is_some() {
                 hosts.insert(record.host);
@@ -158,15 +161,15 @@ impl Directory {
             }
             Owners::Default | Owners::Any => None,
         };
-        let roster = services.ledger.roster();
-        let hosts = roster.nodes.iter().filter(|(_, node)| owner.is_none_or(|owner| owner == node.record.account));
         let request = PlacementRequest {
             capabilities: Skill::Infer.capabilities(),
             name: Some(name),
-            hosts: Some(hosts.map(|(host, _)| *host).filter(|host| *host != services.me()).collect()),
+            hosts: context.hosts_of(owner)?,
+            excluded: [services.me()].into(),
             ..PlacementRequest::default()
         };
-        let agents = context.shortlist(&request, Prefer::Fast).await?.map_err(|error| match error {
+        let agents = context.shortlist(&request, Prefer::Fast, &mut Breadth::Narrow).await?;
+        let agents = agents.map_err(|error| match error {
             PlacementError::NoAgent => {
                 ModelError::NotFound(format!("no agent serves {name}; see `mesh30k model list`"))
             }

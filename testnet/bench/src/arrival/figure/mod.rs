@@ -38,7 +38,7 @@ pub fn figure(report: &ArrivalReport, scenario: Scenario) -> String {
     svg.text("ink bold", (36.0, 44.0), 24.0, Anchor::Start, &title);
     let what = format!(
         "Simulated, measured in true time ({}): {}.",
-        if scenario == Scenario::Replayed { "replayed last-hop delays" } else { "modelled network delays" },
+        if scenario.is_replayed() { "replayed last-hop delays" } else { "modelled network delays" },
         means(scenario)
     );
     svg.text("soft", (36.0, 66.0), 13.0, Anchor::Start, &what);
@@ -91,6 +91,8 @@ const fn means(scenario: Scenario) -> &'static str {
         Scenario::Slowdown => "half of the agents suddenly become 1.5 times slower",
         Scenario::CoordinatorKilled => "a coordinator crashes 150 ms before each T",
         Scenario::LeadStalled => "5 % of cluster leads stall for two seconds before each T",
+        Scenario::Hubs => "one agent per host, and mesh time through hubs",
+        Scenario::TimingAttack => "a third of the agents inflate their reported processing times",
     }
 }
 

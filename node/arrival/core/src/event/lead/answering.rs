@@ -40,12 +40,15 @@ impl LeadMachine {
         event: EventId,
         body: &AnswerBody,
     ) -> Result<Vec<LeadAction>, AnswerFault> {
+        // The audit comes first, so that reports large enough to be rejected also count towards the lock.
+        let is_false = matches!(*body, AnswerBody::Armed { started, armed, .. }
+            if agent == slot && self.audit_report(now, agent, event, armed.since_us(started)));
         self.check_answer(now, (agent, slot), event, body)?;
         match *body {
             AnswerBody::Probe { .. } => return Ok(Vec::new()),
             AnswerBody::Armed { received, started, armed, .. } => {
                 self.note(event, (agent, slot), |party| party.armed = Some(armed));
-                if agent == slot {
+                if agent == slot && !is_false && !self.lock.holds(agent) {
                     self.learn_from_armed(now, agent, event, received, armed.since_us(started));
                 }
             }

@@ -3,6 +3,7 @@
 
 mod aggregating;
 mod answering;
+mod calibration_lock;
 mod confirming;
 mod hedging;
 mod lead_time;
@@ -19,6 +20,7 @@ use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, Scope};
 pub use self::answering::AnswerFault;
 use mesh30k_types::time::MeshTimeUs;
 
+use self::calibration_lock::CalibrationLock;
 use self::probing::Outstanding;
 use self::run::EventRun;
 use super::hedge::HedgeBudget;
@@ -82,12 +84,16 @@ pub struct LeadCounters {
     pub anchor_alarms: u64,
     /// Number of agents ignored because the cluster exceeds [`MAX_AGENTS`].
     pub overflow: u64,
+    /// Number of reported processing times that exceed the time that had passed.
+    pub false_reports: u64,
+    /// Number of times that the calibration was locked because many agents sent false reports.
+    pub calibration_locks: u64,
 }
 
 impl LeadCounters {
     /// Returns every counter with its name.
     #[must_use]
-    pub const fn rows(&self) -> [(&'static str, u64); 12] {
+    pub const fn rows(&self) -> [(&'static str, u64); 14] {
         [
             ("lead_foreign", self.foreign),
             ("lead_unknown", self.unknown),
@@ -101,6 +107,8 @@ impl LeadCounters {
             ("lead_absurd", self.absurd),
             ("lead_anchor_alarms", self.anchor_alarms),
             ("lead_overflow", self.overflow),
+            ("lead_false_reports", self.false_reports),
+            ("lead_calibration_locks", self.calibration_locks),
         ]
     }
 
@@ -153,6 +161,7 @@ pub struct LeadMachine {
     tails: [ClassTail; 6],
     /// Per-class tail distributions of the processing time alone.
     work_tails: [ClassTail; 6],
+    lock: CalibrationLock,
     runs: BTreeMap<EventId, EventRun>,
     ended: VecDeque<EventId>,
     budget: HedgeBudget,
@@ -180,6 +189,7 @@ impl LeadMachine {
             frozen: BTreeSet::new(),
             tails: CLASSES.map(ClassPrior::tail),
             work_tails: CLASSES.map(|_| ClassPrior::work_tail()),
+            lock: CalibrationLock::default(),
             runs: BTreeMap::new(),
             ended: VecDeque::new(),
             budget: HedgeBudget::default(),
@@ -275,6 +285,7 @@ impl LeadMachine {
     /// Returns the messages that are due: prepare messages, probes, summaries and the lead-time report.
     pub fn poll(&mut self, now: MeshTimeUs) -> Vec<LeadAction> {
         self.check_own_time(now);
+        self.update_lock(now);
         let mut actions = self.dispatch_due(now);
         actions.extend(self.probe_due(now));
         let ids: Vec<EventId> = self.runs.keys().copied().collect();

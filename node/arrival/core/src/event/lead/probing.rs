@@ -173,6 +173,9 @@ impl LeadMachine {
         let Some(clock) = member.clock.estimate(now) else { return };
         member.delay.record_delay(t1, received, Some(&clock));
         member.answers = member.answers.saturating_add(1);
+        if self.lock.holds(agent) {
+            return;
+        }
         if let Some(work_us) = work_us.filter(|w| i64::from(*w) <= answered.since_us(received)) {
             let work_us = f64::from(work_us);
             if let (Some(before), Some(works)) =

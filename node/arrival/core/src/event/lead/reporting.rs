@@ -76,6 +76,7 @@ impl LeadMachine {
     #[must_use]
     pub fn lead_time_report(&self, now: MeshTimeUs) -> LeadTimeReport {
         let mut report = LeadTimeReport::empty(self.scope(), now);
+        report.locked = self.lock.locked;
         let survey = self.survey(now, 1.0, self.params.hedge, |_| true);
         for (id, member) in &self.members {
             let index = class_index(member.link.class);

@@ -30,6 +30,8 @@ pub(super) struct AgentProgress {
     pub(super) sent_at: Option<MeshTimeUs>,
     /// The target time on the agent's clock, as sent in the prepare message.
     pub(super) target: LocalTimeUs,
+    /// The start time of a primary's work on its clock, as sent in the prepare message.
+    pub(super) start: LocalTimeUs,
     pub(super) armed: Option<LocalTimeUs>,
     /// Release time on the agent's clock, and the time at which the cluster lead received the report.
     pub(super) released: Option<(LocalTimeUs, MeshTimeUs)>,
@@ -348,8 +350,9 @@ impl LeadMachine {
                 let clock = self.members.get(&agent).and_then(|m| m.clock.estimate(now));
                 let (Some(clock), Some(dispatch)) = (clock, run.agents.get_mut(&agent)) else { continue };
                 let target = clock.to_local(run.target);
-                dispatch.primary = AgentProgress { sent_at: Some(now), target, ..AgentProgress::default() };
-                let entry = PrepareEntry { agent, slot: agent, target, start: target.minus_us(start_us) };
+                let start = target.minus_us(start_us);
+                dispatch.primary = AgentProgress { sent_at: Some(now), target, start, ..AgentProgress::default() };
+                let entry = PrepareEntry { agent, slot: agent, target, start };
                 by_host.entry(host).or_default().push(entry);
             }
         }

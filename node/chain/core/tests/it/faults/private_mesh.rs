@@ -47,6 +47,7 @@ fn registration(member: u64) -> NodeRegistration {
         store_id: Hash::of(&member.to_le_bytes()),
         addresses: vec![format!("/ip4/127.0.0.1/tcp/{}", 7_400 + member)],
         region: "DE".parse().unwrap(),
+        is_volunteer: false,
     }
 }
 

@@ -315,3 +315,26 @@ proptest! {
         prop_assert_eq!(one.digest(), other.digest());
     }
 }
+
+#[test]
+fn dead_sector_shows_within_a_minute_in_a_large_mesh() {
+    let hosts: Vec<_> =
+        (0..100).map(|id| LedgerHostRecord { sector: SectorId(id), ..standing(u64::from(id) + 1) }).collect();
+    let thresholds = Thresholds { cluster_failures: 3, sector_failures: 3, global_sectors: 3 };
+    let rules = HealthRules { thresholds, census: HostWeights::take(&hosts, 0), has_second_operator: false };
+    let mut mesh = MeshMonitor::default();
+    // Summaries are sent every 100 s and announcements every 20 s. Sector 7 dies after second 200.
+    for second in 0..400 {
+        let now = TimeUs(second * 1_000_000);
+        for sector in (0..100).filter(|id| *id != 7 || second <= 200).map(SectorId) {
+            if second % 100 == 0 {
+                mesh.on_health(now, sector, SectorHealth::default());
+            }
+            if second % 20 == 0 {
+                mesh.on_announcement(now, sector);
+            }
+        }
+        let silent = Vec::from_iter(mesh.poll(now, &rules, &BreakerOverrides::default()).silent);
+        assert_eq!(silent, Vec::from_iter((second > 260).then_some(SectorId(7))), "at second {second}");
+    }
+}

@@ -44,6 +44,7 @@ pub fn genesis(validators: u64, accounts: u64) -> Genesis {
             store_id: Hash::of(&n.to_le_bytes()),
             addresses: vec![format!("/ip4/127.0.0.1/tcp/{}", 7_400 + n)],
             region: "DE".parse().unwrap(),
+            is_volunteer: false,
         },
         renewable_ppm: 0,
     });

@@ -1,0 +1,95 @@
+//! Calibration lock: the defence against agents that inflate their reported processing times together.
+//!
+//! Agents report their own processing times. False reports would raise the lead time of every agent of their class, and
+//! so delay every event. The size of a shift does not distinguish such an attack from a real slowdown, but the cluster
+//! lead's own clock does. The cluster lead knows when the work was due to start and when the answer arrived. A slow
+//! agent answers late. A *false report* claims more time than has passed.
+//!
+//! The cluster lead never learns from a false report. If many agents send them, it also locks the calibration of these
+//! agents and raises an alert. It keeps learning from all other agents, so an attacker cannot use the lock to hide a
+//! real slowdown.
+
+use std::collections::BTreeMap;
+
+use mesh30k_ledger::types::AgentId;
+use mesh30k_types::time::{MeshTimeUs, round_us};
+
+use super::super::id::EventId;
+use super::{LeadCounters, LeadMachine};
+
+/// A report may exceed the elapsed time by this much, plus the error bound of the agent's clock.
+const TOLERANCE_US: i64 = 50_000;
+/// Number of false reports that make an agent a suspect. A clock step during the work can explain one.
+const SUSPECT_REPORTS: u8 = 2;
+/// An agent's false reports are forgotten this long after the last one.
+const MEMORY_US: i64 = 300_000_000;
+/// The lock needs at least this many suspects, and more than one in `SUSPECT_ONE_IN` of the cluster's agents.
+const MIN_SUSPECTS: usize = 3;
+const SUSPECT_ONE_IN: usize = 5;
+
+/// The recent false reports in one cluster.
+#[derive(Debug, Default)]
+pub(super) struct CalibrationLock {
+    /// Maps each agent to its number of false reports and the time of the last one.
+    reports: BTreeMap<AgentId, (u8, MeshTimeUs)>,
+    /// Number of agents whose calibration is locked. Zero if there are too few suspects.
+    pub(super) locked: u32,
+}
+
+impl CalibrationLock {
+    /// Returns whether the cluster lead must not learn from `agent`.
+    pub(super) fn holds(&self, agent: AgentId) -> bool {
+        self.locked > 0 && self.reports.get(&agent).is_some_and(|(count, _)| *count >= SUSPECT_REPORTS)
+    }
+}
+
+impl LeadMachine {
+    /// Returns the agents whose calibration is locked because of a suspected timing attack.
+    pub fn locked_agents(&self) -> impl Iterator<Item = AgentId> {
+        self.lock.reports.keys().copied().filter(|agent| self.lock.holds(*agent))
+    }
+
+    /// Compares the processing time in an ARMED answer with the time that has passed. Returns `true`, and counts the
+    /// report against the agent, if it is false.
+    pub(super) fn audit_report(&mut self, now: MeshTimeUs, agent: AgentId, event: EventId, work_us: i64) -> bool {
+        let is_false = self.is_false_report(now, agent, event, work_us) == Some(true);
+        if is_false {
+            LeadCounters::bump(&mut self.counters.false_reports);
+            let (count, last) = self.lock.reports.entry(agent).or_insert((0, now));
+            (*count, *last) = (count.saturating_add(1), now);
+            self.update_lock(now);
+        }
+        is_false
+    }
+
+    /// Returns `None` if the answer cannot be checked.
+    fn is_false_report(&self, now: MeshTimeUs, agent: AgentId, event: EventId, work_us: i64) -> Option<bool> {
+        let dispatch = self.runs.get(&event)?.agents.get(&agent)?;
+        // A report within the prediction cannot count as a miss. This also spares an agent that started early because
+        // it distrusts this cluster lead's clock.
+        if dispatch.primary.armed.is_some() || work_us as f64 <= dispatch.start_us {
+            return Some(false);
+        }
+        let clock = self.members.get(&agent)?.clock.estimate(now)?;
+        let earliest_start = dispatch.primary.start.max(clock.to_local(dispatch.primary.sent_at?));
+        let elapsed_us = clock.to_local(now).since_us(earliest_start);
+        Some(work_us > elapsed_us.saturating_add(round_us(clock.bound_us)).saturating_add(TOLERANCE_US))
+    }
+
+    /// Forgets old reports, then locks or unlocks the calibration.
+    pub(super) fn update_lock(&mut self, now: MeshTimeUs) {
+        let members = &self.members;
+        self.lock.reports.retain(|agent, (_, last)| members.contains_key(agent) && now.since_us(*last) < MEMORY_US);
+        let suspects = self.lock.reports.values().filter(|(count, _)| *count >= SUSPECT_REPORTS).count();
+        let are_many = suspects >= MIN_SUSPECTS && suspects.saturating_mul(SUSPECT_ONE_IN) > members.len();
+        let locked = if are_many { u32::try_from(suspects).unwrap_or(u32::MAX) } else { 0 };
+        if locked == self.lock.locked {
+            return;
+        }
+        if self.lock.locked == 0 {
+            LeadCounters::bump(&mut self.counters.calibration_locks);
+        }
+        self.lock.locked = locked;
+        self.last_report = None;
+    }
+}

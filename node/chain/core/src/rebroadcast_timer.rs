@@ -1,0 +1,60 @@
+//! Backoff for the rebroadcast of overdue transactions to all validators.
+
+use mesh30k_ledger::types::{Height, TimeMs};
+
+/// Number of rebroadcasts without a new block before the backoff starts. They cover a leader failover.
+const PROMPT_REBROADCASTS: u32 = 8;
+/// The first delay, in ms. It doubles up to [`DOUBLINGS_MAX`] times.
+const PAUSE_MS: u64 = 1_000;
+const DOUBLINGS_MAX: u32 = 4;
+
+/// Slows a hub's rebroadcasts down while they produce no block. All times are monotonic.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RebroadcastTimer {
+    tip: Height,
+    /// Number of rebroadcasts at this tip.
+    sent: u32,
+    next_at: TimeMs,
+}
+
+impl RebroadcastTimer {
+    /// Returns whether overdue transactions may be rebroadcast now.
+    #[must_use]
+    pub fn is_due(&self, now: TimeMs, tip: Height) -> bool {
+        !self.is_backing_off(tip) || now >= self.next_at
+    }
+
+    /// Returns whether the chain seems stalled. The last leader is then useless, and the next rebroadcast is far off,
+    /// so a new transaction should go to all validators.
+    #[must_use]
+    pub fn is_backing_off(&self, tip: Height) -> bool {
+        tip == self.tip && self.sent >= PROMPT_REBROADCASTS
+    }
+
+    /// Records a rebroadcast.
+    pub fn on_sent(&mut self, now: TimeMs, tip: Height) {
+        let sent = if tip == self.tip { self.sent.saturating_add(1) } else { 1 };
+        let doublings = sent.saturating_sub(PROMPT_REBROADCASTS).min(DOUBLINGS_MAX);
+        *self = Self { tip, sent, next_at: now.plus_ms(PAUSE_MS << doublings) };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backs_off_only_while_no_block_arrives() {
+        let (mut timer, mut sent_ms) = (RebroadcastTimer::default(), Vec::new());
+        for ms in (0..600_000).step_by(500) {
+            if timer.is_due(TimeMs(ms), Height(7)) {
+                timer.on_sent(TimeMs(ms), Height(7));
+                sent_ms.push(ms);
+            }
+        }
+        assert_eq!(sent_ms[7], 3_500, "a failover is not slowed down");
+        assert!(sent_ms.len() <= 600 / 10, "{sent_ms:?}");
+        let last = TimeMs(*sent_ms.last().unwrap());
+        assert!(!timer.is_due(last, Height(7)) && timer.is_due(last, Height(8)));
+    }
+}

@@ -1,0 +1,133 @@
+//! Pruning tests: a pruned store is compared with a model of the blocks that it must keep.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use mesh30k_chain_core::{History, LedgerStore};
+use mesh30k_consensus::storage::{FlushMode, MemDisk};
+use mesh30k_ledger::genesis::Genesis;
+use mesh30k_ledger::types::{Height, TimeMs};
+use proptest::prelude::*;
+
+use crate::archive::{account, genesis, key, pay, whole};
+
+/// The time between two blocks made by `pay`.
+const BLOCK_MS: u64 = 100;
+/// The account whose history is kept.
+const OWN: u8 = 3;
+
+fn open(disk: &MemDisk, retained_blocks: u64) -> LedgerStore {
+    LedgerStore::new(Arc::new(disk.open())).with_retention(Some(retained_blocks * BLOCK_MS))
+}
+
+fn start(retained_blocks: u64) -> (Genesis, MemDisk, LedgerStore) {
+    let (genesis, disk) = (genesis("pruning"), MemDisk::new(FlushMode::Immediate));
+    let store = open(&disk, retained_blocks);
+    store.replace_state(&genesis.initial_changes().unwrap(), None).unwrap();
+    store.keep_history_of(&BTreeSet::from([account(OWN)])).unwrap();
+    (genesis, disk, store)
+}
+
+fn prune_all(store: &LedgerStore) {
+    while store.prune(None).unwrap() {}
+}
+
+#[test]
+fn whole_database_levels_off() {
+    let (genesis, disk, store) = start(5);
+    let run = || {
+        // More blocks than one batch holds. A doubled count keeps the number of MMR peaks the same.
+        for _ in 0..96 {
+            pay(&store, &genesis, &key(9), (1, 2));
+        }
+        prune_all(&store);
+        let entries = whole(&disk).concat();
+        let bytes: usize = entries.iter().map(|(key, value)| key.len() + value.len()).sum();
+        (entries.len(), bytes, store.growth_bytes())
+    };
+    let first = run();
+    assert_eq!(run(), first);
+}
+
+#[test]
+fn archive_node_prunes_nothing() {
+    let (genesis, _disk, store) = start(1);
+    for _ in 0..5 {
+        pay(&store, &genesis, &key(9), (1, 2));
+    }
+    assert!(!store.clone().with_retention(None).prune(None).unwrap());
+    assert!(store.block(Height(1)).unwrap().is_some());
+}
+
+#[test]
+fn former_validator_prunes_nothing_after_a_restart() {
+    let (genesis, disk, store) = start(1);
+    store.keep_all_blocks().unwrap();
+    for _ in 0..5 {
+        pay(&store, &genesis, &key(9), (1, 2));
+    }
+    let store = open(&disk, 1);
+    prune_all(&store);
+    assert!(store.block(Height(1)).unwrap().is_some());
+}
+
+#[test]
+fn pruned_store_knows_that_its_recent_history_is_complete() {
+    let (genesis, _disk, store) = start(3);
+    for _ in 0..9 {
+        pay(&store, &genesis, &key(9), (1, 2));
+    }
+    let time_of = |height| store.block(Height(height)).unwrap().unwrap().block.header.time;
+    let (pruned, kept) = (time_of(5), time_of(8));
+    assert!(!store.may_lack_blocks_since(TimeMs(0)).unwrap());
+    prune_all(&store);
+    assert!(store.may_lack_blocks_since(pruned).unwrap() && !store.may_lack_blocks_since(kept).unwrap());
+    store.note_skipped(kept).unwrap();
+    assert!(store.may_lack_blocks_since(kept).unwrap() && !store.may_lack_blocks_since(kept.plus_ms(1)).unwrap());
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    /// After each block, the node may prune one batch and may restart.
+    #[test]
+    fn pruned_store_keeps_exactly_recent_blocks_and_own_history(
+        retained_blocks in 0_u64..6,
+        steps in prop::collection::vec(
+            (prop::sample::select(vec![(1, 2), (2, 1), (1, OWN), (OWN, 2)]), any::<bool>(), any::<bool>()),
+            1..30,
+        ),
+    ) {
+        let (genesis, disk, mut store) = start(retained_blocks);
+        let mut payments = Vec::new();
+        for (parties, prunes, restarts) in steps {
+            payments.push((parties, pay(&store, &genesis, &key(9), parties)));
+            if prunes {
+                store.prune(None).unwrap();
+            }
+            if restarts {
+                store = open(&disk, retained_blocks);
+            }
+        }
+        prune_all(&store);
+        let tip = payments.len() as u64;
+        let mut kept = Vec::new();
+        for (height, ((from, to), id)) in (1_u64..).zip(payments) {
+            let is_kept = tip - height <= retained_blocks || from == OWN || to == OWN;
+            let place = is_kept.then_some((Height(height), 0));
+            prop_assert_eq!(store.block(Height(height)).unwrap().is_some(), is_kept);
+            prop_assert_eq!(store.transaction(&id).unwrap(), place);
+            prop_assert!(is_kept || Height(height) < store.pruned_below().unwrap());
+            kept.extend(place.map(|place| ([from, to], place)));
+        }
+        for n in 1..=3 {
+            let own = kept.iter().rev().filter(|(parties, _)| parties.contains(&n));
+            let expected: Vec<_> = own.map(|(_, place)| *place).collect();
+            prop_assert_eq!(store.history(&account(n), 100).unwrap(), expected);
+        }
+        let mut lines = Vec::new();
+        store.archive(History::Kept, |line| lines.push(line)).unwrap();
+        let (_, _disk, copy) = start(0);
+        prop_assert_eq!(copy.read_archive(&genesis, lines.iter().map(Ok)).unwrap().height, Height(tip));
+    }
+}

@@ -1,0 +1,189 @@
+//! Sans-IO search for blocks beyond an ordinary node's connected hubs, which may be outdated, halted or withholding.
+//!
+//! A node that is behind *visits* one other source at a time. It cannot tell bad hubs from a stalled chain, in which
+//! all nodes search at once. Visits therefore back off, and those to the few validators and bootstrap nodes are spread
+//! over a time that grows with the network.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use mesh30k_ledger::types::TimeMs;
+use mesh30k_runtime::hubs::Hub;
+
+/// Age of the last block at which a node is behind, in ms. An idle chain produces a block every 5 s.
+const BEHIND_MS: u64 = 10_000;
+/// Minimum time before the first visit to a stand-in, in ms. It doubles up to [`DOUBLINGS_MAX`] times.
+const STAND_IN_PAUSE_MS: u64 = 20_000;
+/// The same for validators and bootstrap nodes.
+const CENTRAL_PAUSE_MS: u64 = 60_000;
+const DOUBLINGS_MAX: u32 = 4;
+/// Spread of the visits to validators and bootstrap nodes, in ms per registered node. It allows five visits a second.
+const SPREAD_PER_NODE_MS: u64 = 200;
+/// A visit ends after this many ms without a block.
+const VISIT_MS: u64 = 15_000;
+/// Maximum length of a visit, in ms. The node then tries its regular hubs alone again.
+const VISIT_MAX_MS: u64 = 600_000;
+
+/// A source of blocks that a node tries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    Node(Hub),
+    Bootstrap,
+}
+
+/// An open visit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Visit {
+    pub(super) source: Source,
+    /// Whether a block has arrived since the visit began.
+    pub(super) has_blocks: bool,
+}
+
+/// The input of [`Scout::step`].
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Outlook<'a> {
+    /// Age of the last block, in ms.
+    pub(super) age_ms: u64,
+    /// Time since the last block arrived, in ms.
+    pub(super) still_ms: u64,
+    /// Number of registered nodes.
+    pub(super) nodes: u64,
+    /// The hubs that this node does not use, without validators.
+    pub(super) stand_ins: &'a [Hub],
+    /// The validators that this node does not use.
+    pub(super) validators: &'a [Hub],
+}
+
+/// The number of visits of one kind so far, and the time of the next.
+#[derive(Clone, Copy, Debug)]
+struct Timer {
+    visits: u32,
+    due_at: TimeMs,
+}
+
+/// Schedules the visits. All times are monotonic.
+#[derive(Debug)]
+pub(super) struct Scout {
+    seed: u64,
+    /// The timers for stand-ins and for the central nodes, while this node is behind.
+    timers: Option<(Timer, Timer)>,
+    open: Option<(Source, TimeMs)>,
+}
+
+impl Scout {
+    /// Creates a scout whose jitter and choices follow from `node`, which must differ between nodes.
+    pub(super) fn new(node: impl Hash) -> Self {
+        Self { seed: hash(node), timers: None, open: None }
+    }
+
+    /// Returns the visit that is open now.
+    pub(super) fn step(&mut self, now: TimeMs, outlook: &Outlook<'_>) -> Option<Visit> {
+        self.open = self.open.filter(|(_, since)| {
+            let open_ms = now.since_ms(*since);
+            open_ms.min(outlook.still_ms) < VISIT_MS && open_ms < VISIT_MAX_MS
+        });
+        if outlook.age_ms < BEHIND_MS {
+            self.timers = None;
+        } else if self.open.is_none() {
+            self.open = self.due(now, outlook).map(|source| (source, now));
+        }
+        self.open.map(|(source, since)| Visit { source, has_blocks: outlook.still_ms < now.since_ms(since) })
+    }
+
+    fn due(&mut self, now: TimeMs, outlook: &Outlook<'_>) -> Option<Source> {
+        let (seed, spread_ms) = (self.seed, outlook.nodes.saturating_mul(SPREAD_PER_NODE_MS));
+        let timer = |visits: u32, first_ms: u64, spread_ms: u64| {
+            let pause_ms = first_ms << visits.min(DOUBLINGS_MAX);
+            let jitter_ms = hash((seed, now.0, first_ms)).checked_rem(spread_ms.max(pause_ms / 2)).unwrap_or(0);
+            let pause_ms = if visits == 0 { pause_ms } else { pause_ms.max(spread_ms) };
+            Timer { visits, due_at: now.plus_ms(pause_ms.saturating_add(jitter_ms)) }
+        };
+        let pick = |hubs: &[Hub], turn: u32| {
+            let at = (seed >> 1).saturating_add(turn.into()).checked_rem(hubs.len() as u64)?;
+            hubs.get(usize::try_from(at).ok()?).copied().map(Source::Node)
+        };
+        let (near, central) =
+            self.timers.get_or_insert_with(|| (timer(0, STAND_IN_PAUSE_MS, 0), timer(0, CENTRAL_PAUSE_MS, spread_ms)));
+        if now >= central.due_at {
+            let turn = central.visits;
+            *central = timer(turn.saturating_add(1), CENTRAL_PAUSE_MS, spread_ms);
+            let validator = pick(outlook.validators, turn / 2).filter(|_| turn.is_multiple_of(2));
+            return Some(validator.unwrap_or(Source::Bootstrap));
+        }
+        if now < near.due_at {
+            return None;
+        }
+        let turn = near.visits;
+        *near = timer(turn.saturating_add(1), STAND_IN_PAUSE_MS, 0);
+        pick(outlook.stand_ins, turn)
+    }
+}
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::types::NodeId;
+    use mesh30k_p2p::PeerId;
+
+    use super::*;
+
+    /// Returns three stand-ins followed by two validators.
+    fn hubs() -> Vec<Hub> {
+        (0..5).map(|id| Hub { node: NodeId(id), peer: PeerId::random() }).collect()
+    }
+
+    /// Runs a node that gets blocks only while `delivers` says so. Returns the second and source of each visit.
+    fn run(seed: u64, nodes: u64, all: &[Hub], delivers: impl Fn(Option<Source>) -> bool) -> Vec<(u64, Source)> {
+        let (mut scout, mut visits, mut open, mut block_ms) = (Scout::new(seed), Vec::new(), None, 0);
+        let (stand_ins, validators) = all.split_at(3);
+        for ms in (0..3_600_000).step_by(5_000) {
+            if delivers(open) {
+                block_ms = ms;
+            }
+            let outlook = Outlook { age_ms: ms - block_ms, still_ms: ms - block_ms, nodes, stand_ins, validators };
+            let source = scout.step(TimeMs(ms), &outlook).map(|visit| visit.source);
+            visits.extend(source.filter(|_| source != open).map(|source| (ms / 1_000, source)));
+            open = source;
+        }
+        visits
+    }
+
+    #[test]
+    fn node_with_good_hubs_visits_nothing() {
+        assert_eq!(run(1, 10, &hubs(), |_| true), []);
+    }
+
+    #[test]
+    fn starved_node_tries_a_stand_in_first_and_every_source_eventually() {
+        let all = hubs();
+        for seed in 0..20 {
+            let visits = run(seed, 10, &all, |_| false);
+            assert!(matches!(visits[0], (30..=40, Source::Node(hub)) if all[..3].contains(&hub)), "{visits:?}");
+            let mut sources = all.iter().copied().map(Source::Node).chain([Source::Bootstrap]);
+            assert!(sources.all(|source| visits.iter().any(|visit| visit.1 == source)), "{visits:?}");
+            assert!(visits.len() < 25, "{visits:?}");
+        }
+    }
+
+    #[test]
+    fn node_stays_with_a_source_that_delivers() {
+        let visits = run(1, 10, &hubs(), |source| source.is_some());
+        assert!(visits.len() > 1 && visits.windows(2).all(|pair| pair[1].0 - pair[0].0 >= 600), "{visits:?}");
+    }
+
+    #[test]
+    fn stall_of_a_large_network_spares_the_validators() {
+        let (all, mut by_minute) = (hubs(), [0; 60]);
+        // A sample of one node in ten.
+        for (second, source) in (0..3_000).flat_map(|seed| run(seed, 30_000, &all, |_| false)) {
+            if !matches!(source, Source::Node(hub) if all[..3].contains(&hub)) {
+                by_minute[usize::try_from(second / 60).unwrap()] += 10;
+            }
+        }
+        assert!(by_minute[0] == 0 && by_minute.iter().all(|visits| *visits <= 10 * 60), "{by_minute:?}");
+    }
+}

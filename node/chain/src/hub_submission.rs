@@ -1,0 +1,75 @@
+//! Sends an ordinary node's transactions through its hubs. This is the I/O around [`ResendSchedule`].
+
+use std::collections::{BTreeMap, VecDeque};
+
+use mesh30k_chain_core::{POLL_HOLD_MS, Recipients, ResendSchedule};
+use mesh30k_ledger::transaction::SignedTransaction;
+use mesh30k_ledger::types::AccountId;
+use mesh30k_p2p::PeerId;
+use mesh30k_runtime::clock::monotonic;
+
+use super::handle::LedgerHandle;
+use super::peers::Peers;
+use super::submission::send_as;
+use super::wire::{BATCH_TRANSACTIONS_MAX, TxMessage};
+
+/// Forwards transactions while this node is ordinary.
+#[derive(Default)]
+pub(crate) struct HubSubmission {
+    /// The transactions are identified by account and nonce.
+    schedule: ResendSchedule<(AccountId, u64)>,
+    first_hub: Option<PeerId>,
+    /// Rotates direct sends over the validators.
+    turn: usize,
+}
+
+impl HubSubmission {
+    /// Sends new transactions to the first hub. A new first hub gets the whole mempool.
+    pub(crate) fn send_fresh(&mut self, ledger: &LedgerHandle, peers: &Peers) {
+        let first = peers.hubs().connected().first().map(|hub| hub.peer);
+        let mut fresh = ledger.outbox().take();
+        if std::mem::replace(&mut self.first_hub, first) != first {
+            fresh = ledger.pool().iter().cloned().collect();
+        }
+        let now = monotonic();
+        for signed in &fresh {
+            self.schedule.on_sent(now, (signed.tx.account, signed.tx.nonce));
+        }
+        send_as(TxMessage::Relay, ledger.control(), first.as_slice(), fresh);
+    }
+
+    /// Sends the transactions that are due again.
+    pub(crate) fn resend(&mut self, ledger: &LedgerHandle, peers: &Peers) {
+        let is_stalled = ledger.still_ms() > POLL_HOLD_MS;
+        let mut batches: BTreeMap<Recipients, VecDeque<SignedTransaction>> = BTreeMap::new();
+        let pool = ledger.pool();
+        self.schedule.retain(|(account, nonce)| pool.holds_nonce(account, *nonce));
+        for (recipients, (account, nonce)) in self.schedule.due(monotonic(), is_stalled, BATCH_TRANSACTIONS_MAX) {
+            let may_escalate = pool.is_gapless(&account, nonce);
+            let recipients = if may_escalate { recipients } else { recipients.min(Recipients::AllHubs) };
+            batches.entry(recipients).or_default().extend(pool.get(&account, nonce).cloned());
+        }
+        drop(pool);
+        for (recipients, batch) in batches {
+            send_as(TxMessage::Relay, ledger.control(), &self.peers_of(recipients, ledger, peers), batch);
+        }
+    }
+
+    fn peers_of(&mut self, recipients: Recipients, ledger: &LedgerHandle, peers: &Peers) -> Vec<PeerId> {
+        let mut chosen: Vec<PeerId> = peers.hubs().connected().iter().map(|hub| hub.peer).collect();
+        match recipients {
+            Recipients::NextHub => return chosen.get(1).or_else(|| chosen.first()).into_iter().copied().collect(),
+            Recipients::AllHubs => {}
+            Recipients::HubsAndValidators => {
+                // The second validator passes the transaction to the others if the leader censors it too.
+                let validators: Vec<PeerId> = peers.validators().map(|(_, peer)| peer).collect();
+                self.turn = self.turn.wrapping_add(1);
+                chosen.extend(ledger.likely_leader().and_then(|leader| peers.peer_of(leader)));
+                chosen.extend(self.turn.checked_rem(validators.len()).and_then(|at| validators.get(at).copied()));
+                chosen.sort_unstable();
+                chosen.dedup();
+            }
+        }
+        chosen
+    }
+}

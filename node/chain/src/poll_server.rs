@@ -1,0 +1,141 @@
+//! The hub's side of long polling for blocks. It reads and encodes each answer once, however many nodes wait for it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use mesh30k_chain_core::POLL_HOLD_MS;
+use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::types::Height;
+use mesh30k_p2p::PeerId;
+use mesh30k_runtime::supervise;
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+
+use super::handle::LedgerHandle;
+use super::snapshot_server::PendingRequest;
+use super::wire::{SyncAnswer, SyncRequest};
+
+/// A poll that is at most this many blocks behind shares its answer. Also the capacity of the cache.
+const RECENT_BLOCKS: u64 = 8;
+/// Maximum total size of the large answers that are being sent, in bytes. The network charges each copy to a budget of
+/// 64 MiB, which all lanes share.
+const SENDING_BYTES_MAX: usize = 24 << 20;
+/// An answer of up to this many bytes is sent at once, so that slow readers of a large block cannot delay it.
+const SMALL_ANSWER_BYTES: usize = 16 << 10;
+/// Maximum wait of a large answer for its turn. Together with [`POLL_HOLD_MS`], it is below the requester's timeout.
+const TURN_WAIT: Duration = Duration::from_millis(1_500);
+
+/// An answer that counts towards [`SENDING_BYTES_MAX`] until the network drops it.
+struct Sending {
+    body: Bytes,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Sending {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
+    }
+}
+
+/// Waits until `body` may be sent. Returns `None` after [`TURN_WAIT`].
+async fn await_turn(sending: &Arc<Semaphore>, body: Bytes) -> Option<Bytes> {
+    if body.len() <= SMALL_ANSWER_BYTES {
+        return Some(body);
+    }
+    let turn = Arc::clone(sending).acquire_many_owned(u32::try_from(body.len()).ok()?);
+    let permit = tokio::time::timeout(TURN_WAIT, turn).await.ok()?.ok()?;
+    Some(Bytes::from_owner(Sending { body, _permit: permit }))
+}
+
+/// The encoded answers that end at `tip`, by the height that the requester has.
+#[derive(Default)]
+struct Answers {
+    tip: Height,
+    by_after: BTreeMap<Height, Bytes>,
+}
+
+/// Holds [`SyncRequest::NextBlocks`] requests until there is a new block.
+pub(super) struct PollServer {
+    ledger: LedgerHandle,
+    answers: Mutex<Answers>,
+    /// Has one permit per byte.
+    sending: Arc<Semaphore>,
+}
+
+impl PollServer {
+    pub(super) fn new(ledger: LedgerHandle) -> Self {
+        Self { ledger, answers: Mutex::default(), sending: Arc::new(Semaphore::new(SENDING_BYTES_MAX)) }
+    }
+
+    /// Turns a poll from far behind or from an unregistered peer into a request for a range, so that the limits for
+    /// expensive reads apply to it.
+    pub(super) fn classify(&self, from: &PeerId, request: SyncRequest) -> SyncRequest {
+        let tip = self.ledger.finals().borrow().height;
+        match request {
+            SyncRequest::NextBlocks { after }
+                if tip.0.saturating_sub(after.0) > RECENT_BLOCKS || self.ledger.roster().node_of(from).is_none() =>
+            {
+                SyncRequest::Blocks { from: after.next(), to: tip }
+            }
+            other => other,
+        }
+    }
+
+    /// Answers with the blocks after `after` once there are any, or with the tip after [`POLL_HOLD_MS`]. `read` answers
+    /// a request for a range from the store, or returns `None` on a storage error.
+    pub(super) async fn serve(
+        &self,
+        after: Height,
+        asked: PendingRequest,
+        read: impl FnOnce(SyncRequest) -> Option<SyncAnswer> + Send + 'static,
+    ) {
+        let mut finals = self.ledger.finals();
+        let hold = Duration::from_millis(POLL_HOLD_MS);
+        // The tip below shows whether this timed out.
+        let _ = tokio::time::timeout(hold, finals.wait_for(|tip| tip.height > after)).await;
+        // The other requests wait here while the first one reads.
+        let mut answers = self.answers.lock().await;
+        let tip = *finals.borrow();
+        if tip.height <= after {
+            return asked.answer(&SyncAnswer::Tip { height: tip.height, block: tip.block });
+        }
+        if answers.tip != tip.height || answers.by_after.len() as u64 > RECENT_BLOCKS {
+            *answers = Answers { tip: tip.height, by_after: BTreeMap::new() };
+        }
+        let body = if let Some(body) = answers.by_after.get(&after) {
+            body.clone()
+        } else {
+            let range = SyncRequest::Blocks { from: after.next(), to: tip.height };
+            let encoded = move || read(range).map(|answer| Bytes::from(encode(&answer)));
+            let Ok(Some(body)) = supervise::spawn_blocking("sync-answer", encoded).await else {
+                return asked.reply.refuse("storage error on the serving node");
+            };
+            answers.by_after.insert(after, body.clone());
+            body
+        };
+        drop(answers);
+        match await_turn(&self.sending, body).await {
+            Some(body) => asked.reply.send(body),
+            None => asked.reply.busy(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn large_answers_wait_until_earlier_ones_are_sent() {
+        let (sending, large) = (Arc::new(Semaphore::new(SENDING_BYTES_MAX)), Bytes::from(vec![7; 4 << 20]));
+        let at_once = |body: &Bytes| await_turn(&sending, body.clone()).now_or_never().flatten();
+        let mut unsent: Vec<Bytes> = (0..20).filter_map(|_| at_once(&large)).collect();
+        assert_eq!(unsent.len(), 6);
+        assert!(at_once(&large.slice(..SMALL_ANSWER_BYTES)).is_some());
+        unsent.pop();
+        assert!(at_once(&large).is_some_and(|body| body == large));
+    }
+}

@@ -1,0 +1,108 @@
+//! An ordinary node's source of mesh health: long polling of its hubs' bulletins.
+//!
+//! The node polls one hub at a time. It accepts a change of the restrictions only if a second hub confirms it. It moves
+//! to the next hub every minute, also to the one outside its sector, so a hub cannot hide a change for longer.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use mesh30k_ledger::types::NodeId;
+use mesh30k_membership_core::health::HealthBulletin;
+use mesh30k_runtime::shared_tick;
+use tokio::time::{Instant, sleep};
+
+use crate::control::{ControlAnswer, ControlRequest};
+use crate::health::BULLETIN_HOLD;
+use crate::sectors::SectorHandle;
+
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+const TURN: Duration = Duration::from_secs(60);
+/// Minimum interval between polls.
+const POLL_GAP: Duration = Duration::from_millis(250);
+/// Interval for checking whether this node has become ordinary and has a hub.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Follows the hubs' bulletins whenever this node is ordinary. Never returns.
+pub(super) async fn follow(sectors: &SectorHandle) {
+    // The last bulletin of each hub, so that an unchanged one is not sent again.
+    let mut last: BTreeMap<NodeId, HealthBulletin> = BTreeMap::new();
+    let (mut turn, mut since) = (0_usize, Instant::now());
+    loop {
+        let mut hubs: Vec<NodeId> = sectors.post().roster().hubs().connected().iter().map(|hub| hub.node).collect();
+        last.retain(|hub, _| hubs.contains(hub));
+        let first = turn.checked_rem(hubs.len()).unwrap_or(0);
+        hubs.rotate_left(first);
+        let Some((hub, others)) = hubs.split_first() else {
+            shared_tick::sleep(IDLE_INTERVAL).await;
+            continue;
+        };
+        if !poll(sectors, *hub, others, &mut last).await || since.elapsed() >= TURN {
+            (turn, since) = (turn.wrapping_add(1), Instant::now());
+        }
+        sleep(POLL_GAP).await;
+    }
+}
+
+/// Polls `hub`, and asks `others` to confirm a change. Returns `false` if the hub failed or was not confirmed.
+async fn poll(
+    sectors: &SectorHandle,
+    hub: NodeId,
+    others: &[NodeId],
+    last: &mut BTreeMap<NodeId, HealthBulletin>,
+) -> bool {
+    let health = sectors.health();
+    let Some(first) = fetch(sectors, hub, last.get(&hub).cloned(), true).await else { return false };
+    // A node that reaches only one hub has no second opinion.
+    let (current, quorum) = (health.state().followed.clone(), if others.is_empty() { 1 } else { 2 });
+    let mut agreed = current.updated(&[&first], if first.restricts_like(&current) { 1 } else { quorum });
+    let mut seconds: Vec<(NodeId, HealthBulletin)> = Vec::new();
+    let mut asked = FuturesUnordered::new();
+    for other in others.iter().copied().filter(|_| !agreed.restricts_like(&first)) {
+        let known = last.get(&other).cloned();
+        asked.push(async move { (other, fetch(sectors, other, known, false).await) });
+    }
+    while !agreed.restricts_like(&first)
+        && let Some((other, answer)) = asked.next().await
+    {
+        seconds.extend(answer.map(|bulletin| (other, bulletin)));
+        let reports: Vec<&HealthBulletin> = [&first].into_iter().chain(seconds.iter().map(|(_, it)| it)).collect();
+        agreed = current.updated(&reports, quorum);
+    }
+    drop(asked);
+    let is_confirmed = agreed.restricts_like(&first);
+    health.follow(agreed);
+    if first.orders != health.orders_digest() {
+        exchange_commands(sectors, hub).await;
+    }
+    sectors.learn_coordinators(hub, &first.terms).await;
+    // An unconfirmed hub is followed by the next one, which answers as soon as it sees the same change.
+    last.extend(seconds);
+    last.insert(hub, first);
+    is_confirmed
+}
+
+/// Returns a hub's current bulletin. With `waits`, the hub holds the request while its bulletin equals `known`.
+async fn fetch(
+    sectors: &SectorHandle,
+    hub: NodeId,
+    known: Option<HealthBulletin>,
+    waits: bool,
+) -> Option<HealthBulletin> {
+    let request = ControlRequest::Health { known: known.as_ref().map(HealthBulletin::hash), waits };
+    let timeout = if waits && known.is_some() { BULLETIN_HOLD + ASK_TIMEOUT } else { ASK_TIMEOUT };
+    match sectors.post().ask(hub, request, timeout).await {
+        Ok(ControlAnswer::Health(changed)) => changed.map(|it| *it).or(known).filter(HealthBulletin::is_bounded),
+        _ => None,
+    }
+}
+
+/// Sends this node's breaker commands to `node`, and merges those in the response.
+pub(super) async fn exchange_commands(sectors: &SectorHandle, node: NodeId) {
+    let request = ControlRequest::BreakerOrders(sectors.health().exchange(Vec::new(), sectors.now()));
+    // A failed exchange is retried after the next summary or bulletin.
+    if let Ok(ControlAnswer::BreakerOrders(theirs)) = sectors.post().ask(node, request, ASK_TIMEOUT).await {
+        sectors.health().exchange(theirs, sectors.now());
+    }
+}

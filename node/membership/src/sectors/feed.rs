@@ -1,0 +1,122 @@
+//! Long polling of the sector feed: an ordinary node's loop, and the hub's answer.
+
+use std::time::Duration;
+
+use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
+use mesh30k_membership_core::lead::{FeedCursor, FeedProgress, HubRotation, SectorFeed, SectorNews};
+use mesh30k_runtime::clock::monotonic;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::handle::SectorHandle;
+use super::members;
+use crate::control::{ControlAnswer, ControlRequest};
+
+/// Maximum time for which a hub holds a poll. It is a little longer than the interval between lease renewals.
+const HOLD: Duration = Duration::from_millis(3_500);
+/// Timeout of a poll. A hub that stalls is replaced before the node's lease ends.
+const POLL_TIMEOUT: Duration = Duration::from_millis(4_750);
+/// Timeout of the first poll of a hub, which the hub answers at once.
+const FIRST_POLL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Minimum interval between polls.
+const POLL_GAP: Duration = Duration::from_millis(50);
+/// Interval between polls after repeated failures. It doubles after eight of them, and again after eight more.
+const RETRY_GAP: Duration = Duration::from_millis(250);
+
+impl SectorHandle {
+    /// Follows the feed of one of this node's own sectors. Never returns.
+    pub(super) async fn follow_feed(&self, sector: SectorId) {
+        let (mut rotation, mut feed, mut failures) = (HubRotation::default(), SectorFeed::default(), 0_u32);
+        loop {
+            let started = Instant::now();
+            let is_served = self.poll_feed(sector, &mut rotation, &mut feed).await;
+            failures = if is_served { 0 } else { failures.saturating_add(1) };
+            let gap = if failures < 2 { POLL_GAP } else { RETRY_GAP.saturating_mul(1 << (failures / 8).min(2)) };
+            sleep(gap.saturating_sub(started.elapsed())).await;
+        }
+    }
+
+    /// Polls one hub once. Returns `false` if it sent no answer, an outdated one, or a coordinator that this node
+    /// cannot verify.
+    async fn poll_feed(&self, sector: SectorId, rotation: &mut HubRotation, feed: &mut SectorFeed) -> bool {
+        let (post, hubs) = (self.post(), self.post().roster().hubs());
+        let picked = rotation.pick(monotonic(), &self.hubs_of_sector(sector), |hub| post.reaches(hub));
+        let Some((hub, is_first)) = picked else { return false };
+        let term = self.coordinator_of(sector).map_or(0, |known| known.term);
+        let request = ControlRequest::Feed { sector, term, cursor: (!is_first).then(|| feed.cursor()) };
+        let (asked, timeout) = (Instant::now(), if is_first { FIRST_POLL_TIMEOUT } else { POLL_TIMEOUT });
+        let (news, claim) = match post.ask(hub, request, timeout).await {
+            Ok(ControlAnswer::Feed { news, claim }) => (news, claim),
+            other => {
+                let is_silent = asked.elapsed() >= timeout;
+                tracing::debug!(%sector, %hub, error = ?other.err(), "sector feed failed; changing hub");
+                rotation.on_failure(monotonic(), is_silent);
+                if is_silent {
+                    hubs.demote(hub);
+                }
+                return false;
+            }
+        };
+        let is_verified = claim.is_none_or(|claim| self.on_claim(sector, &claim));
+        let (now, roster) = (self.now(), self.roster());
+        let mut next = if is_first { SectorFeed::new(hub) } else { feed.clone() };
+        let is_in_sector = |cluster: ClusterId| cluster.sector == sector && roster.clusters.contains_key(&cluster);
+        next.apply(now, *news, members::group_of(&roster, sector).generation, is_in_sector);
+        if is_first && next.is_behind(feed, now) {
+            // There is no penalty, because the previous hub may have invented its leases.
+            tracing::debug!(%sector, %hub, "hub has only expired leases; changing hub");
+            rotation.on_failure(monotonic(), false);
+            return false;
+        }
+        *feed = next;
+        self.set_feed(sector, feed.clone());
+        let is_hosting = roster.hosted_by(self.me()).any(|agent| agent.cluster.sector == sector);
+        let progress = FeedProgress { lease: feed.newest_lease(), committed: is_hosting.then_some(feed.committed) };
+        if let Some(behind) = rotation.on_answer(monotonic(), progress) {
+            tracing::info!(%sector, hub = %behind, "hub is behind the sector's other hubs; using it last");
+            hubs.demote(behind);
+        }
+        is_verified
+    }
+
+    /// Returns a connected voter that does not supply the sector's feed, preferably the coordinator. Returns `None` if
+    /// this node has no feed for the sector.
+    pub(crate) fn second_hub(&self, sector: SectorId) -> Option<NodeId> {
+        let polled = self.copies().feeds.get(&sector)?.hub?;
+        self.voters_to_query(sector).into_iter().find(|voter| *voter != polled && self.post().reaches(*voter))
+    }
+
+    /// Returns a sector's voters in this node's order of preference.
+    fn hubs_of_sector(&self, sector: SectorId) -> Vec<NodeId> {
+        let connected = self.post().roster().hubs().connected();
+        let mut voters = members::voters(&self.roster(), sector).to_vec();
+        voters.retain(|voter| *voter != self.me());
+        voters.sort_by_key(|voter| connected.iter().position(|hub| hub.node == *voter).unwrap_or(usize::MAX));
+        voters
+    }
+
+    /// Answers a poll of `host`, which knows the coordinator of `term`, once there is news or the hold time has passed.
+    pub(crate) async fn answer_feed_request(
+        &self,
+        host: NodeId,
+        sector: SectorId,
+        term: u64,
+        cursor: Option<FeedCursor>,
+    ) -> ControlAnswer {
+        let (mut changes, deadline, mut is_due) = (self.feed_changes(), Instant::now() + HOLD, false);
+        loop {
+            let Some(news) = self.news(host, sector, cursor) else {
+                return ControlAnswer::Refused(format!("this node does not replicate sector {sector}; ask its voters"));
+            };
+            let claim = self.who_leads(sector).filter(|claim| claim.coordinator.term > term);
+            if is_due || claim.is_some() || news.is_urgent(cursor) {
+                return ControlAnswer::Feed { news: Box::new(news), claim };
+            }
+            is_due = !matches!(timeout_at(deadline, changes.changed()).await, Ok(Ok(())));
+        }
+    }
+
+    fn news(&self, host: NodeId, sector: SectorId, cursor: Option<FeedCursor>) -> Option<SectorNews> {
+        let (now, mut copies) = (self.now(), self.copies());
+        copies.news(now, host, sector, cursor)
+    }
+}

@@ -1,0 +1,237 @@
+//! Both sides of an agent search in a large mesh.
+//!
+//! A hub chooses sectors by their summaries, and a voter of each sector returns the heartbeats of a few hosts. Neither
+//! is trusted: the requester verifies the hosts' signatures, and asks the next voter until it has a live host. An
+//! exhaustive search merges the answers of all hubs and voters.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::stream::{self, StreamExt as _};
+use mesh30k_ledger::types::{NodeId, SectorId};
+use mesh30k_membership_core::fencing::FencingToken;
+use mesh30k_membership_core::heartbeat::{MAX_BATCH_BYTES, MAX_LIVE_BATCHES};
+use mesh30k_membership_core::lead::SectorDelta;
+use mesh30k_membership_core::registry::{
+    Breadth, FEW_SECTORS, RegistryView, Search, SectorSummary, SectorView, Summary,
+};
+use tokio::time::{Instant, timeout_at};
+
+use super::handle::SectorHandle;
+use super::hedged::first_success;
+use super::members;
+use super::replica::{Replica, Trust};
+use crate::control::{ControlAnswer, ControlRequest, SearchAnswer, SearchRequest};
+
+/// Timeout of one request to a hub.
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a narrow search waits for the other sectors once one has returned hosts.
+const STRAGGLER_WAIT: Duration = Duration::from_millis(600);
+/// Maximum number of sectors asked concurrently.
+const SECTORS_AT_ONCE: usize = 16;
+/// Maximum number of hosts listed in a request. The requester applies a longer list itself.
+const LISTED_HOSTS_MAX: usize = 1_024;
+
+impl SectorHandle {
+    /// Returns a partial registry with the matching hosts of the sectors that `breadth` covers.
+    pub(crate) async fn search(&self, search: &Search, breadth: Breadth) -> RegistryView {
+        let sectors = self.sectors_to_ask(search, breadth).await;
+        let hosts = search.hosts.as_ref().filter(|hosts| hosts.len() <= LISTED_HOSTS_MAX).cloned();
+        let search = &Search { query: search.query.clone(), name: search.name, hosts };
+        let asks: Vec<_> = sectors.into_iter().map(|sector| self.hosts_of(sector, search, breadth)).collect();
+        let mut views = stream::iter(asks).buffer_unordered(SECTORS_AT_ONCE);
+        // A search by name waits for all sectors, so that the fastest sector cannot decide which owner a name means.
+        let is_hurried = breadth == Breadth::Narrow && search.name.is_none();
+        let (mut registry, mut deadline) = (RegistryView::new(), None);
+        loop {
+            let next = match deadline {
+                Some(deadline) => timeout_at(deadline, views.next()).await.ok().flatten(),
+                None => views.next().await,
+            };
+            let Some(view) = next else { return registry };
+            if let Some(view) = view {
+                registry = registry.with_sector(view);
+                deadline = deadline.or_else(|| is_hurried.then(|| Instant::now() + STRAGGLER_WAIT));
+            }
+        }
+    }
+
+    /// Returns the statistics of the sectors that have a recent summary. An ordinary node asks a hub for them.
+    pub(crate) async fn totals(&self) -> BTreeMap<SectorId, Summary> {
+        let totals = OnceLock::new();
+        let ask = |hub| {
+            let totals = &totals;
+            async move {
+                let Some(SearchAnswer::Totals(answer)) = self.ask_hub(hub, SearchRequest::Totals).await else {
+                    return false;
+                };
+                !answer.is_empty() && totals.set(answer).is_ok()
+            }
+        };
+        first_success(self.connected_hubs(), ask).await;
+        totals.into_inner().unwrap_or_else(|| self.own_totals()).into_iter().collect()
+    }
+
+    /// Answers a peer's search request.
+    pub(crate) fn answer_search(&self, request: SearchRequest) -> ControlAnswer {
+        let answer = match request {
+            SearchRequest::Sectors { search, requester, limit } => {
+                SearchAnswer::Sectors(self.choose_sectors(&search, requester, limit))
+            }
+            SearchRequest::Hosts { sector, search, requester, limit } => {
+                let Some(delta) = self.matching_hosts(sector, &search, requester, limit) else {
+                    return ControlAnswer::Refused(format!("this node has no state for sector {sector}"));
+                };
+                SearchAnswer::Hosts(Box::new(delta))
+            }
+            SearchRequest::Totals => SearchAnswer::Totals(self.own_totals()),
+        };
+        ControlAnswer::Search(answer)
+    }
+
+    async fn sectors_to_ask(&self, search: &Search, breadth: Breadth) -> Vec<SectorId> {
+        let (roster, requester, limit) = (self.roster(), self.me(), breadth.sectors_max());
+        let only = search.query.cluster.map(|cluster| cluster.sector).or(search.query.sector);
+        let named: Option<BTreeSet<SectorId>> = match (only, &search.hosts) {
+            (Some(sector), _) => Some([sector].into()),
+            (None, Some(hosts)) => {
+                Some(hosts.iter().flat_map(|host| roster.hosted_by(*host)).map(|agent| agent.cluster.sector).collect())
+            }
+            (None, None) => (roster.sectors.len() <= FEW_SECTORS).then(|| roster.sectors.keys().copied().collect()),
+        };
+        if let Some(named) = named {
+            let limit = (limit as usize).max(FEW_SECTORS);
+            return search.choose_sectors(named.into_iter().map(|sector| (sector, None)), (requester, None), limit);
+        }
+        let (hubs, chosen, has_answer) = (self.connected_hubs(), std::sync::Mutex::new(Vec::new()), OnceLock::new());
+        let ask = |hub| {
+            let (chosen, has_answer) = (&chosen, &has_answer);
+            async move {
+                let request = SearchRequest::Sectors { search: search.clone(), requester, limit };
+                let Some(SearchAnswer::Sectors(sectors)) = self.ask_hub(hub, request).await else { return false };
+                has_answer.get_or_init(|| ());
+                let Ok(mut chosen) = chosen.lock() else { return false };
+                chosen.extend(sectors);
+                // An exhaustive search joins the answers of all hubs, so that one hub cannot hide a sector.
+                !chosen.is_empty() && breadth != Breadth::Exhaustive
+            }
+        };
+        first_success(hubs, ask).await;
+        if has_answer.get().is_none() {
+            return self.choose_sectors(search, requester, limit);
+        }
+        let (chosen, mut seen) = (chosen.into_inner().unwrap_or_default(), BTreeSet::new());
+        let known = chosen.into_iter().filter(|sector| roster.sectors.contains_key(sector) && seen.insert(*sector));
+        known.take(limit as usize).collect()
+    }
+
+    /// Returns a view with the matching hosts of one sector, or `None` if no voter returns any.
+    async fn hosts_of(&self, sector: SectorId, search: &Search, breadth: Breadth) -> Option<Arc<SectorView>> {
+        let (requester, limit) = (self.me(), breadth.hosts_max());
+        let own = self.voter_state(sector).and_then(|_| self.matching_hosts(sector, search, requester, limit));
+        let own = own.and_then(|delta| self.view_of(delta, Trust::OwnVoter));
+        let suffices = |view: &Arc<SectorView>| {
+            breadth != Breadth::Exhaustive && !search.confirmed_hosts(view, self.now()).is_empty()
+        };
+        if own.as_ref().is_some_and(suffices) {
+            return own;
+        }
+        let found = std::sync::Mutex::new(own);
+        let ask = |voter| {
+            let (found, suffices) = (&found, &suffices);
+            async move {
+                let request = SearchRequest::Hosts { sector, search: search.clone(), requester, limit };
+                let Some(SearchAnswer::Hosts(mut delta)) = self.ask_hub(voter, request).await else { return false };
+                let Some(mut found) = found.lock().ok().filter(|_| delta.sector == sector) else { return false };
+                delta.batches.truncate((limit as usize).saturating_mul(MAX_LIVE_BATCHES));
+                // Voters mostly return the same hosts, whose signatures need not be verified again.
+                let known = found.as_ref().map(|view| search.confirmed_hosts(view, self.now())).unwrap_or_default();
+                delta.batches.retain(|committed| !known.contains(&committed.signed.batch.host));
+                let host_key = |host| self.post().host_key(host);
+                let trust = Trust::Checked { context: self.post().context(), host_key: &host_key };
+                let Some(view) = self.view_of(*delta, trust) else { return false };
+                let union = found.as_ref().map(|earlier| Arc::new(earlier.union(&view)));
+                suffices(found.insert(union.unwrap_or(view)))
+            }
+        };
+        first_success(self.voters_to_query(sector), ask).await;
+        found.into_inner().ok().flatten()
+    }
+
+    /// Builds a view of only the hosts in `delta`. Returns `None` if it has no valid report.
+    fn view_of(&self, mut delta: SectorDelta, trust: Trust<'_>) -> Option<Arc<SectorView>> {
+        let (roster, mut replica) = (self.roster(), Replica::new(delta.sector));
+        delta.batches.retain(|committed| roster.peer_of(committed.signed.batch.host).is_some());
+        replica.set_registrations(members::registrations(&roster, delta.sector));
+        replica.follow(delta, trust, self.now()).ok()?;
+        let view = replica.registry().view();
+        view.iter().next().is_some().then(|| Arc::clone(view))
+    }
+
+    /// Returns the heartbeats of up to `limit` matching hosts, as far as they fit in one message.
+    fn matching_hosts(&self, sector: SectorId, search: &Search, requester: NodeId, limit: u32) -> Option<SectorDelta> {
+        let from = FencingToken::NONE;
+        // Only pointers are copied under the lock, which the heartbeat path needs too.
+        let (view, batches, quarantine) = {
+            let copies = self.copies();
+            let registry = copies.replicas.get(&sector).filter(|replica| replica.refreshed().is_some())?.registry();
+            (Arc::clone(registry.view()), registry.since(from), registry.quarantine().after(from))
+        };
+        let (to, registry) = (view.version(), RegistryView::new().with_sector(view));
+        let chosen = search.choose_hosts(&registry, requester, limit as usize, self.now());
+        let mut sizes: BTreeMap<NodeId, usize> = chosen.iter().map(|host| (*host, 0)).collect();
+        for committed in &batches {
+            if let Some(size) = sizes.get_mut(&committed.signed.batch.host) {
+                *size += borsh::object_length(&**committed).unwrap_or(0);
+            }
+        }
+        let (mut hosts, mut bytes) = (BTreeSet::new(), 0);
+        for host in chosen {
+            bytes += sizes.get(&host).copied().unwrap_or(0);
+            if bytes > MAX_BATCH_BYTES && !hosts.is_empty() {
+                break;
+            }
+            hosts.insert(host);
+        }
+        let batches = batches.iter().filter(|committed| hosts.contains(&committed.signed.batch.host));
+        let batches = batches.map(|committed| (**committed).clone()).collect();
+        Some(SectorDelta { sector, from, to, batches, leases: Vec::new(), quarantine })
+    }
+
+    fn choose_sectors(&self, search: &Search, requester: NodeId, limit: u32) -> Vec<SectorId> {
+        let own = self.roster().nodes.get(&requester).and_then(|node| node.record.sector);
+        let summaries = self.recent_summaries();
+        let sectors = summaries.iter().map(|(sector, summary)| (*sector, summary.as_ref()));
+        search.choose_sectors(sectors, (requester, own), limit as usize)
+    }
+
+    fn own_totals(&self) -> Vec<(SectorId, Summary)> {
+        self.recent_summaries().into_iter().filter_map(|(sector, summary)| Some((sector, summary?.total()))).collect()
+    }
+
+    /// Returns every sector, with its summary if that is recent.
+    fn recent_summaries(&self) -> Vec<(SectorId, Option<SectorSummary>)> {
+        self.roster().sectors.keys().map(|sector| (*sector, self.recent_summary(*sector))).collect()
+    }
+
+    /// Returns a sector's summary if it is recent. An ordinary node does not follow summaries.
+    #[must_use]
+    pub fn recent_summary(&self, sector: SectorId) -> Option<SectorSummary> {
+        let leading = self.leading(sector).filter(|_| !self.is_ordinary())?;
+        leading.recent_summary(self.now(), self.roster().sectors.len())
+    }
+
+    /// Returns this node's hubs, best first. The list is empty unless the node is ordinary.
+    fn connected_hubs(&self) -> Vec<NodeId> {
+        self.post().roster().hubs().connected().into_iter().map(|hub| hub.node).collect()
+    }
+
+    async fn ask_hub(&self, hub: NodeId, request: SearchRequest) -> Option<SearchAnswer> {
+        let answer = self.post().ask(hub, ControlRequest::Search(Box::new(request)), ASK_TIMEOUT).await;
+        match answer.inspect_err(|error| tracing::debug!(%error, "search request failed")).ok()? {
+            ControlAnswer::Search(answer) => Some(answer),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! Hubs, and the costs of a node as the network grows.
+
+mod growth;
+mod hub_failover;
+mod lost_sector;
+mod placement;
+mod pruning;

@@ -1,0 +1,43 @@
+//! A node prunes old blocks, keeps its clients' receipts, and says where to get the rest.
+
+use std::fs;
+use std::time::Duration;
+
+use mesh30k_ledger::operation::{Operation, Transfer};
+use mesh30k_ledger::types::{Height, Uftns};
+use mesh30k_tests::mesh::TestMesh;
+use mesh30k_tests::wait::wait_until;
+use serde_json::Value;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const VALIDATOR: u32 = 1;
+const PRUNING: u32 = 2;
+
+#[test]
+fn node_prunes_old_blocks_but_keeps_own_receipts() {
+    let mesh = TestMesh::start_with(2, 1, 4, |layout| {
+        for node in &layout.nodes {
+            let config = fs::read_to_string(&node.config).unwrap();
+            fs::write(&node.config, config + "\n[ledger]\nretention_s = 1\n").unwrap();
+        }
+    });
+    let pay_self = |name: &str, number: u32| {
+        let transfer = Transfer { to: mesh.account(name), amount: Uftns(1), memo: String::new() };
+        mesh.wallet(name, number).execute(Operation::Transfer(transfer), TIMEOUT).unwrap()
+    };
+    let own = pay_self("alice", PRUNING);
+    // A block is kept if it also holds a transaction of the node's background jobs, so try several.
+    let mut others = Vec::new();
+    let pruned = wait_until("a block is pruned", TIMEOUT, || {
+        others.push(pay_self("bob", VALIDATOR).height.unwrap());
+        let is_pruned = |height: &Height| {
+            mesh.api(PRUNING).block(*height).is_err_and(|error| error.to_string().contains("an archive node"))
+        };
+        others.iter().copied().find(is_pruned).ok_or_else(|| format!("it has not pruned {others:?}"))
+    });
+    assert!(own.height.unwrap() < pruned);
+    mesh.api(PRUNING).get::<Value>(&format!("/v1/receipts/{}", own.id)).unwrap();
+    mesh.api(VALIDATOR).block(pruned).unwrap();
+    let retention_ms = |number| mesh.status(number).unwrap().retention_ms;
+    assert_eq!((retention_ms(VALIDATOR), retention_ms(PRUNING)), (None, Some(1_000)));
+}
