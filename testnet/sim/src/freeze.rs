@@ -185,11 +185,10 @@ mod tests {
     const WITHHELD: FreezeConfig =
         FreezeConfig { seed: 1, nodes: 30_000, is_withheld: true, ordinary_nodes_forward: true };
 
-    /// The origin may be a personal device in a latency spike, so one freeze in three may be late.
     #[test]
     fn freeze_reaches_99_percent_within_a_second_despite_withholding_hubs() {
         let reports = [1, 2, 3].map(|seed| run_freeze(&FreezeConfig { seed, ..WITHHELD }).unwrap());
-        assert!(reports.iter().filter(|report| report.within_1s >= 0.99).count() >= 2, "{reports:?}");
+        assert!(reports.iter().all(|report| report.within_1s >= 0.99), "{reports:?}");
         assert!(reports.iter().all(|report| report.median_us > Some(50_000)), "{reports:?}");
     }
 

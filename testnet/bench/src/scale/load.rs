@@ -71,7 +71,7 @@ impl Load {
     }
 
     /// Returns a node's regular hubs, best first.
-    pub(super) fn hubs_of(&self, node: NodeId) -> Vec<NodeId> {
+    fn hubs_of(&self, node: NodeId) -> Vec<NodeId> {
         let (roster, validators) = (self.world.roster.load(), self.world.roster.validators());
         roster.hubs_of(node, &validators).take(HUBS_KEPT).collect()
     }

@@ -32,7 +32,7 @@ use clap::Args;
 use mesh30k_client::operations::{FindRequest, find};
 use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::operation::{Operation, Transfer};
-use mesh30k_ledger::types::{NodeId, Uftns};
+use mesh30k_ledger::types::Uftns;
 use mesh30k_terminal::Console;
 use mesh30k_testnet::layout::OPERATOR;
 use mesh30k_testnet::stop::StopFlag;
@@ -142,7 +142,7 @@ impl ScaleArgs {
         load.check(&served, elapsed, real.height()?.0.saturating_sub(height.0))?;
         let [first_placement_ms, repeated_placement_ms] = placement_ms(&real, stop)?;
         load.world.tally.take().check(Work::Search, if sectors > 1 { 1.0 } else { 0.0 })?;
-        let hub_failover_s = self.kill_hub.then(|| hub_failover_s(&mut real, &load)).transpose()?;
+        let hub_failover_s = self.kill_hub.then(|| hub_failover_s(&mut real)).transpose()?;
         Ok(SizeReport { nodes, sectors, costs, served, first_placement_ms, repeated_placement_ms, hub_failover_s })
     }
 }
@@ -195,11 +195,12 @@ fn placement_ms(real: &RealNodes, stop: &StopFlag) -> Result<[f64; 2]> {
 }
 
 /// Kills an ordinary node's first hub, and returns the time until a payment through that node is final there.
-fn hub_failover_s(real: &mut RealNodes, load: &Load) -> Result<f64> {
+fn hub_failover_s(real: &mut RealNodes) -> Result<f64> {
     let wallet = Wallet::open(real.api(REAL_ORDINARY.start)?, real.layout.unlock(OPERATOR)?)?;
     let to = real.layout.genesis.nodes.first().context("the genesis has no nodes")?.account;
     let payment = Transfer { to, amount: Uftns(1), memo: String::new() };
-    real.kill(load.hubs_of(NodeId(REAL_ORDINARY.start)).first().context("an ordinary node has no hub")?.0);
+    let hubs = real.api(REAL_ORDINARY.start)?.status()?.hubs;
+    real.kill(hubs.first().context("an ordinary node has no hub")?.0);
     let killed = now();
     wallet.execute(Operation::Transfer(payment), FAILOVER_TIMEOUT).context("no payment after a hub was killed")?;
     Ok(killed.elapsed().as_secs_f64())

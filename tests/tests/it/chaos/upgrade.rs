@@ -99,7 +99,8 @@ fn has_stopped_and_says_why(mesh: &TestMesh, number: u32) {
     });
     let (status, since) = (mesh.status(number).unwrap(), mesh.status(1).unwrap().protocol.since);
     assert_eq!((status.final_height.next(), status.ordered_height.next()), (since, since));
-    assert!(status.role != "validator" && status.halted.is_none(), "{status:?}");
+    let roles: &[&str] = if number == PAST[0] { &["observer"] } else { &["hub", "ordinary"] };
+    assert!(roles.contains(&status.role.as_str()) && status.halted.is_none(), "{status:?}");
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::new(home.path()).with("MESH30K_API", &mesh.node(number).api_url());
     for said in [
