@@ -56,7 +56,7 @@ impl HubSubmission {
     }
 
     fn peers_of(&mut self, recipients: Recipients, ledger: &LedgerHandle, peers: &Peers) -> Vec<PeerId> {
-        let mut chosen: Vec<PeerId> = peers.hubs().connected().iter().map(|hub| hub.peer).collect();
+        let mut chosen: Vec<PeerId> = peers.hubs().peers();
         match recipients {
             Recipients::NextHub => return chosen.get(1).or_else(|| chosen.first()).into_iter().copied().collect(),
             Recipients::AllHubs => {}

@@ -119,8 +119,7 @@ impl ObserverDriver {
     /// Asks another hub for blocks if the last block is old or a transaction is overdue.
     fn probe_hub(&mut self) {
         let (wall, tip) = (TimeMs(clock::wall_ms()), self.observer.tip().height);
-        // Either clock alone can be misled: by a hub that serves old blocks slowly, or by a wrong system time.
-        let age_ms = wall.since_ms(self.observer.tip().time).max(self.ledger.still_ms());
+        let age_ms = self.ledger.block_age_ms();
         let is_overdue = || self.ledger.pool().has_older(TimeMs(wall.0.saturating_sub(OVERDUE_MS)));
         if self.observer.halted().is_some() || (age_ms < POLL_TIMEOUT_MS && !is_overdue()) {
             return;

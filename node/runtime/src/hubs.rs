@@ -62,6 +62,18 @@ impl Hubs {
         hubs
     }
 
+    /// Returns the node ids of [`Self::connected`].
+    #[must_use]
+    pub fn nodes(&self) -> Vec<NodeId> {
+        self.connected().iter().map(|hub| hub.node).collect()
+    }
+
+    /// Returns the peer ids of [`Self::connected`].
+    #[must_use]
+    pub fn peers(&self) -> Vec<PeerId> {
+        self.connected().iter().map(|hub| hub.peer).collect()
+    }
+
     /// Moves a hub that was silent or withheld something to the end of [`Self::connected`].
     pub fn demote(&self, hub: NodeId) {
         self.0.send_if_modified(|HubState { demoted, .. }| {

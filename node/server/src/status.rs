@@ -69,7 +69,7 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         registration_failure: state.registration_failure(),
         peer_id: control.local_peer_id().to_string(),
         role: role(state, chain.is_validator).to_owned(),
-        hubs: ledger.shared_roster().hubs().connected().iter().map(|hub| hub.node).collect(),
+        hubs: ledger.shared_roster().hubs().nodes(),
         usage,
         retention_ms: ledger.retention_ms(),
         peers: control.peers().len(),

@@ -1,7 +1,8 @@
-//! The parts of the handle that a stalled or halted private mesh needs.
+//! The parts of the handle that a stalled or halted node needs.
 
 use std::sync::atomic::Ordering;
 
+use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::clock;
 
 use super::LedgerHandle;
@@ -10,6 +11,13 @@ impl LedgerHandle {
     /// Returns the time since the last block became final on this node, or since the node started.
     pub(crate) fn still_ms(&self) -> u64 {
         clock::monotonic().0.saturating_sub(self.0.final_at_ms.load(Ordering::Relaxed))
+    }
+
+    /// Returns the age of the last block, by its own time or by its arrival, whichever is greater. Either alone can be
+    /// misled: by a wrong system time, or by a hub that serves old blocks slowly.
+    pub(crate) fn block_age_ms(&self) -> u64 {
+        let block_time = self.finals().borrow().time;
+        TimeMs(clock::wall_ms()).since_ms(block_time).max(self.still_ms())
     }
 
     /// Ends a halt after a recovery. The report is kept under another name.

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_ledger::types::{NodeId, TimeMs};
+use mesh30k_ledger::types::NodeId;
 use mesh30k_p2p::{ConnectionPlan, Control, PeerId};
 use mesh30k_runtime::hubs::{HUBS_KEPT, Hub};
 use mesh30k_runtime::roster::{Roster, SharedRoster};
@@ -157,9 +157,7 @@ impl HubService {
         }
         let unused = candidates.iter().copied().filter(|hub| !kept.contains(hub));
         let (validators, stand_ins): (Vec<Hub>, Vec<Hub>) = unused.partition(|hub| validators.contains(&hub.node));
-        let (still_ms, block_time) = (ledger.still_ms(), ledger.finals().borrow().time);
-        // The block's own time exposes hubs that serve old blocks slowly.
-        let age_ms = TimeMs(clock::wall_ms()).since_ms(block_time).max(still_ms);
+        let (still_ms, age_ms) = (ledger.still_ms(), ledger.block_age_ms());
         let nodes = roster.nodes.len() as u64;
         let outlook = Outlook { age_ms, still_ms, nodes, stand_ins: &stand_ins, validators: &validators };
         self.scout.step(clock::monotonic(), &outlook)

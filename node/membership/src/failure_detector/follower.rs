@@ -30,7 +30,7 @@ pub(super) async fn follow(sectors: &SectorHandle) {
     let mut last: BTreeMap<NodeId, HealthBulletin> = BTreeMap::new();
     let (mut turn, mut since) = (0_usize, Instant::now());
     loop {
-        let mut hubs: Vec<NodeId> = sectors.post().roster().hubs().connected().iter().map(|hub| hub.node).collect();
+        let mut hubs: Vec<NodeId> = sectors.post().roster().hubs().nodes();
         last.retain(|hub, _| hubs.contains(hub));
         let first = turn.checked_rem(hubs.len()).unwrap_or(0);
         hubs.rotate_left(first);

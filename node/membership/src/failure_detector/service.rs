@@ -265,7 +265,7 @@ fn witnesses(roster: &Roster, census: &HostWeights, sector: SectorId, but: [Node
 
 /// Returns an ordinary node's hubs, and the voters of the sector that the newest command is about.
 fn first_recipients(sectors: &SectorHandle, book: &BreakerOverrides) -> BTreeSet<NodeId> {
-    let mut nodes: BTreeSet<NodeId> = sectors.post().roster().hubs().connected().iter().map(|hub| hub.node).collect();
+    let mut nodes: BTreeSet<NodeId> = sectors.post().roster().hubs().nodes().into_iter().collect();
     let sector =
         book.all().into_iter().max_by_key(|signed| signed.issued).and_then(|signed| match signed.order.scope {
             Scope::Sector(sector) => Some(sector),

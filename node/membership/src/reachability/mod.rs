@@ -85,7 +85,7 @@ pub fn start(
 }
 
 fn connected_hubs(hubs: &Hubs) -> BTreeSet<PeerId> {
-    hubs.connected().iter().map(|hub| hub.peer).collect()
+    hubs.peers().into_iter().collect()
 }
 
 /// Waits until the connected hubs change in more than their order.
@@ -195,7 +195,7 @@ impl DialBackClient {
     fn witnesses(&self, first: usize) -> Option<Vec<PeerId>> {
         let (roster, shared) = (self.ledger.roster(), self.ledger.shared_roster());
         let peers: Vec<PeerId> = if shared.hubs().is_ordinary() {
-            shared.hubs().connected().iter().map(|hub| hub.peer).collect()
+            shared.hubs().peers()
         } else {
             shared.validators().iter().filter_map(|node| roster.peer_of(*node)).collect()
         };

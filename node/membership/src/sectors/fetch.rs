@@ -89,7 +89,7 @@ impl SectorHandle {
     pub(super) async fn ask_who_leads(&self, sector: SectorId) {
         let Some(_running) = self.begin(sector, FetchKind::Leader) else { return };
         // An ordinary node's hubs know all coordinators. They take turns, so that none can withhold a new one for long.
-        let mut nodes: Vec<NodeId> = self.post().roster().hubs().connected().iter().map(|hub| hub.node).collect();
+        let mut nodes: Vec<NodeId> = self.post().roster().hubs().nodes();
         let first = usize::try_from(self.now().to_ms().0 / 1_000).unwrap_or(0).checked_rem(nodes.len());
         nodes.rotate_left(first.unwrap_or(0));
         nodes.extend(self.voters_to_query(sector));

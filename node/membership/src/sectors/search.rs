@@ -69,7 +69,7 @@ impl SectorHandle {
                 !answer.is_empty() && totals.set(answer).is_ok()
             }
         };
-        first_success(self.connected_hubs(), ask).await;
+        first_success(self.post().roster().hubs().nodes(), ask).await;
         totals.into_inner().unwrap_or_else(|| self.own_totals()).into_iter().collect()
     }
 
@@ -104,7 +104,8 @@ impl SectorHandle {
             let limit = (limit as usize).max(FEW_SECTORS);
             return search.choose_sectors(named.into_iter().map(|sector| (sector, None)), (requester, None), limit);
         }
-        let (hubs, chosen, has_answer) = (self.connected_hubs(), std::sync::Mutex::new(Vec::new()), OnceLock::new());
+        let (hubs, chosen, has_answer) =
+            (self.post().roster().hubs().nodes(), std::sync::Mutex::new(Vec::new()), OnceLock::new());
         let ask = |hub| {
             let (chosen, has_answer) = (&chosen, &has_answer);
             async move {
@@ -220,11 +221,6 @@ impl SectorHandle {
     pub fn recent_summary(&self, sector: SectorId) -> Option<SectorSummary> {
         let leading = self.leading(sector).filter(|_| !self.is_ordinary())?;
         leading.recent_summary(self.now(), self.roster().sectors.len())
-    }
-
-    /// Returns this node's hubs, best first. The list is empty unless the node is ordinary.
-    fn connected_hubs(&self) -> Vec<NodeId> {
-        self.post().roster().hubs().connected().into_iter().map(|hub| hub.node).collect()
     }
 
     async fn ask_hub(&self, hub: NodeId, request: SearchRequest) -> Option<SearchAnswer> {
