@@ -144,7 +144,7 @@ pub struct Config {
     /// Whether to handle no connection or command before the first call of [`crate::Control::set_members`] or
     /// [`crate::Control::set_plan`]. This keeps a starting node from mistaking members for guests, and an ordinary node
     /// from dialling the bootstrap addresses.
-    pub awaits_members: bool,
+    pub starts_paused: bool,
     pub limits: Limits,
     pub timing: Timing,
     /// The application's callback that classifies peers.
@@ -170,7 +170,7 @@ impl Config {
             is_relay: false,
             is_private: false,
             discovers_lan: false,
-            awaits_members: false,
+            starts_paused: false,
             limits: Limits::default(),
             timing: Timing::default(),
             classifier: PeerClassifier::default(),

@@ -38,8 +38,8 @@ const MINUTE: Duration = Duration::from_secs(60);
 const MEMBER_SHARE_DIVISOR: usize = 4;
 /// Inbound connections in a private mesh: 32 guests, at most 16 of them from one address prefix, and all members.
 const PRIVATE_SHARES: Shares = Shares { of_peer: usize::MAX, of_prefix: 16, of_unregistered: 32, of_all: 256 };
-/// Inbound connections of assigned ordinary nodes: 256 from one address prefix, because they are registered. The total
-/// leaves a quarter of the hard limit to other peers.
+/// Inbound connections of assigned ordinary nodes. Registered nodes get four times `of_prefix`, which makes 256. The
+/// total leaves a quarter of the hard limit to other peers.
 const ASSIGNED_SHARES: Shares = Shares { of_peer: usize::MAX, of_prefix: 64, of_unregistered: 0, of_all: 3_072 };
 
 /// Error returned when a connection is denied.

@@ -80,10 +80,6 @@ pub fn spawn(config: Config) -> Result<(Control, Events), SpawnError> {
         metrics,
         ended: ended.clone(),
     };
-    spawner.spawn(
-        "swarm",
-        TaskKind::Vital,
-        Task::new(&config, swarm, wiring).run(config.listen, config.awaits_members),
-    );
+    spawner.spawn("swarm", TaskKind::Vital, Task::new(&config, swarm, wiring).run(config.listen, config.starts_paused));
     Ok((Control(Arc::new(Owner { hub, registry, members, plan, ended })), Events(events)))
 }

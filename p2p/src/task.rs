@@ -170,8 +170,8 @@ impl Task {
     }
 
     /// Runs the event loop until shutdown.
-    pub(crate) async fn run(mut self, listen: Vec<Multiaddr>, awaits_members: bool) {
-        if awaits_members {
+    pub(crate) async fn run(mut self, listen: Vec<Multiaddr>, starts_paused: bool) {
+        if starts_paused {
             tokio::select! {
                 _ = self.member_updates.changed() => self.member_updates.mark_changed(),
                 _ = self.plan_updates.changed() => self.follow_plan(),

@@ -97,7 +97,7 @@ impl BaseServices {
     async fn start_all(parts: BaseServicesParts<'_>) -> Result<Self, BaseServicesError> {
         let roster = SharedRoster::default();
         let (spawner, classifier) = (Some(supervisor()), roster.classifier());
-        let mut network = mesh30k_p2p::Config { spawner, classifier, awaits_members: true, ..parts.network };
+        let mut network = mesh30k_p2p::Config { spawner, classifier, starts_paused: true, ..parts.network };
         if !network.is_private {
             let own = network.keypair.public().to_peer_id();
             network.topology = Arc::new(RosterTopology { roster: roster.clone(), own });

@@ -33,7 +33,7 @@ impl HubPayRecord {
     }
 }
 
-/// Pays a volunteer that attests `attested` for the day before, if its attestation of that day matches the final one.
+/// Pays a volunteer for the day before the period `attested`, if its attestation of that day matches the final one.
 /// The volunteer must be reachable and online. Returns the amount paid.
 pub(super) fn pay(
     working: &mut WorkingState<'_>,

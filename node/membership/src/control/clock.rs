@@ -129,7 +129,7 @@ pub(crate) async fn run(me: NodeId, ledger: &dyn MeshLedger, post: &MeshTranspor
             in_flight.clear();
         }
         match if is_ordinary { Ok(hubs_of(me, post)) } else { ledger.validators() } {
-            Ok(nodes) => sources.set_validators(nodes),
+            Ok(nodes) => sources.set_sources(nodes),
             Err(error) => tracing::warn!(%error, "cannot read the validator set from the ledger"),
         }
         let now = monotonic();
@@ -206,7 +206,7 @@ mod tests {
         let clock = MeshClock::default();
         assert!(!clock.is_synced());
         let mut sources = TimeSources::new(NodeId(2));
-        sources.set_validators(vec![NodeId(1)]);
+        sources.set_sources(vec![NodeId(1)]);
         let ahead_us = 40_000_000;
         for step in 0..8 {
             let t1 = wall_us() - 1_000_000 + step * 10_000;

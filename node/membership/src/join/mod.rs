@@ -203,7 +203,7 @@ impl Registrar {
             self.submit_operation(known, Operation::ChangeAddresses(ChangeAddresses { addresses })).await
         } else if known.agents < self.wanted(known.agents_max) && self.more_agents.allows(now) {
             self.register(known).await
-        } else if self.has_changed_offer(&known) && self.volunteering.allows(now) {
+        } else if self.is_volunteer_flag_stale(&known) && self.volunteering.allows(now) {
             let volunteer = Volunteer { is_volunteer: self.profile.is_volunteer };
             let executed = self.ledger.wallet().execute(Operation::Volunteer(volunteer), |_| {}).await;
             executed.map(drop).map_err(|error| error.to_string())
@@ -217,7 +217,7 @@ impl Registrar {
     }
 
     /// Returns whether `p2p.hub` differs from the ledger's record on a public network.
-    fn has_changed_offer(&self, known: &Registration) -> bool {
+    fn is_volunteer_flag_stale(&self, known: &Registration) -> bool {
         let roster = self.ledger.roster();
         let recorded = known.node.and_then(|node| roster.nodes.get(&node)).map(|node| node.record.service.is_volunteer);
         !self.control.is_private() && recorded.is_some_and(|recorded| recorded != self.profile.is_volunteer)

@@ -57,7 +57,7 @@ impl MeshTimeErrors {
 /// shows true time, so the estimated offset is the error.
 fn median_error_us(clocks: &[(i64, ReplayedLink)]) -> i64 {
     let mut sources = TimeSources::new(NodeId(u64::MAX));
-    sources.set_validators((0..clocks.len() as u64).map(NodeId).collect());
+    sources.set_sources((0..clocks.len() as u64).map(NodeId).collect());
     let at = |now: TimeMs| MeshTimeUs(now.0 as i64 * 1_000);
     let mut now = TimeMs(0);
     while now.0 < MEASURED_MS {

@@ -112,8 +112,8 @@ impl TimeSources {
         Self { me, validators: Vec::new(), sources: BTreeMap::new(), is_synced: false }
     }
 
-    /// Sets the validators, in the order of the ledger's validator set. An ordinary node passes its hubs instead.
-    pub fn set_validators(&mut self, validators: Vec<NodeId>) {
+    /// Sets the possible time sources, best first: the validators in the ledger's order, or an ordinary node's hubs.
+    pub fn set_sources(&mut self, validators: Vec<NodeId>) {
         self.sources.retain(|node, _| validators.contains(node));
         for node in validators.iter().filter(|node| **node != self.me) {
             self.sources.entry(*node).or_default();
@@ -253,7 +253,7 @@ mod tests {
     impl Node {
         fn new(me: u64, error_us: i64) -> Self {
             let mut sources = TimeSources::new(NodeId(me));
-            sources.set_validators((1..=4).map(NodeId).collect());
+            sources.set_sources((1..=4).map(NodeId).collect());
             Self { sources, error_us, now: TimeMs(0), median: None, exchanges: [0; 4] }
         }
 
@@ -327,7 +327,7 @@ mod tests {
         let mut node = Node::new(9, 0);
         node.run(2, [Some(700); 4]);
         node.sources.clear();
-        node.sources.set_validators((1..=4).map(NodeId).collect());
+        node.sources.set_sources((1..=4).map(NodeId).collect());
         assert_eq!(node.sources.median(node.now, TimeUs(0)), None);
         let errors = node.run(2, [HOUR_US, 700, 700, 700].map(Some));
         assert!(!errors.is_empty() && errors.iter().all(|error_us| *error_us == 700), "{errors:?}");
@@ -357,7 +357,7 @@ mod tests {
         assert_eq!(node.run(9, alone), Vec::<i64>::new());
         assert_eq!(node.run(3, alone).pop(), Some(HOUR_US));
         let mut only = TimeSources::new(NodeId(1));
-        only.set_validators(vec![NodeId(1)]);
+        only.set_sources(vec![NodeId(1)]);
         assert!(only.median(TimeMs(0), TimeUs(0)).is_some() && only.next_due().is_none());
     }
 }

@@ -64,7 +64,7 @@ pub struct SectorCoordinator {
     published_conflicts: ConflictCounts,
     /// The names and capabilities in the last summary.
     advertised: (NameFilter, Capabilities),
-    /// Whether the mesh has so many sectors that searches rely on summaries.
+    /// Whether searches choose sectors by their summaries, as they do in a large mesh.
     is_advertising: bool,
     next_scan: MeshTimeUs,
     /// The time at which the token bucket for early summaries is full again.
