@@ -352,8 +352,8 @@ mod tests {
         // When a connected peer registers, it no longer counts towards the limit for unregistered peers.
         let late = PeerId::random();
         assert!(!connect(late, 200));
-        let first = inbound_slots.connections.values().next().unwrap().0;
-        members.lock().unwrap().insert(first);
+        let unregistered = inbound_slots.connections.values().find(|connection| connection.0 != member).unwrap().0;
+        members.lock().unwrap().insert(unregistered);
         let id = ConnectionId::new_unchecked(10_000);
         assert!(inbound_slots.on_connection(id, late, AddressPrefix::V4([200; 3]), &classifier).is_ok());
     }
