@@ -1,6 +1,7 @@
 //! A sans-IO cache of each sector's last known coordinator.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::types::{NodeId, SectorId};
@@ -26,12 +27,12 @@ pub struct SectorLeadership {
     /// The time at which the coordinator was last confirmed.
     pub heard: TimeUs,
     /// The latest summary, if one has arrived.
-    pub summary: Option<SectorSummary>,
+    pub summary: Option<Arc<SectorSummary>>,
 }
 
 impl SectorLeadership {
     /// Returns the summary, unless it is outdated for a mesh of `sectors` sectors.
-    pub(super) fn recent_summary(self, now: TimeUs, sectors: usize) -> Option<SectorSummary> {
+    pub(super) fn recent_summary(self, now: TimeUs, sectors: usize) -> Option<Arc<SectorSummary>> {
         let age_max_us = summary_period_us(sectors).saturating_mul(SUMMARY_PERIODS_MAX);
         self.summary.filter(|summary| now.since_us(summary.at.wall) <= age_max_us)
     }
@@ -84,7 +85,7 @@ impl Leaders {
         let Some(known) = self.sectors.get_mut(&summary.sector) else { return false };
         let is_newer = known.summary.as_ref().is_none_or(|old| summary.is_newer_than(old));
         if is_newer {
-            known.summary = Some(summary);
+            known.summary = Some(Arc::new(summary));
         }
         is_newer
     }
@@ -115,7 +116,7 @@ mod tests {
 
     #[test]
     fn summary_expires_after_three_intervals() {
-        let summary = Some(SectorSummary::default());
+        let summary = Some(Arc::default());
         let known = SectorLeadership { coordinator: leads(1, 1), votes: Vec::new(), heard: TimeUs(0), summary };
         assert!(known.clone().recent_summary(TimeUs(60_000_000), 20).is_some());
         assert!(known.recent_summary(TimeUs(60_000_001), 20).is_none());

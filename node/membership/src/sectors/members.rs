@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_consensus::group::{GroupId, MemberId};
 use mesh30k_consensus::raft::{Proof, Stage};
+use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
@@ -27,19 +28,19 @@ pub type ClusterHosts = BTreeMap<ClusterId, BTreeMap<NodeId, u32>>;
 pub fn registrations(roster: &Roster, sector: SectorId) -> Vec<AgentRegistration> {
     let here = roster.clusters_of(sector);
     let agents = here.flat_map(|cluster| &cluster.agents).filter_map(|agent| roster.agents.get(agent));
-    agents
-        .filter_map(|agent| {
-            let host = roster.nodes.get(&agent.node)?;
-            Some(AgentRegistration {
-                agent: agent.id,
-                class: agent.class,
-                host: agent.node,
-                cluster: agent.cluster,
-                capabilities: agent.capabilities,
-                region: host.record.region,
-            })
-        })
-        .collect()
+    agents.filter_map(|agent| registration(roster, agent)).collect()
+}
+
+/// Returns an agent's registration, or `None` if its host is not in the roster.
+pub(super) fn registration(roster: &Roster, agent: &AgentRecord) -> Option<AgentRegistration> {
+    Some(AgentRegistration {
+        agent: agent.id,
+        class: agent.class,
+        host: agent.node,
+        cluster: agent.cluster,
+        capabilities: agent.capabilities,
+        region: roster.nodes.get(&agent.node)?.record.region,
+    })
 }
 
 /// Returns the candidates for cluster lead. The first value lists each cluster's hosts. The second lists the fallbacks:

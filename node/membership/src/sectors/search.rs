@@ -164,7 +164,9 @@ impl SectorHandle {
     fn view_of(&self, mut delta: SectorDelta, trust: Trust<'_>) -> Option<Arc<SectorView>> {
         let (roster, mut replica) = (self.roster(), Replica::new(delta.sector));
         delta.batches.retain(|committed| roster.peer_of(committed.signed.batch.host).is_some());
-        replica.set_registrations(members::registrations(&roster, delta.sector));
+        let hosts: BTreeSet<NodeId> = delta.batches.iter().map(|committed| committed.signed.batch.host).collect();
+        let agents = hosts.into_iter().flat_map(|host| roster.hosted_by(host));
+        replica.set_registrations(agents.filter_map(|agent| members::registration(&roster, agent)).collect());
         replica.follow(delta, trust, self.now()).ok()?;
         let view = replica.registry().view();
         view.iter().next().is_some().then(|| Arc::clone(view))
@@ -203,7 +205,7 @@ impl SectorHandle {
     fn choose_sectors(&self, search: &Search, requester: NodeId, limit: u32) -> Vec<SectorId> {
         let own = self.roster().nodes.get(&requester).and_then(|node| node.record.sector);
         let summaries = self.recent_summaries();
-        let sectors = summaries.iter().map(|(sector, summary)| (*sector, summary.as_ref()));
+        let sectors = summaries.iter().map(|(sector, summary)| (*sector, summary.as_deref()));
         search.choose_sectors(sectors, (requester, own), limit as usize)
     }
 
@@ -212,13 +214,13 @@ impl SectorHandle {
     }
 
     /// Returns every sector, with its summary if that is recent.
-    fn recent_summaries(&self) -> Vec<(SectorId, Option<SectorSummary>)> {
+    fn recent_summaries(&self) -> Vec<(SectorId, Option<Arc<SectorSummary>>)> {
         self.roster().sectors.keys().map(|sector| (*sector, self.recent_summary(*sector))).collect()
     }
 
     /// Returns a sector's summary if it is recent. An ordinary node does not follow summaries.
     #[must_use]
-    pub fn recent_summary(&self, sector: SectorId) -> Option<SectorSummary> {
+    pub fn recent_summary(&self, sector: SectorId) -> Option<Arc<SectorSummary>> {
         let leading = self.leading(sector).filter(|_| !self.is_ordinary())?;
         leading.recent_summary(self.now(), self.roster().sectors.len())
     }

@@ -20,7 +20,7 @@ pub(super) enum Known {
         view: Arc<SectorView>,
         at: TimeUs,
     },
-    Summary(SectorSummary),
+    Summary(Arc<SectorSummary>),
     Nothing,
 }
 
@@ -186,7 +186,7 @@ mod tests {
         let counted = Summary { agents: 3, active: 1, offline: 2, ..Summary::default() };
         let summary =
             SectorSummary { sector: SectorId(1), clusters: [(1, counted)].into(), ..SectorSummary::default() };
-        [Known::Copy { view: reported(layout), at: NOW }, Known::Summary(summary), Known::Nothing]
+        [Known::Copy { view: reported(layout), at: NOW }, Known::Summary(Arc::new(summary)), Known::Nothing]
     }
 
     #[test]
