@@ -290,6 +290,7 @@ forms! {
     index::HARDWARE => "hardware": Hardware,
     index::ZONE => "zone": Zone,
     index::VOLUNTEERS => "volunteer": crate::types::NodeId,
+    index::DEMOTIONS => "demotion": (crate::types::NodeId, u64),
     HubPayRecord::PREFIX => "hub_pay": HubPayRecord,
     LostSectorRecord::PREFIX => "lost_sector": LostSectorRecord,
     AgentRecord::PREFIX => "agent": AgentRecord,

@@ -184,7 +184,7 @@ impl Genesis {
             put(index::node_of_account(&node.account), encode(&record.id));
             put(index::node_of_transport(&record.transport_key), encode(&record.id));
             put(NodeRecord::key(record.id), encode(&record));
-            let volunteer = record.volunteer_key(attested.contains(&node.account));
+            let volunteer = record.volunteer_key(attested.contains(&node.account), false);
             if let Some(key) = volunteer.filter(|_| !self.kind().is_private()) {
                 put(key, encode(&record.id));
             }

@@ -377,6 +377,9 @@ rejections! {
         /// Each member of a private mesh votes in person.
         110 "no_delegation" NoDelegation
             => "a private mesh has no delegation; vote with `mesh30k gov vote`";
+        /// Only a public network has hubs, so a private mesh accepts neither volunteers nor reports of lost sectors.
+        114 "no_hubs" NoHubs
+            => "a private mesh has no hubs; its validators serve every sector, and it chooses them automatically";
         /// The holder has served the maximum number of consecutive terms.
         111 "term_limit" TermLimit { max: u64, eligible_at: TimeMs }
             => "the candidate has served {max} consecutive terms and is not eligible before {eligible_at}; \

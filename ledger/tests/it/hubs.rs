@@ -1,10 +1,11 @@
 //! Hubs: how volunteers get and lose their seats, their pay, and the recovery of a sector without a quorum.
 
 use crate::common::economy::attested;
+use crate::common::mesh::mesh;
 use crate::common::{World, agents, genesis, id_of, key, node_registration, register};
 use crate::hosts::day;
 use mesh30k_ledger::features::topology::{
-    LOSS_REPORT_LIFETIME_MS, MAX_HUB_SEATS, NodeRecord, NodeRegistration, SectorDigests,
+    DEMOTION_DAYS, LOSS_REPORT_LIFETIME_MS, MAX_HUB_SEATS, NodeRecord, NodeRegistration, SectorDigests,
 };
 use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode};
 use mesh30k_ledger::key_policy::KeyPolicy;
@@ -70,6 +71,15 @@ fn attest(world: &mut World, n: u8, period: u64, root: u8, away: &[u64]) {
 fn two_days_later(world: &mut World) -> u64 {
     world.run(2 * PERIOD_MS, vec![]);
     world.now().0 / PERIOD_MS
+}
+
+/// Advances one day, then has all voters of sector 0 attest, except the `silent` ones. No node is reported as away.
+fn day_without(world: &mut World, silent: &[u64]) {
+    world.run(PERIOD_MS, vec![]);
+    let yesterday = world.now().0 / PERIOD_MS - 1;
+    for n in voters(world, 0).into_iter().filter(|n| !silent.contains(n)) {
+        attest(world, n as u8, yesterday, 0, &[]);
+    }
 }
 
 fn go_behind_nat(world: &mut World, n: u8) {
@@ -262,5 +272,148 @@ fn sector_with_two_voters_gets_a_third() {
         day(&mut world, &[]);
         let replaced = query::sector(&world.state, SectorId(0)).unwrap().unwrap().replaced;
         assert_eq!((voters(&world, 0), replaced as usize), (after.to_vec(), after.len() - before.len()));
+    }
+}
+
+#[test]
+fn single_voter_is_joined_by_two_trusted_voters_in_a_new_generation() {
+    let mut world = world(&[], &[]);
+    (2..=4).for_each(|n| go_behind_nat(&mut world, n));
+    world.must(&key(12), register(None, agents(0..10)));
+    [5, 9].into_iter().for_each(|n| volunteer(&mut world, n, true));
+    day(&mut world, &[]);
+    assert_eq!(voters(&world, 0), [1], "node 9 has no attested region");
+    volunteer(&mut world, 6, true);
+    day(&mut world, &[]);
+    let sector = query::sector(&world.state, SectorId(0)).unwrap().unwrap();
+    assert_eq!((voters(&world, 0), sector.generation, sector.replaced), (vec![1, 5, 6], 1, 0));
+    assert_eq!([1, 5, 6].map(|n| node(&world, n).voter_seats), [1; 3]);
+}
+
+#[test]
+fn hub_that_never_attests_loses_its_seat_until_its_demotion_ends() {
+    let mut world = world(&[5, 6, 7], &[12]);
+    for expected in [[5, 6, 7], [5, 6, 7], [6, 7, 1]] {
+        day_without(&mut world, &[5]);
+        assert_eq!(voters(&world, 0), expected);
+    }
+    // Volunteering again does not end the demotion.
+    [false, true].into_iter().for_each(|is_volunteer| volunteer(&mut world, 5, is_volunteer));
+    for _ in 1..DEMOTION_DAYS {
+        day_without(&mut world, &[]);
+        assert_eq!(voters(&world, 0), [6, 7, 1]);
+    }
+    day_without(&mut world, &[]);
+    assert_eq!(voters(&world, 0), [6, 7, 5]);
+}
+
+#[test]
+fn attesting_first_on_the_third_day_does_not_save_the_seat() {
+    let mut world = world(&[5, 6, 7, 8], &[12]);
+    for silent in [&[5][..], &[5], &[]] {
+        day_without(&mut world, silent);
+    }
+    assert_eq!(voters(&world, 0), [6, 7, 8]);
+}
+
+#[test]
+fn demoted_validator_outranks_unattested_volunteers() {
+    let mut world = world(&[9, 10], &[12]);
+    for (silent, expected) in [(&[2][..], [1, 3, 4]), (&[3], [1, 4, 2])] {
+        (0..3).for_each(|_| day_without(&mut world, silent));
+        assert_eq!(voters(&world, 0), expected);
+    }
+    for _ in 0..3 {
+        day_without(&mut world, &[]);
+        assert_eq!(voters(&world, 0), [1, 4, 2], "the demoted nodes 2 and 3 do not take turns");
+    }
+}
+
+#[test]
+fn demoted_unproven_volunteer_ranks_last() {
+    let mut world = world(&[9, 10, 11, 12], &[]);
+    (1..=4).for_each(|n| go_behind_nat(&mut world, n));
+    world.must(&key(5), register(None, agents(0..10)));
+    (0..3).for_each(|_| day_without(&mut world, &[9]));
+    world.must(&key(6), register(None, agents(0..10)));
+    assert_eq!(voters(&world, 1), [10, 11, 12], "node 9 has the fewest seats, but is demoted");
+}
+
+#[test]
+fn demoted_volunteers_do_not_hide_other_volunteers() {
+    let mut genesis = with_volunteers(&[5, 6, 7, 8, 9, 10, 11]);
+    genesis.parameters.0.insert(Parameter::NewHostAgents, 0);
+    let mut world = world_of(genesis, &[12]);
+    // The ledger reads four entries of each group for a new sector.
+    for silent in 5..=8 {
+        (0..3).for_each(|_| day_without(&mut world, &[silent]));
+    }
+    world.must(&key(1), register(None, agents(0..10)));
+    assert_eq!([voters(&world, 0), voters(&world, 1)], [[9, 10, 11]; 2]);
+}
+
+#[test]
+fn silent_validator_stops_blocking_handovers() {
+    let mut world = world(&[], &[12]);
+    (5..=7).for_each(|n| volunteer(&mut world, n, true));
+    for expected in [[1, 2, 3], [1, 2, 3], [2, 3, 5], [2, 5, 6], [5, 6, 7]] {
+        day_without(&mut world, &[1]);
+        assert_eq!(voters(&world, 0), expected);
+    }
+}
+
+#[test]
+fn successor_does_not_inherit_missed_attestations() {
+    let mut world = world(&[5, 6, 7, 8], &[12]);
+    (0..3).for_each(|_| day_without(&mut world, &[5]));
+    for _ in 0..2 {
+        day_without(&mut world, &[8]);
+        assert_eq!(voters(&world, 0), [6, 7, 8]);
+    }
+}
+
+#[test]
+fn voter_keeps_its_seat_if_it_attests_late_or_misses_single_days() {
+    let mut world = world(&[5, 6, 7, 8], &[12]);
+    for silent in [&[5][..], &[], &[5], &[], &[5], &[]] {
+        day_without(&mut world, silent);
+    }
+    for _ in 0..4 {
+        day_without(&mut world, &[5]);
+        let yesterday = world.now().0 / PERIOD_MS - 1;
+        attest(&mut world, 5, yesterday, 0, &[]);
+    }
+    assert_eq!(voters(&world, 0), [5, 6, 7]);
+}
+
+#[test]
+fn single_voter_cannot_evict_another() {
+    let mut world = world(&[5, 6, 7, 8], &[12]);
+    // Node 7 attests alone, so these days are not final and nobody has missed them.
+    (0..3).for_each(|_| day_without(&mut world, &[5, 6]));
+    (0..2).for_each(|_| day_without(&mut world, &[5]));
+    // Node 5 has now missed two days, but node 6 may be offline, and node 7 alone is no quorum.
+    day_without(&mut world, &[5, 6]);
+    assert_eq!(voters(&world, 0), [5, 6, 7]);
+}
+
+#[test]
+fn deregistered_voter_is_replaced_when_a_candidate_appears() {
+    let mut genesis = with_volunteers(&[5, 6, 7]);
+    genesis.parameters.0.insert(Parameter::DeregisterAfterMs, PERIOD_MS);
+    let mut world = world_of(genesis, &[5]);
+    (1..=4).for_each(|n| go_behind_nat(&mut world, n));
+    assert_eq!((0..3).map(|_| day(&mut world, &[5])).sum::<u64>(), 1);
+    assert_eq!(voters(&world, 0), [5, 6, 7]);
+    volunteer(&mut world, 8, true);
+    day_without(&mut world, &[5]);
+    assert_eq!(voters(&world, 0), [6, 7, 8]);
+}
+
+#[test]
+fn private_mesh_has_no_hubs() {
+    let mut world = mesh(2);
+    for op in [Operation::Volunteer(Volunteer { is_volunteer: false }), report(0, &[1])] {
+        assert_eq!(world.refusal(&key(1), op), "no_hubs");
     }
 }

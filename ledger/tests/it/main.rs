@@ -19,6 +19,7 @@ mod bytes;
 mod carbon;
 mod carbon_report;
 mod cheats;
+mod churn;
 mod conservation;
 mod credits;
 mod declarations;

@@ -7,13 +7,16 @@ use std::collections::BTreeSet;
 use thiserror::Error;
 
 use super::service::LivenessResult;
-use super::{SectorAttestationRecord, SectorDigests, SectorRecord, hub_pay, leave, service, voters};
+use super::{
+    NodeRecord, SectorAttestationRecord, SectorDigests, SectorRecord, demotion, hub_pay, leave, service, voters,
+};
 use crate::rejection::{Done, Field, Rejection, within};
 use crate::types::{NodeId, Scope, SectorId, Uftns, period_of};
 use crate::working::{Call, ExecError, WorkingState};
 
 /// A voter's attestation of its sector's state for one period. Matching attestations from a majority of the sector's
-/// voters make that state final. When all voters have attested, one seat may pass to a volunteer.
+/// voters make that state final. When all voters have attested, one seat may pass to a volunteer. A voter that
+/// misses two consecutive final periods loses its seat.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct AttestSector {
     pub sector: SectorId,
@@ -27,8 +30,9 @@ pub struct AttestSector {
     pub away: BTreeSet<NodeId>,
 }
 
-/// Maximum number of nodes deregistered per attestation. Any others are deferred to the next day.
-const MAX_DEREGISTRATIONS: u64 = 8;
+/// An attestation stops deregistering nodes once it has removed this many agents. The other nodes are deferred to the
+/// next day. It equals the largest sector capacity, so that nodes can leave a sector as fast as they join it.
+const MAX_DEREGISTERED_AGENTS: u64 = 10_000;
 
 /// A sector attestation was recorded.
 #[derive(
@@ -78,6 +82,7 @@ impl AttestSector {
             return Err(Rejection::AlreadyDone(Done::PeriodAttested).into());
         }
         record.reports.insert(node, self.heads);
+        record.missing = record.missing_voters(&sector);
         let alike = record.reports.values().filter(|heads| **heads == self.heads).count();
         if record.anchored.is_none() && alike.saturating_mul(2) > sector.voters.len() {
             record.anchored = Some(self.heads);
@@ -89,14 +94,32 @@ impl AttestSector {
         if !working.kind().is_private() {
             left = self.note_liveness(working, decided, &agentless)?;
             paid = hub_pay::pay(working, &voter, self.sector, self.period)?;
-            let current: SectorRecord = working.must_read(&SectorRecord::key(self.sector))?;
-            // After a change of voters, this holds only once the new voter has attested too.
-            if record.reports.keys().eq(current.voters.iter().collect::<BTreeSet<_>>()) {
-                voters::hand_over(working, current)?;
-            }
+            self.review_seats(working, &record)?;
         }
         let anchored = record.anchored == Some(self.heads);
         Ok(SectorAttested { sector: self.sector, period: self.period, reports: alike as u64, anchored, left, paid })
+    }
+
+    /// Changes a seat if the voters that stay have all attested, which shows that they are online.
+    fn review_seats(&self, working: &mut WorkingState<'_>, record: &SectorAttestationRecord) -> Result<(), ExecError> {
+        let sector: SectorRecord = working.must_read(&SectorRecord::key(self.sector))?;
+        // A report of a former voter means that a seat has already changed in this period.
+        if record.reports.keys().any(|node| !sector.voters.contains(node)) {
+            return Ok(());
+        }
+        let missing = record.missing_voters(&sector);
+        for &voter in &sector.voters {
+            let unavailable = sector.voters.iter().filter(|node| **node == voter || missing.contains(node)).count();
+            if unavailable < sector.fatal_losses() && demotion::has_missed_two_periods(working, self.sector, voter)? {
+                working.demote(voter)?;
+                return voters::replace_in(working, self.sector, voter);
+            }
+        }
+        if missing.is_empty() {
+            working.expire_demotions()?;
+            voters::hand_over(working, sector)?;
+        }
+        Ok(())
     }
 
     /// Records the nodes whose liveness a majority has just decided. Returns the number of deregistered nodes.
@@ -106,7 +129,7 @@ impl AttestSector {
         decided: Vec<(NodeId, bool)>,
         agentless: &[NodeId],
     ) -> Result<u64, ExecError> {
-        let mut left = 0_u64;
+        let (mut left, mut removed_agents) = (0_u64, 0_u64);
         for (node, is_away) in decided {
             if agentless.contains(&node) {
                 if is_away {
@@ -115,7 +138,9 @@ impl AttestSector {
                 continue;
             }
             let noted = service::note(working, node, self.period, is_away)?;
-            if noted == LivenessResult::Gone && left < MAX_DEREGISTRATIONS {
+            if noted == LivenessResult::Gone && removed_agents < MAX_DEREGISTERED_AGENTS {
+                let record: NodeRecord = working.must_read(&NodeRecord::key(node))?;
+                removed_agents = removed_agents.saturating_add(record.agent_count());
                 leave::remove(working, node)?;
                 left = left.saturating_add(1);
             }

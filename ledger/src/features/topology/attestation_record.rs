@@ -23,6 +23,8 @@ pub struct SectorDigests {
 pub struct SectorAttestationRecord {
     /// Maps each voter to its attested digests. An entry cannot be changed.
     pub reports: BTreeMap<NodeId, SectorDigests>,
+    /// The voters that had not attested at the time of the latest attestation.
+    pub missing: BTreeSet<NodeId>,
     /// The digests that a majority of voters attested. Immutable once set.
     pub anchored: Option<SectorDigests>,
     /// Maps each node to the number of voters that reported it offline.
@@ -35,6 +37,11 @@ impl SectorAttestationRecord {
 
     pub(crate) fn key(period: u64, sector: SectorId) -> Vec<u8> {
         key(Self::PREFIX, &[&period.to_be_bytes(), &sector.0.to_be_bytes()])
+    }
+
+    /// Returns the sector's voters that have not attested.
+    pub(super) fn missing_voters(&self, sector: &SectorRecord) -> BTreeSet<NodeId> {
+        sector.voters.iter().copied().filter(|voter| !self.reports.contains_key(voter)).collect()
     }
 
     /// Tallies a voter's list of offline nodes. Call it after recording the voter's attestation.

@@ -33,7 +33,7 @@ pub(crate) fn remove(working: &mut WorkingState<'_>, id: NodeId) -> Result<(), E
     grants::close(working, &node.account)?;
     working.remove(index::node_of_transport(&node.transport_key));
     working.remove(index::node_of_account(&node.account));
-    let own = [index::hardware(id), index::zone(id), RetiredHostKeys::key(id)];
+    let own = [index::hardware(id), index::zone(id), index::demotion(id), RetiredHostKeys::key(id)];
     for key in own.into_iter().chain(node.possible_volunteer_keys()) {
         if working.get(&key)?.is_some() {
             working.remove(key);

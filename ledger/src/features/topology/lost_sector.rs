@@ -46,7 +46,7 @@ impl ReportLostSector {
         call: &Call<'_>,
     ) -> Result<LostSectorReported, ExecError> {
         if working.kind().is_private() {
-            return Err(Rejection::ValidatorsAutomatic.into());
+            return Err(Rejection::NoHubs.into());
         }
         let validators = working.chain.validators.clone();
         let unknown = Rejection::Unknown(Missing::ValidatorAccount(call.account));

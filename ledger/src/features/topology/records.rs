@@ -61,13 +61,16 @@ impl NodeRecord {
 
     /// Returns the keys under which the index of volunteers may hold the node.
     pub(super) fn possible_volunteer_keys(&self) -> impl Iterator<Item = Vec<u8>> {
-        [false, true].into_iter().filter_map(|is_attested| self.volunteer_key(is_attested))
+        index::VOLUNTEER_GROUPS
+            .into_iter()
+            .filter_map(|(is_attested, is_demoted)| self.volunteer_key(is_attested, is_demoted))
     }
 
     /// Returns the node's key in the index of volunteers, if it belongs there.
-    pub(crate) fn volunteer_key(&self, is_attested: bool) -> Option<Vec<u8>> {
+    pub(crate) fn volunteer_key(&self, is_attested: bool, is_demoted: bool) -> Option<Vec<u8>> {
         let (seats, id) = (self.voter_seats.to_be_bytes(), self.id.0.to_be_bytes());
-        self.can_take_seat().then(|| key(&index::volunteers(self.is_proven_hub(is_attested)), &[&seats, &id]))
+        self.can_take_seat()
+            .then(|| key(&index::volunteers(self.is_proven_hub(is_attested), is_demoted), &[&seats, &id]))
     }
 
     /// Key prefix of these records.
@@ -75,6 +78,10 @@ impl NodeRecord {
 
     pub(crate) fn key(id: NodeId) -> Vec<u8> {
         key(Self::PREFIX, &[&id.0.to_be_bytes()])
+    }
+
+    pub(super) fn agent_count(&self) -> u64 {
+        self.agents.iter().fold(0, |sum, range| sum.saturating_add(u64::from(range.count)))
     }
 
     /// Returns whether this node hosts the agent.
@@ -152,7 +159,7 @@ pub struct SectorRecord {
     /// with their replacements.
     pub replaced: u32,
     /// Number of times that the sector has started a new Raft group. A private mesh does so when its validators change,
-    /// and a public network when the sector has lost its quorum.
+    /// and a public network when the sector has lost its quorum or grows from one voter.
     pub generation: u32,
 }
 

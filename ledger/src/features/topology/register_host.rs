@@ -127,7 +127,7 @@ impl RegisterHost {
 /// Enforces the limits on agents per host. A new host has a low limit until it has been online for `PROVEN_DAYS` days,
 /// because each agent uses cluster capacity.
 fn check_number(working: &WorkingState<'_>, node: &NodeRecord, more: u32) -> Result<(), Rejection> {
-    let owned = node.agents.iter().fold(u64::from(more), |sum, range| sum.saturating_add(u64::from(range.count)));
+    let owned = node.agent_count().saturating_add(u64::from(more));
     let limit = working.parameter(Parameter::NewHostAgents);
     if limit > 0 && !node.service.is_proven() && owned > limit {
         return Err(Rejection::UnprovenHost { found: owned, limit, days: PROVEN_DAYS });

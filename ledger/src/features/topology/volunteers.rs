@@ -33,7 +33,7 @@ pub struct Volunteered {
 impl Volunteer {
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Volunteered, ExecError> {
         if working.kind().is_private() {
-            return Err(Rejection::ValidatorsAutomatic.into());
+            return Err(Rejection::NoHubs.into());
         }
         let mut node = working.own_node(&call.account)?;
         if node.service.is_volunteer == self.is_volunteer {
@@ -60,7 +60,7 @@ impl WorkingState<'_> {
     }
 
     /// Replaces the index entry of the node's stored record with the entry for `node`.
-    fn index_volunteer(&mut self, node: &NodeRecord) -> Result<(), StateError> {
+    pub(super) fn index_volunteer(&mut self, node: &NodeRecord) -> Result<(), StateError> {
         if self.kind().is_private() {
             return Ok(());
         }
@@ -69,7 +69,7 @@ impl WorkingState<'_> {
         for key in before.iter().flat_map(NodeRecord::possible_volunteer_keys) {
             old = self.get(&key)?.map(|_| key).or(old);
         }
-        let new = node.volunteer_key(self.attested_region(&node.account)?.is_some());
+        let new = node.volunteer_key(self.attested_region(&node.account)?.is_some(), self.is_demoted(node.id)?);
         if old != new {
             old.into_iter().for_each(|key| self.remove(key));
             new.into_iter().for_each(|key| self.write(key, &node.id));
@@ -77,11 +77,11 @@ impl WorkingState<'_> {
         Ok(())
     }
 
-    /// Returns up to `count` proven and `count` unproven volunteers, those with the fewest seats.
+    /// Returns up to `count` volunteers of each group in the index, those with the fewest seats.
     pub(super) fn least_loaded_volunteers(&self, count: usize) -> Result<Vec<NodeId>, StateError> {
         let mut found = Vec::new();
-        for is_proven in [true, false] {
-            for (key, value) in self.scan(&index::volunteers(is_proven), count)? {
+        for (is_proven, is_demoted) in index::VOLUNTEER_GROUPS {
+            for (key, value) in self.scan(&index::volunteers(is_proven, is_demoted), count)? {
                 found.push(decode_record(&key, &value)?);
             }
         }

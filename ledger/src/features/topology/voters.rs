@@ -24,7 +24,11 @@ const MAX_NODES: usize = 100_000;
 enum Tier {
     ProvenVolunteer,
     Validator,
+    /// A demoted validator or proven volunteer. It outranks new volunteers, because a malicious coordinator can get an
+    /// honest voter demoted.
+    Demoted,
     NewVolunteer,
+    DemotedNewVolunteer,
     Unwilling,
 }
 
@@ -32,9 +36,12 @@ impl Tier {
     fn of(working: &WorkingState<'_>, node: &NodeRecord, is_willing: bool) -> Result<Self, StateError> {
         let is_proven = working.parameter(Parameter::NewHostAgents) == 0
             || node.is_proven_hub(working.attested_region(&node.account)?.is_some());
+        let is_demoted = working.is_demoted(node.id)?;
+        let trusted = |tier| if is_demoted { Self::Demoted } else { tier };
         Ok(match (is_willing, working.chain.validators.get(node.id).is_some()) {
-            (true, _) if is_proven => Self::ProvenVolunteer,
-            (_, true) => Self::Validator,
+            (true, _) if is_proven => trusted(Self::ProvenVolunteer),
+            (_, true) => trusted(Self::Validator),
+            (true, false) if is_demoted => Self::DemotedNewVolunteer,
             (true, false) => Self::NewVolunteer,
             (false, false) => Self::Unwilling,
         })
@@ -104,7 +111,7 @@ pub(super) fn replace(working: &mut WorkingState<'_>, gone: NodeId) -> Result<()
     (0..sectors.0).try_for_each(|id| replace_in(working, SectorId(id), gone))
 }
 
-/// Replaces an offline voter in one sector.
+/// Replaces an offline or demoted voter in one sector, if a candidate is available.
 pub(super) fn replace_in(working: &mut WorkingState<'_>, id: SectorId, gone: NodeId) -> Result<(), ExecError> {
     let sector: SectorRecord = working.must_read(&SectorRecord::key(id))?;
     if sector.voters.contains(&gone)
@@ -119,9 +126,12 @@ pub(super) fn replace_in(working: &mut WorkingState<'_>, id: SectorId, gone: Nod
 /// have withdrawn or are unreachable, and then validators. A sector with two voters gets a third instead.
 ///
 /// Call it only when all voters are known to be online, because the Raft group needs a quorum while the new voter
-/// catches up. A single voter cannot be that quorum, so its sector does not change.
+/// catches up.
 pub(super) fn hand_over(working: &mut WorkingState<'_>, sector: SectorRecord) -> Result<(), ExecError> {
-    let Some(next) = successor(working, &sector)?.filter(|_| sector.voters.len() > 1) else { return Ok(()) };
+    if sector.voters.len() == 1 {
+        return restart_with_all_seats(working, sector);
+    }
+    let Some(next) = successor(working, &sector)? else { return Ok(()) };
     if sector.voters.len() < SECTOR_VOTERS {
         return add(working, sector, next);
     }
@@ -138,6 +148,20 @@ pub(super) fn hand_over(working: &mut WorkingState<'_>, sector: SectorRecord) ->
         swap(working, sector, gone, next)?;
     }
     Ok(())
+}
+
+/// Fills the other seats of a sector with one voter, and starts the next generation of its Raft group. The running group
+/// cannot grow, because one voter is no quorum of two. The new voters form a majority, so they must be validators or
+/// proven volunteers, and must not be demoted.
+fn restart_with_all_seats(working: &mut WorkingState<'_>, sector: SectorRecord) -> Result<(), ExecError> {
+    // The candidates are sorted, so it is enough to check the last one that would get a seat.
+    let Some(last) = candidates(working, &sector.voters, None)?.into_iter().nth(SECTOR_VOTERS - 2) else {
+        return Ok(());
+    };
+    if last.service.is_away() || Tier::of_candidate(working, &last)? > Tier::Validator {
+        return Ok(());
+    }
+    reseat(working, sector, &[], &BTreeSet::new())
 }
 
 /// Replaces the `lost` voters of a sector that has no quorum, and starts the next generation of its Raft group.
@@ -194,9 +218,11 @@ fn swap(
     gone: NodeId,
     next: NodeRecord,
 ) -> Result<(), ExecError> {
-    let mut left: NodeRecord = working.must_read(&NodeRecord::key(gone))?;
-    left.voter_seats = left.voter_seats.saturating_sub(1);
-    working.write_node(&left)?;
+    // A voter that had no successor may have been deregistered since.
+    if let Some(mut left) = working.read::<NodeRecord>(&NodeRecord::key(gone))? {
+        left.voter_seats = left.voter_seats.saturating_sub(1);
+        working.write_node(&left)?;
+    }
     drop_open_attestations(working, sector.id, gone)?;
     sector.voters.retain(|voter| *voter != gone);
     add(working, sector, next)

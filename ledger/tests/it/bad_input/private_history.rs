@@ -5,7 +5,7 @@ use crate::common::mesh::{admit, application, claim, genesis, invite, own_work, 
 use crate::common::{World, key};
 use mesh30k_ledger::features::governance::{ProposalKind, SeatChange};
 use mesh30k_ledger::keys::Signature;
-use mesh30k_ledger::operation::{AdmitMember, DelegateVotes, Operation, Propose};
+use mesh30k_ledger::operation::{AdmitMember, DelegateVotes, Operation, Propose, Volunteer};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{NodeId, PERIOD_MS, Uftns};
 
@@ -34,6 +34,7 @@ pub(super) fn members(h: &mut History) {
     let kind = ProposalKind::Seat(SeatChange { node: NodeId(1), key: None });
     h.reject("validators_automatic", &key(1), Operation::Propose(Propose::new("a", kind)));
     h.reject("no_delegation", &key(1), Operation::DelegateVotes(DelegateVotes { to: None, topic: None }));
+    h.reject("no_hubs", &key(1), Operation::Volunteer(Volunteer { is_volunteer: true }));
 
     h.accept(&key(1), claim());
     h.reject("faucet_already_claimed", &key(1), claim());

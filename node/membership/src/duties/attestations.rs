@@ -78,7 +78,7 @@ impl AttestationScheduler {
                 *kept = fresh.map(|seal| AttestationJob::new(*sector, seal, first_try(me, *sector, seal.period, now)));
             }
             let Some(word) = kept else { continue };
-            if word.settle(self.me, view) {
+            if word.settle(self.me, now, view) {
                 self.last_done.insert(*sector, now);
             }
             if word.progress.tries_now(now, || view.can_pay(&word.anchor)) {
@@ -120,16 +120,19 @@ impl AttestationJob {
     }
 
     /// Updates the status from the ledger. Returns `true` when this node's submitted attestation first appears there.
-    fn settle(&mut self, me: NodeId, view: &dyn AttestationView) -> bool {
+    fn settle(&mut self, me: NodeId, now: TimeMs, view: &dyn AttestationView) -> bool {
         if self.own_attestation.is_some() && self.anchored.is_some() {
             return false;
         }
-        let Some(record) = view.words(self.anchor.period, self.anchor.sector) else { return false };
+        let record = view.words(self.anchor.period, self.anchor.sector).unwrap_or_default();
         self.anchored = record.anchored;
         let before = self.own_attestation;
         self.own_attestation = record.reports.get(&me).copied();
         if self.own_attestation.is_some() {
             self.progress.done();
+        } else if before.is_some() {
+            // The ledger drops the open attestations when one of their voters loses its seat.
+            self.progress = RetryState::waiting(now);
         }
         before.is_none() && self.own_attestation.is_some() && self.progress.tries > 0
     }

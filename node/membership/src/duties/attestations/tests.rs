@@ -97,6 +97,23 @@ fn voters_attest_once_daily_with_jitter() {
 }
 
 #[test]
+fn voter_attests_again_after_ledger_drops_its_attestation() {
+    let (mut scheduler, mut ledger) = (AttestationScheduler::new(NodeId(1)), Ledger::default());
+    let mut attestations = 0;
+    for step in 0..86_400_000 / STEP_MS {
+        let now = end_of_period(DAY - 1).plus_ms(step * STEP_MS);
+        for attestation in scheduler.due(now, &holds(now), &ledger) {
+            ledger.say(NodeId(1), attestation, 3);
+            attestations += 1;
+        }
+        if step * STEP_MS == 2 * JITTER_MS {
+            ledger.records.clear();
+        }
+    }
+    assert_eq!((attestations, state(&scheduler)), (2, BackgroundJobState::Done));
+}
+
+#[test]
 fn attestation_retries_are_capped_per_day() {
     let (mut book, ledger, mut tries) = (AttestationScheduler::new(NodeId(1)), Ledger::default(), 0);
     let start = end_of_period(DAY - 1);
