@@ -104,7 +104,8 @@ pub(crate) struct SimArgs {
     /// Random seed; the same seed reproduces a run exactly.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Fault scenario: mixed, replayed, liars, slowdown, coordinator-killed, lead-stalled, hubs or timing-attack.
+    /// Fault scenario: mixed, replayed, liars, slowdown, coordinator-killed, lead-stalled, hubs, hubs-time-service
+    /// or timing-attack.
     #[arg(long, default_value = "mixed", value_name = "NAME")]
     scenario: Scenario,
     /// Replay round-trip times from this file; can be repeated. The file must use the format of a built-in data set.

@@ -220,6 +220,7 @@ impl Host {
             *acting = (from, tenure);
         }
         self.note(context, now, message);
+        self.agents.set_mesh_offset_us(now.mesh.since_us(TimeUs(now.wall_us)));
         self.agents.on_message(now.wall_us, message);
         self.notify_programs(context, now, cluster, message);
         if let HostMessage::Stage(signed) = message

@@ -33,8 +33,11 @@ pub enum Scenario {
     CoordinatorKilled,
     /// Like `Mixed`, but 5 % of cluster leads stall for two seconds before each event's target time.
     LeadStalled,
-    /// Like `Replayed`, but each agent has its own host, and mesh time reaches the cluster leads through hubs.
+    /// Like `Replayed`, but each agent has its own host, and all nodes get mesh time through hubs. As in a real
+    /// network, no host reports a time service.
     Hubs,
+    /// Like `Hubs`, but most hosts report a time service.
+    HubsTimeService,
     /// Like `Mixed`, but a third of the agents inflate their reported processing times halfway through the run.
     TimingAttack,
 }
@@ -43,12 +46,17 @@ impl Scenario {
     /// Returns whether the last-hop delays, the churn and the events come from traces.
     #[must_use]
     pub const fn is_replayed(self) -> bool {
-        matches!(self, Self::Replayed | Self::Hubs)
+        matches!(self, Self::Replayed) || self.has_hubs()
+    }
+
+    /// Returns whether each agent has its own host, and mesh time passes through hubs.
+    pub(crate) const fn has_hubs(self) -> bool {
+        matches!(self, Self::Hubs | Self::HubsTimeService)
     }
 }
 
 /// All scenarios with their names.
-pub const SCENARIOS: [(Scenario, &str); 8] = [
+pub const SCENARIOS: [(Scenario, &str); 9] = [
     (Scenario::Mixed, "mixed"),
     (Scenario::Replayed, "replayed"),
     (Scenario::Liars, "liars"),
@@ -56,6 +64,7 @@ pub const SCENARIOS: [(Scenario, &str); 8] = [
     (Scenario::CoordinatorKilled, "coordinator-killed"),
     (Scenario::LeadStalled, "lead-stalled"),
     (Scenario::Hubs, "hubs"),
+    (Scenario::HubsTimeService, "hubs-time-service"),
     (Scenario::TimingAttack, "timing-attack"),
 ];
 

@@ -1,9 +1,8 @@
-//! Errors of mesh time on a public network. A hub takes the median of three validators' clocks, and a cluster lead takes
-//! the median of three hubs' mesh time.
+//! Errors of mesh time on a public network. A hub takes the median of three validators' clocks, and every other node
+//! takes the median of three hubs' mesh time.
 //!
 //! Each node runs the production [`TimeSources`] for a minute over measured, asymmetric paths, and then keeps the
-//! resulting error. The mesh time of other hosts does not affect a release, because the cluster lead measures each
-//! agent's own clock.
+//! resulting error. The nodes of a sector follow the same hubs, so they share the hubs' errors.
 
 use mesh30k_arrival_core::clock::{Exchange, TimeSources};
 use mesh30k_emulator::ReplayedLink;
@@ -20,18 +19,20 @@ use crate::layout::{Layout, class_of};
 const SOURCES: u32 = 3;
 const MEASURED_MS: u64 = 60_000;
 
-/// The error of mesh time at each coordinator and cluster lead, in microseconds.
+/// The error of mesh time at each coordinator, cluster lead and host, in microseconds.
 #[derive(Debug)]
 pub(crate) struct MeshTimeErrors {
     pub(crate) coordinators_us: Vec<i64>,
     pub(crate) leads_us: Vec<i64>,
+    /// Empty unless each agent has its own host.
+    pub(crate) hosts_us: Vec<i64>,
 }
 
 impl MeshTimeErrors {
-    /// Synchronises the hubs with the validators, and the cluster leads with their sectors' hubs.
+    /// Synchronises the hubs with the validators, and the cluster leads and hosts with their sectors' hubs.
     pub(crate) fn through_hubs(seed: u64, layout: &Layout) -> Result<Self, SimError> {
         let paths = WideArea::embedded()?;
-        // Nodes are numbered in this order: validators, hubs, cluster leads.
+        // Nodes are numbered in this order: validators, hubs, cluster leads, hosts.
         let follow = |errors_us: &[i64], node: u32, first: u32, is_device: bool| {
             let source = |other: u32| (errors_us[other as usize], paths.path(seed, (node, other), is_device));
             median_error_us(&(first..first + SOURCES).map(source).collect::<Vec<_>>())
@@ -46,9 +47,15 @@ impl MeshTimeErrors {
         let lead_us = |lead: u32| {
             follow(&errors_us, first_lead + lead, first_hub(layout.sector_of(lead)), class_of(lead) == AgentClass::E)
         };
+        let host_us = |agent: u32| {
+            let hub = first_hub(layout.sector_of(layout.lead_of(agent)));
+            follow(&errors_us, first_lead + layout.leads() + agent, hub, class_of(agent) == AgentClass::E)
+        };
+        let own_hosts = if layout.has_host_per_agent { layout.hosts() } else { 0 };
         Ok(Self {
             coordinators_us: (0..layout.sectors).map(|sector| errors_us[first_hub(sector) as usize]).collect(),
             leads_us: (0..layout.leads()).map(lead_us).collect(),
+            hosts_us: (0..own_hosts).map(host_us).collect(),
         })
     }
 }

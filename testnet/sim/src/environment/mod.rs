@@ -60,6 +60,8 @@ pub(crate) struct SimEnvironment {
     /// Measured last-hop delays; `None` uses the synthetic model.
     pub(crate) replay: Option<Arc<Replay>>,
     pub(crate) faults: AgentFaults,
+    /// Whether hosts may report a time service. Real hosts do not.
+    pub(crate) has_time_services: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -76,7 +78,7 @@ pub(crate) struct SimAgentEnvironment {
     faults: AgentFaults,
     way: LastHop,
     clock: AgentClock,
-    service: HostClockModel,
+    service: Option<HostClockModel>,
     work: ProcessingModel,
     messages: u64,
     works: u64,
@@ -103,7 +105,7 @@ impl Environment for SimEnvironment {
             faults: self.faults,
             way,
             clock: AgentClock::new(self.seed, id, now_us, self.faults.clock_steps),
-            service: HostClockModel::seeded(self.seed, id, agent.class),
+            service: self.has_time_services.then(|| HostClockModel::seeded(self.seed, id, agent.class)),
             work: ProcessingModel::seeded(self.seed, id, agent.class),
             messages: 0,
             works: 0,
@@ -218,7 +220,7 @@ impl AgentEnvironment for SimAgentEnvironment {
     }
 
     fn host_clock(&mut self, at_us: i64) -> Option<HostClock> {
-        self.service.state(self.clock.read(at_us).0 - at_us)
+        self.service?.state(self.clock.read(at_us).0 - at_us)
     }
 
     fn true_time_of(&self, local: LocalTimeUs) -> i64 {

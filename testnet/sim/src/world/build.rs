@@ -47,7 +47,8 @@ pub(crate) fn environment(config: &SimConfig, plans: &[WavePlan]) -> Result<SimE
         slow_from_us: middle.map(|plan| plan.target_us - SLOWER_BEFORE_US),
         work: !config.at_once,
     };
-    Ok(SimEnvironment { seed: config.seed, replay: replay.filter(|_| replayed), faults })
+    let has_time_services = config.scenario != Scenario::Hubs;
+    Ok(SimEnvironment { seed: config.seed, replay: replay.filter(|_| replayed), faults, has_time_services })
 }
 
 /// Returns the downlink and uplink of a coordinator or cluster lead.
@@ -60,7 +61,7 @@ pub(crate) fn links(seed: u64, machine: Machine) -> (TreeLink, TreeLink) {
 impl<'a> World<'a> {
     pub(crate) fn new(config: &'a SimConfig, kind: StrategyKind, plans: &'a [WavePlan]) -> Result<Self, SimError> {
         let mut layout = Layout::new(config.agents);
-        layout.has_host_per_agent = config.scenario == Scenario::Hubs;
+        layout.has_host_per_agent = config.scenario.has_hubs();
         let target_p = config.target_p.unwrap_or(kind.usual_p());
         let params = kind.params(target_p);
         let environment = environment(config, plans)?;
@@ -69,12 +70,14 @@ impl<'a> World<'a> {
             Scenario::Liars => node_clock::lie_us(Draws::new(config.seed, Machine::Lead(lead).owner())),
             _ => 0,
         };
-        let errors = match config.scenario {
-            Scenario::Hubs => MeshTimeErrors::through_hubs(config.seed, &layout)?,
-            _ => MeshTimeErrors {
+        let errors = if config.scenario.has_hubs() {
+            MeshTimeErrors::through_hubs(config.seed, &layout)?
+        } else {
+            MeshTimeErrors {
                 coordinators_us: (0..layout.sectors).map(|s| error(Machine::Coordinator(s))).collect(),
                 leads_us: (0..layout.leads()).map(|l| error(Machine::Lead(l)) + lie(l)).collect(),
-            },
+                hosts_us: Vec::new(),
+            }
         };
         let anchor = NodeId(1);
         let mut world = World {
@@ -108,6 +111,9 @@ impl<'a> World<'a> {
             steps: 0,
             trace: Trace::new(),
         };
+        for (host, error_us) in world.hosts.iter_mut().zip(errors.hosts_us) {
+            host.set_mesh_offset_us(error_us);
+        }
         world.settle();
         Ok(world)
     }

@@ -25,6 +25,9 @@ use crate::truth::{Slot, WaveTruth};
 const KILL_BEFORE_US: i64 = 150_000;
 /// Time that a cluster lead needs to measure an agent's new clock offset after a clock step.
 const RELEARN_US: i64 = 30_000_000;
+/// Documented limit of a cluster lead's correction towards its hosts' mesh time, which only the hub scenarios report.
+/// The value is repeated here so that the early-release check does not depend on the code under test.
+const LEAD_CORRECTION_MAX_US: i64 = 25_000;
 /// Fraction of cluster leads that stall in [`Scenario::LeadStalled`]. A stall starts `STALL_BEFORE_US` before the
 /// target time, plus a jitter of up to `STALL_SPREAD_US`.
 const STALLED_SHARE: f64 = 0.05;
@@ -129,7 +132,8 @@ impl World<'_> {
     pub(super) fn note_prepares(&mut self, lead: u32, prepare: &mut HostPrepare) {
         let now_us = self.now_us;
         let mesh_now = self.mesh_now(Machine::Lead(lead));
-        let error_us = self.lead_errors_us[lead as usize].abs();
+        let correction_us = if self.config.scenario.has_hubs() { LEAD_CORRECTION_MAX_US } else { 0 };
+        let error_us = self.lead_errors_us[lead as usize].abs() + correction_us;
         let scope = self.scope_of(Machine::Lead(lead));
         let Some(wave) = self.waves.get_mut(&prepare.event) else { return };
         let target_us = wave.plan.target_us;

@@ -1,7 +1,8 @@
-//! Clock offset reported by the time service (such as an NTP daemon) on an agent's machine.
+//! Clock offsets that a host reports for its agents. They supplement the cluster lead's own measurements.
 //!
-//! The report supplements the estimates from the mesh's time sources. It also protects the agent from a cluster lead
-//! whose clock is wrong.
+//! A real host reports the offset from its own mesh time. Only emulated agents have a time service (such as an NTP
+//! daemon) with a known error bound. A time service also protects the agent from a cluster lead whose clock is
+//! wrong.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_types::time::{LocalTimeUs, MeshTimeUs};
@@ -13,6 +14,18 @@ pub const MAX_HOST_BOUND_US: u32 = 100_000;
 /// Maximum disagreement between the cluster lead and the agent's time service about the target time. The service's
 /// error bound is added to this value. The tolerance covers path asymmetry and clock drift.
 const GUARD_US: i64 = 40_000;
+
+/// A host's report of the offset of an agent's clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum ClockReport {
+    /// The offset from true time, according to the agent's time service.
+    TimeService(HostClock),
+    /// The offset from the host's mesh time. It has no error bound, so it never overrides the cluster lead.
+    MeshTime {
+        /// Agent's clock minus the host's mesh time, in microseconds.
+        offset_us: i64,
+    },
+}
 
 /// The offset of an agent's clock, as reported by its time service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

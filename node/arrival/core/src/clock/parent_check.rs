@@ -3,6 +3,9 @@
 //!
 //! If many agents disagree with the cluster lead in the same direction, the error is in the cluster lead's clock or in
 //! its time source.
+//!
+//! Without time services, the cluster lead takes the median of its hosts' mesh time. Each host measures mesh time over
+//! its own paths, so the median removes most of the error that path asymmetry causes.
 
 /// The alarm is raised if more than this fraction of the agents disagree with the cluster lead in the same direction.
 const SUSPECT_SHARE: f64 = 0.2;
@@ -11,6 +14,8 @@ const MIN_CHILDREN: usize = 3;
 /// An agent disagrees with the cluster lead if their times differ by more than this many standard deviations, plus the
 /// error bound of the agent's time service.
 const SIGMAS: f64 = 3.0;
+/// Largest difference in mesh time between a host and its cluster lead that counts as path asymmetry.
+const MESH_TIME_GAP_MAX_US: f64 = 25_000.0;
 
 /// One agent's measurement of its cluster lead's clock error.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -28,12 +33,12 @@ pub struct ParentClockSample {
 pub struct ParentClockCheck {
     /// Set if more than a fifth of the agents disagree with the cluster lead in the same direction.
     pub alarm: bool,
-    /// Amount to subtract from the cluster lead's time: the median of all samples during an alarm, otherwise zero. An
-    /// attacker would need half of the agents to control the median.
+    /// Amount to subtract from the cluster lead's time. During an alarm, it is the median of all samples. An attacker
+    /// would need half of the agents to control the median.
     pub error_us: f64,
 }
 
-/// Estimates the cluster lead's clock error from its agents' samples.
+/// Estimates the cluster lead's clock error from its agents' samples. Without an alarm, the error is zero.
 #[must_use]
 pub fn check_parent_clock(samples: &[ParentClockSample]) -> ParentClockCheck {
     let usable: Vec<&ParentClockSample> =
@@ -51,6 +56,20 @@ pub fn check_parent_clock(samples: &[ParentClockSample]) -> ParentClockCheck {
     ParentClockCheck { alarm: true, error_us: middle }
 }
 
+/// Returns the cluster lead's clock minus the median of its own and its hosts' mesh time, in microseconds.
+///
+/// `errors_us` has one entry per host: the cluster lead's clock minus that host's mesh time. A missing or implausible
+/// entry counts as zero. The result is therefore zero unless most of the clocks differ in the same direction.
+#[must_use]
+pub fn median_parent_error_us(errors_us: impl Iterator<Item = Option<f64>>) -> f64 {
+    let plausible = |error_us: Option<f64>| error_us.filter(|us| us.abs() <= MESH_TIME_GAP_MAX_US).unwrap_or(0.0);
+    let mut errors_us: Vec<f64> = errors_us.map(plausible).chain([0.0]).collect();
+    errors_us.sort_by(f64::total_cmp);
+    let middle = |count: usize| errors_us.get(count / 2).copied().unwrap_or(0.0);
+    // Of two middle values, take the one that is closer to zero.
+    middle(errors_us.len().saturating_sub(1)).max(0.0).min(middle(errors_us.len()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -66,6 +85,17 @@ mod tests {
         errors.iter_mut().step_by(5).for_each(|e| *e = -1e12);
         let verdict = check_parent_clock(&samples(&errors));
         assert!(verdict.alarm && (verdict.error_us - 200_000.0).abs() < 3_000.0, "{verdict:?}");
+    }
+
+    #[test]
+    fn median_needs_majority_that_includes_parent_and_silent_hosts() {
+        let median = |errors_us: &[Option<f64>]| median_parent_error_us(errors_us.iter().copied());
+        assert_eq!(median(&[]), 0.0);
+        assert_eq!(median(&[Some(-9e3)]), 0.0);
+        assert_eq!(median(&[Some(9e3), Some(7e3), None]), 0.0);
+        assert_eq!(median(&[Some(f64::NAN), Some(f64::INFINITY), Some(30e3)]), 0.0);
+        assert_eq!(median(&[Some(9e3), Some(7e3), Some(8e3)]), 7e3);
+        assert_eq!(median(&[Some(-9e3), Some(-7e3), Some(-8e3)]), -7e3);
     }
 
     #[test]

@@ -15,17 +15,22 @@ use super::vote::{OffsetVote, vote, weighted_mean};
 /// limit, a new source replaces the one with the fewest exchanges.
 pub const MAX_TIME_SOURCES: usize = 5;
 
-/// Age at which a report from the time service expires.
+/// Age at which a host's report expires.
 const MAX_HOST_AGE_US: i64 = 60_000_000;
 /// Typical error of a time service, as a fraction of its error bound. The value assumes typical asymmetry on the
 /// service's network path.
 const SIGMA_OF_BOUND: f64 = 0.1;
+/// A host's mesh time is weighted like a time source with this round trip, which is typical of a wide-area path. The
+/// value is fixed, so a host cannot claim more weight.
+const MESH_TIME_DELAY_US: f64 = 100_000.0;
 
 /// Holds one [`ClockLink`] per time source and combines their estimates by vote.
 #[derive(Clone, Debug, Default)]
 pub struct ClockSet {
     links: BTreeMap<NodeId, ClockLink>,
     host: Option<(MeshTimeUs, HostClock)>,
+    /// The receive time of the latest mesh time report, and the child's clock minus its host's mesh time.
+    mesh_time: Option<(MeshTimeUs, i64)>,
     parent_error_us: f64,
 }
 
@@ -65,12 +70,18 @@ impl ClockSet {
         }
     }
 
+    /// Records a report, received at `now`, that the child's clock is `offset_us` ahead of its host's mesh time.
+    pub fn record_mesh_time(&mut self, now: MeshTimeUs, offset_us: i64) {
+        self.mesh_time = Some((now, offset_us));
+    }
+
     /// Shifts all stored measurements after the parent's clock was corrected by `by_us`.
     pub fn correct(&mut self, by_us: i64) {
         self.links.values_mut().for_each(|link| link.correct(by_us));
         if let Some((heard, _)) = &mut self.host {
             *heard = heard.plus_us(by_us);
         }
+        self.mesh_time = self.mesh_time.map(|(heard, offset_us)| (heard.plus_us(by_us), offset_us));
     }
 
     /// Returns `true` if a recent exchange contradicts the estimate. The caller should measure again soon.
@@ -92,14 +103,24 @@ impl ClockSet {
         Some(ParentClockSample { error_us: offset_us - agreed.offset_us, sigma_us: agreed.sigma_us, bound_us })
     }
 
+    /// Returns the parent's clock minus the mesh time of the child's host, or `None` without a recent report.
+    #[must_use]
+    pub fn parent_error_by_mesh_time_us(&self, now: MeshTimeUs) -> Option<f64> {
+        let agreed = self.voted_estimate(now)?;
+        Some(self.mesh_time_offset_us(&agreed, now)? - agreed.offset_us)
+    }
+
     /// Returns the combined estimate at `now`, relative to the parent's time.
     ///
     /// The method averages two offsets: one from the time sources and one from the child's own time service. If their
-    /// error intervals do not overlap, it ignores the time service, which may be stuck.
+    /// error intervals do not overlap, it ignores the time service, which may be stuck. Without a time service, it
+    /// uses the mesh time of the child's host.
     #[must_use]
     pub fn estimate(&self, now: MeshTimeUs) -> Option<ClockEstimate> {
         let agreed = self.voted_estimate(now)?;
-        let Some((offset_us, bound_us)) = self.host_offset(&agreed, now) else { return Some(agreed) };
+        let Some((offset_us, bound_us)) = self.host_offset(&agreed, now) else {
+            return Some(self.refined_by_mesh_time(&agreed, now).unwrap_or(agreed));
+        };
         let own = OffsetVote {
             offset_us: offset_us - self.parent_error_us,
             bound_us,
@@ -121,14 +142,32 @@ impl ClockSet {
         })
     }
 
+    /// Averages the measured offset with the offset from the host's mesh time, which is more accurate on a long path.
+    ///
+    /// Returns `None` if the report is missing or lies outside the measured error bound. A false report therefore
+    /// cannot move the estimate outside that bound.
+    fn refined_by_mesh_time(&self, agreed: &ClockEstimate, now: MeshTimeUs) -> Option<ClockEstimate> {
+        let reported_us = self.mesh_time_offset_us(agreed, now)? - self.parent_error_us;
+        if (reported_us - agreed.offset_us).abs() > agreed.bound_us {
+            return None;
+        }
+        let measured =
+            OffsetVote { offset_us: agreed.offset_us, bound_us: agreed.bound_us, delay_min_us: agreed.delay_min_us };
+        let reported = OffsetVote { offset_us: reported_us, delay_min_us: MESH_TIME_DELAY_US, ..measured };
+        let offset_us = weighted_mean([&measured, &reported].into_iter())?;
+        Some(ClockEstimate { offset_us, bound_us: agreed.bound_us + (offset_us - agreed.offset_us).abs(), ..*agreed })
+    }
+
+    /// Returns the offset from the host's mesh time, extrapolated to `now`, or `None` if the report has expired.
+    fn mesh_time_offset_us(&self, agreed: &ClockEstimate, now: MeshTimeUs) -> Option<f64> {
+        let (heard, offset_us) = self.mesh_time?;
+        Some(offset_us as f64 + agreed.skew_ppm * report_age_s(heard, now)?)
+    }
+
     /// Returns the time service's offset and error bound, extrapolated to `now`, or `None` if its report has expired.
     fn host_offset(&self, agreed: &ClockEstimate, now: MeshTimeUs) -> Option<(f64, f64)> {
         let (heard, says) = self.host?;
-        let age_us = now.since_us(heard);
-        if !(0..=MAX_HOST_AGE_US).contains(&age_us) {
-            return None;
-        }
-        let age_s = age_us as f64 / 1e6;
+        let age_s = report_age_s(heard, now)?;
         Some((says.offset_us as f64 + agreed.skew_ppm * age_s, f64::from(says.bound_us) + RHO_UNFITTED_PPM * age_s))
     }
 
@@ -161,4 +200,10 @@ impl ClockSet {
     pub fn link(&self, anchor: NodeId) -> Option<&ClockLink> {
         self.links.get(&anchor)
     }
+}
+
+/// Returns the age of a report that was received at `heard`, or `None` if it has expired.
+fn report_age_s(heard: MeshTimeUs, now: MeshTimeUs) -> Option<f64> {
+    let age_us = now.since_us(heard);
+    (0..=MAX_HOST_AGE_US).contains(&age_us).then_some(age_us as f64 / 1e6)
 }

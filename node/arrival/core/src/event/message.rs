@@ -14,7 +14,7 @@ use super::aggregate::AggregatedAck;
 use super::id::EventId;
 use super::lead_time_report::LeadTimeReport;
 use super::spec::SignedEvent;
-use crate::clock::HostClock;
+use crate::clock::ClockReport;
 
 /// Maximum number of entries per batch. Larger sets are split.
 pub const MAX_BATCH: usize = 1_024;
@@ -197,8 +197,8 @@ pub enum AnswerBody {
         answered: LocalTimeUs,
         /// Duration of the calibration work, if it was requested.
         work_us: Option<u32>,
-        /// The report of the agent's own time service, if it has one.
-        host_clock: Option<HostClock>,
+        /// The offset of the agent's clock, if its host knows it.
+        host_clock: Option<ClockReport>,
         /// How long the host buffered the answer for batching.
         waited_us: u32,
     },

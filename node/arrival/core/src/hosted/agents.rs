@@ -16,6 +16,7 @@ use super::due::{DueQueue, HostedAction, Item, MAX_DUE, SlotKey, Step};
 use super::environment::{AgentEnvironment, Environment};
 use super::releases::Releases;
 use super::rounds::round_us;
+use crate::clock::ClockReport;
 use crate::event::{
     AgentAnswer, AnswerBody, Event, EventId, HostMessage, HostPrepare, HostReply, PrepareEntry, Probe, SignedEvent,
     Strategy,
@@ -80,6 +81,8 @@ struct Staged {
 pub struct HostedAgents<H: Environment> {
     host: NodeId,
     environment: H,
+    /// The host's mesh time minus its wall clock, if known.
+    mesh_offset_us: Option<i64>,
     agents: BTreeMap<AgentId, Hosted<H::AgentEnv>>,
     staged: BTreeMap<EventId, Staged>,
     slots: BTreeMap<SlotKey, Slot>,
@@ -96,6 +99,7 @@ impl<H: Environment> HostedAgents<H> {
         Self {
             host,
             environment,
+            mesh_offset_us: None,
             agents: BTreeMap::new(),
             staged: BTreeMap::new(),
             slots: BTreeMap::new(),
@@ -104,6 +108,11 @@ impl<H: Environment> HostedAgents<H> {
             releases: Releases::default(),
             counters: HostedCounters::default(),
         }
+    }
+
+    /// Sets the host's mesh time minus its wall clock. Probe answers report it for agents without a time service.
+    pub const fn set_mesh_offset_us(&mut self, offset_us: i64) {
+        self.mesh_offset_us = Some(offset_us);
     }
 
     /// Starts running an agent at `now_us`. Returns `false` if it is already running.
@@ -394,7 +403,9 @@ impl<H: Environment> HostedAgents<H> {
         let answered = hosted.agent_env.read(now_us);
         // Like all of the agent's timestamps, the duration is measured on the agent's clock.
         let work_us = if work { u32::try_from(answered.since_us(received)).ok() } else { None };
-        let host_clock = hosted.agent_env.host_clock(now_us);
+        let mesh_now = self.mesh_offset_us.map(|offset_us| now_us.saturating_add(offset_us));
+        let by_mesh_time = mesh_now.map(|us| ClockReport::MeshTime { offset_us: answered.0.saturating_sub(us) });
+        let host_clock = hosted.agent_env.host_clock(now_us).map(ClockReport::TimeService).or(by_mesh_time);
         let body = AnswerBody::Probe { seq, received, answered, work_us, host_clock, waited_us: 0 };
         self.answer(now_us, cluster, (agent, agent), body);
     }

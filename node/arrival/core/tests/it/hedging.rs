@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mesh30k_arrival_core::clock::HostClock;
+use mesh30k_arrival_core::clock::{ClockReport, HostClock};
 use mesh30k_arrival_core::event::{
     AgentAnswer, AgentLink, AgentSlot, AggregatedAck, AnswerBody, ArrivalParams, ClassSet, Event, EventId, HostMessage,
     HostPrepare, HostReply, LeadAction, LeadMachine, Prepare, Probe, Reach, SignedEvent, SlotRight, SlotState,
@@ -157,7 +157,8 @@ impl TestCluster {
             probe.agents.iter().copied().filter(|agent| self.behaviours[agent] != Behaviour::Dead).collect();
         for agent in answering {
             let answered = LocalTimeUs(self.now + if probe.work { WORK_US } else { 0 });
-            let host_clock = self.service.then_some(HostClock { offset_us: 0, bound_us: 5_000 });
+            let host_clock =
+                self.service.then_some(ClockReport::TimeService(HostClock { offset_us: 0, bound_us: 5_000 }));
             let work_us = probe.work.then_some(WORK_US as u32);
             let body =
                 AnswerBody::Probe { seq: probe.seq, received: local, answered, work_us, host_clock, waited_us: 0 };

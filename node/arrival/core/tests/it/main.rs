@@ -3,6 +3,7 @@
 
 mod calibration_lock;
 mod clock;
+mod clock_reports;
 mod delay;
 mod early_quorum;
 mod event;

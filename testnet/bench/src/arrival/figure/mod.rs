@@ -92,6 +92,7 @@ const fn means(scenario: Scenario) -> &'static str {
         Scenario::CoordinatorKilled => "a coordinator crashes 150 ms before each T",
         Scenario::LeadStalled => "5 % of cluster leads stall for two seconds before each T",
         Scenario::Hubs => "one agent per host, and mesh time through hubs",
+        Scenario::HubsTimeService => "one agent per host, mesh time through hubs, and NTP on most hosts",
         Scenario::TimingAttack => "a third of the agents inflate their reported processing times",
     }
 }

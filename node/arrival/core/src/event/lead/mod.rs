@@ -165,7 +165,7 @@ pub struct LeadMachine {
     runs: BTreeMap<EventId, EventRun>,
     ended: VecDeque<EventId>,
     budget: HedgeBudget,
-    /// This cluster lead's own clock error, according to its agents' time services.
+    /// This cluster lead's own clock error, according to its hosts' reports.
     own_clock_check: ParentClockCheck,
     next_anchor_check: MeshTimeUs,
     outstanding: Outstanding,
@@ -330,7 +330,7 @@ impl LeadMachine {
         self.cluster
     }
 
-    /// Returns this cluster lead's clock error according to its agents' time services, or zero if no alarm is raised.
+    /// Returns this cluster lead's clock error according to its hosts' reports, in microseconds.
     #[must_use]
     pub fn own_error_us(&self) -> f64 {
         self.own_clock_check.error_us

@@ -1,36 +1,40 @@
 //! Self-check of the cluster lead's clock.
 //!
-//! If many agents' time services disagree with the cluster lead, it assumes that its own clock is wrong and
-//! compensates. Each time service also refines the clock estimate of its own agent.
+//! The cluster lead compares its clock with its hosts' reports, and compensates for the difference. Each report also
+//! refines the clock estimate of its own agent.
 
-use mesh30k_ledger::types::AgentId;
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_types::time::{MeshTimeUs, round_us};
 
 use super::{LeadCounters, LeadMachine};
-use crate::clock::{HostClock, check_parent_clock};
+use crate::clock::{ClockReport, ParentClockCheck, check_parent_clock, median_parent_error_us};
 
-/// Interval between checks against the agents' time services.
+/// Interval between checks against the hosts' reports.
 const CHECK_PERIOD_US: i64 = 2_000_000;
 
 impl LeadMachine {
-    /// Records the clock offset reported by an agent's time service.
-    pub(super) fn on_host_clock(&mut self, now: MeshTimeUs, agent: AgentId, says: Option<HostClock>) {
+    /// Records the clock offset reported by an agent's host.
+    pub(super) fn on_host_clock(&mut self, now: MeshTimeUs, agent: AgentId, says: Option<ClockReport>) {
         if let Some(member) = self.members.get_mut(&agent)
             && let Some(says) = says
         {
-            member.clock.record_host(now, says);
+            match says {
+                ClockReport::TimeService(says) => member.clock.record_host(now, says),
+                ClockReport::MeshTime { offset_us } => member.clock.record_mesh_time(now, offset_us),
+            }
         }
         self.probe_suspected_step(now, agent);
     }
 
-    /// Compares this cluster lead's measurements with the reports of its agents' time services.
+    /// Compares this cluster lead's measurements with the reports of its agents' hosts.
     pub(super) fn check_own_time(&mut self, now: MeshTimeUs) {
         if now < self.next_anchor_check {
             return;
         }
         self.next_anchor_check = now.plus_us(CHECK_PERIOD_US);
-        let samples: Vec<_> = self.members.values().filter_map(|m| m.clock.parent_clock_sample(now)).collect();
-        let verdict = check_parent_clock(&samples);
+        let verdict = self.estimate_own_error(now);
         if verdict.alarm && !self.own_clock_check.alarm {
             LeadCounters::bump(&mut self.counters.anchor_alarms);
         }
@@ -40,15 +44,38 @@ impl LeadMachine {
         }
     }
 
+    /// Estimates this cluster lead's clock error. Time services count only if most hosts report one. Otherwise a few
+    /// hosts that claim to have one would control the result.
+    fn estimate_own_error(&self, now: MeshTimeUs) -> ParentClockCheck {
+        let (mut samples, mut with_service) = (Vec::new(), BTreeSet::new());
+        let mut errors_us: BTreeMap<NodeId, Option<f64>> = BTreeMap::new();
+        for member in self.members.values() {
+            let error_us = errors_us.entry(member.link.host).or_default();
+            if let Some(sample) = member.clock.parent_clock_sample(now) {
+                samples.push(sample);
+                with_service.insert(member.link.host);
+            } else if error_us.is_none() {
+                *error_us = member.clock.parent_error_by_mesh_time_us(now);
+            }
+        }
+        let check = check_parent_clock(&samples);
+        if check.alarm && with_service.len() > errors_us.len() / 2 {
+            return check;
+        }
+        ParentClockCheck { alarm: false, error_us: median_parent_error_us(errors_us.into_values()) }
+    }
+
     /// Shifts all measurements after this node's mesh time was corrected by `by_us`.
     ///
     /// Without the shift, earlier clock exchanges would contradict new ones. On a high-latency path, the estimate would
     /// then stay wrong for minutes.
     pub fn correct_time(&mut self, by_us: i64) {
-        if self.own_clock_check.alarm {
-            self.own_clock_check.error_us += by_us as f64;
-        }
-        let error_us = self.own_clock_check.error_us;
+        let ParentClockCheck { alarm, error_us: before_us } = self.own_clock_check;
+        let shifted_us = before_us + by_us as f64;
+        // Without an alarm, a step can only reduce the error. Otherwise the cluster lead would undo the step, even if no
+        // host has reported.
+        let error_us = if alarm { shifted_us } else { shifted_us.max(before_us.min(0.0)).min(before_us.max(0.0)) };
+        self.own_clock_check.error_us = error_us;
         for member in self.members.values_mut() {
             member.clock.correct(by_us);
             member.clock.set_parent_error(error_us);
