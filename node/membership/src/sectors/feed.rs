@@ -1,13 +1,15 @@
 //! Long polling of the sector feed: an ordinary node's loop, and the hub's answer.
 
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
-use mesh30k_membership_core::lead::{FeedCursor, FeedProgress, HubRotation, SectorFeed, SectorNews};
+use mesh30k_membership_core::lead::{ConfirmedFeed, FeedCursor, FeedProgress, HubRotation, SectorFeed, SectorNews};
 use mesh30k_runtime::clock::monotonic;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::handle::SectorHandle;
+use super::hedged::first_success;
 use super::members;
 use crate::control::{ControlAnswer, ControlRequest};
 
@@ -17,6 +19,8 @@ const HOLD: Duration = Duration::from_millis(3_500);
 const POLL_TIMEOUT: Duration = Duration::from_millis(4_750);
 /// Timeout of the first poll of a hub, which the hub answers at once.
 const FIRST_POLL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum time to wait for a second voter's confirmation. A lease has 3 s left when its renewal arrives.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum interval between polls.
 const POLL_GAP: Duration = Duration::from_millis(50);
 /// Interval between polls after repeated failures. It doubles after eight of them, and again after eight more.
@@ -26,18 +30,25 @@ impl SectorHandle {
     /// Follows the feed of one of this node's own sectors. Never returns.
     pub(super) async fn follow_feed(&self, sector: SectorId) {
         let (mut rotation, mut feed, mut failures) = (HubRotation::default(), SectorFeed::default(), 0_u32);
+        let mut confirmed = ConfirmedFeed::new(self.me());
         loop {
             let started = Instant::now();
-            let is_served = self.poll_feed(sector, &mut rotation, &mut feed).await;
+            let is_served = self.poll_feed(sector, &mut rotation, &mut feed, &mut confirmed).await;
             failures = if is_served { 0 } else { failures.saturating_add(1) };
             let gap = if failures < 2 { POLL_GAP } else { RETRY_GAP.saturating_mul(1 << (failures / 8).min(2)) };
             sleep(gap.saturating_sub(started.elapsed())).await;
         }
     }
 
-    /// Polls one hub once. Returns `false` if it sent no answer, an outdated one, or a coordinator that this node
-    /// cannot verify.
-    async fn poll_feed(&self, sector: SectorId, rotation: &mut HubRotation, feed: &mut SectorFeed) -> bool {
+    /// Polls one hub once. Returns `false` if it sent no answer, an outdated one, or a change or coordinator that
+    /// this node cannot verify.
+    async fn poll_feed(
+        &self,
+        sector: SectorId,
+        rotation: &mut HubRotation,
+        feed: &mut SectorFeed,
+        confirmed: &mut ConfirmedFeed,
+    ) -> bool {
         let (post, hubs) = (self.post(), self.post().roster().hubs());
         let picked = rotation.pick(monotonic(), &self.hubs_of_sector(sector), |hub| post.reaches(hub));
         let Some((hub, is_first)) = picked else { return false };
@@ -51,31 +62,93 @@ impl SectorHandle {
                 tracing::debug!(%sector, %hub, error = ?other.err(), "sector feed failed; changing hub");
                 rotation.on_failure(monotonic(), is_silent);
                 if is_silent {
-                    hubs.demote(hub);
+                    hubs.deprioritise(hub);
                 }
                 return false;
             }
         };
         let is_verified = claim.is_none_or(|claim| self.on_claim(sector, &claim));
-        let (now, roster) = (self.now(), self.roster());
         let mut next = if is_first { SectorFeed::new(hub) } else { feed.clone() };
-        let is_in_sector = |cluster: ClusterId| cluster.sector == sector && roster.clusters.contains_key(&cluster);
-        next.apply(now, *news, members::group_of(&roster, sector).generation, is_in_sector);
-        if is_first && next.is_behind(feed, now) {
+        self.apply_news(sector, &mut next, *news);
+        if is_first && next.is_behind(feed, self.now()) {
             // There is no penalty, because the previous hub may have invented its leases.
             tracing::debug!(%sector, %hub, "hub has only expired leases; changing hub");
             rotation.on_failure(monotonic(), false);
             return false;
         }
         *feed = next;
-        self.set_feed(sector, feed.clone());
-        let is_hosting = roster.hosted_by(self.me()).any(|agent| agent.cluster.sector == sector);
+        let mut is_confirmed = confirmed.accept(self.now(), feed, None);
+        if !is_confirmed {
+            // Valid renewals must not wait for a witness. There are none before the first confirmed lease.
+            let renewed = confirmed.applied_to(feed);
+            if renewed.leases.iter().next().is_some() {
+                self.set_feed(sector, renewed);
+            }
+            is_confirmed = self.confirm(sector, feed, confirmed).await;
+        }
+        self.set_feed(sector, confirmed.applied_to(feed));
+        if !is_confirmed {
+            // There is no penalty, because the other voters may be the faulty ones.
+            tracing::debug!(%sector, %hub, "no second voter confirmed a lease or quarantine; changing hub");
+            post.metrics().count_drops("feed-unconfirmed", 1);
+            rotation.on_failure(monotonic(), false);
+            return false;
+        }
+        let is_hosting = self.roster().hosted_by(self.me()).any(|agent| agent.cluster.sector == sector);
         let progress = FeedProgress { lease: feed.newest_lease(), committed: is_hosting.then_some(feed.committed) };
         if let Some(behind) = rotation.on_answer(monotonic(), progress) {
             tracing::info!(%sector, hub = %behind, "hub is behind the sector's other hubs; using it last");
-            hubs.demote(behind);
+            hubs.deprioritise(behind);
         }
         is_verified
+    }
+
+    fn apply_news(&self, sector: SectorId, feed: &mut SectorFeed, news: SectorNews) {
+        let roster = self.roster();
+        let is_in_sector = |cluster: ClusterId| cluster.sector == sector && roster.clusters.contains_key(&cluster);
+        feed.apply(self.now(), news, members::group_of(&roster, sector).generation, is_in_sector);
+    }
+
+    /// Asks the sector's other voters to confirm the changes in `polled`. Returns whether all are confirmed.
+    async fn confirm(&self, sector: SectorId, polled: &SectorFeed, confirmed: &mut ConfirmedFeed) -> bool {
+        let mut witnesses = self.voters_to_query(sector);
+        witnesses.retain(|voter| Some(*voter) != polled.hub);
+        if witnesses.is_empty() {
+            // The only voter of a sector is its quorum.
+            return confirmed.accept(self.now(), polled, Some(polled));
+        }
+        witnesses.retain(|voter| self.post().reaches(*voter));
+        let shared = Mutex::new(confirmed.clone());
+        let asked = first_success(witnesses, |witness| self.ask_witness(sector, witness, polled, &shared));
+        tokio::time::timeout(CONFIRM_TIMEOUT, asked).await.ok();
+        *confirmed = shared.into_inner().unwrap_or_else(PoisonError::into_inner);
+        confirmed.accept(self.now(), polled, None)
+    }
+
+    /// Long-polls `witness` until it has caught up with `polled`, because voters apply an entry at different times.
+    /// Returns whether all changes are confirmed.
+    async fn ask_witness(
+        &self,
+        sector: SectorId,
+        witness: NodeId,
+        polled: &SectorFeed,
+        confirmed: &Mutex<ConfirmedFeed>,
+    ) -> bool {
+        let (mut report, mut cursor) = (SectorFeed::new(witness), FeedCursor::WITNESS);
+        loop {
+            let request = ControlRequest::Feed { sector, term: u64::MAX, cursor: Some(cursor) };
+            let Ok(ControlAnswer::Feed { news, .. }) = self.post().ask(witness, request, CONFIRM_TIMEOUT).await else {
+                return false;
+            };
+            self.apply_news(sector, &mut report, *news);
+            let is_confirmed =
+                confirmed.lock().unwrap_or_else(PoisonError::into_inner).accept(self.now(), polled, Some(&report));
+            if is_confirmed || !report.lags(polled) {
+                return is_confirmed;
+            }
+            cursor = report.cursor();
+            sleep(POLL_GAP).await;
+        }
     }
 
     /// Returns a connected voter that does not supply the sector's feed, preferably the coordinator. Returns `None` if
@@ -118,5 +191,24 @@ impl SectorHandle {
     fn news(&self, host: NodeId, sector: SectorId, cursor: Option<FeedCursor>) -> Option<SectorNews> {
         let (now, mut copies) = (self.now(), self.copies());
         copies.news(now, host, sector, cursor)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_membership_core::conflict::Quarantine;
+    use mesh30k_membership_core::lead::{Lease, SectorDelta};
+
+    use super::SectorHandle;
+    use crate::sectors::Trust;
+
+    impl SectorHandle {
+        /// Makes this hub report a lease and a quarantine that its sector did not commit.
+        pub(crate) fn forge(&self, lease: Lease, quarantine: Quarantine) {
+            let sector = lease.cluster.sector;
+            let (at, leases, quarantine) = (self.version(sector), vec![lease], Some(quarantine));
+            let delta = SectorDelta { sector, from: at, to: at, batches: vec![], leases, quarantine };
+            self.follow(delta, Trust::OwnVoter, self.now()).unwrap();
+        }
     }
 }

@@ -15,6 +15,7 @@
 //!
 //! An ordinary node of a public network gets no sector gossip. It long-polls a hub for the *feed* of its own sector: the
 //! coordinator, leases, quarantine, offline hosts and its own committed heartbeat. It fetches any registry on demand.
+//! A second voter must confirm each change of a cluster lead, a deputy or the quarantine.
 //!
 //! On a public network, a sector keeps one Raft group and changes its voters by joint consensus. In a private mesh the
 //! old voters may be gone, so each change starts a new *generation*: a new group with an empty state. Hosts then resend

@@ -1,6 +1,6 @@
 //! Schedule of the heartbeats that an ordinary node also sends to a hub.
 //!
-//! The hub that the node polls can name a false cluster lead and report false commits. Copies through another hub keep
+//! The hub that the node polls can hide a new cluster lead and report false commits. Copies through another hub keep
 //! the host online anyway.
 
 use mesh30k_types::time::MeshTimeUs;

@@ -27,6 +27,12 @@ pub struct FeedCursor {
     offline: u32,
 }
 
+impl FeedCursor {
+    /// Requests all leases and the quarantine, but no offline hosts.
+    pub const WITNESS: Self =
+        Self { leases: FencingToken::NONE, quarantine: FencingToken::NONE, is_committed: true, offline: u32::MAX };
+}
+
 /// A hub's answer to a poll of the sector feed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct SectorNews {
@@ -74,8 +80,8 @@ impl SectorNews {
 
 /// A sector's state according to one hub.
 ///
-/// Leases are not signed. A node therefore starts again with an empty value when it changes hub, so that a false
-/// lease does not outlast the hub that sent it.
+/// The hub may lie. A node therefore starts again with an empty value when it changes hub, and acts only on the leases
+/// and the quarantine in its [`ConfirmedFeed`](super::ConfirmedFeed).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SectorFeed {
     /// The hub that supplied this state.
@@ -122,6 +128,12 @@ impl SectorFeed {
     #[must_use]
     pub fn gone(&self, now: MeshTimeUs) -> Vec<GoneHost> {
         if now.since_us(self.heard) < GONE_VALID_US { self.gone.values().copied().collect() } else { Vec::new() }
+    }
+
+    /// Returns whether this state lacks the newest lease or the quarantine of `other`.
+    #[must_use]
+    pub fn lags(&self, other: &Self) -> bool {
+        self.newest_lease() < other.newest_lease() || self.quarantine.since < other.quarantine.since
     }
 
     /// Returns whether this state must not replace `current`, because it is older and all its leases have ended.

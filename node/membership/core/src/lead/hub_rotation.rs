@@ -6,7 +6,7 @@ use mesh30k_ledger::types::{NodeId, TimeMs};
 
 use crate::fencing::FencingToken;
 
-/// The node changes hub this often even without a fault. This bounds the effect of a hub that invents its answers.
+/// The node changes hub this often even without a fault. This bounds the effect of a hub that hides a change.
 const TURN_MS: u64 = 60_000;
 /// Leases are renewed every 3 s and last 6 s. After this time without a renewal, another hub can still supply it in
 /// time.
@@ -56,7 +56,7 @@ impl HubRotation {
         self.turn.map(|turn| (turn.hub, turn.progress.is_none()))
     }
 
-    /// Ends the turn of a hub that did not answer. `is_silent` is set if the poll timed out.
+    /// Ends the turn of a hub that gave no usable answer. `is_silent` is set if the poll timed out.
     pub fn on_failure(&mut self, now: TimeMs, is_silent: bool) {
         self.end_turn(if is_silent { now.plus_ms(PENALTY_MS) } else { now });
     }

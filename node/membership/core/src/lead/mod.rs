@@ -8,12 +8,14 @@
 //!   for nodes outside the group.
 //! - [`LeaseManager`] selects a lead and a deputy for each cluster, and [`LeaseTable`] holds the committed [`Lease`]s.
 //! - [`SectorFeed`] is the part of the state that an ordinary node polls from the hub that [`HubRotation`] selects.
+//!   [`ConfirmedFeed`] holds the leases and the quarantine that a second voter has confirmed.
 //! - [`PeriodDigests`] records a digest of the registry at the end of each period, which voters attest on the ledger.
 //!
 //! Leases of different leads for one cluster never overlap. Each lease carries a fencing token ([`FencingToken`](crate::fencing::FencingToken)), so
 //! receivers can reject a cluster lead that has been replaced. If a lease expires without renewal, the deputy takes
 //! over for one more lease duration.
 
+mod confirmed_feed;
 mod coordinator;
 mod delta;
 mod entry;
@@ -28,6 +30,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub use confirmed_feed::ConfirmedFeed;
 pub use coordinator::{
     ALIVE_EVERY_US, ASK_FULL_GAP_US, CoordinatorAction, DELTA_EVERY_US, SUMMARY_EVERY_US, SectorCoordinator,
     summary_period_us,

@@ -119,7 +119,8 @@ impl LeaseTable {
         self.leases.values().filter_map(|lease| lease.next_change(now)).min()
     }
 
-    fn insert(&mut self, lease: Lease) -> Result<(), LeaseError> {
+    /// Stores `lease` regardless of its fencing token.
+    pub(super) fn insert(&mut self, lease: Lease) -> Result<(), LeaseError> {
         if self.leases.len() >= MAX_LEASES && !self.leases.contains_key(&lease.cluster) {
             let limit = u32::try_from(MAX_LEASES).unwrap_or(u32::MAX);
             return Err(LeaseError::TooMany { cluster: lease.cluster, limit });

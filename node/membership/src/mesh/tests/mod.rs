@@ -9,6 +9,9 @@ use std::time::Duration;
 
 use mesh30k_ledger::operation::{Freeze, Operation, Thaw};
 use mesh30k_ledger::types::{ClusterId, NodeId, Scope, SectorId, TimeMs};
+use mesh30k_membership_core::conflict::Quarantine;
+use mesh30k_membership_core::fencing::FencingToken;
+use mesh30k_membership_core::lead::Lease;
 use mesh30k_runtime::{access, lanes};
 
 use super::{FreezeError, FreezeHandle, MeshHandle};
@@ -103,6 +106,35 @@ async fn ordinary_node_follows_failover_without_a_replica() {
 
     ordinary.set_hubs(&[]);
     until("the node replicates its sector again", patience, || mesh.sectors().version(SECTOR).term >= later).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ordinary_node_rejects_forged_lease_and_quarantine() {
+    let (mut nodes, patience) = (World::new(4, HOSTS).start().await, Duration::from_secs(60));
+    let ordinary = nodes.pop().unwrap();
+    until("the voters know the coordinator and a lease", patience, || {
+        agreed_coordinator(&nodes).is_some() && nodes.iter().all(|node| node.handle().lead_of(CLUSTER).is_some())
+    })
+    .await;
+    let liar = nodes.iter().map(|node| node.handle().sectors()).find(|it| it.coordinated().is_empty()).unwrap();
+    let (real, false_lead) = (liar.lease_of(CLUSTER).unwrap(), NodeId(99));
+    let (fencing, until_then) = (FencingToken::new(real.fencing.term, u64::MAX), liar.now().plus_us(50_000_000));
+    let quarantine = Quarantine { since: fencing, agents: liar.roster().agents.keys().copied().collect() };
+    liar.forge(Lease { lead: false_lead, until: until_then, fencing, ..real }, quarantine);
+
+    // The node polls its first hub first.
+    let mut hubs = [1, 2, 3];
+    hubs.sort_by_key(|hub| NodeId(*hub) != liar.me());
+    ordinary.set_hubs(&hubs);
+    let sectors = ordinary.handle().sectors();
+    until("the feed names the real lead", patience, || {
+        let (has_feed, lead) = (sectors.second_hub(SECTOR).is_some(), sectors.lease_of(CLUSTER).map(|it| it.lead));
+        assert_ne!(lead, Some(false_lead));
+        assert_eq!(sectors.quarantined(), BTreeSet::new());
+        has_feed && lead.is_some()
+    })
+    .await;
+    assert!(!liar.quarantined().is_empty(), "the hub must have lied throughout");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
