@@ -29,7 +29,7 @@ impl SplitMix {
 /// Exponential backoff from `first` to `max`, with ±50 % jitter. The jitter avoids a thundering herd when many peers
 /// reconnect.
 #[derive(Clone, Debug)]
-pub(crate) struct Backoff {
+pub struct Backoff {
     first: Duration,
     max: Duration,
     failures: u32,
@@ -37,17 +37,19 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    pub(crate) fn new(first: Duration, max: Duration, seed: u64) -> Self {
+    /// Creates a backoff. `seed` must differ between nodes, or they all retry at the same times.
+    #[must_use]
+    pub fn new(first: Duration, max: Duration, seed: u64) -> Self {
         Self { first, max, failures: 0, rng: SplitMix::new(seed) }
     }
 
     /// Resets the delay to its initial value.
-    pub(crate) fn reset(&mut self) {
+    pub fn reset(&mut self) {
         self.failures = 0;
     }
 
     /// Returns the delay before the next attempt.
-    pub(crate) fn next_delay(&mut self) -> Duration {
+    pub fn next_delay(&mut self) -> Duration {
         let nominal = self.first.saturating_mul(1 << self.failures.min(20)).min(self.max);
         self.failures = self.failures.saturating_add(1);
         let nominal_us = u64::try_from(nominal.as_micros()).unwrap_or(u64::MAX);

@@ -128,6 +128,7 @@ mod transport;
 
 pub use address::{ip_of, port_of, tcp_address, through_any_relay};
 pub use address_prefix::AddressPrefix;
+pub use backoff::Backoff;
 pub use command::COMMAND_QUEUE;
 pub use config::{Config, Limits, MAX_CHAIN_NAME_BYTES, Timing, TransportKind};
 pub use connection_plan::ConnectionPlan;

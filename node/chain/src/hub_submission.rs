@@ -17,23 +17,25 @@ use super::wire::{BATCH_TRANSACTIONS_MAX, TxMessage};
 #[derive(Default)]
 pub(crate) struct HubSubmission {
     /// The transactions are identified by account and nonce.
-    schedule: ResendSchedule<(AccountId, u64)>,
+    schedule: ResendSchedule<(AccountId, u64), PeerId>,
     first_hub: Option<PeerId>,
     /// Rotates direct sends over the validators.
     turn: usize,
 }
 
 impl HubSubmission {
-    /// Sends new transactions to the first hub. A new first hub gets the whole mempool.
+    /// Sends new transactions to the first hub in the schedule's order. It gets the whole mempool if the
+    /// previous first hub has disconnected.
     pub(crate) fn send_fresh(&mut self, ledger: &LedgerHandle, peers: &Peers) {
-        let first = peers.hubs().connected().first().map(|hub| hub.peer);
+        let hubs = self.schedule.order(peers.hubs().peers());
+        let first = hubs.first().copied();
         let mut fresh = ledger.outbox().take();
-        if std::mem::replace(&mut self.first_hub, first) != first {
+        if needs_mempool(std::mem::replace(&mut self.first_hub, first), &hubs) {
             fresh = ledger.pool().iter().cloned().collect();
         }
         let now = monotonic();
         for signed in &fresh {
-            self.schedule.on_sent(now, (signed.tx.account, signed.tx.nonce));
+            self.schedule.on_sent(now, (signed.tx.account, signed.tx.nonce), first);
         }
         send_as(TxMessage::Relay, ledger.control(), first.as_slice(), fresh);
     }
@@ -42,8 +44,8 @@ impl HubSubmission {
     pub(crate) fn resend(&mut self, ledger: &LedgerHandle, peers: &Peers) {
         let is_stalled = ledger.still_ms() > POLL_HOLD_MS;
         let mut batches: BTreeMap<Recipients, VecDeque<SignedTransaction>> = BTreeMap::new();
-        let pool = ledger.pool();
-        self.schedule.retain(|(account, nonce)| pool.holds_nonce(account, *nonce));
+        let (hubs, pool) = (peers.hubs().peers(), ledger.pool());
+        self.schedule.retain(hubs, |(account, nonce)| pool.holds_nonce(account, *nonce));
         for (recipients, (account, nonce)) in self.schedule.due(monotonic(), is_stalled, BATCH_TRANSACTIONS_MAX) {
             let may_escalate = pool.is_gapless(&account, nonce);
             let recipients = if may_escalate { recipients } else { recipients.min(Recipients::AllHubs) };
@@ -56,7 +58,7 @@ impl HubSubmission {
     }
 
     fn peers_of(&mut self, recipients: Recipients, ledger: &LedgerHandle, peers: &Peers) -> Vec<PeerId> {
-        let mut chosen: Vec<PeerId> = peers.hubs().peers();
+        let mut chosen = self.schedule.order(peers.hubs().peers());
         match recipients {
             Recipients::NextHub => return chosen.get(1).or_else(|| chosen.first()).into_iter().copied().collect(),
             Recipients::AllHubs => {}
@@ -71,5 +73,22 @@ impl HubSubmission {
             }
         }
         chosen
+    }
+}
+
+/// Returns whether to send the whole mempool. A `previous` first hub that is still connected has it already.
+fn needs_mempool(previous: Option<PeerId>, connected: &[PeerId]) -> bool {
+    previous.map_or(!connected.is_empty(), |hub| !connected.contains(&hub))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mempool_is_resent_after_disconnect_but_not_after_reordering() {
+        let (old, new) = (PeerId::random(), PeerId::random());
+        assert!(!needs_mempool(Some(old), &[new, old]) && !needs_mempool(None, &[]));
+        assert!(needs_mempool(Some(old), &[new]) && needs_mempool(None, &[new]));
     }
 }

@@ -78,10 +78,10 @@ impl HubSync {
         hubs.into_iter().find(|hub| hub.node == chosen)
     }
 
-    fn demote(&self, hub: Option<NodeId>) {
+    fn deprioritise(&self, hub: Option<NodeId>) {
         if let Some(hub) = hub {
-            tracing::debug!(%hub, "demoting a hub that did not deliver the next block");
-            self.hubs.demote(hub);
+            tracing::debug!(%hub, "deprioritising a hub that did not deliver the next block");
+            self.hubs.deprioritise(hub);
         }
     }
 }
@@ -108,7 +108,7 @@ impl ObserverDriver {
             HubEvent::Polled(answer) => {
                 let outcome = self.on_hub_answer(*answer);
                 let failed = self.hub_sync.poller.on_polled(clock::monotonic(), outcome, self.observer.tip().height);
-                self.hub_sync.demote(failed);
+                self.hub_sync.deprioritise(failed);
             }
             HubEvent::Probed(answer) => self.on_probed(*answer),
             HubEvent::Check => self.probe_hub(),
@@ -135,7 +135,7 @@ impl ObserverDriver {
         self.on_hub_answer(answer);
         if let Ok(Some(stored)) = self.ledger.store().block(next) {
             let late = self.hub_sync.poller.on_overtaken(hub, wall.since_ms(stored.block.header.time));
-            self.hub_sync.demote(late);
+            self.hub_sync.deprioritise(late);
         }
     }
 

@@ -79,6 +79,7 @@ pub use handle::{
     TxStatus, VALIDITY_MS, WalletError, halt_path,
 };
 pub use hub_service::RosterTopology;
+pub use snapshot_sync::request_snapshot_part;
 pub use sponsor::{DIFFICULTY_FACTOR_MAX, Puzzle, Solution};
 pub use start::{LedgerParts, LedgerService, LedgerStartError, account_of, open_sign_log, start};
 pub use wire::{Announcement, SponsorAnswer, SponsorRequest, SyncAnswer, SyncRequest, TxMessage, ValidatorNotice};

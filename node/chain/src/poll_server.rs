@@ -10,7 +10,7 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::Height;
 use mesh30k_p2p::PeerId;
 use mesh30k_runtime::supervise;
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Mutex, Semaphore};
 
 use super::handle::LedgerHandle;
 use super::snapshot_server::PendingRequest;
@@ -26,13 +26,17 @@ const SMALL_ANSWER_BYTES: usize = 16 << 10;
 /// Maximum wait of a large answer for its turn. Together with [`POLL_HOLD_MS`], it is below the requester's timeout.
 const TURN_WAIT: Duration = Duration::from_millis(1_500);
 
-/// An answer that counts towards [`SENDING_BYTES_MAX`] until the network drops it.
-struct Sending {
-    body: Bytes,
-    _permit: OwnedSemaphorePermit,
+/// Returns a body that holds `permit` until the network has sent or dropped it.
+pub(super) fn with_permit(body: Bytes, permit: impl Send + 'static) -> Bytes {
+    Bytes::from_owner(Sending { body, _permit: permit })
 }
 
-impl AsRef<[u8]> for Sending {
+struct Sending<P> {
+    body: Bytes,
+    _permit: P,
+}
+
+impl<P> AsRef<[u8]> for Sending<P> {
     fn as_ref(&self) -> &[u8] {
         &self.body
     }
@@ -45,7 +49,7 @@ async fn await_turn(sending: &Arc<Semaphore>, body: Bytes) -> Option<Bytes> {
     }
     let turn = Arc::clone(sending).acquire_many_owned(u32::try_from(body.len()).ok()?);
     let permit = tokio::time::timeout(TURN_WAIT, turn).await.ok()?.ok()?;
-    Some(Bytes::from_owner(Sending { body, _permit: permit }))
+    Some(with_permit(body, permit))
 }
 
 /// The encoded answers that end at `tip`, by the height that the requester has.

@@ -1,22 +1,23 @@
 //! Snapshot server: serves certified snapshots to peers.
 //!
-//! All requesters share one snapshot, which a dedicated thread serves. The thread does not block commits and holds at
-//! most one chunk of state in memory.
+//! All requesters share one snapshot, which a dedicated thread serves. The thread does not block commits and reads one
+//! chunk at a time. Under overload the server answers "busy", and requesters retry.
 
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use mesh30k_chain_core::SnapshotView;
+use mesh30k_chain_core::{PER_SOURCE_MAX, SnapshotView};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{Epoch, Height, Round, TimeMs};
-use mesh30k_p2p::{Permit, Reply};
+use mesh30k_p2p::{PeerId, Permit, Reply};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise;
 
 use super::handle::LedgerHandle;
 use super::manifest_parts;
+use super::poll_server::with_permit;
 use super::wire::SyncAnswer;
 
 /// Idle time after which a snapshot is released.
@@ -28,16 +29,25 @@ const AGE_DIVISOR: u64 = 4;
 /// Capacity of each request queue. One queue holds chunk requests, and the other holds requests that wait for a new
 /// snapshot.
 const WAITING_MAX: usize = 64;
+/// Maximum total size of the chunks that are being sent, in bytes. It is below the network's buffer budget for
+/// unregistered peers (24 MiB), so that the server answers "busy" before it reads a chunk. It is above the budget for
+/// the unregistered peers of one address prefix (16 MiB), so that they cannot hold all of it.
+const SENDING_BYTES_MAX: usize = 20 << 20;
+/// A snapshot counts as being downloaded for this many ms after a chunk request.
+const IN_USE_MS: u64 = 10_000;
+/// Maximum time that downloads may postpone a new snapshot, in ms.
+const POSTPONED_MAX_MS: u64 = 600_000;
 
 /// A pending request. It holds a rate-limit permit until it is answered.
 pub(super) struct PendingRequest {
+    pub(super) peer: PeerId,
     pub(super) reply: Reply,
     pub(super) pass: Permit,
 }
 
 impl PendingRequest {
     pub(super) fn answer(self, answer: &SyncAnswer) {
-        let Self { reply, pass } = self;
+        let Self { reply, pass, .. } = self;
         reply.send(Bytes::from(encode(answer)));
         drop(pass);
     }
@@ -49,6 +59,9 @@ struct ServedSnapshot {
     /// The epoch and round of the snapshot's certificate.
     place: (Epoch, Round),
     manifest: Vec<u8>,
+    created_at: TimeMs,
+    /// The time of the last chunk request.
+    last_request_at: Option<TimeMs>,
     /// Queue of chunk requests to the serving thread.
     chunks: SyncSender<(usize, PendingRequest)>,
 }
@@ -62,40 +75,79 @@ struct ServedSnapshots {
     waiting: Option<Vec<PendingRequest>>,
 }
 
+impl ServedSnapshots {
+    /// Returns the snapshot to offer, or `None` if a new one is due. Snapshots up to height `stale` are old.
+    ///
+    /// A new snapshot evicts the previous one, whose downloads would then start again. On a busy chain, a slow download
+    /// would never finish, so an old snapshot is still offered while the previous one is in use.
+    fn current(&self, now: TimeMs, stale: Option<Height>, place: Option<(Epoch, Round)>) -> Option<&ServedSnapshot> {
+        let last_request_at = self.before.as_ref().and_then(|before| before.last_request_at);
+        let is_in_use = last_request_at.is_some_and(|at| now.since_ms(at) < IN_USE_MS);
+        // The requester verifies the snapshot against the current validator set, so a snapshot from an earlier set
+        // would be rejected.
+        let last = self.last.as_ref().filter(|last| place.is_none_or(|place| place == last.place))?;
+        let is_postponed = is_in_use && now.since_ms(last.created_at) < POSTPONED_MAX_MS;
+        (is_postponed || Some(last.height) > stale).then_some(last)
+    }
+
+    /// Records a chunk request for the snapshot at `height`, and returns its queue.
+    fn on_chunk_request(&mut self, now: TimeMs, height: Height) -> Option<SyncSender<(usize, PendingRequest)>> {
+        let snapshot =
+            [&mut self.last, &mut self.before].into_iter().flatten().find(|snapshot| snapshot.height == height)?;
+        snapshot.last_request_at = Some(now);
+        Some(snapshot.chunks.clone())
+    }
+}
+
+/// Fair-share limit on the chunks that are being sent. Each entry has the peer, the size in bytes and the permit.
+#[derive(Default)]
+struct SendingBudget(Mutex<Vec<(PeerId, usize, Weak<()>)>>);
+
+impl SendingBudget {
+    /// Reserves `bytes` until the returned permit is dropped. Returns `None` if the total would exceed
+    /// [`SENDING_BYTES_MAX`], or if `peer` already holds as many chunks as an honest node requests at once.
+    fn reserve(&self, peer: PeerId, bytes: usize) -> Option<Arc<()>> {
+        let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        held.retain(|(.., permit)| permit.strong_count() > 0);
+        let total_bytes = held.iter().map(|(_, size, _)| *size).fold(bytes, usize::saturating_add);
+        let of_peer = held.iter().filter(|(holder, ..)| *holder == peer).count();
+        if total_bytes > SENDING_BYTES_MAX || of_peer >= PER_SOURCE_MAX {
+            return None;
+        }
+        let permit = Arc::new(());
+        held.push((peer, bytes, Arc::downgrade(&permit)));
+        Some(permit)
+    }
+}
+
 /// Creates and serves snapshots on demand.
 pub(super) struct SnapshotServer {
     ledger: LedgerHandle,
     /// Age in blocks at which a snapshot is replaced.
     age_max: u64,
     available: Mutex<ServedSnapshots>,
+    sending: Arc<SendingBudget>,
 }
 
 impl SnapshotServer {
     pub(super) fn new(ledger: LedgerHandle, snapshot_after_blocks: u64) -> Arc<Self> {
         let age_max = snapshot_after_blocks.div_euclid(AGE_DIVISOR);
-        Arc::new(Self { ledger, age_max, available: Mutex::default() })
+        Arc::new(Self { ledger, age_max, available: Mutex::default(), sending: Arc::default() })
     }
 
     /// Responds with the manifest of a recent snapshot, creating one if necessary. `place` is the current epoch and
     /// round.
     pub(super) fn manifest(self: &Arc<Self>, place: Option<(Epoch, Round)>, asked: PendingRequest) {
-        let tip = self.ledger.chain_status().tip.height;
+        let stale = self.ledger.chain_status().tip.height.0.checked_sub(self.age_max).map(Height);
         let mut available = self.available();
-        // The requester verifies the snapshot against the current validator set, so a snapshot from an earlier set
-        // would be rejected.
-        let is_good = |shown: &&ServedSnapshot| {
-            shown.height.0 + self.age_max > tip.0 && place.is_none_or(|place| place == shown.place)
-        };
-        if let Some(shown) = available.last.as_ref().filter(is_good) {
-            let answer = manifest_parts::cut(shown.height, &shown.manifest, 0);
+        if let Some(snapshot) = available.current(monotonic(), stale, place) {
+            let answer = manifest_parts::cut(snapshot.height, &snapshot.manifest, 0);
             drop(available);
             return asked.answer(&answer);
         }
         match &mut available.waiting {
             Some(waiting) if waiting.len() < WAITING_MAX => waiting.push(asked),
-            Some(_) => {
-                asked.reply.refuse("too many requests are waiting for a snapshot to be created; try again later")
-            }
+            Some(_) => asked.reply.busy(),
             None => {
                 available.waiting = Some(vec![asked]);
                 let server = Arc::clone(self);
@@ -107,21 +159,20 @@ impl SnapshotServer {
     /// Returns the part of the manifest at `height` that starts at `offset`, if that snapshot is still available.
     pub(super) fn manifest_from(&self, height: Height, offset: usize) -> SyncAnswer {
         let available = self.available();
-        let shown = [&available.last, &available.before].into_iter().flatten().find(|shown| shown.height == height);
-        shown.map_or(SyncAnswer::Nothing, |shown| manifest_parts::cut(height, &shown.manifest, offset))
+        let snapshot =
+            [&available.last, &available.before].into_iter().flatten().find(|snapshot| snapshot.height == height);
+        snapshot.map_or(SyncAnswer::Nothing, |snapshot| manifest_parts::cut(height, &snapshot.manifest, offset))
     }
 
     /// Responds with a chunk of the snapshot at `height`, if that snapshot is still available.
     pub(super) fn chunk(&self, height: Height, index: usize, asked: PendingRequest) {
-        let chunks = {
-            let available = self.available();
-            let mut shown = [&available.last, &available.before].into_iter().flatten();
-            shown.find(|shown| shown.height == height).map(|shown| shown.chunks.clone())
+        let Some(chunks) = self.available().on_chunk_request(monotonic(), height) else {
+            return asked.answer(&SyncAnswer::Nothing);
         };
-        match chunks {
-            // If the queue is full, the request is dropped, which the requester sees as a refusal.
-            Some(chunks) => drop(chunks.try_send((index, asked))),
-            None => asked.answer(&SyncAnswer::Nothing),
+        match chunks.try_send((index, asked)) {
+            Ok(()) => {}
+            Err(TrySendError::Full((_, asked))) => asked.reply.busy(),
+            Err(TrySendError::Disconnected((_, asked))) => asked.answer(&SyncAnswer::Nothing),
         }
     }
 
@@ -133,7 +184,7 @@ impl SnapshotServer {
         let mut available = self.available();
         let ServedSnapshots { last, before, .. } = &mut *available;
         for place in [last, before] {
-            place.take_if(|shown| shown.height == height);
+            place.take_if(|snapshot| snapshot.height == height);
         }
     }
 }
@@ -144,11 +195,11 @@ struct CreationGuard(Option<Arc<SnapshotServer>>);
 
 impl CreationGuard {
     /// Publishes the new snapshot, if there is one, and returns the waiting requests.
-    fn end(mut self, shown: Option<ServedSnapshot>) -> Vec<PendingRequest> {
+    fn end(mut self, snapshot: Option<ServedSnapshot>) -> Vec<PendingRequest> {
         let Some(server) = self.0.take() else { return Vec::new() };
         let mut available = server.available();
-        if shown.is_some() {
-            available.before = std::mem::replace(&mut available.last, shown);
+        if snapshot.is_some() {
+            available.before = std::mem::replace(&mut available.last, snapshot);
         }
         available.waiting.take().unwrap_or_default()
     }
@@ -163,7 +214,7 @@ impl Drop for CreationGuard {
 
 fn create_and_serve(server: Arc<SnapshotServer>) {
     // Hold only a weak reference, so that the serving thread does not keep the server alive.
-    let (ledger, weak) = (server.ledger.clone(), Arc::downgrade(&server));
+    let (ledger, sending, weak) = (server.ledger.clone(), Arc::clone(&server.sending), Arc::downgrade(&server));
     let making = CreationGuard(Some(server));
     let made = ledger.store().with_snapshot(ledger.context(), |view| {
         let Some(view) = view else {
@@ -173,9 +224,13 @@ fn create_and_serve(server: Arc<SnapshotServer>) {
         let (chunks, asked) = sync_channel(WAITING_MAX);
         let (manifest, header) = (view.manifest.encode(), view.manifest.header);
         let answer = manifest_parts::cut(header.height, &manifest, 0);
-        let shown = ServedSnapshot { height: header.height, place: (header.epoch, header.round), manifest, chunks };
-        making.end(Some(shown)).into_iter().for_each(|asked| asked.answer(&answer));
-        show(view, &asked, &ledger);
+        let (height, place) = (header.height, (header.epoch, header.round));
+        let snapshot =
+            ServedSnapshot { height, place, manifest, created_at: monotonic(), last_request_at: None, chunks };
+        making.end(Some(snapshot)).into_iter().for_each(|asked| asked.answer(&answer));
+        serve_until_idle(&asked, IDLE_TIMEOUT, monotonic, |(index, asked)| {
+            send_chunk(view, index, asked, &ledger, &sending)
+        });
         if let Some(server) = weak.upgrade() {
             server.remove_snapshot(header.height);
         }
@@ -185,18 +240,27 @@ fn create_and_serve(server: Arc<SnapshotServer>) {
     }
 }
 
-fn show(view: &SnapshotView<'_>, asked: &Receiver<(usize, PendingRequest)>, ledger: &LedgerHandle) {
-    serve_until_idle(asked, IDLE_TIMEOUT, monotonic, |(index, asked)| match view.chunk(index) {
+fn send_chunk(
+    view: &SnapshotView<'_>,
+    index: usize,
+    asked: PendingRequest,
+    ledger: &LedgerHandle,
+    sending: &SendingBudget,
+) {
+    // Check before reading, so that a request that cannot be served costs no disk read.
+    let bytes = view.manifest.chunks.get(index).map_or(0, |chunk| chunk.bytes as usize);
+    let Some(permit) = sending.reserve(asked.peer, bytes) else { return asked.reply.busy() };
+    match view.chunk(index) {
         Ok(Some(bytes)) => {
             ledger.metrics().sync_chunks_served.inc();
-            asked.answer(&SyncAnswer::Chunk(bytes));
+            asked.reply.send(with_permit(Bytes::from(encode(&SyncAnswer::Chunk(bytes))), permit));
         }
         Ok(None) => asked.answer(&SyncAnswer::Nothing),
         Err(error) => {
             tracing::warn!(%error, index, "cannot read a snapshot chunk");
             asked.reply.refuse("storage error on the serving node");
         }
-    });
+    }
 }
 
 /// Serves requests until none arrives for `quiet`, the channel closes, or the maximum lifetime is reached.
@@ -214,6 +278,44 @@ mod tests {
     use std::cell::Cell;
 
     use super::*;
+
+    fn served(height: u64) -> Option<ServedSnapshot> {
+        let (height, place, chunks) = (Height(height), (Epoch(0), Round(0)), sync_channel(1).0);
+        Some(ServedSnapshot {
+            height,
+            place,
+            manifest: Vec::new(),
+            created_at: TimeMs(0),
+            last_request_at: None,
+            chunks,
+        })
+    }
+
+    #[test]
+    fn download_of_previous_snapshot_postpones_replacement_for_limited_time() {
+        let mut available = ServedSnapshots { last: served(200), before: served(100), waiting: None };
+        let is_kept = |available: &ServedSnapshots, now_ms, stale, epoch| {
+            available.current(TimeMs(now_ms), Some(Height(stale)), Some((Epoch(epoch), Round(0)))).is_some()
+        };
+        assert!(is_kept(&available, 0, 199, 0) && !is_kept(&available, 0, 200, 0));
+        available.on_chunk_request(TimeMs(0), Height(200)).unwrap();
+        assert!(!is_kept(&available, 0, 900, 0), "the last snapshot survives one replacement");
+        available.on_chunk_request(TimeMs(0), Height(100)).unwrap();
+        assert!(is_kept(&available, IN_USE_MS - 1, 900, 0) && !is_kept(&available, IN_USE_MS, 900, 0));
+        assert!(!is_kept(&available, 0, 900, 1), "the validator set has changed");
+        available.on_chunk_request(TimeMs(POSTPONED_MAX_MS), Height(100)).unwrap();
+        assert!(!is_kept(&available, POSTPONED_MAX_MS, 900, 0), "one peer cannot keep the snapshot old");
+    }
+
+    #[test]
+    fn slow_readers_hold_only_their_share_of_the_sending_budget() {
+        let budget = SendingBudget::default();
+        let hold_all = |peer| (0..99).filter_map(|_| budget.reserve(peer, 1 << 20)).collect::<Vec<_>>();
+        let mut held: Vec<_> = (0..6).map(|_| hold_all(PeerId::random())).collect();
+        assert_eq!(held.iter().map(Vec::len).collect::<Vec<_>>(), [4, 4, 4, 4, 4, 0]);
+        held[0].pop();
+        assert_eq!(hold_all(PeerId::random()).len(), 1);
+    }
 
     #[test]
     fn snapshot_is_released_when_idle_closed_or_old() {

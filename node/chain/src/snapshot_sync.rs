@@ -17,8 +17,8 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{Hash, Height, TimeMs};
 use mesh30k_ledger::validator_set_change::ValidatorSetChange;
-use mesh30k_p2p::{Control, PeerId};
-use mesh30k_runtime::clock::monotonic;
+use mesh30k_p2p::{Backoff, Control, PeerId, RequestError};
+use mesh30k_runtime::clock::{monotonic, wall_us};
 use mesh30k_runtime::hubs::Role;
 use mesh30k_runtime::{lanes, supervise};
 
@@ -30,6 +30,8 @@ use super::{manifest_parts, validator_set_proof};
 
 /// Timeout of one request. Slow chunk requests are hedged to another peer long before this timeout.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Mean pause after a busy response. With jitter it stays below [`LATE_MS`], so that the chunk is not requested twice.
+const BUSY_PAUSE: Duration = Duration::from_millis(1_500);
 /// Timeout for downloading a whole manifest.
 const MANIFEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time between loop iterations, so that new and lost peers are noticed.
@@ -42,8 +44,12 @@ const HUBS_WAIT_MS: u64 = 2_000;
 pub(crate) enum SnapshotSyncError {
     #[error("the peer has no snapshot")]
     None,
+    #[error("the peer is busy")]
+    Busy,
     #[error("request to the peer failed: {0}")]
     Peer(String),
+    #[error("the download made no progress")]
+    Stalled,
     #[error("the request task failed; this is a bug")]
     Defect,
     #[error("{missing} of {chunks} snapshot chunks are missing and no source is left")]
@@ -123,7 +129,7 @@ impl<'a> SnapshotSync<'a> {
     /// Creates the sync task. It uses a snapshot if this node is at least `after_blocks` behind.
     pub(super) fn new(ledger: &'a LedgerHandle, control: &'a Control, peers: &'a Peers, after_blocks: u64) -> Self {
         let far = Height(ledger.chain_status().tip.height.0.saturating_add(after_blocks));
-        let (offers, requests) = (Offers::new(after_blocks), Requests::new());
+        let (offers, requests) = (Offers::new(after_blocks, wall_us().unsigned_abs()), Requests::new());
         Self { ledger, control, peers, far, followed: Arc::default(), started: monotonic(), offers, requests }
     }
 
@@ -144,6 +150,9 @@ impl<'a> SnapshotSync<'a> {
                 }
                 NextStep::Take(content) => match self.take(content).await {
                     Ok(tip) => return Some(tip),
+                    Err(SnapshotSyncError::Stalled) => {
+                        tracing::warn!(%content, "snapshot download stalled; trying another offer");
+                    }
                     Err(error) => {
                         tracing::warn!(%error, %content, "snapshot sync failed; discarding this snapshot");
                         self.offers.refuse(content);
@@ -167,6 +176,9 @@ impl<'a> SnapshotSync<'a> {
             self.ask_for_chunks(&mut download);
             if is_connected && download.plan.is_stuck() && !self.offers.may_hear_more(monotonic()) {
                 return Err(SnapshotSyncError::NoSourceLeft { missing: download.plan.missing(), chunks });
+            }
+            if self.offers.abandon_if_stalled(content, download.plan.idle_ms(monotonic())) {
+                return Err(SnapshotSyncError::Stalled);
             }
             let until = download.plan.next_wakeup().map_or(LATE_MS, |at| at.since_ms(monotonic()));
             match self.next(TICK.min(Duration::from_millis(until.max(1)))).await {
@@ -245,6 +257,7 @@ impl<'a> SnapshotSync<'a> {
         match heard {
             RequestResult::Near(peer) => self.offers.on_near(monotonic(), peer),
             RequestResult::Offer(peer, Ok(offer)) => self.offers.on_offer(monotonic(), peer, *offer),
+            RequestResult::Offer(peer, Err(SnapshotSyncError::Busy)) => self.offers.on_busy(monotonic(), peer),
             RequestResult::Offer(peer, Err(error)) => {
                 let node = self.peers.node_of(&peer);
                 tracing::warn!(%error, ?node, %peer, "no usable snapshot offer from peer");
@@ -298,12 +311,36 @@ impl<'a> SnapshotSync<'a> {
     }
 }
 
+/// Sends one request of a snapshot download, and returns the encoded [`SyncAnswer`].
+///
+/// # Errors
+/// Returns [`RequestError::Busy`] only after a pause with jitter, so the caller may ask again at once. A busy
+/// response that takes [`LATE_MS`] or longer counts as a timeout, so that a peer cannot use it to stall the caller.
+pub async fn request_snapshot_part(
+    control: &Control,
+    peer: PeerId,
+    request: &SyncRequest,
+) -> Result<Bytes, RequestError> {
+    let sent_at = monotonic();
+    let answer = control.request(peer, lanes::SYNC, Bytes::from(encode(request)), ANSWER_TIMEOUT).await;
+    if answer == Err(RequestError::Busy) {
+        if monotonic().since_ms(sent_at) >= LATE_MS {
+            return Err(RequestError::Timeout {
+                peer,
+                lane: lanes::SYNC.name(),
+                after: Duration::from_millis(LATE_MS),
+            });
+        }
+        tokio::time::sleep(Backoff::new(BUSY_PAUSE, BUSY_PAUSE, wall_us().unsigned_abs()).next_delay()).await;
+    }
+    answer
+}
+
 async fn ask(control: &Control, peer: PeerId, request: &SyncRequest) -> Result<SyncAnswer, SnapshotSyncError> {
-    let body = Bytes::from(encode(request));
-    let answer = control
-        .request(peer, lanes::SYNC, body, ANSWER_TIMEOUT)
-        .await
-        .map_err(|error| SnapshotSyncError::Peer(error.to_string()))?;
+    let answer = request_snapshot_part(control, peer, request).await.map_err(|error| match error {
+        RequestError::Busy => SnapshotSyncError::Busy,
+        other => SnapshotSyncError::Peer(other.to_string()),
+    })?;
     decode(&answer, ANSWER_BYTES_MAX).map_err(|error| SnapshotSyncError::Peer(error.to_string()))
 }
 
@@ -402,9 +439,10 @@ async fn follow_set_changes(
 /// Fetches a chunk without verifying it. The error is the outcome to report to the plan.
 async fn chunk_of(control: &Control, ask: ChunkRequest<PeerId>, height: Height) -> Result<Vec<u8>, ChunkOutcome> {
     let index = u32::try_from(ask.chunk).unwrap_or(u32::MAX);
-    let body = Bytes::from(encode(&SyncRequest::Chunk { height, index }));
-    let answer = control.request(ask.source, lanes::SYNC, body, ANSWER_TIMEOUT).await;
-    match decode(&answer.map_err(|_| ChunkOutcome::Failed)?, ANSWER_BYTES_MAX) {
+    let answer = request_snapshot_part(control, ask.source, &SyncRequest::Chunk { height, index }).await;
+    let outcome =
+        |error: RequestError| if error == RequestError::Busy { ChunkOutcome::Busy } else { ChunkOutcome::Failed };
+    match decode(&answer.map_err(outcome)?, ANSWER_BYTES_MAX) {
         Ok(SyncAnswer::Chunk(bytes)) => Ok(bytes),
         Ok(SyncAnswer::Nothing) => Err(ChunkOutcome::Absent),
         Ok(_) | Err(_) => Err(ChunkOutcome::Wrong),

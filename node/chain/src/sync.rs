@@ -60,7 +60,7 @@ impl SyncServer {
             };
             let request = self.polls.classify(&inbound.peer, request);
             match inbound.admit(&rule_of(&request).quota) {
-                Ok(pass) => self.begin(request, PendingRequest { reply, pass }, &places),
+                Ok(pass) => self.begin(request, PendingRequest { peer: inbound.peer, reply, pass }, &places),
                 Err(over) => reply.refuse(&over.to_string()),
             }
         }

@@ -11,8 +11,8 @@ use tokio::sync::watch;
 /// Number of hubs that an ordinary node stays connected to: its sector's three, and one of another sector against
 /// eclipse attacks.
 pub const HUBS_KEPT: usize = 4;
-/// Number of demotions that are remembered.
-const DEMOTED_MAX: usize = 2 * HUBS_KEPT;
+/// Number of deprioritised hubs that are remembered.
+const DEPRIORITISED_MAX: usize = 2 * HUBS_KEPT;
 
 /// The role of a registered node on a public network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,8 +38,8 @@ pub struct HubState {
     is_ordinary: bool,
     connected: Vec<Hub>,
     is_searching: bool,
-    /// Demoted hubs, the most recent last.
-    demoted: Vec<NodeId>,
+    /// Deprioritised hubs, the most recent last.
+    deprioritised: Vec<NodeId>,
 }
 
 /// A shared handle to this node's [`HubState`]. The node is not ordinary until [`Self::set`] says so.
@@ -58,7 +58,7 @@ impl Hubs {
     pub fn connected(&self) -> Vec<Hub> {
         let state = self.0.borrow();
         let mut hubs = state.connected.clone();
-        hubs.sort_by_key(|hub| state.demoted.iter().position(|node| *node == hub.node));
+        hubs.sort_by_key(|hub| state.deprioritised.iter().position(|node| *node == hub.node));
         hubs
     }
 
@@ -75,12 +75,12 @@ impl Hubs {
     }
 
     /// Moves a hub that was silent or withheld something to the end of [`Self::connected`].
-    pub fn demote(&self, hub: NodeId) {
-        self.0.send_if_modified(|HubState { demoted, .. }| {
-            let is_changed = demoted.last() != Some(&hub);
-            demoted.retain(|node| *node != hub);
-            demoted.push(hub);
-            demoted.drain(..demoted.len().saturating_sub(DEMOTED_MAX));
+    pub fn deprioritise(&self, hub: NodeId) {
+        self.0.send_if_modified(|HubState { deprioritised, .. }| {
+            let is_changed = deprioritised.last() != Some(&hub);
+            deprioritised.retain(|node| *node != hub);
+            deprioritised.push(hub);
+            deprioritised.drain(..deprioritised.len().saturating_sub(DEPRIORITISED_MAX));
             is_changed
         });
     }
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn demotion_rotates_through_all_hubs_and_survives_reconnecting() {
+    fn deprioritising_rotates_through_all_hubs_and_survives_reconnecting() {
         let (hubs, all) = (Hubs::default(), [1, 2, 3].map(|id| Hub { node: NodeId(id), peer: PeerId::random() }));
         let mut used = Vec::new();
         for _ in 0..6 {
@@ -128,7 +128,7 @@ mod tests {
             hubs.set(true, all.to_vec());
             let first = hubs.connected()[0].node;
             used.push(first.0);
-            hubs.demote(first);
+            hubs.deprioritise(first);
         }
         assert_eq!(used, [1, 2, 3, 1, 2, 3]);
     }

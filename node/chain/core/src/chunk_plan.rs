@@ -12,6 +12,9 @@ pub const PER_SOURCE_MAX: usize = 4;
 pub const IN_FLIGHT_MAX: usize = 16;
 /// Number of consecutive failed requests after which a source is dropped.
 pub const FAILURES_MAX: usize = 3;
+/// Number of consecutive busy responses after which a source is dropped. The caller pauses after each, so a node waits
+/// more than a minute for a source that serves many others. If another snapshot is offered, the node switches sooner.
+const BUSY_MAX: usize = 60;
 /// A chunk request is late after this many ms. It is then hedged: the chunk is also requested from another source.
 ///
 /// At 5 Mbit/s, downloading two chunks concurrently takes this long.
@@ -34,6 +37,8 @@ pub enum ChunkOutcome {
     Wrong,
     /// The source no longer has the snapshot.
     Absent,
+    /// The source is overloaded. The caller must pause before it reports this, because the plan asks again at once.
+    Busy,
     /// The source did not respond.
     Failed,
 }
@@ -47,6 +52,7 @@ impl ChunkOutcome {
             Self::Repeated => "repeated",
             Self::Wrong => "wrong",
             Self::Absent => "absent",
+            Self::Busy => "busy",
             Self::Failed => "failed",
         }
     }
@@ -85,6 +91,7 @@ struct Source {
     is_proven: bool,
     late_in_a_row: usize,
     failures_in_a_row: usize,
+    busy_in_a_row: usize,
 }
 
 impl Source {
@@ -95,6 +102,7 @@ impl Source {
             is_proven: false,
             late_in_a_row: 0,
             failures_in_a_row: 0,
+            busy_in_a_row: 0,
         }
     }
 
@@ -127,7 +135,7 @@ impl Source {
     }
 
     fn on_kept(&mut self, was_late: bool) {
-        self.failures_in_a_row = 0;
+        (self.failures_in_a_row, self.busy_in_a_row) = (0, 0);
         if !was_late {
             self.late_in_a_row = 0;
             self.is_proven = true;
@@ -148,13 +156,15 @@ pub struct ChunkPlan<P> {
     missing: BTreeSet<usize>,
     sources: BTreeMap<P, Source>,
     banned: BTreeSet<P>,
+    /// The time of the first poll after the start or after the last kept chunk.
+    idle_since: Option<TimeMs>,
 }
 
 impl<P: Copy + Ord> ChunkPlan<P> {
     /// Creates a plan with all chunks missing and no sources.
     #[must_use]
     pub fn new(chunks: usize) -> Self {
-        Self { missing: (0..chunks).collect(), sources: BTreeMap::new(), banned: BTreeSet::new() }
+        Self { missing: (0..chunks).collect(), sources: BTreeMap::new(), banned: BTreeSet::new(), idle_since: None }
     }
 
     /// Adds a peer that offers the snapshot. Returns `false` if the peer is banned or the source limit is reached.
@@ -199,8 +209,15 @@ impl<P: Copy + Ord> ChunkPlan<P> {
         !self.is_complete() && self.sources.is_empty()
     }
 
+    /// Returns the time for which the download has kept no chunk, in ms.
+    #[must_use]
+    pub fn idle_ms(&self, now: TimeMs) -> u64 {
+        self.idle_since.map_or(0, |since| now.since_ms(since))
+    }
+
     /// Returns the requests to send now.
     pub fn due(&mut self, now: TimeMs) -> DueRequests<P> {
+        self.idle_since.get_or_insert(now);
         let late = self.sources.values_mut().map(|source| source.note_late(now)).sum();
         let on_time: BTreeSet<usize> = self.on_time().map(|(chunk, _)| chunk).collect();
         let asked: BTreeSet<usize> = self.sources.values().flat_map(|source| source.requests.keys().copied()).collect();
@@ -220,7 +237,7 @@ impl<P: Copy + Ord> ChunkPlan<P> {
             let is_late = asked.contains(&chunk);
             let rank = |source: &Source| {
                 let doubts = source.late_in_a_row.saturating_add(source.failures_in_a_row);
-                (doubts, is_late && !source.is_proven, source.requests.len())
+                (doubts, is_late && !source.is_proven, source.busy_in_a_row, source.requests.len())
             };
             let Some((&peer, source)) = able.min_by_key(|(_, source)| rank(source)) else { continue };
             source.requests.insert(chunk, Request { since: now, is_late: false });
@@ -242,12 +259,15 @@ impl<P: Copy + Ord> ChunkPlan<P> {
     /// results are ignored.
     pub fn on_outcome(&mut self, peer: P, chunk: usize, outcome: ChunkOutcome) {
         match outcome {
-            ChunkOutcome::Kept => drop(self.missing.remove(&chunk)),
+            ChunkOutcome::Kept => {
+                self.missing.remove(&chunk);
+                self.idle_since = None;
+            }
             ChunkOutcome::Wrong => {
                 self.banned.insert(peer);
                 self.sources.remove(&peer);
             }
-            ChunkOutcome::Repeated | ChunkOutcome::Absent | ChunkOutcome::Failed => {}
+            ChunkOutcome::Repeated | ChunkOutcome::Absent | ChunkOutcome::Busy | ChunkOutcome::Failed => {}
         }
         let Some(source) = self.sources.get_mut(&peer) else { return };
         let Some(request) = source.requests.remove(&chunk) else { return };
@@ -255,6 +275,13 @@ impl<P: Copy + Ord> ChunkPlan<P> {
             ChunkOutcome::Kept => source.on_kept(request.is_late),
             ChunkOutcome::Repeated | ChunkOutcome::Wrong => {}
             ChunkOutcome::Absent => drop(self.sources.remove(&peer)),
+            ChunkOutcome::Busy => {
+                source.slow_down();
+                source.busy_in_a_row = source.busy_in_a_row.saturating_add(1);
+                if source.busy_in_a_row >= BUSY_MAX {
+                    self.sources.remove(&peer);
+                }
+            }
             ChunkOutcome::Failed => {
                 source.slow_down();
                 source.failures_in_a_row = source.failures_in_a_row.saturating_add(1);

@@ -1,8 +1,8 @@
-//! Long polling for blocks: decides when an ordinary node asks which hub, and when it demotes one.
+//! Long polling for blocks: decides when an ordinary node asks which hub, and when it deprioritises one.
 //!
 //! The node keeps one *poll* open at its first hub. A hub that has no block looks the same as a stalled chain, so the
-//! node also *probes* its other hubs when it is waiting. It demotes the first hub only if that hub fails or another one
-//! has more. In a stall the probes back off, and the open poll still delivers the next block at once.
+//! node also *probes* its other hubs when it is waiting. It deprioritises the first hub only if that hub fails or
+//! another one has more. In a stall the probes back off, and the open poll still delivers the next block at once.
 
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 
@@ -74,7 +74,7 @@ impl HubPoller {
         Some(hub)
     }
 
-    /// Ends the open poll. `tip` is the node's height after it applied the answer. Returns the hub to demote, if any.
+    /// Ends the open poll. `tip` is the node's height after it applied the answer. May return a hub to deprioritise.
     pub fn on_polled(&mut self, now: TimeMs, outcome: PollOutcome, tip: Height) -> Option<NodeId> {
         let OpenPoll { hub, since, after } = self.open.take()?;
         let busy = std::mem::take(&mut self.busy).saturating_add(1);
@@ -117,7 +117,7 @@ impl HubPoller {
         Some(hub)
     }
 
-    /// Records that a probe of `hub` delivered a new block that is `age_ms` old. Returns the hub to demote, if any.
+    /// Records that a probe of `hub` delivered a new block that is `age_ms` old. May return a hub to deprioritise.
     #[must_use]
     pub fn on_overtaken(&self, hub: NodeId, age_ms: u64) -> Option<NodeId> {
         self.open.map(|open| open.hub).filter(|polled| *polled != hub && age_ms >= LATE_BLOCK_MS)
@@ -147,16 +147,16 @@ mod tests {
         /// The delay of each block, in ms.
         delays_ms: Vec<u64>,
         requests: usize,
-        demoted: Vec<NodeId>,
+        deprioritised: Vec<NodeId>,
     }
 
     /// Follows a chain whose blocks appear at `times` through four hubs, until `end_ms`.
     fn run(conduct: [Conduct; 4], times: &[u64], end_ms: u64) -> Run {
         let (mut poller, mut hubs) = (HubPoller::default(), [0, 1, 2, 3].map(NodeId).to_vec());
-        let mut run = Run { delays_ms: Vec::new(), requests: 0, demoted: Vec::new() };
+        let mut run = Run { delays_ms: Vec::new(), requests: 0, deprioritised: Vec::new() };
         let (mut tip, mut open) = (0_usize, None);
         for ms in (0..end_ms).step_by(STEP_MS as usize) {
-            let (now, mut demoted) = (TimeMs(ms), None);
+            let (now, mut deprioritised) = (TimeMs(ms), None);
             let height_at = |hub: NodeId| match conduct[hub.0 as usize] {
                 Conduct::Honest => times.iter().filter(|time| **time <= ms).count(),
                 Conduct::Delays => times.iter().filter(|time| **time + 4_000 <= ms).count(),
@@ -176,20 +176,20 @@ mod tests {
                 };
                 if let Some(outcome) = outcome {
                     (tip, open) = (tip.max(height_at(hub)), None);
-                    demoted = poller.on_polled(now, outcome, Height(tip as u64));
+                    deprioritised = poller.on_polled(now, outcome, Height(tip as u64));
                 }
             }
             let is_waiting = ms >= times[..tip].last().unwrap_or(&0) + POLL_TIMEOUT_MS;
             if is_waiting && let Some(hub) = poller.probe(now, &hubs, Height(tip as u64)) {
                 run.requests += 1;
                 if height_at(hub) > tip {
-                    demoted = demoted.or_else(|| poller.on_overtaken(hub, ms - times[tip]));
+                    deprioritised = deprioritised.or_else(|| poller.on_overtaken(hub, ms - times[tip]));
                     tip = height_at(hub);
                 }
             }
-            if let Some(hub) = demoted {
+            if let Some(hub) = deprioritised {
                 hubs.sort_by_key(|other| *other == hub);
-                run.demoted.push(hub);
+                run.deprioritised.push(hub);
             }
             let delivered = run.delays_ms.len();
             run.delays_ms.extend(times[delivered..tip].iter().map(|time| ms - time));
@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn honest_hub_costs_one_request_per_block() {
         let run = run([Conduct::Honest; 4], &blocks(0, 20), 101_000);
-        assert_eq!((run.delays_ms, run.requests, run.demoted), (vec![0; 20], 21, vec![]));
+        assert_eq!((run.delays_ms, run.requests, run.deprioritised), (vec![0; 20], 21, vec![]));
     }
 
     #[test]
@@ -212,7 +212,7 @@ mod tests {
         use Conduct::{AnswersEarly, Delays, Honest, Refuses, Silent, Withholds};
         for faulty in [Refuses, Silent, Withholds, AnswersEarly, Delays] {
             let run = run([faulty, Honest, Honest, Honest], &blocks(0, 20), 101_000);
-            assert_eq!(run.demoted, [NodeId(0)], "{faulty:?}");
+            assert_eq!(run.deprioritised, [NodeId(0)], "{faulty:?}");
             assert!(BLOCK_MS + run.delays_ms[0] <= 10_000, "{faulty:?}: {:?}", run.delays_ms);
             assert_eq!(run.delays_ms[1..], [0; 19], "{faulty:?}");
         }
@@ -230,7 +230,7 @@ mod tests {
         let times = [blocks(0, 2), blocks(600_000, 2)].concat();
         let run = run([Conduct::Honest; 4], &times, 611_000);
         assert!(run.requests <= 611 / 4, "{} requests", run.requests);
-        assert!(run.demoted.is_empty());
+        assert!(run.deprioritised.is_empty());
         assert!(run.delays_ms.len() == 4 && run.delays_ms.iter().all(|delay_ms| *delay_ms <= STEP_MS));
     }
 
@@ -248,13 +248,13 @@ mod tests {
     }
 
     #[test]
-    fn busy_hub_is_asked_again_before_it_is_demoted() {
+    fn busy_hub_is_asked_again_before_it_is_deprioritised() {
         let (mut poller, hubs) = (HubPoller::default(), [0, 1].map(NodeId));
-        let demoted = [0, 500, 1_000, 1_500].map(|ms| {
+        let deprioritised = [0, 500, 1_000, 1_500].map(|ms| {
             assert_eq!(poller.poll(TimeMs(ms), &hubs, Height(0)), Some(NodeId(0)));
             poller.on_polled(TimeMs(ms), PollOutcome::Busy, Height(0))
         });
-        assert_eq!(demoted, [None, None, None, Some(NodeId(0))]);
+        assert_eq!(deprioritised, [None, None, None, Some(NodeId(0))]);
     }
 
     #[test]

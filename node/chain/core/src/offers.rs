@@ -1,5 +1,6 @@
 //! Snapshot discovery: decides which peers a joining node asks for a snapshot, and which offer it accepts.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_consensus::finality::snapshot::VerifiedManifest;
@@ -12,6 +13,9 @@ use crate::chunk_plan::{PER_SOURCE_MAX, SOURCES_MAX};
 pub const ASKED_MAX: usize = 32;
 /// Maximum number of attempts per peer. An attempt fails if the peer does not respond or no longer has its snapshot.
 pub const TRIES_MAX: usize = 3;
+/// Number of busy responses per peer that do not count as attempts. Together with [`TRIES_MAX`], it stays below the
+/// rate limit for manifests.
+const BUSY_MAX: usize = 12;
 /// Delay before a failed peer is asked again, in ms.
 pub const RETRY_MS: u64 = 500;
 /// Deadline for retrying a failed peer, in ms.
@@ -21,6 +25,9 @@ pub const RETRY_MS: u64 = 500;
 const RETRY_WITHIN_MS: u64 = 5_000;
 /// Time to wait for more offers after the first response, in ms.
 pub const GATHER_MS: u64 = 1_000;
+/// Time without a new chunk after which a download is abandoned for another offer, in ms. It doubles each time the same
+/// peers stall, so that a node does not restart its download forever when all peers are overloaded.
+const STALL_MS: u64 = 30_000;
 
 /// A snapshot offered by a peer, with a verified certificate.
 #[derive(Clone, Debug)]
@@ -72,27 +79,35 @@ enum Answer {
 #[derive(Clone, Debug)]
 struct PeerState {
     tries: usize,
+    busy: usize,
+    /// Number of downloads from this peer that were abandoned because they stalled.
+    stalls: u32,
+    /// Sequence number of this peer's last stall among those of all peers, or 0.
+    last_stall: u32,
     answer: Answer,
 }
 
 /// Collects the snapshot offers of a joining node's peers and selects one.
 ///
 /// Peers create their snapshots at different heights. Only the latest epoch and round among the offers is considered,
-/// because earlier validator sets have been replaced. Offers much older than the newest are also ignored, so that
-/// colluding peers cannot force an old snapshot on the node. Among the rest, the snapshot offered by the most peers
-/// wins, and ties go to the newest.
+/// because earlier validator sets have been replaced. Of those, only the least recently stalled peers count.
+/// Offers much older than the newest are also ignored, so that colluding peers cannot force an old snapshot on the
+/// node. Among the rest, the snapshot offered by the most peers wins. Ties are broken at random, so that nodes that
+/// start together do not all download from the same peer.
 #[derive(Clone, Debug)]
 pub struct Offers<P> {
     window_blocks: u64,
+    seed: u64,
     asked: BTreeMap<P, PeerState>,
     first_at: Option<TimeMs>,
 }
 
 impl<P: Copy + Ord> Offers<P> {
-    /// Creates an empty collection. `window_blocks` is how far a snapshot may be behind the newest offer.
+    /// Creates an empty collection. `window_blocks` is how far a snapshot may be behind the newest offer. `seed`
+    /// breaks ties, and must differ between nodes.
     #[must_use]
-    pub const fn new(window_blocks: u64) -> Self {
-        Self { window_blocks, asked: BTreeMap::new(), first_at: None }
+    pub const fn new(window_blocks: u64, seed: u64) -> Self {
+        Self { window_blocks, seed, asked: BTreeMap::new(), first_at: None }
     }
 
     /// Returns the peers to ask now. `connected` lists the candidates in order of preference. Report each response
@@ -107,7 +122,13 @@ impl<P: Copy + Ord> Offers<P> {
             }
             let is_new = !self.asked.contains_key(&peer) && self.asked.len() < ASKED_MAX;
             if is_new || self.asked.get(&peer).is_some_and(|one| one.may_try(now)) {
-                let one = self.asked.entry(peer).or_insert(PeerState { tries: 0, answer: Answer::Waiting });
+                let one = self.asked.entry(peer).or_insert(PeerState {
+                    tries: 0,
+                    busy: 0,
+                    stalls: 0,
+                    last_stall: 0,
+                    answer: Answer::Waiting,
+                });
                 one.tries = one.tries.saturating_add(1);
                 one.answer = Answer::Waiting;
                 chosen.push(peer);
@@ -132,6 +153,31 @@ impl<P: Copy + Ord> Offers<P> {
         if let Some(one) = self.asked.get_mut(&peer).filter(|one| !matches!(one.answer, Answer::Excluded)) {
             one.answer = Answer::Failed { at: now };
         }
+    }
+
+    /// Records that `peer` is overloaded. It is asked again, like a failed peer but with more retries.
+    pub fn on_busy(&mut self, now: TimeMs, peer: P) {
+        if let Some(one) = self.asked.get_mut(&peer).filter(|one| one.busy < BUSY_MAX) {
+            (one.busy, one.tries) = (one.busy.saturating_add(1), one.tries.saturating_sub(1));
+        }
+        self.on_failed(now, peer);
+    }
+
+    /// Returns whether to abandon the download of `content`, which has kept no chunk for `idle_ms`. If so,
+    /// [`Self::next_step`] selects another snapshot. The peers are not banned, because they may only be overloaded.
+    pub fn abandon_if_stalled(&mut self, content: Hash, idle_ms: u64) -> bool {
+        let sources = self.sources(content);
+        let stalls = sources.iter().filter_map(|peer| self.asked.get(peer)).map(|one| one.stalls).min().unwrap_or(0);
+        let latest = self.offers().map(|(.., offer)| offer.place()).max();
+        let has_other = self.offers().any(|(_, offered, offer)| offered != content && Some(offer.place()) == latest);
+        if !has_other || idle_ms < STALL_MS.saturating_mul(2_u64.saturating_pow(stalls)) {
+            return false;
+        }
+        let sequence = self.asked.values().map(|one| one.last_stall).max().unwrap_or(0).saturating_add(1);
+        for (_, one) in self.asked.iter_mut().filter(|(peer, _)| sources.contains(peer)) {
+            (one.stalls, one.last_stall) = (one.stalls.saturating_add(1), sequence);
+        }
+        true
     }
 
     /// Bans a peer that offered an uncertified snapshot or sent an invalid chunk.
@@ -213,18 +259,26 @@ impl<P: Copy + Ord> Offers<P> {
         })
     }
 
+    /// Returns the offers of the latest epoch and round from the least recently stalled peers.
+    fn candidates(&self) -> Vec<(P, Hash, &Offer)> {
+        let last_stall = |peer: &P| self.asked.get(peer).map(|one| one.last_stall);
+        let rank = |(peer, _, offer): &(P, Hash, &Offer)| (offer.place(), Reverse(last_stall(peer)));
+        let best = self.offers().map(|one| rank(&one)).max();
+        self.offers().filter(|one| Some(rank(one)) == best).collect()
+    }
+
     fn best(&self) -> Option<(Hash, &Offer)> {
-        let place = self.offers().map(|(.., offer)| offer.place()).max()?;
-        let in_place: Vec<_> = self.offers().filter(|(.., offer)| offer.place() == place).collect();
-        let newest = in_place.iter().map(|(.., offer)| offer.height()).max()?;
+        let candidates = self.candidates();
+        let newest = candidates.iter().map(|(.., offer)| offer.height()).max()?;
         let oldest = Height(newest.0.saturating_sub(self.window_blocks));
-        let contents: BTreeSet<Hash> = in_place.iter().map(|(_, content, _)| *content).collect();
+        let contents: BTreeSet<Hash> = candidates.iter().map(|(_, content, _)| *content).collect();
         let worth = |content: &Hash| {
-            let of = || in_place.iter().filter(|(_, offered, offer)| offered == content && offer.height() >= oldest);
-            Some((of().count(), of().next()?.2.height()))
+            let sources =
+                candidates.iter().filter(|(_, offered, offer)| offered == content && offer.height() >= oldest);
+            (sources.count(), Hash::derive("mesh30k snapshot choice v1", &[&self.seed.to_be_bytes(), &content.0]))
         };
         let best = contents.into_iter().max_by_key(worth)?;
-        Some((best, in_place.iter().find(|(_, content, _)| *content == best)?.2))
+        Some((best, candidates.iter().find(|(_, content, _)| *content == best)?.2))
     }
 }
 

@@ -10,6 +10,8 @@ mod rate_limit;
 pub use puzzle::{Puzzle, Solution};
 pub use rate_limit::DIFFICULTY_FACTOR_MAX;
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
 use bytes::Bytes;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::execute::check;
@@ -66,7 +68,7 @@ impl SponsorQueue {
 /// Processes sponsorship requests sequentially.
 pub(crate) struct SponsorService {
     asked: mpsc::Receiver<PendingRequest>,
-    limiter: SponsorRateLimiter,
+    limiter: Arc<Mutex<SponsorRateLimiter>>,
     ledger: LedgerHandle,
     /// The key of the validator's account, which pays the fees.
     key: SecretKey,
@@ -74,18 +76,19 @@ pub(crate) struct SponsorService {
 
 impl SponsorService {
     pub(crate) fn new(asked: mpsc::Receiver<PendingRequest>, ledger: LedgerHandle, key: SecretKey) -> Self {
-        Self { asked, limiter: SponsorRateLimiter::default(), ledger, key }
+        Self { asked, limiter: Arc::default(), ledger, key }
     }
 
     /// Runs until the request queue closes.
     pub(crate) async fn run(&mut self) {
         while let Some(PendingRequest { peer, request, reply, pass }) = self.asked.recv().await {
             let (ledger, examined) = (self.ledger.clone(), self.examine(peer, request).await);
+            let limiter = Arc::clone(&self.limiter);
             // Spawn a task so that a slow dial-back delays no other request. The rate limiter bounds the number of
             // concurrent dial-backs.
             supervise::spawn("sponsoring", async move {
                 let answer = match examined {
-                    Ok(Examined::Earned(asker, signed)) => pay(&ledger, &asker, *signed).await,
+                    Ok(Examined::Earned(asker, signed)) => pay(&ledger, &limiter, &asker, *signed).await,
                     Ok(Examined::MoreWorkRequired { tries }) => Ok(SponsorAnswer::MoreWorkRequired { tries }),
                     Err(reason) => Err(reason),
                 };
@@ -102,7 +105,7 @@ impl SponsorService {
     }
 
     /// Validates a request, running the cheapest checks first. The error is the refusal message.
-    async fn examine(&mut self, peer: PeerId, request: SponsorRequest) -> Result<Examined, String> {
+    async fn examine(&self, peer: PeerId, request: SponsorRequest) -> Result<Examined, String> {
         let SponsorRequest { mut signed, solution } = request;
         if self.ledger.validator().is_none() {
             return Err("this node is not a validator".to_owned());
@@ -114,6 +117,8 @@ impl SponsorService {
             return Err("the transaction names a different sponsor".to_owned());
         }
         let terms = self.ledger.read(terms).map_err(|error| error.to_string())?;
+        let quota = quota(&self.ledger)?;
+        locked(&self.limiter).check_quota(clock::monotonic(), quota).map_err(|declined| declined.to_string())?;
         // The rate limit is per IP address prefix, and a relay would hide the requester's address.
         let info = self
             .ledger
@@ -122,7 +127,9 @@ impl SponsorService {
             .filter(|info| !info.is_relayed())
             .ok_or("sponsorship needs a direct connection, not a relayed one")?;
         let prefix = AddressPrefix::of(&info.address);
-        match self.limiter.take(clock::monotonic(), prefix, solution.map_or(0, |solution| solution.tries), terms) {
+        let tries = solution.map_or(0, |solution| solution.tries);
+        let taken = locked(&self.limiter).take(clock::monotonic(), prefix, tries, terms);
+        match taken {
             Ok(()) => {}
             Err(Declined::MoreWorkRequired { tries }) => return Ok(Examined::MoreWorkRequired { tries }),
             Err(declined) => return Err(declined.to_string()),
@@ -135,7 +142,6 @@ impl SponsorService {
         if terms.tries > 0 {
             check_work(&self.ledger, &signed.tx, solution, now).await?;
         }
-        self.limiter.on_sponsored(clock::monotonic());
         Ok(Examined::Earned(info, signed))
     }
 }
@@ -148,9 +154,25 @@ enum Examined {
     },
 }
 
-async fn pay(ledger: &LedgerHandle, asker: &PeerInfo, signed: SignedTransaction) -> Result<SponsorAnswer, String> {
+fn locked(limiter: &Mutex<SponsorRateLimiter>) -> MutexGuard<'_, SponsorRateLimiter> {
+    limiter.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn quota(ledger: &LedgerHandle) -> Result<u64, String> {
+    ledger.read(|state| query::parameter(state, Parameter::SponsoredPerMinute)).map_err(|error| error.to_string())
+}
+
+/// Submits the transaction. The quota is charged only after the dial-back, so a slow or failed one holds no slot.
+async fn pay(
+    ledger: &LedgerHandle,
+    limiter: &Mutex<SponsorRateLimiter>,
+    asker: &PeerInfo,
+    signed: SignedTransaction,
+) -> Result<SponsorAnswer, String> {
     check_addresses(ledger, asker, &signed.tx).await?;
-    match ledger.submit(signed) {
+    let (quota, key) = (quota(ledger)?, (signed.tx.account, signed.tx.nonce));
+    let submitted = locked(limiter).submit_within_quota(clock::monotonic(), quota, key, || ledger.submit(signed));
+    match submitted.map_err(|declined| declined.to_string())? {
         Ok(id) => Ok(SponsorAnswer::Sponsored(id)),
         Err(error @ SubmitError::Rejected(_)) => Err(error.to_string()),
         Err(error) => Err(format!("temporarily unavailable: {error}")),

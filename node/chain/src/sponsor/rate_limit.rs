@@ -1,13 +1,16 @@
-//! Rate limiting of sponsored registrations: an hourly limit per address prefix, and a proof-of-work difficulty that
-//! rises with load.
+//! Rate limiting of sponsored registrations: an hourly limit per address prefix, the ledger's limit per minute, and a
+//! proof-of-work difficulty that rises with load.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use mesh30k_ledger::types::TimeMs;
+use mesh30k_ledger::types::{AccountId, TimeMs};
 use mesh30k_p2p::AddressPrefix;
 
 const HOUR_MS: u64 = 3_600_000;
 const MINUTE_MS: u64 = 60_000;
+/// The window in which the ledger's limit per minute is applied. The ledger counts a registration when a block includes
+/// it, so the window has a margin for that delay.
+const QUOTA_WINDOW_MS: u64 = MINUTE_MS + 5_000;
 /// Baseline rate of registrations per minute. Above it, the puzzle difficulty doubles each time the rate doubles.
 const BASELINE_PER_MINUTE: usize = 10;
 /// Maximum puzzle difficulty, as a multiple of the base difficulty set by governance. At this difficulty, a small
@@ -44,6 +47,11 @@ pub(super) enum Declined {
          try another validator, or try again within an hour"
     )]
     Prefix { prefix: AddressPrefix, limit: u64 },
+    #[error(
+        "many nodes are registering, and each validator sponsors at most {limit} per minute; \
+         the node retries automatically"
+    )]
+    Quota { limit: u64 },
     #[error("the registration rate is high, so the puzzle now requires {tries} attempts")]
     MoreWorkRequired { tries: u64 },
 }
@@ -54,11 +62,25 @@ pub(super) struct SponsorRateLimiter {
     /// Admitted requests, oldest first.
     taken: VecDeque<(TimeMs, AddressPrefix)>,
     of_prefix: BTreeMap<AddressPrefix, u64>,
-    /// Times of recent sponsorships, oldest first.
-    sponsored: VecDeque<TimeMs>,
+    /// The time, account and nonce of the sponsorships in the last [`QUOTA_WINDOW_MS`], oldest first. The quota bounds
+    /// their number.
+    sponsored: VecDeque<(TimeMs, (AccountId, u64))>,
 }
 
 impl SponsorRateLimiter {
+    /// Checks the ledger parameter `sponsored_per_minute`. The ledger would reject a registration above it, but the
+    /// validator would still pay the fee, and the node would lose its nonce and its proof of work.
+    ///
+    /// # Errors
+    /// Returns [`Declined::Quota`].
+    pub(super) fn check_quota(&self, now: TimeMs, limit: u64) -> Result<(), Declined> {
+        if (self.sponsored_within(now, QUOTA_WINDOW_MS) as u64) < limit {
+            Ok(())
+        } else {
+            Err(Declined::Quota { limit })
+        }
+    }
+
     /// Admits a request. `tries` is the claimed difficulty of its puzzle solution. An admitted request counts against
     /// the limit even if it is rejected later.
     ///
@@ -85,19 +107,41 @@ impl SponsorRateLimiter {
         Ok(())
     }
 
+    /// Calls `submit` if the quota allows it, and returns its result. Only a successful submission counts, and each
+    /// `key` (account and nonce) counts once per window, so a replayed request cannot use up the quota.
+    ///
+    /// # Errors
+    /// Returns [`Declined::Quota`].
+    pub(super) fn submit_within_quota<T, E>(
+        &mut self,
+        now: TimeMs,
+        limit: u64,
+        key: (AccountId, u64),
+        submit: impl FnOnce() -> Result<T, E>,
+    ) -> Result<Result<T, E>, Declined> {
+        if self.sponsored.iter().any(|(at, known)| *known == key && now.since_ms(*at) < QUOTA_WINDOW_MS) {
+            return Ok(submit());
+        }
+        self.check_quota(now, limit)?;
+        Ok(submit().inspect(|_| self.on_sponsored(now, key)))
+    }
+
     /// Records a granted sponsorship. Only granted sponsorships raise the difficulty; otherwise an attacker could raise
     /// it for free by sending invalid solutions.
-    pub(super) fn on_sponsored(&mut self, now: TimeMs) {
-        if (self.sponsored.len() / BASELINE_PER_MINUTE) as u64 >= DIFFICULTY_FACTOR_MAX {
+    fn on_sponsored(&mut self, now: TimeMs, key: (AccountId, u64)) {
+        while self.sponsored.front().is_some_and(|(at, _)| now.since_ms(*at) >= QUOTA_WINDOW_MS) {
             self.sponsored.pop_front();
         }
-        self.sponsored.push_back(now);
+        self.sponsored.push_back((now, key));
+    }
+
+    fn sponsored_within(&self, now: TimeMs, window_ms: u64) -> usize {
+        self.sponsored.len().saturating_sub(self.sponsored.partition_point(|(at, _)| now.since_ms(*at) >= window_ms))
     }
 
     /// Returns the current difficulty multiplier.
     fn difficulty_factor(&self, now: TimeMs) -> u64 {
-        let older = self.sponsored.partition_point(|at| now.since_ms(*at) >= MINUTE_MS);
-        let doublings = (self.sponsored.len().saturating_sub(older) / BASELINE_PER_MINUTE).checked_ilog2();
+        let doublings = (self.sponsored_within(now, MINUTE_MS) / BASELINE_PER_MINUTE).checked_ilog2();
         doublings.map_or(1, |doublings| 2_u64.saturating_pow(doublings)).min(DIFFICULTY_FACTOR_MAX)
     }
 

@@ -255,7 +255,8 @@ pub(crate) const KEYS: &[Key] = &[
         "256",
         "",
         "A node that is this many blocks behind syncs from a certified snapshot and skips the history. \
-         Snapshots that this node serves are at most a quarter of this many blocks old.",
+         This node replaces the snapshot that it serves after a quarter of this many blocks. \
+         Downloads in progress can postpone that by up to ten minutes.",
     ),
     key(
         "ledger.archive",

@@ -154,7 +154,7 @@ pub(crate) async fn run(me: NodeId, ledger: &dyn MeshLedger, post: &MeshTranspor
     }
 }
 
-/// Returns an ordinary node's time sources. Their order does not depend on connections or demotions, so it is stable.
+/// Returns an ordinary node's time sources. Their order does not depend on connections or priority, so it is stable.
 fn hubs_of(me: NodeId, post: &MeshTransport) -> Vec<NodeId> {
     let (roster, validators) = (post.roster().load(), post.roster().validators());
     roster.hubs_of(me, &validators).filter(|hub| *hub != me).take(HUB_SOURCES_MAX).collect()

@@ -12,7 +12,7 @@
 //! synced that record, and then submits its addresses and agents itself, free of charge.
 //!
 //! Registration is idempotent: each attempt starts from the ledger's current state. Failed attempts are retried with
-//! exponential backoff, against a different validator each time.
+//! exponential backoff and jitter, against a different validator each time.
 
 mod batch;
 mod proof_of_work;
@@ -31,13 +31,13 @@ use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AccountId, AgentClass, Capabilities, Declaration, Hash, NodeId, Region};
-use mesh30k_p2p::{Control, PeerId};
+use mesh30k_p2p::{Backoff, Control, PeerId};
 use mesh30k_runtime::{clock, lanes, shared_tick};
 use tokio_util::sync::CancellationToken;
 
 use self::batch::AgentBatch;
 use self::proof_of_work::ProofOfWork;
-use self::upkeep::{AddressWatch, Backoff};
+use self::upkeep::{AddressWatch, UpdateThrottle};
 use crate::reachability::ReachabilityWatch;
 
 /// Finality timeout, after which a registration is resubmitted.
@@ -54,6 +54,12 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Time for which a new member of a private mesh waits for its addresses before it registers its agents. A dial-back
 /// that takes longer is probably blocked by NAT.
 const ADDRESS_WAIT: Duration = Duration::from_millis(500);
+
+/// Returns the pauses between a node's attempts to register. `seed` must differ between nodes.
+#[must_use]
+pub fn retry_backoff(seed: u64) -> Backoff {
+    Backoff::new(RETRY_PAUSE, RETRY_PAUSE_MAX, seed)
+}
 
 /// The information that a host registers on the ledger.
 #[derive(Clone, Debug)]
@@ -102,11 +108,11 @@ pub struct Registrar {
     work: ProofOfWork,
     attempt: usize,
     addresses: AddressWatch,
-    more_agents: Backoff,
+    more_agents: UpdateThrottle,
     /// Set until a member of a private mesh has tried to publish its addresses ahead of its agents.
     addresses_go_first: bool,
-    new_region: Backoff,
-    volunteering: Backoff,
+    new_region: UpdateThrottle,
+    volunteering: UpdateThrottle,
 }
 
 impl Registrar {
@@ -114,7 +120,7 @@ impl Registrar {
     #[must_use]
     pub fn new(ledger: LedgerHandle, control: Control, identity: Arc<NodeIdentity>, profile: HostProfile) -> Self {
         let (batch, work) = (AgentBatch::default(), ProofOfWork::default());
-        let (addresses, more_agents) = (AddressWatch::new(control.is_private()), Backoff::default());
+        let (addresses, more_agents) = (AddressWatch::new(control.is_private()), UpdateThrottle::default());
         let addresses_go_first = control.is_private();
         Self {
             ledger,
@@ -123,12 +129,13 @@ impl Registrar {
             profile,
             batch,
             work,
-            attempt: 0,
+            // Start at a random validator, or all new nodes would ask the same one first.
+            attempt: getrandom::u32().unwrap_or(0) as usize,
             addresses,
             more_agents,
             addresses_go_first,
-            new_region: Backoff::default(),
-            volunteering: Backoff::default(),
+            new_region: UpdateThrottle::default(),
+            volunteering: UpdateThrottle::default(),
         }
     }
 
@@ -136,19 +143,18 @@ impl Registrar {
     ///
     /// This is idempotent. `failed` is called with the reason for each failed attempt.
     pub async fn join(&mut self, failed: impl Fn(String)) -> Joined {
-        let mut pause = RETRY_PAUSE;
+        let mut backoff = retry_backoff(getrandom::u64().unwrap_or(0));
         loop {
             match self.registration() {
                 Ok(Registration { node: Some(node), agents, agents_max, .. }) if agents >= self.wanted(agents_max) => {
                     return Joined { node, agents };
                 }
                 Ok(registration) => match self.register(registration).await {
-                    Ok(()) => pause = RETRY_PAUSE,
+                    Ok(()) => backoff.reset(),
                     Err(reason) => {
                         tracing::warn!(%reason, "registration failed; retrying");
                         failed(reason);
-                        tokio::time::sleep(pause).await;
-                        pause = pause.saturating_mul(2).min(RETRY_PAUSE_MAX);
+                        tokio::time::sleep(backoff.next_delay()).await;
                     }
                 },
                 Err(error) => {

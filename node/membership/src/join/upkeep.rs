@@ -15,14 +15,14 @@ const PAUSE_MS: u64 = 60_000;
 /// Maximum delay between attempts. The backoff resets after an idle time of this length.
 const PAUSE_MAX_MS: u64 = 3_600_000;
 
-/// Exponential backoff.
+/// Limits repeated updates of the ledger record, with exponential backoff.
 #[derive(Debug, Default)]
-pub(super) struct Backoff {
+pub(super) struct UpdateThrottle {
     last: Option<TimeMs>,
     pause_ms: u64,
 }
 
-impl Backoff {
+impl UpdateThrottle {
     /// Returns whether an attempt is allowed now, and if so records it.
     pub(super) fn allows(&mut self, now: TimeMs) -> bool {
         let since_ms = self.last.map_or(u64::MAX, |last| now.since_ms(last));
@@ -41,7 +41,7 @@ impl Backoff {
 pub(super) struct AddressWatch {
     seen: Option<Vec<String>>,
     since: TimeMs,
-    pace: Backoff,
+    pace: UpdateThrottle,
     is_private: bool,
 }
 
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn frequent_updates_back_off() {
-        let mut pace = Backoff::default();
+        let mut pace = UpdateThrottle::default();
         let tries: Vec<u64> = (0..86_400).filter(|second| pace.allows(TimeMs(second * 1_000))).collect();
         assert_eq!(tries[..5], [0, 60, 180, 420, 900]);
         assert!(tries.len() < 32, "{} in a day", tries.len());

@@ -32,7 +32,7 @@ use futures::future::join_all;
 use mesh30k_api::status::NatKind;
 use mesh30k_chain::LedgerHandle;
 use mesh30k_config::P2pSettings;
-use mesh30k_p2p::{AcceptError, Control, DIAL_BACK_TIMEOUT, PeerId, PeerInfo, ip_of, port_of};
+use mesh30k_p2p::{AcceptError, Backoff, Control, DIAL_BACK_TIMEOUT, PeerId, PeerInfo, ip_of, port_of};
 use mesh30k_runtime::hubs::Hubs;
 use mesh30k_runtime::supervise::spawn_restarted;
 use mesh30k_runtime::{lanes, shared_tick};
@@ -48,7 +48,7 @@ use self::wire::DialBackResponse;
 
 /// Number of validators asked per check. Two are needed to determine the NAT type.
 const WITNESSES: usize = 2;
-/// Retry interval until the first result arrives. It is short because registration waits for that result.
+/// Retry interval until a witness is connected. It is short because registration waits for the first result.
 const ASK_SOON: Duration = Duration::from_millis(250);
 /// Recheck interval after the result has changed. Packet loss can cause a wrong result, and a quick recheck corrects it
 /// before it reaches the ledger.
@@ -60,6 +60,14 @@ const ASK_SELDOM: Duration = Duration::from_secs(600);
 
 /// Watches the latest dial-back result. It is `None` until a validator has answered.
 pub type ReachabilityWatch = watch::Receiver<Option<Reachability>>;
+
+/// Returns the pauses after witnesses have refused a node's first check. `seed` must differ between nodes.
+///
+/// Without backoff, a node that a busy witness refuses would use up its rate limit there within seconds.
+#[must_use]
+pub fn refusal_backoff(seed: u64) -> Backoff {
+    Backoff::new(ASK_SOON, ASK_AGAIN.saturating_mul(2), seed)
+}
 
 /// Starts the dial-back client and server.
 pub fn start(
@@ -111,11 +119,14 @@ impl DialBackClient {
         // Spread nodes across the validators. A node keeps using the same validators while they answer.
         let mut first = self.control.local_peer_id().to_bytes().pop().map_or(0, usize::from);
         let (mut mapping, hubs) = (None, self.ledger.shared_roster().hubs());
+        let mut refusals = refusal_backoff(getrandom::u64().unwrap_or(0));
         loop {
+            let has_witness = self.witnesses(first).is_some();
             let Some(finding) = self.find(first, &mut mapping).await else {
                 first = first.wrapping_add(1);
                 let is_known = self.found.borrow().is_some();
-                shared_tick::sleep(if is_known { ASK_AGAIN } else { ASK_SOON }).await;
+                let pause = if has_witness { refusals.next_delay() } else { ASK_SOON };
+                shared_tick::sleep(if is_known { ASK_AGAIN } else { pause }).await;
                 continue;
             };
             // If the command queue is full, the next check retries.
@@ -217,5 +228,21 @@ impl DialBackClient {
         // If the validator dialled this node by DNS name, it has no observed IP address and cannot test the ports.
         // Discard its answer.
         (answer.observed.is_some() || matches!(question, DialBackRequest::Announced(_))).then_some(answer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_runtime::access::DIAL_BACK;
+
+    use super::*;
+
+    #[test]
+    fn refused_node_stays_within_dial_back_rate_limit() {
+        for seed in 0..1_000 {
+            let mut backoff = refusal_backoff(seed);
+            let elapsed: Duration = (0..DIAL_BACK.quota.per_minute).map(|_| backoff.next_delay()).sum();
+            assert!(elapsed >= Duration::from_secs(60), "{elapsed:?} with seed {seed}");
+        }
     }
 }

@@ -35,7 +35,13 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Starts a host with these regular hubs, best first. It runs until the runtime is dropped.
 ///
 /// A host of another sector only has a real node as its outside hub, so it sends no heartbeats and polls no blocks.
-pub(super) async fn start(world: &Arc<World>, id: NodeId, hubs: Vec<NodeId>, tip: Height) -> Result<()> {
+/// Without a `tip`, the caller starts [`poll_blocks`] once the host has caught up.
+pub(super) async fn start(
+    world: &Arc<World>,
+    id: NodeId,
+    hubs: Vec<NodeId>,
+    tip: Option<Height>,
+) -> Result<Arc<GeneratedNode>> {
     let roster = world.roster.load();
     let real = || hubs.iter().copied().filter(|hub| is_real(*hub));
     let plan = ConnectionPlan {
@@ -51,17 +57,19 @@ pub(super) async fn start(world: &Arc<World>, id: NodeId, hubs: Vec<NodeId>, tip
         let (feed, news) = watch::channel(SectorFeed::default());
         let sources = real().take(TIME_SOURCES).collect();
         tokio::spawn(Arc::clone(&node).ask_for_time(sources, ControlRequest::MeshClock));
-        tokio::spawn(poll_blocks(Arc::clone(&node), first, tip));
+        if let Some(tip) = tip {
+            tokio::spawn(poll_blocks(Arc::clone(&node), first, tip));
+        }
         tokio::spawn(poll_feed(Arc::clone(&node), first, agent, feed));
         tokio::spawn(send_heartbeats(Arc::clone(&node), first, agent, news));
         tokio::spawn(answer_probes(Arc::clone(&node), node.control.accept(lanes::EVENT)?));
         tokio::spawn(answer_pings(Arc::clone(&node), node.control.accept(lanes::CONTROL)?));
     }
-    tokio::spawn(poll_health(node, hubs));
-    Ok(())
+    tokio::spawn(poll_health(Arc::clone(&node), hubs));
+    Ok(node)
 }
 
-async fn poll_blocks(node: Arc<GeneratedNode>, hub: NodeId, mut after: Height) {
+pub(super) async fn poll_blocks(node: Arc<GeneratedNode>, hub: NodeId, mut after: Height) {
     let sync = async |request: SyncRequest| {
         let bytes = node.request(hub, lanes::SYNC, encode(&request).into()).await?;
         decode::<SyncAnswer>(&bytes, bytes.len()).ok()

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use mesh30k_chain::RosterTopology;
@@ -52,7 +52,8 @@ pub(super) struct GeneratedNode {
 }
 
 impl GeneratedNode {
-    /// Starts a swarm that follows `plan` and relays `topics`. Only a hub listens.
+    /// Starts a swarm that follows `plan` and relays `topics`. Only a hub listens. A joining node is not on
+    /// the roster, and `id` only selects its key.
     pub(super) async fn start(
         world: &Arc<World>,
         id: NodeId,
@@ -60,11 +61,13 @@ impl GeneratedNode {
         topics: &[&str],
     ) -> Result<Arc<Self>> {
         let (key, roster) = (key_of(id), world.roster.load());
-        let entry = roster.nodes.get(&id).with_context(|| format!("node {id} is not on the ledger"))?;
         let mut config = Config::new(network_name(&world.context), keypair_from_seed(key.to_seed())?, id.0);
-        config.listen.extend(entry.addresses().filter(|_| !plan.is_ordinary));
+        if let Some(entry) = roster.nodes.get(&id).filter(|_| !plan.is_ordinary) {
+            config.listen.extend(entry.addresses());
+        }
         config.classifier = world.roster.classifier();
-        config.topology = Arc::new(RosterTopology { roster: world.roster.clone(), own: entry.peer });
+        config.topology =
+            Arc::new(RosterTopology { roster: world.roster.clone(), own: config.keypair.public().to_peer_id() });
         config.wanted_peers = 0;
         let (control, events) = mesh30k_p2p::spawn(config)?;
         control.listen_at_relays(plan.is_ordinary)?;

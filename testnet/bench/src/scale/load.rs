@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use super::generated_host::{self, HEARTBEAT_EVERY};
 use super::generated_hub::GeneratedHub;
-use super::generated_node::{CLOCK_EVERY, TIME_SOURCES, World, mesh_now};
+use super::generated_node::{CLOCK_EVERY, GeneratedNode, TIME_SOURCES, World, mesh_now};
 use super::generated_sector::GeneratedSector;
 use super::population::{Population, REAL_HUBS, VALIDATORS, is_real};
 use super::tally::{Served, Tally, Work};
@@ -28,10 +28,10 @@ pub(super) struct Load {
     hubs: Vec<GeneratedHub>,
     /// Number of hubs that relay gossip.
     relays: usize,
-    /// Number of running hosts of the real sector.
-    hosts: usize,
+    /// The hosts of the real sector.
+    pub(super) hosts: Vec<Arc<GeneratedNode>>,
     pub(super) world: Arc<World>,
-    runtime: Runtime,
+    pub(super) runtime: Runtime,
 }
 
 impl Load {
@@ -55,7 +55,7 @@ impl Load {
                 )))?);
             }
         }
-        Ok(Self { hubs, relays: relays.len(), hosts: 0, world, runtime })
+        Ok(Self { hubs, relays: relays.len(), hosts: Vec::new(), world, runtime })
     }
 
     /// Starts every ordinary node that has a real node among its regular hubs. They poll for the blocks after `tip`.
@@ -63,15 +63,15 @@ impl Load {
         for id in population.generated().map(NodeId) {
             let hubs = self.hubs_of(id);
             if !population.generated_hubs().contains(&id.0) && hubs.iter().copied().any(is_real) {
-                self.hosts += usize::from(population.real_sector_ordinary().contains(&id.0));
-                self.runtime.block_on(paced(generated_host::start(&self.world, id, hubs, tip)))?;
+                let host = self.runtime.block_on(paced(generated_host::start(&self.world, id, hubs, Some(tip))))?;
+                self.hosts.extend(population.real_sector_ordinary().contains(&id.0).then_some(host));
             }
         }
         Ok(())
     }
 
     /// Returns a node's regular hubs, best first.
-    fn hubs_of(&self, node: NodeId) -> Vec<NodeId> {
+    pub(super) fn hubs_of(&self, node: NodeId) -> Vec<NodeId> {
         let (roster, validators) = (self.world.roster.load(), self.world.roster.validators());
         roster.hubs_of(node, &validators).take(HUBS_KEPT).collect()
     }
@@ -88,7 +88,7 @@ impl Load {
         // One round of each kind of work may fall outside the measurement.
         let rounds = |every: Duration| (elapsed.div_duration_f64(every) - 1.0).max(0.0);
         let micros = |us: i64| Duration::from_micros(us.unsigned_abs());
-        let (hubs, hosts, blocks) = (self.hubs.len() as f64, self.hosts as f64, blocks.saturating_sub(1) as f64);
+        let (hubs, hosts, blocks) = (self.hubs.len() as f64, self.hosts.len() as f64, blocks.saturating_sub(1) as f64);
         let sectors = self.world.roster.load().sectors.len();
         let summaries = sectors.saturating_sub(1) as f64 * elapsed.div_duration_f64(micros(summary_period_us(sectors)));
         let expected = [

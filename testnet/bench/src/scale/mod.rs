@@ -22,6 +22,8 @@ mod plot;
 mod population;
 mod real_nodes;
 mod report;
+mod surge;
+mod surge_node;
 mod tally;
 
 use std::path::{Path, PathBuf};
@@ -43,6 +45,7 @@ use self::population::{Population, REAL_HUBS, REAL_ORDINARY, VALIDATORS};
 use self::real_nodes::RealNodes;
 pub use self::report::ScaleReport;
 use self::report::{Cost, Role, SizeReport};
+use self::surge::Surge;
 use self::tally::Work;
 use crate::folder::Folder;
 use crate::program;
@@ -71,6 +74,9 @@ pub struct ScaleArgs {
     /// Duration of each measurement in seconds.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(30..=3_600))]
     seconds: u64,
+    /// After each measurement, let this many nodes wake within a minute, and then as many join.
+    #[arg(long, value_name = "NODES", value_parser = clap::value_parser!(u32).range(1..=2_000))]
+    surge: Option<u32>,
     /// After each measurement, kill a hub and time a payment through one of its nodes.
     #[arg(long)]
     kill_hub: bool,
@@ -142,8 +148,20 @@ impl ScaleArgs {
         load.check(&served, elapsed, real.height()?.0.saturating_sub(height.0))?;
         let [first_placement_ms, repeated_placement_ms] = placement_ms(&real, stop)?;
         load.world.tally.take().check(Work::Search, if sectors > 1 { 1.0 } else { 0.0 })?;
+        let surge = self.surge.map(|nodes| Surge { nodes, real: &real, load: &load, stop }.run(population));
+        let surges = surge.transpose()?.unwrap_or_default();
+        real.check_running()?;
         let hub_failover_s = self.kill_hub.then(|| hub_failover_s(&mut real)).transpose()?;
-        Ok(SizeReport { nodes, sectors, costs, served, first_placement_ms, repeated_placement_ms, hub_failover_s })
+        Ok(SizeReport {
+            nodes,
+            sectors,
+            costs,
+            served,
+            first_placement_ms,
+            repeated_placement_ms,
+            hub_failover_s,
+            surges,
+        })
     }
 }
 

@@ -64,6 +64,12 @@ impl RealNodes {
         let mut layout = Layout::create(dir, Size::new(count, VALIDATORS.count(), u32::try_from(count)?)?)?;
         // The hubs are not running while the agents register, and must not be replaced for that.
         layout.genesis.parameters.0.insert(Parameter::SectorLostAfterMs, PERIOD_MS);
+        // A surge of joining nodes must meet the limit of a public network.
+        layout
+            .genesis
+            .parameters
+            .0
+            .insert(Parameter::SponsoredPerMinute, Parameter::SponsoredPerMinute.default_value());
         layout.genesis.nodes = layout.nodes.iter().map(genesis_node).collect::<Result<_>>()?;
         layout.nodes.iter().try_for_each(configure)?;
         let mut ports = Ports::default();

@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result};
 use serde::Serialize;
 
 use super::plot::{self, Series};
+use super::surge::SurgeReport;
 use super::tally::Served;
 
 /// The role of a real node, in the order of the tables.
@@ -68,6 +69,8 @@ pub(super) struct SizeReport {
     pub(super) repeated_placement_ms: f64,
     /// Time from killing an ordinary node's first hub until a payment through that node is final there.
     pub(super) hub_failover_s: Option<f64>,
+    /// The phases of `--surge`.
+    pub(super) surges: Vec<SurgeReport>,
 }
 
 impl SizeReport {
@@ -84,7 +87,8 @@ pub struct ScaleReport {
 }
 
 impl ScaleReport {
-    /// Returns two Markdown tables: the costs of the busiest node of each role, and the times at an ordinary node.
+    /// Returns two Markdown tables: the costs of the busiest node of each role, and the times at an ordinary node. A
+    /// third one follows after a surge.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let titles = METRICS.map(|metric| metric.title).join(" | ");
@@ -103,6 +107,10 @@ impl ScaleReport {
             let (first, repeated) = (size.first_placement_ms, size.repeated_placement_ms);
             format!("| {} | {first:.1} | {repeated:.1} | {failover} |", size.nodes)
         }));
+        if self.sizes.iter().any(|size| !size.surges.is_empty()) {
+            lines.extend([""].into_iter().chain(SurgeReport::HEAD).map(str::to_owned));
+            lines.extend(self.sizes.iter().flat_map(|size| size.surges.iter().map(|surge| surge.row(size.nodes))));
+        }
         lines
     }
 

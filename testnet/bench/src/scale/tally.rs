@@ -29,6 +29,8 @@ pub(super) enum Work {
     Summary,
     /// A placement request that a generated hub answered.
     Search,
+    /// A request of a node that wakes or joins.
+    SurgeRequest,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize)]
@@ -42,6 +44,11 @@ struct Outcomes {
 pub(super) struct Served(BTreeMap<Work, Outcomes>);
 
 impl Served {
+    /// Returns how often `work` failed.
+    pub(super) fn failed(&self, work: Work) -> u64 {
+        self.0.get(&work).map_or(0, |outcomes| outcomes.failed)
+    }
+
     /// Fails if `work` succeeded much less often than `expected`, or failed often.
     pub(super) fn check(&self, work: Work, expected: f64) -> Result<()> {
         let Outcomes { succeeded, failed } = self.0.get(&work).copied().unwrap_or_default();

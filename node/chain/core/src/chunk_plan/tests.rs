@@ -241,3 +241,36 @@ fn source_count_is_limited() {
     assert_eq!((0..SOURCES_MAX + 3).filter(|&n| plan.add_source(n)).count(), SOURCES_MAX);
     assert!(plan.add_source(0), "it is one already");
 }
+
+/// Answers every due request with `outcome`, and returns their number.
+fn answer_all(plan: &mut ChunkPlan<char>, outcome: ChunkOutcome) -> usize {
+    let asks = plan.due(TimeMs(0)).asks;
+    asks.iter().for_each(|ask| plan.on_outcome(ask.source, ask.chunk, outcome));
+    asks.len()
+}
+
+#[test]
+fn busy_source_gets_one_request_at_a_time_and_is_dropped_only_if_it_never_serves() {
+    let mut plan = ChunkPlan::new(9);
+    plan.add_source('a');
+    for _ in 0..3 {
+        answer_all(&mut plan, ChunkOutcome::Busy);
+        assert!((0..40).all(|_| answer_all(&mut plan, ChunkOutcome::Busy) == 1));
+        assert_eq!(answer_all(&mut plan, ChunkOutcome::Kept), 1);
+    }
+    assert_eq!((0..1_000).map(|_| answer_all(&mut plan, ChunkOutcome::Busy)).sum::<usize>(), BUSY_MAX);
+    assert!(plan.is_stuck() && plan.missing() == 6);
+}
+
+#[test]
+fn only_kept_chunks_count_as_progress() {
+    let mut plan = ChunkPlan::new(9);
+    plan.add_source('a');
+    for outcome in [ChunkOutcome::Busy, ChunkOutcome::Failed, ChunkOutcome::Repeated] {
+        answer_all(&mut plan, outcome);
+        assert_eq!(plan.idle_ms(TimeMs(7_000)), 7_000);
+    }
+    answer_all(&mut plan, ChunkOutcome::Kept);
+    plan.due(TimeMs(7_000));
+    assert_eq!(plan.idle_ms(TimeMs(9_000)), 2_000);
+}

@@ -78,7 +78,7 @@ fn offer(height: u64, round: u32, list: u8) -> Offer {
 
 /// Returns an `Offers` in which each offer came from a different peer.
 fn gathered(offered: impl IntoIterator<Item = Offer>) -> Offers<usize> {
-    let mut offers = Offers::new(WINDOW_BLOCKS);
+    let mut offers = Offers::new(WINDOW_BLOCKS, 0);
     for (peer, offer) in offered.into_iter().enumerate() {
         assert_eq!(offers.to_ask(TimeMs(0), [peer]), [peer]);
         offers.on_offer(TimeMs(0), peer, offer);
@@ -105,7 +105,6 @@ fn certificate_signers_do_not_affect_snapshot_identity() {
 #[test]
 fn most_offered_recent_snapshot_is_selected() {
     assert_eq!(taken(&gathered([offer(95, 0, 0), offer(95, 0, 0), offer(99, 0, 0)])), Some(Height(95)));
-    assert_eq!(taken(&gathered([offer(95, 0, 0), offer(99, 0, 0)])), Some(Height(99)), "the newest of equals");
     let old = [offer(20, 0, 0), offer(20, 0, 0), offer(20, 0, 0), offer(99, 0, 0)];
     assert_eq!(taken(&gathered(old)), Some(Height(99)));
     let before = [offer(900, 0, 0), offer(900, 0, 0), offer(99, 1, 0)];
@@ -117,6 +116,27 @@ fn most_offered_recent_snapshot_is_selected() {
     let NextStep::Take(content) = offers.next_step(TimeMs(GATHER_MS)) else { panic!("nothing to take") };
     assert_eq!(offers.sources(content), [2], "a list that led nowhere makes room for another");
     assert!(offers.is_spent(&0) && offers.to_ask(TimeMs(9_000), [0, 1]).is_empty());
+}
+
+#[test]
+fn nodes_spread_over_equally_offered_recent_snapshots() {
+    let offers = gathered([20, 96, 97, 98, 99].map(|height| offer(height, 0, 0)));
+    let mut nodes = BTreeMap::new();
+    for seed in 0..1_000 {
+        *nodes.entry(taken(&Offers { seed, ..offers.clone() }).unwrap().0).or_insert(0) += 1;
+    }
+    assert!(nodes.keys().copied().eq(96..=99) && nodes.values().all(|count| (180..320).contains(count)), "{nodes:?}");
+}
+
+#[test]
+fn busy_peer_is_asked_again_a_limited_number_of_times() {
+    let (mut offers, mut now, mut asked) = (Offers::new(WINDOW_BLOCKS, 0), TimeMs(0), 0);
+    while offers.to_ask(now, ['a']) == ['a'] && asked < 100 {
+        assert_eq!(offers.next_step(now), NextStep::Wait);
+        offers.on_busy(now, 'a');
+        (now, asked) = (now.plus_ms(RETRY_MS), asked + 1);
+    }
+    assert_eq!((asked, offers.next_step(now)), (TRIES_MAX + BUSY_MAX, NextStep::NoOffers));
 }
 
 #[test]
@@ -132,7 +152,7 @@ fn only_large_snapshots_wait_for_more_offers() {
 
 #[test]
 fn falls_back_to_block_sync_without_offers() {
-    let mut offers = Offers::new(WINDOW_BLOCKS);
+    let mut offers = Offers::new(WINDOW_BLOCKS, 0);
     assert_eq!(offers.next_step(TimeMs(0)), NextStep::Wait, "no peer is connected");
     assert_eq!(offers.to_ask(TimeMs(0), ['a', 'b']), ['a', 'b']);
     offers.on_near(TimeMs(0), 'a');
@@ -143,7 +163,7 @@ fn falls_back_to_block_sync_without_offers() {
     offers.exclude('b');
     assert_eq!(offers.next_step(TimeMs(GATHER_MS)), NextStep::Near);
 
-    let (mut offers, mut now) = (Offers::new(WINDOW_BLOCKS), TimeMs(0));
+    let (mut offers, mut now) = (Offers::new(WINDOW_BLOCKS, 0), TimeMs(0));
     for _ in 0..TRIES_MAX {
         assert_eq!(offers.to_ask(now, ['a']), ['a']);
         assert!(offers.to_ask(now, ['a']).is_empty(), "it is being asked");
@@ -157,7 +177,7 @@ fn falls_back_to_block_sync_without_offers() {
 
 #[test]
 fn abandoned_retry_does_not_block_progress() {
-    let (mut offers, now, later) = (Offers::new(WINDOW_BLOCKS), TimeMs(0), TimeMs(RETRY_WITHIN_MS));
+    let (mut offers, now, later) = (Offers::new(WINDOW_BLOCKS, 0), TimeMs(0), TimeMs(RETRY_WITHIN_MS));
     assert_eq!(offers.to_ask(now, [9, 1]), [9, 1]);
     offers.on_offer(now, 9, offer(30, 0, 0));
     offers.on_offer(now, 1, offer(31, 0, 0));
@@ -173,7 +193,7 @@ proptest! {
     /// For any responses, concurrent requests and retries stay within their limits and discovery terminates.
     #[test]
     fn discovery_is_bounded_and_terminates(answers in proptest::collection::vec(0..4_u8, 300)) {
-        let mut offers = Offers::new(WINDOW_BLOCKS);
+        let mut offers = Offers::new(WINDOW_BLOCKS, 0);
         let (mut now, mut asks, mut waiting) = (TimeMs(0), BTreeMap::new(), BTreeSet::new());
         for answer in answers {
             for peer in offers.to_ask(now, 0..60_usize) {
@@ -199,4 +219,21 @@ proptest! {
         prop_assert!(waiting.is_empty() && !offers.may_hear_more(now), "{:?}", waiting);
         prop_assert!(matches!(offers.next_step(now.plus_ms(GATHER_MS)), NextStep::Near | NextStep::NoOffers));
     }
+}
+
+#[test]
+fn stalled_download_switches_offer_with_growing_timeout_and_bans_no_peer() {
+    let mut offers = gathered([offer(99, 0, 0), offer(99, 0, 0), offer(20, 0, 0)]);
+    for (height, timeout_ms) in [(99, 30_000), (20, 30_000), (99, 60_000), (20, 60_000), (99, 120_000)] {
+        assert_eq!(taken(&offers), Some(Height(height)));
+        let content = offer(height, 0, 0).content();
+        assert!(!offers.abandon_if_stalled(content, timeout_ms - 1));
+        assert!(offers.abandon_if_stalled(content, timeout_ms));
+    }
+}
+
+#[test]
+fn stalled_download_continues_without_other_offer_from_latest_validator_set() {
+    let mut offers = gathered([offer(99, 1, 0), offer(99, 1, 0), offer(95, 0, 0)]);
+    assert!(!offers.abandon_if_stalled(offer(99, 1, 0).content(), u64::MAX));
 }

@@ -1,11 +1,12 @@
 use std::collections::VecDeque;
 
 use mesh30k_ledger::parameters::Parameter;
-use mesh30k_ledger::types::TimeMs;
+use mesh30k_ledger::types::{AccountId, TimeMs};
 use mesh30k_p2p::AddressPrefix;
 
 use super::{Declined, SponsorLimits, SponsorRateLimiter};
 
+const ACCOUNT: AccountId = AccountId([1; 20]);
 const VALIDATORS: usize = 4;
 const HOUR_MS: u64 = 3_600_000;
 /// Duration of one puzzle attempt on a small machine, in ms.
@@ -42,7 +43,7 @@ fn sybil_flood_from_one_prefix_is_rate_limited() {
         for limiter in &mut limiters {
             match limiter.take(now, flood, 1 << 20, terms()) {
                 Ok(()) => {
-                    limiter.on_sponsored(now);
+                    limiter.on_sponsored(now, (ACCOUNT, nth));
                     taken.push_back(now);
                 }
                 Err(declined) => assert!(matches!(declined, Declined::Prefix { limit: 25, .. }), "{declined}"),
@@ -73,7 +74,7 @@ fn distributed_flood_raises_difficulty_up_to_limit() {
                 .take(TimeMs(1_000 + u64::from(nth)), AddressPrefix::V6([a, b, c, d, 0, 0]), 1 << 20, terms())
                 .is_ok()
         );
-        limiter.on_sponsored(TimeMs(1_000 + u64::from(nth)));
+        limiter.on_sponsored(TimeMs(1_000 + u64::from(nth)), (ACCOUNT, nth.into()));
     }
     let spent_ms = newcomer(&mut limiters, TimeMs(101_000), home);
     assert!((5_000..60_000).contains(&spent_ms), "{spent_ms} ms");
@@ -98,4 +99,35 @@ fn unverified_work_does_not_raise_difficulty() {
         assert_eq!(limiter.take(TimeMs(0), AddressPrefix::V4([10, 0, range]), u64::MAX, terms()), Ok(()));
     }
     assert_eq!(limiter.take(TimeMs(0), AddressPrefix::V4([192, 0, 2]), terms().tries, terms()), Ok(()));
+}
+
+#[test]
+fn surge_of_registrations_stays_within_ledger_limit() {
+    let (mut limiter, limit) = (SponsorRateLimiter::default(), Parameter::SponsoredPerMinute.default_value());
+    let mut included_ms = Vec::new();
+    // Twenty requests a second for five minutes. A block includes each granted one up to 4 s later.
+    for nth in 0..6_000 {
+        let now = TimeMs(nth * 50);
+        if limiter.submit_within_quota(now, limit, (ACCOUNT, nth), || Ok::<(), ()>(())).is_ok() {
+            included_ms.push(now.0 + nth * 7_919 % 4_000);
+        }
+    }
+    assert_eq!(included_ms.len() as u64, 5 * limit);
+    for start_ms in &included_ms {
+        let in_window = included_ms.iter().filter(|at_ms| (*start_ms..start_ms + 60_000).contains(*at_ms));
+        assert!(in_window.count() as u64 <= limit, "the ledger rejects one in the minute after {start_ms} ms");
+    }
+}
+
+#[test]
+fn replayed_and_failed_requests_do_not_use_up_quota() {
+    let mut limiter = SponsorRateLimiter::default();
+    let mut submit =
+        |nonce, result: Result<(), ()>| limiter.submit_within_quota(TimeMs(0), 2, (ACCOUNT, nonce), || result);
+    for nonce in 1..500 {
+        assert_eq!(submit(0, Ok(())), Ok(Ok(())));
+        assert_eq!(submit(nonce, Err(())), Ok(Err(())));
+    }
+    assert_eq!(submit(1, Ok(())), Ok(Ok(())));
+    assert_eq!(submit(2, Ok(())), Err(Declined::Quota { limit: 2 }));
 }
