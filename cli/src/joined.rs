@@ -1,6 +1,7 @@
-//! Records the most recently started node, so that other commands can find it.
+//! Records the nodes that this user has started, so that other commands can find them.
 //!
-//! The record is a small file in the user's data directory. It remains after the node stops.
+//! The most recently started node is the default, and `--api` selects an earlier one. The record is a small file in the
+//! user's data directory. It remains after the nodes stop.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -16,9 +17,21 @@ use crate::node_dir::NodeDir;
 
 const FILE: &str = "joined.json";
 const FILE_BYTES_MAX: u64 = 1 << 16;
+/// Maximum number of recorded nodes besides the default one.
+const EARLIER_MAX: usize = 32;
+
+/// The contents of [`FILE`].
+#[derive(Serialize, Deserialize)]
+struct Record {
+    #[serde(flatten)]
+    latest: JoinedNode,
+    /// Newest first.
+    #[serde(default)]
+    earlier: Vec<JoinedNode>,
+}
 
 /// The data directory and API address of the joined node.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct JoinedNode {
     pub(crate) folder: NodeDir,
     pub(crate) api: SocketAddr,
@@ -42,8 +55,19 @@ impl JoinedNode {
         })
     }
 
+    /// Returns the recorded nodes that are running, newest first.
+    pub(crate) fn running() -> impl Iterator<Item = Self> {
+        Self::all().filter(|joined| joined.folder.holder().is_some())
+    }
+
     fn read() -> Option<Self> {
-        read_json(&data_home().ok()?.join(FILE), FILE_BYTES_MAX, "a record of the joined node").ok()
+        Self::all().next()
+    }
+
+    fn all() -> impl Iterator<Item = Self> {
+        let read = |home: PathBuf| read_json(&home.join(FILE), FILE_BYTES_MAX, "a record of the joined node").ok();
+        let record: Option<Record> = data_home().ok().and_then(read);
+        record.into_iter().flat_map(|record| std::iter::once(record.latest).chain(record.earlier))
     }
 
     /// Returns `dir` if given, or else the joined node's data directory.
@@ -51,10 +75,13 @@ impl JoinedNode {
         Ok(dir.map(NodeDir::at).transpose()?.or_else(|| Self::find().map(|joined| joined.folder)))
     }
 
+    /// Makes this node the default. Replaces any entry with the same directory or API address.
     pub(crate) fn announce(&self) -> Result<()> {
         let home = data_home()?;
         std::fs::create_dir_all(&home).with_context(|| format!("creating {}", home.display()))?;
-        replace(&home.join(FILE), &serde_json::to_string_pretty(self)?)
+        let others = Self::all().filter(|other| other.api != self.api && other.folder.path() != self.folder.path());
+        let record = Record { latest: self.clone(), earlier: others.take(EARLIER_MAX).collect() };
+        replace(&home.join(FILE), &serde_json::to_string_pretty(&record)?)
     }
 
     /// Returns the API address, or an error if the node is stopped. Another network's node may have taken a stopped

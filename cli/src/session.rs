@@ -126,13 +126,19 @@ impl Session {
     pub(crate) fn secret_paths(&self) -> Vec<PathBuf> {
         let testnet = self.testnet.iter().flat_map(|testnet| [&testnet.dir, &testnet.keys, &testnet.passphrase_file]);
         let given = testnet.chain(&self.args.keys).chain(&self.args.passphrase_file).cloned();
-        let joined = JoinedNode::find().map(|joined| [joined.folder.path().to_owned(), joined.folder.config_file()]);
-        given.chain(joined.into_iter().flatten()).chain(running::data_home()).collect()
+        let joined = JoinedNode::find().into_iter().chain(JoinedNode::running());
+        let joined = joined.flat_map(|joined| [joined.folder.path().to_owned(), joined.folder.config_file()]);
+        given.chain(joined).chain(running::data_home()).collect()
     }
 
     /// Returns whether commands query a node other than the joined one.
     pub(crate) const fn uses_other_node(&self) -> bool {
         self.args.api.is_some() || self.testnet.is_some()
+    }
+
+    /// Returns whether a local testnet is running.
+    pub(crate) const fn has_testnet(&self) -> bool {
+        self.testnet.is_some()
     }
 
     /// Returns the `--api` address, if one was given.
@@ -142,12 +148,17 @@ impl Session {
 
     /// Returns the directory of the node that commands query, or `None` if it is not a node of this user.
     pub(crate) fn local_node(&self) -> Option<NodeDir> {
+        self.queried_among(JoinedNode::running().filter(|_| self.api().is_some()).chain(JoinedNode::find()))
+    }
+
+    /// Returns the directory of the first node that commands query, among the testnet's nodes and then `joined`.
+    fn queried_among(&self, mut joined: impl Iterator<Item = JoinedNode>) -> Option<NodeDir> {
         let is_queried = |api: &str| self.api().is_none_or(|given| authority(given) == authority(api));
         let in_testnet = self.testnet.as_ref().and_then(|testnet| {
             let node = testnet.nodes.iter().find(|node| is_queried(&node.api))?;
             NodeDir::configured(&testnet.config_of(node)).ok()
         });
-        in_testnet.or_else(|| Some(JoinedNode::find().filter(|joined| is_queried(&joined.api.to_string()))?.folder))
+        in_testnet.or_else(|| Some(joined.find(|node| is_queried(&node.api.to_string()))?.folder))
     }
 
     /// Returns the members of a private mesh. The list is empty on a public network, and if the node does not answer.
@@ -267,11 +278,14 @@ impl Session {
         if text != NODE_KEY || self.is_stored(text) {
             return Ok(text.contains(['/', '.']).then(|| PathBuf::from(text)));
         }
-        // With `--api`, the joined node's key can also be used through any other node of its network.
-        let folder = self.local_node().or_else(|| Some(JoinedNode::find()?.folder));
+        if let Some(api) = self.api() {
+            // Ignore stopped nodes, because another node or an SSH tunnel may now use their port.
+            let folder = self.queried_among(JoinedNode::running()).ok_or_else(|| no_default_key(api))?;
+            return Ok(Some(folder.account_key()));
+        }
         let advice = "there is no default key, because no node has run on this machine; name a key or an account (see \
                       --help), or start a node with `mesh30k init` or `mesh30k join`";
-        Ok(Some(folder.ok_or_else(|| UsageError(advice.into()))?.account_key()))
+        Ok(Some(self.local_node().ok_or_else(|| UsageError(advice.into()))?.account_key()))
     }
 
     /// Returns whether the keystore has a file for this key, even a damaged one.
@@ -431,9 +445,17 @@ const CLOCK_LAG_WARN_MS: u64 = 10_000;
 /// Timeout for a transaction to become final.
 pub(crate) const FINAL_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Returns the host and port of an API address.
+/// Returns the host and port of an API address. A node that listens on all interfaces gets the loopback address.
 fn authority(api: &str) -> String {
-    api.trim_start_matches("http://").trim_end_matches('/').replace("localhost", "127.0.0.1")
+    let api = api.trim_start_matches("http://").trim_end_matches('/').replace("localhost", "127.0.0.1");
+    api.strip_prefix("0.0.0.0:").map_or_else(|| api.clone(), |port| format!("127.0.0.1:{port}"))
+}
+
+fn no_default_key(api: &str) -> UsageError {
+    UsageError(format!(
+        "there is no default key, because none of your nodes on this machine is running at {api}; name a key, an \
+         account (node:N) or a key file (DIR/keys/account.key) instead of `{NODE_KEY}`, for example with --key"
+    ))
 }
 
 fn unknown(text: &str, expected: &str) -> UsageError {

@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use mesh30k_ledger::operation::{ClaimFaucet, Operation};
 
-use crate::output::note;
+use crate::output::{json, line, note, or_dash};
 use crate::session::{NODE_KEY, Session};
 
 /// Get free FTNS for your first tasks, once a day.
@@ -21,6 +21,12 @@ impl Faucet {
         if !session.members().is_empty() {
             note("Tasks are free in a private mesh. You need FTNS only for agents that have a price.");
         }
-        session.execute_and_print(&self.key, Operation::ClaimFaucet(ClaimFaucet {}))
+        let Some(row) = session.submit(&self.key, Operation::ClaimFaucet(ClaimFaucet {}))? else { return Ok(()) };
+        if session.wants_json() {
+            return json(&row);
+        }
+        let recipient = session.names().of(&session.sender(&self.key)?.0);
+        line(format!("{recipient} {}: final in block {}", row.outcome.unwrap_or_default(), or_dash(row.height)));
+        Ok(())
     }
 }

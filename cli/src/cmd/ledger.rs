@@ -16,12 +16,12 @@ use mesh30k_api::transactions::{HistoryRow, PaymentRow, TransactionRow};
 use mesh30k_chain::archive::{self, Archived, History};
 use mesh30k_files::Access;
 use mesh30k_ledger::operation::{Operation, Transfer};
-use mesh30k_ledger::types::{AccountId, TxId, Uftns};
+use mesh30k_ledger::types::{AccountId, SpanMs, TxId, Uftns};
 
 use crate::cmd::node::recover::NodeArgs;
 use crate::cmd::prove::{ProveArgs, verify};
 use crate::files::create_with;
-use crate::output::{json, line, or_dash, table};
+use crate::output::{json, line, note, or_dash, table};
 use crate::session::{NODE_KEY, Names, Session};
 
 /// Check balances, send payments and verify receipts.
@@ -34,7 +34,7 @@ pub(crate) enum Ledger {
         #[arg(default_value = NODE_KEY)]
         account: String,
     },
-    /// Show an account's dividends and validator rewards.
+    /// Show an account's dividends, validator rewards and hub pay.
     #[command(after_help = "Example: mesh30k ledger rewards alice")]
     Rewards {
         /// An address (ftns1...), node:N, a key name or a member name.
@@ -232,7 +232,18 @@ fn send(session: &Session, order: schedule::PaymentSpec<'_>) -> Result<()> {
 
 fn history(session: &Session, account: &str, limit: usize) -> Result<()> {
     let account = session.account(account)?;
-    let rows: Vec<HistoryRow> = session.client()?.get(&format!("/v1/accounts/{account}/history?limit={limit}"))?;
+    let client = session.client()?;
+    let rows: Vec<HistoryRow> = client.get(&format!("/v1/accounts/{account}/history?limit={limit}"))?;
+    let status = client.status()?;
+    if let Some(retention_ms) = status.retention_ms
+        && status.final_time.since_ms(client.genesis()?.time) > retention_ms
+    {
+        note(format_args!(
+            "This node has pruned blocks older than {}, so older transactions may be missing. To list them, query a \
+             validator or an archive node with --api.",
+            SpanMs(retention_ms)
+        ));
+    }
     if session.wants_json() {
         return json(&rows);
     }

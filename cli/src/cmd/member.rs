@@ -119,7 +119,7 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<()> {
     let Some(member) = members.iter().find(|member| member.node == node) else {
         bail!(UsageError(format!("`{text}` is not a member; see `mesh30k member list`")));
     };
-    let is_own = member.account == session.account(NODE_KEY)?;
+    let is_own = session.account(NODE_KEY).is_ok_and(|own| own == member.account);
     let key = if is_own { NODE_KEY } else { session.operator_key(OPERATOR_KEY, "")? };
     must_make_blocks(members)?;
     let (name, client, began) = (&member.name, session.client()?, monotonic());

@@ -55,7 +55,7 @@ impl Say {
         let needs_own_key = meaning.arguments.iter().skip(1).any(|word| word == NODE_KEY);
         ensure!(
             !needs_own_key || session.account(NODE_KEY).is_ok(),
-            UsageError("no node has joined from this machine; specify your key with --key".into())
+            UsageError("the queried node has not joined from this machine; specify your key with --key".into())
         );
         if let crate::Command::Freeze(freeze) = &command.command {
             note(format_args!("The freeze lasts {} unless it is thawed earlier.", freeze.span()));

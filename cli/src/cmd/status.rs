@@ -9,10 +9,12 @@ use mesh30k_api::live::LiveState;
 use mesh30k_api::mesh::StatisticsRow;
 use mesh30k_api::proposals::{ProposalPage, ProposalsQuery, voter_list};
 use mesh30k_api::reviews::ReviewRow;
+use mesh30k_api::status::HubStatus;
 use mesh30k_api::tuning::Suggestions;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::AccountId;
 use mesh30k_terminal::{Line, Tone, count};
+use serde::Serialize;
 
 use crate::output::json;
 use crate::screen::{self, AgentCounts, Summary, governance};
@@ -33,11 +35,22 @@ const NEEDED_VOTES_MAX: usize = 50;
 )]
 pub(crate) struct Status {}
 
+/// The output of `status --json`.
+#[derive(Serialize)]
+struct StatusJson {
+    #[serde(flatten)]
+    status: mesh30k_api::status::Status,
+    hub: Option<HubStatus>,
+}
+
 impl Status {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
         let client = session.client()?;
         if session.wants_json() {
-            return json(&client.status()?);
+            let status = client.status()?;
+            // A node that is still starting has no live state.
+            let hub = client.get::<LiveState>("/v1/live/state").ok().and_then(|state| state.hub);
+            return json(&StatusJson { status, hub });
         }
         let mut state: LiveState = client.get("/v1/live/state")?;
         let columns = screen::columns();

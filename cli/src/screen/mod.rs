@@ -5,6 +5,7 @@
 //!
 //! - This module renders the headline and the alerts with their suggested fixes.
 //! - `summary` renders the node's state by topic.
+//! - `node_role` describes the node's service as a hub, and its traffic and disk use.
 //! - `governance` renders the votes and seats that need attention.
 //! - `agent_counts` counts agents by state.
 //!
@@ -14,6 +15,7 @@ mod agent_counts;
 #[cfg(test)]
 pub(crate) mod fixtures;
 pub(crate) mod governance;
+mod node_role;
 mod summary;
 
 use mesh30k_api::alerts::{Alert, Severity};
@@ -22,6 +24,7 @@ use mesh30k_ledger::types::Scope;
 use mesh30k_terminal::{Line, Tone, count};
 
 pub(crate) use agent_counts::{AgentCounts, AgentMark};
+pub(crate) use node_role::hub_sentence;
 pub(crate) use summary::{Summary, Topic};
 
 const COLUMNS: usize = 80;

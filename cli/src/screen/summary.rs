@@ -6,15 +6,16 @@ use mesh30k_api::live::LiveState;
 use mesh30k_api::members::MemberRow;
 use mesh30k_api::status::{BackgroundJobRow, BackgroundJobState, Reachability};
 use mesh30k_ledger::features::upgrades::PendingUpgrade;
-use mesh30k_ledger::types::{NodeId, SpanMs, TimeMs, Uftns};
+use mesh30k_ledger::types::{NodeId, TimeMs, Uftns};
 use mesh30k_membership_core::health::Mode;
 use mesh30k_terminal::{Line, Tone, count, grouped, millis, percent};
 
 use super::governance::proposal_sentence;
+use super::node_role::{hub_sentence, usage_sentences};
 use super::{AgentCounts, label};
 use crate::diagnosis::checks::pause;
 use crate::output::{from_now, or_dash};
-use crate::units::{carbon, energy, size};
+use crate::units::{carbon, energy};
 
 /// Maximum number of entries in each list of the summary (state changes and proposals).
 const NEWEST: usize = 3;
@@ -167,11 +168,8 @@ impl Summary<'_> {
         if !hubs.is_empty() {
             sentences.push(format!("hubs: {}", hubs.join(", ")));
         }
-        sentences.extend(status.usage.map(|usage| {
-            let (traffic, growth) = (size(usage.traffic_bytes), size(usage.disk_growth_bytes));
-            let pruning = status.retention_ms.map(|ms| format!(", pruned after {}", SpanMs(ms))).unwrap_or_default();
-            format!("per month: {traffic} of traffic, {growth} of blocks{pruning}")
-        }));
+        sentences.extend(self.state.hub.as_ref().map(|hub| hub_sentence(hub, status)));
+        sentences.extend(usage_sentences(status));
         sentences
     }
 

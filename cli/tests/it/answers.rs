@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use mesh30k_config::datadir::DataDir;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::transaction::SignedTransaction;
@@ -63,4 +64,43 @@ fn freeze_is_valid_despite_slow_clock() {
     let hex = serde_json::from_str::<Value>(&sent).unwrap()["hex"].as_str().unwrap().to_owned();
     let signed = SignedTransaction::from_bytes(&hex::decode(hex).unwrap()).unwrap();
     assert!(signed.tx.valid_until.0 > ahead_ms, "{}", signed.tx.valid_until);
+}
+
+#[test]
+fn default_key_belongs_to_addressed_node() {
+    let home = tempfile::tempdir().unwrap();
+    let account = |seed| KeyPolicy::single(SecretKey::from_seed([seed; 32]).public()).account();
+    let start = |seed| {
+        let row =
+            json!({"account": account(seed), "balance_uftns": 0, "next_nonce": 0, "pending_nonce": 0, "height": 1});
+        FakeNode::start(vec![("/v1/status", FakeNode::status(wall_ms())), ("/v1/accounts", row)])
+    };
+    // A node counts as running while its directory is locked.
+    let join = |seed: u8, node: &FakeNode| {
+        let data = DataDir::open(&home.path().join(seed.to_string())).unwrap();
+        let config = data.path().join("node.toml");
+        fs::write(&config, "").unwrap();
+        fs::write(data.keys().join("account.key"), hex::encode([seed; 32])).unwrap();
+        (json!({"folder": {"dir": data.path(), "config": config}, "api": node.api.trim_start_matches("http://")}), data)
+    };
+    let [first, last, remote] = [1, 2, 3].map(start);
+    let ((earlier, _first_lock), (mut record, last_lock)) = (join(1, &first), join(2, &last));
+    record["earlier"] = json!([earlier]);
+    let data_home = home.path().join(".local/share/mesh30k");
+    fs::create_dir_all(&data_home).unwrap();
+    fs::write(data_home.join("joined.json"), record.to_string()).unwrap();
+
+    let claim = |node: &FakeNode| {
+        let (code, _, errors) =
+            exit_and_output(&mesh30k(home.path(), &["faucet", "--api", &node.api]).output().unwrap());
+        let signer = node.asked.try_iter().find(|(path, _)| path.starts_with("/v1/transactions")).map(|(_, sent)| {
+            let bytes = hex::decode(serde_json::from_str::<Value>(&sent).unwrap()["hex"].as_str().unwrap()).unwrap();
+            SignedTransaction::from_bytes(&bytes).unwrap().tx.account
+        });
+        assert!(signer.is_some() || (code == Some(2) && errors.contains("no default key")), "{errors}");
+        signer
+    };
+    assert_eq!([&first, &last, &remote].map(claim), [Some(account(1)), Some(account(2)), None]);
+    drop(last_lock);
+    assert_eq!(claim(&last), None, "another node may have taken a stopped node's port");
 }

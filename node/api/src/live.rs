@@ -20,7 +20,7 @@ use crate::earnings::Earnings;
 use crate::event_log::Change;
 use crate::events::EventReport;
 use crate::proposals::ProposalRow;
-use crate::status::Status;
+use crate::status::{HubStatus, Status};
 
 /// One server-sent event: its name and its JSON data.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -54,6 +54,8 @@ pub struct LiveState {
     pub more_proposals: u64,
     /// Same as `GET /v1/accounts/{id}` for the node's own account. Absent until the account exists.
     pub account: Option<AccountRow>,
+    /// Absent unless the node is a hub or a volunteer on a public network.
+    pub hub: Option<HubStatus>,
 }
 
 /// Data of the `mesh` event. Every list follows the order of the [layout](crate::mesh::MeshLayout).

@@ -114,6 +114,31 @@ pub struct MonthlyUsage {
     pub disk_growth_bytes: u64,
 }
 
+/// The ledger's record of a node that is a hub or has volunteered to be one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HubStatus {
+    /// Whether the node volunteers. A validator, or a hub that has withdrawn, can hold seats without volunteering.
+    pub is_volunteer: bool,
+    /// Number of sectors in which the node is a voter. The node is a hub if this is above 0.
+    pub seats: u32,
+    /// The conditions that the volunteer must still meet to take a seat from a validator. Demotion is not reported.
+    pub unmet: Vec<HubCondition>,
+}
+
+/// A condition for a volunteer to take a seat from a validator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum HubCondition {
+    /// A validator has dialled the node directly.
+    Reachable,
+    /// The ledger does not list the node as offline.
+    Online,
+    /// Reviewers have attested the region of the node's account.
+    AttestedRegion,
+    /// The node has been online for three days, or hosts no agents.
+    Proven,
+}
+
 /// A validator or sector voter that misbehaves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OffenderRow {
@@ -204,6 +229,9 @@ pub struct DiskRow {
     /// Free space, in bytes.
     pub free_bytes: u64,
     pub total_bytes: u64,
+    /// Whether this is an archive node, which downloads and keeps every block of a public network.
+    #[serde(default)]
+    pub is_archive: bool,
 }
 
 /// A kind of background job. Each job submits transactions to the ledger automatically.

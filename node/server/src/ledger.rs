@@ -29,6 +29,8 @@ use super::state::ApiState;
 const HISTORY_ROWS: usize = 20;
 /// Maximum number of history rows.
 const HISTORY_ROWS_MAX: usize = 200;
+/// Where to get a pruned block.
+const ASK_ARCHIVE: &str = "ask a validator or an archive node";
 
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -237,11 +239,21 @@ pub(super) async fn receipt(
 ) -> Result<Json<Receipt>, ApiError> {
     let ledger = state.ledger().clone();
     let receipt = blocking(move || ledger.receipt(&id)).await?.map_err(|error| ApiError::internal(&error))?;
-    let missing = || {
-        let hint = pruning_hint(state.ledger(), Height(1));
-        ApiError::not_found(format!("transaction {id} is not final on this node, so there is no receipt{hint}"))
-    };
-    Ok(Json(receipt.ok_or_else(missing)?))
+    Ok(Json(receipt.ok_or_else(|| no_receipt(state.ledger(), &id))?))
+}
+
+fn no_receipt(ledger: &LedgerHandle, id: &TxId) -> ApiError {
+    // The node remembers the height of a pruned transaction only while it is among the recent ones.
+    ApiError::not_found(match (ledger.status_of(id), pruned_below(ledger)) {
+        (Ok(TxStatus::Final(height, _)), Some(below)) if height < below => {
+            format!("block {height} was pruned on this node, so it has no receipt for transaction {id}; {ASK_ARCHIVE}")
+        }
+        (Ok(TxStatus::Unknown), Some(below)) => format!(
+            "the blocks below {below} were pruned on this node, and transaction {id} is in no later final block; if it \
+             is older, {ASK_ARCHIVE}"
+        ),
+        _ => format!("transaction {id} is not final on this node, so there is no receipt"),
+    })
 }
 
 /// Lists this node's evidence of validator misbehaviour, with the status of each item.
@@ -262,8 +274,12 @@ pub(super) async fn block(
     };
     let stored = blocking(move || ledger.store().block(height)).await?.map_err(|error| ApiError::internal(&error))?;
     let missing = || {
-        let hint = pruning_hint(state.ledger(), height);
-        ApiError::not_found(format!("this node has no final block {height}; its latest is {tip}{hint}"))
+        ApiError::not_found(match pruned_below(state.ledger()) {
+            Some(below) if (Height(1)..below).contains(&height) => {
+                format!("block {height} was pruned on this node, which prunes the blocks below {below}; {ASK_ARCHIVE}")
+            }
+            _ => format!("this node has no final block {height}; its latest is {tip}"),
+        })
     };
     let stored = stored.ok_or_else(missing)?;
     let header = stored.block.header;
@@ -280,14 +296,9 @@ pub(super) async fn block(
     }))
 }
 
-/// Returns a clause that says where to get pruned blocks. It is empty unless `height` is in the pruned range.
-fn pruning_hint(ledger: &LedgerHandle, height: Height) -> String {
-    match ledger.store().pruned_below() {
-        Ok(below) if height < below => {
-            format!("; it has pruned the blocks below {below}, so ask a validator or an archive node with --api")
-        }
-        _ => String::new(),
-    }
+/// Returns the height below which this node has pruned blocks, or `None` if pruning has not started.
+fn pruned_below(ledger: &LedgerHandle) -> Option<Height> {
+    ledger.store().pruned_below().ok().filter(|below| *below > Height(1))
 }
 
 /// Runs an expensive read on the blocking thread pool.

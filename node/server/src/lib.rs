@@ -43,6 +43,7 @@ mod harness;
 mod heal;
 mod health;
 mod hosts;
+mod hub_status;
 mod ledger;
 mod live;
 mod market;

@@ -49,7 +49,7 @@ fn page_from(state: &dyn StateRead, from: &Hash) -> Result<AwardsPage, StateErro
     Ok(AwardsPage { rows: awards.into_iter().take(ROWS_MAX).map(row).collect(), next })
 }
 
-/// Returns an account's dividends and validator rewards.
+/// Returns an account's dividends, validator rewards and hub pay.
 pub(super) async fn account_rewards(
     State(state): State<ApiState>,
     Segment(id): Segment<AccountId>,

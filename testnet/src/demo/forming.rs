@@ -3,7 +3,7 @@
 use anyhow::Result;
 use mesh30k_api::mesh::{ClusterRow, SectorRow};
 use mesh30k_ledger::types::NodeId;
-use mesh30k_terminal::grouped;
+use mesh30k_terminal::{count, grouped};
 use serde::Serialize;
 
 use super::DemoContext;
@@ -65,10 +65,10 @@ pub fn run(stage: &DemoContext<'_>, ready: &Ready) -> Result<Forming> {
     let leader = forming.leader.map_or_else(|| "none".to_owned(), |node| format!("node {node}"));
     console.text(&format!(
         "{} validators order and certify the ledger's blocks; their elected leader is {leader}. Agents are \
-         grouped into {} clusters, and clusters into sectors. Each cluster has a cluster lead, and each \
+         grouped into {}, and clusters into sectors. Each cluster has a cluster lead, and each \
          sector has a coordinator.",
         stage.layout.size.validators,
-        grouped(forming.clusters as u64)
+        count(forming.clusters, "cluster")
     ));
     let rows = ready.tree.sectors.iter().map(row).collect();
     console.table(&["sector", "coordinator", "term", "voters", "agents", "clusters", "led by"], &[0, 2, 4, 5], rows);

@@ -128,7 +128,10 @@ fn trade(buyer: &Person, seller: &Person) {
         found => Err(found),
     });
     buyer.fails("task run shout --text hello", "mesh30k faucet");
-    assert!(buyer.run_ok("faucet").contains("received 100.000000 FTNS"));
+    let claimed = buyer.run_ok("faucet");
+    let balance = buyer.run_ok("ledger balance node");
+    let account = balance.split(' ').next().unwrap();
+    assert!(claimed.contains(&format!("{account} received 100.000000 FTNS")), "{claimed}");
     buyer.fails("faucet", "claim again at");
     assert!(buyer.run_ok("task run shout --text hello").contains("HELLO"));
     wait_until("the seller is paid", TIMEOUT, || match seller.run_ok("ledger balance node --json") {

@@ -96,11 +96,13 @@ impl<'a> Launch<'a> {
         screen.pass(&checks::ports(&Port::inspect(&config, false)))?;
         let account = KeyPolicy::single(folder.write(network, &settings)?.account().public()).account();
         screen.pass(&checks::keys(&Keys::inspect(&config)))?;
-        if let Some(other) = JoinedNode::find().map(|joined| joined.folder).filter(|other| other.holder().is_some()) {
-            let reason = format!(
-                "other commands now use this node; to use the one in {} again, restart it",
-                other.path().display()
-            );
+        if self.session.has_testnet() {
+            let api = config.api.listen;
+            let reason = format!("other commands use the local testnet; for this node, pass --api http://{api}");
+            screen.finding(&State::Warn.of("node", reason));
+        } else if let Some(JoinedNode { folder: other, api }) = JoinedNode::running().next() {
+            let other = other.path().display();
+            let reason = format!("other commands now use this node; for the one in {other}, pass --api http://{api}");
             screen.finding(&State::Warn.of("node", reason));
         }
         let announced = JoinedNode { folder: folder.clone(), api: config.api.listen }.announce();

@@ -3,6 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
+use mesh30k_api::live::LiveState;
 use mesh30k_api::status::{AddressRow, AddressScope, Reachability, Status};
 use mesh30k_client::ApiClient;
 use mesh30k_config::Config;
@@ -17,6 +18,7 @@ use crate::diagnosis::facts::{self, Facts};
 use crate::diagnosis::{Finding, State, checks};
 use crate::node_dir::NodeDir;
 use crate::output::sentence;
+use crate::screen::hub_sentence;
 use crate::session::NODE_KEY;
 
 /// Polling interval while the node is joining.
@@ -87,6 +89,9 @@ impl ProgressReporter {
             return;
         }
         self.screen.finding(&checks::reachability(status.reachability));
+        if let Some(finding) = self.hub_finding(client) {
+            self.screen.finding(&finding);
+        }
         self.screen.finding(&match client.account(&self.account) {
             Ok(row) if row.grant_uftns.is_zero() => State::Ok.of("balance", row.balance_uftns.to_string()),
             Ok(row) => State::Ok.of("balance", format!("{}, and {} for fees", row.balance_uftns, row.grant_uftns)),
@@ -95,12 +100,25 @@ impl ProgressReporter {
         self.screen.finding(&State::Ok.of("dashboard", format!("{}/", client.base())));
     }
 
+    /// Returns `None` unless the node is a hub or a volunteer, or `p2p.hub` has just changed.
+    fn hub_finding(&self, client: &ApiClient) -> Option<Finding> {
+        let LiveState { hub, status, .. } = client.get("/v1/live/state").ok()?;
+        let is_volunteer = self.config.p2p.hub;
+        if hub.as_ref().is_some_and(|hub| hub.is_volunteer) != is_volunteer {
+            let change = if is_volunteer { "volunteering" } else { "withdrawing" };
+            let reason = format!("{change}, but the ledger has not recorded it yet; see `mesh30k status`");
+            return Some(State::Warn.of("hub", reason));
+        }
+        let hub = hub?;
+        let state = if hub.seats > 0 || hub.unmet.is_empty() { State::Ok } else { State::Warn };
+        Some(state.of("hub", hub_sentence(&hub, &status)))
+    }
+
     fn suggest(&self, client: &ApiClient, status: &Status, took_ms: u64) {
-        let (api, key, dir) = if self.is_default_node {
-            (String::new(), NODE_KEY.to_owned(), String::new())
+        let (api, dir) = if self.is_default_node {
+            (String::new(), String::new())
         } else {
-            let (key, dir) = (self.folder.account_key(), self.folder.path().display());
-            (format!(" --api {}", client.base()), key.display().to_string(), format!(" --dir {dir}"))
+            (format!(" --api {}", client.base()), format!(" --dir {}", self.folder.path().display()))
         };
         let (seconds, tenths) = (took_ms / 1_000, took_ms % 1_000 / 100);
         let (outcome, commands) = match &status.name {
@@ -111,7 +129,7 @@ impl ProgressReporter {
             }
             None => (
                 "Joined in".to_owned(),
-                [format!("faucet{api}"), format!("ledger balance {key}{api}"), format!("doctor{dir}")],
+                [format!("faucet{api}"), format!("ledger balance {NODE_KEY}{api}"), format!("doctor{dir}")],
             ),
         };
         self.screen

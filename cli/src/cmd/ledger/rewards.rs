@@ -1,4 +1,4 @@
-//! `mesh30k ledger rewards`: an account's dividends and validator rewards.
+//! `mesh30k ledger rewards`: an account's dividends, validator rewards and hub pay.
 
 use anyhow::Result;
 use mesh30k_api::rewards::RewardsAnswer;

@@ -109,6 +109,32 @@ fn silent_or_unreachable_node_never_looks_healthy() {
 }
 
 #[test]
+fn node_summary_explains_hub_service_and_disk_use() {
+    let Input::State(mut state) = state(&json!([])) else { panic!("a state") };
+    let shows = |state: &mesh30k_api::live::LiveState, wanted: &str| {
+        let summary = crate::screen::Summary { state, agent_counts: None, events: &[], members: &[] };
+        let lines = summary.of(&[crate::screen::Topic::Node], 300);
+        assert!(lines.iter().any(|line| line.to_string().contains(wanted)), "no `{wanted}`");
+    };
+    for (role, is_volunteer, seats, unmet, wanted) in [
+        ("ordinary", true, 0, json!(["attested_region"]), "volunteer, not yet a hub: no attested region"),
+        ("ordinary", true, 0, json!([]), "not yet a hub: seats change at the daily attestation"),
+        ("hub", false, 1, json!([]), "withdrawn, but still a hub of 1 sector,"),
+        ("validator", false, 2, json!([]), "hub of 2 sectors, until volunteers take over"),
+    ] {
+        state.status.role = role.to_owned();
+        state.hub = from_value(json!({"is_volunteer": is_volunteer, "seats": seats, "unmet": unmet})).unwrap();
+        shows(&state, wanted);
+    }
+    state.status.disk.is_archive = true;
+    shows(&state, "archive node");
+    shows(&state, "per month: measuring");
+    state.status.usage = from_value(json!({"traffic_bytes": 0, "disk_growth_bytes": 900 << 20})).unwrap();
+    state.status.retention_ms = Some(7 * 24 * 3_600_000);
+    shows(&state, "levels off after at most 210.0 MiB more");
+}
+
+#[test]
 fn missed_slo_is_not_shown_as_healthy() {
     let Input::State(mut state) = state(&json!([])) else { panic!("a state") };
     let counts = Counts { arrival: Share { part: 11, whole: 100 }, ..Counts::default() };

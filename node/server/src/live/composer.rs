@@ -16,6 +16,7 @@ use mesh30k_runtime::roster::Roster;
 use mesh30k_types::time::{TimeUs, round_us};
 
 use super::cells::{self, Known};
+use crate::hub_status::hub_status;
 use crate::state::{ApiState, Member};
 use crate::{gov, ledger, status};
 
@@ -88,6 +89,7 @@ impl Composer {
             proposals: self.proposals.proposals.clone(),
             more_proposals: self.proposals.more,
             account: self.account.clone(),
+            hub: hub_status(state),
         }
     }
 

@@ -51,8 +51,7 @@ pub(super) async fn answer(
             (own.event(), own.target())
         }
         (_, None) => {
-            let missing = "this node has seen no such event since it started; use --api to query the node that started \
-                 the event";
+            let missing = "this node has seen no such event since it started; query the node that started the event";
             return Err(ApiError::not_found(missing));
         }
     };

@@ -112,7 +112,7 @@ fn own_agents(member: &Member, named: Option<&str>) -> Result<Vec<AgentRecord>, 
     let mut own: Vec<AgentRecord> = roster.hosted_by(member.mesh.me()).filter(is_meant).copied().collect();
     if named.is_some() && own.is_empty() {
         return Err(ApiError::not_found(
-            "this node hosts no such agent; see `mesh30k agent list`, or use --api to query the agent's host",
+            "this node hosts no such agent; see `mesh30k agent list`, or query the agent's host",
         ));
     }
     let (registry, now) = (member.mesh.registry(), member.mesh.now());

@@ -84,7 +84,7 @@ fn explain(why: &mut Explanation, Facts { now, done, unpaid, jailed_until, rewar
     if *done == 0 {
         why.cause(
             "This node has completed no task for another node recently. Its own tasks are free, and uptime alone \
-             earns nothing.",
+             earns nothing, except for a volunteer hub with an attested region.",
             Some("mesh30k why no-work"),
         );
     } else {
@@ -130,6 +130,7 @@ mod tests {
         let part = |open_until| vec![UnpaidPart { escrow: EscrowId::ZERO, price: Uftns(7), open_until }];
         assert_eq!(output(1, Vec::new()), "");
         assert!(output(0, Vec::new()).contains("completed no task"));
+        assert!(output(0, Vec::new()).contains("volunteer hub"));
         assert!(output(1, part(None)).contains("for 0.000007 FTNS. It will not be paid"));
         assert!(output(1, part(Some(TimeMs(9)))).contains("has not paid yet"));
     }

@@ -20,7 +20,7 @@ fn interrupted_join_resumes_and_registers_once() {
     let (shell, [listen, api]) = (Shell::new(home.path()), own_ports());
     let url =
         format!("http://127.0.0.1:{}/", serve("200 OK", &fs::read_to_string(mesh.layout().network_file()).unwrap()));
-    let join = ["join", &url, "--agents=2", &listen, &api];
+    let join = ["join", &url, "--agents=2", "--hub", &listen, &api];
     for step in ["downloaded without TLS", "ok keys", "ok peers", "ok ledger", "ok registration"] {
         shell.start(&join).wait_for(step);
     }
@@ -31,6 +31,9 @@ fn interrupted_join_resumes_and_registers_once() {
     {
         node.wait_for(words);
     }
+    node.wait_for("volunteer");
+    says(&shell.run(&["status"]), 0, &["volunteer", "per month:"]);
+    says(&shell.run(&["status", "--json"]), 0, &["is_volunteer"]);
     says(&shell.run(&join), 0, &["already running"]);
     says(&shell.run(&["ledger", "balance", "node"]), 0, &["FTNS"]);
     says(&shell.run(&["doctor"]), 0, &["ok bootstrap 2 of 2", "ok clock", "ok ledger", "ok registration"]);

@@ -4,7 +4,8 @@ use std::fs;
 use std::time::Duration;
 
 use mesh30k_ledger::operation::{Operation, Transfer};
-use mesh30k_ledger::types::{Height, Uftns};
+use mesh30k_ledger::types::{Height, TxId, Uftns};
+use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
 use serde_json::Value;
@@ -12,6 +13,10 @@ use serde_json::Value;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const VALIDATOR: u32 = 1;
 const PRUNING: u32 = 2;
+
+fn says_pruned(error: &str, height: Height) -> bool {
+    error.contains(&format!("block {height} was pruned")) && error.contains("an archive node") && !error.contains("--")
+}
 
 #[test]
 fn node_prunes_old_blocks_but_keeps_own_receipts() {
@@ -28,16 +33,26 @@ fn node_prunes_old_blocks_but_keeps_own_receipts() {
     let own = pay_self("alice", PRUNING);
     // A block is kept if it also holds a transaction of the node's background jobs, so try several.
     let mut others = Vec::new();
-    let pruned = wait_until("a block is pruned", TIMEOUT, || {
-        others.push(pay_self("bob", VALIDATOR).height.unwrap());
-        let is_pruned = |height: &Height| {
-            mesh.api(PRUNING).block(*height).is_err_and(|error| error.to_string().contains("an archive node"))
+    let (pruned, id) = wait_until("a block is pruned", TIMEOUT, || {
+        let row = pay_self("bob", VALIDATOR);
+        others.push((row.height.unwrap(), row.id));
+        let is_pruned = |(height, _): &(Height, TxId)| {
+            mesh.api(PRUNING).block(*height).is_err_and(|error| says_pruned(&error.to_string(), *height))
         };
         others.iter().copied().find(is_pruned).ok_or_else(|| format!("it has not pruned {others:?}"))
     });
     assert!(own.height.unwrap() < pruned);
     mesh.api(PRUNING).get::<Value>(&format!("/v1/receipts/{}", own.id)).unwrap();
     mesh.api(VALIDATOR).block(pruned).unwrap();
+    let no_receipt = mesh.api(PRUNING).receipt(&id).unwrap_err().to_string();
+    assert!(says_pruned(&no_receipt, pruned), "{no_receipt}");
+    let home = tempfile::tempdir().unwrap();
+    for (number, has_note) in [(PRUNING, true), (VALIDATOR, false)] {
+        let api = mesh.node(number).api_url();
+        let history = Shell::of(home.path(), &mesh).run(&["ledger", "history", "bob", "--limit=200", "--api", &api]);
+        assert_eq!((history.code, history.stderr.contains("has pruned")), (Some(0), has_note), "{history:?}");
+    }
     let retention_ms = |number| mesh.status(number).unwrap().retention_ms;
     assert_eq!((retention_ms(VALIDATOR), retention_ms(PRUNING)), (None, Some(1_000)));
+    assert!(!mesh.status(VALIDATOR).unwrap().disk.is_archive, "a validator keeps its blocks, but is no archive node");
 }
