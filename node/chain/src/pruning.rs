@@ -28,7 +28,8 @@ impl LedgerHandle {
     }
 
     /// Returns whether this node of a public network is configured to download and keep every block.
-    pub(crate) fn is_archive(&self) -> bool {
+    #[must_use]
+    pub fn is_archive(&self) -> bool {
         self.store().retention_ms().is_none() && !self.genesis().kind().is_private()
     }
 

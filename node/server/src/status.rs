@@ -58,7 +58,6 @@ pub(super) fn current_status(state: &ApiState) -> Status {
     let alert_inputs = state.alert_inputs();
     let members = super::members::rows(state).unwrap_or_default();
     let usage = state.usage().monthly();
-    let is_archive = ledger.store().retention_ms().is_none() && !ledger.genesis().kind().is_private();
     let status = Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         chain: context.chain.to_string(),
@@ -84,7 +83,7 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         leader: chain.leader,
         halted: chain.halted,
         protocol: protocol_row(ledger).unwrap_or_default(),
-        disk: DiskRow { state: disk.as_str().to_owned(), free_bytes, total_bytes, is_archive },
+        disk: DiskRow { state: disk.as_str().to_owned(), free_bytes, total_bytes, is_archive: ledger.is_archive() },
         mempool: chain.pool,
         hosted_agents: node.map_or(0, |node| ledger.roster().hosted_by(node).count()),
         health: super::health::brief(state),
