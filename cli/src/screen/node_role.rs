@@ -49,7 +49,7 @@ pub(super) fn usage_sentences(status: &Status) -> Vec<String> {
 
 /// Gives the growth that remains as an upper bound, because the age of the oldest stored block is unknown.
 fn pruning_sentence(usage: Option<MonthlyUsage>, retention_ms: u64) -> String {
-    let limit = usage.map(|usage| {
+    let limit = usage.filter(|usage| usage.disk_growth_bytes > 0).map(|usage| {
         let bytes = u128::from(usage.disk_growth_bytes).saturating_mul(retention_ms.into()) / MONTH_MS;
         format!(" after at most {} more at this rate", size(u64::try_from(bytes).unwrap_or(u64::MAX)))
     });
