@@ -389,7 +389,7 @@ fn voter_keeps_its_seat_if_it_attests_late_or_misses_single_days() {
 #[test]
 fn single_voter_cannot_evict_another() {
     let mut world = world(&[5, 6, 7, 8], &[12]);
-    // Node 7 attests alone, so these days are not final and nobody has missed them.
+    // Node 7 attests alone, so these days are not final and do not count as missed.
     (0..3).for_each(|_| day_without(&mut world, &[5, 6]));
     (0..2).for_each(|_| day_without(&mut world, &[5]));
     // Node 5 has now missed two days, but node 6 may be offline, and node 7 alone is no quorum.

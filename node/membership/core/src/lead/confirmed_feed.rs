@@ -184,7 +184,7 @@ mod tests {
         let renewal = lease(3, 1);
         for (what, second, forged, quarantined) in [
             ("ends early, so that the deputy acts", 3, Lease { until: at(2), ..renewal }, &[7][..]),
-            ("starts late, so that nobody acts", 3, Lease { from: at(5), ..renewal }, &[7]),
+            ("starts late, so that the cluster has no lead", 3, Lease { from: at(5), ..renewal }, &[7]),
             ("lasts too long", 3, Lease { until: at(60), ..renewal }, &[7]),
             ("has another term", 3, Lease { fencing: FencingToken::new(2, 9), ..renewal }, &[7]),
             ("revives an expired lease", 7, lease(7, 1), &[7]),
