@@ -1,10 +1,23 @@
 #!/usr/bin/env bash
-# Runs a command with the prebuilt RocksDB in its environment:  .tools/with-rocksdb.sh cargo build
-# Builds the library first if necessary. If that fails, it prints a warning and cargo compiles RocksDB itself.
+# Runs a command with a RocksDB library in its environment, so that cargo does not compile one:
+#
+#   .tools/with-rocksdb.sh cargo build              downloads a shared library if it can, and otherwise compiles a static one
+#   .tools/with-rocksdb.sh --static cargo build     always uses the static one, so that the binary does not depend on the cache
+#
+# Either library is prepared once for each machine. If both fail, cargo compiles RocksDB itself.
 set -euo pipefail
+tools=$(dirname "${BASH_SOURCE[0]}")
+
+allow_shared=yes
+if [ "${1:-}" = --static ]; then
+    allow_shared=no
+    shift
+fi
 
 if [ -z "${ROCKSDB_LIB_DIR:-}" ]; then
-    if variables=$("$(dirname "${BASH_SOURCE[0]}")/rocksdb-prebuild.sh" --env); then
+    if [ "$allow_shared" = yes ] && variables=$("$tools/rocksdb-download.sh"); then
+        eval "$variables"
+    elif variables=$("$tools/rocksdb-compile.sh" --env); then
         eval "$variables"
     else
         echo "rocksdb: no prebuilt library; cargo compiles RocksDB itself, which takes longer" >&2

@@ -37,6 +37,6 @@ unset ROCKSDB_LIB_DIR CARGO_ENCODED_RUSTFLAGS CARGO_BUILD_TARGET CXXFLAGS "${!CA
 export LC_ALL=C PATH=$toolchain/bin:$PATH CC=$tool-gcc CXX=$tool-g++ AR=$tool-ar MESH30K_MARCH=$march
 export CFLAGS="-march=$march ${prefixes[*]/#/-ffile-prefix-map=}"
 export RUSTFLAGS="-Clinker=$CC ${prefixes[*]/#/--remap-path-prefix=}" CARGO_INCREMENTAL=0 CARGO_TARGET_DIR=$root/target
-rocksdb=$("$root/.tools/rocksdb-prebuild.sh" --env)
+rocksdb=$("$root/.tools/rocksdb-compile.sh" --env)
 eval "$rocksdb"
 exec "$@"

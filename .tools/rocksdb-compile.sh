@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Builds RocksDB from the pinned librocksdb-sys crate once, as a static library in the user's cache directory.
 #
-#   .tools/rocksdb-prebuild.sh          builds it unless it is cached; prints progress to stderr
-#   .tools/rocksdb-prebuild.sh --env    also prints the variables that cargo needs; use: eval "$(... --env)"
+#   .tools/rocksdb-compile.sh          builds it unless it is cached; prints progress to stderr
+#   .tools/rocksdb-compile.sh --env    also prints the variables that cargo needs; use: eval "$(... --env)"
 #
 # The crate compiles more than 300 files one by one. This unity build puts many sources into each unit, so it parses each header far less
 # often. Defines and flags match the crate's build.rs for Linux with the lz4 feature. `cargo build` also works without this script.
@@ -41,7 +41,7 @@ want_env=no
 case "${1:-}" in
 '') ;;
 --env) want_env=yes ;;
-*) die "unknown argument $1; usage: rocksdb-prebuild.sh [--env]" ;;
+*) die "unknown argument $1; usage: rocksdb-compile.sh [--env]" ;;
 esac
 
 if [ "$(uname -s)" != Linux ]; then
