@@ -149,7 +149,8 @@ impl Bench {
 
     /// Builds a block with `BATCH` payments, 100 per transaction.
     fn batches(&mut self) -> Block {
-        let (mut transactions, mut senders) = (Vec::new(), std::collections::BTreeSet::new());
+        let mut transactions = Vec::new();
+        let mut senders = std::collections::BTreeSet::new();
         while senders.len() < BATCH / 100 {
             senders.insert(self.draw());
         }
@@ -214,7 +215,10 @@ fn median(mut times: Vec<Duration>) -> Duration {
 fn report(name: &str, parts: &[Parts]) {
     let of = |part: fn(&Parts) -> Duration| median(parts.iter().map(part).collect());
     let payments = parts[0].payments;
-    let (hashes, apply, tree, whole) = (of(|p| p.hashes), of(|p| p.apply), of(|p| p.tree), of(|p| p.whole));
+    let hashes = of(|p| p.hashes);
+    let apply = of(|p| p.apply);
+    let tree = of(|p| p.tree);
+    let whole = of(|p| p.whole);
     let carried_out = of(|p| p.apply.saturating_sub(p.hashes));
     let rate = |time: Duration| payments as f64 / time.as_secs_f64();
     println!("{name}: {payments} payments per block, median CPU time of {} blocks", parts.len());

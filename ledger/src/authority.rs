@@ -151,7 +151,8 @@ impl Authority {
         {
             return Ok(certificate.check_signatures(before, &self.context)?);
         }
-        let (epoch, round) = (certificate.epoch, certificate.round);
+        let epoch = certificate.epoch;
+        let round = certificate.round;
         if (epoch, round) != self.place() {
             let (known_epoch, known_round) = self.place();
             return Err(AuthorityError::OtherEpoch { epoch, round, known_epoch, known_round });
@@ -184,7 +185,8 @@ impl Authority {
         let expected_epoch = if terms.validators == self.validators { self.epoch } else { self.epoch.next() };
         let expected_round = self.round.next();
         if (terms.epoch, terms.round) != (expected_epoch, expected_round) {
-            let (epoch, round) = (terms.epoch, terms.round);
+            let epoch = terms.epoch;
+            let round = terms.round;
             return Err(ValidatorSetChangeError::Sequence { epoch, round, expected_epoch, expected_round });
         }
         let base = terms.base.height;
@@ -252,7 +254,8 @@ impl Authority {
         }
         let base = &signed.terms.base;
         let operators = signed.operators.verify(base).ok_or(ValidatorSetChangeError::UnprovenOperators(base.height))?;
-        let (found, threshold) = (signed.signatures.len(), operators.threshold);
+        let found = signed.signatures.len();
+        let threshold = operators.threshold;
         if found < usize::from(threshold.max(1)) {
             return Err(ValidatorSetChangeError::TooFewOperators { found, threshold });
         }

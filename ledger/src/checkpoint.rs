@@ -82,7 +82,8 @@ impl FromStr for Checkpoint {
             text.and_then(|text| text.parse().ok()).ok_or(CheckpointSyntaxError)
         }
         let mut parts = text.splitn(4, ':');
-        let (height, block) = (part(parts.next())?, part(parts.next())?);
+        let height = part(parts.next())?;
+        let block = part(parts.next())?;
         Ok(Self { height, block, epoch: part(parts.next())?, validators: part(parts.next())? })
     }
 }

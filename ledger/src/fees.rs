@@ -53,7 +53,8 @@ impl BaseFee {
 /// Adjusts a price according to usage. The price is unchanged at the target, rises by 1/8 at twice the target or more,
 /// and falls by 1/8 with no usage.
 fn damped(rate: u64, used: u64, target: u64) -> u64 {
-    let (rate, target) = (u128::from(rate), u128::from(target).max(1));
+    let rate = u128::from(rate);
+    let target = u128::from(target).max(1);
     let used = u128::from(used).min(target.saturating_mul(2));
     let step = |apart: u128| rate.saturating_mul(apart).checked_div(target.saturating_mul(DAMPING)).unwrap_or(0);
     let moved = match used.checked_sub(target) {

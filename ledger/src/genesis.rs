@@ -159,7 +159,7 @@ impl Genesis {
     pub fn initial_changes(&self) -> Result<ChangeSet, GenesisError> {
         self.check()?;
         let mut changes = ChangeSet::new();
-        let mut put = |key: Vec<u8>, value: Vec<u8>| changes.insert(key, Some(value));
+        let mut put = |key: Vec<u8>, value: Vec<u8>| drop(changes.insert(key, Some(value)));
         let mut totals = self.pool_totals()?;
         for entry in &self.accounts {
             totals.balances =
@@ -178,18 +178,7 @@ impl Genesis {
         if totals.minted > self.supply_cap {
             return Err(GenesisError::Supply(self.supply_cap));
         }
-        let (attested, mut next_node) = (self.attested_accounts(), NodeId(1));
-        for node in &self.nodes {
-            let record = node.record(next_node, self.time);
-            put(index::node_of_account(&node.account), encode(&record.id));
-            put(index::node_of_transport(&record.transport_key), encode(&record.id));
-            put(NodeRecord::key(record.id), encode(&record));
-            let volunteer = record.volunteer_key(attested.contains(&node.account), false);
-            if let Some(key) = volunteer.filter(|_| !self.kind().is_private()) {
-                put(key, encode(&record.id));
-            }
-            next_node = next_node.next();
-        }
+        let next_node = self.put_nodes(&mut put);
         let counters =
             Counters { next_node, next_agent: AgentId(1), next_proposal: ProposalId(1), next_sector: SectorId(0) };
         let ends = self.time.plus_ms(self.parameters.get(Parameter::DividendQuarterMs));
@@ -225,6 +214,24 @@ impl Genesis {
         let tip = Tip { height: Height(0), block: self.hash(), time: self.time, state_root, round: Round(0) };
         changes.insert(keyspace::TIP.to_vec(), Some(encode(&tip)));
         Ok(changes)
+    }
+
+    /// Writes the records and indexes of the initial nodes. Returns the first unused node id.
+    fn put_nodes(&self, put: &mut impl FnMut(Vec<u8>, Vec<u8>)) -> NodeId {
+        let attested = self.attested_accounts();
+        let mut next_node = NodeId(1);
+        for node in &self.nodes {
+            let record = node.record(next_node, self.time);
+            put(index::node_of_account(&node.account), encode(&record.id));
+            put(index::node_of_transport(&record.transport_key), encode(&record.id));
+            put(NodeRecord::key(record.id), encode(&record));
+            let volunteer = record.volunteer_key(attested.contains(&node.account), false);
+            if let Some(key) = volunteer.filter(|_| !self.kind().is_private()) {
+                put(key, encode(&record.id));
+            }
+            next_node = next_node.next();
+        }
+        next_node
     }
 
     fn attested_accounts(&self) -> BTreeSet<AccountId> {
@@ -296,7 +303,9 @@ impl Genesis {
     }
 
     fn check_nodes(&self) -> Result<(), GenesisError> {
-        let (mut owners, mut stores, mut transports) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        let mut owners = BTreeSet::new();
+        let mut stores = BTreeSet::new();
+        let mut transports = BTreeSet::new();
         let mut id = NodeId(1);
         for node in &self.nodes {
             let registration = &node.registration;

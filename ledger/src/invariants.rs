@@ -86,7 +86,8 @@ fn check_bonds(state: &dyn StateRead) -> Result<(), InvariantViolation> {
 /// Checks that every issued credit is held or retired.
 fn check_credits(state: &dyn StateRead) -> Result<(), InvariantViolation> {
     let totals = query::credit_totals(state)?;
-    let (mut held, mut retired) = (0_u128, 0_u128);
+    let mut held = 0_u128;
+    let mut retired = 0_u128;
     visit(state, CreditRecord::PREFIX, |key, value| {
         let record: CreditRecord = decode_record(key, value)?;
         held = held.saturating_add(u128::from(record.held_ug));
@@ -132,7 +133,8 @@ pub(crate) fn check_block(
 ) -> Result<(), InvariantViolation> {
     conserved(closing)?;
     let [own_free, own_bonded, locked, deposits, dividends] = moved(before, others)?;
-    let (free, bonded) = (free.saturating_add(own_free), bonded.saturating_add(own_bonded));
+    let free = free.saturating_add(own_free);
+    let bonded = bonded.saturating_add(own_bonded);
     compare([opening, closing], [free, bonded, locked, deposits, dividends])
 }
 
@@ -252,7 +254,8 @@ mod tests {
     use crate::types::{AccountId, Hash, TimeMs, Uftns};
 
     fn totals(balances: u64, escrows: u64) -> Totals {
-        let (balances, escrows) = (Uftns(balances), Uftns(escrows));
+        let balances = Uftns(balances);
+        let escrows = Uftns(escrows);
         let minted = Uftns(balances.0.saturating_add(escrows.0));
         Totals { minted, supply_cap: minted, balances, escrows, ..Totals::default() }
     }
@@ -275,7 +278,8 @@ mod tests {
     fn block_totals_are_checked_per_category() {
         let mut before = MemoryState::new();
         before.apply(ChangeSet::from([set_aside(30)]));
-        let (opening, closing) = (totals(100, 30), totals(80, 50));
+        let opening = totals(100, 30);
+        let closing = totals(80, 50);
         let check = |closing: &Totals, free, changes: [(Vec<u8>, Option<Vec<u8>>); 1]| {
             check_block(&before, [&opening, closing], [free, 0], &ChangeSet::from(changes))
         };

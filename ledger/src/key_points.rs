@@ -64,7 +64,8 @@ impl KeyPointCache {
         let Some(mut keys) = self.points(items) else { return false };
         let mut factors = factors(items);
         let mut base = Scalar::ZERO;
-        let (mut scalars, mut points) = (Vec::with_capacity(items.len()), Vec::with_capacity(items.len()));
+        let mut scalars = Vec::with_capacity(items.len());
+        let mut points = Vec::with_capacity(items.len());
         for (key, message, signature) in items {
             let (r, s) = halves(signature);
             let Some(point) = CompressedEdwardsY(r).decompress() else { return false };
@@ -115,7 +116,8 @@ impl KeyPointCache {
 }
 
 fn halves(Signature(bytes): &Signature) -> ([u8; 32], [u8; 32]) {
-    let (mut r, mut s) = ([0; 32], [0; 32]);
+    let mut r = [0; 32];
+    let mut s = [0; 32];
     let (first, second) = bytes.split_at(32);
     r.copy_from_slice(first);
     s.copy_from_slice(second);
@@ -157,7 +159,9 @@ mod tests {
     /// Returns unusual point encodings: three small-order points, and a non-canonical encoding of y = 1. Only ZIP-215
     /// accepts these as public keys and as the R half of a signature.
     fn odd_points() -> [[u8; 32]; 4] {
-        let (mut one, mut minus_one, mut beyond) = ([0; 32], [0xff; 32], [0xff; 32]);
+        let mut one = [0; 32];
+        let mut minus_one = [0xff; 32];
+        let mut beyond = [0xff; 32];
         one[0] = 1;
         (minus_one[0], minus_one[31]) = (0xec, 0x7f);
         (beyond[0], beyond[31]) = (0xee, 0x7f);
@@ -178,7 +182,8 @@ mod tests {
             let remembered = KeyPointCache::default();
             for batch in batches {
                 let items: Vec<_> = batch.iter().map(|(n, message, what, odd, at)| {
-                    let (mut public, mut signature) = (key(*n).public(), key(*n).sign(message));
+                    let mut public = key(*n).public();
+                    let mut signature = key(*n).sign(message);
                     match what {
                         0 if *at < 64 => signature.0[*at] ^= 1,
                         0 => public.0[*at - 64] ^= 1,

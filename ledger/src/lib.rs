@@ -78,7 +78,9 @@
 //!
 //! // Alice signs a transfer of 5 FTNS to Bob.
 //! let transfer = Operation::Transfer(Transfer { to: bob, amount: Uftns::ftns(5), memo: "lunch".into() });
-//! let (nonce, expiry, fee_limit) = (0, genesis.time.plus_ms(60_000), Uftns::ftns(1));
+//! let nonce = 0;
+//! let expiry = genesis.time.plus_ms(60_000);
+//! let fee_limit = Uftns::ftns(1);
 //! let signed = Transaction::new(&context, alice, nonce, expiry, fee_limit, transfer).sign(&[&key]);
 //!
 //! // The validator proposes the next block. `Block::sign` fills in `tx_root`.

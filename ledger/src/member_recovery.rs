@@ -51,7 +51,8 @@ impl MemberRecovery {
         survivor: MemberRecord,
         key: &SecretKey,
     ) -> Result<Self, StateError> {
-        let (old, validators) = (query::validator_set(state)?, seat_of(&survivor));
+        let old = query::validator_set(state)?;
+        let validators = seat_of(&survivor);
         let epoch = query::epoch(state)?;
         let terms = RestartTerms {
             context: query::context(state)?,
@@ -66,7 +67,8 @@ impl MemberRecovery {
             valid_until: TimeMs(0),
         };
         let proof = smt::prove(state, &MemberRecord::key(survivor.node))?;
-        let (removed, signature) = (others(&old, survivor.node), key.sign(terms.signing_hash().as_bytes()));
+        let removed = others(&old, survivor.node);
+        let signature = key.sign(terms.signing_hash().as_bytes());
         Ok(Self { terms, survivor, commitment, proof, removed, signature })
     }
 
@@ -74,7 +76,8 @@ impl MemberRecovery {
     /// The caller must verify the base block's certificate.
     pub(crate) fn is_authorised(&self, old: &ValidatorSet) -> bool {
         let Self { terms, survivor, commitment, proof, removed, signature } = self;
-        let (key, record) = (MemberRecord::key(survivor.node), encode(survivor));
+        let key = MemberRecord::key(survivor.node);
+        let record = encode(survivor);
         commitment.hash() == terms.base.commitment
             && proof.verify(&commitment.state_root, &key, Some(record.as_slice())).is_ok()
             && !survivor.is_leaving

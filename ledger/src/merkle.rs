@@ -63,7 +63,8 @@ impl ListProof {
         if self.index >= self.size {
             return None;
         }
-        let (mut at, mut last) = (self.index, self.size.checked_sub(1)?);
+        let mut at = self.index;
+        let mut last = self.size.checked_sub(1)?;
         let mut siblings = self.siblings.iter();
         let mut hash = leaf_hash(leaf);
         while last > 0 {

@@ -46,7 +46,8 @@ impl Peaks {
 
     /// Locates the mountain that contains a leaf. Returns its peak index, its height and its first leaf.
     fn mountain(&self, index: u64) -> Option<(usize, u32, u64)> {
-        let (mut first, mut position) = (0_u64, 0_usize);
+        let mut first = 0_u64;
+        let mut position = 0_usize;
         for level in (0..u64::BITS).rev() {
             let size = 1_u64.checked_shl(level)?;
             if self.count & size == 0 {
@@ -69,7 +70,8 @@ impl Peaks {
 /// Fails if the state cannot be read.
 pub fn append(state: &dyn StateRead, changes: &mut ChangeSet, block: &BlockId) -> Result<Hash, StateError> {
     let mut peaks: Peaks = read(state, keyspace::BLOCK_PEAKS)?.unwrap_or_default();
-    let (mut hash, mut index) = (leaf(block), peaks.count);
+    let mut hash = leaf(block);
+    let mut index = peaks.count;
     while index & 1 == 1 {
         let left = peaks.hashes.pop().ok_or_else(|| StateError::Corrupt {
             key: hex::encode(keyspace::BLOCK_PEAKS),
@@ -99,7 +101,8 @@ pub fn root(state: &dyn StateRead) -> Result<Hash, StateError> {
 pub fn prove(blocks: &[BlockId], height: Height) -> Option<BlockProof> {
     let mut index = usize::try_from(height.0.checked_sub(1)?).ok().filter(|index| *index < blocks.len())?;
     let mut level: Vec<Hash> = blocks.iter().map(leaf).collect();
-    let (mut hashes, mut siblings) = (Vec::new(), Vec::new());
+    let mut hashes = Vec::new();
+    let mut siblings = Vec::new();
     while !level.is_empty() {
         // Above the peak of the block's mountain, the index is out of range.
         siblings.extend(level.get(index ^ 1).filter(|_| index < level.len()).copied());

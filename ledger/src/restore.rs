@@ -36,7 +36,8 @@ pub fn belongs_in_snapshot(key: &[u8]) -> bool {
 /// # Errors
 /// Fails if the entries are inconsistent.
 pub fn restore(entries: impl IntoIterator<Item = Entry>, header: &Header) -> Result<Restored, StateError> {
-    let (mut changes, mut peaks) = (ChangeSet::new(), Peaks::default());
+    let mut changes = ChangeSet::new();
+    let mut peaks = Peaks::default();
     let mut range = ChangeSet::new();
     for (key, value) in entries {
         match key.first() {

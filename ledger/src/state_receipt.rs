@@ -81,7 +81,8 @@ impl StateReceipt {
         if (tip.block, tip.state_root) != (finality.certificate.block, finality.commitment.state_root) {
             return Err(ProveError::NotCertified);
         }
-        let (value, state_proof) = (state.get(key)?, smt::prove(state, key)?);
+        let value = state.get(key)?;
+        let state_proof = smt::prove(state, key)?;
         Ok(Self { key: key.to_vec(), value, state_proof, finality })
     }
 
@@ -91,7 +92,8 @@ impl StateReceipt {
     /// Returns the first check that fails.
     pub fn verify(&self, genesis: &Genesis) -> Result<Option<&[u8]>, StateReceiptError> {
         self.finality.verify(genesis)?;
-        let (root, value) = (&self.finality.commitment.state_root, self.value.as_deref());
+        let root = &self.finality.commitment.state_root;
+        let value = self.value.as_deref();
         self.state_proof.verify(root, &self.key, value)?;
         Ok(value)
     }

@@ -59,7 +59,8 @@ impl<'a> Generator<'a> {
     /// Returns the step with new values for some of its fields.
     pub(super) fn mutate(&mut self, step: &Step) -> Step {
         let (_, schema) = table().find(|(kind, _)| *kind == step.kind()).unwrap();
-        let (donor, mut step) = (self.value(schema), step.clone());
+        let donor = self.value(schema);
+        let mut step = step.clone();
         let rate = *[2, 4, 8].choose(self.rng).unwrap();
         self.cross(&mut step.op, donor, rate);
         step

@@ -79,9 +79,13 @@ pub(super) fn genesis() -> Genesis {
         },
     };
     let node = |(name, region, renewable_ppm): (&str, &str, u32)| {
-        let (Party { account, key, .. }, region) = (party(name), region.parse().unwrap());
-        let (host_key, store_id, addresses) = (key.public(), Hash::of(&account.0), vec![name.into()]);
-        let (transport_key, is_volunteer) = (host_key.0.into(), COALITION.contains(&name));
+        let Party { account, key, .. } = party(name);
+        let region = region.parse().unwrap();
+        let host_key = key.public();
+        let store_id = Hash::of(&account.0);
+        let addresses = vec![name.into()];
+        let transport_key = host_key.0.into();
+        let is_volunteer = COALITION.contains(&name);
         let registration = NodeRegistration { transport_key, host_key, store_id, addresses, region, is_volunteer };
         GenesisNode { account: *account, registration, renewable_ppm }
     };
@@ -108,7 +112,8 @@ pub(super) fn genesis() -> Genesis {
         (Parameter::FaucetAmount, faucet::USUAL_AMOUNT.0),
         (Parameter::FaucetPerPeriod, faucet::USUAL_DAILY_CAP.0),
     ];
-    let (treasury, fund) = (Uftns::ftns(1_000_000), Uftns::ftns(10_000));
+    let treasury = Uftns::ftns(1_000_000);
+    let fund = Uftns::ftns(10_000);
     Genesis {
         chain: ChainId::new("adversary").unwrap(),
         time: TimeMs(0),

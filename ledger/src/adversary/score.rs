@@ -86,7 +86,8 @@ pub(super) struct Books {
 
 impl Books {
     pub(super) fn of(world: &World) -> Result<Self, StateError> {
-        let (state, totals) = (&world.state, query::totals(&world.state)?);
+        let state = &world.state;
+        let totals = query::totals(&world.state)?;
         let faucet: u64 = world.faucet.values().map(|taken| FAUCET_CAP.0.min(*taken)).sum();
         let discounts: u64 = world.discounts.values().map(|taken| ALLOWANCE_CAP.0.min(*taken)).sum();
         let hub_pay: u64 = world.hub_pay.values().map(|taken| HUB_PAY_CAP.0.min(*taken)).sum();
@@ -96,7 +97,8 @@ impl Books {
             (i128::from(totals.carbon_pool.0), "the carbon pool"),
         ];
         // Only the coalition pays deposits. It cannot reach the quorum, so it gets back at most half, by withdrawing.
-        let (mut wealth, mut credits) = (i128::from(totals.deposits.0 / 2), 0);
+        let mut wealth = i128::from(totals.deposits.0 / 2);
+        let mut credits = 0;
         let carbon_price = Uftns(query::parameter(state, Parameter::CarbonPrice)?);
         for Party { name, is_honest, account, .. } in PARTIES.iter() {
             let record = query::credits(state, account)?.unwrap_or_default();
@@ -108,14 +110,16 @@ impl Books {
                 (wealth, credits) = (wealth + held, credits + value);
             }
         }
-        let (mut locked, mut tasks) = (Vec::new(), BTreeSet::new());
+        let mut locked = Vec::new();
+        let mut tasks = BTreeSet::new();
         for (key, bytes) in state.scan(&[keyspace::ESCROWS], &[], usize::MAX)? {
             let escrow: Escrow = decode_record(&key, &bytes)?;
             locked.push((Some(escrow.prepaid.map_or(escrow.opener, |source| source.owner)), escrow.locked));
             let is_special = escrow.purpose != Purpose::default() && is_member(&escrow.opener);
             tasks.extend(is_special.then_some((escrow.opener, escrow.purpose)));
         }
-        let (first, all) = (&Hash::ZERO, usize::MAX);
+        let first = &Hash::ZERO;
+        let all = usize::MAX;
         locked.extend(query::schedules(state, first, all)?.iter().map(|(_, it)| (it.from, it.locked())));
         locked.extend(query::all_prepaid(state, first, all)?.iter().map(|(_, it)| (Some(it.owner), it.left)));
         // A queued award counts as paid, because the guardian may not be watching.

@@ -91,14 +91,18 @@ pub(super) struct Search {
 impl Search {
     pub(super) fn new(seed: u64, objectives: &[Objective]) -> Self {
         let world = World::new();
-        let (mut idle, mut later) = (vec![Books::of(&world).unwrap()], world.clone());
+        let mut idle = vec![Books::of(&world).unwrap()];
+        let mut later = world.clone();
         while later.wait().is_some() {
             idle.push(Books::of(&later).unwrap());
         }
-        let (world, written, score) = (world.into(), BTreeSet::new(), Score::default());
+        let world = world.into();
+        let written = BTreeSet::new();
+        let score = Score::default();
         let empty = Rc::new(Sequence { last: None, length: 0, outcome: None, written, world, score });
         let corpus = vec![Elite { sequence: empty.clone(), effort: 0, cost: 1 }];
-        let (rng, objectives) = (ChaCha8Rng::seed_from_u64(seed), objectives.to_vec());
+        let rng = ChaCha8Rng::seed_from_u64(seed);
+        let objectives = objectives.to_vec();
         let (niches, counts) = Default::default();
         Self { rng, empty, idle, corpus, niches, objectives, found: None, sequences: 0, actions: 0, counts }
     }
@@ -116,7 +120,8 @@ impl Search {
     fn try_sequence(&mut self) {
         let elite = self.corpus.iter_mut().min_by_key(|elite| elite.effort).unwrap();
         elite.effort += elite.cost;
-        let (mut sequence, mut tail) = (elite.sequence.clone(), Vec::new());
+        let mut sequence = elite.sequence.clone();
+        let mut tail = Vec::new();
         while let Some((prefix, action)) = sequence.last.clone()
             && (sequence.is_rejected() || self.rng.random())
         {
@@ -152,7 +157,8 @@ impl Search {
     /// Deletes the first action, inserts one before it, changes it, or has every member send it. Alternatively, changes a
     /// sender or the scale of the numbers throughout.
     fn mutate(&mut self, world: &World, tail: &mut Vec<Action>) {
-        let (choice, is_up) = (self.rng.random_range(0..9), self.rng.random_ratio(3, 4));
+        let choice = self.rng.random_range(0..9);
+        let is_up = self.rng.random_ratio(3, 4);
         let mut generator = Generator::new(&mut self.rng, world);
         let mut steps = tail.iter_mut().filter_map(|action| match action {
             Action::Send(step) => Some(step),
@@ -163,7 +169,8 @@ impl Search {
             0 => drop(tail.remove(0)),
             1 => tail.insert(0, self.action(world)),
             2 | 3 => {
-                let (old, new) = (first.sender.name, generator.member());
+                let old = first.sender.name;
+                let new = generator.member();
                 let own = steps.chain([first]).filter(|step| step.sender.name == old);
                 own.for_each(|step| Arc::make_mut(step).sender = new);
             }
@@ -180,7 +187,8 @@ impl Search {
     /// Executes one more action. Returns `None` if it is malformed, or exceeds a limit of the sequence or the script.
     fn extend(&self, prefix: &Rc<Sequence>, action: Action) -> Option<Rc<Sequence>> {
         let length = Some(prefix.length + 1).filter(|length| *length <= MAX_LENGTH)?;
-        let (last, world) = (Some((prefix.clone(), action.clone())), prefix.world.clone());
+        let last = Some((prefix.clone(), action.clone()));
+        let world = prefix.world.clone();
         let mut next = Sequence { last, length, outcome: None, written: BTreeSet::new(), world, score: prefix.score };
         match &action {
             // One burst fills a lane of the due queue. More delay it only in proportion to their fees, and are slow to run.

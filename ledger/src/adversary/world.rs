@@ -53,11 +53,14 @@ pub(super) struct World {
 impl World {
     /// Returns the world after the first scene.
     pub(super) fn new() -> Self {
-        let (genesis, mut state) = (genesis(), MemoryState::new());
+        let genesis = genesis();
+        let mut state = MemoryState::new();
         let mut records = genesis.initial_changes().unwrap();
         records.retain(|key, _| ![keyspace::LEAVES, keyspace::TREE].contains(&key[0]));
         state.apply(records);
-        let (tip, context, history) = (query::tip(&state).unwrap(), genesis.context(), Vec::new());
+        let tip = query::tip(&state).unwrap();
+        let context = genesis.context();
+        let history = Vec::new();
         let (faucet, discounts, hub_pay) = Default::default();
         let mut world = Self { state, tip, context, scenes: 0, history, faucet, discounts, hub_pay };
         assert_eq!(world.wait(), Some(Vec::new()));
@@ -143,10 +146,12 @@ impl World {
 
     /// Fills in what cannot be guessed: signatures, and fields that must match another record.
     fn repair(&self, op: &mut Operation, &Step { sender, is_fitted, .. }: &Step) -> Option<()> {
-        let (state, context) = (&self.state, &self.context);
+        let state = &self.state;
+        let context = &self.context;
         match op {
             Operation::EscrowRelease(EscrowRelease { escrow, receipt }) => {
-                let (escrow, report) = (query::escrow(state, escrow).unwrap()?, &mut receipt.report);
+                let escrow = query::escrow(state, escrow).unwrap()?;
+                let report = &mut receipt.report;
                 let agent = query::agent(state, report.agent).unwrap()?;
                 if is_fitted {
                     (report.task, report.module, report.host) = (escrow.task, escrow.module, agent.node);
@@ -179,7 +184,8 @@ impl World {
     }
 
     fn transactions(&self, &Step { sender, copies, .. }: &Step, op: &Operation) -> Vec<SignedTransaction> {
-        let (account, keys) = (sender.account, self.keys(sender, &sender.account));
+        let account = sender.account;
+        let keys = self.keys(sender, &sender.account);
         let first = query::next_nonce(&self.state, &account).unwrap();
         let transaction = |nonce| SignedTransaction {
             tx: Transaction::new(&self.context, account, nonce, TimeMs(u64::MAX), Uftns::ftns(1), op.clone()),

@@ -113,7 +113,8 @@ pub(crate) fn authorize(working: &WorkingState<'_>, signed: &SignedTransaction) 
     if !payer_exists {
         return Err(tx.sponsor.map_or(Rejection::UnknownAccount(tx.account), Rejection::UnknownSponsor).into());
     }
-    let (found, expected) = (tx.nonce, account.map_or(0, |account| account.nonce));
+    let found = tx.nonce;
+    let expected = account.map_or(0, |account| account.nonce);
     match found.cmp(&expected) {
         std::cmp::Ordering::Less => Err(Rejection::Replayed { found, expected }.into()),
         std::cmp::Ordering::Greater => Err(Rejection::NonceAhead { found, expected }.into()),
@@ -219,7 +220,8 @@ fn with_grant(
 /// Checks the fee against the fee limit and the payer's funds. Returns the fee and those funds.
 pub(crate) fn check_fee(working: &WorkingState<'_>, signed: &SignedTransaction) -> Result<(Uftns, Uftns), ExecError> {
     let tx = &signed.tx;
-    let (fee, balance) = (fee_of(working, signed), balance_of(working, &tx.sponsor.unwrap_or(tx.account))?);
+    let fee = fee_of(working, signed);
+    let balance = balance_of(working, &tx.sponsor.unwrap_or(tx.account))?;
     let funds = with_grant(working, signed, fee, balance)?;
     refuse_fee(fee, tx.fee_limit, funds)?;
     Ok((fee, funds))

@@ -252,7 +252,9 @@ fn check_header(
     block: &Block,
     oracle: &dyn SignatureOracle,
 ) -> Result<AccountId, BlockError> {
-    let (header, tip, chain) = (&block.header, working.tip, &working.chain);
+    let header = &block.header;
+    let tip = working.tip;
+    let chain = &working.chain;
     if header.chain != chain.context.chain {
         return Err(BlockError::WrongChain);
     }
@@ -300,7 +302,8 @@ fn check_header(
 /// transaction executes.
 fn check_transactions(block: &Block, digests: &[Digests], oracle: &dyn SignatureOracle) -> Result<(), BlockError> {
     let leaves: Vec<Hash> = digests.iter().map(|digests| digests.leaf).collect();
-    let (found, expected) = (block.header.tx_root, merkle::root(&leaves));
+    let found = block.header.tx_root;
+    let expected = merkle::root(&leaves);
     if found != expected {
         return Err(BlockError::WrongTransactions { found, expected });
     }

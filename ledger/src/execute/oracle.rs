@@ -50,7 +50,8 @@ fn first_bad<T>(items: &[T], hold: impl Fn(&[T]) -> bool) -> Option<usize> {
         return None;
     }
     // Invariant: `rest` contains an invalid item, and all items before it are valid.
-    let (mut before, mut rest) = (0_usize, items);
+    let mut before = 0_usize;
+    let mut rest = items;
     while rest.len() > 1 {
         let (left, right) = rest.split_at_checked(rest.len() >> 1)?;
         if hold(left) {

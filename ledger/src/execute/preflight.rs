@@ -70,7 +70,8 @@ pub fn simulate(
     let placeholder = |key: &PublicKey| KeyedSignature { key: *key, signature: Signature([0; 64]) };
     let signatures = signers.iter().collect::<BTreeSet<_>>().into_iter().map(placeholder).collect();
     let signed = SignedTransaction { tx, signatures, sponsor_signatures: Vec::new(), policy };
-    let (mut working, digests) = (open(state, now)?, signed.digests());
+    let mut working = open(state, now)?;
+    let digests = signed.digests();
     match admit(&working, &signed, &digests)? {
         Ok(()) => envelope::run(&mut working, &signed, digests.id),
         Err(rejection) => Ok(Outcome::Rejected { fee: Uftns::ZERO, rejection }),
@@ -172,7 +173,8 @@ fn assess_one(
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn urgency(state: &dyn StateRead, now: TimeMs, signed: &SignedTransaction) -> Result<Urgency, StateError> {
-    let (tx, urgency) = (&signed.tx, Urgency::claimed_by(&signed.tx.op));
+    let tx = &signed.tx;
+    let urgency = Urgency::claimed_by(&signed.tx.op);
     if urgency == Urgency::None {
         return Ok(urgency);
     }
@@ -245,8 +247,10 @@ pub fn select(
     // that candidate would be invalid, and so would every retry.
     begin_block(&mut working)?;
     working.fetch(candidates.iter().flat_map(|signed| signed.tx.accounts()))?;
-    let (mut selection, mut digester) = (Selection::default(), Digester::new());
-    let (mut room, mut weight_room) = (MAX_BLOCK_BYTES.saturating_sub(HEADER_RESERVE_BYTES), MAX_BLOCK_WEIGHT);
+    let mut selection = Selection::default();
+    let mut digester = Digester::new();
+    let mut room = MAX_BLOCK_BYTES.saturating_sub(HEADER_RESERVE_BYTES);
+    let mut weight_room = MAX_BLOCK_WEIGHT;
     let mut waiting: BTreeMap<AccountId, BTreeMap<u64, (SignedTransaction, Rejection)>> = BTreeMap::new();
     for candidate in candidates {
         let mut next = Some(candidate);

@@ -30,7 +30,8 @@ impl Importer {
         if text(&head).as_deref() != Ok(first) {
             return Err(refused(NOT_CANONICAL.into()));
         }
-        let (records, beside) = (ChangeSet::new(), ChangeSet::new());
+        let records = ChangeSet::new();
+        let beside = ChangeSet::new();
         Ok(Self { tip: head.tip, records, beside, last: Vec::new(), line: number })
     }
 

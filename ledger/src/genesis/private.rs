@@ -104,7 +104,9 @@ impl Genesis {
         if !exists || node.account != account || seat.account != account {
             return Err(GenesisError::Founder);
         }
-        let (node, validator_key, joined) = (seat.node, seat.key, self.time);
+        let node = seat.node;
+        let validator_key = seat.key;
+        let joined = self.time;
         Ok(Some(MemberRecord { node, name, account, account_key, validator_key, joined, is_leaving: false }))
     }
 }

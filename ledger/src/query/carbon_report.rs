@@ -162,7 +162,8 @@ impl Use {
     /// Returns the totals for one paid part. Embodied carbon is zero if `hardware` is `None`.
     #[must_use]
     pub fn of_part(report: &TaskReport, released: &PartReleased, hardware: Option<&Hardware>) -> Self {
-        let (price, mut footprint) = (&released.price, released.footprint);
+        let price = &released.price;
+        let mut footprint = released.footprint;
         // Work whose charge went almost entirely unpaid costs nothing to invent, so it counts as unmetered.
         if price.uncovered.0 > price.carbon.0.saturating_mul(1_000) {
             (footprint.energy_mj, footprint.carbon_ug, footprint.baseline_ug) = (0, 0, 0);
@@ -195,7 +196,8 @@ impl Use {
         wall_us: u64,
         hardware: Option<&Hardware>,
     ) -> Self {
-        let (energy_mj, source) = (footprint.energy_mj, footprint.intensity.source);
+        let energy_mj = footprint.energy_mj;
+        let source = footprint.intensity.source;
         let energy_if = |applies: bool| if applies { energy_mj } else { 0 };
         let renewable_mj = u128::from(energy_mj).saturating_mul(footprint.renewable_ppm.into()).checked_div(1_000_000);
         Self {
@@ -306,7 +308,8 @@ impl CarbonReport {
                     self.add_part(state, time, &release.receipt.report, released)?;
                 }
                 (Operation::RecordOwnWork(own), Effect::OwnWorkRecorded(recorded)) => {
-                    let (worker, footprint) = ((recorded.node, own.agent), &recorded.footprint);
+                    let worker = (recorded.node, own.agent);
+                    let footprint = &recorded.footprint;
                     let key = use_key(state, time, signed.tx.account, worker, (own.purpose, own.method), footprint)?;
                     let figures = Use::of_own_work(own, footprint, query::hardware(state, recorded.node)?.as_ref());
                     self.add_row(&UseRow { key, figures });
@@ -337,7 +340,8 @@ impl CarbonReport {
         released: &PartReleased,
     ) -> Result<(), StateError> {
         let escrow = query::escrow(state, &released.escrow)?.ok_or_else(|| missing("escrow", &released.escrow))?;
-        let (worker, labels) = ((report.host, report.agent), (escrow.purpose, report.energy_method));
+        let worker = (report.host, report.agent);
+        let labels = (escrow.purpose, report.energy_method);
         let key = use_key(state, time, escrow.opener, worker, labels, &released.footprint)?;
         let mut figures = Use::of_part(report, released, query::hardware(state, report.host)?.as_ref());
         let Location { zone, is_attested } = released.footprint.location;
@@ -410,7 +414,8 @@ impl CarbonReport {
     /// Reconciles the carbon pool and the access fund with the ledger totals. The report must cover the whole chain.
     #[must_use]
     pub fn funds(&self, opening: &GenesisPools, totals: &Totals) -> (FundCheck, FundCheck) {
-        let (sums, awarded_uftns) = (self.total(), self.awards.queued_uftns.saturating_sub(self.awards.returned_uftns));
+        let sums = self.total();
+        let awarded_uftns = self.awards.queued_uftns.saturating_sub(self.awards.returned_uftns);
         let check = |opening: Uftns, in_uftns, out_uftns, held: Uftns| FundCheck {
             opening_uftns: opening.0,
             in_uftns,

@@ -35,8 +35,10 @@ pub struct Dividends {
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn dividends(state: State<'_>, id: &AccountId) -> Answer<Dividends> {
-    let (account, globals) = (account(state, id)?.unwrap_or_default(), globals(state)?);
-    let (quarter, mut due) = (globals.quarter, Uftns::ZERO);
+    let account = account(state, id)?.unwrap_or_default();
+    let globals = globals(state)?;
+    let quarter = globals.quarter;
+    let mut due = Uftns::ZERO;
     for holding in unpaid(account.holding, account.weight(), quarter.number) {
         due = due.saturating_add(dividend(state, holding.quarter)?.map_or(Uftns::ZERO, |it| it.share(holding.low)));
     }

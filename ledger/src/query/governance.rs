@@ -55,7 +55,8 @@ pub fn tally(state: State<'_>, proposal: &Proposal, max_records: usize) -> Answe
     if proposal.status != ProposalStatus::Active {
         return Ok((proposal.tally, true));
     }
-    let (mut count, mut steps) = (Count::default(), max_records.saturating_mul(2).saturating_add(1));
+    let mut count = Count::default();
+    let mut steps = max_records.saturating_mul(2).saturating_add(1);
     let is_complete = count.run(&WorkingState::after_tip(state)?, proposal, &mut steps)?;
     Ok((count.tally, is_complete))
 }
@@ -87,7 +88,8 @@ pub fn effective_vote(
     proposal: &Proposal,
     account: &AccountId,
 ) -> Answer<Option<(AccountId, Choice)>> {
-    let (working, mut voter) = (WorkingState::after_tip(state)?, *account);
+    let working = WorkingState::after_tip(state)?;
+    let mut voter = *account;
     for _ in 0..=MAX_DELEGATION_DEPTH {
         if let Some(vote) = super::vote(state, proposal.id, &voter)? {
             return Ok(Some((voter, vote.choice)));

@@ -36,14 +36,16 @@ pub fn simulate_proposal(state: State<'_>, kind: &ProposalKind) -> Answer<Result
 
 fn simulate(working: &mut WorkingState<'_>, kind: &ProposalKind) -> Result<Simulation, ExecError> {
     let proposal = Propose::new("", kind.clone()).draft(working)?;
-    let (mut changes, mut warnings) = (kind.sentences(Some(&working.chain.parameters)), Vec::new());
+    let mut changes = kind.sentences(Some(&working.chain.parameters));
+    let mut warnings = Vec::new();
     match kind {
         ProposalKind::Seat(change) => {
             let plan = change.plan(working)?;
             if let Some(node) = plan.leaving.filter(|node| *node != change.node) {
                 changes.push(format!("node {node} is no longer a validator, because its term has ended"));
             }
-            let (before, after) = (working.chain.validators.len(), plan.validators.len());
+            let before = working.chain.validators.len();
+            let after = plan.validators.len();
             changes.push(format!("validators: {before} -> {after}"));
             if after < BYZANTINE_SEATS {
                 warnings.push(format!("{after} validators cannot tolerate a Byzantine validator; add another soon"));

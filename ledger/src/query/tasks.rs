@@ -56,7 +56,8 @@ pub fn scheduling_priority(
     purpose: Purpose,
     host: &NodeRecord,
 ) -> Answer<SchedulingPriority> {
-    let (lists, region) = (regions(state)?, account(state, requester)?.and_then(|account| account.attested_region()));
+    let lists = regions(state)?;
+    let region = account(state, requester)?.and_then(|account| account.attested_region());
     Ok(SchedulingPriority {
         purpose: if purpose_counts(state, requester, purpose)? { purpose } else { Purpose::default() },
         access: lists.has_access(region),
@@ -103,6 +104,8 @@ pub fn is_jailed(state: State<'_>, id: &AccountId) -> Answer<bool> {
 pub fn is_slashable_receipt(state: State<'_>, receipt: &TaskReceipt) -> Answer<bool> {
     let Some(host) = node(state, receipt.report.host)? else { return Ok(false) };
     let retired: RetiredHostKeys = read(state, &RetiredHostKeys::key(host.id))?.unwrap_or_default();
-    let (context, globals, now) = (context(state)?, globals(state)?, tip(state)?.time);
+    let context = context(state)?;
+    let globals = globals(state)?;
+    let now = tip(state)?.time;
     Ok(retired.slashable(host.host_key, &globals, now).any(|key| receipt.is_signed_by_host(&key, &context)))
 }

@@ -75,7 +75,8 @@ impl Account {
         if self.weight_since == height {
             return;
         }
-        let (since, weight) = (std::mem::replace(&mut self.weight_since, height), self.weight());
+        let since = std::mem::replace(&mut self.weight_since, height);
+        let weight = self.weight();
         let Some((oldest, newest)) = snapshots else { return self.checkpoints.clear() };
         // The weight that ends now is the new minimum for every entry that is not lower.
         let lower = self.checkpoints.partition_point(|entry| entry.weight < weight);

@@ -66,7 +66,9 @@ impl Page {
 
     /// Encodes two little-endian position bitmaps (inner nodes, then buckets), followed by the occupied slots in order.
     pub(super) fn encode(&self) -> Vec<u8> {
-        let (mut inner, mut buckets, mut bytes) = (0_u32, 0_u32, 8_usize);
+        let mut inner = 0_u32;
+        let mut buckets = 0_u32;
+        let mut bytes = 8_usize;
         let mut bit = 1_u32;
         for slot in &self.0 {
             match slot {
@@ -96,7 +98,8 @@ impl Page {
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let (inner, rest) = bytes.split_first_chunk::<4>()?;
         let (buckets, mut rest) = rest.split_first_chunk::<4>()?;
-        let (inner, buckets) = (u32::from_le_bytes(*inner), u32::from_le_bytes(*buckets));
+        let inner = u32::from_le_bytes(*inner);
+        let buckets = u32::from_le_bytes(*buckets);
         if inner & buckets != 0 {
             return None;
         }

@@ -19,7 +19,8 @@ pub fn rebuild_pages(state: &dyn StateRead, mut each: impl FnMut(Vec<u8>, Vec<u8
     let roots: Vec<DomainRoot> = read(state, keyspace::DOMAIN_ROOTS)?.unwrap_or_else(empty_roots);
     for DomainRoot { domain, root } in roots {
         let mut open = OpenPages { domain, pages: Vec::new(), each: &mut each };
-        let (prefix, mut from) = ([keyspace::LEAVES, domain], Vec::new());
+        let prefix = [keyspace::LEAVES, domain];
+        let mut from = Vec::new();
         loop {
             let entries = state.scan(&prefix, &from, SCAN_BATCH)?;
             let Some((last, _)) = entries.last() else { break };

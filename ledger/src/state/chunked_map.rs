@@ -121,7 +121,8 @@ mod tests {
         /// Performs enough operations to split many chunks and to empty some again.
         #[test]
         fn behaves_like_btree_map(steps in proptest::collection::vec((0_u128..3_000, 0_u8..3), 0..6_000), from in 0_u128..3_100) {
-            let (mut map, mut model) = (ChunkedMap::default(), BTreeMap::new());
+            let mut map = ChunkedMap::default();
+            let mut model = BTreeMap::new();
             let emptied = (0..1_000).map(|number| (number, 0));
             for (value, (number, step)) in steps.into_iter().chain(emptied).enumerate() {
                 if step == 0 {

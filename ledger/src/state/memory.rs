@@ -211,7 +211,8 @@ mod tests {
             from in key(),
             limit in 0_usize..10,
         ) {
-            let (mut state, mut model) = (MemoryState::new(), BTreeMap::new());
+            let mut state = MemoryState::new();
+            let mut model = BTreeMap::new();
             for layer in layers {
                 for (key, value) in &layer {
                     match value {

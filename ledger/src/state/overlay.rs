@@ -70,7 +70,8 @@ impl<S: StateRead> StateRead for Overlay<S> {
     }
 
     fn view_many(&self, keys: &[&[u8]], see: &mut dyn FnMut(usize, &[u8])) -> Result<(), StateError> {
-        let (mut places, mut below) = (Vec::new(), Vec::new());
+        let mut places = Vec::new();
+        let mut below = Vec::new();
         for (place, key) in keys.iter().enumerate() {
             match self.layers.iter().rev().find_map(|layer| layer.get(*key)) {
                 Some(Some(value)) => see(place, value),
@@ -105,7 +106,9 @@ pub(crate) fn merged_scan(
     from: &[u8],
     limit: usize,
 ) -> Result<Vec<Entry>, StateError> {
-    let (mut entries, mut start, mut page) = (Vec::new(), prefix.max(from).to_vec(), limit);
+    let mut entries = Vec::new();
+    let mut start = prefix.max(from).to_vec();
+    let mut page = limit;
     while entries.len() < limit {
         let below = base.scan(prefix, &start, page)?;
         // The last key up to which every source has been read. `None` if all are exhausted.

@@ -171,8 +171,10 @@ pub fn decimal(text: &str, places: u8) -> Result<u64, DecimalError> {
 
 /// Formats `value / 10^places` as a decimal without trailing zeros.
 pub(crate) fn short_decimal(value: u64, places: u8) -> String {
-    let (unit, width) = (10_u64.saturating_pow(places.into()), usize::from(places));
-    let (whole, fraction) = (value.checked_div(unit).unwrap_or(0), value.checked_rem(unit).unwrap_or(0));
+    let unit = 10_u64.saturating_pow(places.into());
+    let width = usize::from(places);
+    let whole = value.checked_div(unit).unwrap_or(0);
+    let fraction = value.checked_rem(unit).unwrap_or(0);
     format!("{whole}.{fraction:0width$}").trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 

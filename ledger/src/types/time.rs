@@ -61,7 +61,8 @@ impl TimeMs {
 
 impl fmt::Display for TimeMs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (utc, decimals) = (self.utc(), if f.alternate() { 3 } else { 0 });
+        let utc = self.utc();
+        let decimals = if f.alternate() { 3 } else { 0 };
         f.pad(&format!("{} {:.decimals$} UTC", utc.date(), utc.time()))
     }
 }

@@ -85,7 +85,8 @@ impl WorkingState<'_> {
         reward: Uftns,
         to: &AccountId,
     ) -> Result<(), ExecError> {
-        let (height, snapshots) = (self.height, self.globals().snapshots);
+        let height = self.height;
+        let snapshots = self.globals().snapshots;
         let account = self.account_mut(id)?;
         account.checkpoint(height, snapshots);
         account.stake = account.stake.checked_sub(amount).ok_or(Rejection::AmountOverflow)?;

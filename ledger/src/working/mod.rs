@@ -278,7 +278,8 @@ impl<'a> WorkingState<'a> {
     pub(crate) fn credit(&mut self, id: &AccountId, amount: Uftns) -> Result<(), ExecError> {
         let totals = &mut self.tx.globals.totals;
         totals.balances = totals.balances.checked_add(amount).ok_or(Rejection::AmountOverflow)?;
-        let (height, snapshots) = (self.height, self.tx.globals.snapshots);
+        let height = self.height;
+        let snapshots = self.tx.globals.snapshots;
         let account = self.account_mut(id)?;
         account.checkpoint(height, snapshots);
         account.balance = account.balance.checked_add(amount).ok_or(Rejection::AmountOverflow)?;
@@ -287,7 +288,8 @@ impl<'a> WorkingState<'a> {
 
     /// Subtracts from an account's balance, or rejects an overdraft.
     pub(crate) fn debit(&mut self, id: &AccountId, amount: Uftns) -> Result<(), ExecError> {
-        let (height, snapshots) = (self.height, self.tx.globals.snapshots);
+        let height = self.height;
+        let snapshots = self.tx.globals.snapshots;
         // If the debit is rejected, the rollback also removes an account created here.
         let account = self.account_mut(id)?;
         let balance = account.balance;

@@ -71,7 +71,8 @@ fn only_executable_transactions_are_urgent() {
 #[test]
 fn verification_stops_at_first_forged_signature() {
     let world = World::new();
-    let (first, third) = (world.signed(&alice(), pay(&bob(), 1)), world.signed(&bob(), pay(&alice(), 1)));
+    let first = world.signed(&alice(), pay(&bob(), 1));
+    let third = world.signed(&bob(), pay(&alice(), 1));
     let mut forged = third.clone();
     forged.signatures[0].signature = first.signatures[0].signature;
     assert_eq!(count_signed(&[&first, &forged, &third], &Zip215), 1);

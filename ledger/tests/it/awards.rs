@@ -38,7 +38,8 @@ fn award_is_paid_once_from_its_fund_after_the_timelock() {
 
 #[test]
 fn guardian_cancels_queued_award() {
-    let (mut world, terms) = (world(), award(&bob(), Uftns(7)));
+    let mut world = world();
+    let terms = award(&bob(), Uftns(7));
     let cancel = || Operation::CancelAward(CancelAward { award: terms.id() });
     endorse_twice(&mut world, terms);
     assert_eq!((status(&world, terms), world.refusal(&key(4), cancel())), (Some(AwardStatus::Queued), "missing_role"));
@@ -49,7 +50,8 @@ fn guardian_cancels_queued_award() {
 
 #[test]
 fn award_without_majority_of_current_reviewers_is_forgotten() {
-    let (mut world, terms) = (world(), award(&bob(), Uftns(7)));
+    let mut world = world();
+    let terms = award(&bob(), Uftns(7));
     assert_eq!(world.refusal(&alice(), endorse(terms)), "missing_role");
     assert_eq!(world.refusal(&key(2), endorse(award(&key(2), Uftns(7)))), "self_reference");
     world.must(&key(2), endorse(terms));

@@ -57,7 +57,8 @@ fn double_vote_slashes_validator() {
     world.pass(crate::seats::seat(2, None));
     world.run(10, vec![]);
     world.must(&key(2), unbond(950_000));
-    let (reporter, burned) = (world.balance(&id_of(&bob())), query::totals(&world.state).unwrap().burned);
+    let reporter = world.balance(&id_of(&bob()));
+    let burned = query::totals(&world.state).unwrap().burned;
     let evidence = two_votes(world.context, 2, 9);
     let outcome = world.one(&bob(), prove(evidence));
     let Outcome::Executed { fee, effect } = outcome else { panic!("{outcome:?}") };

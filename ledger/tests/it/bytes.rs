@@ -96,7 +96,8 @@ fn operations(world: &World) -> Vec<(&'static str, Operation)> {
 }
 
 fn later_operations(world: &World) -> Vec<(&'static str, Operation)> {
-    let (to, evidence) = (id_of(&bob()), Hash::of(b"evidence"));
+    let to = id_of(&bob());
+    let evidence = Hash::of(b"evidence");
     let vote = |block: &[u8]| common::vote(world.context, 2, 7, block).sign(&key(52));
     let role = RoleChange { role: ElectedRole::Reviewer, account: to, appointed: true };
     let import = CreditImport { to, amount_ug: 9, source: "x".into() };
@@ -131,8 +132,12 @@ fn later_operations(world: &World) -> Vec<(&'static str, Operation)> {
 }
 
 fn market_operations() -> Vec<(&'static str, Operation)> {
-    let (listing, prepaid, to) = (Hash::of(b"listing"), Hash::of(b"prepaid"), id_of(&bob()));
-    let (title, about, content) = (String::from("t"), String::from("a"), Content { hash: Hash::of(b"blob"), size: 12 });
+    let listing = Hash::of(b"listing");
+    let prepaid = Hash::of(b"prepaid");
+    let to = id_of(&bob());
+    let title = String::from("t");
+    let about = String::from("a");
+    let content = Content { hash: Hash::of(b"blob"), size: 12 };
     let terms = ListingTerms { title, about, price: Uftns(13), stock: 14, royalty_ppm: 15, node: Some(NodeId(16)) };
     let publish =
         |item| Operation::Publish(Publish { item, terms: terms.clone(), parents: vec![Parent { listing, ppm: 17 }] });

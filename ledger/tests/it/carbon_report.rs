@@ -66,7 +66,8 @@ fn report_sums_released_parts() {
 
 #[test]
 fn invented_work_with_an_unpaid_charge_counts_as_unmetered() {
-    let (mut world, mut sums) = (mesh(World::new()), CarbonReport::default());
+    let mut world = mesh(World::new());
+    let mut sums = CarbonReport::default();
     let escrow = open(&mut world, 1, 60_000);
     let mut invented = report(0);
     invented.tokens = u64::MAX;
@@ -79,7 +80,8 @@ fn invented_work_with_an_unpaid_charge_counts_as_unmetered() {
 fn merged_pages_equal_full_report() {
     let mut world = mesh(World::new());
     let escrow = open(&mut world, 40, 600_000_000);
-    let (mut whole, mut pages) = (CarbonReport::default(), Vec::new());
+    let mut whole = CarbonReport::default();
+    let mut pages = Vec::new();
     for part in 0..40 {
         let op = release(&world, escrow, report(part));
         let signed = world.signed(&alice(), op);
@@ -106,7 +108,8 @@ fn merged_pages_equal_full_report() {
 
 #[test]
 fn carbon_pool_reconciles_at_every_stage_of_an_award() {
-    let (mut world, mut sums) = (world(), CarbonReport::default());
+    let mut world = world();
+    let mut sums = CarbonReport::default();
     let mut amount = 0;
     for kind in [Contribution::Climate, Contribution::Data] {
         for (reviewers, is_canceled) in [(2..3, true), (2..4, true), (2..4, false)] {

@@ -120,7 +120,8 @@ fn h4_two_of_four_reviewers_cannot_grant_the_discount() {
 
 #[test]
 fn m1_accounts_without_node_cannot_shut_out_a_cheap_host() {
-    let (mut world, limit) = (world(), Uftns::ftns(100));
+    let mut world = world();
+    let limit = Uftns::ftns(100);
     let sybils: Vec<_> = (1_000..1_064).map(agent_key).collect();
     let transfers = sybils.iter().map(|sybil| TransferItem { to: id_of(sybil), amount: Uftns::ftns(2) }).collect();
     world.must(&bob(), Operation::BatchTransfer(BatchTransfer { transfers }));
@@ -144,7 +145,9 @@ fn m2_top_rating_cannot_be_bought_for_a_cent() {
         must_all(world, &bob(), parts);
         world.must(&bob(), rate(id, 5));
     });
-    let (neutral, score, top) = (3_000, listing(&world, id).rating.rank_milli(), 5_000);
+    let neutral = 3_000;
+    let score = listing(&world, id).rating.rank_milli();
+    let top = 5_000;
     assert!((score - neutral) * 100 <= top - neutral, "{score} of {top} for {} uFTNS", -net[0] - net[1]);
 }
 
@@ -228,7 +231,9 @@ fn f17_freeze_postpones_award() {
 
 #[test]
 fn f17_freeze_postpones_unbonding() {
-    let (mut world, role, amount) = (world(), StakeRole::Host, Uftns(7));
+    let mut world = world();
+    let role = StakeRole::Host;
+    let amount = Uftns(7);
     world.must(&key(1), Operation::Bond(Bond { role, amount }));
     world.must(&key(1), Operation::Unbond(Unbond { role, amount }));
     let planned = world.now().plus_ms(Parameter::UnbondingMs.default_value());
@@ -246,7 +251,8 @@ fn f17_freeze_keeps_retired_host_key_slashable() {
 }
 
 fn schedule(world: &World, times: u32) -> Operation {
-    let (to, first_at) = (id_of(&key(150)), world.now().plus_ms(1_000));
+    let to = id_of(&key(150));
+    let first_at = world.now().plus_ms(1_000);
     Operation::Schedule(Schedule { to, amount: Uftns(1), times, first_at, every_ms: 60_000, memo: String::new() })
 }
 

@@ -158,7 +158,8 @@ proptest! {
         for (after_ms, steps) in blocks {
             let now = world.now().0 + after_ms;
             auditor.time_passes(now);
-            let (mut transactions, mut expected) = (Vec::new(), Vec::new());
+            let mut transactions = Vec::new();
+            let mut expected = Vec::new();
             let mut nonces: BTreeMap<AccountId, u64> = BTreeMap::new();
             for (who, action) in &steps {
                 let from = id_of(&people[*who]);

@@ -141,7 +141,8 @@ fn hardware_applies_at_once_and_replaces_previous_one() {
 #[test]
 fn private_mesh_needs_no_attestation() {
     let mut world = common::mesh::mesh(2);
-    let (zone, purpose) = (Declaration::Zone(region("FR").into()), Declaration::Purpose(Purpose::ClimateScience));
+    let zone = Declaration::Zone(region("FR").into());
+    let purpose = Declaration::Purpose(Purpose::ClimateScience);
     for what in [ke(), Declaration::RenewablePpm(900_000), zone, purpose] {
         assert!(in_force(&world.one(&key(2), declare(what))), "{what}");
     }

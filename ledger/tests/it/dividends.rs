@@ -60,7 +60,9 @@ fn quarter_end_cost_is_independent_of_holders() {
 #[test]
 fn dividend_uses_lowest_balance_of_quarter() {
     let mut world = world(0);
-    let (rich, poor, late) = (id_of(&alice()), id_of(&bob()), id_of(&operator()));
+    let rich = id_of(&alice());
+    let poor = id_of(&bob());
+    let late = id_of(&operator());
     let held = |world: &World| query::globals(&world.state).unwrap().quarter.low.0;
     let all = held(&world);
     // Bob's balance drops to 1,000 FTNS for one block, while the operator holds the rest.
@@ -75,7 +77,8 @@ fn dividend_uses_lowest_balance_of_quarter() {
     );
     world.run(1, vec![there, back]);
     assert_eq!(held(&world), all - Uftns::ftns(4_000).0);
-    let (was_rich, was_poor) = (world.balance(&rich), world.balance(&poor));
+    let was_rich = world.balance(&rich);
+    let was_poor = world.balance(&poor);
     let pool = pool_of(&end_quarter(&mut world));
     assert_eq!(pool, TREASURY / 2);
     assert_eq!(

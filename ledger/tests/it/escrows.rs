@@ -93,7 +93,8 @@ fn cancel_refunds_in_same_transaction() {
 #[test]
 fn closed_escrow_leaves_one_record() {
     let mut world = mesh(World::new());
-    let (settled, cancelled) = (open(&mut world, 1, 600_000), open(&mut world, 1, 600_000));
+    let settled = open(&mut world, 1, 600_000);
+    let cancelled = open(&mut world, 1, 600_000);
     pay(&mut world, settled, report(0));
     world.must(&alice(), Operation::EscrowCancel(EscrowCancel { escrow: cancelled }));
     for escrow in [settled, cancelled] {

@@ -41,7 +41,8 @@ fn is_jailed(world: &World) -> bool {
 
 #[test]
 fn false_receipt_costs_whole_host_bond_once() {
-    let (mut world, host) = (world(), id_of(&key(1)));
+    let mut world = world();
+    let host = id_of(&key(1));
     world.must(&key(1), Operation::Unbond(Unbond { role: StakeRole::Host, amount: Uftns(600_000) }));
     assert_eq!((query::host_bond(&world.state, &host).unwrap(), is_jailed(&world)), (Uftns(400_000), false));
     let proof = proof(&world, 0);
@@ -59,7 +60,8 @@ fn false_receipt_costs_whole_host_bond_once() {
 #[test]
 fn unbonded_host_is_jailed_but_can_still_be_paid() {
     let mut world = mesh(World::new());
-    let (escrow, proof) = (open(&mut world, 2, 600_000), proof(&world, 0));
+    let escrow = open(&mut world, 2, 600_000);
+    let proof = proof(&world, 0);
     assert_eq!((prove(&mut world, &alice(), proof), is_jailed(&world)), (Ok((0, 0)), true));
     world.must(&alice(), Operation::EscrowRelease(EscrowRelease { escrow, receipt: receipt(&world, report(1)) }));
 }
@@ -74,7 +76,8 @@ fn self_accusation_earns_no_reward() {
 #[test]
 fn false_receipt_needs_quorum_of_current_validators() {
     let mut world = world();
-    let (signed, context) = (receipt(&world, report(0)), world.context);
+    let signed = receipt(&world, report(0));
+    let context = world.context;
     let attest = |node, part, signer| Attestation::sign(NodeId(node), &report(part), &context, &key(signer));
     // A duplicate, a node without a seat, another validator's key, the host key, and another report.
     for third in [attest(3, 0, 53), attest(5, 0, 55), attest(4, 0, 53), attest(4, 0, 4), attest(4, 1, 54)] {
@@ -95,7 +98,8 @@ fn validators_cannot_invent_false_receipt() {
 #[test]
 fn key_rotation_does_not_disown_false_receipt() {
     let mut world = world();
-    let (recent, stale) = (proof(&world, 0), proof(&world, 1));
+    let recent = proof(&world, 0);
+    let stale = proof(&world, 1);
     let rotate = |n: usize| Operation::RotateKey(RotateKey::Host(key(150 + n as u8).public()));
     for n in 0..MAX_RETIRED_HOST_KEYS {
         world.must(&key(1), rotate(n));

@@ -31,7 +31,8 @@ proptest! {
 
     #[test]
     fn fees_round_up_and_do_not_overflow(rate: u64, weight: u64) {
-        let (fee, exact) = (BaseFee(rate).fee(weight), u128::from(rate) * u128::from(weight));
+        let fee = BaseFee(rate).fee(weight);
+        let exact = u128::from(rate) * u128::from(weight);
         let rounded = u64::try_from(exact.div_ceil(1_000_000)).unwrap_or(u64::MAX);
         prop_assert_eq!(fee, Uftns(rounded));
     }

@@ -133,7 +133,8 @@ fn escrow_pays_per_part_and_refunds_rest() {
     let mut world = mesh(World::new());
     let escrow = open(&mut world, 3, 60_000);
     let good = receipt(&world, report(0));
-    let (worker, requester) = (world.balance(&id_of(&key(1))), world.balance(&id_of(&alice())));
+    let worker = world.balance(&id_of(&key(1)));
+    let requester = world.balance(&id_of(&alice()));
     let outcome = release(&mut world, escrow, good);
     let Outcome::Executed { fee, effect: Effect::PartReleased(PartReleased { price, returned, .. }) } = outcome else {
         panic!("{outcome:?}")

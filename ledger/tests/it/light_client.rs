@@ -89,7 +89,8 @@ impl Recovered {
             valid_until: TimeMs(9),
         };
         let validator_set_changes = vec![sign(terms.clone(), &at_base, &[operator()])];
-        let (header, commitment) = (third.header, executed.commitment);
+        let header = third.header;
+        let commitment = executed.commitment;
         let finality =
             FinalityProof { header, commitment, certificate, validator_set_changes: validator_set_changes.clone() };
         let kept = Receipt::build(&third, &executed, finality, 0).unwrap();
@@ -97,7 +98,8 @@ impl Recovered {
         world.state.apply(changes);
         let (fourth, executed) = world.run(10, pay(&world, 4));
         let certificate = world.certify_by(&[1, 2], &fourth, &executed);
-        let (header, commitment) = (fourth.header, executed.commitment);
+        let header = fourth.header;
+        let commitment = executed.commitment;
         let after = FinalityProof { header, commitment, certificate, validator_set_changes };
         let operators = [at_base, at_kept, OperatorsProof::build(&world.state, commitment).unwrap()];
         Self { world, terms, operators, kept, after }
@@ -176,7 +178,9 @@ fn mismatched_proof_parts_are_rejected() {
     let (block, execution) = world.run(10, pay(&world, 6));
     let finality = world.finality(&block, &execution);
     let of = |key: &SecretKey| StateReceipt::build(&world.state, &account_key(key), finality.clone()).unwrap();
-    let (mine, yours, absent) = (of(&alice()), of(&bob()), of(&key(222)));
+    let mine = of(&alice());
+    let yours = of(&bob());
+    let absent = of(&key(222));
     let refused = |change: &dyn Fn(&mut StateReceipt)| {
         let mut receipt = mine.clone();
         change(&mut receipt);
@@ -309,7 +313,8 @@ fn restart_needs_operator_signatures_and_valid_terms() {
 #[test]
 fn validator_set_is_valid_only_in_its_epoch() {
     let recovered = Recovered::new();
-    let (world, genesis) = (&recovered.world, genesis());
+    let world = &recovered.world;
+    let genesis = genesis();
     let authority = Authority::led_by(&genesis, &recovered.after.validator_set_changes).unwrap();
     let check = |certificate: &Certificate| authority.check(certificate);
     let (block, execution) = world.try_run(10, Vec::new()).unwrap();

@@ -33,7 +33,8 @@ fn release(world: &mut World, escrow: EscrowId) {
 #[test]
 fn mandate_limit_bounds_locked_plus_spent() {
     let mut world = mesh(World::new());
-    let (mandate, before) = (signed(&world), world.balance(&id_of(&alice())));
+    let mandate = signed(&world);
+    let before = world.balance(&id_of(&alice()));
     let exceeded = |needed, left| {
         Err(Rejection::MandateExceeded { needed: Uftns(needed), left: Uftns(left), limit: Uftns(45_000) })
     };
@@ -54,7 +55,8 @@ fn mandate_limit_bounds_locked_plus_spent() {
 #[test]
 fn expired_mandate_leaves_no_record() {
     let mut world = mesh(World::new());
-    let (mandate, before) = (signed(&world), world.balance(&id_of(&alice())));
+    let mandate = signed(&world);
+    let before = world.balance(&id_of(&alice()));
     let escrow = spend(&mut world, &mandate, 3).unwrap();
     // The next block has exactly the expiry time.
     world.run(mandate.terms.expires.since_ms(world.now()) - 10, vec![]);
@@ -68,9 +70,11 @@ fn expired_mandate_leaves_no_record() {
 #[test]
 fn mandate_is_bound_to_its_terms_and_chain() {
     let mut world = World::new();
-    let (terms, context) = (mandate_terms(&world), world.context);
+    let terms = mandate_terms(&world);
+    let context = world.context;
     let sign = |terms: MandateTerms| terms.sign(&context, &[&alice()]);
-    let (spender, expires) = (id_of(&bob()), world.now().plus_ms(MAX_MANDATE_MS + 11));
+    let spender = id_of(&bob());
+    let expires = world.now().plus_ms(MAX_MANDATE_MS + 11);
     let forged = MandateFlaw::Signature(alice().public());
     for (mandate, flaw) in [
         (
@@ -91,7 +95,9 @@ fn mandate_is_bound_to_its_terms_and_chain() {
 #[test]
 fn mandate_follows_current_key_policy() {
     let mut world = World::new();
-    let (old, terms, context) = (signed(&world), mandate_terms(&world), world.context);
+    let old = signed(&world);
+    let terms = mandate_terms(&world);
+    let context = world.context;
     let policy = KeyPolicy::new(2, (7..=9).map(|n| key(n).public()).collect());
     world.must(&alice(), Operation::RotateKey(RotateKey::Account(policy)));
     let one = terms.sign(&context, &[&key(7)]);
@@ -115,7 +121,8 @@ fn new_account_can_sign_mandate_up_to_its_balance() {
     let payer = id_of(&key(200));
     world.must(&bob(), Operation::Transfer(Transfer { to: payer, amount: Uftns(20_000), memo: String::new() }));
     let terms = MandateTerms { payer, ..mandate_terms(&world) };
-    let (own, foreign) = (terms.sign(&world.context, &[&key(200)]), terms.sign(&world.context, &[&key(2)]));
+    let own = terms.sign(&world.context, &[&key(200)]);
+    let foreign = terms.sign(&world.context, &[&key(2)]);
     assert_eq!(spend(&mut world, &foreign, 1), Err(Rejection::BadMandate(MandateFlaw::UnknownPolicy(payer))));
     assert!(matches!(spend(&mut world, &own, 2), Err(Rejection::Overdrawn { .. })));
     assert_eq!(used(&world, &own), None);
@@ -125,7 +132,8 @@ fn new_account_can_sign_mandate_up_to_its_balance() {
 #[test]
 fn global_freeze_blocks_mandate() {
     let mut world = World::new();
-    let (mandate, until) = (signed(&world), world.now().plus_ms(9_000));
+    let mandate = signed(&world);
+    let until = world.now().plus_ms(9_000);
     world.must(&operator(), Operation::Freeze(Freeze { scope: Scope::Global, reason: "drill".into(), until }));
     assert!(matches!(spend(&mut world, &mandate, 1), Err(Rejection::Frozen { .. })));
 }

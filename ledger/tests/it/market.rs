@@ -109,7 +109,8 @@ fn only_buyers_rate_and_their_fees_are_the_weight() {
 fn agent_is_rated_only_after_a_call_to_its_seller() {
     let mut world = world();
     let agent = || offer(Item::Agent("shout".into()), 0, 0, 0);
-    let (own, namesake) = (publish(&mut world, &key(1), agent()), publish(&mut world, &key(2), agent()));
+    let own = publish(&mut world, &key(1), agent());
+    let namesake = publish(&mut world, &key(2), agent());
     assert_eq!(world.refusal(&bob(), buy(own, 1)), "agent_not_for_sale");
     run(&mut world, &bob(), namesake);
     assert_eq!(world.refusal(&bob(), rate(namesake, 1)), "unknown", "node 1 did the work");
@@ -165,7 +166,8 @@ proptest! {
     /// The ledger flattens the graph of parents. The oracle instead passes exact shares from each child to its parents.
     #[test]
     fn sale_follows_graph_of_parents(price in 0..1_000_000_000_u64, shares: [[u16; 4]; 5]) {
-        let (mut world, sellers) = (world(), [key(1), key(2), key(3), key(4), bob()]);
+        let mut world = world();
+        let sellers = [key(1), key(2), key(3), key(4), bob()];
         let ppm = |child: usize, parent: usize| u32::from(shares[child][parent]) + 1;
         let mut ids = Vec::new();
         for (child, seller) in sellers.iter().enumerate() {

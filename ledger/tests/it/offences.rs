@@ -46,7 +46,8 @@ fn unbonded_offender_is_jailed_and_earns_nothing() {
     assert_eq!((record.until, record.offences), (until, 1));
 
     // The offender still proposes blocks, but its fee share goes to the treasury.
-    let (own, treasury) = (world.balance(&offender), query::totals(&world.state).unwrap().treasury);
+    let own = world.balance(&offender);
+    let treasury = query::totals(&world.state).unwrap().treasury;
     pay(&mut world);
     assert_eq!(world.balance(&offender), own, "no proposer's fee");
     assert!(query::totals(&world.state).unwrap().treasury > treasury);
@@ -94,7 +95,9 @@ fn double_proposal_is_punished_once_per_position() {
         signed_header(Header { term, ..header(context, 2, height, block) }, &context, &key(52))
     };
     let both = |first, second| prove(Equivocation::Headers { first, second });
-    let (one, other, third) = (signed(9, 3, b"one"), signed(9, 3, b"other"), signed(9, 3, b"third"));
+    let one = signed(9, 3, b"one");
+    let other = signed(9, 3, b"other");
+    let third = signed(9, 3, b"third");
     let (id, _) = world.must(&bob(), both(one, other));
     assert_eq!(query::punished(&world.state, &SigningSlot::of_header(&third.header)).unwrap(), Some(id));
     for again in [both(one, other), both(other, one), both(one, third), both(third, other)] {
@@ -122,7 +125,8 @@ struct Later {
 
 impl Later {
     fn begin(mut world: World, epoch: u32) -> Self {
-        let (epoch, set) = (Epoch(epoch), next_set());
+        let epoch = Epoch(epoch);
+        let set = next_set();
         let changes = restart(&world.state, epoch, Round(epoch.0), &set).unwrap();
         world.state.apply(changes);
         Self { world, epoch, set }

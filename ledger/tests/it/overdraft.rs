@@ -21,7 +21,8 @@ const AFFORDABLE: u64 = 137;
 fn chain() -> (World, SecretKey) {
     let mut genesis = common::genesis();
     genesis.parameters.0.extend([(Parameter::BaseFee, 0), (Parameter::BaseFeeMax, 0)]);
-    let (mut world, payer) = (World::of(genesis), key(77));
+    let mut world = World::of(genesis);
+    let payer = key(77);
     let owned = AFFORDABLE * PRICE + PRICE - 1;
     let fund = Operation::Transfer(Transfer { to: id_of(&payer), amount: Uftns(owned), memo: String::new() });
     assert!(world.one(&common::alice(), fund).is_executed());
@@ -41,7 +42,8 @@ fn race(a_block: usize, seed: u64) -> (u64, u64) {
     let (mut world, payer) = chain();
     let mut waiting: Vec<SignedTransaction> = (0..RACERS).map(|nonce| payment(&world, &payer, nonce)).collect();
     waiting.shuffle(&mut ChaCha8Rng::seed_from_u64(seed));
-    let (mut paid, mut refused) = (0, 0);
+    let mut paid = 0;
+    let mut refused = 0;
     while !waiting.is_empty() {
         let selection = select(&world.state, world.now().plus_ms(10), std::mem::take(&mut waiting), &Zip215).unwrap();
         assert!(selection.refused.is_empty(), "{:?}", selection.refused.first());

@@ -70,7 +70,8 @@ fn capacity_expires_and_its_escrows_follow_two_days_later() {
 #[test]
 fn mandate_draws_on_the_payers_capacity() {
     let mut world = world();
-    let (id, own) = (prepay(&mut world, &alice(), 100_000), prepay(&mut world, &key(2), 100_000));
+    let id = prepay(&mut world, &alice(), 100_000);
+    let own = prepay(&mut world, &key(2), 100_000);
     let mandate = mandate_terms(&world).sign(&world.context, &[&alice()]);
     let open = |world: &World, id, parts| EscrowOpen { mandate: Some(mandate.clone()), ..drawing(world, id, parts) };
     assert_eq!(world.refusal(&key(2), Operation::EscrowOpen(open(&world, id, 4))), "mandate_exceeded");
@@ -165,7 +166,9 @@ proptest! {
     #[test]
     fn unspent_capacity_returns_to_its_owner(moves in proptest::collection::vec((0..5_u8, any::<u8>()), 1..20)) {
         let mut world = world_with(|genesis| _ = genesis.parameters.0.insert(Parameter::DividendTreasuryPpm, 0));
-        let (mut ids, mut escrows, mut spent) = (vec![prepay(&mut world, &alice(), 200_000)], vec![], 0);
+        let mut ids = vec![prepay(&mut world, &alice(), 200_000)];
+        let mut escrows = vec![];
+        let mut spent = 0;
         let net = gains(&mut world, [alice(), bob()], |world| {
             for (kind, pick) in moves {
                 let id = ids[usize::from(pick) % ids.len()];

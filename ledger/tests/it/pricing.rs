@@ -25,12 +25,14 @@ proptest! {
     /// The oracle restates the default rates: a premium of 20 %, a discount of 30 %, and 1 uFTNS per 10 ug.
     #[test]
     fn accepted_reserve_cuts_only_carbon(input in input(), spare in 0..10_000_u64) {
-        let (base, access) = (input.base.0, input.terms.discount_ppm > 0);
+        let base = input.base.0;
+        let access = input.terms.discount_ppm > 0;
         let paid = price(&PriceInput { reserve: Uftns(input.terms.reserve(input.base).total().0 + spare), ..input });
         let (premium, discount) = if access { (0, base * 3 / 10) } else { (base.div_ceil(5), 0) };
         prop_assert_eq!((paid.premium.0, paid.royalty.0), (premium, base * input.terms.royalty_ppm / 1_000_000));
         prop_assert_eq!((paid.discount.0, paid.discount.0 + paid.unfunded.0), (discount.min(input.allowance.0), discount));
-        let (carbon, covered) = (input.carbon_ug.div_ceil(10), (base * 15).div_ceil(100).max(5) + spare);
+        let carbon = input.carbon_ug.div_ceil(10);
+        let covered = (base * 15).div_ceil(100).max(5) + spare;
         prop_assert_eq!((paid.carbon.0, paid.carbon.0 + paid.uncovered.0), (carbon.min(covered), carbon));
     }
 
@@ -44,7 +46,8 @@ proptest! {
 
     #[test]
     fn royalty_and_premium_precede_carbon(input in input()) {
-        let (with, clean) = (price(&input), price(&PriceInput { carbon_ug: 0, ..input }));
+        let with = price(&input);
+        let clean = price(&PriceInput { carbon_ug: 0, ..input });
         prop_assert_eq!((with.royalty, with.premium), (clean.royalty, clean.premium));
         prop_assert_eq!(with.total.0, clean.total.0 + with.carbon.0);
     }
@@ -69,7 +72,9 @@ proptest! {
     #[test]
     fn extremes_do_not_overflow(base: u64, carbon_ug: u64, access: bool) {
         let parameters = Parameters(Parameter::ALL.iter().map(|parameter| (*parameter, parameter.bounds().1)).collect());
-        let (base, max, terms) = (Uftns(base), Uftns(u64::MAX), ChargeTerms::now(&parameters, access, u32::MAX));
+        let base = Uftns(base);
+        let max = Uftns(u64::MAX);
+        let terms = ChargeTerms::now(&parameters, access, u32::MAX);
         let paid = price(&PriceInput { base, reserve: max, carbon_ug, terms, allowance: max });
         prop_assert!(paid.base == base && paid.discount <= base && paid.total.0 >= base.0 - paid.discount.0);
     }

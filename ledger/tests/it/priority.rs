@@ -113,12 +113,14 @@ fn two_signals_declare_emergency_until_the_earlier_ends() {
 
 #[test]
 fn one_liar_can_neither_declare_nor_block_nor_shorten_emergency() {
-    let (mut world, liar) = (World::new(), key(3));
+    let mut world = World::new();
+    let liar = key(3);
     for &kind in Disaster::ALL {
         world.must(&liar, signal(kind, Some(world.now().plus_ms(MAX_EMERGENCY_MS))));
         assert_eq!(end(&world, kind), None);
     }
-    let (earlier, later) = (flood(&mut world, &key(1), 100_000), flood(&mut world, &key(2), 200_000));
+    let earlier = flood(&mut world, &key(1), 100_000);
+    let later = flood(&mut world, &key(2), 200_000);
     assert_eq!(end(&world, Disaster::Flood), later, "no longer than an honest oracle signalled");
     for lie in [Some(world.now().plus_ms(50)), None] {
         world.must(&liar, signal(Disaster::Flood, lie));

@@ -105,7 +105,8 @@ fn verification_error_names_cause() {
 fn state_and_history_proofs_verify_against_commitment() {
     let (mut world, receipt) = receipt();
     let root = receipt.finality.commitment.state_root;
-    let (here, absent) = (query::account_key(&id_of(&bob())), query::account_key(&id_of(&key(222))));
+    let here = query::account_key(&id_of(&bob()));
+    let absent = query::account_key(&id_of(&key(222)));
     let value = mesh30k_ledger::state::StateRead::get(&world.state, &here).unwrap().unwrap();
     let proof = smt::prove(&world.state, &here).unwrap();
     assert_eq!(proof.verify(&root, &here, Some(&value)), Ok(()));

@@ -37,8 +37,8 @@ fn pending_registration_cannot_be_front_run() {
 fn only_validator_sponsorship_waives_price() {
     let mut world = World::new();
     let price = Parameter::RegistrationPrice.default_value();
-    let (treasury, balance) =
-        (|world: &World| query::totals(&world.state).unwrap().treasury, |world: &World, id| world.balance(id));
+    let treasury = |world: &World| query::totals(&world.state).unwrap().treasury;
+    let balance = |world: &World, id| world.balance(id);
     // Use a validator other than the proposer, which earns a share of the fees.
     let validator: AccountId = id_of(&key(2));
     let before = (treasury(&world), balance(&world, &validator));

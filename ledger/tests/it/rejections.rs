@@ -129,7 +129,9 @@ fn failed_transaction_costs_only_nonce_and_fee() {
 #[test]
 fn multisig_account_requires_threshold() {
     let mut world = World::new();
-    let (a, b, c) = (key(120), key(121), key(122));
+    let a = key(120);
+    let b = key(121);
+    let c = key(122);
     let policy = KeyPolicy::new(2, vec![a.public(), b.public(), c.public()]);
     let shared = policy.account();
     world.one(&alice(), Operation::Transfer(Transfer { to: shared, amount: Uftns::ftns(1), memo: String::new() }));

@@ -35,7 +35,8 @@ proptest! {
     #[test]
     fn only_newest_keys_can_sign(steps in proptest::collection::vec((1..5_u8, any::<u8>()), 1..4)) {
         let mut world = World::new();
-        let (mut present, mut needed) = (vec![alice()], 1_usize);
+        let mut present = vec![alice()];
+        let mut needed = 1_usize;
         for (round, (count, threshold)) in (0_u8..).zip(steps) {
             let next: Vec<SecretKey> = (0..count).map(|n| key(10 + round * 10 + n)).collect();
             let threshold = 1 + threshold % count;
@@ -86,7 +87,8 @@ fn receipts_must_use_rotated_keys() {
     let release = |receipt| Operation::EscrowRelease(EscrowRelease { escrow, receipt });
     assert!(world.one(&alice(), release(receipt(&world, report(0)))).is_executed());
 
-    let (host, agent) = (key(90), key(91));
+    let host = key(90);
+    let agent = key(91);
     assert!(world.one(&key(1), Operation::RotateKey(RotateKey::Host(host.public()))).is_executed());
     let refused = world.one(&alice(), release(receipt(&world, report(1))));
     assert_eq!(refused.rejection(), Some(&Rejection::BadHostSignature));

@@ -23,7 +23,8 @@ fn set(world: &mut World, schedule: Schedule) -> Hash {
 #[test]
 fn schedule_pays_when_due_and_refunds_on_cancel() {
     let mut world = World::new();
-    let (payer, payee) = (world.balance(&id_of(&alice())), world.balance(&id_of(&bob())));
+    let payer = world.balance(&id_of(&alice()));
+    let payee = world.balance(&id_of(&bob()));
     let schedule = plan(&world, 3, 5_000, 60_000);
     let id = set(&mut world, schedule);
     let listed = query::schedules(&world.state, &Hash::ZERO, 10).unwrap();

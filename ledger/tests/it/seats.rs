@@ -142,7 +142,8 @@ fn last_block_of_epoch_proves_change() {
         change(&mut changed);
         Authority::of(&world.genesis).pass(&ValidatorSetChange::Voted(changed)).unwrap_err()
     };
-    let (height, old) = (last.header.height, world.genesis.validators.clone());
+    let height = last.header.height;
+    let old = world.genesis.validators.clone();
     assert_eq!(refused(&|voted| voted.validators = old.clone()), ValidatorSetChangeError::Validators);
     assert_eq!(refused(&|voted| voted.validators.0.truncate(3)), ValidatorSetChangeError::NotNamed(height));
     assert_eq!(refused(&|voted| voted.header = next.header), ValidatorSetChangeError::NotNamed(next.header.height));

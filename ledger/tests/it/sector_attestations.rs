@@ -38,7 +38,8 @@ fn voter_majority_finalises_attestation() {
     let voters: Vec<u8> =
         query::sector(&world.state, SectorId(0)).unwrap().unwrap().voters.iter().map(|id| id.0 as u8).collect();
     assert!(voters.len() >= 3, "{voters:?}");
-    let (honest, liar) = (word(&world, b"true"), word(&world, b"false"));
+    let honest = word(&world, b"true");
+    let liar = word(&world, b"false");
     let needed = voters.len() / 2 + 1;
     assert_eq!(said(&world.one(&key(voters[0]), Operation::AttestSector(liar.clone()))), (1, false));
     for (n, voter) in (1..).zip(&voters[1..]) {

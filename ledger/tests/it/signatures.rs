@@ -80,7 +80,8 @@ fn small_order_cases_verify_consistently() {
     let canonical: BTreeSet<[u8; 32]> = EIGHT_TORSION.iter().map(|point| point.compress().0).collect();
     assert_eq!(canonical, encodings[..8].iter().copied().collect(), "the first eight are the points themselves");
     assert_eq!(encodings.iter().collect::<BTreeSet<_>>().len(), 14);
-    let (message, remembered) = (Hash::of(b"odd"), KeyPointCache::default());
+    let message = Hash::of(b"odd");
+    let remembered = KeyPointCache::default();
     let mut batch = Vec::new();
     for a in &encodings {
         assert!(PublicKey(*a).is_valid());
@@ -106,7 +107,8 @@ fn small_order_cases_verify_consistently() {
 
 /// Adds the group order to `s`, which gives a non-canonical encoding of the same scalar.
 fn malleated(genuine: &Signature) -> Signature {
-    let (mut bytes, mut carry) = (genuine.0, 0_u16);
+    let mut bytes = genuine.0;
+    let mut carry = 0_u16;
     for (byte, order) in bytes[32..].iter_mut().zip(ORDER) {
         let sum = u16::from(*byte) + u16::from(order) + carry;
         *byte = sum as u8;

@@ -42,7 +42,9 @@ fn stale_record_never_yields_honest_commitment() {
     let next = pay(&mut world);
     let honest = commitment(&world.state, &next).unwrap();
     let read = |state: &MemoryState, id| state.get(&key_of(id)).unwrap().unwrap();
-    let (payer, receiver, other) = (id_of(&alice()), id_of(&bob()), id_of(&operator()));
+    let payer = id_of(&alice());
+    let receiver = id_of(&bob());
+    let other = id_of(&operator());
     let wrong = [
         ("the payer's record from before", payer, read(&genesis, payer)),
         ("the receiver's record from before", receiver, read(&genesis, receiver)),

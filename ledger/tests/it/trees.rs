@@ -61,7 +61,8 @@ fn steps() -> impl Strategy<Value = Vec<Vec<(u8, u8, Option<u8>)>>> {
 proptest! {
     #[test]
     fn roots_nodes_and_proofs_match_model(steps in steps()) {
-        let (mut state, mut model) = (MemoryState::new(), Model::new());
+        let mut state = MemoryState::new();
+        let mut model = Model::new();
         for step in steps {
             let mut changes = ChangeSet::new();
             for (domain, key, value) in step {
@@ -103,7 +104,8 @@ proptest! {
     ) {
         // With 12 or more levels, the tree is three pages deep. Updates then create and delete pages.
         let key = |n: u32| [b"a".as_slice(), &n.to_be_bytes()].concat();
-        let (mut state, mut model) = (MemoryState::new(), Model::new());
+        let mut state = MemoryState::new();
+        let mut model = Model::new();
         let mut changes: ChangeSet = (0..first).map(|n| (key(n), Some(vec![1]))).collect();
         model.extend((0..first).map(|n| (key(n), vec![1])));
         prop_assert_eq!(smt::update(&state, &mut changes).unwrap(), naive_root(&model));

@@ -111,7 +111,8 @@ fn frozen_chain_can_be_upgraded() {
 
 #[test]
 fn unsupported_version_stops_execution() {
-    let (mut world, needed) = (World::new(), NEWEST_VERSION + 1);
+    let mut world = World::new();
+    let needed = NEWEST_VERSION + 1;
     vote(&mut world, needed);
     signal(&mut world, &[1, 2, 3, 4], needed);
     let error = world.try_run(10, vec![]).unwrap_err();

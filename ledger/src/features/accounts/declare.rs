@@ -59,7 +59,8 @@ pub struct Attested {
 
 impl Declare {
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Declared, ExecError> {
-        let (Self { what, evidence }, account) = (*self, call.account);
+        let Self { what, evidence } = *self;
+        let account = call.account;
         let key = DeclarationRecord::key(&account, &what);
         let needs_attestation = match what {
             Declaration::Region(region) => {

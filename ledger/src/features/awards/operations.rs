@@ -53,8 +53,10 @@ pub struct AwardCanceled {
 
 impl EndorseAward {
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<AwardEndorsed, ExecError> {
-        let (terms, id) = (self.0, self.0.id());
-        let (key, due) = (Award::key(&id), Due::AwardDeadline(id));
+        let terms = self.0;
+        let id = self.0.id();
+        let key = Award::key(&id);
+        let due = Due::AwardDeadline(id);
         let mut award = match working.read::<Award>(&key)? {
             Some(award) if award.status == AwardStatus::Proposed => award,
             Some(_) => return Err(Rejection::AlreadyDone(Done::AwardDecided).into()),
@@ -86,7 +88,8 @@ impl EndorseAward {
 
 /// Takes the amount from today's limit and from the fund that pays it.
 fn lock(working: &mut WorkingState<'_>, terms: &AwardTerms, limit: Uftns) -> Result<(), ExecError> {
-    let (needed, period) = (terms.amount, period_of(working.now));
+    let needed = terms.amount;
+    let period = period_of(working.now);
     let today = working.read::<AwardPeriod>(AwardPeriod::KEY)?.filter(|last| last.period == period);
     let queued = today.map_or(Uftns::ZERO, |today| today.queued);
     let left = limit.saturating_sub(queued);

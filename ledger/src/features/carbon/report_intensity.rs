@@ -48,7 +48,8 @@ impl ReportIntensity {
     ) -> Result<IntensityReported, ExecError> {
         within(Field::Intensity, self.mg_per_kwh, 0, MAX_INTENSITY_MG_PER_KWH)?;
         working.must_hold(ElectedRole::Oracle, &call.account)?;
-        let (key, now) = (IntensityRecord::key(self.zone), working.now);
+        let key = IntensityRecord::key(self.zone);
+        let now = working.now;
         let mut record: IntensityRecord = working.read(&key)?.unwrap_or_default();
         record.reports.insert(call.account, OracleReport { mg_per_kwh: self.mg_per_kwh, at: now });
         let oracles = working.holders(ElectedRole::Oracle)?;

@@ -21,8 +21,8 @@ use crate::working::{ExecError, WorkingState};
 /// Ends the current quarter and reserves its dividend pool. Resets the minimum holdings to the total balances and
 /// stakes before this block.
 pub(crate) fn end_quarter(working: &mut WorkingState<'_>, events: &mut Vec<DueEvent>) -> Result<(), ExecError> {
-    let (length_ms, share_ppm) =
-        (working.parameter(Parameter::DividendQuarterMs), working.parameter(Parameter::DividendTreasuryPpm));
+    let length_ms = working.parameter(Parameter::DividendQuarterMs);
+    let share_ppm = working.parameter(Parameter::DividendTreasuryPpm);
     let quarter = working.globals().quarter;
     expire(working, quarter.number, events)?;
     let totals = &mut working.globals_mut().totals;

@@ -50,7 +50,8 @@ impl SignalEmergency {
         working: &mut WorkingState<'_>,
         call: &Call<'_>,
     ) -> Result<EmergencySignalled, ExecError> {
-        let (key, now) = (EmergencyRecord::key(self.region), working.now);
+        let key = EmergencyRecord::key(self.region);
+        let now = working.now;
         self.until.map_or(Ok(()), |until| working.must_be_ahead(until, now.plus_ms(MAX_EMERGENCY_MS)))?;
         if !working.holds(ElectedRole::Guardian, &call.account)? {
             working.must_hold(ElectedRole::Oracle, &call.account)?;

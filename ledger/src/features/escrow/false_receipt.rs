@@ -32,7 +32,8 @@ pub struct ProveFalseReceipt {
 
 impl ProveFalseReceipt {
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Slashed, ExecError> {
-        let (report, context) = (&self.receipt.report, working.chain.context);
+        let report = &self.receipt.report;
+        let context = working.chain.context;
         let punished = key(PUNISHED, &[report.signing_hash(&context).as_bytes()]);
         if working.get(&punished)?.is_some() {
             return Err(Rejection::AlreadyDone(Done::OffencePunished).into());
@@ -55,12 +56,14 @@ impl ProveFalseReceipt {
 
     /// Verifies at most one attestation per current validator.
     fn check_quorum(&self, working: &WorkingState<'_>) -> Result<(), Rejection> {
-        let (validators, context) = (&working.chain.validators, &working.chain.context);
+        let validators = &working.chain.validators;
+        let context = &working.chain.context;
         let attested = validators.0.iter().filter(|validator| {
             let own = self.attestations.iter().find(|attestation| attestation.validator == validator.node);
             own.is_some_and(|attestation| attestation.is_valid(&self.receipt.report, context, &validator.key))
         });
-        let (found, quorum) = (attested.count() as u64, validators.quorum() as u64);
+        let found = attested.count() as u64;
+        let quorum = validators.quorum() as u64;
         if found < quorum { Err(Rejection::TooFewAttestations { found, quorum }) } else { Ok(()) }
     }
 }

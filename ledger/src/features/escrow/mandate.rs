@@ -77,7 +77,8 @@ impl Mandate {
             }
             last = Some(key);
         }
-        let (found, threshold) = (self.signatures.len() as u64, u64::from(policy.threshold));
+        let found = self.signatures.len() as u64;
+        let threshold = u64::from(policy.threshold);
         if found < threshold { Err(MandateFlaw::BelowThreshold { found, threshold }) } else { Ok(()) }
     }
 

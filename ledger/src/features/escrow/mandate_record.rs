@@ -34,7 +34,8 @@ pub(crate) fn draw(
     task: &Hash,
     amount: Uftns,
 ) -> Result<Hash, ExecError> {
-    let (terms, context) = (&mandate.terms, working.chain.context);
+    let terms = &mandate.terms;
+    let context = working.chain.context;
     let latest = working.now.plus_ms(MAX_MANDATE_MS);
     let must = |holds: bool, flaw| if holds { Ok(()) } else { Err(Rejection::BadMandate(flaw)) };
     must(terms.spender == *spender, MandateFlaw::Spender(terms.spender))?;

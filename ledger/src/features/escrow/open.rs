@@ -108,7 +108,8 @@ impl EscrowOpen {
         let royalty_ppm = self.listing.map_or(Ok(0), |listing| royalty_ppm(working, &listing, &self.module))?;
         let access = working.regions()?.has_access(working.attested_region(opener)?);
         let terms = ChargeTerms::now(&working.chain.parameters, access, royalty_ppm);
-        let (needed, reserved) = (terms.reserve(self.amount_per_part).total(), self.reserve_per_part);
+        let needed = terms.reserve(self.amount_per_part).total();
+        let reserved = self.reserve_per_part;
         if reserved < needed { Err(Rejection::ReserveShort { needed, reserved }.into()) } else { Ok(terms) }
     }
 }

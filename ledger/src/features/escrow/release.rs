@@ -54,7 +54,8 @@ pub struct PartReleased {
 
 impl EscrowRelease {
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<PartReleased, ExecError> {
-        let (id, report) = (self.escrow, &self.receipt.report);
+        let id = self.escrow;
+        let report = &self.receipt.report;
         let mut escrow = managed_open_escrow(working, call, &id)?;
         check_part(working, &escrow, report)?;
         let host = check_receipt(working, escrow.capability, &self.receipt)?;
@@ -80,7 +81,9 @@ fn assess(
     report: &TaskReport,
     host: &NodeRecord,
 ) -> Result<PartReleased, ExecError> {
-    let (opener, terms, reserve) = (&escrow.opener, escrow.terms, escrow.reserve_per_part);
+    let opener = &escrow.opener;
+    let terms = escrow.terms;
+    let reserve = escrow.reserve_per_part;
     let energy_mj = estimated_energy_mj(report.fuel, report.tokens);
     let footprint = working.footprint(energy_mj, (host, report.intensity_mg_per_kwh), opener, &working.regions()?)?;
     // Retired credits replace only a charge that the reserve could pay, so an invented footprint cannot use them up.
@@ -97,7 +100,8 @@ fn assess(
     let credits_ug = if earned_ug > 0 { credits::issue(working, opener, earned_ug)? } else { 0 };
     let limit = escrow.amount_per_part.checked_add(reserve);
     let returned = limit.and_then(|limit| limit.checked_sub(price.total)).ok_or(Rejection::AmountOverflow)?;
-    let (part, worker) = (report.part, host.account);
+    let part = report.part;
+    let worker = host.account;
     Ok(PartReleased { escrow: id, part, worker, price, footprint, offset_ug, credits_ug, returned })
 }
 

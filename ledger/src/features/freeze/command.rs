@@ -116,8 +116,10 @@ pub fn verify_freeze_command(
     if order.signatures.len() > MAX_SIGNATURES {
         return Err(FreezeCommandError::TooManySignatures { found: order.signatures.len() });
     }
-    let (hash, signatures) = (tx.signing_hash(), &order.signatures);
-    let (valid, threshold) = (operators.count_valid(&hash, signatures), usize::from(operators.threshold));
+    let hash = tx.signing_hash();
+    let signatures = &order.signatures;
+    let valid = operators.count_valid(&hash, signatures);
+    let threshold = usize::from(operators.threshold);
     if valid < threshold {
         return Err(FreezeCommandError::BelowThreshold { valid, threshold });
     }

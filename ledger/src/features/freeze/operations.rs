@@ -59,14 +59,17 @@ impl Freeze {
         check_command(working, call, &self.reason)?;
         working.must_know_scope(&self.scope)?;
         working.must_not_be_barred(self.scope)?;
-        let (deadline, time, latest) = (self.until, working.now, working.now.plus_ms(MAX_FREEZE_MS));
+        let deadline = self.until;
+        let time = working.now;
+        let latest = working.now.plus_ms(MAX_FREEZE_MS);
         if deadline <= time {
             return Err(Rejection::DeadlinePassed { deadline, time }.into());
         }
         if deadline > latest {
             return Err(Rejection::DeadlineTooFar { deadline, latest }.into());
         }
-        let (scope, until) = (self.scope, self.until);
+        let scope = self.scope;
+        let until = self.until;
         working.impose_freeze(FreezeRecord { scope, by: Freezer::Operators, reason: self.reason.clone(), until })?;
         Ok(Frozen { scope, until })
     }

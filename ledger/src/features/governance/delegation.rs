@@ -80,7 +80,8 @@ impl DelegateVotes {
         {
             return Err(Rejection::Unknown(Missing::Delegate(to)).into());
         }
-        let (me, now) = (call.account, working.now);
+        let me = call.account;
+        let now = working.now;
         let before: Delegations = working.read(&Delegations::key(&me))?.unwrap_or_default();
         let mut after = before.clone();
         let index_key = |topic, delegate| key(&Delegations::delegators_of(topic, &delegate), &[&me.0]);

@@ -20,7 +20,8 @@ pub(super) fn electorate(working: &WorkingState<'_>) -> Result<u64, StateError> 
 /// Ends the voting now if the missing votes cannot change the result. The next block then counts the votes.
 pub(super) fn end_if_certain(working: &mut WorkingState<'_>, proposal: &mut Proposal) -> Result<(), StateError> {
     // The number of members bounds this count.
-    let (mut count, mut steps) = (Count::default(), usize::MAX);
+    let mut count = Count::default();
+    let mut steps = usize::MAX;
     count.run(working, proposal, &mut steps)?;
     let missing = proposal.total_power.saturating_sub(count.tally.turnout());
     let passes_with = |choice, votes| {

@@ -79,7 +79,8 @@ impl Proposal {
     /// Returns the reason for the defeat.
     pub fn verdict(&self, tally: &Tally) -> Result<(), FailureReason> {
         let with_bonus = |power: u64, bonus: u64| u128::from(power).saturating_add(bonus.into());
-        let (yes, no) = (with_bonus(tally.yes, tally.yes_bonus), with_bonus(tally.no, tally.no_bonus));
+        let yes = with_bonus(tally.yes, tally.yes_bonus);
+        let no = with_bonus(tally.no, tally.no_bonus);
         if tally.turnout() < self.quorum() {
             Err(FailureReason::NoQuorum)
         } else if yes <= no {

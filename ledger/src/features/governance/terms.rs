@@ -64,7 +64,8 @@ impl TermRecord {
     /// To stagger the terms, the possible ends are spread evenly over the second half of a full term, one per holder. The
     /// term gets the latest end that is not close to another holder's.
     pub(crate) fn staggered(start: TimeMs, holders: usize, other_ends: &[TimeMs], parameters: &Parameters) -> Self {
-        let (term_ms, holders) = (parameters.get(Parameter::TermMs), holders as u64);
+        let term_ms = parameters.get(Parameter::TermMs);
+        let holders = holders as u64;
         let gap_ms = term_ms.checked_div(holders.saturating_mul(2)).unwrap_or(0);
         let until = (0..holders)
             .map(|slot| start.plus_ms(term_ms.saturating_sub(gap_ms.saturating_mul(slot))))
@@ -84,7 +85,8 @@ impl TermRecord {
 
 /// Returns the term that an appointment would start now. Rejects a re-election that is too early or over the limit.
 pub(crate) fn next_term(working: &WorkingState<'_>, office: Office) -> Result<TermRecord, ExecError> {
-    let (now, parameters) = (working.now, &working.chain.parameters);
+    let now = working.now;
+    let parameters = &working.chain.parameters;
     if working.kind().is_private() {
         return Ok(TermRecord::unlimited(now));
     }

@@ -46,7 +46,8 @@ impl Vote {
 
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Voted, ExecError> {
         within(Field::Reason, self.reason.len() as u64, 0, MAX_VOTE_REASON_BYTES as u64)?;
-        let (mut proposal, voter) = (working.proposal(self.proposal)?, &call.account);
+        let mut proposal = working.proposal(self.proposal)?;
+        let voter = &call.account;
         proposal.must_be_open(working.now)?;
         if working.height <= proposal.snapshot {
             return Err(Rejection::VotingNotStarted(self.proposal).into());

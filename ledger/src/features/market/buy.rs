@@ -43,7 +43,8 @@ pub struct Bought {
 
 impl Buy {
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Bought, ExecError> {
-        let (id, buyer) = (self.listing, call.account);
+        let id = self.listing;
+        let buyer = call.account;
         let mut listing = working.listing(&id)?;
         let deliver_to = self.delivery(working, &listing)?;
         let key = Purchase::key(&buyer, &id);

@@ -105,7 +105,8 @@ impl Publish {
     }
 
     fn check_terms(&self, before: Option<&Listing>) -> Result<(), Rejection> {
-        let (item, terms) = (&self.item, &self.terms);
+        let item = &self.item;
+        let terms = &self.terms;
         within(Field::Title, terms.title.len() as u64, 1, MAX_LISTING_TITLE_BYTES)?;
         if let Some(character) = terms.title.chars().find(|character| character.is_control()) {
             return Err(Rejection::ControlInTitle(character.into()));
@@ -145,7 +146,8 @@ impl Publish {
 
     /// Flattens the provenance graph, so that a sale pays every ancestor in one step.
     fn payees(&self, working: &WorkingState<'_>) -> Result<Vec<Payee>, ExecError> {
-        let (mut payees, mut total_ppm) = (Vec::<Payee>::new(), 0_u64);
+        let mut payees = Vec::<Payee>::new();
+        let mut total_ppm = 0_u64;
         let mut add = |payee: Payee| match payees.iter_mut().find(|other| other.listing == payee.listing) {
             Some(other) => other.ppm = other.ppm.saturating_add(payee.ppm),
             None => payees.extend((payee.ppm > 0).then_some(payee)),
@@ -153,7 +155,8 @@ impl Publish {
         for parent in &self.parents {
             within(Field::ParentShare, parent.ppm.into(), 1, MAX_PARENTS_PPM)?;
             total_ppm = total_ppm.saturating_add(parent.ppm.into());
-            let (listing, mut rest) = (working.listing(&parent.listing)?, parent.ppm);
+            let listing = working.listing(&parent.listing)?;
+            let mut rest = parent.ppm;
             for ancestor in listing.payees {
                 let ppm = u64::from(parent.ppm).saturating_mul(ancestor.ppm.into()).div_euclid(1_000_000);
                 let ppm = u32::try_from(ppm).unwrap_or(rest);

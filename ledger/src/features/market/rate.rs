@@ -35,7 +35,8 @@ impl Rate {
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Rated, ExecError> {
         let Self { listing: id, stars } = *self;
         within(Field::Stars, stars.into(), 1, 5)?;
-        let (listing, key) = (working.listing(&id)?, Purchase::key(&call.account, &id));
+        let listing = working.listing(&id)?;
+        let key = Purchase::key(&call.account, &id);
         let purchase: Purchase = working.read(&key)?.ok_or(Rejection::Unknown(Missing::Purchase(call.account)))?;
         let weight = if Defence::RatingWeight.is_on() { purchase.fees.max(Uftns(1)) } else { Uftns::ftns(1) };
         let others = purchase.stars.map_or(listing.rating, |old| listing.rating.without(old, purchase.weight));

@@ -108,10 +108,13 @@ impl AdmitMember {
 
     fn admit(&self, working: &mut WorkingState<'_>) -> Result<MemberAdmitted, ExecError> {
         working.must_be_private()?;
-        let (application, account, members) = (&self.application, self.application.account(), working.members()?);
+        let application = &self.application;
+        let account = self.application.account();
+        let members = working.members()?;
         let mut invitation = self.usable_invitation(working, &members)?;
         if members.len() >= MAX_MEMBERS {
-            let (found, max) = (members.len() as u64, MAX_MEMBERS as u64);
+            let found = members.len() as u64;
+            let max = MAX_MEMBERS as u64;
             return Err(Rejection::TooMany { what: Limit::Members, found, max }.into());
         }
         application.check_keys(&members)?;
@@ -122,7 +125,9 @@ impl AdmitMember {
             return Err(Rejection::AlreadyDone(Done::KeyRetired(account_key)).into());
         }
         let record = create_node(working, account, &application.node, true)?;
-        let (node, name, joined) = (record.id, application.free_name(&members), working.now);
+        let node = record.id;
+        let name = application.free_name(&members);
+        let joined = working.now;
         working.write(NodeRecord::key(node), &record);
         let member =
             MemberRecord { node, name: name.clone(), account, account_key, validator_key, joined, is_leaving: false };

@@ -59,7 +59,8 @@ impl CreateInvitation {
         let Self { key, expires, uses, is_admin } = *self;
         let issuer = working.must_be_operator(&call.account)?.node;
         within(Field::InvitationUses, u64::from(uses), 1, MAX_MEMBERS as u64)?;
-        let (time, latest) = (working.now, working.now.plus_ms(MAX_INVITATION_MS));
+        let time = working.now;
+        let latest = working.now.plus_ms(MAX_INVITATION_MS);
         if expires <= time {
             return Err(Rejection::DeadlinePassed { deadline: expires, time }.into());
         }

@@ -19,7 +19,8 @@ pub(crate) fn add_operator(working: &mut WorkingState<'_>, key: PublicKey) -> Re
         return Ok(());
     }
     if keys.len() >= MAX_OPERATORS {
-        let (found, max) = (keys.len() as u64, MAX_OPERATORS as u64);
+        let found = keys.len() as u64;
+        let max = MAX_OPERATORS as u64;
         return Err(Rejection::TooMany { what: Limit::Operators, found, max }.into());
     }
     keys.push(key);

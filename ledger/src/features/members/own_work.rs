@@ -52,7 +52,8 @@ impl RecordOwnWork {
         let member = working.must_be_member(&call.account)?;
         let Self { parts, fuel, tokens, intensity_mg_per_kwh: reading, .. } = *self;
         within(Field::Intensity, reading.unwrap_or(0), 0, MAX_INTENSITY_MG_PER_KWH)?;
-        let (energy_mj, host) = (estimated_energy_mj(fuel, tokens), working.own_node(&member.account)?);
+        let energy_mj = estimated_energy_mj(fuel, tokens);
+        let host = working.own_node(&member.account)?;
         let footprint = working.footprint(energy_mj, (&host, reading), &member.account, &working.regions()?)?;
         let work = WorkTotals { parts, fuel, energy_mj, carbon_ug: footprint.carbon_ug };
         working.count_usage(&member.account, &member.account, &work)?;

@@ -39,7 +39,8 @@ pub(crate) fn open(
     rate: Uftns,
     amount: Uftns,
 ) -> Result<(), ExecError> {
-    let (owner, host) = (call.account, working.own_node(host)?.id);
+    let owner = call.account;
+    let host = working.own_node(host)?.id;
     let deadline = working.set_deadline(working.now.plus_ms(PREPAID_MS), &Due::PrepaidEnds(call.id));
     let prepaid = Prepaid { owner, holder: owner, lent_from: None, host, rate, left: amount, deadline };
     working.write(Prepaid::key(&call.id), &prepaid);

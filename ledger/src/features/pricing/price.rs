@@ -58,7 +58,8 @@ impl Price {
 #[must_use]
 pub fn price(input: &PriceInput) -> Price {
     let PriceInput { base, reserve, carbon_ug, terms, allowance } = *input;
-    let (carbon_due, discount_due) = (terms.carbon(carbon_ug), base.share(terms.discount_ppm).min(base));
+    let carbon_due = terms.carbon(carbon_ug);
+    let discount_due = base.share(terms.discount_ppm).min(base);
     let premium = base.share_rounded_up(terms.premium_ppm).min(reserve);
     let royalty = base.share(terms.royalty_ppm).min(reserve.saturating_sub(premium));
     let carbon = carbon_due.min(reserve.saturating_sub(premium).saturating_sub(royalty));

@@ -99,7 +99,8 @@ impl Unbond {
             bonded,
         })?;
         if record.unbonding.len() >= MAX_UNBONDING {
-            let (what, max) = (Limit::Unbondings, MAX_UNBONDING as u64);
+            let what = Limit::Unbondings;
+            let max = MAX_UNBONDING as u64;
             return Err(Rejection::TooMany { what, found: record.unbonding.len() as u64, max }.into());
         }
         if rest.is_zero() {

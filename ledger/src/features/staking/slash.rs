@@ -43,7 +43,8 @@ pub struct Slashed {
 
 impl ProveEquivocation {
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Slashed, ExecError> {
-        let (shown, context) = (&*self.0, working.chain.context);
+        let shown = &*self.0;
+        let context = working.chain.context;
         contradict(shown, &context).map_err(Rejection::BadEvidence)?;
         let place = shown.place();
         let seat = working.slashable_validator(place.epoch, place.validator)?;

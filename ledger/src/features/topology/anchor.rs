@@ -89,7 +89,8 @@ impl AttestSector {
         }
         let decided = record.count_offline(&self.away, &sector, &agentless);
         working.write(key, &record);
-        let (mut left, mut paid) = (0, Uftns::ZERO);
+        let mut left = 0;
+        let mut paid = Uftns::ZERO;
         // Members of a private mesh are often switched off. They keep their place until they are removed.
         if !working.kind().is_private() {
             left = self.note_liveness(working, decided, &agentless)?;
@@ -129,7 +130,8 @@ impl AttestSector {
         decided: Vec<(NodeId, bool)>,
         agentless: &[NodeId],
     ) -> Result<u64, ExecError> {
-        let (mut left, mut removed_agents) = (0_u64, 0_u64);
+        let mut left = 0_u64;
+        let mut removed_agents = 0_u64;
         for (node, is_away) in decided {
             if agentless.contains(&node) {
                 if is_away {

@@ -59,7 +59,8 @@ impl SectorAttestationRecord {
         if self.reports.keys().any(|node| !sector.voters.contains(node)) {
             return Vec::new();
         }
-        let (reports, voters) = (self.reports.len() as u64, sector.voters.len() as u64);
+        let reports = self.reports.len() as u64;
+        let voters = sector.voters.len() as u64;
         // Each report adds one to a count, so check whether this report was the one that reached the majority.
         let is_decided =
             |alike: u64| alike.saturating_mul(2) > voters && alike.saturating_sub(1).saturating_mul(2) <= voters;

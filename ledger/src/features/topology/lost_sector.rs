@@ -52,7 +52,8 @@ impl ReportLostSector {
         let unknown = Rejection::Unknown(Missing::ValidatorAccount(call.account));
         let reporter = validators.0.iter().find(|seat| seat.account == call.account).ok_or(unknown)?.node;
         let sector = self.checked_sector(working)?;
-        let (key, now) = (LostSectorRecord::key(self.sector), working.now);
+        let key = LostSectorRecord::key(self.sector);
+        let now = working.now;
         let mut record: LostSectorRecord = working.read(&key)?.unwrap_or_default();
         record.expire(now, &validators);
         record.reports.insert(reporter, (now, self.lost.clone()));

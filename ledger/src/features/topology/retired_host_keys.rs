@@ -45,7 +45,8 @@ impl RetiredHostKeys {
     ) -> Result<(), Rejection> {
         self.0.retain(|(_, until)| now < globals.time_of(*until, now));
         if self.0.len() >= MAX_RETIRED_HOST_KEYS {
-            let (found, max) = (self.0.len() as u64, MAX_RETIRED_HOST_KEYS as u64);
+            let found = self.0.len() as u64;
+            let max = MAX_RETIRED_HOST_KEYS as u64;
             return Err(Rejection::TooMany { what: Limit::HostKeyRotations, found, max });
         }
         self.0.push((key, globals.deadline(now.plus_ms(unbonding_ms), now)));

@@ -266,7 +266,8 @@ fn candidates(
     for id in ids.into_iter().filter(|id| !but.contains(id)) {
         nodes.extend(working.read::<NodeRecord>(&NodeRecord::key(id))?);
     }
-    let (mut ranked, first) = (Vec::new(), own.map(|own| own.id));
+    let mut ranked = Vec::new();
+    let first = own.map(|own| own.id);
     for node in nodes {
         ranked.push((Tier::of_candidate(working, &node)?, node));
     }

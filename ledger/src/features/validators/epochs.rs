@@ -18,7 +18,9 @@ pub(crate) fn note(working: &mut WorkingState<'_>) -> Result<bool, StateError> {
     if working.get(&key)?.is_some() {
         return Ok(false);
     }
-    let (now, last, window_ms) = (working.now, working.tip.time, working.parameter(Parameter::UnbondingMs));
+    let now = working.now;
+    let last = working.tip.time;
+    let window_ms = working.parameter(Parameter::UnbondingMs);
     let mut known = working.scan(EpochRecord::PREFIX, MAX_EPOCHS)?.into_iter();
     // Records are ordered by epoch. Drop the oldest to make room for the new one.
     let surplus = known.len().saturating_add(1).saturating_sub(MAX_EPOCHS);

@@ -328,7 +328,8 @@ fn detail_tags_are_pinned() {
 fn codes_match_json_and_encoding() {
     for found in &HISTORY.rejections {
         let entry = rejection::codes().iter().find(|entry| entry.code == found.code()).unwrap();
-        let (bytes, json) = (encode(found), serde_json::to_value(found).unwrap());
+        let bytes = encode(found);
+        let json = serde_json::to_value(found).unwrap();
         assert_eq!((bytes[0], found.severity()), (entry.tag, entry.severity));
         assert!(json == entry.code || json.get(entry.code).is_some(), "{json}");
         assert_eq!(decode(&bytes, bytes.len()), Ok(*found));

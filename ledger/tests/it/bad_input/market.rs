@@ -21,8 +21,10 @@ fn rejects_invalid_listing_terms() {
             change(&mut op.terms);
             Operation::Publish(op)
         };
-        let (data, program) = (|| Item::Data(content(b"new")), |name| Item::Program(content(name)));
-        let (prepaid, loan) = (|| Item::Prepaid(scene.trade.prepaid), || Item::Prepaid(scene.trade.loan));
+        let data = || Item::Data(content(b"new"));
+        let program = |name| Item::Program(content(name));
+        let prepaid = || Item::Prepaid(scene.trade.prepaid);
+        let loan = || Item::Prepaid(scene.trade.loan);
         vec![
             ("OutOfBounds { field: Title", bob(), with(data(), |t| t.title = String::new())),
             ("OutOfBounds { field: Title", bob(), with(data(), |t| t.title = "t".repeat(81))),
@@ -112,7 +114,9 @@ fn rejects_invalid_purchases_and_ratings() {
 #[test]
 fn rejects_invalid_uses_of_prepaid_capacity() {
     check(|scene| {
-        let (world, trade, soon) = (&scene.world, &scene.trade, scene.world.now().plus_ms(HOUR_MS));
+        let world = &scene.world;
+        let trade = &scene.trade;
+        let soon = scene.world.now().plus_ms(HOUR_MS);
         let lend = |prepaid, to: &SecretKey, amount, until| {
             Operation::LendPrepaid(LendPrepaid { prepaid, to: id_of(to), amount: Uftns(amount), until })
         };

@@ -23,7 +23,8 @@ use std::collections::BTreeSet;
 
 /// Calls `each` with a valid example of every operation, its sender, and the ledger on which it succeeds.
 fn for_examples(mut each: impl FnMut(&World, SecretKey, Operation)) {
-    let (scene, mut private) = (scene(), mesh::mesh(3));
+    let scene = scene();
+    let mut private = mesh::mesh(3);
     examples(&scene).into_iter().for_each(|(who, op)| each(&scene.world, who, op));
     private.must(&key(1), mesh::invite(&private, 9, 1, false));
     mesh::examples(&private).into_iter().for_each(|op| each(&private, key(1), op));
@@ -51,7 +52,8 @@ fn every_operation_has_valid_example() {
 /// be executed or rejected atomically.
 #[test]
 fn extreme_field_values_are_handled_atomically() {
-    let (mut tried, mut refused) = (0_u32, 0_u32);
+    let mut tried = 0_u32;
+    let mut refused = 0_u32;
     for_examples(|world, who, op| {
         let bytes = encode(&op);
         for width in [1, 4, 8, 20, 32] {

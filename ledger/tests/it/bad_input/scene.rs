@@ -108,7 +108,9 @@ pub fn content(name: &[u8]) -> Content {
 }
 
 pub fn offer(item: Item, price: u64, stock: u64) -> Publish {
-    let (title, about, price) = ("an offer".into(), "more".into(), Uftns(price));
+    let title = "an offer".into();
+    let about = "more".into();
+    let price = Uftns(price);
     let terms = ListingTerms { title, about, price, stock, royalty_ppm: 0, node: Some(NodeId(1)) };
     Publish { item, terms, parents: Vec::new() }
 }
@@ -155,7 +157,8 @@ fn propose() -> Operation {
 /// Returns one valid operation of each kind, with its sender.
 pub fn examples(scene: &Scene) -> Vec<(SecretKey, Operation)> {
     let world = &scene.world;
-    let (to, now) = (id_of(&bob()), world.now());
+    let to = id_of(&bob());
+    let now = world.now();
     let accepted = receipt(world, report(1));
     let item = TransferItem { to, amount: Uftns(6) };
     let freeze = Freeze { scope: Scope::Agent(AgentId(3)), reason: "drill".into(), until: now.plus_ms(9_000) };
@@ -186,7 +189,8 @@ pub fn examples(scene: &Scene) -> Vec<(SecretKey, Operation)> {
 }
 
 fn carbon(scene: &Scene) -> Vec<(SecretKey, Operation)> {
-    let (to, until) = (id_of(&alice()), Some(scene.world.now().plus_ms(HOUR_MS)));
+    let to = id_of(&alice());
+    let until = Some(scene.world.now().plus_ms(HOUR_MS));
     let zone = "US-CAL-CISO".parse().unwrap();
     let declare = |what| Operation::Declare(Declare { what, evidence: Hash::of(b"fresh") });
     vec![
@@ -203,7 +207,8 @@ fn carbon(scene: &Scene) -> Vec<(SecretKey, Operation)> {
 }
 
 fn market(scene: &Scene) -> Vec<(SecretKey, Operation)> {
-    let (trade, until) = (&scene.trade, scene.world.now().plus_ms(9_000));
+    let trade = &scene.trade;
+    let until = scene.world.now().plus_ms(9_000);
     let parents = vec![Parent { listing: trade.data, ppm: 100_000 }];
     let lend = LendPrepaid { prepaid: trade.prepaid, to: id_of(&bob()), amount: Uftns(9), until };
     vec![
@@ -266,7 +271,8 @@ pub fn unchanged(
     fee: Uftns,
 ) {
     use mesh30k_ledger::state::StateRead;
-    let (own, proposer) = (query::account_key(&id_of(who)), query::account_key(&id_of(&key(1))));
+    let own = query::account_key(&id_of(who));
+    let proposer = query::account_key(&id_of(&key(1)));
     for (key, value) in changes {
         let free = [own.as_slice(), proposer.as_slice(), b"cg", b"cb"].contains(&key.as_slice());
         if b"acegt".contains(&key[0]) && !free {

@@ -42,7 +42,8 @@ pub struct Host {
 impl Host {
     fn new(index: usize, sessions: Sessions) -> Self {
         let key = SecretKey::from_seed(Hash::derive("churn host", &[&(index as u64).to_le_bytes()]).0);
-        let (account, is_volunteer) = (id_of(&key), index.is_multiple_of(4));
+        let account = id_of(&key);
+        let is_volunteer = index.is_multiple_of(4);
         Self { sessions, key, is_volunteer, account, node: None, last_online_hour: None, expected_uftns: FUNDS.0 }
     }
 

@@ -54,7 +54,8 @@ impl Oracle {
 
     /// Checks the state at the end of an hour.
     pub fn check(&mut self, network: &Network) {
-        let (hour, sectors) = (network.hour, network.sectors());
+        let hour = network.hour;
+        let sectors = network.sectors();
         let mut seats: BTreeMap<NodeId, u32> = BTreeMap::new();
         for sector in &sectors {
             assert_eq!(sector.voters.iter().collect::<BTreeSet<_>>().len(), SECTOR_VOTERS, "hour {hour}: {sector:?}");
@@ -87,7 +88,8 @@ impl Oracle {
 
 /// Checks the supply, each host's balance and each node's seats.
 fn audit(network: &Network, seats: &BTreeMap<NodeId, u32>) {
-    let (hour, world) = (network.hour, &network.world);
+    let hour = network.hour;
+    let world = &network.world;
     invariants::check(&world.state).unwrap();
     for host in &network.hosts {
         assert_eq!(world.balance(&host.account), host.expected_uftns, "hour {hour}: account {}", host.account);
@@ -101,7 +103,8 @@ fn audit(network: &Network, seats: &BTreeMap<NodeId, u32>) {
 
 impl fmt::Display for Oracle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (without, all) = (self.node_hours_without_quorum, self.node_hours);
+        let without = self.node_hours_without_quorum;
+        let all = self.node_hours;
         let percent = 100.0 * without as f64 / all as f64;
         writeln!(f, "node-hours that began without a quorum: {without} of {all} ({percent:.4} %)")?;
         writeln!(f, "seats of validators: at most {}, finally {}", self.max_validator_seats, self.validator_seats)?;

@@ -96,7 +96,9 @@ pub fn content(name: &str) -> Content {
 
 /// Returns a listing without parents. Node 1 delivers it.
 pub fn offer(item: Item, price: u64, stock: u64, royalty_ppm: u32) -> Publish {
-    let (title, about, node) = ("an offer".into(), String::new(), Some(NodeId(1)));
+    let title = "an offer".into();
+    let about = String::new();
+    let node = Some(NodeId(1));
     let terms = ListingTerms { title, about, price: Uftns(price), stock, royalty_ppm, node };
     Publish { item, terms, parents: vec![] }
 }

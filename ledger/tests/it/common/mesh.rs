@@ -38,7 +38,8 @@ pub fn token(number: u16) -> SecretKey {
 
 /// Creates an invitation that is valid for a day.
 pub fn invite(world: &World, number: u16, uses: u32, is_admin: bool) -> Operation {
-    let (key, expires) = (token(number).public(), world.now().plus_ms(PERIOD_MS));
+    let key = token(number).public();
+    let expires = world.now().plus_ms(PERIOD_MS);
     Operation::CreateInvitation(CreateInvitation { key, expires, uses, is_admin })
 }
 
@@ -49,7 +50,8 @@ pub fn revoke(number: u16) -> Operation {
 /// Returns the application of machine `n`, signed with an invitation. Every machine asks for the name `pc`.
 pub fn application(world: &World, n: u8, invitation: u16) -> AdmitMember {
     let node = node_registration(n).sign(&world.context, &id_of(&key(n)), &transport_key(n));
-    let (account_key, validator_key) = (key(n).public(), key(n + 50).public());
+    let account_key = key(n).public();
+    let validator_key = key(n + 50).public();
     Application { name: "pc".parse().unwrap(), account_key, validator_key, node }
         .sign(&world.context, &token(invitation))
 }

@@ -283,7 +283,8 @@ impl World {
     /// Returns a finality proof signed by three of the four validators, with no validator-set changes.
     pub fn finality(&self, block: &Block, execution: &Execution) -> FinalityProof {
         let certificate = self.certify(block, execution);
-        let (header, commitment) = (block.header, execution.commitment);
+        let header = block.header;
+        let commitment = execution.commitment;
         FinalityProof { header, commitment, certificate, validator_set_changes: Vec::new() }
     }
 }

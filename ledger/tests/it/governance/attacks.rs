@@ -129,7 +129,8 @@ fn dust_voting_yes_cannot_defeat_proposal() {
 fn treasury_can_pay_newcomer() {
     let mut genesis = genesis();
     genesis.pools.treasury = Uftns::ftns(500);
-    let (mut world, newcomer) = (World::of(genesis), key(200));
+    let mut world = World::of(genesis);
+    let newcomer = key(200);
     let payment = TreasuryPayment { to: id_of(&newcomer), amount: Uftns::ftns(20), stream: None };
     assert_eq!(world.pass(ProposalKind::Treasury(payment)).status, ProposalStatus::Executed);
     assert_eq!(world.balance(&id_of(&newcomer)), Uftns::ftns(20).0);
@@ -199,7 +200,8 @@ fn outgoing_operator_cannot_invalidate_block_that_replaces_it() {
 fn dust_votes_are_not_urgent() {
     let mut crowd = Crowd::new(&[998_001, 1_000, 999]);
     let id = crowd.open(0, ProposalKind::Text);
-    let (state, now) = (&crowd.world.state, crowd.world.now());
+    let state = &crowd.world.state;
+    let now = crowd.world.now();
     let class = |n| urgency(state, now, &crowd.transaction(n, 0, vote(id, Choice::No))).unwrap();
     assert_eq!([1, 2].map(class), [Urgency::Vote, Urgency::None]);
 }
@@ -225,7 +227,8 @@ fn backlog_of_scheduled_payments_does_not_delay_count() {
     let mut crowd = Crowd::of(genesis);
     let id = crowd.open(0, ProposalKind::Text);
     cast(&mut crowd, id, [0], Choice::Yes);
-    let (first_at, memo) = (crowd.world.now().plus_ms(100), String::new());
+    let first_at = crowd.world.now().plus_ms(100);
+    let memo = String::new();
     let schedule = Schedule { to: account(0), amount: Uftns(1), times: 1_000, first_at, every_ms: 60_000, memo };
     // A block has room for only a few such schedules.
     for _ in 0..MAX_DUE_PER_BLOCK.div_ceil(16) {
@@ -239,7 +242,8 @@ fn backlog_of_scheduled_payments_does_not_delay_count() {
 
 #[test]
 fn dust_cannot_spam_thaws_during_global_freeze() {
-    let (mut world, dust) = (World::new(), key(200));
+    let mut world = World::new();
+    let dust = key(200);
     let payment = Transfer { to: id_of(&dust), amount: Uftns(1_000), memo: String::new() };
     world.must(&alice(), Operation::Transfer(payment));
     world.must(&operator(), global_freeze(&world));

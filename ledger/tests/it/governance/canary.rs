@@ -76,7 +76,8 @@ fn submit(world: &mut World, id: ProposalId, sector: u32, reports: Reports) {
 
 /// Returns the hold margin in force in each sector.
 fn margins(world: &World) -> [u64; 4] {
-    let (canaries, mesh) = (query::sector_canaries(&world.state).unwrap(), query::parameters(&world.state).unwrap());
+    let canaries = query::sector_canaries(&world.state).unwrap();
+    let mesh = query::parameters(&world.state).unwrap();
     [0, 1, 2, 3].map(|sector| canaries.get(&SectorId(sector)).map_or(&mesh, |it| &it.parameters).get(MARGIN))
 }
 
@@ -133,7 +134,8 @@ fn silence_and_too_few_samples_count_against_the_change() {
 fn only_voters_report_once_and_after_the_measurement() {
     let mut world = world();
     let record = start(&mut world, canary(&[0]));
-    let (id, sector_voters) = (record.proposal, voters(&world, 0));
+    let id = record.proposal;
+    let sector_voters = voters(&world, 0);
     let voter = key_of(sector_voters[0]);
     let outsider = key_of((1..=4).map(NodeId).find(|node| !sector_voters.contains(node)).unwrap());
     assert_eq!(world.refusal(&voter, report(id, 0, GOOD)), "canary_measuring");
@@ -153,12 +155,14 @@ fn only_voters_report_once_and_after_the_measurement() {
 fn replaced_voter_no_longer_counts_and_its_successor_does() {
     let mut world = world();
     let record = start(&mut world, Canary { duration_ms: 3 * PERIOD_MS, ..canary(&[0]) });
-    let (id, before) = (record.proposal, voters(&world, 0));
+    let id = record.proposal;
+    let before = voters(&world, 0);
     world.run_at(record.ends_at());
     // The first voter hosts the sector's agents, so the other two can attest that it is offline.
     world.must(&key_of(before[0]), report(id, 0, GOOD));
     let heads = SectorDigests { registry_root: Hash::ZERO, conflicts_head: Hash::ZERO };
-    let (period, away) = (world.now().0 / PERIOD_MS - 1, [before[0]].into());
+    let period = world.now().0 / PERIOD_MS - 1;
+    let away = [before[0]].into();
     let attestation = Operation::AttestSector(AttestSector { sector: SectorId(0), period, heads, away });
     for voter in &before[1..] {
         world.must(&key_of(*voter), attestation.clone());

@@ -137,7 +137,8 @@ impl Crowd {
     pub fn all(&mut self, operations: impl IntoIterator<Item = (usize, Operation)>) {
         let mut operations = operations.into_iter().peekable();
         while operations.peek().is_some() {
-            let (mut transactions, mut weight) = (Vec::new(), 0);
+            let mut transactions = Vec::new();
+            let mut weight = 0;
             while let Some((from, op)) = operations.next_if(|(_, op)| {
                 weight += 10 + op.weight();
                 weight <= MAX_BLOCK_WEIGHT && transactions.len() < MAX_TRANSACTIONS

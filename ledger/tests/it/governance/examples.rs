@@ -35,8 +35,10 @@ pub fn two_sectors(mut genesis: Genesis) -> World {
 
 /// Returns a canary that sets a parameter to 40 for 5 s.
 pub fn canary(parameter: Parameter, sectors: &[u32]) -> ProposalKind {
-    let (changes, sectors) = (vec![ParameterChange { parameter, value: 40 }], sectors.iter().copied().map(SectorId));
-    let (sectors, metric) = (sectors.collect(), Metric::QuorumRate);
+    let changes = vec![ParameterChange { parameter, value: 40 }];
+    let sectors = sectors.iter().copied().map(SectorId);
+    let sectors = sectors.collect();
+    let metric = Metric::QuorumRate;
     ProposalKind::Canary(Canary { changes, sectors, metric, bound: 900_000, duration_ms: 5_000 })
 }
 

@@ -90,7 +90,8 @@ fn thaw_of_one_scope_bars_only_that_scope_and_only_for_a_time() {
 fn operators_cannot_thaw_or_shorten_a_voted_freeze() {
     let mut world = World::new();
     let proposal = world.pass(voted_freeze(Scope::Global, MAX_VOTED_FREEZE_MS));
-    let (began, voted) = (world.now(), vec![Freezer::Vote(proposal.id)]);
+    let began = world.now();
+    let voted = vec![Freezer::Vote(proposal.id)];
     assert_eq!(proposal.undo, Some(ProposalKind::Thaw(Scope::Global)));
     assert_eq!(world.refusal(&operator(), thaw(Scope::Global)), "frozen_by_proposal");
     world.must(&operator(), freeze(&world, Scope::Global));

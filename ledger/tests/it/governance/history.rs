@@ -26,7 +26,8 @@ fn draw_change(rng: &mut ChaCha8Rng) -> Change {
 }
 
 fn draw_step(rng: &mut ChaCha8Rng, model: &Model) -> Step {
-    let (from, other) = (rng.random_range(0..ACCOUNTS), rng.random_range(0..ACCOUNTS));
+    let from = rng.random_range(0..ACCOUNTS);
+    let other = rng.random_range(0..ACCOUNTS);
     let part = rng.random_range(0..=model.holdings[from]);
     let topic = Topic::ALL.choose(rng).copied().filter(|_| rng.random());
     match rng.random_range(0..40) {
@@ -150,7 +151,8 @@ proptest! {
 
     #[test]
     fn moving_tokens_during_vote_never_gains(e in election(), moves in own_transfers(), is_ordinary in any::<bool>()) {
-        let (change, votes) = (if is_ordinary { ORDINARY } else { CONSTITUTIONAL }, vote_with_all(Choice::Yes));
+        let change = if is_ordinary { ORDINARY } else { CONSTITUTIONAL };
+        let votes = vote_with_all(Choice::Yes);
         let held = e.run(change, &[], &votes).tally;
         let moved = e.run(change, &[], &[votes.as_slice(), &moves, &votes].concat()).tally;
         prop_assert!(moved.yes <= held.yes && moved.yes_bonus <= held.yes_bonus, "{:?} > {:?}", moved, held);

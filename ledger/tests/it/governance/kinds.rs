@@ -118,7 +118,8 @@ fn carbon_tables_change_and_revert() {
         let regions = query::regions(&world.state).unwrap();
         (regions.intensities_mg_per_kwh, regions.access_list, regions.vulnerable_list)
     };
-    let (before, [de, ke, bd]) = (tables(&world), ["DE", "KE", "BD"].map(region));
+    let before = tables(&world);
+    let [de, ke, bd] = ["DE", "KE", "BD"].map(region);
     let change = CarbonTableChange {
         source: "Ember 2026".into(),
         intensities: [(de, Some(300_000)), (ke, None), (bd, Some(600_000))].into(),
@@ -155,7 +156,9 @@ fn proposals_cannot_empty_validator_set() {
 
 #[test]
 fn seated_validator_cannot_unbond() {
-    let (mut world, role, amount) = (World::new(), StakeRole::Validator, Uftns::ftns(100));
+    let mut world = World::new();
+    let role = StakeRole::Validator;
+    let amount = Uftns::ftns(100);
     for role in [role, StakeRole::Host] {
         world.must(&key(4), Operation::Bond(Bond { role, amount }));
     }

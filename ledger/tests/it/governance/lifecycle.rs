@@ -44,7 +44,8 @@ fn deposit_is_refunded_only_with_quorum_and_a_tenth_of_yes() {
         assert_eq!(refund + treasury(&world), Uftns::PER_FTNS);
         (world.proposal(id).reason, refund > 0)
     };
-    let (no_quorum, no_majority) = (Some(FailureReason::NoQuorum), Some(FailureReason::NoMajority));
+    let no_quorum = Some(FailureReason::NoQuorum);
+    let no_majority = Some(FailureReason::NoMajority);
     assert_eq!(result(&[]), (no_quorum, false));
     assert_eq!(result(&[(key(1), Choice::Yes)]), (no_quorum, false));
     assert_eq!(result(&[(alice(), Choice::No), (key(1), Choice::Yes)]), (no_majority, false));

@@ -294,7 +294,8 @@ impl Model {
     }
 
     fn count(&mut self, index: usize, now: u64) {
-        let (tally, passes) = (self.tally(&self.ballots[index]), self.passes(&self.ballots[index]));
+        let tally = self.tally(&self.ballots[index]);
+        let passes = self.passes(&self.ballots[index]);
         let ballot = &mut self.ballots[index];
         if ballot.interim.take() == Some(!passes) {
             ballot.ends = now + ballot.voting_ms / 2;

@@ -37,7 +37,8 @@ fn targets_round_trip_as_text() {
 #[test]
 fn denied_module_gets_no_new_escrow_until_it_is_allowed() {
     let mut world = tasks::mesh(World::new());
-    let (target, escrow) = (module(b"module"), tasks::open(&mut world, 1, 600_000));
+    let target = module(b"module");
+    let escrow = tasks::open(&mut world, 1, 600_000);
     let denial = world.pass(deny(target));
     let open = |world: &World| Operation::EscrowOpen(escrow_terms(world, 1, 60_000));
     let outcome = world.one(&alice(), open(&world));
@@ -55,7 +56,8 @@ fn denied_skill_covers_its_calls_and_its_agents_only() {
     let mut world = tasks::mesh(World::new());
     world.pass(deny(PolicyTarget::Skill(Skill::Infer)));
     let call = |world: &World, skill: Skill| {
-        let (module, capability) = (skill.module(), skill.capability());
+        let module = skill.module();
+        let capability = skill.capability();
         Operation::EscrowOpen(EscrowOpen { module, capability, ..escrow_terms(world, 1, 60_000) })
     };
     assert_eq!(world.refusal(&alice(), call(&world, Skill::Infer)), "denied");

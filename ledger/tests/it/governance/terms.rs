@@ -76,7 +76,8 @@ fn terms_are_staggered() {
 
 #[test]
 fn election_opens_automatically_until_term_limit() {
-    let (mut world, kind) = (world(), role(GUARDIAN, &operator(), true));
+    let mut world = world();
+    let kind = role(GUARDIAN, &operator(), true);
     let first = term(&world, GUARDIAN, &operator());
     world.run_at(TimeMs(first.election_at.unwrap().0 - 100));
     assert_eq!((elections(&world, &kind).len(), world.refusal(&alice(), propose(kind.clone()))), (0, "in_office"));
@@ -96,7 +97,8 @@ fn election_opens_automatically_until_term_limit() {
 
 #[test]
 fn role_ends_with_its_term_if_election_fails() {
-    let (mut world, kind) = (world(), role(GUARDIAN, &operator(), true));
+    let mut world = world();
+    let kind = role(GUARDIAN, &operator(), true);
     let first = term(&world, GUARDIAN, &operator());
     world.run_at(first.election_at.unwrap());
     let proposal = elections(&world, &kind)[0].id;
@@ -111,7 +113,8 @@ fn role_ends_with_its_term_if_election_fails() {
 fn dismissal_cancels_scheduled_election() {
     let mut genesis = genesis();
     genesis.parameters.0.insert(Parameter::EmissionPerPeriod, 0);
-    let (mut world, kind) = (World::of(genesis), role(GUARDIAN, &operator(), true));
+    let mut world = World::of(genesis);
+    let kind = role(GUARDIAN, &operator(), true);
     let first = term(&world, GUARDIAN, &operator());
     world.pass(role(GUARDIAN, &operator(), false));
     world.pass(super::set(&[(Parameter::TermMs, TERM_MS - PERIOD_MS)]));

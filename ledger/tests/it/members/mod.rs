@@ -76,7 +76,8 @@ fn admin_can_freeze_in_block_of_admission_and_membership_passes_freeze() {
 #[test]
 fn rejects_invalid_invitations_and_seatings() {
     let mut world = mesh(3);
-    let (now, key_of_token) = (world.now(), token(9).public());
+    let now = world.now();
+    let key_of_token = token(9).public();
     let until = |expires| {
         Operation::CreateInvitation(CreateInvitation { key: key_of_token, expires, uses: 1, is_admin: false })
     };
@@ -184,7 +185,8 @@ fn absent_members_keep_their_place() {
     for _ in 0..3 {
         world.run(31 * PERIOD_MS, vec![]);
         let heads = SectorDigests { registry_root: Hash::ZERO, conflicts_head: Hash::ZERO };
-        let (period, away) = (period_of(world.now()), [NodeId(2), NodeId(3)].into());
+        let period = period_of(world.now());
+        let away = [NodeId(2), NodeId(3)].into();
         let report = Operation::AttestSector(AttestSector { sector: SectorId(0), period, heads, away });
         world.must(&key(1), report.clone());
         world.must(&key(3), report);

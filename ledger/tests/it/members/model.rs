@@ -130,7 +130,8 @@ impl Model {
 
     fn compare(&self, world: &World) {
         let state = &world.state;
-        let (members, operators) = (query::members(state).unwrap(), query::operators(state).unwrap());
+        let members = query::members(state).unwrap();
+        let operators = query::operators(state).unwrap();
         assert!(operators.is_well_formed());
         assert_eq!(operators.keys.len(), self.members.values().filter(|member| member.is_operator).count());
         let found = members
@@ -143,7 +144,8 @@ impl Model {
         assert_eq!(query::invitations(state).unwrap().len(), self.invitations.len());
         let validators: Vec<_> = query::validator_set(state).unwrap().0.iter().map(|seat| seat.node).collect();
         assert_eq!(validators.iter().map(|node| node.0).collect::<Vec<_>>(), self.nodes(&self.validators));
-        let (nodes, sectors) = (query::nodes(state).unwrap(), query::sectors(state).unwrap());
+        let nodes = query::nodes(state).unwrap();
+        let sectors = query::sectors(state).unwrap();
         assert_eq!(nodes.iter().map(|node| node.id.0).collect::<Vec<_>>(), self.nodes(self.members.keys()));
         assert!(sectors.iter().all(|sector| sector.voters == validators));
         for node in nodes {
@@ -153,7 +155,8 @@ impl Model {
 }
 
 fn action() -> impl Strategy<Value = Action> {
-    let (machine, token) = (|| 1..=MACHINES, || 0..5_u16);
+    let machine = || 1..=MACHINES;
+    let token = || 0..5_u16;
     prop_oneof![
         3 => (token(), 1..4_u32, any::<bool>()).prop_map(|(token, uses, is_admin)| Action::Invite { token, uses, is_admin }),
         1 => token().prop_map(Action::Revoke),
@@ -169,7 +172,8 @@ proptest! {
 
     #[test]
     fn ledger_matches_model(blocks in prop::collection::vec(prop::collection::btree_map(1..=MACHINES, action(), 0..=4), 20..60)) {
-        let (mut world, mut model) = (mesh(1), Model { validators: [1].into(), last_node: 1, ..Model::default() });
+        let mut world = mesh(1);
+        let mut model = Model { validators: [1].into(), last_node: 1, ..Model::default() };
         model.members.insert(1, Member { node: 1, is_operator: true, is_leaving: false });
         for block in blocks {
             // A machine that joins in this block has no known node id yet, so the block must not refer to it otherwise.

@@ -72,7 +72,9 @@ proptest! {
             world.open(&key(1), ProposalKind::Text);
         }
         let wins = |yes: usize, no: usize| yes > no && (!is_constitutional || 3 * yes >= 2 * (yes + no));
-        let (mut yes, mut no, mut missing) = (0, 0, choices.len());
+        let mut yes = 0;
+        let mut no = 0;
+        let mut missing = choices.len();
         for (n, choice) in (1..).zip(choices) {
             world.must(&key(n), vote(choice));
             yes += usize::from(choice == Choice::Yes);

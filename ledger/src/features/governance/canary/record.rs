@@ -141,7 +141,8 @@ impl CanaryRecord {
             return Some(Err(FailureReason::CanarySuperseded));
         }
         let count = |verdict| self.reports.values().filter(|sector| sector.verdict(&self.canary) == verdict).count();
-        let (within, outside) = (count(SectorVerdict::Within), count(SectorVerdict::Outside));
+        let within = count(SectorVerdict::Within);
+        let outside = count(SectorVerdict::Outside);
         let needed = self.canary.sectors_needed();
         if within >= needed {
             return Some(Ok(()));

@@ -35,7 +35,8 @@ impl ReportCanary {
         let Self { proposal, sector, measurement } = *self;
         let unknown = Rejection::Unknown(Missing::Canary { proposal, sector });
         let mut record = rollout::load(working, proposal)?.ok_or(unknown)?;
-        let (metric, ends_at) = (record.canary.metric, record.ends_at());
+        let metric = record.canary.metric;
+        let ends_at = record.ends_at();
         let reports = record.reports.get_mut(&sector).ok_or(unknown)?;
         let node: NodeId =
             working.read(&index::node_of_account(&call.account))?.ok_or(Rejection::NodeMissing(call.account))?;

@@ -78,7 +78,8 @@ impl CarbonTableChange {
             regions.intensities_mg_per_kwh.extend(value.map(|value| (region, value.into())));
         }
         regions.sources.retain(|entry| entry.table != AMENDMENT);
-        let (source, licence) = (self.source.clone(), format!("see proposal {proposal}"));
+        let source = self.source.clone();
+        let licence = format!("see proposal {proposal}");
         regions.sources.push(TableSource { table: AMENDMENT.into(), source, licence });
         working.write(keyspace::REGIONS.to_vec(), &regions);
         Ok(undo)

@@ -16,7 +16,8 @@ pub(crate) fn sentences(operators: &Operators) -> Vec<String> {
 
 /// Checks that the keys are valid and distinct, and that the threshold can be met.
 pub(crate) fn check(working: &WorkingState<'_>, operators: &Operators) -> Result<(), ExecError> {
-    let (keys, is_private) = (operators.keys.len() as u64, working.kind().is_private());
+    let keys = operators.keys.len() as u64;
+    let is_private = working.kind().is_private();
     within(Field::Keys, keys, 1, MAX_OPERATORS as u64)?;
     // An operator of a private mesh can leave at any time, which would put a higher threshold out of reach.
     within(Field::Threshold, u64::from(operators.threshold), 1, if is_private { 1 } else { keys })?;

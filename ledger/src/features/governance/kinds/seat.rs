@@ -72,7 +72,8 @@ impl SeatChange {
         seats.retain(|seat| seat.node != self.node && Some(seat.node) != leaving);
         seats.extend(joining);
         seats.sort_by_key(|seat| seat.node);
-        let (found, max) = (seats.len() as u64, MAX_SEATS as u64);
+        let found = seats.len() as u64;
+        let max = MAX_SEATS as u64;
         if joining.is_none() {
             within(Field::Validators, found, MIN_SEATS as u64, max)?;
         } else if found > max {

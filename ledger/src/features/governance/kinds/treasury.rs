@@ -98,7 +98,8 @@ impl TreasuryPayment {
     ) -> Result<(), ExecError> {
         if track == Track::Ordinary {
             // Other payments may have used the allowance since this proposal opened.
-            let (left, spending) = (allowance(working)?, Spending::current(working)?);
+            let left = allowance(working)?;
+            let spending = Spending::current(working)?;
             if self.amount > left {
                 return Err(Rejection::TreasuryLimit { needed: self.amount, left }.into());
             }

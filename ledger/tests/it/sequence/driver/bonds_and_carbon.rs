@@ -57,7 +57,8 @@ impl Client {
     }
 
     pub fn report(&self, rng: &mut ChaCha8Rng) -> Draft {
-        let (zone, mg_per_kwh) = (ZONES[rng.random_range(0..3)].parse().unwrap(), rng.random_range(0..1_200_000));
+        let zone = ZONES[rng.random_range(0..3)].parse().unwrap();
+        let mg_per_kwh = rng.random_range(0..1_200_000);
         let op = ReportIntensity { zone, mg_per_kwh };
         let from = if rng.random_ratio(1, 10) { self.random_sender(rng) } else { key(rng.random_range(1..=3)) };
         Draft { from, op: Operation::ReportIntensity(op) }

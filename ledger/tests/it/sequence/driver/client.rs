@@ -141,7 +141,8 @@ impl Client {
         match (&tx.op, effect) {
             (Operation::EscrowOpen(op), _) => {
                 let opener = op.mandate.as_ref().map_or(tx.account, |mandate| mandate.terms.payer);
-                let (manager, amount) = (tx.account, op.amount_per_part.0);
+                let manager = tx.account;
+                let amount = op.amount_per_part.0;
                 let capacity = self.capacities.iter().find(|capacity| Some(capacity.id) == op.prepaid);
                 let offer = self.listings.iter().find(|offer| Some(offer.id) == op.listing);
                 let host = capacity.map(|capacity| capacity.host).or(offer.map(|offer| offer.seller));

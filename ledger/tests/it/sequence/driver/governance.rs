@@ -28,11 +28,13 @@ impl Client {
     pub fn propose(&self, rng: &mut ChaCha8Rng) -> Draft {
         let kind = match rng.random_range(0..3) {
             0 => {
-                let (parameter, value) = (Parameter::HoldMarginMs, rng.random_range(0..60_001));
+                let parameter = Parameter::HoldMarginMs;
+                let value = rng.random_range(0..60_001);
                 ProposalKind::Parameter(vec![ParameterChange { parameter, value }])
             }
             1 => {
-                let (to, amount) = (id_of(&self.random_sender(rng)), Uftns(rng.random_range(0..500_000)));
+                let to = id_of(&self.random_sender(rng));
+                let amount = Uftns(rng.random_range(0..500_000));
                 ProposalKind::Treasury(TreasuryPayment { to, amount, stream: None })
             }
             _ => ProposalKind::Policy(PolicyChange { target: PolicyTarget::Module(Hash(rng.random())), denied: true }),

@@ -36,7 +36,8 @@ impl Client {
     /// Creates or changes a listing. One listing in ten has a term that its kind of item does not allow.
     pub fn publish(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         let content = Content { hash: Hash(rng.random()), size: 9 };
-        let (host, author) = (id_of(&key(rng.random_range(1..=4))), id_of(&self.random_sender(rng)));
+        let host = id_of(&key(rng.random_range(1..=4)));
+        let author = id_of(&self.random_sender(rng));
         let (seller, item, stock) = match rng.random_range(0..10) {
             0 => (author, Item::Model(content), 0),
             1 => (author, Item::Data(content), 0),
@@ -57,7 +58,8 @@ impl Client {
         let is_new = item.content() == Some(content);
         let parent = |_| Some(Parent { listing: latest(&self.listings, rng)?.id, ppm: rng.random_range(0..280_000) });
         let parents = (0..if is_new { content.hash.0[0] % 3 } else { 0 }).filter_map(parent).collect();
-        let (title, about) = ("an offer".into(), "a".repeat(rng.random_range(0..40)));
+        let title = "an offer".into();
+        let about = "a".repeat(rng.random_range(0..40));
         let terms = ListingTerms { title, about, price, stock, royalty_ppm, node: Some(NodeId(1)) };
         self.draft(rng, &seller, Operation::Publish(Publish { item, terms, parents }))
     }
@@ -91,7 +93,8 @@ impl Client {
         let op = if rng.random_ratio(1, 4) {
             Operation::ClosePrepaid(ClosePrepaid { prepaid })
         } else {
-            let (to, until) = (id_of(&self.random_sender(rng)), self.now.plus_ms(rng.random_range(0..90_000)));
+            let to = id_of(&self.random_sender(rng));
+            let until = self.now.plus_ms(rng.random_range(0..90_000));
             Operation::LendPrepaid(LendPrepaid { prepaid, to, amount: Uftns(rng.random_range(0..200_000)), until })
         };
         self.draft(rng, &holder, op)

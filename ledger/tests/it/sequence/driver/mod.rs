@@ -160,7 +160,8 @@ impl Driver {
             if self.rng.random_ratio(1, 50) { self.rng.random_range(1..9_000) } else { self.rng.random_range(1..400) };
         let now = tip.time.plus_ms(after_ms);
         let count = if self.rng.random_ratio(1, 20) { self.rng.random_range(0..6) } else { 1 };
-        let (mut signed, mut senders) = (Vec::new(), Vec::new());
+        let mut signed = Vec::new();
+        let mut senders = Vec::new();
         for _ in 0..count {
             let draft = self.client.draw(&mut self.rng, now);
             let from = id_of(&draft.from);

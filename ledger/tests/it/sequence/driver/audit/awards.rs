@@ -31,7 +31,8 @@ impl Auditor {
     }
 
     pub(super) fn endorse_award(&mut self, sender: AccountId, terms: AwardTerms) {
-        let (id, amount) = (terms.id(), i128::from(terms.amount.0));
+        let id = terms.id();
+        let amount = i128::from(terms.amount.0);
         let mut endorsers = match self.awards.insert(id, Stage::Queued(terms)) {
             None => BTreeSet::new(),
             Some(Stage::Endorsing(endorsers)) => endorsers,

@@ -24,7 +24,9 @@ impl Auditor {
 
     /// The median of three fresh reports applies, within a factor of two of the last hour's or else of the table.
     pub(super) fn on_reported(&mut self, oracle: AccountId, op: &ReportIntensity) {
-        let (now, hour, table) = (self.now.0, self.now.0 / HOUR_MS, self.annual_average(Some(op.zone.country())));
+        let now = self.now.0;
+        let hour = self.now.0 / HOUR_MS;
+        let table = self.annual_average(Some(op.zone.country()));
         let jailed: Vec<_> = self.jailed.keys().copied().filter(|id| self.is_jailed(id)).collect();
         let grid = self.grids.entry(op.zone).or_default();
         grid.reports.retain(|id, _| !jailed.contains(id));

@@ -59,7 +59,8 @@ impl Auditor {
 
     fn end_quarter(&mut self) {
         let lows = std::mem::replace(&mut self.dividends.lows, std::mem::take(&mut self.dividends.opening));
-        let (pool, total) = (self.treasury / 2, lows.values().sum::<i128>());
+        let pool = self.treasury / 2;
+        let total = lows.values().sum::<i128>();
         self.treasury -= pool;
         let to: BTreeMap<AccountId, i128> =
             lows.iter().map(|(id, low)| (*id, pool * low / total)).filter(|(_, amount)| *amount > 0).collect();

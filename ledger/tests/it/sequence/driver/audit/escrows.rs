@@ -32,7 +32,8 @@ impl Locked {
 
 impl Auditor {
     pub(super) fn open(&mut self, sender: AccountId, id: TxId, op: &EscrowOpen) {
-        let (amount, reserve) = (i128::from(op.amount_per_part.0), i128::from(op.reserve_per_part.0));
+        let amount = i128::from(op.amount_per_part.0);
+        let reserve = i128::from(op.reserve_per_part.0);
         let total = i128::from(op.parts) * (amount + reserve);
         let terms = op.mandate.as_ref().map(|mandate| mandate.terms);
         if let Some(terms) = terms {

@@ -22,7 +22,8 @@ impl Auditor {
     /// results from the state `before` the block. That is `None` if an earlier attestation in the block may have changed
     /// them, and then the pay may also be zero.
     pub fn on_sector_attested(&mut self, hub: AccountId, op: &AttestSector, paid: Uftns, before: Option<&MemoryState>) {
-        let (hubs, served) = (&mut self.hubs, op.period - 1);
+        let hubs = &mut self.hubs;
+        let served = op.period - 1;
         hubs.attested.entry((op.period, op.sector)).or_default().insert(hub, op.heads);
         let day = hubs.attested.entry((served, op.sector)).or_default();
         let is_due = day.values().filter(|heads| Some(*heads) == day.get(&hub)).count() >= 2

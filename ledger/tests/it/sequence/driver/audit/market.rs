@@ -46,7 +46,9 @@ impl Auditor {
     }
 
     pub(super) fn publish(&mut self, seller: AccountId, op: &Publish) {
-        let (id, item, terms) = (op.item.listing_id(&seller), op.item.clone(), op.terms.clone());
+        let id = op.item.listing_id(&seller);
+        let item = op.item.clone();
+        let terms = op.terms.clone();
         if let Some(offer) = self.offers.get_mut(&id) {
             assert!(terms.royalty_ppm <= offer.terms.royalty_ppm, "audit: a royalty rose");
             (offer.terms, offer.is_open) = (terms, true);
@@ -85,9 +87,11 @@ impl Auditor {
         if offer.buyers.get(&buyer).is_some_and(|known| known.has_copy) {
             return self.reach("content bought again");
         }
-        let (seller, item) = (offer.seller, offer.item.clone());
+        let seller = offer.seller;
+        let item = offer.item.clone();
         assert!(offer.is_open && seller != buyer && offer.terms.price <= op.max_price, "audit: an invalid purchase");
-        let (listed, quantity) = (i128::from(offer.terms.price.0), i128::from(op.quantity));
+        let listed = i128::from(offer.terms.price.0);
+        let quantity = i128::from(op.quantity);
         let has_copy = matches!(item, Item::Model(_) | Item::Data(_) | Item::Program(_));
         if !has_copy {
             offer.terms.stock = offer.terms.stock.checked_sub(op.quantity).expect("audit: sold beyond the stock");
@@ -100,7 +104,8 @@ impl Auditor {
             Item::Agent(_) => panic!("audit: an agent was sold"),
             _ => (listed, "content bought"),
         };
-        let (fee, known) = (div_up(price, 100), offer.buyers.entry(buyer).or_default());
+        let fee = div_up(price, 100);
+        let known = offer.buyers.entry(buyer).or_default();
         (known.has_copy, known.fees) = (has_copy, known.fees + fee);
         self.reach(label);
         self.debit(buyer, price + fee);

@@ -134,8 +134,8 @@ impl Auditor {
             (node.account, Host { country: node.registration.region, zone: None, renewable_ppm: node.renewable_ppm })
         });
         let reviewers = genesis.roles.iter().filter(|entry| entry.role == ElectedRole::Reviewer);
-        let (access_fund, carbon_pool) =
-            (i128::from(genesis.pools.access_fund.0), i128::from(genesis.pools.carbon_pool.0));
+        let access_fund = i128::from(genesis.pools.access_fund.0);
+        let carbon_pool = i128::from(genesis.pools.carbon_pool.0);
         let treasury = i128::from(genesis.pools.treasury.0);
         let minted = books.values().map(|book| book.free).sum::<i128>() + access_fund + carbon_pool + treasury;
         let mut auditor = Self {
@@ -233,7 +233,8 @@ impl Auditor {
                 let plan = self.plans.get_mut(schedule).expect("audit: an unknown schedule paid");
                 plan.left -= 1;
                 assert!(plan.left >= 0 && !self.clock.is_frozen, "audit: a schedule paid too often or in a freeze");
-                let (to, amount) = (plan.to, plan.amount);
+                let to = plan.to;
+                let amount = plan.amount;
                 self.credit(to, amount);
             }
             DueEvent::FreezeEnded { scope } => self.clock.is_frozen &= *scope != Scope::Global,
@@ -294,7 +295,8 @@ impl Auditor {
     fn on_executed_other(&mut self, tx: &Transaction, id: TxId) {
         match &tx.op {
             Operation::Schedule(op) => {
-                let (amount, left) = (i128::from(op.amount.0), i128::from(op.times));
+                let amount = i128::from(op.amount.0);
+                let left = i128::from(op.times);
                 self.debit(tx.account, amount * left);
                 self.plans.insert(id, Plan { from: tx.account, to: op.to, amount, left });
             }

@@ -19,7 +19,8 @@ impl Auditor {
         locked.must_obey(sender);
         let Locked { opener, manager, amount, reserve, listed, listing, royalty_ppm, prepaid, open_parts, .. } =
             *locked;
-        let (base, worker) = (i128::from(report.price.0), id_of(&key(report.host.0 as u8)));
+        let base = i128::from(report.price.0);
+        let worker = id_of(&key(report.host.0 as u8));
         assert!(base <= amount, "audit: a price above the limit was paid");
         assert!(prepaid.is_none_or(|(_, capacity)| capacity.host == worker), "audit: capacity paid another host");
         let is_own = worker == opener || worker == manager;
@@ -28,7 +29,8 @@ impl Auditor {
         let book = self.books.entry(opener).or_default();
         let offset_ug = carbon_ug.min(book.retired - book.offset).min(reserve * UG_PER_UFTNS);
         book.offset += offset_ug;
-        let (premium, royalty) = (if listed { 0 } else { div_up(base, 5) }, base * royalty_ppm / MILLION);
+        let premium = if listed { 0 } else { div_up(base, 5) };
+        let royalty = base * royalty_ppm / MILLION;
         let carbon_due = div_up(carbon_ug - offset_ug, UG_PER_UFTNS);
         let carbon = carbon_due.min(reserve - premium - royalty);
 
