@@ -42,9 +42,11 @@
 //! use mesh30k_ledger::keys::SecretKey;
 //! use mesh30k_ledger::types::{Epoch, Hash, Height, Round};
 //!
-//! let (file, validator) = (MemorySignFile::new(), SecretKey::from_seed([7; 32]).public());
+//! let file = MemorySignFile::new();
+//! let validator = SecretKey::from_seed([7; 32]).public();
 //! let slot = VoteKey { phase: Phase::First, epoch: Epoch(0), round: Round(0), height: Height(1) };
-//! let (vote, conflicting_vote) = (Hash::of(b"vote for block A"), Hash::of(b"vote for block B"));
+//! let vote = Hash::of(b"vote for block A");
+//! let conflicting_vote = Hash::of(b"vote for block B");
 //!
 //! let mut log = SignLog::over(file.clone(), validator, SignLogExpectation::Fresh { first_epoch: Epoch(0) })?;
 //! assert_eq!(log.record(slot, vote)?, Recorded::New);

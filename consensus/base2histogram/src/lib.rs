@@ -180,7 +180,8 @@ mod tests {
 
     #[test]
     fn record_n_equals_repeated_record() {
-        let (mut at_once, mut one_by_one) = (Histogram::<()>::new(), Histogram::new());
+        let mut at_once = Histogram::<()>::new();
+        let mut one_by_one = Histogram::new();
         at_once.record_n(u64::MAX, 0);
         assert_eq!(at_once, one_by_one);
         assert_eq!(at_once.percentile_stats().p50, 0);

@@ -89,7 +89,8 @@ impl Suspension {
     #[must_use]
     pub fn of(complaints: &[SignedComplaint]) -> Option<Self> {
         let all = || complaints.iter().map(|signed| signed.complaint);
-        let (first, count) = (all().min_by_key(|one| one.time)?, all().map(|one| one.count).min()?);
+        let first = all().min_by_key(|one| one.time)?;
+        let count = all().map(|one| one.count).min()?;
         let is_related = |one: Complaint| {
             (one.epoch, one.accused) == (first.epoch, first.accused)
                 && one.time.since_ms(first.time) <= COMPLAINT_WINDOW_MS

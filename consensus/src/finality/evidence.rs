@@ -58,7 +58,8 @@ pub struct VotedHeader {
 impl VotedHeader {
     /// Returns whether the vote is for this block, and not by its proposer.
     pub(super) fn is_matching(&self) -> bool {
-        let (header, vote) = (&self.header.header, &self.vote.vote);
+        let header = &self.header.header;
+        let vote = &self.vote.vote;
         (vote.epoch, vote.round, vote.height, vote.block) == (header.epoch, header.round, header.height, header.id())
             && vote.validator != header.proposer
     }
@@ -203,7 +204,8 @@ fn double_vote(
     const WHAT: &str = "the two votes";
     signed_vote(first, set, context)?;
     signed_vote(second, set, context)?;
-    let (one, other) = (Subject::of_vote(&first.vote), Subject::of_vote(&second.vote));
+    let one = Subject::of_vote(&first.vote);
+    let other = Subject::of_vote(&second.vote);
     related(first.vote.validator == second.vote.validator && one.key() == other.key(), WHAT)?;
     contradiction(one != other, WHAT)?;
     Ok(Finding { culprits: vec![first.vote.validator], proof: Proof::Complete })
@@ -285,7 +287,9 @@ fn split_order(
         signed_vote(&voted.vote, set, context)?;
         related(voted.is_matching(), WHAT)?;
     }
-    let (one, other, proposer) = (&first.vote.vote, &second.vote.vote, first.header.header.proposer);
+    let one = &first.vote.vote;
+    let other = &second.vote.vote;
+    let proposer = first.header.header.proposer;
     related(second.header.header.proposer == proposer && VoteKey::of(one) == VoteKey::of(other), WHAT)?;
     contradiction(one.block != other.block && one.validator != other.validator, WHAT)?;
     Ok(Finding { culprits: vec![proposer], proof: Proof::Testimony })

@@ -218,7 +218,8 @@ impl Observer {
     /// Validates and buffers a certified header. Returns evidence if it conflicts with an earlier certificate for that
     /// height.
     fn admit(&mut self, header: Header, certificate: Certificate) -> Result<Option<(Height, Evidence)>, Refusal> {
-        let (height, subject) = (header.height, Subject::of_certificate(&certificate));
+        let height = header.height;
+        let subject = Subject::of_certificate(&certificate);
         if height < self.tip.height {
             return Err(Refusal::Stale);
         }
@@ -301,7 +302,9 @@ impl Observer {
         }
         self.wanted = self.find_wanted(now);
         let Some(wanted) = self.wanted.as_mut() else { return actions };
-        let (from, to, single) = (wanted.from, wanted.to, wanted.single);
+        let from = wanted.from;
+        let to = wanted.to;
+        let single = wanted.single;
         if let Some(attempt) = wanted.retry.due(now) {
             wanted.asked = Some(to);
             actions.push(match single {
@@ -320,7 +323,8 @@ impl Observer {
         let first = (self.tip.height.next().0..=limit).find(missing)?;
         let run = (first..=limit).take_while(missing).count() as u64;
         let last = first.saturating_add(run.min(MAX_RANGE)).saturating_sub(1);
-        let (from, to) = (Height(first), Height(last));
+        let from = Height(first);
+        let to = Height(last);
         let header = self.entries.get(&from).map(|entry| &entry.header);
         let single = header.filter(|_| from == to).map(Header::id);
         if let Some(before) = self.wanted {

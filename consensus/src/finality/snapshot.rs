@@ -122,7 +122,8 @@ impl Manifest {
     /// Returns a hash of the block id, the commitment and the chunk list. Snapshots taken at the same block have the
     /// same hash, even if their certificates contain different votes.
     pub fn content(&self) -> Hash {
-        let (commitment, chunks) = (codec::encode(&self.commitment), codec::encode(&self.chunks));
+        let commitment = codec::encode(&self.commitment);
+        let chunks = codec::encode(&self.chunks);
         Hash::derive("mesh30k snapshot content v1", &[&self.header.id().0, &commitment, &chunks])
     }
 
@@ -149,7 +150,8 @@ impl Manifest {
             at_most("size of a chunk", usize::try_from(chunk.bytes).unwrap_or(usize::MAX), MAX_CHUNK_BYTES)?;
         }
         if self.validators != *known {
-            let (found, known) = (self.validators.hash(), known.hash());
+            let found = self.validators.hash();
+            let known = known.hash();
             return Err(SnapshotError::UnknownValidators { found, known });
         }
         let subject = Subject::of_certificate(&self.certificate);

@@ -18,8 +18,10 @@ const INDEX_MAX: u64 = u64::MAX / 2;
 /// # Errors
 /// Returns the error message for the sender.
 pub(crate) fn check_request<RT: AsyncRuntime>(request: &Request<RT>, from: MemberId) -> Result<(), String> {
-    let (vote, is_candidate) = (request.vote(), matches!(request, Request::Vote(_) | Request::PreVote(_)));
-    let (term, named) = (vote.leader_id.term, vote.leader_id.voted_for);
+    let vote = request.vote();
+    let is_candidate = matches!(request, Request::Vote(_) | Request::PreVote(_));
+    let term = vote.leader_id.term;
+    let named = vote.leader_id.voted_for;
     if named != from {
         return Err(format!("node {from} sent a request with a vote for node {named}"));
     }
@@ -49,7 +51,8 @@ pub(crate) fn check_request<RT: AsyncRuntime>(request: &Request<RT>, from: Membe
 }
 
 fn check_append<RT: AsyncRuntime>(append: &AppendEntriesRequest<RaftConfig<RT>>) -> Result<(), String> {
-    let (term, mut prev) = (append.vote.leader_id.term, append.prev_log_id);
+    let term = append.vote.leader_id.term;
+    let mut prev = append.prev_log_id;
     prev.map_or(Ok(()), |prev| check_id(prev, term))?;
     for entry in &append.entries {
         let id = entry.log_id;

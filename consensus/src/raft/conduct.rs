@@ -243,7 +243,8 @@ mod tests {
 
     #[test]
     fn suspension_doubles_per_offence_up_to_limit() {
-        let (mut conduct, mut now) = (Conduct::new(TIMEOUT), Duration::ZERO);
+        let mut conduct = Conduct::new(TIMEOUT);
+        let mut now = Duration::ZERO;
         for (term, minutes) in (1..).zip([10, 20, 40, 80, 160, 320, 640, 1_280, 1_280]) {
             assert_eq!(stall(&mut conduct, now, 1, term), Some(Duration::from_secs(minutes * 60)));
             now += Duration::from_secs(minutes * 60 - 1);
@@ -258,7 +259,8 @@ mod tests {
 
     #[test]
     fn leaderless_group_allows_suspended_member_one_term() {
-        let (mut conduct, late) = (Conduct::new(TIMEOUT), TIMEOUT * LEADERLESS_TIMEOUTS);
+        let mut conduct = Conduct::new(TIMEOUT);
+        let late = TIMEOUT * LEADERLESS_TIMEOUTS;
         stall(&mut conduct, Duration::ZERO, 1, 5);
         assert!(!conduct.may_lead(late - TIMEOUT, 1, 6, 3) && conduct.may_lead(late, 1, 6, 3));
         conduct.on_led(late);
@@ -270,7 +272,8 @@ mod tests {
 
     #[test]
     fn exception_ends_if_member_stalls_again_in_same_term() {
-        let (mut conduct, late) = (Conduct::new(TIMEOUT), TIMEOUT * LEADERLESS_TIMEOUTS);
+        let mut conduct = Conduct::new(TIMEOUT);
+        let late = TIMEOUT * LEADERLESS_TIMEOUTS;
         stall(&mut conduct, Duration::ZERO, 1, 5);
         assert!(conduct.may_lead(late, 1, 5, 4));
         conduct.on_led(late);
@@ -300,7 +303,8 @@ mod tests {
     proptest! {
         #[test]
         fn majority_may_always_lead(voters in 1..8_u64, offenders in prop::collection::vec(0..8_u64, 0..30)) {
-            let (mut conduct, mut now) = (Conduct::new(TIMEOUT), Duration::ZERO);
+            let mut conduct = Conduct::new(TIMEOUT);
+            let mut now = Duration::ZERO;
             for (term, offender) in (1..).zip(offenders) {
                 now += Duration::from_secs(offender * 40);
                 conduct.on_led(now);
@@ -312,7 +316,9 @@ mod tests {
 
         #[test]
         fn terms_begun_stay_within_rate_limit(gaps_ms in prop::collection::vec(0..9_000_u64, 1..100)) {
-            let (mut conduct, mut now, mut begun) = (Conduct::new(TIMEOUT), Duration::ZERO, 0);
+            let mut conduct = Conduct::new(TIMEOUT);
+            let mut now = Duration::ZERO;
+            let mut begun = 0;
             for (term, gap_ms) in (1..).zip(gaps_ms) {
                 now += Duration::from_millis(gap_ms);
                 begun += u64::from(conduct.begin(now, 1, term));

@@ -94,7 +94,8 @@ impl GroupConfig {
     /// Returns the preset for a sector group.
     #[must_use]
     pub const fn sector(id: GroupId, me: MemberId, store_id: StoreId) -> Self {
-        let (timing, durability) = (Timing::SECTOR, Durability::Unsynced);
+        let timing = Timing::SECTOR;
+        let durability = Durability::Unsynced;
         Self { id, me, store_id, timing, durability, retention: Retention::DEFAULT }
     }
 

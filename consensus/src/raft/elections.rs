@@ -283,7 +283,8 @@ impl Elections {
     /// Signs a vote or a pre-vote that Raft has granted.
     pub(crate) fn grant(&self, stage: Stage, term: u64, candidate: MemberId) -> Result<Signature, String> {
         let mut state = self.lock();
-        let (now, timeout) = (self.now(), Duration::from_millis(self.timing.election_min_ms));
+        let now = self.now();
+        let timeout = Duration::from_millis(self.timing.election_min_ms);
         // Raft may have granted the pre-vote just before it learned of this member's own majority.
         if stage == Stage::PreVote && state.pre_elected.is_some_and(|(won, at)| won == term && now < at + timeout) {
             return Err(format!("node {} is already a candidate for term {term}", self.me));

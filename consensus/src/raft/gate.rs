@@ -109,7 +109,8 @@ impl Gate {
         let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
         let Refused { leader: Vote { leader_id, .. }, entry, reason } = refused.as_ref()?;
         let EntryPayload::Normal(bytes) = &entry.payload else { return None };
-        let (leader, term) = (leader_id.voted_for, leader_id.term);
+        let leader = leader_id.voted_for;
+        let term = leader_id.term;
         Some(RefusedEntry { leader, term, entry: bytes.0.clone(), reason: reason.clone() })
     }
 
@@ -153,7 +154,8 @@ pub(crate) fn admit_membership(
     local: &Local,
     elections: &Elections,
 ) -> Result<(), String> {
-    let (member, term) = (leader.leader_id.voted_for, leader.leader_id.term);
+    let member = leader.leader_id.voted_for;
+    let term = leader.leader_id.term;
     local.check_membership(membership, &elections.electorate).map_err(|refused| {
         if refused.is_offence {
             return elections.suspend(member, OffenceKind::InvalidMembership, term, refused.reason);

@@ -65,7 +65,8 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
     /// Returns the preset configuration for a group on this node.
     #[must_use]
     pub fn preset(&self, id: GroupId) -> GroupConfig {
-        let (me, store_id) = (self.config.me, self.config.store_id);
+        let me = self.config.me;
+        let store_id = self.config.store_id;
         match id.kind {
             crate::group::GroupKind::Global => GroupConfig::global(id.epoch, id.generation, me, store_id),
             crate::group::GroupKind::Sector => GroupConfig::sector(id, me, store_id),
@@ -88,7 +89,8 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
             return Err(GroupError::Running { group });
         }
         let shared = &self.config;
-        let (store, transport) = (Arc::clone(&shared.store), Arc::clone(&shared.transport));
+        let store = Arc::clone(&shared.store);
+        let transport = Arc::clone(&shared.transport);
         let started = Group::start(config, store, transport, Arc::clone(&shared.check), electorate, app).await;
         self.write(|groups| match &started {
             Ok(running) => groups.insert(group, Slot::Running(running.clone())),
@@ -122,7 +124,9 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
             // Ignore groups that another task has already stopped.
             self.stop(id).await.ok();
         }
-        let (store, from, to) = (&self.config.store, first.key(), successor.key());
+        let store = &self.config.store;
+        let from = first.key();
+        let to = successor.key();
         for table in [Table::RaftMeta, Table::RaftLog].into_iter().filter(|_| from < to) {
             loop {
                 let page = store.scan(table, &from, Some(to.as_slice()), DELETE_PAGE)?;

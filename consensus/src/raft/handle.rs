@@ -291,7 +291,8 @@ impl<RT: AsyncRuntime> Group<RT> {
     fn next_leader(&self, asked: &BTreeMap<MemberId, u32>) -> Option<MemberId> {
         let receiver = self.raft.metrics();
         let metrics = receiver.borrow_watched();
-        let (matched, heard) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
+        let matched = metrics.replication.as_ref()?;
+        let heard = metrics.heartbeat.as_ref()?;
         let lease = Duration::from_millis(self.config.timing.election_max_ms);
         let others = metrics
             .membership_config

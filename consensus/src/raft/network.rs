@@ -115,7 +115,8 @@ impl<RT: AsyncRuntime> Client<RT> {
         let answer = match RaftConfig::<RT>::timeout(ttl, sent).await {
             Ok(Ok(bytes)) => bytes,
             Err(_) | Ok(Err(TransportError::Timeout { .. })) => {
-                let (id, target) = (self.me.member, self.target);
+                let id = self.me.member;
+                let target = self.target;
                 return Err(RPCError::Timeout(Timeout { action, id, target, timeout: ttl }));
             }
             Ok(Err(TransportError::Refused(sentence))) => return Err(self.refused(sentence)),
@@ -139,7 +140,8 @@ impl<RT: AsyncRuntime> Client<RT> {
     }
 
     fn proof_for(&mut self, request: &Request<RT>) -> Option<Proof> {
-        let (vote, accepted) = (*request.vote(), self.accepted.take());
+        let vote = *request.vote();
+        let accepted = self.accepted.take();
         match request {
             Request::Vote(_) | Request::PreVote(_) => self.elections.highest(),
             Request::Append(_) if accepted == Some(vote) => None,
@@ -157,14 +159,18 @@ impl<RT: AsyncRuntime> Client<RT> {
         body: ResponseBody<RT>,
         sent_at: Duration,
     ) -> Result<Response<RT>, String> {
-        let ((mut response, proof, grant), asked) = (body, *request.vote());
-        let (term, peer, elections) = (asked.leader_id.term, self.target, &self.elections);
+        let (mut response, proof, grant) = body;
+        let asked = *request.vote();
+        let term = asked.leader_id.term;
+        let peer = self.target;
+        let elections = &self.elections;
         let invalid = |what: &str| {
             let evidence = format!("node {peer} responded to the leader of term {term} with {what}");
             Err(elections.suspend(peer, OffenceKind::InvalidFrame, term, evidence))
         };
         if let Some(vote) = response.rejecting_vote(&asked) {
-            let (reported, candidate) = (vote.leader_id.term, vote.leader_id.voted_for);
+            let reported = vote.leader_id.term;
+            let candidate = vote.leader_id.voted_for;
             if asked.committed && reported <= term {
                 return invalid("a rejection that has no higher term");
             }

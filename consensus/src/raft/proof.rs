@@ -86,7 +86,8 @@ impl Electorate {
         key: SecretKey,
         voters: impl IntoIterator<Item = (MemberId, PublicKey)>,
     ) -> Self {
-        let (key, voters) = (Arc::new(key), voters.into_iter().collect::<BTreeMap<_, _>>());
+        let key = Arc::new(key);
+        let voters = voters.into_iter().collect::<BTreeMap<_, _>>();
         Self { is_fixed: true, ..Self::changing(context, move || Arc::clone(&key), move || voters.clone()) }
     }
 

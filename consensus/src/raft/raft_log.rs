@@ -272,7 +272,8 @@ impl RaftLog {
         let head = self.lock().clone();
         let prefix = self.group.key();
         let end = prefix_end(&prefix);
-        let (mut hash, mut next) = (head.before_first, head.first);
+        let mut hash = head.before_first;
+        let mut next = head.first;
         let mut from = prefix.to_vec();
         loop {
             let page = self.kv.scan(Table::RaftLog, &from, end.as_deref(), PAGE)?;
@@ -281,7 +282,8 @@ impl RaftLog {
             from.push(0);
             for (key, record) in &page {
                 if self.index_of(key)? >= head.next() {
-                    let (expected, found) = (head.last.map(|last| last.index), Some(self.index_of(key)?));
+                    let expected = head.last.map(|last| last.index);
+                    let found = Some(self.index_of(key)?);
                     return Err(LogError::WrongEnd { group: self.group, expected, found });
                 }
                 self.check(key, record, next, &mut hash)?;
@@ -289,7 +291,8 @@ impl RaftLog {
             }
         }
         if next != head.next() || hash != head.last_hash {
-            let (expected, found) = (head.last.map(|last| last.index), next.checked_sub(1));
+            let expected = head.last.map(|last| last.index);
+            let found = next.checked_sub(1);
             return Err(LogError::WrongEnd { group: self.group, expected, found });
         }
         Ok(())

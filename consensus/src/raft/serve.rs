@@ -55,7 +55,8 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         let (request, proof) = self.admit(from, lane, frame)?;
         let here = Leadership::of(&self.raft.server_metrics().borrow_watched());
         self.gate.check_writable(&request, self.elections.me, here.is_leader)?;
-        let (asked, proof) = (*request.vote(), proof.as_ref());
+        let asked = *request.vote();
+        let proof = proof.as_ref();
         let (mut response, grant) = match request {
             Request::Vote(request) => {
                 let (response, grant) = self.vote(Stage::Vote, request, here.term, proof).await?;
@@ -113,7 +114,8 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         own_term: u64,
         proof: Option<&Proof>,
     ) -> Result<(VoteResponse<RaftConfig<RT>>, Option<Signature>), String> {
-        let (term, candidate) = (request.vote.leader_id.term, request.vote.leader_id.voted_for);
+        let term = request.vote.leader_id.term;
+        let candidate = request.vote.leader_id.voted_for;
         if stage == Stage::PreVote {
             self.elections.conduct(|conduct, now| conduct.on_pre_vote(now, candidate));
         }
@@ -143,7 +145,8 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
     /// Checks that this member follows the sender of `vote`. Raft stores a leader's vote only after this check, so the
     /// stored vote needs no further proof, even after a restart.
     fn check_leader(&self, vote: &Vote, local: &Local, proof: Option<&Proof>) -> Result<(), String> {
-        let (term, leader) = (vote.leader_id.term, vote.leader_id.voted_for);
+        let term = vote.leader_id.term;
+        let leader = vote.leader_id.voted_for;
         self.elections.check_may_lead(leader, term)?;
         if *vote != local.vote {
             self.elections.check_elected(term, leader, proof)?;

@@ -162,7 +162,9 @@ impl Core {
 
     /// Replaces the stored snapshot and drops the memberships that it supersedes.
     fn store(&mut self, snapshot: &Snapshot, at: LogPosition) -> io::Result<()> {
-        let (group, bytes, limit) = (self.group, snapshot.snapshot.len(), MAX_SNAPSHOT_BYTES);
+        let group = self.group;
+        let bytes = snapshot.snapshot.len();
+        let limit = MAX_SNAPSHOT_BYTES;
         if bytes > limit {
             return Err(LogError::SnapshotTooLarge { group, position: at, bytes, limit }.into());
         }

@@ -40,8 +40,9 @@ mod tests {
 
     #[test]
     fn rotates_through_responsive_voters_by_log_length() {
-        let (behind, dead, ahead) =
-            (target(1, Some(3), true, 0), target(2, Some(9), false, 0), target(3, Some(7), true, 0));
+        let behind = target(1, Some(3), true, 0);
+        let dead = target(2, Some(9), false, 0);
+        let ahead = target(3, Some(7), true, 0);
         assert_eq!(next_leader([behind, dead, ahead]), Some(3));
         assert_eq!(next_leader([behind, dead, TransferTarget { asked: 1, ..ahead }]), Some(1));
         assert_eq!(next_leader([TransferTarget { asked: 1, ..behind }, TransferTarget { asked: 1, ..ahead }]), Some(3));

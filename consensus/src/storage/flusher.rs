@@ -125,7 +125,8 @@ mod tests {
     fn failed_sync_is_fatal_and_not_retried() {
         let syncs = Arc::new(AtomicUsize::new(0));
         let told = Arc::new(AtomicUsize::new(0));
-        let (counted, heard) = (Arc::clone(&syncs), Arc::clone(&told));
+        let counted = Arc::clone(&syncs);
+        let heard = Arc::clone(&told);
         let flusher = Flusher::spawn(
             move || {
                 counted.fetch_add(1, Ordering::SeqCst);

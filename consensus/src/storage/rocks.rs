@@ -101,7 +101,9 @@ impl RocksStore {
         let db = DB::open_cf_descriptors(&options, path, tables).map_err(|e| open_error(path, &e))?;
         let db = Arc::new(db);
         let failed = Arc::new(AtomicBool::new(false));
-        let (synced, tripped, mut watch) = (Arc::clone(&db), Arc::clone(&failed), LogWatch::new(path));
+        let synced = Arc::clone(&db);
+        let tripped = Arc::clone(&failed);
+        let mut watch = LogWatch::new(path);
         let flusher = Flusher::spawn(
             move || sync_log(&synced, &mut watch).inspect_err(|_| tripped.store(true, Ordering::SeqCst)),
             fatal,

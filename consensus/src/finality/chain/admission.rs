@@ -77,7 +77,8 @@ impl ChainTracker {
     }
 
     pub(super) fn on_double_vote(&mut self, now: TimeMs, first: SignedVote, second: SignedVote) -> Vec<ChainAction> {
-        let (validator, vote) = (second.vote.validator, second.vote);
+        let validator = second.vote.validator;
+        let vote = second.vote;
         let mut actions = Vec::new();
         if Some(validator) == self.config.own {
             actions.push(ChainAction::OwnVoteSeen { vote });
@@ -90,7 +91,8 @@ impl ChainTracker {
     /// Detects a proposer that signed two headers for the same height and term. `verified` means that the application
     /// has already checked the signature, as it does for every executed block.
     pub(super) fn watch_header(&mut self, now: TimeMs, signed: SignedHeader, verified: bool) -> Vec<ChainAction> {
-        let (proposer, height) = (signed.header.proposer, signed.header.height);
+        let proposer = signed.header.proposer;
+        let height = signed.header.height;
         let near = height.0.abs_diff(self.tip.height.0) <= VOTE_WINDOW;
         let sound = || evidence::signed_header(&signed, &self.config.validators, &self.config.context).is_ok();
         if !near || !(verified || sound()) {
@@ -143,7 +145,8 @@ impl ChainTracker {
         height: Height,
         evidence: Vec<Evidence>,
     ) -> Option<ChainAction> {
-        let (set, context) = (&self.config.validators, &self.config.context);
+        let set = &self.config.validators;
+        let context = &self.config.context;
         let mut culprits: Vec<NodeId> = Vec::new();
         for finding in evidence.iter().filter_map(|one| one.verify(set, context).ok()) {
             culprits.extend(finding.culprits);

@@ -147,7 +147,8 @@ fn catches_up_under_loss_with_bounded_requests() {
         let mut observer = world.observer();
         let mut gossip: Vec<u64> = (1..=80).filter(|&height| height == 80 || random.random_bool(0.6)).collect();
         gossip.shuffle(&mut random);
-        let (mut applied_heights, mut requested) = (Vec::new(), 0);
+        let mut applied_heights = Vec::new();
+        let mut requested = 0;
         let mut answers: Vec<(u64, u64)> = Vec::new();
         for ms in 0..60_000 {
             let now = NOW.plus_ms(ms);

@@ -158,7 +158,9 @@ proptest! {
             1..200,
         ),
     ) {
-        let (mut proposer, mut view, mut signed) = (Proposer::new(NOW), ready(), Vec::new());
+        let mut proposer = Proposer::new(NOW);
+        let mut view = ready();
+        let mut signed = Vec::new();
         for (now, turn) in (1..).map(|n| NOW.plus_ms(n * BATCH_DELAY_MS)).zip(turns) {
             let place = (view.term, view.tip_height.next());
             match proposer.decide(now, &view) {

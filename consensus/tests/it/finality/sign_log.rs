@@ -68,7 +68,8 @@ fn recorded_votes_survive_torn_write_at_any_byte() {
     let (file, lengths) = filled(4);
     let whole = file.synced().unwrap();
     for released in 0..4 {
-        let (from, to) = (lengths[released], lengths[released + 1]);
+        let from = lengths[released];
+        let to = lengths[released + 1];
         for cut in from..=to {
             // A crash leaves either a prefix of the write, or a prefix padded with zeros to the full length.
             for zeros in [0, to - cut] {

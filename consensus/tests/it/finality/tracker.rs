@@ -281,7 +281,8 @@ fn second_header_is_evidence_unless_forged() {
 fn rejects_invalid_evidence() {
     let fixture = Fixture::new(4);
     let chain = fixture.chain(2);
-    let (a, b) = (fixture.vote(2, &chain[0]), fixture.vote(2, &chain[1]));
+    let a = fixture.vote(2, &chain[0]);
+    let b = fixture.vote(2, &chain[1]);
     let check = |evidence: Evidence| evidence.verify(&fixture.set, &fixture.context).unwrap_err();
     assert!(matches!(check(Evidence::DoubleVote { first: a, second: b }), EvidenceError::Unrelated { .. }));
     assert!(matches!(check(Evidence::DoubleVote { first: a, second: a }), EvidenceError::NoContradiction { .. }));

@@ -67,9 +67,11 @@ async fn start(disk: &MemDisk, has_room: bool) -> Run {
     let store: Arc<dyn KvStore> = Arc::new(disk.open());
     let history = Arc::new(Mutex::new(History::default()));
     let recorder = Recorder::open(Arc::clone(&store), Keeps::State { lag: usize::MAX }, history);
-    let (applied, has_room) = (Arc::clone(&recorder.applied), Arc::new(AtomicBool::new(has_room)));
+    let applied = Arc::clone(&recorder.applied);
+    let has_room = Arc::new(AtomicBool::new(has_room));
     let app = Narrow { recorder, has_room: Arc::clone(&has_room) };
-    let (transport, check) = (Net::new(1).port(1), accept_any_peer());
+    let transport = Net::new(1).port(1);
+    let check = accept_any_peer();
     let set = GroupSet::new(GroupSetConfig { me: 1, store_id: StoreId([1; 32]), store, transport, check });
     let started = set.start(set.preset(GROUP), electorate(1, [1]), Box::new(app));
     let group = SimRuntime::timeout(START_MAX, started).await;

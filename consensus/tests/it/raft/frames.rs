@@ -26,8 +26,10 @@ fn store_id(member: MemberId) -> StoreId {
 
 /// Starts three members. The member `wiped` has an unregistered data directory id, as if its disk had been replaced.
 async fn three(wiped: Option<MemberId>) -> (Vec<Group<SimRuntime>>, Sets, Arc<Mutex<Option<Bytes>>>) {
-    let (sets, last): (Sets, _) = (Arc::default(), Arc::default());
-    let (mut all, mut groups) = (Vec::new(), Vec::new());
+    let sets: Sets = Arc::default();
+    let last = Arc::default();
+    let mut all = Vec::new();
+    let mut groups = Vec::new();
     let check: PeerCheck = Arc::new(|member, store| {
         if *store == store_id(member) {
             Ok(())
@@ -143,8 +145,11 @@ fn ignores_non_voters_and_forged_leader_claims() {
         groups[0].initialize(&BTreeSet::from([1, 2, 3])).await.unwrap();
         let leads = leader(&groups).await.leader().unwrap();
         let others: Vec<u8> = (1..=3).filter(|one| MemberId::from(*one) != leads).collect();
-        let (at, voter, node_on_the_ledger) = (usize::from(others[0]) - 1, others[1], 5);
-        let (set, follower) = (sets.lock().unwrap()[at].clone(), groups[at].clone());
+        let at = usize::from(others[0]) - 1;
+        let voter = others[1];
+        let node_on_the_ledger = 5;
+        let set = sets.lock().unwrap()[at].clone();
+        let follower = groups[at].clone();
         let term = follower.term();
         for (from, term, named, because) in [
             (node_on_the_ledger, u64::MAX, node_on_the_ledger, "node 5 is not a voter in this group"),
@@ -171,10 +176,12 @@ fn invalid_proposals_and_starts_return_specific_errors() {
         groups[0].initialize(&BTreeSet::from([1, 2, 3])).await.unwrap();
         let leader = leader(&groups).await;
         let to = groups.iter().position(|group| !group.is_leader()).unwrap();
-        let (follower, to) = (&groups[to], to as MemberId + 1);
+        let follower = &groups[to];
+        let to = to as MemberId + 1;
         let known = leader.leader();
         assert_eq!(follower.propose(&b"x"[..]).await, Err(ProposeError::NotLeader { leader: known }));
-        let (bytes, limit) = (MAX_ENTRY_BYTES + 1, MAX_ENTRY_BYTES);
+        let bytes = MAX_ENTRY_BYTES + 1;
+        let limit = MAX_ENTRY_BYTES;
         assert_eq!(leader.propose(vec![0; bytes]).await, Err(ProposeError::TooLarge { bytes, limit }));
         assert_eq!(leader.propose(vec![0; limit]).await.unwrap().response.len(), 8);
 

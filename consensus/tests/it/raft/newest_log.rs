@@ -43,7 +43,8 @@ fn logs(folder: &Path) -> Vec<PathBuf> {
 /// Copies the database directory to simulate killing the process at this moment.
 fn killed(folder: &Path) -> tempfile::TempDir {
     loop {
-        let (copy, before) = (tempfile::tempdir().unwrap(), contents(folder));
+        let copy = tempfile::tempdir().unwrap();
+        let before = contents(folder);
         let to = |path: &PathBuf| copy.path().join(path.file_name().unwrap());
         let is_whole = before.keys().all(|path| fs::copy(path, to(path)).is_ok());
         // If the files changed, a compaction was running, so retry.
@@ -105,7 +106,8 @@ fn lost_newest_wal_fails_open_without_modifying_files() {
 fn durable_writes_survive_torn_wal_tail() {
     for seed in 0..4 {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let (mut folder, mut durable) = (tempfile::tempdir().unwrap(), BTreeMap::new());
+        let mut folder = tempfile::tempdir().unwrap();
+        let mut durable = BTreeMap::new();
         for life in 0..RUNS {
             let store = open(folder.path()).unwrap_or_else(|error| panic!("seed {seed}, life {life}: {error}"));
             for ((table, key), value) in &durable {

@@ -42,7 +42,8 @@ fn read_only_member_acknowledges_no_entries() {
     each_seed(|seed| async move {
         let (mut cluster, leader, full, dead) = three(seed).await;
         cluster.crash(dead).await;
-        let (leading, member) = (cluster.group(leader).unwrap(), cluster.group(full).unwrap());
+        let leading = cluster.group(leader).unwrap();
+        let member = cluster.group(full).unwrap();
         member.set_read_only(true);
         let tried = SimRuntime::timeout(LONG, leading.propose(&b"one"[..])).await;
         assert!(tried.is_err(), "seed {seed}: two of three are needed, and one has no room: {tried:?}");

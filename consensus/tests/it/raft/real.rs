@@ -27,7 +27,9 @@ async fn start(folder: &Path) -> Run {
     for me in 1..=3 {
         let store = open(&folder.join(me.to_string())).await;
         let transport = Arc::new(Wire { sets: Arc::clone(&sets), me, last: Arc::default() });
-        let (store, store_id, check) = (Arc::new(store), StoreId([me as u8; 32]), accept_any_peer());
+        let store = Arc::new(store);
+        let store_id = StoreId([me as u8; 32]);
+        let check = accept_any_peer();
         all.push((GroupSet::new(GroupSetConfig { me, store_id, store: store.clone(), transport, check }), store));
     }
     *sets.lock().unwrap() = all.iter().map(|(set, _)| set.clone()).collect();

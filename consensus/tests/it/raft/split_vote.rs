@@ -15,7 +15,8 @@ const LATENCY_US: u64 = 100_000;
 async fn fail_over(seed: u64, members: u64) -> (u64, u64) {
     let (mut cluster, leader) = group_of(seed, members).await;
     SimRuntime::sleep(Duration::from_secs(1)).await;
-    let (term, from) = (cluster.group(leader).unwrap().term(), now_ms());
+    let term = cluster.group(leader).unwrap().term();
+    let from = now_ms();
     cluster.crash(leader).await;
     cluster.net.set_conditions(Conditions { delay_us: LATENCY_US..LATENCY_US + 1, ..Conditions::FAIR });
     let next = wait_for_leader(&cluster, leader).await;

@@ -127,7 +127,8 @@ mod rocks {
             (0..4_000_u32).for_each(|i| assert!(store.get(Table::State, &i.to_be_bytes()).unwrap().is_some()));
             store.memory_bytes()
         };
-        let (small, large) = (cached_bytes(256 << 10, 64 << 10), cached_bytes(16 << 20, 64 << 10));
+        let small = cached_bytes(256 << 10, 64 << 10);
+        let large = cached_bytes(16 << 20, 64 << 10);
         assert!(large >= 4 << 20, "everything read fits: {large}, small {small}");
         assert!(small <= 1 << 20, "a small cache stays small: {small}");
     }
@@ -155,7 +156,8 @@ mod rocks {
         let (tx, rx) = sync_channel(1);
         store.flush(Box::new(move |synced| tx.send(synced).unwrap()));
         rx.recv().unwrap().unwrap();
-        let (merging, voting) = (niceness("rocksdb:"), niceness("wal-flusher"));
+        let merging = niceness("rocksdb:");
+        let voting = niceness("wal-flusher");
         assert!(merging.len() >= 2 && !voting.is_empty(), "{merging:?}, {voting:?}");
         assert!(merging.iter().min() > voting.iter().max(), "{merging:?}, {voting:?}");
     }
@@ -186,7 +188,8 @@ mod rocks {
 
     #[test]
     fn open_fails_until_missing_file_is_restored() {
-        let (folder, aside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let folder = tempfile::tempdir().unwrap();
+        let aside = tempfile::tempdir().unwrap();
         let memory = RocksMemory { block_cache_bytes: 256 << 10, memtable_bytes: 64 << 10 };
         let open = || RocksStore::open_with(folder.path(), memory, abort_on_fatal());
         let store = open().unwrap();

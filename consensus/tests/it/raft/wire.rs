@@ -31,7 +31,8 @@ impl<RT: AsyncRuntime> Transport for Wire<RT> {
         request: Bytes,
         _: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
-        let (set, me) = (self.sets.lock().unwrap().get(target as usize - 1).cloned(), self.me);
+        let set = self.sets.lock().unwrap().get(target as usize - 1).cloned();
+        let me = self.me;
         *self.last.lock().unwrap() = Some(request.clone());
         Box::pin(async move {
             let set = set.ok_or_else(|| TransportError::Unreachable("down".into()))?;

@@ -77,7 +77,8 @@ fn signatures_for_anything_else_prove_no_election() {
 fn forced_elections_and_transfers_do_not_raise_term() {
     in_every_group(async |mut mesh| {
         let (attacker, leader, term) = corrupt_follower(&mut mesh).await;
-        let (vote, last_log_id) = (Vote::new(term + 1, attacker), Some(id(term, 1_000)));
+        let vote = Vote::new(term + 1, attacker);
+        let last_log_id = Some(id(term, 1_000));
         let forced = Request::Vote(VoteRequest { vote, last_log_id, leadership_transfer: true });
         let resignation = Some(mesh.sign(Stage::Resignation, term, leader, attacker));
         let forged = Proof { resignation, ..mesh.groups[&leader].election_proof().unwrap() };
@@ -161,7 +162,9 @@ fn candidate_that_begins_term_after_term_is_rate_limited() {
         sleep_ms(32_000).await;
         let (attacker, at) = mesh.commit().await;
         mesh.stop(attacker).await;
-        let (start_ms, mut held, mut begun) = (now_ms(), None::<Proof>, 0);
+        let start_ms = now_ms();
+        let mut held = None::<Proof>;
+        let mut begun = 0;
         while mesh.leader().is_none() {
             assert!(now_ms() - start_ms < 15_000, "no leader after {begun} terms");
             let term = held.as_ref().map_or(at.term, |proof| proof.term) + 1;
@@ -193,7 +196,8 @@ fn pre_votes_cannot_be_collected_for_later_use() {
             let grants = [(attacker, mesh.sign(Stage::PreVote, term, attacker, attacker))].into();
             Proof { stage: Stage::PreVote, term, candidate: attacker, grants, resignation: None }
         };
-        let (mut held, mut next) = (None, own(at.term + 1));
+        let mut held = None;
+        let mut next = own(at.term + 1);
         while mesh.leader().is_none() {
             let ask = VoteRequest::new(Vote::new(next.term, attacker), Some(id(at.term, 1_000)));
             let answers = mesh.send(attacker, &Request::PreVote(ask), held.as_ref()).await;
@@ -251,7 +255,8 @@ fn voter_is_replaced_without_offence_while_ledgers_lag() {
         let named = BTreeSet::from([leader, lagging, 4]);
         mesh.ledgers.lock().unwrap().insert(leader, named.clone());
         mesh.add(4, named.clone()).await;
-        let (group, wanted) = (mesh.groups[&leader].clone(), named.clone());
+        let group = mesh.groups[&leader].clone();
+        let wanted = named.clone();
         group.add_learner(4).await.unwrap();
         let changed = SimRuntime::spawn(async move { group.set_voters(&wanted).await });
         sleep_ms(30_000).await;

@@ -74,7 +74,8 @@ impl Transport for Port {
         frame: Bytes,
         _: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
-        let (network, me) = (Arc::clone(&self.0), self.1);
+        let network = Arc::clone(&self.0);
+        let me = self.1;
         Box::pin(async move {
             SimRuntime::sleep(Duration::from_millis(1)).await;
             let (.., (request, proof)): Frame<(Request, Option<Proof>)> = postcard::from_bytes(&frame).unwrap();
@@ -150,7 +151,8 @@ impl Mesh {
 
     /// Starts a member whose ledger names `voters`.
     pub async fn add(&mut self, me: MemberId, voters: BTreeSet<MemberId>) {
-        let (store, check) = (Arc::new(MemDisk::new(FlushMode::Immediate).open()), accept_any_peer());
+        let store = Arc::new(MemDisk::new(FlushMode::Immediate).open());
+        let check = accept_any_peer();
         let app = Strict(Recorder::open(store.clone(), Keeps::Nothing, Arc::clone(&self.history)));
         let transport = Arc::new(Port(Arc::clone(&self.network), me));
         let set = GroupSet::new(GroupSetConfig { me, store_id: StoreId([0; 32]), store, transport, check });

@@ -40,7 +40,8 @@ impl Transport for Wire {
         request: Bytes,
         ttl: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
-        let (set, me) = (self.sets.lock().unwrap()[target as usize - 1].clone(), self.me);
+        let set = self.sets.lock().unwrap()[target as usize - 1].clone();
+        let me = self.me;
         Box::pin(async move {
             let answer = of(target, async move { set.handle(me, group, lane, &request).await });
             // Spawn a task, so that the request is delivered even if the caller times out.

@@ -82,7 +82,8 @@ impl Cluster {
         SimRuntime::spawn(flusher(member.disk.clone(), Arc::clone(&store), seed));
         let app = Recorder::open(Arc::clone(&store), self.keeps, Arc::clone(&self.history));
         let applied = Arc::clone(&app.applied);
-        let (transport, check) = (self.net.port(me), accept_any_peer());
+        let transport = self.net.port(me);
+        let check = accept_any_peer();
         let set = GroupSet::new(GroupSetConfig { me, store_id: StoreId([me as u8; 32]), store, transport, check });
         let mut config = set.preset(GROUP);
         config.durability = match self.faults {

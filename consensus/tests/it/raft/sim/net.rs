@@ -157,7 +157,8 @@ impl Net {
         let way = state.ways.get(&(from, to)).copied().unwrap_or_default();
         let Conditions { loss_ppm, repeat_ppm, delay_us } = state.conditions.clone();
         let mut delay = || way + Duration::from_micros(state.rng.random_range(delay_us.clone()));
-        let (first, second) = (delay(), delay());
+        let first = delay();
+        let second = delay();
         let lost = state.rng.random_range(0..1_000_000) < loss_ppm;
         let again = state.rng.random_range(0..1_000_000) < repeat_ppm;
         Trip { delay: first, lost, again: again.then_some(second) }
@@ -187,7 +188,8 @@ impl Net {
 
     /// Sends a non-Raft message. `deliver` is called twice if the network duplicates the message.
     pub fn send(&self, from: MemberId, to: MemberId, deliver: impl Fn() + Send + Sync + 'static) {
-        let (trip, net) = (self.trip(from, to), self.clone());
+        let trip = self.trip(from, to);
+        let net = self.clone();
         if trip.lost {
             return;
         }
@@ -221,8 +223,10 @@ impl Transport for Port {
         ttl: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
         let request = self.net.tampered(self.me, target, request);
-        let (net, me) = (self.net.clone(), self.me);
-        let (there, back) = (net.trip(me, target), net.trip(target, me));
+        let net = self.net.clone();
+        let me = self.me;
+        let there = net.trip(me, target);
+        let back = net.trip(target, me);
         Box::pin(async move {
             let (answered, answer) = C::oneshot();
             // Spawn a task, so that the request is delivered even if the caller gives up.
