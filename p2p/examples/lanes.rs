@@ -31,7 +31,8 @@ fn now() -> Instant {
 }
 
 async fn ask_for(control: Control, peer: PeerId, time: Duration) -> Outcome<Vec<Duration>> {
-    let (start, body) = (now(), Bytes::from(vec![1; BODY_BYTES]));
+    let start = now();
+    let body = Bytes::from(vec![1; BODY_BYTES]);
     let mut taken = Vec::new();
     while start.elapsed() < time {
         let sent = now();
@@ -89,8 +90,10 @@ fn main() -> Outcome<()> {
     }
     report("requests, 64 at a time", taken, time);
 
-    let (start, body) = (now(), Bytes::from(vec![1; BODY_BYTES]));
-    let (mut sent, mut full) = (0_u64, 0_u64);
+    let start = now();
+    let body = Bytes::from(vec![1; BODY_BYTES]);
+    let mut sent = 0_u64;
+    let mut full = 0_u64;
     while start.elapsed() < time {
         match a.notify(peer, Lane::CONTROL, body.clone()) {
             Ok(()) => sent += 1,

@@ -52,7 +52,9 @@ mod tests {
 
     #[test]
     fn peer_is_active_during_a_request_and_for_one_period_after_it() {
-        let (activity, asked, notified) = (Activity::default(), PeerId::random(), PeerId::random());
+        let activity = Activity::default();
+        let asked = PeerId::random();
+        let notified = PeerId::random();
         let request = activity.begin(asked);
         activity.touch(notified);
         assert_eq!(activity.take(), HashSet::from([asked, notified]));

@@ -66,7 +66,8 @@ mod tests {
 
     #[test]
     fn keeps_newest_addresses() {
-        let (mut book, peer) = (AddressBook::default(), PeerId::random());
+        let mut book = AddressBook::default();
+        let peer = PeerId::random();
         let address = |n: usize| -> Multiaddr { format!("/memory/{}", n + 1).parse().unwrap() };
         for n in 0..=MAX_ADDRESSES_PER_PEER {
             book.add(peer, address(n));
@@ -79,7 +80,8 @@ mod tests {
 
     #[test]
     fn full_book_evicts_oldest_peer() {
-        let (mut book, address) = (AddressBook::default(), Multiaddr::empty());
+        let mut book = AddressBook::default();
+        let address = Multiaddr::empty();
         let peers: Vec<PeerId> = (0..=MAX_PEERS).map(|_| PeerId::random()).collect();
         peers.iter().for_each(|peer| book.add(*peer, address.clone()));
         assert_eq!(peers.iter().filter(|peer| book.of(peer).is_empty()).collect::<Vec<_>>(), [&peers[0]]);
@@ -88,8 +90,8 @@ mod tests {
     #[test]
     fn splits_peer_id_from_address() {
         let peer = PeerId::random();
-        let (plain, full): (Multiaddr, Multiaddr) =
-            ("/ip4/127.0.0.1/tcp/1".parse().unwrap(), format!("/ip4/127.0.0.1/tcp/1/p2p/{peer}").parse().unwrap());
+        let plain: Multiaddr = "/ip4/127.0.0.1/tcp/1".parse().unwrap();
+        let full: Multiaddr = format!("/ip4/127.0.0.1/tcp/1/p2p/{peer}").parse().unwrap();
         assert_eq!(split_peer(full), (plain.clone(), Some(peer)));
         assert_eq!(split_peer(plain.clone()), (plain, None));
     }

@@ -65,7 +65,8 @@ mod tests {
     proptest! {
         #[test]
         fn delays_double_within_jitter_bounds(seed: u64, steps in 1_u32..40) {
-            let (first, max) = (Duration::from_millis(100), Duration::from_secs(5));
+            let first = Duration::from_millis(100);
+            let max = Duration::from_secs(5);
             let mut backoff = Backoff::new(first, max, seed);
             let mut nominal = first;
             for _ in 0..steps {

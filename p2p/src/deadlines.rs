@@ -116,7 +116,9 @@ mod tests {
             (false, true, true, Some(REMOVAL_GRACE)),
             (false, false, false, None),
         ] {
-            let (t, peer, id) = (clock::now(), PeerId::random(), ConnectionId::new_unchecked(1));
+            let t = clock::now();
+            let peer = PeerId::random();
+            let id = ConnectionId::new_unchecked(1);
             let mut deadlines = Deadlines::default();
             deadlines.established(id, peer, was_guest.then(|| t + LIFETIME));
             if has_applied {
@@ -132,7 +134,8 @@ mod tests {
 
     #[test]
     fn silence_closes_connection_unless_this_process_was_paused() {
-        let (t, id) = (clock::now(), ConnectionId::new_unchecked(1));
+        let t = clock::now();
+        let id = ConnectionId::new_unchecked(1);
         let mut deadlines = Deadlines::default();
         deadlines.established(id, PeerId::random(), None);
         deadlines.answered(id, t + SILENCE);

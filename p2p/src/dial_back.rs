@@ -32,7 +32,8 @@ static LOOKUPS: Semaphore = Semaphore::const_new(8);
 /// dialling.
 pub async fn dial_back(peer: &PeerInfo, addresses: &[Multiaddr]) -> bool {
     let search = async {
-        let (hosts, tries) = (resolve(&peer.address).await?, FuturesUnordered::new());
+        let hosts = resolve(&peer.address).await?;
+        let tries = FuturesUnordered::new();
         for address in addresses.iter().take(ADDRESSES_MAX) {
             let ip = resolve(address).await?.into_iter().find(|ip| hosts.contains(ip))?;
             let Some(port) = port_of(address) else { continue };
@@ -58,7 +59,8 @@ async fn resolve(address: &Multiaddr) -> Option<Vec<IpAddr>> {
     match address.iter().next()? {
         _ if is_relayed(address) => None,
         Protocol::Dns(name) | Protocol::Dns4(name) | Protocol::Dns6(name) => {
-            let (name, place) = (name.into_owned(), LOOKUPS.acquire().await.ok()?);
+            let name = name.into_owned();
+            let place = LOOKUPS.acquire().await.ok()?;
             let (found, _place) = tokio::task::spawn_blocking(|| ((name, 0).to_socket_addrs(), place)).await.ok()?;
             Some(found.ok()?.map(|socket| socket.ip().to_canonical()).collect())
         }

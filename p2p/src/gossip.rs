@@ -282,7 +282,8 @@ mod tests {
 
     #[test]
     fn pending_validations_are_bounded_and_expire() {
-        let (t, from) = (clock::now(), PeerId::random());
+        let t = clock::now();
+        let from = PeerId::random();
         let mut validations = PendingValidations::new(Duration::from_secs(3));
         let tokens: Vec<_> =
             (0..MAX_PENDING_VALIDATIONS).filter_map(|_| validations.add(t, MessageId::new(b"m"), from)).collect();

@@ -71,7 +71,8 @@ struct InboundSlots {
 
 impl InboundSlots {
     fn new(limits: &Limits) -> Self {
-        let (inbound, handshakes) = (size(limits.inbound_max), size(limits.pending_inbound_max));
+        let inbound = size(limits.inbound_max);
+        let handshakes = size(limits.pending_inbound_max);
         let of_unregistered = inbound.saturating_sub(inbound / MEMBER_SHARE_DIVISOR).max(1);
         Self {
             handshakes_max: handshakes,
@@ -375,7 +376,9 @@ mod tests {
     #[test]
     fn limits_handshake_concurrency_and_rate_per_prefix() {
         let mut inbound_slots = InboundSlots::new(&Limits { pending_inbound_max: 32, ..Limits::default() });
-        let (t, one, other) = (clock::now(), AddressPrefix::V4([1; 3]), AddressPrefix::V4([2; 3]));
+        let t = clock::now();
+        let one = AddressPrefix::V4([1; 3]);
+        let other = AddressPrefix::V4([2; 3]);
         let mut begin = |id, at, prefix| {
             inbound_slots.on_handshake(at, ConnectionId::new_unchecked(id), prefix, PeerClass::default).is_ok()
         };

@@ -43,7 +43,9 @@ mod tests {
 
     #[test]
     fn validator_address_is_never_evicted() {
-        let (mut hosts, validator, host) = (KnownHosts::default(), PeerId::random(), IpAddr::from([192, 0, 2, 1]));
+        let mut hosts = KnownHosts::default();
+        let validator = PeerId::random();
+        let host = IpAddr::from([192, 0, 2, 1]);
         let classifier =
             PeerClassifier::new(move |peer| if *peer == validator { PeerClass::Validator } else { PeerClass::Member });
         hosts.note(validator, host, &classifier);

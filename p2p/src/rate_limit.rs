@@ -143,7 +143,9 @@ mod tests {
 
     #[test]
     fn limits_rate_and_concurrency_per_peer_and_prefix() {
-        let (mut uses, t, peer) = (Uses::default(), clock::now(), unregistered(1));
+        let mut uses = Uses::default();
+        let t = clock::now();
+        let peer = unregistered(1);
         let mut ask = |at: Duration, remote: &Remote, is_done: bool| {
             let asked = uses.admit(t + at, &RATE_LIMIT, remote);
             if asked.is_ok() && is_done {
@@ -151,7 +153,8 @@ mod tests {
             }
             asked
         };
-        let (soon, next) = (Duration::ZERO, MINUTE);
+        let soon = Duration::ZERO;
+        let next = MINUTE;
         assert_eq!([(); 3].map(|()| ask(soon, &peer, false).is_ok()), [true, true, false]);
         assert!(matches!(ask(soon, &peer, false), Err(RateLimitError::Concurrency { at_once: 2, .. })));
         let other = unregistered(2);
@@ -168,7 +171,8 @@ mod tests {
 
     #[test]
     fn member_only_limit_rejects_unregistered_peers() {
-        let (rate_limit, rate_limits) = (RateLimit { from: PeerClass::Member, ..RATE_LIMIT }, RateLimits::default());
+        let rate_limit = RateLimit { from: PeerClass::Member, ..RATE_LIMIT };
+        let rate_limits = RateLimits::default();
         let refused = rate_limits.admit(&rate_limit, unregistered(1)).unwrap_err();
         assert_eq!(refused.to_string(), "test: only registered nodes may send this request");
         let member = Remote { class: PeerClass::Member, ..unregistered(1) };

@@ -162,7 +162,8 @@ mod tests {
 
     #[test]
     fn retries_indefinitely_with_bounded_backoff() {
-        let (mut now, peer) = (clock::now(), PeerId::random());
+        let mut now = clock::now();
+        let peer = PeerId::random();
         let mut redial = redial();
         redial.add(now, Target::Peer(peer), None, true);
         for _ in 0..200 {
@@ -177,7 +178,8 @@ mod tests {
 
     #[test]
     fn connected_target_is_redialled_only_after_disconnect() {
-        let (now, peer) = (clock::now(), PeerId::random());
+        let now = clock::now();
+        let peer = PeerId::random();
         let address: Multiaddr = "/memory/1".parse().unwrap();
         let mut redial = redial();
         redial.add(now, Target::Address(address.clone()), None, false);
@@ -192,7 +194,9 @@ mod tests {
 
     #[test]
     fn peer_that_closes_after_the_handshake_is_redialled_with_backoff() {
-        let (now, peer, mut redial) = (clock::now(), PeerId::random(), redial());
+        let now = clock::now();
+        let peer = PeerId::random();
+        let mut redial = redial();
         redial.add(now, Target::Peer(peer), None, true);
         let mut pause = |is_accepted| {
             redial.connected(peer, None);
@@ -208,7 +212,8 @@ mod tests {
 
     #[test]
     fn dial_without_result_is_retried() {
-        let (now, peer) = (clock::now(), PeerId::random());
+        let now = clock::now();
+        let peer = PeerId::random();
         let mut redial = redial();
         redial.add(now, Target::Peer(peer), None, true);
         redial.due(now);

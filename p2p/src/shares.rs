@@ -122,7 +122,8 @@ mod tests {
     #[test]
     fn enforces_each_share_and_reserves_validator_capacity() {
         let mut pool = Pool::new(SHARES);
-        let (one, validator) = (remote(1, PeerClass::Unregistered), remote(1, PeerClass::Validator));
+        let one = remote(1, PeerClass::Unregistered);
+        let validator = remote(1, PeerClass::Validator);
         assert_eq!(served(&mut pool, [one; 9]), 2, "one peer");
         assert_eq!(served(&mut pool, [(); 9].map(|()| remote(1, PeerClass::Unregistered))), 1, "one address range");
         assert_eq!(

@@ -117,7 +117,8 @@ mod tests {
 
     #[test]
     fn three_strikes_within_window_reach_threshold() {
-        let (t, peer) = (clock::now(), PeerId::random());
+        let t = clock::now();
+        let peer = PeerId::random();
         let mut strikes = Strikes::new(Duration::from_secs(60));
         assert_eq!(strikes.strike(t, peer), (1, false));
         assert_eq!(strikes.strike(t, peer), (2, false));
@@ -128,7 +129,9 @@ mod tests {
 
     #[test]
     fn unresponsive_peer_gets_short_then_full_ban() {
-        let (t, peer, pause) = (clock::now(), PeerId::random(), Duration::from_secs(5));
+        let t = clock::now();
+        let peer = PeerId::random();
+        let pause = Duration::from_secs(5);
         let mut strikes = Strikes::new(Duration::from_secs(60));
         let refused = [0, 10, 20].map(|second| {
             let at = t + Duration::from_secs(second);
@@ -143,7 +146,8 @@ mod tests {
 
     #[test]
     fn ban_expires() {
-        let (t, peer) = (clock::now(), PeerId::random());
+        let t = clock::now();
+        let peer = PeerId::random();
         let mut strikes = Strikes::new(Duration::from_secs(60));
         strikes.refuse(t, peer);
         assert_eq!(strikes.next_wakeup(), Some(t + Duration::from_secs(60)));
@@ -154,7 +158,9 @@ mod tests {
 
     #[test]
     fn truncation_counts_only_if_connection_stays_open() {
-        let (t, stayed, left) = (clock::now(), PeerId::random(), PeerId::random());
+        let t = clock::now();
+        let stayed = PeerId::random();
+        let left = PeerId::random();
         let mut strikes = Strikes::new(Duration::from_secs(60));
         strikes.review(t, stayed);
         strikes.review(t, left);

@@ -227,8 +227,10 @@ mod tests {
         /// connections must not matter.
         #[test]
         fn both_ends_close_same_duplicate(order_a: bool, order_b: bool, gap_ms in 0_u64..4000) {
-            let (a, b) = (PeerId::random(), PeerId::random());
-            let (t, gap) = (clock::now(), Duration::from_millis(gap_ms));
+            let a = PeerId::random();
+            let b = PeerId::random();
+            let t = clock::now();
+            let gap = Duration::from_millis(gap_ms);
             // Connection 1 was dialled by a, connection 2 by b.
             let survivors = [(a, b, order_a), (b, a, order_b)].map(|(local, remote, first_is_one)| {
                 let mut table = Table::new(local, WINDOW, WINDOW);
@@ -244,7 +246,9 @@ mod tests {
 
     #[test]
     fn newer_connection_wins_after_dial_window() {
-        let (local, peer, t) = (PeerId::random(), PeerId::random(), clock::now());
+        let local = PeerId::random();
+        let peer = PeerId::random();
+        let t = clock::now();
         for direction in [Direction::Inbound, Direction::Outbound] {
             let mut table = Table::new(local, WINDOW, WINDOW);
             table.established(peer, connection(1, Direction::Outbound, t));
@@ -256,7 +260,9 @@ mod tests {
 
     #[test]
     fn consecutive_ping_failures_close_connection() {
-        let (peer, t, id) = (PeerId::random(), clock::now(), ConnectionId::new_unchecked(1));
+        let peer = PeerId::random();
+        let t = clock::now();
+        let id = ConnectionId::new_unchecked(1);
         let mut table = Table::new(PeerId::random(), WINDOW, WINDOW);
         table.established(peer, connection(1, Direction::Inbound, t));
         assert!(!table.pinged(&peer, id, None));
@@ -267,7 +273,9 @@ mod tests {
 
     #[test]
     fn peer_is_announced_once_after_identify() {
-        let (peer, t, id) = (PeerId::random(), clock::now(), ConnectionId::new_unchecked(1));
+        let peer = PeerId::random();
+        let t = clock::now();
+        let id = ConnectionId::new_unchecked(1);
         let mut table = Table::new(PeerId::random(), WINDOW, WINDOW);
         table.established(peer, connection(1, Direction::Inbound, t));
         assert_eq!(table.info(&peer, false), None);
@@ -282,7 +290,8 @@ mod tests {
 
     #[test]
     fn local_stall_restarts_identify_timeout() {
-        let (peer, t) = (PeerId::random(), clock::now());
+        let peer = PeerId::random();
+        let t = clock::now();
         let mut table = Table::new(PeerId::random(), WINDOW, WINDOW);
         table.established(peer, connection(1, Direction::Inbound, t));
         let woke = t + WINDOW + 2 * OWN_STALL;

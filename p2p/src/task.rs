@@ -107,7 +107,8 @@ pub(crate) struct Wiring {
 
 impl Task {
     pub(crate) fn new(config: &Config, swarm: Swarm<Behaviour>, wiring: Wiring) -> Self {
-        let (timing, now) = (config.timing, clock::now());
+        let timing = config.timing;
+        let now = clock::now();
         let time_limit = timing.handshake.saturating_mul(2).saturating_add(timing.identify);
         let mut task = Self {
             table: Table::new(*swarm.local_peer_id(), timing.handshake, timing.identify),
@@ -323,7 +324,8 @@ impl Task {
     }
 
     pub(crate) fn dial(&mut self, options: DialOpts, purpose: Purpose) {
-        let (id, peer) = (options.connection_id(), options.get_peer_id());
+        let id = options.connection_id();
+        let peer = options.get_peer_id();
         match self.swarm.dial(options) {
             Ok(()) => {
                 self.dials.insert(id, purpose);

@@ -71,7 +71,8 @@ impl Planned {
 impl Task {
     /// Follows the latest plan, and reads the roles of the connected peers again.
     pub(crate) fn follow_plan(&mut self) {
-        let (now, plan) = (clock::now(), self.plan_updates.borrow_and_update().clone());
+        let now = clock::now();
+        let plan = self.plan_updates.borrow_and_update().clone();
         let before = std::mem::replace(&mut self.planned.plan, plan.clone());
         for peer in before.kept.difference(&plan.kept) {
             self.unreserve(*peer);

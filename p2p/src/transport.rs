@@ -35,7 +35,8 @@ pub(crate) fn build(
     circuits: relay::client::Transport,
     counters: Arc<Live>,
 ) -> Result<Carrier, SpawnError> {
-    let (keypair, timeout) = (&config.keypair, config.timing.handshake);
+    let keypair = &config.keypair;
+    let timeout = config.timing.handshake;
     let direct = match config.transport {
         TransportKind::Memory => {
             let sockets = MemoryTransport::default().map(move |socket, _| CountedSocket { socket, counters });

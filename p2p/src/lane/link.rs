@@ -186,8 +186,8 @@ mod tests {
     #[tokio::test]
     async fn frames_keep_order_through_small_pipe() {
         let (left, right) = tokio::io::duplex(300);
-        let (mut left, mut right) =
-            (Link::new(left.compat(), 1 << 20, TIMEOUT), Link::new(right.compat(), 1 << 20, TIMEOUT));
+        let mut left = Link::new(left.compat(), 1 << 20, TIMEOUT);
+        let mut right = Link::new(right.compat(), 1 << 20, TIMEOUT);
         let sizes = [0_usize, 1, 5000, 100_000, 3, 1 << 20];
         for (id, size) in (0_u64..).zip(sizes) {
             left.push(Kind::Request, id, Bytes::from(vec![1; size]));

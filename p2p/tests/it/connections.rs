@@ -12,8 +12,10 @@ use crate::support::{BOTH, Node, TIMEOUT, config, connect, eventually, free_tcp_
 async fn simultaneous_dials_leave_one_working_connection() {
     for round in 0..6_u8 {
         for kind in BOTH {
-            let (mut a, mut b) = (Node::new(100 + 2 * round, kind).await, Node::new(101 + 2 * round, kind).await);
-            let (to_a, to_b) = (a.full_address(), b.full_address());
+            let mut a = Node::new(100 + 2 * round, kind).await;
+            let mut b = Node::new(101 + 2 * round, kind).await;
+            let to_a = a.full_address();
+            let to_b = b.full_address();
             let _ = futures::future::join(a.control.dial(to_b), b.control.dial(to_a)).await;
             a.up(b.id()).await;
             b.up(a.id()).await;
@@ -56,7 +58,8 @@ async fn reserved_peer_and_its_lanes_reconnect() {
         server.listen = vec![address.clone()];
         server
     };
-    let (mut a, mut b) = (Node::new(1, TransportKind::Net).await, start(server()).await);
+    let mut a = Node::new(1, TransportKind::Net).await;
+    let mut b = start(server()).await;
     let b_id = b.id();
     a.control.reserve(b_id, vec![address.clone()]).unwrap();
     a.up(b_id).await;
@@ -64,7 +67,8 @@ async fn reserved_peer_and_its_lanes_reconnect() {
     assert!(a.control.peers()[0].reserved);
     for _ in 0..2 {
         let mut inbox = b.control.accept(Lane::EVENT).unwrap();
-        let (control, body) = (a.control.clone(), Bytes::from_static(b"hi"));
+        let control = a.control.clone();
+        let body = Bytes::from_static(b"hi");
         let asked = tokio::spawn(async move {
             loop {
                 match control.request(b_id, Lane::EVENT, body.clone(), TIMEOUT).await {
@@ -136,8 +140,9 @@ async fn foreign_chain_peer_is_banned_and_counted() {
 async fn refuses_connections_over_limit() {
     let mut small = config(1, TransportKind::Memory);
     small.limits.inbound_max = 1;
-    let (mut small, mut first, second) =
-        (start(small).await, Node::new(2, TransportKind::Memory).await, Node::new(3, TransportKind::Memory).await);
+    let mut small = start(small).await;
+    let mut first = Node::new(2, TransportKind::Memory).await;
+    let second = Node::new(3, TransportKind::Memory).await;
     connect(&mut first, &mut small).await;
     let _ = second.control.dial(small.full_address()).await;
     eventually("the second is refused", || small.control.counters().node.inbound_failures == 1).await;
@@ -148,8 +153,10 @@ async fn refuses_connections_over_limit() {
 #[tokio::test]
 async fn slots_are_reserved_for_members_and_validators() {
     let node = async |n| Node::new(n, TransportKind::Memory).await;
-    let (mut member, mut validator) = (node(2).await, node(3).await);
-    let (member_id, validator_id) = (member.id(), validator.id());
+    let mut member = node(2).await;
+    let mut validator = node(3).await;
+    let member_id = member.id();
+    let validator_id = validator.id();
     let mut small = config(1, TransportKind::Memory);
     (small.limits.inbound_max, small.limits.connections_max) = (4, 4);
     small.classifier = PeerClassifier::new(move |peer| match peer {
@@ -174,7 +181,8 @@ async fn slots_are_reserved_for_members_and_validators() {
 #[tokio::test]
 async fn shutdown_closes_everything_and_peers_notice() {
     let (mut a, mut b) = pair(TransportKind::Net).await;
-    let (a_id, mut inbox) = (a.id(), a.control.accept(Lane::EVENT).unwrap());
+    let a_id = a.id();
+    let mut inbox = a.control.accept(Lane::EVENT).unwrap();
     a.control.shutdown().await;
     b.down(a_id).await;
     assert!(inbox.recv().await.is_none());
@@ -207,7 +215,8 @@ async fn spawn_rejects_used_port_and_invalid_chain() {
 async fn reports_ping_rtt_and_metrics() {
     let mut pinging = config(1, TransportKind::Net);
     pinging.timing.ping_interval = Duration::from_millis(50);
-    let (mut a, mut b) = (start(pinging).await, Node::new(2, TransportKind::Net).await);
+    let mut a = start(pinging).await;
+    let mut b = Node::new(2, TransportKind::Net).await;
     connect(&mut a, &mut b).await;
     eventually("a round trip is known", || a.control.peers()[0].rtt.is_some()).await;
     let mut inbox = b.control.accept(Lane::EVENT).unwrap();
@@ -220,7 +229,8 @@ async fn reports_ping_rtt_and_metrics() {
         assert!(text.contains(line), "{line} is missing in\n{text}");
     }
     // The one-byte message is little compared with the handshake, which only the socket counters include.
-    let (sender, receiver) = (a.control.counters().node, b.control.counters().node);
+    let sender = a.control.counters().node;
+    let receiver = b.control.counters().node;
     assert!(sender.wire_bytes_out > 100 && receiver.wire_bytes_in > 100, "{sender:?} {receiver:?}");
 }
 
@@ -229,7 +239,8 @@ async fn known_host_connects_during_handshake_flood() {
     let mut small = config(90, TransportKind::Net);
     small.limits.pending_inbound_max = 2;
     small.timing.handshake = 10 * TIMEOUT;
-    let (mut besieged, mut member) = (start(small).await, Node::new(91, TransportKind::Net).await);
+    let mut besieged = start(small).await;
+    let mut member = Node::new(91, TransportKind::Net).await;
     let door = ("127.0.0.1", mesh30k_p2p::port_of(&besieged.address).unwrap());
     let _mute = [(); 2].map(|()| std::net::TcpStream::connect(door).unwrap());
     let unregistered = Node::new(92, TransportKind::Net).await;

@@ -51,7 +51,8 @@ async fn line(kind: TransportKind) -> Vec<Node> {
 async fn forwards_accepted_messages_but_not_rejected_ones() {
     for kind in BOTH {
         let mut nodes = line(kind).await;
-        let (bad, good) = (Bytes::from_static(b"bad"), Bytes::from_static(b"good"));
+        let bad = Bytes::from_static(b"bad");
+        let good = Bytes::from_static(b"good");
         publish(&nodes[0], &bad).await;
         publish(&nodes[0], &good).await;
         for node in &mut nodes[1..] {
@@ -75,7 +76,8 @@ async fn forwards_accepted_messages_but_not_rejected_ones() {
 async fn validation_timeout_ignores_message_and_counts_late_result() {
     let mut config = crate::support::config(2, TransportKind::Memory);
     config.timing.validation = Duration::from_millis(50);
-    let (mut a, mut b) = (Node::new(1, TransportKind::Memory).await, crate::support::start(config).await);
+    let mut a = Node::new(1, TransportKind::Memory).await;
+    let mut b = crate::support::start(config).await;
     a.control.subscribe("block").await.unwrap();
     b.control.subscribe("block").await.unwrap();
     connect(&mut a, &mut b).await;

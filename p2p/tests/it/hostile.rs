@@ -36,7 +36,8 @@ impl Hostile {
             .unwrap()
             .with_swarm_config(|c| c.with_idle_connection_timeout(TIMEOUT))
             .build();
-        let (streams, id) = (swarm.behaviour().streams.new_control(), *swarm.local_peer_id());
+        let streams = swarm.behaviour().streams.new_control();
+        let id = *swarm.local_peer_id();
         swarm.dial(victim.address.clone()).unwrap();
         tokio::spawn(run(swarm));
         victim.up(id).await;
@@ -80,7 +81,8 @@ const OUT_OF_PLACE: &[u8] = &[0, 0, 0, 9, 2, 0, 0, 0, 0, 0, 0, 0, 1];
 
 #[tokio::test]
 async fn malformed_frames_close_stream_then_ban_peer() {
-    let (mut node, mut honest) = (Node::new(1, TransportKind::Net).await, Node::new(2, TransportKind::Net).await);
+    let mut node = Node::new(1, TransportKind::Net).await;
+    let mut honest = Node::new(2, TransportKind::Net).await;
     connect(&mut honest, &mut node).await;
     let mut inbox = node.control.accept(Lane::EVENT).unwrap();
     let hostile_batches: [&[&[u8]]; 2] =

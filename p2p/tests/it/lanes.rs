@@ -33,7 +33,8 @@ async fn serves_concurrent_requests_in_both_directions() {
         echo(a.control.accept(ECHO).unwrap());
         echo(b.control.accept(ECHO).unwrap());
         let requests = (0..200_u32).map(|n| {
-            let (a, b) = (&a, &b);
+            let a = &a;
+            let b = &b;
             async move {
                 let (from, to) = if n % 2 == 0 { (a, b) } else { (b, a) };
                 let body = Bytes::from(vec![n as u8; n as usize * 40]);
@@ -49,7 +50,8 @@ async fn responses_may_arrive_out_of_order() {
     let (a, b) = pair(TransportKind::Memory).await;
     let mut inbox = b.control.accept(ECHO).unwrap();
     let server = tokio::spawn(async move {
-        let (first, second) = (inbox.recv().await.unwrap(), inbox.recv().await.unwrap());
+        let first = inbox.recv().await.unwrap();
+        let second = inbox.recv().await.unwrap();
         second.reply.unwrap().send(second.body);
         first.reply.unwrap().send(first.body);
     });
@@ -96,7 +98,8 @@ async fn enforces_body_size_limit_at_sender() {
 
 #[tokio::test]
 async fn lane_dials_known_address_on_demand() {
-    let (a, b) = (Node::new(1, TransportKind::Net).await, Node::new(2, TransportKind::Net).await);
+    let a = Node::new(1, TransportKind::Net).await;
+    let b = Node::new(2, TransportKind::Net).await;
     echo(b.control.accept(ECHO).unwrap());
     a.control.add_address(b.id(), b.address.clone()).unwrap();
     assert_eq!(ask(&a, &b, ECHO, Bytes::from_static(b"hi")).await.unwrap(), Bytes::from_static(b"hi"));
@@ -209,7 +212,8 @@ async fn broken_stream_fails_pending_requests_immediately() {
     for kind in BOTH {
         let (a, b) = pair(kind).await;
         let mut inbox = b.control.accept(ECHO).unwrap();
-        let (control, peer) = (a.control.clone(), b.id());
+        let control = a.control.clone();
+        let peer = b.id();
         let pending = tokio::spawn(async move { control.request(peer, ECHO, Bytes::new(), TIMEOUT * 2).await });
         let held = inbox.recv().await.unwrap();
         b.control.shutdown().await;
@@ -223,9 +227,11 @@ async fn broken_stream_fails_pending_requests_immediately() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn non_runtime_threads_send_and_receive() {
     let (a, b) = pair(TransportKind::Memory).await;
-    let (a_id, b_id) = (a.id(), b.id());
+    let a_id = a.id();
+    let b_id = b.id();
     let mut inbox = b.control.accept(ECHO).unwrap();
-    let (a, b) = (a.control.clone(), b.control.clone());
+    let a = a.control.clone();
+    let b = b.control.clone();
     let receiver = std::thread::spawn(move || {
         let inbound = inbox.blocking_recv().unwrap();
         b.notify(inbound.peer, Lane::EVENT, inbound.body).unwrap();
@@ -248,7 +254,8 @@ async fn non_runtime_threads_send_and_receive() {
 
 #[tokio::test]
 async fn undeliverable_notices_are_dropped_and_counted() {
-    let (a, unregistered) = (Node::new(1, TransportKind::Memory).await, Node::new(2, TransportKind::Memory).await);
+    let a = Node::new(1, TransportKind::Memory).await;
+    let unregistered = Node::new(2, TransportKind::Memory).await;
     for _ in 0..10 {
         a.control.notify(unregistered.id(), ECHO, Bytes::new()).unwrap();
     }

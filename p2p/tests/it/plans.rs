@@ -85,8 +85,9 @@ async fn closes_as_idle(node: &mut Node, other: PeerId) {
 #[tokio::test]
 async fn ordinary_node_leaves_bootstrap_node_but_keeps_hubs_and_open_requests() {
     let ledger = Arc::new(Ledger::default());
-    let (bootstrap, hub, worker) =
-        (ledger.node(1, |_| {}).await, ledger.node(2, |_| {}).await, ledger.node(3, |_| {}).await);
+    let bootstrap = ledger.node(1, |_| {}).await;
+    let hub = ledger.node(2, |_| {}).await;
+    let worker = ledger.node(3, |_| {}).await;
     let mut node = ledger
         .node(4, |config| {
             sweeps_often(config);
@@ -94,7 +95,9 @@ async fn ordinary_node_leaves_bootstrap_node_but_keeps_hubs_and_open_requests() 
         })
         .await;
     node.up(bootstrap.id()).await;
-    let (mut inbox, control, to) = (worker.control.accept(Lane::TASK).unwrap(), node.control.clone(), worker.id());
+    let mut inbox = worker.control.accept(Lane::TASK).unwrap();
+    let control = node.control.clone();
+    let to = worker.id();
     let request = tokio::spawn(async move { control.request(to, Lane::TASK, Bytes::new(), TIMEOUT).await });
     let inbound = inbox.recv().await.unwrap();
 
@@ -160,8 +163,9 @@ async fn hub_pushes_gossip_to_more_nodes_than_its_mesh_holds() {
 #[tokio::test]
 async fn unreachable_node_is_dialled_through_its_own_hub() {
     let ledger = Arc::new(Ledger::default());
-    let (hub, hidden, caller) =
-        (ledger.node(1, |_| {}).await, ledger.node(2, |_| {}).await, ledger.node(3, |_| {}).await);
+    let hub = ledger.node(1, |_| {}).await;
+    let hidden = ledger.node(2, |_| {}).await;
+    let caller = ledger.node(3, |_| {}).await;
     let record = Record { addresses: vec![through_any_relay()], relays: vec![hub.id()], is_ordinary: true };
     ledger.0.lock().unwrap().insert(hidden.id(), record);
     hidden.control.listen_at_relays(true).unwrap();

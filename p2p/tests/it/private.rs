@@ -31,7 +31,8 @@ impl Member {
     }
 
     async fn with(n: u8, change: impl FnOnce(&mut Config)) -> Self {
-        let (mut config, known) = (config(n, TransportKind::Net), Arc::<Mutex<MemberAddresses>>::default());
+        let mut config = config(n, TransportKind::Net);
+        let known = Arc::<Mutex<MemberAddresses>>::default();
         let list = Arc::clone(&known);
         config.is_private = true;
         config.timing = Timing { gossip_heartbeat: config.timing.gossip_heartbeat, ..Timing::private() };

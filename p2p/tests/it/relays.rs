@@ -38,7 +38,8 @@ async fn relays_largest_task_for_registered_nodes_only() {
     let relay = relay().await;
     let ((a, _a), (b, _b), (unregistered, _s)) =
         tokio::join!(behind_nat(2, &relay), behind_nat(3, &relay), behind_nat(UNREGISTERED, &relay));
-    let (mut inbox, to) = (b.accept(Lane::TASK).unwrap(), b.local_peer_id());
+    let mut inbox = b.accept(Lane::TASK).unwrap();
+    let to = b.local_peer_id();
     tokio::spawn(async move {
         while let Some(inbound) = inbox.recv().await {
             inbound.reply.unwrap().send(inbound.body);
@@ -74,7 +75,8 @@ async fn direct_connection_replaces_relayed_one() {
 #[tokio::test]
 async fn dial_back_rejects_third_party_address() {
     let (a, b) = pair(TransportKind::Net).await;
-    let (peer, other) = (a.control.peer(&b.id()).unwrap(), "/ip4/127.9.9.9/tcp/80".parse().unwrap());
+    let peer = a.control.peer(&b.id()).unwrap();
+    let other = "/ip4/127.9.9.9/tcp/80".parse().unwrap();
     let by_name = b.address.to_string().replace("ip4/127.0.0.1", "dns4/localhost").parse().unwrap();
     assert!(dial_back(&peer, &[b.address.clone(), by_name]).await);
     assert!(!dial_back(&peer, &[b.address, other]).await && !dial_back(&peer, &[]).await);

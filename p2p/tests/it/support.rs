@@ -92,7 +92,8 @@ pub(crate) async fn connect(a: &mut Node, b: &mut Node) {
 
 /// Starts two connected nodes.
 pub(crate) async fn pair(kind: TransportKind) -> (Node, Node) {
-    let (mut a, mut b) = (Node::new(1, kind).await, Node::new(2, kind).await);
+    let mut a = Node::new(1, kind).await;
+    let mut b = Node::new(2, kind).await;
     connect(&mut a, &mut b).await;
     (a, b)
 }
