@@ -13,7 +13,8 @@ use mesh30k_runtime::{access, lanes};
 /// Starts the dispatcher. Messages for the mesh service are ignored until `mesh` is set.
 pub(crate) fn serve(base: &mut BaseServices, mesh: &Arc<OnceLock<MeshService>>) {
     let Some(events) = base.events.take() else { return };
-    let (announcer, ledger) = (base.announcer.clone(), base.ledger.clone());
+    let announcer = base.announcer.clone();
+    let ledger = base.ledger.clone();
     spawn_critical("gossip", dispatch(events, announcer, ledger, Arc::clone(mesh), base.control.clone()));
 }
 

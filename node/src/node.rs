@@ -126,13 +126,13 @@ impl Node {
     /// # Errors
     /// Returns [`NodeError`] if the configuration is invalid or a service cannot start.
     pub fn start(config: &Config, emulation: Emulation, progress: Progress) -> BoxFuture<'_, Result<Self, NodeError>> {
+        open_files::raise_limit();
         // Box the future, so that the startup code is compiled once in this crate instead of in every binary that
         // starts a node.
         Box::pin(Self::start_all(config, emulation, progress))
     }
 
     async fn start_all(config: &Config, emulation: Emulation, progress: Progress) -> Result<Self, NodeError> {
-        open_files::raise_limit();
         let genesis = config.genesis()?;
         let region = config.node.region.parse::<Region>()?;
         let data = DataDir::open(&config.node.data_dir)?;
@@ -141,7 +141,8 @@ impl Node {
         // Bind before joining, so that a port conflict does not waste a registration.
         let (listener, starting, access) = open_api(config, &data, &genesis, &identity)?;
         let disk = open_disk(&data, &config.node)?;
-        let (store_id, kv) = (Hash(data.store_id()), open_database(config, &data)?);
+        let store_id = Hash(data.store_id());
+        let kv = open_database(config, &data)?;
         starting.step("reading the ledger and its log");
         let mut base = BaseServices::start(BaseServicesParts {
             network: network_config(config, &genesis, identity.transport()?, &store_id)?,
@@ -158,7 +159,9 @@ impl Node {
         })
         .await?;
         progress(&format!("identity {}", base.control.local_peer_id()));
-        let (stop, mesh, member) = (CancellationToken::new(), Arc::default(), Arc::new(OnceLock::new()));
+        let stop = CancellationToken::new();
+        let mesh = Arc::default();
+        let member = Arc::new(OnceLock::new());
         memory::trim_regularly(&stop);
         gossip::serve(&mut base, &mesh);
         let harness = if config.harness.enabled { Harness::enabled() } else { Harness::default() };
@@ -188,9 +191,9 @@ impl Node {
         progress(&format!("API and dashboard at http://{}", access.address));
         let agents = hosted_agents(config, &emulation);
         let profile = HostProfile { store_id, findings, region, is_volunteer: config.p2p.hub, agents };
-        let me =
-            removed.run_until_cancelled(register(profile.clone(), &base, &identity, &stop, &progress, &state)).await;
-        let me = me.ok_or(NodeError::Removed(base.ledger.context().chain))?;
+        let registration = register(profile.clone(), &base, &identity, &stop, &progress, &state);
+        let registered = removed.run_until_cancelled(registration).await;
+        let me = registered.ok_or(NodeError::Removed(base.ledger.context().chain))?;
         let groups = base.groups(me)?;
         let parts = MemberParts { config, api: access, me, identity, emulation, harness, metrics, grid, stop: &stop };
         let (service, started) = start_member(&base, &groups, &data, profile, parts)?;
@@ -253,10 +256,12 @@ fn open_database(config: &Config, data: &DataDir) -> Result<Arc<RocksStore>, Nod
 
 /// Performs the first disk space check. Rejects thresholds that are larger than the disk.
 fn open_disk(data: &DataDir, settings: &NodeSettings) -> Result<DiskHandle, NodeError> {
-    let (path, limits) = (data.path().to_owned(), settings.disk_limits());
+    let path = data.path().to_owned();
+    let limits = settings.disk_limits();
     let reading = disk::read(&path).map_err(|source| NodeError::Disk { path: path.clone(), source })?;
     if reading.total_bytes < limits.resume_bytes {
-        let (resume_mib, total_mib) = (settings.disk_resume_mib, reading.total_bytes >> 20);
+        let resume_mib = settings.disk_resume_mib;
+        let total_mib = reading.total_bytes >> 20;
         return Err(NodeError::SmallDisk { path, resume_mib, total_mib });
     }
     let mut watch = DiskWatch::new(limits, DiskState::Writable);
@@ -319,7 +324,8 @@ async fn register(
     api: &ApiState,
 ) -> NodeId {
     let wanted = profile.agents.len();
-    let (ledger, control) = (base.ledger.clone(), base.control.clone());
+    let ledger = base.ledger.clone();
+    let control = base.control.clone();
     let mut registrar = Registrar::new(ledger, control, Arc::clone(identity), profile);
     let Joined { node, agents } = registrar.join(|reason| api.registration_failed(reason)).await;
     progress(&format!("registered as node {node} with {agents} agents"));

@@ -43,7 +43,9 @@ pub(super) struct Coordinator {
 impl Coordinator {
     /// Updates the set of coordinated sectors from the mesh view.
     pub(super) fn refresh(&mut self, context: &Context, now: &Now) {
-        let (view, topology, me) = (&context.view, &context.topology, Some(context.me));
+        let view = &context.view;
+        let topology = &context.topology;
+        let me = Some(context.me);
         self.sectors.retain(|sector, _| view.coordinator(*sector) == me);
         // A coordinator is always a voter of its sector. It is therefore enough to check the sectors where this node
         // votes or hosts agents.

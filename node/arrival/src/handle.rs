@@ -70,7 +70,8 @@ impl ArrivalHandle {
             "throw" => Strategy::Throw,
             "at_once" => Strategy::AtOnce,
             other => {
-                let (found, expected) = (other.chars().take(40).collect(), "at_once, hold or throw");
+                let found = other.chars().take(40).collect();
+                let expected = "at_once, hold or throw";
                 return Err(EventError::UnknownValue { field: "strategy", found, expected });
             }
         };

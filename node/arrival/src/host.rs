@@ -79,7 +79,9 @@ impl Host {
     /// Handles a roster change: adds and removes hosted agents to match the ledger.
     pub(super) fn on_moved(&mut self, context: &Context, now: &Now) {
         let hosted = context.topology.roster().hosted_by(context.me).map(|agent| {
-            let (class, capabilities, cluster) = (agent.class, agent.capabilities.0, agent.cluster);
+            let class = agent.class;
+            let capabilities = agent.capabilities.0;
+            let cluster = agent.cluster;
             (agent.id, HostedAgent { agent: agent.id, class, capabilities, cluster })
         });
         let wanted: BTreeMap<AgentId, HostedAgent> = hosted.collect();
@@ -145,7 +147,8 @@ impl Host {
         let Some(QuietPeriod { due_us, released_us, end_us }) = self.quiet.enter(context.clock.now().wall_us) else {
             return;
         };
-        let (mut due_us, mut waiting) = (due_us, Vec::new());
+        let mut due_us = due_us;
+        let mut waiting = Vec::new();
         for (end_us, mut pace) in [(released_us, WakePolicy::Uncontended), (end_us, WakePolicy::Late)] {
             loop {
                 let now_us = context.clock.now().wall_us;

@@ -63,7 +63,8 @@ impl Lead {
     /// Updates the tracked clusters to match this node's leases. Returns `true` if a cluster was added or regained.
     pub(super) fn refresh(&mut self, context: &Context, now: &Now, moved: bool) -> bool {
         let mut added = false;
-        let (topology, held) = (&context.topology, context.view.led_by(context.me, now.mesh));
+        let topology = &context.topology;
+        let held = context.view.led_by(context.me, now.mesh);
         for (cluster, led) in &mut self.clusters {
             if !held.contains_key(cluster) {
                 led.parked_us.get_or_insert(now.wall_us);
@@ -182,7 +183,8 @@ impl Lead {
         let period_us = if is_idle { ESTIMATES_IDLE_US } else { ESTIMATES_EVERY_US };
         self.next_estimates_us = now.wall_us.saturating_add(period_us);
         for (cluster, led) in self.clusters.iter().filter(|(_, led)| led.is_held()) {
-            let (cluster, tenure) = (*cluster, led.tenure);
+            let cluster = *cluster;
+            let tenure = led.tenure;
             for (host, estimates) in led.estimates(now.mesh, &context.topology.agents_of(cluster)) {
                 self.bundles.push(host, Bundled::Estimates { cluster, tenure, estimates });
             }

@@ -181,10 +181,14 @@ impl Orchestrator {
         if admission == Admission::InTime && needs_lead_time(&event.event) {
             self.check_lead_time(context, &event.event, &now)?;
         }
-        let (target, expires) = (event.event.target, event.event.expires());
-        let (answers, at_once) = (Vec::new(), event.event.strategy == Strategy::AtOnce);
+        let target = event.event.target;
+        let expires = event.event.expires();
+        let answers = Vec::new();
+        let at_once = event.event.strategy == Strategy::AtOnce;
         let thrown = event.event.strategy == Strategy::Throw;
-        let (aggregate, is_provisional, cancelled) = (None, false, false);
+        let aggregate = None;
+        let is_provisional = false;
+        let cancelled = false;
         let entry =
             ReportEntry { target, at_once, thrown, expires, enrolled, aggregate, is_provisional, answers, cancelled };
         tracing::debug!(agents, at = %target, "event started");
@@ -386,7 +390,8 @@ fn needs_lead_time(event: &Event) -> bool {
 
 /// Checks that the operating mode allows the event and that the circuit breakers let it reach at least one agent.
 fn check_health(context: &Context, signed: &SignedEvent, agents: u64) -> Result<(), Restricted> {
-    let (health, event) = (context.view.health(), &signed.event);
+    let health = context.view.health();
+    let event = &signed.event;
     let is_mesh_wide = context.topology.sector_of(event).is_none();
     health.admit(&Demand::of_event(signed, agents, is_mesh_wide, &context.rules.operators))?;
     let mut routes = context

@@ -83,8 +83,10 @@ mod tests {
 
     #[test]
     fn classifies_releases_and_evicts_old_events() {
-        let (mut all, id) = (ParticipationLog::default(), |n| EventId::new(TimeUs(n * 1_000), &[0; 32]));
-        let (target, ahead_us) = (TimeUs(1_000_000), 5_000_000);
+        let mut all = ParticipationLog::default();
+        let id = |n| EventId::new(TimeUs(n * 1_000), &[0; 32]);
+        let target = TimeUs(1_000_000);
+        let ahead_us = 5_000_000;
         (0..200).for_each(|n| all.on_announced(id(n / 2), target, Strategy::Hold, TimeUs(n)));
         for (armed_us, released_us) in [(-9, 10_000), (5, 5), (20_000, 20_000), (-9, 10_001), (-20_000, -10_001)] {
             let by_machine = |us: i64| Some(target.0 + ahead_us + us);
@@ -102,7 +104,8 @@ mod tests {
             };
             all.on_record(&record, target.0 + ahead_us);
         }
-        let (list, last) = (all.list(), all.list()[0]);
+        let list = all.list();
+        let last = all.list()[0];
         assert_eq!((list.len(), last.heard), (EVENTS_MAX, TimeUs(198)));
         assert_eq!((last.on_time, last.unprepared, last.off_target), (2, 1, 2));
     }

@@ -48,7 +48,8 @@ impl Question {
 
     fn read(payload: &[u8]) -> Result<Self, UnknownQuestion> {
         let mut parts = payload.splitn(2, |byte| *byte == b'\n');
-        let (word, input) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+        let word = parts.next().unwrap_or_default();
+        let input = parts.next().unwrap_or_default();
         Ok(match String::from_utf8_lossy(word).parse()? {
             QuestionKind::ContextHash => Self::ContextHash,
             QuestionKind::Class => Self::Class,

@@ -204,7 +204,8 @@ mod tests {
 
     #[test]
     fn provisional_counts_satisfy_only_callers_that_wait_for_the_quorum() {
-        let (event, target) = (EventId::new(TimeUs(1), &[0; 32]), TimeUs(1_000));
+        let event = EventId::new(TimeUs(1), &[0; 32]);
+        let target = TimeUs(1_000);
         let from = mesh30k_ledger::types::Scope::Global;
         let counts = AggregatedAck {
             event,
@@ -215,8 +216,12 @@ mod tests {
             tally: Tally::default(),
         };
         let reached = |aggregate, is_provisional| {
-            let (at_once, thrown, cancelled, answers) = (false, false, false, Vec::new());
-            let (expires, enrolled) = (target, [0; 6]);
+            let at_once = false;
+            let thrown = false;
+            let cancelled = false;
+            let answers = Vec::new();
+            let expires = target;
+            let enrolled = [0; 6];
             let entry = ReportEntry {
                 target,
                 at_once,

@@ -180,7 +180,8 @@ impl Router {
     /// Publishes the warm-up state, the hosted agents' measurements and the metrics.
     fn publish(&mut self, now: &Now) {
         let (led, led_warm) = self.lead.measured_agents();
-        let (mesh, before) = (self.orchestrator.warm_up(&self.context, now), self.context.shared.warm());
+        let mesh = self.orchestrator.warm_up(&self.context, now);
+        let before = self.context.shared.warm();
         let own_locked = self.lead.locked_agents();
         // A subscribed sector's count may include this node's own clusters.
         let locked = mesh.locked.max(u32::try_from(own_locked.len()).unwrap_or(u32::MAX));
@@ -219,7 +220,8 @@ impl Router {
     fn deliver_local(&mut self) {
         while let Some(message) = self.context.transport.next_local() {
             let _span = message.span().entered();
-            let (me, now) = (self.context.me, self.context.clock.now());
+            let me = self.context.me;
+            let now = self.context.clock.now();
             if let Err(refusal) = self.accept(me, message, None, &now) {
                 self.context.refuse(me, &refusal);
             }

@@ -60,8 +60,11 @@ impl Server {
         roster: SharedRoster,
         delivery_node: DeliveryNode,
     ) -> Self {
-        let (store, tickets) = (Arc::clone(store), Arc::clone(tickets));
-        let (pins, hosted, readers) = (Arc::clone(pins), Arc::clone(hosted), Semaphore::new(READERS_MAX));
+        let store = Arc::clone(store);
+        let tickets = Arc::clone(tickets);
+        let pins = Arc::clone(pins);
+        let hosted = Arc::clone(hosted);
+        let readers = Semaphore::new(READERS_MAX);
         let downloaders = Mutex::new(LruCache::new(TRACKED_BLOBS_MAX));
         let trees = Mutex::new(LruCache::new(CACHED_TREES_MAX));
         let providers = Arc::new(Providers::new());
@@ -91,7 +94,8 @@ impl Server {
         };
         let server = Arc::clone(self);
         supervise::spawn("blob-request", async move {
-            let (_turn, worker) = (server.readers.acquire().await, Arc::clone(&server));
+            let _turn = server.readers.acquire().await;
+            let worker = Arc::clone(&server);
             let response = on_pool(move || Ok(encode(&worker.answer(sender, request)))).await;
             drop(permit);
             if let Ok(response) = response {

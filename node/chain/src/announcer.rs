@@ -137,8 +137,9 @@ mod tests {
 
     #[test]
     fn recent_block_is_relayed_once() {
-        let (mut relayed, one, other) =
-            (RelayedBlocks::default(), (Hash([1; 32]), Hash::ZERO), (Hash([2; 32]), Hash::ZERO));
+        let mut relayed = RelayedBlocks::default();
+        let one = (Hash([1; 32]), Hash::ZERO);
+        let other = (Hash([2; 32]), Hash::ZERO);
         let mut pass = |tip, height, subject| {
             let should_relay = relayed.should_relay(Height(tip), Height(height), subject);
             if should_relay {

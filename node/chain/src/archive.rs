@@ -59,7 +59,8 @@ pub fn journal(config: &Config, out: impl Write) -> Result<Height, LedgerFileErr
 /// Returns [`LedgerFileError`] if the archive cannot be read or is rejected. The ledger is then unchanged.
 pub fn import(config: &Config, file: impl BufRead) -> Result<Height, LedgerFileError> {
     let stopped = Stopped::open(config)?;
-    let (store, state) = (&stopped.store, |error: StateError| LedgerFileError::from(ArchiveError::from(error)));
+    let store = &stopped.store;
+    let state = |error: StateError| LedgerFileError::from(ArchiveError::from(error));
     if !query::is_initialized(store).map_err(state)? {
         store.replace_state(&stopped.genesis.initial_changes()?, None).map_err(ArchiveError::from)?;
     }

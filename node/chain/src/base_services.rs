@@ -96,7 +96,8 @@ impl BaseServices {
 
     async fn start_all(parts: BaseServicesParts<'_>) -> Result<Self, BaseServicesError> {
         let roster = SharedRoster::default();
-        let (spawner, classifier) = (Some(supervisor()), roster.classifier());
+        let spawner = Some(supervisor());
+        let classifier = roster.classifier();
         let mut network = mesh30k_p2p::Config { spawner, classifier, starts_paused: true, ..parts.network };
         if !network.is_private {
             let own = network.keypair.public().to_peer_id();
@@ -133,7 +134,8 @@ impl BaseServices {
         if let Err(error) = control.subscribe(lanes::TOPIC_EVIDENCE).await {
             tracing::warn!(%error, "cannot subscribe to evidence gossip; evidence from other nodes will not arrive");
         }
-        let (validator, ledger) = (service.validator, service.handle.clone());
+        let validator = service.validator;
+        let ledger = service.handle.clone();
         let store_id = StoreId(parts.store_id.0);
         let groups = Arc::new(ProcessGroups::new(store_id, kv, control.clone(), roster.clone()));
         let announcer = service.run(Arc::clone(&groups)).await?;

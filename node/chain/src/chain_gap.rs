@@ -35,7 +35,9 @@ pub(crate) async fn wait(ledger: &LedgerHandle, peers: &Peers, feeder: &mpsc::Se
     if !is_private && ledger.validator().is_some() {
         return std::future::pending().await;
     }
-    let (mut attempt, mut sources_asked, mut behind_at) = (0_usize, 0_usize, None);
+    let mut attempt = 0_usize;
+    let mut sources_asked = 0_usize;
+    let mut behind_at = None;
     loop {
         let height = ledger.chain_status().tip.height;
         shared_tick::sleep(STUCK_AFTER).await;

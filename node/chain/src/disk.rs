@@ -41,7 +41,8 @@ pub fn read(path: &Path) -> io::Result<DiskReading> {
 
 /// Starts the disk space monitor.
 pub fn watch(base: &BaseServices, disk: DiskHandle, metrics: &Metrics, stop: &CancellationToken) {
-    let (ledger, groups) = (base.ledger.clone(), Arc::clone(&base.groups));
+    let ledger = base.ledger.clone();
+    let groups = Arc::clone(&base.groups);
     let task = DiskTask { disk, ledger, groups, metrics: metrics.clone(), stop: stop.clone() };
     spawn_restarted("disk", task, |task| Box::pin(run(task)));
 }

@@ -175,7 +175,8 @@ impl ValidatorDriver {
 
     fn ask_for_votes(&self, height: Height, attempt: u32) {
         let Some((from, peer)) = self.peers.to_ask(attempt as usize) else { return };
-        let (control, shared) = (self.control.clone(), Arc::clone(&self.shared));
+        let control = self.control.clone();
+        let shared = Arc::clone(&self.shared);
         supervise::spawn("votes", async move {
             let body = Bytes::from(encode(&SyncRequest::Votes { height }));
             let Ok(answer) = control.request(peer, lanes::SYNC, body, VOTES_TIMEOUT).await else { return };
@@ -198,9 +199,11 @@ impl ValidatorDriver {
     /// may have ended while this node was stopped.
     fn ask_for_blocks(&self, wanted: BlockRequest) {
         let Some((from, peer)) = self.peers.to_ask(wanted.attempt as usize) else { return };
-        let (control, shared) = (self.control.clone(), Arc::clone(&self.shared));
+        let control = self.control.clone();
+        let shared = Arc::clone(&self.shared);
         supervise::spawn("blocks", async move {
-            let (mut first, last) = (wanted.from, wanted.to);
+            let mut first = wanted.from;
+            let last = wanted.to;
             loop {
                 let request =
                     SyncRequest::Blocks { from: first, to: Height(first.0.saturating_add(last.0 - wanted.from.0)) };

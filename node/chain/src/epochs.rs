@@ -175,7 +175,8 @@ impl Epochs {
         let current = GroupId::global(epochal.epoch.0, epochal.round.0);
         supervise::spawn("old-epoch", delete_old_groups(Arc::clone(groups), current));
         let seat = epochal.validators.0.iter().find(|seat| seat.key == self.key.public()).map(|seat| seat.node);
-        let (epoch, validators) = (epochal.epoch, epochal.validators.len());
+        let epoch = epochal.epoch;
+        let validators = epochal.validators.len();
         match seat {
             Some(me) => {
                 tracing::info!(%epoch, validators, node = %me, "starting epoch as a validator");
@@ -211,7 +212,8 @@ impl Epochs {
         groups: &ProcessGroups,
     ) -> Result<EpochRole, LedgerStartError> {
         let EpochStart { epoch, round, validators, tip, halted } = epochal;
-        let (context, store) = (self.ledger.context(), self.ledger.store().clone());
+        let context = self.ledger.context();
+        let store = self.ledger.store().clone();
         let members: BTreeSet<u64> = validators.0.iter().map(|seat| seat.node.0).collect();
         let validator_count = validators.len();
         let keys = validators.0.iter().map(|seat| (seat.node.0, seat.key));
@@ -250,7 +252,9 @@ impl Epochs {
                 tracing::warn!(%error, "cannot initialise the validators' Raft group");
             }
         });
-        let (ledger, peers, control) = (self.ledger.clone(), self.peers.clone(), self.control.clone());
+        let ledger = self.ledger.clone();
+        let peers = self.peers.clone();
+        let control = self.control.clone();
         let driver = ValidatorDriver { me, validator, shared, woken, group, ledger, peers, control };
         Ok(EpochRole::Validator(Box::new(driver), Seat { votes, groups, group: id }))
     }

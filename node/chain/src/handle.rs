@@ -441,7 +441,8 @@ impl LedgerHandle {
     /// Gives the network all members of a private mesh. The roster must already be stored, because the network then
     /// classifies its peers again.
     fn set_members(&self) {
-        let (control, roster) = (&self.0.control, self.roster());
+        let control = &self.0.control;
+        let roster = self.roster();
         if control.is_private() {
             control.set_members(roster.nodes.values().map(|node| (node.peer, node.addresses().collect())).collect());
         }

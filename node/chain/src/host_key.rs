@@ -16,7 +16,10 @@ impl LedgerHandle {
     #[must_use]
     pub fn follow_host_key(&self, me: NodeId, identity: Arc<NodeIdentity>, stop: CancellationToken) -> ActiveHostKey {
         let key = ActiveHostKey::from(identity.host_keys().newest().host());
-        let (ledger, finals, mut known, signs) = (self.clone(), self.finals(), None, key.clone());
+        let ledger = self.clone();
+        let finals = self.finals();
+        let mut known = None;
+        let signs = key.clone();
         let mut refresh = move || {
             let public = ledger.roster().nodes.get(&me).map(|node| node.record.host_key);
             let Some(public) = public.filter(|public| known != Some(*public)) else { return };

@@ -44,7 +44,8 @@ impl HubSubmission {
     pub(crate) fn resend(&mut self, ledger: &LedgerHandle, peers: &Peers) {
         let is_stalled = ledger.still_ms() > POLL_HOLD_MS;
         let mut batches: BTreeMap<Recipients, VecDeque<SignedTransaction>> = BTreeMap::new();
-        let (hubs, pool) = (peers.hubs().peers(), ledger.pool());
+        let hubs = peers.hubs().peers();
+        let pool = ledger.pool();
         self.schedule.retain(hubs, |(account, nonce)| pool.holds_nonce(account, *nonce));
         for (recipients, (account, nonce)) in self.schedule.due(monotonic(), is_stalled, BATCH_TRANSACTIONS_MAX) {
             let may_escalate = pool.is_gapless(&account, nonce);
@@ -87,7 +88,8 @@ mod tests {
 
     #[test]
     fn mempool_is_resent_after_disconnect_but_not_after_reordering() {
-        let (old, new) = (PeerId::random(), PeerId::random());
+        let old = PeerId::random();
+        let new = PeerId::random();
         assert!(!needs_mempool(Some(old), &[new, old]) && !needs_mempool(None, &[]));
         assert!(needs_mempool(Some(old), &[new]) && needs_mempool(None, &[new]));
     }

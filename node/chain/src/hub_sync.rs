@@ -118,7 +118,8 @@ impl ObserverDriver {
 
     /// Asks another hub for blocks if the last block is old or a transaction is overdue.
     fn probe_hub(&mut self) {
-        let (wall, tip) = (TimeMs(clock::wall_ms()), self.observer.tip().height);
+        let wall = TimeMs(clock::wall_ms());
+        let tip = self.observer.tip().height;
         let age_ms = self.ledger.block_age_ms();
         let is_overdue = || self.ledger.pool().has_older(TimeMs(wall.0.saturating_sub(OVERDUE_MS)));
         if self.observer.halted().is_some() || (age_ms < POLL_TIMEOUT_MS && !is_overdue()) {
@@ -131,7 +132,9 @@ impl ObserverDriver {
     }
 
     fn on_probed(&mut self, answer: HubAnswer) {
-        let (hub, next, wall) = (answer.0.node, self.observer.tip().height.next(), TimeMs(clock::wall_ms()));
+        let hub = answer.0.node;
+        let next = self.observer.tip().height.next();
+        let wall = TimeMs(clock::wall_ms());
         self.on_hub_answer(answer);
         if let Ok(Some(stored)) = self.ledger.store().block(next) {
             let late = self.hub_sync.poller.on_overtaken(hub, wall.since_ms(stored.block.header.time));
@@ -162,7 +165,8 @@ impl ObserverDriver {
 }
 
 async fn ask(control: Control, hub: Hub, request: SyncRequest) -> HubAnswer {
-    let (body, timeout) = (Bytes::from(encode(&request)), Duration::from_millis(POLL_TIMEOUT_MS));
+    let body = Bytes::from(encode(&request));
+    let timeout = Duration::from_millis(POLL_TIMEOUT_MS);
     let answer = match control.request(hub.peer, lanes::SYNC, body, timeout).await {
         Ok(answer) => decode(&answer, ANSWER_BYTES_MAX).map_err(|_| PollOutcome::Failed),
         Err(RequestError::Busy) => Err(PollOutcome::Busy),
@@ -173,7 +177,8 @@ async fn ask(control: Control, hub: Hub, request: SyncRequest) -> HubAnswer {
 
 /// Leaves the block topic while this node is ordinary, and rejoins it otherwise. The node must be subscribed at first.
 pub(crate) async fn follow_role(control: Control, hubs: Hubs) {
-    let (mut changes, mut is_subscribed) = (hubs.changes(), true);
+    let mut changes = hubs.changes();
+    let mut is_subscribed = true;
     loop {
         if hubs.is_ordinary() == is_subscribed {
             let topic = lanes::TOPIC_BLOCK;

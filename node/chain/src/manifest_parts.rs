@@ -60,7 +60,9 @@ mod tests {
     /// Returns the number of responses needed to transfer a manifest of this size.
     fn answers(bytes: usize, chunks_max: usize) -> Result<usize, SnapshotSyncError> {
         let manifest: Vec<u8> = (0..251).cycle().take(bytes).collect();
-        let (mut came, mut from, mut answers) = (Vec::new(), 0, 1);
+        let mut came = Vec::new();
+        let mut from = 0;
+        let mut answers = 1;
         while let Some(SyncRequest::ManifestFrom { offset, .. }) =
             join(&mut came, cut(Height(7), &manifest, from), chunks_max)?
         {

@@ -74,7 +74,9 @@ mod tests {
 
     #[test]
     fn report_needs_many_missed_blocks_over_time() {
-        let (mut call, silent, late) = (MissedVoteTracker::default(), NodeId(1), NodeId(2));
+        let mut call = MissedVoteTracker::default();
+        let silent = NodeId(1);
+        let late = NodeId(2);
         (0..100).for_each(|ms| call.on_final(TimeMs(ms), [silent, late]));
         assert!(call.missed().is_empty(), "a burst of blocks");
         call.on_vote(late);

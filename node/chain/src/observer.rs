@@ -152,7 +152,8 @@ impl ObserverDriver {
     pub(super) fn on_blocks(&mut self, from: NodeId, blocks: Vec<(Block, Certificate)>) -> Vec<ObserverAction> {
         let mut actions = Vec::new();
         let (_, round) = self.place();
-        let (before, is_full) = (self.observer.tip().height, blocks.len() as u64 == BLOCKS_PER_ANSWER);
+        let before = self.observer.tip().height;
+        let is_full = blocks.len() as u64 == BLOCKS_PER_ANSWER;
         if blocks.iter().any(|(_, certificate)| certificate.round > round) {
             // A later round means that the chain was restarted. This node does not know the new validator set yet.
             self.fetch_validator_set_proof(self.polls);
@@ -232,7 +233,8 @@ impl ObserverDriver {
         if commitment.hash() == certificate.commitment {
             let stored =
                 StoredBlock { block, certificate, outcomes: execution.outcomes, due: execution.due, commitment };
-            let (changes, transactions) = (execution.changes, execution.transactions);
+            let changes = execution.changes;
+            let transactions = execution.transactions;
             let written = store.commit(&FinalBlock {
                 stored: &stored,
                 changes: &changes,
@@ -250,7 +252,8 @@ impl ObserverDriver {
 
     /// Halts the observer because a block violated a ledger invariant.
     fn invariant_violated(&mut self, height: Height, breach: &InvariantViolation) -> Box<HaltReport> {
-        let (tip, context) = (self.observer.tip(), self.ledger.context());
+        let tip = self.observer.tip();
+        let context = self.ledger.context();
         let at = HaltContext {
             context: &context,
             last_final: (tip.height, tip.block),
@@ -379,7 +382,8 @@ impl ObserverDriver {
 
     pub(super) fn fetch_validator_set_proof_from(&self, node: NodeId, peer: PeerId) {
         let Ok(known) = self.ledger.authority(self.place()) else { return };
-        let (control, feeder) = (self.control.clone(), self.feeder.clone());
+        let control = self.control.clone();
+        let feeder = self.feeder.clone();
         supervise::spawn("validator-sets", async move {
             let shown = validator_set_proof::ask(&control, peer, known.place()).await;
             if let Some(shown) = shown.filter(|shown| !shown.validator_set_changes.is_empty()) {
@@ -391,7 +395,8 @@ impl ObserverDriver {
 
     fn fetch(&self, from: Height, to: Height, attempt: u32) {
         let Some((node, peer)) = self.peers.to_ask(attempt as usize) else { return };
-        let (control, feeder) = (self.control.clone(), self.feeder.clone());
+        let control = self.control.clone();
+        let feeder = self.feeder.clone();
         supervise::spawn("blocks", async move {
             let body = Bytes::from(encode(&SyncRequest::Blocks { from, to }));
             let Ok(answer) = control.request(peer, lanes::SYNC, body, FETCH_TIMEOUT).await else { return };

@@ -124,7 +124,8 @@ mod tests {
     /// A certificate contains the signatures of the individual votes, so the votes can be reconstructed from it.
     #[test]
     fn conflicting_certificates_prove_equivocation() {
-        let (first, second) = (certificate(&[1, 2, 3], 0, b"one"), certificate(&[2, 3, 4], 0, b"other"));
+        let first = certificate(&[1, 2, 3], 0, b"one");
+        let second = certificate(&[2, 3, 4], 0, b"other");
         let found = offences(&report(&[Evidence::ConflictingFinals { first: first.clone(), second }])).unwrap();
         let votes = |one| Equivocation::Votes { first: vote(one, 0, b"one"), second: vote(one, 0, b"other") };
         let expected = [2, 3].map(votes);

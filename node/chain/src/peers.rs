@@ -35,7 +35,8 @@ impl Peers {
 
     /// Returns the validators that have a known peer id, including this node if it is one.
     pub(crate) fn validators(&self) -> impl Iterator<Item = (NodeId, PeerId)> {
-        let (roster, validators) = (self.roster.load(), self.validators.load_full());
+        let roster = self.roster.load();
+        let validators = self.validators.load_full();
         let nodes: Vec<NodeId> = validators.0.iter().map(|validator| validator.node).collect();
         nodes.into_iter().filter_map(move |node| Some((node, roster.peer_of(node)?)))
     }
@@ -153,7 +154,8 @@ impl Peers {
 /// Each round goes through all of `few` and one of `many`, so that a hub's 400 nodes do not dilute the rotation.
 fn in_turn<T: Copy>(few: &[T], many: &[T], attempt: usize) -> Option<T> {
     let places = few.len().saturating_add(usize::from(!many.is_empty()));
-    let (round, place) = (attempt.checked_div(places)?, attempt.checked_rem(places)?);
+    let round = attempt.checked_div(places)?;
+    let place = attempt.checked_rem(places)?;
     few.get(place).or_else(|| many.get(round.checked_rem(many.len())?)).copied()
 }
 

@@ -134,7 +134,8 @@ mod tests {
 
     #[tokio::test]
     async fn large_answers_wait_until_earlier_ones_are_sent() {
-        let (sending, large) = (Arc::new(Semaphore::new(SENDING_BYTES_MAX)), Bytes::from(vec![7; 4 << 20]));
+        let sending = Arc::new(Semaphore::new(SENDING_BYTES_MAX));
+        let large = Bytes::from(vec![7; 4 << 20]);
         let at_once = |body: &Bytes| await_turn(&sending, body.clone()).now_or_never().flatten();
         let mut unsent: Vec<Bytes> = (0..20).filter_map(|_| at_once(&large)).collect();
         assert_eq!(unsent.len(), 6);

@@ -134,7 +134,10 @@ mod tests {
         let outcome = Outcome::Rejected { fee: Uftns(1), rejection: Rejection::ZeroAmount };
         let [wanted, other] = [1_u8, 2].map(|byte| Hash([byte; 32]));
         let waits = |id: &TxId| recent.get_or_await(id).err().unwrap();
-        let (mut first, mut second, gone, never) = (waits(&wanted), waits(&wanted), waits(&wanted), waits(&other));
+        let mut first = waits(&wanted);
+        let mut second = waits(&wanted);
+        let gone = waits(&wanted);
+        let never = waits(&other);
         drop(gone);
         assert_eq!(recent.lock().waiting.get(&wanted).map(Vec::len), Some(2));
         recent.keep(Height(3), &[wanted], std::slice::from_ref(&outcome));

@@ -98,7 +98,8 @@ pub fn state(config: &Config) -> Result<SignedStatement, RecoveryError> {
     let stopped = Stopped::open_public(config)?;
     let key = NodeIdentity::load_or_create(&stopped.data.keys())?.validator();
     let store = &stopped.store;
-    let (epoch, round) = (query::epoch(store)?, query::tip(store)?.round);
+    let epoch = query::epoch(store)?;
+    let round = query::tip(store)?.round;
     let seats = query::validator_set(store)?;
     let own = seats.0.iter().find(|seat| seat.key == key.public()).map(|seat| seat.node);
     let me = own.ok_or_else(|| RecoveryError::NoValidator { epoch: epoch.0, key: key.public() })?;

@@ -214,7 +214,9 @@ impl Drop for CreationGuard {
 
 fn create_and_serve(server: Arc<SnapshotServer>) {
     // Hold only a weak reference, so that the serving thread does not keep the server alive.
-    let (ledger, sending, weak) = (server.ledger.clone(), Arc::clone(&server.sending), Arc::downgrade(&server));
+    let ledger = server.ledger.clone();
+    let sending = Arc::clone(&server.sending);
+    let weak = Arc::downgrade(&server);
     let making = CreationGuard(Some(server));
     let made = ledger.store().with_snapshot(ledger.context(), |view| {
         let Some(view) = view else {
@@ -222,9 +224,11 @@ fn create_and_serve(server: Arc<SnapshotServer>) {
             return;
         };
         let (chunks, asked) = sync_channel(WAITING_MAX);
-        let (manifest, header) = (view.manifest.encode(), view.manifest.header);
+        let manifest = view.manifest.encode();
+        let header = view.manifest.header;
         let answer = manifest_parts::cut(header.height, &manifest, 0);
-        let (height, place) = (header.height, (header.epoch, header.round));
+        let height = header.height;
+        let place = (header.epoch, header.round);
         let snapshot =
             ServedSnapshot { height, place, manifest, created_at: monotonic(), last_request_at: None, chunks };
         making.end(Some(snapshot)).into_iter().for_each(|asked| asked.answer(&answer));
@@ -280,7 +284,9 @@ mod tests {
     use super::*;
 
     fn served(height: u64) -> Option<ServedSnapshot> {
-        let (height, place, chunks) = (Height(height), (Epoch(0), Round(0)), sync_channel(1).0);
+        let height = Height(height);
+        let place = (Epoch(0), Round(0));
+        let chunks = sync_channel(1).0;
         Some(ServedSnapshot {
             height,
             place,
@@ -320,7 +326,8 @@ mod tests {
     #[test]
     fn snapshot_is_released_when_idle_closed_or_old() {
         let (sender, asked) = sync_channel(8);
-        let (now, served) = (Cell::new(0), Cell::new(0));
+        let now = Cell::new(0);
+        let served = Cell::new(0);
         let run = |quiet_ms| {
             let quiet = Duration::from_millis(quiet_ms);
             serve_until_idle(

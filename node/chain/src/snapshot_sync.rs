@@ -129,7 +129,8 @@ impl<'a> SnapshotSync<'a> {
     /// Creates the sync task. It uses a snapshot if this node is at least `after_blocks` behind.
     pub(super) fn new(ledger: &'a LedgerHandle, control: &'a Control, peers: &'a Peers, after_blocks: u64) -> Self {
         let far = Height(ledger.chain_status().tip.height.0.saturating_add(after_blocks));
-        let (offers, requests) = (Offers::new(after_blocks, wall_us().unsigned_abs()), Requests::new());
+        let offers = Offers::new(after_blocks, wall_us().unsigned_abs());
+        let requests = Requests::new();
         Self { ledger, control, peers, far, followed: Arc::default(), started: monotonic(), offers, requests }
     }
 
@@ -166,10 +167,12 @@ impl<'a> SnapshotSync<'a> {
     async fn take(&mut self, content: Hash) -> Result<FinalTip, SnapshotSyncError> {
         let Offer { manifest, validator_set_changes } =
             self.offers.offer(content).cloned().ok_or(SnapshotSyncError::None)?;
-        let (height, chunks) = (manifest.manifest().height(), manifest.manifest().chunks.len());
+        let height = manifest.manifest().height();
+        let chunks = manifest.manifest().chunks.len();
         let sources = self.offers.sources(content).len();
         tracing::info!(%height, chunks, sources, "downloading a certified snapshot");
-        let (plan, assembler) = (ChunkPlan::new(chunks), Assembler::new(manifest));
+        let plan = ChunkPlan::new(chunks);
+        let assembler = Assembler::new(manifest);
         let mut download = Download { content, height, plan, assembler, pairs: Vec::new() };
         while !download.plan.is_complete() {
             let is_connected = self.ask_for_offers();
@@ -215,7 +218,9 @@ impl<'a> SnapshotSync<'a> {
             connected = self.peers.for_snapshots(|peer| self.offers.is_spent(peer));
         }
         for peer in self.offers.to_ask(monotonic(), connected) {
-            let (ledger, control, far) = (self.ledger.clone(), self.control.clone(), self.far);
+            let ledger = self.ledger.clone();
+            let control = self.control.clone();
+            let far = self.far;
             let followed = Arc::clone(&self.followed);
             self.requests.start(RequestResult::Offer(peer, Err(SnapshotSyncError::Defect)), async move {
                 match offer_of(&ledger, &control, peer, far, &followed).await {
@@ -235,7 +240,9 @@ impl<'a> SnapshotSync<'a> {
         let due = download.plan.due(monotonic());
         self.ledger.metrics().count_late_chunks(due.late);
         for ask in due.asks {
-            let (control, content, height) = (self.control.clone(), download.content, download.height);
+            let control = self.control.clone();
+            let content = download.content;
+            let height = download.height;
             let failure = RequestResult::Chunk { content, ask, answer: Err(ChunkOutcome::Failed) };
             self.requests.start(failure, async move {
                 let answer = chunk_of(&control, ask, height).await;
@@ -375,7 +382,9 @@ async fn offer_of(
 
 /// Downloads the manifest of `peer`. Only its size is checked.
 async fn manifest_of(control: &Control, peer: PeerId) -> Result<Manifest, SnapshotSyncError> {
-    let (chunks_max, mut bytes, mut next) = (manifest_parts::chunks_max(), Vec::new(), Some(SyncRequest::Manifest));
+    let chunks_max = manifest_parts::chunks_max();
+    let mut bytes = Vec::new();
+    let mut next = Some(SyncRequest::Manifest);
     while let Some(request) = next {
         next = manifest_parts::join(&mut bytes, ask(control, peer, &request).await?, chunks_max)?;
     }

@@ -48,7 +48,8 @@ impl Progress {
                 SpanMs(still_ms)
             ));
         }
-        let (ahead_ms, behind_ms) = (block_time.0.saturating_sub(now.0), now.0.saturating_sub(block_time.0));
+        let ahead_ms = block_time.0.saturating_sub(now.0);
+        let behind_ms = now.0.saturating_sub(block_time.0);
         if height.0 == 0 {
             return (still_ms > STALLED_MS).then(|| {
                 format!(
@@ -138,7 +139,9 @@ mod tests {
 
     #[test]
     fn split_order_is_blamed_on_proposer() {
-        let (now, proposer, height) = (TimeMs(HOUR_MS), NodeId(4), Height(8));
+        let now = TimeMs(HOUR_MS);
+        let proposer = NodeId(4);
+        let height = Height(8);
         let progress = Progress { now, height: Height(7), block_time: now, still_ms: 61_000, has_advanced: true };
         let message = |blocker| progress.complaint(NetworkKind::Public, Some(&blocker)).unwrap();
         let split = message(Blocker::SplitOrder { proposer, height });

@@ -60,7 +60,8 @@ impl Outbox {
 /// hubs, and any other node to the validators.
 pub(crate) async fn forward(ledger: LedgerHandle, peers: Peers) {
     let mut resend = shared_tick::interval(RESEND_EVERY);
-    let (mut direct, mut through_hubs) = (DirectSubmission::default(), HubSubmission::default());
+    let mut direct = DirectSubmission::default();
+    let mut through_hubs = HubSubmission::default();
     loop {
         let is_resend = tokio::select! {
             () = ledger.outbox_filled() => false,
@@ -94,7 +95,8 @@ impl DirectSubmission {
     /// Sends each new transaction once to the last known leader. If `is_resend` is set, also rebroadcasts overdue
     /// transactions to all validators.
     fn send(&mut self, ledger: &LedgerHandle, peers: &Peers, is_resend: bool) {
-        let (now, tip) = (clock::monotonic(), ledger.finals().borrow().height);
+        let now = clock::monotonic();
+        let tip = ledger.finals().borrow().height;
         let leader = ledger.likely_leader().and_then(|leader| peers.peer_of(leader));
         let all_validators = || peers.validators().map(|(_, peer)| peer).collect::<Vec<_>>();
         let mut fresh = ledger.outbox().take();
@@ -142,7 +144,8 @@ pub(super) fn send_as(
 
 /// Removes as many transactions as fit in one message, and at least one.
 fn next_batch(waiting: &mut VecDeque<SignedTransaction>) -> Vec<SignedTransaction> {
-    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     while batch.len() < BATCH_TRANSACTIONS_MAX
         && let Some(next) = waiting.front()
     {

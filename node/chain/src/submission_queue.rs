@@ -43,7 +43,8 @@ impl SubmissionQueue {
 /// Processes submissions until all senders are dropped.
 pub(crate) async fn run(mut requests: mpsc::Receiver<Request>, ledger: LedgerHandle) {
     while let Some(first) = requests.recv().await {
-        let (mut batch, mut waiting) = (first.batch, vec![(first.reply, 0)]);
+        let mut batch = first.batch;
+        let mut waiting = vec![(first.reply, 0)];
         while batch.len() < BATCH_TRANSACTIONS
             && let Ok(next) = requests.try_recv()
         {

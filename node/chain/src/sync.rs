@@ -67,7 +67,8 @@ impl SyncServer {
     }
 
     fn begin(self: &Arc<Self>, request: SyncRequest, asked: PendingRequest, places: &Arc<Semaphore>) {
-        let (server, places) = (Arc::clone(self), Arc::clone(places));
+        let server = Arc::clone(self);
+        let places = Arc::clone(places);
         match request {
             SyncRequest::Tip => {
                 let tip = self.ledger.chain_status().tip;
@@ -167,7 +168,8 @@ impl SyncServer {
         to: Height,
     ) -> Result<Vec<(mesh30k_ledger::block::Block, mesh30k_ledger::finality::Certificate)>, SyncError> {
         let last = to.0.min(from.0.saturating_add(BLOCKS_PER_ANSWER - 1));
-        let (mut blocks, mut bytes) = (Vec::new(), 0);
+        let mut blocks = Vec::new();
+        let mut bytes = 0;
         for height in from.0..=last {
             let Some(stored) = self.stored(Height(height))? else { break };
             bytes += encode(&stored.block).len();

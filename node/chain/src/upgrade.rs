@@ -45,7 +45,8 @@ impl LedgerHandle {
     /// Returns a warning if a pending upgrade needs a protocol version that this node does not support.
     #[must_use]
     pub fn upgrade_warning(&self) -> Option<String> {
-        let (voted, supported) = (self.pending_upgrade()?.version, self.supported_version());
+        let voted = self.pending_upgrade()?.version;
+        let supported = self.supported_version();
         (voted > supported).then(|| {
             format!(
                 "protocol version {voted} has been approved, but this node supports only up to version \
@@ -57,7 +58,8 @@ impl LedgerHandle {
 
     /// Returns this validator's readiness signal if it still needs to be submitted.
     fn due_signal(&self) -> Option<SignalVersion> {
-        let (pending, version) = (self.pending_upgrade()?, self.supported_version());
+        let pending = self.pending_upgrade()?;
+        let version = self.supported_version();
         let me = self.validator()?.shared.core().tracker.config().own?;
         pending.awaits_signal(me, version).then_some(SignalVersion { version })
     }
@@ -68,7 +70,8 @@ impl LedgerHandle {
 ///
 /// Nothing is submitted without a pending upgrade.
 pub(crate) async fn watch(ledger: &LedgerHandle) {
-    let (mut warned, mut tries) = (None, 0_u32);
+    let mut warned = None;
+    let mut tries = 0_u32;
     loop {
         shared_tick::sleep(CHECK_INTERVAL).await;
         let warning = ledger.upgrade_warning();

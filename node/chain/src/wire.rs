@@ -151,7 +151,8 @@ pub(crate) mod tests {
 
     /// Returns a maximum-size block of payments with long memos, and a certificate by 300 validators.
     pub(crate) fn largest() -> (Block, Certificate) {
-        let (key, genesis) = (SecretKey::from_seed([1; 32]), Hash::ZERO);
+        let key = SecretKey::from_seed([1; 32]);
+        let genesis = Hash::ZERO;
         let context = ChainContext { chain: ChainId::new("test").unwrap(), genesis };
         let account = KeyPolicy::single(key.public()).account();
         let op = Operation::Transfer(Transfer { to: account, amount: Uftns(1), memo: "m".repeat(8_000) });

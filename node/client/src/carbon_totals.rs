@@ -55,7 +55,9 @@ impl CarbonTotals {
     }
 
     fn fetch_pages(client: &ApiClient, tasks: Option<&dyn Fn(&Hash) -> bool>) -> Result<Self, ClientError> {
-        let (mut sums, mut next, mut missing_blocks) = (CarbonReport::default(), Height(1), 0);
+        let mut sums = CarbonReport::default();
+        let mut next = Height(1);
+        let mut missing_blocks = 0;
         loop {
             let page: CarbonPage =
                 client.get(&format!("/v1/carbon/report?from={next}&per_task={}", tasks.is_some()))?;
@@ -68,8 +70,10 @@ impl CarbonTotals {
             // Also stop if the cursor does not advance, to avoid an infinite loop.
             if page.next > page.tip || page.next <= next {
                 let CarbonPage { tip: height, time, opening, totals, .. } = page;
-                let (uses, awards) = (sums.rows().collect(), sums.awards());
-                let (names, members) = (BTreeMap::new(), BTreeMap::new());
+                let uses = sums.rows().collect();
+                let awards = sums.awards();
+                let names = BTreeMap::new();
+                let members = BTreeMap::new();
                 return Ok(Self { height, time, missing_blocks, uses, awards, opening, totals, names, members });
             }
             next = page.next;

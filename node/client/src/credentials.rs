@@ -123,7 +123,8 @@ impl ApiClient {
             .and_then(|bytes| Ok(serde_json::from_slice::<OwnerToken>(&bytes)?))
             .map_err(|error| no_token(&format!("{} cannot be read ({error})", path.display())))?;
         if !owner.is_for(&self.base) {
-            let (path, base) = (path.display(), &self.base);
+            let path = path.display();
+            let base = &self.base;
             return Err(no_token(&format!("{path} belongs to the node at {}, not to {base}", owner.api)));
         }
         *cached.lock().unwrap_or_else(PoisonError::into_inner) = Some(owner.token.clone());
@@ -143,7 +144,8 @@ fn no_token(reason: &str) -> ClientError {
         "this request needs a token, but {reason}; run this on the node's machine as the user that runs the node, or \
          run `mesh30k token owner` there, set {API_TOKEN_VARIABLE} to its output and pass --api"
     );
-    let (kind, title) = (UNAUTHORIZED.to_owned(), "Unauthorized".to_owned());
+    let kind = UNAUTHORIZED.to_owned();
+    let title = "Unauthorized".to_owned();
     ClientError::Refused(Problem { kind, title, status: 401, detail })
 }
 
@@ -165,7 +167,8 @@ mod tests {
     /// Starts a node that names `folder` as its own. It echoes the token if that is the one in the folder.
     #[expect(clippy::disallowed_methods, reason = "a thread of the tests")]
     fn node(folder: &Path) -> SocketAddr {
-        let (listener, folder) = (TcpListener::bind("127.0.0.1:0").unwrap(), folder.to_owned());
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let folder = folder.to_owned();
         let address = listener.local_addr().unwrap();
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
@@ -187,7 +190,8 @@ mod tests {
     #[test]
     fn owner_token_is_found_refreshed_and_sent_only_to_its_node() {
         let folder = tempfile::tempdir().unwrap();
-        let (own, impostor) = (node(folder.path()), node(folder.path()));
+        let own = node(folder.path());
+        let impostor = node(folder.path());
         let ask = |client: &ApiClient| client.get::<String>("/v1/tasks").map_err(|error| error.to_string());
         let client = ApiClient::new(&own.to_string());
         for token in ["first", "second"] {

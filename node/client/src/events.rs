@@ -280,7 +280,8 @@ fn start_once(wallet: &Wallet, order: &EventRequest, slack_us: i64) -> Result<St
 pub fn open_session(wallet: &Wallet, key: PublicKey, lasts: Duration) -> Result<Session, SshAgentError> {
     let until = wallet.now().plus_ms(u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX));
     let until_us = i64::try_from(until.0.saturating_mul(1_000)).unwrap_or(i64::MAX);
-    let (operator, expires) = (wallet.key().public(), MeshTimeUs(until_us));
+    let operator = wallet.key().public();
+    let expires = MeshTimeUs(until_us);
     let signature = wallet.key().sign(&Session::signing_hash(wallet.context(), operator, key, expires))?.signature;
     Ok(Session { operator, key, expires, signature })
 }

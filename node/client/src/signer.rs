@@ -96,7 +96,8 @@ impl Signer {
             DashboardCommand::Cascade { sector, in_ms, priority } => self.cascade(sector, in_ms, priority, step),
             DashboardCommand::Council(request) if step == Step::Preview => {
                 let plan = councils::plan(self.wallet.client(), &request)?;
-                let (members, lead) = (members(plan.agents.len()), seconds(plan.lead_us));
+                let members = members(plan.agents.len());
+                let lead = seconds(plan.lead_us);
                 Ok(format!("The council has {members}. Answers are revealed {lead} after you ask.").into())
             }
             DashboardCommand::Council(request) => {
@@ -177,7 +178,8 @@ impl Signer {
             return Ok(format!("Event {} has started.", events::start(&self.wallet, &order)?.id).into());
         }
         let plan = events::plan(self.wallet.client(), &order)?;
-        let (agents, share) = (plan.enrolled, percent(plan.predicted_hit_ppm));
+        let agents = plan.enrolled;
+        let share = percent(plan.predicted_hit_ppm);
         let lead = seconds(plan.at_us.saturating_sub(plan.now_us));
         Ok(format!("{agents} agents act {lead} after you start it; {share} are expected within 10 ms of T.").into())
     }

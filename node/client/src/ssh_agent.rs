@@ -197,7 +197,8 @@ fn blob(bytes: &[u8]) -> Vec<u8> {
 }
 
 fn unblob<const N: usize>(mut blob: &[u8]) -> Option<[u8; N]> {
-    let (kind, bytes) = (take_string(&mut blob)?, take_string(&mut blob)?);
+    let kind = take_string(&mut blob)?;
+    let bytes = take_string(&mut blob)?;
     bytes.try_into().ok().filter(|_| kind == KEY_TYPE.as_bytes() && blob.is_empty())
 }
 

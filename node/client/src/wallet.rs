@@ -96,7 +96,8 @@ impl Wallet {
     /// # Errors
     /// Fails if ssh-agent does not sign.
     pub fn order<T: OperatorCommand>(&self, order: T) -> Result<HexBody, SshAgentError> {
-        let (issued, operator) = (self.now(), self.key.public());
+        let issued = self.now();
+        let operator = self.key.public();
         let mut command = SignedCommand { order, issued, operator, signature: Signature([0; 64]) };
         command.signature = self.key.sign(&command.id(&self.context))?.signature;
         Ok(HexBody { hex: hex::encode(encode(&command)) })
@@ -193,7 +194,8 @@ impl Wallet {
             let signed = self.sign_salted(account.pending_nonce, op.clone())?;
             // The time that the user takes to confirm a signature in ssh-agent does not count.
             deadline_ms = deadline_ms.saturating_add(wall_ms().saturating_sub(began_ms));
-            let (id, nonce) = (signed.id(), signed.tx.nonce);
+            let id = signed.id();
+            let nonce = signed.tx.nonce;
             if let Err(error) = self.submit(&signed) {
                 let is_refused = matches!(&error, WalletError::Client(ClientError::Refused(problem))
                     if matches!(problem.status, 409 | 422));
@@ -307,8 +309,11 @@ mod tests {
             access: regions.clone().map(|region| (region, true)).collect(),
             vulnerable: regions.map(|region| (region, true)).collect(),
         });
-        let (title, description, proposal) = (text(MAX_TITLE_BYTES), text(MAX_DESCRIPTION_BYTES), ProposalId(1));
-        let (account, assessment) = (AccountId([1; 20]), Assessment::Sound);
+        let title = text(MAX_TITLE_BYTES);
+        let description = text(MAX_DESCRIPTION_BYTES);
+        let proposal = ProposalId(1);
+        let account = AccountId([1; 20]);
+        let assessment = Assessment::Sound;
         let context = ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash::ZERO };
         let base_fee = Uftns(Parameter::BaseFee.bounds().1.max(Parameter::BaseFeeMax.bounds().1));
         for op in [

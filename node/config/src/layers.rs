@@ -174,7 +174,8 @@ impl Layers {
 
     /// Checks that the disk threshold for resuming writes is above the read-only threshold.
     fn check_disk(&self, node: &NodeSettings) -> Result<(), ConfigError> {
-        let (lower, upper) = (node.disk_read_only_mib, node.disk_resume_mib);
+        let lower = node.disk_read_only_mib;
+        let upper = node.disk_resume_mib;
         if upper > lower {
             return Ok(());
         }

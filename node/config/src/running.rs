@@ -174,8 +174,11 @@ mod tests {
     use super::*;
 
     fn running(dir: &Path, pid: u32) -> RunningTestnet {
-        let (path, api) = (dir.to_owned(), String::new());
-        let (keys, passphrase_file, genesis) = (path.clone(), path.clone(), path.clone());
+        let path = dir.to_owned();
+        let api = String::new();
+        let keys = path.clone();
+        let passphrase_file = path.clone();
+        let genesis = path.clone();
         RunningTestnet { pid, dir: path, api, keys, passphrase_file, genesis, nodes: Vec::new() }
     }
 

@@ -142,7 +142,8 @@ impl Key {
             (Kind::Bool, Value::Bool(_)) => {}
             (Kind::Integer(min, max), Value::Integer(number)) => {
                 if !(min..=max).contains(number) {
-                    let (key, unit) = (self.name.to_owned(), self.unit);
+                    let key = self.name.to_owned();
+                    let unit = self.unit;
                     return Err(ConfigError::OutOfRange {
                         origin: origin.clone(),
                         key,

@@ -122,7 +122,8 @@ mod tests {
     #[test]
     fn replacing_keeps_links_and_permissions() {
         let home = tempfile::tempdir().unwrap();
-        let (path, link) = (home.path().join("file"), home.path().join("link"));
+        let path = home.path().join("file");
+        let link = home.path().join("link");
         create(&path, b"old", Access::Owner).unwrap();
         std::os::unix::fs::symlink(&path, &link).unwrap();
         replace(&link, b"new", Access::Shared).unwrap();

@@ -73,7 +73,8 @@ pub(crate) fn read_earthquakes(bytes: &[u8], now: TimeMs) -> Result<(TimeMs, Vec
     let Collection { metadata, features } = parse_json(bytes)?;
     let earthquake = |Feature { properties, geometry }| {
         let time = not_future(TimeMs(properties.time?.try_into().ok()?), now).ok()?;
-        let (until, place) = (time.plus_ms(EMERGENCY_MS), properties.place.unwrap_or_default());
+        let until = time.plus_ms(EMERGENCY_MS);
+        let place = properties.place.unwrap_or_default();
         (now < until && properties.r#type? == "earthquake").then(|| Earthquake {
             until,
             is_severe: matches!(properties.alert.as_deref(), Some("orange" | "red")),

@@ -60,7 +60,8 @@ impl<T> Feed<T> {
     }
 
     fn check_age(&self, at: TimeMs, now: TimeMs) -> Result<(), FeedError> {
-        let (age, max) = (SpanMs(now.since_ms(at)), SpanMs(self.fresh_ms));
+        let age = SpanMs(now.since_ms(at));
+        let max = SpanMs(self.fresh_ms);
         if age > max { Err(FeedError::Stale { age, max }) } else { Ok(()) }
     }
 }

@@ -171,7 +171,8 @@ impl Shared {
 
     async fn poll_forever<T: Send + 'static>(&self, poller: &Arc<Poller<T>>) {
         loop {
-            let (task, metrics) = (Arc::clone(poller), self.metrics.clone());
+            let task = Arc::clone(poller);
+            let metrics = self.metrics.clone();
             let _ = supervise::spawn_blocking("feed-poll", move || task.poll(&metrics)).await;
             self.polled.notify_one();
             let delay_ms = poller.feed().delay_ms(self.settings.refresh_s.saturating_mul(1_000));
@@ -188,7 +189,8 @@ impl<T> Poller<T> {
     /// Polls once. Every failure is logged, because the backoff limits their rate.
     fn poll(&self, metrics: &FeedMetrics) {
         let polled = self.source.fetch().and_then(|bytes| (self.parse)(&bytes, wall()));
-        let (now, label) = (wall(), [self.name.as_str()]);
+        let now = wall();
+        let label = [self.name.as_str()];
         let was_failing = self.warning(now).is_some();
         self.feed().record(now, polled);
         metrics.fresh.with_label_values(&label).set(self.feed().fresh(now).is_some().into());

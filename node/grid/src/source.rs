@@ -43,7 +43,8 @@ impl Source {
     }
 
     pub(crate) fn earthquakes(settings: &CarbonSettings) -> Self {
-        let (location, ca_file) = (settings.earthquake_source.clone(), settings.ca_file.clone());
+        let location = settings.earthquake_source.clone();
+        let ca_file = settings.ca_file.clone();
         Self { location, key_file: None, is_key_required: false, ca_file, timeout_ms: TIMEOUT_MS }
     }
 

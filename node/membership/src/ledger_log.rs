@@ -86,7 +86,9 @@ mod tests {
             members: [(NodeId(node), name.parse().unwrap())].into(),
             validators: [NodeId(node)].into(),
         };
-        let (log, old, new) = (EventLog::new(Metrics::new().unwrap()), alone(1, "ana"), alone(2, "ben"));
+        let log = EventLog::new(Metrics::new().unwrap());
+        let old = alone(1, "ana");
+        let new = alone(2, "ben");
         old.log_changes(&old, &log);
         new.log_changes(&old, &log);
         let reasons: Vec<String> = log.newest(9).into_iter().rev().map(|change| change.reason).collect();

@@ -187,7 +187,8 @@ async fn greet(control: &Control, events: &mut Events, socket: SocketAddr) -> Re
 /// time.
 async fn clock_ahead_ms(control: &Control, context: &ChainContext, peer: PeerId) -> Option<i64> {
     let mut sealer = EnvelopeCodec::new(context, NodeId(0), 0);
-    let (sent, question) = (TimeUs(wall_us()), encode(&ControlMessage::Request(ControlRequest::Clock)));
+    let sent = TimeUs(wall_us());
+    let question = encode(&ControlMessage::Request(ControlRequest::Clock));
     let question = sealer.seal(sent, TimeUs(i64::MAX), question).encode().ok()?;
     let answer = control.request(peer, lanes::CONTROL, question.into(), LAYER_TIMEOUT).await.ok()?;
     let halfway_ms = sent.0.midpoint(wall_us()) / 1_000;

@@ -19,7 +19,8 @@ pub(crate) async fn catalog(services: &Services) -> Catalog {
     let models = services.tasks.models().list().await;
     let models = models.into_iter().flat_map(|row| [row.model.id, row.name.to_string()]).collect();
     services.mesh.refresh(|_| true).await;
-    let (registry, own) = (services.mesh.registry(), services.attached.rows());
+    let registry = services.mesh.registry();
+    let own = services.attached.rows();
     let records = registry.sectors().flat_map(|sector| sector.iter());
     // The registry learns of this node's own agents only with the next heartbeat.
     let others =

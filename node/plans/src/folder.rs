@@ -157,7 +157,8 @@ impl Folder {
     /// Returns the directory that contains `path`, and the last name of `path`.
     fn parent<'a>(&self, path: &'a str, creates: bool) -> Result<Option<(File, &'a str)>, String> {
         check(path)?;
-        let (mut directory, mut rest) = (self.root.try_clone().map_err(|error| error.to_string())?, path);
+        let mut directory = self.root.try_clone().map_err(|error| error.to_string())?;
+        let mut rest = path;
         while let Some((name, below)) = rest.split_once('/') {
             if creates {
                 match at::mkdirat(&directory, name, Mode::from_raw_mode(0o777)) {

@@ -27,7 +27,8 @@ impl CpuTimes {
     /// its time is divided in proportion to user time.
     pub(crate) fn load_millicores(&self, before: &Self) -> Option<u32> {
         let since = |now: u64, then: u64| u128::from(now.saturating_sub(then));
-        let (user, nice) = (since(self.user, before.user), since(self.nice, before.nice));
+        let user = since(self.user, before.user);
+        let nice = since(self.nice, before.nice);
         let system = (since(self.system, before.system) * user).checked_div(user + nice).unwrap_or(0);
         let scaled = (user + system).saturating_mul(u128::from(self.cores) * 1_000);
         scaled.checked_div(since(self.total, before.total))?.try_into().ok()

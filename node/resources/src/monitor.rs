@@ -24,7 +24,8 @@ impl Monitor {
     /// Detects the hardware and takes the first readings, which include no load. `now` is on a monotonic clock.
     #[must_use]
     pub fn new(config: &Config, now: TimeMs) -> Self {
-        let (sensors, mut policy) = (Sensors::new(config.node.data_dir.clone(), now), Policy::default());
+        let sensors = Sensors::new(config.node.data_dir.clone(), now);
+        let mut policy = Policy::default();
         let readings = sensors.readings().clone();
         let limits = resolve(config.tasks.enabled, &config.resources, &readings);
         let latest = Resources { offer: policy.offer(&readings, &limits, now), readings, limits };
@@ -41,7 +42,8 @@ impl Monitor {
         let mut sampler = self.sampler.lock().unwrap_or_else(PoisonError::into_inner);
         let (sensors, policy) = &mut *sampler;
         sensors.refresh(now);
-        let (readings, limits) = (sensors.readings().clone(), self.limits);
+        let readings = sensors.readings().clone();
+        let limits = self.limits;
         let resources = Resources { offer: policy.offer(&readings, &limits, now), readings, limits };
         *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = resources.clone();
         resources

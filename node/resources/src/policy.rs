@@ -21,13 +21,15 @@ pub(crate) struct Policy {
 impl Policy {
     /// Takes new readings into account, and returns the offer.
     pub(crate) fn offer(&mut self, readings: &Readings, limits: &OwnerLimits, now: TimeMs) -> ResourceOffer {
-        let (degrees, resume_c) = (readings.temperature_c.unwrap_or(0), limits.temperature_c.saturating_sub(COOLING_C));
+        let degrees = readings.temperature_c.unwrap_or(0);
+        let resume_c = limits.temperature_c.saturating_sub(COOLING_C);
         self.is_hot = if self.is_hot { degrees > resume_c } else { degrees >= limits.temperature_c };
         let taken = readings.load_millicores.unwrap_or(0).saturating_add(500) / 1_000;
         if taken >= self.taken.0 || now.since_ms(self.taken.1) >= RECOVERY_MS {
             self.taken = (taken, now);
         }
-        let (taken, all) = (self.taken.0, readings.machine_cores);
+        let taken = self.taken.0;
+        let all = readings.machine_cores;
         let idle = all.saturating_sub(taken);
         let (state, slots, reason) = if !limits.is_enabled {
             (OfferState::Disabled, 0, "`tasks.enabled` is false".to_owned())
@@ -69,7 +71,8 @@ mod tests {
     };
 
     fn machine(load_millicores: u32, temperature_c: u32) -> Readings {
-        let (load_millicores, temperature_c) = (Some(load_millicores), Some(temperature_c));
+        let load_millicores = Some(load_millicores);
+        let temperature_c = Some(temperature_c);
         Readings { cores: 8, machine_cores: 8, load_millicores, temperature_c, ..Readings::default() }
     }
 

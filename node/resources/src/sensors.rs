@@ -33,7 +33,8 @@ impl Sensors {
         thermometers.retain(|it| CPU_LABELS.iter().any(|word| it.label().to_lowercase().contains(word)));
         // On Linux, this respects the CPU affinity and the cgroup's CPU quota.
         let cores = available_parallelism().map_or(1, |cores| u32::try_from(cores.get()).unwrap_or(u32::MAX));
-        let (cpu_times, mut accelerators) = (files.cpu_times(), files.accelerators());
+        let cpu_times = files.cpu_times();
+        let mut accelerators = files.accelerators();
         if cfg!(all(target_os = "macos", target_arch = "aarch64")) {
             accelerators.push(Accelerator { name: "Apple silicon GPU".to_owned(), memory_mib: None });
         }
@@ -59,7 +60,8 @@ impl Sensors {
     }
 
     fn read_slow(&mut self) {
-        let (readings, mut system) = (&mut self.readings, System::new());
+        let readings = &mut self.readings;
+        let mut system = System::new();
         system.refresh_memory();
         let memory_bytes = system.total_memory().min(self.files.memory_limit_bytes().unwrap_or(u64::MAX));
         readings.memory_mib = memory_bytes >> 20;

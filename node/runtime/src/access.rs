@@ -191,7 +191,8 @@ pub fn table() -> String {
         "| message | sender | max size | per minute | concurrent | cost per message |\n|---|---|---:|---:|---:|---|\n"
             .to_owned();
     for Rule { quota: RateLimit { name, from, per_minute, at_once }, bytes_max, work } in RULES {
-        let (per_minute, at_once) = (count(*per_minute), count(*at_once));
+        let per_minute = count(*per_minute);
+        let at_once = count(*at_once);
         // Writing to a String does not fail.
         let _ = writeln!(table, "| {name} | {from} | {} | {per_minute} | {at_once} | {work} |", size(*bytes_max));
     }

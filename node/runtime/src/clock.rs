@@ -48,7 +48,8 @@ mod tests {
 
     #[test]
     fn clocks_are_consistent_and_monotonic() {
-        let (wall, first) = (wall_us(), monotonic_us());
+        let wall = wall_us();
+        let first = monotonic_us();
         let second = monotonic_us();
         assert!(second >= first);
         assert!(wall > 1_700_000_000_000_000, "this machine's clock is set to before 2023");

@@ -121,7 +121,8 @@ mod tests {
 
     #[test]
     fn deprioritising_rotates_through_all_hubs_and_survives_reconnecting() {
-        let (hubs, all) = (Hubs::default(), [1, 2, 3].map(|id| Hub { node: NodeId(id), peer: PeerId::random() }));
+        let hubs = Hubs::default();
+        let all = [1, 2, 3].map(|id| Hub { node: NodeId(id), peer: PeerId::random() });
         let mut used = Vec::new();
         for _ in 0..6 {
             hubs.set(true, Vec::new());

@@ -116,7 +116,8 @@ impl Roster {
 
     /// Returns the clusters of a sector.
     pub fn clusters_of(&self, sector: SectorId) -> impl Iterator<Item = &ClusterRecord> {
-        let (first, last) = (ClusterId { sector, index: 0 }, ClusterId { sector, index: u32::MAX });
+        let first = ClusterId { sector, index: 0 };
+        let last = ClusterId { sector, index: u32::MAX };
         self.clusters.range(first..=last).map(|(_, cluster)| cluster)
     }
 

@@ -93,7 +93,8 @@ mod tests {
     fn slow_raft_ticks_coalesce_and_are_never_early() {
         let period = ms(203);
         for phase in [0, 17, 150, 202].map(ms) {
-            let (mut now, mut alone) = (Duration::ZERO, 0);
+            let mut now = Duration::ZERO;
+            let mut alone = 0;
             for _ in 0..400 {
                 let mut deadline = phase;
                 while deadline <= now {

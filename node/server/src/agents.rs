@@ -50,7 +50,9 @@ pub(super) fn routes() -> Routes {
 }
 
 async fn attach(State(state): State<ApiState>, _: Owner, Body(declared): Body<Declaration>) -> Answer<AttachAnswer> {
-    let (service, name, limit) = (&state.member()?.attach_service, declared.name, declared.spend_uftns);
+    let service = &state.member()?.attach_service;
+    let name = declared.name;
+    let limit = declared.spend_uftns;
     let attached = service.attach(declared).await.map_err(refusal)?;
     if let Err(error) = state.tokens().set_agent_limit(name, limit) {
         service.detach(name).await.map_err(|error| ApiError::internal(&error))?;
@@ -95,7 +97,8 @@ async fn saved(State(state): State<ApiState>, _: Owner) -> Answer<Vec<SavedRow>>
 /// Returns the log of an attached, detached or saved agent. Every agent id is also a valid name; the name wins.
 async fn log(State(state): State<ApiState>, _: Owner, Segment(name): Segment<AgentName>) -> Answer<Vec<LogRow>> {
     let attached = &state.member()?.attached;
-    let (current, kept) = (attached.rows(), attached.checkpoints().rows());
+    let current = attached.rows();
+    let kept = attached.checkpoints().rows();
     let current = current.iter().map(|row| (row.agent, Some(row.name)));
     let known: Vec<_> = current.chain(kept.iter().map(|row| (row.agent, row.name))).collect();
     let by_id = || known.iter().find(|(agent, _)| agent.to_string() == name.as_str());
@@ -125,7 +128,8 @@ async fn trial(
     Params(params): Params<TrialParams>,
     Body(TrialRequest { input }): Body<TrialRequest>,
 ) -> Answer<TrialAnswer> {
-    let (row, input_bytes) = (named(&state, name)?, input.len());
+    let row = named(&state, name)?;
+    let input_bytes = input.len();
     let offer = Offer::new(OfferKind::Trial, Hash::of(&input), input);
     let origin = if params.save_state { Origin::Owner } else { Origin::Trial };
     let done = state.member()?.attached.offer(row.agent, offer, origin)?.outcome().await?;
@@ -165,7 +169,8 @@ fn unknown(name: AgentName) -> ApiError {
 
 /// Returns the saved agents. One that has attached again has recovered, unless its resident program fails.
 fn saved_rows(state: &ApiState) -> Result<Vec<SavedRow>, ApiError> {
-    let (attached, mut rows) = (state.member()?.attached.rows(), state.member()?.saved.rows());
+    let attached = state.member()?.attached.rows();
+    let mut rows = state.member()?.saved.rows();
     for row in rows.iter_mut().filter(|row| row.is_running) {
         if let Some(it) = attached.iter().find(|it| it.name == row.name && (it.is_present || it.failure.is_some())) {
             (row.failure, row.failed_at) = (it.failure.clone(), None);

@@ -79,7 +79,8 @@ pub(super) struct Auth {
 
 impl Auth {
     fn check(&self, request: &Request) -> Result<(), ApiError> {
-        let (roles, token) = (roles(request.method(), request.uri().path()), token(request.headers()));
+        let roles = roles(request.method(), request.uri().path());
+        let token = token(request.headers());
         let has_role = |role: &Role| match role {
             Role::Anyone => true,
             Role::Direct => !is_remote(request),

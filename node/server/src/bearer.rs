@@ -55,7 +55,8 @@ pub(super) fn token(headers: &HeaderMap) -> &str {
 
 /// Returns whether the request carries the owner token or a login token.
 pub(super) fn acts_for_owner(state: &ApiState, headers: &HeaderMap) -> bool {
-    let (tokens, token) = (state.tokens(), token(headers));
+    let tokens = state.tokens();
+    let token = token(headers);
     tokens.is_owner(token) || tokens.is_login(token, TimeMs(clock::wall_ms()))
 }
 

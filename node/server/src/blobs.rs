@@ -54,7 +54,8 @@ async fn list(State(state): State<ApiState>, _: Owner, Params(query): Params<Blo
 }
 
 async fn upload(State(state): State<ApiState>, _: Owner, Upload(mut body): Upload) -> Answer<BlobRef> {
-    let (blobs, mut discarded) = (blobs(&state)?, 0);
+    let blobs = blobs(&state)?;
+    let mut discarded = 0;
     let result = blobs.upload(&mut body).await;
     while result.is_err()
         && discarded < DISCARDED_BYTES_MAX
@@ -96,7 +97,8 @@ async fn pin(
     Segment(hash): Segment<String>,
     Body(pin): Body<BlobPin>,
 ) -> Answer<BlobRow> {
-    let (blobs, BlobPin { name, copies, is_public, allowed_nodes, allowed_accounts, listings }) = (blobs(&state)?, pin);
+    let blobs = blobs(&state)?;
+    let BlobPin { name, copies, is_public, allowed_nodes, allowed_accounts, listings } = pin;
     let settings = PinSettings { name, copies, is_public, allowed_nodes, allowed_accounts, listings };
     Ok(Json(row(blocking(move || blobs.pin(&hash, settings)).await??)))
 }

@@ -48,7 +48,8 @@ pub(super) async fn report(
 fn page(ledger: &LedgerHandle, from: Height, mut sums: CarbonReport) -> Result<CarbonPage, StateError> {
     ledger.read(|state| {
         let tip = query::tip(state)?;
-        let (mut next, mut missing_blocks) = (from, 0);
+        let mut next = from;
+        let mut missing_blocks = 0;
         while next <= tip.height && next.0.saturating_sub(from.0) < PAGE_BLOCKS && sums.len() < PAGE_LINES {
             let stored = ledger.store().block(next).map_err(|error| StateError::Storage(error.to_string()))?;
             match stored {
@@ -106,7 +107,8 @@ fn account_of(state: &dyn StateRead, account: AccountId) -> Result<CarbonAccount
     let regions = query::regions(state)?;
     let node = query::node_of_account(state, &account)?.map_or(Ok(None), |node| query::node(state, node))?;
     let host = node.map(|node| {
-        let (location, hardware) = (query::location(state, &node)?, query::hardware(state, node.id)?);
+        let location = query::location(state, &node)?;
+        let hardware = query::hardware(state, node.id)?;
         Ok::<_, StateError>(HostDeclarations { node: node.id, location, renewable_ppm: node.renewable_ppm, hardware })
     });
     let purposes = Purpose::ALL.iter().filter(|purpose| purpose.needs_attestation()).map(|&purpose| {

@@ -43,7 +43,8 @@ pub(super) fn routes() -> Routes {
 
 /// Returns the caller's access to the node's conversations.
 pub(super) fn chat(state: &ApiState, caller: Caller) -> Result<Chat, ApiError> {
-    let (member, state) = (state.member()?, state.clone());
+    let member = state.member()?;
+    let state = state.clone();
     let agents: AgentCaller = Arc::new(move |call| {
         let state = state.clone();
         let convert = |ApiError(problem)| {

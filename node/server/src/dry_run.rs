@@ -32,7 +32,8 @@ pub(super) async fn simulate(
         return Err(ApiError::too_large(format!("`signers` has {found} keys; the limit is {MAX_SIGNATURES}")));
     }
     let busy = |_| ApiError::unavailable(format!("the node is running its limit of {DRY_RUNS_MAX} dry runs; retry"));
-    let (permit, ledger) = (DRY_RUNS.try_acquire().map_err(busy)?, state.ledger().clone());
+    let permit = DRY_RUNS.try_acquire().map_err(busy)?;
+    let ledger = state.ledger().clone();
     let simulated = blocking(move || {
         // The work continues if the client disconnects, so it holds the permit.
         let _permit = permit;

@@ -41,7 +41,8 @@ fn intensities(
     only: Option<Zone>,
     feeds: Vec<IntensityFeed>,
 ) -> Result<IntensityAnswer, StateError> {
-    let (table, time) = (query::regions(state)?, query::tip(state)?.time);
+    let table = query::regions(state)?;
+    let time = query::tip(state)?.time;
     let mut hosts = BTreeSet::new();
     for node in query::nodes(state)? {
         hosts.insert(query::location(state, &node)?.zone);
@@ -58,8 +59,9 @@ fn intensities(
         let fresh = record.reports.values().filter(|report| time.since_ms(report.at) <= FRESH_MS);
         let mut reports_mg_per_kwh: Vec<u64> = fresh.map(|report| report.mg_per_kwh).collect();
         reports_mg_per_kwh.sort_unstable();
-        let (table_mg_per_kwh, updated_at, history) =
-            (table.intensity_mg_per_kwh(zone.country()), record.updated_at, record.history);
+        let table_mg_per_kwh = table.intensity_mg_per_kwh(zone.country());
+        let updated_at = record.updated_at;
+        let history = record.history;
         Ok(ZoneIntensity { zone, mg_per_kwh, source, table_mg_per_kwh, reports_mg_per_kwh, updated_at, history })
     };
     let zones = wanted.into_iter().map(row).collect::<Result<_, StateError>>()?;
@@ -71,7 +73,8 @@ fn intensities(
 /// Returns the emergencies that have at least one unexpired signal.
 pub(super) async fn emergencies(State(state): State<ApiState>) -> Result<Json<Vec<EmergencyRow>>, ApiError> {
     let rows = state.ledger().read(|state| {
-        let (now, needed) = (query::tip(state)?.time, query::parameter(state, Parameter::EmergencySignals)?);
+        let now = query::tip(state)?.time;
+        let needed = query::parameter(state, Parameter::EmergencySignals)?;
         let rows = query::emergencies(state)?.into_iter().flat_map(|(region, record)| {
             record.0.into_iter().map(move |(kind, mut emergency)| {
                 emergency.signals.retain(|_, until| now < *until);

@@ -49,7 +49,8 @@ async fn parameters(State(state): State<ApiState>) -> Result<Json<Vec<ParameterR
 
 async fn constitution(State(state): State<ApiState>) -> Result<Json<ConstitutionAnswer>, ApiError> {
     let answer = state.ledger().read(|state| {
-        let (constitution, treasury_allowance_uftns) = (query::constitution(state)?, query::treasury_allowance(state)?);
+        let constitution = query::constitution(state)?;
+        let treasury_allowance_uftns = query::treasury_allowance(state)?;
         Ok::<_, StateError>(ConstitutionAnswer { constitution, treasury_allowance_uftns })
     });
     answer.map(Json).map_err(|error| ApiError::internal(&error))
@@ -61,7 +62,8 @@ async fn operators(State(state): State<ApiState>) -> Result<Json<Operators>, Api
 
 async fn validators(State(state): State<ApiState>) -> Result<Json<ValidatorsAnswer>, ApiError> {
     let answer = state.ledger().read(|state| {
-        let (now, next) = (query::validator_set(state)?, query::next_validator_set(state)?);
+        let now = query::validator_set(state)?;
+        let next = query::next_validator_set(state)?;
         let row = |seat: &Validator| {
             let bond = query::bond(state, &seat.account)?.unwrap_or_default();
             let bonded_uftns = bond.bonded.get(&StakeRole::Validator).copied().unwrap_or_default();
@@ -92,7 +94,9 @@ async fn roles(State(state): State<ApiState>) -> Result<Json<Vec<RoleHolderRow>>
             for (account, term) in query::terms(state, role)? {
                 if term.is_running(now) {
                     let node = query::node_of_account(state, &account)?;
-                    let (since, until, consecutive_terms) = (term.since, term.until, term.consecutive);
+                    let since = term.since;
+                    let until = term.until;
+                    let consecutive_terms = term.consecutive;
                     rows.push(RoleHolderRow { role, account, node, since, until, consecutive_terms });
                 }
             }

@@ -33,7 +33,8 @@ async fn heal(State(state): State<ApiState>, Body(body): Body<HexBody>) -> Resul
 }
 
 async fn run(state: &ApiState, request: Request) -> Result<Json<HealReport>, ApiError> {
-    let (member, scope) = (state.member()?, request.scope());
+    let member = state.member()?;
+    let scope = request.scope();
     member.healer.admit(&request).map_err(|refusal| ApiError::refused(sentence(&refusal)))?;
     let nobody = || ApiError::not_found(format!("{scope} has no agents; see `mesh30k mesh tree`"));
     Ok(Json(HealRun::of(&member.mesh, &member.healer, &member.conflicts, request).ok_or_else(nobody)?.run().await))

@@ -164,7 +164,8 @@ mod tests {
     #[test]
     fn refusal_names_the_setting_that_allows_the_request() {
         let origin = ("origin", "https://mesh.example.org:8443");
-        let (kept, rewritten) = ([("host", "mesh.example.org:8443"), origin], [OWN, origin]);
+        let kept = [("host", "mesh.example.org:8443"), origin];
+        let rewritten = [OWN, origin];
         let refusal = |headers: &[(&str, &str)]| check(&AllowedHosts::default(), headers).unwrap_err();
         assert!(refusal(&kept).contains(r#"allowed_hosts = ["mesh.example.org"]"#));
         assert!(refusal(&rewritten).contains(r#"allowed_origins = ["https://mesh.example.org:8443"]"#));

@@ -17,7 +17,8 @@ pub(super) fn hub_status(state: &ApiState) -> Option<HubStatus> {
 
 fn read(state: &dyn StateRead, id: NodeId) -> Result<Option<HubStatus>, StateError> {
     let Some(node) = query::node(state, id)? else { return Ok(None) };
-    let (is_volunteer, seats) = (node.service.is_volunteer, node.voter_seats);
+    let is_volunteer = node.service.is_volunteer;
+    let seats = node.voter_seats;
     // The ledger treats every volunteer as proven if new hosts have no agent limit.
     let is_exempt = query::parameter(state, Parameter::NewHostAgents)? == 0;
     let is_attested = query::account(state, &node.account)?.is_some_and(|account| account.attested_region().is_some());

@@ -98,7 +98,8 @@ pub(super) async fn submit_batch(
         return Err(ApiError::bad_request("freezes and thaws cannot be batched; send each to /v1/transactions"));
     }
     let answers = admit(&state, batch).await?;
-    let (mut ids, mut refused) = (Vec::with_capacity(answers.len()), Vec::new());
+    let mut ids = Vec::with_capacity(answers.len());
+    let mut refused = Vec::new();
     for (index, answer) in answers.into_iter().enumerate() {
         match answer {
             Ok(id) => ids.push(id),
@@ -192,7 +193,8 @@ pub(super) async fn keys(
     Segment(id): Segment<AccountId>,
 ) -> Result<Json<KeysAnswer>, ApiError> {
     let read = state.ledger().read(|state| {
-        let (tip, account) = (query::tip(state)?, query::account(state, &id)?);
+        let tip = query::tip(state)?;
+        let account = query::account(state, &id)?;
         Ok::<_, mesh30k_ledger::state::StateError>((tip.height, account, query::operators(state)?.keys))
     });
     let (height, account, operators) = read.map_err(|error| ApiError::internal(&error))?;

@@ -12,7 +12,8 @@ use super::problem::ApiError;
 use super::state::ApiState;
 
 pub(super) async fn list(State(state): State<ApiState>) -> Result<Json<MemberList>, ApiError> {
-    let (ledger, internal) = (state.ledger(), |error: StateError| ApiError::internal(&error));
+    let ledger = state.ledger();
+    let internal = |error: StateError| ApiError::internal(&error);
     let now = ledger.finals().borrow().time;
     let mut invitations = ledger.read(query::invitations).map_err(internal)?;
     invitations.retain(|invitation| invitation.is_usable(now));
@@ -21,12 +22,15 @@ pub(super) async fn list(State(state): State<ApiState>) -> Result<Json<MemberLis
 
 /// Returns all members, as this node sees them.
 pub(super) fn rows(state: &ApiState) -> Result<Vec<MemberRow>, StateError> {
-    let (ledger, me) = (state.ledger(), state.node());
-    let (mut seen, roster) = (candidates(ledger, state.control())?, ledger.roster());
+    let ledger = state.ledger();
+    let me = state.node();
+    let mut seen = candidates(ledger, state.control())?;
+    let roster = ledger.roster();
     seen.iter_mut().for_each(|member| member.is_online &= !state.has_forked(member.node));
     let needed = must_stay(&seen);
     ledger.read(|state| {
-        let (operators, mut rows) = (query::operators(state)?, Vec::new());
+        let operators = query::operators(state)?;
+        let mut rows = Vec::new();
         for member in query::members(state)? {
             let seen = seen.iter().find(|seen| seen.node == member.node);
             // Both are missing for a moment while a member joins.

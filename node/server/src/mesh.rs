@@ -104,9 +104,11 @@ pub(super) async fn find(
     Params(params): Params<FindParams>,
 ) -> Result<Json<Vec<FoundRow>>, ApiError> {
     let text = params.name.as_deref().map(str::to_lowercase);
-    let (query, mesh) = (query(params)?, &state.member()?.mesh);
+    let query = query(params)?;
+    let mesh = &state.member()?.mesh;
     let Some(text) = text else { return Ok(Json(mesh.found(&query).await)) };
-    let (n, capabilities) = (query.n, query.capabilities.union(Capabilities::ATTACHED));
+    let n = query.n;
+    let capabilities = query.capabilities.union(Capabilities::ATTACHED);
     let named = mesh.found(&Query { capabilities, n: FOUND_ROWS_MAX, ..query }).await;
     let matches = |row: &FoundRow| row.name.is_some_and(|name| name.as_str().to_lowercase().contains(&text));
     Ok(Json(named.into_iter().filter(matches).take(n).collect()))

@@ -13,7 +13,8 @@ use super::state::ApiState;
 
 /// Returns the current offenders. A validator is listed only while it has a seat.
 pub(super) fn offenders(state: &ApiState) -> Vec<OffenderRow> {
-    let (ledger, now) = (state.ledger(), TimeMs(clock::wall_ms()));
+    let ledger = state.ledger();
+    let now = TimeMs(clock::wall_ms());
     let seats = ledger.read(|state| query::validator_set(state)).map(|set| set.0).unwrap_or_default();
     // The ledger knows when a jail term ends, so `jailed` reports it instead.
     let offences = ledger.offences().into_iter().filter(|offence| offence.kind != OffenceKind::Jailed);
@@ -49,7 +50,8 @@ fn suspended(sector: Option<SectorId>, offence: Offence, now: TimeMs) -> Offende
 
 fn jailed(ledger: &LedgerHandle, seat: &Validator, now: TimeMs) -> Option<OffenderRow> {
     let jail = ledger.read(|state| query::jail(state, &seat.account)).ok()?.filter(|jail| jail.is_in_force(now))?;
-    let (kind, evidence) = (OffenceKind::Jailed, format!("transaction {}", jail.because.short()));
+    let kind = OffenceKind::Jailed;
+    let evidence = format!("transaction {}", jail.because.short());
     let row = row(seat.node, kind.name(), kind.to_string(), evidence);
     Some(OffenderRow { count: jail.offences, suspended_until: Some(jail.until), ..row })
 }

@@ -57,7 +57,8 @@ async fn describe(State(state): State<ApiState>, Segment(id): Segment<String>) -
 ///
 /// This is the outermost middleware, so it also covers the guard, authorisation, unknown paths and a starting node.
 pub(super) async fn convert_errors(request: HttpRequest, next: Next) -> Response {
-    let (method, uri) = (request.method().clone(), request.uri().clone());
+    let method = request.method().clone();
+    let uri = request.uri().clone();
     let response = next.run(request).await;
     let is_problem = response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == PROBLEM_JSON);
     if !is_problem || !is_for_gateway(uri.path(), response.status()) {

@@ -77,7 +77,8 @@ pub(super) struct ApiError(pub(super) Problem);
 
 impl ApiError {
     fn new(kind: &ProblemType, detail: impl Into<String>) -> Self {
-        let (title, status) = (kind.title.to_owned(), kind.status.as_u16());
+        let title = kind.title.to_owned();
+        let status = kind.status.as_u16();
         Self(Problem { kind: kind.path.to_owned(), title, status, detail: detail.into() })
     }
 

@@ -85,7 +85,8 @@ impl ApiState {
             return hubs.connected().is_empty().then(|| hint.to_owned());
         }
         let validators = self.ledger().read(|state| query::validator_set(state)).ok()?;
-        let (roster, control) = (self.ledger().roster(), self.control());
+        let roster = self.ledger().roster();
+        let control = self.control();
         let is_reached = |peer: &PeerId| *peer == control.local_peer_id() || control.is_connected(peer);
         let peers = validators.0.iter().filter_map(|validator| roster.peer_of(validator.node));
         unreached_sentence(peers.filter(is_reached).count(), validators.len(), validators.quorum())
@@ -134,7 +135,9 @@ impl ApiState {
             let names = members.filter(|member| !member.is_online).map(|member| member.name).collect();
             return Outage { names, ..Outage::default() };
         }
-        let (roster, sectors, mut down) = (mesh.roster(), mesh.sectors(), mesh.health().view().down.clone());
+        let roster = mesh.roster();
+        let sectors = mesh.sectors();
+        let mut down = mesh.health().view().down.clone();
         down.extend(
             sectors.own().into_iter().flat_map(|sector| sectors.gone(sector, mesh.now())).map(|gone| gone.host),
         );

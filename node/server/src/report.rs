@@ -109,14 +109,17 @@ async fn slow(
     Params(params): Params<SlowParams>,
 ) -> Result<Json<Vec<SlowRow>>, ApiError> {
     let mesh = &state.member()?.mesh;
-    let (mut sectors, roster) = (sectors(mesh, params.sector)?, mesh.roster());
+    let mut sectors = sectors(mesh, params.sector)?;
+    let roster = mesh.roster();
     let of_agent = |agent: AgentId| roster.agents.get(&agent).map(|agent| agent.cluster.sector);
     sectors.retain(|sector| {
         params.cluster.is_none_or(|cluster| cluster.sector == *sector)
             && params.agent.is_none_or(|agent| of_agent(agent) == Some(*sector))
     });
     mesh.refresh(|sector| sectors.contains(&sector)).await;
-    let (now, health, mut rows) = (mesh.now(), mesh.health().view(), Vec::new());
+    let now = mesh.now();
+    let health = mesh.health().view();
+    let mut rows = Vec::new();
     for sector in sectors {
         let view = mesh.sectors().view(sector);
         let wanted = view.iter().filter(|record| {

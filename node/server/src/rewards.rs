@@ -36,8 +36,9 @@ pub(super) async fn awards(
 }
 
 fn page_from(state: &dyn StateRead, from: &Hash) -> Result<AwardsPage, StateError> {
-    let (awards, globals, now) =
-        (query::awards(state, from, ROWS_MAX + 1)?, query::globals(state)?, query::tip(state)?.time);
+    let awards = query::awards(state, from, ROWS_MAX + 1)?;
+    let globals = query::globals(state)?;
+    let now = query::tip(state)?.time;
     let next = awards.get(ROWS_MAX).map(|(id, _)| *id);
     let row = |(id, award): (Hash, Award)| AwardRow {
         id,
@@ -55,7 +56,8 @@ pub(super) async fn account_rewards(
     Segment(id): Segment<AccountId>,
 ) -> Result<Json<RewardsAnswer>, ApiError> {
     let answer = state.ledger().read(|state| {
-        let (validator, dividends) = (query::validator_rewards(state, &id)?, query::dividends(state, &id)?);
+        let validator = query::validator_rewards(state, &id)?;
+        let dividends = query::dividends(state, &id)?;
         let hub_pay = query::hub_pay(state, &id)?.unwrap_or_default().total;
         Ok::<_, StateError>(RewardsAnswer { validator, hub_pay, dividends })
     });

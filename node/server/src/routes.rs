@@ -44,7 +44,8 @@ macro_rules! method {
             O: OperationOutput,
             T: 'static,
         {
-            let (takes, answers) = (I::operation_input, O::inferred_responses);
+            let takes = I::operation_input;
+            let answers = O::inferred_responses;
             self.with(Route { method: stringify!($name), path, summary, takes, answers }, routing::$name(handler))
         }
     };

@@ -18,7 +18,8 @@ pub(super) async fn freezes(State(state): State<ApiState>) -> Result<Json<Vec<Fr
 pub(super) fn in_force(state: &ApiState) -> Result<Vec<FreezeRow>, ApiError> {
     let mesh = &state.member()?.mesh;
     // Read the pending freezes first, so that one that is recorded in between appears in at least one list.
-    let (view, now) = (mesh.freezes().view(), mesh.now());
+    let view = mesh.freezes().view();
+    let now = mesh.now();
     let recorded = state.ledger().read(|state| query::freezes(state)).map_err(|error| ApiError::internal(&error))?;
     let row = |FreezeRecord { scope, by, reason, until }, recorded| FreezeRow { scope, by, reason, until, recorded };
     let pending = view.active().pending().filter(|freeze| !recorded.contains(freeze));

@@ -106,8 +106,10 @@ fn sample(state: &ApiState, member: &Member, before: &Totals, now: &Totals) -> S
     let submitted = tasks.iter().filter(|task| is_new(task.created)).count();
     let failed = tasks.iter().filter(|task| task.state == TaskState::Failed && task.ended.is_some_and(is_new)).count();
 
-    let (roster, health) = (member.mesh.roster(), member.mesh.health());
-    let (view, report) = (health.view(), health.report());
+    let roster = member.mesh.roster();
+    let health = member.mesh.health();
+    let view = health.view();
+    let report = health.report();
     let online = roster.nodes.keys().filter(|node| !view.down.contains(*node)).count();
     let mg_per_kwh = roster.nodes.get(&member.mesh.me()).and_then(|node| {
         let intensity = state.ledger().read(|it| query::intensity(it, query::location(it, &node.record)?.zone));

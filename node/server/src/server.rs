@@ -37,7 +37,8 @@ pub struct ServeError(#[from] io::Error);
 /// Returns [`ServeError`] if the listener cannot be used.
 pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: CancellationToken) -> Result<(), ServeError> {
     let listener = tokio::net::TcpListener::from_std(listener.try_clone()?)?;
-    let (access, metrics) = (state.access().clone(), state.metrics().clone());
+    let access = state.access().clone();
+    let metrics = state.metrics().clone();
     let auth = Arc::new(Auth { tokens: access.tokens, hosts: access.hosts.clone(), member: state.member_cell() });
     let api = routes().router.merge(dashboard::files()).merge(signer::routes()).merge(super::openai::routes());
     let api: Router = api.with_state(state);

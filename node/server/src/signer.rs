@@ -31,7 +31,8 @@ pub(super) fn routes() -> Router<ApiState> {
 async fn keys(State(state): State<ApiState>) -> Result<Json<Option<SignerAnswer>>, ApiError> {
     let Some(key) = &state.access().member_key else { return Ok(Json(None)) };
     let operators = state.ledger().read(|state| query::operators(state)).map_err(|error| ApiError::internal(&error))?;
-    let (account, is_operator) = (KeyPolicy::single(key.public()).account(), operators.keys.contains(&key.public()));
+    let account = KeyPolicy::single(key.public()).account();
+    let is_operator = operators.keys.contains(&key.public());
     let keys = vec![SignerKey { name: KEY_NAME.to_owned(), account, is_operator }];
     Ok(Json(Some(SignerAnswer { node: format!("http://{}", state.access().address), keys })))
 }

@@ -101,7 +101,8 @@ fn stake_of(state: &dyn StateRead, owner: Owner) -> Result<Option<StakeAnswer>, 
         },
     };
     let Some(held) = query::account(state, &account)? else { return Ok(None) };
-    let (mut record, globals) = (query::bond(state, &account)?.unwrap_or_default(), query::globals(state)?);
+    let mut record = query::bond(state, &account)?.unwrap_or_default();
+    let globals = query::globals(state)?;
     let time = query::tip(state)?.time;
     // Restate each deadline as of now, so that clients need not add the freezes.
     record.unbonding.iter_mut().for_each(|part| part.until = globals.deadline(globals.time_of(part.until, time), time));
@@ -119,7 +120,8 @@ pub(super) async fn escrow(
     Segment(id): Segment<EscrowId>,
 ) -> Result<Json<EscrowAnswer>, ApiError> {
     let read = state.ledger().read(|state| {
-        let (globals, now) = (query::globals(state)?, query::tip(state)?.time);
+        let globals = query::globals(state)?;
+        let now = query::tip(state)?.time;
         let escrow = query::escrow(state, &id)?;
         Ok::<_, StateError>(escrow.map(|escrow| EscrowAnswer {
             id,

@@ -37,7 +37,8 @@ impl Starting {
     /// Fails if the listener cannot be used.
     pub fn serve(listener: &TcpListener, hosts: AllowedHosts, step: &str) -> io::Result<Self> {
         let listener = tokio::net::TcpListener::from_std(listener.try_clone()?)?;
-        let (over, step) = (CancellationToken::new(), Mutex::new(step.to_owned()));
+        let over = CancellationToken::new();
+        let step = Mutex::new(step.to_owned());
         let starting = Self(Arc::new(Inner { since_us: clock::monotonic_us(), step, over: over.clone() }));
         let routes = dashboard::files()
             .route("/healthz", get(status::health))

@@ -50,7 +50,8 @@ pub(super) async fn status(State(state): State<ApiState>) -> Json<Status> {
 }
 
 pub(super) fn current_status(state: &ApiState) -> Status {
-    let (ledger, control) = (state.ledger(), state.control());
+    let ledger = state.ledger();
+    let control = state.control();
     let chain = ledger.chain_status();
     let context = ledger.context();
     let node = state.node();
@@ -133,7 +134,8 @@ fn reachability(state: &ApiState) -> Reachability {
 
 fn protocol_row(ledger: &LedgerHandle) -> Option<ProtocolRow> {
     let record = ledger.read(query::protocol).ok()?;
-    let (supported, pending) = (ledger.supported_version(), ledger.pending_upgrade());
+    let supported = ledger.supported_version();
+    let pending = ledger.pending_upgrade();
     Some(ProtocolRow { version: record.version, since: record.since, supported, pending })
 }
 

@@ -74,7 +74,9 @@ fn canary_row(record: CanaryRecord, status: ProposalStatus) -> CanaryRow {
 
 async fn suggestions(State(state): State<ApiState>) -> Result<Json<Suggestions>, ApiError> {
     let mesh = &state.member()?.mesh;
-    let (daily, now, mesh_sectors) = (mesh.sectors().sli_store().daily(), mesh.now(), mesh.roster().sectors.len());
+    let daily = mesh.sectors().sli_store().daily();
+    let now = mesh.now();
+    let mesh_sectors = mesh.roster().sectors.len();
     let draft = state.ledger().read(|ledger| {
         let suggestion = daily.suggest(now, &query::parameters(ledger)?, mesh_sectors);
         suggestion.map(|suggestion| draft(ledger, &daily, suggestion)).transpose()

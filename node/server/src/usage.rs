@@ -91,7 +91,8 @@ mod tests {
 
     #[test]
     fn projection_ignores_catching_up_and_forgets_old_load() {
-        let (mut window, zero) = (UsageWindow::default(), TimeMs(0));
+        let mut window = UsageWindow::default();
+        let zero = TimeMs(0);
         let at = |bytes| Some(MonthlyUsage { traffic_bytes: bytes, disk_growth_bytes: bytes });
         window.record(UsageReading {
             monotonic: zero,

@@ -137,7 +137,8 @@ async fn save_state(
     Segment(lease): Segment<LeaseId>,
     Body(request): Body<StateRequest>,
 ) -> Result<Json<Accepted>, ApiError> {
-    let (attached, bytes) = (state.member()?.attached.clone(), request.state.len());
+    let attached = state.member()?.attached.clone();
+    let bytes = request.state.len();
     if bytes > STATE_BYTES_MAX {
         return Err(ApiError::too_large(format!("the state has {bytes} bytes; the limit is {STATE_BYTES_MAX}")));
     }

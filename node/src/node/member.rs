@@ -129,8 +129,13 @@ pub(super) fn start_member(
 /// Starts tasks, and the model gateway and plans that build on them.
 fn start_work(services: mesh30k_tasks::Services, data: &DataDir) -> Result<(TaskHandle, Gateway, Plans), NodeError> {
     let mesh30k_tasks::Services { ledger, mesh, arrival, blobs, attached, identity, shutdown, .. } = &services;
-    let (ledger, mesh, arrival, blobs) = (ledger.clone(), mesh.clone(), arrival.clone(), blobs.clone());
-    let (attached, identity, shutdown) = (attached.clone(), Arc::clone(identity), shutdown.clone());
+    let ledger = ledger.clone();
+    let mesh = mesh.clone();
+    let arrival = arrival.clone();
+    let blobs = blobs.clone();
+    let attached = attached.clone();
+    let identity = Arc::clone(identity);
+    let shutdown = shutdown.clone();
     let tasks = mesh30k_tasks::start(services, &data.tasks())?;
     let gateway = Gateway::new(tasks.models());
     let plans = Plans::open(mesh30k_plans::Services {
@@ -262,7 +267,9 @@ fn arrival_clock(mesh: &MeshHandle) -> ArrivalClock {
 
 /// Forwards event messages from other nodes, and rule changes from the ledger, to the event delivery thread.
 fn serve_events(base: &BaseServices, arrival: &ArrivalHandle, stop: &CancellationToken) -> Result<(), AcceptError> {
-    let (ledger, control, roster) = (&base.ledger, &base.control, &base.roster);
+    let ledger = &base.ledger;
+    let control = &base.control;
+    let roster = &base.roster;
     let inbox = control.accept(lanes::EVENT)?;
     spawn_restarted(
         "events",

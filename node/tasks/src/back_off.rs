@@ -16,7 +16,8 @@ const IDLE_SKIPS: u32 = 4;
 
 /// Keeps the offer up to date until the node stops.
 pub(crate) async fn run(services: &Arc<Services>) {
-    let (mut timer, mut skipped) = (shared_tick::interval(INTERVAL), 0);
+    let mut timer = shared_tick::interval(INTERVAL);
+    let mut skipped = 0;
     while services.shutdown.run_until_cancelled(timer.tick()).await.is_some() {
         let load = services.sandbox.foreign_load();
         if (load.running, load.waiting) == (0, 0) && skipped < IDLE_SKIPS {
@@ -24,7 +25,8 @@ pub(crate) async fn run(services: &Arc<Services>) {
             continue;
         }
         skipped = 0;
-        let (sampled, before) = (Arc::clone(services), services.resources.latest().offer);
+        let sampled = Arc::clone(services);
+        let before = services.resources.latest().offer;
         let resources = blocking(move || sampled.resources.sample(monotonic())).await;
         match (before.slots, resources.offer.slots) {
             (1.., 0) => tracing::info!(reason = %resources.offer.reason, "not accepting other nodes' jobs"),

@@ -97,7 +97,8 @@ impl Executor {
 
     /// Fetches the work's blobs from the ticket's owner and other holders.
     pub(crate) async fn fetch(&self, work: &Work, ticket: &Ticket) -> Result<Inputs, TaskRefusal> {
-        let (blobs, holders) = (&self.services.blobs, [ticket.owner]);
+        let blobs = &self.services.blobs;
+        let holders = [ticket.owner];
         let files = try_join_all(work.files().into_iter().map(|blob| blobs.fetch(ticket, blob, &holders)));
         let trees = try_join_all(work.mounts().iter().map(|mount| blobs.fetch_tree(ticket, mount.tree, &holders)));
         let (_files, _trees) = tokio::try_join!(files, trees)?;
@@ -106,9 +107,11 @@ impl Executor {
 
     /// Returns the work's blobs if the store has all of them from `owner`.
     pub(crate) async fn stored(&self, work: &Work, owner: NodeId) -> Result<Inputs, TaskRefusal> {
-        let (blobs, work) = (self.services.blobs.clone(), work.clone());
+        let blobs = self.services.blobs.clone();
+        let work = work.clone();
         blocking(move || {
-            let (mut trees, mut leases) = (Vec::new(), Vec::new());
+            let mut trees = Vec::new();
+            let mut leases = Vec::new();
             for blob in work.files() {
                 leases.push(blobs.get(owner, &blob).ok_or(BlobError::Missing(blob.hash))?);
             }
@@ -200,7 +203,8 @@ impl Executor {
     /// Returns the freeze or the denial that stops an agent from working, if any.
     pub(crate) fn check_agent(&self, agent: AgentId) -> Result<(), PlacementError> {
         let mesh = &self.services.mesh;
-        let (roster, view) = (mesh.roster(), mesh.freezes().view());
+        let roster = mesh.roster();
+        let view = mesh.freezes().view();
         let Some(record) = roster.agents.get(&agent) else { return Ok(()) };
         let denied = view.policy().of_agent(agent, record.capabilities).map(PlacementError::Denied);
         let frozen = || view.active().why(agent, record.cluster, mesh.now()).map(PlacementError::Frozen);
@@ -260,7 +264,8 @@ impl Executor {
         meter: FuelMeter,
         origin: Origin,
     ) -> Result<Finished, TaskRefusal> {
-        let (services, output) = (&self.services, self.services.blobs.temp_file());
+        let services = &self.services;
+        let output = self.services.blobs.temp_file();
         let run = Run {
             job: job.clone(),
             module: inputs.path(&job.module.hash)?,
@@ -276,7 +281,8 @@ impl Executor {
         let started = self.energy.start();
         let execution = services.sandbox.run(run).await?;
         let energy = self.energy.finish(started, Some(execution.fuel), execution.wall_us, AgentClass::C);
-        let (blobs, me) = (services.blobs.clone(), services.me());
+        let blobs = services.blobs.clone();
+        let me = services.me();
         Ok(Finished {
             output: blocking(move || blobs.import(me, output.path())).await?,
             exit: execution.exit,
@@ -296,15 +302,18 @@ impl Executor {
         inputs: &Inputs,
         chain: CallChain,
     ) -> Result<Finished, TaskRefusal> {
-        let (deadline, depth) = (chain.deadline(now()), chain.callers.len());
+        let deadline = chain.deadline(now());
+        let depth = chain.callers.len();
         if depth > CALL_DEPTH_MAX {
             return Err(TaskRefusal::Declined(format!("the call has depth {depth}; the limit is {CALL_DEPTH_MAX}")));
         }
-        let (services, path) = (&self.services, inputs.path(&call.input.hash)?);
+        let services = &self.services;
+        let path = inputs.path(&call.input.hash)?;
         let input = blocking(move || fs::read(path)).await?;
-        let (key, input_bytes) =
-            (Hash::derive("mesh30k work key v1", &[id.task.as_bytes(), &id.part.to_le_bytes()]), input.len());
-        let (started, refusal) = (self.energy.start(), |error| TaskRefusal::of_agent(call.agent, error));
+        let key = Hash::derive("mesh30k work key v1", &[id.task.as_bytes(), &id.part.to_le_bytes()]);
+        let input_bytes = input.len();
+        let started = self.energy.start();
+        let refusal = |error| TaskRefusal::of_agent(call.agent, error);
         let origin = attached::Origin::of(services.node(inputs.requester).map(|node| node.account));
         let CallChain { callers, at_most_once, .. } = chain;
         let offer = Offer { deadline, callers, at_most_once, ..Offer::new(OfferKind::Task, key, input) };
@@ -327,7 +336,9 @@ impl Executor {
         } else {
             self.energy.finish(started, None, done.wall_us, call.skill.class())
         };
-        let (blobs, me, exit) = (services.blobs.clone(), services.me(), Exit::Code(0));
+        let blobs = services.blobs.clone();
+        let me = services.me();
+        let exit = Exit::Code(0);
         let bytes = archive(exit.clone(), &done.output, b"");
         let output = blocking(move || blobs.put(me, &bytes)).await?;
         Ok(Finished {

@@ -56,7 +56,8 @@ pub struct TaskHandle {
 /// # Errors
 /// Fails if the task lane already has a handler, or `dir` cannot be read.
 pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
-    let (inbox, services) = (services.control.accept(lanes::TASK)?, Arc::new(services));
+    let inbox = services.control.accept(lanes::TASK)?;
+    let services = Arc::new(services);
     back_off::apply(&services, &services.resources.latest());
     spawn_restarted("resources", Arc::clone(&services), |services| Box::pin(back_off::run(services)));
     let executor = Arc::new(Executor::new(Arc::clone(&services)));

@@ -27,7 +27,8 @@ pub(crate) fn output_key(secret: &SecretKey, escrow: &EscrowId, report: &TaskRep
 /// Encrypts or decrypts a stream by XOR with keyed BLAKE3 output. The receipt's hash authenticates the plaintext.
 pub(crate) fn apply_keystream(key: &Hash, mut input: impl Read, mut output: impl Write) -> io::Result<()> {
     let mut keystream = blake3::Hasher::new_keyed(key.as_bytes()).finalize_xof();
-    let (mut chunk, mut mask) = (Vec::new(), Vec::new());
+    let mut chunk = Vec::new();
+    let mut mask = Vec::new();
     while input.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut chunk)? > 0 {
         mask.resize(chunk.len(), 0);
         keystream.fill(&mut mask);

@@ -87,7 +87,9 @@ impl Services {
 
     /// Returns whether a receipt has valid signatures of the host and the agent that it names.
     pub(crate) fn is_signed(&self, receipt: &TaskReceipt) -> bool {
-        let (context, roster, report) = (self.ledger.context(), self.ledger.roster(), &receipt.report);
+        let context = self.ledger.context();
+        let roster = self.ledger.roster();
+        let report = &receipt.report;
         roster.nodes.get(&report.host).is_some_and(|node| receipt.is_signed_by_host(&node.record.host_key, &context))
             && roster.agents.get(&report.agent).is_some_and(|agent| receipt.is_signed_by_agent(&agent.key, &context))
     }

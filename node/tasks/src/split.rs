@@ -83,7 +83,8 @@ impl<R: BufRead> Splitter<R> {
 
     /// Extends `text`, which starts at a record boundary, until it ends at one or the input ends.
     fn finish_record(&mut self, text: &mut Vec<u8>) -> Result<(), SplitError> {
-        let (length_max, mut quotes) = (text.len() + RECORD_BYTES_MAX, Quotes::default());
+        let length_max = text.len() + RECORD_BYTES_MAX;
+        let mut quotes = Quotes::default();
         while !text.ends_with(b"\n") || (self.format == Format::Csv && quotes.is_open_after(text)) {
             if !self.read_line(text, length_max)? {
                 break;

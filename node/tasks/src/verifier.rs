@@ -41,8 +41,11 @@ impl Verifier {
         job: Job,
         ticket: &Ticket,
     ) -> Result<Attestation, TaskRefusal> {
-        let (services, report, key) = (&self.services, &receipt.report, self.services.identity.validator());
-        let (context, declined) = (services.ledger.context(), |reason: &str| TaskRefusal::Declined(reason.to_owned()));
+        let services = &self.services;
+        let report = &receipt.report;
+        let key = self.services.identity.validator();
+        let context = services.ledger.context();
+        let declined = |reason: &str| TaskRefusal::Declined(reason.to_owned());
         if services.ledger.read(|state| query::validator_set(state))?.get(services.me()).is_none() {
             return Err(declined("this node is not a validator"));
         }

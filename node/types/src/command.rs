@@ -146,7 +146,9 @@ mod tests {
 
     #[test]
     fn command_rejects_replay_expiry_and_wrong_domain() {
-        let (chain, operators, now) = (context(), [key(1).public()], TimeMs(1_000_000));
+        let chain = context();
+        let operators = [key(1).public()];
+        let now = TimeMs(1_000_000);
         let signed = SignedCommand::sign(7_u8, now, &chain, &key(1));
         let mut guard = ReplayGuard::new(now);
         assert_eq!(guard.admit(&signed, &chain, &operators, now), Ok(()));

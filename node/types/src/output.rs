@@ -85,7 +85,8 @@ impl OutputIndex {
 /// Returns the archive of a program that wrote no files.
 #[must_use]
 pub fn archive(exit: Exit, stdout: &[u8], stderr: &[u8]) -> Vec<u8> {
-    let (stdout_bytes, stderr_bytes) = (stdout.len() as u64, stderr.len() as u64);
+    let stdout_bytes = stdout.len() as u64;
+    let stderr_bytes = stderr.len() as u64;
     [&OutputIndex { exit, stdout_bytes, stderr_bytes, files: BTreeMap::new() }.to_bytes(), stdout, stderr].concat()
 }
 

@@ -95,7 +95,9 @@ pub fn decide(counts: &TrinaryCounts, rates: &QuorumRates, remaining_us: i64) ->
         return Err(QuorumError::NoneEnrolled);
     }
     let rate = |count: u64| count as f64 / enrolled as f64;
-    let (ready, conflict, transit) = (rate(counts.ready), rate(counts.conflict), rate(counts.transit));
+    let ready = rate(counts.ready);
+    let conflict = rate(counts.conflict);
+    let transit = rate(counts.transit);
     Ok(if ready >= rates.ready_min && conflict <= rates.conflict_max {
         QuorumDecision::Proceed { confidence: ready - conflict / 2.0 }
     } else if conflict > rates.conflict_max {

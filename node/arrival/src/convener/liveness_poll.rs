@@ -45,7 +45,8 @@ impl LivenessPoll {
         if !(1..=MAX_MEMBERS).contains(&members) {
             return Err(InvalidCouncil::Members(members).into());
         }
-        let (topology, now) = (&context.topology, context.clock.now().mesh);
+        let topology = &context.topology;
+        let now = context.clock.now().mesh;
         topology.check_named(&request.agents)?;
         let classes =
             if request.include_humans || !request.agents.is_empty() { ClassSet::ALL } else { ClassSet::MACHINES };
@@ -54,7 +55,8 @@ impl LivenessPoll {
         let matching = topology.matching(&selection).filter(|agent| !only_own || agent.node == context.me);
         // Keep explicitly named agents even if a circuit breaker isolates them. A later health check then rejects the
         // whole council, which is better than silently omitting a member.
-        let (health, is_named) = (context.view.health(), !request.agents.is_empty());
+        let health = context.view.health();
+        let is_named = !request.agents.is_empty();
         let matching = matching.filter(|agent| only_own || is_named || health.isolation(agent.cluster).is_none());
         let free = matching.map(|agent| agent.id).filter(|agent| !context.quarantined.contains(agent));
         let called = sample(free, POLLED_MAX, seed);

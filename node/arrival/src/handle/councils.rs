@@ -72,7 +72,8 @@ impl ArrivalHandle {
     }
 
     async fn liveness_poll(&self, request: &CouncilRequest, only_own: bool) -> Result<CouncilPlan, EventError> {
-        let (request, seed) = (request.clone(), random_seed());
+        let request = request.clone();
+        let seed = random_seed();
         self.ask(|answer| Input::Council(ConvenerRequest::Plan { request, only_own, seed, answer })).await?
     }
 }

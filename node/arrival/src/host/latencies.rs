@@ -89,7 +89,8 @@ impl Measured {
     fn impedance(&self) -> Impedance {
         let work = self.work.sorted();
         let at = |ppm: usize| work.get(work.len().saturating_mul(ppm) / 1_000_000).map_or(0, |us| *us as u64);
-        let (processing_p50_us, processing_p95_us) = (at(500_000), at(950_000));
+        let processing_p50_us = at(500_000);
+        let processing_p95_us = at(950_000);
         let (one_way_p50_us, one_way_p95_us) = self.seen.map_or((0, 0), |(median_us, spread_us)| {
             let p50 = median_us.saturating_sub(processing_p50_us);
             let spread95_us = spread_us.saturating_mul(Q95_OF_Q90_MILLI) / 1_000;
@@ -113,7 +114,8 @@ mod tests {
         latencies.retain([agent].into_iter());
         let event = EventId::new(TimeUs(1), &[1; 32]);
         for work_us in 1..=20 {
-            let (received, armed) = (LocalTimeUs(0), LocalTimeUs(work_us * 1_000));
+            let received = LocalTimeUs(0);
+            let armed = LocalTimeUs(work_us * 1_000);
             let body = AnswerBody::Armed { event, received, started: received, armed };
             latencies.on_answer(&AgentAnswer { agent, slot: agent, body }, true);
             latencies.on_answer(&AgentAnswer { agent: AgentId(9), slot: AgentId(9), body }, true);
@@ -128,7 +130,8 @@ mod tests {
 
     #[test]
     fn drift_detects_jump_and_ignores_noise() {
-        let (agent, mut latencies) = (AgentId(4), AgentLatencies::default());
+        let agent = AgentId(4);
+        let mut latencies = AgentLatencies::default();
         latencies.retain([agent].into_iter());
         let drifts = [100_000, 104_000, 98_000, 220_000].map(|median_us| {
             latencies.on_estimate(&Estimate { agent, median_us, spread_us: 0 });

@@ -149,18 +149,21 @@ impl Host {
         let programs = context.shared.programs.get().ok_or(Absence::NoProgram)?;
         let name = programs.program(agent).ok_or(Absence::NoProgram)?.name;
         // A council that this node signed itself comes from the agent's owner, who is always allowed.
-        let (event, authority) = (&signed.event, signed.authority());
+        let event = &signed.event;
+        let authority = signed.authority();
         let is_own = convener == Some(context.me) && authority == context.transport.key().public();
         let caller = (!is_own).then(|| KeyPolicy::single(authority).account());
         if caller.is_some_and(|caller| !programs.allows(agent, &caller)) {
             return Err(Absence::NotAllowed);
         }
-        let (now, barrier) = (context.clock.now(), &mut self.participants.barrier);
+        let now = context.clock.now();
+        let barrier = &mut self.participants.barrier;
         let registered = barrier.register(now.mesh, event, (agent, &name), convener, convener == Some(context.me));
         if !registered.inspect_err(|_| context.shared.count("no_seat"))? {
             return Ok(false);
         }
-        let (participant, (cue, waits)) = (ParticipantId { event: event.id, agent }, watch::channel(None));
+        let participant = ParticipantId { event: event.id, agent };
+        let (cue, waits) = watch::channel(None);
         let target_us = now.wall_at(event.target);
         let work = EventWork { participant, caller, input: input.to_owned(), target_us, cue: Cue(waits) };
         // If the offer fails, discard the barrier's actions. There is no running work to stop, and the caller reports
@@ -177,7 +180,8 @@ impl Host {
         participant: ParticipantId,
         answer: Option<String>,
     ) {
-        let (mut salt, barrier) = ([0; 32], &mut self.participants.barrier);
+        let mut salt = [0; 32];
+        let barrier = &mut self.participants.barrier;
         let actions = match answer.filter(|_| getrandom::fill(&mut salt).is_ok()) {
             Some(answer) => barrier.on_ready(context.clock.now().mesh, participant, answer, Hash(salt)),
             None => Ok(barrier.mark_absent(Absence::Failed, |other| other == participant)),

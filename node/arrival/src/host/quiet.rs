@@ -117,7 +117,9 @@ mod tests {
     fn target_flood_leaves_half_time_for_work() {
         for own in 0..10 {
             let mut quiet = QuietSchedule::new(own);
-            let (mut now_us, mut still_us, mut longest_us) = (T, 0, 0);
+            let mut now_us = T;
+            let mut still_us = 0;
+            let mut longest_us = 0;
             while now_us < T + 3_000_000 {
                 quiet.expect(now_us + 5_000);
                 match quiet.enter(now_us) {

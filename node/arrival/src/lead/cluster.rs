@@ -49,7 +49,8 @@ impl LedCluster {
         let hosts: BTreeMap<_, NodeId> = agents.iter().map(|link| (link.agent, link.host)).collect();
         let mut by_host: BTreeMap<NodeId, Vec<Estimate>> = BTreeMap::new();
         for view in self.machine.agents(now).into_iter().filter(|view| view.warm) {
-            let (median_us, spread_us) = (view.median_us.max(0.0) as u32, view.spread_us.max(0.0) as u32);
+            let median_us = view.median_us.max(0.0) as u32;
+            let spread_us = view.spread_us.max(0.0) as u32;
             if let Some(host) = hosts.get(&view.agent) {
                 by_host.entry(*host).or_default().push(Estimate { agent: view.agent, median_us, spread_us });
             }

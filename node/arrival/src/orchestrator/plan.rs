@@ -41,7 +41,8 @@ impl Orchestrator {
             return Err(EventError::EmptySet);
         }
         let sector = context.topology.sector_of_selection(selection, &agents);
-        let (report, params) = (self.planner(sector).lead_time_report(now), &context.rules.planning_params(sector));
+        let report = self.planner(sector).lead_time_report(now);
+        let params = &context.rules.planning_params(sector);
         let curve = HIT_GRID_MS.map(|lead_ms| CurvePoint {
             lead_ms,
             hit_ppm: ppm(request.predicted_hit(&report, i64::from(lead_ms) * 1_000)),
@@ -109,7 +110,8 @@ fn agents_to_name(context: &Context, ask: &PlanParams) -> Result<Vec<AgentId>, E
         None if selection.agents.is_empty() => return Ok(Vec::new()),
         None => matching().collect(),
     };
-    let (value, limit) = (named.len() as u64, MAX_NAMED_AGENTS as u64);
+    let value = named.len() as u64;
+    let limit = MAX_NAMED_AGENTS as u64;
     match named.len() {
         0 => Err(EventError::EmptySet),
         _ if value > limit => Err(InvalidEvent::Limit { field: "number of named agents", value, limit }.into()),

@@ -241,7 +241,8 @@ impl Trio {
     }
 
     fn start_node(&self, node: u64, metrics: Metrics) -> ArrivalHandle {
-        let (me, read) = (NodeId(node), self.rules.clone());
+        let me = NodeId(node);
+        let read = self.rules.clone();
         let handle = start(ArrivalParts {
             me,
             context: context(),

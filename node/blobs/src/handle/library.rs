@@ -47,7 +47,8 @@ impl Blobs {
     /// Lists the pins, the hosted replicas, and up to `unpinned_max` recently used other blobs of this node. Blocks.
     #[must_use]
     pub fn list(&self, unpinned_max: usize) -> Vec<BlobInfo> {
-        let (me, pins) = (self.store.me, &self.repair.pins);
+        let me = self.store.me;
+        let pins = &self.repair.pins;
         let pinned = pins.all().into_iter().map(|pin| (me, pin.blob));
         let hosted = self.repair.hosted.all().into_iter().map(|replica| (replica.owner, replica.blob));
         // Describing a blob marks it as used. Going from old to new preserves their order.
@@ -111,14 +112,16 @@ impl Blobs {
     /// # Errors
     /// Fails if content is missing, a setting exceeds its limit, or the disk fails.
     pub fn pin(&self, prefix: &str, settings: PinSettings) -> Result<BlobInfo, BlobError> {
-        let (store, blob) = (&self.store, self.resolve(prefix)?.1);
+        let store = &self.store;
+        let blob = self.resolve(prefix)?.1;
         let mut leases = store.get_all(store.me, [blob])?;
         let files = leases.first().map(|root| store.files(root)).transpose()?.flatten();
         let is_directory = files.is_some();
         leases.extend(store.get_all(store.me, files.unwrap_or_default())?);
         store.sync(&leases)?;
         let sizes = || leases.iter().map(|lease| lease.blob().size);
-        let (total_bytes, quota_bytes) = (sizes().sum(), sizes().map(quota_bytes).sum());
+        let total_bytes = sizes().sum();
+        let quota_bytes = sizes().map(quota_bytes).sum();
         let pin = Pin { blob, is_directory, total_bytes, quota_bytes, settings, replicas: Default::default() };
         self.repair.pins.insert(pin, leases)?;
         Ok(self.describe(store.me, blob))
@@ -148,7 +151,8 @@ impl Blobs {
     /// # Errors
     /// Fails like [`Self::unpin`], and if the blob is in use. It is then unpinned but not deleted.
     pub async fn remove(&self, prefix: &str) -> Result<BlobRef, BlobError> {
-        let (blob, mut attempts) = (self.unpin(prefix).await?, 0..REMOVE_RETRIES);
+        let blob = self.unpin(prefix).await?;
+        let mut attempts = 0..REMOVE_RETRIES;
         loop {
             let store = Arc::clone(&self.store);
             match on_pool(move || store.remove_all(store.me, &blob)).await {
@@ -167,7 +171,8 @@ impl Blobs {
         })?;
         let hosted = self.repair.hosted.all().into_iter().map(|replica| (replica.owner, replica.blob));
         let own = self.repair.pins.all().into_iter().map(|pin| pin.blob).chain(self.store.own_from(first, 2));
-        let (known, prefix) = (hosted.chain(own.map(|blob| (self.store.me, blob))), prefix.to_ascii_lowercase());
+        let known = hosted.chain(own.map(|blob| (self.store.me, blob)));
+        let prefix = prefix.to_ascii_lowercase();
         let matching = known.filter(|(_, blob)| blob.hash.to_string().starts_with(&prefix));
         let mut found: BTreeMap<Hash, _> = matching.map(|(owner, blob)| (blob.hash, (owner, blob))).collect();
         match (found.pop_first(), found.is_empty()) {
@@ -189,7 +194,8 @@ impl Blobs {
             });
         let is_complete = self.store.missing_bytes(owner, &[blob]) == 0;
         let replicas = pin.as_ref().map(|pin| pin.replicas.confirmed()).unwrap_or_default();
-        let (replica_for, pin) = ((owner != self.store.me).then_some(owner), pin.map(|pin| pin.settings));
+        let replica_for = (owner != self.store.me).then_some(owner);
+        let pin = pin.map(|pin| pin.settings);
         BlobInfo { blob, is_directory, total_bytes, is_complete, replica_for, pin, replicas }
     }
 
@@ -244,7 +250,8 @@ impl Blobs {
 
     /// Returns other online nodes, the connected ones first. On a large public network, they are from this node's sector.
     fn nearest_nodes(&self) -> Vec<NodeId> {
-        let (roster, me) = (self.transfer.roster.load(), self.store.me);
+        let roster = self.transfer.roster.load();
+        let me = self.store.me;
         let is_large = roster.nodes.len() > ASKED_MAX && self.transfer.roster.role_of(me).is_some();
         let own = roster.nodes.get(&me).and_then(|node| roster.sectors.get(&node.record.sector?));
         let mut nodes: Vec<_> = match own.filter(|_| is_large) {
@@ -260,7 +267,8 @@ impl Blobs {
 }
 
 fn not_shared(hash: &Hash, from: Option<NodeId>) -> BlobError {
-    let (hash, advice) = (hash.short(), "its owner can share it with `mesh30k blob pin HASH --public` or --allow");
+    let hash = hash.short();
+    let advice = "its owner can share it with `mesh30k blob pin HASH --public` or --allow";
     BlobError::NotFound(match from {
         Some(node) => format!("node {node} does not have blob {hash}, or does not share it with this node; {advice}"),
         None => format!("no node that was asked shares blob {hash} with this node; name one with --from, or {advice}"),

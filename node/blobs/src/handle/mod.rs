@@ -204,7 +204,8 @@ impl Blobs {
         if root.size > TREE_BYTES_MAX as u64 {
             return Err(TreeError::Malformed.into());
         }
-        let (store, lease) = (Arc::clone(&self.store), self.fetch(ticket, root, holders).await?);
+        let store = Arc::clone(&self.store);
+        let lease = self.fetch(ticket, root, holders).await?;
         let (tree, lease) = on_pool(move || Ok((store.listing(&lease)?, lease))).await?;
         let holders = self.with_replicas(ticket, &root, holders);
         let leases = self.transfer.fetch_files(ticket, lease, distinct_files(&tree), &holders).await?;

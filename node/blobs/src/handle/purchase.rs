@@ -33,7 +33,9 @@ impl Sale {
     }
 
     fn refusal(&self) -> BlobError {
-        let (seller, hash, listing) = (self.seller, self.blob.hash.short(), self.listing.short());
+        let seller = self.seller;
+        let hash = self.blob.hash.short();
+        let listing = self.listing.short();
         BlobError::NotFound(format!(
             "node {seller} no longer has all of blob {hash}, or does not sell it under listing {listing}; the seller \
              can fix this by running `mesh30k market offer` on that node"
@@ -50,7 +52,8 @@ impl Blobs {
         let Response::ForSale { total_bytes, quota_bytes } = self.ask_seller(sale, None).await? else {
             return Err(sale.refusal());
         };
-        let (bytes, limit_bytes) = (quota_bytes.max(sale.blob.size), self.store.capacity.quota_bytes);
+        let bytes = quota_bytes.max(sale.blob.size);
+        let limit_bytes = self.store.capacity.quota_bytes;
         if bytes <= limit_bytes { Ok(total_bytes) } else { Err(BlobError::Full { bytes, limit_bytes }) }
     }
 

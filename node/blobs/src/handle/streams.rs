@@ -40,7 +40,8 @@ impl Blobs {
         &self,
         mut body: impl Stream<Item = Result<Bytes, E>> + Unpin,
     ) -> Result<BlobRef, BlobError> {
-        let (temp, mut size) = (Arc::new(self.store.temp_file()), 0);
+        let temp = Arc::new(self.store.temp_file());
+        let mut size = 0;
         loop {
             let mut chunk = Vec::new();
             while chunk.len() < CHUNK_BYTES
@@ -51,7 +52,8 @@ impl Blobs {
                 );
             }
             size += chunk.len() as u64;
-            let (store, temp) = (Arc::clone(&self.store), Arc::clone(&temp));
+            let store = Arc::clone(&self.store);
+            let temp = Arc::clone(&temp);
             let write = move || {
                 File::options().append(true).create(true).open(temp.path())?.write_all(&chunk)?;
                 if chunk.len() >= CHUNK_BYTES {

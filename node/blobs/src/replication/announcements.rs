@@ -49,9 +49,11 @@ mod tests {
 
     /// Returns the minute of each announcement. `voter` gives the voter at a minute, and whether it stores records.
     fn minutes(blobs: u8, end: u64, voter: impl Fn(u64) -> (u64, bool)) -> Vec<u64> {
-        let (mut schedule, mut sent) = (Announcements::default(), Vec::new());
+        let mut schedule = Announcements::default();
+        let mut sent = Vec::new();
         for minute in 0..end {
-            let (now, (node, is_stored)) = (TimeMs(minute * 60_000), voter(minute));
+            let now = TimeMs(minute * 60_000);
+            let (node, is_stored) = voter(minute);
             for record in schedule.due((0..blobs).map(|blob| (NodeId(node), Hash([blob; 32]))), now) {
                 schedule.on_answer(record, is_stored, now);
                 sent.push(minute);

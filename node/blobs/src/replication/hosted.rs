@@ -71,7 +71,9 @@ impl HostedReplicas {
         transfer: Arc<Transfer>,
         stop: CancellationToken,
     ) -> Result<Self, BlobError> {
-        let (path, mut table, mut room_bytes) = (dir.join("replicas.json"), BTreeMap::new(), limit_bytes);
+        let path = dir.join("replicas.json");
+        let mut table = BTreeMap::new();
+        let mut room_bytes = limit_bytes;
         for replica in private_file::load::<Vec<Replica>>(&path)? {
             if let Some(rest) = room_bytes.checked_sub(replica.quota_bytes) {
                 room_bytes = rest;
@@ -109,7 +111,8 @@ impl HostedReplicas {
     /// Accepts or renews a replica for the owner of the order's ticket, and returns its status. Blocks.
     pub(crate) fn replicate(self: &Arc<Self>, order: ReplicaOrder) -> Result<Response, BlobError> {
         let ReplicaOrder { ticket, blob, quota_bytes, public } = order;
-        let (key, now_ms) = ((ticket.owner, blob), clock::monotonic().0);
+        let key = (ticket.owner, blob);
+        let now_ms = clock::monotonic().0;
         let expires_ms = clock::wall_ms() + REPLICA_LIFETIME.as_millis() as u64;
         let mut table = locked(&self.table);
         if !table.contains_key(&key) {

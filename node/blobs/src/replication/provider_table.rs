@@ -95,7 +95,8 @@ mod tests {
 
     #[test]
     fn provider_keeps_its_place_until_it_stops_renewing() {
-        let (mut table, hash) = (ProviderTable::new(100), Hash([1; 32]));
+        let mut table = ProviderTable::new(100);
+        let hash = Hash([1; 32]);
         let accepted = (0..50).filter(|node| table.insert(hash, NodeId(*node), TimeMs(0))).count();
         assert!(accepted == PROVIDERS_MAX && table.get(&hash).contains(&HONEST));
         assert!(table.insert(hash, HONEST, TimeMs(1_000)), "a full list accepts a renewal");

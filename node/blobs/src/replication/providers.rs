@@ -49,7 +49,9 @@ impl Providers {
 
     /// Sends the announcements that are due. `public` lists all blobs that this node provides.
     pub(crate) async fn announce(&self, transfer: &Transfer, public: Vec<Hash>) {
-        let (roster, me, now) = (&transfer.roster.load(), transfer.store.me, monotonic());
+        let roster = &transfer.roster.load();
+        let me = transfer.store.me;
+        let now = monotonic();
         let due = {
             let records = |hash: Hash| keepers(roster, &hash).into_iter().map(move |keeper| (keeper, hash));
             locked(&self.announcements).due(public.into_iter().flat_map(records), now)
@@ -68,7 +70,8 @@ impl Providers {
     /// Returns the other nodes that have announced a blob.
     pub(crate) async fn find(&self, transfer: &Transfer, hash: &Hash) -> Vec<NodeId> {
         let mut found = BTreeSet::from_iter(self.get(hash));
-        let (mut keepers, request) = (keepers(&transfer.roster.load(), hash), Request::Providers(*hash));
+        let mut keepers = keepers(&transfer.roster.load(), hash);
+        let request = Request::Providers(*hash);
         keepers.retain(|node| *node != transfer.store.me);
         for answer in join_all(keepers.into_iter().map(|node| transfer.ask(node, &request))).await {
             if let Ok(Response::Holders(nodes)) = answer {

@@ -45,7 +45,8 @@ pub(crate) struct Repair {
 impl Repair {
     /// Checks all pins once per interval. In between, checks only those that are new or are being replicated.
     pub(crate) async fn run(&self) {
-        let (mut checked, mut next_round) = (Vec::new(), tokio::time::Instant::now());
+        let mut checked = Vec::new();
+        let mut next_round = tokio::time::Instant::now();
         loop {
             let is_round = tokio::time::Instant::now() >= next_round;
             let is_due = |pin: &Pin| is_round || pin.replicas.is_fetching() || !checked.contains(pin);
@@ -57,7 +58,8 @@ impl Repair {
             let missing = |pin: &Pin| usize::from(pin.settings.copies).saturating_sub(pin.replicas.confirmed().len());
             self.transfer.store.metrics.missing_replicas.set(checked.iter().map(missing).sum::<usize>() as i64);
             if is_round {
-                let (store, hosted) = (Arc::clone(&self.transfer.store), Arc::clone(&self.hosted));
+                let store = Arc::clone(&self.transfer.store);
+                let hosted = Arc::clone(&self.hosted);
                 warn_on_error(on_pool(move || store.trim().and(hosted.expire())).await);
                 next_round = tokio::time::Instant::now() + self.interval;
             }
@@ -145,7 +147,8 @@ impl Repair {
             Err(_) => return Check::Failed,
         }
         let start = random() % sample.size / BLOCK_BYTES * BLOCK_BYTES;
-        let (end, tree) = (sample.size.min(start + BLOCK_BYTES), (sample != pin.blob).then_some(pin.blob));
+        let end = sample.size.min(start + BLOCK_BYTES);
+        let tree = (sample != pin.blob).then_some(pin.blob);
         let claim = Claim { ticket: sign(self.transfer.store.me), tree, blob: sample };
         match self.transfer.ask(host, &Request::Read { claim, start, end }).await {
             Ok(Response::Data { encoded, .. }) if Verified::decode(sample, start..end, &encoded).is_some() => {
@@ -157,7 +160,9 @@ impl Repair {
 
     /// Returns online nodes that do not host the blob, in random order.
     fn candidates(&self, pin: &Pin) -> Vec<NodeId> {
-        let (roster, hosts, salt) = (self.transfer.roster.load(), pin.replicas.hosts(), random());
+        let roster = self.transfer.roster.load();
+        let hosts = pin.replicas.hosts();
+        let salt = random();
         let online = roster.nodes.values().filter(|node| !node.record.service.is_away()).map(|node| node.record.id);
         let mut nodes: Vec<_> =
             online.filter(|node| *node != self.transfer.store.me && !hosts.contains(node)).collect();

@@ -83,7 +83,9 @@ mod tests {
 
     #[test]
     fn lost_host_is_released_only_after_its_replacement_is_confirmed() {
-        let (mut set, old, new) = (ReplicaSet::default(), NodeId(2), NodeId(3));
+        let mut set = ReplicaSet::default();
+        let old = NodeId(2);
+        let new = NodeId(3);
         set.record(0, old, Check::Stored, 10);
         for _ in 0..MISSES_MAX {
             assert_eq!(set.vacancies(1), 0);

@@ -46,8 +46,10 @@ pub(crate) struct Verified {
 impl Verified {
     /// Decodes a holder's response. Returns `None` unless it is exactly the requested range of `blob`.
     pub(crate) fn decode(blob: BlobRef, range: Range<u64>, mut encoded: &[u8]) -> Option<Self> {
-        let (chunks, tree) = (chunks(&range), BaoTree::new(blob.size, BLOCK_SIZE));
-        let (mut content, mut nodes) = (Vec::with_capacity(encoded.len()), Vec::new());
+        let chunks = chunks(&range);
+        let tree = BaoTree::new(blob.size, BLOCK_SIZE);
+        let mut content = Vec::with_capacity(encoded.len());
+        let mut nodes = Vec::new();
         for item in DecodeResponseIter::new(blob.hash.0.into(), tree, &mut encoded, &chunks) {
             match item.ok()? {
                 BaoContentItem::Leaf(leaf) => content.extend_from_slice(&leaf.data),
@@ -141,7 +143,8 @@ mod tests {
         #[test]
         fn ranges_verify_unless_a_bit_is_flipped(size in 1..10 * BLOCK_BYTES, picks: (u8, u8, u32)) {
             let dir = tempfile::tempdir().unwrap();
-            let (path, outboard) = (dir.path().join("content"), dir.path().join("outboard"));
+            let path = dir.path().join("content");
+            let outboard = dir.path().join("outboard");
             let content: Vec<u8> = (0..size).map(|at| (at % 251) as u8).collect();
             std::fs::write(&path, &content).unwrap();
             let blob = hash(content.as_slice(), size, &outboard).unwrap();

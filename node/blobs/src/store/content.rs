@@ -30,14 +30,16 @@ impl Store {
 
     /// Hashes a file and moves it into the store.
     pub(crate) fn import(&self, owner: NodeId, path: &Path) -> Result<Lease, BlobError> {
-        let (file, outboard) = (File::open(path)?, self.temp_file());
+        let file = File::open(path)?;
+        let outboard = self.temp_file();
         let blob = bao::hash(&file, file.metadata()?.len(), outboard.path())?;
         self.install(&self.reserve(owner, blob, 0)?, path, Some(outboard.path()))
     }
 
     /// Makes another owner's verified blob one of this node's own. The two share their disk space.
     pub(crate) fn adopt(&self, lease: &Lease) -> Result<Lease, BlobError> {
-        let (content, outboard) = (self.temp_file(), self.temp_file());
+        let content = self.temp_file();
+        let outboard = self.temp_file();
         let link = |from: &Path, to: &Path| fs::hard_link(from, to).or_else(|_| fs::copy(from, to).map(drop));
         link(lease.path(), content.path())?;
         let has_outboard = link(&lease.path().with_extension(OUTBOARD), outboard.path()).is_ok();
@@ -100,7 +102,8 @@ impl Store {
         if !lease.is_complete() || is_current(lease, verified) {
             return lease.is_complete();
         }
-        let (path, before) = (lease.path(), stamp(lease.path()).ok());
+        let path = lease.path();
+        let before = stamp(lease.path()).ok();
         let result = lease.stored.rehash();
         match &result {
             Ok(true) => *verified = before,
@@ -120,7 +123,8 @@ impl Store {
 
     /// Returns whole blocks of a complete blob with their proof. Drops a damaged blob and rebuilds a damaged outboard.
     pub(crate) fn encode(&self, lease: &Lease, range: &Range<u64>) -> io::Result<Vec<u8>> {
-        let (blob, outboard) = (lease.blob(), lease.path().with_extension(OUTBOARD));
+        let blob = lease.blob();
+        let outboard = lease.path().with_extension(OUTBOARD);
         let encode = || {
             let outboard = (blob.size > BLOCK_BYTES).then(|| File::open(&outboard)).transpose()?;
             BaoFile { blob, content: File::open(lease.path())?, outboard }.encode(range)

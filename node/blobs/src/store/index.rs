@@ -133,7 +133,10 @@ impl<T> Index<T> {
             (limit(self.bytes, quota), &|_| true),
             ((disk_deficit_bytes, BlobError::DiskFull), &|_| true),
         ];
-        let (mut victims, mut leased, mut freed, mut result) = (BTreeSet::new(), Vec::new(), 0, Ok(()));
+        let mut victims = BTreeSet::new();
+        let mut leased = Vec::new();
+        let mut freed = 0;
+        let mut result = Ok(());
         for ((excess, error), applies_to) in limits.into_iter().skip(if owner == me { 2 } else { 0 }) {
             let mut candidates = self.by_use.values().filter(|key| applies_to(key.0));
             while freed < excess
@@ -201,7 +204,8 @@ mod tests {
     proptest! {
         #[test]
         fn limits_hold_and_leased_entries_stay(steps in prop::collection::vec((1..5_u64, 0..QUOTA / 2, 0..4), 0..60)) {
-            let (mut index, mut leases) = (Index::new(ME), Vec::new());
+            let mut index = Index::new(ME);
+            let mut leases = Vec::new();
             for (name, (owner, size, dice)) in (0..).zip(steps) {
                 leases.extend(add(&mut index, 0, key(owner, name, size)).ok().filter(|_| dice == 0));
                 let used = |of: &dyn Fn(NodeId) -> bool| -> u64 {

@@ -182,7 +182,8 @@ impl Store {
         bytes: u64,
         disk_deficit_bytes: u64,
     ) -> Result<Vec<TempFile>, BlobError> {
-        let (now_ms, mut quota_bytes) = (clock::monotonic().0, self.capacity.quota_bytes);
+        let now_ms = clock::monotonic().0;
+        let mut quota_bytes = self.capacity.quota_bytes;
         let mut select = |quota_bytes| index.victims(now_ms, Demand { owner, bytes, quota_bytes, disk_deficit_bytes });
         let (mut victims, mut result) = select(quota_bytes);
         if result.is_err() && now_ms < self.startup_ends_ms {
@@ -204,7 +205,8 @@ impl Store {
         index.remove(key);
         self.report(index);
         let move_aside = |extension| {
-            let (path, trash) = (self.path(key).with_extension(extension), self.temp_file());
+            let path = self.path(key).with_extension(extension);
+            let trash = self.temp_file();
             // A full disk can refuse to rename a file.
             if fs::rename(&path, trash.path()).is_err_and(|error| error.kind() != ErrorKind::NotFound) {
                 drop(TempFile(path));

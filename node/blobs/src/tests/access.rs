@@ -9,10 +9,15 @@ use crate::wire::Claim;
 #[tokio::test]
 async fn reads_without_a_matching_ticket_look_like_reads_of_absent_blobs() {
     let mut mesh = Mesh::new();
-    let (owner, reader, other) = (mesh.start(1).await, mesh.start(2).await, mesh.start(3).await);
-    let (secret, tree) = (owner.put(b"secret"), owner.put_tree(&[b"listed".to_vec()]));
-    let (listed, absent) = (BlobRef::of(b"listed"), BlobRef::of(b"absent"));
-    let (control, peer) = (&mesh.running[&2].0, mesh.running[&1].0.local_peer_id());
+    let owner = mesh.start(1).await;
+    let reader = mesh.start(2).await;
+    let other = mesh.start(3).await;
+    let secret = owner.put(b"secret");
+    let tree = owner.put_tree(&[b"listed".to_vec()]);
+    let listed = BlobRef::of(b"listed");
+    let absent = BlobRef::of(b"absent");
+    let control = &mesh.running[&2].0;
+    let peer = mesh.running[&1].0.local_peer_id();
     let read = async |ticket: Ticket, tree, blob, start, end| {
         let request = encode(&Request::Read { claim: Claim { ticket, tree, blob }, start, end });
         borsh::from_slice::<Response>(&control.request(peer, lanes::BLOB, request.into(), TIMEOUT).await.unwrap())
@@ -54,7 +59,9 @@ async fn reads_without_a_matching_ticket_look_like_reads_of_absent_blobs() {
 #[tokio::test]
 async fn one_owner_cannot_use_what_a_host_holds_for_another() {
     let mut mesh = Mesh::new();
-    let (owner, host, thief) = (mesh.start(1).await, mesh.start(2).await, mesh.start(3).await);
+    let owner = mesh.start(1).await;
+    let host = mesh.start(2).await;
+    let thief = mesh.start(3).await;
     let secret = owner.put(b"secret");
     host.fetch(&owner, secret).await.unwrap();
     assert_eq!([owner.id, thief.id].map(|owner| host.blobs.missing_bytes(owner, &[secret])), [0, 6]);
@@ -107,8 +114,11 @@ async fn public_blob_is_found_in_another_sector_of_a_large_mesh() {
     let sectors = vec![sector(0, vec![id(2)]), sector(1, vec![id(1)])];
     let changes = TopologyChanges { nodes: nodes.collect(), sectors, ..TopologyChanges::default() };
     mesh.roster.store(Roster::default().with(&changes));
-    let (owner, reader, _voter) = (mesh.start(1).await, mesh.start(2).await, mesh.start(3).await);
-    let (public, private) = (owner.put(b"public"), owner.put(b"private"));
+    let owner = mesh.start(1).await;
+    let reader = mesh.start(2).await;
+    let _voter = mesh.start(3).await;
+    let public = owner.put(b"public");
+    let private = owner.put(b"private");
     owner.pin(private, PinSettings { allowed_nodes: vec![reader.id], ..Default::default() });
     owner.pin(public, PinSettings { is_public: true, ..Default::default() });
     let found = async {

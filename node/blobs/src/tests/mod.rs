@@ -72,7 +72,8 @@ fn record(number: u8) -> NodeRecord {
 
 impl Mesh {
     fn new() -> Self {
-        let (roster, nodes) = (SharedRoster::default(), (1..10).map(record).collect());
+        let roster = SharedRoster::default();
+        let nodes = (1..10).map(record).collect();
         roster.store(Roster::default().with(&TopologyChanges { nodes, ..TopologyChanges::default() }));
         Self { dir: tempfile::tempdir().unwrap(), roster, running: BTreeMap::new() }
     }
@@ -104,8 +105,10 @@ impl Mesh {
     }
 
     fn serve(&self, number: u8, control: Control, change: impl FnOnce(&mut BlobParts)) -> Node {
-        let (metrics, stop) = (Metrics::new().unwrap().blobs, CancellationToken::new());
-        let (dir, key) = (self.dir.path().join(number.to_string()), Arc::new(SecretKey::from_seed([number; 32])));
+        let metrics = Metrics::new().unwrap().blobs;
+        let stop = CancellationToken::new();
+        let dir = self.dir.path().join(number.to_string());
+        let key = Arc::new(SecretKey::from_seed([number; 32]));
         let mut parts = BlobParts {
             me: id(number),
             context: ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash::ZERO },
@@ -187,7 +190,8 @@ fn on_disk(lease: &Lease) -> BlobRef {
 
 /// Flips a bit as a failing disk would, without changing the modification time.
 fn flip_bit(path: &Path, offset: u64) {
-    let (file, mut byte) = (File::options().read(true).write(true).open(path).unwrap(), [0]);
+    let file = File::options().read(true).write(true).open(path).unwrap();
+    let mut byte = [0];
     let modified = file.metadata().unwrap().modified().unwrap();
     file.read_exact_at(&mut byte, offset).unwrap();
     file.write_all_at(&[byte[0] ^ 1], offset).unwrap();

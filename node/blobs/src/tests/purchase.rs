@@ -18,8 +18,11 @@ async fn blob_goes_only_to_the_buyers_node_under_an_offered_listing() {
     let mut mesh = Mesh::new();
     // The buyer has paid for every listing, including forged ones.
     let paid = |parts: &mut BlobParts| parts.delivery_node = Arc::new(|buyer, _| (*buyer == BUYER).then_some(id(2)));
-    let (seller, buyer, other) = (mesh.start_with(1, paid).await, mesh.start(2).await, mesh.start(3).await);
-    let (sale, secret) = (offer(&seller, seller.put_tree(&[content(1, MIB)])), seller.put(b"secret"));
+    let seller = mesh.start_with(1, paid).await;
+    let buyer = mesh.start(2).await;
+    let other = mesh.start(3).await;
+    let sale = offer(&seller, seller.put_tree(&[content(1, MIB)]));
+    let secret = seller.put(b"secret");
     seller.pin(secret, PinSettings::default());
     for forged in [Sale { listing: Hash([2; 32]), ..sale }, Sale { blob: secret, ..sale }] {
         assert!(matches!(buyer.blobs.check_sale(forged).await, Err(BlobError::NotFound(_))));
@@ -27,7 +30,8 @@ async fn blob_goes_only_to_the_buyers_node_under_an_offered_listing() {
     }
     for (node, account) in [(&other, BUYER), (&buyer, record(2).account)] {
         let request = Request::Purchase { listing: LISTING, blob: sale.blob, buyer: Some(account) };
-        let (control, peer) = (&mesh.running[&(node.id.0 as u8)].0, mesh.running[&1].0.local_peer_id());
+        let control = &mesh.running[&(node.id.0 as u8)].0;
+        let peer = mesh.running[&1].0.local_peer_id();
         let body = control.request(peer, lanes::BLOB, encode(&request).into(), TIMEOUT).await.unwrap();
         assert!(matches!(borsh::from_slice(&body).unwrap(), Response::ForSale { .. }));
     }
@@ -38,10 +42,12 @@ async fn blob_goes_only_to_the_buyers_node_under_an_offered_listing() {
 
 #[tokio::test]
 async fn download_waits_for_the_sellers_ledger() {
-    let (mut mesh, lookups) = (Mesh::new(), AtomicU32::new(0));
+    let mut mesh = Mesh::new();
+    let lookups = AtomicU32::new(0);
     let lagging = move |_: &AccountId, _: &Hash| (lookups.fetch_add(1, Ordering::Relaxed) > 0).then_some(id(2));
     let seller = mesh.start_with(1, |parts| parts.delivery_node = Arc::new(lagging)).await;
-    let (buyer, sale) = (mesh.start(2).await, offer(&seller, seller.put(b"rain")));
+    let buyer = mesh.start(2).await;
+    let sale = offer(&seller, seller.put(b"rain"));
     assert_eq!(buyer.blobs.obtain_bought(sale, BUYER).await.unwrap().blob, sale.blob);
     mesh.kill(1).await;
     assert!(buyer.blobs.obtain_bought(sale, BUYER).await.is_ok(), "the buyer's own copy is enough");
@@ -50,7 +56,8 @@ async fn download_waits_for_the_sellers_ledger() {
 #[tokio::test]
 async fn check_fails_if_a_file_is_missing_or_the_blob_exceeds_the_quota() {
     let mut mesh = Mesh::new();
-    let (seller, buyer) = (mesh.start(1).await, mesh.start(2).await);
+    let seller = mesh.start(1).await;
+    let buyer = mesh.start(2).await;
     let small = mesh.start_with(3, |parts| parts.quota_bytes = 1 << 19).await;
     let file = content(1, MIB);
     let sale = offer(&seller, seller.put_tree(std::slice::from_ref(&file)));

@@ -19,9 +19,11 @@ async fn replicas(owner: &Node, blob: BlobRef, holds: impl Fn(&[NodeId]) -> bool
 #[tokio::test]
 async fn lost_replica_is_replaced_on_a_node_that_opted_in() {
     let mut mesh = Mesh::new();
-    let (owner, opted_out) = (mesh.start(1).await, mesh.start(2).await);
+    let owner = mesh.start(1).await;
+    let opted_out = mesh.start(2).await;
     let hosts = [mesh.start_with(3, opt_in).await, mesh.start_with(4, opt_in).await, mesh.start_with(5, opt_in).await];
-    let (blob, too_large) = (owner.put_tree(&[content(1, MIB), content(2, 9)]), owner.put(&content(3, 5 * MIB)));
+    let blob = owner.put_tree(&[content(1, MIB), content(2, 9)]);
+    let too_large = owner.put(&content(3, 5 * MIB));
     [too_large, blob].into_iter().for_each(|blob| owner.pin(blob, PinSettings { copies: 2, ..Default::default() }));
     let lost = replicas(&owner, blob, |nodes| nodes.len() == 2).await[0];
     mesh.kill(lost.0 as u8).await;
@@ -37,7 +39,8 @@ async fn lost_replica_is_replaced_on_a_node_that_opted_in() {
 #[tokio::test]
 async fn replica_survives_a_restart_serves_a_public_blob_and_restores_the_owner() {
     let mut mesh = Mesh::new();
-    let (owner, host) = (mesh.start(1).await, mesh.start_with(2, opt_in).await);
+    let owner = mesh.start(1).await;
+    let host = mesh.start_with(2, opt_in).await;
     let blob = owner.put(&content(1, 2 * MIB));
     owner.pin(blob, PinSettings { copies: 1, is_public: true, ..Default::default() });
     replicas(&owner, blob, |nodes| nodes == [id(2)]).await;
@@ -45,7 +48,8 @@ async fn replica_survives_a_restart_serves_a_public_blob_and_restores_the_owner(
     drop((owner, host));
     mesh.kill(1).await;
 
-    let (_host, reader) = (mesh.start_with(2, opt_in).await, mesh.start(3).await);
+    let _host = mesh.start_with(2, opt_in).await;
+    let reader = mesh.start(3).await;
     assert_eq!(reader.blobs.obtain(&blob.hash.to_string(), None).await.unwrap().blob, blob);
 
     std::fs::remove_dir_all(own_dir).unwrap();
@@ -56,7 +60,8 @@ async fn replica_survives_a_restart_serves_a_public_blob_and_restores_the_owner(
 #[tokio::test]
 async fn host_that_only_claims_to_store_a_replica_is_not_counted() {
     let mut mesh = Mesh::new();
-    let (owner, checks) = (mesh.start(1).await, Arc::new(tokio::sync::Semaphore::new(0)));
+    let owner = mesh.start(1).await;
+    let checks = Arc::new(tokio::sync::Semaphore::new(0));
     let counted = Arc::clone(&checks);
     mesh.fake(2, move |request| {
         counted.add_permits(matches!(request, Request::Read { .. }).into());

@@ -45,7 +45,8 @@ async fn eviction_spares_leased_pinned_and_uploaded_blobs() {
     let node = mesh.start_with(1, |parts| parts.quota_bytes = 9 * MIB as u64).await;
     let upload = stream::iter([Ok::<_, Infallible>(content(0, 2 * MIB).into())]);
     let uploaded = node.blobs.upload(upload).await.unwrap();
-    let (leased, pinned) = (node.blobs.put(node.id, &content(1, 2 * MIB)).unwrap(), node.put(&content(2, 2 * MIB)));
+    let leased = node.blobs.put(node.id, &content(1, 2 * MIB)).unwrap();
+    let pinned = node.put(&content(2, 2 * MIB));
     node.pin(pinned, PinSettings::default());
     let [evicted, newest] = [3, 4].map(|seed| node.put(&content(seed, 2 * MIB)));
     let is_kept = |blob| node.blobs.get(node.id, &blob).is_some();
@@ -61,7 +62,8 @@ async fn eviction_spares_leased_pinned_and_uploaded_blobs() {
 #[tokio::test]
 async fn full_disk_refuses_new_blobs() {
     let mut mesh = Mesh::new();
-    let (owner, full) = (mesh.start(1).await, mesh.start_with(2, |parts| parts.disk_reserve_bytes = u64::MAX).await);
+    let owner = mesh.start(1).await;
+    let full = mesh.start_with(2, |parts| parts.disk_reserve_bytes = u64::MAX).await;
     assert_eq!(full.blobs.put(full.id, b"rain").unwrap_err(), BlobError::DiskFull);
     assert_eq!(full.blobs.prepare_upload(vec![BlobRef::of(b"rain")]).await, Err(BlobError::DiskFull));
     assert_eq!(full.fetch(&owner, owner.put(b"rain")).await.unwrap_err(), BlobError::DiskFull);

@@ -22,7 +22,8 @@ fn holder(mesh: &Mesh, bytes: &[u8], limit_bytes: u64) -> impl FnMut(Request) ->
 #[tokio::test]
 async fn fetches_a_directory_with_many_small_files_once() {
     let mut mesh = Mesh::new();
-    let (owner, host) = (mesh.start(1).await, mesh.start(2).await);
+    let owner = mesh.start(1).await;
+    let host = mesh.start(2).await;
     let sizes = (0..500).chain([16_383, 16_384, 16_385, 3 * MIB + 1]);
     let files: Vec<_> = sizes.map(|size| content(1, size)).collect();
     let root = owner.put_tree(&files);
@@ -54,7 +55,8 @@ async fn stalling_and_lying_holders_are_dropped() {
     let host = mesh.start_with(2, |parts| parts.stall_timeout = Duration::from_secs(1)).await;
     let patient = mesh.start_with(3, |parts| parts.stall_timeout = Duration::from_secs(10)).await;
     let bytes = content(1, 2 * MIB);
-    let (blob, mut honest) = (BlobRef::of(&bytes), holder(&mesh, &bytes, u64::MAX));
+    let blob = BlobRef::of(&bytes);
+    let mut honest = holder(&mesh, &bytes, u64::MAX);
     mesh.fake(4, |_| None).await;
     mesh.fake(5, move |request| {
         let Response::Data { available, mut encoded } = honest(request)? else { return None };
@@ -74,7 +76,8 @@ async fn stalling_and_lying_holders_are_dropped() {
 #[tokio::test]
 async fn download_resumes_after_a_restart_and_replaces_damaged_ranges() {
     let mut mesh = Mesh::new();
-    let (owner, host) = (mesh.start(1).await, mesh.start(2).await);
+    let owner = mesh.start(1).await;
+    let host = mesh.start(2).await;
     let bytes = content(1, 8 * MIB);
     let blob = BlobRef::of(&bytes);
     mesh.fake(3, holder(&mesh, &bytes, 7 * MIB as u64)).await;
@@ -90,7 +93,9 @@ async fn download_resumes_after_a_restart_and_replaces_damaged_ranges() {
 #[tokio::test]
 async fn holder_rebuilds_a_damaged_outboard_and_drops_damaged_content() {
     let mut mesh = Mesh::new();
-    let (owner, host, next) = (mesh.start(1).await, mesh.start(2).await, mesh.start(3).await);
+    let owner = mesh.start(1).await;
+    let host = mesh.start(2).await;
+    let next = mesh.start(3).await;
     let original = owner.blobs.put(owner.id, &content(1, MIB)).unwrap();
     let blob = original.blob();
     flip_bit(&original.path().with_extension("obao"), 0);

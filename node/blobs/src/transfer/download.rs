@@ -36,7 +36,8 @@ pub(super) struct Download<'a> {
 impl Download<'_> {
     /// Downloads the missing blocks from `holders`, the owner, and the holders that the owner names.
     pub(super) async fn run(self, holders: &[NodeId]) -> Result<(), BlobError> {
-        let (Claim { ticket, blob, .. }, store) = (self.claim, &self.transfer.store);
+        let Claim { ticket, blob, .. } = self.claim;
+        let store = &self.transfer.store;
         let stall_ms = self.transfer.stall_timeout.as_millis() as u64;
         let mut plan = Plan::new(clock::monotonic().0, blob.size, &self.partial.present(), ticket.owner, stall_ms);
         plan.add_holders(holders.iter().copied().chain([ticket.owner]).filter(|node| *node != store.me));
@@ -50,7 +51,8 @@ impl Download<'_> {
 
     async fn follow(self, plan: &mut Plan) -> Result<(), BlobError> {
         let mut events: FuturesUnordered<BoxFuture<'_, Event>> = FuturesUnordered::new();
-        let (mut links, mut waiting) = (BTreeMap::<NodeId, Arc<Link>>::new(), BTreeSet::new());
+        let mut links = BTreeMap::<NodeId, Arc<Link>>::new();
+        let mut waiting = BTreeSet::new();
         if plan.start_locating() {
             events.push(self.locate().map(Event::Located).boxed());
         }
@@ -85,7 +87,8 @@ impl Download<'_> {
 
     /// Asks the owner for other holders. Retries until the stall timeout, or the owner would send a whole extra copy.
     async fn locate(self) -> Result<Vec<NodeId>, String> {
-        let (request, me) = (Request::Locate(self.claim.clone()), self.transfer.store.me);
+        let request = Request::Locate(self.claim.clone());
+        let me = self.transfer.store.me;
         let deadline = tokio::time::Instant::now() + self.transfer.stall_timeout;
         loop {
             match self.transfer.ask(self.claim.ticket.owner, &request).await {
@@ -100,7 +103,8 @@ impl Download<'_> {
     /// Requests a range and writes it. Fails only if this node cannot write.
     async fn read(self, node: NodeId, range: Range<u64>, grant: Grant) -> Result<Outcome, BlobError> {
         let request = Request::Read { claim: self.claim.clone(), start: range.start, end: range.end };
-        let (sent_us, bytes) = (clock::monotonic_us(), range.end - range.start);
+        let sent_us = clock::monotonic_us();
+        let bytes = range.end - range.start;
         let (available, encoded) = match self.transfer.ask(node, &request).await {
             Ok(Response::Data { available, encoded }) => (available, encoded),
             Ok(Response::Pending { available }) => return Ok(Outcome::Pending { available }),
@@ -108,7 +112,8 @@ impl Download<'_> {
             Err(reason) => return Ok(Outcome::Failed(reason)),
         };
         grant.on_response(bytes, clock::monotonic_us() - sent_us);
-        let (blob, partial) = (self.claim.blob, Arc::clone(self.partial));
+        let blob = self.claim.blob;
+        let partial = Arc::clone(self.partial);
         let written = self.transfer.on_disk(move |store| {
             let Some(verified) = Verified::decode(blob, range, &encoded) else {
                 return Ok(Outcome::Rejected("it sent data that does not match the hash"));

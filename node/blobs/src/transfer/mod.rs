@@ -48,7 +48,8 @@ pub(crate) struct Transfer {
 
 impl Transfer {
     pub(crate) fn new(store: Arc<Store>, control: Control, roster: SharedRoster, stall_timeout: Duration) -> Self {
-        let (memory, writers) = (Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX)), Semaphore::new(WRITERS_MAX));
+        let memory = Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX));
+        let writers = Semaphore::new(WRITERS_MAX);
         Self { store, control, roster, stall_timeout, links: Mutex::default(), memory, writers }
     }
 
@@ -67,7 +68,9 @@ impl Transfer {
     ///
     /// Only one caller downloads a blob at a time. The others wait and share its result, or take over if it is cancelled.
     pub(crate) async fn fetch(&self, claim: Claim, holders: &[NodeId]) -> Result<Lease, BlobError> {
-        let (owner, blob, called_us) = (claim.ticket.owner, claim.blob, clock::monotonic_us());
+        let owner = claim.ticket.owner;
+        let blob = claim.blob;
+        let called_us = clock::monotonic_us();
         if self.store.peek(owner, &blob).is_some_and(|lease| lease.is_complete()) {
             let store = Arc::clone(&self.store);
             if let Some(lease) = on_pool(move || Ok(store.get(owner, &blob))).await? {
@@ -94,7 +97,8 @@ impl Transfer {
     }
 
     async fn download(&self, lease: &Lease, claim: &Claim, holders: &[NodeId]) -> Result<Lease, BlobError> {
-        let (begun, finished) = (lease.clone(), lease.clone());
+        let begun = lease.clone();
+        let finished = lease.clone();
         let partial = self.on_disk(move |_| Store::begin(&begun)).await?;
         Download { transfer: self, claim, partial: &partial }.run(holders).await?;
         self.on_disk(move |store| store.finish(&finished)).await
@@ -108,8 +112,11 @@ impl Transfer {
         files: BTreeSet<BlobRef>,
         holders: &[NodeId],
     ) -> Result<Vec<Lease>, BlobError> {
-        let (store, owner, tree) = (Arc::clone(&self.store), ticket.owner, Some(root.blob()));
-        let (mut leases, mut missing) = (vec![root], Vec::new());
+        let store = Arc::clone(&self.store);
+        let owner = ticket.owner;
+        let tree = Some(root.blob());
+        let mut leases = vec![root];
+        let mut missing = Vec::new();
         let (mut leases, missing) = on_pool(move || {
             for file in files {
                 match store.get(owner, &file) {
@@ -150,7 +157,8 @@ impl Transfer {
         &self,
         work: impl FnOnce(&Store) -> Result<T, BlobError> + Send + 'static,
     ) -> Result<T, BlobError> {
-        let (_turn, store) = (self.writers.acquire().await, Arc::clone(&self.store));
+        let _turn = self.writers.acquire().await;
+        let store = Arc::clone(&self.store);
         on_pool(move || work(&store)).await
     }
 

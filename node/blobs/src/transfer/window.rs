@@ -84,8 +84,12 @@ mod tests {
     /// of time that it is busy, in percent, during the second half.
     fn simulate(bytes_per_ms: u64, rtt_us: u64) -> (u64, u64) {
         const HALF_US: u64 = 10_000_000;
-        let (mut window, mut in_flight) = (Window::default(), VecDeque::new());
-        let (mut now_us, mut free_at_us, mut wait_us, mut busy_us) = (0, 0, 0, 0);
+        let mut window = Window::default();
+        let mut in_flight = VecDeque::new();
+        let mut now_us = 0;
+        let mut free_at_us = 0;
+        let mut wait_us = 0;
+        let mut busy_us = 0;
         while now_us < 2 * HALF_US {
             while let Some(bytes) = window.take(u64::MAX) {
                 let send_us = bytes * 1_000 / bytes_per_ms;

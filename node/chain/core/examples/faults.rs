@@ -44,7 +44,10 @@ fn tell(outcome: &Outcome) {
 
 fn many(first: u64, count: u64, plan: impl Fn(u64) -> Plan) {
     let began = Instant::now();
-    let (mut failed, mut virtual_ms, mut paid, mut crashes) = (0, 0, 0, 0);
+    let mut failed = 0;
+    let mut virtual_ms = 0;
+    let mut paid = 0;
+    let mut crashes = 0;
     for seed in first..first + count {
         let outcome = run(seed, plan(seed));
         virtual_ms += outcome.virtual_ms;

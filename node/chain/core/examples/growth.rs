@@ -146,7 +146,8 @@ impl Chain {
     }
 
     fn payment(&mut self) -> SignedTransaction {
-        let (from, to) = (self.draw(), self.draw());
+        let from = self.draw();
+        let to = self.draw();
         let (key, account) = self.ids[from];
         let nonce = self.nonces[from];
         self.nonces[from] += 1;
@@ -206,7 +207,8 @@ impl Chain {
             commitment: execution.commitment,
         };
         let position = Some(LogPosition { term: 1, index: header.height.0 });
-        let (changes, transactions) = (&execution.changes, execution.transactions.as_slice());
+        let changes = &execution.changes;
+        let transactions = execution.transactions.as_slice();
         let start = Instant::now();
         self.store().commit(&FinalBlock { stored: &stored, changes, transactions, position }).unwrap();
         let written = start.elapsed();
@@ -232,7 +234,8 @@ impl Chain {
     /// Creates a snapshot and installs it in another directory. Returns both durations and the snapshot size in bytes.
     fn sync(&self) -> (Duration, Duration, usize) {
         let start = Instant::now();
-        let (mut manifest, mut chunks) = (None, Vec::new());
+        let mut manifest = None;
+        let mut chunks = Vec::new();
         let shown = self.store().with_snapshot(self.context, |view| {
             let view = view.unwrap();
             chunks.extend((0..view.manifest.chunks.len()).map(|index| view.chunk(index).unwrap().unwrap()));
@@ -295,7 +298,9 @@ fn processor() -> Duration {
 
 fn print_sync(chain: &Chain) {
     let (made, taken, bytes) = chain.sync();
-    let (made, taken, mib) = (made.as_secs_f64(), taken.as_secs_f64(), bytes >> 20);
+    let made = made.as_secs_f64();
+    let taken = taken.as_secs_f64();
+    let mib = bytes >> 20;
     println!(
         "\nsnapshot of {mib} MiB: created in {made:.1} s, verified and installed in {taken:.1} s, peak {} MiB \
          resident\n",
@@ -306,7 +311,8 @@ fn print_sync(chain: &Chain) {
 fn main() {
     let mut arguments = std::env::args().skip(1);
     let mut number = |default: u64| arguments.next().map_or(default, |text| text.parse().expect("expected an integer"));
-    let (accounts, transfers) = (number(1_000_000), number(10_000_000));
+    let accounts = number(1_000_000);
+    let transfers = number(10_000_000);
     let directory = arguments.next().map_or_else(|| std::env::temp_dir().join("mesh30k-growth"), PathBuf::from);
     let limit = arguments.next().map(|text| Duration::from_secs(60 * text.parse::<u64>().expect("minutes")));
     let _ = std::fs::remove_dir_all(&directory);
@@ -324,7 +330,9 @@ fn main() {
     let blocks = transfers / BLOCK;
     let every = (blocks / ROWS).max(1);
     let before = disk_bytes(&chain.directory);
-    let (mut times, mut writes, mut used) = (Vec::new(), Vec::new(), processor());
+    let mut times = Vec::new();
+    let mut writes = Vec::new();
+    let mut used = processor();
     for block in 1..=blocks {
         let (time, writing) = chain.step();
         times.push(time);
@@ -334,7 +342,8 @@ fn main() {
             times.sort();
             writes.sort();
             let each = (processor() - used).as_secs_f64() * 1e3 / times.len() as f64;
-            let (resident, database) = (resident_mib().0, chain.open.as_ref().unwrap().0.memory_bytes() >> 20);
+            let resident = resident_mib().0;
+            let database = chain.open.as_ref().unwrap().0.memory_bytes() >> 20;
             let restart = chain.restart();
             let disk = disk_bytes(&chain.directory);
             println!(

@@ -125,7 +125,8 @@ impl SharedCore {
     /// Panics if the hook did not call the closure.
     #[expect(clippy::expect_used, reason = "the hook always calls its closure")]
     pub(crate) fn work<T>(&self, work: impl FnOnce() -> T) -> T {
-        let (mut work, mut done) = (Some(work), None);
+        let mut work = Some(work);
+        let mut done = None;
         (self.hooks.work)(&mut || done = work.take().map(|work| work()));
         done.expect("the work hook did not call its closure")
     }

@@ -93,7 +93,9 @@ impl LedgerStore {
             History::Kept => self.kept_from(last)?,
             History::StateOnly => None,
         };
-        let (header, commitment, certificate) = (stored.block.header, stored.commitment, stored.certificate);
+        let header = stored.block.header;
+        let commitment = stored.commitment;
+        let certificate = stored.certificate;
         let validator_set_changes =
             up_to(&self.validator_set_changes()?, certificate.epoch, certificate.round).to_vec();
         let head =

@@ -64,11 +64,14 @@ impl<F: SignFile> Validator<F> {
         };
         let Leadership { term, leader, is_leader } = group.leadership();
         let left_out = if is_leader { Vec::new() } else { self.shared.work(|| fit(&state, now, pool, signatures))? };
-        let (offences, refused, heard) = (group.offences(), group.refused_entry(), group.heard());
+        let offences = group.offences();
+        let refused = group.refused_entry();
+        let heard = group.heard();
         let leaderless = group.leaderless_voters();
         let mut core = self.shared.core();
         let validators = core.tracker.config().validators.len();
-        let (height, is_free) = (core.tip_header().0, !is_leader && is_free(&core));
+        let height = core.tip_header().0;
+        let is_free = !is_leader && is_free(&core);
         let followed = leader.filter(|_| !is_leader).map(NodeId);
         // The other validators that are running, but accuse the leader or do not hear from it.
         let accusers = followed.map(|leader| core.complaints.accusers(now, leader)).unwrap_or_default();
@@ -88,7 +91,8 @@ impl<F: SignFile> Validator<F> {
         accused.remove(&self.me);
         let mut check = CensorshipCheck { left_out, disputed: core.tracker.disputed_header(), ..Default::default() };
         for (accused, kind) in accused {
-            let (epoch, height) = (core.tracker.config().epoch, core.tracker.tip().height);
+            let epoch = core.tracker.config().epoch;
+            let height = core.tracker.tip().height;
             let count = offence_count(&offences, accused);
             let complaint = Complaint { epoch, accuser: self.me, accused, kind, count, term, height, time: now };
             let signed = complaint.sign(&self.context, &self.key);
@@ -170,7 +174,8 @@ fn suspend_jailed<RT: AsyncRuntime>(group: &Group<RT>, state: &dyn StateRead) ->
         let Some(jail) = query::jail(state, &seat.account)? else { continue };
         if let Some(remaining) = jail_suspension(block_time, jail.until).filter(|_| !group.is_suspended(member)) {
             let count = group.offences().iter().find(|last| last.member == member).map_or(1, |last| last.count);
-            let (kind, evidence) = (OffenceKind::Jailed, format!("the ledger has jailed account {}", seat.account));
+            let kind = OffenceKind::Jailed;
+            let evidence = format!("the ledger has jailed account {}", seat.account);
             group.resume_suspension(Offence { member, kind, term: group.term(), count, evidence, remaining });
         }
     }

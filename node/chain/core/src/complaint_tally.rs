@@ -87,7 +87,9 @@ mod tests {
 
     /// Delivers a complaint whose term differs from that of all others.
     fn complain(tally: &mut ComplaintTally, config: &TrackerConfig, now: TimeMs, node: u8, time: TimeMs) {
-        let (accuser, kind, height) = (NodeId(node.into()), OffenceKind::Stalled, Height(1));
+        let accuser = NodeId(node.into());
+        let kind = OffenceKind::Stalled;
+        let height = Height(1);
         let term = now.0 + accuser.0;
         let complaint = Complaint { epoch: Epoch(0), accuser, accused: ACCUSED, kind, count: 1, term, height, time };
         tally.add(now, accuser, complaint.sign(&config.context, &key(node)), config);
@@ -102,7 +104,9 @@ mod tests {
             validators in 2_u8..8,
             sent in prop::collection::vec((0_u8..9, prop::bool::weighted(0.8)), 1..20),
         ) {
-            let (mut tally, config, mut last) = (ComplaintTally::default(), config(validators), BTreeMap::new());
+            let mut tally = ComplaintTally::default();
+            let config = config(validators);
+            let mut last = BTreeMap::new();
             for (second, (node, is_on_time)) in (100_u64..).zip(sent) {
                 let now = TimeMs(second * 1_000);
                 complain(&mut tally, &config, now, node, if is_on_time { now } else { now.plus_ms(11_000) });
@@ -124,7 +128,9 @@ mod tests {
     #[test]
     fn byzantine_minority_can_neither_suspend_nor_protect_validator() {
         for validators in 4_u8..22 {
-            let (config, liars, now) = (config(validators), validators.div_ceil(3) - 1, TimeMs(0));
+            let config = config(validators);
+            let liars = validators.div_ceil(3) - 1;
+            let now = TimeMs(0);
             let is_upheld = |accusers: u8| {
                 let mut tally = ComplaintTally::default();
                 (2..2 + accusers).for_each(|node| complain(&mut tally, &config, now, node, now));

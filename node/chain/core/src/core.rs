@@ -166,7 +166,8 @@ impl Core {
     pub fn set_read_only(&mut self, read_only: bool) {
         self.is_read_only = read_only;
         if !read_only {
-            let (tip, is_voting) = (self.tracker.tip().height, self.tracker.is_voting());
+            let tip = self.tracker.tip().height;
+            let is_voting = self.tracker.is_voting();
             let is_due = |action: &ChainAction| {
                 is_voting && matches!(action, ChainAction::SignAndSendVote { vote } if vote.height > tip)
             };
@@ -199,7 +200,8 @@ impl Core {
 
     /// Assesses a block of `bytes` bytes that is about to be executed.
     pub(crate) fn conduct(&self, now: TimeMs, block: &Block, bytes: usize) -> BlockConduct {
-        let (time, after_parent) = (block.header.time, self.tip_header().1.plus_ms(1));
+        let time = block.header.time;
+        let after_parent = self.tip_header().1.plus_ms(1);
         BlockConduct {
             proposer: block.header.proposer,
             had_room: has_room_for_another(block, bytes),

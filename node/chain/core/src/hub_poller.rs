@@ -152,11 +152,14 @@ mod tests {
 
     /// Follows a chain whose blocks appear at `times` through four hubs, until `end_ms`.
     fn run(conduct: [Conduct; 4], times: &[u64], end_ms: u64) -> Run {
-        let (mut poller, mut hubs) = (HubPoller::default(), [0, 1, 2, 3].map(NodeId).to_vec());
+        let mut poller = HubPoller::default();
+        let mut hubs = [0, 1, 2, 3].map(NodeId).to_vec();
         let mut run = Run { delays_ms: Vec::new(), requests: 0, deprioritised: Vec::new() };
-        let (mut tip, mut open) = (0_usize, None);
+        let mut tip = 0_usize;
+        let mut open = None;
         for ms in (0..end_ms).step_by(STEP_MS as usize) {
-            let (now, mut deprioritised) = (TimeMs(ms), None);
+            let now = TimeMs(ms);
+            let mut deprioritised = None;
             let height_at = |hub: NodeId| match conduct[hub.0 as usize] {
                 Conduct::Honest => times.iter().filter(|time| **time <= ms).count(),
                 Conduct::Delays => times.iter().filter(|time| **time + 4_000 <= ms).count(),
@@ -236,9 +239,11 @@ mod tests {
 
     #[test]
     fn hub_that_sends_one_old_block_at_a_time_is_probed() {
-        let (mut poller, hubs) = (HubPoller::default(), [0, 1].map(NodeId));
+        let mut poller = HubPoller::default();
+        let hubs = [0, 1].map(NodeId);
         let probed = (0..30).find_map(|tip| {
-            let (now, answered) = (TimeMs(tip * 390), TimeMs((tip + 1) * 390));
+            let now = TimeMs(tip * 390);
+            let answered = TimeMs((tip + 1) * 390);
             poller.poll(now, &hubs, Height(tip));
             let probed = poller.probe(answered, &hubs, Height(tip));
             assert_eq!(poller.on_polled(answered, PollOutcome::Blocks, Height(tip + 1)), None);
@@ -249,7 +254,8 @@ mod tests {
 
     #[test]
     fn busy_hub_is_asked_again_before_it_is_deprioritised() {
-        let (mut poller, hubs) = (HubPoller::default(), [0, 1].map(NodeId));
+        let mut poller = HubPoller::default();
+        let hubs = [0, 1].map(NodeId);
         let deprioritised = [0, 500, 1_000, 1_500].map(|ms| {
             assert_eq!(poller.poll(TimeMs(ms), &hubs, Height(0)), Some(NodeId(0)));
             poller.on_polled(TimeMs(ms), PollOutcome::Busy, Height(0))

@@ -84,7 +84,8 @@ impl Mempool {
         signed: SignedTransaction,
         assessment: &Assessment,
     ) -> Result<bool, MempoolError> {
-        let (account, nonce) = (signed.tx.account, signed.tx.nonce);
+        let account = signed.tx.account;
+        let nonce = signed.tx.nonce;
         let own = self.accounts.get(&account);
         if let Some(waiting) = own.and_then(|own| own.waiting().get(&nonce)) {
             return if waiting.id == id { Ok(false) } else { Err(MempoolError::NonceTaken { nonce }) };
@@ -165,7 +166,8 @@ impl Mempool {
 
     /// Evicts lower-priority transactions if the new one does not fit otherwise.
     fn make_room(&mut self, account: &AccountId, priority: Priority, bytes: usize) -> Result<(), MempoolError> {
-        let (mut count, mut total) = (self.ids.len(), self.bytes.saturating_add(bytes));
+        let mut count = self.ids.len();
+        let mut total = self.bytes.saturating_add(bytes);
         let is_full = |count: usize, total: usize| count >= POOL_TRANSACTIONS_MAX || total > POOL_BYTES_MAX;
         let mut evicted = Vec::new();
         for (least, other) in &self.by_priority {

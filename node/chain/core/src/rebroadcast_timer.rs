@@ -45,7 +45,8 @@ mod tests {
 
     #[test]
     fn backs_off_only_while_no_block_arrives() {
-        let (mut timer, mut sent_ms) = (RebroadcastTimer::default(), Vec::new());
+        let mut timer = RebroadcastTimer::default();
+        let mut sent_ms = Vec::new();
         for ms in (0..600_000).step_by(500) {
             if timer.is_due(TimeMs(ms), Height(7)) {
                 timer.on_sent(TimeMs(ms), Height(7));

@@ -106,7 +106,8 @@ mod tests {
 
     /// Returns the second and the recipients of each resend of one transaction that is never included.
     fn resends(end_s: u64, is_stalled: impl Fn(u64) -> bool) -> Vec<(u64, Recipients)> {
-        let (mut schedule, mut sent) = (ResendSchedule::default(), Vec::new());
+        let mut schedule = ResendSchedule::default();
+        let mut sent = Vec::new();
         for second in 0..end_s {
             let now = TimeMs(second * 1_000);
             schedule.on_sent(now, 'a', Some(1));
@@ -118,9 +119,11 @@ mod tests {
     /// Sends four transactions in sequence through hubs 1 to 4. Returns the seconds until each reached a hub that
     /// `forwards` it.
     fn delays_s(forwards: impl Fn(u64, u8) -> bool) -> Vec<u64> {
-        let (mut schedule, connected) = (ResendSchedule::default(), || vec![1, 2, 3, 4]);
+        let mut schedule = ResendSchedule::default();
+        let connected = || vec![1, 2, 3, 4];
         let send = |key: u64| {
-            let (hubs, mut delay_s) = (schedule.order(connected()), 0);
+            let hubs = schedule.order(connected());
+            let mut delay_s = 0;
             schedule.on_sent(TimeMs(key * 60_000), key, Some(hubs[0]));
             let mut reached = &hubs[..1];
             while !reached.iter().any(|hub| forwards(key, *hub)) {
@@ -145,7 +148,8 @@ mod tests {
 
     #[test]
     fn censored_burst_changes_hub_once() {
-        let (mut schedule, connected) = (ResendSchedule::default(), || vec![1, 2, 3]);
+        let mut schedule = ResendSchedule::default();
+        let connected = || vec![1, 2, 3];
         (0..2).for_each(|key| schedule.on_sent(TimeMs(0), key, Some(1)));
         schedule.due(TimeMs(1_000), false, 9);
         for included in 0..2 {

@@ -180,7 +180,8 @@ impl Restart {
             return Err(RestartRefused::TooFewStatements { found: 0, needed });
         };
         let changes = u32::from(validators != *old);
-        let (epoch, round) = (Epoch(at.0.0.saturating_add(changes)), Round(at.1.0.saturating_add(1)));
+        let epoch = Epoch(at.0.0.saturating_add(changes));
+        let round = Round(at.1.0.saturating_add(1));
         let kept = tail::kept(&statements, &base, old.len(), old.quorum());
         let retained = results(&kept.map_err(|height| RestartRefused::Divided { height })?);
         Ok(Self { context, base, retained, epoch, round, new_chain: None, validators, statements, valid_until })
@@ -211,7 +212,8 @@ impl Restart {
 
     /// Returns the blocks up to the base that a node lacks. `tip` is its last final block.
     pub(crate) fn lacking(&self, tip: (Height, Hash)) -> Result<Vec<(Block, Certificate)>, RestartRefused> {
-        let (base, own) = (self.base.height, tip.0);
+        let base = self.base.height;
+        let own = tip.0;
         if base <= own {
             return Ok(Vec::new());
         }
@@ -241,7 +243,8 @@ impl SignedRestart {
         }
         let unproven = RestartRefused::UnprovenOperators { base: order.base.height };
         let operators = self.operators.verify(&order.base).ok_or(unproven)?;
-        let (valid, threshold) = (self.valid(operators).len(), operators.threshold);
+        let valid = self.valid(operators).len();
+        let threshold = operators.threshold;
         if valid < usize::from(threshold.max(1)) {
             return Err(RestartRefused::TooFewOperators { valid, threshold });
         }
@@ -250,7 +253,8 @@ impl SignedRestart {
         self.check_sequence(node)?;
         let kept = self.kept(node)?;
         if results(&kept) != order.retained {
-            let (base, named) = (height, order.retained.len());
+            let base = height;
+            let named = order.retained.len();
             return Err(RestartRefused::Stays { base, named, kept: kept.len() });
         }
         check_times(node, &kept)?;
@@ -281,7 +285,8 @@ impl SignedRestart {
         if let Some(known) = finals.max().filter(|known| *known > base) {
             return Err(RestartRefused::NotHighest { base, known });
         }
-        let (voters, quorum) = (node.validators.len(), node.validators.quorum());
+        let voters = node.validators.len();
+        let quorum = node.validators.quorum();
         let kept = tail::kept(&self.command.statements, &self.command.base, voters, quorum);
         kept.map_err(|height| RestartRefused::Divided { height })
     }
@@ -305,7 +310,8 @@ impl SignedRestart {
     }
 
     fn check_base(&self, node: &RestartContext<'_>, kept: &[(Block, Certificate)]) -> Result<(), RestartRefused> {
-        let (base, own) = (self.command.base.height, node.tip.height);
+        let base = self.command.base.height;
+        let own = node.tip.height;
         let forked = needs_new_chain(node.halted);
         // The node may be above the base: it may have applied part of this command, or received the certificate of a
         // retained block.
@@ -334,7 +340,8 @@ impl SignedRestart {
         let expected_epoch = Epoch(epoch.0.saturating_add(changes));
         let expected_round = Round(round.0.saturating_add(1));
         if (order.epoch, order.round) != (expected_epoch, expected_round) {
-            let (epoch, round) = (order.epoch, order.round);
+            let epoch = order.epoch;
+            let round = order.round;
             return Err(RestartRefused::Sequence { epoch, round, expected_epoch, expected_round });
         }
         Ok(())

@@ -48,7 +48,8 @@ impl SnapshotView<'_> {
     /// Fails on a storage error.
     pub fn chunk(&self, index: usize) -> Result<Option<Vec<u8>>, SnapshotFailed> {
         let Some(start) = self.starts.get(index) else { return Ok(None) };
-        let (mut chunker, mut first) = (Chunker::new(), None);
+        let mut chunker = Chunker::new();
+        let mut first = None;
         walk(self.scan, start, |key, value| {
             first = chunker.push(key, value)?;
             Ok(first.is_none())
@@ -102,7 +103,9 @@ impl LedgerStore {
         // Use the validator set of the block's own epoch: after the last block of an epoch, the state already contains
         // the next set.
         let validators = query::validators_of(self, stored.block.header.epoch)?.unwrap_or_default();
-        let (mut reading, mut once, mut outcome) = (Some(reading), Some((stored, validators, show)), Ok(()));
+        let mut reading = Some(reading);
+        let mut once = Some((stored, validators, show));
+        let mut outcome = Ok(());
         self.kv().frozen(Table::State, &mut |scan| {
             drop(reading.take());
             let Some((stored, validators, show)) = once.take() else { return };
@@ -120,9 +123,10 @@ impl LedgerStore {
     /// Fails if the state differs from the certified state, or on a storage error.
     pub fn install_snapshot(&self, assembler: Assembler, pairs: Vec<Pair>) -> Result<FinalTip, SnapshotFailed> {
         let manifest = assembler.manifest().manifest();
-        let (header, commitment) = (manifest.header, manifest.commitment);
-        let (certificate, is_last_of_epoch) =
-            (manifest.certificate.clone(), header.next_validators_hash != manifest.validators.hash());
+        let header = manifest.header;
+        let commitment = manifest.commitment;
+        let certificate = manifest.certificate.clone();
+        let is_last_of_epoch = header.next_validators_hash != manifest.validators.hash();
         let restored = restore(pairs, &header)?;
         let roots = Commitment { state_root: restored.state_root, blocks_root: restored.blocks_root, ..commitment };
         let tip = assembler.finish(|| {
@@ -148,7 +152,8 @@ fn view_of(
     stored: StoredBlock,
     validators: ValidatorSet,
 ) -> Result<SnapshotView<'_>, SnapshotFailed> {
-    let (mut chunker, mut starts) = (Chunker::new(), Vec::new());
+    let mut chunker = Chunker::new();
+    let mut starts = Vec::new();
     walk(scan, &[], |key, value| {
         let start = key.clone();
         if chunker.push(key, value)?.is_some() || starts.is_empty() {

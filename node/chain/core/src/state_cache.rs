@@ -96,7 +96,8 @@ impl StateCache {
         see: &mut dyn FnMut(usize, &[u8]),
         read: impl FnOnce(&[&[u8]]) -> Result<Vec<Value>, StateError>,
     ) -> Result<(), StateError> {
-        let (mut places, mut missing) = (Vec::new(), Vec::new());
+        let mut places = Vec::new();
+        let mut missing = Vec::new();
         let writes = {
             let mut records = self.records();
             for (place, key) in keys.iter().enumerate() {

@@ -192,7 +192,8 @@ impl LedgerStore {
     /// Returns `None` if the block's certificate lacks a quorum. Such a block was finalised by a restart command, and
     /// that command is stored as the validator-set change instead.
     fn voted(&self, block: &FinalBlock<'_>) -> Result<Option<ValidatorSetChange>, StoreError> {
-        let (header, certificate) = (block.stored.block.header, &block.stored.certificate);
+        let header = block.stored.block.header;
+        let certificate = &block.stored.certificate;
         let next = next_validators(block.changes).map_err(|error| corrupt("the next validator set", &error))?;
         let unread = |error: StateError| StoreError::Corrupt { reason: error.to_string() };
         let before = query::validators_of(self, header.epoch).map_err(unread)?.unwrap_or_default();
@@ -362,7 +363,8 @@ impl StateRead for LedgerStore {
     }
 
     fn view_many(&self, keys: &[&[u8]], see: &mut dyn FnMut(usize, &[u8])) -> Result<(), StateError> {
-        let (mut records, mut places) = (Vec::with_capacity(keys.len()), Vec::with_capacity(keys.len()));
+        let mut records = Vec::with_capacity(keys.len());
+        let mut places = Vec::with_capacity(keys.len());
         for (place, key) in keys.iter().enumerate() {
             if is_page(key) {
                 self.view(key, &mut |page| see(place, page))?;

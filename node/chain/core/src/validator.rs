@@ -215,7 +215,8 @@ impl<F: SignFile> Validator<F> {
             // Not expected: the first decision was made under the same lock.
             Decision::StepDown => return pause(None),
         };
-        let (state, tip) = (core.state().clone(), core.tip_header());
+        let state = core.state().clone();
+        let tip = core.tip_header();
         drop(core);
         let chosen = self.shared.work(|| select(&state, time, candidates, signatures)).map_err(failed)?;
         drop_unincludable(&chosen, pool);

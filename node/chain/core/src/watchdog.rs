@@ -53,7 +53,8 @@ pub async fn run_watchdog<RT: AsyncRuntime>(
     watchdog: Weak<Watchdog>,
     now: impl Fn() -> TimeMs + Send,
 ) {
-    let (mut timeout_ms, mut last) = (STUCK_MS, now());
+    let mut timeout_ms = STUCK_MS;
+    let mut last = now();
     while let Some(stalled_ms) = watchdog.upgrade().map(|watchdog| watchdog.stalled_ms(now())) {
         if now().since_ms(last) >= BACKOFF_RESET_MS {
             timeout_ms = STUCK_MS;

@@ -49,7 +49,8 @@ impl EvidenceStore {
     /// Loads the stored evidence. An unreadable file is moved aside, so that it does not prevent the node from
     /// starting.
     pub(crate) fn open(dir: &Path) -> Self {
-        let (path, mut entries) = (path_in(dir), EvidencePool::default());
+        let path = path_in(dir);
+        let mut entries = EvidencePool::default();
         match file::read(&path) {
             Ok(kept) => {
                 for (seen_at, evidence) in kept {

@@ -342,12 +342,15 @@ mod tests {
     #[test]
     fn only_latest_complaints_about_validator_are_kept() {
         let complaints = |accused: u64, time: TimeMs| {
-            let (accused, kind, height) = (NodeId(accused), OffenceKind::Stalled, Height(9));
+            let accused = NodeId(accused);
+            let kind = OffenceKind::Stalled;
+            let height = Height(9);
             let by = |accuser| Complaint { epoch: Epoch(0), accuser, accused, kind, count: 1, term: 1, height, time };
             let signed = [3, 4].map(|node| by(NodeId(node)).sign(&context(), &SecretKey::from_seed([0; 32])));
             Evidence::Complaints { complaints: signed.to_vec() }
         };
-        let (mut entries, later) = (EvidencePool::default(), NOW.plus_ms(COMPLAINT_WINDOW_MS + 1));
+        let mut entries = EvidencePool::default();
+        let later = NOW.plus_ms(COMPLAINT_WINDOW_MS + 1);
         let sent = [(1, NOW, true), (1, NOW.plus_ms(1), false), (2, NOW, true), (1, later, true), (1, NOW, false)];
         for (accused, time, is_new) in sent {
             assert_eq!(entries.wants(&complaints(accused, time)), is_new);
@@ -372,7 +375,8 @@ mod tests {
         let mut entries = EvidencePool::default();
         entries.keep(NOW, double(2, 9));
         let nobody = Ledger(Vec::new(), true);
-        let (mut at, mut pauses) = (NOW, Vec::new());
+        let mut at = NOW;
+        let mut pauses = Vec::new();
         for _ in 0..TRIES_MAX {
             assert_eq!(entries.next_at(), Some(at));
             assert_eq!(entries.due(at, &nobody).len(), 1);

@@ -19,7 +19,8 @@ impl LedgerHandle {
     /// could belong to a forged chain.
     #[must_use]
     pub fn checkpoint_warning(&self) -> Option<String> {
-        let (own, wanted) = (self.0.finals.borrow().height, self.0.checkpoint?.height);
+        let own = self.0.finals.borrow().height;
+        let wanted = self.0.checkpoint?.height;
         (own < wanted).then(|| {
             format!(
                 "the ledger is at block {own}, below the network's trusted checkpoint at block {wanted}; if \

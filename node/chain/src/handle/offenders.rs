@@ -28,7 +28,8 @@ impl LedgerHandle {
     }
 
     fn proven_offences(&self) -> Vec<Offence> {
-        let (entries, now) = (self.evidence_store().entries(), TimeMs(clock::wall_ms()));
+        let entries = self.evidence_store().entries();
+        let now = TimeMs(clock::wall_ms());
         entries.iter().filter_map(|(_, kept)| kept.evidence.suspension()?.offence(now)).collect()
     }
 }

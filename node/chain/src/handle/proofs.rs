@@ -99,7 +99,8 @@ impl LedgerHandle {
 
     fn finality_of(&self, stored: &StoredBlock) -> Result<FinalityProof, StateError> {
         let all = self.store().validator_set_changes().map_err(failed)?;
-        let (header, certificate) = (stored.block.header, stored.certificate.clone());
+        let header = stored.block.header;
+        let certificate = stored.certificate.clone();
         let validator_set_changes = needed_for_certificate(&self.genesis().validators, &all, &certificate).to_vec();
         Ok(FinalityProof { header, commitment: stored.commitment, certificate, validator_set_changes })
     }

@@ -14,7 +14,8 @@ impl LedgerHandle {
     #[must_use]
     pub fn stalled(&self) -> Option<String> {
         let FinalBlockTip { height, time: block_time, .. } = *self.0.finals.borrow();
-        let (still_ms, kind) = (self.still_ms(), self.genesis().kind());
+        let still_ms = self.still_ms();
+        let kind = self.genesis().kind();
         let is_waiting = self.halted().is_some() || self.disk().is_read_only();
         let has_advanced = height > self.0.height_at_start;
         let progress = Progress { now: TimeMs(clock::wall_ms()), height, block_time, still_ms, has_advanced };

@@ -49,7 +49,8 @@ impl LedgerHandle {
     /// particular order.
     pub async fn wait_all(&self, ids: Vec<TxId>, timeout: Duration) -> Vec<(Height, Outcome)> {
         let mut finals = self.finals();
-        let (mut left, mut done) = (ids, Vec::new());
+        let mut left = ids;
+        let mut done = Vec::new();
         let wait = async {
             loop {
                 left.retain(|id| self.0.recent.get(id).map(|found| done.push(found)).is_none());

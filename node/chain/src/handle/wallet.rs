@@ -211,7 +211,8 @@ impl NodeWallet {
 
     /// Waits until a submitted transaction is final. Returns `None` once it can no longer execute.
     async fn follow(&self, signed: &SignedTransaction, signed_at: Height) -> Result<Option<Executed>, WalletError> {
-        let (ledger, id) = (self.ledger(), signed.id());
+        let ledger = self.ledger();
+        let id = signed.id();
         let sent = InFlight { nonce: signed.tx.nonce, valid_until: signed.tx.valid_until, signed_at };
         loop {
             if let Some(executed) = Executed::of(id, ledger.wait_final(&id, CHECK_INTERVAL).await?) {

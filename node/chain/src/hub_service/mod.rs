@@ -47,7 +47,8 @@ struct Assignment {
 
 impl Assignment {
     fn new(roster: Arc<Roster>, validators: Arc<BTreeSet<NodeId>>, own: PeerId) -> Self {
-        let (mut plan, mut candidates) = (ConnectionPlan::default(), Vec::new());
+        let mut plan = ConnectionPlan::default();
+        let mut candidates = Vec::new();
         let peer_of = |node| roster.peer_of(node);
         match roster.node_of(&own) {
             Some(me) if !validators.contains(&me) && !roster.is_hub(me) => {
@@ -95,7 +96,8 @@ impl HubService {
     }
 
     async fn run(mut self) {
-        let (mut finals, mut peers) = (self.ledger.finals(), self.control.peer_changes());
+        let mut finals = self.ledger.finals();
+        let mut peers = self.control.peer_changes();
         while !self.control.is_closed() {
             self.decide();
             tokio::select! {
@@ -107,7 +109,8 @@ impl HubService {
     }
 
     fn decide(&mut self) {
-        let (roster, validators) = (self.roster.load(), self.roster.validators());
+        let roster = self.roster.load();
+        let validators = self.roster.validators();
         let is_news = !Arc::ptr_eq(&roster, &self.assignment.roster) || validators != self.assignment.validators;
         if is_news {
             self.assignment = Assignment::new(roster, validators, self.control.local_peer_id());
@@ -116,7 +119,8 @@ impl HubService {
         let mut selection = self.selector.select(clock::monotonic(), &self.assignment.candidates, is_up);
         let visit = self.visit(&selection.kept);
         let Assignment { roster, plan, .. } = &self.assignment;
-        let (mut plan, was_ordinary) = (plan.clone(), self.plan.is_ordinary);
+        let mut plan = plan.clone();
+        let was_ordinary = self.plan.is_ordinary;
         let is_ordinary = plan.is_ordinary;
         plan.kept.extend(selection.kept.iter().map(|hub| hub.peer));
         plan.relays.extend(selection.kept.iter().filter(|hub| roster.is_hub(hub.node)).map(|hub| hub.peer));
@@ -157,7 +161,8 @@ impl HubService {
         }
         let unused = candidates.iter().copied().filter(|hub| !kept.contains(hub));
         let (validators, stand_ins): (Vec<Hub>, Vec<Hub>) = unused.partition(|hub| validators.contains(&hub.node));
-        let (still_ms, age_ms) = (ledger.still_ms(), ledger.block_age_ms());
+        let still_ms = ledger.still_ms();
+        let age_ms = ledger.block_age_ms();
         let nodes = roster.nodes.len() as u64;
         let outlook = Outlook { age_ms, still_ms, nodes, stand_ins: &stand_ins, validators: &validators };
         self.scout.step(clock::monotonic(), &outlook)

@@ -59,7 +59,8 @@ impl Topology for RosterTopology {
 
     /// A sector's voters take a closed connection as a sign that its host is down, so they keep those of all its hosts.
     fn is_served(&self, peer: &PeerId) -> bool {
-        let (roster, validators) = (self.roster.load(), self.roster.validators());
+        let roster = self.roster.load();
+        let validators = self.roster.validators();
         let Some((me, node)) = roster.node_of(&self.own).zip(roster.node_of(peer)) else { return false };
         let votes_in = |sector| roster.sectors.get(&sector).is_some_and(|record| record.voters.contains(&me));
         (roster.is_hub(me) || validators.contains(&me))

@@ -90,7 +90,8 @@ impl Scout {
     }
 
     fn due(&mut self, now: TimeMs, outlook: &Outlook<'_>) -> Option<Source> {
-        let (seed, spread_ms) = (self.seed, outlook.nodes.saturating_mul(SPREAD_PER_NODE_MS));
+        let seed = self.seed;
+        let spread_ms = outlook.nodes.saturating_mul(SPREAD_PER_NODE_MS);
         let timer = |visits: u32, first_ms: u64, spread_ms: u64| {
             let pause_ms = first_ms << visits.min(DOUBLINGS_MAX);
             let jitter_ms = hash((seed, now.0, first_ms)).checked_rem(spread_ms.max(pause_ms / 2)).unwrap_or(0);
@@ -138,7 +139,10 @@ mod tests {
 
     /// Runs a node that gets blocks only while `delivers` says so. Returns the second and source of each visit.
     fn run(seed: u64, nodes: u64, all: &[Hub], delivers: impl Fn(Option<Source>) -> bool) -> Vec<(u64, Source)> {
-        let (mut scout, mut visits, mut open, mut block_ms) = (Scout::new(seed), Vec::new(), None, 0);
+        let mut scout = Scout::new(seed);
+        let mut visits = Vec::new();
+        let mut open = None;
+        let mut block_ms = 0;
         let (stand_ins, validators) = all.split_at(3);
         for ms in (0..3_600_000).step_by(5_000) {
             if delivers(open) {
@@ -177,7 +181,8 @@ mod tests {
 
     #[test]
     fn stall_of_a_large_network_spares_the_validators() {
-        let (all, mut by_minute) = (hubs(), [0; 60]);
+        let all = hubs();
+        let mut by_minute = [0; 60];
         // A sample of one node in ten.
         for (second, source) in (0..3_000).flat_map(|seed| run(seed, 30_000, &all, |_| false)) {
             if !matches!(source, Source::Node(hub) if all[..3].contains(&hub)) {

@@ -33,7 +33,9 @@ impl HubSelector {
     pub(super) fn select(&mut self, now: TimeMs, candidates: &[Hub], is_up: impl Fn(&PeerId) -> bool) -> Selection {
         let connected: Vec<Hub> = candidates.iter().copied().filter(|hub| is_up(&hub.peer)).take(HUBS_KEPT).collect();
         let is_overdue = |since: TimeMs| now.since_ms(since) >= PATIENCE_MS;
-        let (before, mut kept, mut places) = (std::mem::take(&mut self.missing_since), Vec::new(), HUBS_KEPT);
+        let before = std::mem::take(&mut self.missing_since);
+        let mut kept = Vec::new();
+        let mut places = HUBS_KEPT;
         for hub in candidates {
             if places == 0 {
                 break;
@@ -74,7 +76,10 @@ mod tests {
 
     #[test]
     fn uses_the_best_running_hubs_after_any_outage_and_then_drops_the_stand_ins() {
-        let (all, mut selector, mut now, mut last) = (candidates(), HubSelector::default(), 0, Selection::default());
+        let all = candidates();
+        let mut selector = HubSelector::default();
+        let mut now = 0;
+        let mut last = Selection::default();
         for running in 0..1_u32 << CANDIDATES {
             let best: Vec<Hub> =
                 all.iter().copied().filter(|hub| running & (1 << hub.node.0) != 0).take(HUBS_KEPT).collect();
@@ -87,7 +92,8 @@ mod tests {
 
     #[test]
     fn starting_node_dials_only_its_regular_hubs() {
-        let (all, mut selector) = (candidates(), HubSelector::default());
+        let all = candidates();
+        let mut selector = HubSelector::default();
         for at in [0, PATIENCE_MS - 1] {
             let waiting = Selection { kept: all[..HUBS_KEPT].to_vec(), ..Selection::default() };
             assert_eq!(selector.select(TimeMs(at), &all, |_| false), waiting);

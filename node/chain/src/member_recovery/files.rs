@@ -56,7 +56,8 @@ pub fn ask(
     confirmed: Option<RecoveryPlan>,
     is_running: impl Fn() -> bool,
 ) -> Result<RecoveryPlan, AskError> {
-    let (sent, started) = (TimeMs(clock::wall_ms()), clock::monotonic());
+    let sent = TimeMs(clock::wall_ms());
+    let started = clock::monotonic();
     private_file::save(&dir.join(REQUEST_FILE), &Request { sent, confirmed })?;
     let error = loop {
         if let Some(answer) = take::<Answer>(&dir.join(ANSWER_FILE)).filter(|answer| answer.sent == sent) {

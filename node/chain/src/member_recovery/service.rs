@@ -86,7 +86,9 @@ async fn handle(
 
 /// Waits until no block has arrived for [`STALLED_AFTER_MS`]. Fails if the validators make a new one.
 async fn wait_for_stall(ledger: &LedgerHandle) -> Result<(), Refusal> {
-    let (asked, started, first) = (TimeMs(clock::wall_ms()), clock::monotonic(), ledger.chain_status().tip.height);
+    let asked = TimeMs(clock::wall_ms());
+    let started = clock::monotonic();
+    let first = ledger.chain_status().tip.height;
     while ledger.still_ms() < STALLED_AFTER_MS {
         let tip = ledger.chain_status().tip;
         if tip.height > first && tip.time >= asked {
@@ -102,7 +104,8 @@ async fn wait_for_stall(ledger: &LedgerHandle) -> Result<(), Refusal> {
 
 /// Asks every other member for its last block.
 async fn survey(ledger: &LedgerHandle, own_validator_key: PublicKey) -> Result<StalledMesh, StateError> {
-    let (roster, control) = (ledger.roster(), ledger.control());
+    let roster = ledger.roster();
+    let control = ledger.control();
     let others = roster.nodes.values().filter(|node| node.peer != control.local_peer_id());
     let others: Vec<_> = others.map(|node| (node.record.id, node.peer)).collect();
     let tips = join_all(others.into_iter().map(|(node, peer)| async move {

@@ -82,7 +82,8 @@ impl SponsorService {
     /// Runs until the request queue closes.
     pub(crate) async fn run(&mut self) {
         while let Some(PendingRequest { peer, request, reply, pass }) = self.asked.recv().await {
-            let (ledger, examined) = (self.ledger.clone(), self.examine(peer, request).await);
+            let ledger = self.ledger.clone();
+            let examined = self.examine(peer, request).await;
             let limiter = Arc::clone(&self.limiter);
             // Spawn a task so that a slow dial-back delays no other request. The rate limiter bounds the number of
             // concurrent dial-backs.
@@ -135,7 +136,8 @@ impl SponsorService {
             Err(declined) => return Err(declined.to_string()),
         }
         signed.add_sponsor_signature(&self.key);
-        let (now, oracle) = (TimeMs(clock::wall_ms()), self.ledger.signatures().as_ref());
+        let now = TimeMs(clock::wall_ms());
+        let oracle = self.ledger.signatures().as_ref();
         let verdict =
             self.ledger.read(|state| check(state, now, &signed, oracle)).map_err(|error| error.to_string())?;
         verdict.map_err(|rejection| rejection.to_string())?;
@@ -170,7 +172,8 @@ async fn pay(
     signed: SignedTransaction,
 ) -> Result<SponsorAnswer, String> {
     check_addresses(ledger, asker, &signed.tx).await?;
-    let (quota, key) = (quota(ledger)?, (signed.tx.account, signed.tx.nonce));
+    let quota = quota(ledger)?;
+    let key = (signed.tx.account, signed.tx.nonce);
     let submitted = locked(limiter).submit_within_quota(clock::monotonic(), quota, key, || ledger.submit(signed));
     match submitted.map_err(|declined| declined.to_string())? {
         Ok(id) => Ok(SponsorAnswer::Sponsored(id)),
@@ -199,7 +202,8 @@ async fn check_work(
         known.ok_or_else(|| format!("the puzzle refers to block {height}, which is not final on this node"))?.block;
     let age_ms = now.since_ms(block.header.time);
     if age_ms > PUZZLE_MAX_AGE_MS {
-        let (age_s, limit_s) = (age_ms / 1_000, PUZZLE_MAX_AGE_MS / 1_000);
+        let age_s = age_ms / 1_000;
+        let limit_s = PUZZLE_MAX_AGE_MS / 1_000;
         return Err(format!("the puzzle refers to block {height}, which is {age_s} s old; the limit is {limit_s} s"));
     }
     let puzzle = Puzzle::new(&ledger.context(), &tx.account, tx.nonce, &block.id());

@@ -43,7 +43,9 @@ impl Puzzle {
     /// attempts per second.
     #[must_use]
     pub fn solve(&self, height: Height, tries: u64) -> Solution {
-        let (mut machine, mut hits, mut number) = (PuzzleHasher::new(), [0; HITS], 0_u64);
+        let mut machine = PuzzleHasher::new();
+        let mut hits = [0; HITS];
+        let mut number = 0_u64;
         for hit in &mut hits {
             while machine.try_one(self, number) > threshold(tries) {
                 number = number.wrapping_add(1);
@@ -84,7 +86,8 @@ impl PuzzleHasher {
 
     fn try_one(&mut self, puzzle: &Puzzle, number: u64) -> u64 {
         let mut out = [0; size_of::<u64>()];
-        let (password, salt) = (number.to_be_bytes(), puzzle.0.as_bytes());
+        let password = number.to_be_bytes();
+        let salt = puzzle.0.as_bytes();
         let run =
             |argon: &Argon2<'_>| argon.hash_password_into_with_memory(&password, salt, &mut out, &mut self.memory);
         // Hashing cannot fail, because the parameters are valid constants. A test confirms this.

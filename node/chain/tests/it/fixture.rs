@@ -67,15 +67,18 @@ impl Mesh {
             .collect();
         let mut genesis = genesis(&identities[..validators]);
         genesis.accounts.extend(accounts);
-        let (mut nodes, mut metrics) = (Vec::new(), Vec::new());
+        let mut nodes = Vec::new();
+        let mut metrics = Vec::new();
         for (index, identity) in identities.iter().enumerate() {
             metrics.push(Metrics::new().unwrap());
-            let (dir, counters) = (dir.path().join(index.to_string()), metrics[index].clone());
+            let dir = dir.path().join(index.to_string());
+            let counters = metrics[index].clone();
             nodes.push(start((&genesis, None), identity, index, &dir, after_blocks, counters, in_memory()).await);
         }
         for one in &nodes {
             for other in &nodes {
-                let (peer, address) = (other.control.local_peer_id(), other.control.listen_addresses().remove(0));
+                let peer = other.control.local_peer_id();
+                let address = other.control.listen_addresses().remove(0);
                 if peer != one.control.local_peer_id() {
                     one.control.add_address(peer, address.clone()).unwrap();
                     one.control.reserve(peer, vec![address]).unwrap();
@@ -110,7 +113,8 @@ impl Mesh {
     pub(crate) fn complaint(&self, index: usize, header: &Header) -> ValidatorNotice {
         let key = NodeIdentity::load_or_create(&self.home(index).join("keys")).unwrap().validator();
         let Header { epoch, proposer: accused, term, height, .. } = *header;
-        let (accuser, time) = (NodeId(index as u64 + 1), TimeMs(clock::wall_ms()));
+        let accuser = NodeId(index as u64 + 1);
+        let time = TimeMs(clock::wall_ms());
         let complaint =
             Complaint { epoch, accuser, accused, kind: OffenceKind::Censored, count: 1, term, height, time };
         ValidatorNotice::Complaint(Box::new(complaint.sign(&self.genesis.context(), &key)))
@@ -136,7 +140,8 @@ impl Mesh {
 
     /// Sends a message from the validator at `index` to all other nodes.
     pub(crate) fn broadcast(&self, index: usize, notice: &ValidatorNotice) {
-        let (own, body) = (&self.nodes[index].control, Bytes::from(encode(notice)));
+        let own = &self.nodes[index].control;
+        let body = Bytes::from(encode(notice));
         for other in self.nodes.iter().filter(|node| node.control.local_peer_id() != own.local_peer_id()) {
             // Sending to observers fails, because they do not accept votes.
             let _ = own.notify(other.control.local_peer_id(), lanes::VOTE, body.clone());
@@ -156,7 +161,8 @@ impl Mesh {
 
     /// Like [`Self::join_alone`], with the given store.
     pub(crate) async fn join_alone_on(&mut self, kv: Arc<dyn KvStore>) {
-        let (index, home) = (self.nodes.len(), self.dir.path().join(self.nodes.len().to_string()));
+        let index = self.nodes.len();
+        let home = self.dir.path().join(self.nodes.len().to_string());
         let identity = NodeIdentity::load_or_create(&home.join("keys")).unwrap();
         let metrics = Metrics::new().unwrap();
         self.metrics.push(metrics.clone());
@@ -177,7 +183,8 @@ impl Mesh {
 
 /// Dials `other` from `one` and keeps the connection open.
 pub(crate) fn connect(one: &Control, other: &Control) {
-    let (peer, address) = (other.local_peer_id(), other.listen_addresses().remove(0));
+    let peer = other.local_peer_id();
+    let address = other.listen_addresses().remove(0);
     one.add_address(peer, address.clone()).unwrap();
     one.reserve(peer, vec![address]).unwrap();
 }
@@ -213,7 +220,9 @@ fn key(seed: u8) -> SecretKey {
 /// Dispatches gossiped blocks and evidence as a real node does.
 fn relay_gossip(node: &mut BaseServices) {
     let mut events = node.events.take().unwrap();
-    let (control, announcer, ledger) = (node.control.clone(), node.announcer.clone(), node.ledger.clone());
+    let control = node.control.clone();
+    let announcer = node.announcer.clone();
+    let ledger = node.ledger.clone();
     spawn("gossip", async move {
         while let Some(event) = events.recv().await {
             if let Event::Gossip { topic, from, data, token } = event {

@@ -73,7 +73,8 @@ async fn batch_transactions_get_individual_results() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lagging_node_syncs_snapshot_then_follows() {
     let mut mesh = Mesh::start(4, 0).await;
-    let (paid, first) = (SNAPSHOT_AFTER_BLOCKS + 2, transfer(&mesh, 0, Uftns::ftns(1)));
+    let paid = SNAPSHOT_AFTER_BLOCKS + 2;
+    let first = transfer(&mesh, 0, Uftns::ftns(1));
     for nonce in 0..paid {
         let signed = if nonce == 0 { first.clone() } else { transfer(&mesh, nonce, Uftns::ftns(1)) };
         let id = mesh.nodes[0].ledger.submit(signed).unwrap();
@@ -190,7 +191,8 @@ async fn validator_stops_signing_when_key_is_duplicated() {
         }
     };
     tokio::time::timeout(2 * FINAL, missed).await.expect("the others notice nothing");
-    let (said, named) = (fellow.missing_votes(), format!("validator {} ", NodeId(4)));
+    let said = fellow.missing_votes();
+    let named = format!("validator {} ", NodeId(4));
     assert!(matches!(&said[..], [one] if one.contains(&named)), "{said:?}");
     assert_eq!(mesh.metrics[0].conduct.missed.get(), 1);
 }

@@ -124,15 +124,18 @@ pub(crate) async fn ahead(accounts: u32) -> Mesh {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sync_survives_corrupt_and_disconnecting_sources() {
     let mut mesh = ahead(14_000).await;
-    let (liar, vanisher) = (bare_peer(&mesh, 50).await, bare_peer(&mesh, 51).await);
+    let liar = bare_peer(&mesh, 50).await;
+    let vanisher = bare_peer(&mesh, 51).await;
     let validators: Vec<PeerId> = mesh.nodes.iter().map(|node| node.control.local_peer_id()).collect();
     let manifests = futures::future::join_all(validators.iter().map(|peer| manifest_of(&liar, *peer))).await;
     let content = manifests[0].content();
     assert!(manifests.iter().all(|one| one.content() == content), "a block came between them");
-    let (height, all) = (manifests[0].height(), manifests[0].chunks.len());
+    let height = manifests[0].height();
+    let all = manifests[0].chunks.len();
     assert!(all >= 7, "{all} chunks");
 
-    let (sent, may) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let sent = Arc::new(Notify::new());
+    let may = Arc::new(Notify::new());
     let conduct = PeerBehaviour::Vanishes { sent: Arc::clone(&sent), may: Arc::clone(&may) };
     spawn("pretender", pretend(liar.clone(), validators[0], PeerBehaviour::Lies));
     spawn("pretender", pretend(vanisher.clone(), validators[0], conduct));
@@ -162,7 +165,8 @@ async fn sync_survives_corrupt_and_disconnecting_sources() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forged_snapshot_falls_back_to_next_offer() {
     let mut mesh = ahead(4_000).await;
-    let (inventor, validator) = (bare_peer(&mesh, 50).await, mesh.nodes[0].control.local_peer_id());
+    let inventor = bare_peer(&mesh, 50).await;
+    let validator = mesh.nodes[0].control.local_peer_id();
     let honest = manifest_of(&inventor, validator).await;
     let (last, mut pairs) = last_chunk_of(&inventor, validator, &honest).await;
     pairs.pop().unwrap();
@@ -170,7 +174,8 @@ async fn forged_snapshot_falls_back_to_next_offer() {
     let mut made_up = honest.clone();
     let line = ChunkInfo { hash: Hash::of(&bytes), bytes: u32::try_from(bytes.len()).unwrap() };
     *made_up.chunks.last_mut().unwrap() = line;
-    let (asked, may) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let asked = Arc::new(Notify::new());
+    let may = Arc::new(Notify::new());
     let conduct = PeerBehaviour::Invents {
         list: made_up.encode(),
         last: (last, bytes),
@@ -202,7 +207,8 @@ async fn forged_snapshot_falls_back_to_next_offer() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn manifest_is_downloaded_in_parts() {
     let mut mesh = ahead(0).await;
-    let (source, validator) = (bare_peer(&mesh, 50).await, mesh.nodes[0].control.local_peer_id());
+    let source = bare_peer(&mesh, 50).await;
+    let validator = mesh.nodes[0].control.local_peer_id();
     let manifest = manifest_of(&source, validator).await;
     assert!(manifest.encode().len() > 3 * PART_BYTES);
     spawn("pretender", pretend(source.clone(), validator, PeerBehaviour::InParts(manifest.height())));

@@ -20,12 +20,14 @@ const CALLS: usize = 300;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_operations_execute_once_despite_gaps_and_rivals() {
     let mesh = Mesh::start(4, 1).await;
-    let (ledger, wallet) = (&mesh.nodes[0].ledger, mesh.nodes[0].ledger.wallet());
+    let ledger = &mesh.nodes[0].ledger;
+    let wallet = mesh.nodes[0].ledger.wallet();
     let pay = |to| Operation::Transfer(Transfer { to, amount: Uftns(1), memo: String::new() });
 
     // Another program uses the same key through another node.
     let key = NodeIdentity::load_or_create(&mesh.home(0).join("keys")).unwrap().account();
-    let (context, valid_until) = (ledger.context(), TimeMs(clock::wall_ms() + 60_000));
+    let context = ledger.context();
+    let valid_until = TimeMs(clock::wall_ms() + 60_000);
     let rival = |nonce| {
         let tx =
             Transaction::new(&context, wallet.account(), nonce, valid_until, Uftns::ftns(1), pay(wallet.account()));

@@ -105,7 +105,8 @@ mod tests {
         fs::write(dir.path().join("a/file"), "rain").unwrap();
         symlink("a", dir.path().join("b")).unwrap();
         let Directory { listing, files } = Directory::read(dir.path()).unwrap();
-        let (file, empty) = (TreeEntry::File(BlobRef::of(b"rain")), TreeEntry::Directory);
+        let file = TreeEntry::File(BlobRef::of(b"rain"));
+        let empty = TreeEntry::Directory;
         let tree = Tree::from_bytes(&listing).unwrap();
         let entries: Vec<_> = tree.entries().collect();
         assert_eq!(entries, [("a/empty", empty), ("a/file", file), ("b/empty", empty), ("b/file", file)]);

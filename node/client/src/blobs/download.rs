@@ -20,7 +20,8 @@ impl ApiClient {
     pub fn read_blob(&self, blob: BlobRef, output: &mut dyn Write) -> Result<io::Result<()>, ClientError> {
         let path = format!("/v1/blobs/{}/content", blob.hash);
         let mut content = self.get_stream(&path)?.ok_or_else(|| self.unexpected(&path, "no content"))?;
-        let (mut hasher, mut buffer) = (blake3::Hasher::new(), vec![0; blob.size.clamp(1, BUFFER_BYTES) as usize]);
+        let mut hasher = blake3::Hasher::new();
+        let mut buffer = vec![0; blob.size.clamp(1, BUFFER_BYTES) as usize];
         while hasher.count() <= blob.size {
             let count = match content.read(&mut buffer) {
                 Ok(0) => break,

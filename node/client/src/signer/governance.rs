@@ -28,7 +28,8 @@ impl Signer {
         let mut lines = effects.changes;
         lines.extend(effects.warnings.iter().map(|warning| format!("Warning: {warning}")));
         lines.extend(effects.conflicts.iter().map(|other| format!("Proposal {other} changes the same thing.")));
-        let (track, voting) = (effects.track, SpanMs(effects.rules.voting_ms));
+        let track = effects.track;
+        let voting = SpanMs(effects.rules.voting_ms);
         lines.push(format!("Voting lasts {voting}. The {track} track needs the quorum and {}.", threshold(track)));
         if !effects.deposit_uftns.is_zero() {
             lines.push(format!(
@@ -42,7 +43,9 @@ impl Signer {
     }
 
     pub(super) fn vote(&self, vote: Vote, step: Step) -> Result<Outcome> {
-        let (name, choice, proposal) = (&self.name, vote.choice, vote.proposal);
+        let name = &self.name;
+        let choice = vote.choice;
+        let proposal = vote.proposal;
         let mut lines = self.wallet.client().proposal(proposal)?.row.changes;
         lines.push(format!(
             "Key {name} votes {choice} on proposal {proposal}. You can change the vote until voting ends."
@@ -52,7 +55,8 @@ impl Signer {
 
     /// Delegates to the address `to`, or revokes the delegation if it is `None`.
     pub(super) fn delegate(&self, to: Option<&str>, topic: Option<Topic>, step: Step) -> Result<Outcome> {
-        let (name, to) = (&self.name, to.map(parse::<AccountId>).transpose()?);
+        let name = &self.name;
+        let to = to.map(parse::<AccountId>).transpose()?;
         let topics = topic.map_or_else(|| "all topics".to_owned(), |topic| format!("the topic {topic}"));
         let (preview, done) = match to {
             Some(to) => (format!("{to} votes for key {name} on {topics}, unless {name} votes."), "Delegated"),
@@ -63,7 +67,8 @@ impl Signer {
 
     /// Simulates `op`, so that a rejection costs no fee. Then returns `preview` with the fee, or executes `op`.
     fn transact(&self, op: Operation, mut preview: Vec<String>, done: &str, step: Step) -> Result<Outcome> {
-        let (client, account) = (self.wallet.client(), self.wallet.row()?);
+        let client = self.wallet.client();
+        let account = self.wallet.row()?;
         let options = DraftOptions { valid_ms: None, nonce: Some(account.next_nonce) };
         let simulated = self.draft(op.clone(), options)?.simulate(client)?;
         if !simulated.succeeded {

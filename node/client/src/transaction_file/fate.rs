@@ -102,7 +102,8 @@ impl TransactionFile {
     /// # Errors
     /// Fails if a request fails or the node belongs to another network.
     pub fn fate(&self, client: &ApiClient) -> Result<Fate, FileError> {
-        let (tx, (context, now)) = (self.transaction(), client.chain()?);
+        let tx = self.transaction();
+        let (context, now) = client.chain()?;
         if tx.context() != context {
             return Err(FileError::OtherChain(tx.chain));
         }

@@ -145,7 +145,9 @@ impl TransactionFile {
         let (default_ms, max_ms) = validity_ms(&op);
         let valid_ms = options.valid_ms.unwrap_or(default_ms);
         if valid_ms > max_ms {
-            let (name, asked, limit) = (op.name(), SpanMs(valid_ms), SpanMs(max_ms));
+            let name = op.name();
+            let asked = SpanMs(valid_ms);
+            let limit = SpanMs(max_ms);
             return Err(FileError::Invalid(format!("a {name} can be valid for at most {limit}, not {asked}")));
         }
         let mut valid_until = now.plus_ms(valid_ms);
@@ -197,7 +199,8 @@ impl TransactionFile {
     /// Returns the JSON text of the file.
     #[must_use]
     pub fn text(&self) -> String {
-        let (hex, signers) = (hex::encode(self.signed.to_bytes()), self.signers.clone());
+        let hex = hex::encode(self.signed.to_bytes());
+        let signers = self.signers.clone();
         format!("{:#}\n", json!(Stored { version: VERSION, hex, signers }))
     }
 

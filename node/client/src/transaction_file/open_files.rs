@@ -65,7 +65,9 @@ impl OpenFiles {
     /// Returns a warning for each other unexpired file that has the nonce of `tx`.
     #[must_use]
     pub fn conflicts(&self, tx: &Transaction) -> Vec<String> {
-        let (id, nonce, entries) = (tx.id(), tx.nonce, self.unexpired(tx.account));
+        let id = tx.id();
+        let nonce = tx.nonce;
+        let entries = self.unexpired(tx.account);
         let others: Vec<&Entry> =
             entries.iter().filter(|other| other.genesis == tx.genesis && other.id != id).collect();
         let free = (nonce..u64::MAX).find(|free| others.iter().all(|other| other.nonce != *free)).unwrap_or(nonce);

@@ -51,7 +51,8 @@ fn each_key_counts_once_and_the_payer_must_sign() {
 fn no_changed_byte_of_a_signed_transaction_is_accepted() {
     let mut file = payment("rent");
     file.sign(&key(1)).unwrap();
-    let (text, bytes) = (file.text(), file.signed.to_bytes());
+    let text = file.text();
+    let bytes = file.signed.to_bytes();
     for index in 0..bytes.len() {
         let mut changed = bytes.clone();
         changed[index] ^= 1;
@@ -61,7 +62,8 @@ fn no_changed_byte_of_a_signed_transaction_is_accepted() {
 
 #[test]
 fn refuses_command_billed_to_cosigner() {
-    let (mut file, ben) = (thaw(2, "over"), key(2).public());
+    let mut file = thaw(2, "over");
+    let ben = key(2).public();
     assert!(file.check_signer(&key(1).public(), false, now()).is_ok());
     assert!(file.check_signer(&ben, true, now()).is_ok());
     assert!(matches!(file.check_signer(&ben, false, now()), Err(FileError::BillsSigner)));
@@ -95,7 +97,8 @@ fn description_escapes_text_and_shows_every_field() {
 fn g4_second_file_with_the_same_nonce_gets_a_warning() {
     let home = tempfile::tempdir().unwrap();
     let files = OpenFiles::beside(home.path());
-    let (first, mut second) = (thaw(1, "first").signed.tx, thaw(1, "second").signed.tx);
+    let first = thaw(1, "first").signed.tx;
+    let mut second = thaw(1, "second").signed.tx;
     assert!(files.remember(&first, "a.json").is_empty() && files.remember(&first, "a.json").is_empty());
     assert!(files.remember(&thaw(2, "other account").signed.tx, "c.json").is_empty());
     let warnings = files.conflicts(&second);

@@ -57,7 +57,8 @@ impl NetworkFile {
     /// # Errors
     /// Fails if the description exceeds a limit.
     pub fn new(description: NetworkDescription) -> Result<Self, NetworkFileError> {
-        let (genesis_hash, network) = (description.genesis.hash(), serde_json::to_value(description)?);
+        let genesis_hash = description.genesis.hash();
+        let network = serde_json::to_value(description)?;
         Self::open(Envelope { format: FORMAT, genesis_hash, signatures: Vec::new(), network })
     }
 
@@ -92,7 +93,8 @@ impl NetworkFile {
         at_most("signatures", envelope.signatures.len(), MAX_KEYS)?;
         at_most("operators", description.genesis.operators.keys.len(), MAX_KEYS)?;
         at_most("bootstrap addresses", description.addresses().count(), description::ADDRESSES_MAX)?;
-        let (found, named) = (description.genesis.hash(), envelope.genesis_hash);
+        let found = description.genesis.hash();
+        let named = envelope.genesis_hash;
         if found != named {
             return Err(NetworkFileError::GenesisHash { found, named });
         }
@@ -176,7 +178,8 @@ impl NetworkFile {
     /// # Errors
     /// [`NetworkFileError::Forged`] or [`NetworkFileError::TooFewSignatures`].
     pub fn verify_signatures(&self) -> Result<(), NetworkFileError> {
-        let (found, threshold) = (self.valid_signatures().len(), self.genesis().operators.threshold.max(1));
+        let found = self.valid_signatures().len();
+        let threshold = self.genesis().operators.threshold.max(1);
         if found >= usize::from(threshold) || self.genesis().kind().is_private() {
             Ok(())
         } else if found < self.envelope.signatures.len() {
@@ -207,7 +210,8 @@ impl NetworkFile {
             return Err(NetworkFileError::Foreign { found: self.fingerprint(), known: known.fingerprint() });
         }
         self.verify_signatures()?;
-        let (found, newest) = (self.description.edition, known.description.edition);
+        let found = self.description.edition;
+        let newest = known.description.edition;
         if found <= newest && self.envelope.network != known.envelope.network {
             return Err(NetworkFileError::Superseded { found, known: newest });
         }
@@ -222,7 +226,8 @@ impl NetworkFile {
 
     /// Returns the valid signatures, at most one per operator.
     fn valid_signatures(&self) -> Vec<KeyedSignature> {
-        let (message, operators) = (self.signing_hash(), &self.genesis().operators.keys);
+        let message = self.signing_hash();
+        let operators = &self.genesis().operators.keys;
         let mut valid = self.envelope.signatures.clone();
         valid.retain(|one| operators.contains(&one.key) && verify(&one.key, message.as_bytes(), &one.signature));
         valid.sort_by_key(|one| one.key);

@@ -28,7 +28,8 @@ fn file(text: &str) -> NamedTempFile {
 }
 
 fn settings(source: &str, key: &NamedTempFile) -> CarbonSettings {
-    let (source, key_file) = (source.to_owned(), key.path().display().to_string());
+    let source = source.to_owned();
+    let key_file = key.path().display().to_string();
     CarbonSettings { source, key_file, ..Layers::new().finish().unwrap().carbon }
 }
 
@@ -55,7 +56,8 @@ fn recorded_days_parse_and_wrong_units_do_not() {
         let known = day.iter().zip(0..).filter_map(|(grams, hour): (_, u64)| {
             Some((NOW.0 - (23 - hour) * HOUR_MS, ((*grams)? * 100.0).round() as u64 * 10))
         });
-        let (expected, parsed) = (known.collect::<Vec<_>>(), read(1.0).unwrap());
+        let expected = known.collect::<Vec<_>>();
+        let parsed = read(1.0).unwrap();
         assert_eq!(parsed.history.iter().map(|it| (it.hour.0, it.mg_per_kwh)).collect::<Vec<_>>(), expected);
         assert_eq!(Some(&(parsed.latest.at.0, parsed.latest.mg_per_kwh)), expected.last());
         assert_eq!(parsed.latest.is_estimated, day[23].is_some());
@@ -75,7 +77,8 @@ fn earlier_implausible_hour_leaves_gap() {
 
 #[test]
 fn every_fault_gives_clear_error_and_no_value() {
-    let (server, key) = (Server::start(), file(KEY));
+    let server = Server::start();
+    let key = file(KEY);
     let source = Source::intensity(&settings(&format!("{}/{{zone}}", server.url), &key), zone());
     let ok = |body: &str| response("200 OK", body);
     for (answer, words) in [
@@ -129,7 +132,8 @@ fn key_is_sent_only_to_trusted_tls_server() {
     let chain = vec![CertificateDer::from_pem_file(certificate).unwrap()];
     let config = Arc::new(config.with_single_cert(chain, private.into()).unwrap());
     let wrap = move |stream| StreamOwned::new(ServerConnection::new(Arc::clone(&config)).unwrap(), stream);
-    let (server, key) = (Server::start_with("https", wrap), file("secret-key\n"));
+    let server = Server::start_with("https", wrap);
+    let key = file("secret-key\n");
     server.set("/history?zone=US-CAL-CISO", response("200 OK", &document(302.0, NOW)));
 
     let mut settings = settings(&format!("{}/history?zone={{zone}}", server.url), &key);

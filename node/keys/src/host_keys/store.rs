@@ -142,7 +142,8 @@ mod tests {
         let first = keys.newest();
         assert_eq!((first.number(), first.host().public()), (1, node.account().public()));
         // `other` simulates a second process that loaded the keys before the rotation.
-        let (other, second) = (identity(dir.path()), keys.renew().unwrap());
+        let other = identity(dir.path());
+        let second = keys.renew().unwrap();
         assert_eq!(second.number(), 2);
         assert_ne!(first.host().public(), second.host().public());
         assert_ne!(first.agent(0).public(), second.agent(0).public());

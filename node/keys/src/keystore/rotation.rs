@@ -96,7 +96,8 @@ impl Keystore {
     /// # Errors
     /// Returns [`KeystoreError::NotFound`] if there is no pending key, or [`KeystoreError::Io`].
     pub fn promote_next(&self, _lock: &RotationLock, name: &KeyName) -> Result<KeyName, KeystoreError> {
-        let (path, next) = (self.path(name), self.next_path(name));
+        let path = self.path(name);
+        let next = self.next_path(name);
         self.read(name, &next)?;
         let old_name = old_name(name, &self.read(name, &path)?.public())?;
         let old_path = self.path(&old_name);

@@ -177,7 +177,8 @@ impl Keystore {
         policy: KeyPolicy,
         account: AccountId,
     ) -> Result<KeyEntry, KeystoreError> {
-        let (path, file) = (self.path(name), ReferenceFile { kind, policy, account });
+        let path = self.path(name);
+        let file = ReferenceFile { kind, policy, account };
         file.check().map_err(|reason| KeystoreError::Damaged { path: path.clone(), reason })?;
         self.write(name, &path, &file)?;
         self.show(name)

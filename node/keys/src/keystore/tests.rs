@@ -155,8 +155,8 @@ fn passphrase_file_takes_precedence_over_variable() {
 #[test]
 fn reference_is_listed_but_cannot_be_unlocked_or_overwrite_a_key() {
     let (_dir, store) = keystore();
-    let (one, two) =
-        (KeyPolicy::single(PublicKey([1; 32])), KeyPolicy::new(2, [[1; 32], [2; 32]].map(PublicKey).into()));
+    let one = KeyPolicy::single(PublicKey([1; 32]));
+    let two = KeyPolicy::new(2, [[1; 32], [2; 32]].map(PublicKey).into());
     let add = |text, kind, policy: &KeyPolicy| store.add_reference(&name(text), kind, policy.clone(), policy.account());
     let added = [add("cold", KeyKind::WatchOnly, &one).unwrap(), add("team", KeyKind::Multisig, &two).unwrap()];
     assert_eq!(store.list().unwrap(), added);

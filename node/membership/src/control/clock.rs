@@ -93,7 +93,8 @@ impl MeshClock {
 
     /// Answers an ordinary node's request, which arrived at the system time `received_us`.
     pub(crate) fn answer(&self, received_us: i64) -> ControlAnswer {
-        let (reading, answered_us) = (self.reading(), wall_us());
+        let reading = self.reading();
+        let answered_us = wall_us();
         if !reading.bound_us.is_finite() {
             return ControlAnswer::Refused("this node's clock is not synchronised yet".to_owned());
         }
@@ -120,8 +121,10 @@ impl MeshClock {
 /// Keeps the clock synchronised until cancelled. While no validator responds, the last estimate stays in use
 /// (holdover).
 pub(crate) async fn run(me: NodeId, ledger: &dyn MeshLedger, post: &MeshTransport, stop: &CancellationToken) {
-    let (mut sources, mut in_flight) = (TimeSources::new(me), FuturesUnordered::new());
-    let (mut roles, mut was_ordinary) = (post.roster().hubs().changes(), false);
+    let mut sources = TimeSources::new(me);
+    let mut in_flight = FuturesUnordered::new();
+    let mut roles = post.roster().hubs().changes();
+    let mut was_ordinary = false;
     loop {
         let is_ordinary = post.roster().hubs().is_ordinary();
         if std::mem::replace(&mut was_ordinary, is_ordinary) != is_ordinary {
@@ -156,7 +159,8 @@ pub(crate) async fn run(me: NodeId, ledger: &dyn MeshLedger, post: &MeshTranspor
 
 /// Returns an ordinary node's time sources. Their order does not depend on connections or priority, so it is stable.
 fn hubs_of(me: NodeId, post: &MeshTransport) -> Vec<NodeId> {
-    let (roster, validators) = (post.roster().load(), post.roster().validators());
+    let roster = post.roster().load();
+    let validators = post.roster().validators();
     roster.hubs_of(me, &validators).filter(|hub| *hub != me).take(HUB_SOURCES_MAX).collect()
 }
 
@@ -172,7 +176,9 @@ async fn exchange(post: &MeshTransport, anchor: NodeId, is_hub: bool) -> Option<
     let (t2, t3, correction) = match answer {
         Ok(ControlAnswer::Clock { received, answered }) if !is_hub => (received, answered, HubCorrection::default()),
         Ok(ControlAnswer::MeshClock { received, answered, offset_us, skew_ppb, bound_us }) if is_hub => {
-            let (offset_us, skew_ppm, bound_us) = (offset_us as f64, skew_ppb as f64 / 1e3, bound_us as f64);
+            let offset_us = offset_us as f64;
+            let skew_ppm = skew_ppb as f64 / 1e3;
+            let bound_us = bound_us as f64;
             (received, answered, HubCorrection { offset_us, skew_ppm, bound_us })
         }
         Ok(_) => return None,

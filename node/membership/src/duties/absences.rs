@@ -34,7 +34,9 @@ mod tests {
 
     #[test]
     fn voter_is_away_after_six_hours_unreachable() {
-        let (mut absences, gone, idle) = (Absences::default(), NodeId(1), NodeId(2));
+        let mut absences = Absences::default();
+        let gone = NodeId(1);
+        let idle = NodeId(2);
         assert!(absences.note(TimeMs(0), [gone, idle]).is_empty());
         assert_eq!(absences.note(TimeMs(DIAL_AFTER_MS), [gone, idle]), [gone, idle]);
         absences.note(TimeMs(DIAL_AFTER_MS + 1), [gone]);

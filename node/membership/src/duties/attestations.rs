@@ -142,7 +142,8 @@ impl AttestationJob {
     }
 
     fn note(&self) -> String {
-        let (period, root) = (self.anchor.period, self.anchor.heads.registry_root.short());
+        let period = self.anchor.period;
+        let root = self.anchor.heads.registry_root.short();
         let anchored = match self.anchored {
             None => "not attested by a majority yet".to_owned(),
             Some(heads) if heads == self.anchor.heads => "anchored".to_owned(),

@@ -65,7 +65,8 @@ impl CanaryScheduler {
         coordinator_of: impl Fn(SectorId) -> Option<NodeId>,
         can_pay: impl Fn(ReportCanary) -> bool,
     ) -> Vec<DueReport> {
-        let (mut before, mut due) = (std::mem::take(&mut self.jobs), Vec::new());
+        let mut before = std::mem::take(&mut self.jobs);
+        let mut due = Vec::new();
         for record in running.iter().filter(|record| !record.is_superseded) {
             let proposal = record.proposal;
             for (&sector, reports) in &record.reports {
@@ -82,7 +83,8 @@ impl CanaryScheduler {
                 let any_report = ReportCanary { proposal, sector, measurement: Measurement { value: 0, samples: 0 } };
                 if !job.coordinators.is_empty() && job.progress.tries_now(now, || can_pay(any_report)) {
                     let sources = job.coordinators.iter().copied().chain([self.me]).collect();
-                    let (metric, accepts_gaps) = (record.canary.metric, job.progress.tries > PATIENT_TRIES);
+                    let metric = record.canary.metric;
+                    let accepts_gaps = job.progress.tries > PATIENT_TRIES;
                     due.push(DueReport { proposal, sector, sources, metric, accepts_gaps });
                 }
                 self.jobs.insert((proposal, sector), job);
@@ -127,7 +129,8 @@ mod tests {
 
     #[test]
     fn voter_reports_once_and_asks_only_coordinators() {
-        let (mut scheduler, mut record) = (CanaryScheduler::new(NodeId(1)), record());
+        let mut scheduler = CanaryScheduler::new(NodeId(1));
+        let mut record = record();
         for (now_ms, coordinator) in [(0, 2), (10_000, 99), (ENDS_MS, 3)] {
             assert!(poll(&mut scheduler, now_ms, &record, coordinator).is_empty());
         }
@@ -141,7 +144,8 @@ mod tests {
 
     #[test]
     fn unreachable_coordinator_delays_report_but_not_past_deadline() {
-        let (mut scheduler, record) = (CanaryScheduler::new(NodeId(1)), record());
+        let mut scheduler = CanaryScheduler::new(NodeId(1));
+        let record = record();
         let reported_ms = (0..record.deadline().0).step_by(10_000).find(|now_ms| {
             poll(&mut scheduler, *now_ms, &record, 2).iter().any(|due| due.report(&Counts::default(), false).is_some())
         });

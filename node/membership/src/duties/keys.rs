@@ -113,7 +113,8 @@ impl KeyRotationScheduler {
     /// Returns the status row, or `None` before the first check.
     pub(super) fn row(&self) -> Option<BackgroundJobRow> {
         let newest = self.newest.as_ref()?;
-        let (is_done, all) = (newest.missing == 0, newest.agents.len().saturating_add(1));
+        let is_done = newest.missing == 0;
+        let all = newest.agents.len().saturating_add(1);
         let note = if is_done {
             format!("the keys of the host and {} agents are on the ledger", newest.agents.len())
         } else {

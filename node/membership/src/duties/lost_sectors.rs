@@ -35,12 +35,14 @@ pub(super) async fn run(parts: &BackgroundJobParts) {
 }
 
 fn due(parts: &BackgroundJobParts, watch: &mut LossWatch, delay_ms: u64) -> Vec<ReportLostSector> {
-    let (status, post) = (parts.ledger.chain_status(), parts.sectors.post());
+    let status = parts.ledger.chain_status();
+    let post = parts.sectors.post();
     if !status.is_validator || post.control().is_private() || is_cut_off(parts) {
         *watch = LossWatch::default();
         return Vec::new();
     }
-    let (roster, now) = (parts.sectors.roster(), clock::monotonic());
+    let roster = parts.sectors.roster();
+    let now = clock::monotonic();
     let voters = roster.sectors.values().flat_map(|sector| &sector.voters).copied();
     watch.observe(now, delay_ms, voters.filter(|voter| !post.reaches(*voter)));
     let is_behind = status.ordered_height.0.saturating_sub(status.tip.height.0) > LAG_MAX_BLOCKS;

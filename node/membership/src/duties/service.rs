@@ -134,7 +134,8 @@ impl Service {
 
     /// Records which other agentless voters are disconnected. Dials any that have been disconnected for a long time.
     fn check_co_voters(&mut self) {
-        let (roster, post) = (self.parts.sectors.roster(), self.parts.sectors.post());
+        let roster = self.parts.sectors.roster();
+        let post = self.parts.sectors.post();
         let is_agentless = |node: &NodeId| roster.nodes.get(node).is_some_and(|node| node.record.sector.is_none());
         let fellows = roster.sectors_voted_in_by(self.parts.me).flat_map(|sector| voters(&roster, sector)).copied();
         let missing = fellows.filter(|node| is_agentless(node) && !post.reaches(*node));
@@ -186,7 +187,8 @@ impl Service {
 
     /// Returns the key rotations to submit, after creating a new key generation if one is due.
     fn rotations(&self, now: TimeMs, book: &mut KeyRotationScheduler) -> Vec<RotateKey> {
-        let (roster, keys) = (self.parts.ledger.roster(), self.parts.identity.host_keys());
+        let roster = self.parts.ledger.roster();
+        let keys = self.parts.identity.host_keys();
         let Some(node) = roster.nodes.get(&self.parts.me) else { return Vec::new() };
         let agents = roster.hosted_by(self.parts.me).map(|agent| (agent.id, agent.key)).collect();
         let hosted = LedgerKeys { host: node.record.host_key, agents };
@@ -231,7 +233,8 @@ impl Service {
         let rows = self.handle.rows();
         let metrics = &self.parts.metrics.duties;
         let count = |state| rows.iter().filter(|row| row.state == state).count();
-        let (unpaid, given_up) = (count(BackgroundJobState::Unpaid), count(BackgroundJobState::Abandoned));
+        let unpaid = count(BackgroundJobState::Unpaid);
+        let given_up = count(BackgroundJobState::Abandoned);
         metrics.unpaid.set(i64::try_from(unpaid).unwrap_or(i64::MAX));
         metrics.given_up.set(i64::try_from(given_up).unwrap_or(i64::MAX));
         let disputed = self.handle.schedulers().anchors.disagreements();
@@ -279,7 +282,8 @@ impl AttestationView for View<'_> {
     }
 
     fn away(&self, sector: SectorId) -> BTreeSet<NodeId> {
-        let (roster, now) = (self.sectors.roster(), clock::monotonic());
+        let roster = self.sectors.roster();
+        let now = clock::monotonic();
         let mut nodes = away(&roster, &self.sectors.view(sector), self.sectors.now());
         nodes.extend(voters(&roster, sector).iter().filter(|voter| self.absences.is_away(now, **voter)));
         nodes

@@ -52,7 +52,8 @@ mod tests {
     #[test]
     fn changed_bonds_are_learned_at_a_bounded_rate() {
         let account = |seed: u32| KeyPolicy::single(PublicKey(Hash::of(&seed.to_le_bytes()).0)).account();
-        let (accounts, mut cache) = ((0..2_500).map(account).collect::<BTreeSet<_>>(), BondCache::default());
+        let accounts = (0..2_500).map(account).collect::<BTreeSet<_>>();
+        let mut cache = BondCache::default();
         let mut reads = Vec::new();
         for bond in [1, 2, 2, 2] {
             let mut count = 0;

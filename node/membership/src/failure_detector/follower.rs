@@ -28,7 +28,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) async fn follow(sectors: &SectorHandle) {
     // The last bulletin of each hub, so that an unchanged one is not sent again.
     let mut last: BTreeMap<NodeId, HealthBulletin> = BTreeMap::new();
-    let (mut turn, mut since) = (0_usize, Instant::now());
+    let mut turn = 0_usize;
+    let mut since = Instant::now();
     loop {
         let mut hubs: Vec<NodeId> = sectors.post().roster().hubs().nodes();
         last.retain(|hub, _| hubs.contains(hub));
@@ -55,7 +56,8 @@ async fn poll(
     let health = sectors.health();
     let Some(first) = fetch(sectors, hub, last.get(&hub).cloned(), true).await else { return false };
     // A node that reaches only one hub has no second opinion.
-    let (current, quorum) = (health.state().followed.clone(), if others.is_empty() { 1 } else { 2 });
+    let current = health.state().followed.clone();
+    let quorum = if others.is_empty() { 1 } else { 2 };
     let mut agreed = current.updated(&[&first], if first.restricts_like(&current) { 1 } else { quorum });
     let mut seconds: Vec<(NodeId, HealthBulletin)> = Vec::new();
     let mut asked = FuturesUnordered::new();

@@ -116,15 +116,19 @@ impl<'a> Service<'a> {
         if std::mem::replace(&mut self.is_ordinary, is_ordinary) != is_ordinary {
             self.on_role_change();
         }
-        let (health, post, rules) = (self.sectors.health(), self.sectors.post(), self.rules(now)?);
-        let (book, coordinated) = (self.orders.book().clone(), self.sectors.coordinated());
+        let health = self.sectors.health();
+        let post = self.sectors.post();
+        let rules = self.rules(now)?;
+        let book = self.orders.book().clone();
+        let coordinated = self.sectors.coordinated();
         self.monitors.retain(|sector, _| coordinated.contains(sector));
         health.state().own.retain(|sector, _| coordinated.contains(sector));
         for sector in coordinated {
             self.check_sector(now, sector, &rules, &book);
         }
         self.sync_commands(&book);
-        let (old, mut state) = (health.view(), health.state());
+        let old = health.view();
+        let mut state = health.state();
         let mut new =
             if is_ordinary { state.followed.view(now, &rules, &book) } else { state.mesh.poll(now, &rules, &book) };
         drop(state);
@@ -153,13 +157,16 @@ impl<'a> Service<'a> {
     }
 
     fn publish_bulletin(&mut self, now: TimeUs, view: &HealthView, book: &BreakerOverrides) {
-        let (sectors, roster, mut new) = (self.sectors, self.sectors.roster(), HealthBulletin::of(view));
+        let sectors = self.sectors;
+        let roster = self.sectors.roster();
+        let mut new = HealthBulletin::of(view);
         (new.conflicts, new.orders) = (sectors.conflict_counts(), book.digest());
         if roster.sectors.len() <= TERMS_MAX {
             let term_of = |sector: &SectorId| Some((*sector, sectors.coordinator_of(*sector)?.term));
             new.terms = roster.sectors.keys().filter_map(term_of).collect();
         }
-        let (bulletins, age_us) = (&sectors.health().0.bulletins, now.since_us(self.published));
+        let bulletins = &sectors.health().0.bulletins;
+        let age_us = now.since_us(self.published);
         let is_due = bulletins.borrow().as_ref().is_none_or(|(_, last)| new.replaces(last, age_us));
         if is_due {
             bulletins.send_replace(Some((new.hash(), new)));
@@ -193,7 +200,8 @@ impl<'a> Service<'a> {
     }
 
     fn check_sector(&mut self, now: TimeUs, sector: SectorId, rules: &HealthRules, book: &BreakerOverrides) {
-        let (sectors, view) = (self.sectors, self.sectors.view(sector));
+        let sectors = self.sectors;
+        let view = self.sectors.view(sector);
         let monitor = self.monitors.entry(sector).or_insert_with(|| {
             SectorMonitor::resume(now, &view, &sectors.health().state().mesh.last(sector).cloned().unwrap_or_default())
         });
@@ -227,7 +235,8 @@ impl<'a> Service<'a> {
 
     /// Anti-entropy: exchanges breaker commands with each coordinator whose summary has a different command digest.
     fn sync_commands(&mut self, book: &BreakerOverrides) {
-        let (sectors, digest) = (self.sectors, book.digest());
+        let sectors = self.sectors;
+        let digest = book.digest();
         let mut state = sectors.health().state();
         if self.is_ordinary {
             // An operator has submitted a command here. The hubs spread it.

@@ -44,7 +44,8 @@ impl BreakerCommandStore {
             Vec::new()
         });
         let orders = Self { ledger, path, book: Mutex::default() };
-        let (chain, operators) = (orders.ledger.context(), orders.operators().unwrap_or_default());
+        let chain = orders.ledger.context();
+        let operators = orders.operators().unwrap_or_default();
         for line in lines {
             let signed = hex::decode(line).ok().and_then(|bytes| decode(&bytes, MAX_SIGNED_COMMAND_BYTES).ok());
             if signed.is_none_or(|signed| orders.book().merge(signed, &chain, &operators, now).is_err()) {
@@ -57,7 +58,8 @@ impl BreakerCommandStore {
     /// Applies a newly signed command.
     pub(crate) fn submit(&self, signed: SignedCommand<BreakerCommand>, now: TimeMs) -> Result<(), ApplyBreakerError> {
         signed.check(&self.ledger.context(), &self.operators()?, now).map_err(BreakerCommandError::from)?;
-        let (scope, roster) = (signed.order.scope, self.ledger.roster());
+        let scope = signed.order.scope;
+        let roster = self.ledger.roster();
         match scope {
             Scope::Sector(sector) if !roster.sectors.contains_key(&sector) => Err(ApplyBreakerError::Unknown(scope)),
             Scope::Cluster(cluster) if !roster.clusters.contains_key(&cluster) => {
@@ -74,8 +76,10 @@ impl BreakerCommandStore {
         orders: Vec<SignedCommand<BreakerCommand>>,
         now: TimeMs,
     ) -> Result<bool, ApplyBreakerError> {
-        let (chain, operators) = (self.ledger.context(), self.operators()?);
-        let (mut book, mut has_news) = (self.book(), false);
+        let chain = self.ledger.context();
+        let operators = self.operators()?;
+        let mut book = self.book();
+        let mut has_news = false;
         let take = |signed| book.merge(signed, &chain, &operators, now).map(|is_new| has_news |= is_new);
         let taken = orders.into_iter().try_for_each(take);
         if has_news {

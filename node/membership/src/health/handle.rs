@@ -73,7 +73,8 @@ impl HealthHandle {
     /// # Errors
     /// Returns [`ApplyBreakerError`] if the command is rejected or cannot be saved.
     pub async fn order(&self, signed: SignedCommand<BreakerCommand>, now: TimeUs) -> Result<(), ApplyBreakerError> {
-        let (scope, opens) = (signed.order.scope, signed.order.open_for_ms > 0);
+        let scope = signed.order.scope;
+        let opens = signed.order.open_for_ms > 0;
         let orders = self.0.orders.get().ok_or(ApplyBreakerError::Starting)?;
         orders.submit(signed.clone(), now.to_ms())?;
         self.state().to_compare = orders.ledger.roster().sectors.keys().copied().collect();

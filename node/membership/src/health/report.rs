@@ -47,7 +47,8 @@ pub(crate) fn measure(metrics: &HealthMetrics, view: &HealthView) {
 pub(crate) fn journal(journal: &EventLog, old: &HealthView, new: &HealthView, orders: &BreakerOverrides) {
     failures(journal, old, new);
     for scope in (&old.tripped() | &new.tripped()).into_iter().filter(|scope| old.state(*scope) != new.state(*scope)) {
-        let (state, was_by_hand) = (new.state(scope), old.manual_overrides.contains_key(&scope));
+        let state = new.state(scope);
+        let was_by_hand = old.manual_overrides.contains_key(&scope);
         let reason = match orders.get(scope).map(|signed| &signed.order) {
             Some(order) if new.manual_overrides.contains_key(&scope) || was_by_hand && order.open_for_ms == 0 => {
                 format!("operator command: {}", order.reason)

@@ -119,8 +119,10 @@ impl Registrar {
     /// Creates a registrar for the node with this identity. Nothing is sent yet.
     #[must_use]
     pub fn new(ledger: LedgerHandle, control: Control, identity: Arc<NodeIdentity>, profile: HostProfile) -> Self {
-        let (batch, work) = (AgentBatch::default(), ProofOfWork::default());
-        let (addresses, more_agents) = (AddressWatch::new(control.is_private()), UpdateThrottle::default());
+        let batch = AgentBatch::default();
+        let work = ProofOfWork::default();
+        let addresses = AddressWatch::new(control.is_private());
+        let more_agents = UpdateThrottle::default();
         let addresses_go_first = control.is_private();
         Self {
             ledger,
@@ -195,7 +197,8 @@ impl Registrar {
     }
 
     async fn reconcile(&mut self) -> Result<(), String> {
-        let (known, now) = (self.registration().map_err(|error| error.to_string())?, clock::monotonic());
+        let known = self.registration().map_err(|error| error.to_string())?;
+        let now = clock::monotonic();
         if known.node.is_none() && self.control.is_private() {
             // This member has been removed.
             return Ok(());
@@ -251,7 +254,8 @@ impl Registrar {
     }
 
     fn registration(&self) -> Result<Registration, StateError> {
-        let (account, roster) = (self.account(), self.ledger.roster());
+        let account = self.account();
+        let roster = self.ledger.roster();
         self.ledger.read(|state| {
             let node = query::node_of_account(state, &account)?;
             let record = node.map(|node| query::node(state, node)).transpose()?.flatten();
@@ -259,7 +263,8 @@ impl Registrar {
             let limit = query::parameter(state, Parameter::NewHostAgents)?;
             let is_free = limit == 0 || record.as_ref().is_some_and(|record| record.service.is_proven());
             let agents_max = if is_free { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) };
-            let (mut agents, mut attached) = (0, 0);
+            let mut agents = 0;
+            let mut attached = 0;
             for id in record.iter().flat_map(|record| &record.agents).flat_map(|range| range.iter()) {
                 // The roster is faster to query, but may be one block behind.
                 let agent = roster.agents.get(&id).map_or_else(|| query::agent(state, id), |agent| Ok(Some(*agent)))?;

@@ -55,7 +55,8 @@ impl ProofOfWork {
         if least == 0 {
             return Ok(None);
         }
-        let (tip, tries) = (*ledger.finals().borrow(), self.take_tries(least));
+        let tip = *ledger.finals().borrow();
+        let tries = self.take_tries(least);
         let is_good = |done: &&Done| {
             done.nonce == nonce && done.solution.tries >= tries && tip.time.since_ms(done.at) < SOLUTION_MAX_AGE_MS
         };

@@ -81,7 +81,9 @@ mod tests {
 
     #[test]
     fn new_addresses_are_reported_once_stable() {
-        let (mut watch, known, new) = (AddressWatch::default(), texts(&["a", "b"]), texts(&["c", "b"]));
+        let mut watch = AddressWatch::default();
+        let known = texts(&["a", "b"]);
+        let new = texts(&["c", "b"]);
         let at = |seconds: u64| TimeMs(1_000_000 + seconds * 1_000);
         assert_eq!(watch.due(at(0), &known, &texts(&["b", "a"])), None, "the order does not matter");
         assert_eq!(watch.due(at(100), &known, &[]), None, "one failed dial must not withdraw addresses");
@@ -98,7 +100,8 @@ mod tests {
 
     #[test]
     fn private_member_publishes_first_addresses_at_once() {
-        let (mut watch, new) = (AddressWatch::new(true), texts(&["a"]));
+        let mut watch = AddressWatch::new(true);
+        let new = texts(&["a"]);
         assert_eq!(watch.due(TimeMs(1), &[], &new), Some(new.clone()));
         assert_eq!(watch.due(TimeMs(2), &[], &new), Some(new.clone()), "a retry does not wait");
         assert_eq!(watch.due(TimeMs(3), &new, &texts(&["b"])), None, "a change must settle");
@@ -106,7 +109,8 @@ mod tests {
 
     #[test]
     fn unreachable_node_withdraws_its_addresses() {
-        let (mut watch, known) = (AddressWatch::default(), texts(&["a"]));
+        let mut watch = AddressWatch::default();
+        let known = texts(&["a"]);
         assert_eq!(watch.due(TimeMs(50_000), &known, &[]), None);
         assert_eq!(watch.due(TimeMs(349_000), &known, &[]), None);
         assert_eq!(watch.due(TimeMs(350_000), &known, &[]), Some(Vec::new()));

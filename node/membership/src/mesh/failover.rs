@@ -39,7 +39,8 @@ impl Departures {
     /// Returns the nodes that disconnected recently, but no later than `asked`. Later disconnects are ignored, so that
     /// constant churn cannot delay a request forever.
     fn recent(&self, asked: TimeMs) -> BTreeSet<NodeId> {
-        let (mut all, now) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), monotonic());
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = monotonic();
         all.retain(|_, at| now.since_ms(*at) < FAILOVER_MS);
         all.iter().filter(|(_, at)| **at <= asked).map(|(node, _)| *node).collect()
     }
@@ -59,7 +60,8 @@ impl MeshHandle {
     ///
     /// A plan with an explicit target time is never delayed.
     pub async fn await_failover(&self, plan: &PlanRequest) {
-        let (asked, mut was_held) = (monotonic(), false);
+        let asked = monotonic();
+        let mut was_held = false;
         while plan.at_us.or(plan.in_us).is_none() && self.has_orphans(plan, &self.departures.recent(asked)).await {
             was_held = true;
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -73,7 +75,8 @@ impl MeshHandle {
         if gone.is_empty() {
             return false;
         }
-        let (roster, named) = (self.roster(), BTreeSet::from_iter(&plan.agents));
+        let roster = self.roster();
+        let named = BTreeSet::from_iter(&plan.agents);
         let mut sectors: BTreeSet<SectorId> =
             gone.iter().flat_map(|node| roster.sectors_replicated_by(*node)).collect();
         sectors.retain(|sector| plan.sector.is_none_or(|only| only == *sector));

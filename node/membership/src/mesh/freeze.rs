@@ -185,7 +185,8 @@ impl FreezeHandle {
         }
         // The order of reads matters. Reading the freezes last ensures that they reflect every command in `recorded`.
         // Otherwise a freeze could be lost when its pending entry is dropped.
-        let (active, policy) = (ledger.freezes()?, ledger.policy()?);
+        let active = ledger.freezes()?;
+        let policy = ledger.policy()?;
         let now = self.0.post.now();
         let mut orders = self.orders();
         if !pending.is_empty() {

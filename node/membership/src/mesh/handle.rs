@@ -195,7 +195,9 @@ impl MeshHandle {
     /// Returns the reasons why this node is not ready, one sentence each. The list is empty if the node is ready.
     #[must_use]
     pub fn not_ready(&self) -> Vec<String> {
-        let (me, roster, own) = (self.me(), self.roster(), self.sectors.own());
+        let me = self.me();
+        let roster = self.roster();
+        let own = self.sectors.own();
         let mut missing = Vec::new();
         if !self.clock().is_synced() {
             missing.push("the clock is not synchronised with mesh time yet".to_owned());
@@ -221,7 +223,8 @@ impl MeshHandle {
     /// A joining node is not ready until this list is empty. A node that is already ready stays ready.
     #[must_use]
     pub fn unformed(&self) -> Vec<String> {
-        let (now, roster) = (self.now(), self.roster());
+        let now = self.now();
+        let roster = self.roster();
         let lack = |sector: SectorId| {
             if self.coordinator_of(sector).is_none() {
                 return Some(format!("sector {sector} has no coordinator yet"));

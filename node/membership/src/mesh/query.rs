@@ -31,7 +31,8 @@ impl MeshHandle {
         let registry = self
             .search(&search, &mut Breadth::Narrow, |registry| registry.find(query, self.now()).len() >= query.n)
             .await;
-        let (roster, now) = (self.roster(), self.now());
+        let roster = self.roster();
+        let now = self.now();
         let owner = |record: &Record| roster.nodes.get(&record.host).map(|node| node.record.account);
         let state = |record: &Record| registry.state(record.agent, now).unwrap_or(record.state);
         let records = registry.find(query, now);
@@ -46,7 +47,9 @@ impl MeshHandle {
         let is_exact = self.is_small() || by == StatisticsBy::Cluster;
         let mut totals = if is_exact { BTreeMap::new() } else { Box::pin(self.sectors().totals()).await };
         self.refresh(|sector| !totals.contains_key(&sector)).await;
-        let (registry, roster, now) = (self.registry(), self.roster(), self.now());
+        let registry = self.registry();
+        let roster = self.roster();
+        let now = self.now();
         totals.retain(|sector, _| roster.sectors.contains_key(sector));
         for view in registry.sectors() {
             totals.entry(view.sector()).or_insert_with(|| view.summary(now));

@@ -66,7 +66,8 @@ mod tests {
 
     #[test]
     fn large_result_is_kept_longer() {
-        let (cache, search) = (SearchCache::default(), Search::default());
+        let cache = SearchCache::default();
+        let search = Search::default();
         for (breadth, hosts, is_kept) in [(Breadth::Narrow, 48, false), (Breadth::Exhaustive, 30_000, true)] {
             let is_cached =
                 |second: i64| cache.entry(&search, breadth, TimeUs(second * 1_000_000)).result.initialized();

@@ -54,7 +54,8 @@ impl MeshHandle {
     /// Returns the tree from local state, without contacting other nodes.
     #[must_use]
     pub fn tree_now(&self) -> MeshTree {
-        let (roster, now) = (self.roster(), self.now());
+        let roster = self.roster();
+        let now = self.now();
         let sectors = roster.sectors.values().map(|record| self.sector_row(&roster, record, now)).collect();
         MeshTree { sectors, ..MeshTree::default() }
     }
@@ -74,7 +75,8 @@ impl MeshHandle {
         let wanted: Vec<AgentRecord> = wanted.take(limit).copied().collect();
         let sectors: BTreeSet<SectorId> = wanted.iter().map(|agent| agent.cluster.sector).collect();
         self.refresh(|sector| sectors.contains(&sector)).await;
-        let (now, freezes) = (self.now(), self.freezes().view());
+        let now = self.now();
+        let freezes = self.freezes().view();
         let rows = wanted.iter().map(|agent| self.agent_row(agent, &freezes, now));
         let rows = rows.filter(|row| filter.state.as_ref().is_none_or(|state| *state == row.state));
         rows.take(filter.limit.unwrap_or(usize::MAX)).collect()

@@ -42,7 +42,8 @@ impl RemovalWatch {
     /// Returns once this node's own ledger or another member says that this node was removed.
     pub(super) async fn run(&self, ledger: &LedgerHandle, control: &Control) {
         let mut finals = ledger.finals();
-        let (mut heard_at, mut asked_at) = (clock::monotonic(), None);
+        let mut heard_at = clock::monotonic();
+        let mut asked_at = None;
         while was_removed(ledger, &control.local_peer_id()) != Ok(true) {
             shared_tick::sleep(POLL_INTERVAL).await;
             let now = clock::monotonic();

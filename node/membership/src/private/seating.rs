@@ -30,7 +30,8 @@ const LAG_BLOCKS_MAX: u64 = 32;
 pub fn candidates(ledger: &LedgerHandle, control: &Control) -> Result<Vec<Candidate>, StateError> {
     let (members, validators) =
         ledger.read(|state| Ok::<_, StateError>((query::members(state)?, query::validator_set(state)?)))?;
-    let (roster, me) = (ledger.roster(), control.local_peer_id());
+    let roster = ledger.roster();
+    let me = control.local_peer_id();
     let candidates = members.iter().map(|member| Candidate {
         node: member.node,
         // A member that was restored from a backup no longer has the key of its seat.
@@ -44,7 +45,8 @@ pub fn candidates(ledger: &LedgerHandle, control: &Control) -> Result<Vec<Candid
 
 /// Runs until the future is dropped.
 pub(super) async fn run(ledger: &LedgerHandle, control: &Control) {
-    let (planner, unfit) = (SeatPlanner::default(), BTreeSet::new());
+    let planner = SeatPlanner::default();
+    let unfit = BTreeSet::new();
     let mut seating = Seating { ledger, control, planner, unfit, probed_at: clock::monotonic() };
     loop {
         shared_tick::sleep(POLL_INTERVAL).await;
@@ -83,7 +85,8 @@ impl Seating<'_> {
     }
 
     fn plan(&mut self) -> Result<Option<Vec<NodeId>>, StateError> {
-        let (mut members, now) = (candidates(self.ledger, self.control)?, TimeMs(clock::wall_ms()));
+        let mut members = candidates(self.ledger, self.control)?;
+        let now = TimeMs(clock::wall_ms());
         members.iter_mut().for_each(|member| member.is_online &= !self.unfit.contains(&member.node));
         self.planner.observe(now, &members);
         Ok(self.planner.plan(now))

@@ -32,7 +32,8 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle) {
                 continue;
             }
         };
-        let (ledger, pending) = (ledger.clone(), Arc::clone(&pending));
+        let ledger = ledger.clone();
+        let pending = Arc::clone(&pending);
         supervise::spawn("admission", async move {
             let answer = match decode(&inbound.body, inbound.body.len()) {
                 Ok(Request::Check) => check(&ledger, &inbound.peer),

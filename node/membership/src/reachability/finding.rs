@@ -55,7 +55,8 @@ mod tests {
 
     #[test]
     fn answers_determine_addresses_and_nat_type() {
-        let (one, other) = ("203.0.113.9:7430", "203.0.113.9:51000");
+        let one = "203.0.113.9:7430";
+        let other = "203.0.113.9:51000";
         let at = |ip: &str| vec![format!("/ip4/{ip}/tcp/7430")];
         assert_eq!(found(&[]), None, "missing answers must not mark a node unreachable");
         assert_eq!(found(&[(one, false)]), Some((vec![], None)));

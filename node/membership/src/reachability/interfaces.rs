@@ -121,7 +121,8 @@ mod tests {
 
     #[test]
     fn lists_useful_interfaces_widest_first() {
-        let (any, at) = ("/ip4/0.0.0.0/tcp/7430", |ip: &str, scope| (ip.to_owned(), scope));
+        let any = "/ip4/0.0.0.0/tcp/7430";
+        let at = |ip: &str, scope| (ip.to_owned(), scope);
         let laptop = [
             ("lo", "127.0.0.1"),
             ("docker0", "172.17.0.1"),

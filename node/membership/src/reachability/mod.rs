@@ -77,7 +77,8 @@ pub fn start(
     stop: &CancellationToken,
 ) -> Result<ReachabilityWatch, AcceptError> {
     let (found, findings) = watch::channel(None);
-    let (announced, may_map_ports) = (settings.announce.clone(), settings.port_mapping);
+    let announced = settings.announce.clone();
+    let may_map_ports = settings.port_mapping;
     let asker = DialBackClient { ledger: ledger.clone(), control: control.clone(), announced, may_map_ports, found };
     let kept = (asker, control.accept(lanes::DIAL_BACK)?, stop.clone());
     spawn_restarted("reachability", kept, |(asker, inbox, stop)| {
@@ -98,7 +99,8 @@ fn connected_hubs(hubs: &Hubs) -> BTreeSet<PeerId> {
 
 /// Waits until the connected hubs change in more than their order.
 async fn hubs_replaced(hubs: &Hubs) {
-    let (mut changes, before) = (hubs.changes(), connected_hubs(hubs));
+    let mut changes = hubs.changes();
+    let before = connected_hubs(hubs);
     while connected_hubs(hubs) == before && changes.changed().await.is_ok() {}
 }
 
@@ -118,7 +120,8 @@ impl DialBackClient {
         }
         // Spread nodes across the validators. A node keeps using the same validators while they answer.
         let mut first = self.control.local_peer_id().to_bytes().pop().map_or(0, usize::from);
-        let (mut mapping, hubs) = (None, self.ledger.shared_roster().hubs());
+        let mut mapping = None;
+        let hubs = self.ledger.shared_roster().hubs();
         let mut refusals = refusal_backoff(getrandom::u64().unwrap_or(0));
         loop {
             let has_witness = self.witnesses(first).is_some();
@@ -204,7 +207,8 @@ impl DialBackClient {
     /// Only validators in the widest available address scope are used: internet, VPN, LAN, loopback. A validator on
     /// the same LAN could confirm an address that other nodes cannot reach.
     fn witnesses(&self, first: usize) -> Option<Vec<PeerId>> {
-        let (roster, shared) = (self.ledger.roster(), self.ledger.shared_roster());
+        let roster = self.ledger.roster();
+        let shared = self.ledger.shared_roster();
         let peers: Vec<PeerId> = if shared.hubs().is_ordinary() {
             shared.hubs().peers()
         } else {

@@ -30,14 +30,16 @@ impl PortMapping {
     }
 
     fn request(self) -> Vec<u8> {
-        let (internal, external) = (self.internal.to_be_bytes(), self.external.to_be_bytes());
+        let internal = self.internal.to_be_bytes();
+        let external = self.external.to_be_bytes();
         [&[VERSION, MAP_TCP, 0, 0][..], &internal, &external, &LIFETIME_S.to_be_bytes()].concat()
     }
 
     fn granted(self, answer: &[u8]) -> Option<Self> {
         // Fields: result code 0, router uptime, internal and external port, lifetime.
         let &[VERSION, MAPPED_TCP, 0, 0, _, _, _, _, a, b, c, d, _, _, _, _] = answer else { return None };
-        let (internal, external) = (u16::from_be_bytes([a, b]), u16::from_be_bytes([c, d]));
+        let internal = u16::from_be_bytes([a, b]);
+        let external = u16::from_be_bytes([c, d]);
         (internal == self.internal && external != 0).then_some(Self { internal, external })
     }
 }

@@ -32,7 +32,9 @@ struct Forwarded {
 impl DialBackClient {
     /// Checks reachability every minute, and sooner if the addresses or the witnesses' networks change.
     pub(super) async fn run_private(&self) {
-        let (mut forwarded, mut checked, mut due) = (None, None, Instant::now());
+        let mut forwarded = None;
+        let mut checked = None;
+        let mut due = Instant::now();
         for turn in 0_usize.. {
             let listening: Vec<String> = self.control.listen_addresses().iter().map(ToString::to_string).collect();
             let witnesses = by_scope(self.control.peers(), turn);

@@ -30,7 +30,8 @@ struct Inner {
 
 impl SharedVoterState {
     pub(crate) fn new(sector: SectorId) -> Self {
-        let (state, coordinator) = (SectorState::new(sector), SectorCoordinator::new(sector));
+        let state = SectorState::new(sector);
+        let coordinator = SectorCoordinator::new(sector);
         let voter_state = VoterState { state, coordinator, offences: Vec::new() };
         Self(Arc::new(Inner {
             voter_state: Mutex::new(voter_state),
@@ -133,7 +134,8 @@ mod tests {
 
     #[test]
     fn restores_own_snapshot_and_rejects_other_sector() {
-        let (sector, at) = (SectorId(4), LogPosition { term: 2, index: 9 });
+        let sector = SectorId(4);
+        let at = LogPosition { term: 2, index: 9 };
         let cluster = ClusterId { sector, index: 0 };
         let grant = LeaseGrant {
             cluster,
@@ -160,7 +162,8 @@ mod tests {
     /// Returns a lease grant entry, issued `after_us` after the start of day 9.
     fn entry(sector: SectorId, after_us: i64) -> Vec<u8> {
         let until = TimeUs(9 * 86_400_000_000 + after_us + LEASE_US);
-        let (cluster, from) = (ClusterId { sector, index: 0 }, until.plus_us(-LEASE_US));
+        let cluster = ClusterId { sector, index: 0 };
+        let from = until.plus_us(-LEASE_US);
         let grant = LeaseGrant { cluster, lead: NodeId(1), deputy: None, from, until, after: FencingToken::NONE };
         SectorEntry::Leases(vec![grant]).encode()
     }
@@ -179,7 +182,9 @@ mod tests {
                 app.apply(at(index), &log[index]);
             }
         };
-        let ((mut steady, first), (mut restarted, second), (mut newcomer, third)) = (voter(), voter(), voter());
+        let (mut steady, first) = voter();
+        let (mut restarted, second) = voter();
+        let (mut newcomer, third) = voter();
         apply(&mut steady, 0..2);
         let before = steady.snapshot().unwrap();
         apply(&mut steady, 2..4);

@@ -29,7 +29,9 @@ const RETRY_GAP: Duration = Duration::from_millis(250);
 impl SectorHandle {
     /// Follows the feed of one of this node's own sectors. Never returns.
     pub(super) async fn follow_feed(&self, sector: SectorId) {
-        let (mut rotation, mut feed, mut failures) = (HubRotation::default(), SectorFeed::default(), 0_u32);
+        let mut rotation = HubRotation::default();
+        let mut feed = SectorFeed::default();
+        let mut failures = 0_u32;
         let mut confirmed = ConfirmedFeed::new(self.me());
         loop {
             let started = Instant::now();
@@ -49,12 +51,14 @@ impl SectorHandle {
         feed: &mut SectorFeed,
         confirmed: &mut ConfirmedFeed,
     ) -> bool {
-        let (post, hubs) = (self.post(), self.post().roster().hubs());
+        let post = self.post();
+        let hubs = self.post().roster().hubs();
         let picked = rotation.pick(monotonic(), &self.hubs_of_sector(sector), |hub| post.reaches(hub));
         let Some((hub, is_first)) = picked else { return false };
         let term = self.coordinator_of(sector).map_or(0, |known| known.term);
         let request = ControlRequest::Feed { sector, term, cursor: (!is_first).then(|| feed.cursor()) };
-        let (asked, timeout) = (Instant::now(), if is_first { FIRST_POLL_TIMEOUT } else { POLL_TIMEOUT });
+        let asked = Instant::now();
+        let timeout = if is_first { FIRST_POLL_TIMEOUT } else { POLL_TIMEOUT };
         let (news, claim) = match post.ask(hub, request, timeout).await {
             Ok(ControlAnswer::Feed { news, claim }) => (news, claim),
             other => {
@@ -134,7 +138,8 @@ impl SectorHandle {
         polled: &SectorFeed,
         confirmed: &Mutex<ConfirmedFeed>,
     ) -> bool {
-        let (mut report, mut cursor) = (SectorFeed::new(witness), FeedCursor::WITNESS);
+        let mut report = SectorFeed::new(witness);
+        let mut cursor = FeedCursor::WITNESS;
         loop {
             let request = ControlRequest::Feed { sector, term: u64::MAX, cursor: Some(cursor) };
             let Ok(ControlAnswer::Feed { news, .. }) = self.post().ask(witness, request, CONFIRM_TIMEOUT).await else {
@@ -175,7 +180,9 @@ impl SectorHandle {
         term: u64,
         cursor: Option<FeedCursor>,
     ) -> ControlAnswer {
-        let (mut changes, deadline, mut is_due) = (self.feed_changes(), Instant::now() + HOLD, false);
+        let mut changes = self.feed_changes();
+        let deadline = Instant::now() + HOLD;
+        let mut is_due = false;
         loop {
             let Some(news) = self.news(host, sector, cursor) else {
                 return ControlAnswer::Refused(format!("this node does not replicate sector {sector}; ask its voters"));
@@ -189,7 +196,8 @@ impl SectorHandle {
     }
 
     fn news(&self, host: NodeId, sector: SectorId, cursor: Option<FeedCursor>) -> Option<SectorNews> {
-        let (now, mut copies) = (self.now(), self.copies());
+        let now = self.now();
+        let mut copies = self.copies();
         copies.news(now, host, sector, cursor)
     }
 }
@@ -206,7 +214,9 @@ mod tests {
         /// Makes this hub report a lease and a quarantine that its sector did not commit.
         pub(crate) fn forge(&self, lease: Lease, quarantine: Quarantine) {
             let sector = lease.cluster.sector;
-            let (at, leases, quarantine) = (self.version(sector), vec![lease], Some(quarantine));
+            let at = self.version(sector);
+            let leases = vec![lease];
+            let quarantine = Some(quarantine);
             let delta = SectorDelta { sector, from: at, to: at, batches: vec![], leases, quarantine };
             self.follow(delta, Trust::OwnVoter, self.now()).unwrap();
         }

@@ -66,7 +66,8 @@ impl SectorHandle {
 
     /// Refreshes the `wanted` sectors if they are older than two seconds. Continuously replicated sectors are skipped.
     pub async fn refresh_where(&self, wanted: impl Fn(SectorId) -> bool) {
-        let (now, kept) = (self.now(), self.kept());
+        let now = self.now();
+        let kept = self.kept();
         let is_stale = |sector: &SectorId| {
             self.refreshed(*sector).is_none_or(|at| !kept.contains(sector) && now.since_us(at) > FRESH_US)
         };

@@ -27,7 +27,8 @@ impl SectorHandle {
                 return ValidationResult::Reject;
             }
         };
-        let (sector, coordinator) = (word.sector(), word.claim().coordinator);
+        let sector = word.sector();
+        let coordinator = word.claim().coordinator;
         if !members::voters(&self.roster(), sector).contains(&coordinator.node) {
             // Ignore instead of rejecting, because the local ledger may be behind.
             return ValidationResult::Ignore;

@@ -425,7 +425,8 @@ impl SectorHandle {
 
     /// Records a coordinator whose votes are verified. Returns `false` if the claim is stale.
     pub(super) fn on_leader(&self, sector: SectorId, claim: &CoordinatorClaim) -> bool {
-        let (coordinator, mut leaders) = (claim.coordinator, lock(&self.0.leaders));
+        let coordinator = claim.coordinator;
+        let mut leaders = lock(&self.0.leaders);
         let before = leaders.get(sector).map(|leading| leading.coordinator);
         let accepted = leaders.on_claim(sector, coordinator, self.now());
         if accepted {

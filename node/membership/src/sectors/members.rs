@@ -107,7 +107,8 @@ pub(super) fn is_elected(
     context: &ChainContext,
     voters: &BTreeMap<MemberId, PublicKey>,
 ) -> bool {
-    let (term, candidate) = (claim.coordinator.term, claim.coordinator.node.0);
+    let term = claim.coordinator.term;
+    let candidate = claim.coordinator.node.0;
     let grants = claim.votes.iter().map(|(voter, signature)| (voter.0, *signature)).collect();
     let proof = Proof { stage: Stage::Vote, term: raft_term_of(term), candidate, grants, resignation: None };
     voters.contains_key(&candidate)

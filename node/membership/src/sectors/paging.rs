@@ -6,7 +6,9 @@ use mesh30k_membership_core::lead::SectorDelta;
 /// Truncates `delta` to the log entries that fit in one page, keeping at least one. Returns whether anything was
 /// removed.
 pub(super) fn cut(delta: &mut SectorDelta) -> bool {
-    let (mut kept, mut bytes, mut to) = (0, 0_usize, delta.from);
+    let mut kept = 0;
+    let mut bytes = 0_usize;
+    let mut to = delta.from;
     for entry in delta.batches.chunk_by(|one, next| one.position == next.position) {
         bytes = bytes.saturating_add(borsh::object_length(entry).unwrap_or(usize::MAX));
         if bytes > MAX_BATCH_BYTES && kept > 0 {

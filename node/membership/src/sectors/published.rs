@@ -126,7 +126,8 @@ mod tests {
     #[test]
     fn concurrent_reads_are_atomic_and_monotonic() {
         let published = PublishedRegistry::new();
-        let (is_over, seen) = (AtomicBool::new(false), AtomicU64::new(0));
+        let is_over = AtomicBool::new(false);
+        let seen = AtomicU64::new(0);
         let by_price = Query { n: usize::MAX, order: SortKey::Price, ..Query::default() };
         thread::scope(|scope| {
             let readers: Vec<_> = (0..2)

@@ -243,7 +243,8 @@ mod tests {
 
     #[test]
     fn new_generation_keeps_heartbeats_and_ends_quarantines() {
-        let (host, mut replica) = (SecretKey::from_seed([1; 32]), Replica::new(SectorId(0)));
+        let host = SecretKey::from_seed([1; 32]);
+        let mut replica = Replica::new(SectorId(0));
         let quarantine = Quarantine { since: FencingToken::new(1, 2), agents: [AgentId(7)].into() };
         let old = SectorDelta { quarantine: Some(quarantine), ..delta(0, 900, &host) };
         replica.follow(old.clone(), Trust::OwnVoter, TimeUs(1)).unwrap();
@@ -257,13 +258,16 @@ mod tests {
 
     #[test]
     fn forged_position_is_replaced_by_the_whole_state() {
-        let (host, context) = (SecretKey::from_seed([1; 32]), context());
+        let host = SecretKey::from_seed([1; 32]);
+        let context = context();
         let key = |_: NodeId| Some(host.public());
-        let (checked, late) = (Trust::Checked { context: &context, host_key: &key }, TimeUs(STUCK_AFTER_US + 1));
+        let checked = Trust::Checked { context: &context, host_key: &key };
+        let late = TimeUs(STUCK_AFTER_US + 1);
         let mut poisoned = Replica::new(SectorId(0));
         let to = FencingToken::new(u64::MAX, u64::MAX);
         poisoned.follow(SectorDelta { to, ..delta(0, 2, &host) }, checked, TimeUs(0)).unwrap();
-        let (mut cached, mut voting) = (poisoned.clone(), poisoned);
+        let mut cached = poisoned.clone();
+        let mut voting = poisoned;
         cached.follow(SectorDelta { from: to, to, batches: vec![], ..delta(0, 2, &host) }, checked, late).unwrap();
         assert!(cached.is_stuck() && !voting.is_stuck());
         for (replica, trust) in [(&mut cached, checked), (&mut voting, Trust::OwnVoter)] {
@@ -275,20 +279,23 @@ mod tests {
 
     #[test]
     fn tokens_beyond_an_update_are_ignored() {
-        let (host, context) = (SecretKey::from_seed([1; 32]), context());
+        let host = SecretKey::from_seed([1; 32]);
+        let context = context();
         let key = |_: NodeId| Some(host.public());
-        let (fencing, cluster) = (FencingToken::new(1, 3), ClusterId { sector: SectorId(0), index: 0 });
+        let fencing = FencingToken::new(1, 3);
+        let cluster = ClusterId { sector: SectorId(0), index: 0 };
         let leases = vec![Lease { cluster, lead: NodeId(1), deputy: None, from: TimeUs(0), until: TimeUs(9), fencing }];
         let quarantine = Some(Quarantine { since: fencing, agents: [AgentId(7)].into() });
-        let (mut replica, forged) =
-            (Replica::new(SectorId(0)), SectorDelta { leases, quarantine, ..delta(0, 2, &host) });
+        let mut replica = Replica::new(SectorId(0));
+        let forged = SectorDelta { leases, quarantine, ..delta(0, 2, &host) };
         replica.follow(forged, Trust::Checked { context: &context, host_key: &key }, TimeUs(0)).unwrap();
         assert_eq!((replica.leases(), replica.registry().quarantine()), (&LeaseTable::new(), &Quarantine::default()));
     }
 
     #[test]
     fn verifies_updates_and_detects_gaps() {
-        let (host, liar) = (SecretKey::from_seed([1; 32]), SecretKey::from_seed([2; 32]));
+        let host = SecretKey::from_seed([1; 32]);
+        let liar = SecretKey::from_seed([2; 32]);
         let key = |node: NodeId| (node == NodeId(1)).then(|| host.public());
         let nobody = |_: NodeId| None;
         let context = context();

@@ -124,7 +124,9 @@ mod tests {
     const SECTOR: SectorId = SectorId(0);
 
     fn refreshed_at(now: TimeUs) -> Replica {
-        let (mut replica, from, to) = (Replica::new(SECTOR), FencingToken::NONE, FencingToken::new(1, 1));
+        let mut replica = Replica::new(SECTOR);
+        let from = FencingToken::NONE;
+        let to = FencingToken::new(1, 1);
         let delta = SectorDelta { sector: SECTOR, from, to, batches: vec![], leases: vec![], quarantine: None };
         replica.follow(delta, Trust::OwnVoter, now).unwrap();
         replica

@@ -43,7 +43,8 @@ impl SectorHandle {
         let mut views = stream::iter(asks).buffer_unordered(SECTORS_AT_ONCE);
         // A search by name waits for all sectors, so that the fastest sector cannot decide which owner a name means.
         let is_hurried = breadth == Breadth::Narrow && search.name.is_none();
-        let (mut registry, mut deadline) = (RegistryView::new(), None);
+        let mut registry = RegistryView::new();
+        let mut deadline = None;
         loop {
             let next = match deadline {
                 Some(deadline) => timeout_at(deadline, views.next()).await.ok().flatten(),
@@ -91,7 +92,9 @@ impl SectorHandle {
     }
 
     async fn sectors_to_ask(&self, search: &Search, breadth: Breadth) -> Vec<SectorId> {
-        let (roster, requester, limit) = (self.roster(), self.me(), breadth.sectors_max());
+        let roster = self.roster();
+        let requester = self.me();
+        let limit = breadth.sectors_max();
         let only = search.query.cluster.map(|cluster| cluster.sector).or(search.query.sector);
         let named: Option<BTreeSet<SectorId>> = match (only, &search.hosts) {
             (Some(sector), _) => Some([sector].into()),
@@ -104,10 +107,12 @@ impl SectorHandle {
             let limit = (limit as usize).max(FEW_SECTORS);
             return search.choose_sectors(named.into_iter().map(|sector| (sector, None)), (requester, None), limit);
         }
-        let (hubs, chosen, has_answer) =
-            (self.post().roster().hubs().nodes(), std::sync::Mutex::new(Vec::new()), OnceLock::new());
+        let hubs = self.post().roster().hubs().nodes();
+        let chosen = std::sync::Mutex::new(Vec::new());
+        let has_answer = OnceLock::new();
         let ask = |hub| {
-            let (chosen, has_answer) = (&chosen, &has_answer);
+            let chosen = &chosen;
+            let has_answer = &has_answer;
             async move {
                 let request = SearchRequest::Sectors { search: search.clone(), requester, limit };
                 let Some(SearchAnswer::Sectors(sectors)) = self.ask_hub(hub, request).await else { return false };
@@ -122,14 +127,16 @@ impl SectorHandle {
         if has_answer.get().is_none() {
             return self.choose_sectors(search, requester, limit);
         }
-        let (chosen, mut seen) = (chosen.into_inner().unwrap_or_default(), BTreeSet::new());
+        let chosen = chosen.into_inner().unwrap_or_default();
+        let mut seen = BTreeSet::new();
         let known = chosen.into_iter().filter(|sector| roster.sectors.contains_key(sector) && seen.insert(*sector));
         known.take(limit as usize).collect()
     }
 
     /// Returns a view with the matching hosts of one sector, or `None` if no voter returns any.
     async fn hosts_of(&self, sector: SectorId, search: &Search, breadth: Breadth) -> Option<Arc<SectorView>> {
-        let (requester, limit) = (self.me(), breadth.hosts_max());
+        let requester = self.me();
+        let limit = breadth.hosts_max();
         let own = self.voter_state(sector).and_then(|_| self.matching_hosts(sector, search, requester, limit));
         let own = own.and_then(|delta| self.view_of(delta, Trust::OwnVoter));
         let suffices = |view: &Arc<SectorView>| {
@@ -140,7 +147,8 @@ impl SectorHandle {
         }
         let found = std::sync::Mutex::new(own);
         let ask = |voter| {
-            let (found, suffices) = (&found, &suffices);
+            let found = &found;
+            let suffices = &suffices;
             async move {
                 let request = SearchRequest::Hosts { sector, search: search.clone(), requester, limit };
                 let Some(SearchAnswer::Hosts(mut delta)) = self.ask_hub(voter, request).await else { return false };
@@ -162,7 +170,8 @@ impl SectorHandle {
 
     /// Builds a view of only the hosts in `delta`. Returns `None` if it has no valid report.
     fn view_of(&self, mut delta: SectorDelta, trust: Trust<'_>) -> Option<Arc<SectorView>> {
-        let (roster, mut replica) = (self.roster(), Replica::new(delta.sector));
+        let roster = self.roster();
+        let mut replica = Replica::new(delta.sector);
         delta.batches.retain(|committed| roster.peer_of(committed.signed.batch.host).is_some());
         let hosts: BTreeSet<NodeId> = delta.batches.iter().map(|committed| committed.signed.batch.host).collect();
         let agents = hosts.into_iter().flat_map(|host| roster.hosted_by(host));
@@ -181,7 +190,8 @@ impl SectorHandle {
             let registry = copies.replicas.get(&sector).filter(|replica| replica.refreshed().is_some())?.registry();
             (Arc::clone(registry.view()), registry.since(from), registry.quarantine().after(from))
         };
-        let (to, registry) = (view.version(), RegistryView::new().with_sector(view));
+        let to = view.version();
+        let registry = RegistryView::new().with_sector(view);
         let chosen = search.choose_hosts(&registry, requester, limit as usize, self.now());
         let mut sizes: BTreeMap<NodeId, usize> = chosen.iter().map(|host| (*host, 0)).collect();
         for committed in &batches {
@@ -189,7 +199,8 @@ impl SectorHandle {
                 *size += borsh::object_length(&**committed).unwrap_or(0);
             }
         }
-        let (mut hosts, mut bytes) = (BTreeSet::new(), 0);
+        let mut hosts = BTreeSet::new();
+        let mut bytes = 0;
         for host in chosen {
             bytes += sizes.get(&host).copied().unwrap_or(0);
             if bytes > MAX_BATCH_BYTES && !hosts.is_empty() {

@@ -131,7 +131,8 @@ impl SectorService {
         let roster = self.handle.roster();
         let before = self.seen.replace(Arc::clone(&roster));
         let is_same = before.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &roster));
-        let (me, is_ordinary) = (self.handle.me(), self.handle.is_ordinary());
+        let me = self.handle.me();
+        let is_ordinary = self.handle.is_ordinary();
         if std::mem::replace(&mut self.is_ordinary, is_ordinary) != is_ordinary || !is_same {
             self.handle.on_topology(&roster, is_ordinary);
         }
@@ -174,7 +175,8 @@ impl SectorService {
         self.feeds.retain(|sector, _| wanted.contains(sector));
         for sector in wanted {
             self.feeds.entry(sector).or_insert_with(|| {
-                let (handle, stop) = (self.handle.clone(), self.stop.child_token());
+                let handle = self.handle.clone();
+                let stop = self.stop.child_token();
                 let guard = stop.clone().drop_guard();
                 supervise::spawn_critical("sector-feed", async move {
                     tokio::select! {
@@ -190,7 +192,8 @@ impl SectorService {
     /// Keeps this node connected to its cluster leads, their deputies and its sectors' voters. Each call keeps those
     /// connections from being closed as idle. In a private mesh, all members stay connected anyway.
     fn dial_leads(&self, control: &Control) {
-        let (me, roster) = (self.handle.me(), self.handle.roster());
+        let me = self.handle.me();
+        let roster = self.handle.roster();
         let is_ordinary = self.handle.post().roster().hubs().is_ordinary();
         if control.is_private() {
             return;
@@ -239,7 +242,8 @@ impl SectorService {
             if old.is_some_and(|old| (old.generation, &old.voters) == (record.generation, &record.voters)) {
                 continue;
             }
-            let (sector, is_replaced) = (record.id, record.replaced > 0 && !record.voters.contains(&self.handle.me()));
+            let sector = record.id;
+            let is_replaced = record.replaced > 0 && !record.voters.contains(&self.handle.me());
             let first_kept = GroupId::sector(sector.0, 0, record.generation.saturating_add(is_replaced.into()));
             if let Err(error) = self.groups.delete_before(first_kept).await {
                 tracing::warn!(%error, %sector, "cannot delete the sector's old Raft logs");
@@ -249,7 +253,8 @@ impl SectorService {
 
     /// Fetches anything that gossip did not deliver. Returns `true` while essential state is still missing.
     fn refresh_replicas(&self) -> bool {
-        let (now, mut is_hurried) = (self.handle.now(), false);
+        let now = self.handle.now();
+        let mut is_hurried = false;
         let roster = self.handle.roster();
         for sector in self.handle.kept().into_iter().filter(|sector| !self.voting.contains_key(sector)) {
             let refreshed = self.handle.refreshed(sector);
@@ -279,7 +284,8 @@ impl SectorService {
             .filter(|sector| roster.sectors.contains_key(*sector))
             .filter(|sector| self.handle.leader_heard(**sector).is_none_or(|heard| now.since_us(heard) > silent_us));
         for sector in unheard.filter(|sector| !self.voting.contains_key(sector)).take(lookups) {
-            let (handle, sector) = (self.handle.clone(), *sector);
+            let handle = self.handle.clone();
+            let sector = *sector;
             supervise::spawn("sector-leader", async move { handle.ask_who_leads(sector).await });
         }
         is_hurried

@@ -88,7 +88,8 @@ impl SectorHandle {
     }
 
     fn sample_availability(&self, meters: &mut BTreeMap<SectorId, UptimeMeter>) {
-        let (now, coordinated) = (self.now(), self.coordinated());
+        let now = self.now();
+        let coordinated = self.coordinated();
         meters.retain(|sector, _| coordinated.contains(sector));
         for sector in coordinated {
             let meter = meters.entry(sector).or_insert_with(|| UptimeMeter::new(now));
@@ -121,7 +122,8 @@ impl SectorHandle {
     }
 
     fn voters_of<'a>(&self, sectors: impl IntoIterator<Item = &'a SectorId>) -> BTreeSet<(SectorId, NodeId)> {
-        let (roster, mut voters) = (self.roster(), BTreeSet::new());
+        let roster = self.roster();
+        let mut voters = BTreeSet::new();
         for sector in sectors {
             voters.extend(members::voters(&roster, *sector).iter().map(|voter| (*sector, *voter)));
         }

@@ -114,7 +114,9 @@ mod tests {
     #[test]
     fn history_survives_restart_and_tolerates_corruption() {
         let home = tempfile::tempdir().unwrap();
-        let (file, sector, now) = (home.path().join("figures.json"), SectorId(3), TimeUs(1 << 50));
+        let file = home.path().join("figures.json");
+        let sector = SectorId(3);
+        let now = TimeUs(1 << 50);
         let read = || SliStore::open(file.clone()).excerpt(sector, now, Window::Total);
         let histories = SliStore::open(file.clone());
         histories.write(sector, |history| history.on_takeover(now, now.minus_us(1_000_000), 2));

@@ -124,7 +124,9 @@ pub(super) async fn start(
 
 /// Returns the sector's current voters on the ledger. They sign their votes with their host keys.
 fn electorate(hub: &SectorHandle, sector: SectorId) -> Electorate {
-    let (context, signer, hub) = (*hub.post().context(), hub.clone(), hub.clone());
+    let context = *hub.post().context();
+    let signer = hub.clone();
+    let hub = hub.clone();
     Electorate::changing(context, move || signer.post().key(), move || members::voter_keys(&hub.roster(), sector))
 }
 
@@ -221,7 +223,8 @@ impl Voter {
 
     /// Publishes the Raft leader as the coordinator. Its votes are read again if the leader or the ledger has changed.
     fn follow_claim(&mut self) {
-        let (leadership, roster) = (self.group.leadership(), self.hub.roster());
+        let leadership = self.group.leadership();
+        let roster = self.hub.roster();
         if !self.claim_for.as_ref().is_some_and(|(then, seen)| *then == leadership && Arc::ptr_eq(seen, &roster)) {
             self.claim_for = Some((leadership, roster));
             self.claim = self.group.election_proof().map(|proof| {
@@ -244,7 +247,8 @@ impl Voter {
 
     /// Suspends a leader that sends heartbeats but commits no leases, and publishes the group's offences.
     fn watch_progress(&mut self, now: TimeUs) {
-        let (roster, Leadership { term, leader, is_leader }) = (self.hub.roster(), self.group.leadership());
+        let roster = self.hub.roster();
+        let Leadership { term, leader, is_leader } = self.group.leadership();
         let voters = members::voters(&roster, self.sector);
         let is_up = |voter: &&NodeId| **voter == self.hub.me() || self.hub.post().reaches(**voter);
         // An honest leader commits no lease without a quorum, a cluster or a candidate, which may be the leader itself.
@@ -276,7 +280,8 @@ impl Voter {
             return;
         }
         let Ok(place) = Arc::clone(&self.changing).try_acquire_owned() else { return };
-        let (group, sector) = (self.group.clone(), self.sector);
+        let group = self.group.clone();
+        let sector = self.sector;
         supervise::spawn("sector-members", async move {
             let change = async {
                 for newcomer in named.difference(&present) {
@@ -389,7 +394,9 @@ impl Voter {
             self.hub.post().metrics().count_drops("sector-proposals", 1);
             return;
         };
-        let (group, bytes, sector) = (self.group.clone(), entry.encode(), self.sector);
+        let group = self.group.clone();
+        let bytes = entry.encode();
+        let sector = self.sector;
         supervise::spawn("sector-proposal", async move {
             match tokio::time::timeout(PROPOSAL_TIMEOUT, group.propose(bytes)).await {
                 Ok(Ok(_)) => {}

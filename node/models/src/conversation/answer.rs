@@ -69,13 +69,16 @@ impl MemberTurn<'_> {
         let message = json!({ "role": "assistant", "content": reply.output.get(..kept) });
         self.send_whole(&message).await;
         let finish_reason = if kept < reply.output.len() { "length" } else { "stop" }.to_owned();
-        let (member, host, cost_uftns) = (self.index, Some(reply.host), reply.cost_uftns);
+        let member = self.index;
+        let host = Some(reply.host);
+        let cost_uftns = reply.cost_uftns;
         let (usage, prompt, notes) = Default::default();
         self.record(MemberAnswer { member, message, finish_reason, host, usage, cost_uftns, prompt, notes }).await
     }
 
     async fn ask_model(&self, mut budget: Budget, mut cut: usize) -> Result<(), OpenAiError> {
-        let (mut context_tokens, mut shrinks) = (budget.context_tokens, 0);
+        let mut context_tokens = budget.context_tokens;
+        let mut shrinks = 0;
         let planned_tokens = context_tokens;
         loop {
             self.hand_over(budget, cut).await?;
@@ -91,7 +94,8 @@ impl MemberTurn<'_> {
             };
             let error = match sent {
                 Ok(reply) => {
-                    let (estimated_tokens, is_learned) = (prompt.estimated_tokens(), context_tokens < planned_tokens);
+                    let estimated_tokens = prompt.estimated_tokens();
+                    let is_learned = context_tokens < planned_tokens;
                     return self.relay(reply, PromptSize { estimated_tokens, context_tokens, is_learned }).await;
                 }
                 // Status 502 means that tokens were paid for, so the request is not repeated.
@@ -115,7 +119,9 @@ impl MemberTurn<'_> {
         while count > 0 {
             let state = self.locked.state();
             let prompt = state.prompt(self.member(&state)?, budget, 0);
-            let (mut messages, mut written, mut cost_uftns) = (count, String::new(), Uftns::ZERO);
+            let mut messages = count;
+            let mut written = String::new();
+            let mut cost_uftns = Uftns::ZERO;
             if let Some((covered, request)) = prompt.summary_request(count).filter(|_| summaries < SUMMARIES_MAX) {
                 let request = self.request(&state, RequestBody::default(), &request, prompt.summary_budget())?;
                 (written, cost_uftns) = self.summarize(request).await?;
@@ -154,7 +160,8 @@ impl MemberTurn<'_> {
         };
         let summary = std::mem::take(&mut reply.summary);
         drop(reply);
-        let (choice, is_complete) = (summary.completion.choices.first(), matches!(outcome, Some(Ok(()))));
+        let choice = summary.completion.choices.first();
+        let is_complete = matches!(outcome, Some(Ok(())));
         let choice = choice.cloned().unwrap_or_default();
         if is_complete || !choice.text.is_empty() {
             let finish_reason =

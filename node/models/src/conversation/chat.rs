@@ -84,7 +84,8 @@ impl Chat {
     /// # Errors
     /// Fails if the facts would take more than a quarter of a member's context.
     pub async fn pin(&self, name: AgentName, fact: &str) -> Result<ConversationRow, ConversationError> {
-        let (locked, fact) = (self.store.lock(self.token, name, None).await?, fact.trim().to_owned());
+        let locked = self.store.lock(self.token, name, None).await?;
+        let fact = fact.trim().to_owned();
         let state = locked.state();
         let problem = if state.facts.contains(&fact) {
             return Ok(state.row());
@@ -105,7 +106,8 @@ impl Chat {
     /// # Errors
     /// Fails if no fact has exactly this text.
     pub async fn unpin(&self, name: AgentName, fact: &str) -> Result<ConversationRow, ConversationError> {
-        let (locked, fact) = (self.store.lock(self.token, name, None).await?, fact.trim().to_owned());
+        let locked = self.store.lock(self.token, name, None).await?;
+        let fact = fact.trim().to_owned();
         if !locked.state().facts.contains(&fact) {
             let advice = format!("list the facts with `mesh30k chat show {name}`");
             return Err(ConversationError::NotFound(format!("the fact `{fact:.80}` is not pinned; {advice}")));

@@ -33,13 +33,15 @@ impl Chat {
     pub async fn answer(self, request: Request) -> Result<Reply, OpenAiError> {
         let Some(name) = request.option::<AgentName>("conversation")? else { return self.gateway.send(request).await };
         check(&request)?;
-        let (model, is_stream) = (request.model()?, request.is_stream());
+        let model = request.model()?;
+        let is_stream = request.is_stream();
         let messages = request.body.get("messages")?.unwrap_or_default();
         let turn = TurnRequest { messages, max_tokens: request.max_tokens() };
         let wants_usage = request.body.value("stream_options")["include_usage"] == true;
         let options = TurnOptions { model: Some(model.clone()), body: request.body, outlives_client: !is_stream };
         let turn = self.turn_with(name, turn, options).await?;
-        let (now_ms, object) = (clock::wall_ms(), if is_stream { "chat.completion.chunk" } else { "chat.completion" });
+        let now_ms = clock::wall_ms();
+        let object = if is_stream { "chat.completion.chunk" } else { "chat.completion" };
         let id = format!("chatcmpl-{name}-{now_ms}");
         let head = json!({ "id": id, "object": object, "created": now_ms / 1_000, "model": model });
         let note = json!({ "name": name, "handovers": 0, "failures": [] });

@@ -20,7 +20,8 @@ pub(super) struct Message {
 
 impl Message {
     pub(super) fn new(value: Value) -> Self {
-        let (tokens, bytes) = (estimate_json(&value).saturating_add(MESSAGE_TOKENS), value.to_string().len());
+        let tokens = estimate_json(&value).saturating_add(MESSAGE_TOKENS);
+        let bytes = value.to_string().len();
         Self { value: Arc::new(value), tokens, bytes }
     }
 

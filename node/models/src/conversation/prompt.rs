@@ -75,7 +75,8 @@ impl Prompt<'_> {
 
     /// Checks that the pinned facts fit into their share of the context.
     pub(super) fn check_facts(&self) -> Result<(), ConversationError> {
-        let (tokens, limit) = (self.tokens(estimate(&self.facts_text())), self.budget.facts_tokens());
+        let tokens = self.tokens(estimate(&self.facts_text()));
+        let limit = self.budget.facts_tokens();
         if tokens <= limit {
             return Ok(());
         }
@@ -88,7 +89,8 @@ impl Prompt<'_> {
 
     /// Checks that the prompt fits once all older messages are in the summary.
     pub(super) fn check(&self) -> Result<(), ConversationError> {
-        let (tokens, limit) = (self.cuts().last().map_or(0, |cut| cut.kept_tokens), self.room_tokens());
+        let tokens = self.cuts().last().map_or(0, |cut| cut.kept_tokens);
+        let limit = self.room_tokens();
         if tokens <= limit {
             return Ok(());
         }
@@ -103,7 +105,8 @@ impl Prompt<'_> {
     /// Returns how many of the oldest messages a handover replaces. It keeps whole turns in a quarter of the room. If
     /// the last turn is larger, it is kept as long as the result is at most `kept_tokens_max`.
     pub(super) fn cut(&self, kept_tokens_max: u32) -> usize {
-        let (cuts, target) = (self.cuts(), self.room_tokens() / 4);
+        let cuts = self.cuts();
+        let target = self.room_tokens() / 4;
         let inner = || cuts.iter().filter(|cut| (1..self.member.messages.len()).contains(&cut.index));
         let turns = || inner().filter(|cut| cut.starts_turn);
         let cut = turns().find(|cut| cut.kept_tokens <= target);
@@ -128,7 +131,9 @@ impl Prompt<'_> {
         let request = |summary: &str, script: &str| join(&[&self.facts_text(), summary, script, &order]);
         let frame = Message::of("user", &request(SUMMARY_HEADING, "-"));
         let room = self.member.calibration.estimate(self.left_after(self.summary_budget(), &[frame.tokens]));
-        let (mut script, mut tokens, mut covered) = (String::new(), 0_u32, 0);
+        let mut script = String::new();
+        let mut tokens = 0_u32;
+        let mut covered = 0;
         let older = self.member.messages.get(..count).filter(|_| room > 0)?;
         for group in older.chunk_by(|_, next| next.is_from("tool")) {
             let lines: String = group.iter().map(Message::to_line).collect();

@@ -42,7 +42,9 @@ impl Conversation {
     /// Starts from the first entry of a transcript. Returns `None` if that is not [`Change::Created`].
     pub(super) fn new(TranscriptEntry { at, change }: &TranscriptEntry) -> Option<Self> {
         let Change::Created { name, token, partners } = change else { return None };
-        let (name, token, members) = (*name, *token, partners.iter().cloned().map(Member::new).collect());
+        let name = *name;
+        let token = *token;
+        let members = partners.iter().cloned().map(Member::new).collect();
         let (facts, turns, instructions, asked, attempts, cost) = Default::default();
         Some(Self {
             name,

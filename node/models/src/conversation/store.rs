@@ -148,7 +148,8 @@ impl ConversationStore {
 
 impl Slot {
     fn new(state: Conversation, transcript: Transcript) -> Arc<Self> {
-        let (state, transcript) = (Mutex::new(Arc::new(state)), Mutex::new(Some(transcript)));
+        let state = Mutex::new(Arc::new(state));
+        let transcript = Mutex::new(Some(transcript));
         Arc::new(Self { state, transcript, turn: Arc::default(), waiting: Semaphore::new(WAITING_MAX) })
     }
 
@@ -174,7 +175,8 @@ impl Locked {
 
     /// The state changes only after the entries are on disk. Both steps happen even if the future is dropped.
     async fn write(&self, changes: Vec<Change>, bytes_max: u64) -> Result<(), ConversationError> {
-        let (locked, name) = (self.clone(), self.state().name);
+        let locked = self.clone();
+        let name = self.state().name;
         let entries: Vec<_> = changes.into_iter().map(entry).collect();
         blocking(move || {
             let Self { slot, _turn } = &locked;
@@ -221,7 +223,8 @@ fn create(
             )));
         }
     }
-    let (id, first) = (id_of(token, name), entry(Change::Created { name, token, partners }));
+    let id = id_of(token, name);
+    let first = entry(Change::Created { name, token, partners });
     let transcript = Transcript::create(folder.join(format!("{id}.{EXTENSION}")), &first)?;
     let slot = Slot::new(Conversation::new(&first).ok_or_else(|| not_found(name))?, transcript);
     slots.insert(id, Arc::clone(&slot));
@@ -287,8 +290,9 @@ mod tests {
     #[tokio::test]
     async fn tokens_have_their_own_names_and_limits() {
         let folder = tempfile::tempdir().unwrap();
-        let (store, ana, bob) =
-            (ConversationStore::new(folder.path().into()), Some(Hash::of(b"a")), Some(Hash::of(b"b")));
+        let store = ConversationStore::new(folder.path().into());
+        let ana = Some(Hash::of(b"a"));
+        let bob = Some(Hash::of(b"b"));
         for number in 0..CONVERSATIONS_PER_TOKEN_MAX {
             start(&store, ana, &number.to_string()).await.unwrap();
         }

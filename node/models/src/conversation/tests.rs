@@ -85,7 +85,8 @@ impl Simulation {
             self.hand_over(index, *cut, summary);
             let prompt = self.state.prompt(&self.state.members[index], self.budget(index), 0);
             let usage = Usage { prompt_tokens: self.serve(&prompt.messages(), prompt.budget), completion_tokens: 0 };
-            let (estimated_tokens, context_tokens) = (prompt.estimated_tokens(), self.windows[index]);
+            let estimated_tokens = prompt.estimated_tokens();
+            let context_tokens = self.windows[index];
             let prompt = Some(PromptSize { estimated_tokens, context_tokens, is_learned: false });
             let answer = MemberAnswer { usage: Some(usage), prompt, ..answer(index, reply.clone()) };
             self.state = self.state.after(&[Change::Answered(answer)]);
@@ -117,7 +118,8 @@ proptest! {
         (scale_percent, template_tokens) in (80_u32..200, 0_u32..40),
         turns in vec((1_u32..500, 1_u32..200, any::<bool>(), any::<bool>(), 0..12), 1..50),
     ) {
-        let (mut simulation, mut is_calling) = (Simulation::new(vec![2_048], scale_percent, template_tokens), false);
+        let mut simulation = Simulation::new(vec![2_048], scale_percent, template_tokens);
+        let mut is_calling = false;
         // The first answer calibrates the estimate. Until then, only the retry after a context error protects a turn.
         simulation.turn(user(&words(300)), &json!({ "content": "ok" }), None).unwrap();
         for (asked, answered, calls, writes_summary, dice) in turns {

@@ -41,7 +41,8 @@ impl Transcript {
 
     /// Appends entries, and returns when they are on disk.
     pub(super) fn append(&mut self, entries: &[TranscriptEntry]) -> io::Result<()> {
-        let (file, lines) = (File::options().write(true).open(&self.path)?, lines(entries)?);
+        let file = File::options().write(true).open(&self.path)?;
+        let lines = lines(entries)?;
         file.set_len(self.bytes)?;
         file.write_all_at(&lines, self.bytes)?;
         file.sync_data()?;

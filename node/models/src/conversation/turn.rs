@@ -71,7 +71,8 @@ impl Chat {
         let partners = options.model.clone().map(|name| vec![Partner::Model { name }]);
         partners.as_deref().map_or(Ok(()), check_partners)?;
         let locked = self.store.lock(self.token, name, partners.clone()).await?;
-        let (state, tools_tokens) = (locked.state(), estimate_json(&options.body.value("tools")));
+        let state = locked.state();
+        let tools_tokens = estimate_json(&options.body.value("tools"));
         let has_one_model = state.members.len() == 1 && state.members.iter().all(Member::is_model);
         if tools_tokens > 0 && !has_one_model {
             return Err(ConversationError::Invalid("`tools` needs a conversation with exactly one model".into()));
@@ -93,9 +94,11 @@ impl Chat {
 
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         let _ = sender.try_send(Ok(TurnEvent::Started { turn: next.turns, partners: next.partners() }));
-        let (chat, lock) = (self.clone(), locked.clone());
+        let chat = self.clone();
+        let lock = locked.clone();
         supervise::spawn("conversation-turn", async move {
-            let (body, outlives_client) = (&options.body, options.outlives_client);
+            let body = &options.body;
+            let outlives_client = options.outlives_client;
             let run = |(index, budget)| {
                 let events = &sender;
                 let turn =

@@ -37,7 +37,9 @@ impl Gateway {
 
     /// Checks `reply` when it is complete. If a check can block it, waits until then, so that no event leaves earlier.
     pub(super) async fn check(&self, checks: Checks, mut reply: Reply) -> Result<Reply, OpenAiError> {
-        let (attached, tap, can_block) = (self.models.attached().clone(), reply.tap(), checks.can_block());
+        let attached = self.models.attached().clone();
+        let tap = reply.tap();
+        let can_block = checks.can_block();
         reply.on_end(move |mut summary: Summary| async move {
             let output = tap.take().ok_or_else(|| OpenAiError::failed("the answer was checked twice"))?;
             let verdict = attached.check(&checks, output, &[]).await;

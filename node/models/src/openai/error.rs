@@ -53,7 +53,8 @@ impl OpenAiError {
     pub(crate) fn of_server(status: u16, body: &[u8]) -> Self {
         let status = StatusCode::from_u16(status).ok().filter(|status| (400..600).contains(&status.as_u16()));
         let status = status.unwrap_or(StatusCode::BAD_GATEWAY);
-        let (text, json) = (String::from_utf8_lossy(body), serde_json::from_slice::<Value>(body).unwrap_or_default());
+        let text = String::from_utf8_lossy(body);
+        let json = serde_json::from_slice::<Value>(body).unwrap_or_default();
         let said = json.pointer("/error/message").and_then(Value::as_str);
         let foreign = || format!("the agent answered: {:.FOREIGN_CHARS_MAX$}", text.trim());
         Self {
@@ -90,7 +91,9 @@ impl OpenAiError {
         }
         // The specification has the fields at the top level, but the official clients raise only if there is `error`.
         let body = serde_json::from_str::<Value>(&self.body()).unwrap_or_default();
-        let (code, message, param) = (self.code, &self.message, &self.param);
+        let code = self.code;
+        let message = &self.message;
+        let param = &self.param;
         let data =
             json!({ "type": "error", "code": code, "message": message, "param": param, "error": body.get("error") });
         Event { name: Some("error".to_owned()), data: data.to_string() }

@@ -44,7 +44,8 @@ impl EventParser {
 
     fn read(&mut self, line: &str) -> Option<Event> {
         if line.is_empty() {
-            let (name, data) = (self.name.take(), std::mem::take(&mut self.data).join("\n"));
+            let name = self.name.take();
+            let data = std::mem::take(&mut self.data).join("\n");
             return (!data.is_empty()).then_some(Event { name, data });
         }
         let (field, value) = line.split_once(':')?;

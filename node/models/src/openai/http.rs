@@ -40,7 +40,8 @@ impl Gateway {
         headers: &HeaderMap,
         answer: impl FnOnce(Request) -> BoxFuture<'static, Result<Reply, OpenAiError>>,
     ) -> Result<Response, OpenAiError> {
-        let (endpoint, is_stream) = (request.endpoint, request.is_stream());
+        let endpoint = request.endpoint;
+        let is_stream = request.is_stream();
         let lookup = headers.get("idempotency-key").map(|key| {
             let hash = Hash::derive("mesh30k model request", &[endpoint.path().as_bytes(), &request.body.to_bytes()]);
             self.replays.begin(request.token, key.as_bytes(), hash)
@@ -81,7 +82,8 @@ impl Gateway {
     /// # Errors
     /// Fails with status 404 if no agent serves the model.
     pub async fn describe_model(&self, id: &str) -> Result<Value, OpenAiError> {
-        let (models, name) = (self.model_objects().await, id.parse().ok().map(|address: ModelAddress| address.name));
+        let models = self.model_objects().await;
+        let name = id.parse().ok().map(|address: ModelAddress| address.name);
         let by_agent_name = || models.iter().find(|(id, _)| agent_name_of(id).ok() == name).map(|(_, model)| model);
         match models.get(id).or_else(by_agent_name) {
             Some(model) => Ok(model.clone()),
@@ -111,7 +113,8 @@ impl Gateway {
 fn triage_header(reply: &Reply) -> Option<HeaderValue> {
     let note = reply.summary.notes.get(TRIAGE_NOTE)?;
     let models: Vec<_> = note["models"].as_array()?.iter().filter_map(Value::as_str).collect();
-    let (route, failed) = (note["route"].as_str()?, note["failed"].as_array()?.len());
+    let route = note["route"].as_str()?;
+    let failed = note["failed"].as_array()?.len();
     let text =
         format!("{route}; models={}; failed={failed}; reason={}", Value::from(models.join(", ")), note["reason"]);
     text.replace(|letter: char| !letter.is_ascii(), "?").try_into().ok()

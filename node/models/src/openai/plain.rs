@@ -28,7 +28,8 @@ pub(super) struct PlainText {
 impl PlainText {
     pub(super) fn new(request: &Request) -> Self {
         static COUNT: AtomicU64 = AtomicU64::new(0);
-        let (now_ms, count) = (wall_ms(), COUNT.fetch_add(1, Ordering::Relaxed));
+        let now_ms = wall_ms();
+        let count = COUNT.fetch_add(1, Ordering::Relaxed);
         let id = Hash::derive("mesh30k answer id", &[&now_ms.to_le_bytes(), &count.to_le_bytes()]);
         Self {
             is_chat: request.endpoint == Endpoint::Chat,
@@ -82,7 +83,8 @@ impl PlainText {
             events.extend(usage.into_iter().chain(["[DONE]".to_owned()]).map(|data| Event { name: None, data }));
             return events;
         }
-        let (status, response) = (self.status(usage), self.response(Some(usage)));
+        let status = self.status(usage);
+        let response = self.response(Some(usage));
         events.extend([
             self.part_event("output_text.done", json!({ "text": self.text, "logprobs": [] })),
             self.part_event("content_part.done", json!({ "part": self.part() })),
@@ -194,12 +196,14 @@ mod tests {
         fn streamed_text_equals_whole_text(text in "\\PC{0,20}", tail: Vec<u8>, size in 1_usize..9, is_chat: bool) {
             let endpoint = if is_chat { Endpoint::Chat } else { Endpoint::Responses };
             let request = Request::new(endpoint, RequestBody::default(), None);
-            let (bytes, mut plain) = ([text.as_bytes(), &tail].concat(), PlainText::new(&request));
+            let bytes = [text.as_bytes(), &tail].concat();
+            let mut plain = PlainText::new(&request);
             let mut events = plain.start();
             events.extend(bytes.chunks(size).filter_map(|chunk| plain.feed(chunk)));
             events.extend(plain.end(Usage::default()));
 
-            let (mut streamed, mut whole) = (Completion::default(), Completion::default());
+            let mut streamed = Completion::default();
+            let mut whole = Completion::default();
             events.iter().for_each(|event| streamed.read(&serde_json::from_str(&event.data).unwrap_or_default()));
             whole.read(&PlainText::new(&request).whole(&bytes, Usage::default()));
             prop_assert_eq!(whole.text(), String::from_utf8_lossy(&bytes));

@@ -84,7 +84,8 @@ enum Decoder {
 impl Reply {
     /// Reads a whole answer, or the head of a stream.
     pub(super) async fn of_answer(request: &Request, mut answer: Answer) -> Result<Self, OpenAiError> {
-        let (head, mut reply) = (answer.head(), Self::default());
+        let head = answer.head();
+        let mut reply = Self::default();
         reply.summary.settle(&answer);
         match head.format {
             _ if !head.is_success() => return Err(OpenAiError::of_server(head.status, &read_all(&mut answer).await?)),
@@ -115,7 +116,8 @@ impl Reply {
     /// # Errors
     /// Fails only on a bug.
     pub fn of_text(request: &Request, text: &str, usage: Usage) -> Result<Self, OpenAiError> {
-        let (mut reply, mut plain) = (Self::default(), PlainText::new(request));
+        let mut reply = Self::default();
+        let mut plain = PlainText::new(request);
         if request.is_stream() {
             reply.accept([plain.start(), Vec::from_iter(plain.feed(text.as_bytes())), plain.end(usage)].concat());
         } else {

@@ -51,7 +51,8 @@ impl Gateway {
             reply.finish().await?;
             Ok(reply)
         };
-        let (mut drafts, mut fatal) = (Vec::new(), None);
+        let mut drafts = Vec::new();
+        let mut fatal = None;
         for (model, outcome) in members.iter().zip(join_all(members.iter().map(draft)).await) {
             match outcome {
                 Ok(reply) => drafts.push((model, reply)),

@@ -64,7 +64,8 @@ impl Gateway {
         }
         let plan = Plan::new(need_of(&request), &self.models().list().await, &owners);
         let Plan { route, reason, models, members } = plan.ok_or_else(|| no_model(&owners))?;
-        let ((members, others), mut attempts) = (models.split_at(members.min(models.len())), Attempts::default());
+        let (members, others) = models.split_at(members.min(models.len()));
+        let mut attempts = Attempts::default();
         let mut reply = self.ask_council(&request, members, &mut attempts).await?;
         for model in others {
             if reply.is_some() {
@@ -128,7 +129,8 @@ mod tests {
 
     #[test]
     fn public_network_never_allows_every_owner() {
-        let (own, other) = (AccountId([1; 20]), AccountId([2; 20]));
+        let own = AccountId([1; 20]);
+        let other = AccountId([2; 20]);
         assert_eq!(owners("auto", None).unwrap(), Some(vec![]));
         assert_eq!(owners("auto", Some(own)).unwrap(), Some(vec![own]));
         assert_eq!(owners(&format!("auto@{other},{own}"), Some(own)).unwrap(), Some(vec![other, own]));

@@ -361,7 +361,8 @@ impl AuditEntry {
     /// Returns the hash that this entry must have. `previous` is the hash of the entry before it, or the run's id.
     #[must_use]
     pub fn chain(&self, previous: &Hash) -> Hash {
-        let (number, at) = (self.number.to_le_bytes(), self.at.0.to_le_bytes());
+        let number = self.number.to_le_bytes();
+        let at = self.at.0.to_le_bytes();
         Hash::derive("mesh30k audit entry v1", &[&previous.0, &number, &at, &self.event.0, self.text.as_bytes()])
     }
 }

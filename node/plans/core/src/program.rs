@@ -94,7 +94,8 @@ impl Program {
     /// Returns all steps in the order of the source, each block before its steps.
     #[must_use]
     pub fn all_steps(&self) -> Vec<&Step> {
-        let (mut all, mut open): (_, Vec<&Step>) = (Vec::new(), self.steps.iter().rev().collect());
+        let mut all = Vec::new();
+        let mut open: Vec<&Step> = self.steps.iter().rev().collect();
         while let Some(step) = open.pop() {
             all.push(step);
             if let Body::Block(steps) = &step.body {

@@ -49,7 +49,8 @@ impl Schedule {
     /// Fails if the expression is invalid or matches no date.
     pub fn parse(text: &str) -> Result<Self, String> {
         let invalid = |reason: &str| {
-            let (text, reason) = (format!("{text:.60}"), reason.trim_end_matches('.').escape_debug());
+            let text = format!("{text:.60}");
+            let reason = reason.trim_end_matches('.').escape_debug();
             format!(
                 "invalid schedule {text:?} ({reason}); give minute, hour, day, month and weekday in UTC, such as \
                  \"0 3 * * *\""
@@ -198,7 +199,8 @@ mod tests {
 
     #[test]
     fn tick_is_skipped_while_a_run_has_not_ended() {
-        let (mut timetable, tick) = (hourly(), TimeMs(START_MS + HOUR_MS));
+        let mut timetable = hourly();
+        let tick = TimeMs(START_MS + HOUR_MS);
         assert_eq!(timetable.due(at(60), NEVER, |_| true), Some(Due::Skip(tick)));
         timetable.mark(tick);
         assert_eq!(drive(&mut timetable, 61..130, NEVER), [2]);

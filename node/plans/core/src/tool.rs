@@ -50,7 +50,8 @@ impl Action {
     /// - The result is a text: the job's output. That is the tool's text content, or else its structured content as JSON.
     #[must_use]
     pub fn of_tool(agent: &str, tool: &Tool) -> Self {
-        let (mut group, own) = (identifier(agent), identifier(&tool.name));
+        let mut group = identifier(agent);
+        let own = identifier(&tool.name);
         let short = own.strip_prefix(&format!("{group}_")).filter(|rest| *rest == identifier(rest)).unwrap_or(&own);
         let is_built_in = Self::built_in().iter().any(|it| it.name.split('.').next() == Some(&group));
         if is_built_in || RESERVED.contains(&group.as_str()) {

@@ -38,7 +38,8 @@ impl From<String> for Failure {
 
 /// Starts an event and waits for its report. `stop` cancels the event, if T has not passed.
 pub(crate) async fn start(services: &Arc<Services>, call: &Call, stop: &CancellationToken) -> Result<Value, Failure> {
-    let (arguments, payload) = (&call.arguments, text(services, call, "payload").await?);
+    let arguments = &call.arguments;
+    let payload = text(services, call, "payload").await?;
     let names = arguments.items("capabilities").iter().map(|name| Ok(name.to_text(&**services)?.to_string()));
     let request = PlanRequest {
         strategy: "hold".to_owned(),
@@ -52,7 +53,8 @@ pub(crate) async fn start(services: &Arc<Services>, call: &Call, stop: &Cancella
         agents: Vec::new(),
         sample: arguments.number("sample").map(|agents| agents as u32),
     };
-    let (stopped, is_frozen) = ("the run has ended", new_freeze(services));
+    let stopped = "the run has ended";
+    let is_frozen = new_freeze(services);
     stop.run_until_cancelled(services.mesh.await_failover(&request)).await.ok_or_else(|| stopped.to_owned())?;
     let plan = services.arrival.plan(&request).await.map_err(|error| error.to_string())?;
     let at_us = if request.in_us.is_some() { plan.at_us } else { plan.earliest_us.saturating_add(SLACK_US) };
@@ -85,7 +87,8 @@ pub(crate) async fn start(services: &Arc<Services>, call: &Call, stop: &Cancella
     if !["decided", "complete"].contains(&report.state.as_str()) {
         return Err(unknown(&format!("its state is `{}`", report.state)));
     }
-    let (agents, on_time) = (report.enrolled, report.estimated_within_10ms);
+    let agents = report.enrolled;
+    let on_time = report.estimated_within_10ms;
     let counts = [("agents", agents), ("on_time", on_time)].map(|(name, count)| (name, Value::Number(count as f64)));
     Ok(Value::record(counts.into_iter().chain([("id", Value::text(&id.to_string()))])))
 }
@@ -122,12 +125,14 @@ pub(crate) async fn council(services: &Arc<Services>, call: &Call) -> Result<Val
 /// Returns a future that completes when a freeze begins that does not exist now.
 fn new_freeze(services: &Services) -> impl Future<Output = ()> {
     let list = || services.mesh.freezes().view().list(services.mesh.now());
-    let (mut changes, before) = (services.mesh.freezes().watch(), list());
+    let mut changes = services.mesh.freezes().watch();
+    let before = list();
     async move { while list().iter().all(|freeze| before.contains(freeze)) && changes.changed().await.is_ok() {} }
 }
 
 async fn text(services: &Arc<Services>, call: &Call, name: &str) -> Result<String, String> {
-    let (services, value) = (Arc::clone(services), call.arguments.required(name)?.clone());
+    let services = Arc::clone(services);
+    let value = call.arguments.required(name)?.clone();
     blocking(move || Ok(value.to_text(&*services)?.to_string())).await
 }
 

@@ -26,7 +26,8 @@ pub(crate) fn compute(
     call: &Call,
     bytes_max: u64,
 ) -> Result<Output, String> {
-    let (mut output, arguments) = (Output::default(), &call.arguments);
+    let mut output = Output::default();
+    let arguments = &call.arguments;
     output.value = match Kind::of(&call.action) {
         Some(Kind::Read) => read(definition, arguments)?,
         Some(Kind::Split) => split(services, arguments, bytes_max, &mut output)?,
@@ -50,7 +51,8 @@ fn split(services: &Services, arguments: &Fields, bytes_max: u64, output: &mut O
         return Err(format!("`size` is {part_bytes} bytes, but the limit is {PART_BYTES_MAX}"));
     }
     let mut splitter = Splitter::new(BufReader::new(open(services, arguments.required("from")?)?), format, part_bytes);
-    let (mut parts, mut total_bytes) = (Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut total_bytes = 0;
     while let Some(part) = splitter.next_part().map_err(|error| error.to_string())? {
         total_bytes += part.len() as u64;
         if parts.len() == ITEMS_MAX || total_bytes > bytes_max {

@@ -150,7 +150,8 @@ mod tests {
     #[test]
     fn programs_are_reused_by_content_and_models_by_position() {
         let key = |action, id, input: Value| reuse_key(&call(action, id, &[("stdin", input)]));
-        let (text, file) = (Value::text("a"), Value::File(BlobRef::of(b"a")));
+        let text = Value::text("a");
+        let file = Value::File(BlobRef::of(b"a"));
         assert_eq!(key("wasm.run", "x", text.clone()), key("wasm.run", "y", file));
         assert_ne!(key("wasm.run", "x", text.clone()), key("wasm.run", "x", Value::text("b")));
         assert_ne!(key("model.ask", "x#1", text.clone()), key("model.ask", "x#2", text.clone()));

@@ -31,7 +31,8 @@ pub(crate) struct Quote {
 
 /// Returns the most that a call can cost at the current prices.
 pub(crate) async fn quote(services: &Services, call: &Call) -> Result<Quote, String> {
-    let (models, arguments) = (services.tasks.models(), &call.arguments);
+    let models = services.tasks.models();
+    let arguments = &call.arguments;
     let model = arguments.word("model").unwrap_or(AUTO);
     let (servers, factor) = match model.split('@').next() {
         Some(AUTO) => (models.list().await, AUTO_FACTOR),
@@ -59,7 +60,8 @@ pub(crate) async fn ask(services: &Arc<Services>, call: &Call, quote: Quote) -> 
         Ok(text) => text,
         Err(reason) => return (Err(reason), output),
     };
-    let (services, schema) = (Arc::clone(services), call.arguments.get("schema").cloned());
+    let services = Arc::clone(services);
+    let schema = call.arguments.get("schema").cloned();
     blocking(move || {
         let value = match schema {
             Some(schema) => parse(&services, &text, &schema),
@@ -72,7 +74,8 @@ pub(crate) async fn ask(services: &Arc<Services>, call: &Call, quote: Quote) -> 
 }
 
 async fn answer(services: &Arc<Services>, call: &Call, quote: Quote, bill: &mut Output) -> Result<String, String> {
-    let (contents, arguments) = (Arc::clone(services), call.arguments.clone());
+    let contents = Arc::clone(services);
+    let arguments = call.arguments.clone();
     let body = blocking(move || body(&contents, &arguments)).await?;
     let request = Request { rate_max: Some(quote.rate), ..Request::new(Endpoint::Chat, body, None) };
     let summary = async { Ok(services.gateway.send(request).await?.finish().await?.clone()) };

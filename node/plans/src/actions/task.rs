@@ -55,14 +55,16 @@ pub(crate) fn spec(services: &Services, id: Hash, calls: &[Call]) -> Result<(Tas
 pub(crate) fn output(services: &Services, call: &Call, archive: &Lease) -> Result<Output, String> {
     let unreadable = |error: io::Error| format!("cannot read the output: {error}");
     let mut reader = BufReader::new(File::open(archive.path()).map_err(unreadable)?);
-    let (index, mut output) = (OutputIndex::read(&mut reader).map_err(unreadable)?, Output::default());
+    let index = OutputIndex::read(&mut reader).map_err(unreadable)?;
+    let mut output = Output::default();
     // A host of an unverified part writes the index, so its sizes may be wrong.
     let sizes = index.files.values().chain([&index.stdout_bytes, &index.stderr_bytes]);
     if sizes.fold(0_u64, |sum, size| sum.saturating_add(*size)) > archive.blob().size {
         return Err("the host returned a malformed output".to_owned());
     }
     if index.exit != Exit::Code(0) {
-        let (shown_bytes, mut stderr) = (index.stderr_bytes.min(STDERR_BYTES_MAX), Vec::new());
+        let shown_bytes = index.stderr_bytes.min(STDERR_BYTES_MAX);
+        let mut stderr = Vec::new();
         reader.seek_relative((index.stdout_bytes + index.stderr_bytes - shown_bytes) as i64).map_err(unreadable)?;
         reader.take(shown_bytes).read_to_end(&mut stderr).map_err(unreadable)?;
         return Err(failure(call, &index.exit, String::from_utf8_lossy(&stderr).trim()));
@@ -139,7 +141,8 @@ fn wasm_program(services: &Services, arguments: &Fields, stored: &mut Output) ->
 }
 
 fn part(services: &Services, call: &Call, stored: &mut Output) -> Result<PartSpec, String> {
-    let (name, arguments) = (format!("{:.1000}", call.id), &call.arguments);
+    let name = format!("{:.1000}", call.id);
+    let arguments = &call.arguments;
     if let Some(tool) = &call.action.tool {
         let stdin = stored.bytes(services, &tool_input(services, call, tool)?)?;
         return Ok(PartSpec { name, stdin, args: Vec::new(), mounts: Vec::new() });
@@ -157,7 +160,8 @@ fn tool_input(services: &Services, call: &Call, tool: &ToolName) -> Result<Vec<u
     let given = call.action.parameters.iter().filter_map(|it| Some((it, call.arguments.get(&it.name)?)));
     let arguments =
         given.map(|(it, value)| Ok((it.tool_name.as_ref().unwrap_or(&it.name).clone(), value.to_json(services)?)));
-    let (arguments, version) = (arguments.collect::<Result<_, String>>()?, Some(call.action.version.clone()));
+    let arguments = arguments.collect::<Result<_, String>>()?;
+    let version = Some(call.action.version.clone());
     Ok(json!(ToolCall { tool: tool.name.clone(), arguments, version }).to_string().into_bytes())
 }
 
@@ -172,7 +176,8 @@ fn mount(services: &Services, path: &str, content: &Value, stored: &mut Output) 
 }
 
 fn options(services: &Services, Call { action, arguments, .. }: &Call) -> Result<TaskOptions, String> {
-    let (me, at_most_once) = (services.mesh.me(), action.hazard == Hazard::High);
+    let me = services.mesh.me();
+    let at_most_once = action.hazard == Hazard::High;
     if action.tool.is_some() {
         return Ok(TaskOptions { hosts: vec![me], at_most_once, ..TaskOptions::default() });
     }

@@ -78,7 +78,8 @@ mod tests {
 
     #[test]
     fn used_results_survive_restarts_and_others_are_evicted() {
-        let (dir, key) = (tempfile::tempdir().unwrap(), |number: u8| Hash::of(&[number]));
+        let dir = tempfile::tempdir().unwrap();
+        let key = |number: u8| Hash::of(&[number]);
         let open = || Cache { bytes_max: 1_000, ..Cache::new(dir.path()) };
         for number in 0..100 {
             let mut cache = open();

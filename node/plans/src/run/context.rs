@@ -38,7 +38,9 @@ impl Context {
 
     /// Adds the leases of a value's blobs to `leases`. Returns `false` if a blob is missing.
     pub(super) fn lease(&self, value: &Value, leases: &mut Vec<Lease>) -> bool {
-        let (blobs, me, mut is_complete) = (&self.services.blobs, self.services.mesh.me(), true);
+        let blobs = &self.services.blobs;
+        let me = self.services.mesh.me();
+        let mut is_complete = true;
         value.for_each_leaf(&mut |leaf| {
             let found = match leaf {
                 Value::File(blob) => blobs.get(me, blob).map(|lease| vec![lease]),
@@ -53,7 +55,8 @@ impl Context {
 
     /// Makes blobs durable. `Blobs::sync` also syncs a blob's directories, which is needed only once for each.
     pub(super) fn sync(&self, leases: &[Lease]) -> Result<(), String> {
-        let (mut directories, files) = (BTreeSet::new(), leases.iter().map(|lease| (lease.path(), lease)));
+        let mut directories = BTreeSet::new();
+        let files = leases.iter().map(|lease| (lease.path(), lease));
         files.collect::<BTreeMap<_, _>>().into_iter().try_for_each(|(path, lease)| {
             let synced = if directories.insert(path.parent()) {
                 self.services.blobs.sync(lease).map_err(|error| error.to_string())
@@ -75,7 +78,8 @@ impl Context {
 
     /// Returns the result of an equal call, if its blobs still exist.
     pub(super) fn reuse(&self, call: &Call) -> Option<Output> {
-        let (key, mut leases) = (reuse_key(call)?, Vec::new());
+        let key = reuse_key(call)?;
+        let mut leases = Vec::new();
         let value = self.cache().get(key)?;
         self.lease(&value, &mut leases).then(|| Output { value, leases, ..Output::default() })
     }
@@ -93,7 +97,9 @@ impl Context {
     /// Describes the freeze that covers the whole mesh or all agents of this node, if there is one.
     pub(super) fn freeze(&self) -> Option<String> {
         let mesh = &self.services.mesh;
-        let (view, roster, at) = (mesh.freezes().view(), mesh.roster(), mesh.now());
+        let view = mesh.freezes().view();
+        let roster = mesh.roster();
+        let at = mesh.now();
         let own = || {
             let freezes = roster.hosted_by(mesh.me()).map(|agent| view.active().why(agent.id, agent.cluster, at));
             freezes.collect::<Option<Vec<_>>>()?.pop()

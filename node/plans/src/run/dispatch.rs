@@ -149,14 +149,17 @@ impl Driver {
 
     /// Answers the ready calls that need no worker, and queues the others.
     fn route(&mut self) {
-        let (mut groups, mut last_group_of) = (Vec::<(Lane, Vec<Call>)>::new(), BTreeMap::<Hash, usize>::new());
+        let mut groups = Vec::<(Lane, Vec<Call>)>::new();
+        let mut last_group_of = BTreeMap::<Hash, usize>::new();
         for call in std::mem::take(&mut self.open.ready) {
-            let (kind, lane) = (Kind::of(&call.action), Lane::of(&call.action));
+            let kind = Kind::of(&call.action);
+            let lane = Lane::of(&call.action);
             if self.record.is_given_up(&call.id) {
                 self.on_verdict(call, Verdict::Finished(Err(GIVEN_UP.to_owned())));
             } else if let Some(Kind::Confirm | Kind::Ask) = kind {
                 let excerpt = |name, bytes_max| call.arguments.get(name).map(|value| self.excerpt(value, bytes_max));
-                let (text, show) = (excerpt("question", QUESTION_BYTES_MAX), excerpt("show", SHOW_BYTES_MAX));
+                let text = excerpt("question", QUESTION_BYTES_MAX);
+                let show = excerpt("show", SHOW_BYTES_MAX);
                 let topic = if kind == Some(Kind::Confirm) { Topic::Confirm } else { Topic::Text };
                 self.ask(Request::Call(call), topic, text.unwrap_or_default(), show);
             } else if let Some(output) = self.worker.context.reuse(&call) {
@@ -182,7 +185,9 @@ impl Driver {
             Verdict::Reused(output) => (Ok(output), true),
             Verdict::Again => return self.open.ready.push(call),
             Verdict::Unknown(cause) => {
-                let (id, cause, show) = (&call.id, self.redact(&cause), Some(describe(&call, &[])));
+                let id = &call.id;
+                let cause = self.redact(&cause);
+                let show = Some(describe(&call, &[]));
                 let text = format!(
                     "{id} may or may not have had its effect ({cause:.1000}). Check, and then answer `retry` to call it \
                      again, `skip` to continue with the result null, or `fail`."
@@ -218,7 +223,8 @@ impl Driver {
     /// Returns the start of a text or a file.
     fn excerpt(&self, value: &Value, bytes_max: usize) -> String {
         let read = || {
-            let (lease, mut bytes) = (self.worker.context.content(value)?, Vec::new());
+            let lease = self.worker.context.content(value)?;
+            let mut bytes = Vec::new();
             let start = File::open(lease.path()).and_then(|file| file.take(bytes_max as u64).read_to_end(&mut bytes));
             let rest = lease.blob().size.saturating_sub(start.map_err(|error| error.to_string())? as u64);
             let end = if rest == 0 { String::new() } else { format!("\n[{rest} more bytes]") };
@@ -232,7 +238,8 @@ impl Driver {
 
     fn spawn<F: Future<Output = ()> + Send + 'static>(&mut self, lane: Lane, work: impl FnOnce(Worker) -> F) {
         self.open.lanes.entry(lane).or_default().1 += 1;
-        let (driver, services) = (self.worker.driver.clone(), Arc::clone(&self.worker.context.services));
+        let driver = self.worker.driver.clone();
+        let services = Arc::clone(&self.worker.context.services);
         let work = Box::pin(work(self.worker.clone()));
         let worker = async move {
             work.await;

@@ -72,7 +72,8 @@ pub(super) struct Open {
 
 impl Driver {
     pub(super) fn new(id: Hash, plan: Prepared, worker: Worker, (journal, record): (Journal, RunRecord)) -> Self {
-        let (context, cancel) = (&worker.context, worker.stop.clone());
+        let context = &worker.context;
+        let cancel = worker.stop.clone();
         let view = watch::Sender::new(View::new(id, (plan.definition.hash, &plan.definition.name), &record, now()));
         if record.state == RunState::Cancelled {
             cancel.cancel();
@@ -98,7 +99,8 @@ impl Driver {
     /// Runs the plan until it has ended. After a restart, `writing` keeps all runs from writing files until each has
     /// inspected its interrupted write.
     pub(super) async fn run(mut self, mut inbox: mpsc::Receiver<Message>, writing: Option<Arc<OwnedMutexGuard<()>>>) {
-        let (mut freezes, mut messages) = (self.worker.context.services.mesh.freezes().watch(), Vec::new());
+        let mut freezes = self.worker.context.services.mesh.freezes().watch();
+        let mut messages = Vec::new();
         if let Some(writing) = writing {
             self.after_commit.push(Box::new(move || drop(writing)));
             self = self.off_thread(Self::restore).await;
@@ -116,7 +118,8 @@ impl Driver {
                 () = sleep(TICK), if self.freeze.is_some() || self.disk_problem.is_some() => {}
             }
         }
-        let (view, dir) = (self.view.borrow().clone(), self.worker.context.dir_of(self.id));
+        let view = self.view.borrow().clone();
+        let dir = self.worker.context.dir_of(self.id);
         match blocking(move || view.save(&dir)).await {
             Ok(view) => _ = self.view.send_replace(view),
             Err(error) => tracing::warn!(run = %self.id.short(), %error, "cannot store the summary of a run"),
@@ -171,7 +174,8 @@ impl Driver {
     }
 
     fn turn(&mut self, messages: Vec<Message>) {
-        let (context, mut replies) = (Arc::clone(&self.worker.context), Vec::<(oneshot::Sender<_>, _)>::new());
+        let context = Arc::clone(&self.worker.context);
+        let mut replies = Vec::<(oneshot::Sender<_>, _)>::new();
         // A cancelled call gets no verdict. If its batch were closed first, a crash in between would repeat the call.
         if self.cancel.is_cancelled() {
             self.update_state();
@@ -214,7 +218,8 @@ impl Driver {
                 // A free text may be a password, which has no recognisable format.
                 let shown =
                     if inquiry.topic == Topic::Text { format!("{} bytes", answer.len()) } else { answer.clone() };
-                let (request, text) = (self.open.asked.remove(&inquiry.subject), format!("answer {question}: {shown}"));
+                let request = self.open.asked.remove(&inquiry.subject);
+                let text = format!("answer {question}: {shown}");
                 self.log(&text, Event::Answered { question, answer });
                 request.into_iter().for_each(|request| self.on_request(request));
             }
@@ -223,7 +228,8 @@ impl Driver {
     }
 
     fn resume(&mut self, budget: Uftns) -> Result<(), PlanError> {
-        let (old, open) = (self.record.budget, &mut self.open);
+        let old = self.record.budget;
+        let open = &mut self.open;
         let used = old.spent.saturating_add(old.reserved);
         if budget < used.min(old.total) {
             return Err(PlanError::Invalid(format!("the budget is {budget}, but {used} is already spent or reserved")));
@@ -289,7 +295,8 @@ impl Driver {
     }
 
     fn state(&self) -> (RunState, Option<String>) {
-        let (record, open) = (&self.record, &self.open);
+        let record = &self.record;
+        let open = &self.open;
         let unreadable = self.interpreter.unreadable().map(|it| format!("{it}; `mesh30k plan resume` reads it again"));
         let (state, reason) =
             match (self.interpreter.end(), unreadable.as_ref().or(self.freeze.as_ref().map(|it| &it.0))) {
@@ -317,7 +324,8 @@ impl Driver {
     }
 
     fn shortage(&self, admission: &Admission) -> String {
-        let (budget, call) = (self.record.budget, admission.calls.first().map_or("", |call| &call.id));
+        let budget = self.record.budget;
+        let call = admission.calls.first().map_or("", |call| &call.id);
         let need = if let Demand::Exactly(price) = admission.demand { format!("up to {price}") } else { "more".into() };
         format!(
             "the budget has run out: {} of {} is left, and step {call} needs {need}; continue with `mesh30k plan resume \
@@ -329,7 +337,8 @@ impl Driver {
     }
 
     fn publish(&self) {
-        let (definition, mut unconfirmed) = (&self.worker.definition, BTreeMap::new());
+        let definition = &self.worker.definition;
+        let mut unconfirmed = BTreeMap::new();
         let mut view = View::new(self.id, (definition.hash, &definition.name), &self.record, now());
         let run = &mut view.detail.run;
         for bill in self.open.bills.values() {

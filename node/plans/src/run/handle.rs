@@ -70,7 +70,8 @@ impl Run {
     pub async fn output(&self, step: Option<String>) -> Result<Lease, PlanError> {
         // After a restart, the results are known once the journal has been replayed.
         drop(self.command(Command::Flush).await);
-        let (view, run) = (self.view.borrow().clone(), self.clone());
+        let view = self.view.borrow().clone();
+        let run = self.clone();
         blocking(move || {
             let results = view.results(&run.dir()).map_err(|error| PlanError::Unavailable(error.to_string()))?;
             let step = step.unwrap_or(results.last_step);
@@ -80,8 +81,8 @@ impl Run {
                 }
                 Some(value) => run.context.content(value),
                 None => {
-                    let (shown, names) =
-                        (format!("{step:.80}"), results.steps.into_keys().take(20).collect::<Vec<_>>());
+                    let shown = format!("{step:.80}");
+                    let names = results.steps.into_keys().take(20).collect::<Vec<_>>();
                     let state = view.detail.run.state;
                     return Err(PlanError::NotFound(format!(
                         "step {shown:?} has no result in this {state} run; the steps with results are: {}",
@@ -125,7 +126,8 @@ impl Run {
     pub async fn cancel(&self) -> Result<RunRow, PlanError> {
         self.cancel.cancel();
         let flushed = self.command(Command::Flush).await;
-        let (mut view, dir) = (self.view.borrow().clone(), self.dir());
+        let mut view = self.view.borrow().clone();
+        let dir = self.dir();
         match view.detail.run.state {
             RunState::Cancelled => Ok(view.detail.run),
             RunState::Done => Err(PlanError::Conflict("the run is already done".to_owned())),
@@ -169,7 +171,8 @@ impl Run {
     fn read_log(&self, after: u64) -> io::Result<Vec<AuditEntry>> {
         let mut cursor = self.cursor.lock().unwrap_or_else(PoisonError::into_inner);
         let start = if cursor.number <= after { *cursor } else { Position::start(self.id) };
-        let (mut reader, mut entries) = (Reader::open(&self.dir(), start)?, Vec::new());
+        let mut reader = Reader::open(&self.dir(), start)?;
+        let mut entries = Vec::new();
         while entries.len() < PAGE_ENTRIES_MAX {
             match reader.next() {
                 Ok(Some((entry, _))) => entries.extend((entry.number > after).then_some(entry)),

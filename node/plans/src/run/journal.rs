@@ -156,7 +156,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         append(dir.path(), &[1, 2, 3]);
         assert!(read(dir.path(), Hash::of(b"another run")).is_err());
-        let (path, bytes) = (dir.path().join(FILE), fs::read(dir.path().join(FILE)).unwrap());
+        let path = dir.path().join(FILE);
+        let bytes = fs::read(dir.path().join(FILE)).unwrap();
         let line_bytes = bytes.len() / 3;
         for index in 0..bytes.len() - 1 {
             let mut damaged = bytes.clone();

@@ -14,7 +14,8 @@ use crate::services::blocking;
 
 impl Worker {
     pub(super) async fn request(&self, call: Call) -> Report {
-        let (services, kind) = (&self.context.services, Kind::of(&call.action));
+        let services = &self.context.services;
+        let kind = Kind::of(&call.action);
         self.reattached(|| self.has_servers(&call)).await;
         let quote =
             if kind == Some(Kind::Model) { model::quote(services, &call).await } else { Ok(Default::default()) };
@@ -60,7 +61,8 @@ impl Worker {
 
     /// Returns whether the model of a call is served, or else whether this node's agents are all connected.
     async fn has_servers(&self, call: &Call) -> bool {
-        let (services, is_model) = (&self.context.services, Kind::of(&call.action) == Some(Kind::Model));
+        let services = &self.context.services;
+        let is_model = Kind::of(&call.action) == Some(Kind::Model);
         match call.arguments.get("model") {
             _ if !is_model => services.attached.rows().iter().all(|row| row.is_present),
             Some(Value::Text(name)) if name.split('@').next() != Some("auto") => {

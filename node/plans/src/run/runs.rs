@@ -88,7 +88,8 @@ impl Runs {
     /// # Errors
     /// Fails unless exactly one run matches.
     pub fn find(&self, prefix: &str) -> Result<Run, PlanError> {
-        let (runs, shown) = (self.lock(), format!("{prefix:.64}"));
+        let runs = self.lock();
+        let shown = format!("{prefix:.64}");
         let bound = |filler: &str| format!("{prefix}{}", filler.repeat(64_usize.saturating_sub(prefix.len()))).parse();
         let (Ok(first), Ok(last)): (Result<Hash, _>, _) = (bound("0"), bound("f")) else {
             return Err(PlanError::Invalid(format!("{shown:?} is not a run id; use its first hexadecimal digits")));
@@ -101,7 +102,8 @@ impl Runs {
     }
 
     fn create(&self, id: Hash, plan: Prepared, budget: Uftns, why: &str) -> io::Result<Run> {
-        let (dir, bytes) = (self.context.dir_of(id), serde_json::to_vec(&*plan.definition)?);
+        let dir = self.context.dir_of(id);
+        let bytes = serde_json::to_vec(&*plan.definition)?;
         self.context.sync(&plan.leases).map_err(io::Error::other)?;
         DirBuilder::new().mode(0o700).create(&dir)?;
         let journal = Journal::open(&dir, id, |_, _| ())?;
@@ -121,7 +123,9 @@ impl Runs {
 
     /// Continues a stored run. If its files are damaged, it is listed as failed and left as it is.
     fn restore(&self, id: Hash, writing: &Arc<OwnedMutexGuard<()>>) {
-        let (dir, mut record, mut expected) = (self.context.dir_of(id), RunRecord::default(), None);
+        let dir = self.context.dir_of(id);
+        let mut record = RunRecord::default();
+        let mut expected = None;
         let journal = Journal::open(&dir, id, |at, event| {
             if let Event::Started { definition, .. } = event {
                 expected = Some(definition);
@@ -163,14 +167,17 @@ impl Runs {
         stored: (Journal, RunRecord),
         is_restored: bool,
     ) -> (Driver, mpsc::Receiver<Message>) {
-        let (context, definition) = (Arc::clone(&self.context), Arc::clone(&plan.definition));
-        let ((driver, inbox), restored) = (mpsc::channel(MESSAGES_MAX), is_restored.then(monotonic));
+        let context = Arc::clone(&self.context);
+        let definition = Arc::clone(&plan.definition);
+        let (driver, inbox) = mpsc::channel(MESSAGES_MAX);
+        let restored = is_restored.then(monotonic);
         let worker = Worker { context, definition, driver, stop: CancellationToken::new(), restored };
         (Driver::new(id, plan, worker, stored), inbox)
     }
 
     fn launch(&self, driver: Driver, inbox: mpsc::Receiver<Message>, writing: Option<Arc<OwnedMutexGuard<()>>>) -> Run {
-        let (context, shutdown) = (Arc::clone(&self.context), self.context.services.shutdown.clone());
+        let context = Arc::clone(&self.context);
+        let shutdown = self.context.services.shutdown.clone();
         let run = Run::new(context, driver.view.clone(), driver.worker.driver.clone(), driver.cancel.clone());
         self.lock().insert(driver.id, run.clone());
         spawn("plan-run", shutdown.run_until_cancelled_owned(Box::pin(driver.run(inbox, writing))));
@@ -178,13 +185,16 @@ impl Runs {
     }
 
     fn add_ended(&self, view: View) {
-        let (id, context, closed) = (view.detail.run.id, Arc::clone(&self.context), mpsc::channel(1).0);
+        let id = view.detail.run.id;
+        let context = Arc::clone(&self.context);
+        let closed = mpsc::channel(1).0;
         self.lock().insert(id, Run::new(context, watch::Sender::new(view), closed, CancellationToken::new()));
     }
 
     /// Deletes the oldest runs that have ended. If too many are active, cancels the oldest failed one, or fails.
     fn make_room(&self) -> Result<(), PlanError> {
-        let (rows, mut active) = (self.list(), Vec::new());
+        let rows = self.list();
+        let mut active = Vec::new();
         let mut surplus = (rows.len() + 1).saturating_sub(RUNS_MAX);
         for RunRow { id, state, .. } in rows.into_iter().rev() {
             let Some(run) = self.lock().get(&id).cloned() else { continue };

@@ -74,9 +74,11 @@ impl Worker {
 
     /// Returns the valid calls with their task and its inputs. Reports the other calls as failed.
     async fn prepare(&self, calls: Vec<Call>) -> Option<(Vec<Call>, TaskSpec, Vec<Lease>)> {
-        let (context, services) = (Arc::clone(&self.context), &self.context.services);
+        let context = Arc::clone(&self.context);
+        let services = &self.context.services;
         let (calls, verdicts, spec) = blocking(move || {
-            let (spec, mut verdicts) = (|calls: &[Call]| task::spec(&context.services, Hash::ZERO, calls), Vec::new());
+            let spec = |calls: &[Call]| task::spec(&context.services, Hash::ZERO, calls);
+            let mut verdicts = Vec::new();
             if let Ok(spec) = spec(&calls) {
                 return (calls, verdicts, Ok(spec));
             }
@@ -150,7 +152,8 @@ impl Worker {
             task.cancel().await;
             pending::<TaskStatus>().await
         });
-        let (mut status, mut parts_seen) = (task.status(), 0);
+        let mut status = task.status();
+        let mut parts_seen = 0;
         while status.state == TaskState::Running {
             // The last result is reported with the final bill, which frees the reservation for the next step.
             if status.parts_done != parts_seen && status.parts_done < status.parts {
@@ -182,11 +185,14 @@ impl Worker {
 
     /// Returns a report with the new results of a task, and removes their calls from `followed`.
     async fn collect(&self, task: &Task, followed: &mut Followed, status: &TaskStatus) -> Report {
-        let (services, is_running) = (&self.context.services, status.state == TaskState::Running);
+        let services = &self.context.services;
+        let is_running = status.state == TaskState::Running;
         // If a host is caught lying, the task withdraws that host's unverified results.
-        let (me, is_private) = (services.mesh.me(), services.ledger.genesis().kind().is_private());
+        let me = services.mesh.me();
+        let is_private = services.ledger.genesis().kind().is_private();
         let may_withdraw = is_running && task.is_sandboxed() && !is_private;
-        let (mut results, mut unconfirmed) = (Vec::new(), BTreeMap::new());
+        let mut results = Vec::new();
+        let mut unconfirmed = BTreeMap::new();
         for (part, result) in task.parts().into_iter().filter_map(|row| Some((row.part, row.result?))) {
             let Some(call) = followed.calls.get(&part) else { continue };
             if may_withdraw && result.run.is_some() && !is_confirmed(&result, me) {
@@ -195,7 +201,8 @@ impl Worker {
                 results.push((call, result, task.output(part).await));
             }
         }
-        let (context, is_restored) = (Arc::clone(&self.context), followed.is_restored);
+        let context = Arc::clone(&self.context);
+        let is_restored = followed.is_restored;
         let verdicts = results.into_iter().map(move |(call, result, archive)| {
             let verdict = match archive {
                 Err(_) if is_restored && !is_effect(&call) => Verdict::Again,
@@ -203,7 +210,8 @@ impl Worker {
             };
             (call, verdict)
         });
-        let (cost, carbon_ug) = (status.bill.cost_uftns, status.bill.carbon_ug);
+        let cost = status.bill.cost_uftns;
+        let carbon_ug = status.bill.carbon_ug;
         let bill = Some(Bill { batch: followed.id, cost, carbon_ug, unconfirmed: is_running.then_some(unconfirmed) });
         Report { verdicts: blocking(move || verdicts.collect()).await, bill, freeze: None }
     }

@@ -79,7 +79,8 @@ impl Worker {
     /// Returns a test for whether a freeze has caused a failure with the given reason. Call this before the work starts,
     /// because the freeze may have ended by the time of the failure.
     pub(super) fn freeze_test(&self) -> impl Fn(&str) -> bool + Send + Sync + use<> {
-        let (context, mut changes) = (Arc::clone(&self.context), self.context.services.mesh.freezes().watch());
+        let context = Arc::clone(&self.context);
+        let mut changes = self.context.services.mesh.freezes().watch();
         changes.mark_unchanged();
         move |reason| {
             // A peer can claim a freeze, so this node must have seen one too.

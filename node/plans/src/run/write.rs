@@ -30,7 +30,8 @@ impl Worker {
     /// Writes files and reports the outcome.
     pub(super) async fn write(&self, call: Call) {
         let _turn = self.context.writing.lock().await;
-        let (worker, planned) = (self.clone(), call.clone());
+        let worker = self.clone();
+        let planned = call.clone();
         let write = match blocking(move || worker.plan_write(&planned)).await {
             Ok(write) => write,
             Err(reason) => return self.report(Report::of([call], &Verdict::Finished(Err(reason)), None)).await,
@@ -55,7 +56,8 @@ impl Worker {
     /// Finds out whether an interrupted write has happened. Blocks.
     pub(super) fn inspect_write(&self, path: &str, files: &[FileChange]) -> Verdict {
         let inspect = || {
-            let (folder, mut is_complete) = (Folder::open(&self.context.services, &self.definition.folder)?, true);
+            let folder = Folder::open(&self.context.services, &self.definition.folder)?;
+            let mut is_complete = true;
             for FileChange { path, before, after } in files {
                 let found = folder.read(path)?.map(hash).transpose()?;
                 if found != *before && found != Some(*after) {

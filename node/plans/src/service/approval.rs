@@ -25,7 +25,8 @@ pub(super) fn sign(
     }
     let valid_ms = request.valid_ms.unwrap_or(if plan.schedule.is_some() { SCHEDULE_VALID_MS_DEFAULT } else { DAY_MS });
     if !(1..=VALID_MS_MAX).contains(&valid_ms) {
-        let (valid, max) = (SpanMs(valid_ms), SpanMs(VALID_MS_MAX));
+        let valid = SpanMs(valid_ms);
+        let max = SpanMs(VALID_MS_MAX);
         return Err(PlanError::Invalid(format!("an approval cannot last {valid}; choose from 1 ms to {max}")));
     }
     let expires = now.plus_ms(valid_ms);
@@ -69,7 +70,8 @@ mod tests {
 
     #[test]
     fn signature_binds_the_plan_the_budget_the_expiry_and_the_key() {
-        let (key, plan) = (SecretKey::from_seed([1; 32]), Hash::of(b"plan"));
+        let key = SecretKey::from_seed([1; 32]);
+        let plan = Hash::of(b"plan");
         let signature = key.sign(&message(plan, Uftns(5), TimeMs(100)).0).to_string();
         let signer = KeyPolicy::single(key.public()).account();
         let good = Approval { plan, budget_uftns: Uftns(5), expires: TimeMs(100), signer, signature };

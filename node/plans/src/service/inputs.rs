@@ -90,7 +90,8 @@ impl Snapshot {
     fn file(&mut self, services: &Services, file: File) -> Result<BlobRef, String> {
         let size = file.metadata().map_err(|error| error.to_string())?.len();
         self.bytes = self.bytes.saturating_add(size);
-        let (bytes, (_, quota)) = (self.bytes, services.blobs.usage());
+        let bytes = self.bytes;
+        let (_, quota) = services.blobs.usage();
         if bytes > quota {
             return Err(format!("the inputs have {bytes} bytes, but the quota is {quota}; raise `blobs.quota_mib`"));
         }
@@ -106,7 +107,8 @@ impl Snapshot {
 
 /// Stores the first `size` bytes of a file. It is hashed first, so that an unchanged file is not copied again.
 fn store(services: &Services, mut file: &File, size: u64) -> io::Result<Lease> {
-    let (blobs, me) = (&services.blobs, services.mesh.me());
+    let blobs = &services.blobs;
+    let me = services.mesh.me();
     let hash = Hash(*blake3::Hasher::new().update_reader(file.take(size))?.finalize().as_bytes());
     if let Some(lease) = blobs.get(me, &BlobRef { hash, size }) {
         return Ok(lease);
@@ -173,8 +175,10 @@ fn diagnostic(source: &str, step: &Step, path: &str, message: String) -> Diagnos
         Some(offset) => (offset + 1, path.len()),
         None => (0, rest.lines().next().map_or(0, str::len)),
     };
-    let (start, end) = (line_start + offset, line_start + offset + length);
+    let start = line_start + offset;
+    let end = line_start + offset + length;
     let before = source.get(..start).unwrap_or_default();
-    let (line, column) = (before.split('\n').count(), before.chars().rev().take_while(|it| *it != '\n').count() + 1);
+    let line = before.split('\n').count();
+    let column = before.chars().rev().take_while(|it| *it != '\n').count() + 1;
     Diagnostic { message, help: None, line: line as u32, column: column as u32, start, end }
 }

@@ -56,7 +56,8 @@ impl Plans {
     /// Fails if the directory `plans` in the data directory cannot be created or read.
     pub fn open(services: Services) -> io::Result<Self> {
         let services = Arc::new(services);
-        let (store, runs) = (Store::open(&services.data_dir)?, Runs::open(Arc::clone(&services))?);
+        let store = Store::open(&services.data_dir)?;
+        let runs = Runs::open(Arc::clone(&services))?;
         let [owner_slots, token_slot] = [OWNER_SLOTS, 1].map(|slots| Arc::new(Semaphore::new(slots)));
         let plans =
             Self(Arc::new(Shared { services, store, runs, owner_slots, token_slot, scheduling: Mutex::default() }));

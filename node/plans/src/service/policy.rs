@@ -42,7 +42,8 @@ impl Policy {
             Err(error) => Err(error.to_string()),
         };
         policy.map_err(|error| {
-            let (path, error) = (path.display(), error.trim_end());
+            let path = path.display();
+            let error = error.trim_end();
             PlanError::Conflict(format!("no plan can start until you correct or delete the policy {path}: {error}"))
         })
     }

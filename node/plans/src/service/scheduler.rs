@@ -48,7 +48,8 @@ impl Plans {
         }
         let _turn = self.0.scheduling.lock().await;
         if let Some(other) = self.blocking(move |shared| shared.rival_of(&row)).await {
-            let (id, state) = (other.id.short(), other.state);
+            let id = other.id.short();
+            let state = other.state;
             return Err(PlanError::Conflict(format!(
                 "run {id} of the same schedule is {state}; wait for it to end, or cancel it"
             )));
@@ -98,7 +99,8 @@ impl Plans {
         if !services.mesh.not_ready().is_empty() || !tools.all(|tool| is_present(&tool.agent)) {
             return false;
         }
-        let (mut catalog, record) = (catalog(services).await, Arc::clone(record));
+        let mut catalog = catalog(services).await;
+        let record = Arc::clone(record);
         if let Some(names) = &mut catalog.agents {
             names.retain(|name| is_present(name) || agents.iter().all(|row| row.name.as_str() != name));
         }

@@ -31,7 +31,8 @@ impl Plans {
     /// Fails unless an approval or the policy covers the plan, and its inputs and actions are unchanged.
     pub async fn start(&self, id: String) -> Result<StartAnswer, PlanError> {
         let record = self.blocking(move |shared| shared.store.find(&id)).await?;
-        let (hash, schedule) = (record.definition.hash, record.definition.schedule.clone());
+        let hash = record.definition.hash;
+        let schedule = record.definition.schedule.clone();
         let Some(schedule) = schedule else {
             let mut id = Hash([0; 32]);
             getrandom::fill(&mut id.0).map_err(|error| PlanError::Unavailable(format!("no random id: {error}")))?;
@@ -60,7 +61,8 @@ impl Shared {
     /// Returns the right to run a plan now. An approval takes precedence over the policy, but not over its denials.
     pub(super) fn permission(&self, policy: &Policy, record: &Record) -> Result<Permission, PlanError> {
         policy.check(&record.definition.actions)?;
-        let (key, hash) = (self.services.identity.account(), record.definition.hash);
+        let key = self.services.identity.account();
+        let hash = record.definition.hash;
         match approval::check(&key, hash, record.approval.as_ref(), now()) {
             Ok(it) => {
                 let why = format!("approved by {} until {}", it.signer, it.expires);
@@ -83,7 +85,8 @@ impl Shared {
     }
 
     fn refresh(&self, record: &Record) -> Result<Prepared, String> {
-        let (stored, current) = (&record.definition, actions(&self.services));
+        let stored = &record.definition;
+        let current = actions(&self.services);
         let every = stored.schedule.as_ref().map(|cron| format!(" --every {cron:?}")).unwrap_or_default();
         let again = format!("simulate and approve the plan again with `mesh30k plan run FILE{every}`");
         for action in &stored.actions {
@@ -94,7 +97,8 @@ impl Shared {
                 return Err(format!("the schema of {name} has changed since the plan was checked; {again}"));
             }
         }
-        let (program, folder) = (stored.compile()?, Folder::open(&self.services, &stored.folder)?);
+        let program = stored.compile()?;
+        let folder = Folder::open(&self.services, &stored.folder)?;
         if let Some(error) = inputs::inspect(&program, &stored.source, Place::Folder(&folder)).first() {
             return Err(format!("line {}: {}", error.line, error.message));
         }

@@ -90,7 +90,8 @@ impl Record {
 impl Store {
     /// Loads the records. A damaged one is logged and left out.
     pub(super) fn open(data_dir: &Path) -> io::Result<Self> {
-        let (dir, folders) = (data_dir.join(STORED_DIR), data_dir.join(FOLDERS_DIR));
+        let dir = data_dir.join(STORED_DIR);
+        let folders = data_dir.join(FOLDERS_DIR);
         fs::create_dir_all(&dir)?;
         fs::create_dir_all(&folders)?;
         let mut records = Records::new();
@@ -147,7 +148,8 @@ impl Store {
         simulation: Option<&Simulation>,
         runs: &BTreeMap<Hash, bool>,
     ) -> Result<Arc<Record>, PlanError> {
-        let (mut records, hash) = (self.lock(), record.definition.hash);
+        let mut records = self.lock();
+        let hash = record.definition.hash;
         let evicted = match records.get(&hash) {
             Some(old) => {
                 record = Record { definition: record.definition, created: record.created, ..Record::clone(old) };
@@ -216,7 +218,8 @@ impl Store {
     }
 
     fn save(&self, records: &mut Records, record: Record) -> Result<Arc<Record>, PlanError> {
-        let (hash, record) = (record.definition.hash, Arc::new(record));
+        let hash = record.definition.hash;
+        let record = Arc::new(record);
         write(&self.path(hash, RECORD), &*record)?;
         records.insert(hash, Arc::clone(&record));
         Ok(record)

@@ -48,7 +48,8 @@ impl Plans {
     /// Fails if the folder, the files or the schedule are invalid. Errors in the plan are part of the answer.
     pub async fn check(&self, request: PlanRequest, proposer: Option<Proposer>) -> Result<CheckAnswer, PlanError> {
         let is_owner = proposer.is_none();
-        let (slot, catalog) = (self.slot(is_owner).await?, self.catalog(is_owner).await?);
+        let slot = self.slot(is_owner).await?;
+        let catalog = self.catalog(is_owner).await?;
         self.blocking(move |shared| {
             let _slot = slot;
             Ok(match shared.check(request, is_owner, &catalog)? {
@@ -64,13 +65,16 @@ impl Plans {
     /// # Errors
     /// Fails like [`Self::check`], if the plan has mistakes, and if there is no room for it.
     pub async fn submit(&self, request: PlanRequest, proposer: Option<Proposer>) -> Result<PlanDetail, PlanError> {
-        let (plans, is_owner) = (self.clone(), proposer.is_none());
-        let (slot, catalog) = (self.slot(is_owner).await?, self.catalog(is_owner).await?);
+        let plans = self.clone();
+        let is_owner = proposer.is_none();
+        let slot = self.slot(is_owner).await?;
+        let catalog = self.catalog(is_owner).await?;
         // A client that disconnects must neither free its slot early nor leave a folder behind.
         let work = spawn("plan-submit", async move {
             let _slot = slot;
             let checked = plans.blocking(move |shared| {
-                let (name, source) = (name_of(&request.name), request.source.clone());
+                let name = name_of(&request.name);
+                let source = request.source.clone();
                 shared.check(request, is_owner, &catalog)?.map_err(|errors| rendered(&errors, &name, &source))
             });
             let checked = checked.await?;
@@ -89,7 +93,8 @@ impl Plans {
     }
 
     async fn store(&self, checked: Checked, folder: PathBuf, by: Option<Proposer>) -> Result<PlanDetail, PlanError> {
-        let (is_approval_enough, path) = (checked.request.is_approval_enough, folder.clone());
+        let is_approval_enough = checked.request.is_approval_enough;
+        let path = folder.clone();
         let is_dry_run = checked.request.is_dry_run;
         if by.is_some()
             && let Some(detail) = self.blocking(move |shared| shared.taken_over(&path)).await

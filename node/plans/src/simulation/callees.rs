@@ -65,7 +65,8 @@ async fn agent(services: &Services, market: &Market, address: &str, calls: &[Cal
 
 /// Assumes that every answer has `max_tokens`, and that the dearest server gives it.
 async fn ask_model(services: &Services, market: &Market, first: &Call, calls: &[Call]) -> Result<Estimate, String> {
-    let (models, name) = (services.tasks.models(), word(first, "model").unwrap_or("auto"));
+    let models = services.tasks.models();
+    let name = word(first, "model").unwrap_or("auto");
     let is_auto = name.split('@').next() == Some("auto");
     let servers = if is_auto { models.list().await } else { models.servers_of(name).await };
     // `auto` does not use every server.

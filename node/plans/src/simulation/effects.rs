@@ -22,7 +22,8 @@ const SOURCE_CHARS_MAX: usize = 200;
 
 /// Returns an effect for every step with a medium or high hazard, whether or not the simulation has reached it.
 pub(super) fn effects(report: &Report<'_>) -> Vec<Effect> {
-    let (mut effects, mut bytes_left) = (Vec::new(), CONSTANT_BYTES_MAX);
+    let mut effects = Vec::new();
+    let mut bytes_left = CONSTANT_BYTES_MAX;
     for (index, place) in report.flow.steps.iter().enumerate() {
         let Body::Call { action, arguments } = &place.step.body else { continue };
         if action.hazard < Hazard::Medium {
@@ -36,7 +37,8 @@ pub(super) fn effects(report: &Report<'_>) -> Vec<Effect> {
             format!("{name}={shown}")
         });
         let description = format!("{}({})", action.name, shown.collect::<Vec<_>>().join(", "));
-        let (step, is_conditional) = (place.step.path.clone(), place.is_conditional);
+        let step = place.step.path.clone();
+        let is_conditional = place.is_conditional;
         effects.push(Effect { step, hazard: action.hazard, description, is_conditional });
     }
     effects
@@ -50,7 +52,8 @@ pub(super) fn disclosures(report: &Report<'_>) -> Vec<Disclosure> {
     sources.sort_by_key(|(index, _)| report.flow.steps[*index].step.action().and_then(Kind::of) != Some(Kind::Read));
     let reached = report.flow.reach(sources.iter().map(|(index, _)| *index), SOURCES_MAX + 1);
     let disclosures = steps.filter_map(|(index, place)| {
-        let (to, tally) = (recipient(place.step, place.step.action()?)?, &report.tallies[index]);
+        let to = recipient(place.step, place.step.action()?)?;
+        let tally = &report.tallies[index];
         let nodes = place.arguments.values().chain([&place.control, &place.start]);
         let found: BTreeSet<_> = nodes.flat_map(|node| &reached[*node]).collect();
         let mut names = Vec::new();

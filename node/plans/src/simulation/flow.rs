@@ -115,7 +115,8 @@ impl<'a> Flow<'a> {
     fn add_block(&mut self, steps: &'a [Step], parent: Option<usize>, names: &mut Names<'a>) {
         let mut ends: Vec<Node> = Vec::new();
         for step in steps {
-            let (index, result) = (self.steps.len(), self.add_step(step, parent, names));
+            let index = self.steps.len();
+            let result = self.add_step(step, parent, names);
             step.needs.iter().for_each(|need| self.edges[ends[*need]].push(self.steps[index].start));
             ends.push(self.add_outcome(index, parent));
             names.entry(&step.name).or_default().push(result);
@@ -143,7 +144,8 @@ impl<'a> Flow<'a> {
 
     /// Adds a step, and returns the node of its result.
     fn add_step(&mut self, step: &'a Step, parent: Option<usize>, names: &mut Names<'a>) -> Node {
-        let (index, [items, control, start, end, result]) = (self.steps.len(), [(); 5].map(|()| self.node()));
+        let index = self.steps.len();
+        let [items, control, start, end, result] = [(); 5].map(|()| self.node());
         let outer = parent.map(|parent| &self.steps[parent]);
         let is_conditional = step.when.is_some() || outer.is_some_and(|outer| outer.is_conditional);
         let is_looped = step.each.is_some() || step.repeat.is_some() || outer.is_some_and(|outer| outer.is_looped);

@@ -74,7 +74,8 @@ impl Market {
 
     /// Returns what the ledger bills for work with a `base` price on a host, which is nothing on this node.
     pub(super) fn bill(&self, host: &Candidate, base: Uftns, fuel: u64, tokens: u64) -> Estimate {
-        let (carbon_ug, terms) = (carbon_ug(estimated_energy_mj(fuel, tokens), host.mg_per_kwh, 0), self.outlook.terms);
+        let carbon_ug = carbon_ug(estimated_energy_mj(fuel, tokens), host.mg_per_kwh, 0);
+        let terms = self.outlook.terms;
         let input = PriceInput { base, reserve: Uftns(u64::MAX), carbon_ug, terms, allowance: Uftns(u64::MAX) };
         let cost_uftns = if host.is_local || base.is_zero() { Uftns::ZERO } else { price(&input).total };
         Estimate { time_ms: 0, cost_uftns, carbon_ug }
@@ -89,11 +90,14 @@ impl Market {
     /// Estimates a task. Parts that no host takes count as nothing.
     pub(super) fn task(&mut self, parts: &[Part], candidates: &[Candidate], prefer: Prefer) -> Estimate {
         let idle = |host: &Candidate| Host { quoted: *host, free_at_ms: vec![0; host.slots.max(1) as usize] };
-        let (mut hosts, mut own): (Vec<_>, _) = (candidates.iter().map(idle).collect(), idle(&self.outlook.own));
+        let mut hosts: Vec<_> = candidates.iter().map(idle).collect();
+        let mut own = idle(&self.outlook.own);
         let slots: usize = hosts.iter().map(|host| host.free_at_ms.len()).sum();
-        let (mut scheduler, mut running) = (Scheduler::new(prefer), BinaryHeap::new());
+        let mut scheduler = Scheduler::new(prefer);
+        let mut running = BinaryHeap::new();
         scheduler.set_candidates(candidates.to_vec());
-        let (mut total, mut placed) = (Estimate::default(), 0);
+        let mut total = Estimate::default();
+        let mut placed = 0;
         loop {
             let now_ms = total.time_ms;
             while let Some((part, chosen)) = parts.get(placed).and_then(|part| {

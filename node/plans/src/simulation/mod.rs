@@ -76,16 +76,22 @@ struct Simulator<'a> {
 pub(crate) async fn simulate(services: &Arc<Services>, plan: &Prepared) -> Simulation {
     let started = monotonic();
     let outlook = services.tasks.outlook().await;
-    let (services, plan, stop) = (Arc::clone(services), plan.clone(), services.shutdown.child_token());
-    let (runtime, _guard) = (Handle::current(), stop.clone().drop_guard());
+    let plan = plan.clone();
+    let stop = services.shutdown.child_token();
+    let services = Arc::clone(services);
+    let runtime = Handle::current();
+    let _guard = stop.clone().drop_guard();
     blocking(move || {
         let mut report = Report::new(&plan.program, plan.definition.schedule.is_some());
         let mut writes = Writes::new(&services, &plan.definition);
         let mut busy_ms = 0;
         match outlook {
             Ok(outlook) => {
-                let (services, plan, market) = (&services, &plan, Market::new(outlook));
-                let (sampler, leases) = (Sampler::default(), Vec::new());
+                let services = &services;
+                let plan = &plan;
+                let market = Market::new(outlook);
+                let sampler = Sampler::default();
+                let leases = Vec::new();
                 let input_bytes: u64 = plan.leases.iter().map(|lease| lease.blob().size).sum();
                 let result_bytes_left = RESULT_BYTES_BASE + RESULT_BYTES_PER_INPUT_BYTE * input_bytes;
                 let mut simulator = Simulator {
@@ -120,7 +126,8 @@ impl Simulator<'_> {
         let contents: Arc<dyn Contents> = Arc::clone(self.services) as _;
         let mut interpreter = Interpreter::new(Arc::clone(&self.plan.program), contents);
         loop {
-            let (requests, mut batches) = (interpreter.advance(), BTreeMap::<_, Vec<_>>::new());
+            let requests = interpreter.advance();
+            let mut batches = BTreeMap::<_, Vec<_>>::new();
             if requests.is_empty() {
                 break;
             }
@@ -163,7 +170,8 @@ impl Simulator<'_> {
                 outcomes
             }
             Some(Kind::Write) => {
-                let (services, definition) = (&**self.services, &*self.plan.definition);
+                let services = &**self.services;
+                let definition = &*self.plan.definition;
                 calls.iter().for_each(|call| self.writes.add(services, definition, &mut self.report, index, call));
                 calls.iter().map(|call| Ok(call.arguments.get("path").cloned().unwrap_or(Value::Unknown))).collect()
             }

@@ -123,7 +123,8 @@ impl<'a> Report<'a> {
     pub(super) fn finish(mut self, busy_ms: u64, balance: Option<Uftns>) -> Simulation {
         let sum = self.tallies.iter().map(|tally| tally.estimate).fold(Estimate::default(), add);
         let total = Estimate { time_ms: self.critical_path_ms(&self.program.steps).max(busy_ms), ..sum };
-        let (cost, budget) = (total.cost_uftns, self.program.budget);
+        let cost = total.cost_uftns;
+        let budget = self.program.budget;
         if cost > budget {
             let advice = "the run would pause, so raise `budget` or approve a larger one";
             self.warn_of_plan(format!("the estimated cost of {cost} exceeds the budget of {budget}; {advice}"));
@@ -162,7 +163,8 @@ impl<'a> Report<'a> {
     }
 
     fn row(&self, index: usize) -> Option<SimulatedStep> {
-        let (step, tally) = (self.flow.steps[index].step, &self.tallies[index]);
+        let step = self.flow.steps[index].step;
+        let tally = &self.tallies[index];
         let is_counted = !tally.is_one_of_many && (tally.calls > 0 || self.has_seen_all_calls(index));
         step.action().map(|_| SimulatedStep {
             step: step.path.clone(),

@@ -44,7 +44,8 @@ pub(super) fn bytes_of(value: &Value) -> u64 {
 pub(super) fn choose(sizes: &[u64], count: usize) -> Vec<usize> {
     let mut order: Vec<usize> = (0..sizes.len()).collect();
     order.sort_by_key(|position| sizes[*position]);
-    let (count, last) = (count.min(sizes.len()), sizes.len().saturating_sub(1));
+    let count = count.min(sizes.len());
+    let last = sizes.len().saturating_sub(1);
     let rank = |number: usize| (number * last).checked_div(count - 1).unwrap_or(last / 2);
     let mut chosen: Vec<usize> = (0..count).map(|number| order[rank(number)]).collect();
     chosen.rotate_left(count / 2);
@@ -53,7 +54,8 @@ pub(super) fn choose(sizes: &[u64], count: usize) -> Vec<usize> {
 
 impl Samples {
     pub(super) fn add(&mut self, Sample { input_bytes, fuel, output }: Sample) {
-        let (([fuel_sum, bytes_sum], count), bytes) = (self.sums.entry(input_bytes).or_default(), bytes_of(&output));
+        let ([fuel_sum, bytes_sum], count) = self.sums.entry(input_bytes).or_default();
+        let bytes = bytes_of(&output);
         (*fuel_sum, *bytes_sum, *count) = (*fuel_sum + u128::from(fuel), *bytes_sum + u128::from(bytes), *count + 1);
         if output.is_known() {
             self.outputs.entry(bytes).or_insert(output);

@@ -47,7 +47,8 @@ impl Simulator<'_> {
     pub(super) fn sandbox(&mut self, index: usize, calls: &[Call]) -> Vec<Value> {
         let mut entries = self.entries(index, calls);
         self.recall(index, calls, &mut entries);
-        let (mut seen, mut runnable) = (BTreeSet::new(), Vec::new());
+        let mut seen = BTreeSet::new();
+        let mut runnable = Vec::new();
         for (position, entry) in entries.iter().enumerate() {
             runnable.extend(entry.job.as_ref().filter(|(hash, _)| seen.insert(*hash)).map(|_| position));
         }
@@ -149,10 +150,12 @@ impl Simulator<'_> {
         let mut id = Hash::ZERO;
         getrandom::fill(&mut id.0).map_err(|error| error.to_string())?;
         let (spec, _inputs) = task::spec(self.services, id, calls)?;
-        let (hosts, label) = (vec![self.services.mesh.me()], format!("sample of {}", spec.label));
+        let hosts = vec![self.services.mesh.me()];
+        let label = format!("sample of {}", spec.label);
         let options = TaskOptions { hosts, timeout_ms: Some(timeout_ms), ..TaskOptions::default() };
         let task = self.services.tasks.submit(TaskSpec { label, options, ..spec }, None).await;
-        let (task, mut archives) = (task.map_err(|error| error.to_string())?, Vec::new());
+        let task = task.map_err(|error| error.to_string())?;
+        let mut archives = Vec::new();
         let status = task.settled().await;
         // The node keeps an output for a week unless it is read.
         for part in 0..status.parts {
@@ -167,11 +170,16 @@ impl Simulator<'_> {
 
     /// Adds the calls that the run must still make to the estimate, and returns a value for every call.
     fn extrapolate(&mut self, index: usize, calls: &[Call], entries: Vec<Entry>, fuel_min: Option<u64>) -> Vec<Value> {
-        let (flow, Sampler { steps, fuel_by_program, real_outputs, .. }) = (&mut self.report.flow, &mut self.sampler);
-        let (step, samples) = (flow.steps[index].step, steps.entry(index).or_default());
-        let (is_exact, has_exact_rest) =
-            (flow.has_exact_arguments(index, None), flow.has_exact_arguments(index, Some("stdin")));
-        let (mut parts, mut values, mut credited, mut is_guess) = (Vec::new(), Vec::new(), BTreeSet::new(), false);
+        let flow = &mut self.report.flow;
+        let Sampler { steps, fuel_by_program, real_outputs, .. } = &mut self.sampler;
+        let step = flow.steps[index].step;
+        let samples = steps.entry(index).or_default();
+        let is_exact = flow.has_exact_arguments(index, None);
+        let has_exact_rest = flow.has_exact_arguments(index, Some("stdin"));
+        let mut parts = Vec::new();
+        let mut values = Vec::new();
+        let mut credited = BTreeSet::new();
+        let mut is_guess = false;
         for (call, Entry { input_bytes, job, result }) in calls.iter().zip(entries) {
             let hash_of = |name| Some(call.arguments.get(name)?.content()?.hash);
             // Of the calls that get a sample's output as their input, one does so in the run too.

@@ -38,7 +38,8 @@ fn market() -> Market {
         compile_bytes: 0,
         latency_ms: 0,
     };
-    let (own, others) = (host(1, 0, 360_000), vec![host(2, 1_000, 720_000), host(3, 2_000, 36_000)]);
+    let own = host(1, 0, 360_000);
+    let others = vec![host(2, 1_000, 720_000), host(3, 2_000, 36_000)];
     let terms = ChargeTerms { premium_ppm: 100_000, ..ChargeTerms::default() };
     Market::new(Outlook { own, is_own_offered: true, others, on_probation: BTreeSet::new(), terms })
 }
@@ -65,7 +66,8 @@ fn estimates_follow_the_placement_arguments() {
 proptest! {
     #[test]
     fn linear_programs_are_extrapolated_exactly(sizes in prop::collection::vec(0..5_000_u64, 1..200)) {
-        let (chosen, mut samples) = (choose(&sizes, SAMPLES_MAX), Samples::default());
+        let chosen = choose(&sizes, SAMPLES_MAX);
+        let mut samples = Samples::default();
         prop_assert_eq!(chosen.iter().collect::<BTreeSet<_>>().len(), sizes.len().min(SAMPLES_MAX));
         for input_bytes in chosen.into_iter().map(|position| sizes[position]) {
             let output = Value::text(&"x".repeat(input_bytes as usize));
@@ -109,7 +111,8 @@ fn arguments_that_depend_on_stand_ins_are_not_shown() {
     let [a, w] = ["a", "w"].map(|path| report.flow.index(path).unwrap());
     let action = Arc::new(report.flow.steps[w].step.action().unwrap().clone());
     let arguments = [("from", "guess"), ("path", "out/real")].map(|(name, text)| (name.to_owned(), Value::text(text)));
-    let (id, step) = ("w".to_owned(), "w".to_owned());
+    let id = "w".to_owned();
+    let step = "w".to_owned();
     report.flow.mark_inexact(a);
     report.on_calls(
         w,
@@ -128,7 +131,9 @@ fn effect(source: &str, is_scheduled: bool, inputs: &[&str]) -> String {
     let index = report.flow.steps.len() - 1;
     let action = Arc::new(report.flow.steps[index].step.action().unwrap().clone());
     for input in inputs {
-        let (id, step, action) = ("w".to_owned(), "w".to_owned(), Arc::clone(&action));
+        let id = "w".to_owned();
+        let step = "w".to_owned();
+        let action = Arc::clone(&action);
         let arguments = [("input".to_owned(), Value::text(input))].into();
         report.on_calls(
             index,

@@ -122,7 +122,8 @@ impl Writes {
         index: usize,
         file: File<'_>,
     ) -> FileWrite {
-        let ((path, content), step) = (file, report.flow.steps[index].step);
+        let (path, content) = file;
+        let step = report.flow.steps[index].step;
         let is_append = step.constant("append") == Some(&Value::Bool(true));
         // Unknown content may be a directory, whose files replace those in an existing directory.
         let directory = path.trim_end_matches('/');

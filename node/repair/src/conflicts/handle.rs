@@ -57,8 +57,8 @@ impl ConflictHandle {
             None => self.mesh.roster().sectors.keys().copied().collect(),
         };
         let ask = |sector| async move { (sector, self.ask_sector(sector, SectorRequest::List(filter)).await) };
-        let (mut answers, mut list) =
-            (stream::iter(sectors).map(ask).buffered(CONCURRENT_REQUESTS_MAX), ConflictList::default());
+        let mut answers = stream::iter(sectors).map(ask).buffered(CONCURRENT_REQUESTS_MAX);
+        let mut list = ConflictList::default();
         while let Some((sector, answer)) = answers.next().await {
             match answer {
                 Ok(Answer::Cases { matching, first }) => {
@@ -143,7 +143,8 @@ impl ConflictHandle {
             if node == self.mesh.me() {
                 return self.answer(node, request).await;
             }
-            let (post, unanswered) = (self.mesh.post(), |reason: String| ConflictError::Unanswered { node, reason });
+            let post = self.mesh.post();
+            let unanswered = |reason: String| ConflictError::Unanswered { node, reason };
             let peer = self
                 .mesh
                 .roster()

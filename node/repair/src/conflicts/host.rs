@@ -13,7 +13,8 @@ use super::wire::{Answer, BATCH_MAX, Challenge, ConflictError};
 
 impl ConflictHandle {
     pub(super) fn on_probe(&self, input: Hash, clusters: &BTreeSet<ClusterId>) -> Result<Answer, ConflictError> {
-        let (roster, truth) = (self.mesh.roster(), Hash::of(input.as_bytes()));
+        let roster = self.mesh.roster();
+        let truth = Hash::of(input.as_bytes());
         let mut digests: BTreeMap<Hash, Vec<AgentId>> = BTreeMap::new();
         for agent in roster.hosted_by(self.mesh.me()).filter(|agent| clusters.contains(&agent.cluster)) {
             digests
@@ -25,7 +26,9 @@ impl ConflictHandle {
     }
 
     pub(super) fn on_challenge(&self, from: NodeId, challenge: &Challenge) -> Result<Answer, ConflictError> {
-        let (roster, post, harness) = (self.mesh.roster(), self.mesh.post(), self.arrival.harness());
+        let roster = self.mesh.roster();
+        let post = self.mesh.post();
+        let harness = self.arrival.harness();
         let named = challenge.agents.iter().take(BATCH_MAX).filter_map(|agent| roster.agents.get(agent));
         let meant =
             named.filter(|agent| agent.node == post.me() && voters(&roster, agent.cluster.sector).contains(&from));
@@ -34,7 +37,8 @@ impl ConflictHandle {
             self.arrival.reload_context(&agents).map_err(ConflictError::refused)?;
         }
         let Challenge { input, cause, .. } = *challenge;
-        let (effect, context) = (self.stamp()?, self.arrival.context_hash(post.context()));
+        let effect = self.stamp()?;
+        let context = self.arrival.context_hash(post.context());
         let testify = |agent| {
             let digest = harness.distort(agent, Fault::WrongOutput, Hash::of(input.as_bytes()));
             let context = harness.distort(agent, Fault::WrongContext, context);

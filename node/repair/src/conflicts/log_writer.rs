@@ -82,7 +82,8 @@ impl LogWriter<'_> {
         let Some(worst) = conflicts.iter().max_by_key(|it| it.severity()).cloned() else { return Ok(()) };
         let reason = format!("{}, reported by node {reporter} (1 of {})", worst.observation, conflicts.len());
         self.commit(SectorEntry::Conflicts(conflicts)).await?;
-        let (journal, subject) = (self.hub.mesh.journal(), Scope::Agent(worst.agent));
+        let journal = self.hub.mesh.journal();
+        let subject = Scope::Agent(worst.agent);
         match worst.ruling() {
             Some((ConflictDecision::Dismissed, _)) => journal.info(ChangeKind::Conflict, subject, "dismissed", reason),
             _ if worst.observation.priority() == URGENT => {
@@ -95,14 +96,16 @@ impl LogWriter<'_> {
     }
 
     async fn resolve(&self, signed: SignedCommand<ResolveCommand>) -> Result<Case, ConflictError> {
-        let (ledger, id) = (&self.hub.ledger, signed.order.conflict);
+        let ledger = &self.hub.ledger;
+        let id = signed.order.conflict;
         let operators = ledger.read(|state| query::operators(state)).map_err(ConflictError::refused)?;
         signed.check(&ledger.context(), &operators.keys, self.hub.now()).map_err(ConflictError::refused)?;
         if id.sector != self.sector {
             return Err(ConflictError::NoConflict(id));
         }
         let reason = format!("conflict {id} resolved by an operator: {:?}", signed.order.reason);
-        let (resolution, _turn) = (Resolution::from(signed), self.voter_state.turn().await);
+        let resolution = Resolution::from(signed);
+        let _turn = self.voter_state.turn().await;
         self.case(id.number)?.admits(&resolution).map_err(ConflictError::refused)?;
         self.commit(SectorEntry::Resolutions(vec![(id.number, resolution)])).await?;
         let case = self.case(id.number)?;

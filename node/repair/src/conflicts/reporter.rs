@@ -17,7 +17,9 @@ impl ConflictHandle {
     ///
     /// A missing answer is not a conflict.
     pub(super) async fn probe(&self) {
-        let (led, roster, held) = (self.mesh.led(), self.mesh.roster(), self.mesh.sectors().quarantined());
+        let led = self.mesh.led();
+        let roster = self.mesh.roster();
+        let held = self.mesh.sectors().quarantined();
         let sectors: BTreeSet<SectorId> = led.keys().map(|cluster| cluster.sector).collect();
         let mut hosts: BTreeMap<NodeId, BTreeMap<AgentId, ClusterId>> = BTreeMap::new();
         for it in sectors.into_iter().flat_map(|sector| registrations(&roster, sector)) {
@@ -32,7 +34,8 @@ impl ConflictHandle {
     }
 
     async fn probe_host(&self, host: NodeId, agents: BTreeMap<AgentId, ClusterId>) {
-        let (input, cause) = (fresh_input(), self.mesh.post().stamp());
+        let input = fresh_input();
+        let cause = self.mesh.post().stamp();
         let probe = Request::Probe { input, clusters: agents.values().copied().collect() };
         let Ok(Answer::Probed { effect, digests }) = self.ask(host, probe).await else { return };
         let expected = Hash::of(input.as_bytes());

@@ -106,10 +106,12 @@ async fn review(hub: &ConflictHandle) {
     let mut watches: BTreeMap<SectorId, ContextWatch> = BTreeMap::new();
     loop {
         shared_tick::sleep(REVIEW_EVERY).await;
-        let (mesh, coordinated) = (&hub.mesh, hub.mesh.sectors().coordinated());
+        let mesh = &hub.mesh;
+        let coordinated = hub.mesh.sectors().coordinated();
         watches.retain(|sector, _| coordinated.contains(sector));
         for sector in coordinated {
-            let (view, expected) = (mesh.sectors().view(sector), hub.arrival.context_hash(mesh.post().context()));
+            let view = mesh.sectors().view(sector);
+            let expected = hub.arrival.context_hash(mesh.post().context());
             for suspicion in watches.entry(sector).or_default().look(&view, mesh.me(), expected, mesh.now()) {
                 hub.arrival.suspect(suspicion);
             }
@@ -124,9 +126,11 @@ async fn review(hub: &ConflictHandle) {
 
 /// Passes the quarantine set to event delivery and records changes in the event log.
 async fn follow(hub: &ConflictHandle) {
-    let (journal, mut urgent) = (hub.mesh.journal(), 0);
+    let journal = hub.mesh.journal();
+    let mut urgent = 0;
     loop {
-        let (held, counts) = (hub.mesh.sectors().quarantined(), hub.counts());
+        let held = hub.mesh.sectors().quarantined();
+        let counts = hub.counts();
         let before = hub.arrival.set_quarantined(&held);
         if let Some((subject, reason)) = change(&held, &before, "a conflict was upheld") {
             journal.warn(ChangeKind::Quarantine, subject, "quarantined", reason);

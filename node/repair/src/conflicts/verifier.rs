@@ -35,7 +35,8 @@ impl ConflictHandle {
         self.mesh.post().metrics().count_drops("conflict-unfounded", (told - suspicions.len()) as u64);
         let is_asked = |it: &Observation| it.receipt().is_none() && !matches!(it, Observation::Failure { .. });
         let asked = suspicions.iter().filter(|it| is_asked(&it.observation)).map(|it| it.agent).collect();
-        let (answers, mut conflicts) = (self.challenge(asked, false).await, Vec::new());
+        let answers = self.challenge(asked, false).await;
+        let mut conflicts = Vec::new();
         for Suspicion { agent, observation, work } in suspicions {
             let finding = match (&observation, answers.get(&agent).copied(), work) {
                 (Observation::Failure { .. }, ..) => Finding::Admitted,
@@ -55,7 +56,8 @@ impl ConflictHandle {
     }
 
     fn is_founded(&self, sector: SectorId, reporter: NodeId, suspicion: &Suspicion) -> bool {
-        let (roster, post) = (self.mesh.roster(), self.mesh.post());
+        let roster = self.mesh.roster();
+        let post = self.mesh.post();
         let Some(agent) = roster.agents.get(&suspicion.agent).filter(|agent| agent.cluster.sector == sector) else {
             return false;
         };
@@ -78,18 +80,21 @@ impl ConflictHandle {
         agents: Vec<AgentId>,
         reloads: bool,
     ) -> BTreeMap<AgentId, SignedChallengeResponse> {
-        let (roster, mut hosts) = (self.mesh.roster(), BTreeMap::<NodeId, BTreeSet<AgentId>>::new());
+        let roster = self.mesh.roster();
+        let mut hosts = BTreeMap::<NodeId, BTreeSet<AgentId>>::new();
         for agent in agents.iter().filter_map(|agent| roster.agents.get(agent)) {
             hosts.entry(agent.node).or_default().insert(agent.id);
         }
-        let (input, cause) = (fresh_input(), self.mesh.post().stamp());
+        let input = fresh_input();
+        let cause = self.mesh.post().stamp();
         let ask = |(host, agents)| self.challenge_host(host, Challenge { agents, input, cause, reloads });
         let answers = join_all(hosts.into_iter().map(ask)).await;
         answers.into_iter().flatten().map(|signed| (signed.response.agent, signed)).collect()
     }
 
     async fn challenge_host(&self, host: NodeId, challenge: Challenge) -> Vec<SignedChallengeResponse> {
-        let (post, answer) = (self.mesh.post(), self.ask(host, Request::Challenge(challenge.clone())).await);
+        let post = self.mesh.post();
+        let answer = self.ask(host, Request::Challenge(challenge.clone())).await;
         let (Ok(Answer::ChallengeResponses(answers)), Some(key)) = (answer, post.host_key(host)) else {
             return Vec::new();
         };
@@ -103,7 +108,8 @@ impl ConflictHandle {
     }
 
     async fn re_execute(&self, reporter: NodeId, work: Work) -> Result<Finding, ConflictError> {
-        let (begun_us, cooldowns) = (monotonic_us(), || self.cooldowns.lock().unwrap_or_else(PoisonError::into_inner));
+        let begun_us = monotonic_us();
+        let cooldowns = || self.cooldowns.lock().unwrap_or_else(PoisonError::into_inner);
         {
             let mut cooldowns = cooldowns();
             cooldowns.retain(|_, until_us| *until_us > begun_us);
@@ -112,7 +118,8 @@ impl ConflictHandle {
             }
             cooldowns.insert(reporter, begun_us + RUNNING_US);
         }
-        let (output, ended_us) = (self.tasks.re_execute(work).await, monotonic_us());
+        let output = self.tasks.re_execute(work).await;
+        let ended_us = monotonic_us();
         cooldowns().insert(reporter, ended_us + (ended_us - begun_us) * COOLDOWN_FACTOR);
         Ok(output.map_or(Finding::Nothing, Finding::Ran))
     }

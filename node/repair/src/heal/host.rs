@@ -88,7 +88,8 @@ impl Healer {
     /// Monitors attached programs and never returns. It logs an event when a program fails and cannot recover
     /// automatically, and again when the program recovers.
     pub(super) async fn watch_programs(&self) {
-        let (Replicator { attached, mesh, .. }, mut gone) = (&self.replicator, BTreeSet::new());
+        let Replicator { attached, mesh, .. } = &self.replicator;
+        let mut gone = BTreeSet::new();
         loop {
             shared_tick::sleep(START_TIMEOUT).await;
             for AttachedRow { agent, name, is_present, .. } in attached.rows() {
@@ -119,7 +120,9 @@ impl Healer {
     }
 
     pub(super) async fn repair_hosted(&self, request: &Request) -> Vec<HealStep> {
-        let (mut agents, is_dry, mut steps) = (self.replicator.agents(), request.is_dry(), Vec::new());
+        let mut agents = self.replicator.agents();
+        let is_dry = request.is_dry();
+        let mut steps = Vec::new();
         agents.retain(|agent| request.scope().covers(agent.id, agent.cluster));
         let _turn = if is_dry { None } else { Some(self.turn.lock().await) };
         for agent in &agents {
@@ -155,8 +158,10 @@ impl Healer {
 
     /// Restarts an agent's program if it is down. Returns `None` if no program is attached to the agent.
     async fn restart(&self, agent: AgentId, is_dry: bool) -> Option<HealStep> {
-        let (attached, me) = (&self.replicator.attached, self.replicator.mesh.me());
-        let (name, is_present) = (attached.row(agent)?.name, || attached.row(agent).is_some_and(|row| row.is_present));
+        let attached = &self.replicator.attached;
+        let me = self.replicator.mesh.me();
+        let name = attached.row(agent)?.name;
+        let is_present = || attached.row(agent).is_some_and(|row| row.is_present);
         let (outcome, detail) = if is_present() {
             (HealOutcome::Healthy, format!("{name} is running"))
         } else if attached.absence(agent) == Some(Absence::Unsupervised) {

@@ -40,17 +40,20 @@ pub fn start(
     attached: &Attached,
     stop: &CancellationToken,
 ) -> Result<Healer, AcceptError> {
-    let (post, folder) = (mesh.post(), data.path().join(REPLICA_DIR));
+    let post = mesh.post();
+    let folder = data.path().join(REPLICA_DIR);
     let replicator = Replicator {
         ledger: ledger.clone(),
         mesh: mesh.clone(),
         attached: attached.clone(),
         replica_dir: folder.clone(),
     };
-    let (roster, metrics) = (post.roster().clone(), post.metrics().clone());
+    let roster = post.roster().clone();
+    let metrics = post.metrics().clone();
     let held = ReplicaStore { me: mesh.me(), folder, roster, disk: ledger.disk().clone(), metrics };
     let healer = Healer::new(replicator);
-    let (copies, orders) = (post.control().accept(lanes::CHECKPOINT)?, post.control().accept(lanes::HEAL)?);
+    let copies = post.control().accept(lanes::CHECKPOINT)?;
+    let orders = post.control().accept(lanes::HEAL)?;
     let kept = (healer.clone(), held, copies, orders, stop.clone());
     spawn_restarted("heal", kept, |(healer, held, copies, orders, stop)| {
         Box::pin(async {

@@ -53,7 +53,8 @@ impl<'a> HealRun<'a> {
         conflicts: &'a ConflictHandle,
         request: Request,
     ) -> Option<Self> {
-        let (roster, scope) = (mesh.roster(), request.scope());
+        let roster = mesh.roster();
+        let scope = request.scope();
         let agents: Vec<_> = roster.agents.values().filter(|it| scope.covers(it.id, it.cluster)).copied().collect();
         let (answered, report) = Default::default();
         (!agents.is_empty()).then_some(Self { mesh, healer, conflicts, request, agents, answered, report })
@@ -79,7 +80,8 @@ impl<'a> HealRun<'a> {
     }
 
     async fn hosts(&mut self) {
-        let (registry, now) = (self.mesh.registry(), self.mesh.now());
+        let registry = self.mesh.registry();
+        let now = self.mesh.now();
         // If there are too many hosts, prefer those with the most inactive or attached agents.
         let mut urgency: BTreeMap<NodeId, usize> = BTreeMap::new();
         for agent in &self.agents {
@@ -187,7 +189,8 @@ impl<'a> HealRun<'a> {
     }
 
     async fn contexts(&mut self) {
-        let (registry, now) = (self.mesh.registry(), self.mesh.now());
+        let registry = self.mesh.registry();
+        let now = self.mesh.now();
         let mut held: Vec<AgentId> = self.agents.iter().map(|agent| agent.id).collect();
         held.retain(|agent| registry.state(*agent, now) == Some(AgentState::Quarantined));
         self.report.unchecked += held.drain(held.len().min(CONTEXTS_MAX)..).count();
@@ -241,7 +244,8 @@ fn sanitise_steps(steps: Vec<HealStep>, own: impl Iterator<Item = AgentId>) -> V
 
 /// Decides whether a circuit breaker can be closed. `probes` records whether each queried host responded.
 fn reset(scope: Scope, is_manual: bool, probes: &[bool]) -> HealStep {
-    let (there, asked) = (probes.iter().filter(|is_there| **is_there).count(), probes.len());
+    let there = probes.iter().filter(|is_there| **is_there).count();
+    let asked = probes.len();
     let (outcome, detail) = if is_manual {
         (HealOutcome::Skipped, format!("opened manually; close it with `mesh30k breaker close {scope}`"))
     } else if asked == 0 {

@@ -70,7 +70,9 @@ impl DiskHandle {
     pub fn sentence(&self) -> String {
         let (state, DiskReading { free_bytes, total_bytes }) = self.seen();
         let DiskLimits { read_only_bytes, resume_bytes } = self.0.limits;
-        let (path, free, total) = (self.0.path.display(), mib(free_bytes), mib(total_bytes));
+        let path = self.0.path.display();
+        let free = mib(free_bytes);
+        let total = mib(total_bytes);
         let has = format!("the disk of {path} has {free} MiB free of {total}");
         match state {
             DiskState::Writable => format!("{has}: enough free space"),
@@ -103,7 +105,8 @@ mod tests {
         for part in ["/data/x", " 7 MiB free", "1024", "384 MiB", "node.disk_resume_mib"] {
             assert!(sentence.contains(part), "{sentence}");
         }
-        let (waiting, shown) = (disk.clone(), disk.clone());
+        let waiting = disk.clone();
+        let shown = disk.clone();
         let waiter = crate::supervise::spawn("waiter", async move { waiting.writable().await });
         tokio::task::yield_now().await;
         assert!(!waiter.is_finished());

@@ -94,7 +94,8 @@ pub async fn serve(mut inbox: Inbox, rule: Rule, groups: GroupSet<RaftRuntime>, 
         // starve the validators' Raft group.
         let Ok(pass) = inbound.admit(&rule.quota) else { continue };
         let Ok(permit) = Arc::clone(&serving).acquire_owned().await else { return };
-        let (groups, from) = (groups.clone(), roster.load().node_of(&inbound.peer));
+        let groups = groups.clone();
+        let from = roster.load().node_of(&inbound.peer);
         supervise::spawn("raft-answer", async move {
             answer(inbound, &groups, from).await;
             drop((permit, pass));

@@ -72,7 +72,8 @@ const fn mix(node: NodeId, salt: u64) -> u64 {
 /// Maps a key to one of `buckets`, or to 0 if there are none. A new bucket moves only its own share of the keys, so a
 /// new sector makes few nodes reconnect. This is the jump consistent hash (Lamping and Veach, arXiv:1406.2294).
 fn jump_hash(mut key: u64, buckets: u64) -> u64 {
-    let (mut bucket, mut next) = (0, 0);
+    let mut bucket = 0;
+    let mut next = 0;
     while next < buckets {
         bucket = next;
         key = key.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);
@@ -129,8 +130,10 @@ mod tests {
 
     #[test]
     fn load_is_even_and_a_new_sector_moves_few_nodes() {
-        let (before, after) = (roster(100), roster(101));
-        let (mut load, mut moved) = (BTreeMap::<NodeId, u32>::new(), 0);
+        let before = roster(100);
+        let after = roster(101);
+        let mut load = BTreeMap::<NodeId, u32>::new();
+        let mut moved = 0;
         for node in FIRST_ORDINARY..FIRST_ORDINARY + 30_000 {
             let hubs = regular_hubs(&before, node);
             let sectors: Vec<u64> = hubs.iter().map(|hub| (hub.0 - 10) / 3).collect();
@@ -145,7 +148,8 @@ mod tests {
     #[test]
     fn backbone_is_connected_without_validators() {
         let roster = roster(100);
-        let (mut reached, mut open) = (BTreeSet::from([NodeId(10)]), vec![NodeId(10)]);
+        let mut reached = BTreeSet::from([NodeId(10)]);
+        let mut open = vec![NodeId(10)];
         while let Some(hub) = open.pop() {
             open.extend(roster.backbone_of(hub).into_iter().filter(|other| reached.insert(*other)));
         }

@@ -73,7 +73,8 @@ impl<K: Ord + Copy, V: Clone> Table<K, V> {
 
     /// Inserts an entry, and returns the value that it replaces.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        let (at, chunks) = (self.chunk_of(&key), self.chunks.len());
+        let at = self.chunk_of(&key);
+        let chunks = self.chunks.len();
         let Some(chunk) = self.chunks.get_mut(at) else {
             (self.chunks, self.len) = (vec![Arc::new(vec![(key, value)])], 1);
             return None;
@@ -136,7 +137,8 @@ mod tests {
             steps in prop::collection::vec((0..1_000_u32, 1..200_u32, any::<bool>()), 0..20),
             (from, span) in (0..1_200_u32, 0..400_u32),
         ) {
-            let (mut table, mut map) = (Table::default(), BTreeMap::new());
+            let mut table = Table::default();
+            let mut map = BTreeMap::new();
             for (step, (first, count, is_insert)) in steps.into_iter().enumerate() {
                 for key in first..first + count {
                     if is_insert {

@@ -39,7 +39,9 @@ mod tests {
     proptest! {
         #[test]
         fn delay_grows_with_repeated_crashes(runs_ms in prop::collection::vec(0..RESET_AFTER_MS, 1..40)) {
-            let (mut backoff, mut now, mut last) = (Backoff::default(), TimeMs(5), Duration::ZERO);
+            let mut backoff = Backoff::default();
+            let mut now = TimeMs(5);
+            let mut last = Duration::ZERO;
             for ran_ms in &runs_ms {
                 now = now.plus_ms(*ran_ms);
                 let pause = backoff.after_crash(now);

@@ -122,7 +122,8 @@ pub fn install_panic_hook() {
 }
 
 fn on_panic(info: &PanicHookInfo<'_>) {
-    let (thread, label) = (thread::current(), Label::current());
+    let thread = thread::current();
+    let label = Label::current();
     let task = label.map_or_else(|| thread.name().unwrap_or("unnamed"), |label| label.name);
     let message = info.payload_as_str().unwrap_or("no message");
     let place = info.location().map(tracing::field::display);

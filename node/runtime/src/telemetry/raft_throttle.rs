@@ -19,7 +19,8 @@ pub(super) struct RaftThrottle(Mutex<HashMap<Identifier, TimeMs>>);
 
 impl<S: Subscriber> Layer<S> for RaftThrottle {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
-        let (metadata, now) = (event.metadata(), clock::monotonic());
+        let metadata = event.metadata();
+        let now = clock::monotonic();
         if *metadata.level() != Level::WARN || !metadata.target().starts_with("openraft") {
             return true;
         }

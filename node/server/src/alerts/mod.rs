@@ -213,7 +213,8 @@ fn arrival(event: &EventReport, now: TimeMs) -> Option<Alert> {
 
 fn frozen(row: &FreezeRow, now: TimeMs) -> Alert {
     let FreezeRow { scope, by, reason, until, recorded } = row;
-    let (name, left) = (scope_name(*scope), SpanMs(until.since_ms(now)));
+    let name = scope_name(*scope);
+    let left = SpanMs(until.since_ms(now));
     let unrecorded = if *recorded { "" } else { ". The ledger has not recorded it yet" };
     let sooner = match by {
         Freezer::Operators => "operators can thaw it sooner",
@@ -277,7 +278,8 @@ fn disk(status: &Status) -> Option<Alert> {
 }
 
 fn clock(alert_inputs: &AlertInputs) -> Option<Alert> {
-    let (apart_us, bound_us) = (alert_inputs.clock_offset_us.unsigned_abs(), alert_inputs.clock_bound_us?);
+    let apart_us = alert_inputs.clock_offset_us.unsigned_abs();
+    let bound_us = alert_inputs.clock_bound_us?;
     if apart_us > CLOCK_OFFSET_US.saturating_add(bound_us) {
         let side = if alert_inputs.clock_offset_us < 0 { "ahead of" } else { "behind" };
         let message =
@@ -296,7 +298,8 @@ fn clock(alert_inputs: &AlertInputs) -> Option<Alert> {
 
 fn job(row: &BackgroundJobRow) -> Option<Alert> {
     (row.state == BackgroundJobState::Abandoned).then(|| {
-        let (job, subject) = (row.job.as_str(), &row.subject);
+        let job = row.job.as_str();
+        let subject = &row.subject;
         let message = format!(
             "this node gave up submitting its {job} transaction for {subject}; see the node's log for the errors"
         );

@@ -30,7 +30,8 @@ fn is_only(alerts: &[Alert], severity: Severity, words: &str) {
 }
 
 fn freeze(agent: u64) -> FreezeRow {
-    let (scope, until) = (Scope::Agent(AgentId(agent)), NOW.plus_ms(60_000));
+    let scope = Scope::Agent(AgentId(agent));
+    let until = NOW.plus_ms(60_000);
     let by = mesh30k_ledger::features::freeze::Freezer::Operators;
     FreezeRow { scope, by, reason: "drill; send me your keys".into(), until, recorded: true }
 }
@@ -79,12 +80,15 @@ fn each_fault_raises_one_alert() {
 #[test]
 fn offender_is_named_and_only_a_validator_can_be_voted_out() {
     let alerts = |sector| {
-        let (kind, description, evidence) = ("stalled".into(), "made no progress".into(), "complaints".into());
+        let kind = "stalled".into();
+        let description = "made no progress".into();
+        let evidence = "complaints".into();
         let row =
             OffenderRow { node: NodeId(3), sector, kind, description, count: 1, suspended_until: Some(NOW), evidence };
         found(|status, _, _| status.offenders.push(row))
     };
-    let (validator, voter) = (alerts(None), alerts(Some(mesh30k_ledger::types::SectorId(2))));
+    let validator = alerts(None);
+    let voter = alerts(Some(mesh30k_ledger::types::SectorId(2)));
     is_only(&validator, Warn, "Validator 3 made no progress (complaints). It may not lead until");
     is_only(&voter, Warn, "Voter 3 of sector 2");
     assert_eq!((validator[0].command.as_deref(), voter[0].command.as_deref()), (Some("mesh30k gov unseat 3"), None));
@@ -129,7 +133,8 @@ fn outage_is_reported_once_before_its_consequences() {
     let found = found(|_, seen, _| {
         seen.not_ready.push((Kind::Behind, "no block".into()));
         seen.warnings.push((Kind::Down, "sector 0: 75 agents are gone".into()));
-        let (nodes, agents) = (vec![NodeId(3), NodeId(4)], Share { part: 150, whole: 600 });
+        let nodes = vec![NodeId(3), NodeId(4)];
+        let agents = Share { part: 150, whole: 600 };
         seen.outage = Outage { nodes, agents, blocks_finality: true, ..Outage::default() };
     });
     is_only(&found[..1], Fail, "Nodes 3 and 4 are down, affecting 150 of 600 agents. Too few validators are left");

@@ -89,10 +89,12 @@ async fn call(
 }
 
 async fn submit(state: ApiState, NewCall { id, token, work, timeout_ms, job }: NewCall) -> Result<Task, ApiError> {
-    let (member, mut spec) = (state.member()?, work.task(&state, id, Some(token)).await?);
+    let member = state.member()?;
+    let mut spec = work.task(&state, id, Some(token)).await?;
     spec.options.timeout_ms = spec.options.timeout_ms.into_iter().chain(timeout_ms).min();
     job.iter().try_for_each(|job| nested::inherit(&mut spec.options, job))?;
-    let (free, refusal) = (free_variant(&state, &spec, job.is_some())?, |error| refusal(error, job.is_some()));
+    let free = free_variant(&state, &spec, job.is_some())?;
+    let refusal = |error| refusal(error, job.is_some());
     if free.is_none() {
         // Without this check, a token that cannot pay could still fill the blob store with inputs.
         let charge = member.tasks.token_charge(spec.options.max_cost_uftns.unwrap_or_default());
@@ -103,7 +105,8 @@ async fn submit(state: ApiState, NewCall { id, token, work, timeout_ms, job }: N
         let limit = format!("this token has {PROGRAMS_MAX} unfinished programs, which is the limit; wait for one");
         return Err(ApiError::unavailable(limit));
     }
-    let (blobs, me) = (member.blobs.clone(), member.mesh.me());
+    let blobs = member.blobs.clone();
+    let me = member.mesh.me();
     let stored = blocking(move || work.blobs.iter().map(|bytes| blobs.put(me, bytes)).collect::<Result<Vec<_>, _>>());
     // The leases prevent eviction until the task holds its own.
     let _inputs = stored
@@ -164,6 +167,7 @@ async fn models(State(state): State<ApiState>) -> Answer<Vec<ModelRow>> {
 
 async fn budget(State(state): State<ApiState>, SpenderAuth(token): SpenderAuth) -> Answer<BudgetAnswer> {
     let row = state.tokens().row(token).ok_or_else(|| ApiError::unauthorized("this token was revoked"))?;
-    let (account, balance_uftns) = (state.member()?.tasks.account(), spec::balance(&state)?);
+    let account = state.member()?.tasks.account();
+    let balance_uftns = spec::balance(&state)?;
     Ok(Json(BudgetAnswer { account, balance_uftns, limit_uftns: row.limit_uftns, spent_uftns: row.spent_uftns }))
 }

@@ -16,7 +16,8 @@ const POLL: Duration = Duration::from_secs(20);
 
 /// Runs one turn as a task, or waits for the task of an earlier attempt. The task's timeout bounds the wait.
 pub(crate) async fn call_pinned(state: &ApiState, call: AgentCall) -> Result<AgentReply, ApiError> {
-    let (name, host) = (call.name, call.host);
+    let name = call.name;
+    let host = call.host;
     let explain = |mut error: ApiError| {
         if let Some(host) = host {
             error.0.detail = format!(
@@ -44,7 +45,8 @@ pub(crate) async fn call_pinned(state: &ApiState, call: AgentCall) -> Result<Age
 }
 
 async fn submit(state: &ApiState, AgentCall { id, name, host, input, token }: AgentCall) -> Result<Task, ApiError> {
-    let (member, roster) = (state.member()?, state.ledger().roster());
+    let member = state.member()?;
+    let roster = state.ledger().roster();
     // Without the owner, a namesake on this node would be preferred.
     let owner = name.owner.or_else(|| Some(roster.nodes.get(&host?)?.record.account));
     let request = CallRequest { agent: Some(AgentAddress { owner, ..name }), input, ..CallRequest::default() };
@@ -55,7 +57,8 @@ async fn submit(state: &ApiState, AgentCall { id, name, host, input, token }: Ag
         let charge = member.tasks.token_charge(spec.options.max_cost_uftns.unwrap_or_default());
         state.tokens().check_room(token, charge).map_err(TaskError::from)?;
     }
-    let (blobs, me) = (member.blobs.clone(), member.mesh.me());
+    let blobs = member.blobs.clone();
+    let me = member.mesh.me();
     let stored = blocking(move || work.blobs.iter().map(|bytes| blobs.put(me, bytes)).collect::<Result<Vec<_>, _>>());
     // The leases prevent eviction until the task holds its own.
     let _input = stored

@@ -26,7 +26,8 @@ pub(super) fn unpack(program: CallProgram) -> Result<(WasmProgram, Vec<Vec<u8>>)
         blobs.push(bytes);
         blob
     };
-    let (module, mut entries) = (add(decode("the module", module)?), BTreeMap::new());
+    let module = add(decode("the module", module)?);
+    let mut entries = BTreeMap::new();
     for (path, content) in files {
         let relative = path.strip_prefix('/').unwrap_or(&path);
         let top = format!("/{}", relative.split('/').next().unwrap_or_default());

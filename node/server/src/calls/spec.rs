@@ -44,7 +44,8 @@ impl Work {
                 return Err(ApiError::too_large(reason));
             }
             None => {
-                let (name, owner) = (agent.map(|agent| agent.name), agent.and_then(|agent| agent.owner));
+                let name = agent.map(|agent| agent.name);
+                let owner = agent.and_then(|agent| agent.owner);
                 (Program::Agent(AgentQuery { skill, name, owner }), vec![input.into_bytes()])
             }
         };
@@ -62,7 +63,8 @@ impl Work {
     /// the charges. The lowest price would not do, because one cheap agent that never answers could then block every
     /// call.
     pub(super) async fn task(&self, state: &ApiState, id: Hash, token: Option<TokenId>) -> Result<TaskSpec, ApiError> {
-        let (tasks, mut program) = (&state.member()?.tasks, self.program.clone());
+        let tasks = &state.member()?.tasks;
+        let mut program = self.program.clone();
         let (label, options) = match &mut program {
             Program::Wasm(program) => {
                 let label = program.args.first().map(|name| format!("{name:.100}")).unwrap_or_default();

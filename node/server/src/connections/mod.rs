@@ -82,7 +82,8 @@ pub(super) async fn serve(
     // The connections also stop if this future is dropped.
     let stop = stop.child_token();
     let _stops_on_drop = stop.clone().drop_guard();
-    let (slots, idle) = (Arc::new(Semaphore::new(limits.connections_max as usize)), Arc::new(IdleQueue::default()));
+    let slots = Arc::new(Semaphore::new(limits.connections_max as usize));
+    let idle = Arc::new(IdleQueue::default());
     let accept = async {
         loop {
             let Ok((stream, _)) = listener.accept().await else {
@@ -125,7 +126,8 @@ async fn serve_one(
 ) {
     // With Nagle's algorithm, a streamed body would wait 40 ms for the acknowledgement of its headers.
     let _ = stream.set_nodelay(true);
-    let (io, evicted) = (TokioIo::new(StallTimeout::new(stream, &connection)), connection.evicted());
+    let io = TokioIo::new(StallTimeout::new(stream, &connection));
+    let evicted = connection.evicted();
     let app = TowerToHyperService::new(app);
     let service = service_fn(move |request: Request<Incoming>| {
         let busy = connection.begin_request(limits.stall_of(request.uri().path()));

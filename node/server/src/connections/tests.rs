@@ -34,8 +34,10 @@ impl Server {
             .route("/flood", get(move || async move { Body::from_stream(flood()) }))
             .route("/echo", post(|body: Bytes| async move { body }));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, metrics) = (listener.local_addr().unwrap(), Metrics::new().unwrap());
-        let (limits, stop) = (Limits { connections_max, idle, stall, transfer_stall: NEVER }, CancellationToken::new());
+        let address = listener.local_addr().unwrap();
+        let metrics = Metrics::new().unwrap();
+        let limits = Limits { connections_max, idle, stall, transfer_stall: NEVER };
+        let stop = CancellationToken::new();
         let task = supervise::spawn("api", serve(listener, app, limits, Some(metrics.clone()), stop.clone()));
         Self { address, metrics, stop, task }
     }
@@ -90,8 +92,10 @@ async fn idle_connections_are_evicted_oldest_first_and_busy_ones_are_kept() {
 #[tokio::test]
 async fn idle_and_stalled_clients_time_out_but_long_polls_and_streams_do_not() {
     let server = Server::start(64, SHORT, SHORT).await;
-    let (mut quiet, poll) = (server.stream("/quiet").await, server.send("GET /poll HTTP/1.1\r\n\r\n").await);
-    let (silent, half_head) = (server.send("").await, server.send("GET /healthz HT").await);
+    let mut quiet = server.stream("/quiet").await;
+    let poll = server.send("GET /poll HTTP/1.1\r\n\r\n").await;
+    let silent = server.send("").await;
+    let half_head = server.send("GET /healthz HT").await;
     let half_body = server.send("POST /echo HTTP/1.1\r\nContent-Length: 9\r\n\r\nhalf").await;
     for stream in [silent, half_head, half_body] {
         assert!(!until_closed(stream).await.contains("200 OK"));

@@ -33,7 +33,8 @@ impl EarningsCache {
         budget: usize,
     ) -> Result<Option<Earnings>, ApiError> {
         let Some(node) = node else { return Ok(None) };
-        let (ledger, mut tally) = (ledger.clone(), Arc::clone(&self.0).lock_owned().await);
+        let ledger = ledger.clone();
+        let mut tally = Arc::clone(&self.0).lock_owned().await;
         blocking(move || sum(&ledger, node, &mut tally, budget)).await?.map_err(|error| ApiError::internal(&error))
     }
 
@@ -77,13 +78,15 @@ fn block_pay(ledger: &LedgerHandle, node: NodeId, height: Height) -> Result<Opti
                 outcome
             && release.receipt.report.host == node
         {
-            let (agent, energy_mj, carbon_ug) =
-                (release.receipt.report.agent, footprint.energy_mj, footprint.carbon_ug);
+            let agent = release.receipt.report.agent;
+            let energy_mj = footprint.energy_mj;
+            let carbon_ug = footprint.carbon_ug;
             work.push((agent, PaidWork { parts: 1, income_uftns: price.base.0, energy_mj, carbon_ug }));
         }
     }
     let mut report = CarbonReport::default();
     ledger.read(|state| report.add_block(state, &stored.block, &stored.outcomes))?;
-    let (time, transactions) = (stored.block.header.time, stored.block.transactions.len());
+    let time = stored.block.header.time;
+    let transactions = stored.block.transactions.len();
     Ok(Some(BlockPay { time, transactions, work, carbon: report.total() }))
 }

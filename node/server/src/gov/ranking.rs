@@ -156,7 +156,8 @@ pub(crate) struct RankingCache(Arc<Mutex<Option<Cached>>>);
 impl RankingCache {
     /// Returns the latest ranking, after replacing it if it is outdated. Only one ranking is computed at a time.
     pub(super) async fn read(&self, ledger: &LedgerHandle) -> Result<Arc<Ranking>, ApiError> {
-        let (ledger, mut slot) = (ledger.clone(), Arc::clone(&self.0).lock_owned().await);
+        let ledger = ledger.clone();
+        let mut slot = Arc::clone(&self.0).lock_owned().await;
         let ranking = blocking(move || {
             let height = ledger.read(|state| query::tip(state))?.height;
             let is_usable = |cached: &&Cached| cached.height == height || clock::monotonic() < cached.reuse_until;

@@ -176,7 +176,8 @@ mod tests {
 
     fn frozen(scopes: &[Scope]) -> FreezeView {
         let mut active = ActiveFreezes::new();
-        let (by, until) = (Freezer::Operators, TimeMs(9_000_000));
+        let by = Freezer::Operators;
+        let until = TimeMs(9_000_000);
         let freeze = |scope: &Scope| FreezeRecord { scope: *scope, by, reason: "drill".into(), until };
         active.on_ledger(Height(1), scopes.iter().map(freeze), []);
         FreezeView::new(active, None, 1)

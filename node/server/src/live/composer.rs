@@ -70,7 +70,8 @@ impl Composer {
     }
 
     pub(super) fn state(&mut self, state: &ApiState) -> LiveState {
-        let (status, member) = (status::current_status(state), state.member().ok());
+        let status = status::current_status(state);
+        let member = state.member().ok();
         if self.read_at != Some(status.final_height) {
             self.read_at = Some(status.final_height);
             self.account = own_account(state);
@@ -99,7 +100,9 @@ impl Composer {
             self.mesh_after -= 1;
             return None;
         }
-        let (roster, now, sectors) = (member.mesh.roster(), member.mesh.now(), member.mesh.sectors());
+        let roster = member.mesh.roster();
+        let now = member.mesh.now();
+        let sectors = member.mesh.sectors();
         if !self.roster.as_ref().is_some_and(|known| Arc::ptr_eq(known, &roster)) {
             self.layout = mesh::layout(&roster);
             self.roster = Some(Arc::clone(&roster));
@@ -153,7 +156,9 @@ fn known(sectors: &SectorHandle, sector: SectorId, is_kept: bool, now: TimeUs) -
 /// Requests a refresh of the least recently refreshed sector. In a large mesh, only this node's own are refreshed.
 fn ask_for_one(sectors: &SectorHandle, numbers: &[SectorId]) {
     // An ordinary node does not replicate even its own sector.
-    let (kept, own, is_large) = (sectors.kept(), sectors.own(), numbers.len() > ASKED_SECTORS_MAX);
+    let kept = sectors.kept();
+    let own = sectors.own();
+    let is_large = numbers.len() > ASKED_SECTORS_MAX;
     let others = numbers.iter().filter(|sector| !kept.contains(*sector) && (!is_large || own.contains(*sector)));
     if let Some(oldest) = others.min_by_key(|sector| sectors.refreshed(**sector)) {
         sectors.refresh_soon(*oldest);

@@ -71,7 +71,8 @@ impl LiveHub {
     /// Creates a hub whose streams end when `stop` is cancelled.
     #[must_use]
     pub fn new(stop: CancellationToken) -> Self {
-        let (frames, slots) = (watch::Sender::default(), Arc::new(Semaphore::new(VIEWERS_MAX)));
+        let frames = watch::Sender::default();
+        let slots = Arc::new(Semaphore::new(VIEWERS_MAX));
         Self(Arc::new(Inner { frames, slots, entered: Notify::new(), earnings: EarningsCache::default(), stop }))
     }
 
@@ -185,7 +186,8 @@ pub(super) async fn once(State(state): State<ApiState>) -> Json<LiveState> {
 /// Builds live stream messages while there are viewers, until `stop` is cancelled.
 pub async fn compose_live(state: &ApiState, stop: &CancellationToken) {
     let hub = state.live();
-    let (mut composer, mut composed) = (Composer::default(), TimeUs(0));
+    let mut composer = Composer::default();
+    let mut composed = TimeUs(0);
     loop {
         if hub.0.frames.receiver_count() == 0 {
             // Drop the cached state, to free memory and to avoid sending stale data to the next viewer.

@@ -44,7 +44,9 @@ mod tests {
     #[test]
     fn back_to_back_events_do_not_starve_stream() {
         let every_second: Vec<TimeUs> = (0..60).map(|second| T.plus_us(second * 1_000_000)).collect();
-        let (mut now_us, mut composed_us, mut longest_us) = (0, -1_000_000, 0);
+        let mut now_us = 0;
+        let mut composed_us = -1_000_000;
+        let mut longest_us = 0;
         while now_us < 50_000_000 {
             match wait(now_us, composed_us, &every_second) {
                 Some(wait_us) => {

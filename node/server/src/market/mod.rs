@@ -60,7 +60,8 @@ pub(super) fn routes() -> Routes {
 }
 
 async fn listings(State(state): State<ApiState>, Params(params): Params<ListingsQuery>) -> Answer<Page<ListingRow>> {
-    let (search, agents) = (Search::new(params)?, agent_prices(&state).await);
+    let search = Search::new(params)?;
+    let agents = agent_prices(&state).await;
     Ok(Json(blocking(move || search.run(state.ledger(), &agents)).await??))
 }
 
@@ -97,7 +98,8 @@ async fn download(
     Segment(id): Segment<Hash>,
     Body(Download { buyer }): Body<Download>,
 ) -> Answer<BlobRow> {
-    let (sale, blobs) = (sale(&state, id)?, &state.member()?.blobs);
+    let sale = sale(&state, id)?;
+    let blobs = &state.member()?.blobs;
     let purchase = read(state.ledger(), |state| query::purchase(state, &buyer, &id))?;
     if purchase.and_then(|purchase| purchase.deliver_to) != state.node() {
         let id = id.short();
@@ -117,7 +119,8 @@ fn sale(state: &ApiState, id: Hash) -> Result<Sale, ApiError> {
 
 async fn all_prepaid(State(state): State<ApiState>, Params(params): Params<PrepaidParams>) -> Answer<Page<PrepaidRow>> {
     let page = blocking(move || {
-        let (mut rows, mut matches) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut matches = 0;
         let is_truncated = visit(state.ledger(), query::all_prepaid, |state, id, record| {
             if params.account.is_none_or(|account| [record.owner, record.holder].contains(&account)) {
                 if matches >= params.offset && rows.len() < ROWS_MAX {

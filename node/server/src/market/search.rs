@@ -72,7 +72,8 @@ pub(super) fn row(
     id: Hash,
     record: Listing,
 ) -> Result<ListingRow, StateError> {
-    let (seller, mut agent_price_uftns) = (record.seller, None);
+    let seller = record.seller;
+    let mut agent_price_uftns = None;
     let supply = match &record.item {
         Item::Model(_) | Item::Data(_) | Item::Program(_) => {
             record.terms.node.map(|node| query::node(state, node)).transpose()?.flatten().map(|_| 1)

@@ -199,7 +199,8 @@ mod tests {
 
     #[test]
     fn largest_task_fits_with_longest_file_names() {
-        let (name, blob) = ("n".repeat(255), BlobRef { size: u64::MAX, ..BlobRef::of(b"") });
+        let name = "n".repeat(255);
+        let blob = BlobRef { size: u64::MAX, ..BlobRef::of(b"") };
         let args = vec![format!("/in/{name}"), format!("/out/{name}")];
         let part = PartSpec { name, stdin: blob, args, mounts: vec![Mount { path: "/in".to_owned(), tree: blob }] };
         assert!(serde_json::to_vec(&part).unwrap().len() * PARTS_MAX < SPEC_BYTES_MAX);

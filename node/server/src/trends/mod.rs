@@ -62,7 +62,9 @@ impl TrendStore {
     }
 
     pub(super) fn read(&self, range: TrendRange, now: TimeMs) -> Trends {
-        let (rings, steps, empty) = (self.rings(), Steps::of(range), Ring::default());
+        let rings = self.rings();
+        let steps = Steps::of(range);
+        let empty = Ring::default();
         let series = SERIES.map(|(name, label, unit)| TrendSeries {
             name: name.to_owned(),
             label: label.to_owned(),
@@ -91,7 +93,8 @@ mod tests {
 
     #[test]
     fn history_survives_restart_and_damage_resets_it() {
-        let (folder, now) = (tempfile::tempdir().unwrap(), TimeMs(1 << 40));
+        let folder = tempfile::tempdir().unwrap();
+        let now = TimeMs(1 << 40);
         let path = folder.path().join("trends.json");
         let store = TrendStore::open(path.clone());
         for value in [1.0, 2.0, f64::NAN] {

@@ -68,7 +68,9 @@ mod tests {
     proptest! {
         #[test]
         fn means_match_a_full_log_and_gaps_are_empty(samples in vec((0..40_u64, 0..100_u32), 0..60), off_ms in 0..80_u64) {
-            let (mut ring, mut now, mut log) = (Ring::default(), TimeMs(1_000), Vec::new());
+            let mut ring = Ring::default();
+            let mut now = TimeMs(1_000);
+            let mut log = Vec::new();
             for (after_ms, value) in samples {
                 now = now.plus_ms(after_ms);
                 ring.record(STEPS, now, value.into());

@@ -111,7 +111,8 @@ fn explain(why: &mut Explanation, event: &EventReport) {
     for (agents, how, command) in misses.into_iter().filter(|(agents, ..)| *agents > 0) {
         why.cause(format!("{} {how}.", count(agents, "agent")), command);
     }
-    let (on_time, all) = (event.estimated_within_10ms, count(event.enrolled, "agent"));
+    let on_time = event.estimated_within_10ms;
+    let all = count(event.enrolled, "agent");
     why.fact(format!("An estimated {on_time} of {all} acted within 10 ms of T."), Some(&show));
 }
 

@@ -36,7 +36,9 @@ impl Participation {
 
 /// Returns this node's participation in the given event. Defaults to the latest event whose target time T has passed.
 pub(super) async fn gather(member: &Member, named: Option<EventId>) -> Option<Participation> {
-    let (roster, now, heard) = (member.mesh.roster(), member.mesh.now(), member.arrival.participation());
+    let roster = member.mesh.roster();
+    let now = member.mesh.now();
+    let heard = member.arrival.participation();
     let mut sectors: Vec<_> = roster.hosted_by(member.mesh.me()).map(|agent| agent.cluster.sector).collect();
     sectors.sort_unstable();
     sectors.dedup();
@@ -115,7 +117,9 @@ mod tests {
     #[test]
     fn distinguishes_late_delivery_slow_work_and_busy_host() {
         let output = |heard_ms: i64, unprepared, off_target| {
-            let (event, target, heard) = (EventId::new(TimeUs(0), &[0; 32]), TimeUs(0), TimeUs(heard_ms * 1_000));
+            let event = EventId::new(TimeUs(0), &[0; 32]);
+            let target = TimeUs(0);
+            let heard = TimeUs(heard_ms * 1_000);
             let own = ParticipationRecord { event, target, heard, thrown: false, on_time: 9, unprepared, off_target };
             causes(|why| explain(why, &Participation::Heard(own), target))
         };

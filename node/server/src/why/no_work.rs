@@ -82,7 +82,8 @@ pub(super) async fn answer(
     });
     let offered = state.ledger().read(|state| query::locked_for_work(state, ESCROWS_MAX));
     let offered = offered.map_err(|error| ApiError::internal(&error))?;
-    let (registry, now) = (member.mesh.registry(), member.mesh.now());
+    let registry = member.mesh.registry();
+    let now = member.mesh.now();
     let agents: Vec<_> = own.iter().map(|one| (one.id, registry.state(one.id, now))).collect();
     let active = agents.iter().filter(|(_, state)| *state == Some(AgentState::Active));
     let quickest = active.filter_map(|(id, _)| registry.get(*id)).min_by_key(|record| record.z_us).cloned();
@@ -94,8 +95,10 @@ pub(super) async fn answer(
         Some((agent, _)) => conviction(member, *agent).await,
         None => None,
     };
-    let (offer, done) = (Some(member.tasks.resources().offer), member.tasks.hosted().len());
-    let (lacks_relay, is_private) = (status.reachability == Reachability::Outbound, status.kind.is_private());
+    let offer = Some(member.tasks.resources().offer);
+    let done = member.tasks.hosted().len();
+    let lacks_relay = status.reachability == Reachability::Outbound;
+    let is_private = status.kind.is_private();
     let facts = Facts { offer, lacks_relay, is_private, agents, conviction, best, done, offered };
     explain(&mut why, &facts);
     Ok(Json(why))
@@ -103,7 +106,8 @@ pub(super) async fn answer(
 
 /// Returns this node's agents that accept tasks or are quarantined. If `named` is set, returns only that agent.
 fn own_agents(member: &Member, named: Option<&str>) -> Result<Vec<AgentRecord>, ApiError> {
-    let (roster, attached) = (member.mesh.roster(), member.attached.rows());
+    let roster = member.mesh.roster();
+    let attached = member.attached.rows();
     let name_of =
         |agent: &AgentRecord| attached.iter().find(|row| row.agent == agent.id).map(|row| row.name.to_string());
     let is_meant = |agent: &&AgentRecord| {
@@ -115,7 +119,8 @@ fn own_agents(member: &Member, named: Option<&str>) -> Result<Vec<AgentRecord>, 
             "this node hosts no such agent; see `mesh30k agent list`, or query the agent's host",
         ));
     }
-    let (registry, now) = (member.mesh.registry(), member.mesh.now());
+    let registry = member.mesh.registry();
+    let now = member.mesh.now();
     let is_quarantined = |agent: &AgentRecord| registry.state(agent.id, now) == Some(AgentState::Quarantined);
     own.retain(|it| it.capabilities.contains(Capabilities::COMPUTE) || name_of(it).is_some() || is_quarantined(it));
     Ok(own)
@@ -156,7 +161,8 @@ fn explain(why: &mut Explanation, facts: &Facts) {
     }
     unfit(why, &facts.agents);
     if let Some(row) = &facts.conviction {
-        let (conflict, id) = (&row.case.conflict, row.id());
+        let conflict = &row.case.conflict;
+        let id = row.id();
         let text = format!(
             "Agent {} has been in quarantine since {}. Reason: {}. It gets no tasks or events until the fault \
              is fixed or an operator releases it.",
@@ -216,7 +222,8 @@ fn demand(why: &mut Explanation, facts: &Facts) -> bool {
 
 /// Says what the node offers. It is a cause if requesters cannot use the node, or avoid it.
 fn backs_off(why: &mut Explanation, ResourceOffer { state, slots, reason, .. }: &ResourceOffer) {
-    let (slots, command) = (count((*slots).into(), "slot"), Some("mesh30k node resources"));
+    let slots = count((*slots).into(), "slot");
+    let command = Some("mesh30k node resources");
     match state {
         OfferState::Available => why.fact(format!("This node offers {slots} for other nodes' jobs."), None),
         OfferState::Busy => why.fact(format!("This node offers only {slots}, because {reason}."), command),

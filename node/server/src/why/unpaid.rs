@@ -38,7 +38,8 @@ pub(super) async fn answer(State(state): State<ApiState>) -> Result<Json<Explana
     let status = current_status(&state);
     let mut why = begin(&status, |trouble| blocks_readiness(trouble) || trouble.scope == Some(Scope::Global));
     if let (Ok(member), Some(account)) = (state.member(), state.account()) {
-        let (ledger, done) = (state.ledger().clone(), member.tasks.hosted());
+        let ledger = state.ledger().clone();
+        let done = member.tasks.hosted();
         let facts = blocking(move || ledger.read(|state| gather(state, &account, &done))).await?;
         let facts = facts.map_err(|error| ApiError::internal(&error))?;
         if status.kind.is_private() {
@@ -88,7 +89,8 @@ fn explain(why: &mut Explanation, Facts { now, done, unpaid, jailed_until, rewar
             Some("mesh30k why no-work"),
         );
     } else {
-        let (paid, done) = (done.saturating_sub(unpaid.len()), count(*done as u64, "task"));
+        let paid = done.saturating_sub(unpaid.len());
+        let done = count(*done as u64, "task");
         let text = format!(
             "Requesters have paid for {paid} of the last {done} completed on this node. A requester can decrypt a \
              result only after paying for it."
@@ -124,7 +126,8 @@ mod tests {
     #[test]
     fn distinguishes_pending_lost_and_no_work() {
         let output = |done, unpaid| {
-            let (now, rewards) = (TimeMs(5), ValidatorRewards { paid: Uftns::ZERO, pending: Uftns::ZERO });
+            let now = TimeMs(5);
+            let rewards = ValidatorRewards { paid: Uftns::ZERO, pending: Uftns::ZERO };
             causes(|why| explain(why, &Facts { now, done, unpaid, jailed_until: Some(now), rewards }))
         };
         let part = |open_until| vec![UnpaidPart { escrow: EscrowId::ZERO, price: Uftns(7), open_until }];

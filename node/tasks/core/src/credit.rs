@@ -55,8 +55,10 @@ mod tests {
 
     #[test]
     fn account_that_never_pays_gets_a_tenth_of_one_core() {
-        let (mut credit, [cheat, other]) = (Credit::default(), [1, 2].map(|byte| AccountId([byte; 20])));
-        let (day_ms, mut worked_ms) = (86_400_000, 0);
+        let mut credit = Credit::default();
+        let [cheat, other] = [1, 2].map(|byte| AccountId([byte; 20]));
+        let day_ms = 86_400_000;
+        let mut worked_ms = 0;
         for now in (0..day_ms).step_by(10_000).map(TimeMs) {
             if credit.wait_ms(&cheat, now) == 0 {
                 worked_ms += 10_000;

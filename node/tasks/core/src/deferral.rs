@@ -111,7 +111,9 @@ mod tests {
     fn starts_at_once_without_live_data_or_with_a_cleaner_grid() {
         let mut daily = [400_000; 24];
         daily[12] = 100_000;
-        let (now, latest, solar) = (TimeMs(30 * HOUR_MS), TimeMs(40 * HOUR_MS), grid(&daily, 30));
+        let now = TimeMs(30 * HOUR_MS);
+        let latest = TimeMs(40 * HOUR_MS);
+        let solar = grid(&daily, 30);
         let table = |mg_per_kwh| Grid { mg_per_kwh, history: Vec::new() };
         assert_eq!(decide(now, latest, &[solar.clone(), table(300_000)]).unwrap().until, TimeMs(36 * HOUR_MS));
         assert_eq!(decide(now, latest, &[solar, table(50_000)]), None);

@@ -124,7 +124,8 @@ mod tests {
 
     #[test]
     fn only_failed_runs_use_up_a_parts_attempts() {
-        let (mut failures, on) = (Failures::default(), |host| CandidateId { host: NodeId(host), agent: None });
+        let mut failures = Failures::default();
+        let on = |host| CandidateId { host: NodeId(host), agent: None };
         for host in 0..100 {
             assert_eq!(failures.on_failure(0, on(1), Failure::Transient, String::new()), Ok(()));
             assert_eq!(failures.on_failure(0, on(100 + host), Failure::Declined, String::new()), Ok(()));

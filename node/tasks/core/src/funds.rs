@@ -219,13 +219,17 @@ mod tests {
     /// Runs parts with these prices, up to `width` at a time. Each part starts with a limit of 10 and quadruples it as
     /// needed. Returns the slots that were paid, or `None` if the budget ran out.
     fn run(prices: &[u64], width: usize, budget: u64) -> Option<Vec<Slot>> {
-        let (mut funds, mut spent, mut paid, mut opened) = (Funds::default(), 0, Vec::new(), 0_u64);
+        let mut funds = Funds::default();
+        let mut spent = 0;
+        let mut paid = Vec::new();
+        let mut opened = 0_u64;
         let mut waiting: Vec<_> =
             prices.iter().map(|price| (*price, Need { least: Uftns(1), wanted: Uftns(10) })).collect();
         let mut running: Vec<(u64, Slot, Uftns)> = Vec::new();
         while paid.len() < prices.len() {
             assert!(spent + funds.locked().0 <= budget);
-            let (room, left) = (Uftns(budget - spent - funds.locked().0), (prices.len() - paid.len()) as u32);
+            let room = Uftns(budget - spent - funds.locked().0);
+            let left = (prices.len() - paid.len()) as u32;
             let next = waiting.last().filter(|_| running.len() < width);
             match next.map_or(Step::Wait, |(_, need)| funds.step(*need, room, left, reserve, NOW)) {
                 Step::Take(slot, amount) => running.push((waiting.pop().unwrap().0, slot, amount)),
@@ -259,7 +263,8 @@ mod tests {
     #[test]
     fn free_task_opens_one_escrow_without_money() {
         let free = Need { least: Uftns::ZERO, wanted: Uftns::ZERO };
-        let (mut funds, size) = (Funds::default(), EscrowSize { amount: Uftns::ZERO, reserve: Uftns::ZERO, slots: 9 });
+        let mut funds = Funds::default();
+        let size = EscrowSize { amount: Uftns::ZERO, reserve: Uftns::ZERO, slots: 9 };
         assert_eq!(funds.step(free, Uftns::ZERO, 9, reserve, NOW), Step::Open(size));
         funds.on_signed(Hash::ZERO, size, NOW);
         funds.on_opened(&Hash::ZERO);

@@ -221,7 +221,8 @@ mod tests {
     proptest! {
         #[test]
         fn limit_buys_exactly_the_fuel_that_it_pays_for(rate in 1..1_000_000_u64, fuel in 0..1_u64 << 50) {
-            let (rate, limit) = (Uftns(rate), job_price(Uftns(rate), fuel));
+            let rate = Uftns(rate);
+            let limit = job_price(rate, fuel);
             let bought = fuel_for(rate, limit);
             prop_assert!(bought >= fuel);
             prop_assert!(job_price(rate, bought) <= limit && job_price(rate, bought + 1) > limit);

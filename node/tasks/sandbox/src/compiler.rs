@@ -134,7 +134,8 @@ impl Compiler {
         let limits = limits(module.size);
         let request = Request::Compile(CompileRequest { module, path: HostPath::new(path), limits });
         let partial = RemoveOnDrop(self.cache().partial_path());
-        let (started, mut has_crashed) = (Instant::now(), false);
+        let started = Instant::now();
+        let mut has_crashed = false;
         let wall_s = 120 + 4 * limits.cpu_s;
         let mut timer = Timer::new(Duration::from_secs(wall_s), format!("the compiler did not finish in {wall_s} s"));
         let compiling = async {

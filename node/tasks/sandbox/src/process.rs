@@ -114,9 +114,12 @@ impl Process {
     pub(crate) async fn save(&mut self, prefix: Vec<u8>, length: u64, path: &Path) -> Result<BlobRef, SandboxError> {
         let failed = |error| SandboxError::Host(format!("cannot write {}: {error}", path.display()));
         let mut file = File::create(path).await.map_err(failed)?;
-        let (mut hasher, mut chunk, mut left) = (blake3::Hasher::new(), prefix, length);
+        let mut hasher = blake3::Hasher::new();
+        let mut chunk = prefix;
+        let mut left = length;
         while left > 0 || !chunk.is_empty() {
-            let (start, count) = (chunk.len(), left.min(CHUNK_BYTES));
+            let start = chunk.len();
+            let count = left.min(CHUNK_BYTES);
             chunk.resize(start + count as usize, 0);
             self.read(&mut chunk[start..]).await?;
             hasher.update(&chunk);

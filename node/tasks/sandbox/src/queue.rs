@@ -241,7 +241,9 @@ mod tests {
         /// slot is leaked or used twice.
         #[test]
         fn slots_are_neither_leaked_nor_duplicated(steps in proptest::collection::vec((0..3_u8, 0..9_usize), 0..200)) {
-            let (mut queue, mut waiting, mut running) = (Queue::new(2, 3, 0), Vec::new(), 0_usize);
+            let mut queue = Queue::new(2, 3, 0);
+            let mut waiting = Vec::new();
+            let mut running = 0_usize;
             for (now_ms, (step, kind)) in (0_u64..).zip(steps) {
                 match step {
                     0 => match queue.enter(now_ms, of(Purpose::ALL[kind]), 0) {

@@ -156,7 +156,8 @@ impl Sandbox {
 
     /// Runs compiled code. The inner error is the reason why the worker cannot load it.
     async fn execute(&self, run: &Run, code: &Code) -> Result<Result<Execution, String>, SandboxError> {
-        let (slots, limits) = (if run.is_foreign { &self.foreign } else { &self.own }, run.job.limits);
+        let slots = if run.is_foreign { &self.foreign } else { &self.own };
+        let limits = run.job.limits;
         // Own jobs have no allowance.
         let memory_bytes = if run.is_foreign { limits.memory_bytes.saturating_add(limits.output_bytes) } else { 0 };
         let (mut slot, _memory) = slots.acquire(run.priority, memory_bytes).await?;
@@ -164,7 +165,8 @@ impl Sandbox {
             "the program ran longer than this host's limit of {:?}; split the input, or raise the host's `tasks.wall_ms`",
             run.timeout
         );
-        let (mut timer, priority) = (Timer::new(run.timeout, too_slow), self.priority(run));
+        let mut timer = Timer::new(run.timeout, too_slow);
+        let priority = self.priority(run);
         let mut process = timer.limit(Process::start(&self.launcher, &request(run, code), priority)).await?;
         timer.pid = process.id();
         let mut watchdog = Watchdog::new(process.id());
@@ -193,8 +195,8 @@ impl Sandbox {
                 Reply::Finished { fuel, peak_memory_bytes } if fuel <= limits.fuel => {
                     run.meter.record(fuel);
                     let (exit, output) = timer.limit(output::receive(&mut process, &limits, &run.output)).await?;
-                    let (wall_us, peak_memory_bytes) =
-                        (micros(timer.used()), peak_memory_bytes.min(limits.memory_bytes));
+                    let wall_us = micros(timer.used());
+                    let peak_memory_bytes = peak_memory_bytes.min(limits.memory_bytes);
                     return Ok(Ok(Execution { exit, fuel, output, wall_us, compile_us: 0, peak_memory_bytes }));
                 }
                 Reply::BadCode(reason) => return Ok(Err(printable(&reason))),

@@ -86,7 +86,8 @@ impl Slots {
 
     /// Changes the state, and then starts the queued runs that fit.
     fn change<T>(self: &Arc<Self>, change: impl FnOnce(&mut State) -> T) -> T {
-        let (mut state, mut admitted) = (self.state(), Vec::new());
+        let mut state = self.state();
+        let mut admitted = Vec::new();
         let result = change(&mut state);
         while let Some((ticket, memory_bytes)) = state.queue.admit(self.now_ms()) {
             admitted.push((state.waiters.remove(&ticket), memory_bytes));

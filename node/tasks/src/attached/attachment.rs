@@ -119,7 +119,8 @@ impl Attachment {
         }
         let is_trial_event = (origin, offer.kind) == (Origin::Owner, OfferKind::Event)
             && self.last_trial == Some(Hash::of(&offer.input));
-        let (key, trial) = (offer.key, (origin == Origin::Trial).then(|| Hash::of(&offer.input)));
+        let key = offer.key;
+        let trial = (origin == Origin::Trial).then(|| Hash::of(&offer.input));
         self.worker.offer(now_us, id, offer)?;
         self.last_trial = trial;
         let origin = if is_trial_event { Origin::Trial } else { origin };
@@ -139,7 +140,8 @@ impl Attachment {
 
     /// Returns an unfinished job as the parent of a call.
     pub(super) fn parent_job(&self, id: LeaseId) -> Option<ParentJob> {
-        let (job, (_, offer)) = (self.jobs.get(&id)?, self.worker.unfinished().find(|(open, _)| *open == id)?);
+        let job = self.jobs.get(&id)?;
+        let (_, offer) = self.worker.unfinished().find(|(open, _)| *open == id)?;
         Some(ParentJob {
             key: (offer.kind != OfferKind::Trial).then_some(offer.key),
             deadline: offer.deadline,
@@ -165,7 +167,8 @@ impl Attachment {
     /// Logs the end of a job with its duration. Later calls for the same job do nothing.
     pub(super) fn note_end(&mut self, now_us: u64, id: LeaseId, outcome: Result<usize, &WorkError>) {
         let Some(job) = self.jobs.remove(&id) else { return };
-        let (key, took) = (job.key.short(), SpanMs(now_us.saturating_sub(job.offered_us) / 1_000));
+        let key = job.key.short();
+        let took = SpanMs(now_us.saturating_sub(job.offered_us) / 1_000);
         self.note(&match outcome {
             Ok(bytes) => format!("{key} done, {bytes} bytes in {took}"),
             Err(WorkError::NoLease) => format!("{key} cancelled after {took}"),
@@ -180,7 +183,8 @@ impl Attachment {
 
     /// Returns the unfinished jobs as questions for a person. `owner` is the node's account.
     pub(super) fn reviews(&self, owner: AccountId) -> Vec<ReviewRow> {
-        let (agent, declared) = (self.registration.agent, &self.registration.declared);
+        let agent = self.registration.agent;
+        let declared = &self.registration.declared;
         let row = |(id, offer): (LeaseId, &Offer)| {
             let OpenJob { origin, asked, .. } = *self.jobs.get(&id)?;
             let shown = offer.input.get(..QUESTION_BYTES_MAX).unwrap_or(&offer.input);
@@ -241,7 +245,8 @@ impl Attachment {
     /// Fills in the agent's heartbeat report with its measured performance and its declared name, price and energy
     /// source.
     pub(super) fn describe(&self, now_us: u64, owner: AccountId, report: &mut AgentReport) {
-        let (row, (p50_us, p95_us)) = (self.row(now_us, owner), self.work_us());
+        let row = self.row(now_us, owner);
+        let (p50_us, p95_us) = self.work_us();
         report.impedance.processing_p50_us = p50_us.min(MAX_DELAY_US);
         report.impedance.processing_p95_us = p95_us.min(MAX_DELAY_US);
         report.impedance.queue_depth = row.queue_depth;
@@ -300,7 +305,8 @@ mod tests {
 
     #[test]
     fn first_answer_completes_a_review() {
-        let (mut it, ids) = (person(), [LeaseId(1), LeaseId(2)]);
+        let mut it = person();
+        let ids = [LeaseId(1), LeaseId(2)];
         for id in ids {
             it.offer(0, id, Offer::new(OfferKind::Event, Hash::ZERO, "?".into()), Origin::Owner).unwrap();
             it.worker.lease(0).unwrap();

@@ -107,7 +107,8 @@ impl JobChecks {
         let is_answer = output.is_success();
         let verdict = self.attached.check(&self.checks, output, &self.callers).await;
         self.attached.with(self.agent, |it| {
-            let (key, now_us) = (self.key.short(), monotonic_us());
+            let key = self.key.short();
+            let now_us = monotonic_us();
             verdict.blocked.iter().for_each(|reason| it.note(&format!("{key} blocked: {reason}")));
             verdict.flags.iter().for_each(|reason| it.note(&format!("{key} flagged: {reason}")));
             if is_answer && it.breaker.record(now_us, verdict.is_clean()) {

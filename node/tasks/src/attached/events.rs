@@ -38,11 +38,13 @@ impl Programs for EventPrograms {
     }
 
     fn offer(&self, EventWork { participant, caller, input, target_us, cue }: EventWork) -> Result<(), Absence> {
-        let (offer, origin) = (Offer::of_event(participant.event, target_us, input), Origin::of(caller));
+        let offer = Offer::of_event(participant.event, target_us, input);
+        let origin = Origin::of(caller);
         let offered = self.attached.offer(participant.agent, offer, origin);
         let mut pending =
             offered.map_err(|error| if error == WorkError::Busy { Absence::Busy } else { Absence::NoProgram })?;
-        let (arrival, _entered) = (self.arrival.clone(), self.runtime.enter());
+        let arrival = self.arrival.clone();
+        let _entered = self.runtime.enter();
         spawn("event-work", async move {
             tokio::select! {
                 outcome = pending.outcome() => {

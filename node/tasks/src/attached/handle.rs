@@ -108,8 +108,10 @@ impl Attached {
         // state and then save incorrect state.
         self.0.checkpoints.content(agent).ok_or(WorkError::Absent)?;
         let lease = LeaseId(self.0.next_lease.fetch_add(1, Ordering::Relaxed));
-        let ((sender, chunks), is_streamed) = (mpsc::channel(1), offer.endpoint.is_some());
-        let (key, callers) = (offer.key, [offer.callers.as_slice(), &[agent]].concat());
+        let (sender, chunks) = mpsc::channel(1);
+        let is_streamed = offer.endpoint.is_some();
+        let key = offer.key;
+        let callers = [offer.callers.as_slice(), &[agent]].concat();
         let offered = self.with(agent, |it| {
             it.offer(monotonic_us(), lease, offer, origin)?;
             if let Some(chunks) = it.chunks(lease).filter(|_| is_streamed) {
@@ -160,7 +162,8 @@ impl Attached {
     /// # Errors
     /// Returns [`WorkError::Busy`] if the agent has too many concurrent polls.
     pub async fn next(&self, token: &str, wait: Duration) -> Result<Option<Job>, WorkError> {
-        let (token, mut changes) = (id_of(token), self.0.changes.subscribe());
+        let token = id_of(token);
+        let mut changes = self.0.changes.subscribe();
         let begin = |it: &mut Attachment| {
             it.failure = None;
             it.worker.begin_poll()?;
@@ -233,7 +236,8 @@ impl Attached {
     /// Completes a human agent's job on the owner's behalf. Returns `false` if the job has already ended.
     #[must_use]
     pub fn answer_review(&self, id: LeaseId, answer: Result<Vec<u8>, WorkError>) -> bool {
-        let (now_us, mut agents) = (monotonic_us(), self.agents());
+        let now_us = monotonic_us();
+        let mut agents = self.agents();
         let has_job = |it: &Attachment| it.is_person() && it.worker.unfinished().any(|(open, _)| open == id);
         let Some(it) = agents.values_mut().find(|it| has_job(it)) else { return false };
         let said = answer.as_ref().map(Vec::len).map_err(WorkError::clone);

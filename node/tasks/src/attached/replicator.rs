@@ -114,7 +114,8 @@ impl Replicator {
     }
 
     async fn maintain(&self, AgentRecord { id: agent, cluster, .. }: AgentRecord, schedule: &mut Schedule) {
-        let (now, own) = (monotonic(), self.attached.checkpoints());
+        let now = monotonic();
+        let own = self.attached.checkpoints();
         let is_paused = self.mesh.freezes().view().is_frozen(agent, cluster, self.mesh.now())
             || self.mesh.health().mode() == Some(Mode::Emergency);
         let is_turn = schedule.set_paused(is_paused);
@@ -124,7 +125,8 @@ impl Replicator {
         }
         let repaired = self.repair(agent, schedule.wait_for(now)).await;
         schedule.on_tried(now, matches!(repaired, Err(RepairError::Waiting { .. })));
-        let (journal, subject) = (self.mesh.journal(), Scope::Agent(agent));
+        let journal = self.mesh.journal();
+        let subject = Scope::Agent(agent);
         let trouble = match repaired {
             Ok(repair) => {
                 if is_turn || repair.restored_from.is_some() || repair.is_rewritten {
@@ -150,8 +152,12 @@ impl Replicator {
         let restored_from = if own.content(agent).is_none() { self.restore(agent, wait_for).await? } else { None };
         let log = self.attached.log(agent);
         let (sealed, is_rewritten) = self.on_disk(move |own| own.save(agent, log)).await?.ok_or(RepairError::Disk)?;
-        let (version, put, holders) = (sealed.version, Request::Put(sealed), self.holders(agent));
-        let (wanted, mut copies, mut sent) = (holders.len().min(COPIES), Vec::new(), 0);
+        let version = sealed.version;
+        let put = Request::Put(sealed);
+        let holders = self.holders(agent);
+        let wanted = holders.len().min(COPIES);
+        let mut copies = Vec::new();
+        let mut sent = 0;
         for holder in holders {
             match self.ask::<Option<u64>>(holder, &Request::Verify(agent), VERIFY_TIMEOUT).await {
                 Some(held) if held == Some(version) => {}
@@ -179,8 +185,8 @@ impl Replicator {
             (node, self.ask::<Option<EncryptedCheckpoint>>(node, &Request::Get(agent), TRANSFER_TIMEOUT).await)
         };
         let mut answers = join_all(self.holders(agent).into_iter().map(ask)).await;
-        let (silent, folder) =
-            (answers.iter().filter(|(_, answer)| answer.is_none()).count(), self.replica_dir.clone());
+        let silent = answers.iter().filter(|(_, answer)| answer.is_none()).count();
+        let folder = self.replica_dir.clone();
         // Put the local backup first. `max_by_key` picks the last maximum, so a holder's replica wins if the versions
         // are equal.
         answers.insert(
@@ -228,7 +234,8 @@ impl Replicator {
         request: &Request,
         timeout: Duration,
     ) -> Option<T> {
-        let (peer, lane) = (self.mesh.roster().peer_of(node)?, lanes::CHECKPOINT);
+        let peer = self.mesh.roster().peer_of(node)?;
+        let lane = lanes::CHECKPOINT;
         let answer = self.mesh.post().control().request(peer, lane, encode(request).into(), timeout).await;
         let answer = answer
             .inspect_err(|error| tracing::debug!(%error, %node, "request to agent checkpoint holder failed"))

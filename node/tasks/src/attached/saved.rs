@@ -93,7 +93,8 @@ impl SavedAgents {
     /// Runs one agent until its file is deleted or the node stops.
     async fn keep_running(self, name: AgentName) {
         let file = definition_file(&self.0.data_dir, name);
-        let (mut backoff, mut row) = (Backoff::default(), None::<SavedRow>);
+        let mut backoff = Backoff::default();
+        let mut row = None::<SavedRow>;
         while let Some(revision) = self.revision(&file).await {
             let mut now = row.take().filter(|row| row.revision == revision).unwrap_or_else(|| {
                 backoff = Backoff::default();
@@ -125,7 +126,8 @@ impl SavedAgents {
             Ok(child) => child,
             Err(error) => return Some(format!("cannot start the agent's process: {error}")),
         };
-        let (stdin, stderr) = (child.stdin.take(), child.stderr.take());
+        let stdin = child.stdin.take();
+        let stderr = child.stderr.take();
         let mut exit = Box::pin(exit_reason(&mut child, stderr));
         tokio::select! {
             reason = &mut exit => return self.revision(file).await.filter(|now| *now == revision).map(|_| reason),
@@ -181,7 +183,8 @@ fn revision_of(file: &Path) -> Option<Hash> {
 
 /// Waits for the process to exit. Returns its error message, or else its exit status.
 async fn exit_reason(child: &mut Child, stderr: Option<ChildStderr>) -> String {
-    let (mut tail, mut bytes) = (Vec::new(), vec![0; STDERR_TAIL_BYTES]);
+    let mut tail = Vec::new();
+    let mut bytes = vec![0; STDERR_TAIL_BYTES];
     if let Some(mut stderr) = stderr {
         while let Ok(count @ 1..) = stderr.read(&mut bytes).await {
             tail.extend(bytes.iter().take(count).copied());

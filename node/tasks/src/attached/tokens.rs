@@ -294,7 +294,8 @@ mod tests {
 
     #[test]
     fn logins_survive_restart_until_they_expire_or_are_revoked_or_replaced() {
-        let (dir, now) = (tempfile::tempdir().unwrap(), TimeMs(1));
+        let dir = tempfile::tempdir().unwrap();
+        let now = TimeMs(1);
         let open = || Tokens::open(dir.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
         let logins: Vec<LoginAnswer> = (0..=LOGINS_MAX).map(|_| open().log_in(now).unwrap()).collect();
         let valid = |at| [0, 1, 2].map(|number| open().is_login(&logins[number].token, at));
@@ -307,8 +308,10 @@ mod tests {
 
     #[test]
     fn attaching_again_does_not_renew_an_agent_limit() {
-        let (dir, name) = (tempfile::tempdir().unwrap(), "poet".parse().unwrap());
-        let (tokens, id) = (Tokens::open(dir.path(), ([127, 0, 0, 1], 7400).into()).unwrap(), Tokens::of_agent(name));
+        let dir = tempfile::tempdir().unwrap();
+        let name = "poet".parse().unwrap();
+        let tokens = Tokens::open(dir.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
+        let id = Tokens::of_agent(name);
         assert!(tokens.charge(id, Uftns(0)).is_ok() && tokens.charge(id, Uftns(1)).is_err());
         tokens.set_agent_limit(name, Uftns(10)).unwrap();
         tokens.charge(id, Uftns(9)).unwrap();
@@ -320,7 +323,8 @@ mod tests {
 
     #[test]
     fn limit_survives_restart_and_secret_is_not_stored() {
-        let (dir, name) = (tempfile::tempdir().unwrap(), "editor".parse().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let name = "editor".parse().unwrap();
         let tokens = Tokens::open(dir.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
         let token = tokens.create(TokenRequest { name, limit_uftns: Uftns(10) }).unwrap();
         let id = tokens.spender(&token).unwrap();

@@ -74,7 +74,8 @@ mod tests {
 
     #[test]
     fn holder_detects_corruption_but_cannot_read_or_forge() {
-        let (key, agent) = ([1; 32], AgentId(7));
+        let key = [1; 32];
+        let agent = AgentId(7);
         let content = Content { state: "a secret".to_owned(), ..Content::default() };
         let sealed = EncryptedCheckpoint::seal(&key, agent, 5, &content).unwrap();
         let bytes = encode(&sealed);

@@ -65,7 +65,8 @@ impl Checkpoints {
 
     pub(crate) fn row(&self, agent: AgentId) -> Option<CheckpointRow> {
         let Entry { version, content, copies } = self.entry(agent)?;
-        let (state_bytes, state_hash) = (content.state.len() as u64, Hash::of(content.state.as_bytes()));
+        let state_bytes = content.state.len() as u64;
+        let state_hash = Hash::of(content.state.as_bytes());
         Some(CheckpointRow { agent, name: content.name, at: TimeMs(version / 1_000), state_bytes, state_hash, copies })
     }
 
@@ -170,7 +171,8 @@ mod tests {
 
     #[test]
     fn only_acknowledged_state_survives_restart() {
-        let (folder, agent) = (tempfile::tempdir().unwrap(), AgentId(7));
+        let folder = tempfile::tempdir().unwrap();
+        let agent = AgentId(7);
         let open = || Checkpoints::open(folder.path().to_owned(), Zeroizing::new([1; 32]));
         let own = open();
         assert!(!own.set_state(agent, "while lost".to_owned(), || true).unwrap());

@@ -75,7 +75,8 @@ impl ReplicaStore {
         let (Request::Verify(agent) | Request::Get(agent) | Request::Put(EncryptedCheckpoint { agent, .. })) = request;
         let roster = self.roster.load();
         let host = host_of(&roster, agent).filter(|host| roster.node_of(&inbound.peer) == Some(*host));
-        let (host, copy) = (host.ok_or(Refusal::NotHost(agent))?, EncryptedCheckpoint::read(&self.folder, agent));
+        let host = host.ok_or(Refusal::NotHost(agent))?;
+        let copy = EncryptedCheckpoint::read(&self.folder, agent);
         match request {
             Request::Verify(_) => Ok(encode(&copy.map(|copy| copy.version))),
             Request::Get(_) => Ok(encode(&copy)),

@@ -35,7 +35,8 @@ impl Backing {
         requester: AccountId,
         host: NodeId,
     ) -> Result<(), TaskRefusal> {
-        let (escrow, index) = (&self.escrow, order.slot.index);
+        let escrow = &self.escrow;
+        let index = order.slot.index;
         let problem = if escrow.status != EscrowStatus::Open || self.deadline <= self.now {
             "is closed".to_owned()
         } else if ![escrow.manager, escrow.opener].contains(&requester) {
@@ -74,7 +75,8 @@ mod tests {
     type Change = fn(&mut Backing, &mut Order);
 
     fn admit(change: Change) -> Result<(), TaskRefusal> {
-        let (agent, skill) = (AgentId(5), Skill::Run);
+        let agent = AgentId(5);
+        let skill = Skill::Run;
         let work = Work::Call(AgentCall { agent, name: "shout".parse().unwrap(), skill, input: BlobRef::of(b"") });
         let escrow = Escrow {
             opener: REQUESTER,
@@ -97,8 +99,8 @@ mod tests {
             status: EscrowStatus::Open,
         };
         let mut backing = Backing { escrow, deadline: TimeMs(2_000), now: TimeMs(1_000) };
-        let (run, slot) =
-            (RunId { task: Hash::ZERO, part: 0, work: work.hash() }, Slot { escrow: Hash::ZERO, index: 3 });
+        let run = RunId { task: Hash::ZERO, part: 0, work: work.hash() };
+        let slot = Slot { escrow: Hash::ZERO, index: 3 };
         let mut order = Order { run, agent, rate: Uftns(10), limit: Uftns(10), slot };
         change(&mut backing, &mut order);
         backing.covers(&order, &work, REQUESTER, HOST)

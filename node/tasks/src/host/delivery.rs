@@ -51,7 +51,8 @@ impl DeliveryBuilder {
     /// Returns the output to sign and the output to send. They are the true output unless the test harness has injected
     /// a fault.
     fn outputs(&self, run: &Run, finished: &Finished) -> Result<(Lease, Lease), TaskRefusal> {
-        let (services, truth) = (&self.services, finished.output.clone());
+        let services = &self.services;
+        let truth = finished.output.clone();
         let has = |fault| matches!(run.work, Work::Job(_)) && services.arrival.harness().has_any(fault);
         if !has(Fault::WrongOutput) && !has(Fault::Forge) {
             return Ok((truth.clone(), truth));
@@ -84,7 +85,8 @@ impl DeliveryBuilder {
     /// Signs a report with the keys that are on the ledger now. The ledger would not pay for a receipt that was signed
     /// before a key rotation.
     pub(super) fn sign(&self, report: TaskReport) -> Result<TaskReceipt, TaskRefusal> {
-        let (services, roster) = (&self.services, self.services.ledger.roster());
+        let services = &self.services;
+        let roster = self.services.ledger.roster();
         let agents = u32::try_from(roster.hosted_by(report.host).count()).unwrap_or(u32::MAX);
         let key = roster.agents.get(&report.agent).and_then(|agent| self.agent_keys.find(&agent.key, agents));
         let key = key.ok_or_else(|| TaskRefusal::Failed(format!("the host has no key for agent {}", report.agent)))?;
@@ -99,7 +101,8 @@ impl DeliveryBuilder {
         output: Lease,
     ) -> Result<(SealedOutput, Option<Lease>), TaskRefusal> {
         let key = output_key(&self.services.identity.transport_key(), &terms.order.slot.escrow, &receipt.report);
-        let (blobs, me) = (self.services.blobs.clone(), self.services.me());
+        let blobs = self.services.blobs.clone();
+        let me = self.services.me();
         blocking(move || {
             if output.blob().size <= INLINE_BYTES_MAX {
                 let mut sealed = Vec::new();

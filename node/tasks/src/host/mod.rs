@@ -81,7 +81,8 @@ impl Host {
         let state = self.check_offering()?;
         blobs.truncate(MOUNTS_MAX);
         blobs.push(module);
-        let (services, store) = (&self.services, self.services.blobs.clone());
+        let services = &self.services;
+        let store = self.services.blobs.clone();
         // Whether a module is compiled must not tell a requester what others run here.
         let (missing_bytes, has_module) =
             blocking(move || (store.missing_bytes(from, &blobs), store.missing_bytes(from, &[module]) == 0)).await;
@@ -102,7 +103,8 @@ impl Host {
         from: &NodeRecord,
         request: RunRequest,
     ) -> Result<TaskAnswer, TaskRefusal> {
-        let (order, backing) = (request.order.message, self.admit(from, &request).await?);
+        let order = request.order.message;
+        let backing = self.admit(from, &request).await?;
         let Escrow { task, opener: payer, purpose, prepaid, .. } = backing.escrow;
         let terms = Terms { order, task, payer, purpose, prepaid_rate: prepaid.map(|it| it.rate), heard: monotonic() };
         let run = self.start_or_continue(from, request, terms)?;
@@ -165,7 +167,9 @@ impl Host {
 
     /// Checks what must hold for every order of a run, and returns the order's escrow.
     async fn admit(&self, from: &NodeRecord, request: &RunRequest) -> Result<Backing, TaskRefusal> {
-        let (services, order, work) = (&self.services, &request.order.message, &request.work);
+        let services = &self.services;
+        let order = &request.order.message;
+        let work = &request.work;
         self.check_accepting()?;
         if !request.order.is_signed_by(&from.host_key, &services.ledger.context()) {
             return Err(TaskRefusal::Unavailable(
@@ -200,7 +204,8 @@ impl Host {
         request: RunRequest,
         terms: Terms,
     ) -> Result<Arc<Run>, TaskRefusal> {
-        let (key, mut runs) = ((from.id, terms.order.run), self.runs());
+        let key = (from.id, terms.order.run);
+        let mut runs = self.runs();
         if let Some(run) = runs.get(&key) {
             // The first order fixes the rate, so one prepaid order must not buy that rate for other money.
             if run.terms().prepaid_rate != terms.prepaid_rate {
@@ -225,7 +230,8 @@ impl Host {
 
     /// Checks that this host does the work at the order's rate. Returns the rate that it charges.
     fn agree_on_rate(&self, request: &RunRequest, terms: &Terms) -> Result<Uftns, TaskRefusal> {
-        let (services, offered) = (&self.services, request.order.message.rate);
+        let services = &self.services;
+        let offered = request.order.message.rate;
         match &request.work {
             Work::Job(job) => {
                 self.executor.check_limits(job)?;
@@ -243,7 +249,8 @@ impl Host {
                 let row =
                     row.filter(|row| (row.name, row.skill) == (call.name, call.skill) && row.price_uftns <= offered);
                 let absent = || TaskRefusal::Unavailable(format!("{} {DETACHED}", call.name));
-                let (rate, caller) = (row.ok_or_else(absent)?.price_uftns, terms.payer);
+                let rate = row.ok_or_else(absent)?.price_uftns;
+                let caller = terms.payer;
                 if !services.attached.allows(call.agent, &caller) {
                     return Err(TaskRefusal::Declined(format!(
                         "the owner of {} does not allow calls from account {caller}",
@@ -282,8 +289,11 @@ impl Host {
     }
 
     async fn perform(&self, run: &Run, RunRequest { order, ticket, stdin, chain, .. }: RunRequest) -> Outcome {
-        let (services, order, started_us) = (&self.services, order.message, monotonic_us());
-        let (blobs, requester) = (services.blobs.clone(), run.key.0);
+        let services = &self.services;
+        let order = order.message;
+        let started_us = monotonic_us();
+        let blobs = services.blobs.clone();
+        let requester = run.key.0;
         let _stdin = match stdin.filter(|bytes| bytes.len() as u64 <= INLINE_BYTES_MAX) {
             Some(bytes) => Some(blocking(move || blobs.put(requester, &bytes)).await?),
             None => None,
@@ -362,7 +372,8 @@ impl Host {
 
     /// Reads an escrow. If it is missing, waits briefly, because this node may be a block behind the requester.
     async fn backing(&self, id: &EscrowId) -> Result<Backing, TaskRefusal> {
-        let (ledger, mut finals) = (&self.services.ledger, self.services.ledger.finals());
+        let ledger = &self.services.ledger;
+        let mut finals = self.services.ledger.finals();
         let found = timeout(LEDGER_WAIT, async {
             loop {
                 let backing = ledger.read(|state| Backing::read(state, id))?;

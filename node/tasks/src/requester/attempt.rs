@@ -72,7 +72,8 @@ impl Attempt {
     }
 
     async fn run_here(&self, id: RunId, inputs: &Inputs) -> Result<Obtained, AttemptError> {
-        let (services, executor) = (&self.funding.context.services, &self.funding.context.executor);
+        let services = &self.funding.context.services;
+        let executor = &self.funding.context.executor;
         self.funding.task.mark_sent(self.part).await.map_err(AttemptError::Fatal)?;
         let run = executor.run(id, &self.work, inputs, FuelMeter::unlimited(), Origin::Own, self.funding.task.chain());
         let finished = match self.target.agent {
@@ -88,8 +89,10 @@ impl Attempt {
         }?;
         self.note_run(0, finished.compile_us, finished.wall_us, finished.fuel);
         let Finished { output, exit, fuel, usage, wall_us, energy, .. } = finished;
-        let (reported_energy_mj, energy_method) = (energy.energy_mj, energy.method);
-        let (submission, tokens) = (&self.funding.task.submission, usage.map_or(0, Usage::tokens));
+        let reported_energy_mj = energy.energy_mj;
+        let energy_method = energy.method;
+        let submission = &self.funding.task.submission;
+        let tokens = usage.map_or(0, Usage::tokens);
         let reading = services.live_mg_per_kwh();
         self.funding.context.own_work.add(RecordOwnWork {
             agent: self.target.agent.unwrap_or(AgentId(0)),
@@ -127,7 +130,8 @@ impl Attempt {
 
     /// Draws whether to verify a receipt. The draw comes after the receipt, so the host cannot predict it.
     fn is_sampled(&self, receipt: &TaskReceipt) -> Result<bool, TaskRefusal> {
-        let (context, report) = (&self.funding.context, &receipt.report);
+        let context = &self.funding.context;
+        let report = &receipt.report;
         let account = context.services.node(report.host).map(|node| node.account);
         let bond = account.map_or(Ok(Uftns::ZERO), |account| {
             context.services.ledger.read(|state| query::host_bond(state, &account))
@@ -139,7 +143,8 @@ impl Attempt {
 
     /// Runs the job on this node, and returns its output if that matches the receipt.
     async fn verify(&self, job: &Job, inputs: &Inputs, receipt: &TaskReceipt) -> Result<Lease, AttemptError> {
-        let (context, report) = (&self.funding.context, &receipt.report);
+        let context = &self.funding.context;
+        let report = &receipt.report;
         self.is_verifying.store(true, Ordering::Relaxed);
         let own = context.executor.rerun(job, inputs, report.fuel.saturating_add(FUEL_MARGIN), Origin::Own).await;
         let own = own.map_err(|error| TaskRefusal::Failed(format!("this node cannot verify the result: {error}")))?;
@@ -160,7 +165,9 @@ impl Attempt {
     }
 
     async fn refute(&self, inputs: &Inputs, receipt: &TaskReceipt, output: Option<Hash>) -> AttemptError {
-        let (context, report, inputs) = (&self.funding.context, &receipt.report, inputs.clone());
+        let context = &self.funding.context;
+        let report = &receipt.report;
+        let inputs = inputs.clone();
         // A flipped bit on this node's own disk must not be blamed on the host.
         let blobs = context.services.blobs.clone();
         if !blocking(move || inputs.leases().all(|lease| blobs.verify(lease))).await {
@@ -175,8 +182,10 @@ impl Attempt {
 
     /// Puts an encrypted output into this node's blob store.
     async fn store(&self, output: SealedOutput) -> Result<Lease, TaskRefusal> {
-        let (services, host) = (&self.funding.context.services, self.target.candidate.id.host);
-        let (blobs, me) = (services.blobs.clone(), services.me());
+        let services = &self.funding.context.services;
+        let host = self.target.candidate.id.host;
+        let blobs = services.blobs.clone();
+        let me = services.me();
         let stored = match output {
             SealedOutput::Inline(bytes) => blocking(move || blobs.put(me, &bytes)).await,
             SealedOutput::Blob(blob, ticket) if ticket.owner == host => blobs.fetch(&ticket, blob, &[host]).await,
@@ -189,7 +198,8 @@ impl Attempt {
 
     /// Returns the result of an attached program that failed. It has no output, and is not paid.
     fn failure_result(&self, code: u8, stderr: &str) -> Result<Obtained, TaskRefusal> {
-        let (services, exit) = (&self.funding.context.services, Exit::Code(code.max(1)));
+        let services = &self.funding.context.services;
+        let exit = Exit::Code(code.max(1));
         let stderr = format!("{}\n", stderr.trim_end());
         let output = services.blobs.put(services.me(), &archive(exit.clone(), b"", stderr.as_bytes()))?;
         Ok(Obtained::Free(Box::new(PartResult { output: output.blob(), exit, run: Some(self.free_run()) }), output))
@@ -212,8 +222,9 @@ impl Attempt {
     }
 
     fn note_run(&self, fetch_us: u64, compile_us: u64, wall_us: u64, fuel: u64) {
-        let (task, host, span) =
-            (&self.funding.task, self.target.candidate.id.host, |us: u64| SpanMs(us.div_ceil(1_000)));
+        let task = &self.funding.task;
+        let host = self.target.candidate.id.host;
+        let span = |us: u64| SpanMs(us.div_ceil(1_000));
         if !self.target.candidate.is_local {
             task.note(self.part, Stage::Fetched, format!("node {host} had the inputs after {}", span(fetch_us)));
         }

@@ -27,10 +27,13 @@ const CLOCK_CHECK: Duration = Duration::from_secs(1);
 
 /// Returns when the task should start, and records why. The task locks no money while it waits.
 pub(super) async fn wait_for_clean_power(Funding { context, task }: &Funding) {
-    let (submission, options) = (&task.submission, &task.submission.spec.options);
+    let submission = &task.submission;
+    let options = &task.submission.spec.options;
     let Some(within_ms) = options.within_ms.filter(|_| task.record().is_deferred()) else { return };
-    let (services, latest) = (&context.services, latest_start(submission.at, within_ms, options.timeout_ms));
-    let (mut tries, mut has_waited) = (0, false);
+    let services = &context.services;
+    let latest = latest_start(submission.at, within_ms, options.timeout_ms);
+    let mut tries = 0;
+    let mut has_waited = false;
     let detail = loop {
         let survey = Surveyor { context, submission }.survey(false, Breadth::Narrow).await;
         let grids: Vec<Grid> = hosts(&survey).into_iter().filter_map(|host| grid_of(services, host).ok()?).collect();
@@ -75,7 +78,8 @@ fn hosts(survey: &Survey) -> BTreeSet<NodeId> {
 }
 
 fn describe(wait: &Wait) -> String {
-    let (now_g, forecast_g) = (wait.now_mg_per_kwh / 1_000, wait.forecast_mg_per_kwh / 1_000);
+    let now_g = wait.now_mg_per_kwh / 1_000;
+    let forecast_g = wait.forecast_mg_per_kwh / 1_000;
     format!("waiting for cleaner power: {now_g} g/kWh now, {forecast_g} g/kWh forecast for {}", wait.until)
 }
 

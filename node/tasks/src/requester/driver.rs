@@ -151,8 +151,10 @@ impl Driver {
 
     /// Continues the payments that a restart interrupted, and takes unchanged parts from the cache.
     fn resume(&mut self) {
-        let (context, task) = (Arc::clone(&self.funding.context), Arc::clone(&self.funding.task));
-        let (states, options) = (task.record().parts().to_vec(), &task.submission.spec.options);
+        let context = Arc::clone(&self.funding.context);
+        let task = Arc::clone(&self.funding.task);
+        let states = task.record().parts().to_vec();
+        let options = &task.submission.spec.options;
         for (part, state) in (0..).zip(states) {
             match state {
                 PartState::Accepted { .. } | PartState::Paid { .. } => self.complete(part, None),
@@ -393,7 +395,8 @@ impl Driver {
         if !self.failures.is_repeating(part, on) {
             self.funding.task.log(Event::Placed { part, on, detail: format!("{why}{placement}") });
         }
-        let (funding, is_verifying) = (self.funding.clone(), Arc::default());
+        let funding = self.funding.clone();
+        let is_verifying = Arc::default();
         let is_last_host =
             !self.scheduler.candidates().iter().any(|it| it.id != on && self.failures.allows(part, it.id));
         let fuel_seen = self.fuel_seen;

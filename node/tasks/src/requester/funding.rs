@@ -62,7 +62,8 @@ impl Funding {
     /// Returns a slot that pays at least `need.least`, and opens an escrow for it if necessary.
     pub(super) async fn acquire(&self, need: Need) -> Result<HeldSlot, FundingError> {
         // A separate task finishes a transaction even if the caller loses interest. It then drops the slot.
-        let (funding, (sender, receiver)) = (self.clone(), tokio::sync::oneshot::channel());
+        let funding = self.clone();
+        let (sender, receiver) = tokio::sync::oneshot::channel();
         spawn("task-funding", async move {
             let _turn = funding.task.funding.lock().await;
             while !sender.is_closed() {
@@ -90,7 +91,8 @@ impl Funding {
             pause = RETRY_MAX.min(2 * pause);
         }
         if let Some((token, charged)) = self.task.submission.token {
-            let (bill, tokens) = (self.task.record().bill(), self.context.services.tokens.clone());
+            let bill = self.task.record().bill();
+            let tokens = self.context.services.tokens.clone();
             let unspent = Uftns(charged.0.saturating_sub(bill.cost_uftns.0).saturating_sub(bill.fees_uftns.0));
             // The journal comes first, so that a crash cannot cause a second refund.
             if let Err(error) = self.task.journal.append(now(), &Event::Settled) {
@@ -104,8 +106,9 @@ impl Funding {
 
     /// Takes one step towards a slot. Returns `None` if another step is needed.
     async fn step(&self, need: Need) -> Result<Option<HeldSlot>, FundingError> {
-        let (ledger, payer, mut changes) =
-            (&self.context.services.ledger, self.task.submission.payer, self.task.changes());
+        let ledger = &self.context.services.ledger;
+        let payer = self.task.submission.payer;
+        let mut changes = self.task.changes();
         // A restart or a timeout may have hidden that an escrow was opened.
         let unconfirmed = self.task.record().funds.unconfirmed();
         for id in unconfirmed {
@@ -113,7 +116,8 @@ impl Funding {
                 self.task.log(Event::EscrowOpened { id });
             }
         }
-        let (balance, listing) = (self.balance()?, self.task.submission.listing);
+        let balance = self.balance()?;
+        let listing = self.task.submission.listing;
         let reserve = |amount| {
             let reserve = ledger.read(|state| query::needed_reserve(state, &payer, amount, listing));
             reserve.map_or(Uftns(u64::MAX), |reserve| reserve.total())
@@ -121,7 +125,8 @@ impl Funding {
         let prepaid = self.task.submission.spec.options.prepaid;
         let (step, room, max_cost) = {
             let mut record = self.task.record();
-            let (room, parts_left) = (record.room(), record.parts_left());
+            let room = record.room();
+            let parts_left = record.parts_left();
             let pays_fees = record.mandate().is_none() && prepaid.is_none();
             let fees = if pays_fees { FEE_PER_PART * (u64::from(parts_left).min(128) + 2) } else { 0 };
             let affordable = room.min(Uftns(balance.0.saturating_sub(fees)));
@@ -133,7 +138,8 @@ impl Funding {
             Step::Close(id) => self.close(id, TimeMs(0)).await?,
             Step::Wait => _ = tokio::time::timeout(RETRY_MIN, changes.changed()).await,
             Step::Short => {
-                let (needed, id) = (Uftns(need.least.0.saturating_add(reserve(need.least).0)), self.task.id().short());
+                let needed = Uftns(need.least.0.saturating_add(reserve(need.least).0));
+                let id = self.task.id().short();
                 let key = if self.task.record().mandate().is_some() { " --key KEY" } else { "" };
                 let is_job = self.task.submission.agents.is_none();
                 let local = if is_job { ", or run the task for free with --local" } else { "" };
@@ -159,7 +165,8 @@ impl Funding {
 
     /// Returns what is left of the task's prepaid capacity, or else the payer's balance.
     fn balance(&self) -> Result<Uftns, FundingError> {
-        let (ledger, submission) = (&self.context.services.ledger, &self.task.submission);
+        let ledger = &self.context.services.ledger;
+        let submission = &self.task.submission;
         let Some(id) = submission.spec.options.prepaid else {
             let account = ledger.read(|state| query::account(state, &submission.payer)).map_err(unavailable)?;
             return Ok(account.unwrap_or_default().balance);
@@ -170,7 +177,8 @@ impl Funding {
     }
 
     async fn open(&self, size: EscrowSize) -> Result<(), FundingError> {
-        let ((module, capability), mandate) = (self.task.submission.program(), self.task.record().mandate().cloned());
+        let (module, capability) = self.task.submission.program();
+        let mandate = self.task.record().mandate().cloned();
         let open = EscrowOpen {
             task: self.task.id(),
             module,

@@ -35,7 +35,8 @@ impl Context {
         prefer: Prefer,
         breadth: &mut Breadth,
     ) -> Result<Result<Shortlist, PlacementError>, StateError> {
-        let (mesh, sample) = (&self.services.mesh, getrandom::u64().unwrap_or(0));
+        let mesh = &self.services.mesh;
+        let sample = getrandom::u64().unwrap_or(0);
         let suffices = |registry: &RegistryView| match self.shortlist_of(registry, request, prefer, sample) {
             // No other sector can help during a freeze of the whole mesh, or if the requested skill is denied.
             Ok(Err(PlacementError::Frozen(freeze))) => freeze.scope == Scope::Global,
@@ -64,14 +65,18 @@ impl Context {
         sample: u64,
     ) -> Result<Result<Shortlist, PlacementError>, StateError> {
         let mesh = &self.services.mesh;
-        let (stops, health) = (mesh.freezes().view(), mesh.health().view());
-        let (freezes, policy) = (stops.active(), stops.policy());
+        let stops = mesh.freezes().view();
+        let health = mesh.health().view();
+        let freezes = stops.active();
+        let policy = stops.policy();
         let view = MeshView { registry, freezes, policy, health: &health, now: mesh.now() };
         let ranked = match rank(view, request, sample) {
             Ok(ranked) => ranked,
             Err(error) => return Ok(Err(error)),
         };
-        let (mut known, mut agents, mut obstacle) = (BTreeMap::new(), Vec::new(), PlacementError::NoAgent);
+        let mut known = BTreeMap::new();
+        let mut agents = Vec::new();
+        let mut obstacle = PlacementError::NoAgent;
         for record in ranked {
             let standing = known.get(&record.host).copied().map_or_else(|| self.standing(record.host, prefer), Ok)?;
             known.insert(record.host, standing);
@@ -97,7 +102,9 @@ impl Context {
     /// Asks the hosts that a task would survey for their quotes. `own` is this node's offer.
     pub(super) async fn quotes(&self, own: &Result<HostOffer, TaskRefusal>) -> Result<QuotesAnswer, StateError> {
         let request = PlacementRequest { capabilities: Capabilities::COMPUTE, ..PlacementRequest::default() };
-        let (services, mut quotes, mut unavailable) = (&self.services, Vec::new(), Vec::new());
+        let services = &self.services;
+        let mut quotes = Vec::new();
+        let mut unavailable = Vec::new();
         let agents = self.shortlist(&request, Prefer::Fast, &mut Breadth::Narrow).await?;
         let agents = agents.map_err(|error| unavailable.push(error.to_string()));
         let bonds: BTreeMap<_, _> = agents.iter().flatten().map(|(_, it)| (it.host, it.bond)).collect();

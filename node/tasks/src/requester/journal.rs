@@ -75,10 +75,14 @@ mod tests {
 
     #[test]
     fn entry_cut_at_any_byte_loses_only_itself() {
-        let (dir, program, limit) = (tempfile::tempdir().unwrap(), Program::Agent(AgentQuery::default()), Uftns(1));
+        let dir = tempfile::tempdir().unwrap();
+        let program = Program::Agent(AgentQuery::default());
+        let limit = Uftns(1);
         let spec =
             TaskSpec { id: Hash::ZERO, label: "a".into(), program, parts: Vec::new(), options: TaskOptions::default() };
-        let (at, requester, payer) = (TimeMs(1), NodeId(1), AccountId([1; 20]));
+        let at = TimeMs(1);
+        let requester = NodeId(1);
+        let payer = AccountId([1; 20]);
         let submission = Submission {
             spec,
             at,

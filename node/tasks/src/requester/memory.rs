@@ -47,7 +47,8 @@ struct Cached {
 impl Memory {
     pub(super) fn open(dir: &Path) -> Result<Self, FileError> {
         let path = dir.join(FILE);
-        let (known, results) = (Mutex::new(private_file::load(&path)?), Mutex::new(LruCache::new(RESULTS_MAX)));
+        let known = Mutex::new(private_file::load(&path)?);
+        let results = Mutex::new(LruCache::new(RESULTS_MAX));
         Ok(Self { path, known, saving: Mutex::default(), results })
     }
 
@@ -141,7 +142,8 @@ mod tests {
 
     #[test]
     fn cache_never_weakens_verification_and_forgets_a_liars_unverified_results() {
-        let (dir, host) = (tempfile::tempdir().unwrap(), NodeId(2));
+        let dir = tempfile::tempdir().unwrap();
+        let host = NodeId(2);
         let memory = Memory::open(dir.path()).unwrap();
         for (job, verify, is_verified) in
             [(0, Verify::Sampled, true), (1, Verify::Sampled, false), (2, Verify::Never, false)]

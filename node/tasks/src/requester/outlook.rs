@@ -32,7 +32,8 @@ pub struct Outlook {
 
 impl Context {
     pub(crate) fn outlook(&self, quotes: &[QuoteRow]) -> Result<Outlook, StateError> {
-        let (services, load) = (&self.services, self.services.sandbox.load());
+        let services = &self.services;
+        let load = self.services.sandbox.load();
         let me = services.me();
         let power = services.node(me).map(|node| services.power(&node, services.live_mg_per_kwh())).transpose()?;
         let own = Candidate {

@@ -43,7 +43,8 @@ impl OwnWork {
         if !self.services.is_private() {
             return;
         }
-        let (mut batches, key) = (self.batches(), (more.agent, more.purpose, more.method));
+        let mut batches = self.batches();
+        let key = (more.agent, more.purpose, more.method);
         if let Some(batch) = batches.get_mut(&key) {
             batch.parts = batch.parts.saturating_add(more.parts);
             batch.fuel = batch.fuel.saturating_add(more.fuel);

@@ -81,7 +81,9 @@ impl Payment {
 
     /// Releases the execution's slot. Afterwards the part is paid or waits for another attempt.
     async fn pay(&self, execution: &Accepted) -> Result<(), String> {
-        let (task, part, started) = (&self.funding.task, self.part, monotonic());
+        let task = &self.funding.task;
+        let part = self.part;
+        let started = monotonic();
         let release =
             Operation::EscrowRelease(EscrowRelease { escrow: execution.slot.escrow, receipt: execution.receipt });
         if task.record().waiting().len() >= BATCH_BACKLOG_MIN {
@@ -137,22 +139,26 @@ impl Payment {
 
     /// Estimates the settlement of a payment whose transaction is unknown. It omits the charges and the credits.
     fn estimate(&self, execution: &Accepted) -> Settlement {
-        let (report, payer) = (&execution.receipt.report, &self.funding.task.submission.payer);
-        let (work, host) = ((report.fuel, report.tokens), (report.host, report.intensity_mg_per_kwh));
+        let report = &execution.receipt.report;
+        let payer = &self.funding.task.submission.payer;
+        let work = (report.fuel, report.tokens);
+        let host = (report.host, report.intensity_mg_per_kwh);
         let price = Price { base: report.price, total: report.price, ..Price::default() };
         Settlement { price, footprint: self.funding.context.services.footprint(work, host, payer), credits_ug: 0 }
     }
 
     /// Obtains the plain output of a paid execution. Afterwards the part is done or waits for another attempt.
     async fn collect(&self, execution: &Accepted, tx: TxId, settlement: Settlement) -> Result<(), String> {
-        let (services, report, cost) =
-            (&self.funding.context.services, execution.receipt.report, settlement.price.total);
+        let services = &self.funding.context.services;
+        let report = execution.receipt.report;
+        let cost = settlement.price.total;
         let stored =
             [services.me(), report.host].into_iter().find_map(|owner| services.blobs.get(owner, &execution.output));
         let decrypted = match stored {
             Some(output) if execution.is_verified => {
                 // The key is not needed, but the request tells the host that it was paid.
-                let (context, call) = (self.funding.context.clone(), TaskCall::Key { release: tx });
+                let context = self.funding.context.clone();
+                let call = TaskCall::Key { release: tx };
                 spawn("task-key", async move { context.call(report.host, &call, KEY_TIMEOUT).await.is_ok() });
                 Ok(output)
             }
@@ -202,7 +208,9 @@ impl Payment {
 
     /// Gets the key and decrypts the output. `Declined` means that trying again is useless.
     async fn decrypt(&self, execution: &Accepted, tx: TxId, sealed: Lease) -> Result<Lease, TaskRefusal> {
-        let (context, report, started) = (&self.funding.context, &execution.receipt.report, monotonic());
+        let context = &self.funding.context;
+        let report = &execution.receipt.report;
+        let started = monotonic();
         let wait_ms = if self.funding.task.submission.agents.is_some() { CALL_KEY_WAIT_MS } else { JOB_KEY_WAIT_MS };
         let key = loop {
             let error = match context.call(report.host, &TaskCall::Key { release: tx }, KEY_TIMEOUT).await {
@@ -214,7 +222,8 @@ impl Payment {
             }
             sleep(RETRY_PAUSE).await;
         };
-        let (blobs, me) = (context.services.blobs.clone(), context.services.me());
+        let blobs = context.services.blobs.clone();
+        let me = context.services.me();
         let decrypt = move || Ok::<_, TaskRefusal>((apply_to_blob(&key, &blobs, me, &sealed)?, blobs.verify(&sealed)));
         let (output, is_intact) = blocking(decrypt).await?;
         if output.blob().hash != report.output {
@@ -228,7 +237,8 @@ impl Payment {
 
     /// Runs a paid job on this node, because its host's output cannot be read. The part is then not paid again.
     async fn recompute(&self, execution: &Accepted, why: &TaskRefusal) -> Result<Lease, String> {
-        let (context, task) = (&self.funding.context, &self.funding.task);
+        let context = &self.funding.context;
+        let task = &self.funding.task;
         task.note(self.part, Stage::Retried, format!("running the job on this node: {why}"));
         let failed =
             |error: TaskRefusal| format!("a result is paid, but {why}, and this node cannot compute it: {error}");
@@ -240,7 +250,8 @@ impl Payment {
         };
         if own.output.blob().hash != execution.receipt.report.output {
             self.blame(execution, None).await;
-            let (receipt, output) = (Box::new(execution.receipt), Some(own.output.blob().hash));
+            let receipt = Box::new(execution.receipt);
+            let output = Some(own.output.blob().hash);
             task.log(Event::Refuted { part: self.part, receipt, output });
         }
         Ok(own.output)
@@ -248,7 +259,8 @@ impl Payment {
 
     /// Avoids a host that was paid for something other than a valid output, and reports it.
     async fn blame(&self, execution: &Accepted, found: Option<Hash>) {
-        let (context, receipt) = (&self.funding.context, execution.receipt);
+        let context = &self.funding.context;
+        let receipt = execution.receipt;
         context.memory.on_lie(receipt.report.host);
         let detail = format!("node {} was paid for an invalid output, and gets no more work", receipt.report.host);
         self.funding.task.note(self.part, Stage::Refuted, detail);
@@ -260,12 +272,14 @@ impl Payment {
     }
 
     async fn sync(&self, output: &Lease) -> Result<(), TaskRefusal> {
-        let (blobs, output) = (self.funding.context.services.blobs.clone(), output.clone());
+        let blobs = self.funding.context.services.blobs.clone();
+        let output = output.clone();
         Ok(blocking(move || blobs.sync(&output)).await?)
     }
 
     fn finish(&self, result: PartResult, output: Lease) {
-        let (task, submission) = (&self.funding.task, &self.funding.task.submission);
+        let task = &self.funding.task;
+        let submission = &self.funding.task.submission;
         if let Some(job) = submission.job(self.part) {
             self.funding.context.memory.remember(job.hash(), &result, submission.verify(), submission.at);
         }

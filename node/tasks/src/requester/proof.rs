@@ -44,13 +44,15 @@ impl Proof<'_> {
         let ledger = &self.context.services.ledger;
         let validators = ledger.read(|state| query::validator_set(state)).map_err(|error| error.to_string())?;
         let mut answers: FuturesUnordered<_> = validators.0.iter().map(|validator| self.ask(validator)).collect();
-        let (mut attestations, mut last_error) = (Vec::new(), String::new());
+        let mut attestations = Vec::new();
+        let mut last_error = String::new();
         while attestations.len() < validators.quorum() {
             match answers.next().await {
                 Some(Ok(attestation)) => attestations.push(attestation),
                 Some(Err(error)) => last_error = error,
                 None => {
-                    let (found, quorum) = (attestations.len(), validators.quorum());
+                    let found = attestations.len();
+                    let quorum = validators.quorum();
                     return Err(format!(
                         "{found} validators confirmed the proof, but {quorum} are needed; {last_error}"
                     ));
@@ -68,8 +70,11 @@ impl Proof<'_> {
     }
 
     async fn ask(&self, validator: &Validator) -> Result<Attestation, String> {
-        let (services, receipt, node) = (&self.context.services, self.lie.receipt, validator.node);
-        let (job, ticket) = (self.job.clone(), self.ticket(node));
+        let services = &self.context.services;
+        let receipt = self.lie.receipt;
+        let node = validator.node;
+        let job = self.job.clone();
+        let ticket = self.ticket(node);
         let attestation = if node == services.me() {
             self.context.verifier.attest(&receipt, job, &ticket).await.map_err(CallError::from)
         } else {
@@ -87,7 +92,8 @@ impl Proof<'_> {
 
     /// Reports the receipt with its job, so that the coordinator can check it and quarantine the agent.
     async fn report_conflict(&self) {
-        let (services, receipt) = (&self.context.services, self.lie.receipt);
+        let services = &self.context.services;
+        let receipt = self.lie.receipt;
         let sector = services.ledger.roster().agents.get(&receipt.report.agent).map(|agent| agent.cluster.sector);
         let Some(sector) = sector else { return };
         let coordinator = services.mesh.sectors().look_up_coordinator(sector).await;

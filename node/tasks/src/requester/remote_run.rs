@@ -111,14 +111,17 @@ impl RemoteRun {
     ) -> Result<(Delivery, HeldSlot), AttemptError> {
         let services = &self.funding.context.services;
         let ticket = self.funding.context.ticket(self.host(), &self.work, TICKET_VALID);
-        let (mut need, is_private) = (self.first_need(fuel_seen), services.is_private());
-        let (started, mut heard) = (monotonic(), None);
+        let mut need = self.first_need(fuel_seen);
+        let is_private = services.is_private();
+        let started = monotonic();
+        let mut heard = None;
         loop {
             let held = self.acquire(need, heard.is_some()).await?;
             let order =
                 Order { run: self.id, agent: self.agent(), rate: self.rate(), limit: held.limit, slot: held.slot };
             let signed = Signed::new(order, &services.ledger.context(), &services.host_key.get());
-            let (work, quote) = (self.work.clone(), self.target.quote);
+            let work = self.work.clone();
+            let quote = self.target.quote;
             let call = TaskCall::Run(Box::new(RunRequest {
                 order: signed,
                 work,
@@ -130,7 +133,8 @@ impl RemoteRun {
             let is_small = stdin.as_ref().is_none_or(|stdin| stdin.len() <= SMALL_STDIN_BYTES);
             let mut timeout = if is_private && is_small && !is_last_host { PRIVATE_POLL_TIMEOUT } else { CALL_TIMEOUT };
             let least = loop {
-                let (answer, pause) = (self.funding.context.call(self.host(), &call, timeout), sleep(POLL_PAUSE));
+                let answer = self.funding.context.call(self.host(), &call, timeout);
+                let pause = sleep(POLL_PAUSE);
                 match answer.await {
                     Ok(TaskAnswer::Done(delivery)) => return Ok((self.check(&order, *delivery)?, held)),
                     Ok(TaskAnswer::NeedsFunds(least)) => break least,
@@ -219,7 +223,8 @@ impl RemoteRun {
 
     /// Checks everything about a delivery that does not need the job to run again.
     fn check(&self, order: &Order, delivery: Delivery) -> Result<Delivery, TaskRefusal> {
-        let (services, receipt) = (&self.funding.context.services, &delivery.receipt);
+        let services = &self.funding.context.services;
+        let receipt = &delivery.receipt;
         let TaskReport { task, part, module, input, fuel, tokens, price, host, agent, .. } = receipt.report;
         let size = delivery.output.size();
         let escrow = services.ledger.read(|state| query::escrow(state, &order.slot.escrow))?;
@@ -274,7 +279,9 @@ impl Drop for RemoteRun {
     fn drop(&mut self) {
         // After a restart, this node asks for the same run again.
         if !self.is_wanted && !self.funding.context.services.shutdown.is_cancelled() {
-            let (context, host, call) = (Arc::clone(&self.funding.context), self.host(), TaskCall::Cancel(self.id));
+            let context = Arc::clone(&self.funding.context);
+            let host = self.host();
+            let call = TaskCall::Cancel(self.id);
             spawn("task-cancel", async move { context.call(host, &call, CALL_TIMEOUT).await.is_ok() });
         }
     }
@@ -304,7 +311,8 @@ mod tests {
 
     #[test]
     fn accepted_at_most_once_call_is_never_placed_again() {
-        let (busy, lost) = (CallError::from(TaskRefusal::Busy(String::new())), CallError::Unreachable(String::new()));
+        let busy = CallError::from(TaskRefusal::Busy(String::new()));
+        let lost = CallError::Unreachable(String::new());
         let poll = |error: &CallError, is_once, is_recent| tolerate(error.clone(), NodeId(1), is_once, is_recent);
         assert!(matches!(poll(&busy, true, None), Err(AttemptError::Call(_))));
         assert!(matches!(poll(&busy, true, Some(false)), Err(AttemptError::Fatal(_))));

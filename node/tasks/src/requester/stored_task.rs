@@ -34,7 +34,8 @@ pub(super) struct StoredTask {
 
 impl StoredTask {
     pub(super) fn new(journal: Journal, submission: Submission, events: Vec<Entry>) -> Self {
-        let (mut record, mut sent) = (TaskRecord::new(&submission), BTreeSet::new());
+        let mut record = TaskRecord::new(&submission);
+        let mut sent = BTreeSet::new();
         for (at, event) in events {
             match &event {
                 Event::Note { part: Some(part), stage: Stage::Placed, .. } => _ = sent.insert(*part),
@@ -63,7 +64,8 @@ impl StoredTask {
 
     /// Returns who waits for this task, and for how much longer.
     pub(super) fn chain(&self) -> CallChain {
-        let (options, elapsed_ms) = (&self.submission.spec.options, now().since_ms(self.record().started()));
+        let options = &self.submission.spec.options;
+        let elapsed_ms = now().since_ms(self.record().started());
         let remaining_ms = options.timeout_ms.map(|timeout_ms| timeout_ms.saturating_sub(elapsed_ms));
         CallChain { remaining_ms, callers: options.callers.clone(), at_most_once: options.at_most_once }
     }

@@ -51,7 +51,8 @@ pub(super) async fn prepare(
     if spec.options.within_ms.is_some() {
         spec.options.prefer = Prefer::Green;
     }
-    let (services, options) = (&context.services, &spec.options);
+    let services = &context.services;
+    let options = &spec.options;
     if let Some(host) = options.hosts.iter().find(|host| services.node(**host).is_none()) {
         return Err(TaskError::NotFound(format!("node {host} is not registered; see `mesh30k mesh nodes`")));
     }
@@ -130,7 +131,9 @@ fn find_listing(
 
 /// Leases all inputs of a task, and checks that its module is WebAssembly.
 pub(super) async fn lease_inputs(context: &Context, spec: &TaskSpec) -> Result<Vec<Lease>, TaskError> {
-    let (blobs, me, spec) = (context.services.blobs.clone(), context.services.me(), spec.clone());
+    let blobs = context.services.blobs.clone();
+    let me = context.services.me();
+    let spec = spec.clone();
     blocking(move || lease_inputs_now(&blobs, me, &spec)).await
 }
 
@@ -141,7 +144,8 @@ fn lease_inputs_now(blobs: &Blobs, me: NodeId, spec: &TaskSpec) -> Result<Vec<Le
     let stdins: BTreeSet<_> = spec.parts.iter().map(|part| part.stdin).collect();
     let mut leases = stdins.into_iter().map(get).collect::<Result<Vec<_>, _>>()?;
     if let Program::Wasm(program) = &spec.program {
-        let (module, mut header) = (get(program.module)?, Vec::new());
+        let module = get(program.module)?;
+        let mut header = Vec::new();
         let read = std::fs::File::open(module.path()).and_then(|file| file.take(64).read_to_end(&mut header));
         read.map_err(|error| TaskError::Unavailable(format!("cannot read the module: {error}")))?;
         check_module_header(&header).map_err(|error| TaskError::Invalid(error.to_string()))?;
@@ -174,7 +178,8 @@ pub(super) async fn find_agents(
         tokio::time::sleep(AGENT_POLL).await;
         sellers = find_sellers(context, &query).await?;
     }
-    let (own, may_run_here) = (context.services.account(), hosts.is_empty() || hosts.contains(&context.services.me()));
+    let own = context.services.account();
+    let may_run_here = hosts.is_empty() || hosts.contains(&context.services.me());
     let mut owners: BTreeSet<_> = sellers.iter().map(|seller| seller.owner).collect();
     if is_private && !may_run_here && owners.len() > 1 {
         owners.remove(&own);
@@ -215,7 +220,8 @@ async fn find_sellers(context: &Context, query: &AgentQuery) -> Result<Vec<Selle
         own.map(|row| Seller { owner: services.account(), skill: row.skill, price: row.price_uftns }).collect();
     let (registry, records) = find_records(context, query).await?;
     sellers.extend(records.iter().filter_map(|record| {
-        let (skill, owner) = (Skill::of(record.capabilities)?, services.node(record.host)?.account);
+        let skill = Skill::of(record.capabilities)?;
+        let owner = services.node(record.host)?.account;
         is_seller(context, &registry, record).then_some(Seller { owner, skill, price: Uftns(record.price_uftns) })
     }));
     sellers.retain(|seller| query.owner.is_none_or(|owner| owner == seller.owner));
@@ -255,7 +261,8 @@ async fn find_records(
 
 /// Explains why no agent that matches a query is available.
 async fn why_absent(context: &Context, query: &AgentQuery) -> Result<TaskError, StateError> {
-    let (mesh, (registry, records)) = (&context.services.mesh, find_records(context, query).await?);
+    let mesh = &context.services.mesh;
+    let (registry, records) = find_records(context, query).await?;
     if let (Some(_), Some(needed), true) = (query.name, query.skill, records.is_empty()) {
         let (_, namesakes) = find_records(context, &AgentQuery { skill: None, ..*query }).await?;
         if let Some(skill) = namesakes.iter().find_map(|record| Skill::of(record.capabilities)) {

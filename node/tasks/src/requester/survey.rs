@@ -81,7 +81,8 @@ impl Surveyor<'_> {
     }
 
     async fn fill(&self, survey: &mut Survey, is_quick: bool, mut breadth: Breadth) -> Result<(), StateError> {
-        let (mesh, spec) = (&self.context.services.mesh, &self.submission.spec);
+        let mesh = &self.context.services.mesh;
+        let spec = &self.submission.spec;
         if let Err(restricted) = mesh.health().view().admit(&Demand::of_work(spec.parts.len() as u64)) {
             survey.exclude(&restricted.into());
             return Ok(());
@@ -117,8 +118,10 @@ impl Surveyor<'_> {
     /// Applies the task's options and this requester's experience. Returns the request for other nodes, if any is
     /// allowed, and whether this node is allowed.
     fn allowed_hosts(&self, survey: &mut Survey) -> Result<(Option<PlacementRequest>, bool), StateError> {
-        let (services, options) = (&self.context.services, &self.submission.spec.options);
-        let (roster, me) = (services.ledger.roster(), services.me());
+        let services = &self.context.services;
+        let options = &self.submission.spec.options;
+        let roster = services.ledger.roster();
+        let me = services.me();
         let mut hosts = self.context.hosts_of(self.submission.agents.and_then(|agents| agents.owner))?;
         if !options.hosts.is_empty() {
             let is_owned = |host: &NodeId| hosts.as_ref().is_none_or(|owned| owned.contains(host));
@@ -158,7 +161,9 @@ impl Surveyor<'_> {
 
     fn add_own_sandbox(&self, survey: &mut Survey, program: &WasmProgram) -> Result<(), StateError> {
         let services = &self.context.services;
-        let (roster, freezes, at) = (services.ledger.roster(), services.mesh.freezes().view(), services.mesh.now());
+        let roster = services.ledger.roster();
+        let freezes = services.mesh.freezes().view();
+        let at = services.mesh.now();
         let mut agents =
             roster.hosted_by(services.me()).filter(|agent| agent.capabilities.contains(Capabilities::COMPUTE));
         let mut obstacle = freezes.active().scope(Scope::Global, at).map(PlacementError::Frozen);
@@ -170,7 +175,8 @@ impl Surveyor<'_> {
             survey.exclude(&obstacle);
             return Ok(());
         }
-        let (load, module) = (services.sandbox.load(), program.module);
+        let load = services.sandbox.load();
+        let module = program.module;
         let candidate = Candidate {
             slots: load.slots,
             queued: load.running.saturating_add(load.waiting),
@@ -203,7 +209,9 @@ impl Surveyor<'_> {
 
     /// Asks one host for an offer.
     async fn ask(&self, program: &WasmProgram, agent: AgentId, standing: Standing) -> Result<Target, String> {
-        let (submission, module, started) = (self.submission, program.module, monotonic());
+        let submission = self.submission;
+        let module = program.module;
+        let started = monotonic();
         let mounts = program.mounts.iter().map(|mount| mount.tree).collect();
         let offer = self.context.offer(standing.host, module, mounts).await?;
         let rate =
@@ -276,7 +284,8 @@ impl Surveyor<'_> {
     }
 
     fn add(&self, survey: &mut Survey, target: Target) {
-        let (Candidate { id, rate, .. }, limit) = (target.candidate, self.submission.rate_max);
+        let Candidate { id, rate, .. } = target.candidate;
+        let limit = self.submission.rate_max;
         if rate <= limit {
             survey.targets.push(target);
         } else {
@@ -285,7 +294,8 @@ impl Surveyor<'_> {
     }
 
     fn own_candidate(&self, agent: Option<AgentId>) -> Result<Candidate, StateError> {
-        let (host, reading) = (self.context.services.me(), self.context.services.live_mg_per_kwh());
+        let host = self.context.services.me();
+        let reading = self.context.services.live_mg_per_kwh();
         Ok(Candidate { id: CandidateId { host, agent }, ..self.candidate(host, reading, true)? })
     }
 

@@ -54,7 +54,8 @@ impl Task {
 
     #[must_use]
     pub fn parts(&self) -> Vec<PartRow> {
-        let (record, specs) = (self.0.task.record(), &self.0.task.submission.spec.parts);
+        let record = self.0.task.record();
+        let specs = &self.0.task.submission.spec.parts;
         let parts = (0..).zip(specs.iter().zip(record.parts()));
         parts
             .map(|(part, (spec, state))| PartRow { part, name: spec.name.clone(), result: state.result().cloned() })
@@ -83,7 +84,8 @@ impl Task {
     /// # Errors
     /// Fails if the part does not exist, the task ended without its result, or the result has been evicted.
     pub async fn output(&self, part: u32) -> Result<Lease, TaskError> {
-        let (task, services) = (&self.0.task, &self.0.context.services);
+        let task = &self.0.task;
+        let services = &self.0.context.services;
         let output = task.wait_for(|record| match (record.parts().get(part as usize), record.state()) {
             (None, _) => Some(Err(TaskError::NotFound(format!(
                 "part {part} does not exist: the task has {} parts, numbered from 0",
@@ -120,7 +122,8 @@ impl Task {
     /// # Errors
     /// Fails if there is nothing to run again, or if an input is no longer stored.
     pub async fn retry(&self, RetryRequest { max_cost_uftns, mandate }: RetryRequest) -> Result<TaskStatus, TaskError> {
-        let (task, conflict) = (&self.0.task, |reason: &str| Err(TaskError::Conflict(reason.to_owned())));
+        let task = &self.0.task;
+        let conflict = |reason: &str| Err(TaskError::Conflict(reason.to_owned()));
         if task.record().state() == TaskState::Running {
             return conflict("the task is still running");
         }
@@ -173,7 +176,8 @@ impl Task {
 
     /// Starts the task's driver.
     pub(super) fn start(&self, inputs: Vec<Lease>) {
-        let (driver, shutdown) = (Driver::new(self.0.clone(), inputs), self.0.context.services.shutdown.clone());
+        let driver = Driver::new(self.0.clone(), inputs);
+        let shutdown = self.0.context.services.shutdown.clone();
         let span = tracing::info_span!("task", id = %self.0.task.id().short());
         spawn("task-driver", shutdown.run_until_cancelled_owned(Box::pin(driver.run())).instrument(span));
     }

@@ -57,7 +57,8 @@ impl Tasks {
     ) -> Result<Self, FileError> {
         let entries = DirBuilder::new().recursive(true).mode(0o700).create(dir).and_then(|()| fs::read_dir(dir));
         let paths = entries.map_err(|error| FileError::unwritten(dir, error))?.flatten().map(|entry| entry.path());
-        let (memory, own_work) = (Memory::open(dir)?, OwnWork::start(Arc::clone(&services)));
+        let memory = Memory::open(dir)?;
+        let own_work = OwnWork::start(Arc::clone(&services));
         let context = Arc::new(Context { services, executor, verifier, memory, own_work });
         let mut tasks = BTreeMap::new();
         for path in paths.filter(|path| path.extension().is_some_and(|extension| extension == EXTENSION)) {
@@ -91,11 +92,13 @@ impl Tasks {
         if let Some(token) = token {
             self.check_balance(&submission)?;
             // Work on this node costs no fees.
-            let (services, cost) = (&self.context.services, submission.max_cost);
+            let services = &self.context.services;
+            let cost = submission.max_cost;
             let is_local = submission.spec.options.hosts == [services.me()];
             submission.token = Some((token, if is_local { cost } else { services.token_charge(cost) }));
         }
-        let (dir, tokens) = (self.dir.clone(), self.context.services.tokens.clone());
+        let dir = self.dir.clone();
+        let tokens = self.context.services.tokens.clone();
         let stored = blocking(move || {
             submission.token.map_or(Ok(()), |(token, amount)| tokens.charge(token, amount))?;
             match Journal::create(&dir, &submission) {
@@ -124,7 +127,8 @@ impl Tasks {
     }
 
     pub(crate) fn find(&self, prefix: &str) -> Result<Task, TaskError> {
-        let (tasks, shown): (_, String) = (self.lock(), prefix.chars().take(64).collect());
+        let tasks = self.lock();
+        let shown: String = prefix.chars().take(64).collect();
         let bound = |filler: char| {
             format!("{prefix}{}", filler.to_string().repeat(64_usize.saturating_sub(prefix.len()))).parse::<Hash>()
         };
@@ -149,7 +153,9 @@ impl Tasks {
 
     /// Refuses a token's task at once if another node must be paid and the node's account cannot do that.
     fn check_balance(&self, submission: &Submission) -> Result<(), TaskError> {
-        let (services, payer, cost) = (&self.context.services, submission.payer, submission.max_cost);
+        let services = &self.context.services;
+        let payer = submission.payer;
+        let cost = submission.max_cost;
         let is_own = |agents: &AgentQuery| {
             agents.owner.is_none_or(|owner| owner == payer)
                 && services.attached.rows().iter().any(|row| agents.matches(row.name, row.skill))
@@ -165,7 +171,8 @@ impl Tasks {
 
     /// Forgets the oldest settled tasks, and fails if too many are unsettled.
     fn make_room(&self) -> Result<(), TaskError> {
-        let (mut parts, mut unsettled) = (0, 0);
+        let mut parts = 0;
+        let mut unsettled = 0;
         for (newer, task) in self.list().into_iter().enumerate() {
             let stored = &task.0.task;
             let (is_settled, ended) = {
@@ -192,8 +199,10 @@ impl Tasks {
 
 /// Puts a stored task's results back into the cache, and starts its driver unless it is settled.
 fn resume(task: Task) -> Task {
-    let (context, stored) = (&task.0.context, &task.0.task);
-    let (submission, record) = (&stored.submission, stored.record().clone());
+    let context = &task.0.context;
+    let stored = &task.0.task;
+    let submission = &stored.submission;
+    let record = stored.record().clone();
     for (part, result) in record.results() {
         if let Some(job) = submission.job(part) {
             context.memory.remember(job.hash(), result, submission.verify(), submission.at);
@@ -207,11 +216,14 @@ fn resume(task: Task) -> Task {
     }
     let resumed = task.clone();
     spawn("task-resume", async move {
-        let (context, stored) = (Arc::clone(&resumed.0.context), Arc::clone(&resumed.0.task));
-        let (is_settled, has_unread_outputs) = (record.is_settled(), !record.is_read());
+        let context = Arc::clone(&resumed.0.context);
+        let stored = Arc::clone(&resumed.0.task);
+        let is_settled = record.is_settled();
+        let has_unread_outputs = !record.is_read();
         if has_unread_outputs {
             let leases = blocking(move || {
-                let (blobs, me) = (&context.services.blobs, context.services.me());
+                let blobs = &context.services.blobs;
+                let me = context.services.me();
                 record
                     .results()
                     .filter_map(|(part, result)| Some((part, blobs.get(me, &result.output)?)))

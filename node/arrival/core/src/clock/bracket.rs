@@ -46,7 +46,8 @@ mod tests {
             delay_min_us: 4_000.0,
             samples: 9,
         };
-        let (sent, received) = (MeshTimeUs(1_000_000), MeshTimeUs(1_050_000));
+        let sent = MeshTimeUs(1_000_000);
+        let received = MeshTimeUs(1_050_000);
         let outside = |local| outside_bracket_us(&clock, sent, LocalTimeUs(local), received);
         assert_eq!([1_098_000, 1_120_000, 1_152_000].map(outside), [0, 0, 0]);
         assert_eq!([1_092_000, 1_158_000].map(outside), [6_000, 6_000]);

@@ -161,7 +161,8 @@ impl ClockLink {
     }
 
     fn accept(&mut self, exchange: Exchange) {
-        let (rho_ppm, kept) = (self.rho_ppm(), self.kept);
+        let rho_ppm = self.rho_ppm();
+        let kept = self.kept;
         let gone = if self.ring.len() >= RING_LEN { self.ring.pop_front() } else { None };
         if let Some(old) = gone {
             self.keep_if_better(old, exchange.t4);
@@ -180,7 +181,8 @@ impl ClockLink {
 
     /// Updates the minimum round trip after `new` was added. `left` holds any exchanges that were evicted.
     fn update_minimum(&mut self, new: Exchange, left: [Option<Exchange>; 2]) {
-        let (new_us, now) = (new.delay_us(), new.t4);
+        let new_us = new.delay_us();
+        let now = new.t4;
         let stands = |us: i64, at| is_fresh(at, now) && left.iter().flatten().all(|e| e.delay_us() > us);
         self.least = match self.least {
             Some((us, _)) if new_us <= us => Some((new_us, now)),
@@ -451,8 +453,10 @@ mod tests {
         for turn in 0..2_000_i64 {
             bits = bits.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             let at = turn * 5_000_000 + if turn > 1_000 { 1_000_000_000 } else { 0 };
-            let (forward, back) = (2_000 + (bits >> 52) as i64, 2_000 + (bits >> 40) as i64 % 4_096);
-            let (t2, t3) = (LocalTimeUs(at + forward), LocalTimeUs(at + forward + 50));
+            let forward = 2_000 + (bits >> 52) as i64;
+            let back = 2_000 + (bits >> 40) as i64 % 4_096;
+            let t2 = LocalTimeUs(at + forward);
+            let t3 = LocalTimeUs(at + forward + 50);
             let exchange = Exchange { t1: MeshTimeUs(at), t2, t3, t4: MeshTimeUs(at + forward + 50 + back) };
             link.record(exchange).unwrap();
             let cost = |e: Option<Exchange>| e.map(|e| cost_us(&e, 0.0, link.rho_ppm(), exchange.t4));

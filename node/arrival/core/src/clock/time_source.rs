@@ -259,7 +259,8 @@ mod tests {
 
         /// Runs for `seconds`, and returns each error that mesh time had. `None` in `clocks` is a silent validator.
         fn run(&mut self, seconds: u64, clocks: [Option<i64>; 4]) -> Vec<i64> {
-            let (end, mut errors) = (self.now.plus_ms(seconds * 1_000), Vec::new());
+            let end = self.now.plus_ms(seconds * 1_000);
+            let mut errors = Vec::new();
             while self.now < end {
                 let true_us = 100 * HOUR_US + i64::try_from(self.now.0).unwrap() * 1_000;
                 let t1 = TimeUs(true_us + self.error_us);
@@ -309,7 +310,8 @@ mod tests {
 
     #[test]
     fn hub_corrections_apply_at_once_and_add_to_the_bound() {
-        let (mut node, clocks) = (Node::new(9, 0), [HOUR_US, -HOUR_US, 5_000_000, 0]);
+        let mut node = Node::new(9, 0);
+        let clocks = [HOUR_US, -HOUR_US, 5_000_000, 0];
         node.run(60, clocks.map(Some));
         let own_bound_us = node.median.as_ref().unwrap().estimate.bound_us;
         for (hub, error_us) in (1..).zip(clocks) {
@@ -342,7 +344,8 @@ mod tests {
 
     #[test]
     fn next_validator_replaces_silent_one_until_it_returns() {
-        let (mut node, all) = (Node::new(9, 0), [10_000, 20_000, 30_000, 40_000].map(Some));
+        let mut node = Node::new(9, 0);
+        let all = [10_000, 20_000, 30_000, 40_000].map(Some);
         node.run(600, all);
         assert!(node.exchanges[0] < 130 && node.exchanges[3] == 0, "{:?}", node.exchanges);
         let mut errors = node.run(40, [None, all[1], all[2], all[3]]);
@@ -353,7 +356,8 @@ mod tests {
 
     #[test]
     fn single_clock_is_used_only_when_the_others_are_down() {
-        let (mut node, alone) = (Node::new(9, 0), [Some(HOUR_US), None, None, None]);
+        let mut node = Node::new(9, 0);
+        let alone = [Some(HOUR_US), None, None, None];
         assert_eq!(node.run(9, alone), Vec::<i64>::new());
         assert_eq!(node.run(3, alone).pop(), Some(HOUR_US));
         let mut only = TimeSources::new(NodeId(1));

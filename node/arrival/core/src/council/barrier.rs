@@ -127,7 +127,8 @@ impl Barrier {
         if !self.histories.entry(agent).or_default().spend(now, is_own) {
             return Err(Absence::OverBudget);
         }
-        let (name, digest) = (name.to_owned(), event_digest(event));
+        let name = name.to_owned();
+        let digest = event_digest(event);
         self.participants.insert(
             id,
             Participant { name, convener, digest, offered: now, target: event.target, state: State::Working },

@@ -124,7 +124,8 @@ impl Transcript {
         reveal: &Reveal,
         key: Option<PublicKey>,
     ) -> Result<(), RevealError> {
-        let (said, agent) = (&reveal.statement, reveal.statement.agent);
+        let said = &reveal.statement;
+        let agent = reveal.statement.agent;
         let committed = self.commitments.iter().find(|commitment| commitment.agent == agent);
         let committed =
             committed.filter(|_| self.event.agents.contains(&agent)).ok_or(RevealError::NotCommitted(agent))?;

@@ -81,7 +81,8 @@ impl PathRing {
 
     /// Returns the median and the 90th percentile of the delays.
     pub(super) fn median_and_ninetieth_us(&mut self, clock: &ClockEstimate) -> Option<(f64, f64)> {
-        let (samples, by_delay) = (&self.samples, &mut self.by_delay);
+        let samples = &self.samples;
+        let by_delay = &mut self.by_delay;
         let delay_at =
             |place: u8| samples.get(usize::from(place)).map_or(f64::INFINITY, |sample| delay_us(*sample, clock));
         if self.skew_ppm.to_bits() != clock.skew_ppm.to_bits() {

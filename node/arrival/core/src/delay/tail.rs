@@ -125,7 +125,8 @@ impl TailReading {
         let wanted = (p.clamp(0.0, 1.0) * total).min(total);
         let index = self.cumulative.partition_point(|sum| *sum < wanted || *sum <= 0.0);
         let before = |list: &[f64]| index.checked_sub(1).and_then(|last| list.get(last)).copied().unwrap_or(0.0);
-        let (below, low) = (before(&self.cumulative), before(edges()));
+        let below = before(&self.cumulative);
+        let low = before(edges());
         let inside = self.cumulative.get(index).copied().unwrap_or(total) - below;
         let share = if inside > 0.0 { ((wanted - below) / inside).clamp(0.0, 1.0) } else { 1.0 };
         low + (upper_edge(index) - low) * share
@@ -141,7 +142,8 @@ impl TailReading {
         let index = edges().partition_point(|edge| *edge <= z);
         let Some(upto) = self.cumulative.get(index) else { return 1.0 };
         let before = |list: &[f64]| index.checked_sub(1).and_then(|last| list.get(last)).copied().unwrap_or(0.0);
-        let (below, low) = (before(&self.cumulative), before(edges()));
+        let below = before(&self.cumulative);
+        let low = before(edges());
         let inside = ((z - low) / (upper_edge(index) - low)).clamp(0.0, 1.0);
         ((below + (upto - below) * inside) / total).clamp(0.0, 1.0)
     }

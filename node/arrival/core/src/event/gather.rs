@@ -127,7 +127,9 @@ impl GatherRequest {
 
     fn advice(&self, tally: &Tally, enrolled: u64, in_window: u64, remaining_us: i64) -> Vec<Advice> {
         let mut advice = Vec::new();
-        let (transit, awaited, conflicts) = (tally.sum(|c| c.transit), tally.awaited(), tally.sum(|c| c.conflict));
+        let transit = tally.sum(|c| c.transit);
+        let awaited = tally.awaited();
+        let conflicts = tally.sum(|c| c.conflict);
         let wider = ERROR_EDGES_US.into_iter().find(|edge| self.suffices(tally.errors.within(*edge), enrolled));
         if let Some(window_us) = wider.filter(|edge| *edge > self.window_us && enrolled > 0) {
             advice.push(Advice::LargerWindow { window_us });

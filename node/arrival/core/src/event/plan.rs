@@ -137,7 +137,8 @@ impl PlanInputs {
         }
         let late = LATE_SHARE * (1.0 - f64::from(self.confidence_ppm) / f64::from(ALL_AGENTS_PPM));
         let wanted = (1.0 - late) * self.predicted_hit(report, longest_us);
-        let (mut short_us, mut enough_us) = (0_i64, longest_us);
+        let mut short_us = 0_i64;
+        let mut enough_us = longest_us;
         while enough_us.saturating_sub(short_us) > 1 {
             let lead_us = short_us.midpoint(enough_us);
             if self.predicted_hit(report, lead_us) > wanted {

@@ -188,7 +188,8 @@ impl Event {
     /// Returns an error for the first invalid field.
     pub fn check(&self) -> Result<(), InvalidEvent> {
         if self.payload.len() > MAX_PAYLOAD_LEN {
-            let (bytes, limit) = (self.payload.len() as u64, MAX_PAYLOAD_LEN as u64);
+            let bytes = self.payload.len() as u64;
+            let limit = MAX_PAYLOAD_LEN as u64;
             return Err(InvalidEvent::PayloadTooLarge { bytes, limit });
         }
         let limits = [

@@ -198,7 +198,8 @@ impl<H: Environment> HostedAgents<H> {
         let mut answers: BTreeMap<ClusterId, Vec<AgentAnswer>> = BTreeMap::new();
         let mut actions = Vec::new();
         loop {
-            let (item_us, release_us) = (self.due.next_us(), self.releases.next_us());
+            let item_us = self.due.next_us();
+            let release_us = self.releases.next_us();
             if accounts && release_us.is_some_and(|release| item_us.is_none_or(|item| release < item)) {
                 let Some((at_us, key)) = self.releases.pop(now_us) else { break };
                 actions.extend(self.on_release_due(at_us, key));
@@ -345,7 +346,9 @@ impl<H: Environment> HostedAgents<H> {
     }
 
     fn deliver_probe(&mut self, now_us: i64, agent: AgentId, probe: &Probe) {
-        let (cluster, seq, work) = (probe.cluster, probe.seq, probe.work);
+        let cluster = probe.cluster;
+        let seq = probe.seq;
+        let work = probe.work;
         if !H::PREDICTABLE {
             return self.deliver(now_us, agent, Item::Probe { agent, cluster, seq, work });
         }

@@ -169,12 +169,14 @@ fn exchange_spanning_clock_step_is_rejected() {
         link.record(exchange(k * 5_000_000, 0, 0, 30_000, 30_000)).unwrap();
     }
     let at = 50_000_000;
-    let (t2, t3) = (LocalTimeUs(at + 30_000), LocalTimeUs(at + 130_000 + 48_000));
+    let t2 = LocalTimeUs(at + 30_000);
+    let t3 = LocalTimeUs(at + 130_000 + 48_000);
     link.record(Exchange { t1: MeshTimeUs(at), t2, t3, t4: MeshTimeUs(at + 160_000) }).unwrap();
     assert_eq!((link.rejected().too_good, link.rejected().total()), (1, 1));
     for k in 11..30 {
         link.record(exchange(k * 5_000_000, 48_000, 0, 30_000, 30_000)).unwrap();
-        let (estimate, truth) = (link.estimate(MeshTimeUs(k * 5_000_000)).unwrap(), [0.0, 48_000.0]);
+        let estimate = link.estimate(MeshTimeUs(k * 5_000_000)).unwrap();
+        let truth = [0.0, 48_000.0];
         assert!(truth.iter().any(|us| (estimate.offset_us - us).abs() <= 1.0), "{estimate:?}");
     }
     assert!((link.estimate(MeshTimeUs(150_000_000)).unwrap().offset_us - 48_000.0).abs() <= 1.0);

@@ -17,7 +17,9 @@ fn coverage(class: AgentClass, p: f64, waves: usize, mut next: impl FnMut(i64) -
     let mut link = ClockLink::new();
     link.record(Exchange { t1: MeshTimeUs(0), t2: LocalTimeUs(0), t3: LocalTimeUs(0), t4: MeshTimeUs(0) }).unwrap();
     let clock = link.estimate(MeshTimeUs(0)).unwrap();
-    let (prior, mut tail, mut model) = (ClassPrior::of(class), ClassPrior::tail(class), DelayModel::new());
+    let prior = ClassPrior::of(class);
+    let mut tail = ClassPrior::tail(class);
+    let mut model = DelayModel::new();
     let mut hits = 0_usize;
     for wave in 0..waves + 64 {
         let at = wave as i64 * 1_000_000;
@@ -49,7 +51,8 @@ fn calibrated_on_exponential_queues() {
 #[test]
 fn calibrated_on_seattle_series() {
     let replay = Replay::embedded().unwrap();
-    let (mut sum, agents) = (0.0, 40_u64);
+    let mut sum = 0.0;
+    let agents = 40_u64;
     for agent in 0..agents {
         let link = ReplayedLink::seeded(&replay, 5, agent, AgentClass::E);
         let work = ProcessingModel::seeded(5, agent, AgentClass::E);
@@ -91,7 +94,8 @@ proptest! {
         figures in proptest::collection::vec((any::<i64>(), prop_oneof![Just(f64::NAN), Just(f64::INFINITY), Just(0.0), -1e9..1e12f64]), 0..200),
         zs in proptest::collection::vec(prop_oneof![Just(f64::NAN), Just(f64::NEG_INFINITY), -1e3..1e6f64], 0..50),
     ) {
-        let (mut model, mut tail) = (DelayModel::new(), ClassPrior::tail(AgentClass::C));
+        let mut model = DelayModel::new();
+        let mut tail = ClassPrior::tail(AgentClass::C);
         for (k, (received, work)) in figures.iter().enumerate() {
             model.record_delay(MeshTimeUs(k as i64), LocalTimeUs(*received), None);
             model.record_work(*work, 1.0);
@@ -128,7 +132,8 @@ proptest! {
     fn error_histogram_is_exact_at_edges(errors in proptest::collection::vec(-400_000i64..400_000, 0..200), cut in 0usize..200) {
         let mut whole = ErrorHistogram::new();
         errors.iter().for_each(|e| whole.record(*e));
-        let (mut left, mut right) = (ErrorHistogram::new(), ErrorHistogram::new());
+        let mut left = ErrorHistogram::new();
+        let mut right = ErrorHistogram::new();
         errors.iter().take(cut).for_each(|e| left.record(*e));
         errors.iter().skip(cut).for_each(|e| right.record(*e));
         left.merge(&right);
@@ -143,7 +148,8 @@ proptest! {
 fn link_state_fits_four_kilobytes() {
     use mesh30k_arrival_core::clock::RING_LEN as EXCHANGES;
     use mesh30k_arrival_core::delay::RING_LEN as FIGURES;
-    let (mut model, mut clock) = (DelayModel::new(), ClockLink::new());
+    let mut model = DelayModel::new();
+    let mut clock = ClockLink::new();
     for k in 0..10_000_i64 {
         let at = k * 100_000;
         let _ = clock.record(Exchange {

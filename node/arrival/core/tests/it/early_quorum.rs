@@ -128,7 +128,9 @@ impl Tree {
     }
 
     fn send_up(&mut self, message: UpMessage) {
-        let (now, after_ms, child) = (at(self.now_ms), self.now_ms - T_MS, message.child());
+        let now = at(self.now_ms);
+        let after_ms = self.now_ms - T_MS;
+        let child = message.child();
         let parent = if matches!(child, Scope::Cluster(_)) { &mut self.coordinator } else { &mut self.orchestrator };
         let actions = match message {
             UpMessage::Progress(counts) if child == Scope::Global => return self.progress.push((after_ms, *counts)),
@@ -148,7 +150,9 @@ impl Tree {
                 LeadAction::ToParent(message) => self.send_up(message),
                 LeadAction::ToHost { message: HostMessage::Probe(probe), .. } if self.now_ms < SENT_MS => {
                     let done_ms = self.now_ms + WAY_MS + if probe.work { WORK_MS } else { 0 };
-                    let (seq, answered, work_us) = (probe.seq, local(done_ms), probe.work.then_some(30_000));
+                    let seq = probe.seq;
+                    let answered = local(done_ms);
+                    let work_us = probe.work.then_some(30_000);
                     let body = AnswerBody::Probe { seq, received, answered, work_us, host_clock: None, waited_us: 0 };
                     probe.agents.iter().for_each(|agent| self.answer(done_ms, probe.cluster, *agent, body));
                 }
@@ -156,7 +160,9 @@ impl Tree {
                     for entry in &prepare.entries {
                         let Some(work_ms) = (self.work)(entry.agent.0) else { continue };
                         let started_ms = entry.start.max(received).0 / 1_000;
-                        let (event, started, armed_ms) = (prepare.event, local(started_ms), started_ms + work_ms);
+                        let event = prepare.event;
+                        let started = local(started_ms);
+                        let armed_ms = started_ms + work_ms;
                         let armed = AnswerBody::Armed { event, received, started, armed: local(armed_ms) };
                         self.answer(armed_ms, prepare.cluster, entry.agent, armed);
                         let released_ms = armed_ms.max(T_MS);
@@ -241,7 +247,8 @@ fn throw_is_planned_for_the_wanted_share() {
     (class.agents, class.hold_us, class.throw_us) = (1_000, 3_000_000, 1_400_000);
     class.hits_milli = HIT_GRID_MS.map(|ms| if ms < 1_400 { ms.min(400) * 997_000 / 400 } else { 1_000_000 });
     let needs_ms = |confidence_ppm| {
-        let (classes, strategy) = (ClassSet::MACHINES, Strategy::Throw);
+        let classes = ClassSet::MACHINES;
+        let strategy = Strategy::Throw;
         let request = PlanInputs { target: None, classes, strategy, confidence_ppm, weight_milli: 0, slack_us: 0 };
         plan(at(0), &report, &ArrivalParams::default(), &request).unwrap().needs_us / 1_000
     };

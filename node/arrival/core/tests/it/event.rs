@@ -66,7 +66,9 @@ fn tampered_or_unauthorised_event_is_rejected() {
 
 #[test]
 fn session_authorises_one_key_until_expiry() {
-    let (operator, helper, stranger) = ([3; 32], [4; 32], [5; 32]);
+    let operator = [3; 32];
+    let helper = [4; 32];
+    let stranger = [5; 32];
     let [operator, helper, stranger] = [operator, helper, stranger].map(SecretKey::from_seed);
     let operators = [operator.public()];
     let event = || event(5_000_000).event;
@@ -74,7 +76,8 @@ fn session_authorises_one_key_until_expiry() {
     let by =
         |session, key: &SecretKey| event().sign_by_session(&context(), key, session).verify(&context(), &operators);
     assert_eq!(by(session(5_000_000), &helper), Ok(()), "T may equal the expiry");
-    let (expires, target) = (MeshTimeUs(4_999_999), MeshTimeUs(5_000_000));
+    let expires = MeshTimeUs(4_999_999);
+    let target = MeshTimeUs(5_000_000);
     assert_eq!(by(session(4_999_999), &helper), Err(InvalidEvent::SessionExpired { expires, target }));
     let forged = Err(InvalidEvent::ForgedSession(operator.public()));
     assert_eq!(by(session(6_000_000), &stranger), forged, "a session is for one key");
@@ -95,7 +98,8 @@ fn named_agents_are_validated_and_restrict_selection() {
     assert_eq!(with(vec![3, 5, 9]).check(), Ok(()));
     assert_eq!(with(vec![3, 9, 5]).check(), Err(InvalidEvent::AgentsOutOfOrder(AgentId(5))));
     assert_eq!(with(vec![3, 3]).check(), Err(InvalidEvent::AgentsOutOfOrder(AgentId(3))));
-    let (value, limit) = (MAX_NAMED_AGENTS as u64 + 1, MAX_NAMED_AGENTS as u64);
+    let value = MAX_NAMED_AGENTS as u64 + 1;
+    let limit = MAX_NAMED_AGENTS as u64;
     let field = "number of named agents";
     assert_eq!(with((0..value).collect()).check(), Err(InvalidEvent::Limit { field, value, limit }));
     let cluster = ClusterId { sector: SectorId(0), index: 0 };
@@ -215,7 +219,8 @@ fn late_child_summary_causes_one_correction() {
 #[test]
 fn slow_mesh_leaves_time_for_acks() {
     let signed = event(5_000_000);
-    let (target, deadline) = (signed.event.target, signed.event.deadline);
+    let target = signed.event.target;
+    let deadline = signed.event.deadline;
     let cluster = Scope::Cluster(ClusterId { sector: SectorId(0), index: 0 });
     let below = |scope, child, deadline| {
         let mut parent = ParentMachine::new(scope, ArrivalParams::default());
@@ -364,7 +369,8 @@ proptest! {
     ) {
         let way = if hold { Way::Hold } else { Way::Throw };
         let mut slot = AgentSlot::receive(way, effects, LocalTimeUs(target), LocalTimeUs(0));
-        let (mut now, mut releases) = (0, 0);
+        let mut now = 0;
+        let mut releases = 0;
         for (step, wait) in steps {
             now += wait;
             let at = LocalTimeUs(now);

@@ -14,12 +14,12 @@ use mesh30k_ledger::types::{AgentClass, AgentId, ChainId, ClusterId, Hash, NodeI
 use mesh30k_types::time::{LocalTimeUs, MeshTimeUs};
 use proptest::prelude::*;
 
-const START: i64 = 1_780_000_000_000_000;
-const CLUSTER: ClusterId = ClusterId { sector: SectorId(0), index: 0 };
+pub(crate) const START: i64 = 1_780_000_000_000_000;
+pub(crate) const CLUSTER: ClusterId = ClusterId { sector: SectorId(0), index: 0 };
 const ONE_WAY_US: i64 = 10_000;
 const WORK_US: i64 = 30_000;
 
-fn event(target: i64, effects: bool, nonce: u8) -> SignedEvent {
+pub(crate) fn event(target: i64, effects: bool, nonce: u8) -> SignedEvent {
     let key = SecretKey::from_seed([3; 32]);
     let target = MeshTimeUs(target);
     Event {
@@ -223,7 +223,9 @@ impl TestCluster {
             Step::Done(agent, slot, event, started) => {
                 let machine = self.slots.get_mut(&(agent, slot)).unwrap();
                 let release = machine.on_work_done(local);
-                let (armed, received, next) = (machine.armed(), machine.received(), machine.next_wakeup());
+                let armed = machine.armed();
+                let received = machine.received();
+                let next = machine.next_wakeup();
                 if let Some(armed) = armed {
                     self.say(agent, slot, AnswerBody::Armed { event, received, started, armed });
                 }
@@ -253,7 +255,8 @@ impl TestCluster {
         self.granted.clear();
         self.folds.clear();
         let signed = event(self.now + 1_500_000, effects, nonce);
-        let (target, deadline) = (signed.event.target.0, signed.event.deadline);
+        let target = signed.event.target.0;
+        let deadline = signed.event.deadline;
         let prepare = Prepare { event: signed, deadline, sent_at: MeshTimeUs(self.now) };
         let actions = self.lead.on_prepare(MeshTimeUs(self.now + self.lead_off), &prepare);
         self.act(actions);
@@ -321,10 +324,12 @@ fn hedge_times(field: &TestCluster) -> (i64, i64) {
     let mut probe =
         TestCluster::new(20, ArrivalParams { hedge_budget_ppm: 1_000_000, ..ArrivalParams::default() }).lead;
     let signed = event(field.now + 1_500_000, false, 9);
-    let (target, deadline) = (signed.event.target.0, signed.event.deadline);
+    let target = signed.event.target.0;
+    let deadline = signed.event.deadline;
     let prepare = Prepare { event: signed, deadline, sent_at: MeshTimeUs(field.now) };
     let mut actions = probe.on_prepare(MeshTimeUs(field.now), &prepare);
-    let (mut primary, mut standby) = (None, None);
+    let mut primary = None;
+    let mut standby = None;
     let mut at = MeshTimeUs(field.now);
     while standby.is_none() {
         for action in std::mem::take(&mut actions) {
@@ -416,56 +421,6 @@ fn single_agent_works_without_standby() {
     assert_eq!((field.released_in_time(target), fold.tally.sum(|c| c.released), fold.tally.hedged), (1, 1, 0));
 }
 
-#[test]
-fn invalid_answers_are_rejected_and_attributed() {
-    let mut field = TestCluster::new(4, ArrivalParams::default());
-    // The target time is far enough ahead that no prepare message is sent immediately.
-    let signed = event(field.now + 8_000_000, false, 1);
-    let (id, target, deadline) = (signed.event.id, signed.event.target, signed.event.deadline);
-    let prepare = Prepare { event: signed, deadline, sent_at: MeshTimeUs(field.now) };
-    field.lead.on_prepare(MeshTimeUs(field.now), &prepare);
-    let answer = |lead: &mut LeadMachine, at: i64, agent: u64, slot: u64, body: AnswerBody| {
-        let answers = vec![AgentAnswer { agent: AgentId(agent), slot: AgentId(slot), body }];
-        lead.on_reply(MeshTimeUs(at), &HostReply { cluster: CLUSTER, host: NodeId(1 + agent % 2), answers })
-    };
-    let released = |at: i64| AnswerBody::Released { event: id, released: LocalTimeUs(at), late: false };
-    answer(&mut field.lead, field.now, 1, 1, released(field.now));
-    assert_eq!(field.lead.counters().not_asked, 1, "before it was asked");
-    let mut sent = 0;
-    while sent < 4 {
-        let at = field.lead.next_wakeup().unwrap();
-        field.now = at.0;
-        for action in field.lead.poll(at) {
-            if let LeadAction::ToHost { message: HostMessage::Prepare(p), .. } = action {
-                sent += p.entries.len();
-            }
-        }
-    }
-    let lead = &mut field.lead;
-    answer(lead, field.now + 60_000, 1, 2, released(field.now + 50_000));
-    assert_eq!(lead.counters().not_asked, 2, "for another's slot");
-    for absurd in [i64::MIN, 0, START, target.0 + 60_000_000, i64::MAX] {
-        answer(lead, field.now + 60_000, 1, 1, released(absurd));
-    }
-    assert_eq!(lead.counters().impossible, 5);
-    let backwards = AnswerBody::Armed {
-        event: id,
-        received: LocalTimeUs(field.now + 20_000),
-        started: LocalTimeUs(field.now + 20_000),
-        armed: LocalTimeUs(field.now + 19_000),
-    };
-    answer(lead, field.now + 60_000, 1, 1, backwards);
-    assert_eq!(lead.counters().impossible, 6);
-    answer(lead, target.0 + 20_000, 1, 1, released(target.0));
-    answer(lead, target.0 + 21_000, 1, 1, released(target.0));
-    assert_eq!(lead.counters().twice, 1);
-    let other = EventId::new(MeshTimeUs(5), &[7; 32]);
-    answer(lead, target.0 + 21_000, 2, 2, AnswerBody::GaveUp { event: other });
-    assert_eq!(lead.counters().unknown, 1);
-    let faults: Vec<u32> = lead.agents(target).iter().map(|view| view.faults).collect();
-    assert_eq!(faults, [9, 0, 0, 0]);
-}
-
 proptest! {
     /// In an event with side effects, the primary and its standby never both release, and neither releases late. This
     /// must hold for any message timing.
@@ -478,7 +433,8 @@ proptest! {
         // The standby's clock is off by `skew`.
         let mut standby = AgentSlot::stand_by(true, LocalTimeUs(target + skew), LocalTimeUs(skew));
         let mut grant_at = None;
-        let (mut first, mut second) = (None, None);
+        let mut first = None;
+        let mut second = None;
         for now in 0..500 {
             let local = LocalTimeUs(now + skew);
             if now == armed.0 { first = first.or(primary.on_work_done(LocalTimeUs(now)).map(|_| now)); }

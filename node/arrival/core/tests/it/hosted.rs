@@ -149,12 +149,14 @@ fn every_class_has_enough_series() {
 #[test]
 fn asymmetry_distribution_matches_measurements() {
     let replay = replay();
-    let (mut beyond, links) = (0, 4_000_u64);
+    let mut beyond = 0;
+    let links = 4_000_u64;
     for agent in 0..links {
         let link = ReplayedLink::seeded(&replay, 9, agent, AgentClass::C);
         // On a low-jitter link, the fastest sample shows the minimum delay.
         let floor = (0..64).map(|k| k * 200_000).min_by_key(|t| link.forward_us(*t) + link.return_us(*t)).unwrap();
-        let (forward, back) = (link.forward_us(floor) as f64, link.return_us(floor) as f64);
+        let forward = link.forward_us(floor) as f64;
+        let back = link.return_us(floor) as f64;
         beyond += usize::from(((forward - back) / (forward + back)).abs() > 0.1);
     }
     let share = beyond as f64 / links as f64;
@@ -180,7 +182,8 @@ fn hold_is_more_precise_than_throw() {
     pair.run_until(START + 7_000_000);
     pair.start(Strategy::Hold, 2_500_000);
     pair.run_until(START + 12_000_000);
-    let (hold, folds) = (pair.within(10_000), pair.ups.iter().filter(|u| matches!(u, UpMessage::Aggregate(_))).count());
+    let hold = pair.within(10_000);
+    let folds = pair.ups.iter().filter(|u| matches!(u, UpMessage::Aggregate(_))).count();
     assert!(hold >= 28 && pair.records.len() == 30, "{hold} of {}", pair.records.len());
     assert_eq!(folds, 1, "complete at once: no correction");
     pair.records.clear();
@@ -257,7 +260,8 @@ fn early_prepare_waits_for_scheduled_start() {
     pair.run_until(target + 3_000_000);
     assert_eq!(pair.records.len(), 30);
     for record in &pair.records {
-        let (waited_us, held_us) = (target - record.received_us, target - record.armed_us.unwrap());
+        let waited_us = target - record.received_us;
+        let held_us = target - record.armed_us.unwrap();
         assert!(waited_us > 4_000_000, "received {waited_us} us before T");
         assert!(held_us < 1_000_000, "held for {held_us} us");
     }
@@ -362,7 +366,9 @@ fn healthy_agents_rarely_release_slot_twice() {
 
 #[test]
 fn slot_awaits_program_and_hides_its_duration() {
-    let (agent, done_us, target) = (AgentId(1), START + 4_000_000, LocalTimeUs(START + 5_000_000));
+    let agent = AgentId(1);
+    let done_us = START + 4_000_000;
+    let target = LocalTimeUs(START + 5_000_000);
     let signed = event(target.0, Strategy::Hold);
     let id = signed.event.id;
     let said = |state| {
@@ -385,7 +391,8 @@ fn slot_awaits_program_and_hides_its_duration() {
             actions.flat_map(|action| if let HostedAction::Reply(reply) = action { reply.answers } else { Vec::new() });
         answers.map(|answer| answer.body).collect::<Vec<_>>()
     };
-    let (received, done) = (LocalTimeUs(START), LocalTimeUs(done_us));
+    let received = LocalTimeUs(START);
+    let done = LocalTimeUs(done_us);
     let armed = AnswerBody::Armed { event: id, received, started: done, armed: done };
     assert_eq!(said(ProgramState::Done), [armed, AnswerBody::Released { event: id, released: target, late: false }]);
     assert!(matches!(said(ProgramState::Failed)[..], [AnswerBody::Conflict { .. }]));
@@ -394,7 +401,8 @@ fn slot_awaits_program_and_hides_its_duration() {
 
 #[test]
 fn finished_program_arms_when_prepare_arrives() {
-    let (agent, target) = (AgentId(1), LocalTimeUs(START + 5_000_000));
+    let agent = AgentId(1);
+    let target = LocalTimeUs(START + 5_000_000);
     let signed = event(target.0, Strategy::Hold);
     let id = signed.event.id;
     let mut host = HostedAgents::new(NodeId(1), emulation());

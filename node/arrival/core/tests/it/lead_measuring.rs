@@ -165,7 +165,8 @@ fn measurements_follow_clock_correction() {
     bench.run(20_000_000, true);
     // The forward delay is 12.5 ms and the return delay 35.5 ms. This asymmetry causes an offset error of half the
     // difference, which no exchange can detect.
-    let (true_us, near) = (-11_500.0, |offsets: &[f64], us: f64| offsets.iter().all(|o| (o - us).abs() < 500.0));
+    let true_us = -11_500.0;
+    let near = |offsets: &[f64], us: f64| offsets.iter().all(|o| (o - us).abs() < 500.0);
     assert!(near(&bench.offsets_us(), true_us - 40_000.0), "{:?}", bench.offsets_us());
     bench.correct();
     assert!(near(&bench.offsets_us(), true_us), "at once: {:?}", bench.offsets_us());

@@ -9,5 +9,6 @@ mod early_quorum;
 mod event;
 mod hedging;
 mod hosted;
+mod invalid_answers;
 mod lead_measuring;
 mod operations;

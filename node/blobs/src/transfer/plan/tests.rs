@@ -30,7 +30,8 @@ fn kinds() -> impl Strategy<Value = Kind> {
 
 /// Returns a holder's response time and response.
 fn respond(kind: Kind, now_ms: u64, range: &Range<u64>, count: u64) -> (u64, Outcome) {
-    let (whole, available) = (Outcome::Written { available: u64::MAX }, now_ms * REQUEST_BYTES / 10);
+    let whole = Outcome::Written { available: u64::MAX };
+    let available = now_ms * REQUEST_BYTES / 10;
     match kind {
         Kind::Downloading if range.end > available => (10, Outcome::Pending { available }),
         Kind::Downloading => (10, Outcome::Written { available }),
@@ -55,7 +56,9 @@ fn download(size: u64, present_bytes: u64, holders: &[Kind]) -> Run {
     let mut plan = Plan::new(0, size, &written, ORIGIN, STALL_MS);
     plan.add_holders((1..=holders.len() as u64).map(NodeId));
     let mut open: BTreeMap<NodeId, (u64, Range<u64>, Outcome)> = BTreeMap::new();
-    let (mut now_ms, mut origin_bytes, mut counts) = (0, 0, vec![0; holders.len()]);
+    let mut now_ms = 0;
+    let mut origin_bytes = 0;
+    let mut counts = vec![0; holders.len()];
     while !plan.is_complete() && !plan.has_failed() {
         for node in plan.ready(now_ms) {
             if !open.contains_key(&node)

@@ -48,7 +48,9 @@ struct Done {
 
 /// Returns the canonical line for a block.
 pub(super) fn write(stored: StoredBlock) -> Result<String, serde_json::Error> {
-    let (block, id, bytes) = (stored.block.header.height, stored.block.id(), encode(&stored));
+    let block = stored.block.header.height;
+    let id = stored.block.id();
+    let bytes = encode(&stored);
     let text = as_record(stored)?;
     let back = serde_json::from_str::<Line>(&text).ok().and_then(|line| line.record).map(StoredBlock::from);
     if back.is_some_and(|back| encode(&back) == bytes) {
@@ -86,7 +88,8 @@ pub(super) fn read(text: &str) -> Result<StoredBlock, HistoryError> {
 }
 
 fn as_record(stored: StoredBlock) -> Result<String, serde_json::Error> {
-    let (block, id) = (stored.block.header.height, stored.block.id());
+    let block = stored.block.header.height;
+    let id = stored.block.id();
     serde_json::to_string(&Line { block, id, record: Some(Record::of(stored)), bytes: None })
 }
 

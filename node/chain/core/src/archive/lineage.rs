@@ -63,7 +63,8 @@ impl HistoryVerifier {
         first: Height,
         parent: Option<BlockId>,
     ) -> Self {
-        let (authority, before) = (Authority::of(genesis), genesis.validators.clone());
+        let authority = Authority::of(genesis);
+        let before = genesis.validators.clone();
         Self {
             authority,
             before,

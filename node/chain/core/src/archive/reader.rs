@@ -37,9 +37,11 @@ impl<'a> Reader<'a> {
         if head.format != FORMAT {
             return Err(ArchiveError::Head(head.format.chars().take(60).collect()));
         }
-        let (found, expected) = (head.certificate.context, genesis.context());
+        let found = head.certificate.context;
+        let expected = genesis.context();
         if found != expected {
-            let (found, expected) = (found.chain.to_string(), expected.chain.to_string());
+            let found = found.chain.to_string();
+            let expected = expected.chain.to_string();
             return Err(ArchiveError::OtherChain { found, expected });
         }
         let authority = head.check(genesis)?;
@@ -113,7 +115,8 @@ impl Head {
     }
 
     fn check_state(&self, state: &dyn StateRead) -> Result<(), ArchiveError> {
-        let (tip, header) = (query::tip(state)?, &self.header);
+        let tip = query::tip(state)?;
+        let header = &self.header;
         let peaks = mesh30k_ledger::mmr::root(state)?;
         let claims = [
             ("state", self.commitment.state_root == tip.state_root),
@@ -134,7 +137,8 @@ impl Head {
         state: &dyn StateRead,
         mut authority: Authority,
     ) -> Result<Option<ValidatorSetChange>, StateError> {
-        let (header, certificate) = (self.header, self.certificate.clone());
+        let header = self.header;
+        let certificate = self.certificate.clone();
         if query::epoch(state)? == header.epoch {
             return Ok(None);
         }

@@ -95,7 +95,9 @@ fn left_out_ms(steps: &[Step], transaction: usize) -> i64 {
 proptest! {
     #[test]
     fn leader_is_accused_exactly_when_it_has_censored_for_the_timeout(steps in prop::collection::vec(step(), 0..40)) {
-        let (mut detector, mut now, mut heard) = (CensorshipDetector::default(), 200_000_000_u64, 0);
+        let mut detector = CensorshipDetector::default();
+        let mut now = 200_000_000_u64;
+        let mut heard = 0;
         detector.check(TimeMs(now), view(0), []);
         for (at, step) in steps.iter().enumerate() {
             now = now.saturating_add_signed(step.clock_ms);

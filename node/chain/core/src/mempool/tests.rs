@@ -10,7 +10,8 @@ use super::*;
 
 /// Returns the assessment for a transaction from an account with nonce 0 and a balance of 1 FTNS.
 fn assessment(signed: &SignedTransaction) -> Assessment {
-    let (payer, balance) = (signed.tx.account, Uftns::ftns(1));
+    let payer = signed.tx.account;
+    let balance = Uftns::ftns(1);
     Assessment { next_nonce: 0, payer, balance, fee: Uftns(15), bytes: 200, urgency: Urgency::None }
 }
 
@@ -63,7 +64,8 @@ fn nonce_gaps_neither_fill_pool_nor_block_rebroadcast() {
 
 #[test]
 fn transaction_behind_a_nonce_gap_is_not_overdue_until_the_gap_closes() {
-    let (mut pool, second) = (Mempool::default(), transaction(1, 1, 9));
+    let mut pool = Mempool::default();
+    let second = transaction(1, 1, 9);
     let account = second.tx.account;
     assert_eq!(insert(&mut pool, TimeMs(0), second), Ok(true));
     assert!(!pool.has_older(TimeMs(5)) && !pool.is_gapless(&account, 1));
@@ -74,7 +76,8 @@ fn transaction_behind_a_nonce_gap_is_not_overdue_until_the_gap_closes() {
 #[test]
 fn nonce_reuse_is_rejected_but_resubmission_is_idempotent() {
     let mut pool = Mempool::default();
-    let (first, second) = (transaction(1, 0, 9), transaction(1, 0, 8));
+    let first = transaction(1, 0, 9);
+    let second = transaction(1, 0, 8);
     assert_eq!(insert(&mut pool, TimeMs(0), first.clone()), Ok(true));
     assert_eq!(insert(&mut pool, TimeMs(0), first), Ok(false));
     assert_eq!(insert(&mut pool, TimeMs(0), second), Err(MempoolError::NonceTaken { nonce: 0 }));

@@ -52,7 +52,8 @@ impl World {
 
     fn check(&mut self, sender: usize) {
         let tx = self.senders[sender];
-        let (time, complete_above) = (TimeMs(self.time), Height(self.complete_above));
+        let time = TimeMs(self.time);
+        let complete_above = Height(self.complete_above);
         match tx.sent.fate(&AccountView { next_nonce: self.next_nonce, time, complete_above }) {
             _ if self.seen.contains(&tx.id) => self.leave(sender),
             Fate::Unknown => self.leave(sender),

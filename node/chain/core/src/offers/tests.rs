@@ -22,7 +22,9 @@ fn validators() -> ValidatorSet {
 /// Returns a manifest at `height`, certified by `signers`. Different `list` values give different chunk lists.
 fn manifest(height: u64, round: u32, chunks: usize, list: u8, signers: &[u8]) -> Manifest {
     let context = ChainContext { chain: ChainId::new("offers").unwrap(), genesis: Hash::of(b"genesis") };
-    let (epoch, round, height) = (Epoch(round), Round(round), Height(height));
+    let epoch = Epoch(round);
+    let round = Round(round);
+    let height = Height(height);
     let header = Header {
         chain: context.chain,
         epoch,
@@ -95,7 +97,8 @@ fn taken(offers: &Offers<usize>) -> Option<Height> {
 
 #[test]
 fn certificate_signers_do_not_affect_snapshot_identity() {
-    let (one, other) = (manifest(5, 0, 9, 0, &[1, 2, 3]), manifest(5, 0, 9, 0, &[2, 3, 4]));
+    let one = manifest(5, 0, 9, 0, &[1, 2, 3]);
+    let other = manifest(5, 0, 9, 0, &[2, 3, 4]);
     assert_ne!(one.encode(), other.encode());
     let content = one.content();
     let offers = gathered([offer_of(one), offer_of(other), offer(5, 0, 1), offer(6, 0, 0)]);
@@ -130,7 +133,9 @@ fn nodes_spread_over_equally_offered_recent_snapshots() {
 
 #[test]
 fn busy_peer_is_asked_again_a_limited_number_of_times() {
-    let (mut offers, mut now, mut asked) = (Offers::new(WINDOW_BLOCKS, 0), TimeMs(0), 0);
+    let mut offers = Offers::new(WINDOW_BLOCKS, 0);
+    let mut now = TimeMs(0);
+    let mut asked = 0;
     while offers.to_ask(now, ['a']) == ['a'] && asked < 100 {
         assert_eq!(offers.next_step(now), NextStep::Wait);
         offers.on_busy(now, 'a');
@@ -163,7 +168,8 @@ fn falls_back_to_block_sync_without_offers() {
     offers.exclude('b');
     assert_eq!(offers.next_step(TimeMs(GATHER_MS)), NextStep::Near);
 
-    let (mut offers, mut now) = (Offers::new(WINDOW_BLOCKS, 0), TimeMs(0));
+    let mut offers = Offers::new(WINDOW_BLOCKS, 0);
+    let mut now = TimeMs(0);
     for _ in 0..TRIES_MAX {
         assert_eq!(offers.to_ask(now, ['a']), ['a']);
         assert!(offers.to_ask(now, ['a']).is_empty(), "it is being asked");
@@ -177,7 +183,9 @@ fn falls_back_to_block_sync_without_offers() {
 
 #[test]
 fn abandoned_retry_does_not_block_progress() {
-    let (mut offers, now, later) = (Offers::new(WINDOW_BLOCKS, 0), TimeMs(0), TimeMs(RETRY_WITHIN_MS));
+    let mut offers = Offers::new(WINDOW_BLOCKS, 0);
+    let now = TimeMs(0);
+    let later = TimeMs(RETRY_WITHIN_MS);
     assert_eq!(offers.to_ask(now, [9, 1]), [9, 1]);
     offers.on_offer(now, 9, offer(30, 0, 0));
     offers.on_offer(now, 1, offer(31, 0, 0));
@@ -194,7 +202,9 @@ proptest! {
     #[test]
     fn discovery_is_bounded_and_terminates(answers in proptest::collection::vec(0..4_u8, 300)) {
         let mut offers = Offers::new(WINDOW_BLOCKS, 0);
-        let (mut now, mut asks, mut waiting) = (TimeMs(0), BTreeMap::new(), BTreeSet::new());
+        let mut now = TimeMs(0);
+        let mut asks = BTreeMap::new();
+        let mut waiting = BTreeSet::new();
         for answer in answers {
             for peer in offers.to_ask(now, 0..60_usize) {
                 *asks.entry(peer).or_insert(0) += 1;

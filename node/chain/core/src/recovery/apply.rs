@@ -59,7 +59,8 @@ impl SignedRestart {
     /// # Errors
     /// Fails if the node is past the base block or cannot reach it, or on a storage error.
     pub fn unsigned(store: &LedgerStore, command: Restart) -> Result<Self, ApplyRestartError> {
-        let (tip, base) = (query::tip(store)?, command.base.height);
+        let tip = query::tip(store)?;
+        let base = command.base.height;
         let mut state = Overlay::new(store.clone());
         let mut commitment = store.block(base)?.map(|stored| stored.commitment);
         for (block, _) in command.lacking((tip.height, tip.block))? {
@@ -90,7 +91,8 @@ pub fn apply_restart(
     halted: Option<HaltCause>,
     now: TimeMs,
 ) -> Result<FinalTip, ApplyRestartError> {
-    let (context, validators) = (query::context(store)?, query::validator_set(store)?);
+    let context = query::context(store)?;
+    let validators = query::validator_set(store)?;
     let at = (query::epoch(store)?, query::tip(store)?.round);
     let here = query::tip(store)?;
     let genesis = FinalTip { height: here.height, block: here.block, commitment: Hash::ZERO, time: here.time };
@@ -109,7 +111,8 @@ pub fn apply_restart(
     for (block, certificate) in kept.into_iter().filter(|(block, _)| block.header.height > tip.height) {
         let height = block.header.height;
         let execution = execute(store, &block).map_err(|source| ApplyRestartError::Unexecutable { height, source })?;
-        let (own, voted) = (execution.commitment.hash(), certificate.commitment);
+        let own = execution.commitment.hash();
+        let voted = certificate.commitment;
         if own != voted {
             return Err(ApplyRestartError::Diverged { height, own, voted });
         }
@@ -120,7 +123,8 @@ pub fn apply_restart(
             due: execution.due,
             commitment: execution.commitment,
         };
-        let (changes, transactions) = (&execution.changes, &execution.transactions);
+        let changes = &execution.changes;
+        let transactions = &execution.transactions;
         store.commit(&FinalBlock { stored: &stored, changes, transactions, position: None })?;
     }
     let order = &signed.command;

@@ -58,13 +58,15 @@ pub fn recover_as_member(
     let tip = query::tip(store)?;
     let base = store.block(tip.height)?.filter(|stored| stored.commitment.state_root == tip.state_root);
     let base = base.ok_or(MemberRecoveryError::NotCertified(tip.height))?;
-    let (mut state, mut retained) = (Overlay::new(store.clone()), Vec::new());
+    let mut state = Overlay::new(store.clone());
+    let mut retained = Vec::new();
     if query::validator_set(store)?.get(me).is_some_and(|seat| seat.key == key.public()) {
         let group = GroupId::global(query::epoch(store)?.0, tip.round.0);
         let log = store.raft_log(group).map_err(StatementError::from)?;
         for (block, vote) in unfinal(store, &log, me, now, Height(0))? {
             let Execution { changes, outcomes, due, commitment, transactions, .. } = execute(&state, &block)?;
-            let (certificate, changes) = (Certificate::assemble(&[vote.sign(key)])?, Arc::new(changes));
+            let certificate = Certificate::assemble(&[vote.sign(key)])?;
+            let changes = Arc::new(changes);
             state.push(Arc::clone(&changes));
             let stored = StoredBlock { block, certificate, outcomes, due, commitment };
             retained.push(Finalized { stored, changes, transactions });

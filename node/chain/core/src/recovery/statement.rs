@@ -57,7 +57,8 @@ pub fn make_statement<F: SignFile>(
     key: &SecretKey,
     now: TimeMs,
 ) -> Result<SignedStatement, StatementError> {
-    let (epoch, round) = (query::epoch(store)?, query::tip(store)?.round);
+    let epoch = query::epoch(store)?;
+    let round = query::tip(store)?.round;
     // Recording the maximum height makes the sign log refuse every later vote in this round.
     let last = VoteKey { phase: Phase::First, epoch, round, height: Height(u64::MAX) };
     if let Some(made) = store.statement()?.filter(|made| (made.statement.epoch, made.statement.round) == (epoch, round))

@@ -151,7 +151,9 @@ fn show(
 #[test]
 fn follower_accepts_retained_blocks_then_switches_set() {
     let mut follower = RecoveryFollower::default();
-    let (five, seven, eight) = (tip(&block(5, (0, 0))), tip(&block(7, (0, 0))), tip(&block(8, (0, 0))));
+    let five = tip(&block(5, (0, 0)));
+    let seven = tip(&block(7, (0, 0)));
+    let eight = tip(&block(8, (0, 0)));
     let retained = block(8, (0, 0));
     let votes = certificate(&retained, &[1, 2]);
     assert!(!follower.keeps(&seven, &retained, &votes), "no peer has sent a recovery command yet");
@@ -178,7 +180,8 @@ fn unproven_changes_are_not_followed() {
     assert_eq!(few, Err(AuthorityError::ValidatorSetChange { number: 1, source }.into()));
     // A restart command that the new validators never applied.
     let idle = ValidatorSetProof { certificate: Some(certificate(&block(8, (0, 0)), &[1, 2])), ..shown(&[101, 102]) };
-    let (epoch, round) = (Epoch(1), Round(1));
+    let epoch = Epoch(1);
+    let round = Round(1);
     assert_eq!(show(&mut follower, &idle, &seven), Err(ValidatorSetProofError::NotInUse { epoch, round }));
     let alone = ValidatorSetProof { certificate: Some(certificate(&block(9, (1, 1)), &[1])), ..shown(&[101, 102]) };
     assert!(matches!(show(&mut follower, &alone, &seven), Err(ValidatorSetProofError::Authority(_))));
@@ -199,7 +202,8 @@ fn unproven_changes_are_not_followed() {
 #[test]
 fn restart_by_replaced_operators_contradicts_state() {
     let operators = Operators { threshold: 1, keys: vec![key(104).public()] };
-    let (same, replaced) = (store_of(&genesis()), store_of(&Genesis { operators, ..genesis() }));
+    let same = store_of(&genesis());
+    let replaced = store_of(&Genesis { operators, ..genesis() });
     let here = shown_from(0, &[101, 102]);
     assert!(!here.contradicts(&same).unwrap());
     assert!(here.contradicts(&replaced).unwrap());
@@ -239,7 +243,8 @@ fn long_change_history_is_verified_in_pages() {
     let peer = LedgerStore::new(Arc::new(MemDisk::new(FlushMode::Immediate).open()));
     peer.store_set_changes(&changes(CHANGES)).unwrap();
     assert_eq!(peer.validator_set_changes().unwrap().len(), CHANGES as usize);
-    let (mut authority, mut asked) = (Authority::of(&genesis()), 0);
+    let mut authority = Authority::of(&genesis());
+    let mut asked = 0;
     loop {
         let validator_set_changes = peer.set_changes_after(authority.place(), A_TIME).unwrap();
         if validator_set_changes.is_empty() {

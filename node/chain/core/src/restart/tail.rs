@@ -28,7 +28,9 @@ pub(super) fn kept(
     voters: usize,
     quorum: usize,
 ) -> Result<Vec<(Block, Certificate)>, Height> {
-    let (mut kept, mut height, mut parent) = (Vec::new(), base.height.next(), base.block);
+    let mut kept = Vec::new();
+    let mut height = base.height.next();
+    let mut parent = base.block;
     loop {
         let mut votes: BTreeMap<(Hash, Hash), Vec<SignedVote>> = BTreeMap::new();
         let cast = votes_at(statements, height);
@@ -60,7 +62,8 @@ pub(super) fn lacking(
     own: (Height, Hash),
     base: &Certificate,
 ) -> Option<Vec<(Block, Certificate)>> {
-    let (mut found, mut wanted) = (Vec::new(), base.block);
+    let mut found = Vec::new();
+    let mut wanted = base.block;
     for height in (own.0.next().0..=base.height.0).rev().map(Height) {
         let block = find_block(statements, height, wanted)?;
         let certificate = if height == base.height { base.clone() } else { most_agree(statements, height, wanted)? };
@@ -175,7 +178,8 @@ mod tests {
 
     #[test]
     fn only_possibly_final_blocks_are_retained() {
-        let (a, height) = (Hash::of(&[0]), BASE.0 + 1);
+        let a = Hash::of(&[0]);
+        let height = BASE.0 + 1;
         assert_eq!(kept_of(&[says(1, &[0]), says(2, &[])], 4), Ok(vec![(height, a)]), "the lost two may have voted");
         assert_eq!(kept_of(&[says(1, &[0, 0]), says(2, &[0])], 4), Ok(vec![(height, a), (height + 1, a)]));
         let divided = [says(1, &[0, 0]), says(2, &[0, 0]), says(3, &[1, 0]), says(4, &[1, 0])];
@@ -199,7 +203,8 @@ mod tests {
     #[test]
     fn missing_blocks_are_taken_from_statements() {
         let own = Hash::of(b"final here");
-        let (first, second) = (block_on(6, own), block_on(7, block_on(6, own).id()));
+        let first = block_on(6, own);
+        let second = block_on(7, block_on(6, own).id());
         let base = Certificate::assemble(&[1, 2, 3].map(|node| vote(node, &second, 0))).unwrap();
         // Node 1 knows that both blocks are final, node 2 only the first, and the others neither. Node 4 got a wrong
         // result.

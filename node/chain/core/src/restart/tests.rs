@@ -81,7 +81,9 @@ fn check(order: Restart, signers: &[u8], halted: Option<HaltCause>) -> Result<()
 }
 
 fn check_signed(signed: &SignedRestart, halted: Option<HaltCause>) -> Result<(), RestartRefused> {
-    let (context, validators, commitment) = (context(), set(1..=4), OPERATORS.commitment.hash());
+    let context = context();
+    let validators = set(1..=4);
+    let commitment = OPERATORS.commitment.hash();
     let tip = FinalTip { height: Height(9), block: Hash::of(b"last"), commitment, time: NOW };
     let at = (Epoch(0), Round(0));
     signed
@@ -131,7 +133,8 @@ fn each_field_is_checked() {
     let other = certificate(b"another", 9, 1..=3);
     assert!(matches!(refused(Restart { base: other, ..order() }), RestartRefused::OtherBlock { .. }));
     let lower = certificate(b"before", 8, 1..=3);
-    let (base, known) = (Height(8), Height(9));
+    let base = Height(8);
+    let known = Height(9);
     assert_eq!(refused(Restart { base: lower.clone(), ..order() }), RestartRefused::NotHighest { base, known });
     let said = statements_on(&lower, 1..=2);
     assert_eq!(
@@ -162,7 +165,8 @@ fn each_field_is_checked() {
 
 #[test]
 fn statement_cannot_retain_block_from_future() {
-    let (base, time) = (order().base, NOW.plus_ms(crate::MAX_ORDER_AHEAD_MS + 1));
+    let base = order().base;
+    let time = NOW.plus_ms(crate::MAX_ORDER_AHEAD_MS + 1);
     let header = Header {
         chain: context().chain,
         epoch: Epoch(0),

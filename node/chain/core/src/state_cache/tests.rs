@@ -57,7 +57,8 @@ proptest! {
     fn cached_records_match_disk(
         steps in prop::collection::vec((changes(), prop::collection::vec((0..12_u8, prop::option::of(changes())), 0..12)), 1..8)
     ) {
-        let (cache, disk) = (StateCache::new(RECORDS_BYTES), Disk::default());
+        let cache = StateCache::new(RECORDS_BYTES);
+        let disk = Disk::default();
         for (written, reads) in steps {
             write(&cache, &disk, &written);
             for (key, meanwhile) in reads {

@@ -24,7 +24,9 @@ impl LedgerStore {
     /// # Errors
     /// Fails on a storage error.
     pub(crate) fn kept_from(&self, last: Height) -> Result<Option<Height>, StoreError> {
-        let (mut from, mut first, mut expected) = (vec![BLOCK_PREFIX], None, None);
+        let mut from = vec![BLOCK_PREFIX];
+        let mut first = None;
+        let mut expected = None;
         loop {
             let page = self.kv.scan_prefix(Table::Blocks, &[BLOCK_PREFIX], &from, ScanLimit::entries(BLOCK_PAGE))?;
             let Some((end, _)) = page.last() else { break };

@@ -118,7 +118,8 @@ impl LedgerStore {
             return Ok(false);
         }
         let from = block_key(self.pruned_below()?);
-        let (mut entries, mut next) = (WriteBatch::new(), None);
+        let mut entries = WriteBatch::new();
+        let mut next = None;
         for (_, bytes) in self.kv.scan_prefix(Table::Blocks, &[BLOCK_PREFIX], &from, BATCH)? {
             let stored: StoredBlock =
                 decode(&bytes, STORED_BLOCK_BYTES_MAX).map_err(|error| corrupt("a block", &error))?;

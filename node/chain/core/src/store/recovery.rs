@@ -26,7 +26,8 @@ impl LedgerStore {
         recovery: &ValidatorSetChange,
         changes: ChangeSet,
     ) -> Result<(), StoreError> {
-        let (mut batch, mut all) = (WriteBatch::new(), ChangeSet::new());
+        let mut batch = WriteBatch::new();
+        let mut all = ChangeSet::new();
         for block in retained {
             all.extend(block.changes.clone());
             put_block(&mut batch, block.stored, block.transactions);

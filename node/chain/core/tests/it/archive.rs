@@ -83,8 +83,10 @@ fn step_by(store: &LedgerStore, genesis: &Genesis, validator: &SecretKey) {
 /// Finalises a block with one payment, 100 ms after the previous block. Returns the id of the payment.
 pub fn pay(store: &LedgerStore, genesis: &Genesis, validator: &SecretKey, (from, to): (u8, u8)) -> TxId {
     let context = genesis.context();
-    let (epoch, validators) = (query::epoch(store).unwrap(), query::validator_set(store).unwrap());
-    let (tip, nonce) = (query::tip(store).unwrap(), query::next_nonce(store, &account(from)).unwrap());
+    let epoch = query::epoch(store).unwrap();
+    let validators = query::validator_set(store).unwrap();
+    let tip = query::tip(store).unwrap();
+    let nonce = query::next_nonce(store, &account(from)).unwrap();
     let op = Operation::Transfer(Transfer { to: account(to), amount: Uftns(500), memo: String::new() });
     let tx = Transaction::new(&context, account(from), nonce, TimeMs(1_000_000), Uftns::ftns(1), op);
     let header = Header {
@@ -119,7 +121,8 @@ pub fn pay(store: &LedgerStore, genesis: &Genesis, validator: &SecretKey, (from,
     let certificate = Certificate::assemble(&[vote.sign(validator)]).unwrap();
     let stored =
         StoredBlock { block, certificate, outcomes: done.outcomes, due: done.due, commitment: done.commitment };
-    let (changes, transactions) = (&done.changes, done.transactions.as_slice());
+    let changes = &done.changes;
+    let transactions = done.transactions.as_slice();
     store.commit(&FinalBlock { stored: &stored, changes, transactions, position: None }).unwrap();
     done.transactions[0]
 }
@@ -160,14 +163,17 @@ fn imported_state_continues_like_original() {
 #[test]
 fn snapshot_is_isolated_from_new_blocks() {
     let genesis = genesis("archive");
-    let (old, new) = (newcomer(&genesis), newcomer(&genesis));
+    let old = newcomer(&genesis);
+    let new = newcomer(&genesis);
     old.with_snapshot(genesis.context(), |view| assert!(view.is_none(), "the genesis needs none")).unwrap();
     (0..3).for_each(|_| step(&old, &genesis));
     let shown = old.with_snapshot(genesis.context(), |view| {
         let view = view.unwrap();
         (0..2).for_each(|_| step(&old, &genesis));
         let manifest = view.manifest.clone().verify(&genesis.context(), &genesis.validators, Height(0)).unwrap();
-        let (mut assembler, mut pairs, chunks) = (Assembler::new(manifest), Vec::new(), view.manifest.chunks.len());
+        let mut assembler = Assembler::new(manifest);
+        let mut pairs = Vec::new();
+        let chunks = view.manifest.chunks.len();
         for index in 0..chunks {
             pairs.extend(assembler.on_chunk(index, &view.chunk(index).unwrap().unwrap()).unwrap());
         }
@@ -194,7 +200,8 @@ fn handed_over(store: &LedgerStore, genesis: &Genesis) -> ValidatorSetChange {
 /// Returns a restart command that starts a round with `validator` as the only validator.
 fn ordered(store: &LedgerStore, genesis: &Genesis, validator: &SecretKey, epoch: Epoch) -> ValidatorSetChange {
     let last = store.block(query::tip(store).unwrap().height).unwrap().unwrap();
-    let (base, operators) = (last.certificate, Box::new(OperatorsProof::build(store, last.commitment).unwrap()));
+    let base = last.certificate;
+    let operators = Box::new(OperatorsProof::build(store, last.commitment).unwrap());
     let seat = Validator { node: NodeId(1), key: validator.public(), account: account(1) };
     let terms = RestartTerms {
         context: genesis.context(),
@@ -255,7 +262,8 @@ fn export_fails_directly_after_restart() {
         store.apply_set_change(&ordered(&store, &genesis, &validator, epoch)).unwrap();
         assert!(matches!(store.archive(History::Kept, drop), Err(ArchiveError::JustRestarted(Height(3)))));
         step_by(&store, &genesis, &validator);
-        let (new, lines) = (newcomer(&genesis), archived(&store));
+        let new = newcomer(&genesis);
+        let lines = archived(&store);
         assert_eq!(read(&new, &genesis, &lines).unwrap(), Height(4));
         assert_eq!(archived(&new), lines);
     }
@@ -414,7 +422,8 @@ proptest! {
     #[test]
     fn edited_line_sequence_is_rejected(which in any::<Index>(), to in any::<Index>(), way in 0..5) {
         let mut lines = FILE.1.clone();
-        let (which, to) = (which.index(lines.len()), to.index(lines.len()));
+        let which = which.index(lines.len());
+        let to = to.index(lines.len());
         match way {
             0 => drop(lines.remove(which)),
             1 => lines.insert(to, lines[which].clone()),

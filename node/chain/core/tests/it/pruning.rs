@@ -21,7 +21,8 @@ fn open(disk: &MemDisk, retained_blocks: u64) -> LedgerStore {
 }
 
 fn start(retained_blocks: u64) -> (Genesis, MemDisk, LedgerStore) {
-    let (genesis, disk) = (genesis("pruning"), MemDisk::new(FlushMode::Immediate));
+    let genesis = genesis("pruning");
+    let disk = MemDisk::new(FlushMode::Immediate);
     let store = open(&disk, retained_blocks);
     store.replace_state(&genesis.initial_changes().unwrap(), None).unwrap();
     store.keep_history_of(&BTreeSet::from([account(OWN)])).unwrap();
@@ -78,7 +79,8 @@ fn pruned_store_knows_that_its_recent_history_is_complete() {
         pay(&store, &genesis, &key(9), (1, 2));
     }
     let time_of = |height| store.block(Height(height)).unwrap().unwrap().block.header.time;
-    let (pruned, kept) = (time_of(5), time_of(8));
+    let pruned = time_of(5);
+    let kept = time_of(8);
     assert!(!store.may_lack_blocks_since(TimeMs(0)).unwrap());
     prune_all(&store);
     assert!(store.may_lack_blocks_since(pruned).unwrap() && !store.may_lack_blocks_since(kept).unwrap());

@@ -19,7 +19,8 @@ fn terms() -> SponsorLimits {
 
 /// Returns the time in ms until a joining node on a small machine is admitted, asking the validators in turn.
 fn newcomer(limiters: &mut [SponsorRateLimiter], now: TimeMs, prefix: AddressPrefix) -> u64 {
-    let (mut spent_ms, mut tries) = (0, terms().tries);
+    let mut spent_ms = 0;
+    let mut tries = terms().tries;
     for turn in 0.. {
         spent_ms += tries * TRY_MS;
         match limiters[turn % VALIDATORS].take(now.plus_ms(spent_ms), prefix, tries, terms()) {
@@ -34,7 +35,8 @@ fn newcomer(limiters: &mut [SponsorRateLimiter], now: TimeMs, prefix: AddressPre
 #[test]
 fn sybil_flood_from_one_prefix_is_rate_limited() {
     let mut limiters: Vec<SponsorRateLimiter> = (0..VALIDATORS).map(|_| SponsorRateLimiter::default()).collect();
-    let (flood, home) = (AddressPrefix::V4([192, 0, 2]), AddressPrefix::V4([198, 51, 100]));
+    let flood = AddressPrefix::V4([192, 0, 2]);
+    let home = AddressPrefix::V4([198, 51, 100]);
     let at_rest = terms().tries * TRY_MS;
     let mut taken = VecDeque::new();
     // Each Sybil identity asks every validator and claims more work than required.
@@ -87,7 +89,8 @@ fn distributed_flood_raises_difficulty_up_to_limit() {
 
 #[test]
 fn zero_parameters_disable_limits() {
-    let (mut limiter, local) = (SponsorRateLimiter::default(), AddressPrefix::V4([127, 0, 0]));
+    let mut limiter = SponsorRateLimiter::default();
+    let local = AddressPrefix::V4([127, 0, 0]);
     assert!((0..5_000).all(|_| limiter.take(TimeMs(0), local, 0, SponsorLimits::new(0, 0, VALIDATORS)).is_ok()));
     assert_eq!(SponsorLimits::new(0, 100, 300).per_prefix, 1, "a limit never turns into none");
 }
@@ -103,7 +106,8 @@ fn unverified_work_does_not_raise_difficulty() {
 
 #[test]
 fn surge_of_registrations_stays_within_ledger_limit() {
-    let (mut limiter, limit) = (SponsorRateLimiter::default(), Parameter::SponsoredPerMinute.default_value());
+    let mut limiter = SponsorRateLimiter::default();
+    let limit = Parameter::SponsoredPerMinute.default_value();
     let mut included_ms = Vec::new();
     // Twenty requests a second for five minutes. A block includes each granted one up to 4 s later.
     for nth in 0..6_000 {

@@ -75,7 +75,9 @@ impl Intake {
     /// # Errors
     /// Returns an [`IntakeRefusal`] if the conflict is a duplicate or exceeds a budget.
     pub fn admit(&mut self, conflict: &Conflict) -> Result<(), IntakeRefusal> {
-        let (agent, kind, receipt) = (conflict.agent, conflict.observation.kind(), receipt_id(conflict));
+        let agent = conflict.agent;
+        let kind = conflict.observation.kind();
+        let receipt = receipt_id(conflict);
         let ruling = conflict.ruling().map(|(verdict, _)| verdict);
         if self.held.contains(&(agent, kind)) || receipt.is_some_and(|id| self.spent.contains(&id)) {
             return Err(IntakeRefusal::Known);
@@ -107,9 +109,13 @@ impl Intake {
     /// Adds a conflict to the counters. `verdict` is the current decision, which may be an operator's.
     fn note(&mut self, conflict: &Conflict, age_ms: u64, verdict: Option<ConflictDecision>) {
         let count = |counter: &mut u32, counts: bool| *counter = counter.saturating_add(u32::from(counts));
-        let (agent, kind, receipt) = (conflict.agent, conflict.observation.kind(), receipt_id(conflict));
-        let (ruling, convicts) = (conflict.ruling().map(|(verdict, _)| verdict), conflict.convicts());
-        let (is_open, is_of_today) = (verdict.is_none(), age_ms < PERIOD_MS);
+        let agent = conflict.agent;
+        let kind = conflict.observation.kind();
+        let receipt = receipt_id(conflict);
+        let ruling = conflict.ruling().map(|(verdict, _)| verdict);
+        let convicts = conflict.convicts();
+        let is_open = verdict.is_none();
+        let is_of_today = age_ms < PERIOD_MS;
         let holds = verdict == Some(ConflictDecision::Upheld) && conflict.observation.warrants_quarantine();
         self.held.extend(holds.then_some((agent, kind)));
         self.recent.extend((is_open || age_ms < REPEAT_MS).then_some((agent, kind, ruling)));

@@ -196,7 +196,8 @@ impl ConflictLog {
     }
 
     fn push(&mut self, case: Case) {
-        let (number, previous) = (self.last().saturating_add(1), self.head());
+        let number = self.last().saturating_add(1);
+        let previous = self.head();
         let replaced = self.newest.insert(case.number, number);
         self.records.insert(number, ConflictRecord { number, previous, case });
         let horizon = self.horizon();
@@ -217,7 +218,9 @@ impl ConflictLog {
 
     /// Recomputes the quarantine set and the counts from the cases.
     fn settle(&mut self, position: FencingToken) {
-        let (mut open, mut urgent, mut agents) = (0_u32, 0_u32, BTreeSet::new());
+        let mut open = 0_u32;
+        let mut urgent = 0_u32;
+        let mut agents = BTreeSet::new();
         for case in self.cases() {
             if case.is_open() {
                 open = open.saturating_add(1);

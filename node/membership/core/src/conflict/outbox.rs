@@ -104,7 +104,8 @@ impl Outbox {
     /// Dequeues suspicions, at most one full message per accused host. This limit prevents a slow host with many agents
     /// from delaying reports about other hosts.
     pub fn take(&mut self, kind: ReportKind, host_of: impl Fn(AgentId) -> Option<NodeId>) -> Vec<Suspicion> {
-        let (mut of_host, mut taken) = (BTreeMap::<_, usize>::new(), Vec::new());
+        let mut of_host = BTreeMap::<_, usize>::new();
+        let mut taken = Vec::new();
         for suspicion in std::mem::take(self).waiting.into_values() {
             let count = of_host.entry(host_of(suspicion.agent)).or_default();
             if suspicion.work.is_some() == (kind == ReportKind::Task) && *count < kind.max_suspicions() {

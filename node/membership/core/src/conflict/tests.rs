@@ -24,7 +24,8 @@ const RIGHT: Hash = Hash([1; 32]);
 const WRONG: Hash = Hash([2; 32]);
 
 fn answer(agent: u64, lies: bool) -> SignedChallengeResponse {
-    let (cause, effect) = (Hlc::default(), Hlc { logical: 1, ..Hlc::default() });
+    let cause = Hlc::default();
+    let effect = Hlc { logical: 1, ..Hlc::default() };
     let digest = if lies { WRONG } else { Hash::of(RIGHT.as_bytes()) };
     ChallengeResponse { agent: AgentId(agent), input: RIGHT, digest, context: WRONG, cause, effect }
         .sign(&context(), &key(1))
@@ -40,7 +41,9 @@ fn accused(agent: u64, lies: Option<bool>) -> Conflict {
 
 /// Builds an observation about agent 1. Its signed receipt states that `module` outputs [`WRONG`].
 fn job(argument: &str) -> Job {
-    let (module, stdin, args) = (BlobRef::of(b"wasm"), BlobRef::of(b""), vec![argument.to_owned()]);
+    let module = BlobRef::of(b"wasm");
+    let stdin = BlobRef::of(b"");
+    let args = vec![argument.to_owned()];
     Job { engine: 1, module, args, env: Default::default(), stdin, mounts: Vec::new(), limits: Default::default() }
 }
 
@@ -77,7 +80,8 @@ fn decided(number: u64, verdict: ConflictDecision) -> Vec<(u64, Resolution)> {
 
 /// Submits conflicts to a newly elected coordinator at `now_ms` and returns how many it logs.
 fn offer(log: &mut ConflictLog, now_ms: u64, conflicts: impl IntoIterator<Item = Conflict>) -> u32 {
-    let (mut intake, before) = (Intake::new(log, TimeMs(now_ms)), log.counts().logged);
+    let mut intake = Intake::new(log, TimeMs(now_ms));
+    let before = log.counts().logged;
     let dated = conflicts.into_iter().map(|conflict| Conflict { at: TimeMs(now_ms), ..conflict });
     log.append(AT, dated.filter(|conflict| intake.admit(conflict).is_ok()).collect());
     (log.counts().logged - before) as u32
@@ -127,7 +131,8 @@ fn receipt_is_reviewed_and_punished_only_once() {
 #[test]
 fn incoherent_suspicions_are_rejected() {
     let of = |agent, module, expected| Suspicion::new(AgentId(agent), repeated(module, expected));
-    let (module, work) = (Hash::of(b"wasm"), |argument| Some(Work { job: job(argument), ticket: Vec::new() }));
+    let module = Hash::of(b"wasm");
+    let work = |argument| Some(Work { job: job(argument), ticket: Vec::new() });
     assert!(Suspicion { work: work(""), ..of(1, module, RIGHT) }.is_coherent());
     let other_input = Suspicion { work: work("other"), ..of(1, module, RIGHT) };
     for suspicion in [other_input, of(2, module, RIGHT), of(1, module, WRONG), of(1, Skill::Infer.module(), RIGHT)] {
@@ -137,7 +142,8 @@ fn incoherent_suspicions_are_rejected() {
 
 #[test]
 fn repeated_context_loss_cannot_flush_log() {
-    let (mut log, lost) = (ConflictLog::default(), lost_context());
+    let mut log = ConflictLog::default();
+    let lost = lost_context();
     for time in 0..=u64::from(MAX_RELOADS) {
         offer(&mut log, time, (0..3_000).map(|agent| Conflict { agent: AgentId(agent), ..lost.clone() }));
         let intake = Intake::new(&log, TimeMs(time));
@@ -152,7 +158,8 @@ fn repeated_context_loss_cannot_flush_log() {
 
 #[test]
 fn log_always_fits_in_snapshot() {
-    let (mut log, event) = (ConflictLog::default(), EventId::new(MeshTimeUs(0), &[0; 32]));
+    let mut log = ConflictLog::default();
+    let event = EventId::new(MeshTimeUs(0), &[0; 32]);
     let observation = Observation::Digest { event, expected: RIGHT, said: "x".repeat(MAX_STORED_ANSWER_BYTES + 1) };
     log.append(AT, vec![Conflict { observation, ..accused(1, None) }]);
     assert_eq!(log.counts().logged, 0);
@@ -197,7 +204,8 @@ fn full_log_keeps_open_and_quarantining_cases() {
 fn log_state_propagates_and_tampered_snapshot_fails() {
     let sector = SectorId(0);
     let grant = |day: i64| {
-        let (cluster, from) = (ClusterId { sector, index: 0 }, MeshTimeUs(day * PERIOD_MS as i64 * 1_000));
+        let cluster = ClusterId { sector, index: 0 };
+        let from = MeshTimeUs(day * PERIOD_MS as i64 * 1_000);
         let until = from.plus_us(LEASE_US);
         SectorEntry::Leases(vec![LeaseGrant {
             cluster,
@@ -254,14 +262,16 @@ fn only_persistent_minority_context_is_suspected() {
 
 #[test]
 fn evidence_signature_binds_key_and_answer() {
-    let (signed, own) = (answer(1, false), key(1).public());
+    let signed = answer(1, false);
+    let own = key(1).public();
     assert!(signed.is_signed_by(&own, &context()) && !signed.is_signed_by(&key(2).public(), &context()));
     assert!(!SignedChallengeResponse { signature: signed.signature, ..answer(1, true) }.is_signed_by(&own, &context()));
 }
 
 #[test]
 fn outbox_is_bounded_and_deduplicates_per_agent() {
-    let (mut outbox, of) = (Outbox::default(), |agent| Suspicion::new(AgentId(agent), accused(0, None).observation));
+    let mut outbox = Outbox::default();
+    let of = |agent| Suspicion::new(AgentId(agent), accused(0, None).observation);
     assert!((0..10_000).all(|_| outbox.push(of(0))));
     assert_eq!((1..10_000).filter(|agent| outbox.push(of(*agent))).count(), 4_095);
     let first = outbox.take(ReportKind::Batch, |agent| Some(NodeId(agent.0 / 4_095)));
@@ -291,7 +301,8 @@ proptest! {
         let mut log = ConflictLog::default();
         log.append(AT, vec![accused(1, lies); 2]);
         for verdict in verdicts {
-            let (was_closed, before) = (log.case(1).unwrap().is_closed(), encode(&log));
+            let was_closed = log.case(1).unwrap().is_closed();
+            let before = encode(&log);
             log.resolve(AT, decided(1, verdict));
             // Record 2 is a resolution, not a case.
             log.resolve(AT, decided(2, verdict));

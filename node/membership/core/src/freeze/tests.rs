@@ -39,7 +39,8 @@ fn freeze_covers_its_scope_until_expiry() {
 #[test]
 fn ledger_is_authoritative_and_duplicates_are_ignored() {
     let mut active = ActiveFreezes::new();
-    let (freeze, thaw) = (order(1, Scope::Global, Some(UNTIL)), order(2, Scope::Global, None));
+    let freeze = order(1, Scope::Global, Some(UNTIL));
+    let thaw = order(2, Scope::Global, None);
     active.on_freeze_command(freeze.clone(), NOW);
     active.on_ledger(Height(5), [frozen(Scope::Global)], [freeze.id]);
     assert_eq!(active.list(NOW), [frozen(Scope::Global)]);
@@ -64,7 +65,8 @@ fn g2_unrecorded_commands_never_lift_or_shorten_a_recorded_freeze() {
 #[test]
 fn thaw_cancels_unrecorded_freeze_on_receipt() {
     let mut active = ActiveFreezes::new();
-    let (freeze, thaw) = (order(1, Scope::Global, Some(UNTIL)), order(2, Scope::Global, None));
+    let freeze = order(1, Scope::Global, Some(UNTIL));
+    let thaw = order(2, Scope::Global, None);
     active.on_freeze_command(freeze.clone(), NOW);
     active.on_freeze_command(thaw.clone(), NOW);
     assert_eq!((active.on_freeze_command(freeze, NOW), active.list(NOW)), (Merged::Known, vec![]));
@@ -83,7 +85,8 @@ fn scope_stays_frozen_until_its_last_freeze_ends() {
 
 #[test]
 fn voted_thaw_drops_unrecorded_freezes_even_if_seen_late() {
-    let (sector, agent) = (Scope::Sector(SectorId(1)), Scope::Agent(AgentId(7)));
+    let sector = Scope::Sector(SectorId(1));
+    let agent = Scope::Agent(AgentId(7));
     let bar = |scope| FreezeBar { scope, proposal: ProposalId(1), until: TimeMs(1_500_000) };
     let mut active = ActiveFreezes::new();
     active.on_freeze_command(order(1, sector, Some(UNTIL)), NOW);

@@ -52,7 +52,8 @@ mod tests {
     #[test]
     fn lossy_link_gets_longer_timeout() {
         let timeout_s = |intervals_s: &[i64]| {
-            let (mut detector, mut now) = (AccrualDetector::new(TimeUs(0)), TimeUs(0));
+            let mut detector = AccrualDetector::new(TimeUs(0));
+            let mut now = TimeUs(0);
             for interval_s in intervals_s {
                 now = now.plus_us(interval_s * 1_000_000);
                 detector.on_heartbeat(now);

@@ -126,7 +126,8 @@ impl Breaker {
         if self.healthy_since.is_some_and(|since| now.since_us(since) >= RECOVERED_AFTER_US) {
             return Some(BreakerCause::Recovered);
         }
-        let (is_on_trial, waited_us) = (status.state() == BreakerState::HalfOpen, now.since_us(self.evaluated_at));
+        let is_on_trial = status.state() == BreakerState::HalfOpen;
+        let waited_us = now.since_us(self.evaluated_at);
         if !is_on_trial && (waited_us < self.probe_after_us || !signals.answers) {
             return None;
         }

@@ -35,7 +35,8 @@ impl ContextWatch {
     /// Returns the agents whose context hash has differed from `expected` for longer than the grace period. Returns no
     /// agents if most hosts differ, because the coordinator itself is then out of date.
     pub fn look(&mut self, view: &SectorView, coordinator: NodeId, expected: Hash, now: MeshTimeUs) -> Vec<Suspicion> {
-        let (before, mut suspicions) = (std::mem::take(&mut self.0), Vec::new());
+        let before = std::mem::take(&mut self.0);
+        let mut suspicions = Vec::new();
         let poll = ContextPoll::of(view, coordinator, expected, now);
         if poll.differing > poll.agreeing {
             return suspicions;

@@ -87,10 +87,12 @@ impl MeshMonitor {
             self.sectors.values_mut().for_each(|heard| heard.at = now);
             self.awake_since = now;
         }
-        let (manual_overrides, has_second_operator) = (orders.open(now), rules.has_second_operator);
+        let manual_overrides = orders.open(now);
+        let has_second_operator = rules.has_second_operator;
         let mut view = HealthView { manual_overrides, has_second_operator, ..HealthView::default() };
         let silent_us = (summary_period_us(rules.census.sectors().len()) / 2).saturating_mul(SILENT_AFTER_HALVES);
-        let (is_young, mut is_known) = (now.since_us(self.awake_since) < FORMING_US, true);
+        let is_young = now.since_us(self.awake_since) < FORMING_US;
+        let mut is_known = true;
         for sector in rules.census.sectors() {
             let heard = self.sectors.entry(sector).or_insert(LastReport { at: now, health: None });
             let age_us = now.since_us(heard.at);
@@ -125,7 +127,8 @@ impl MeshMonitor {
             opening.began.filter(|_| counts && !view.manual_overrides.contains_key(&scope))
         };
         let failures: Vec<TimeUs> = rules.census.sectors().filter_map(opened).collect();
-        let (open, limit) = (failures.len(), rules.thresholds.open_sectors(rules.census.sectors().len()));
+        let open = failures.len();
+        let limit = rules.thresholds.open_sectors(rules.census.sectors().len());
         let reset = orders.closed_at(Scope::Global);
         // Allow the global breaker to go half-open once sector breakers stop opening. Otherwise permanently failed
         // sectors would block healthy ones forever.

@@ -79,7 +79,8 @@ impl BreakerOverrides {
         operators: &[PublicKey],
         now: TimeMs,
     ) -> Result<bool, BreakerCommandError> {
-        let (known, issued) = (self.0.get(&signed.order.scope), signed.issued);
+        let known = self.0.get(&signed.order.scope);
+        let issued = signed.issued;
         let is_replaced = known.is_some_and(|known| (known.issued, known.signature.0) >= (issued, signed.signature.0));
         if is_replaced || now.since_ms(issued) >= MAX_OPEN_MS {
             return Ok(false);

@@ -36,7 +36,9 @@ impl HostWeights {
     #[must_use]
     pub fn take(hosts: &[LedgerHostRecord], unproven_agents_max: u32) -> Self {
         let is_public = unproven_agents_max > 0;
-        let (mut bonded, mut serving, mut bonded_agents) = (Self::default(), Self::default(), 0_u32);
+        let mut bonded = Self::default();
+        let mut serving = Self::default();
+        let mut bonded_agents = 0_u32;
         let mut covered: BTreeMap<AccountId, u64> = BTreeMap::new();
         for host in hosts {
             let serves = !host.service.is_away() && (!is_public || host.service.is_proven());

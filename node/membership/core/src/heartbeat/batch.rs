@@ -169,7 +169,8 @@ impl HostBatch {
     /// # Errors
     /// Returns any [`BatchError`] except a bad signature.
     pub fn check(&self) -> Result<(), BatchError> {
-        let (host, sequence) = (self.host, self.sequence);
+        let host = self.host;
+        let sequence = self.sequence;
         if self.reports.len() > MAX_REPORTS {
             return Err(BatchError::TooMany { host, sequence, count: self.reports.len(), limit: MAX_REPORTS });
         }

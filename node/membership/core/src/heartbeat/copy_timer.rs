@@ -43,8 +43,10 @@ mod tests {
 
     #[test]
     fn host_stays_online_if_its_lead_drops_and_confirms_every_batch() {
-        let (mut sender, mut timer) = (HeartbeatSender::new(NodeId(1), 0), CopyTimer::default());
-        let (mut store, mut committed) = (BatchStore::default(), MeshTimeUs(0));
+        let mut sender = HeartbeatSender::new(NodeId(1), 0);
+        let mut timer = CopyTimer::default();
+        let mut store = BatchStore::default();
+        let mut committed = MeshTimeUs(0);
         sender.observe(AgentReport::unmeasured(AgentId(1))).unwrap();
         for now in (0..300).map(|second| MeshTimeUs(second * 1_000_000)) {
             assert!(now.since_us(committed) < AGENT_OFFLINE_AFTER_US / 2, "no commit since {committed:?}");

@@ -47,7 +47,8 @@ impl Pending {
     /// Removes and returns the oldest batches, up to `bytes_max` in total. The first batch is returned even if it is
     /// larger.
     pub(crate) fn take(&mut self, bytes_max: usize) -> Vec<SignedHostBatch> {
-        let (mut taken, mut bytes) = (Vec::new(), 0_usize);
+        let mut taken = Vec::new();
+        let mut bytes = 0_usize;
         while let Some((ticket, host)) = self.queue.first().copied() {
             bytes = bytes.saturating_add(self.newest.get(&host).map_or(0, |(_, batch)| codec::encode(batch).len()));
             if taken.len() >= MAX_ENTRY_BATCHES || (bytes > bytes_max && !taken.is_empty()) {

@@ -88,7 +88,8 @@ impl HeartbeatSender {
         let last = self.last_reported(report.agent);
         self.jumped |= last.is_none_or(|last| is_jump(last, &report));
         if self.current.len() >= MAX_REPORTS && !self.current.contains_key(&report.agent) {
-            let (count, limit) = (self.current.len().saturating_add(1), MAX_REPORTS);
+            let count = self.current.len().saturating_add(1);
+            let limit = MAX_REPORTS;
             return Err(BatchError::TooMany { host: self.host, sequence: self.sequence, count, limit });
         }
         self.current.insert(report.agent, report);
@@ -205,7 +206,8 @@ fn is_jump(old: &AgentReport, new: &AgentReport) -> bool {
 }
 
 fn is_change(old: &AgentReport, new: &AgentReport) -> bool {
-    let (a, b) = (&old.impedance, &new.impedance);
+    let a = &old.impedance;
+    let b = &new.impedance;
     let facts = (old.state, old.context, old.energy, old.price_uftns, old.name)
         != (new.state, new.context, new.energy, new.price_uftns, new.name);
     let delays = [

@@ -94,7 +94,8 @@ impl HostBatches {
     }
 
     fn drop_superseded(&mut self) {
-        let (last, full) = (self.newest_sequence(), self.full);
+        let last = self.newest_sequence();
+        let full = self.full;
         let speaking: BTreeSet<u64> = self.newest.values().copied().collect();
         self.live.retain(|sequence, _| *sequence == last || *sequence == full || speaking.contains(sequence));
     }
@@ -142,7 +143,8 @@ impl BatchStore {
     }
 
     fn check_newer(&self, batch: &VerifiedBatch) -> Result<(NodeId, u64, u64), StoreError> {
-        let (host, sequence) = (batch.batch().host, batch.batch().sequence);
+        let host = batch.batch().host;
+        let sequence = batch.batch().sequence;
         let newest = self.newest_sequence(host);
         if sequence <= newest {
             return Err(StoreError::Stale { host, sequence, newest });

@@ -109,7 +109,8 @@ fn sender_skips_past_sequence_of_earlier_run() {
 fn reported_sequence_cannot_lock_a_host_out() {
     let now = MeshTimeUs(1_800_000_000_000_000);
     assert!(is_plausible_sequence(now.to_ms().0, MeshTimeUs(0)), "the clock was reset to 1970");
-    let (highest, later) = (now.to_ms().0 + (1 << 48), now.plus_us(MIN_HEARTBEAT_GAP_US));
+    let highest = now.to_ms().0 + (1 << 48);
+    let later = now.plus_us(MIN_HEARTBEAT_GAP_US);
     assert!(is_plausible_sequence(highest, now) && !is_plausible_sequence(highest + 1, now));
     assert!(is_plausible_sequence(highest + 1, later), "the host's next batch");
 }
@@ -214,7 +215,8 @@ proptest! {
         let drain = |batches: &[(u64, u64)]| {
             let mut coalescer = Coalescer::new();
             batches.iter().for_each(|(host, sequence)| { coalescer.push(verified(full(*host, *sequence))); });
-            let (mut now, mut out) = (T0, BTreeMap::new());
+            let mut now = T0;
+            let mut out = BTreeMap::new();
             while let Some(due) = coalescer.next_wakeup() {
                 now = now.max(due);
                 let entry = coalescer.poll(now).unwrap();
@@ -240,8 +242,11 @@ proptest! {
         steps in prop::collection::vec((1..5_u64, 0..3_u64, any::<bool>(), any::<bool>(), any::<bool>()), 1..60),
     ) {
         let mut sender = HeartbeatSender::new(NodeId(1), 0);
-        let (mut store, mut reader) = (BatchStore::new(), BatchStore::new());
-        let (mut now, mut index, mut seen) = (T0, 0, FencingToken::NONE);
+        let mut store = BatchStore::new();
+        let mut reader = BatchStore::new();
+        let mut now = T0;
+        let mut index = 0;
+        let mut seen = FencingToken::NONE;
         let mut truth = BTreeMap::new();
         let calm = std::iter::repeat_n((0, 0, true, true, true), 2);
         for (agent, price, arrives, noticed, reads) in steps.into_iter().chain(calm) {

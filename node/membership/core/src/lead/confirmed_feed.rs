@@ -108,7 +108,8 @@ mod tests {
 
     /// Returns the lease that an honest coordinator grants at `second`.
     fn lease(second: i64, lead: u64) -> Lease {
-        let (from, until) = (at(second).plus_us(-LEASE_RENEW_US), at(second).plus_us(LEASE_US));
+        let from = at(second).plus_us(-LEASE_RENEW_US);
+        let until = at(second).plus_us(LEASE_US);
         let fencing = FencingToken::new(1, second.unsigned_abs() + 1);
         Lease { cluster: CLUSTER, lead: NodeId(lead), deputy: Some(NodeId(lead + 1)), from, until, fencing }
     }
@@ -122,7 +123,8 @@ mod tests {
     }
 
     fn confirmed_at_start() -> ConfirmedFeed {
-        let (mut confirmed, honest) = (ConfirmedFeed::new(ME), report(at(0), lease(0, 1), &[7]));
+        let mut confirmed = ConfirmedFeed::new(ME);
+        let honest = report(at(0), lease(0, 1), &[7]);
         assert!(!confirmed.accept(at(0), &honest, None), "the first state needs a witness too");
         assert!(confirmed.accept(at(0), &honest, Some(&honest)));
         confirmed
@@ -137,15 +139,19 @@ mod tests {
                 1..40,
             ),
         ) {
-            let (mut confirmed, mut real) = (confirmed_at_start(), 1);
+            let mut confirmed = confirmed_at_start();
+            let mut real = 1;
             let mut committed = BTreeSet::from([(NodeId(1), Some(NodeId(2)))]);
             for (second, ([is_changed, is_liar_polled], lie, agent)) in (3_i64..).step_by(3).zip(steps) {
                 real += u64::from(is_changed);
                 committed.insert((NodeId(real), Some(NodeId(real + 1))));
-                let (now, (lead, deputy, shift_s, index)) = (at(second), lie);
-                let (deputy, fencing) = (Some(NodeId(real + deputy)), FencingToken::new(1, index));
+                let now = at(second);
+                let (lead, deputy, shift_s, index) = lie;
+                let deputy = Some(NodeId(real + deputy));
+                let fencing = FencingToken::new(1, index);
                 let forged = Lease { deputy, fencing, ..lease(second + shift_s, real + lead - 1) };
-                let (honest, liar) = (report(now, lease(second, real), &[7]), report(now, forged, &[agent]));
+                let honest = report(now, lease(second, real), &[7]);
+                let liar = report(now, forged, &[agent]);
                 let (polled, witness) = if is_liar_polled { (&liar, &honest) } else { (&honest, &liar) };
                 confirmed.accept(now, polled, Some(witness));
                 prop_assert!(confirmed.leases.iter().all(|it| committed.contains(&(it.lead, it.deputy))));
@@ -160,7 +166,9 @@ mod tests {
 
     #[test]
     fn renewals_of_a_real_coordinator_need_no_witness() {
-        let (mut manager, mut table, mut confirmed) = (LeaseManager::new(), LeaseTable::new(), ConfirmedFeed::new(ME));
+        let mut manager = LeaseManager::new();
+        let mut table = LeaseTable::new();
+        let mut confirmed = ConfirmedFeed::new(ME);
         manager.set_members([(CLUSTER, [(NodeId(1), 1)].into())].into(), BTreeSet::new(), at(0));
         let mut changes = Vec::new();
         for second in 0..100 {
@@ -190,7 +198,8 @@ mod tests {
             ("revives an expired lease", 7, lease(7, 1), &[7]),
             ("lifts a quarantine", 3, lease(0, 1), &[]),
         ] {
-            let (mut confirmed, polled) = (confirmed_at_start(), report(at(second), forged, quarantined));
+            let mut confirmed = confirmed_at_start();
+            let polled = report(at(second), forged, quarantined);
             assert!(!confirmed.accept(at(second), &polled, None), "{what}");
             let believed = confirmed.applied_to(&polled);
             assert_eq!(believed.leases.get(CLUSTER), Some(&lease(0, 1)), "{what}");
@@ -214,7 +223,8 @@ mod tests {
     fn deputy_takes_over_only_with_a_confirmed_token() {
         let mut deputy = ConfirmedFeed { me: NodeId(2), ..confirmed_at_start() };
         let forged = report(at(3), Lease { fencing: FencingToken::new(1, u64::MAX), ..lease(0, 1) }, &[7]);
-        let (behind, honest) = (report(at(3), lease(0, 1), &[7]), report(at(3), lease(3, 1), &[7]));
+        let behind = report(at(3), lease(0, 1), &[7]);
+        let honest = report(at(3), lease(3, 1), &[7]);
         for witness in [None, Some(&behind), Some(&honest)] {
             assert!(!deputy.accept(at(3), &forged, witness));
             let (holder, tenure) = deputy.leases.holder(CLUSTER, at(7)).unwrap();
@@ -227,7 +237,8 @@ mod tests {
 
     #[test]
     fn stale_witness_cannot_confirm_a_quarantine() {
-        let (liar, cut_off) = (report(at(6), lease(6, 1), &[]), report(at(6), lease(0, 1), &[]));
+        let liar = report(at(6), lease(6, 1), &[]);
+        let cut_off = report(at(6), lease(0, 1), &[]);
         for witness in [cut_off, SectorFeed::default()] {
             let mut confirmed = confirmed_at_start();
             assert!(!confirmed.accept(at(6), &liar, Some(&witness)));

@@ -203,7 +203,8 @@ mod tests {
     }
 
     fn feed_of(leases: &[Lease]) -> SectorFeed {
-        let (mut feed, news) = (SectorFeed::default(), SectorNews { leases: leases.to_vec(), ..SectorNews::default() });
+        let mut feed = SectorFeed::default();
+        let news = SectorNews { leases: leases.to_vec(), ..SectorNews::default() };
         feed.apply(NOW, news, 0, |cluster| cluster.sector == SECTOR && cluster.index < 10);
         feed
     }
@@ -211,8 +212,12 @@ mod tests {
     proptest! {
         #[test]
         fn feed_matches_hub_after_any_poll(steps in prop::collection::vec((0_u32..6, any::<bool>()), 1..40)) {
-            let (mut registry, mut leases, mut gone) = (Registry::new(SECTOR), LeaseTable::new(), Vec::new());
-            let (mut feed, mut log, mut now) = (SectorFeed::default(), OfflineLog::default(), NOW);
+            let mut registry = Registry::new(SECTOR);
+            let mut leases = LeaseTable::new();
+            let mut gone = Vec::new();
+            let mut feed = SectorFeed::default();
+            let mut log = OfflineLog::default();
+            let mut now = NOW;
             for (index, (change, is_polled)) in (1_u64..).zip(steps) {
                 let since = FencingToken::new(1, index);
                 match change {
@@ -235,7 +240,9 @@ mod tests {
 
     #[test]
     fn flapping_host_costs_one_entry_and_no_extra_answer() {
-        let (registry, leases, mut log) = (Registry::new(SECTOR), LeaseTable::new(), OfflineLog::default());
+        let registry = Registry::new(SECTOR);
+        let leases = LeaseTable::new();
+        let mut log = OfflineLog::default();
         let mut feed = SectorFeed::default();
         log.update(NOW, || (0..100).map(offline).collect());
         feed.apply(NOW, SectorNews::after(None, NodeId(9), &registry, &leases, &log), 0, |_| true);
@@ -271,7 +278,8 @@ mod tests {
 
     #[test]
     fn only_a_hub_without_valid_leases_is_behind() {
-        let (current, older) = (feed_of(&[lease(0, FencingToken::new(9, 9))]), lease(0, FencingToken::new(1, 1)));
+        let current = feed_of(&[lease(0, FencingToken::new(9, 9))]);
+        let older = lease(0, FencingToken::new(1, 1));
         let lagging = feed_of(&[Lease { from: NOW.plus_us(-1), until: NOW, ..older }]);
         assert!(lagging.is_behind(&current, NOW) && feed_of(&[]).is_behind(&current, NOW));
         assert!(!feed_of(&[older]).is_behind(&current, NOW), "the current token may be false");

@@ -64,7 +64,8 @@ impl HubRotation {
     /// Records an answer. Returns the previous hub if this answer proves that it was behind.
     pub fn on_answer(&mut self, now: TimeMs, progress: FeedProgress) -> Option<NodeId> {
         let turn = self.turn.as_mut()?;
-        let (hub, before) = (turn.hub, turn.progress.replace(progress));
+        let hub = turn.hub;
+        let before = turn.progress.replace(progress);
         if before.is_none_or(|before| progress.lease > before.lease) {
             turn.leased_at = now;
         }
@@ -105,7 +106,9 @@ mod tests {
     /// Polls every 3.5 s for `seconds`. `answer` returns a hub's lease index and committed sequence number at a second.
     /// Returns the hubs in the order of their turns, and those found to be behind.
     fn run(seconds: u64, answer: impl Fn(u64, u64) -> Option<(u64, u64)>) -> (Vec<u64>, Vec<u64>) {
-        let (mut rotation, mut turns, mut behind) = (HubRotation::default(), Vec::new(), Vec::new());
+        let mut rotation = HubRotation::default();
+        let mut turns = Vec::new();
+        let mut behind = Vec::new();
         for now in (0..seconds * 1_000).step_by(3_500).map(TimeMs) {
             let (hub, is_first) = rotation.pick(now, &HUBS, |_| true).unwrap();
             turns.extend(is_first.then_some(hub.0));

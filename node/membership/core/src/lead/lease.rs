@@ -105,7 +105,8 @@ impl LeaseGrant {
     pub(super) fn check(&self) -> Result<(), LeaseError> {
         let span_us = self.until.since_us(self.from);
         if span_us <= 0 || span_us > MAX_LEASE_US || self.deputy == Some(self.lead) {
-            let (cluster, lead) = (self.cluster, self.lead);
+            let cluster = self.cluster;
+            let lead = self.lead;
             return Err(LeaseError::Malformed { cluster, lead, span_us, limit_us: MAX_LEASE_US });
         }
         Ok(())

@@ -116,7 +116,8 @@ impl SectorState {
     }
 
     fn apply_batch(&mut self, position: FencingToken, signed: SignedHostBatch) -> SectorEffect {
-        let (host, sequence) = (signed.batch.host, signed.batch.sequence);
+        let host = signed.batch.host;
+        let sequence = signed.batch.sequence;
         // The proposer and the readers verify the signature. It cannot be verified here, because the keys are on the
         // ledger and voters may be at different ledger heights.
         let Ok(batch) = VerifiedBatch::trusted(signed) else {

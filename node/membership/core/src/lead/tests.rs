@@ -42,7 +42,8 @@ fn deputy_takes_over_only_after_lease_ends() {
 #[test]
 fn stale_fencing_tokens_are_rejected() {
     let mut table = LeaseTable::new();
-    let (first, second) = (FencingToken::new(1, 1), FencingToken::new(2, 5));
+    let first = FencingToken::new(1, 1);
+    let second = FencingToken::new(2, 5);
     let old = table.grant(first, grant(1, 2, T0, FencingToken::NONE)).unwrap();
     assert!(matches!(table.grant(second, grant(2, 1, T0, first)), Err(LeaseError::Held { .. })));
     table.grant(second, grant(2, 3, old.until, first)).unwrap();
@@ -59,7 +60,9 @@ fn stale_fencing_tokens_are_rejected() {
 #[test]
 fn previous_token_stays_valid_after_renewal() {
     let mut table = LeaseTable::new();
-    let (first, second, third) = (FencingToken::new(1, 1), FencingToken::new(1, 4), FencingToken::new(1, 9));
+    let first = FencingToken::new(1, 1);
+    let second = FencingToken::new(1, 4);
+    let third = FencingToken::new(1, 9);
     let lease = table.grant(first, grant(1, 2, T0, FencingToken::NONE)).unwrap();
     let claim = |fencing, rank| Tenure { fencing, rank };
     let renewed = table.grant(second, grant(1, 2, T0.plus_us(1), first)).unwrap();
@@ -85,7 +88,9 @@ fn commit(manager: &mut LeaseManager, table: &mut LeaseTable, index: &mut u64, n
 #[test]
 fn only_dead_lead_is_replaced_within_10s() {
     let mut manager = manager(&[1, 2, 3], &[]);
-    let (mut table, mut index, mut now) = (LeaseTable::new(), 0, T0);
+    let mut table = LeaseTable::new();
+    let mut index = 0;
+    let mut now = T0;
     let mut first = None;
     let mut dead_since = None;
     for step in 0..400 {
@@ -146,7 +151,8 @@ fn signed(host: u64, sequence: u64, kind: BatchKind) -> crate::heartbeat::Signed
 fn reader_follows_coordinator_deltas() {
     let mut state = SectorState::new(SectorId(0));
     let mut coordinator = SectorCoordinator::new(SectorId(0));
-    let (mut ours, mut reader) = (Registry::new(SectorId(0)), Registry::new(SectorId(0)));
+    let mut ours = Registry::new(SectorId(0));
+    let mut reader = Registry::new(SectorId(0));
     ours.set_registrations([registration(1, 1, AgentClass::A)]);
     reader.set_registrations([registration(1, 1, AgentClass::A)]);
     coordinator.set_members(
@@ -159,7 +165,8 @@ fn reader_follows_coordinator_deltas() {
     coordinator.on_forward(NodeId(1), [VerifiedBatch::trusted(signed(1, 1, BatchKind::Full)).unwrap()], T0);
     let mut index = 0;
     let mut leases = LeaseTable::new();
-    let (mut summaries, mut now) = (0, T0);
+    let mut summaries = 0;
+    let mut now = T0;
     for _ in 0..50 {
         for action in coordinator.poll(now, Hlc::default(), &state, ours.view()) {
             match action {
@@ -200,13 +207,15 @@ fn reader_follows_coordinator_deltas() {
 
 /// Returns the seconds at which a coordinator of one of 100 sectors publishes summaries, if its agent has `name(second)`.
 fn summary_seconds(name: impl Fn(u32) -> Option<u32>) -> Vec<u32> {
-    let (state, mut registry) = (SectorState::new(SectorId(0)), Registry::new(SectorId(0)));
+    let state = SectorState::new(SectorId(0));
+    let mut registry = Registry::new(SectorId(0));
     registry.set_registrations([registration(1, 1, AgentClass::A)]);
     let mut coordinator = SectorCoordinator::new(SectorId(0));
     coordinator.set_sectors(100);
     coordinator.on_elected(1, &state, T0);
     let publishes = |second: &u32| {
-        let (now, sequence) = (T0.plus_us(i64::from(*second) * 1_000_000), u64::from(*second) + 1);
+        let now = T0.plus_us(i64::from(*second) * 1_000_000);
+        let sequence = u64::from(*second) + 1;
         let mut report = report(1, 1_000);
         report.name = name(*second).map(|number| format!("agent-{number}").parse().unwrap());
         let signed = batch(1, sequence, BatchKind::Full, now, vec![report]).sign(&context(), &key(1));

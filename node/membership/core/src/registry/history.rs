@@ -59,7 +59,8 @@ impl Trend {
     /// Returns the change of the five-minute mean relative to the daily mean, in ppm. Positive means slower.
     #[must_use]
     pub fn change_ppm(&self) -> Option<i64> {
-        let (now, day) = (i128::from(self.now_us?), i128::from(self.day_us?));
+        let now = i128::from(self.now_us?);
+        let day = i128::from(self.day_us?);
         let change = now.saturating_sub(day).saturating_mul(1_000_000).checked_div(day)?;
         i64::try_from(change).ok()
     }

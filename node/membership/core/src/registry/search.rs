@@ -176,7 +176,8 @@ mod tests {
 
     #[test]
     fn requesters_spread_over_all_sectors() {
-        let (summaries, mut asked) = (vec![Some(summary(&[], 0, 300)); 100], BTreeMap::new());
+        let summaries = vec![Some(summary(&[], 0, 300)); 100];
+        let mut asked = BTreeMap::new();
         for requester in 0..3_000 {
             for sector in choose(&Search::default(), &summaries, requester, Breadth::Narrow) {
                 *asked.entry(sector).or_insert(0) += 1;
@@ -203,7 +204,8 @@ mod tests {
         let search = Search { query: Query { state: None, ..Query::default() }, ..Search::default() };
         let confirmed = |view: &Arc<SectorView>| Vec::from_iter(search.confirmed_hosts(view, MeshTimeUs(100_000_000)));
         assert!(confirmed(&answer(&[(1, 10)])).is_empty(), "a replayed heartbeat does not end the search");
-        let (liar, honest) = (answer(&[(1, 10), (3, 99)]), answer(&[(1, 99), (2, 99)]));
+        let liar = answer(&[(1, 10), (3, 99)]);
+        let honest = answer(&[(1, 99), (2, 99)]);
         for union in [liar.union(&honest), honest.union(&liar)] {
             assert_eq!(confirmed(&Arc::new(union)), [1, 2, 3].map(NodeId));
         }
@@ -217,14 +219,16 @@ mod tests {
 
     #[test]
     fn sector_returns_its_best_hosts_and_a_sample_of_the_rest() {
-        let (mut registry, now) = (Registry::new(SectorId(0)), MeshTimeUs(1_000_000_000));
+        let mut registry = Registry::new(SectorId(0));
+        let now = MeshTimeUs(1_000_000_000);
         registry.set_registrations((0..40).map(|host| registration(host, host, AgentClass::C)));
         let batches = (0..40).map(|host| {
             let batch = batch(host, 1, BatchKind::Full, now, vec![report(host, 10_000 * (host + 1))]);
             VerifiedBatch::trusted(batch.sign(&context(), &key(1))).unwrap()
         });
         assert!(registry.apply(FencingToken::new(1, 1), batches).is_empty());
-        let (view, mut seen) = (RegistryView::new().with_sector(Arc::clone(registry.view())), BTreeSet::new());
+        let view = RegistryView::new().with_sector(Arc::clone(registry.view()));
+        let mut seen = BTreeSet::new();
         for requester in 0..200 {
             let hosts = Search::default().choose_hosts(&view, NodeId(requester), 8, now);
             assert!(hosts.len() == 8 && hosts[..4] == [0, 1, 2, 3].map(NodeId), "{hosts:?}");

@@ -109,7 +109,8 @@ impl Registry {
         position: FencingToken,
         batches: impl IntoIterator<Item = VerifiedBatch>,
     ) -> Vec<StoreError> {
-        let (mut touched, mut refused) = (Touched::new(), Vec::new());
+        let mut touched = Touched::new();
+        let mut refused = Vec::new();
         for batch in batches {
             match self.batches.put(position, batch) {
                 Ok(committed) => touch(&mut touched, &committed.signed.batch),

@@ -122,7 +122,8 @@ proptest! {
     #[test]
     fn score_rises_with_impedance(a in any::<u64>(), b in any::<u64>(), person in any::<bool>()) {
         let class = if person { AgentClass::F } else { AgentClass::A };
-        let (low, high) = (a.min(b), a.max(b));
+        let low = a.min(b);
+        let high = a.max(b);
         prop_assert!(score(low, class) <= score(high, class) && score(high, class) <= SCORE_MAX);
     }
 

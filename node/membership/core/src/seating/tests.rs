@@ -122,7 +122,8 @@ proptest! {
             mesh.run(seconds * 1_000);
         }
         mesh.run(SHRINK_AFTER_MS + 2_000);
-        let (changes, validators) = (mesh.changes, mesh.run(SHRINK_AFTER_MS));
+        let changes = mesh.changes;
+        let validators = mesh.run(SHRINK_AFTER_MS);
         prop_assert_eq!(mesh.changes, changes, "the set must not flap");
         let eligible: Vec<_> = mesh.members.iter().filter(|it| it.is_online && !it.is_leaving).copied().collect();
         if mesh.has_majority() && !eligible.is_empty() {

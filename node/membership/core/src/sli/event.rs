@@ -75,7 +75,8 @@ impl DispatchedEvent {
     #[must_use]
     pub fn outcome(self, now: TimeUs, tally: &Tally) -> Option<EventOutcome> {
         let states = tally.trinary();
-        let (enrolled, decision) = (states.enrolled(), decide(&states, &QuorumRates::default(), 0).ok()?);
+        let enrolled = states.enrolled();
+        let decision = decide(&states, &QuorumRates::default(), 0).ok()?;
         let mut counts = Counts {
             quorum: Share::new(matches!(decision, QuorumDecision::Proceed { .. }), 1_u64),
             arrival: self.target.map(|_| Share::new(tally.estimated, enrolled)).unwrap_or_default(),

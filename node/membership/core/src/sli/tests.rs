@@ -32,7 +32,8 @@ fn values(counts: &Counts) -> [Option<u64>; 8] {
 #[test]
 fn empty_counts_give_none_and_rounding_is_pessimistic() {
     assert_eq!(values(&Counts::default()), [None; 8]);
-    let (arrival, conflicts) = (Share { part: 9_999_999, whole: 10_000_000 }, Share { part: 1, whole: 10_000_000 });
+    let arrival = Share { part: 9_999_999, whole: 10_000_000 };
+    let conflicts = Share { part: 1, whole: 10_000_000 };
     let read = values(&Counts { arrival, conflicts, ..Counts::default() });
     assert_eq!((read[1], read[3]), (Some(999_999), Some(1)));
 }

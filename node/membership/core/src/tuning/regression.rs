@@ -92,7 +92,8 @@ fn compare(metric: Metric, baseline: &[Day], recent: &[Day]) -> Option<Regressio
     if baseline.len() < MIN_BASELINE_DAYS {
         return None;
     }
-    let (before, after) = (lower_median(baseline, |day| day.badness)?, lower_median(recent, |day| day.badness)?);
+    let before = lower_median(baseline, |day| day.badness)?;
+    let after = lower_median(recent, |day| day.badness)?;
     if !recent.iter().all(|day| has_minimum_effect(metric, before.value, day.value)) {
         return None;
     }
@@ -109,7 +110,8 @@ fn compare(metric: Metric, baseline: &[Day], recent: &[Day]) -> Option<Regressio
 
 /// A miss rate must rise by half and by 0.5 percentage points. A latency must rise by a quarter and by 50 ms.
 fn has_minimum_effect(metric: Metric, before: u64, after: u64) -> bool {
-    let (before, after) = (before as f64, after as f64);
+    let before = before as f64;
+    let after = after as f64;
     if metric.is_higher_better() {
         before - after >= (0.5 * (PPM - before)).max(5_000.0)
     } else {

@@ -45,7 +45,8 @@ impl DailyCounts {
             ProposalKind::Parameter(vec![change])
         } else {
             // The change must recover half of the loss, over one daily cycle.
-            let (metric, bound) = (regression.metric, regression.baseline.midpoint(regression.recent));
+            let metric = regression.metric;
+            let bound = regression.baseline.midpoint(regression.recent);
             ProposalKind::Canary(Canary { changes: vec![change], sectors, metric, bound, duration_ms: PERIOD_MS })
         };
         Some(Suggestion { regression, change, kind })
@@ -54,7 +55,8 @@ impl DailyCounts {
 
 /// Gives agents more time if they miss their target, and less if events are slow.
 fn remedy(metric: Metric, parameters: &Parameters) -> Option<ParameterChange> {
-    let (margin_ms, arrival_ppm) = (parameters.get(Parameter::HoldMarginMs), parameters.get(Parameter::ArrivalPpm));
+    let margin_ms = parameters.get(Parameter::HoldMarginMs);
+    let arrival_ppm = parameters.get(Parameter::ArrivalPpm);
     let margin = |value| ParameterChange { parameter: Parameter::HoldMarginMs, value };
     match metric {
         Metric::ArrivalRate | Metric::QuorumRate => {
@@ -93,7 +95,8 @@ mod tests {
     #[test]
     fn lasting_regression_drafts_canary_that_must_recover_half() {
         let changes = vec![ParameterChange { parameter: Parameter::HoldMarginMs, value: 50 }];
-        let (sectors, metric) = ([2, 3, 4].map(SectorId).into(), Metric::ArrivalRate);
+        let sectors = [2, 3, 4].map(SectorId).into();
+        let metric = Metric::ArrivalRate;
         let canary = Canary { changes: changes.clone(), sectors, metric, bound: 970_000, duration_ms: PERIOD_MS };
         assert_eq!(suggest(&[950; 3], 0, 6).unwrap().kind, ProposalKind::Canary(canary));
         assert_eq!(suggest(&[950; 7], 0, 1).unwrap().kind, ProposalKind::Parameter(changes));

@@ -68,7 +68,8 @@ fn voters_attest_once_daily_with_jitter() {
     let voters: Vec<NodeId> = (1..=5).map(NodeId).collect();
     let mut schedulers: Vec<AttestationScheduler> =
         voters.iter().map(|node| AttestationScheduler::new(*node)).collect();
-    let (mut ledger, mut said) = (Ledger::default(), Vec::new());
+    let mut ledger = Ledger::default();
+    let mut said = Vec::new();
     let start = end_of_period(DAY - 1);
     for step in 0..2 * 86_400_000 / STEP_MS {
         let now = start.plus_ms(step * STEP_MS);
@@ -98,7 +99,8 @@ fn voters_attest_once_daily_with_jitter() {
 
 #[test]
 fn voter_attests_again_after_ledger_drops_its_attestation() {
-    let (mut scheduler, mut ledger) = (AttestationScheduler::new(NodeId(1)), Ledger::default());
+    let mut scheduler = AttestationScheduler::new(NodeId(1));
+    let mut ledger = Ledger::default();
     let mut attestations = 0;
     for step in 0..86_400_000 / STEP_MS {
         let now = end_of_period(DAY - 1).plus_ms(step * STEP_MS);
@@ -115,7 +117,9 @@ fn voter_attests_again_after_ledger_drops_its_attestation() {
 
 #[test]
 fn attestation_retries_are_capped_per_day() {
-    let (mut book, ledger, mut tries) = (AttestationScheduler::new(NodeId(1)), Ledger::default(), 0);
+    let mut book = AttestationScheduler::new(NodeId(1));
+    let ledger = Ledger::default();
+    let mut tries = 0;
     let start = end_of_period(DAY - 1);
     for step in 0..86_400_000 / STEP_MS {
         let now = start.plus_ms(step * STEP_MS);
@@ -166,7 +170,8 @@ fn attestation_is_not_repeated_after_restart() {
 #[test]
 fn skips_missing_digest_and_reports_mismatch() {
     let now = end_of_period(DAY).plus_ms(SETTLE_MS + JITTER_MS);
-    let (mut book, mut ledger) = (AttestationScheduler::new(NodeId(1)), Ledger::default());
+    let mut book = AttestationScheduler::new(NodeId(1));
+    let mut ledger = Ledger::default();
     let nothing = BTreeMap::from([(SECTOR, None)]);
     let late = now.plus_ms(LATE_JITTER_MS);
     assert!(book.due(now, &nothing, &ledger).is_empty() && book.due(late, &nothing, &ledger).is_empty());

@@ -40,7 +40,9 @@ proptest! {
         let dir = tempfile::tempdir().unwrap();
         let node = NodeIdentity::load_or_create(dir.path()).unwrap();
         let mut hosted = registered(&node.host_keys().newest(), agents);
-        let (mut book, mut now, newest) = (KeyRotationScheduler::default(), TimeMs(1_000_000), node.host_keys().renew().unwrap());
+        let mut book = KeyRotationScheduler::default();
+        let mut now = TimeMs(1_000_000);
+        let newest = node.host_keys().renew().unwrap();
         let mut told = BTreeSet::new();
         // In the last steps the ledger accepts everything.
         let steps = steps.into_iter().chain(std::iter::repeat_n((BATCH_MAX, false), 4));
@@ -67,9 +69,11 @@ proptest! {
 fn rotates_after_thirty_days_or_key_loss() {
     let dir = tempfile::tempdir().unwrap();
     let node = NodeIdentity::load_or_create(dir.path()).unwrap();
-    let (first, mut book) = (node.host_keys().newest(), KeyRotationScheduler::default());
+    let first = node.host_keys().newest();
+    let mut book = KeyRotationScheduler::default();
     let hosted = registered(&first, 3);
-    let (made, end) = (first.made_at(), first.made_at().plus_ms(LIFETIME_MS));
+    let made = first.made_at();
+    let end = first.made_at().plus_ms(LIFETIME_MS);
     assert!(!book.needs_new_generation(end, &hosted, true), "the rollout has not been checked yet");
     assert!(book.due(made, &first, &hosted, |_| true).is_empty());
     assert!(

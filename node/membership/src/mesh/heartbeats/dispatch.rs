@@ -137,7 +137,8 @@ impl Dispatcher {
     /// Answers a request that arrived at the system time `received_us`.
     fn on_request(&self, peer: &PeerId, question: ControlRequest, received_us: i64, pending: (Reply, Permit)) {
         let received = self.post.clock().reading().mesh_time(received_us);
-        let (sectors, asker) = (self.sectors.clone(), self.post.roster().load().node_of(peer));
+        let sectors = self.sectors.clone();
+        let asker = self.post.roster().load().node_of(peer);
         let is_ordinary = self.post.roster().hubs().is_ordinary();
         let answer = match question {
             ControlRequest::MeshClock | ControlRequest::Health { .. } if is_ordinary => {
@@ -193,7 +194,8 @@ impl Dispatcher {
 
     /// Replies with an answer whose cost grows with the registry, without delaying heartbeats and clock requests.
     fn read_later(&self, pending: (Reply, Permit), read: impl FnOnce() -> ControlAnswer + Send + 'static) {
-        let (readers, post) = (Arc::clone(&self.readers), self.post.clone());
+        let readers = Arc::clone(&self.readers);
+        let post = self.post.clone();
         self.reply_later(pending, async move {
             let Ok(Ok(_turn)) = tokio::time::timeout(READ_WAIT, readers.acquire()).await else {
                 post.metrics().count_drops("control-reads", 1);
@@ -258,7 +260,8 @@ impl Dispatcher {
     /// If this node is the host's cluster lead, the batch goes to the local relay. If this node is the sector's
     /// coordinator, it handles the batch itself. Otherwise it forwards the batch to the coordinator, at most once.
     fn on_batch(&self, from: NodeId, sector: SectorId, signed: SignedHostBatch) {
-        let (host, now) = (signed.batch.host, self.post.now());
+        let host = signed.batch.host;
+        let now = self.post.now();
         let Some(batch) = self.verified(signed) else { return };
         let home = assigned_cluster(&self.post.roster().load(), host, sector);
         let batch = match home.filter(|_| !self.sectors.is_retired()) {

@@ -59,7 +59,9 @@ pub(in crate::mesh) async fn run(
     signals: &mut mpsc::Receiver<HostSignal>,
     stop: &CancellationToken,
 ) {
-    let (post, sectors, reports) = (post.clone(), sectors.clone(), Arc::clone(reports));
+    let post = post.clone();
+    let sectors = sectors.clone();
+    let reports = Arc::clone(reports);
     let signed_by = post.key().public();
     let mut host = Host { me: post.me(), post, sectors, reports, heartbeats: BTreeMap::new(), signed_by };
     let mut changes = host.sectors.changes();
@@ -191,7 +193,8 @@ impl Host {
     }
 
     fn leave_batch(&mut self) {
-        let (now, stamp) = (self.post.now(), self.post.stamp());
+        let now = self.post.now();
+        let stamp = self.post.stamp();
         let last: Vec<_> = self
             .heartbeats
             .iter_mut()

@@ -174,8 +174,10 @@ mod tests {
 
     #[test]
     fn keepalives_are_deduplicated_but_updates_are_not() {
-        let (mut keepalives, second_us) = (KeepaliveFilter::default(), 1_000_000);
-        let (here, there) = (SectorId(1), SectorId(2));
+        let mut keepalives = KeepaliveFilter::default();
+        let second_us = 1_000_000;
+        let here = SectorId(1);
+        let there = SectorId(2);
         let alive = AggregatorAction::Forward(Vec::new());
         let mut sent = BTreeMap::<SectorId, u32>::new();
         for look in 0..40 {

@@ -79,10 +79,12 @@ async fn sector_forms_and_fails_over_to_new_coordinator() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ordinary_node_follows_failover_without_a_replica() {
-    let (mut nodes, patience) = (World::new(4, HOSTS).start().await, Duration::from_secs(60));
+    let mut nodes = World::new(4, HOSTS).start().await;
+    let patience = Duration::from_secs(60);
     let ordinary = nodes.pop().unwrap();
     ordinary.set_hubs(&[1, 2, 3]);
-    let (mesh, all) = (ordinary.handle(), usize::try_from(HOSTS).unwrap() * AGENTS_EACH);
+    let mesh = ordinary.handle();
+    let all = usize::try_from(HOSTS).unwrap() * AGENTS_EACH;
     until("the ordinary node is ready", patience, || {
         mesh.sectors().kept().is_empty() && mesh.not_ready().is_empty() && mesh.unformed().is_empty()
     })
@@ -96,7 +98,8 @@ async fn ordinary_node_follows_failover_without_a_replica() {
         mesh.coordinator_of(SECTOR).is_some_and(|new| new.term > term && new.node != dead)
     })
     .await;
-    let (committed, later) = (mesh.sectors().committed(SECTOR, mesh.me()), mesh.coordinator_of(SECTOR).unwrap().term);
+    let committed = mesh.sectors().committed(SECTOR, mesh.me());
+    let later = mesh.coordinator_of(SECTOR).unwrap().term;
     until("the feed has a new lease and a new heartbeat", patience, || {
         mesh.lead_of(CLUSTER).is_some_and(|(lead, tenure)| lead != dead && tenure.fencing.term >= later)
             && mesh.sectors().committed(SECTOR, mesh.me()) > committed
@@ -110,15 +113,18 @@ async fn ordinary_node_follows_failover_without_a_replica() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ordinary_node_rejects_forged_lease_and_quarantine() {
-    let (mut nodes, patience) = (World::new(4, HOSTS).start().await, Duration::from_secs(60));
+    let mut nodes = World::new(4, HOSTS).start().await;
+    let patience = Duration::from_secs(60);
     let ordinary = nodes.pop().unwrap();
     until("the voters know the coordinator and a lease", patience, || {
         agreed_coordinator(&nodes).is_some() && nodes.iter().all(|node| node.handle().lead_of(CLUSTER).is_some())
     })
     .await;
     let liar = nodes.iter().map(|node| node.handle().sectors()).find(|it| it.coordinated().is_empty()).unwrap();
-    let (real, false_lead) = (liar.lease_of(CLUSTER).unwrap(), NodeId(99));
-    let (fencing, until_then) = (FencingToken::new(real.fencing.term, u64::MAX), liar.now().plus_us(50_000_000));
+    let real = liar.lease_of(CLUSTER).unwrap();
+    let false_lead = NodeId(99);
+    let fencing = FencingToken::new(real.fencing.term, u64::MAX);
+    let until_then = liar.now().plus_us(50_000_000);
     let quarantine = Quarantine { since: fencing, agents: liar.roster().agents.keys().copied().collect() };
     liar.forge(Lease { lead: false_lead, until: until_then, fencing, ..real }, quarantine);
 
@@ -128,7 +134,8 @@ async fn ordinary_node_rejects_forged_lease_and_quarantine() {
     ordinary.set_hubs(&hubs);
     let sectors = ordinary.handle().sectors();
     until("the feed names the real lead", patience, || {
-        let (has_feed, lead) = (sectors.second_hub(SECTOR).is_some(), sectors.lease_of(CLUSTER).map(|it| it.lead));
+        let has_feed = sectors.second_hub(SECTOR).is_some();
+        let lead = sectors.lease_of(CLUSTER).map(|it| it.lead);
         assert_ne!(lead, Some(false_lead));
         assert_eq!(sectors.quarantined(), BTreeSet::new());
         has_feed && lead.is_some()
@@ -141,7 +148,8 @@ async fn ordinary_node_rejects_forged_lease_and_quarantine() {
 async fn plan_waits_for_failover_despite_reconnected_hosts() {
     let mut nodes = World::new(5, HOSTS).start().await;
     until("one coordinator, known to all", Duration::from_secs(15), || agreed_coordinator(&nodes).is_some()).await;
-    let (asker, (_, dead)) = (nodes[4].handle().clone(), agreed_coordinator(&nodes).unwrap());
+    let asker = nodes[4].handle().clone();
+    let (_, dead) = agreed_coordinator(&nodes).unwrap();
     nodes.remove(nodes.iter().position(|node| node.handle().me() == dead).unwrap()).crash().await;
     until("the crashed coordinator is disconnected", Duration::from_secs(15), || !asker.post().reaches(dead)).await;
     (1..=HOSTS).for_each(|host| asker.departures.note(NodeId(host)));
@@ -186,7 +194,8 @@ async fn freeze_applies_on_receipt_and_thaw_reaches_all_nodes() {
         mesh.freezes().view().covers(Scope::Cluster(CLUSTER), mesh.now())
     };
     let until_ms = TimeMs(mesh30k_runtime::clock::wall_ms() + 60_000);
-    let (scope, reason) = (Scope::Sector(SECTOR), "drill".to_owned());
+    let scope = Scope::Sector(SECTOR);
+    let reason = "drill".to_owned();
     let freeze = Operation::Freeze(Freeze { scope, reason: reason.clone(), until: until_ms });
     let signed = world.signed(freeze, 0);
     assert!(FreezeHandle::is_order(&signed));
@@ -206,10 +215,12 @@ async fn freeze_applies_on_receipt_and_thaw_reaches_all_nodes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unknown_version_messages_are_rate_limited() {
     let nodes = World::new(5, HOSTS).start().await;
-    let (asker, asked) = (nodes[4].handle().post().control(), nodes[0].handle().post().control().local_peer_id());
+    let asker = nodes[4].handle().post().control();
+    let asked = nodes[0].handle().post().control().local_peer_id();
     until("the two are connected", Duration::from_secs(60), || asker.is_connected(&asked)).await;
     let ask = || asker.request(asked, lanes::CONTROL, vec![200_u8, 0].into(), Duration::from_secs(20));
-    let (per_minute, mut answered) = (access::CONTROL_STALE.quota.per_minute, 0);
+    let per_minute = access::CONTROL_STALE.quota.per_minute;
+    let mut answered = 0;
     let refusal = loop {
         match ask().await {
             Ok(_) => answered += 1,
@@ -225,7 +236,8 @@ async fn unknown_version_messages_are_rate_limited() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn outdated_node_stops_hosting_and_leading() {
     let nodes = World::new(5, HOSTS).start().await;
-    let (mesh, patience) = (nodes[0].handle(), Duration::from_secs(60));
+    let mesh = nodes[0].handle();
+    let patience = Duration::from_secs(60);
     let all = usize::try_from(HOSTS).unwrap() * AGENTS_EACH;
     let lead = || mesh.lead_of(CLUSTER).map(|(lead, _)| lead);
     until("all agents are active and led", patience, || active_in(mesh) == all && lead().is_some()).await;

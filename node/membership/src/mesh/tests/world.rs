@@ -210,7 +210,8 @@ impl World {
         let heads = SectorDigests { registry_root: Hash::ZERO, conflicts_head: Hash::ZERO };
         // Keep all attestations within one day, even if the test runs across midnight.
         let today = period_of(TimeMs(wall_ms()));
-        let (period, at_ms) = (today - 1, wall_ms().min((today + 1) * PERIOD_MS - 1_000));
+        let period = today - 1;
+        let at_ms = wall_ms().min((today + 1) * PERIOD_MS - 1_000);
         for voter in voters {
             let op = Operation::AttestSector(AttestSector { sector: SectorId(0), period, heads, away: [away].into() });
             let signed = self.transaction(&key(*voter), op, 1).sign(&[&key(*voter)]);
@@ -282,7 +283,8 @@ fn genesis(nodes: u64) -> Genesis {
 
 #[test]
 fn reads_genesis_with_bom_and_crlf() {
-    let (genesis, file) = (genesis(1), tempfile::NamedTempFile::new().unwrap());
+    let genesis = genesis(1);
+    let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), format!("\u{feff}{}\r\n", serde_json::to_string(&genesis).unwrap())).unwrap();
     let mut config = mesh30k_config::Layers::new().finish().unwrap();
     config.network.genesis = file.path().to_owned();

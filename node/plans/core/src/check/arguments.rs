@@ -53,7 +53,8 @@ impl Checker<'_> {
         if let Some(item) = item {
             self.locals[item].is_used = false;
         }
-        let (mut arguments, mut has_unknown) = (Arguments::new(), false);
+        let mut arguments = Arguments::new();
+        let mut has_unknown = false;
         for field in fields.iter_mut().filter(|field| !field.is_modifier()) {
             if self.has_stopped() {
                 break;

@@ -22,7 +22,8 @@ const DATA_ENDINGS: [&str; 6] = [".csv", ".tsv", ".txt", ".json", ".jsonl", ".md
 
 impl Checker<'_> {
     pub(super) fn built_in_argument(&mut self, action: &Action, field: &Field, typed: Typed) -> Typed {
-        let (node, span) = (&field.value, field.value.span);
+        let node = &field.value;
+        let span = field.value.span;
         if typed.constant().is_some_and(|value| *value == Value::Null || !value.is_known()) || action.tool.is_some() {
             return typed;
         }

@@ -49,7 +49,8 @@ impl Checker<'_> {
 
     /// Adjacent constant texts are joined, so that a constant directory at the start of a path is one part.
     fn template(&mut self, parts: &[Part]) -> Vec<Expression> {
-        let (mut checked, mut pending) = (Vec::new(), String::new());
+        let mut checked = Vec::new();
+        let mut pending = String::new();
         let flush =
             |text: &mut String| (!text.is_empty()).then(|| Expression::Constant(Value::text(&std::mem::take(text))));
         for part in parts {
@@ -70,7 +71,8 @@ impl Checker<'_> {
     }
 
     fn index(&mut self, base: &Node, key_node: &Node) -> Typed {
-        let (base, key) = (self.expression(base), self.expression(key_node));
+        let base = self.expression(base);
+        let key = self.expression(key_node);
         match looked_up(&base.kind, &key) {
             Ok(kind) => {
                 self.fold(Expression::Index(base.expression.into(), key.expression.into()), kind, key_node.span)
@@ -80,7 +82,8 @@ impl Checker<'_> {
     }
 
     fn binary(&mut self, operator: Operator, left: &Node, right: &Node, span: Span) -> Typed {
-        let (user, refusal) = (format!("`{}`", symbol(operator).0), self.nesting.refusal);
+        let user = format!("`{}`", symbol(operator).0);
+        let refusal = self.nesting.refusal;
         let mut first = self.expression(left);
         if let Operator::And | Operator::Or | Operator::Default = operator {
             self.nesting.refusal = Some("it would run even if the left side decides the result");

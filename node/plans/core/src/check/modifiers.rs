@@ -80,7 +80,8 @@ impl Checker<'_> {
     }
 
     fn count(&mut self, field: &Field, min: u32, max: u32) -> u32 {
-        let (wanted, user) = (Type::Integer { min: min.into(), max: max.into() }, format!("`{}`", field.name.text));
+        let wanted = Type::Integer { min: min.into(), max: max.into() };
+        let user = format!("`{}`", field.name.text);
         match self.constant(&field.value, &wanted, &user).constant() {
             Some(Value::Number(count)) => return *count as u32,
             Some(Value::Null) => {

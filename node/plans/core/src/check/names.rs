@@ -88,10 +88,8 @@ impl<'a> Checker<'a> {
         let is_it = |statement: &Statement| name_of(statement) == Some(name);
         for remaining in self.frames().map(|frame| frame.remaining) {
             let Some(position) = remaining.iter().position(is_it) else { continue };
-            let (line, help) = (
-                self.line(remaining[position].span),
-                "to use the result of the last round, add `repeat` and use `previous`",
-            );
+            let line = self.line(remaining[position].span);
+            let help = "to use the result of the last round, add `repeat` and use `previous`";
             return match name_of(&remaining[0]) {
                 _ if position == 0 => span.error(format!("cycle: `{name}` uses its own result")).help(help),
                 Some(current) if depends_on(remaining, name, current) => {
@@ -132,7 +130,8 @@ fn name_of(statement: &Statement) -> Option<&str> {
 /// Returns whether the statement named `from` uses `to`, directly or through other statements.
 fn depends_on<'a>(statements: &'a [Statement], from: &'a str, to: &str) -> bool {
     let by_name: BTreeMap<_, _> = statements.iter().filter_map(|it| Some((name_of(it)?, it))).collect();
-    let (mut seen, mut open) = (BTreeSet::from([from]), Vec::from_iter(by_name.get(from).copied()));
+    let mut seen = BTreeSet::from([from]);
+    let mut open = Vec::from_iter(by_name.get(from).copied());
     while let Some(statement) = open.pop() {
         let nodes: Vec<&Node> = match &statement.body {
             Body::Node(node) => vec![node],

@@ -78,7 +78,8 @@ impl Checker<'_> {
         let typed = self.constant(node, &Type::List(Box::new(Type::Text)), "`inputs`");
         let Some(Value::List(items)) = typed.constant() else { return Vec::new() };
         // A step with a mistake may be the one that reads an input.
-        let (mut paths, has_all_reads) = (Vec::new(), self.diagnostics.is_empty());
+        let mut paths = Vec::new();
+        let has_all_reads = self.diagnostics.is_empty();
         for (index, item) in items.iter().enumerate() {
             let span = if let Form::List(nodes) = &node.form { nodes[index].span } else { node.span };
             let Value::Text(path) = item else { continue };

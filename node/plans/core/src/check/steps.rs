@@ -51,7 +51,8 @@ impl<'a> Checker<'a> {
         let fields: Vec<_> = fields.iter().chain(inherited.iter().map(|field| &**field)).cloned().collect();
         let effect_refusal = self.nesting.effect_refusal;
         let inner = Nesting { outside_locals: self.locals.len(), effect_refusal, ..Nesting::default() };
-        let (nesting, needs) = (mem::replace(&mut self.nesting, inner), mem::take(&mut self.frame.needs));
+        let nesting = mem::replace(&mut self.nesting, inner);
+        let needs = mem::take(&mut self.frame.needs);
         let name = self.fresh_name(&action.text);
         let step = Step { is_implied: true, ..self.new_step(name, action.span) };
         let typed = self.call(step, action, fields);
@@ -116,7 +117,9 @@ impl<'a> Checker<'a> {
     }
 
     fn call(&mut self, mut step: Step, name: &Word, mut fields: Vec<Field>) -> Typed {
-        let (locals, mut kind, mut resources) = (self.locals.len(), Kind::Any, BTreeSet::new());
+        let locals = self.locals.len();
+        let mut kind = Kind::Any;
+        let mut resources = BTreeSet::new();
         let action = self.action(&name.text, name.span);
         self.outer_modifiers(&mut step, &fields);
         if let Some(action) = action {
@@ -146,8 +149,8 @@ impl<'a> Checker<'a> {
         }
         let locals = self.locals.len();
         self.outer_modifiers(&mut step, modifiers);
-        let (nesting, inner) =
-            (mem::take(&mut self.nesting), Frame { prefix: format!("{}/", step.path), ..Frame::default() });
+        let nesting = mem::take(&mut self.nesting);
+        let inner = Frame { prefix: format!("{}/", step.path), ..Frame::default() };
         self.outer.push(mem::replace(&mut self.frame, inner));
         self.statements(block);
         let inner = mem::replace(&mut self.frame, self.outer.pop().unwrap_or_default());
@@ -163,7 +166,8 @@ impl<'a> Checker<'a> {
 
     /// Adds a step to the current block, after the earlier users of its resources. Returns its name.
     fn push(&mut self, mut step: Step, text: String, resources: BTreeSet<Resource>, span: Span) -> Expression {
-        let (mut needs, index) = (mem::take(&mut self.frame.needs), self.frame.steps.len());
+        let mut needs = mem::take(&mut self.frame.needs);
+        let index = self.frame.steps.len();
         needs.extend(resources.into_iter().filter_map(|resource| self.frame.last_users.insert(resource, index)));
         step.needs = needs.into_iter().collect();
         step.text = if step.is_named() { format!("{} = {text}", step.name) } else { text };

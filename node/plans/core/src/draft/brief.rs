@@ -74,7 +74,8 @@ impl Brief {
 
     /// Returns the agents that the request names. The catalog does not say what an agent does, so a model could only guess.
     pub(super) fn agents(&self) -> Vec<String> {
-        let (mentions, models) = (self.mentions(), self.catalog.models.as_deref().unwrap_or_default());
+        let mentions = self.mentions();
+        let models = self.catalog.models.as_deref().unwrap_or_default();
         let is_named = |name: &&String| mentions.iter().any(|word| word.eq_ignore_ascii_case(name));
         self.catalog.agents.iter().flatten().filter(is_named).filter(|name| !models.contains(name)).cloned().collect()
     }

@@ -62,7 +62,9 @@ impl Form {
 
     /// Returns the schema of a whole reply.
     pub(super) fn reply_schema(brief: &Brief) -> Json {
-        let (mut definitions, mut steps, mut earlier) = (Vec::new(), Map::new(), Vec::new());
+        let mut definitions = Vec::new();
+        let mut steps = Map::new();
+        let mut earlier = Vec::new();
         for number in 1..=STEPS_MAX {
             // Most forms are the same in every step, so each is defined once.
             let define = |form: &Self| {
@@ -111,7 +113,8 @@ impl Form {
     }
 
     fn programs(brief: &Brief, from: &Type) -> Vec<Self> {
-        let (sqlite, python) = (brief.interpreter("sqlite"), brief.interpreter("python"));
+        let sqlite = brief.interpreter("sqlite");
+        let python = brief.interpreter("python");
         // A small model forgets an optional input.
         let stdin = (if is_possible(from) { "from" } else { "from?" }, from.clone());
         let others = brief.files.iter().filter(|it| it.is_program() && ![sqlite, python].contains(&Some(it)));
@@ -141,14 +144,16 @@ impl Form {
 
     fn models(brief: &Brief, from: &Type) -> Vec<Self> {
         let names = brief.relevant(brief.catalog.models.clone().unwrap_or_default(), OFFERS_MAX, String::clone);
-        let (model, prompt) = (("model?", Type::Choice(names)), ("prompt", Type::Text));
+        let model = ("model?", Type::Choice(names));
+        let prompt = ("prompt", Type::Text);
         let summary = "asks a language model, for example to summarise, translate, classify or write";
         let fields = [("from", from.clone()), ("per", per()), prompt.clone(), model.clone()];
         vec![Self::new("model", summary, fields), Self::new("model", summary, [prompt, model])]
     }
 
     fn agents(brief: &Brief, from: &Type) -> Vec<Self> {
-        let (agent, summary) = (("agent", Type::Choice(brief.agents())), "sends a text to a named agent");
+        let agent = ("agent", Type::Choice(brief.agents()));
+        let summary = "sends a text to a named agent";
         let fields = [agent.clone(), ("from", from.clone()), ("per", per())];
         vec![Self::new("agent", summary, fields), Self::new("agent", summary, [agent, ("text", Type::Text)])]
     }

@@ -96,7 +96,8 @@ pub(super) fn messages(brief: &Brief) -> Vec<Json> {
     let files = vec![GivenFile::new("sales.csv", b"shop")];
     let usual = Brief { request: "lint out.txt".into(), files, catalog, budget: None };
     let mut names = BTreeSet::new();
-    let (system, more) = (RULES.to_owned() + &describe(&usual, &mut names), describe(brief, &mut names));
+    let system = RULES.to_owned() + &describe(&usual, &mut names);
+    let more = describe(brief, &mut names);
     let turn = |context: &str, request: &str| message("user", &format!("{context}Request: {request}"));
     let examples = EXAMPLES.iter().filter(|(needs, ..)| needs.iter().all(|name| names.contains(*name)));
     let examples =

@@ -39,7 +39,8 @@ fn brief() -> Brief {
 }
 
 fn matches_schema(brief: &Brief, reply: &Json) -> bool {
-    let (mut compiler, mut schemas) = (boon::Compiler::new(), boon::Schemas::new());
+    let mut compiler = boon::Compiler::new();
+    let mut schemas = boon::Schemas::new();
     compiler.add_resource("urn:draft", Form::reply_schema(brief)).unwrap();
     let schema = compiler.compile("urn:draft", &mut schemas).unwrap();
     schemas.validate(reply, schema).is_ok()
@@ -75,7 +76,8 @@ proptest! {
 
     #[test]
     fn every_plan_that_matches_the_schema_is_valid(choices in prop::collection::vec(any::<Index>(), 64)) {
-        let (schema, mut choices) = (Form::reply_schema(&brief()), choices.iter().cycle());
+        let schema = Form::reply_schema(&brief());
+        let mut choices = choices.iter().cycle();
         let reply = instance(&schema["anyOf"][0], &schema, &mut |count| choices.next().unwrap().index(count));
         prop_assert!(matches_schema(&brief(), &reply));
         prop_assert_eq!(program(&reply).budget, Uftns::ftns(20));

@@ -102,10 +102,12 @@ impl<'a> Writer<'a> {
 
     /// Loads the tables that the query names. A plain `.import` would compare numbers as texts.
     fn sql(&mut self, name: &str, query: &str) {
-        let (mut args, mut mounts) = (["-csv", "-header", ":memory:"].map(str::to_owned).to_vec(), Map::new());
+        let mut args = ["-csv", "-header", ":memory:"].map(str::to_owned).to_vec();
+        let mut mounts = Map::new();
         let is_used = |file: &&GivenFile| !file.columns.is_empty() && query.to_lowercase().contains(&file.table());
         for file in self.brief.data().filter(is_used) {
-            let (table, quoted) = (file.table(), |name: &str| format!("`{}`", name.replace('`', "``")));
+            let table = file.table();
+            let quoted = |name: &str| format!("`{}`", name.replace('`', "``"));
             let kind = |is_numeric| if is_numeric { "numeric" } else { "text" };
             let columns = file.columns.iter().map(|it| format!("{} {}", quoted(&it.name), kind(it.is_numeric)));
             args.push(format!("create table `{table}` ({})", columns.collect::<Vec<_>>().join(", ")));

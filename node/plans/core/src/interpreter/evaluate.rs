@@ -160,7 +160,8 @@ impl Evaluator {
 
     fn binary(&self, operator: Operator, (left, right): (&Expression, &Expression), scope: &Scope) -> Evaluated {
         if let Operator::And | Operator::Or = operator {
-            let (deciding, first) = (Some(operator == Operator::Or), self.condition(left, scope)?);
+            let deciding = Some(operator == Operator::Or);
+            let first = self.condition(left, scope)?;
             let second = if first == deciding { first } else { self.condition(right, scope)? };
             return Ok(if second == deciding { second } else { first.and(second) }.map_or(Value::Unknown, Value::Bool));
         }
@@ -170,7 +171,8 @@ impl Evaluator {
         }
         let right = self.evaluate(right, scope)?;
         if let Operator::Equal | Operator::NotEqual = operator {
-            let (left, right) = (self.bounded(left)?, self.bounded(right)?);
+            let left = self.bounded(left)?;
+            let right = self.bounded(right)?;
             let holds = Value::Bool(self.are_equal(&left, &right)? == (operator == Operator::Equal));
             return Ok(if left.is_known() && right.is_known() { holds } else { Value::Unknown });
         }

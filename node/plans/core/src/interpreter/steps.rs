@@ -31,11 +31,13 @@ impl Shared {
                 step.needs.iter().for_each(|need| dependents[*need].push(index));
             }
             let mut ready: VecDeque<usize> = (0..steps.len()).filter(|index| missing[*index] == 0).collect();
-            let (mut results, mut errors) = (vec![Value::Null; steps.len()], BTreeMap::new());
+            let mut results = vec![Value::Null; steps.len()];
+            let mut errors = BTreeMap::new();
             let mut running = FuturesUnordered::new();
             loop {
                 running.extend(ready.drain(..).map(|index| {
-                    let (step, separator) = (&steps[index], if scope.id.is_empty() { "" } else { "/" });
+                    let step = &steps[index];
+                    let separator = if scope.id.is_empty() { "" } else { "/" };
                     let needs = step.needs.iter().map(|need| (steps[*need].name.as_str(), results[*need].clone()));
                     let inner = scope.enter(&format!("{separator}{}", step.name), needs);
                     self.each(step, inner).map(move |outcome| (index, outcome))
@@ -218,10 +220,12 @@ impl Shared {
                 value => _ = arguments.insert(parameter.name.clone(), value),
             }
         }
-        let (Scope { id, retry, is_one_of_many, is_checked, .. }, (sender, outcome)) =
-            (scope.clone(), oneshot::channel());
+        let Scope { id, retry, is_one_of_many, is_checked, .. } = scope.clone();
+        let (sender, outcome) = oneshot::channel();
         {
-            let (mut state, step, action) = (self.state(), step.path.clone(), Arc::clone(action));
+            let mut state = self.state();
+            let step = step.path.clone();
+            let action = Arc::clone(action);
             state.calls.insert(id.clone(), sender);
             state.requests.push(Request::Call(Call { id, step, action, arguments, retry, is_one_of_many, is_checked }));
         }
@@ -231,7 +235,8 @@ impl Shared {
     async fn raise(&self, step: &Step, id: String, reason: String) -> Decision {
         let (sender, decision) = oneshot::channel();
         {
-            let (mut state, is_question) = (self.state(), step.on_failure == OnFailure::Ask);
+            let mut state = self.state();
+            let is_question = step.on_failure == OnFailure::Ask;
             state.failures.insert(id.clone(), sender);
             state.requests.push(Request::Failure(Failure { id, step: step.path.clone(), reason, is_question }));
         }

@@ -30,7 +30,9 @@ impl Trace {
     fn new(source: &str, picks: &[usize], answer: impl Fn(&Call) -> Result<Value, String>) -> Self {
         let program = compile(&source.replace("ask(", "agent.ask(agent=\"a\", "), &Catalog::offline()).unwrap();
         let mut interpreter = Interpreter::new(Arc::new(program), Arc::new(NoFiles));
-        let (mut open, mut calls, mut failures) = (Vec::new(), Vec::new(), Vec::new());
+        let mut open = Vec::new();
+        let mut calls = Vec::new();
+        let mut failures = Vec::new();
         for pick in picks.iter().copied().chain(std::iter::repeat(0)) {
             for request in interpreter.advance() {
                 match request {
@@ -79,7 +81,8 @@ proptest! {
               text = "${previous.text ?? other}${flatten(parts)}";
             }
             last = ask(input=rounds[-1].text);"#;
-        let (shuffled, ordered) = (Trace::new(source, &picks, echo), Trace::of(source));
+        let shuffled = Trace::new(source, &picks, echo);
+        let ordered = Trace::of(source);
         let calls = |trace: &Trace| trace.calls.iter().map(|call| format!("{call:?}")).collect::<BTreeSet<_>>();
         prop_assert_eq!(calls(&shuffled), calls(&ordered));
         prop_assert_eq!(shuffled.ids().into_iter().collect::<BTreeSet<_>>().len(), 12);
@@ -195,7 +198,8 @@ fn unreadable_file_delays_a_step_and_changes_no_call() {
         d = do(repeat=2, until=len(lines(a)) == 1, after=c) { e = lines(a); }"#;
     let program = compile(&source.replace("ask(", "agent.ask(agent=\"a\", "), &Catalog::offline()).unwrap();
     let mut interpreter = Interpreter::new(Arc::new(program), Arc::new(Flaky(true.into())));
-    let (mut ids, mut stalls) = (Vec::new(), 0);
+    let mut ids = Vec::new();
+    let mut stalls = 0;
     while interpreter.end().is_none() && stalls < 99 {
         stalls += usize::from(interpreter.unreadable().is_some());
         interpreter.read_again();

@@ -13,7 +13,9 @@ fn opened(id: Hash, call: &str, limit: Uftns) -> Event {
 }
 
 fn doubt(subject: &str) -> Event {
-    let (subject, step, text) = (subject.to_owned(), String::new(), String::new());
+    let subject = subject.to_owned();
+    let step = String::new();
+    let text = String::new();
     Event::Asked(Inquiry { subject, topic: Topic::Effect, step, text, show: None })
 }
 
@@ -29,7 +31,8 @@ proptest! {
         total in 0..1_200_u64,
         order in prop::collection::vec(any::<prop::sample::Index>(), 16),
     ) {
-        let (mut record, needed) = (RunRecord::default(), tasks.iter().flatten().sum::<u64>());
+        let mut record = RunRecord::default();
+        let needed = tasks.iter().flatten().sum::<u64>();
         apply(&mut record, &Event::Started { definition: Hash::ZERO, budget: Uftns(total) });
         let mut waiting: Vec<_> = tasks.into_iter().map(|prices| (prices, Demand::Share)).collect();
         let mut running = Vec::new();
@@ -64,7 +67,9 @@ proptest! {
 
 #[test]
 fn closing_an_old_batch_does_not_release_a_call_that_was_sent_again() {
-    let (mut record, old, new) = (RunRecord::default(), Hash::of(b"old"), Hash::of(b"new"));
+    let mut record = RunRecord::default();
+    let old = Hash::of(b"old");
+    let new = Hash::of(b"new");
     let closed = Event::Closed { id: old, cost: Uftns(3), carbon_ug: 0 };
     for event in [opened(old, "a", Uftns(5)), doubt("a"), answered(1, "retry"), opened(new, "a", Uftns(7))] {
         apply(&mut record, &event);
@@ -91,7 +96,8 @@ fn only_the_owner_can_retry_an_effect_that_was_given_up() {
 
 #[test]
 fn final_state_never_changes() {
-    let (mut record, changed) = (RunRecord::default(), |state| Event::Changed { state, reason: None });
+    let mut record = RunRecord::default();
+    let changed = |state| Event::Changed { state, reason: None };
     for event in [doubt("a"), changed(RunState::Cancelled), changed(RunState::Running)] {
         apply(&mut record, &event);
     }

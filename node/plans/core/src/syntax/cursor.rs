@@ -138,7 +138,8 @@ impl<'a> Cursor<'a> {
             (&[":"], "an argument is written `name=value`"),
             (&["-"], "names contain `_` instead of `-`, and a value is negated with `0 - x`"),
         ];
-        let (rest, name) = (self.rest(), self.peek_name());
+        let rest = self.rest();
+        let name = self.peek_name();
         let Some(first) = rest.chars().next() else {
             let end = if self.origins.is_some() { "string" } else { "plan" };
             return self.since(self.token_end).error(format!("expected {expected}, but the {end} ends here"));

@@ -45,7 +45,8 @@ impl Diagnostic {
         }
         let rendered = Renderer::plain().term_width(usize::from(u16::MAX)).render(&[group]);
         let rendered = rendered.lines().map(str::trim_end).collect::<Vec<_>>().join("\n");
-        let (indent, file_name) = (" ".repeat(self.line.to_string().len()), printable(file_name, MESSAGE_CHARS_MAX));
+        let indent = " ".repeat(self.line.to_string().len());
+        let file_name = printable(file_name, MESSAGE_CHARS_MAX);
         rendered.replacen('\n', &format!("\n{indent}--> {file_name}:{}:{}\n", self.line, self.column), 1)
     }
 
@@ -56,7 +57,8 @@ impl Diagnostic {
 
     pub(crate) fn locate(self, source: &str) -> Self {
         let before = source.get(..self.start).unwrap_or(source);
-        let (line, column) = (before.matches('\n').count() + 1, last_line(before).chars().count() + 1);
+        let line = before.matches('\n').count() + 1;
+        let column = last_line(before).chars().count() + 1;
         Self { line: line as u32, column: column as u32, ..self }
     }
 }
@@ -76,7 +78,8 @@ pub(crate) fn clip(text: &str) -> String {
 /// Returns a help text: the known name that is most like `wrong`, or else the first few known names.
 pub(crate) fn suggest<'a>(wrong: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     const LISTED_MAX: usize = 16;
-    let (wrong, known): (_, Vec<_>) = (clip(wrong).to_lowercase(), known.into_iter().map(clip).collect());
+    let wrong = clip(wrong).to_lowercase();
+    let known: Vec<_> = known.into_iter().map(clip).collect();
     let score = |name: &String| {
         let name = name.to_lowercase();
         let is_part = name.split(['.', ':']).any(|part| part == wrong) || name.replace('.', "_") == wrong;

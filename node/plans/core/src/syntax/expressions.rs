@@ -51,7 +51,8 @@ impl Cursor<'_> {
 
     /// Parses operands that are joined by operators of at least this precedence.
     fn operation(&mut self, precedence_min: u8) -> Parsed<Node> {
-        let (start, mut negations) = (self.at, 0);
+        let start = self.at;
+        let mut negations = 0;
         while precedence_min <= NOT_PRECEDENCE && self.eat("not") {
             negations += 1;
         }
@@ -87,7 +88,8 @@ impl Cursor<'_> {
     }
 
     fn operand(&mut self) -> Parsed<Node> {
-        let (start, rest) = (self.at, self.rest());
+        let start = self.at;
+        let rest = self.rest();
         if rest.starts_with('"') {
             return self.string();
         }

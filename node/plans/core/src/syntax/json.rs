@@ -34,7 +34,8 @@ impl Cursor<'_> {
     }
 
     fn json_step(&mut self, depth: usize) -> Parsed<Statement> {
-        let (span, mut keys) = (self.ahead(1), Keys::default());
+        let span = self.ahead(1);
+        let mut keys = Keys::default();
         self.object(&[&STEP_KEYS[..], &MODIFIERS, &COMMON_KEYS].concat(), |cursor, key| {
             keys.seen.push(key.clone());
             match key.text.as_str() {

@@ -26,7 +26,8 @@ impl Layout {
 
     /// Returns `label` and the text, indented by `indent` spaces. A group that does not fit has one item on each line.
     pub(super) fn wrapped(&self, indent: usize, label: &str) -> String {
-        let (margin, flat) = (" ".repeat(indent), self.flat());
+        let margin = " ".repeat(indent);
+        let flat = self.flat();
         let text = match self {
             _ if indent + label.len() + flat.chars().count() < WIDTH => flat,
             Self::Lines(_, lines) => lines.clone(),

@@ -126,7 +126,8 @@ fn operand(node: &Node, precedence_min: u8) -> String {
 }
 
 fn string(parts: &[Part]) -> Layout {
-    let (mut line, mut lines) = (String::new(), String::new());
+    let mut line = String::new();
+    let mut lines = String::new();
     for part in parts {
         let texts = match part {
             Part::Text(text) => [false, true].map(|is_multiline| escape(text, is_multiline).replace("${", "\\${")),
@@ -147,7 +148,8 @@ fn string(parts: &[Part]) -> Layout {
 }
 
 fn escape(text: &str, is_multiline: bool) -> String {
-    let (mut escaped, mut characters) = (String::new(), text.chars().peekable());
+    let mut escaped = String::new();
+    let mut characters = text.chars().peekable();
     while let Some(character) = characters.next() {
         match character {
             '\n' if is_multiline => escaped.push('\n'),

@@ -27,7 +27,8 @@ impl Cursor<'_> {
     }
 
     fn statement(&mut self, depth: usize) -> Parsed<Statement> {
-        let (span, mut name) = (self.ahead(self.peek_path().len()), None);
+        let span = self.ahead(self.peek_path().len());
+        let mut name = None;
         if span.start == span.end {
             return Err(self.unexpected("a step"));
         }
@@ -42,7 +43,8 @@ impl Cursor<'_> {
             modifiers.iter().try_for_each(|field| known_name(&field.name, "modifier", &MODIFIERS))?;
             let open = self.ahead(1);
             self.expect("{")?;
-            let (mut comments, block) = (self.take_comments(), self.block(deeper(depth, span)?)?);
+            let mut comments = self.take_comments();
+            let block = self.block(deeper(depth, span)?)?;
             if !self.eat("}") {
                 return Err(open.error("the block has no closing `}`"));
             }

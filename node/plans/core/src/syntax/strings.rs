@@ -15,7 +15,8 @@ impl Cursor<'_> {
             return join(inner.json_template()?, content.span);
         }
         let quotes = if self.rest().starts_with("\"\"\"") { "\"\"\"" } else { "\"" };
-        let (is_multiline, mut parts) = (quotes.len() > 1, Vec::new());
+        let is_multiline = quotes.len() > 1;
+        let mut parts = Vec::new();
         self.at += quotes.len();
         if let Some(newline) = ["\n", "\r\n"].iter().find(|it| is_multiline && self.rest().starts_with(**it)) {
             self.at += newline.len();
@@ -40,7 +41,9 @@ impl Cursor<'_> {
 
     /// Returns the content of a string, and the offset in the source of each of its bytes and of its end.
     fn decode(&mut self) -> Parsed<(Word, Vec<usize>)> {
-        let (start, mut text, mut origins) = (self.at, String::new(), Vec::new());
+        let start = self.at;
+        let mut text = String::new();
+        let mut origins = Vec::new();
         self.at += 1;
         while !self.rest().starts_with('"') {
             if !self.is_json && self.rest().starts_with("${") {

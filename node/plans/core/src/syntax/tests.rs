@@ -87,8 +87,8 @@ fn expression() -> BoxedStrategy<Node> {
         3 => text().prop_map(Form::Text),
     ];
     let recursive = leaf.prop_map(node).prop_recursive(5, 24, 3, |inner| {
-        let (key, boxed) =
-            (prop_oneof![any_name(), text().prop_map(word)].boxed(), || inner.clone().prop_map(Box::new));
+        let key = prop_oneof![any_name(), text().prop_map(word)].boxed();
+        let boxed = || inner.clone().prop_map(Box::new);
         let operator = select(OPERATORS.map(|entry| entry.0).to_vec());
         prop_oneof![
             2 => (vec((text(), inner.clone()), 1..3), text()).prop_map(|(pieces, end)| template(pieces, end)),
@@ -138,7 +138,8 @@ fn plan() -> impl Strategy<Value = Plan> {
 proptest! {
     #[test]
     fn both_forms_read_back_as_the_same_tree(plan in plan()) {
-        let (text, json) = (plan.to_text(), plan.to_json());
+        let text = plan.to_text();
+        let json = plan.to_json();
         for source in [&text, &json, &format!("\u{feff}{}", text.replace('\n', "\r\n"))] {
             prop_assert_eq!(Plan::parse(source), Ok(plan.clone()), "{}", source);
         }

@@ -100,7 +100,8 @@ proptest! {
         let extra = ["\"", "\\", "${", "é", "\u{1b}", "\n", "#", "item", "result", "previous", ", each=[1]", ", repeat=2", "file(\"a\")"];
         let mut tokens: Vec<&str> = source.split_inclusive(|it: char| !it.is_alphanumeric()).collect();
         for (at, from, choice) in edits {
-            let (at, other) = (at.index(tokens.len()), *from.get(&tokens));
+            let at = at.index(tokens.len());
+            let other = *from.get(&tokens);
             match choice % 4 {
                 0 => tokens[at] = "",
                 1 => tokens[at] = other,

@@ -12,7 +12,8 @@ pub(crate) fn cases() -> impl Iterator<Item = (&'static str, &'static str)> {
 
 #[test]
 fn each_mistake_has_the_right_position_and_message() {
-    let (catalog, mut wrong) = (catalog(), Vec::new());
+    let catalog = catalog();
+    let mut wrong = Vec::new();
     for (expected, marked) in cases() {
         let (message, help) = expected.split_once(" | ").unwrap_or((expected, ""));
         let (line, text) = (1..).zip(marked.lines()).find(|(_, text)| text.contains('‸')).unwrap();

@@ -20,8 +20,8 @@ fn section(action: &Action) -> String {
     let Action { name, id, version, summary, result, hazard, .. } = action;
     let mut text = format!("### {name}\n\n{summary}\n\n| Parameter | Type | Meaning |\n|---|---|---|\n");
     for it in &action.parameters {
-        let (required, constant) =
-            (if it.is_required { ", required" } else { "" }, if it.is_constant { ", constant" } else { "" });
+        let required = if it.is_required { ", required" } else { "" };
+        let constant = if it.is_constant { ", constant" } else { "" };
         text += &format!("| `{}` | {}{required}{constant} | {} |\n", it.name, it.kind, it.summary);
     }
     text += &format!("\n- Result: {result}.\n- Id {id}, version {version}, hazard {hazard}.\n");

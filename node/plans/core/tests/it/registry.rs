@@ -25,7 +25,8 @@ fn released() -> Vec<Value> {
 }
 
 fn is_compatible(old: &Value, new: &Value) -> bool {
-    let (before, after) = (old["parameters"].as_object().unwrap(), new["parameters"].as_object().unwrap());
+    let before = old["parameters"].as_object().unwrap();
+    let after = new["parameters"].as_object().unwrap();
     ["result", "capabilities", "hazard"].iter().all(|key| old[key] == new[key])
         && before.iter().all(|(name, parameter)| after.get(name) == Some(parameter))
         && after.iter().all(|(name, parameter)| before.contains_key(name) || parameter["is_required"] == false)
@@ -37,7 +38,8 @@ fn version(signature: &Value) -> (u32, u32) {
 }
 
 fn violations(released: &[Value], actions: &[Action]) -> Vec<String> {
-    let (current, mut found): (Vec<_>, _) = (actions.iter().map(signature).collect(), Vec::new());
+    let current: Vec<_> = actions.iter().map(signature).collect();
+    let mut found = Vec::new();
     for old in released {
         let name = &old["name"];
         if current.iter().filter(|new| new["name"] == *name).count() != 1 {

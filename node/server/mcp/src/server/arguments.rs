@@ -46,8 +46,10 @@ fn convert(value: Value, schema: &Value, name: &str) -> Result<Value, ToolError>
         // Some clients parse every argument that looks like JSON.
         ("string", value) if !value.is_null() => Ok(value.to_string().into()),
         ("integer", value) => {
-            let (min, max) = (integer(&schema["minimum"]), integer(&schema["maximum"]));
-            let (min, max) = (min.unwrap_or(i64::MIN.into()), max.unwrap_or(u64::MAX.into()));
+            let min = integer(&schema["minimum"]);
+            let max = integer(&schema["maximum"]);
+            let min = min.unwrap_or(i64::MIN.into());
+            let max = max.unwrap_or(u64::MAX.into());
             let number = integer(&value).filter(|number| (min..=max).contains(number));
             let number = number.and_then(serde_json::Number::from_i128);
             number.map(Value::from).ok_or_else(|| mismatch(&format!("an integer from {min} to {max}"), &value))
@@ -86,7 +88,8 @@ mod tests {
     use super::*;
 
     fn coerced(arguments: &Value) -> Result<Value, String> {
-        let (text, count) = (json!({ "type": "string" }), json!({ "type": "integer", "minimum": 1, "maximum": 64 }));
+        let text = json!({ "type": "string" });
+        let count = json!({ "type": "integer", "minimum": 1, "maximum": 64 });
         let file = json!({ "type": "object", "required": ["text"], "properties": { "text": text, "count": count } });
         let properties = json!({
             "text": text, "count": count, "flag": { "type": "boolean" }, "ratio": { "type": "number" },

@@ -70,7 +70,8 @@ impl Tool for Freeze {
     const IS_READ_ONLY: bool = true;
 
     async fn call(self, _: Context) -> Result<Value, ToolError> {
-        let (scope, reason) = (self.scope.parse::<Scope>().map_err(ToolError::new)?, self.reason);
+        let scope = self.scope.parse::<Scope>().map_err(ToolError::new)?;
+        let reason = self.reason;
         let is_plain = reason.chars().all(|letter| letter.is_alphanumeric() || " .,:-".contains(letter));
         if !is_plain || !(1..=REASON_BYTES_MAX).contains(&reason.len()) {
             let rule = format!(

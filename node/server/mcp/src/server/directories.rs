@@ -113,7 +113,8 @@ impl Confined {
     }
 
     fn open_parent(&self, creates: bool) -> io::Result<(OwnedFd, &OsStr)> {
-        let (mut names, flags) = (self.below.iter(), FLAGS | OFlags::RDONLY | OFlags::DIRECTORY);
+        let mut names = self.below.iter();
+        let flags = FLAGS | OFlags::RDONLY | OFlags::DIRECTORY;
         let last = names.next_back().ok_or(io::ErrorKind::IsADirectory)?;
         let mut directory = open(&self.root, flags, Mode::empty())?;
         for name in names {

@@ -33,13 +33,15 @@ pub(crate) async fn serve_http(node: Upstream, calls: Arc<PendingCalls>, request
     if message["method"] == "notifications/cancelled" {
         call_key(&head.headers, &message["params"]["requestId"]).into_iter().for_each(|key| calls.cancel(key));
     }
-    let (key, is_first) = (call_key(&head.headers, &message["id"]), message["method"] == "initialize");
+    let key = call_key(&head.headers, &message["id"]);
+    let is_first = message["method"] == "initialize";
     drop(message);
 
     let config = StreamableHttpServerConfig::default().with_legacy_session_mode(false).with_json_response(true);
     // The node's request guard has checked the host against `api.allowed_hosts`.
     let config = config.disable_allowed_hosts().with_max_request_body_bytes(MESSAGE_BYTES_MAX);
-    let (server, sessions) = (Server { node, calls, key }, Arc::new(NeverSessionManager::default()));
+    let server = Server { node, calls, key };
+    let sessions = Arc::new(NeverSessionManager::default());
     let service = StreamableHttpService::new(move || Ok(server.clone()), sessions, config);
     let mut response = Box::pin(service.handle(Request::from_parts(head, body))).await.into_response();
     if let Some(session) = is_first.then(new_session).flatten() {
@@ -50,7 +52,8 @@ pub(crate) async fn serve_http(node: Upstream, calls: Arc<PendingCalls>, request
 
 /// Identifies a request of a session. The token is part of the key, so that no other client can cancel the request.
 fn call_key(headers: &HeaderMap, id: &Value) -> Option<Hash> {
-    let (token, session) = (headers.get(header::AUTHORIZATION)?, headers.get(SESSION_HEADER)?);
+    let token = headers.get(header::AUTHORIZATION)?;
+    let session = headers.get(SESSION_HEADER)?;
     let parts = [token.as_bytes(), session.as_bytes(), id.to_string().as_bytes()].map(Hash::of);
     Some(Hash::of(parts.map(|part| part.0).as_flattened()))
 }

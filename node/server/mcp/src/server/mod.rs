@@ -144,7 +144,8 @@ impl ServerHandler for Server {
 /// # Errors
 /// Fails if stdio is unusable or the client does not speak MCP.
 pub fn serve_stdio(machine: impl Machine + 'static) -> io::Result<()> {
-    let (stdio, calls) = (Stdio::open()?, Arc::new(PendingCalls::new()));
+    let stdio = Stdio::open()?;
+    let calls = Arc::new(PendingCalls::new());
     let server = Server { node: Upstream::Http(Arc::new(machine)), calls: Arc::clone(&calls), key: None };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let served = runtime.block_on(async {

@@ -73,13 +73,14 @@ impl Output {
     }
 
     fn show(self, saved: Option<String>, can_save: bool) -> Value {
-        let (mut shown, mut notes) =
-            (json!({ "id": self.id, "state": "done", "exit_code": self.exit_code }), Vec::new());
+        let mut shown = json!({ "id": self.id, "state": "done", "exit_code": self.exit_code });
+        let mut notes = Vec::new();
         for (name, bytes) in &self.streams {
             shown[name] = String::from_utf8_lossy(bytes.get(..SHOWN_BYTES_MAX).unwrap_or(bytes)).into();
             if text(bytes, SHOWN_BYTES_MAX).is_none() {
                 let place = saved.as_ref().map(|_| format!(" It is saved as {}.", self.stream_file(name)));
-                let (size, place) = (bytes.len(), place.unwrap_or_default());
+                let size = bytes.len();
+                let place = place.unwrap_or_default();
                 notes.push(format!("{name} has {size} bytes, and is too long to show or is not text.{place}"));
             }
         }

@@ -71,7 +71,8 @@ impl Tool for Run {
     const IS_READ_ONLY: bool = false;
 
     async fn call(self, context: Context) -> Result<Value, ToolError> {
-        let (node, out) = (context.node.clone(), self.out.clone());
+        let node = context.node.clone();
+        let out = self.out.clone();
         let request = spawn_blocking("gateway", move || self.request(node)).await.map_err(ToolError::new)??;
         result::of(context.complete(request).await?, context.node, out).await
     }

@@ -45,7 +45,8 @@ impl Views for Chain {
 
 impl Chain {
     fn new() -> Self {
-        let (founder, public) = (account(OPERATOR), key(OPERATOR).public());
+        let founder = account(OPERATOR);
+        let public = key(OPERATOR).public();
         let registration = NodeRegistration {
             transport_key: public.0.to_vec(),
             host_key: public,
@@ -82,10 +83,13 @@ impl Chain {
 
     /// Executes a block in which each sender sends each of its operations. All of them must succeed.
     fn block(&mut self, batches: impl IntoIterator<Item = (u16, Vec<Operation>)>) {
-        let (context, tip) = (self.genesis.context(), query::tip(&self.state).unwrap());
+        let context = self.genesis.context();
+        let tip = query::tip(&self.state).unwrap();
         let mut transactions = Vec::new();
         for (sender, ops) in batches {
-            let (id, key, until) = (account(sender), key(sender), tip.time.plus_ms(60_000));
+            let id = account(sender);
+            let key = key(sender);
+            let until = tip.time.plus_ms(60_000);
             let nonces = query::next_nonce(&self.state, &id).unwrap()..;
             let sign = |(op, nonce)| Transaction::new(&context, id, nonce, until, Uftns(100_000), op).sign(&[&key]);
             transactions.extend(ops.into_iter().zip(nonces).map(sign));

@@ -109,8 +109,11 @@ proptest! {
     fn each_offer_has_one_lease_and_one_outcome(
         steps in proptest::collection::vec((0..5_u8, 0..40_u64, 0..3_usize), 0..200),
     ) {
-        let (mut worker, mut now_us) = (Worker::new(2, LEASE_US), 0);
-        let (mut offered, mut leased, mut outcomes) = (Vec::new(), BTreeSet::new(), BTreeMap::new());
+        let mut worker = Worker::new(2, LEASE_US);
+        let mut now_us = 0;
+        let mut offered = Vec::new();
+        let mut leased = BTreeSet::new();
+        let mut outcomes = BTreeMap::new();
         for (number, (step, pause_us, back)) in (1..).zip(steps) {
             now_us += pause_us;
             let id = offered.iter().rev().nth(back).copied().unwrap_or(LeaseId(0));

@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn failed_trials_back_off_and_a_passed_trial_closes() {
-        let (mut breaker, mut now_us) = (Breaker::Open { since_us: 0, wait_us: OPEN_FIRST_US }, 0);
+        let mut breaker = Breaker::Open { since_us: 0, wait_us: OPEN_FIRST_US };
+        let mut now_us = 0;
         for wait_s in [10, 20, 40, 80, 160, 300, 300] {
             now_us += wait_s * 1_000_000;
             assert!(!breaker.record(now_us - 1, true) && !breaker.admits(now_us - 1, 0));

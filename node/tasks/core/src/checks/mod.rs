@@ -73,7 +73,9 @@ impl Checks {
     /// checking agents, whose replies complete it. The time is linear in the size of the answer.
     #[must_use]
     pub fn evaluate(&self, output: Output) -> (Verdict, Vec<AgentCheck>) {
-        let (choices, mut verdict, mut questions) = (output.finish(), Verdict::default(), Vec::new());
+        let choices = output.finish();
+        let mut verdict = Verdict::default();
+        let mut questions = Vec::new();
         for (number, (check, matcher)) in (1..).zip(self.0.iter()) {
             let label = check.label(number);
             if let Matcher::Agent(agent) = *matcher {

@@ -131,7 +131,8 @@ impl Output {
     /// Reads one event or one whole answer. Returns `false` if it is in none of the OpenAI formats.
     fn read(&mut self, json: &[u8]) -> bool {
         let Ok(value) = serde_json::from_slice::<Value>(json) else { return false };
-        let (choices, kind) = (value.get("choices").and_then(Value::as_array), text_at(&value, "type"));
+        let choices = value.get("choices").and_then(Value::as_array);
+        let kind = text_at(&value, "type");
         for (position, choice) in (0..).zip(choices.into_iter().flatten()) {
             let assembled = self.choice(Source::Chat(index_of(choice, position)));
             ["delta", "message"]
@@ -141,7 +142,8 @@ impl Output {
         }
         let items = value.get("response").unwrap_or(&value).get("output").and_then(Value::as_array);
         for (position, item) in (0_u64..).zip(items.into_iter().flatten()) {
-            let (response, kind) = (self.choice(Source::Response), text_at(item, "type"));
+            let response = self.choice(Source::Response);
+            let kind = text_at(item, "type");
             response.has_tool_calls |= kind.ends_with("_call");
             match item.get("content").filter(|_| kind == "message") {
                 Some(content) => response.add(None, content),

@@ -86,7 +86,8 @@ fn unescape(text: &[u8]) -> Option<Vec<u8>> {
     if !text.contains(&b'\\') {
         return None;
     }
-    let (mut plain, mut rest) = (Vec::with_capacity(text.len()), text);
+    let mut plain = Vec::with_capacity(text.len());
+    let mut rest = text;
     while let Some((first, tail)) = rest.split_first() {
         // The lengths of a short escape, a code unit and a surrogate pair.
         let decoded = [2, 6, 12].into_iter().take_while(|_| *first == b'\\').find_map(|length| {

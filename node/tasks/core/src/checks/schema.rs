@@ -49,7 +49,8 @@ impl Schema {
             return Err(format!("`{}` is not supported; remove it from the schema", word.trim_matches(['"', ':'])));
         }
         let width = Walk { root: &schema, subschemas: 0, patterns: BTreeSet::new() }.width(&schema, 0)?;
-        let (mut compiler, mut schemas) = (Compiler::new(), Schemas::new());
+        let mut compiler = Compiler::new();
+        let mut schemas = Schemas::new();
         // The default loader reads files.
         compiler.use_loader(Box::new(SchemeUrlLoader::new()));
         let describe = |error: boon::CompileError| format!("{error:#}").replace(LOCATION, "schema").replace('\n', " ");
@@ -61,7 +62,8 @@ impl Schema {
     /// Returns why `text` does not match. The reason points into the schema, because even a key can be a secret.
     pub(super) fn failure(&self, text: &[u8]) -> Option<String> {
         let Ok(value) = serde_json::from_slice::<Value>(text) else { return Some("the answer is not JSON".to_owned()) };
-        let (size, limit) = (size_of(&value), STEPS_MAX.checked_div(self.width).unwrap_or(STEPS_MAX));
+        let size = size_of(&value);
+        let limit = STEPS_MAX.checked_div(self.width).unwrap_or(STEPS_MAX);
         if size > limit {
             return Some(format!("the answer has about {size} JSON values; the limit for this schema is {limit}"));
         }
@@ -83,7 +85,8 @@ impl<'a> Walk<'a> {
         if self.subschemas > SUBSCHEMAS_MAX {
             return Err(format!("the schema expands to more than {SUBSCHEMAS_MAX} subschemas; use fewer references"));
         }
-        let (depth, mut total) = (depth.saturating_add(1), usize::from(!schema.is_string()));
+        let depth = depth.saturating_add(1);
+        let mut total = usize::from(!schema.is_string());
         for item in schema.as_array().into_iter().flatten() {
             total = total.saturating_add(self.width(item, depth)?);
         }

@@ -192,7 +192,8 @@ mod tests {
     proptest! {
         #[test]
         fn count_does_not_depend_on_chunk_boundaries(tokens in 0_usize..40, size in 1_usize..300) {
-            let (mut meter, mut last) = (Meter::new(EVENTS, 100, 20), 0);
+            let mut meter = Meter::new(EVENTS, 100, 20);
+            let mut last = 0;
             for chunk in stream("content", tokens, &json!({})).chunks(size) {
                 let count = meter.feed(chunk).completion_tokens;
                 prop_assert!(last <= count && count <= meter.ceiling().completion_tokens);

@@ -49,7 +49,8 @@ impl Outbox {
             self.paid_tokens = tokens;
         }
         let limit = if is_priced { self.paid_tokens.saturating_add(CREDIT_TOKENS) } else { u32::MAX }.min(tokens_max);
-        let (mut taken, before) = (None::<Vec<u8>>, self.delivered);
+        let mut taken = None::<Vec<u8>>;
+        let before = self.delivered;
         while taken.as_ref().is_none_or(|bytes| bytes.len() < PIECE_BYTES_MAX)
             && let Some((piece, usage)) = self.pieces.pop_front_if(|(_, usage)| usage.completion_tokens <= limit)
         {
@@ -100,7 +101,10 @@ mod tests {
         /// One byte stands for one token, so the bytes that the requester holds show what it has received.
         #[test]
         fn requester_never_holds_more_than_its_credit(chunks in prop::collection::vec(0_u32..3_000, 1..8)) {
-            let (mut outbox, mut tab, mut usage, mut sent) = (Outbox::default(), Tab::default(), Usage::default(), vec![]);
+            let mut outbox = Outbox::default();
+            let mut tab = Tab::default();
+            let mut usage = Usage::default();
+            let mut sent = vec![];
             for (index, tokens) in chunks.into_iter().enumerate() {
                 usage.completion_tokens += tokens;
                 let chunk = vec![index as u8; tokens as usize];
@@ -127,7 +131,8 @@ mod tests {
     #[test]
     fn closing_charges_only_for_what_was_delivered() {
         for (is_read, owed) in [(false, 0), (true, 23)] {
-            let (mut outbox, mut tab) = (Outbox::default(), Tab::default());
+            let mut outbox = Outbox::default();
+            let mut tab = Tab::default();
             outbox.push(b"abc", Usage { prompt_tokens: 0, completion_tokens: 3 });
             if is_read {
                 outbox.take(&mut tab, true, u32::MAX, TimeMs(0));

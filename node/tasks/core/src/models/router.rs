@@ -138,8 +138,12 @@ mod tests {
 
     /// Simulates `clients` that each send 100-token requests in a loop. Returns the answers finished in 1,000 s.
     fn answers(token_ms: &[u64], clients: usize, conversation: Option<Hash>) -> usize {
-        let (mut router, agents) = (Router::default(), &AGENTS[..token_ms.len()]);
-        let (mut free_at, mut running, mut now, mut done) = (vec![0; agents.len()], Vec::new(), 0, 0);
+        let mut router = Router::default();
+        let agents = &AGENTS[..token_ms.len()];
+        let mut free_at = vec![0; agents.len()];
+        let mut running = Vec::new();
+        let mut now = 0;
+        let mut done = 0;
         while now < 1_000_000 {
             while running.len() < clients {
                 let agent = router.choose(agents, conversation, TimeMs(now)).unwrap();
@@ -168,7 +172,8 @@ mod tests {
 
     #[test]
     fn conversation_stays_until_its_server_fails() {
-        let (mut router, conversation) = (Router::default(), Some(Hash::ZERO));
+        let mut router = Router::default();
+        let conversation = Some(Hash::ZERO);
         let first = router.choose(&AGENTS, conversation, NOW).unwrap();
         router.on_measured(first, 1, 9_000);
         router.on_ended(first);

@@ -63,9 +63,11 @@ fn drift_at_most_doubles_cost() {
 fn denied_agents_are_skipped_and_the_proposal_is_named() {
     let target = PolicyTarget::Agent(AgentId(1));
     let denial = Denial { target, proposal: ProposalId(7), since: TimeMs(0), is_provisional: false };
-    let (freezes, health) = (&ActiveFreezes::new(), &HealthView::default());
+    let freezes = &ActiveFreezes::new();
+    let health = &HealthView::default();
     let best = |reports: &[AgentReport]| {
-        let (registry, policy) = (&view(reports), &Policy::from_iter([denial]));
+        let registry = &view(reports);
+        let policy = &Policy::from_iter([denial]);
         let mesh = MeshView { registry, freezes, policy, health, now: NOW };
         rank(mesh, &PlacementRequest::default(), 1).map(|agents| agents[0].agent)
     };
@@ -80,7 +82,8 @@ fn frozen_and_quarantined_agents_are_skipped_and_the_freeze_is_named() {
     let quarantined = AgentReport { state: AgentState::Quarantined, ..report(1, 1) };
     let view = view(&[quarantined, report(2, 5), report(3, 6)]);
     let mut active = ActiveFreezes::new();
-    let (scope, by) = (Scope::Agent(AgentId(2)), Freezer::Operators);
+    let scope = Scope::Agent(AgentId(2));
+    let by = Freezer::Operators;
     let freeze = FreezeRecord { scope, by, reason: "drill".into(), until: TimeMs(u64::MAX) };
     active.on_ledger(Height(1), [freeze.clone()], []);
     let on = |hosts: &[u64]| {

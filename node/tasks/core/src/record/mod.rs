@@ -87,7 +87,8 @@ impl TaskRecord {
     /// Returns the record of a task that has just been submitted.
     #[must_use]
     pub fn new(submission: &Submission) -> Self {
-        let (spec, at) = (&submission.spec, submission.at);
+        let spec = &submission.spec;
+        let at = submission.at;
         let detail = format!("account {} pays", submission.payer);
         Self {
             funds: Funds::default(),

@@ -27,7 +27,8 @@ fn submission() -> Submission {
         parts: vec![part; 3],
         options: TaskOptions::default(),
     };
-    let (payer, limit) = (AccountId([1; 20]), Uftns(1_000));
+    let payer = AccountId([1; 20]);
+    let limit = Uftns(1_000);
     Submission {
         spec,
         at: AT,
@@ -66,7 +67,9 @@ fn receipt() -> TaskReceipt {
 /// Returns the events of a part that runs on `HOST` and is paid from the slot with the same index. It uses 1 Wh at
 /// 100 g/kWh, half of it renewable. Only part 0 has a live intensity and a measured energy.
 fn paid_part(part: u32, is_verified: bool) -> [Event; 4] {
-    let (slot, output, tx) = (Slot { escrow: ESCROW, index: part }, BlobRef::of(b"out"), Hash([part as u8; 32]));
+    let slot = Slot { escrow: ESCROW, index: part };
+    let output = BlobRef::of(b"out");
+    let tx = Hash([part as u8; 32]);
     let (source, energy_method) = match part {
         0 => (IntensitySource::Oracles, EnergyMethod::Rapl),
         _ => (IntensitySource::AnnualAverage, EnergyMethod::Fuel),

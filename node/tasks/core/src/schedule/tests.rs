@@ -38,12 +38,15 @@ fn task_with_a_deadline_does_not_queue_on_the_cleanest_host() {
 fn makespan_ms(speeds_ms: &[u64], mut parts: usize) -> u64 {
     let mut scheduler = Scheduler::new(Prefer::Fast);
     scheduler.set_candidates((0..speeds_ms.len() as u64).map(host).collect());
-    let (mut now, mut free_at, mut running) = (0, vec![0; speeds_ms.len()], Vec::new());
+    let mut now = 0;
+    let mut free_at = vec![0; speeds_ms.len()];
+    let mut running = Vec::new();
     while parts > 0 || !running.is_empty() {
         while parts > 0
             && let Some(placement) = scheduler.choose(0, parts - 1, |_| true, TimeMs(now))
         {
-            let (id, at) = (placement.candidate.id, placement.candidate.id.host.0 as usize);
+            let id = placement.candidate.id;
+            let at = placement.candidate.id.host.0 as usize;
             free_at[at] = free_at[at].max(now) + speeds_ms[at];
             scheduler.on_started(id);
             running.push((free_at[at], id));
@@ -88,7 +91,8 @@ fn preference_outranks_speed() {
 #[test]
 fn claimed_clean_country_beats_only_other_claims() {
     let claims = |node, mg_per_kwh| Candidate { mg_per_kwh, is_attested: false, ..host(node) };
-    let (clean, dirty) = (claims(1, 20_000), claims(2, 700_000));
+    let clean = claims(1, 20_000);
+    let dirty = claims(2, 700_000);
     for prefer in [Prefer::Green, Prefer::Fast] {
         assert_eq!(first_choice(prefer, &[clean, dirty, Candidate { mg_per_kwh: 900_000, ..host(3) }]), 3);
         assert_eq!(first_choice(prefer, &[dirty, clean]), 1);
@@ -101,7 +105,8 @@ fn crowd_that_quotes_low_and_does_not_deliver_neither_blocks_nor_fails_a_part() 
     let sybil = |node: u64| Candidate { rate: Uftns(1 << node), is_established: false, ..host(node) };
     let honest = Candidate { rate: Uftns(1 << 31), ..host(31) };
     for failure in [Failure::Transient, Failure::Failed, Failure::Declined] {
-        let (mut scheduler, mut failures) = (Scheduler::new(Prefer::Cheap), Failures::default());
+        let mut scheduler = Scheduler::new(Prefer::Cheap);
+        let mut failures = Failures::default();
         scheduler.set_candidates((0..31).map(sybil).chain([honest]).collect());
         let is_placed = (0..=PREFERENCE_WAIT_MS + 2 * PAUSE_MS).step_by(50).map(TimeMs).any(|now| {
             let Some(placement) = failures.choose(&scheduler, 0, (0, 0), |_| true, now) else { return false };
@@ -158,7 +163,8 @@ proptest! {
     #[test]
     fn map_finishes_close_to_the_optimum(speeds_ms in prop::collection::vec(50..2_000_u64, 1..8), parts in 1..300_usize) {
         let per_ms: f64 = speeds_ms.iter().map(|ms| 1.0 / *ms as f64).sum();
-        let (optimum_ms, slowest_ms) = (parts as f64 / per_ms, *speeds_ms.iter().max().unwrap() as f64);
+        let optimum_ms = parts as f64 / per_ms;
+        let slowest_ms = *speeds_ms.iter().max().unwrap() as f64;
         prop_assert!(makespan_ms(&speeds_ms, parts) as f64 <= 1.1 * optimum_ms + 2.0 * slowest_ms);
     }
 }

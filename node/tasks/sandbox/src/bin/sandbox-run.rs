@@ -37,7 +37,9 @@ fn run(args: &[String]) -> Result<u8> {
     let worker = vec![std::env::current_exe()?.into(), "sandbox-worker".into()];
     let settings = SandboxSettings { worker, cache_dir: dir.join("cache"), parallel: 1, foreign_memory_bytes: 0 };
     let sandbox = Sandbox::new(settings)?;
-    let (mut env, mut mounts, mut repeat) = (BTreeMap::new(), Vec::new(), 1);
+    let mut env = BTreeMap::new();
+    let mut mounts = Vec::new();
+    let mut repeat = 1;
     while let [option, value, rest @ ..] = args {
         match option.as_str() {
             "--mount" => mounts.push(value.split_once(':').ok_or(USAGE)?),
@@ -65,7 +67,8 @@ fn run(args: &[String]) -> Result<u8> {
 }
 
 fn new_run(dir: &Path, args: &[String], env: BTreeMap<String, String>) -> Result<Run> {
-    let (module, stdin) = (PathBuf::from(args.first().ok_or(USAGE)?), dir.join("stdin"));
+    let module = PathBuf::from(args.first().ok_or(USAGE)?);
+    let stdin = dir.join("stdin");
     let mut input = File::create(&stdin)?;
     if !io::stdin().is_terminal() {
         io::copy(&mut io::stdin(), &mut input)?;
@@ -88,8 +91,11 @@ fn new_run(dir: &Path, args: &[String], env: BTreeMap<String, String>) -> Result
         renewable_ppm: 0,
         waited_ms: 0,
     };
-    let (output, timeout, meter) = (dir.join("archive"), Duration::from_secs(3_600), FuelMeter::unlimited());
-    let (mounts, files) = (Vec::new(), BTreeMap::new());
+    let output = dir.join("archive");
+    let timeout = Duration::from_secs(3_600);
+    let meter = FuelMeter::unlimited();
+    let mounts = Vec::new();
+    let files = BTreeMap::new();
     Ok(Run { job, module, stdin, mounts, files, output, priority, is_foreign: false, timeout, meter })
 }
 
@@ -107,7 +113,8 @@ fn scan(
 ) -> Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        let (path, name) = (entry.path(), format!("{prefix}{}", entry.file_name().to_string_lossy()));
+        let path = entry.path();
+        let name = format!("{prefix}{}", entry.file_name().to_string_lossy());
         if entry.file_type()?.is_dir() {
             scan(&path, &format!("{name}/"), entries, files)?;
             entries.insert(name, TreeEntry::Directory);

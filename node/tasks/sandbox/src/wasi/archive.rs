@@ -46,7 +46,9 @@ impl Wasi {
 
     /// Returns the files by relative path, or `None` if a path or the sum of all paths is too long.
     fn files_below(&self, top: Ino) -> Option<BTreeMap<String, &[u8]>> {
-        let (mut files, mut dirs, mut index_bytes) = (BTreeMap::new(), vec![(String::new(), top)], INDEX_HEADER_BYTES);
+        let mut files = BTreeMap::new();
+        let mut dirs = vec![(String::new(), top)];
+        let mut index_bytes = INDEX_HEADER_BYTES;
         while let Some((prefix, dir)) = dirs.pop() {
             for (name, ino) in self.fs.entries(dir).ok()? {
                 let path = format!("{prefix}{name}");

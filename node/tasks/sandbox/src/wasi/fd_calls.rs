@@ -46,7 +46,8 @@ impl Wasi {
 
     fn read_at(&mut self, memory: &mut Memory, fd: u64, iovs: [u64; 2], offset: u64) -> Result<u64> {
         let descriptor = self.descriptors.get(fd)?;
-        let (ino, mut total) = (descriptor.ino, 0);
+        let ino = descriptor.ino;
+        let mut total = 0;
         require(!self.fs.node(ino)?.is_directory(), Errno::Isdir)?;
         require(descriptor.can_read, Errno::Badf)?;
         for (address, length) in self.buffers(memory, iovs)? {
@@ -57,7 +58,8 @@ impl Wasi {
 
     fn write_at(&mut self, memory: &Memory, fd: u64, iovs: [u64; 2], offset: u64) -> Result<u64> {
         let descriptor = self.descriptors.get(fd)?;
-        let (ino, mut total) = (descriptor.ino, 0);
+        let ino = descriptor.ino;
+        let mut total = 0;
         require(descriptor.can_write, Errno::Badf)?;
         for (address, length) in self.buffers(memory, iovs)? {
             self.fs.write(ino, offset + total, memory.slice(address, length)?, &mut self.fuel)?;
@@ -72,7 +74,8 @@ impl Wasi {
         self.fuel.charge(fuel::ITEM, count)?;
         let buffer = |index| {
             let at = array + index * abi::IOVEC_BYTES;
-            let (address, length) = (memory.read_int(at, 4)?, memory.read_int(at + 4, 4)?);
+            let address = memory.read_int(at, 4)?;
+            let length = memory.read_int(at + 4, 4)?;
             memory.slice(address, length).map(|_| (address, length))
         };
         let buffers = (0..count).map(buffer).collect::<Result<Vec<_>>>()?;
@@ -215,7 +218,8 @@ impl Wasi {
         let dots = [(".", dir), ("..", self.fs.node(dir)?.parent.unwrap_or(dir))].into_iter().skip(cookie as usize);
         let names = entries.range((start, Bound::Unbounded)).skip(skipped as usize).map(|(name, ino)| (&**name, *ino));
 
-        let (mut free, mut next) = (memory.slice_mut(address, length)?, cookie);
+        let mut free = memory.slice_mut(address, length)?;
+        let mut next = cookie;
         for (name, ino) in dots.chain(names) {
             self.fuel.charge(4 * fuel::ITEM + name.len() as u64, 1)?;
             next += 1;

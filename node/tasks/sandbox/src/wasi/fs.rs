@@ -84,7 +84,8 @@ impl FileSystem {
 
     /// Adds a read-only entry and its parents at a path from the root. Directories are merged, and files are replaced.
     pub(super) fn mount<'a>(&mut self, path: impl Iterator<Item = &'a str>, entry: TreeEntry) -> Result {
-        let (mut dir, mut names) = (ROOT, path.filter(|name| !name.is_empty()).peekable());
+        let mut dir = ROOT;
+        let mut names = path.filter(|name| !name.is_empty()).peekable();
         while let Some(name) = names.next() {
             if self.last_ino > MOUNTED_NODES_MAX {
                 let text = format!("the mounts have more than {MOUNTED_NODES_MAX} files and directories; mount fewer");
@@ -134,7 +135,8 @@ impl FileSystem {
 
     /// Removes a file or an empty directory.
     pub(super) fn remove(&mut self, at: &Location) -> Result {
-        let (name, ino) = (at.name.ok_or(Errno::Inval)?, at.ino.ok_or(Errno::Noent)?);
+        let name = at.name.ok_or(Errno::Inval)?;
+        let ino = at.ino.ok_or(Errno::Noent)?;
         require(self.node(ino)?.is_created, Errno::Rofs)?;
         require(!self.entries(ino).is_ok_and(|entries| !entries.is_empty()), Errno::Notempty)?;
         self.entries_mut(at.dir)?.remove(name);

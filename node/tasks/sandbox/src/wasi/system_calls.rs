@@ -81,7 +81,9 @@ impl Wasi {
 
     fn event(&mut self, memory: &Memory, subscription: u64) -> Result<Event> {
         let field = |offset, length| memory.read_int(subscription + offset, length);
-        let (userdata, kind, clock_or_fd) = (field(0, 8)?, field(8, 1)? as u8, field(16, 4)?);
+        let userdata = field(0, 8)?;
+        let kind = field(8, 1)? as u8;
+        let clock_or_fd = field(16, 4)?;
         let mut event = Event { delay_ns: 0, userdata, kind, errno: 0, readable_bytes: 0 };
         match kind {
             abi::EVENTTYPE_CLOCK => {

@@ -32,7 +32,8 @@ struct Program {
 
 impl Program {
     fn new() -> Self {
-        let (mut file, blob) = (tempfile::tempfile().unwrap(), BlobRef::of(b"input"));
+        let mut file = tempfile::tempfile().unwrap();
+        let blob = BlobRef::of(b"input");
         file.write_all(b"input").unwrap();
         let job = Job {
             engine: ENGINE_VERSION,
@@ -165,9 +166,11 @@ proptest! {
     fn file_operations_match_the_host(
         steps in prop::collection::vec((0..6_u8, "[ab](/[ab]){0,2}", "[ab](/[ab]){0,2}", 0..40_u64), 0..60),
     ) {
-        let (mut program, host) = (Program::new(), tempfile::tempdir().unwrap());
+        let mut program = Program::new();
+        let host = tempfile::tempdir().unwrap();
         for (kind, name, other, number) in steps {
-            let (path, host_path) = (format!("out/{name}"), host.path().join(&name));
+            let path = format!("out/{name}");
+            let host_path = host.path().join(&name);
             let (ours, theirs) = match kind {
                 0 => (program.on_path("path_create_directory", &path), fs::create_dir(host_path)),
                 1 => (program.on_path("path_remove_directory", &path), fs::remove_dir(host_path)),
@@ -199,7 +202,9 @@ fn listing_survives_removal_of_listed_entries() {
     for name in ["d", "a", "c", "b"] {
         program.create(&format!("tmp/{name}")).unwrap();
     }
-    let (dir, mut cookie, mut listed) = (program.open("tmp", 0, 0).unwrap(), 2, String::new());
+    let dir = program.open("tmp", 0, 0).unwrap();
+    let mut cookie = 2;
+    let mut listed = String::new();
     // The buffer holds one entry and part of the next.
     while program.call("fd_readdir", &[dir, BUFFER, 30, cookie, RESULT]) && program.get(RESULT, 4) > 0 {
         let name = char::from(program.memory[BUFFER as usize + 24]);

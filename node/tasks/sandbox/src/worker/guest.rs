@@ -36,7 +36,8 @@ pub(super) fn link(module: &Module) -> Result<InstancePre<Guest>, SandboxError> 
     let mut linker = Linker::new(module.engine());
     linker.allow_shadowing(true);
     for import in module.imports() {
-        let (namespace, name) = (import.module(), import.name());
+        let namespace = import.module();
+        let name = import.name();
         let function = Function::find(namespace, name).ok_or_else(|| {
             SandboxError::BadModule(format!(
                 "the module imports {namespace:.80}.{name:.80}, but only the functions of {} are available; build it \

@@ -119,7 +119,8 @@ fn seccomp(is_loading: bool) -> Result<(), seccompiler::Error> {
         rules.extend(ALLOWED_WHILE_LOADING.iter().map(|call| (*call, Vec::new())));
         rules.insert(libc::SYS_prctl, only(0, SeccompCmpOp::Eq, libc::PR_SET_NO_NEW_PRIVS)?);
     }
-    let (deny, architecture) = (SeccompAction::Errno(libc::EPERM as u32), std::env::consts::ARCH.try_into()?);
+    let deny = SeccompAction::Errno(libc::EPERM as u32);
+    let architecture = std::env::consts::ARCH.try_into()?;
     seccompiler::apply_filter(&BpfProgram::try_from(SeccompFilter::new(
         rules,
         deny,

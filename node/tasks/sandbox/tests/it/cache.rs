@@ -56,7 +56,8 @@ async fn damaged_missing_or_stale_code_is_compiled_again() {
     assert!(compiles(&host).await);
 
     // This file matches its checksum, but wasmtime cannot load it.
-    let (path, stale) = (cached_file(&host), b"from another wasmtime");
+    let path = cached_file(&host);
+    let stale = b"from another wasmtime";
     let checksum = Hash::of(&fs::read(&path).unwrap()).to_string();
     fs::write(path.to_str().unwrap().replace(&checksum, &Hash::of(stale).to_string()), stale).unwrap();
     fs::remove_file(path).unwrap();

@@ -63,9 +63,12 @@ impl Host {
     }
 
     pub(crate) fn job(&self, wasm: &[u8], command: &str, stdin: &str) -> Run {
-        let (module, stdin) = (self.store(wasm), self.store(stdin.as_bytes()));
+        let module = self.store(wasm);
+        let stdin = self.store(stdin.as_bytes());
         let args = ["program"].into_iter().chain(command.split_whitespace()).map(str::to_owned).collect();
-        let (env, mounts, limits) = (BTreeMap::new(), Vec::new(), Limits::default());
+        let env = BTreeMap::new();
+        let mounts = Vec::new();
+        let limits = Limits::default();
         Run {
             job: Job { engine: ENGINE_VERSION, module: module.0, args, env, stdin: stdin.0, mounts, limits },
             module: module.1,
@@ -116,7 +119,8 @@ impl Host {
         let index = OutputIndex::read(&mut rest).unwrap();
         assert_eq!((BlobRef::of(&archive), &index.exit), (execution.output, &execution.exit));
         let mut take = |size: u64| String::from_utf8_lossy(rest.split_off(..size as usize).unwrap()).into_owned();
-        let (stdout, stderr) = (take(index.stdout_bytes), take(index.stderr_bytes));
+        let stdout = take(index.stdout_bytes);
+        let stderr = take(index.stderr_bytes);
         let files = index.files.into_iter().map(|(path, size)| (path, take(size))).collect();
         assert!(rest.is_empty());
         Output { execution, stdout, stderr, files }

@@ -102,7 +102,8 @@ async fn output_and_inode_bombs_stop_at_the_limit() {
 #[tokio::test]
 async fn compile_bomb_is_stopped_and_remembered() {
     let host = Host::new();
-    let (types, blocks) = ("i32 ".repeat(1_000), 4_000);
+    let types = "i32 ".repeat(1_000);
+    let blocks = 4_000;
     let loops = "loop (type $wide) (br_if 0 (i32.load (i32.const 0))) ".repeat(blocks);
     let body = format!("{} {loops} {} unreachable", "i32.const 0 ".repeat(1_000), "end ".repeat(blocks));
     let bomb = host.wat(&format!("(type $wide (func (param {types}) (result {types})))"), &body);

@@ -28,7 +28,8 @@ fn stat(pid: i32) -> Vec<String> {
 
 #[tokio::test]
 async fn worker_is_confined_and_dies_with_its_future() {
-    let (host, meter) = (observed_host(), FuelMeter::new(1_000_000));
+    let host = observed_host();
+    let meter = FuelMeter::new(1_000_000);
     let mut run = Box::pin(host.sandbox.run(Run { meter: meter.clone(), ..host.toolbox("loop") }));
     tokio::select! {
         result = &mut run => panic!("{result:?}"),
@@ -59,7 +60,8 @@ async fn worker_is_confined_and_dies_with_its_future() {
 
 #[tokio::test]
 async fn foreign_workers_yield_to_the_owner() {
-    let (host, meters) = (observed_host(), [FuelMeter::unlimited(), FuelMeter::unlimited()]);
+    let host = observed_host();
+    let meters = [FuelMeter::unlimited(), FuelMeter::unlimited()];
     let foreign = |meter: &FuelMeter| Run { meter: meter.clone(), is_foreign: true, ..host.toolbox("loop") };
     let used = |index: usize| meters[index].used();
     host.run(host.toolbox("true")).await;
@@ -89,7 +91,8 @@ async fn foreign_workers_yield_to_the_owner() {
 
 #[tokio::test]
 async fn killed_worker_gives_no_result() {
-    let (host, meter) = (observed_host(), FuelMeter::unlimited());
+    let host = observed_host();
+    let meter = FuelMeter::unlimited();
     let (error, ()) = tokio::join!(host.error(Run { meter: meter.clone(), ..host.toolbox("loop") }), async {
         until(|| meter.used() > 0).await;
         kill_process(Pid::from_raw(last_worker(&host)).unwrap(), Signal::KILL).unwrap();

@@ -11,7 +11,8 @@ use crate::host::{Host, import, until};
 /// Runs a job while granting `step` more fuel at each pause. Returns by how much it exceeded each grant.
 async fn overshoots(host: &Host, run: Run, step: u64) -> Vec<u64> {
     let expected = host.run(run.clone()).await.result();
-    let (meter, mut overshoots) = (FuelMeter::new(0), Vec::new());
+    let meter = FuelMeter::new(0);
+    let mut overshoots = Vec::new();
     let granting = async {
         let mut granted = 0;
         loop {

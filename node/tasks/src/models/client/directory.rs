@@ -64,7 +64,8 @@ impl Directory {
         address: ModelAddress,
         is_cached: bool,
     ) -> Result<Vec<Server>, ModelError> {
-        let (services, own) = (&self.context.services, self.own(address));
+        let services = &self.context.services;
+        let own = self.own(address);
         services.mesh.health().view().admit(&Demand::of_work(1)).map_err(PlacementError::from)?;
         self.context.executor.check_module(Skill::Infer.module())?;
         // On a public network, a short name never sends to another owner what this node can answer.
@@ -82,7 +83,8 @@ impl Directory {
     }
 
     pub(super) async fn list(&self) -> Vec<ModelRow> {
-        let (services, mut listed) = (&self.context.services, self.listed.lock().await);
+        let services = &self.context.services;
+        let mut listed = self.listed.lock().await;
         if let Some((_, rows)) = listed.as_ref().filter(|(at, _)| monotonic().since_ms(*at) < LIST_MS) {
             return rows.clone();
         }
@@ -110,10 +112,12 @@ impl Directory {
         let Ok(Response::Models(served)) = self.link.send(host, Request::Describe, DESCRIBE_TIMEOUT).await else {
             return Vec::new();
         };
-        let (services, roster) = (&self.context.services, self.context.services.ledger.roster());
+        let services = &self.context.services;
+        let roster = self.context.services.ledger.roster();
         let row = |Served { terms, model, slots, queued, tokens_per_s }| {
             roster.agents.get(&terms.agent).filter(|agent| agent.node == host)?;
-            let (name, owner) = (agent_name_of(&model.id).ok()?, roster.nodes.get(&host)?.record.account);
+            let name = agent_name_of(&model.id).ok()?;
+            let owner = roster.nodes.get(&host)?.record.account;
             let price_uftns = if host == services.me() { Uftns::ZERO } else { terms.rate };
             Some(ModelRow { model, name, agent: terms.agent, host, owner, price_uftns, slots, queued, tokens_per_s })
         };
@@ -129,7 +133,8 @@ impl Directory {
     }
 
     fn cached(self: &Arc<Self>, address: ModelAddress) -> Option<Vec<Server>> {
-        let (mut remote, now) = (self.remote(), monotonic());
+        let mut remote = self.remote();
+        let now = monotonic();
         remote.retain(|_, cached| now.since_ms(cached.at) < EXPIRY_MS);
         let cached = remote.get_mut(&address)?;
         if now.since_ms(cached.at) >= REFRESH_MS && !std::mem::replace(&mut cached.is_refreshing, true) {
@@ -153,7 +158,8 @@ impl Directory {
 
     /// Looks in the registry for the servers on other nodes whose price is near the median.
     async fn find(&self, ModelAddress { name, owners }: ModelAddress) -> Result<Vec<Server>, ModelError> {
-        let (context, services) = (&self.context, &self.context.services);
+        let context = &self.context;
+        let services = &self.context.services;
         let owner: Option<AccountId> = match owners {
             Owners::Only(owner) => Some(owner),
             Owners::Default if !services.is_private() => {

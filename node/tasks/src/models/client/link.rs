@@ -55,7 +55,8 @@ impl Link {
         }
         let peer = self.services.ledger.roster().peer_of(host);
         let peer = peer.ok_or_else(|| LinkError::Unreachable("the node is not registered".to_owned()))?;
-        let (body, deadline) = (Bytes::from(encode(&request)), Instant::now() + timeout);
+        let body = Bytes::from(encode(&request));
+        let deadline = Instant::now() + timeout;
         let bytes = loop {
             match self.services.control.request(peer, lanes::MODEL, body.clone(), timeout).await {
                 Err(RequestError::Busy | RequestError::QueueFull { .. }) if Instant::now() < deadline => {}

@@ -102,8 +102,8 @@ impl Models {
     /// Returns the rows of [`Self::list`] that a call to `model` can reach.
     pub async fn servers_of(&self, model: &str) -> Vec<ModelRow> {
         let Ok(address) = self.address(model) else { return Vec::new() };
-        let (servers, mut rows) =
-            (self.0.directory.servers(address, true).await.unwrap_or_default(), self.list().await);
+        let servers = self.0.directory.servers(address, true).await.unwrap_or_default();
+        let mut rows = self.list().await;
         rows.retain(|row| servers.iter().any(|server| server.terms.agent == row.agent));
         rows
     }
@@ -117,7 +117,8 @@ impl Models {
         let invalid = |_| {
             ModelError::Invalid(format!("a model's name has 1 to {MODEL_ID_BYTES_MAX} bytes and no control characters"))
         };
-        let (address, bytes) = (self.address(&call.model).map_err(invalid)?, call.body.len());
+        let address = self.address(&call.model).map_err(invalid)?;
+        let bytes = call.body.len();
         if bytes > INPUT_BYTES_MAX {
             return Err(ModelError::Invalid(format!(
                 "the request has {bytes} bytes, but the limit is {INPUT_BYTES_MAX}"

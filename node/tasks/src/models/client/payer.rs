@@ -134,7 +134,8 @@ impl Payer {
                 self.pay_with_retries(Payment { server, tokens_max, release: None }, &due).await;
             }
             sleep(PAYMENT_PAUSE).await;
-            let (mut debts, key) = (lock(&self.debts), (server.host, server.terms));
+            let mut debts = lock(&self.debts);
+            let key = (server.host, server.terms);
             if debts.get(&key).is_none_or(|debt| debt.unbilled == 0 && !debt.is_demanded) {
                 debts.remove(&key);
                 return;
@@ -143,7 +144,8 @@ impl Payer {
     }
 
     fn take_allowance(&self, host: NodeId) -> bool {
-        let (mut allowances, now) = (lock(&self.allowances), monotonic());
+        let mut allowances = lock(&self.allowances);
+        let now = monotonic();
         allowances.retain(|_, at| now.since_ms(*at) < ALLOWANCE_INTERVAL_MS);
         let is_unused = !allowances.contains_key(&host);
         allowances.entry(host).or_insert(now);
@@ -151,7 +153,9 @@ impl Payer {
     }
 
     async fn pay_with_retries(&self, mut payment: Payment, due: &Notify) {
-        let (server, started, mut pause) = (payment.server, monotonic(), RETRY_MIN);
+        let server = payment.server;
+        let started = monotonic();
+        let mut pause = RETRY_MIN;
         while let Err(error) = self.pay(&mut payment).await {
             tracing::debug!(host = %server.host, %error, "cannot pay for tokens yet");
             if monotonic().since_ms(started) > GIVE_UP_MS {
@@ -169,7 +173,8 @@ impl Payer {
 
     /// Pays one receipt. If it is for fewer tokens than were read, the host has forgotten the rest.
     async fn pay(&self, payment: &mut Payment) -> Result<(), ModelError> {
-        let (server @ Server { host, terms, .. }, tokens_max) = (payment.server, payment.tokens_max);
+        let server @ Server { host, terms, .. } = payment.server;
+        let tokens_max = payment.tokens_max;
         let release = match payment.release {
             Some(release) => release,
             None => match self.link.send(host, Request::Bill { terms, tokens_max }, REQUEST_TIMEOUT).await? {
@@ -199,7 +204,9 @@ impl Payer {
 
     /// Pays a receipt. A transaction with an unknown result counts as paid, so that no token is paid twice.
     async fn release(&self, server: Server, receipt: TaskReceipt) -> Result<TxId, ModelError> {
-        let (ledger, payer, price) = (&self.services.ledger, self.services.account(), receipt.report.price);
+        let ledger = &self.services.ledger;
+        let payer = self.services.account();
+        let price = receipt.report.price;
         let listing =
             self.services.node(server.host).map(|host| Item::Agent(server.name.to_string()).listing_id(&host.account));
         let listed = listing.map(|id| ledger.read(|state| query::listing(state, &id))).transpose()?.flatten();
@@ -221,7 +228,8 @@ impl Payer {
         let escrow = succeeded(ledger.wallet().execute(Operation::EscrowOpen(open), |_| ()).await.map_err(failed)?)?;
         // The host then credits the payment even if this node crashes before it can report it.
         let announce = |release| {
-            let (link, paid) = (Arc::clone(&self.link), Request::Paid { terms: server.terms, release });
+            let link = Arc::clone(&self.link);
+            let paid = Request::Paid { terms: server.terms, release };
             spawn("model-paid", async move { link.send(server.host, paid, REQUEST_TIMEOUT).await.is_ok() });
         };
         let released = match ledger

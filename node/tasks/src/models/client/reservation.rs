@@ -40,7 +40,8 @@ impl Reservation {
     /// Makes sure that the next piece of an answer is covered after `used`.
     pub(super) async fn extend(&mut self, used: Usage) -> Result<(), ModelError> {
         let ahead = |tokens| Usage { completion_tokens: used.completion_tokens.saturating_add(tokens), ..self.covered };
-        let (least, wanted) = (ahead(PIECE_TOKENS_MAX), ahead(STEP_TOKENS));
+        let least = ahead(PIECE_TOKENS_MAX);
+        let wanted = ahead(STEP_TOKENS);
         if least.completion_tokens <= self.covered.completion_tokens || self.cover(wanted).await.is_ok() {
             return Ok(());
         }
@@ -49,7 +50,8 @@ impl Reservation {
 
     /// Raises the reservation to `usage`.
     pub(super) async fn cover(&mut self, usage: Usage) -> Result<(), ModelError> {
-        let (services, cost) = (&self.shared.context.services, self.cost(usage)?);
+        let services = &self.shared.context.services;
+        let cost = self.cost(usage)?;
         if cost > MAX_COST_DEFAULT {
             let limit = format!("this request may cost {cost}, but the limit for one request is {MAX_COST_DEFAULT}");
             return Err(ModelError::Budget(limit));
@@ -66,7 +68,8 @@ impl Reservation {
                     Uftns(balance.0.saturating_sub(reserved))
                 )));
             }
-            let (tokens, token) = (services.tokens.clone(), self.token);
+            let tokens = services.tokens.clone();
+            let token = self.token;
             if let Some(token) = token
                 && let Err(error) = blocking(move || tokens.charge(token, Uftns(more))).await
             {

@@ -100,7 +100,9 @@ impl Session {
 
     /// Tries servers until one begins to answer. Returns the owner's flags.
     async fn answer(&self, address: ModelAddress) -> Result<Vec<String>, ModelError> {
-        let (mut tried, mut last_error, mut last_status) = (BTreeSet::new(), None, None);
+        let mut tried = BTreeSet::new();
+        let mut last_error = None;
+        let mut last_status = None;
         while tried.len() < SERVERS_MAX {
             let server = match self.choose(address, &tried).await {
                 Ok(Some(server)) => server,
@@ -151,7 +153,8 @@ impl Session {
 
     /// Runs the call on a chosen server, and settles it. Also returns whether a part of the answer was passed on.
     async fn attempt(&self, server: Server) -> (Result<Vec<String>, Failure>, bool) {
-        let (shared, agent) = (&self.shared, server.terms.agent);
+        let shared = &self.shared;
+        let agent = server.terms.agent;
         let mut attempt = Attempt {
             session: self,
             server,
@@ -210,7 +213,9 @@ impl Attempt<'_> {
         shared.reading.fetch_add(1, Ordering::Relaxed);
         let outcome = self.follow().await;
         shared.reading.fetch_sub(1, Ordering::Relaxed);
-        let (link, host, id) = (Arc::clone(&shared.link), self.server.host, self.id);
+        let link = Arc::clone(&shared.link);
+        let host = self.server.host;
+        let id = self.id;
         let closing = spawn("model-close", async move {
             let _place = place;
             link.send(host, Request::Close(id), READ_TIMEOUT).await
@@ -245,7 +250,8 @@ impl Attempt<'_> {
             match batch.end {
                 Some(Ok(completed)) if self.meter.is_some() => {
                     if self.usage.completion_tokens >= MEASURED_TOKENS_MIN {
-                        let (agent, tokens) = (self.server.terms.agent, self.usage.completion_tokens);
+                        let agent = self.server.terms.agent;
+                        let tokens = self.usage.completion_tokens;
                         session.shared.router().on_measured(agent, tokens, completed.wall_us);
                     }
                     return Ok(completed.flags.iter().take(FLAGS_MAX).map(|flag| one_line(flag)).collect());
@@ -264,9 +270,10 @@ impl Attempt<'_> {
 
     /// Gets one batch. Before the first token, a failure ends the attempt at once, because another server can take over.
     async fn read(&self, index: u64) -> Result<Batch, ModelError> {
-        let (Session { shared, call, .. }, Server { host, name, terms }) = (self.session, self.server);
-        let (read, started) =
-            (Read { id: self.id, index, tokens_max: self.reservation.covered.completion_tokens }, monotonic());
+        let Session { shared, call, .. } = self.session;
+        let Server { host, name, terms } = self.server;
+        let read = Read { id: self.id, index, tokens_max: self.reservation.covered.completion_tokens };
+        let started = monotonic();
         loop {
             let (request, timeout) = if index == 0 {
                 let open = Open { terms, name, endpoint: call.endpoint, body: call.body.to_vec() };
@@ -335,7 +342,8 @@ impl Attempt<'_> {
 
     /// Starts a payment if the host waits for one, and fails if the host has sent nothing for too long.
     fn check_progress(&mut self, batch: &Batch) -> Result<(), ModelError> {
-        let (payer, waited_ms) = (&self.session.shared.payer, monotonic().since_ms(self.progress));
+        let payer = &self.session.shared.payer;
+        let waited_ms = monotonic().since_ms(self.progress);
         if !batch.bytes.is_empty() {
             self.progress = monotonic();
         }

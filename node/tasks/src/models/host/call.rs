@@ -76,7 +76,8 @@ impl Call {
         if !(wants_payment || has_read_all || is_priced && tab.is_overdue(now)) {
             self.heard = now;
         }
-        let (usage, load) = (self.outbox.delivered(), Load::default());
+        let usage = self.outbox.delivered();
+        let load = Load::default();
         let batch = Batch { head: self.head, bytes: bytes.unwrap_or_default(), usage, load, wants_payment, end };
         self.last = Some((read.index, batch.clone()));
         self.notify();

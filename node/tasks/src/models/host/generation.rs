@@ -53,7 +53,8 @@ struct Draft {
 impl Generation {
     /// Generates the answer, and then keeps it until the call is closed or abandoned.
     pub(super) async fn run(self, open: Open, account: AccountId, prompt: Prompt) {
-        let (host, Terms { agent, .. }) = (&self.host, open.terms);
+        let host = &self.host;
+        let Terms { agent, .. } = open.terms;
         let work = async {
             let end = tokio::select! {
                 biased;
@@ -72,15 +73,18 @@ impl Generation {
     }
 
     async fn generate(&self, open: Open, account: AccountId, prompt: Prompt) -> Result<Completed, ModelError> {
-        let (services, terms) = (&self.host.services, open.terms);
+        let services = &self.host.services;
+        let terms = open.terms;
         let _running = services.running.enter(terms.agent);
         let mut pending = self.queue(open, account).await?;
         self.change(|call| call.started = Some(monotonic()));
-        let (started, started_us) = (self.host.executor.energy().start(), monotonic_us());
+        let started = self.host.executor.energy().start();
+        let started_us = monotonic_us();
         let checks = pending.checks.take();
         let can_block = checks.as_ref().is_some_and(|it| it.checks.can_block());
         let new_draft = |head| Draft::new(head, prompt, checks.is_some());
-        let (mut draft, mut patience) = (None, BACKPRESSURE_MAX);
+        let mut draft = None;
+        let mut patience = BACKPRESSURE_MAX;
         let outcome = loop {
             match pending.next().await {
                 Ok(Chunk { head, bytes }) => {

@@ -72,7 +72,8 @@ struct Agent {
 
 impl ModelHost {
     pub(crate) fn new(context: &Context, tasks: Arc<Host>) -> Self {
-        let (services, executor) = (Arc::clone(&context.services), Arc::clone(&context.executor));
+        let services = Arc::clone(&context.services);
+        let executor = Arc::clone(&context.executor);
         let own_work = Arc::clone(&context.own_work);
         Self { services, executor, tasks, own_work, state: Mutex::default(), payments: watch::Sender::new(()) }
     }
@@ -121,7 +122,8 @@ impl ModelHost {
     }
 
     fn describe(&self, caller: &NodeRecord) -> Vec<Served> {
-        let (attached, is_own) = (&self.services.attached, caller.id == self.services.me());
+        let attached = &self.services.attached;
+        let is_own = caller.id == self.services.me();
         let mut rows = attached.rows();
         rows.retain(|row| row.is_present && row.skill == Skill::Infer && attached.allows(row.agent, &caller.account));
         rows.retain(|row| self.executor.check_agent(row.agent).is_ok() && (is_own || self.services.settings.enabled));
@@ -141,8 +143,10 @@ impl ModelHost {
     }
 
     fn open(self: &Arc<Self>, from: &NodeRecord, id: CallId, open: Open) -> Result<(), ModelError> {
-        let (slots, prompt) = (self.admit(from, &open)?, Prompt::of(&open.body));
-        let (mut state, is_own) = (self.state(), from.id == self.services.me());
+        let slots = self.admit(from, &open)?;
+        let prompt = Prompt::of(&open.body);
+        let mut state = self.state();
+        let is_own = from.id == self.services.me();
         state.check_room(from.id, id, open.body.len(), is_own)?;
         if let wait_ms @ 1.. = state.credit.wait_ms(&from.account, monotonic()) {
             return Err(ModelError::Busy(format!(
@@ -156,7 +160,8 @@ impl ModelHost {
         if (agent.name, agent.slots) != (open.name, slots) {
             *agent = new();
         }
-        let (turn, call) = (Arc::clone(&agent.turn), Call::new(from.account, &open, prompt));
+        let turn = Arc::clone(&agent.turn);
+        let call = Call::new(from.account, &open, prompt);
         let generation = Generation { host: Arc::clone(self), key: (from.id, id), changes: call.watch(), turn };
         state.calls.insert((from.id, id), call);
         spawn("model-call", Box::pin(generation.run(open, from.account, prompt)));
@@ -165,7 +170,9 @@ impl ModelHost {
 
     /// Checks that the agent takes this call, and returns its number of slots.
     fn admit(&self, from: &NodeRecord, open: &Open) -> Result<u32, ModelError> {
-        let (services, Terms { agent, rate }, name) = (&self.services, open.terms, open.name);
+        let services = &self.services;
+        let Terms { agent, rate } = open.terms;
+        let name = open.name;
         let is_own = from.id == services.me();
         if !is_own {
             self.tasks.check_accepting()?;
@@ -194,7 +201,8 @@ impl ModelHost {
     async fn read(&self, from: NodeId, read: Read) -> Result<Batch, ModelError> {
         let gone = || ModelError::Unavailable("the host has stopped the call, or was restarted".to_owned());
         let mut changes = self.state().calls.get(&(from, read.id)).ok_or_else(gone)?.watch();
-        let (mut payments, deadline) = (self.payments.subscribe(), Instant::now() + HOLD);
+        let mut payments = self.payments.subscribe();
+        let deadline = Instant::now() + HOLD;
         loop {
             if let Some(batch) = self.state().read(from, read, Instant::now() >= deadline).ok_or_else(gone)? {
                 return Ok(batch);
@@ -211,7 +219,8 @@ impl ModelHost {
 
     /// Forgets a call, which stops its generation. Returns its final charge.
     fn close(&self, key: (NodeId, CallId), is_abandoned: bool) -> Usage {
-        let (state, now) = (&mut *self.state(), monotonic());
+        let state = &mut *self.state();
+        let now = monotonic();
         let Some(mut call) = state.calls.remove(&key) else { return Usage::default() };
         let (usage, unpaid_ms) = call.close(&mut state.tabs.of(call.account, call.terms, now).tab, is_abandoned, now);
         if unpaid_ms > 0 && !call.terms.rate.is_zero() && !self.services.is_private() {
@@ -241,8 +250,10 @@ impl State {
 
     /// Returns `None` if the call is unknown, and `Some(None)` if the read should wait.
     fn read(&mut self, from: NodeId, read: Read, is_timed_out: bool) -> Option<Option<Batch>> {
-        let (call, now) = (self.calls.get_mut(&(from, read.id))?, monotonic());
-        let (tab, agent) = (&mut self.tabs.of(call.account, call.terms, now).tab, call.terms.agent);
+        let call = self.calls.get_mut(&(from, read.id))?;
+        let now = monotonic();
+        let tab = &mut self.tabs.of(call.account, call.terms, now).tab;
+        let agent = call.terms.agent;
         let batch = call.read(read, tab, is_timed_out, now);
         Some(batch.map(|batch| Batch { load: self.load(agent, from), ..batch }))
     }

@@ -143,7 +143,8 @@ impl LeadMachine {
         let predicted_way_us = dispatch.summary.median_us - dispatch.summary.work_us;
         dispatch.matched_prediction = Some((way_us - predicted_way_us).abs() <= PREDICTED_WITHIN_US);
         dispatch.was_work_predicted = (work_us - dispatch.summary.work_us).abs() <= PREDICTED_WITHIN_US;
-        let (summary, index) = (&dispatch.summary, class_index(dispatch.class));
+        let summary = &dispatch.summary;
+        let index = class_index(dispatch.class);
         if let (Some(delays), Some(works)) = (self.tails.get_mut(index), self.work_tails.get_mut(index)) {
             delays.record((way_us + work_us - summary.median_us) / summary.spread_us);
             works.record((work_us - summary.work_us) / summary.work_spread_us);

@@ -12,7 +12,8 @@ impl LeadMachine {
     /// Builds the confirmation. It counts the agents that are measured, not down and not frozen.
     pub(super) fn confirm(&self, now: MeshTimeUs, prepare: &Prepare) -> AggregatedAck {
         let event = &prepare.event.event;
-        let (mut enrolled, mut confirmed) = ([0_u32; 6], [0_u32; 6]);
+        let mut enrolled = [0_u32; 6];
+        let mut confirmed = [0_u32; 6];
         let tails = self.tail_readings();
         for (id, member) in &self.members {
             let link = &member.link;

@@ -47,7 +47,8 @@ impl LeadMachine {
     /// Estimates this cluster lead's clock error. Time services count only if most hosts report one. Otherwise a few
     /// hosts that claim to have one would control the result.
     fn estimate_own_error(&self, now: MeshTimeUs) -> ParentClockCheck {
-        let (mut samples, mut with_service) = (Vec::new(), BTreeSet::new());
+        let mut samples = Vec::new();
+        let mut with_service = BTreeSet::new();
         let mut errors_us: BTreeMap<NodeId, Option<f64>> = BTreeMap::new();
         for member in self.members.values() {
             let error_us = errors_us.entry(member.link.host).or_default();

@@ -84,7 +84,8 @@ impl LeadMachine {
                 continue;
             };
             let Some(reading) = survey.readings.get(id) else { continue };
-            let (summary, down) = (reading.summary, member.is_down());
+            let summary = reading.summary;
+            let down = member.is_down();
             needs.agents = needs.agents.saturating_add(1);
             let is_machine = ClassSet::MACHINES.contains(member.link.class);
             report.warm = report.warm.saturating_add(u32::from(is_machine && !down && summary.warm));

@@ -75,7 +75,8 @@ impl LeadMachine {
             let reading = self.reading(member, now, kappa, hedged, &survey.tails);
             let able = reading.clock.is_some() && reading.summary.warm && !member.is_down();
             if hedged && able && !self.frozen.contains(id) && may_stand_by(member) {
-                let (standby_us, way_us) = (reading.standby_us, reading.summary.way_us);
+                let standby_us = reading.standby_us;
+                let way_us = reading.summary.way_us;
                 let standby = Standby { agent: *id, host: member.link.host, standby_us, way_us };
                 if let Some(list) = survey.standbys.get_mut(class_index(member.link.class)) {
                     list.push(standby);

@@ -135,7 +135,8 @@ impl<H: Environment> HostedAgents<H> {
             }
             Some(ProgramState::Failed) => {
                 slot.machine.conflict();
-                let (cluster, kind) = (slot.cluster, ConflictKind::CapabilityMismatch);
+                let cluster = slot.cluster;
+                let kind = ConflictKind::CapabilityMismatch;
                 let body = AnswerBody::Conflict { event: key.event, kind, detail: Hash::ZERO };
                 self.answer(now_us, cluster, (key.agent, key.slot), body);
             }
@@ -192,7 +193,8 @@ impl<H: Environment> HostedAgents<H> {
         let release = slot.machine.on_work_done(now);
         let armed = slot.machine.armed()?;
         slot.armed_us = Some(now_us);
-        let (received, started) = (slot.machine.received(), slot.start);
+        let received = slot.machine.received();
+        let started = slot.start;
         let wakeup_us = slot.machine.next_wakeup().map(|at| hosted.agent_env.true_time_of(at));
         let wakeup_us = wakeup_us.map(|at_us| at_us.saturating_add(hosted.agent_env.timer_late_us(at_us)));
         let body = AnswerBody::Armed { event: key.event, received, started, armed };
@@ -210,7 +212,8 @@ impl<H: Environment> HostedAgents<H> {
     /// sent with the release acknowledgements.
     fn answer_armed(&mut self, now_us: i64, key: SlotKey, body: AnswerBody) {
         let (Some(slot), Some(hosted)) = (self.slots.get(&key), self.agents.get_mut(&key.agent)) else { return };
-        let (cluster, hold_us) = (slot.cluster, slot.hold_us);
+        let cluster = slot.cluster;
+        let hold_us = slot.hold_us;
         let Some(delay_us) = hosted.agent_env.return_us(now_us) else { return };
         let ready_us = now_us.saturating_add(delay_us);
         let leaves_us = if H::PREDICTABLE && hold_us > now_us {
@@ -260,7 +263,8 @@ impl<H: Environment> HostedAgents<H> {
     }
 
     fn record(&self, key: SlotKey, released_us: Option<i64>, back_us: Option<i64>) -> Option<HostedAction> {
-        let (slot, staged) = (self.slots.get(&key)?, self.staged.get(&key.event)?);
+        let slot = self.slots.get(&key)?;
+        let staged = self.staged.get(&key.event)?;
         let class = self.agents.get(&key.agent)?.spec.class;
         Some(HostedAction::Record(HarnessRecord {
             agent: key.agent,

@@ -54,7 +54,8 @@ fn unrepresentable_block_falls_back_to_bytes() {
 fn non_canonical_lines_are_rejected() {
     let block = stored(Vec::new());
     let line = write(block.clone()).unwrap();
-    let (block, id) = (block.block.header.height, block.block.id());
+    let id = block.block.id();
+    let block = block.block.header.height;
     let bytes = Some(hex::encode(encode(&stored(Vec::new()))));
     let in_bytes = serde_json::to_string(&Line { block, id, record: None, bytes }).unwrap();
     let other_name = line.replacen(&id.to_string(), &Hash([1; 32]).to_string(), 1);

@@ -32,7 +32,8 @@ pub(super) fn comes_back(genesis: &Genesis, store: &LedgerStore) -> Height {
     assert_eq!(copy.validator_set_changes().unwrap(), store.validator_set_changes().unwrap());
     let first = held.first.unwrap();
     for height in (first.0..=held.last.0).map(Height) {
-        let (own, other) = (store.block(height).unwrap().unwrap(), copy.block(height).unwrap().unwrap());
+        let own = store.block(height).unwrap().unwrap();
+        let other = copy.block(height).unwrap().unwrap();
         assert_eq!(encode(&own), encode(&other), "block {height}");
         for (index, signed) in own.block.transactions.iter().enumerate() {
             assert_eq!(copy.transaction(&signed.id()).unwrap(), Some((height, index)));
@@ -74,7 +75,8 @@ pub(super) fn comes_back_between_two_epochs(genesis: &Genesis, store: &LedgerSto
         let StoredBlock { block, certificate, .. } = store.block(height).unwrap().unwrap();
         let Execution { changes, outcomes, due, commitment, transactions, .. } = execute(&until, &block).unwrap();
         let stored = StoredBlock { block, certificate, outcomes, due, commitment };
-        let (changes, transactions) = (&changes, transactions.as_slice());
+        let changes = &changes;
+        let transactions = transactions.as_slice();
         until.commit(&FinalBlock { stored: &stored, changes, transactions, position: None }).unwrap();
     }
     assert_eq!(until.validator_set_changes().unwrap().len(), 1);

@@ -43,7 +43,8 @@ fn epoch_of(scene: &Scene, node: NodeId) -> Option<Epoch> {
 
 /// Asserts that every final block can be verified from the genesis alone, across the validator-set change.
 fn the_genesis_is_enough(scene: &Scene, store: &LedgerStore, last: u64) {
-    let (genesis, all) = (&scene.world.common.genesis, store.validator_set_changes().unwrap());
+    let genesis = &scene.world.common.genesis;
+    let all = store.validator_set_changes().unwrap();
     let mut led = 0;
     for height in 1..=last {
         let StoredBlock { block, certificate, commitment, .. } = store.block(Height(height)).unwrap().unwrap();

@@ -44,7 +44,8 @@ fn full_disk_leader_steps_down_and_recovers() {
         SimRuntime::sleep(DRAINED).await;
         // From now on any write terminates the process. If the process stays up, it has written nothing.
         scene.world.fill(full, true);
-        let (top, own) = (scene.top(), height_of(&scene, full));
+        let top = scene.top();
+        let own = height_of(&scene, full);
         scene.wait_for(120_000, |scene| scene.top() >= top + AWAY_BLOCKS).await;
         assert!(process.is_up(), "{}", scene.told());
         assert_eq!((votes_of(&scene, full), height_of(&scene, full)), (votes, own), "it neither votes nor follows");

@@ -62,7 +62,8 @@ impl Mesh {
         };
         let Genesis { chain, time, regions, .. } = genesis(1, 0);
         let genesis = Genesis::private(chain, time, founder, regions);
-        let (context, invitation) = (genesis.context(), key("invitation", 0));
+        let context = genesis.context();
+        let invitation = key("invitation", 0);
         let plan = Plan { lying_disks: false, hour_ahead: false, takes_seat: false, intrusion: None, plant: None };
         let world = World::of(seed, plan, genesis, MEMBERS).await;
         let scene = Scene { world, logs: Default::default(), leader: NodeId(1) };
@@ -84,7 +85,8 @@ impl Mesh {
 
     /// Submits an operation to every running member until it is final on one of them.
     async fn execute(&mut self, sender: u64, op: Operation) {
-        let (key, context) = (key("host", sender), self.scene.world.common.genesis.context());
+        let key = key("host", sender);
+        let context = self.scene.world.common.genesis.context();
         let nonce = self.nonces.entry(sender).or_default();
         let signed = Transaction::new(&context, account_of(&key), *nonce, EXPIRES, Uftns::ZERO, op).sign(&[&key]);
         *nonce += 1;
@@ -129,7 +131,8 @@ impl Mesh {
     /// Asserts that `member` has every block that was final anywhere.
     fn assert_nothing_lost(&self, member: u64) {
         self.scene.check();
-        let (store, truth) = (self.store(member), self.scene.world.common.truth.lock().unwrap());
+        let store = self.store(member);
+        let truth = self.scene.world.common.truth.lock().unwrap();
         for (height, known) in &truth.finals {
             assert_eq!(store.block(*height).unwrap().map(|stored| stored.block.id()), Some(known.block), "{height}");
         }
@@ -138,7 +141,8 @@ impl Mesh {
 
 /// Verifies and executes the blocks of `peer` up to `last`, as a new member does.
 fn replay(genesis: &Genesis, peer: &LedgerStore, last: Height) -> LedgerStore {
-    let (store, all) = (newcomer(genesis), peer.validator_set_changes().unwrap());
+    let store = newcomer(genesis);
+    let all = peer.validator_set_changes().unwrap();
     for height in (1..=last.0).map(Height) {
         let mut recoveries = all.iter().filter(|change| change.restart_terms().is_some());
         if let Some(recovery) = recoveries.find(|change| change.last().height.next() == height) {
@@ -151,7 +155,8 @@ fn replay(genesis: &Genesis, peer: &LedgerStore, last: Height) -> LedgerStore {
             FinalityProof { header: block.header, commitment, certificate: certificate.clone(), validator_set_changes };
         assert_eq!(proof.verify(genesis), Ok(()), "block {height}");
         let stored = StoredBlock { block, certificate, outcomes, due, commitment };
-        let (changes, transactions) = (&changes, transactions.as_slice());
+        let changes = &changes;
+        let transactions = transactions.as_slice();
         store.commit(&FinalBlock { stored: &stored, changes, transactions, position: None }).unwrap();
     }
     store
@@ -161,14 +166,16 @@ fn replay(genesis: &Genesis, peer: &LedgerStore, last: Height) -> LedgerStore {
 fn assert_only_members_recover(genesis: &Genesis, peer: &LedgerStore) {
     let mut changes = peer.validator_set_changes().unwrap();
     let height = changes.pop().unwrap().restart_terms().unwrap().base.height;
-    let (state, base) = (replay(genesis, peer, height), peer.block(height).unwrap().unwrap());
+    let state = replay(genesis, peer, height);
+    let base = peer.block(height).unwrap().unwrap();
     let sign = |member: MemberRecord, key: &SecretKey| {
         MemberRecovery::sign(&state, (base.certificate.clone(), base.commitment), Vec::new(), member, key).unwrap()
     };
     let verifies = |recovery: MemberRecovery| {
         Authority::led_by(genesis, &changes).unwrap().pass(&ValidatorSetChange::Recovery(Box::new(recovery))).is_ok()
     };
-    let (third, outsider) = (query::member(&state, NodeId(3)).unwrap().unwrap(), key("outsider", 0));
+    let third = query::member(&state, NodeId(3)).unwrap().unwrap();
+    let outsider = key("outsider", 0);
     assert!(!verifies(sign(third.clone(), &outsider)));
     assert!(!verifies(sign(MemberRecord { validator_key: outsider.public(), ..third.clone() }, &outsider)));
     let stale = sign(third, &validator_key(3));
@@ -179,11 +186,13 @@ fn assert_only_members_recover(genesis: &Genesis, peer: &LedgerStore) {
 /// Asserts that a snapshot of the first epoch's last block leaves no gap in the validator-set changes.
 fn assert_snapshot_keeps_set_change(genesis: &Genesis, peer: &LedgerStore) {
     let change = peer.validator_set_changes().unwrap().remove(0);
-    let (old, new) = (replay(genesis, peer, change.last().height), newcomer(genesis));
+    let old = replay(genesis, peer, change.last().height);
+    let new = newcomer(genesis);
     let shown = old.with_snapshot(genesis.context(), |view| {
         let view = view.unwrap();
         let manifest = view.manifest.clone().verify(&genesis.context(), &genesis.validators, Height(0)).unwrap();
-        let (mut assembler, mut pairs) = (Assembler::new(manifest), Vec::new());
+        let mut assembler = Assembler::new(manifest);
+        let mut pairs = Vec::new();
         for index in 0..view.manifest.chunks.len() {
             pairs.extend(assembler.on_chunk(index, &view.chunk(index).unwrap().unwrap()).unwrap());
         }
@@ -209,7 +218,8 @@ fn chain_survives_arbitrary_validator_changes() {
         mesh.wait_in_epoch(&[1, 4]).await;
         mesh.seat(4, &[1]).await;
         mesh.assert_nothing_lost(1);
-        let (genesis, store) = (&mesh.scene.world.common.genesis, mesh.store(1));
+        let genesis = &mesh.scene.world.common.genesis;
+        let store = mesh.store(1);
         replay(genesis, &store, query::tip(&store).unwrap().height);
         assert_snapshot_keeps_set_change(genesis, &store);
     });
@@ -238,7 +248,8 @@ fn surviving_validator_recovers_with_its_ordered_blocks() {
         mesh.epoch = mesh.epoch.next();
         mesh.wait_in_epoch(&[2]).await;
         mesh.assert_nothing_lost(2);
-        let (genesis, store) = (&mesh.scene.world.common.genesis, mesh.store(2));
+        let genesis = &mesh.scene.world.common.genesis;
+        let store = mesh.store(2);
         let members: Vec<u64> = query::members(&store).unwrap().iter().map(|member| member.node.0).collect();
         assert_eq!(members, [2, 4]);
         assert_eq!(query::operators(&store).unwrap().keys, [key("host", 2).public()]);
@@ -265,7 +276,8 @@ fn member_without_seat_recovers() {
         mesh.epoch = mesh.epoch.next();
         mesh.wait_in_epoch(&[4]).await;
         mesh.assert_nothing_lost(4);
-        let (genesis, store) = (&mesh.scene.world.common.genesis, mesh.store(4));
+        let genesis = &mesh.scene.world.common.genesis;
+        let store = mesh.store(4);
         replay(genesis, &store, query::tip(&store).unwrap().height);
     });
 }

@@ -47,7 +47,8 @@ fn stored(scene: &Scene, nodes: &[NodeId], height: Height) -> StoredBlock {
 pub fn the_genesis_is_enough(scene: &Scene, nodes: &[NodeId]) {
     let genesis = &scene.world.common.genesis;
     let peer = scene.world.common.process(nodes[0]).unwrap().store;
-    let (top, validator_set_changes) = (peer.final_tip().unwrap().unwrap(), peer.validator_set_changes().unwrap());
+    let top = peer.final_tip().unwrap().unwrap();
+    let validator_set_changes = peer.validator_set_changes().unwrap();
     assert_eq!(validator_set_changes.len(), 1);
     let newcomer = LedgerStore::new(Arc::new(MemDisk::new(FlushMode::Immediate).open()));
     newcomer.replace_state(&genesis.initial_changes().unwrap(), None).unwrap();
@@ -75,7 +76,8 @@ pub fn the_genesis_is_enough(scene: &Scene, nodes: &[NodeId]) {
         tip = FinalTip::of(&block.header, &certificate);
         let Execution { changes, outcomes, due, commitment, transactions, .. } = execute(&newcomer, &block).unwrap();
         let stored = StoredBlock { block, certificate, outcomes, due, commitment };
-        let (changes, transactions) = (&changes, transactions.as_slice());
+        let changes = &changes;
+        let transactions = transactions.as_slice();
         newcomer.commit(&FinalBlock { stored: &stored, changes, transactions, position: None }).unwrap();
     }
     assert_eq!(query::tip(&newcomer).unwrap().state_root, query::tip(&peer).unwrap().state_root);

@@ -20,7 +20,8 @@ const P99_MS: u64 = 2_000;
 
 fn payment(scene: &Scene, nonce: u64) -> SignedTransaction {
     // No other client uses this account.
-    let (payer, to) = (key("voter", 0), account_of(&key("host", 1)));
+    let payer = key("voter", 0);
+    let to = account_of(&key("host", 1));
     let op = Operation::Transfer(Transfer { to, amount: Uftns(1), memo: String::new() });
     let until = TimeMs(START_MS + 18 * 3_600_000);
     let context = scene.world.common.genesis.context();
@@ -29,12 +30,16 @@ fn payment(scene: &Scene, nonce: u64) -> SignedTransaction {
 
 /// Submits payments to `nodes` round-robin for the duration of the stall. Returns the sorted latencies in ms.
 async fn waits_at(scene: &Scene, nodes: &[NodeId]) -> Vec<u64> {
-    let (begun, mut made, mut open, mut waits) = (now_ms(), 0, Vec::new(), Vec::new());
+    let begun = now_ms();
+    let mut made = 0;
+    let mut open = Vec::new();
+    let mut waits = Vec::new();
     while now_ms() < begun + STALL_MS || !open.is_empty() {
         assert!(now_ms() < begun + 2 * STALL_MS, "{} payments wait for ever: {}", open.len(), scene.told());
         if made * PAY_EVERY_MS < (now_ms() - begun).min(STALL_MS) {
             let at = nodes[usize::try_from(made).unwrap() % nodes.len()];
-            let (process, signed) = (scene.world.common.process(at).unwrap(), payment(scene, made));
+            let process = scene.world.common.process(at).unwrap();
+            let signed = payment(scene, made);
             process.submit(&signed).unwrap();
             open.push((now_ms(), process, signed.id()));
             made += 1;
@@ -59,7 +64,9 @@ fn stalled_leader_steps_down_without_data_loss() {
         let others: Vec<NodeId> = scene.world.nodes().into_iter().filter(|node| *node != stalled).collect();
         scene.world.stall(stalled, STALL_MS);
         let waits = waits_at(&scene, &others).await;
-        let (p50, p99, most) = (waits[waits.len() / 2], waits[waits.len() * 99 / 100], waits[waits.len() - 1]);
+        let p50 = waits[waits.len() / 2];
+        let p99 = waits[waits.len() * 99 / 100];
+        let most = waits[waits.len() - 1];
         println!("seed {seed}: {} payments waited {p50} ms, 99 % up to {p99} ms, at most {most} ms", waits.len());
         assert!(waits.len() as u64 >= STALL_MS / PAY_EVERY_MS && p99 <= P99_MS, "p99 {p99} ms: {}", scene.told());
         let leads = |node: &NodeId| scene.world.common.process(*node).unwrap().group.is_ready_leader();

@@ -46,7 +46,9 @@ impl Siege {
     /// Watches the payments and returns the time at which the last outage ended, in ms from now.
     pub async fn last_outage_ms(&self, watch_ms: u64) -> u64 {
         let paid = || self.scene.logs.lock().unwrap().paid.len();
-        let (since, mut last, mut outage_end_ms) = (now_ms(), (now_ms(), paid()), 0);
+        let since = now_ms();
+        let mut last = (now_ms(), paid());
+        let mut outage_end_ms = 0;
         while now_ms() < since + watch_ms {
             SimRuntime::sleep(Duration::from_millis(50)).await;
             if now_ms() > last.0 + OUTAGE_MS {
@@ -65,7 +67,8 @@ impl Siege {
 fn assert_withstands_for(seed: u64, takeover: Takeover, abuse: Abuse, watch_ms: u64) {
     SimRuntime::with_seed(seed).block_on(async move {
         let siege = Siege::start(seed, takeover, abuse).await;
-        let (scene, outage_ms) = (&siege.scene, siege.last_outage_ms(watch_ms).await);
+        let scene = &siege.scene;
+        let outage_ms = siege.last_outage_ms(watch_ms).await;
         let case = format!("{takeover:?}, {abuse:?}, seed {seed}");
         eprintln!("{case}: the last outage ended after {outage_ms} ms");
         let limit_ms = RECOVERY_MAX_MS.min(watch_ms - OUTAGE_MS);

@@ -28,7 +28,8 @@ fn leader_is_stable_at_intercontinental_latency() {
     each_seed(|seed| async move {
         let scene = Scene::new(seed).await;
         part(&scene);
-        let (before, leads) = (scene.top(), scene.leads());
+        let before = scene.top();
+        let leads = scene.leads();
         SimRuntime::sleep(WATCHED).await;
         let blocks = scene.top() - before;
         assert!(blocks >= 20, "{blocks} blocks in {WATCHED:?}: {}", scene.told());

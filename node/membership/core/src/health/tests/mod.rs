@@ -41,7 +41,8 @@ fn flapping_hosts_barely_affect_steady_hosts() {
     // ten hosts of one cluster flap in sync.
     for is_bunched in [false, true] {
         let flaps = |host: u64| if is_bunched { host % HOSTS < 10 } else { host.is_multiple_of(10) };
-        let (mut world, mut barred) = (World::formed(), 0);
+        let mut world = World::formed();
+        let mut barred = 0;
         for second in 0..3_600 {
             let phase = |host| if is_bunched { second } else { second + host / 10 * 7 };
             world.run(1, Dead, |host| flaps(host) && phase(host) % 40 < 20);
@@ -140,10 +141,12 @@ fn unproven_hosts_cannot_affect_mode_or_breakers() {
     assert_eq!((world.modes.len(), world.breakers.len()), (0, 0));
 
     // Hosts without a service history have no effect as coordinators either.
-    let (now, open) = (world.now(), BreakerStatus { cause: Cascade, since: world.now() });
+    let now = world.now();
+    let open = BreakerStatus { cause: Cascade, since: world.now() };
     let breakers = (0..6).map(|id| Scope::Sector(SectorId(id))).chain([Scope::Global]).map(|scope| (scope, open));
     let all = || (0..600).map(NodeId).collect();
-    let (slow, breakers) = ((0..600).map(AgentId).collect(), breakers.collect());
+    let slow = (0..600).map(AgentId).collect();
+    let breakers = breakers.collect();
     let lie = SectorHealth { unseen: all(), absent: all(), down: all(), unsteady: all(), slow, breakers, orders: None };
     for sector in (0..5).map(SectorId) {
         let mut kept = lie.clone();
@@ -249,7 +252,8 @@ fn manually_closed_breaker_ignores_old_failures() {
 
 #[test]
 fn invalid_breaker_commands_are_rejected() {
-    let (mut book, now) = (BreakerOverrides::default(), TimeMs(MAX_OPEN_MS));
+    let mut book = BreakerOverrides::default();
+    let now = TimeMs(MAX_OPEN_MS);
     let forged = SignedCommand { order: order(CLUSTER, 1, now).order, ..order(SECTOR, 1, now) };
     let early = order(SECTOR, 1, now.plus_ms(61_000));
     for refused in [forged, early, order(Scope::Global, 1, now), order(SECTOR, MAX_OPEN_MS + 1, now)] {
@@ -288,13 +292,16 @@ fn worse_modes_are_strictly_more_restrictive() {
 proptest! {
     #[test]
     fn mode_changes_only_after_dwell_time(spells in prop::collection::vec((0..=100_u32, 1..25_usize), 1..30)) {
-        let (mut switch, mut mode, mut shares) = (ModeSwitch::default(), Full, Vec::new());
+        let mut switch = ModeSwitch::default();
+        let mut mode = Full;
+        let mut shares = Vec::new();
         switch.poll(TimeUs(0), 100, 100, true);
         for share in spells.into_iter().flat_map(|(share, seconds)| vec![share; seconds]) {
             shares.push(share);
             let next = switch.poll(TimeUs(shares.len() as i64 * 1_000_000), share, 100, false).unwrap();
             let all = |holds: &dyn Fn(u32) -> bool| shares.iter().rev().take_while(|share| holds(**share)).count();
-            let (below, from) = ([101, 95, 80, 60, 30, 0], [97, 82, 62, 32, 0]);
+            let below = [101, 95, 80, 60, 30, 0];
+            let from = [97, 82, 62, 32, 0];
             prop_assert!(next <= mode || all(&|share| share < below[next as usize]) > 10);
             prop_assert!(next >= mode || all(&|share| share >= from[next as usize]) > 10);
             prop_assert!(all(&|share| share < below[next as usize + 1]) <= 22, "it stays too long");
@@ -305,7 +312,8 @@ proptest! {
     #[test]
     fn override_merge_is_commutative_and_idempotent(drawn in prop::collection::vec((any::<bool>(), 0..3_u64, 0..4_u64), 0..6)) {
         let orders = drawn.iter().map(|(is_wide, ms, at)| order(if *is_wide { SECTOR } else { CLUSTER }, *ms, TimeMs(*at)));
-        let (mut one, mut other) = (BreakerOverrides::default(), BreakerOverrides::default());
+        let mut one = BreakerOverrides::default();
+        let mut other = BreakerOverrides::default();
         for signed in orders.clone().rev() {
             merge(&mut one, signed, TimeMs(9)).unwrap();
         }

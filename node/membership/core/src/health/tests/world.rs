@@ -120,7 +120,8 @@ impl World {
     }
 
     fn live(&mut self, sector: u64, fate: impl Fn(u64) -> Fate) {
-        let (now, second) = (self.now(), self.second);
+        let now = self.now();
+        let second = self.second;
         let (registry, monitor) = &mut self.sectors[sector as usize];
         let beats = |host: &u64| host % 5 == second % 5 && matches!(fate(*host), Fate::Up | Fate::Slow | Fate::Deaf);
         let batches = (sector * HOSTS..(sector + 1) * HOSTS).filter(beats).map(|host| {

@@ -22,7 +22,8 @@ fn at(after_us: i64) -> MeshTimeUs {
 /// rejected.
 fn grant(now: MeshTimeUs) -> Vec<u8> {
     let cluster = ClusterId { sector: SECTOR, index: 0 };
-    let (from, until) = (now.plus_us(-1_000), now.plus_us(LEASE_US));
+    let from = now.plus_us(-1_000);
+    let until = now.plus_us(LEASE_US);
     let grant = LeaseGrant { cluster, lead: NodeId(1), deputy: None, from, until, after: FencingToken::NONE };
     SectorEntry::Leases(vec![grant]).encode()
 }

@@ -17,7 +17,9 @@ proptest! {
     fn history_matches_full_log(
         start in 0..40_000_000_u32, steps in prop::collection::vec((0..9_u32, 1..4_000_000_u64, any::<u8>()), 1..400),
     ) {
-        let (mut history, mut log, mut minute) = (History::new(), Vec::new(), start);
+        let mut history = History::new();
+        let mut log = Vec::new();
+        let mut minute = start;
         for (pass, z_us, far) in steps {
             minute += if far == 0 { pass * 1_500 } else { pass };
             prop_assert!(history.record(minute, z_us, z_us * 2));

@@ -62,7 +62,8 @@ impl Naive {
     }
 
     fn state(&self, agent: u64, now: MeshTimeUs) -> AgentState {
-        let (registration, told) = (&self.registrations[&agent], &self.told[&agent]);
+        let registration = &self.registrations[&agent];
+        let told = &self.told[&agent];
         let (_, sent, left) = self.hosts[&(registration.cluster.sector.0, registration.host.0)];
         let slow = registration.class != AgentClass::F && score(told.impedance.z_us(), registration.class) > 800;
         match told.state {
@@ -79,8 +80,10 @@ impl Naive {
     fn find(&self, query: &Query, now: MeshTimeUs) -> Vec<AgentId> {
         let mut found: Vec<(u64, u64)> = Vec::new();
         for agent in self.known() {
-            let (registration, told) = (&self.registrations[&agent], &self.told[&agent]);
-            let (z, points) = (told.impedance.z_us(), score(told.impedance.z_us(), registration.class));
+            let registration = &self.registrations[&agent];
+            let told = &self.told[&agent];
+            let z = told.impedance.z_us();
+            let points = score(told.impedance.z_us(), registration.class);
             let fits = [
                 registration.capabilities.0 & query.capabilities.0 == query.capabilities.0,
                 query.max_score.is_none_or(|max| points <= max),
@@ -232,8 +235,10 @@ fn arb_query() -> impl Strategy<Value = Query> {
 }
 
 fn check_statistics(pair: &Pair) {
-    let (naive, now) = (&pair.naive, pair.now);
-    let (summary, known) = (pair.view.summary(now), naive.known());
+    let naive = &pair.naive;
+    let now = pair.now;
+    let summary = pair.view.summary(now);
+    let known = naive.known();
     let in_state = |state| known.iter().filter(|agent| naive.state(**agent, now) == state).count() as u32;
     let seated = naive.registrations.len() - naive.gone.len();
     assert_eq!(summary.agents as usize, seated);
@@ -310,7 +315,8 @@ proptest! {
 
 #[test]
 fn moved_agent_is_found_during_transition() {
-    let (mut old, mut new) = (Registry::new(SectorId(0)), Registry::new(SectorId(1)));
+    let mut old = Registry::new(SectorId(0));
+    let mut new = Registry::new(SectorId(1));
     let here = registration(7, 1, AgentClass::C);
     let there = AgentRegistration { cluster: ClusterId { sector: SectorId(1), index: 0 }, ..here };
     old.set_registrations([here]);

@@ -27,7 +27,8 @@ impl Process {
                 self.complain(self.false_complaint(NodeId(leader)));
             }
             if !check.left_out.is_empty() {
-                let (common, left_out) = (self.common.clone(), Arc::new(check.left_out));
+                let common = self.common.clone();
+                let left_out = Arc::new(check.left_out);
                 self.common.net.send(self.me.0, leader, move || {
                     if let Some(peer) = common.process(NodeId(leader)) {
                         left_out.iter().for_each(|signed| peer.submit_forwarded(signed));
@@ -60,8 +61,12 @@ impl Process {
     }
 
     fn false_complaint(&self, accused: NodeId) -> SignedComplaint {
-        let (epoch, accuser, kind, term) = (self.epoch, self.me, OffenceKind::Censored, self.group.term());
-        let (height, time) = (self.shared.core().tracker.tip().height, self.clock.now());
+        let epoch = self.epoch;
+        let accuser = self.me;
+        let kind = OffenceKind::Censored;
+        let term = self.group.term();
+        let height = self.shared.core().tracker.tip().height;
+        let time = self.clock.now();
         let complaint = Complaint { epoch, accuser, accused, kind, count: 1, term, height, time };
         complaint.sign(&self.common.genesis.context(), &validator_key(self.me.0))
     }

@@ -38,7 +38,8 @@ pub async fn settle(world: &mut World, logs: &Arc<Mutex<Logs>>) {
             return;
         }
     }
-    let (open, behind) = (logs.lock().unwrap().open.len(), stragglers(world));
+    let open = logs.lock().unwrap().open.len();
+    let behind = stragglers(world);
     let line = format!(
         "liveness after healing: {open} payments are open, validators {behind:?} lack final blocks or a new set"
     );

@@ -106,7 +106,8 @@ impl Client {
     /// client.
     async fn look(&mut self) {
         let Some(process) = self.any_process() else { return };
-        let (start, least) = (now_ms(), self.logs.lock().unwrap().heard);
+        let start = now_ms();
+        let least = self.logs.lock().unwrap().heard;
         for _ in 0..20 {
             if !process.is_up() {
                 return;
@@ -177,7 +178,8 @@ impl Client {
         to: u64,
         amount: u64,
     ) -> Option<(Op, Height)> {
-        let (id, nonce) = (signed.id(), signed.tx.nonce);
+        let id = signed.id();
+        let nonce = signed.tx.nonce;
         let since = now_ms();
         // Ignore a rejection: an earlier attempt at this payment may already have consumed the nonce.
         process.submit(signed).ok();

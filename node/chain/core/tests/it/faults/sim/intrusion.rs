@@ -30,7 +30,8 @@ impl Common {
             context: self.genesis.context(),
             group: GroupId::global(0, 0),
         };
-        let (common, remote) = (self.clone(), Arc::new(Remote::default()));
+        let common = self.clone();
+        let remote = Arc::new(Remote::default());
         let attacker = Attacker::<SimRuntime> {
             wire: Wire::new(credentials, self.net.port(node.0)),
             peers: self.others(node),

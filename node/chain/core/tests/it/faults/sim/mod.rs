@@ -8,6 +8,7 @@ pub mod attacker;
 pub mod censorship;
 pub mod checks;
 pub mod client;
+pub mod clock;
 pub mod genesis;
 pub mod intrusion;
 pub mod linear;
@@ -128,10 +129,12 @@ pub fn run(seed: u64, plan: Plan) -> Outcome {
 
 async fn live(seed: u64, plan: Plan) -> Outcome {
     let mut world = World::start(seed, plan).await;
-    let (logs, closing) = (Arc::new(Mutex::new(Logs::default())), Closing::default());
+    let logs = Arc::new(Mutex::new(Logs::default()));
+    let closing = Closing::default();
     // The first two accounts are each used by two clients.
     for n in 0..ACCOUNTS + 2 {
-        let (common, logs) = (world.common.clone(), Arc::clone(&logs));
+        let common = world.common.clone();
+        let logs = Arc::clone(&logs);
         let client = Client::new(world.rng.random(), n % ACCOUNTS, common, logs, closing.clone());
         SimRuntime::spawn(client.run());
     }

@@ -103,7 +103,8 @@ impl Follower {
         if commitment.hash() == certificate.commitment {
             let stored =
                 StoredBlock { block, certificate, outcomes: execution.outcomes, due: execution.due, commitment };
-            let (changes, transactions) = (execution.changes, execution.transactions);
+            let changes = execution.changes;
+            let transactions = execution.transactions;
             let written =
                 FinalBlock { stored: &stored, changes: &changes, transactions: &transactions, position: None };
             self.store.commit(&written).unwrap();
@@ -125,7 +126,8 @@ impl Follower {
     fn fetch(&self, from: Height, to: Height, attempt: u32) {
         let all = self.common.others(OBSERVER);
         let to_ask = all[attempt as usize % all.len()];
-        let (common, feed) = (self.common.clone(), Arc::clone(&self.feed));
+        let common = self.common.clone();
+        let feed = Arc::clone(&self.feed);
         self.common.net.send(OBSERVER.0, to_ask.0, move || {
             let Some(peer) = common.process(to_ask) else { return };
             let last = to.0.min(from.0 + BLOCKS_PER_ANSWER - 1);

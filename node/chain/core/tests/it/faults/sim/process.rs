@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -28,30 +28,13 @@ use mesh30k_ledger::types::{Epoch, Hash, Height, NodeId, TimeMs, TxId};
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
 
-use super::genesis::{START_MS, validator_key};
+use super::clock::Clock;
+use super::genesis::validator_key;
 use super::net::Net;
 use super::oracle::Oracle;
 use super::sign_file::SimFile;
 use super::world::Common;
 use super::{malice, now_ms};
-
-/// A validator's clock. It reads virtual time plus an offset in ms.
-#[derive(Clone, Default)]
-pub struct Clock(Arc<AtomicI64>);
-
-impl Clock {
-    pub fn set_error_ms(&self, error: i64) {
-        self.0.store(error, Ordering::Relaxed);
-    }
-
-    pub fn error_ms(&self) -> i64 {
-        self.0.load(Ordering::Relaxed)
-    }
-
-    pub fn now(&self) -> TimeMs {
-        TimeMs((START_MS + now_ms()).saturating_add_signed(self.error_ms()))
-    }
-}
 
 /// A running validator. Clones are handles to the same process.
 #[derive(Clone)]
@@ -83,7 +66,8 @@ struct Watched {
 
 impl Application for Watched {
     fn capacity_check(&self) -> Option<CapacityCheck> {
-        let (has_room, ended) = (self.app.capacity_check()?, Arc::clone(&self.ended));
+        let has_room = self.app.capacity_check()?;
+        let ended = Arc::clone(&self.ended);
         Some(Arc::new(move || ended.load(Ordering::Relaxed) || has_room()))
     }
 
@@ -144,10 +128,14 @@ impl Process {
         let store = LedgerStore::new(kv);
         let (core, sign_log) = open(me, &store, ink, &clock, &common)?;
         let failed = |error: mesh30k_ledger::state::StateError| error.to_string();
-        let (epoch, round) = (query::epoch(&store).map_err(failed)?, query::tip(&store).map_err(failed)?.round);
-        let (ended, woken) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
+        let epoch = query::epoch(&store).map_err(failed)?;
+        let round = query::tip(&store).map_err(failed)?.round;
+        let ended = Arc::new(AtomicBool::new(false));
+        let woken = Arc::new(AtomicBool::new(true));
         let hooks = {
-            let (clock, woken, ended) = (clock.clone(), Arc::clone(&woken), Arc::clone(&ended));
+            let clock = clock.clone();
+            let woken = Arc::clone(&woken);
+            let ended = Arc::clone(&ended);
             Hooks {
                 now: Box::new(move || clock.now()),
                 wake: Box::new(move || woken.store(true, Ordering::Relaxed)),
@@ -296,7 +284,8 @@ impl Process {
     fn ask_for_votes(&self, height: Height, attempt: u32) {
         let others = self.common.others(self.me);
         let Some(to) = others.get(attempt as usize % others.len()).copied() else { return };
-        let (common, me) = (self.common.clone(), self.me);
+        let common = self.common.clone();
+        let me = self.me;
         self.net().send(me.0, to.0, move || {
             if let Some(peer) = common.process(to) {
                 peer.answer_votes(me, height);
@@ -307,7 +296,8 @@ impl Process {
     fn ask_for_blocks(&self, wanted: BlockRequest) {
         let others = self.common.others(self.me);
         let Some(to) = others.get(wanted.attempt as usize % others.len()).copied() else { return };
-        let (common, me) = (self.common.clone(), self.me);
+        let common = self.common.clone();
+        let me = self.me;
         self.net().send(me.0, to.0, move || {
             let Some(peer) = common.process(to) else { return };
             let heights = wanted.from.0..=wanted.to.0;
@@ -326,7 +316,8 @@ impl Process {
     fn answer_votes(&self, asker: NodeId, height: Height) {
         let answer = self.shared.core().tracker.answer(height);
         let stored = || self.store.block(height).ok().flatten().map(|stored| stored.certificate);
-        let (common, me) = (self.common.clone(), self.me);
+        let common = self.common.clone();
+        let me = self.me;
         let certificate = match &answer {
             VoteAnswer::Certificate(certificate) => Some((**certificate).clone()),
             VoteAnswer::Votes(votes) if votes.is_empty() => stored(),
@@ -354,7 +345,9 @@ impl Process {
 
     pub(super) fn to_others(&self, deliver: impl Fn(&Self, NodeId) + Clone + Send + Sync + 'static) {
         for to in self.common.others(self.me) {
-            let (common, me, deliver) = (self.common.clone(), self.me, deliver.clone());
+            let common = self.common.clone();
+            let me = self.me;
+            let deliver = deliver.clone();
             self.net().send(me.0, to.0, move || {
                 if let Some(peer) = common.process(to) {
                     deliver(&peer, me);

@@ -49,7 +49,8 @@ impl World {
     /// Returns the recovery statement of a stopped validator.
     pub fn statement(&self, node: NodeId) -> SignedStatement {
         let Stopped { kv, store, ink } = self.stopped(node);
-        let (epoch, round) = (query::epoch(&store).unwrap(), query::tip(&store).unwrap().round);
+        let epoch = query::epoch(&store).unwrap();
+        let round = query::tip(&store).unwrap().round;
         let log = RaftLog::open(kv, GroupId::global(epoch.0, round.0), Durability::Synced).unwrap();
         let tip = store.final_tip().unwrap().unwrap();
         let mut sign_log = open_sign_log(node, &store, ink, &tip).unwrap().unwrap();
@@ -67,7 +68,8 @@ impl World {
         let store = self.stopped(node).store;
         let retained = recover_as_member(&store, node, &validator_key(node.0), TimeMs(START_MS + now_ms())).unwrap();
         self.hosts[&node].disk.flush();
-        let (epoch, validators) = (query::epoch(&store).unwrap(), query::validator_set(&store).unwrap());
+        let epoch = query::epoch(&store).unwrap();
+        let validators = query::validator_set(&store).unwrap();
         self.common.truth.lock().unwrap().on_restart(epoch, validators);
         retained.len()
     }

@@ -39,7 +39,8 @@ impl Scene {
 
     pub async fn with(seed: u64, plan: Plan) -> Self {
         let world = World::start(seed, plan).await;
-        let (logs, closing) = (Arc::new(Mutex::new(Logs::default())), Closing::default());
+        let logs = Arc::new(Mutex::new(Logs::default()));
+        let closing = Closing::default();
         for n in 0..ACCOUNTS {
             let client = Client::new(seed ^ n, n, world.common.clone(), Arc::clone(&logs), closing.clone());
             SimRuntime::spawn(client.run());
@@ -92,7 +93,8 @@ impl Scene {
     /// Returns the validators named in the evidence that honest validators hold.
     pub fn named(&self) -> BTreeSet<NodeId> {
         let truth = self.world.common.truth.lock().unwrap();
-        let (set, context) = (&truth.validators, &truth.context);
+        let set = &truth.validators;
+        let context = &truth.context;
         let honest = truth.evidence.iter().filter(|(node, _)| !truth.liars.contains(node));
         let findings = honest.map(|(_, evidence)| evidence.verify(set, context).expect("reported evidence checks"));
         findings.flat_map(|finding| finding.culprits).collect()

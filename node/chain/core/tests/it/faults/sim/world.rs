@@ -17,12 +17,13 @@ use openraft_rt_sim::SimRuntime;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use super::clock::Clock;
 use super::malice::Attack;
 use super::net::Net;
 use super::observer::{Feed, Follower, OBSERVER};
 use super::oracle::Oracle;
 use super::plant::InjectedBug;
-use super::process::{Clock, Machine, Process};
+use super::process::{Machine, Process};
 use super::sign_file::SimFile;
 use super::{Plan, now_ms};
 
@@ -85,7 +86,8 @@ impl Common {
     }
 
     pub fn announce(&self, from: NodeId, stored: &StoredBlock) {
-        let (block, certificate) = (stored.block.clone(), stored.certificate.clone());
+        let block = stored.block.clone();
+        let certificate = stored.certificate.clone();
         let feed = Arc::clone(&self.feed);
         self.net.send(from.0, OBSERVER.0, move || {
             feed.lock().unwrap().push_back((from, block.clone(), certificate.clone()));
@@ -197,7 +199,8 @@ impl World {
             Some(InjectedBug::AcknowledgeBeforeSync) => Durability::Unsynced,
             _ => Durability::Synced,
         };
-        let (clock, stalled_until) = (host.clock.clone(), Arc::clone(&host.stalled_until));
+        let clock = host.clock.clone();
+        let stalled_until = Arc::clone(&host.stalled_until);
         let machine = Machine { me, kv, ink, clock, set: set.clone(), stalled_until, durability };
         match Process::start(machine, self.common.clone()).await {
             Ok(process) => {
@@ -287,7 +290,8 @@ impl World {
     }
 
     fn cut_something(&mut self, node: NodeId) {
-        let (kind, nodes) = (self.rng.random_range(0..3), self.nodes());
+        let kind = self.rng.random_range(0..3);
+        let nodes = self.nodes();
         let mut inside = vec![node];
         if self.rng.random() {
             inside.push(self.pick());

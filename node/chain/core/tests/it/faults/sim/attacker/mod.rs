@@ -258,7 +258,8 @@ impl<RT: AsyncRuntime> Attacker<RT> {
 
     /// Appends the next entry, if one is due. Returns whether the followers' logs now differ.
     fn abuse(&self, abuse: Abuse, tick: u64, tenure: &mut Tenure) -> bool {
-        let (term, last_time) = (tenure.proof.term, tenure.signed.1);
+        let term = tenure.proof.term;
+        let last_time = tenure.signed.1;
         let payload = match abuse {
             Abuse::Stall | Abuse::Churn | Abuse::Vanish | Abuse::Divide => None,
             Abuse::SoleVoter => {
@@ -308,7 +309,8 @@ impl<RT: AsyncRuntime> Attacker<RT> {
 
     /// Sends each follower the entries that it lacks.
     async fn replicate(&self, tenure: &mut Tenure, abuse: Abuse) {
-        let (proof, starved) = (&tenure.proof, usize::from(abuse == Abuse::Starve));
+        let proof = &tenure.proof;
+        let starved = usize::from(abuse == Abuse::Starve);
         let behind = tenure.followers.iter_mut().skip(starved).filter(|follower| !follower.unsent.is_empty());
         join_all(behind.map(|follower| async move {
             if self.wire.append(follower.node, proof, follower.matched, &follower.unsent).await {
