@@ -69,7 +69,8 @@ mod tests {
         let chosen = |apis: &[&str]| {
             let node = |api: &&str| RunningNode { name: String::new(), pid: 0, api: (*api).to_owned() };
             let [dir, keys, passphrase_file, genesis] = [(); 4].map(|()| PathBuf::new());
-            let (api, nodes) = (closed.to_owned(), apis.iter().map(node).collect());
+            let api = closed.to_owned();
+            let nodes = apis.iter().map(node).collect();
             let testnet = RunningTestnet { pid: 0, dir, api, keys, passphrase_file, genesis, nodes };
             first_responsive(&testnet).unwrap().base().to_owned()
         };

@@ -14,7 +14,8 @@ const GROUPS: [(&str, &[&str]); 6] = [
 
 /// Returns `command` with a help template that lists its subcommands in groups.
 pub(crate) fn grouped(command: Command) -> Command {
-    let (header, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
+    let header = command.get_styles().get_header();
+    let literal = command.get_styles().get_literal();
     let mut list = String::new();
     for (title, names) in GROUPS {
         list.push_str(&format!("{header}{title}:{header:#}\n"));
@@ -54,7 +55,8 @@ mod tests {
         root.build();
         let synonyms = ["output", "data-dir", "directory", "force-yes", "no-confirm", "dry", "of", "signer", "payer"];
         for (command, arg) in arguments(&root, "") {
-            let (long, place) = (arg.get_long().unwrap_or_default(), format!("{command}: {}", arg.get_id()));
+            let long = arg.get_long().unwrap_or_default();
+            let place = format!("{command}: {}", arg.get_id());
             let value = arg.get_value_names().filter(|_| arg.get_action().takes_values()).and_then(<[_]>::first);
             let value = value.map(ToString::to_string).unwrap_or_default();
             assert_eq!(arg.is_global_set(), arg.get_help_heading() == Some(GLOBAL_OPTIONS), "{place}");

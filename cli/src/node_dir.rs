@@ -57,7 +57,8 @@ impl NodeDir {
         if let Some(dir) = dir {
             return Self::at(dir);
         }
-        let (xdg, home) = (std::env::var("XDG_DATA_HOME").ok(), std::env::var("HOME").ok());
+        let xdg = std::env::var("XDG_DATA_HOME").ok();
+        let home = std::env::var("HOME").ok();
         Self::at(&datadir::default_path(chain.as_str(), xdg.as_deref(), home.as_deref())?)
     }
 
@@ -92,7 +93,8 @@ impl NodeDir {
 
     /// Returns the error for an attempt to use this directory, which has the genesis `own`, for another network.
     pub(crate) fn other_network(&self, own: &Genesis) -> UsageError {
-        let (shown, chain) = (self.dir.display(), own.chain);
+        let shown = self.dir.display();
+        let chain = own.chain;
         UsageError(format!(
             "the node in {shown} belongs to another network named {chain}; choose a different directory with --dir"
         ))
@@ -110,7 +112,8 @@ impl NodeDir {
     /// Returns the saved configuration. Also merges in the settings from `network`, unless the node has already saved
     /// that file.
     pub(crate) fn settings(&self, network: &NetworkFile) -> Result<Layers> {
-        let (config, mut brought) = (self.config_file(), network.settings());
+        let config = self.config_file();
+        let mut brought = network.settings();
         if config.exists() && self.network()?.as_ref() == Some(network) {
             brought.clear();
         }
@@ -122,7 +125,9 @@ impl NodeDir {
     /// This happens when the node is created. In a private mesh it also happens later, because a second member on this
     /// machine may have taken the ports of a stopped one. Ports that a flag or a variable sets never move.
     pub(crate) fn with_free_ports(&self, layers: Layers, network: &NetworkFile) -> Result<Layers> {
-        let (file, usual, own) = (self.config_file(), Layers::new().finish()?, layers.clone().finish()?);
+        let file = self.config_file();
+        let usual = Layers::new().finish()?;
+        let own = layers.clone().finish()?;
         let may_move = |key| match layers.origin(key) {
             Origin::Default => !file.exists() || network.genesis().kind().is_private(),
             Origin::File(_) => network.genesis().kind().is_private(),

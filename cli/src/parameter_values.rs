@@ -58,7 +58,8 @@ pub(crate) fn in_unit_of(name: &str, text: &str) -> Result<u64, String> {
 
 /// Parses a value, and checks that it is within the parameter's bounds.
 pub(crate) fn value(parameter: Parameter, text: &str) -> Result<u64, String> {
-    let (value, (min, max)) = (in_unit_of(parameter.name(), text)?, parameter.bounds());
+    let value = in_unit_of(parameter.name(), text)?;
+    let (min, max) = parameter.bounds();
     if parameter.allows(value) {
         return Ok(value);
     }

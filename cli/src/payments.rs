@@ -71,7 +71,8 @@ impl std::fmt::Display for BadLines {
 /// Lines that start with `{` are JSON. Other lines are `to,amount`, with an optional header. Empty lines and lines that
 /// start with `#` are ignored.
 pub(crate) fn read(text: &str) -> Result<Vec<Payment>, BadLines> {
-    let (mut payments, mut bad_lines) = (Vec::new(), BadLines::default());
+    let mut payments = Vec::new();
+    let mut bad_lines = BadLines::default();
     let mut form = Form { separator: b',', amount_first: false };
     for (place, (number, line)) in lines(text).enumerate() {
         if place == 0 {

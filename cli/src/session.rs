@@ -214,7 +214,8 @@ impl Session {
         if let Some(given) = self.given_passphrase()? {
             return Ok(given);
         }
-        let (first, second) = (read_hidden(prompt)?, read_hidden("Repeat the passphrase: ")?);
+        let first = read_hidden(prompt)?;
+        let second = read_hidden("Repeat the passphrase: ")?;
         ensure!(first == second, UsageError("the passphrases differ, so no key was created; try again".into()));
         Ok(Passphrase::new(first)?)
     }

@@ -10,7 +10,8 @@ use tokio::signal::unix::{SignalKind, signal};
 pub(crate) fn on_signal<T: Send + 'static>(end: SyncSender<T>, message: T) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let listen = |kind| runtime.block_on(async { signal(kind) });
-    let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+    let mut interrupt = listen(SignalKind::interrupt())?;
+    let mut terminate = listen(SignalKind::terminate())?;
     let mut hangup = (!is_hangup_ignored()).then(|| listen(SignalKind::hangup())).transpose()?;
     thread::spawn(move || {
         runtime.block_on(async {

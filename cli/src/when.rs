@@ -105,7 +105,8 @@ impl FromStr for When {
 
 /// Parses a duration, which is a sequence of decimal numbers with units, into microseconds.
 pub(crate) fn duration_us(text: &str) -> Option<u128> {
-    let (mut rest, mut total_us) = (text.trim(), 0_u128);
+    let mut rest = text.trim();
+    let mut total_us = 0_u128;
     loop {
         let (number, tail) = rest.split_at(rest.find(|letter: char| !letter.is_ascii_digit() && letter != '.')?);
         let tail = tail.trim_start();

@@ -260,7 +260,8 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<()> {
     line(format!("  duration  {}", or_dash(takes)));
     line(format!("  reliable  {} (new agents start at 90 %)", percent(row.reliability_ppm)));
     line(format!("  energy    {:?} (self-declared)", row.energy).to_lowercase());
-    let (income, parts) = (Uftns(earnings.total.income_uftns), grouped(earnings.total.parts));
+    let income = Uftns(earnings.total.income_uftns);
+    let parts = grouped(earnings.total.parts);
     if !income.is_zero() || session.members().is_empty() {
         let since = from_now(TimeMs(wall_ms()), earnings.since);
         line(format!("  earned    {income} for {parts} paid tasks since {since}"));

@@ -107,8 +107,10 @@ fn find(session: &Session, prefix: &str) -> Result<AwardRow> {
 }
 
 fn list(session: &Session, account: Option<&str>) -> Result<()> {
-    let (client, to) = (session.client()?, account.map(|text| session.account(text)).transpose()?);
-    let (mut rows, mut from) = (Vec::new(), Some(Hash::ZERO));
+    let client = session.client()?;
+    let to = account.map(|text| session.account(text)).transpose()?;
+    let mut rows = Vec::new();
+    let mut from = Some(Hash::ZERO);
     // Read every page, so that junk proposals cannot hide an award from the guardians.
     while let Some(first) = from {
         let page: AwardsPage = client.get(&format!("/v1/awards?from={first}"))?;
@@ -127,7 +129,8 @@ fn list(session: &Session, account: Option<&str>) -> Result<()> {
     let cells = rows.iter().map(|AwardRow { id, terms, status, reviewers, deadline }| {
         let verb = if *status == AwardStatus::Queued { "pays at" } else { "expires" };
         let status = deadline.map_or_else(|| status.to_string(), |at| format!("{status}, {verb} {}", utc(at)));
-        let (kind, endorsed) = (terms.kind.to_string(), reviewers.len().to_string());
+        let kind = terms.kind.to_string();
+        let endorsed = reviewers.len().to_string();
         vec![id.short(), names.of(&terms.to), price(terms.amount), kind, terms.evidence.short(), endorsed, status]
     });
     table(&["award", "to", "amount", "kind", "evidence", "reviewers", "status"], &[2, 5], cells.collect());

@@ -145,7 +145,9 @@ fn show(session: &Session, row: &ConflictRow) -> Result<()> {
     if session.wants_json() {
         return json(row);
     }
-    let (id, case, conflict) = (row.id(), &row.case, &row.case.conflict);
+    let id = row.id();
+    let case = &row.case;
+    let conflict = &row.case.conflict;
     let fact = |name: &str, value: String| line(format!("  {name:<9} {value}"));
     line(format!("conflict {id}, agent {}: {}", conflict.agent, conflict.observation));
     fact("priority", priority(&conflict.observation));
@@ -241,7 +243,8 @@ fn verify(session: &Session, sector: u32) -> Result<()> {
         }
     }
     check_whole(chain.records.first().map_or(1, |first| first.number), chain.records.len() as u64)?;
-    let (head, anchor) = (verify_chain(&chain.records)?, anchor(&chain.records, chain.attested_head)?);
+    let head = verify_chain(&chain.records)?;
+    let anchor = anchor(&chain.records, chain.attested_head)?;
     if session.wants_json() {
         return json(&chain);
     }

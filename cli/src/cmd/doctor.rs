@@ -79,7 +79,8 @@ fn examine(folder: &NodeDir) -> Result<(String, Vec<Finding>)> {
     {
         (config.node.data_dir, config.api.listen) = (folder.path().to_owned(), joined.api);
     }
-    let (mut title, mut findings) = (config.genesis()?.chain.to_string(), Vec::new());
+    let mut title = config.genesis()?.chain.to_string();
+    let mut findings = Vec::new();
     if let Some(network) = folder.network()? {
         title += &format!(", fingerprint {}", network.fingerprint());
         findings.push(checks::network(&network, true, TimeMs(wall_ms())));

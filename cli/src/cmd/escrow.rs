@@ -47,7 +47,8 @@ fn show(session: &Session, id: &EscrowId) -> Result<()> {
     if session.wants_json() {
         return json(&answer);
     }
-    let (escrow, names) = (&answer.escrow, session.names());
+    let escrow = &answer.escrow;
+    let names = session.names();
     let status = format!("{:?}", escrow.status).to_lowercase();
     line(format!(
         "escrow {id}: {status}, {} of {} parts paid, {} locked",

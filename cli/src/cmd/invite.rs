@@ -67,7 +67,8 @@ impl Invite {
         if token.contacts.is_empty() {
             bail!("no member has an address at which a new machine could reach it; run `mesh30k doctor`");
         }
-        let (key, expires) = (token.secret_key().public(), token.expires);
+        let key = token.secret_key().public();
+        let expires = token.expires;
         let create = CreateInvitation { key, expires, uses: self.uses, is_admin: self.admin };
         if session.submit(operator, Operation::CreateInvitation(create))?.is_none() {
             return Ok(());
@@ -76,7 +77,8 @@ impl Invite {
             return json(&serde_json::json!({ "token": token.to_string(), "id": key, "expires": expires }));
         }
         line(&token);
-        let (machines, role) = (count(self.uses as usize, "machine"), if self.admin { " as an operator" } else { "" });
+        let machines = count(self.uses as usize, "machine");
+        let role = if self.admin { " as an operator" } else { "" };
         note(format_args!("This token admits {machines}{role} until {expires}. Run `mesh30k join TOKEN` there."));
         Ok(())
     }

@@ -68,7 +68,8 @@ impl Join {
     /// Locates and validates the network file and the node's data directory. Fails if the directory holds a node from
     /// another network.
     fn find(&self, launch: &Launch<'_>) -> Result<(NodeDir, NetworkFile)> {
-        let (dir, screen) = (self.node.dir.as_deref(), &launch.screen);
+        let dir = self.node.dir.as_deref();
+        let screen = &launch.screen;
         let (folder, network, source) = if self.network.is_none()
             && let Some(folder) = JoinedNode::folder_or(dir)?
             && let Some(network) = folder.network()?

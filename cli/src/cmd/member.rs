@@ -86,7 +86,8 @@ fn print(status: &Status, MemberList { members, invitations }: &MemberList) {
             (member.is_leaving, "leaving"),
         ];
         let roles: Vec<&str> = roles.iter().filter(|(holds, _)| *holds).map(|(_, role)| *role).collect();
-        let (ran, asked) = (&member.usage.hosted, &member.usage.requested);
+        let ran = &member.usage.hosted;
+        let asked = &member.usage.requested;
         let [node, name] = [member.node.to_string(), member.name.to_string()];
         vec![
             node,
@@ -105,8 +106,8 @@ fn print(status: &Status, MemberList { members, invitations }: &MemberList) {
     );
     if !invitations.is_empty() {
         let rows = invitations.iter().map(|it| {
-            let (id, role) =
-                (it.key.to_string().chars().take(8).collect(), if it.is_admin { "operator" } else { "member" });
+            let id = it.key.to_string().chars().take(8).collect();
+            let role = if it.is_admin { "operator" } else { "member" };
             vec![id, role.to_owned(), it.uses_left.to_string(), from_now(status.clock, it.expires)]
         });
         line("");
@@ -122,7 +123,9 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<()> {
     let is_own = session.account(NODE_KEY).is_ok_and(|own| own == member.account);
     let key = if is_own { NODE_KEY } else { session.operator_key(OPERATOR_KEY, "")? };
     must_make_blocks(members)?;
-    let (name, client, began) = (&member.name, session.client()?, monotonic());
+    let name = &member.name;
+    let client = session.client()?;
+    let began = monotonic();
     let executed = session.submit(key, Operation::RemoveMember(RemoveMember { node }));
     if matches!(executed, Ok(None)) {
         return Ok(());

@@ -378,7 +378,8 @@ mod tests {
 
     #[test]
     fn freezes_show_readable_end_time() {
-        let (scope, until) = (Scope::Sector(SectorId(1)), TimeMs(1_797_726_330_794));
+        let scope = Scope::Sector(SectorId(1));
+        let until = TimeMs(1_797_726_330_794);
         let by = mesh30k_ledger::features::freeze::Freezer::Operators;
         let freeze = FreezeRow { scope, by, reason: "drill".into(), until, recorded: false };
         let said = frozen_line(&freeze);

@@ -307,7 +307,8 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
         .build()
         .context("starting the runtime")?;
     let ended = runtime.block_on(async {
-        let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        let mut interrupt = signal(SignalKind::interrupt())?;
+        let mut terminate = signal(SignalKind::terminate())?;
         // Handle shutdown signals during startup too. Startup can block until the validators register the node.
         let started = tokio::select! {
             started = RunningNode::start(config, emulation, progress) => Some(started?),

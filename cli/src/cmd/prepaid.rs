@@ -58,7 +58,8 @@ impl Prepaid {
         match self {
             Self::List { account, offset } => list(session, &account, offset),
             Self::Lend { prepaid, amount, to, duration, key } => {
-                let (row, now) = (client.prepaid(&prepaid)?, session.now()?);
+                let row = client.prepaid(&prepaid)?;
+                let now = session.now()?;
                 let until = duration.map_or(row.ends, |span| now.plus_ms(span.ms));
                 let loan = LendPrepaid { prepaid: row.id, to: session.account(&to)?, amount, until };
                 let lent = session.submit(&key, Operation::LendPrepaid(loan))?;

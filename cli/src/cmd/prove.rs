@@ -171,7 +171,8 @@ fn verify_state(session: &Session, receipt: &StateReceipt, genesis: &Genesis) ->
     if session.wants_json() {
         return json(&proven);
     }
-    let (height, chain) = (proven.block.height, proven.block.chain);
+    let height = proven.block.height;
+    let chain = proven.block.chain;
     let after = format!("after block {height} of chain {chain}");
     match (proven.account, proven.balance_uftns, value) {
         (Some(account), Some(balance), _) => line(format!("valid: account {account} holds {balance} {after}")),
@@ -191,7 +192,8 @@ impl ProvenBlock {
     /// Extracts the block details from a finality proof. The caller must have verified the proof.
     fn of(finality: &FinalityProof, genesis: &Genesis) -> Result<Self> {
         let authority = Authority::led_by(genesis, &finality.validator_set_changes)?;
-        let (header, certificate) = (&finality.header, &finality.certificate);
+        let header = &finality.header;
+        let certificate = &finality.certificate;
         Ok(Self {
             chain: genesis.chain,
             height: header.height,
@@ -214,7 +216,8 @@ impl ProvenBlock {
                 names(&self.certified_by)
             ));
         } else {
-            let (signed, all) = (names(&self.certified_by), names(&self.validators));
+            let signed = names(&self.certified_by);
+            let all = names(&self.validators);
             line(format!("certified by nodes {signed} of validators {all} (epoch {})", self.epoch));
         }
         if self.validator_set_changes > 0 {

@@ -30,7 +30,8 @@ pub(crate) struct Recover {
 
 impl Recover {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
-        let (folder, config) = (self.place.folder()?, layers(Some(&self.place.config_file()?), &[])?.finish()?);
+        let folder = self.place.folder()?;
+        let config = layers(Some(&self.place.config_file()?), &[])?.finish()?;
         ensure!(
             config.genesis()?.kind().is_private(),
             UsageError(

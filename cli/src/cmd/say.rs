@@ -35,7 +35,8 @@ pub(crate) struct Say {
 
 impl Say {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
-        let (grammar, sentence) = (Grammar::new(), self.words.join(" "));
+        let grammar = Grammar::new();
+        let sentence = self.words.join(" ");
         let bytes = sentence.len();
         ensure!(
             bytes <= SENTENCE_BYTES_MAX,

@@ -99,7 +99,8 @@ fn describe(folder: &NodeDir) -> Result<Unit> {
 
 fn install(manager: &Manager, folder: &NodeDir) -> Result<()> {
     let text = manager.render(&describe(folder)?);
-    let (dir, owner) = (folder.path().display(), fs::metadata(folder.path())?.uid());
+    let dir = folder.path().display();
+    let owner = fs::metadata(folder.path())?.uid();
     let advice = format!("{dir} belongs to the user with id {owner}; run this command as that user, without sudo");
     ensure!(owner == geteuid().as_raw(), UsageError(advice));
     let client = ApiClient::new(&Layers::new().file(&folder.config_file())?.finish()?.api.listen.to_string());
@@ -125,7 +126,8 @@ fn install(manager: &Manager, folder: &NodeDir) -> Result<()> {
         manager.restart()?;
     }
     let is_up = wait_until(|| is_serving() && matches!(client.probe(PROBE_TIMEOUT), Liveness::Up));
-    let (seconds, logs) = (WAIT_MS / 1_000, manager.log_command());
+    let seconds = WAIT_MS / 1_000;
+    let logs = manager.log_command();
     ensure!(is_up, "the service is installed, but its node did not answer within {seconds} s; see `{logs}`");
     Ok(())
 }
@@ -154,7 +156,9 @@ fn wait_until(is_done: impl Fn() -> bool) -> bool {
 }
 
 fn report(session: &Session, manager: &Manager, folder: &NodeDir) -> Result<()> {
-    let (name, file, is_installed) = (manager.name(), manager.file(), manager.file().exists());
+    let name = manager.name();
+    let file = manager.file();
+    let is_installed = manager.file().exists();
     let pid = if is_installed { manager.pid() } else { None };
     if session.wants_json() {
         return json(&json!({ "name": name, "file": file, "is_installed": is_installed, "pid": pid }));

@@ -82,10 +82,12 @@ impl Status {
 
 /// Renders the votes, seats and suggestions that need attention. Removes those proposals from `state`, so that each appears once.
 fn governance_lines(session: &Session, client: &ApiClient, state: &mut LiveState, columns: usize) -> Vec<Line> {
-    let (now, voters) = (state.status.clock.max(state.status.final_time), Voters::own(session));
+    let now = state.status.clock.max(state.status.final_time);
+    let voters = Voters::own(session);
     let mut lines = Vec::new();
     if !state.proposals.is_empty() {
-        let (accounts, limit) = (Some(voter_list(&voters.accounts())), Some(NEEDED_VOTES_MAX));
+        let accounts = Some(voter_list(&voters.accounts()));
+        let limit = Some(NEEDED_VOTES_MAX);
         match client.proposals(&ProposalsQuery { needs_vote: true, voters: accounts, limit, ..Default::default() }) {
             Ok(needed) => {
                 let names = session.names();

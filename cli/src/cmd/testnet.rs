@@ -172,7 +172,8 @@ fn dashboard(layout: &Layout) -> Result<String> {
     let client = ApiClient::new(&layout.nodes.first().context("the network has no nodes")?.api_url());
     let names = [OPERATOR].into_iter().chain(USERS.map(|(name, _)| name));
     let wallets = names.map(|name| Ok((name.to_owned(), Wallet::open(client.clone(), layout.unlock(name)?)?)));
-    let (listener, open_files) = (TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?, OpenFiles::beside(&layout.keys_dir()));
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+    let open_files = OpenFiles::beside(&layout.keys_dir());
     let server = Server::new(listener, &client, wallets.collect::<Result<_>>()?, &open_files)?;
     let url = server.url().to_owned();
     thread::spawn(|| server.run().unwrap_or_else(|error| note(sentence(&error))));

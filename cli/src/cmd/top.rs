@@ -49,7 +49,8 @@ impl Top {
         if session.wants_json() || !io::stdout().is_terminal() {
             return Err(UsageError("top requires a terminal; for text or JSON use `mesh30k status`".into()).into());
         }
-        let (client, session) = (session.client()?, session.clone());
+        let client = session.client()?;
+        let session = session.clone();
         let (news, inputs) = sync_channel(INPUTS_MAX);
         on_signal(news.clone(), Input::Quit)?;
         // This also installs a panic hook that restores the terminal.

@@ -128,7 +128,8 @@ fn show(session: &Session, path: &Path) -> Result<()> {
 }
 
 fn sign(session: &Session, args: &SignArgs) -> Result<()> {
-    let (path, mut file) = (&args.file, read(&args.file)?);
+    let path = &args.file;
+    let mut file = read(&args.file)?;
     let fate = ask_any_node(session, &mut file);
     description(session, &file).iter().for_each(note);
     fate.clone().map_or(Ok(()), Fate::check_is_signable)?;
@@ -168,7 +169,8 @@ fn submit(session: &Session, path: &Path) -> Result<()> {
     let mut file = read(path)?;
     let fate = ask_node(session, &mut file)?;
     ensure!(matches!(fate, Fate::Open | Fate::Pending), FileError::Closed(fate));
-    let (missing, shown) = (file.missing(), path.display());
+    let missing = file.missing();
+    let shown = path.display();
     ensure!(missing == 0, RefusedError(format!("{missing} more must sign first, with `mesh30k tx sign {shown}`")));
     if session.is_dry_run() {
         return session.dry_run(&file);

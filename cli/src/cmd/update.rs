@@ -69,7 +69,8 @@ enum Outcome {
 
 impl Update {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
-        let (url, keys) = (self.url()?, self.keys()?);
+        let url = self.url()?;
+        let keys = self.keys()?;
         let list = fetch_text(&format!("{url}/SHA256SUMS"), LIST_BYTES_MAX)?;
         let signature = fetch_text(&format!("{url}/SHA256SUMS.minisig"), LIST_BYTES_MAX)?;
         let release = Release::verify(list, &signature, &keys, format!("{ARCH}-{OS}"), TimeMs(wall_ms()))?;
@@ -136,7 +137,8 @@ fn install(url: &str, release: &Release) -> Result<Outcome> {
     if program.parent() == Some(Path::new(PACKAGED)) {
         // Root will install this package, so the node's process must not be able to alter it. Save it to a fresh file
         // outside the node's data directory.
-        let (path, package) = (Path::new(".").join(release.file_name(PACKAGE)), download(url, release, PACKAGE)?);
+        let path = Path::new(".").join(release.file_name(PACKAGE));
+        let package = download(url, release, PACKAGE)?;
         std::fs::remove_file(&path).ok();
         File::create_new(&path).and_then(|mut file| file.write_all(&package)).map_err(|error| {
             anyhow!("cannot write {} ({error}); run this command in a directory that you own", path.display())

@@ -87,7 +87,8 @@ pub(crate) fn network(file: &NetworkFile, is_known: bool, now: TimeMs) -> Findin
     match file.verify(now) {
         Ok(()) if file.genesis().kind().is_private() => State::Ok.of("network", "private mesh"),
         Ok(()) => {
-            let (signers, operators) = (file.signers().len(), file.genesis().operators.keys.len());
+            let signers = file.signers().len();
+            let operators = file.genesis().operators.keys.len();
             let edition = file.description().edition;
             State::Ok
                 .of("network", format!("edition {edition}, signed by {signers} of {}", count(operators, "operator")))
@@ -107,7 +108,8 @@ pub(crate) fn keys(keys: &Keys) -> Finding {
 }
 
 pub(crate) fn disk(disk: &Disk, status: Option<&Status>) -> Finding {
-    let (free, needed) = (grouped(disk.free_bytes >> 20), grouped(disk.limits.resume_bytes >> 20));
+    let free = grouped(disk.free_bytes >> 20);
+    let needed = grouped(disk.limits.resume_bytes >> 20);
     let dir = disk.dir.display();
     if disk.free_bytes >= disk.limits.resume_bytes {
         return State::Ok.of("disk", format!("{free} MiB free in {dir}"));
@@ -133,7 +135,8 @@ pub(crate) fn ports(ports: &[Port]) -> Finding {
 /// Checks that the bootstrap nodes are reachable. A failure is only a warning if another bootstrap node responds or the
 /// local node has peers.
 fn bootstrap(probes: &[Probe], proxy_variable: Option<&str>, has_peers: bool) -> Vec<Finding> {
-    let (all, answering) = (probes.len(), probes.iter().filter(|one| one.clock_ahead_ms.is_ok()).count());
+    let all = probes.len();
+    let answering = probes.iter().filter(|one| one.clock_ahead_ms.is_ok()).count();
     let state = if answering > 0 || has_peers { State::Warn } else { State::Fail };
     let mut findings = Vec::new();
     if all == 0 {
@@ -193,7 +196,8 @@ fn clock(ahead_ms: Option<i64>) -> Finding {
     let Some(ahead_ms) = ahead_ms else {
         return State::Warn.of("clock", "not compared: no bootstrap node reported its time");
     };
-    let (apart, side) = (SpanMs(ahead_ms.unsigned_abs()), if ahead_ms > 0 { "ahead of" } else { "behind" });
+    let apart = SpanMs(ahead_ms.unsigned_abs());
+    let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
     let state = match apart.0 {
         ..CLOCK_WARN_MS => return State::Ok.of("clock", format!("within {apart} of the network's clock")),
         CLOCK_WARN_MS..CLOCK_FAIL_MS => State::Warn,

@@ -60,8 +60,9 @@ impl Facts {
             Err(ClientError::Refused(problem)) => Process::Starting(problem.detail),
             Err(_) => Process::Unresponsive { pid },
         });
-        let (keys, disk, ports) =
-            (Keys::inspect(config), Disk::inspect(config)?, Port::inspect(config, holder.is_some()));
+        let keys = Keys::inspect(config);
+        let disk = Disk::inspect(config)?;
+        let ports = Port::inspect(config, holder.is_some());
         let start_command = "mesh30k join".to_owned();
         Ok(Self { keys, disk, ports, proxy_variable: proxy_variable(), bootstrap, start_command, process })
     }

@@ -107,8 +107,10 @@ fn ignores_single_bootstrap_node_with_false_time() {
 
 #[test]
 fn unresponsive_bootstrap_node_fails_only_without_alternative() {
-    let (firewall, alone) = ("allow outbound TCP to that port in your firewall", || facts(|status| status.peers = 0));
-    let (no_time, dialling) = ((State::Warn, "not compared"), (State::Wait, "keeps dialling"));
+    let firewall = "allow outbound TCP to that port in your firewall";
+    let alone = || facts(|status| status.peers = 0);
+    let no_time = (State::Warn, "not compared");
+    let dialling = (State::Wait, "keeps dialling");
     finds(
         &Facts { bootstrap: probes(&[Err(ProbeFailure::Silent)]), ..alone() },
         &[(State::Fail, firewall), no_time, dialling],

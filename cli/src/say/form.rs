@@ -52,9 +52,11 @@ impl Matcher {
     }
 
     fn any_order(&self, needs: &[Choice], allows: &Choice, tokens: &[Token]) -> Option<Slots> {
-        let (mut slots, mut covered) = (Slots::new(), BTreeSet::new());
+        let mut slots = Slots::new();
+        let mut covered = BTreeSet::new();
         for (choice, is_needed) in needs.iter().map(|choice| (choice, true)).chain([(allows, false)]) {
-            let (mut is_met, known) = (false, slots.len());
+            let mut is_met = false;
+            let known = slots.len();
             for start in 0..tokens.len() {
                 let rest = tokens.get(start..)?;
                 for (length, values) in choice.iter().filter_map(|phrase| self.phrase(phrase, rest, true)) {

@@ -179,7 +179,8 @@ impl Grammar {
 
 /// Returns whether two words are equal, ignoring plurals and one typo.
 fn is_near(one: &str, other: &str) -> bool {
-    let (one, other) = (singular(one), singular(other));
+    let one = singular(one);
+    let other = singular(other);
     let front = one.bytes().zip(other.bytes()).take_while(|(a, b)| a == b).count();
     let back = one.bytes().rev().zip(other.bytes().rev()).take_while(|(a, b)| a == b).count();
     let longest = one.len().max(other.len());

@@ -93,7 +93,8 @@ impl AgentCounts {
 
     /// Appends each count with its symbol, wrapping onto aligned lines if needed.
     pub(crate) fn legend(&self, mut line: Line, columns: usize) -> Vec<Line> {
-        let (indent, mut lines) = (Tone::Plain.of(" ".repeat(line.width())), Vec::new());
+        let indent = Tone::Plain.of(" ".repeat(line.width()));
+        let mut lines = Vec::new();
         for (mark, agents) in self.present() {
             let words = format!(" {} {}", grouped(agents as u64), mark.appearance().2);
             let entry = |line: Line| mark.draw(line.and(Tone::Plain, "  "), 1).and(Tone::Plain, &words);

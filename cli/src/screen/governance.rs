@@ -21,7 +21,8 @@ pub(super) fn proposal_sentence(row: &ProposalRow, now: TimeMs) -> String {
     let ProposalRow { proposal, title, status, tally, total_power, .. } = row;
     let state = match (status, row.executes_at) {
         (ProposalStatus::Active, _) => {
-            let (yes, no) = (percent(tally.yes, *total_power), percent(tally.no, *total_power));
+            let yes = percent(tally.yes, *total_power);
+            let no = percent(tally.no, *total_power);
             let bound = if row.is_tally_complete { "" } else { "at least " };
             format!("{bound}{yes} yes, {no} no, ends {}", from_now(now, row.voting_ends))
         }
@@ -46,7 +47,8 @@ pub(crate) fn needed_votes(
         (None, _) if voter.power != Some(0) => Some(format!("; {} has not voted", name(&voter.account))),
         _ => None,
     };
-    let (mut heading, mut lines) = ("to vote", Vec::new());
+    let mut heading = "to vote";
+    let mut lines = Vec::new();
     for row in &page.proposals {
         let text = proposal_sentence(row, now) + &row.voters.iter().filter_map(voter).collect::<String>();
         lines.extend(label(Tone::Warn, std::mem::take(&mut heading)).paragraph(Tone::Plain, &text, columns));
@@ -84,7 +86,8 @@ pub(crate) fn seats(validators: &[ValidatorRow], roles: &[RoleHolderRow], now: T
         let Some(first) = soon.iter().min() else { continue };
         warnings.push((format!("{} ending soon, the first {}", count(soon.len(), noun), from_now(now, *first)), fix));
     }
-    let (mut heading, mut lines) = ("seats", Vec::new());
+    let mut heading = "seats";
+    let mut lines = Vec::new();
     for (text, fix) in warnings {
         lines.extend(label(Tone::Warn, std::mem::take(&mut heading)).paragraph(Tone::Plain, &text, columns));
         lines.push(command(fix));
@@ -127,7 +130,8 @@ mod tests {
             bonded_uftns: Uftns::ZERO,
             term_ends: distant,
         };
-        let (role, since) = (ElectedRole::Guardian, TimeMs(0));
+        let role = ElectedRole::Guardian;
+        let since = TimeMs(0);
         let mut roles = [RoleHolderRow { role, account: BOB, node: None, since, until: distant, consecutive_terms: 1 }];
         let mut validators = [1, 2, 3, 4].map(validator);
         assert!(seats(&validators, &roles, NOW, 200).is_empty());

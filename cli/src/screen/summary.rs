@@ -85,7 +85,8 @@ impl Summary<'_> {
     }
 
     pub(crate) fn event(&self, event: &EventReport) -> String {
-        let (when, all) = (self.when(instant(event.at_us)), count(event.enrolled as usize, "agent"));
+        let when = self.when(instant(event.at_us));
+        let all = count(event.enrolled as usize, "agent");
         if event.state != "complete" {
             return format!("{when}: {} for {all}", event.state);
         }
@@ -182,7 +183,8 @@ impl Summary<'_> {
         let tasks = if work.parts == 0 {
             format!("no task income {span}; see `mesh30k why unpaid`")
         } else {
-            let (income, parts) = (Uftns(work.income_uftns), count(work.parts as usize, "task"));
+            let income = Uftns(work.income_uftns);
+            let parts = count(work.parts as usize, "task");
             format!("{income} for {parts} {span}; {}, {} CO2e", energy(work.energy_mj), carbon(work.carbon_ug))
         };
         let (balance, grant) =
@@ -236,7 +238,8 @@ impl Summary<'_> {
         let mut sentences = vec![format!("{tip}{leader}, {} waiting", count(status.mempool, "transaction"))];
         if let Some(PendingUpgrade { version, ready, missing, needed }) = &status.protocol.pending {
             let missing = missing.iter().map(|node| self.node_name(*node)).reduce(|all, next| format!("{all}, {next}"));
-            let (ready, missing) = (ready.len(), or_dash(missing));
+            let ready = ready.len();
+            let missing = or_dash(missing);
             sentences.push(format!(
                 "upgrade: version {version} is approved; {ready} validators run it, {needed} required; not \
                  upgraded: {missing}"
@@ -246,9 +249,11 @@ impl Summary<'_> {
     }
 
     fn health(&self) -> String {
-        let (health, conflicts) = (&self.state.status.health, &self.state.status.conflicts);
+        let health = &self.state.status.health;
+        let conflicts = &self.state.status.conflicts;
         let Some(mode) = health.mode else { return "not assessed yet".to_owned() };
-        let (breakers, open) = (count(health.breakers.len(), "breaker"), count(conflicts.open as usize, "conflict"));
+        let breakers = count(health.breakers.len(), "breaker");
+        let open = count(conflicts.open as usize, "conflict");
         let service = match mode {
             Mode::Full if self.state.status.freezes.is_empty() => "full service".to_owned(),
             Mode::Full => "a freeze is in force".to_owned(),

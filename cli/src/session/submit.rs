@@ -86,7 +86,8 @@ impl Session {
 
     /// Drafts a transaction for a simulation.
     fn trial(&self, key: &str, op: Operation) -> Result<TransactionFile> {
-        let (client, (account, policy)) = (self.client()?, self.sender(key)?);
+        let client = self.client()?;
+        let (account, policy) = self.sender(key)?;
         // The simulation sees only final transactions, so it must not skip the nonces of pending ones.
         let options = DraftOptions { valid_ms: None, nonce: Some(client.account(&account)?.next_nonce) };
         Ok(TransactionFile::draft(&client, account, &policy, op, options)?)
@@ -117,9 +118,11 @@ impl Session {
 
     fn write_file(&self, key: &str, op: Operation, path: &Path, options: DraftOptions) -> Result<()> {
         check_new(path)?;
-        let (client, (account, policy)) = (self.client()?, self.sender(key)?);
+        let client = self.client()?;
+        let (account, policy) = self.sender(key)?;
         let file = TransactionFile::draft(&client, account, &policy, op, options)?;
-        let (tx, shown) = (file.transaction(), path.display());
+        let tx = file.transaction();
+        let shown = path.display();
         // A rejection is only a warning, because the state may change before the file is submitted.
         let simulated = file.simulate(&client)?;
         if !simulated.succeeded && tx.nonce == client.account(&account)?.next_nonce {
@@ -129,7 +132,10 @@ impl Session {
         self.written.get_or_init(|| ());
         self.remember_file(&file, path);
         if self.wants_json() {
-            let (id, missing, nonce, until) = (tx.id(), file.missing(), tx.nonce, tx.valid_until);
+            let id = tx.id();
+            let missing = file.missing();
+            let nonce = tx.nonce;
+            let until = tx.valid_until;
             return json(&json!({"id": id, "missing_signatures": missing, "nonce": nonce, "valid_until": until}));
         }
         line(format!("unsigned transaction ({}) written to {shown}", tx.op.name()));

@@ -91,7 +91,8 @@ impl Line {
         if self.width() <= columns {
             return vec![self];
         }
-        let (mut lines, mut line) = (Vec::new(), Self::default());
+        let mut lines = Vec::new();
+        let mut line = Self::default();
         for (tone, text) in &self.0 {
             for letter in text.split_inclusive(|_| true) {
                 if line.width() + width(letter) > columns {

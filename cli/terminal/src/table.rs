@@ -109,7 +109,8 @@ mod tests {
 
     #[test]
     fn fits_any_width_without_losing_content() {
-        let (hash, title) = ("5f".repeat(32), "zig zag 字字字 ".repeat(9));
+        let hash = "5f".repeat(32);
+        let title = "zig zag 字字字 ".repeat(9);
         let rows = vec![vec![hash.clone(), "12.500000 FTNS".to_owned(), String::new(), title]; 2];
         for columns in 20..250 {
             let lines = fitted(&["escrow", "amount paid", "", "title"], &[1], rows.clone(), columns);

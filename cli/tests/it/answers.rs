@@ -35,7 +35,8 @@ fn proposal_title_cannot_inject_escape_sequences() {
 
 #[test]
 fn local_node_bypasses_proxy() {
-    let (node, proxy) = (FakeNode::start(vec![("/v1/parameters", json!([]))]), FakeNode::start(Vec::new()));
+    let node = FakeNode::start(vec![("/v1/parameters", json!([]))]);
+    let proxy = FakeNode::start(Vec::new());
     let home = tempfile::tempdir().unwrap();
     for variable in ["http_proxy", "HTTP_PROXY", "ALL_PROXY", "https_proxy"] {
         let mut command = mesh30k(home.path(), &["gov", "parameters", "--api", &node.api]);
@@ -84,7 +85,8 @@ fn default_key_belongs_to_addressed_node() {
         (json!({"folder": {"dir": data.path(), "config": config}, "api": node.api.trim_start_matches("http://")}), data)
     };
     let [first, last, remote] = [1, 2, 3].map(start);
-    let ((earlier, _first_lock), (mut record, last_lock)) = (join(1, &first), join(2, &last));
+    let (earlier, _first_lock) = join(1, &first);
+    let (mut record, last_lock) = join(2, &last);
     record["earlier"] = json!([earlier]);
     let data_home = home.path().join(".local/share/mesh30k");
     fs::create_dir_all(&data_home).unwrap();

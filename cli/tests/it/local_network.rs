@@ -14,7 +14,8 @@ use crate::{exit_and_output, mesh30k};
 #[test]
 fn testnet_down_ignores_reused_pid() {
     let home = tempfile::tempdir().unwrap();
-    let (net, data) = (home.path().join("net"), home.path().join(".local/share/mesh30k"));
+    let net = home.path().join("net");
+    let data = home.path().join(".local/share/mesh30k");
     let mut unrelated = Command::new("sleep").arg("60").spawn().unwrap();
     fs::create_dir_all(&net).unwrap();
     fs::create_dir_all(&data).unwrap();
@@ -36,7 +37,8 @@ fn network(dir: &Path) -> String {
 #[test]
 fn init_finds_free_ports_and_rejects_other_network() {
     let home = tempfile::tempdir().unwrap();
-    let (first, second) = (network(&home.path().join("first")), network(&home.path().join("second")));
+    let first = network(&home.path().join("first"));
+    let second = network(&home.path().join("second"));
     // Occupy the default ports, unless another process already has.
     let _held = ["127.0.0.1:7400", "0.0.0.0:7430"].map(TcpListener::bind);
     let made = mesh30k(home.path(), &["node", "init", "--network", &first, "--dir", "guest"]).output().unwrap();

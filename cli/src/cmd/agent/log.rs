@@ -17,7 +17,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Prints the log. With `--follow` and `--json`, it prints one object per line instead of one array.
 pub(super) fn run(session: &Session, owner: &ApiClient, name: AgentName, follows: bool) -> Result<()> {
     let fetch = || owner.get::<Vec<LogRow>>(&format!("/v1/agents/{name}/log"));
-    let (mut shown, mut rows) = (Vec::new(), fetch()?);
+    let mut shown = Vec::new();
+    let mut rows = fetch()?;
     if session.wants_json() && !follows {
         return json(&rows);
     }

@@ -172,7 +172,9 @@ fn watch(child: &mut Child, input: Vec<u8>, attempt: Attempt) -> Receiver<Ended>
     else {
         return ends;
     };
-    let (pid, tell_stdout, tell_stderr) = (Pid::from_child(child), sender.clone(), sender.clone());
+    let pid = Pid::from_child(child);
+    let tell_stdout = sender.clone();
+    let tell_stderr = sender.clone();
     thread::spawn(move || stdin.write_all(&input));
     thread::spawn(move || {
         let mut bytes = Vec::new();
@@ -180,7 +182,8 @@ fn watch(child: &mut Child, input: Vec<u8>, attempt: Attempt) -> Receiver<Ended>
         tell_stdout.send(Ended::Stdout(read.map(|_| bytes)))
     });
     thread::spawn(move || {
-        let (mut bytes, mut tail) = ([0; 4_096], Vec::new());
+        let mut bytes = [0; 4_096];
+        let mut tail = Vec::new();
         while let Ok(count @ 1..) = stderr.read(&mut bytes) {
             attempt.log(&bytes[..count]);
             keep_tail(&mut tail, &bytes[..count], STDERR_BYTES_MAX);
@@ -299,7 +302,8 @@ mod tests {
     #[test]
     fn killed_program_is_not_restarted_for_an_at_most_once_call() {
         let home = tempfile::tempdir().unwrap();
-        let (file, program) = (home.path().join("calls"), shell("echo >> \"$(cat)\"; kill -9 $$"));
+        let file = home.path().join("calls");
+        let program = shell("echo >> \"$(cat)\"; kill -9 $$");
         let offer = Offer::new(OfferKind::Task, Hash::ZERO, file.to_str().unwrap().into());
         let failed = program.answer(&Offer { at_most_once: true, ..offer }, &Attempt::begin(SpanMs(60_000)));
         assert_eq!((failed.unwrap_err().exit_code, std::fs::read(file).unwrap().len()), (None, 1));

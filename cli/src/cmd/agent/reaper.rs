@@ -63,7 +63,8 @@ pub(super) fn run(path: &str, arguments: &[String]) -> ! {
 async fn supervise(path: &str, arguments: &[String]) -> io::Result<Option<WaitStatus>> {
     // The program shares this process group, and may signal all of it.
     let _ignored = [SignalKind::interrupt(), SignalKind::hangup(), SignalKind::quit()].map(unix::signal);
-    let (mut terminate, exits) = (unix::signal(SignalKind::terminate())?, unix::signal(SignalKind::child())?);
+    let mut terminate = unix::signal(SignalKind::terminate())?;
+    let exits = unix::signal(SignalKind::child())?;
     set_child_subreaper(Some(getpid()))?;
     // Until now, the parent's death would have killed this process outright.
     set_parent_process_death_signal(Some(Signal::TERM))?;
@@ -131,7 +132,8 @@ fn descendants() -> Vec<Pid> {
             children.entry(parent).or_default().push(pid);
         }
     }
-    let (mut found, mut unvisited) = (Vec::new(), vec![getpid().as_raw_nonzero().get()]);
+    let mut found = Vec::new();
+    let mut unvisited = vec![getpid().as_raw_nonzero().get()];
     while let Some(parent) = unvisited.pop() {
         let below = children.remove(&parent).unwrap_or_default();
         found.extend(below.iter().copied().filter_map(Pid::from_raw));

@@ -62,8 +62,10 @@ pub(super) fn run_saved(session: &Session, file: &Path) -> Result<()> {
 
 /// Serves until a signal arrives, the agent is detached, or the node that started this process stops.
 pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, parent: Parent) -> Result<()> {
-    let (client, owner) = (session.client()?, patient_owner(session, definition)?);
-    let (kind, found) = (owner.status()?.kind, definition.find_model()?);
+    let client = session.client()?;
+    let owner = patient_owner(session, definition)?;
+    let kind = owner.status()?.kind;
+    let found = definition.find_model()?;
     let mut declared = definition.declaration(name, kind, found.as_ref())?;
     let tools = start_tools(name, definition, &owner)?;
     declared.tools = tools.as_deref().map(ToolServer::tools).unwrap_or_default();
@@ -121,7 +123,9 @@ fn follow_parent(
     parent: Parent,
     (server, end): (Arc<Server>, SyncSender<End>),
 ) {
-    let (session, owner, definition) = (session.clone(), owner.clone(), definition.clone());
+    let session = session.clone();
+    let owner = owner.clone();
+    let definition = definition.clone();
     thread::spawn(move || match parent {
         Parent::User { trial } => match introduce(&session, &owner, name, &definition, trial.as_deref()) {
             Ok(()) => server.prints_results.store(true, Ordering::Relaxed),

@@ -26,7 +26,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Saves the agent and waits until the node runs it. If it cannot start or its trial fails, the previous definition is
 /// restored.
 pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, input: Option<&str>) -> Result<()> {
-    let (text, owner) = (definition.to_file_text()?, patient_owner(session, definition)?);
+    let text = definition.to_file_text()?;
+    let owner = patient_owner(session, definition)?;
     // Through a tunnel, the directory that the node names is on another machine.
     if ApiClient::new(owner.base()).token().ok() != Some(owner.token()?) {
         bail!(RefusedError(

@@ -60,7 +60,8 @@ impl Server {
     }
 
     fn work(&self, client: &ApiClient, job: &Job) {
-        let (attempt, begun_us) = (&Attempt::begin(self.limit).with_node(client.clone(), job.lease), monotonic_us());
+        let attempt = &Attempt::begin(self.limit).with_node(client.clone(), job.lease);
+        let begun_us = monotonic_us();
         let prints_result = self.prints_results.load(Ordering::Relaxed);
         attempt.state().clone_from(&job.state);
         let answer = thread::scope(|scope| {

@@ -83,7 +83,9 @@ impl ToolServer {
     /// Restarts the server when it exits and follows changes of its tools, until `is_stopping`. Then stops the server.
     pub(super) fn supervise(&self, is_stopping: &AtomicBool) {
         let is_over = || is_stopping.load(Ordering::Relaxed);
-        let (mut backoff, mut next_try, mut has_failed) = (Backoff::default(), monotonic(), false);
+        let mut backoff = Backoff::default();
+        let mut next_try = monotonic();
+        let mut has_failed = false;
         while !is_over() {
             let connection = Arc::clone(&lock(&self.state).connection);
             let is_alive = connection.is_alive();

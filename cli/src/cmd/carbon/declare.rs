@@ -121,7 +121,9 @@ fn lines(account: &CarbonAccount) -> Vec<(&'static str, String)> {
     }
     lines.extend(account.pending.iter().map(|record| {
         let evidence = if record.evidence == Hash::ZERO { "none".to_owned() } else { record.evidence.to_string() };
-        let (what, found, needed) = (record.what, record.attested_by.len(), account.needed);
+        let what = record.what;
+        let found = record.attested_by.len();
+        let needed = account.needed;
         ("pending", format!("{what}: {found} of {needed} attestations; evidence {evidence}"))
     }));
     let credits = &account.credits;

@@ -92,7 +92,8 @@ fn print_history(row: &ZoneIntensity) {
     };
     line(format!("{}: the oracles' median for each hour, in g/kWh", row.zone));
     for hour in &row.history {
-        let (bar, grams) = (bar(hour.mg_per_kwh, most, 30), units::intensity(hour.mg_per_kwh));
+        let bar = bar(hour.mg_per_kwh, most, 30);
+        let grams = units::intensity(hour.mg_per_kwh);
         line(format!(" {} │{bar:<30}│ {grams:>6}", units::utc(hour.hour)));
     }
 }
@@ -153,7 +154,8 @@ pub(super) fn emergencies(session: &Session) -> Result<()> {
     if session.wants_json() {
         return json(&rows);
     }
-    let (now, names) = (client.status()?.final_time, session.names());
+    let now = client.status()?.final_time;
+    let names = session.names();
     if rows.iter().all(|row| row.until.is_none()) {
         line("No emergency is in force.");
     }

@@ -159,11 +159,13 @@ fn counted(count: u64, what: &str) -> String {
 pub(super) fn part_lines(accounting: &CarbonTotals) -> Vec<String> {
     let report = accounting.report();
     let total = report.total();
-    let (agents, requesters) = (report.by(|key| key.agent).len(), report.by(|key| key.requester).len());
+    let agents = report.by(|key| key.agent).len();
+    let requesters = report.by(|key| key.requester).len();
     let is_private = !accounting.members.is_empty();
     let is_free = is_private && total.total_uftns == 0;
     let paid = if is_free { String::new() } else { format!(", paid {}", Uftns(total.total_uftns)) };
-    let (height, time) = (accounting.height, utc(accounting.time));
+    let height = accounting.height;
+    let time = utc(accounting.time);
     let [parts, agents, accounts] = [(total.parts, "part"), (agents as u64, "agent"), (requesters as u64, "account")]
         .map(|(count, what)| counted(count, what));
     let head = format!("Up to block {height} ({time}): {parts} of tasks by {agents} for {accounts}{paid}.");
@@ -197,7 +199,8 @@ fn summary(lines: &mut Vec<String>, sum: &Use, is_free: bool) {
     ];
     section(lines, "Energy that hosts reported; it is unverified and moves no money", facts(reported));
     if !is_free {
-        let (discounts, payments) = (Uftns(sum.discount_uftns), Uftns(sum.access_hosts_uftns));
+        let discounts = Uftns(sum.discount_uftns);
+        let payments = Uftns(sum.access_hosts_uftns);
         let recorded = vec![
             (
                 "credits",

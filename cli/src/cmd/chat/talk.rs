@@ -51,7 +51,8 @@ impl Talk<'_> {
         let with = show::labels(self.session, row.members.iter().map(|member| &member.partner));
         note(format_args!("Conversation {} with {with}, {} turns so far. Press Ctrl-D to leave.", row.name, row.turns));
         loop {
-            let (mut text, _) = (String::new(), write!(io::stderr(), "> "));
+            let mut text = String::new();
+            let _ = write!(io::stderr(), "> ");
             if io::stdin().read_line(&mut text).context("reading stdin")? == 0 {
                 note("");
                 return Ok(());
@@ -68,7 +69,8 @@ impl Talk<'_> {
         }
         let request =
             TurnRequest { messages: vec![json!({ "role": "user", "content": text })], max_tokens: self.max_tokens };
-        let (mut printer, mut failures) = (Printer::default(), Vec::new());
+        let mut printer = Printer::default();
+        let mut failures = Vec::new();
         let outcome = self.client.turn(self.name.as_str(), &request, |event| {
             if let TurnEvent::Failed(failure) = &event {
                 let speaker = printer.partners.get(failure.member).filter(|_| printer.partners.len() > 1);

@@ -59,7 +59,8 @@ impl Server {
         let signer = |(name, wallet)| Signer { name, wallet, open_files: Some(open_files.clone()) };
         let signers: Vec<Signer> = wallets.into_iter().map(signer).collect();
         let describe = |signer: &Signer| {
-            let (name, account) = (signer.name.clone(), signer.wallet.account());
+            let name = signer.name.clone();
+            let account = signer.wallet.account();
             Ok(SignerKey { name, account, is_operator: signer.is_operator()? })
         };
         let keys = signers.iter().map(describe).collect::<Result<_>>()?;

@@ -55,9 +55,12 @@ fn argument(arg: &Arg) -> [String; 2] {
 
 fn parameters() -> String {
     let row = |parameter: &Parameter| {
-        let (name, default, (min, max)) = (parameter.name(), parameter.default_value(), parameter.bounds());
+        let name = parameter.name();
+        let default = parameter.default_value();
+        let (min, max) = parameter.bounds();
         let [default, min, max] = [default, min, max].map(|value| parameter.format_value(value));
-        let (track, description) = (parameter.track().to_string(), escape(parameter.description()));
+        let track = parameter.track().to_string();
+        let description = escape(parameter.description());
         [format!("`{name}`"), default, format!("{min} to {max}"), track, description]
     };
     format!(

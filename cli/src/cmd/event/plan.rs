@@ -35,7 +35,8 @@ fn draw(plan: &PlanAnswer) -> Vec<String> {
     points.push(CurvePoint { lead_ms, hit_ppm: plan.predicted_hit_ppm });
     points.sort_by_key(|point| point.lead_ms);
     let row = |point: &CurvePoint| {
-        let (lead, share) = (grouped(point.lead_ms.into()), percent(point.hit_ppm));
+        let lead = grouped(point.lead_ms.into());
+        let share = percent(point.hit_ppm);
         let bar = bar(point.hit_ppm.into(), ALL_AGENTS_PPM.into(), BAR_COLUMNS);
         let mark = if point.lead_ms == lead_ms { "  ← T" } else { "" };
         format!("{lead:>7} ms {share:>8}  {bar}{mark}")

@@ -56,7 +56,8 @@ pub(super) fn run(session: &Session, key: &str, mode: Mode, order: &EventRequest
 fn sentence(step: &StepRow) -> String {
     let classes: Vec<String> = step.classes.iter().map(ToString::to_string).collect();
     let mark = if step.reached { "reached" } else { "MISSED" };
-    let (reach, classes) = (&step.reach, classes.join(","));
+    let reach = &step.reach;
+    let classes = classes.join(",");
     if step.event.is_none() {
         return format!("{reach:<8} {classes:<10} the mesh has no agents of these classes");
     }

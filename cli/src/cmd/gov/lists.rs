@@ -48,7 +48,8 @@ impl ListArgs {
         let Self { unsettled, needs_vote, account, before, offset, limit } = self;
         let voters = needs_vote.then(|| Voters::named_or_own(session, &account)).transpose()?;
         let voters = voters.map(|voters| voter_list(&voters.accounts()));
-        let (before, limit) = (before.map(|id| id.0), Some(limit));
+        let before = before.map(|id| id.0);
+        let limit = Some(limit);
         let page =
             session.client()?.proposals(&ProposalsQuery { before, limit, unsettled, offset, voters, needs_vote })?;
         if session.wants_json() {
@@ -78,7 +79,8 @@ fn proposal_cells(row: &ProposalRow) -> Vec<String> {
         ProposalStatus::Queued => row.executes_at,
         _ => None,
     };
-    let (turnout, until) = (percent(row.tally.turnout(), row.total_power), or_dash(until.map(utc)));
+    let turnout = percent(row.tally.turnout(), row.total_power);
+    let until = or_dash(until.map(utc));
     vec![row.proposal.to_string(), row.status.to_string(), turnout, until, row.title.clone(), row.changes.join(", ")]
 }
 
@@ -94,7 +96,8 @@ pub(super) fn votes(session: &Session, proposal: ProposalId, choices: &[Choice])
     if session.wants_json() {
         return json(&votes);
     }
-    let (row, names) = (client.proposal(proposal)?.row, session.names());
+    let row = client.proposal(proposal)?.row;
+    let names = session.names();
     line(if row.has_equal_votes {
         format!("proposal {proposal}: {cast} of {} members voted", row.total_power)
     } else {
@@ -171,7 +174,8 @@ pub(super) fn roles(session: &Session) -> Result<()> {
     }
     let names = session.names();
     let cells = rows.into_iter().map(|row| {
-        let (term, until) = (row.consecutive_terms.to_string(), or_dash(row.until.map(utc)));
+        let term = row.consecutive_terms.to_string();
+        let until = or_dash(row.until.map(utc));
         vec![row.role.to_string(), names.of(&row.account), or_dash(row.node), term, until]
     });
     table(&["role", "account", "node", "term", "until"], &[2, 3], cells.collect());

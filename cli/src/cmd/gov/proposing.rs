@@ -86,7 +86,8 @@ impl Proposer {
 
     /// Like [`Self::propose`], and then sends the proposer's signal, as a guardian, to enact the proposal.
     pub(super) fn propose_and_enact(self, session: &Session, summary: String, kind: ProposalKind) -> Result<()> {
-        let (key, account) = (&self.details.key, session.account(&self.details.key)?);
+        let key = &self.details.key;
+        let account = session.account(&self.details.key)?;
         ensure!(
             session.client()?.roles()?.iter().any(|row| row.role == ElectedRole::Guardian && row.account == account),
             RefusedError(format!("key {key} is not a guardian; omit --emergency, or see `mesh30k gov roles`"))
@@ -142,7 +143,8 @@ fn consequences(effects: &ProposalEffects) -> Vec<String> {
 
 /// Describes the changes, and the rules under which a new proposal would open.
 fn preview(effects: &ProposalEffects) -> Vec<String> {
-    let (Rules { quorum_ppm, voting_ms, timelock_ms }, track) = (&effects.rules, effects.track);
+    let Rules { quorum_ppm, voting_ms, timelock_ms } = &effects.rules;
+    let track = effects.track;
     let quorum = Parameter::QuorumPpm.format_value(*quorum_ppm);
     let mut lines = consequences(effects);
     lines.push(format!("Track: {track}, which needs {}, and a turnout of {quorum}.", threshold(track)));

@@ -107,7 +107,8 @@ pub(super) fn validators(session: &Session) -> Result<()> {
     line(format!("epoch {}  {} validators, quorum {}", answer.epoch, answer.validators.len(), answer.quorum));
     if session.members().is_empty() {
         let cells = answer.validators.iter().map(|row| {
-            let (bonded, key) = (row.bonded_uftns.to_string(), row.validator_key.to_string());
+            let bonded = row.bonded_uftns.to_string();
+            let key = row.validator_key.to_string();
             vec![row.node.to_string(), row.account.to_string(), bonded, or_dash(row.term_ends.map(utc)), key]
         });
         table(&["node", "account", "bonded", "term ends", "validator key"], &[0, 2], cells.collect());

@@ -30,7 +30,8 @@ pub(crate) struct ShowArgs {
 
 impl ShowArgs {
     pub(super) fn run(self, session: &Session) -> Result<()> {
-        let (client, voters) = (session.client()?, Voters::named_or_own(session, &self.account)?);
+        let client = session.client()?;
+        let voters = Voters::named_or_own(session, &self.account)?;
         let detail = client.proposal_for(self.proposal, &voters.accounts())?;
         if session.wants_json() {
             return json(&detail);
@@ -59,7 +60,8 @@ struct View<'a> {
 
 impl View<'_> {
     fn lines(&self, columns: usize) -> Vec<Line> {
-        let (detail, row) = (self.detail, &self.detail.row);
+        let detail = self.detail;
+        let row = &self.detail.row;
         let proposer = row.proposer.as_ref().map_or_else(|| "the ledger, because a term ends".to_owned(), self.name);
         let findings = detail
             .findings
@@ -135,7 +137,8 @@ impl View<'_> {
 
     fn turnout(&self) -> String {
         let row = &self.detail.row;
-        let (turnout, total) = (self.share(row.tally.turnout()), row.format_power(row.total_power));
+        let turnout = self.share(row.tally.turnout());
+        let total = row.format_power(row.total_power);
         let bound = if row.is_tally_complete { "" } else { "at least " };
         format!("{bound}{turnout} of {total}, from {}", count(row.tally.voters as usize, "voter"))
     }
@@ -210,7 +213,8 @@ impl View<'_> {
 
     /// Returns the command that the reader is most likely to want next.
     fn next(&self) -> Option<String> {
-        let (row, id) = (&self.detail.row, self.detail.row.proposal);
+        let row = &self.detail.row;
+        let id = self.detail.row.proposal;
         match row.status {
             ProposalStatus::Active => {
                 let undecided = |voter: &&VoterRow| voter.choice.is_none() || voter.delegate.is_some();

@@ -46,7 +46,8 @@ fn wait_for_admission(
     token: &InvitationToken,
     mut known: Option<Genesis>,
 ) -> Result<Genesis> {
-    let (mut last_obstacle, mut has_new_keys) = (String::new(), false);
+    let mut last_obstacle = String::new();
+    let mut has_new_keys = false;
     loop {
         let obstacle = match apply_once(launch, folder, token)? {
             Admission::Admitted(genesis) => {

@@ -57,7 +57,8 @@ impl<'a> Launch<'a> {
         is_bootstrap_node: bool,
     ) -> Result<Self> {
         let host = || MemberName::from_hostname(&rustix::system::uname().nodename().to_string_lossy());
-        let (name, screen) = (name.unwrap_or_else(host), Screen::open(session.wants_json())?);
+        let name = name.unwrap_or_else(host);
+        let screen = Screen::open(session.wants_json())?;
         Ok(Self { session, node, name, is_bootstrap_node, screen })
     }
 
@@ -123,7 +124,8 @@ impl<'a> Launch<'a> {
     /// Returns whether the flags differ from the saved settings.
     fn changes_settings(&self, folder: &NodeDir, network: &NetworkFile) -> Result<bool> {
         let saved = folder.settings(network)?;
-        let (wanted, saved) = (self.node.over(saved.clone())?.finish()?, saved.finish()?);
+        let wanted = self.node.over(saved.clone())?.finish()?;
+        let saved = saved.finish()?;
         Ok((self.is_bootstrap_node && !saved.p2p.relay)
             || serde_json::to_value(wanted)? != serde_json::to_value(saved)?)
     }
@@ -163,10 +165,12 @@ impl<'a> Launch<'a> {
                 "other commands cannot find an API on port 0; choose a fixed port with --api-listen".into()
             ));
         }
-        let (data, own) = (config.node.data_dir.as_path(), folder.path());
+        let data = config.node.data_dir.as_path();
+        let own = folder.path();
         let [real_data, real_own] = [data, own].map(|path| path.canonicalize().unwrap_or_else(|_| path.to_owned()));
         if real_data != real_own {
-            let (data, own) = (data.display(), own.display());
+            let data = data.display();
+            let own = own.display();
             bail!(UsageError(format!(
                 "node.data_dir is {data}, but the node's directory is {own}; correct the setting or --dir"
             )));

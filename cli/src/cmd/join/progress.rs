@@ -70,8 +70,9 @@ mod tests {
 
     #[test]
     fn steps_print_once_unless_they_regress() {
-        let (alone, behind, well) =
-            (steps(State::Wait, State::Ok), steps(State::Ok, State::Wait), steps(State::Ok, State::Ok));
+        let alone = steps(State::Wait, State::Ok);
+        let behind = steps(State::Ok, State::Wait);
+        let well = steps(State::Ok, State::Ok);
         let mut progress = Progress::begin(TimeMs(0));
         let mut at = |seconds: u64, steps| progress.observe(TimeMs(seconds * 1_000), steps);
         assert_eq!(at(0, &[][..]), ProgressAction::Report(&[]));

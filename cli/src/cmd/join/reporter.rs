@@ -37,8 +37,10 @@ pub(super) struct ProgressReporter {
 
 impl ProgressReporter {
     pub(super) fn run(&self) {
-        let (client, began) = (facts::client(&self.config), monotonic());
-        let (mut progress, mut has_joined) = (Progress::begin(began), false);
+        let client = facts::client(&self.config);
+        let began = monotonic();
+        let mut progress = Progress::begin(began);
+        let mut has_joined = false;
         let mut awaits_reachability = false;
         loop {
             thread::sleep(if has_joined { JOINED_POLL_INTERVAL } else { JOINING_POLL_INTERVAL });
@@ -120,7 +122,8 @@ impl ProgressReporter {
         } else {
             (format!(" --api {}", client.base()), format!(" --dir {}", self.folder.path().display()))
         };
-        let (seconds, tenths) = (took_ms / 1_000, took_ms % 1_000 / 100);
+        let seconds = took_ms / 1_000;
+        let tenths = took_ms % 1_000 / 100;
         let (outcome, commands) = match &status.name {
             Some(name) => {
                 let first = if status.peers == 0 { "invite" } else { "member list" };
@@ -147,8 +150,8 @@ fn reach(addresses: &[AddressRow]) -> Finding {
         let place = place_of(&addresses.iter().find(|row| row.scope == *scope)?.address)?;
         Some(format!("{name} ({place})"))
     });
-    let (places, is_public) =
-        (found.collect::<Vec<_>>().join(" and "), addresses.iter().any(|row| row.scope == AddressScope::Internet));
+    let places = found.collect::<Vec<_>>().join(" and ");
+    let is_public = addresses.iter().any(|row| row.scope == AddressScope::Internet);
     match (places.is_empty(), is_public) {
         (true, _) => State::Warn.of("reachable", "only from this machine; connect it to a network, or change --listen"),
         (_, true) => State::Ok.of("reachable", format!("from {places}, unless a firewall blocks the port")),

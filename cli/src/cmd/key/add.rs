@@ -65,7 +65,8 @@ impl AddArgs {
     fn multisig_policy(&self, session: &Session) -> Result<KeyPolicy> {
         let keys = self.multisig.iter().map(|text| text.parse::<PublicKey>().or_else(|_| session.public(text)));
         let policy = KeyPolicy::new(self.threshold.unwrap_or(0), keys.collect::<Result<_>>()?);
-        let (threshold, count) = (policy.threshold, policy.keys.len());
+        let threshold = policy.threshold;
+        let count = policy.keys.len();
         ensure!(count == self.multisig.len(), UsageError("--multisig names the same key twice".into()));
         ensure!(
             count > 1 && policy.is_well_formed(),

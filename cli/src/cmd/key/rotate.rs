@@ -49,7 +49,8 @@ struct Rotated {
 pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> Result<()> {
     let entry = keystore.show(name)?;
     ensure!(entry.kind == KeyKind::Encrypted, entry.no_secret());
-    let (client, old) = (session.client()?, entry.public()?);
+    let client = session.client()?;
+    let old = entry.public()?;
     let lock = keystore.lock_rotation()?;
     let keys = client.account_keys(&entry.account)?;
     if keys.operators.contains(&old) {
@@ -118,7 +119,9 @@ mod tests {
     fn next_step_follows_ledger_key_policy() {
         let key = |seed: u8| SecretKey::from_seed([seed; 32]).public();
         let only = |seed: u8| KeyPolicy::single(key(seed));
-        let (old, new, other) = (key(1), key(2), only(3));
+        let old = key(1);
+        let new = key(2);
+        let other = only(3);
         let both = KeyPolicy::new(2, vec![old, new]);
         for (policy, waiting, expected) in [
             (None, None, Step::Submit),

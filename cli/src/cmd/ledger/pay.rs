@@ -54,7 +54,8 @@ pub(super) fn pay(session: &Session, args: &PayArgs) -> Result<()> {
 
 /// Resolves each recipient to an account.
 fn resolve(session: &Session, payments: &[Payment]) -> Result<Vec<TransferItem>, BadLines> {
-    let (mut transfers, mut bad_lines) = (Vec::new(), BadLines::default());
+    let mut transfers = Vec::new();
+    let mut bad_lines = BadLines::default();
     for Payment { line, to, amount } in payments {
         match session.account(to) {
             Ok(to) => transfers.push(TransferItem { to, amount: *amount }),

@@ -107,7 +107,8 @@ fn list(session: &Session, account: Option<&str>) -> Result<()> {
     let account = account.map(|text| session.account(text)).transpose()?;
     let client = session.client()?;
     let only = account.map_or_else(String::new, |account| format!("&account={account}"));
-    let (mut rows, mut from): (Vec<ScheduleRow>, _) = (Vec::new(), Some(Hash::ZERO));
+    let mut rows: Vec<ScheduleRow> = Vec::new();
+    let mut from = Some(Hash::ZERO);
     for _ in 0..PAGES_MAX {
         let Some(first) = from else { break };
         let page: SchedulesPage = client.get(&format!("/v1/schedules?from={first}{only}"))?;

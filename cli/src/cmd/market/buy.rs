@@ -45,7 +45,8 @@ impl BuyArgs {
     pub(super) fn run(self, session: &Session) -> Result<()> {
         let buyer = session.sender(&self.key)?.0;
         let row = session.client()?.listing(&self.listing, Some(buyer))?;
-        let (item, quantity) = (&row.record.item, self.quantity(session, &row)?);
+        let item = &row.record.item;
+        let quantity = self.quantity(session, &row)?;
         if item.content().is_some() {
             return self.buy_blob(session, &row, buyer);
         }
@@ -71,10 +72,12 @@ impl BuyArgs {
             (_, Some(_)) => Err("this listing has no quantity; name the output file with --out".to_owned()),
             (_, None) => return Ok(1),
         };
-        let (wanted, item) = (wanted.map_err(UsageError)?, &row.record.item);
+        let wanted = wanted.map_err(UsageError)?;
+        let item = &row.record.item;
         ensure!(wanted > 0, UsageError("the quantity is zero; name a positive one".into()));
         ensure!(row.available > 0, RefusedError("this listing is closed or sold out".into()));
-        let (asked, left) = (quantity(item, wanted), quantity(item, row.available));
+        let asked = quantity(item, wanted);
+        let left = quantity(item, row.available);
         ensure!(wanted <= row.available, RefusedError(format!("cannot buy {asked}, because {left} is available")));
         Ok(wanted)
     }

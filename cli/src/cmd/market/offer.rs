@@ -140,7 +140,8 @@ impl Offer {
             }
             Self::Prepaid { prepaid, price, up_to, common } => {
                 let row = session.client()?.prepaid(&prepaid)?;
-                let (stock, default_stock) = (up_to.map(|it| it.0), Some(row.record.left.0));
+                let stock = up_to.map(|it| it.0);
+                let default_stock = Some(row.record.left.0);
                 (Item::Prepaid(row.id), Changes { price, stock, default_stock, ..named("Prepaid capacity") }, common)
             }
             Self::Credits { mass, price, common } => {

@@ -47,7 +47,9 @@ impl ListArgs {
         let names = session.names();
         let cells = |row: &ListingRow| {
             let Listing { seller, item, terms, rating, .. } = &row.record;
-            let (id, kind, stars) = (row.id.short(), item.kind().to_owned(), stars(rating));
+            let id = row.id.short();
+            let kind = item.kind().to_owned();
+            let stars = stars(rating);
             vec![id, kind, terms.title.clone(), price(row), availability(row), stars, names.of(seller)]
         };
         let headings = ["id", "kind", "title", "price", "available", "rating", "seller"];
@@ -85,8 +87,8 @@ pub(super) fn show(session: &Session, id: &str) -> Result<()> {
     if session.wants_json() {
         return json(&row);
     }
-    let (names, Listing { seller, item, terms, payees, rating, impact, published_at, .. }) =
-        (session.names(), &row.record);
+    let names = session.names();
+    let Listing { seller, item, terms, payees, rating, impact, published_at, .. } = &row.record;
     let field = |name: &str, value: String| line(format!("  {name:<10} {value}"));
     line(format!("{} listing {}", item.kind(), row.id));
     field("title", terms.title.clone());
@@ -102,7 +104,8 @@ pub(super) fn show(session: &Session, id: &str) -> Result<()> {
         Item::Agent(name) => field("call", call(session, name, &row.record)),
         Item::Prepaid(id) if row.available > 0 => {
             let prepaid = client.prepaid(&id.to_string())?;
-            let (host, rate) = (session.node_label(prepaid.record.host), prepaid.record.rate);
+            let host = session.node_label(prepaid.record.host);
+            let rate = prepaid.record.rate;
             field("capacity", format!("node {host} at {rate} per 10^9 fuel, until {}", utc(prepaid.ends)));
         }
         _ => {}
@@ -115,7 +118,8 @@ pub(super) fn show(session: &Session, id: &str) -> Result<()> {
     let counts = [(buyers, "buyer"), (runs, "run"), (citations, "citation")].map(|(n, noun)| count(n as usize, noun));
     field("impact", format!("{}; earned {earned}", counts.join(", ")));
     for payee in payees {
-        let (share, account) = (percent(payee.ppm), names.of(&payee.account));
+        let share = percent(payee.ppm);
+        let account = names.of(&payee.account);
         field("pays", format!("{share} to {account}, for listing {}", payee.listing.short()));
     }
     Ok(())

@@ -63,7 +63,8 @@ impl AddArgs {
             return json(&model);
         }
         let StoredModel { name, blob, licence, listing, .. } = &model;
-        let (bytes, licence) = (size(blob.size), licence.as_deref().unwrap_or("unknown (set it with --licence)"));
+        let bytes = size(blob.size);
+        let licence = licence.as_deref().unwrap_or("unknown (set it with --licence)");
         note(format_args!("Added {name} as listing {}: {bytes}, licence {licence}.", listing.short()));
         note(format_args!("Serve it with `mesh30k model serve {name}`."));
         line(name);
@@ -123,7 +124,8 @@ impl AddArgs {
             Err(error) => return Err(error.into()),
         };
         publish.terms.price = self.price.unwrap_or(old_price);
-        let (is_public, op) = (publish.terms.price.is_zero(), Operation::Publish(publish));
+        let is_public = publish.terms.price.is_zero();
+        let op = Operation::Publish(publish);
         session.refuse_if_rejected(NODE_KEY, &op)?;
         let hash = blob.hash.to_string();
         let mut pin = BlobPin { name: name.clone(), is_public, ..node.blob(&hash)?.pin.unwrap_or_default() };
@@ -139,7 +141,8 @@ impl AddArgs {
 /// Returns the operation that lists a file for free.
 fn publication(node: &ApiClient, blob: BlobRef, name: &str, about: String) -> Result<Publish> {
     let here = node.status()?.node.context("the node is not registered yet; see `mesh30k why not-ready`")?;
-    let (title, price) = (name.to_owned(), Uftns::ZERO);
+    let title = name.to_owned();
+    let price = Uftns::ZERO;
     Ok(Publish {
         item: Item::Model(Content { hash: blob.hash, size: blob.size }),
         terms: ListingTerms { title, about, price, stock: 0, royalty_ppm: 0, node: Some(here) },
@@ -189,7 +192,8 @@ fn sha256_of(node: &ApiClient, blob: BlobRef) -> Result<String> {
 fn check_room(node: &ApiClient, file: &HubFile) -> Result<()> {
     let list = node.blobs(false)?;
     let kept_bytes = list.blobs.iter().fold(0_u64, |sum, row| sum.saturating_add(row.total_bytes));
-    let (free_bytes, needed) = (list.quota_bytes.saturating_sub(kept_bytes), size(file.bytes));
+    let free_bytes = list.quota_bytes.saturating_sub(kept_bytes);
+    let needed = size(file.bytes);
     let advice = format!(
         "{} has {needed}, but only {} of the node's blob quota is free; raise blobs.quota_mib",
         file.source,

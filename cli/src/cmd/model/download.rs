@@ -51,7 +51,8 @@ impl<'a> Download<'a> {
         let length = buffer.len().min(left);
         let count = self.read_with_retries(&mut buffer[..length])?;
         self.hasher.update(&buffer[..count]);
-        let (before, step) = (self.done_bytes, (bytes / 10).max(PROGRESS_BYTES_MIN));
+        let before = self.done_bytes;
+        let step = (bytes / 10).max(PROGRESS_BYTES_MIN);
         self.done_bytes += count as u64;
         if before / step < self.done_bytes / step {
             note(format_args!("  {} of {}", size(self.done_bytes), size(*bytes)));
@@ -72,7 +73,8 @@ impl<'a> Download<'a> {
                 Err(error) => failure = error,
             }
         }
-        let (done, total) = (size(self.done_bytes), size(self.file.bytes));
+        let done = size(self.done_bytes);
+        let total = size(self.file.bytes);
         Err(failure.context(format!("the download stopped at {done} of {total}; try again")))
     }
 }

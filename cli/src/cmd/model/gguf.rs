@@ -57,8 +57,10 @@ impl<R: Read> Parser<R> {
     fn header(&mut self) -> Result<(Header, u64)> {
         let version = self.integer(4)?;
         ensure!(matches!(version, 2 | 3), "it has GGUF version {version}; only versions 2 and 3 are supported");
-        let (tensors, fields) = (self.integer(8)?, self.integer(8)?);
-        let (mut header, mut last_offset) = (Header::default(), 0);
+        let tensors = self.integer(8)?;
+        let fields = self.integer(8)?;
+        let mut header = Header::default();
+        let mut last_offset = 0;
         for _ in 0..fields {
             match (self.text()?.as_str(), self.integer(4)?) {
                 ("general.name", STRING) => header.name = Some(self.text()?),
@@ -73,13 +75,15 @@ impl<R: Read> Parser<R> {
         ensure!(tensors > 0, "it has no tensors, so it is not a model");
         for _ in 0..tensors {
             self.text()?;
-            let (dimensions, mut values) = (self.integer(4)?, 1_u64);
+            let dimensions = self.integer(4)?;
+            let mut values = 1_u64;
             ensure!(dimensions <= DIMENSIONS_MAX, "a tensor has {dimensions} dimensions; the file is damaged");
             for _ in 0..dimensions {
                 values = values.saturating_mul(self.integer(8)?);
             }
             header.parameters = header.parameters.saturating_add(values);
-            let (_kind, offset) = (self.integer(4)?, self.integer(8)?);
+            let _kind = self.integer(4)?;
+            let offset = self.integer(8)?;
             last_offset = last_offset.max(offset);
         }
         Ok((header, last_offset))
@@ -135,7 +139,8 @@ mod tests {
 
     /// Returns a file with a vocabulary and two tensors. The second tensor begins 4 bytes before the end.
     fn file(parts: u16) -> Vec<u8> {
-        let (word, long) = (|n: u32| n.to_le_bytes().to_vec(), |n: u64| n.to_le_bytes().to_vec());
+        let word = |n: u32| n.to_le_bytes().to_vec();
+        let long = |n: u64| n.to_le_bytes().to_vec();
         let text = |text: &str| [long(text.len() as u64), text.into()].concat();
         [
             vec![b"GGUF".to_vec(), word(3), long(2), long(4)],
@@ -155,7 +160,9 @@ mod tests {
 
     #[test]
     fn reads_a_whole_model_and_refuses_a_part_of_one() {
-        let (name, licence, whole) = (Some("Tiny".into()), Some("mit".into()), file(1));
+        let name = Some("Tiny".into());
+        let licence = Some("mit".into());
+        let whole = file(1);
         assert_eq!(read(&whole).unwrap(), Header { name, licence, parameters: 7 });
         assert!((0..whole.len() - 3).all(|length| read(&whole[..length]).is_err()));
         assert!(read(&file(3)).unwrap_err().to_string().contains("one of 3 parts"));

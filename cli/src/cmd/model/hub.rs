@@ -86,7 +86,8 @@ impl Hub {
 
     /// Chooses the file that `address` names, on the repository's main branch.
     pub(super) fn find(&self, address: &Address) -> Result<HubFile> {
-        let (endpoint, repo) = (&self.endpoint, &address.repo);
+        let endpoint = &self.endpoint;
+        let repo = &address.repo;
         let info: Value = self.json(&format!("{endpoint}/api/models/{repo}"))?;
         let commit = escaped(info["sha"].as_str().unwrap_or("main"));
         let entries: Vec<Entry> = self.json(&format!("{endpoint}/api/models/{repo}/tree/{commit}?recursive=true"))?;

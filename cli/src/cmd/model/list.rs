@@ -21,7 +21,8 @@ struct Entry {
 }
 
 pub(super) fn run(session: &Session, words: &[String]) -> Result<()> {
-    let (node, words) = (session.client()?, words.join(" ").to_lowercase());
+    let node = session.client()?;
+    let words = words.join(" ").to_lowercase();
     let mut entries = BTreeMap::<String, Entry>::new();
     for file in StoredModel::search(&node, &words)? {
         entries.entry(file.name.clone()).or_default().files.push(file);

@@ -109,7 +109,8 @@ impl Drop for LlamaServer {
 
 /// Reads `output` to its end, and returns its last lines.
 fn last_lines(output: impl Read) -> String {
-    let (mut output, mut lines) = (BufReader::new(output), VecDeque::new());
+    let mut output = BufReader::new(output);
+    let mut lines = VecDeque::new();
     loop {
         let mut line = Vec::new();
         if !matches!(output.by_ref().take(LOG_LINE_BYTES_MAX).read_until(b'\n', &mut line), Ok(1..)) {

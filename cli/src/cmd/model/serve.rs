@@ -54,12 +54,14 @@ struct AgentCommand {
 
 impl ServeArgs {
     pub(super) fn run(self, session: &Session) -> Result<()> {
-        let (program, node) = (LlamaServer::find(&self.arguments)?, session.home_node()?);
+        let program = LlamaServer::find(&self.arguments)?;
+        let node = session.home_node()?;
         let model = self.fetch(session, &node)?;
         let path = local_path(session, &node, model.blob)?;
         note(format_args!("Loading {} (licence: {}).", model.name, or_dash(model.licence.as_ref())));
         // Without a key, other users of this machine could bypass the price and the allowlist.
-        let (mut secret, mut key_file) = ([0; 16], NamedTempFile::new()?);
+        let mut secret = [0; 16];
+        let mut key_file = NamedTempFile::new()?;
         getrandom::fill(&mut secret).map_err(|error| anyhow::anyhow!("cannot create an API key: {error}"))?;
         let key = hex::encode(secret);
         let parallel = self.slots.into_iter().flat_map(|slots| ["--parallel".to_owned(), slots.to_string()]);
@@ -94,7 +96,8 @@ impl ServeArgs {
 
     /// Returns the listings that the name stands for. They all have the same file.
     fn listings(&self, session: &Session, node: &ApiClient) -> Result<Vec<StoredModel>> {
-        let (name, is_private) = (&self.name, node.status()?.kind.is_private());
+        let name = &self.name;
+        let is_private = node.status()?.kind.is_private();
         // An id comes first, so that a listing cannot take the id of another one as its name.
         if let Some(model) = node.listing(name, None).ok().and_then(StoredModel::of) {
             return Ok(vec![model]);

@@ -71,7 +71,8 @@ impl StoredModel {
 
     /// Fetches the file unless this node has it, and pins it.
     pub(super) fn fetch(&self, node: &ApiClient) -> Result<()> {
-        let (Self { name, price_uftns: price, .. }, hash) = (self, self.blob.hash.to_string());
+        let Self { name, price_uftns: price, .. } = self;
+        let hash = self.blob.hash.to_string();
         let mut is_public = false;
         if node.find_blob(&self.blob.hash)?.is_none() {
             let advice = format!("{name} costs {price}; buy it with `mesh30k market buy {}`", self.listing.short());

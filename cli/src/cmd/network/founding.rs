@@ -73,7 +73,8 @@ impl Limits {
     fn constitution(&self, parameters: &Parameters) -> Constitution {
         let floor =
             |given: Option<u64>, parameter, default: u64| given.unwrap_or(default.min(parameters.get(parameter)));
-        let (voting_ms, timelock_ms) = (self.min_voting.map(|span| span.ms), self.min_timelock.map(|span| span.ms));
+        let voting_ms = self.min_voting.map(|span| span.ms);
+        let timelock_ms = self.min_timelock.map(|span| span.ms);
         Constitution {
             treasury_limit: self.treasury_limit.unwrap_or(CONSTITUTION.treasury_limit),
             min_quorum_ppm: floor(self.min_quorum, Parameter::QuorumPpm, CONSTITUTION.min_quorum_ppm),

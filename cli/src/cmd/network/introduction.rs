@@ -126,7 +126,8 @@ impl Machine {
             region,
             is_volunteer: false,
         };
-        let (account_key, validator_key) = (identity.account().public(), identity.validator().public());
+        let account_key = identity.account().public();
+        let validator_key = identity.validator().public();
         Ok(Role::Validator { account_key, validator_key, node })
     }
 

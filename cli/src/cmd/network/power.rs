@@ -76,9 +76,10 @@ pub(super) fn by_founder(network: &NetworkDescription) -> BTreeMap<&str, Power> 
 /// Checks that no single person can control or block the network.
 pub(super) fn check(network: &NetworkDescription) -> Result<(), PowerError> {
     let genesis = &network.genesis;
-    let (operators, validators) = (genesis.operators.keys.len(), genesis.validators.len());
-    let (threshold, quorum_ppm) =
-        (usize::from(genesis.operators.threshold), genesis.parameters.get(Parameter::QuorumPpm));
+    let operators = genesis.operators.keys.len();
+    let validators = genesis.validators.len();
+    let threshold = usize::from(genesis.operators.threshold);
+    let quorum_ppm = genesis.parameters.get(Parameter::QuorumPpm);
     let hosts: BTreeSet<_> = network.bootstrap.iter().map(|node| &node.name).collect();
     at_least("operators", operators, OPERATORS_MIN.max(threshold + 1))?;
     at_least("validators", validators, VALIDATORS_MIN)?;

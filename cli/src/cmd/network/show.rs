@@ -35,7 +35,8 @@ pub(super) fn whole(session: &Session, file: &NetworkFile) -> Result<()> {
     if session.wants_json() {
         return as_json(file);
     }
-    let (network, genesis) = (file.description(), file.genesis());
+    let network = file.description();
+    let genesis = file.genesis();
     heading(file);
     field("protocol", network.protocol);
     field("starts", network.starts);
@@ -63,7 +64,9 @@ pub(super) fn whole(session: &Session, file: &NetworkFile) -> Result<()> {
 }
 
 fn heading(file: &NetworkFile) {
-    let (network, genesis, signers) = (file.description(), file.genesis(), signers(file));
+    let network = file.description();
+    let genesis = file.genesis();
+    let signers = signers(file);
     line(format!("{}, edition {}", genesis.chain, network.edition));
     field("fingerprint", file.fingerprint());
     field("founders", format!("{} operators, {} validators", genesis.operators.keys.len(), genesis.validators.len()));

@@ -19,7 +19,8 @@ fn key(seed: u8) -> SecretKey {
 }
 
 fn validator(name: char, seed: u8) -> Introduction {
-    let (account_key, validator_key) = (key(seed).public(), key(seed + 100).public());
+    let account_key = key(seed).public();
+    let validator_key = key(seed + 100).public();
     let node = NodeRegistration {
         transport_key: account_key.0.to_vec(),
         host_key: account_key,
@@ -72,7 +73,9 @@ fn rejects_genesis_controlled_by_one_founder() {
     assert_eq!(verdict(2, "abb", "defg"), Err(PowerError::Freezes("b".into())));
     assert_eq!(verdict(3, "abcc", "defg"), Err(PowerError::Blocks("c".into())));
     assert_eq!(verdict(2, "abc", "deff"), Err(PowerError::Stops("f".into())));
-    let (mut rich, mut sleepy, mut unnamed) = (seven(), seven(), seven());
+    let mut rich = seven();
+    let mut sleepy = seven();
+    let mut unnamed = seven();
     rich.genesis.accounts[1].balance = Uftns::ftns(400_000);
     assert!(matches!(power::check(&rich), Err(PowerError::Passes { name, .. }) if name == "b"));
     sleepy.genesis.parameters.0.insert(Parameter::QuorumPpm, 140_000);
@@ -97,7 +100,8 @@ fn detects_duplicate_and_modified_introductions() {
 
 #[test]
 fn file_needs_threshold_signatures_and_detects_tampering() {
-    let (mut one, two) = (signed(seven(), &[1, 1]), signed(seven(), &[3, 1]));
+    let mut one = signed(seven(), &[1, 1]);
+    let two = signed(seven(), &[3, 1]);
     two.verify(START).unwrap();
     assert!(matches!(one.verify(START), Err(NetworkFileError::TooFewSignatures { found: 1, threshold: 2 })));
     assert!(matches!(one.sign(&key(20)), Err(NetworkFileError::NoOperator(_))));
@@ -129,7 +133,9 @@ fn parses_unknown_keys_and_crlf_but_rejects_newer_formats() {
 
 #[test]
 fn enforces_validity_period_and_protocol_version() {
-    let (expires, ends, successor) = (Some(START.plus_ms(10)), Some(START.plus_ms(20)), Some("next.json".into()));
+    let expires = Some(START.plus_ms(10));
+    let ends = Some(START.plus_ms(20));
+    let successor = Some("next.json".into());
     let file = signed(NetworkDescription { expires, ends, successor, ..seven() }, &[1, 2]);
     assert!(matches!(file.verify(TimeMs(START.0 - 7_200_000)), Err(NetworkFileError::NotStarted { .. })));
     file.verify(START.plus_ms(9)).unwrap();
@@ -141,7 +147,8 @@ fn enforces_validity_period_and_protocol_version() {
 
 #[test]
 fn successor_needs_later_edition_and_known_operators() {
-    let (known, next) = (signed(seven(), &[1, 2]), NetworkDescription { edition: 2, ..seven() });
+    let known = signed(seven(), &[1, 2]);
+    let next = NetworkDescription { edition: 2, ..seven() };
     let later = signed(next.clone(), &[2, 3]);
     later.check_successor_of(&known).unwrap();
     known.check_successor_of(&known).unwrap();
@@ -159,7 +166,8 @@ fn default_floors_follow_shorter_initial_values() {
         let set: Vec<_> = set.iter().map(|text| parameter_values::change(text).unwrap()).collect();
         founding::begin("test".parse().unwrap(), START, 2, &set, &limits).map(|network| network.genesis.constitution)
     };
-    let (treasury_limit, day_ms) = (Uftns::ftns(50_000), 86_400_000);
+    let treasury_limit = Uftns::ftns(50_000);
+    let day_ms = 86_400_000;
     let safe = Constitution { treasury_limit, min_quorum_ppm: 200_000, min_voting_ms: day_ms, min_timelock_ms: day_ms };
     assert_eq!(begin(&[], Limits::default()).unwrap(), safe);
     let quick = begin(&["voting_ms=1h", "quorum_ppm=15%"], Limits::default()).unwrap();

@@ -35,7 +35,8 @@ pub(super) fn show(session: &Session, config: Option<&Path>) -> Result<()> {
     line("");
     section("The owner's limits for other nodes' jobs", allowed(&limits));
     line("");
-    let (state, slots) = (format!("{}: {}", offer.state, offer.reason), offer.slots.to_string());
+    let state = format!("{}: {}", offer.state, offer.reason);
+    let slots = offer.slots.to_string();
     section("Offered now", vec![("state", state), ("jobs at once", slots), ("memory", size(offer.memory_mib))]);
     Ok(())
 }

@@ -92,7 +92,8 @@ impl Simulate {
 
 impl Approve {
     pub(super) fn run(self, session: &Session) -> Result<()> {
-        let (client, detail) = (session.home_node()?, self.load(session, false)?);
+        let client = session.home_node()?;
+        let detail = self.load(session, false)?;
         let plan = self.approve(session, &client, &detail, "Approve")?;
         if session.wants_json() {
             return json(&plan);
@@ -111,7 +112,8 @@ impl Approve {
 
     /// Stores a file, or finds a stored plan. A name is not enough, because a token can propose a plan of any name.
     fn load(&self, session: &Session, is_approval_enough: bool) -> Result<PlanDetail> {
-        let (target, every) = (&self.plan, self.schedule.every.clone());
+        let target = &self.plan;
+        let every = self.schedule.every.clone();
         let is_hash = (1..=64).contains(&target.len()) && target.bytes().all(|byte| byte.is_ascii_hexdigit());
         // An assistant that may create files must not replace its proposal with a file that is named like the hash.
         if !is_hash || target.len() < 8 && (Path::new(target).is_file() || similar_file(target).is_some()) {
@@ -197,7 +199,8 @@ impl Start {
     pub(super) fn run(self, session: &Session) -> Result<()> {
         let terms = &self.approve;
         let detail = terms.load(session, terms.budget.is_none() && terms.expires.is_none())?;
-        let (client, plan) = (session.home_node()?, &detail.plan);
+        let client = session.home_node()?;
+        let plan = &detail.plan;
         if !terms.is_granted(plan) {
             let verbs = if plan.schedule.is_some() { "Approve and schedule" } else { "Approve and run" };
             terms.approve(session, &client, &detail, verbs)?;
@@ -212,7 +215,8 @@ impl Start {
                 note(format_args!("The node runs the plan. Follow it with `mesh30k plan watch {}`.", run.id.short()));
             }
             None => {
-                let (hash, next) = (abbreviated(&plan.hash), started.plan.next_run.map(utc));
+                let hash = abbreviated(&plan.hash);
+                let next = started.plan.next_run.map(utc);
                 line(format!("plan {hash} is scheduled; next run: {}", next.as_deref().unwrap_or("none")));
                 note(format_args!("The node starts each run. Stop the schedule with `mesh30k plan cancel {hash}`."));
             }

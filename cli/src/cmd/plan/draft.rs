@@ -131,14 +131,16 @@ impl Checker {
     }
 
     fn request(&self, source: &str) -> PlanRequest {
-        let (source, folder) = (source.to_owned(), Some(self.folder.clone()));
+        let source = source.to_owned();
+        let folder = Some(self.folder.clone());
         PlanRequest { source, name: "draft".into(), folder, is_dry_run: true, ..PlanRequest::default() }
     }
 }
 
 /// Returns the model's name, and the nodes that may receive a request for it.
 fn choose_model(session: &Session, client: &ApiClient, named: Option<String>) -> Result<(String, String)> {
-    let (status, servers) = (client.status()?, client.get::<Vec<ModelRow>>("/v1/model-servers")?);
+    let status = client.status()?;
+    let servers = client.get::<Vec<ModelRow>>("/v1/model-servers")?;
     let is_local = |row: &ModelRow| Some(row.host) == status.node;
     // On a public network, anyone can claim to serve the largest model.
     let trusted = servers.iter().filter(|row| is_local(row) || status.kind == NetworkKind::Private);
@@ -178,7 +180,8 @@ fn ask(question: &str) -> Result<String> {
         return Err(unanswered());
     }
     note(format_args!("The model asks: {question}"));
-    let (mut answer, _) = (String::new(), write!(io::stderr(), "> "));
+    let mut answer = String::new();
+    let _ = write!(io::stderr(), "> ");
     io::stdin().read_line(&mut answer).context("cannot read the answer")?;
     if answer.trim().is_empty() { Err(unanswered()) } else { bounded("the answer", &answer) }
 }
@@ -193,7 +196,8 @@ fn bounded(what: &str, text: &str) -> Result<String> {
 /// Prints a valid plan, unless it would exceed its budget.
 fn print(session: &Session, PlanDetail { plan, source, simulation, .. }: &PlanDetail) -> Result<()> {
     let simulation = simulation.clone().unwrap_or_default();
-    let (cost, budget) = (simulation.total.cost_uftns, plan.budget_uftns);
+    let cost = simulation.total.cost_uftns;
+    let budget = plan.budget_uftns;
     if cost > budget {
         bail!("this cannot be done within the budget of {budget}: the draft would cost about {cost}; raise --budget");
     }

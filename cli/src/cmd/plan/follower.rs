@@ -36,13 +36,15 @@ pub(super) struct Follower<'a> {
 
 impl<'a> Follower<'a> {
     pub(super) fn new(session: &'a Session, client: ApiClient, run: &RunRow) -> Self {
-        let (prompter, shown) = (Prompter::new(), BTreeSet::new());
+        let prompter = Prompter::new();
+        let shown = BTreeSet::new();
         Self { session, client, id: run.id, prompter, shown, reason: None, is_drawn: false }
     }
 
     /// Returns once the run is done. Fails if it has failed, is paused or was cancelled.
     pub(super) fn follow(mut self) -> Result<()> {
-        let (path, short) = (format!("/v1/runs/{}", self.id), self.id.short());
+        let path = format!("/v1/runs/{}", self.id);
+        let short = self.id.short();
         let mut detail: RunDetail = retrying(|| self.client.get(&path))?;
         if is_active(&detail.run) {
             explain_interrupt(short.clone())?;
@@ -87,7 +89,8 @@ impl<'a> Follower<'a> {
     }
 
     fn finish(&self, detail: &RunDetail) -> Result<()> {
-        let (run, short) = (&detail.run, self.id.short());
+        let run = &detail.run;
+        let short = self.id.short();
         let plan = self.client.get::<PlanDetail>(&format!("/v1/plans/{}", run.plan)).ok();
         let has_result = run.state == RunState::Done && plan.as_ref().is_none_or(|plan| has_result(plan, detail));
         if self.session.wants_json() {
@@ -123,7 +126,8 @@ impl<'a> Follower<'a> {
 
 /// Returns the path of a file in a plan's folder, relative to the current directory if it is below it.
 pub(super) fn located(folder: &Path, file: &str) -> String {
-    let (path, current) = (folder.join(file), env::current_dir().unwrap_or_default());
+    let path = folder.join(file);
+    let current = env::current_dir().unwrap_or_default();
     path.strip_prefix(current).unwrap_or(&path).display().to_string()
 }
 
@@ -151,7 +155,9 @@ pub(super) fn bill(run: &RunRow) -> String {
     let time = run.ended.map(|ended| format!(" after {}", SpanMs(ended.0.saturating_sub(run.started.0))));
     let reused = if run.calls_reused > 0 { format!(" ({} reused)", run.calls_reused) } else { String::new() };
     let state = if run.state == RunState::Failed { "has failed".to_owned() } else { format!("is {}", run.state) };
-    let (calls, cost, carbon) = (count(run.calls_done as usize, "call"), price(run.cost_uftns), carbon(run.carbon_ug));
+    let calls = count(run.calls_done as usize, "call");
+    let cost = price(run.cost_uftns);
+    let carbon = carbon(run.carbon_ug);
     format!("run {} {state}{}: {calls}{reused}, {cost}, {carbon} CO2e", run.id.short(), time.unwrap_or_default())
 }
 

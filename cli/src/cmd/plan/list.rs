@@ -80,12 +80,14 @@ fn remark(page: &mut Page, id: &str, text: Option<&str>) {
 
 fn plan_row(plan: &PlanRow) -> Vec<String> {
     let author = plan.proposed_by.as_ref().map_or_else(|| "you".to_owned(), |token| format!("token {token}"));
-    let (hazard, budget) = (plan.hazard.to_string(), plan.budget_uftns.to_string());
+    let hazard = plan.hazard.to_string();
+    let budget = plan.budget_uftns.to_string();
     vec![abbreviated(&plan.hash), plan.name.clone(), hazard, budget, author, utc(plan.created)]
 }
 
 fn schedule_row(plan: &PlanRow) -> Vec<String> {
-    let (schedule, next) = (or_dash(plan.schedule.as_ref()), or_dash(plan.next_run.map(utc)));
+    let schedule = or_dash(plan.schedule.as_ref());
+    let next = or_dash(plan.next_run.map(utc));
     vec![abbreviated(&plan.hash), plan.name.clone(), schedule, next]
 }
 

@@ -84,8 +84,8 @@ impl PlanFile {
         }
         let mut page = Page::new();
         for step in &answer.steps {
-            let (indent, mark) =
-                ("  ".repeat(step.path.matches('/').count().min(8)), if step.is_implied { '+' } else { ' ' });
+            let indent = "  ".repeat(step.path.matches('/').count().min(8));
+            let mark = if step.is_implied { '+' } else { ' ' };
             page.entry(&format!("{:>4} {mark} {indent}", step.line), &step.text);
         }
         page.print();
@@ -93,7 +93,8 @@ impl PlanFile {
             0 => String::new(),
             implied => format!(", {implied} implied (+)"),
         };
-        let (file, steps) = (self.path.display(), count(answer.steps.len(), "step"));
+        let file = self.path.display();
+        let steps = count(answer.steps.len(), "step");
         note(format_args!("{file} is valid: {steps}{implied}. Next: mesh30k plan simulate {file}"));
         Ok(())
     }
@@ -117,7 +118,8 @@ impl PlanFile {
     }
 
     fn request(&self) -> PlanRequest {
-        let (source, folder) = (self.source.clone(), Some(self.folder.clone()));
+        let source = self.source.clone();
+        let folder = Some(self.folder.clone());
         PlanRequest { source, name: self.name(), folder, ..PlanRequest::default() }
     }
 

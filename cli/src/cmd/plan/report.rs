@@ -41,7 +41,8 @@ pub(super) enum Purpose {
 
 /// Renders a plan and its simulation. `budget` replaces the plan's own.
 pub(super) fn render(detail: &PlanDetail, budget: Option<Uftns>, purpose: Purpose) -> Page {
-    let (mut page, is_full) = (Page::new(), purpose == Purpose::Inspection);
+    let mut page = Page::new();
+    let is_full = purpose == Purpose::Inspection;
     let is_harmless = detail.simulation.as_ref().is_some_and(|it| it.effects.is_empty() && it.disclosures.is_empty());
     if is_full || detail.plan.proposed_by.is_some() || purpose == Purpose::Approval && !is_harmless {
         page.heading("Source");
@@ -110,7 +111,8 @@ fn amounts(estimate: Estimate) -> [String; 3] {
 }
 
 fn files(page: &mut Page, detail: &PlanDetail, simulation: &Simulation, is_full: bool) {
-    let (inputs, hash) = (&detail.inputs, abbreviated(&detail.plan.hash));
+    let inputs = &detail.inputs;
+    let hash = abbreviated(&detail.plan.hash);
     page.heading("Files");
     for input in inputs {
         let state = input.hash.map_or_else(|| "does not exist".to_owned(), |_| size(input.bytes));
@@ -229,7 +231,8 @@ mod tests {
     /// Returns a proposed plan that has `text` in every field that its author controls.
     fn plan_with(text: &str, folder: &Path) -> PlanDetail {
         fs::write(folder.join("script.py"), text).unwrap();
-        let (hash, estimate) = (Hash::of(b""), Estimate::default());
+        let hash = Hash::of(b"");
+        let estimate = Estimate::default();
         let plan = json!({
             "plan": {"hash": hash, "name": text, "folder": folder, "created": 0, "proposed_by": text, "hazard": "high",
                      "budget_uftns": Uftns(1), "may_run": false, "is_proposal": true, "schedule": text, "problem": text},

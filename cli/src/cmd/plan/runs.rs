@@ -102,7 +102,8 @@ mod tests {
 
     #[test]
     fn changed_or_missing_entries_break_the_chain() {
-        let (id, text) = (Hash::of(b"run"), "paid 1 FTNS".to_owned());
+        let id = Hash::of(b"run");
+        let text = "paid 1 FTNS".to_owned();
         let mut entry = AuditEntry { number: 1, at: TimeMs(5), text, event: Hash::of(b"event"), hash: id };
         entry.hash = entry.chain(&id);
         assert_eq!(verified(&entry, (0, id)).unwrap(), (1, entry.hash));

@@ -59,7 +59,8 @@ impl Manager {
             self.systemctl(&["show-environment"])
         };
         asked.map(drop).map_err(|error| {
-            let (reason, dir) = (sentence(&error), dir.display());
+            let reason = sentence(&error);
+            let dir = dir.display();
             anyhow!(
                 "no service manager is available ({reason}); nothing was installed. If this machine has systemd, log \
                  in directly instead of with su or sudo. Otherwise, let your init system, your container's restart \

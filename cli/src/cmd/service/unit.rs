@@ -40,10 +40,12 @@ impl Unit {
             ("", "default.target")
         };
         // systemd expands `$` in arguments, but not in the program's path or in variables.
-        let (program, dir) = (quoted(&self.program), quoted(&self.dir).replace('$', "$$"));
+        let program = quoted(&self.program);
+        let dir = quoted(&self.dir).replace('$', "$$");
         let variable = |(key, value): &(&str, String)| format!("Environment={}\n", quoted(&format!("{key}={value}")));
         let environment: String = self.environment.iter().map(variable).collect();
-        let (usage, refused) = (ExitCode::Usage as i32, ExitCode::Refused as i32);
+        let usage = ExitCode::Usage as i32;
+        let refused = ExitCode::Refused as i32;
         format!(
             "# Written by `mesh30k service install`. Put your changes in a drop-in file with `systemctl edit`.
 [Unit]
@@ -69,7 +71,9 @@ WantedBy={target}
 
     /// Returns a launchd property list. launchd cannot exempt an exit code from restarts.
     pub(super) fn launchd(&self, name: &str, log: &str) -> String {
-        let (program, dir, log) = (xml(&self.program), xml(&self.dir), xml(log));
+        let program = xml(&self.program);
+        let dir = xml(&self.dir);
+        let log = xml(log);
         let variable = |(key, value): &(&str, String)| format!("    <key>{key}</key><string>{}</string>\n", xml(value));
         let environment: String = self.environment.iter().map(variable).collect();
         format!(

@@ -34,7 +34,9 @@ pub(super) fn prove(session: &Session, args: &ProveArgs) -> Result<()> {
         found.len() <= 1 || !session.is_offline(),
         UsageError(format!("--offline writes one transaction, but the evidence proves {} offences", found.len()))
     );
-    let (count, mut rows, mut failures) = (found.len(), Vec::new(), Vec::new());
+    let count = found.len();
+    let mut rows = Vec::new();
+    let mut failures = Vec::new();
     for offence in found {
         let said = describe_offence(&offence.place());
         match session.submit(&args.key, Operation::ProveEquivocation(ProveEquivocation(Box::new(offence)))) {

@@ -53,7 +53,8 @@ impl Delivery {
         let dir = output.or(task.output_dir.as_deref().map(Path::new)).map(OutputDir::open).transpose();
         let dir = dir.map_err(|error| with_advice(&task, error))?;
         let stdout = if is_json { None } else { Some(File::from(io::stdout().as_fd().try_clone_to_owned()?)) };
-        let (progress, failures) = (Progress::default(), Vec::new());
+        let progress = Progress::default();
+        let failures = Vec::new();
         Ok(Self {
             session: session.clone(),
             client,
@@ -243,6 +244,7 @@ fn with_advice(task: &TaskStatus, error: anyhow::Error) -> anyhow::Error {
     if error.is::<ClosedStdout>() {
         return error;
     }
-    let (cause, id) = (sentence(&error), task.id.short());
+    let cause = sentence(&error);
+    let id = task.id.short();
     anyhow!("{cause}\nThe node keeps the task and its result. Fetch it with `mesh30k task result {id} [--out DIR]`.")
 }

@@ -130,7 +130,8 @@ mod tests {
 
     #[test]
     fn never_writes_outside_the_directory() {
-        let (inside, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let inside = tempfile::tempdir().unwrap();
+        let outside = tempfile::tempdir().unwrap();
         symlink(outside.path(), inside.path().join("dir")).unwrap();
         symlink(outside.path().join("x"), inside.path().join("file")).unwrap();
         let mut dir = OutputDir::open(inside.path()).unwrap();

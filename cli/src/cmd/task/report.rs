@@ -83,8 +83,8 @@ fn cost_table(headings: &[&str], right: &[usize], mut rows: Vec<Vec<String>>, is
     let Some(cost) = headings.iter().position(|heading| *heading == "cost").filter(|_| is_free) else {
         return table(headings, right, rows);
     };
-    let (mut headings, right): (_, Vec<_>) =
-        (headings.to_vec(), right.iter().copied().filter(|at| *at < cost).collect());
+    let mut headings = headings.to_vec();
+    let right: Vec<_> = right.iter().copied().filter(|at| *at < cost).collect();
     headings.remove(cost);
     rows.iter_mut().for_each(|row| drop(row.remove(cost)));
     table(&headings, &right, rows);
@@ -104,7 +104,8 @@ fn cost(bill: &Bill) -> String {
 /// States the footprint and its difference from the baseline.
 fn emissions(bill: &Bill) -> String {
     let side = if bill.carbon_ug > bill.baseline_ug { "above" } else { "below" };
-    let (footprint, change) = (units::carbon(bill.carbon_ug), units::carbon(bill.carbon_ug.abs_diff(bill.baseline_ug)));
+    let footprint = units::carbon(bill.carbon_ug);
+    let change = units::carbon(bill.carbon_ug.abs_diff(bill.baseline_ug));
     format!("an estimated {footprint} CO2e, {change} {side} the baseline")
 }
 
@@ -369,7 +370,9 @@ mod tests {
 
     #[test]
     fn bill_names_its_items_and_labels_estimates() {
-        let (cost_uftns, royalty_uftns, fees_uftns) = (Uftns::ftns(3), Uftns::ftns(2), Uftns::ftns(1));
+        let cost_uftns = Uftns::ftns(3);
+        let royalty_uftns = Uftns::ftns(2);
+        let fees_uftns = Uftns::ftns(1);
         let paid = Bill { cost_uftns, royalty_uftns, fees_uftns, ..Bill::default() };
         assert_eq!(
             cost(&paid),

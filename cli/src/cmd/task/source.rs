@@ -186,7 +186,8 @@ mod tests {
 
     #[test]
     fn url_needs_a_complete_hash() {
-        let (url, hash) = ("https://example.org/a.wasm", Hash([0xab; 32]));
+        let url = "https://example.org/a.wasm";
+        let hash = Hash([0xab; 32]);
         let parsed = |fragment: &str| parse_url(&format!("{url}{fragment}")).map_err(|error| error.0);
         assert_eq!(parsed(&format!("#{hash}")), Ok(Source::Url(url.to_owned(), Checksum::Blake3(hash))));
         assert_eq!(parsed(&format!("#sha256={hash}")), Ok(Source::Url(url.to_owned(), Checksum::Sha256(hash))));

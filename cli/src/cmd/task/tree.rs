@@ -88,12 +88,14 @@ fn expand(arg: &str, file: &str) -> String {
 
 /// Returns the relative paths of all files below `root`, sorted.
 fn list_files(root: &Path) -> Result<Vec<String>> {
-    let (mut files, mut prefixes) = (Vec::new(), vec![String::new()]);
+    let mut files = Vec::new();
+    let mut prefixes = vec![String::new()];
     while let Some(prefix) = prefixes.pop() {
         let dir = root.join(&prefix);
         for entry in fs::read_dir(&dir).with_context(|| format!("cannot list {}", dir.display()))? {
             let entry = entry?;
-            let (path, kind) = (entry.path(), entry.file_type()?);
+            let path = entry.path();
+            let kind = entry.file_type()?;
             let Ok(name) = entry.file_name().into_string() else {
                 bail!("the name of {} is not valid UTF-8; rename it", path.display());
             };

@@ -47,7 +47,8 @@ pub(super) fn histogram(event: &EventReport, columns: usize, height: usize) -> V
 }
 
 fn counts(event: &EventReport) -> [u64; BINS.len()] {
-    let (mut counts, mut never) = ([0_u64; BINS.len()], event.enrolled);
+    let mut counts = [0_u64; BINS.len()];
+    let mut never = event.enrolled;
     for row in &event.errors {
         let bin = row.from_us.map_or(0, |from_us| EDGES_US.partition_point(|edge| *edge <= from_us));
         counts[bin] = counts[bin].saturating_add(row.count);

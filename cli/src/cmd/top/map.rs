@@ -30,7 +30,8 @@ struct Cluster {
 
 impl Map {
     pub(super) fn new(layout: &MeshLayout, mesh: &LiveMesh) -> Self {
-        let (mut cells, mut leads) = (mesh.cells.bytes(), mesh.leads.iter().copied());
+        let mut cells = mesh.cells.bytes();
+        let mut leads = mesh.leads.iter().copied();
         let mut cluster = |one: &ClusterLayout| Cluster {
             id: one.cluster,
             lead: leads.next().flatten(),

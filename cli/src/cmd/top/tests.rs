@@ -32,7 +32,8 @@ fn map(sectors: u32) -> Input {
         SectorLayout { sector, clusters: (0..10).map(cluster).collect() }
     };
     let layout = MeshLayout { version: String::new(), sectors: (0..sectors).map(SectorId).map(sector).collect() };
-    let (cells, coordinators) = ("C".repeat(sectors as usize * 300 - 1) + "!", vec![None; sectors as usize]);
+    let cells = "C".repeat(sectors as usize * 300 - 1) + "!";
+    let coordinators = vec![None; sectors as usize];
     Input::Map(Map::new(&layout, &LiveMesh { cells, coordinators, ..LiveMesh::default() }))
 }
 

@@ -33,7 +33,8 @@ impl Found {
     pub(in crate::cmd) fn look_up(wanted: &str, server: Option<&str>, api_key: Option<&str>) -> Result<Self> {
         let defaults = || DEFAULT_SERVERS.map(|url| Address::new(url, None)).to_vec();
         let addresses = server.map_or_else(defaults, |url| vec![Address::new(url, api_key)]);
-        let (mut models, mut problems) = (Vec::new(), Vec::new());
+        let mut models = Vec::new();
+        let mut problems = Vec::new();
         for address in &addresses {
             match list(address) {
                 Ok(listed) => models.extend(listed.into_iter().map(|entry| (address, entry))),
@@ -58,7 +59,8 @@ impl Found {
     }
 
     fn describe(address: Address, wanted: &str, id: &str, entry: &Value) -> Result<Self> {
-        let (mut context, mut parameters) = (entry["max_model_len"].as_u64(), entry["meta"]["n_params"].as_u64());
+        let mut context = entry["max_model_len"].as_u64();
+        let mut parameters = entry["meta"]["n_params"].as_u64();
         let mut slots = None;
         if entry["owned_by"] == "llamacpp" {
             // llama.cpp lists its models without a key, so a wrong key first shows here.
@@ -105,7 +107,8 @@ fn abbreviates(wanted: &str, id: &str) -> bool {
 
 /// Returns a server's models. An empty list is an error.
 fn list(address: &Address) -> Result<Vec<Value>> {
-    let (url, listed) = (&address.url, ask(address, "/v1/models", None)?);
+    let url = &address.url;
+    let listed = ask(address, "/v1/models", None)?;
     let data = listed.get("data").with_context(|| format!("{url}/v1/models did not return a list of models"))?;
     let models: Vec<_> = data.as_array().into_iter().flatten().filter(|it| it["id"].is_string()).cloned().collect();
     if models.is_empty() {
@@ -116,14 +119,16 @@ fn list(address: &Address) -> Result<Vec<Value>> {
 
 /// Sends a GET request, or a POST request if there is a `body`.
 fn ask(address: &Address, path: &str, body: Option<Value>) -> Result<Value> {
-    let (http, url) = (address.client(Some(TIMEOUT)), &address.url);
+    let http = address.client(Some(TIMEOUT));
+    let url = &address.url;
     let answer = match body {
         Some(body) => address.authorized(http.post(format!("{url}{path}"))).send_json(body),
         None => address.authorized(http.get(format!("{url}{path}"))).call(),
     };
     let unreachable = |error| anyhow!("cannot reach a model server at {url} ({error})");
     let mut answer = answer.map_err(unreachable)?;
-    let (status, bytes) = (answer.status().as_u16(), answer.body_mut().read_to_vec().map_err(unreachable)?);
+    let status = answer.status().as_u16();
+    let bytes = answer.body_mut().read_to_vec().map_err(unreachable)?;
     match status {
         200..=299 => serde_json::from_slice(&bytes).map_err(|_| anyhow!("{url}{path} did not return JSON")),
         401 | 403 if address.has_key() => bail!("the model server at {url} refused the API key (HTTP {status})"),

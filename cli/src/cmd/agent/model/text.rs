@@ -42,7 +42,8 @@ impl Text {
     }
 
     pub(super) fn finish(mut self) -> Self {
-        let (head, body) = (self.head.unwrap_or(Head::TEXT), std::mem::take(&mut self.body));
+        let head = self.head.unwrap_or(Head::TEXT);
+        let body = std::mem::take(&mut self.body);
         match head.format {
             _ if !head.is_success() => self.error = Some((head.status, error_message(&body))),
             Format::Text => {

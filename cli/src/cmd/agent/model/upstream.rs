@@ -100,7 +100,8 @@ impl Upstream {
         sink: Sink,
     ) -> Result<(), FailRequest> {
         let idle = lock(&self.idle).pop();
-        let (is_reused, http) = (idle.is_some(), idle.unwrap_or_else(|| self.address.client(None)));
+        let is_reused = idle.is_some();
+        let http = idle.unwrap_or_else(|| self.address.client(None));
         let progress = Mutex::new(Progress { begun: monotonic(), resumed: None, is_in_sink: false, sink_ms: 0 });
         let mut timed_sink = |head, bytes: &[u8]| {
             let entered = monotonic();
@@ -110,7 +111,9 @@ impl Upstream {
             result
         };
         let (result, verdict) = thread::scope(|scope| {
-            let ((running, ended), http, progress) = (sync_channel::<()>(0), &http, &progress);
+            let (running, ended) = sync_channel::<()>(0);
+            let http = &http;
+            let progress = &progress;
             let watchdog = scope.spawn(move || {
                 while ended.recv_timeout(WATCH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                     let overdue = || lock(progress).overdue(monotonic(), attempt.limit());
@@ -150,7 +153,8 @@ impl Upstream {
     }
 
     fn read(&self, answer: Response<Body>, sink: Sink) -> Result<(), FailRequest> {
-        let (head, mut body) = (head_of(&answer), answer.into_body());
+        let head = head_of(&answer);
+        let mut body = answer.into_body();
         if matches!(head.status, 300..=399) {
             return Err(retryable_failure(format!("the model server answered with a redirect (HTTP {})", head.status)));
         }
@@ -162,8 +166,10 @@ impl Upstream {
             let text = body.with_config().limit(CHUNK_BYTES_MAX as u64).lossy_utf8(true).read_to_string();
             return sink(head, text.map_err(|error| broken(&error))?.replace(key, "***").as_bytes());
         }
-        let (mut reader, mut buffer) = (body.into_reader(), vec![0; CHUNK_BYTES_MAX]);
-        let (mut events, mut total) = (Events::default(), 0_usize);
+        let mut reader = body.into_reader();
+        let mut buffer = vec![0; CHUNK_BYTES_MAX];
+        let mut events = Events::default();
+        let mut total = 0_usize;
         loop {
             let bytes = match reader.read(&mut buffer) {
                 Ok(0) => break,
@@ -241,7 +247,8 @@ mod tests {
 
     #[test]
     fn slow_requester_is_not_blamed_on_the_server() {
-        let (limit, at) = (SpanMs(10_000), TimeMs);
+        let limit = SpanMs(10_000);
+        let at = TimeMs;
         let mut progress = Progress { begun: at(0), resumed: None, is_in_sink: true, sink_ms: 0 };
         assert!(progress.overdue(at(60_000), limit).is_none());
         progress.on_sink_returned(at(2_000), at(11_000));

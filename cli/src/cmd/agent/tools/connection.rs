@@ -64,7 +64,8 @@ impl Connection {
         let mut command = program.command();
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().with_context(|| format!("cannot start {}", program.path))?;
-        let (pipes, log) = (child.stdout.take().zip(child.stdin.take()), collect(child.stderr.take()));
+        let pipes = child.stdout.take().zip(child.stdin.take());
+        let log = collect(child.stderr.take());
         let process = Process { child: Mutex::new(Some(child)), log };
         let handshake = async {
             let (output, input) = pipes.context("it has no pipes")?;
@@ -96,7 +97,8 @@ impl Connection {
 
     /// Does not use `list_all_tools`, which may answer from a cache.
     async fn read_pages(&self) -> Result<Vec<Tool>> {
-        let (mut tools, mut cursor) = (Vec::new(), None);
+        let mut tools = Vec::new();
+        let mut cursor = None;
         loop {
             let request = ListToolsRequest::with_param(PaginatedRequestParams::default().with_cursor(cursor));
             let answer = self.session.send_request(ClientRequest::ListToolsRequest(request)).await?;
@@ -182,7 +184,8 @@ fn collect(mut stderr: Option<ChildStderr>) -> Arc<Mutex<Vec<u8>>> {
 /// Blocks until `work` is done, `limit` has passed or `is_over` is true.
 fn wait<T>(runtime: &Runtime, work: impl Future<Output = T>, limit: Duration, is_over: IsOver) -> Result<T> {
     runtime.block_on(async {
-        let (mut work, begun) = (pin!(work), Instant::now());
+        let mut work = pin!(work);
+        let begun = Instant::now();
         while !is_over() {
             match timeout(POLL_INTERVAL, &mut work).await {
                 Ok(done) => return Ok(done),

@@ -74,7 +74,8 @@ fn untrusted_text_cannot_forge_a_field() {
     let text = shown(|detail| {
         (detail.row.title, detail.description) = (forged.clone(), forged.clone());
         (detail.row.changes, detail.row.reason) = (vec![forged.clone()], Some(forged.clone()));
-        let (reviewer, assessment) = (BOB, Assessment::Unsafe);
+        let reviewer = BOB;
+        let assessment = Assessment::Unsafe;
         detail.findings = vec![FindingRow { reviewer, assessment, text: forged, at: NOW, transaction: Hash::ZERO }];
     });
     assert!(!text.contains(['\u{1b}', '\r', '\u{202e}']), "{text}");

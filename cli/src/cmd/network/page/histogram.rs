@@ -18,7 +18,8 @@ const TALLEST_PX: u64 = 145;
 
 pub(super) fn render(event: &LastEventRow) -> Html {
     let counts = counts(event);
-    let (within, most) = (counts[WINDOW].iter().sum(), counts.into_iter().fold(1, u64::max));
+    let within = counts[WINDOW].iter().sum();
+    let most = counts.into_iter().fold(1, u64::max);
     let x = |bars: f64| format!("{:.2}%", bars * 100.0 / BARS as f64);
     let bars = counts.into_iter().enumerate().filter(|(_, count)| *count > 0).map(|(bar, count)| {
         let kind = if WINDOW.contains(&bar) {
@@ -29,7 +30,8 @@ pub(super) fn render(event: &LastEventRow) -> Html {
             "bad"
         };
         let height = (count.saturating_mul(TALLEST_PX) / most).max(2);
-        let (left, top) = (bar as f64, FLOOR_PX - height);
+        let left = bar as f64;
+        let top = FLOOR_PX - height;
         let rect = html!(
             r#"<rect class="{}" x="{}" y="{}" width="6%" height="{}" rx="2"/>"#,
             kind,
@@ -76,7 +78,8 @@ mod tests {
     fn each_enrolled_agent_is_counted_once() {
         let row = |from_us| mesh30k_api::events::ReleaseErrorRow { from_us, to_us: None, count: 1 };
         let errors = [None, Some(-10_000), Some(-50), Some(0), Some(8_000), Some(10_000), Some(50_000)].map(row).into();
-        let (event, at) = (mesh30k_arrival_core::event::EventId([0; 16]), mesh30k_ledger::types::TimeMs(0));
+        let event = mesh30k_arrival_core::event::EventId([0; 16]);
+        let at = mesh30k_ledger::types::TimeMs(0);
         assert_eq!(
             counts(&LastEventRow { event, at, enrolled: 10, errors }),
             [1, 0, 1, 0, 0, 0, 1, 1, 0, 0, 0, 1, 1, 1, 3]

@@ -167,7 +167,8 @@ impl Snapshot {
 }
 
 fn vote(row: &ProposalRow, now: TimeMs) -> Html {
-    let (votes, total) = (&row.tally, row.total_power);
+    let votes = &row.tally;
+    let total = row.total_power;
     let tally = [("yes", "good", votes.yes), ("no", "warn", votes.no), ("abstain", "quiet", votes.abstain)];
     let tally = tally.map(|(name, kind, power)| share(name, kind, (power, total), &percent(power, total)));
     let ends = if row.voting_ends > now { "ends" } else { "ended" };
