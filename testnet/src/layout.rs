@@ -311,7 +311,8 @@ struct Draft {
 impl Draft {
     fn make(dir: &Path, number: u32, size: Size, api: u16, p2p_port: u16) -> Result<Self> {
         let name = format!("node-{number}");
-        let (home, data_dir) = (dir.join(&name), dir.join(&name).join("data"));
+        let home = dir.join(&name);
+        let data_dir = dir.join(&name).join("data");
         let opened = DataDir::open(&data_dir)?;
         let identity = NodeIdentity::load_or_create(&opened.keys())?;
         let transport = identity.transport()?.public();
@@ -326,7 +327,8 @@ impl Draft {
             region,
             is_volunteer: true,
         };
-        let (account, validator) = (identity.account().public(), identity.validator().public());
+        let account = identity.account().public();
+        let validator = identity.validator().public();
         let address = format!("{}/p2p/{}", listen_address(p2p_port), transport.to_peer_id());
         let node = NodeLayout {
             number,
@@ -359,7 +361,8 @@ impl UserKeys {
         let path = passphrase_file(dir);
         let written = mesh30k_files::create(&path, format!("{text}\n").as_bytes(), Access::Owner);
         written.with_context(|| format!("cannot write {}", path.display()))?;
-        let (keystore, passphrase) = (Keystore::new(keys_dir(dir)), Passphrase::new(text)?);
+        let keystore = Keystore::new(keys_dir(dir));
+        let passphrase = Passphrase::new(text)?;
         let create = |name: &str| -> Result<PublicKey> {
             let name: KeyName = name.parse()?;
             Ok(PublicKey(keystore.create(&name, &passphrase, Kdf::local_testnet())?.public()))

@@ -88,7 +88,8 @@ mod tests {
     #[test]
     fn two_allocators_never_share_a_port() {
         let take = |mut ports: Ports| [(); 40].map(|()| ports.free().unwrap());
-        let (first, second) = (take(Ports::default()), take(Ports::default()));
+        let first = take(Ports::default());
+        let second = take(Ports::default());
         assert!(first.iter().all(|port| !second.contains(port)), "{first:?} and {second:?}");
     }
 }

@@ -24,7 +24,8 @@ impl Svg {
             "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" width=\"{width}\" \
              height=\"{height}\" role=\"img\" font-family=\"sans-serif\">\n"
         );
-        let (title, description) = (escaped(title), escaped(description));
+        let title = escaped(title);
+        let description = escaped(description);
         let _ = writeln!(text, "<title>{title}</title>\n<desc>{description}</desc>\n<style>\n{style}</style>");
         Self { text }
     }

@@ -77,7 +77,9 @@ impl TrafficMeter {
     }
 
     fn new(api_ports: BTreeMap<u32, u16>, sockets: &str, now_us: u64) -> Self {
-        let (open, totals, connections) = (parse(sockets, &api_ports), BTreeMap::new(), BTreeMap::new());
+        let open = parse(sockets, &api_ports);
+        let totals = BTreeMap::new();
+        let connections = BTreeMap::new();
         Self { api_ports, open, totals, connections, started_us: now_us, sampled_us: now_us }
     }
 
@@ -110,7 +112,8 @@ fn parse(sockets: &str, api_ports: &BTreeMap<u32, u16>) -> BTreeMap<Connection, 
         let pid: u32 = line.split_once(",pid=")?.1.split(',').next()?.parse().ok()?;
         let api_port = *api_ports.get(&pid)?;
         let mut words = line.split_whitespace().skip(2);
-        let (port, remote): (u16, _) = (words.next()?.rsplit_once(':')?.1.parse().ok()?, words.next()?);
+        let port: u16 = words.next()?.rsplit_once(':')?.1.parse().ok()?;
+        let remote = words.next()?;
         let sum = |names: [&str; 2]| -> u64 {
             let fields = line.split_whitespace().filter_map(|word| word.split_once(':'));
             fields.filter(|(name, _)| names.contains(name)).filter_map(|(_, value)| value.parse::<u64>().ok()).sum()

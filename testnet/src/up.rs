@@ -89,7 +89,8 @@ pub fn run(options: &UpOptions) -> Result<()> {
     let size = options.size()?;
     let other = running::find();
     if let Some(other) = other.as_ref().filter(|_| options.dir.is_none() && !options.once) {
-        let (pid, dir) = (other.pid, other.dir.display());
+        let pid = other.pid;
+        let dir = other.dir.display();
         bail!(
             "a testnet is already running (pid {pid}, {dir}); stop it with `mesh30k testnet down`, or pass \
              --dir to start a second one"
@@ -327,7 +328,8 @@ fn step<T>(
 fn print_next_steps(console: &Console, layout: &Layout, is_found: bool, dashboard: Result<String>) {
     let program = std::env::args().next().unwrap_or_else(|| "mesh30k".to_owned());
     let api = layout.nodes.first().map(crate::layout::NodeLayout::api_url).unwrap_or_default();
-    let (keys, passphrase) = (layout.keys_dir(), layout.passphrase_file());
+    let keys = layout.keys_dir();
+    let passphrase = layout.passphrase_file();
     let named = format!(" --api {api} --keys {} --passphrase-file {}", keys.display(), passphrase.display());
     let named = if is_found { "" } else { &named };
     console.heading("The testnet is running");

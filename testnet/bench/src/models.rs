@@ -29,7 +29,8 @@ impl ModelsArgs {
     /// # Errors
     /// Fails if `python3` is missing, or if a process or a request of the benchmark fails.
     pub fn run(&self, json: bool) -> Result<()> {
-        let (program, folder) = (program::mesh30k(self.program.as_deref())?, Folder::of(None)?);
+        let program = program::mesh30k(self.program.as_deref())?;
+        let folder = Folder::of(None)?;
         fs::create_dir_all(&folder.path)?;
         for (name, text) in SCRIPTS {
             fs::write(folder.path.join(name), text).with_context(|| format!("cannot write {name}"))?;

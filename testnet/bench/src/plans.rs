@@ -26,7 +26,8 @@ impl PlansArgs {
     /// # Errors
     /// Fails if `python3` or `temporal` is missing, or if a process of the benchmark fails.
     pub fn run(&self, json: bool) -> Result<()> {
-        let (program, folder) = (program::mesh30k(self.program.as_deref())?, Folder::of(None)?);
+        let program = program::mesh30k(self.program.as_deref())?;
+        let folder = Folder::of(None)?;
         let script = folder.path.join("plans.py");
         std::fs::create_dir_all(&folder.path)?;
         std::fs::write(&script, include_str!("plans.py")).context("cannot write plans.py")?;

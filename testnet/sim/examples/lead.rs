@@ -15,7 +15,8 @@ fn live(config: &SimConfig, lead_us: i64) -> Result<(f64, i64), SimError> {
     let report = mesh30k_sim::run(&SimConfig { lead_us: Some(lead_us), ..config.clone() })?;
     let Some(run) = report.strategies.values().next() else { return Ok((0.0, 0)) };
     let enrolled = run.counts.enrolled as f64;
-    let (share, predicted) = (run.counts.within_10ms as f64 / enrolled, run.predicted_within_10ms / enrolled);
+    let share = run.counts.within_10ms as f64 / enrolled;
+    let predicted = run.predicted_within_10ms / enrolled;
     println!("{:>6} ms  on time {:6.2} %  predicted {:6.2} %", lead_us / 1_000, share * 100.0, predicted * 100.0);
     Ok((share, run.planned_lead_us))
 }
@@ -29,7 +30,8 @@ fn main() -> Result<(), SimError> {
         ..SimConfig::of_size(number(1).unwrap_or(30_000))
     };
     let (_, planned_us) = live(&config, 10_000_000)?;
-    let (mut short_us, mut enough_us) = (0, 2 * planned_us);
+    let mut short_us = 0;
+    let mut enough_us = 2 * planned_us;
     for _ in 0..BISECTIONS {
         let lead_us = i64::midpoint(short_us, enough_us);
         if live(&config, lead_us)?.0 >= WANTED {

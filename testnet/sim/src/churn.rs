@@ -30,7 +30,9 @@ impl Churn {
         let mut nodes: std::collections::BTreeMap<u32, Vec<(u32, u32)>> = std::collections::BTreeMap::new();
         for (line, row) in rows(CHURN)? {
             let number = |index| field(CHURN.0, line, &row, index);
-            let (node, from, to): (u32, u32, u32) = (number(0)?, number(1)?, number(2)?);
+            let node: u32 = number(0)?;
+            let from: u32 = number(1)?;
+            let to: u32 = number(2)?;
             nodes.entry(node).or_default().push((from, to.min(TRACE_H)));
         }
         let mut nodes: Vec<_> = nodes.into_values().collect();
@@ -77,7 +79,8 @@ mod tests {
     #[test]
     fn about_one_percent_leave_per_hour() {
         let churn = Churn::embedded().unwrap();
-        let (mut present, mut left) = (0, 0);
+        let mut present = 0;
+        let mut left = 0;
         for agent in 0..20_000 {
             let sessions = churn.sessions_us(3, agent, HOUR_US);
             assert!(sessions.windows(2).all(|pair| pair[0].1 <= pair[1].0), "{sessions:?}");

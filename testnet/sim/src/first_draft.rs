@@ -94,7 +94,8 @@ pub(crate) fn run(config: &SimConfig) -> Result<StrategyReport, SimError> {
                 let silent = if here { Cause::Dead } else { Cause::Gone };
                 let cause = if error_us.is_some() { Cause::Spread } else { silent };
                 let wave = index as u32;
-                let (agent, class) = (link.agent.0, link.class);
+                let agent = link.agent.0;
+                let class = link.class;
                 gathered.miss(Miss { wave, agent, class, cause, error_us, lead_us: None, standby_us: None, aim_us: 0 });
             }
         }

@@ -92,7 +92,8 @@ impl Overlay {
         let mut overlay = Self { peers, hubs, withholding: withholding.collect() };
         overlay.graft_backbone(config.seed);
         for index in 0..config.nodes {
-            let (node, own) = (overlay.backbone() + index, index / SECTOR_NODES * HUBS_OF_SECTOR);
+            let node = overlay.backbone() + index;
+            let own = index / SECTOR_NODES * HUBS_OF_SECTOR;
             let other = Draws::new(config.seed, node.into()).below(Label::Overlay, 0, hubs - HUBS_OF_SECTOR);
             let outside = (own + HUBS_OF_SECTOR + other) % hubs;
             // The first two nodes of a cluster are its lead and its deputy.
@@ -115,7 +116,8 @@ impl Overlay {
     fn graft_backbone(&mut self, seed: u64) {
         let mut connected = vec![BTreeSet::new(); self.backbone() as usize];
         for hub in 0..self.hubs {
-            let (draws, first) = (Draws::new(seed, hub.into()), hub - hub % HUBS_OF_SECTOR);
+            let draws = Draws::new(seed, hub.into());
+            let first = hub - hub % HUBS_OF_SECTOR;
             let distant = (0..BACKBONE_DIALS).map(|dial| draws.below(Label::Overlay, dial, self.hubs));
             let dialled = (first..first + HUBS_OF_SECTOR).chain(distant).chain(self.hubs..self.backbone());
             for other in dialled.filter(|other| *other != hub) {
@@ -125,7 +127,8 @@ impl Overlay {
         }
         for (node, candidates) in (0_u32..).zip(connected) {
             for other in shuffled(candidates, Draws::new(seed, node.into())) {
-                let (own, theirs) = (&self.peers[node as usize], &self.peers[other as usize]);
+                let own = &self.peers[node as usize];
+                let theirs = &self.peers[other as usize];
                 if own.len() < MESH_DEGREE && theirs.len() < MESH_DEGREE_MAX && !own.contains(&other) {
                     self.link(node, other);
                 }
@@ -136,7 +139,8 @@ impl Overlay {
     /// Returns the time at which each node has verified the freeze, or `i64::MAX` if it never gets it.
     fn flood(&self, config: &FreezeConfig, paths: &WideArea) -> Vec<i64> {
         let origin = self.backbone() + Draws::new(config.seed, u64::MAX).below(Label::Overlay, 0, config.nodes);
-        let (mut delivered, mut queue) = (vec![i64::MAX; self.peers.len()], EventQueue::new());
+        let mut delivered = vec![i64::MAX; self.peers.len()];
+        let mut queue = EventQueue::new();
         delivered[origin as usize] = VERIFY_US;
         queue.push(VERIFY_US, origin);
         while let Some((at_us, node)) = queue.pop(i64::MAX) {
@@ -194,7 +198,8 @@ mod tests {
 
     #[test]
     fn node_with_only_withholding_hubs_depends_on_its_cluster() {
-        let (overlay, paths) = (Overlay::new(&WITHHELD), WideArea::embedded().unwrap());
+        let overlay = Overlay::new(&WITHHELD);
+        let paths = WideArea::embedded().unwrap();
         let is_eclipsed = |node: &usize| {
             overlay.peers[*node].iter().all(|peer| *peer >= overlay.hubs || overlay.withholding.contains(peer))
         };

@@ -117,7 +117,8 @@ const fn cause_name(cause: MissCause) -> &'static str {
 /// Checks the combined results of all cascades and returns the failures.
 #[must_use]
 pub fn failures(cascades: &[Cascade]) -> Vec<String> {
-    let (hold, throw) = (sum(cascades, Strategy::Hold).total, sum(cascades, Strategy::Throw).total);
+    let hold = sum(cascades, Strategy::Hold).total;
+    let throw = sum(cascades, Strategy::Throw).total;
     let mut failures = Vec::new();
     if hold.enrolled == 0 || throw.enrolled == 0 {
         failures.push("no agents were enrolled".to_owned());
@@ -125,7 +126,8 @@ pub fn failures(cascades: &[Cascade]) -> Vec<String> {
     }
     let ppm = |tally: &Tally| u128::from(tally.within(10)) * 1_000_000 / u128::from(tally.enrolled.max(1));
     if ppm(&hold) < u128::from(HOLD_PPM_MIN) {
-        let (hits, all) = (hold.within(10), hold.enrolled);
+        let hits = hold.within(10);
+        let all = hold.enrolled;
         let share = percent(hits, all);
         failures.push(format!("hold: {hits} of {all} agents acted within ±10 ms ({share}), expected at least 95 %"));
     }
@@ -301,7 +303,8 @@ const fn class_name(class: AgentClass) -> &'static str {
 
 /// Summarises the misses by cause.
 fn rest(strategy: Strategy, score: &Score) -> String {
-    let (hits, all) = (score.total.within(10), score.total.enrolled);
+    let hits = score.total.within(10);
+    let all = score.total.enrolled;
     let label = name(strategy);
     if score.causes.is_empty() {
         return format!("{label}: all {} were within ±10 ms.", grouped(all));

@@ -63,8 +63,10 @@ pub fn map_arguments(nodes: u32) -> String {
 /// Returns the lines of the shell command that runs the job on the files in `dir`. `program` starts the CLI.
 #[must_use]
 pub fn command(program: &str, dir: &Path, nodes: u32) -> [String; 3] {
-    let (module, input) = (dir.join(MODULE_FILE), dir.join(INPUT_FILE));
-    let (module, input) = (module.display(), input.display());
+    let module = dir.join(MODULE_FILE);
+    let input = dir.join(INPUT_FILE);
+    let module = module.display();
+    let input = input.display();
     [
         format!("{program} task run {module} --input {input} \\"),
         format!("  {} |", map_arguments(nodes)),

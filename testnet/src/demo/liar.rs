@@ -95,7 +95,8 @@ fn run_until_checked(stage: &DemoContext<'_>, requester: &Requester<'_>, host: N
 }
 
 fn show(stage: &DemoContext<'_>, liar: &Liar) {
-    let (host, task) = (liar.host, liar.task.short());
+    let host = liar.host;
+    let task = liar.task.short();
     stage.console.text(&format!(
         "The test harness made node {host} lie, and Bob sent it a job. Bob's node ran the job again before \
          paying and got another output. It paid nothing, and avoids node {host} for a day. `mesh30k task prove \

@@ -66,7 +66,9 @@ impl<'a> DemoContext<'a> {
             Ok(Wallet::open(ApiClient::new(&node.unwrap_or_default()), layout.unlock(name)?)?)
         };
         // Connect each wallet to a different node, as real users would.
-        let (operator, alice, bob) = (wallet(OPERATOR, 0)?, wallet("alice", 1)?, wallet("bob", 2)?);
+        let operator = wallet(OPERATOR, 0)?;
+        let alice = wallet("alice", 1)?;
+        let bob = wallet("bob", 2)?;
         Ok(Self { layout, console, stop, clients, operator, alice, bob })
     }
 

@@ -41,7 +41,8 @@ pub fn failures(cascades: &[Cascade], is_ci: bool) -> Vec<String> {
             "the timing check is inconclusive: the machine stalled in more than {REPEATS_MAX} cascades"
         )];
     }
-    let (mut hits, mut enrolled) = (0, 0);
+    let mut hits = 0;
+    let mut enrolled = 0;
     for cascade in cascades.iter().filter(|cascade| cascade.is_hold()) {
         let excused = cascade.score().causes.get(&MissCause::WokenLate).filter(|_| cascade.void);
         hits += cascade.within_10ms + excused.copied().unwrap_or(0);

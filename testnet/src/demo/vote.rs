@@ -72,7 +72,8 @@ impl VoteRun {
         if !self.executed {
             failures.push(format!("proposal {} has status {}, expected Executed", self.proposal, self.status));
         } else if !self.behaviour_changed {
-            let (before, after) = (self.premium_before_uftns, self.premium_after_uftns);
+            let before = self.premium_before_uftns;
+            let after = self.premium_after_uftns;
             failures.push(format!("the quoted premium did not fall: {before} uFTNS before, {after} uFTNS after"));
         }
         failures
@@ -142,7 +143,8 @@ pub fn close(stage: &DemoContext<'_>, vote: &OpenVote) -> Result<VoteRun> {
         vote.premium_before
     ));
     if let Some(VotingTimes { voting_ms, timelock_ms }) = vote.times.filter(|_| run.executed) {
-        let (voting, timelock) = (SpanMs(voting_ms), SpanMs(timelock_ms));
+        let voting = SpanMs(voting_ms);
+        let timelock = SpanMs(timelock_ms);
         console.text(&format!("The proposal also set the voting period to {voting} and the timelock to {timelock}."));
     }
     Ok(run)

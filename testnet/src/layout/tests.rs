@@ -86,7 +86,8 @@ fn stopped_testnet_resumes_unchanged() {
     let dir = home.path().join("net");
     assert!(Layout::resume(&dir).unwrap().is_none() && !dir.exists());
     let made = create(&dir, 3, 2, 31);
-    let (genesis, nodes) = (made.genesis.hash(), format!("{:?}", made.nodes));
+    let genesis = made.genesis.hash();
+    let nodes = format!("{:?}", made.nodes);
     drop(made);
     let resumed = Layout::resume(&dir).unwrap().unwrap();
     assert_eq!((resumed.genesis.hash(), format!("{:?}", resumed.nodes)), (genesis, nodes));

@@ -117,12 +117,15 @@ impl Participants {
 impl Chain {
     /// Starts a chain, and submits the transactions that register the hosts' agents and attest their zones.
     pub(super) fn new(participants: &Participants, time: TimeMs, pools: GenesisPools) -> Result<Self> {
-        let (genesis, mut state) = (participants.genesis(time, pools)?, MemoryState::new());
+        let genesis = participants.genesis(time, pools)?;
+        let mut state = MemoryState::new();
         state.apply(genesis.initial_changes()?);
-        let (context, validator) = (genesis.context(), participants.validator.key.clone());
+        let context = genesis.context();
+        let validator = participants.validator.key.clone();
         let mut chain = Self { state, context, validator, keys: KeyPointCache::default(), pending: Vec::new() };
         for (host, zone) in &participants.hosts {
-            let (key, what) = (host.key.public(), Declaration::Zone(*zone));
+            let key = host.key.public();
+            let what = Declaration::Zone(*zone);
             let agents = vec![AgentRegistration { key, class: AgentClass::C, capabilities: Capabilities::COMPUTE }];
             chain.submit(host, Operation::RegisterHost(RegisterHost { node: None, agents }))?;
             chain.submit(host, Operation::Declare(Declare { what, evidence: Hash::ZERO }))?;

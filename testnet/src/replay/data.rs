@@ -130,7 +130,8 @@ impl Month {
     /// Stretches the request trace over every day, and adds one task for the requests of each hour.
     fn add_requests(&mut self, requests: &[RequestRow], seed: u64) {
         let times = || requests.iter().map(|request| request.t_ms);
-        let (first_ms, last_ms) = (times().fold(f64::MAX, f64::min), times().fold(0.0, f64::max));
+        let first_ms = times().fold(f64::MAX, f64::min);
+        let last_ms = times().fold(0.0, f64::max);
         let mut hours: BTreeMap<u64, u64> = BTreeMap::new();
         for request in requests {
             let hour = ((request.t_ms - first_ms) / (last_ms - first_ms) * 24.0) as u64;

@@ -127,7 +127,9 @@ pub fn run(options: &ReplayOptions) -> Result<ReplaySummary> {
         let results = threads.into_iter().map(|thread| thread.join().map_err(|_| anyhow!("a scenario panicked"))?);
         results.collect::<Result<_>>()
     })?;
-    let (days, tasks, cores_per_host) = (month.days, month.tasks.len(), month.cores_per_host);
+    let days = month.days;
+    let tasks = month.tasks.len();
+    let cores_per_host = month.cores_per_host;
     Ok(ReplaySummary { month: options.month.clone(), days, seed: options.seed, tasks, cores_per_host, scenarios })
 }
 
@@ -155,7 +157,8 @@ mod tests {
     use super::*;
 
     fn options() -> ReplayOptions {
-        let (month, fund) = ("2022-03".to_owned(), Uftns::ftns(10_000));
+        let month = "2022-03".to_owned();
+        let fund = Uftns::ftns(10_000);
         let pools = GenesisPools { access_fund: fund, carbon_pool: fund, treasury: fund };
         ReplayOptions {
             month,

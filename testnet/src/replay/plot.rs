@@ -68,7 +68,8 @@ fn axis(svg: &mut Svg, title: &str, most: u64, (left, bottom): (f64, f64), width
 fn curves(svg: &mut Svg, summary: &ReplaySummary, (title, measure): (&str, Measure), (left, bottom): (f64, f64)) {
     let all = || summary.scenarios.iter();
     let most = all().flat_map(|scenario| &scenario.daily).map(measure).max().unwrap_or(0);
-    let (scale, days) = (axis(svg, title, most, (left, bottom), WIDTH), summary.days as usize);
+    let scale = axis(svg, title, most, (left, bottom), WIDTH);
+    let days = summary.days as usize;
     let x = |day: usize| left + WIDTH * day as f64 / days as f64;
     for day in (0..=days).step_by(days.div_ceil(7).max(1)) {
         svg.text("soft", (x(day), bottom + 18.0), 12.0, Anchor::Middle, &day.to_string());
@@ -88,7 +89,8 @@ fn bars(svg: &mut Svg, summary: &ReplaySummary, (left, bottom): (f64, f64)) {
         // A zone takes the width of six bars: one for each scenario, and a gap on each side.
         let width = (COLUMN + WIDTH) / (6 * scenario.income_uftns.len()) as f64;
         for (group, (zone, income)) in (0..).zip(&scenario.income_uftns) {
-            let (x, height) = (left + width * f64::from(6 * group + position), *income as f64 * scale);
+            let x = left + width * f64::from(6 * group + position);
+            let height = *income as f64 * scale;
             svg.rect(&format!("bar {}", scenario.name), (x + 1.0, bottom - height), (width - 2.0, height), 1.0);
             if position == 3 {
                 svg.text("soft", (x, bottom + 18.0), 12.0, Anchor::Middle, zone.as_str());

@@ -164,7 +164,8 @@ impl Replay<'_> {
     /// Returns a host's current quote and load.
     fn candidate(&self, host: usize, now: TimeMs) -> Candidate {
         let running = self.runs.iter().filter(|run| run.host == host && run.end() > now);
-        let (queued, slots) = (running.map(|run| run.task.cores).sum(), self.month.cores_per_host);
+        let queued = running.map(|run| run.task.cores).sum();
+        let slots = self.month.cores_per_host;
         Candidate {
             id: CandidateId { host: NodeId(host as u64 + 1), agent: None },
             is_local: false,
@@ -182,7 +183,8 @@ impl Replay<'_> {
 
     /// Opens a task's escrow with the smallest reserve that the ledger accepts.
     fn start(&mut self, task: Task, host: usize, rate: Uftns, start: TimeMs) -> Result<()> {
-        let (end, (.., amount_per_part)) = (start.plus_ms(task.run_ms), work(&task, rate, task.run_ms.min(HOUR_MS)));
+        let end = start.plus_ms(task.run_ms);
+        let (.., amount_per_part) = work(&task, rate, task.run_ms.min(HOUR_MS));
         let has_access = self.regions.has_access(REQUESTERS[task.requester].parse().ok());
         let reserve = ChargeTerms::now(&self.parameters, has_access, 0).reserve(amount_per_part).total();
         let open = EscrowOpen {
@@ -208,7 +210,9 @@ impl Replay<'_> {
 
     /// Pays for the work of this hour in its last second.
     fn pay(&mut self, hour: TimeMs) -> Result<()> {
-        let (next, now, mut payments) = (hour.plus_ms(HOUR_MS), hour.plus_ms(HOUR_MS - 1_000), Vec::new());
+        let next = hour.plus_ms(HOUR_MS);
+        let now = hour.plus_ms(HOUR_MS - 1_000);
+        let mut payments = Vec::new();
         for run in &self.runs {
             let ms = run.end().min(next).since_ms(run.start.max(hour));
             let (fuel, tokens, price) = work(&run.task, run.rate, ms);
@@ -230,8 +234,8 @@ impl Replay<'_> {
                 host: NodeId(run.host as u64 + 1),
                 agent: AgentId(run.host as u64 + 1),
             };
-            let (who, (host, _)) =
-                (&self.participants.requesters[run.task.requester], &self.participants.hosts[run.host]);
+            let who = &self.participants.requesters[run.task.requester];
+            let (host, _) = &self.participants.hosts[run.host];
             let receipt = report.sign(&self.chain.context, &host.key, &host.key);
             self.chain.submit(who, Operation::EscrowRelease(EscrowRelease { escrow: run.escrow, receipt }))?;
             let Run { has_access, reserve, .. } = *run;
@@ -240,7 +244,8 @@ impl Replay<'_> {
         self.runs.retain(|run| run.end() > next);
         for ((host, payment), released) in payments.into_iter().zip(self.commit(now)?) {
             self.audit.on_payment(now, &payment, &released);
-            let (PartReleased { price, footprint, .. }, result) = (released, &mut self.result);
+            let PartReleased { price, footprint, .. } = released;
+            let result = &mut self.result;
             *result.income_uftns.entry(footprint.location.zone).or_default() += price.base.0;
             result.totals.income_uftns += price.base.0;
             result.totals.carbon_ug += footprint.carbon_ug;

@@ -141,7 +141,8 @@ impl ProgressPrinter {
             Progress::Over { job, report, .. } => {
                 self.over += 1;
                 let share = report.map_or_else(String::new, |report| {
-                    let (hit, of) = (report.counts.within_10ms, report.counts.enrolled.max(1));
+                    let hit = report.counts.within_10ms;
+                    let of = report.counts.enrolled.max(1);
                     format!(": {:.3} % within ±10 ms", (hit * 100_000 / of) as f64 / 1_000.0)
                 });
                 let line = format!("  run {} of {}, {job}{share}{}", self.over, self.runs, self.left());

@@ -90,7 +90,8 @@ fn share(report: &ArrivalReport, scenario: Scenario, what: &str, least: f64, of:
 }
 
 fn precision(report: &ArrivalReport) -> Vec<Goal> {
-    let (mixed, replayed) = (Scenario::Mixed, Scenario::Replayed);
+    let mixed = Scenario::Mixed;
+    let replayed = Scenario::Replayed;
     let ms = |what: &str, most: f64, of: &dyn Fn(&Medians) -> Option<f64>| {
         let median = ours(report, mixed);
         let figure = median.and_then(|median| of(&median)).map(|us| us / 1_000.0);
@@ -129,7 +130,8 @@ fn calibration(report: &ArrivalReport) -> Vec<Goal> {
 
 /// Returns the goals under faults: dishonest cluster leads, a sudden slowdown, and a coordinator crash before T.
 fn under_faults(report: &ArrivalReport) -> Vec<Goal> {
-    let (slowdown, killed) = (Scenario::Slowdown, Scenario::CoordinatorKilled);
+    let slowdown = Scenario::Slowdown;
+    let killed = Scenario::CoordinatorKilled;
     let usual = ours(report, Scenario::Mixed);
     let lost = usual.zip(ours(report, killed)).map(|(usual, killed)| (usual.within_10ms - killed.within_10ms) * 100.0);
     let what = "drop in ±10 ms rate vs. mixed, same seeds";

@@ -246,7 +246,8 @@ impl CascadeRuns {
                 p999_us: middle(&|l| l.p999_us),
             }
         };
-        let (delivery, round_trip) = (latency(&|r| r.delivery), latency(&|r| r.round_trip));
+        let delivery = latency(&|r| r.delivery);
+        let round_trip = latency(&|r| r.round_trip);
         let folded = latency(&|r| r.folded);
         Some(Self { delivery, round_trip, folded, runs })
     }

@@ -60,7 +60,8 @@ impl Store {
     /// the same value, so a resumed benchmark reports the same numbers as an uninterrupted one.
     pub(super) fn save<T: Serialize + DeserializeOwned>(&self, name: &str, result: &T) -> Result<T, BenchError> {
         let text = serde_json::to_string(&Stored { made_with: self.made_with.clone(), result })?;
-        let (path, partial) = (self.path(name), self.folder.join(format!("{name}.partial")));
+        let path = self.path(name);
+        let partial = self.folder.join(format!("{name}.partial"));
         fs::write(&partial, &text).map_err(|source| file_error(&partial, source))?;
         fs::rename(&partial, &path).map_err(|source| file_error(&path, source))?;
         Ok(serde_json::from_str::<Stored<T>>(&text)?.result)

@@ -77,7 +77,8 @@ async fn work<C: Client>(
             barrier.wait().await;
             let begin = now() + warm_up;
             let end = begin + duration;
-            let (mut writes, mut taken) = (0_u64, Vec::new());
+            let mut writes = 0_u64;
+            let mut taken = Vec::new();
             let mut due = every.map(|every| now() + every * place / u32::try_from(count).unwrap_or(u32::MAX).max(1));
             loop {
                 let start = due.unwrap_or_else(now);
@@ -97,7 +98,8 @@ async fn work<C: Client>(
             }
         });
     }
-    let (mut writes, mut taken) = (0, Vec::new());
+    let mut writes = 0;
+    let mut taken = Vec::new();
     while let Some(ended) = tasks.join_next().await {
         let (own, durations) = ended.context("a client task failed")??;
         writes += own;
@@ -130,7 +132,8 @@ mod tests {
 
     #[tokio::test]
     async fn counts_completed_requests_and_propagates_errors() {
-        let (warm_up, duration) = (Duration::from_millis(30), Duration::from_millis(300));
+        let warm_up = Duration::from_millis(30);
+        let duration = Duration::from_millis(300);
         let clients = (0..4).map(|_| Sleeper(Duration::from_millis(10))).collect();
         let load = run(clients, warm_up, duration).await.unwrap();
         assert_eq!((load.clients, load.writes), (4, 3 * load.latency.count));
@@ -142,7 +145,8 @@ mod tests {
 
     #[tokio::test]
     async fn paced_latency_includes_queueing_delay() {
-        let (warm_up, duration) = (Duration::ZERO, Duration::from_millis(400));
+        let warm_up = Duration::ZERO;
+        let duration = Duration::from_millis(400);
         let idle = run_paced(vec![Sleeper(Duration::from_millis(1))], Duration::from_millis(50), warm_up, duration);
         let idle = idle.await.unwrap();
         assert!(idle.latency.count > 0 && idle.latency.count <= 8, "{idle:?}");

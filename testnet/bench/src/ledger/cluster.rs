@@ -89,7 +89,8 @@ impl Cluster {
     fn etcd(&self, at: usize, state: &str) -> Result<Command> {
         let member = self.members.get(at).context(NO_MEMBER)?;
         let url = |address: SocketAddr| format!("http://{address}");
-        let (client, peer) = (url(member.place.client), url(member.place.peer));
+        let client = url(member.place.client);
+        let peer = url(member.place.peer);
         let peers = self.members.iter().enumerate().map(|(at, member)| format!("m{at}={}", url(member.place.peer)));
         let peers = peers.collect::<Vec<_>>().join(",");
         let mut command = Command::new(ETCD);

@@ -106,7 +106,8 @@ where
 }
 
 async fn ours_try(api: Option<SocketAddr>, payer: Option<Payer>) -> Result<()> {
-    let (api, payer) = (api.context("no validator is running")?, payer.context("no unused payer account is left")?);
+    let api = api.context("no validator is running")?;
+    let payer = payer.context("no unused payer account is left")?;
     SingleTransferClient::connect(api, payer, 0).await?.once().await.map(drop)
 }
 

@@ -72,7 +72,8 @@ fn signed(key: &SecretKey) -> (PublicKey, Hash, Signature) {
 fn verify_for(batch: &[(PublicKey, Hash, Signature)], duration: Duration) -> Result<f64> {
     let items: Vec<_> =
         batch.iter().map(|(key, message, signature)| (*key, message.0.as_slice(), *signature)).collect();
-    let (start, mut verified) = (now(), 0_usize);
+    let start = now();
+    let mut verified = 0_usize;
     while now() - start < duration {
         if !verify_batch(&items) {
             bail!("a freshly created signature failed verification");

@@ -266,7 +266,8 @@ impl SingleTransferClient {
     /// # Errors
     /// Fails if the connection cannot be opened.
     pub async fn connect(api: SocketAddr, payer: Payer, memo_bytes: usize) -> Result<Self> {
-        let (http, path) = (Http::connect_as_owner(api).await?, format!("/v1/transactions?wait_ms={WAIT_MS}"));
+        let http = Http::connect_as_owner(api).await?;
+        let path = format!("/v1/transactions?wait_ms={WAIT_MS}");
         let to = payer.account;
         Ok(Self { http, path, payer, to, memo: "m".repeat(memo_bytes) })
     }
@@ -300,7 +301,8 @@ impl BatchTransferClient {
     /// # Errors
     /// Fails if the connection cannot be opened.
     pub async fn connect(api: SocketAddr, payers: Vec<Payer>, batch: usize) -> Result<Self> {
-        let (http, path) = (Http::connect_as_owner(api).await?, format!("/v1/transactions/batch?wait_ms={WAIT_MS}"));
+        let http = Http::connect_as_owner(api).await?;
+        let path = format!("/v1/transactions/batch?wait_ms={WAIT_MS}");
         Ok(Self { http, path, payers, next: 0, batch })
     }
 }

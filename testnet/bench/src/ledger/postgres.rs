@@ -64,7 +64,8 @@ impl Postgres {
                 .with_context(|| format!("cannot change the owner of {}", dir.display()))?;
         }
         let mut ports = Ports::default();
-        let (primary, port) = (dir.join("primary"), ports.free()?);
+        let primary = dir.join("primary");
+        let port = ports.free()?;
         tools.run("initdb", |command| {
             command.args(["-U", "postgres", "-A", "trust", "--no-sync", "-D"]).arg(&primary);
         })?;
@@ -74,7 +75,8 @@ impl Postgres {
         postgres.servers.push(tools.serve(&primary, port, &[&names])?);
         drop(postgres.connect().await?);
         for name in STANDBYS {
-            let (data, own_port) = (dir.join(name), ports.free()?);
+            let data = dir.join(name);
+            let own_port = ports.free()?;
             let from = format!("host=127.0.0.1 port={port} user=postgres application_name={name}");
             tools.run("pg_basebackup", |command| {
                 command.args(["-d", &from, "-R", "-X", "stream", "-c", "fast", "--no-sync", "-D"]).arg(&data);
@@ -213,7 +215,8 @@ fn pair(numbers: &mut SplitMix64) -> (u64, u64) {
 impl Client for PostgresClient {
     async fn once(&mut self) -> Result<u64> {
         let (from, to) = pair(&mut self.numbers);
-        let (out, into) = ([from.to_string(), "-1".to_owned()], [to.to_string(), "1".to_owned()]);
+        let out = [from.to_string(), "-1".to_owned()];
+        let into = [to.to_string(), "1".to_owned()];
         let note = [from.to_string(), to.to_string(), "1".to_owned()];
         // Always lock the lower account id first, to avoid deadlocks.
         let (first, second) = if from < to { (&out, &into) } else { (&into, &out) };

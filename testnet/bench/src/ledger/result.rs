@@ -100,7 +100,8 @@ impl LedgerReport {
         let at =
             |loads: fn(&Writes) -> &Vec<Load>, at: usize| self.writes.iter().filter_map(move |run| loads(run).get(at));
         let rows = (0..count).map(|place| {
-            let (own, etcd) = (Medians::of(at(ours, place)), Medians::of(at(|run| &run.etcd, place)));
+            let own = Medians::of(at(ours, place));
+            let etcd = Medians::of(at(|run| &run.etcd, place));
             let clients = at(ours, place).next().map_or(0, |load| load.clients);
             let mut row = vec![clients.to_string()];
             row.extend(own.cells());
@@ -174,7 +175,8 @@ impl LedgerReport {
 
     fn catch_up_lines(&self) -> Vec<String> {
         let CatchUp { accounts, blocks, joined_us, restarted_us, resident_bytes } = &self.catch_up;
-        let (accounts, blocks) = (grouped(*accounts), grouped(*blocks));
+        let accounts = grouped(*accounts);
+        let blocks = grouped(*blocks);
         let mut lines = vec![format!(
             "catch-up with {accounts} accounts in {blocks} blocks: time from process start until synchronised"
         )];

@@ -49,7 +49,8 @@ pub struct Transfers {
 /// Fails if the validators do not start or a transfer is not finalised.
 pub fn ours(dir: &Path, validators: usize, duration: Duration, bench_context: &BenchContext) -> Result<Transfers> {
     let ours = LedgerNetwork::start(&dir.join("ours"), validators, bench_context)?;
-    let (leader, mut payers) = (ours.leader_api()?, ours.payers());
+    let leader = ours.leader_api()?;
+    let mut payers = ours.payers();
     let for_half = payers.split_off(payers.len().min(SENDERS));
     let runtime = runtime()?;
     let clients = runtime.block_on(connect(leader, &payers, CONNECTIONS, BATCH))?;

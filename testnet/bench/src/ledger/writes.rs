@@ -71,7 +71,8 @@ fn transfers(dir: &Path, duration: Duration, bench_context: &BenchContext) -> Re
 /// Measures puts, using the same client for either system. Returns an empty list if the system is not installed.
 fn values(side: Side, dir: &Path, duration: Duration, bench_context: &BenchContext) -> Result<Vec<Load>> {
     let name = if side == Side::Etcd { "etcd" } else { "our log" };
-    let (runtime, mut loads) = (runtime()?, Vec::with_capacity(CLIENTS.len()));
+    let runtime = runtime()?;
+    let mut loads = Vec::with_capacity(CLIENTS.len());
     let Some(cluster) = runtime.block_on(Cluster::start(side, dir))? else { return Ok(loads) };
     for clients in CLIENTS {
         let load = runtime.block_on(async {
@@ -90,6 +91,7 @@ fn values(side: Side, dir: &Path, duration: Duration, bench_context: &BenchConte
 }
 
 fn said(load: &Load) -> String {
-    let (p50, p99) = (load.latency.p50_us / 1e3, load.latency.p99_us / 1e3);
+    let p50 = load.latency.p50_us / 1e3;
+    let p99 = load.latency.p99_us / 1e3;
     format!("{} clients, {:.0} writes/s, p50 {p50:.1} ms, p99 {p99:.1} ms", load.clients, load.per_s())
 }

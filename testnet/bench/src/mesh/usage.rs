@@ -34,7 +34,8 @@ impl Usage {
     /// # Errors
     /// Returns the error of `work`.
     pub fn during<E>(pids: &[u32], work: impl FnOnce() -> Result<(), E>) -> Result<Self, E> {
-        let (began, before) = (now(), cpu_of_all(pids));
+        let began = now();
+        let before = cpu_of_all(pids);
         work()?;
         Ok(Self::new(now().duration_since(began), cpu_of_all(pids).saturating_sub(before)))
     }
@@ -46,7 +47,8 @@ impl Usage {
     }
 
     fn new(elapsed: Duration, used: Duration) -> Self {
-        let (seconds, cpu_seconds) = (elapsed.as_secs_f64(), used.as_secs_f64());
+        let seconds = elapsed.as_secs_f64();
+        let cpu_seconds = used.as_secs_f64();
         Self { seconds, cpu_seconds, cpu_percent: cpu_seconds / seconds.max(1e-9) * 100.0 }
     }
 }
@@ -66,7 +68,8 @@ impl Memory {
     #[must_use]
     pub fn of(pids: &[u32]) -> Self {
         let texts = pids.iter().filter_map(|pid| fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok());
-        let (mut rss_kib, mut pss_kib) = (0, 0);
+        let mut rss_kib = 0;
+        let mut pss_kib = 0;
         for text in texts {
             rss_kib += kib_of(&text, "Rss:");
             pss_kib += kib_of(&text, "Pss:");

@@ -74,7 +74,8 @@ impl DelayHistogram {
 
 impl fmt::Display for PropagationDelay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (share, count) = (percent(self.within_500ms, self.changes), grouped(self.changes));
+        let share = percent(self.within_500ms, self.changes);
+        let count = grouped(self.changes);
         let bound =
             |us: u64| if us > 10_000_000 { "above 5 s".to_owned() } else { format!("within {} ms", us / 1_000) };
         write!(f, "p50 {}, p99 {}; {share} within 500 ms, {count} samples", bound(self.p50_us), bound(self.p99_us))

@@ -133,7 +133,8 @@ impl Leads {
         for (cluster, machine) in (0..).zip(&mut self.machines) {
             for action in machine.poll(self.now) {
                 let LeadAction::ToHost { host, message: HostMessage::Probe(probe) } = action else { continue };
-                let (received, answered) = (local(self.now, ONE_WAY_US), local(self.now, ONE_WAY_US + 400));
+                let received = local(self.now, ONE_WAY_US);
+                let answered = local(self.now, ONE_WAY_US + 400);
                 let work_us = probe.work.then_some(300);
                 let answer = |_| AnswerBody::Probe {
                     seq: probe.seq,
@@ -184,7 +185,8 @@ impl Leads {
             bail!("only {told} of {all} agents received a prepare");
         }
         self.now = target.plus_us(-50_000);
-        let (received, done) = (local(self.now, -2_000), local(self.now, -1_000));
+        let received = local(self.now, -2_000);
+        let done = local(self.now, -1_000);
         self.answer(armed, |_| AnswerBody::Armed { event: id, received, started: received, armed: done })?;
         self.now = target.plus_us(ONE_WAY_US);
         let at = LocalTimeUs(target.0);
@@ -208,7 +210,8 @@ impl Leads {
                 let start = now();
                 let is_first = at == self.now;
                 let actions = if is_first { machine.on_prepare(at, staged) } else { machine.poll(at) };
-                let (mut entries, mut frames) = (0, 0);
+                let mut entries = 0;
+                let mut frames = 0;
                 for action in &actions {
                     if let LeadAction::ToHost { message: HostMessage::Prepare(prepare), .. } = action {
                         entries += prepare.entries.len();
@@ -265,7 +268,8 @@ fn heartbeats() -> Result<Rate> {
     let mut fold = HeartbeatAggregator::new();
     let mut at = MeshTimeUs(1);
     fold.set_hosts(&first.iter().map(|batch| batch.signed.batch.host).collect(), at);
-    let (mut frame_codec, mut hosts) = (FrameCodec::new(NodeId(0))?, FrameCodec::new(NodeId(1))?);
+    let mut frame_codec = FrameCodec::new(NodeId(0))?;
+    let mut hosts = FrameCodec::new(NodeId(1))?;
     let (context, key) = population.signer();
     for _ in 0..HEARTBEAT_ROUNDS {
         at = at.plus_us(1_000_000);

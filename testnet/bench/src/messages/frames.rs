@@ -90,7 +90,8 @@ pub fn replies(
 /// Builds a host's batch of `Armed` answers for the transport benchmark.
 #[must_use]
 pub fn answer_batch(host: NodeId, batch: usize) -> HostReply {
-    let (event, at) = (EventId::new(MeshTimeUs(1), &[3; 32]), LocalTimeUs(1));
+    let event = EventId::new(MeshTimeUs(1), &[3; 32]);
+    let at = LocalTimeUs(1);
     let body = AnswerBody::Armed { event, received: at, started: at, armed: at };
     let answers =
         (0..batch as u64).map(|agent| AgentAnswer { agent: AgentId(agent), slot: AgentId(agent), body }).collect();

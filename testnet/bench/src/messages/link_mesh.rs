@@ -90,7 +90,8 @@ pub fn send(part: &ChildConfig) -> Result<()> {
             }
         };
         tokio::time::timeout(CONNECT_TIMEOUT, connected).await.context("timed out connecting to the receiver")?;
-        let (mut sent, mut confirmed) = (0_u64, 0_u64);
+        let mut sent = 0_u64;
+        let mut confirmed = 0_u64;
         loop {
             while sent < confirmed + WINDOW {
                 let frame = frame_codec.encode_frame(MeshTimeUs(1), &batch)?;

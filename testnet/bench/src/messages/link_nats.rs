@@ -163,7 +163,8 @@ pub fn send(part: &ChildConfig) -> Result<()> {
     client.subscribe(&format!("confirmed.{}", part.number))?;
     let batch = answer_batch(NodeId(u64::from(part.number)), part.per_frame);
     let mut frame_codec = FrameCodec::new(NodeId(u64::from(part.number)))?;
-    let (mut sent, mut confirmed) = (0_u64, 0_u64);
+    let mut sent = 0_u64;
+    let mut confirmed = 0_u64;
     loop {
         while sent < confirmed + WINDOW {
             let frame = frame_codec.encode_frame(MeshTimeUs(1), &batch)?;

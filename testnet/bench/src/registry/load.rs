@@ -50,7 +50,8 @@ impl Load {
     /// Returns all read requests in order, each with its offset from the start. The sequence is deterministic.
     pub fn read_requests(&self) -> impl Iterator<Item = (Duration, ReadRequest)> + use<> {
         let per_s = u64::from((self.reads_per_s + self.queries_per_s).max(1));
-        let (queries_per_s, total) = (u64::from(self.queries_per_s), per_s * self.duration.as_secs());
+        let queries_per_s = u64::from(self.queries_per_s);
+        let total = per_s * self.duration.as_secs();
         let mut numbers = SplitMix64::new(77);
         (0..total).map(move |at| {
             let due = Duration::from_nanos(at * 1_000_000_000 / per_s);

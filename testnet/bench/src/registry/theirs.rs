@@ -83,7 +83,8 @@ impl RedisBench {
     pub fn run(&self, population: &mut Population, load: &Load, pipelined: bool) -> Result<Side> {
         let entries = self.entries(population, load)?;
         let is_over = AtomicBool::new(false);
-        let (mut writer, mut reader) = (self.server.connect()?, self.server.connect()?);
+        let mut writer = self.server.connect()?;
+        let mut reader = self.server.connect()?;
         let start = now() + LEAD_IN;
         let (writes, reads) = thread::scope(|scope| {
             let over = &is_over;
@@ -93,10 +94,12 @@ impl RedisBench {
             (writes, reads.join())
         });
         let Ok(reads) = reads else { bail!("the reader thread panicked") };
-        let ((reads, queries), lags) = (reads?, writes?);
+        let (reads, queries) = reads?;
+        let lags = writes?;
         // Run the updates again without reads. Otherwise the server's CPU time would include the cost of the reads.
         let entries = self.entries(population, load)?;
-        let (server, client) = (cpu_of(self.server.pid())?, cpu_of_thread()?);
+        let server = cpu_of(self.server.pid())?;
+        let client = cpu_of_thread()?;
         write(&mut writer, load, now(), &entries, pipelined)?;
         let cpu = (cpu_of(self.server.pid())? - server) + (cpu_of_thread()? - client);
         let together = pipelined.then(|| self.one_after_the_other()).transpose()?;
@@ -124,7 +127,8 @@ impl RedisBench {
     /// Measures the latency of pipelined reads (16 at a time) and of id-only queries.
     fn one_after_the_other(&self) -> Result<(LatencyStats, LatencyStats)> {
         let mut client = self.server.connect()?;
-        let (mut reads, mut names) = (Vec::new(), Vec::new());
+        let mut reads = Vec::new();
+        let mut names = Vec::new();
         for round in 0..ROUNDS {
             let start = now();
             (0..TOGETHER)
@@ -199,7 +203,8 @@ fn ask(client: &mut Client, load: &Load, start: Instant, pipelined: bool, is_ove
 }
 
 fn names_of(client: &mut Client, capability: u32) -> Result<Reply> {
-    let (max, best) = (MAX_SCORE.to_string(), BEST.to_string());
+    let max = MAX_SCORE.to_string();
+    let best = BEST.to_string();
     let set = format!("c:{capability}");
     client.call(&[b"ZRANGEBYSCORE", set.as_bytes(), b"0", max.as_bytes(), b"LIMIT", b"0", best.as_bytes()])
 }
@@ -241,7 +246,8 @@ fn queue_change(client: &mut Client, record: &Record) {
         ("version", record.version.to_string()),
     ];
     queue_hash(client, record.agent, &fields);
-    let (score, name) = (record.score.to_string(), record.agent.0.to_string());
+    let score = record.score.to_string();
+    let name = record.agent.0.to_string();
     for bit in (0..64).filter(|bit| record.capabilities.0 >> bit & 1 == 1) {
         client.queue(&[b"ZADD", format!("c:{bit}").as_bytes(), score.as_bytes(), name.as_bytes()]);
     }

@@ -96,7 +96,9 @@ pub(super) async fn poll_blocks(node: Arc<GeneratedNode>, hub: NodeId, mut after
 }
 
 async fn poll_feed(node: Arc<GeneratedNode>, hub: NodeId, agent: AgentRecord, feed: watch::Sender<SectorFeed>) {
-    let (sector, mut term, mut cursor) = (agent.cluster.sector, 0, None);
+    let sector = agent.cluster.sector;
+    let mut term = 0;
+    let mut cursor = None;
     loop {
         let answer = node.ask(hub, ControlRequest::Feed { sector, term, cursor }, Work::FeedPoll).await;
         if let Some(ControlAnswer::Feed { news, claim }) = answer {
@@ -110,7 +112,8 @@ async fn poll_feed(node: Arc<GeneratedNode>, hub: NodeId, agent: AgentRecord, fe
 
 async fn poll_health(node: Arc<GeneratedNode>, hubs: Vec<NodeId>) {
     for &hub in hubs.iter().cycle().skip(node.id.0 as usize % hubs.len().max(1)) {
-        let (end, mut known) = (now() + HEALTH_TURN, None);
+        let end = now() + HEALTH_TURN;
+        let mut known = None;
         while is_real(hub) && now() < end {
             match node.ask(hub, ControlRequest::Health { known, waits: true }, Work::HealthPoll).await {
                 Some(ControlAnswer::Health(bulletin)) => known = bulletin.map(|it| it.hash()).or(known),
@@ -124,7 +127,8 @@ async fn poll_health(node: Arc<GeneratedNode>, hubs: Vec<NodeId>) {
 
 /// Sends heartbeats to the cluster lead, or to `hub` while there is none. Each counts once the feed shows its commit.
 async fn send_heartbeats(node: Arc<GeneratedNode>, hub: NodeId, agent: AgentRecord, feed: watch::Receiver<SectorFeed>) {
-    let (mut sender, mut counted) = (HeartbeatSender::new(node.id, wall_ms()), 0);
+    let mut sender = HeartbeatSender::new(node.id, wall_ms());
+    let mut counted = 0;
     node.stagger(HEARTBEAT_EVERY).await;
     while sender.observe(report_of(agent.id)).is_ok() {
         let committed = feed.borrow().committed;
@@ -150,7 +154,8 @@ async fn answer_probes(node: Arc<GeneratedNode>, mut inbox: Inbox) {
         let Some(Message::Bundle { items }) = node.open(&inbound.body) else { continue };
         for item in items {
             let Bundled::Probe { probe: Probe { cluster, seq, work, agents }, .. } = item else { continue };
-            let (at, work_us) = (LocalTimeUs(wall_us()), work.then_some(0));
+            let at = LocalTimeUs(wall_us());
+            let work_us = work.then_some(0);
             let body = AnswerBody::Probe { seq, received: at, answered: at, work_us, host_clock: None, waited_us: 0 };
             let answers = agents.into_iter().map(|agent| AgentAnswer { agent, slot: agent, body }).collect();
             let reply =

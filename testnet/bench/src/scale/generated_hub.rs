@@ -52,7 +52,8 @@ impl GeneratedHub {
         let plan = ConnectionPlan { kept, is_relay: true, ..ConnectionPlan::default() };
         let hub = Self { node: GeneratedNode::start(world, id, plan, topics).await?, sector };
         for lane in [lanes::CONTROL, lanes::SYNC, lanes::DIAL_BACK] {
-            let (hub, mut inbox) = (hub.clone(), hub.node.control.accept(lane)?);
+            let mut inbox = hub.node.control.accept(lane)?;
+            let hub = hub.clone();
             tokio::spawn(async move {
                 while let Some(inbound) = inbox.recv().await {
                     tokio::spawn(hub.clone().serve(lane, inbound));

@@ -60,7 +60,8 @@ impl GeneratedNode {
         plan: ConnectionPlan,
         topics: &[&str],
     ) -> Result<Arc<Self>> {
-        let (key, roster) = (key_of(id), world.roster.load());
+        let key = key_of(id);
+        let roster = world.roster.load();
         let mut config = Config::new(network_name(&world.context), keypair_from_seed(key.to_seed())?, id.0);
         if let Some(entry) = roster.nodes.get(&id).filter(|_| !plan.is_ordinary) {
             config.listen.extend(entry.addresses());
@@ -91,7 +92,8 @@ impl GeneratedNode {
     }
 
     pub(super) fn envelope(&self, message: &impl BorshSerialize) -> Envelope {
-        let (now, body) = (mesh_now(), encode(message));
+        let now = mesh_now();
+        let body = encode(message);
         self.codec.lock().unwrap_or_else(PoisonError::into_inner).seal(now, now.plus_us(MESSAGE_TTL_US), body)
     }
 

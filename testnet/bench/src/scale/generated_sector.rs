@@ -41,7 +41,8 @@ impl GeneratedSector {
         let coordinator = Coordinator { term: VERSION.term, node: *voters.first().context("a sector has no voters")? };
         let vote = Stage::Vote.signing_hash(&world.context, group_of(&roster, id), VERSION.term, coordinator.node.0);
         let votes = voters.iter().take(2).map(|voter| (*voter, key_of(*voter).sign(&vote.0))).collect();
-        let (mut registry, agents) = (Registry::new(id), registrations(&roster, id));
+        let mut registry = Registry::new(id);
+        let agents = registrations(&roster, id);
         // These batches never leave the process, so they need no signatures.
         let unsigned = |host| SignedHostBatch { batch: batch_of(&roster, host, stamp), signature: Signature([0; 64]) };
         let batches: Result<Vec<_>, _> =
@@ -79,7 +80,8 @@ impl GeneratedSector {
         let hosts = search.choose_hosts(&self.registry, requester, limit as usize, self.heard);
         let batches =
             hosts.into_iter().map(|host| CommittedBatch { position: VERSION, signed: signed(host) }).collect();
-        let (from, to) = (FencingToken::NONE, VERSION);
+        let from = FencingToken::NONE;
+        let to = VERSION;
         SectorDelta { sector: self.id, from, to, batches, leases: Vec::new(), quarantine: None }
     }
 }

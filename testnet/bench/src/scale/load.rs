@@ -40,8 +40,9 @@ impl Load {
         let world = Arc::new(World { context, roster: SharedRoster::default(), tally: Tally::default() });
         world.roster.store(roster);
         world.roster.set_validators(VALIDATORS.map(NodeId).collect());
-        let (runtime, roster, mut hubs) =
-            (Builder::new_multi_thread().enable_all().build()?, world.roster.load(), vec![]);
+        let runtime = Builder::new_multi_thread().enable_all().build()?;
+        let roster = world.roster.load();
+        let mut hubs = vec![];
         let stamp = EnvelopeCodec::new(&context, NodeId(0), 0).stamp(mesh_now());
         let relays = gossip_relays(&roster);
         for record in roster.sectors.values().skip(1) {
@@ -72,7 +73,8 @@ impl Load {
 
     /// Returns a node's regular hubs, best first.
     pub(super) fn hubs_of(&self, node: NodeId) -> Vec<NodeId> {
-        let (roster, validators) = (self.world.roster.load(), self.world.roster.validators());
+        let roster = self.world.roster.load();
+        let validators = self.world.roster.validators();
         roster.hubs_of(node, &validators).take(HUBS_KEPT).collect()
     }
 
@@ -88,7 +90,9 @@ impl Load {
         // One round of each kind of work may fall outside the measurement.
         let rounds = |every: Duration| (elapsed.div_duration_f64(every) - 1.0).max(0.0);
         let micros = |us: i64| Duration::from_micros(us.unsigned_abs());
-        let (hubs, hosts, blocks) = (self.hubs.len() as f64, self.hosts.len() as f64, blocks.saturating_sub(1) as f64);
+        let hubs = self.hubs.len() as f64;
+        let hosts = self.hosts.len() as f64;
+        let blocks = blocks.saturating_sub(1) as f64;
         let sectors = self.world.roster.load().sectors.len();
         let summaries = sectors.saturating_sub(1) as f64 * elapsed.div_duration_f64(micros(summary_period_us(sectors)));
         let expected = [

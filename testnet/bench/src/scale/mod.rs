@@ -98,8 +98,10 @@ impl ScaleArgs {
     /// Fails if `ss` is missing, a node does not start, or the real nodes do not serve the generated load.
     pub fn run(&self, json: bool) -> Result<ScaleReport> {
         mesh30k_runtime::open_files::raise_limit();
-        let (program, folder) = (program::mesh30k(self.program.as_deref())?, Folder::of(self.dir.as_deref())?);
-        let (stop, console) = (StopFlag::install().context("cannot install the Ctrl-C handler")?, Console::new(json));
+        let program = program::mesh30k(self.program.as_deref())?;
+        let folder = Folder::of(self.dir.as_deref())?;
+        let stop = StopFlag::install().context("cannot install the Ctrl-C handler")?;
+        let console = Console::new(json);
         let mut report = ScaleReport::default();
         for &nodes in &self.nodes {
             let size = self.measure(Population(nodes), &folder.path.join(nodes.to_string()), &program, &stop, &console);
@@ -117,7 +119,8 @@ impl ScaleArgs {
         stop: &StopFlag,
         console: &Console,
     ) -> Result<SizeReport> {
-        let (nodes, began) = (population.0, now());
+        let nodes = population.0;
+        let began = now();
         let progress = |step: &str| console.text(&format!("{nodes} nodes, {} s: {step}", began.elapsed().as_secs()));
         progress("registering the agents");
         let mut real = RealNodes::create(dir, population, program, stop)?;
@@ -140,9 +143,12 @@ impl ScaleArgs {
         progress("warming up and measuring");
         stop.pause(Duration::from_secs(self.warm_up))?;
 
-        let (since, height, _) = (now(), real.height()?, load.world.tally.take());
+        let since = now();
+        let height = real.height()?;
+        let _ = load.world.tally.take();
         let costs = costs(&real, Duration::from_secs(self.seconds), stop);
-        let (served, elapsed) = (load.world.tally.take(), since.elapsed());
+        let served = load.world.tally.take();
+        let elapsed = since.elapsed();
         real.check_running()?;
         let costs = costs?;
         load.check(&served, elapsed, real.height()?.0.saturating_sub(height.0))?;
@@ -169,7 +175,8 @@ impl ScaleArgs {
 fn costs(real: &RealNodes, duration: Duration, stop: &StopFlag) -> Result<Vec<Cost>> {
     let api_ports = real.pids().map(|(id, pid)| Ok((pid, real.node(id)?.api.port()))).collect::<Result<_>>()?;
     let cpu_before: Vec<Duration> = real.pids().map(|(_, pid)| cpu_of(pid)).collect::<Result<_>>()?;
-    let (began, mut meter) = (now(), TrafficMeter::start(api_ports)?);
+    let began = now();
+    let mut meter = TrafficMeter::start(api_ports)?;
     while began.elapsed() < duration {
         stop.pause(SAMPLE_EVERY)?;
         meter.sample()?;
@@ -199,12 +206,14 @@ fn placement_ms(real: &RealNodes, stop: &StopFlag) -> Result<[f64; 2]> {
     let request =
         FindRequest { capabilities: vec!["compute".to_owned()], n: Some(AGENTS_WANTED), ..FindRequest::default() };
     let query = |id: u64| -> Result<f64> {
-        let (api, began) = (real.api(id)?, now());
+        let api = real.api(id)?;
+        let began = now();
         let found = find(&api, &request)?.len();
         ensure!(found == AGENTS_WANTED, "node {id} found {found} of {AGENTS_WANTED} agents");
         Ok(began.elapsed().as_secs_f64() * 1e3)
     };
-    let (first, mut repeated) = (REAL_ORDINARY.map(query).collect::<Result<_>>()?, Vec::new());
+    let first = REAL_ORDINARY.map(query).collect::<Result<_>>()?;
+    let mut repeated = Vec::new();
     for _ in 0..REPEATED_QUERIES {
         stop.pause(QUERY_GAP)?;
         repeated.extend(REAL_ORDINARY.map(query).collect::<Result<Vec<_>>>()?);

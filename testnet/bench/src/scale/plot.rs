@@ -22,15 +22,18 @@ pub(super) struct Series {
 /// Draws up to three series, and returns the SVG document.
 pub(super) fn draw(title: &str, series: &[Series]) -> String {
     let all = || series.iter().flat_map(|series| &series.points);
-    let (x_decades, y_decades) = (decades(all().map(|point| point.0)), decades(all().map(|point| point.1)));
-    let (x_of, y_of) = (|x| pixel(x, x_decades, X_PIXELS), |y| pixel(y, y_decades, Y_PIXELS));
+    let x_decades = decades(all().map(|point| point.0));
+    let y_decades = decades(all().map(|point| point.1));
+    let x_of = |x| pixel(x, x_decades, X_PIXELS);
+    let y_of = |y| pixel(y, y_decades, Y_PIXELS);
     let mut svg =
         Svg::new(SIZE.0, SIZE.1, STYLE, title, "Measured values by the number of nodes, on logarithmic axes.");
     svg.rect("page", (0.0, 0.0), SIZE, 0.0);
     svg.text("", (X_PIXELS.0, 28.0), 16.0, Anchor::Start, title);
     svg.text("", (X_PIXELS.1, SIZE.1 - 12.0), 12.0, Anchor::End, "nodes on the ledger");
     for decade in y_decades.0..=y_decades.1 {
-        let (value, digits) = (10_f64.powi(decade), usize::try_from(-decade).unwrap_or(0));
+        let value = 10_f64.powi(decade);
+        let digits = usize::try_from(-decade).unwrap_or(0);
         svg.line("grid", (X_PIXELS.0, y_of(value)), (X_PIXELS.1, y_of(value)));
         svg.text("", (X_PIXELS.0 - 8.0, y_of(value) + 4.0), 12.0, Anchor::End, &format!("{value:.digits$}"));
     }
@@ -39,7 +42,8 @@ pub(super) fn draw(title: &str, series: &[Series]) -> String {
         svg.text("", (x_of(*nodes), Y_PIXELS.0 + 18.0), 12.0, Anchor::Middle, &nodes.to_string());
     }
     for (index, series) in series.iter().enumerate() {
-        let (class, legend_y) = (format!("s{index}"), Y_PIXELS.1 + 20.0 * index as f64);
+        let class = format!("s{index}");
+        let legend_y = Y_PIXELS.1 + 20.0 * index as f64;
         let points: Vec<_> = series.points.iter().map(|(x, y)| (x_of(*x), y_of(*y))).collect();
         svg.path(&class, &points, false);
         points.into_iter().chain([(X_PIXELS.1 + 20.0, legend_y)]).for_each(|point| svg.circle(&class, point, 3.5));

@@ -37,7 +37,8 @@ impl Population {
 
     /// Returns the ids of the generated volunteers: three for every sector but the first.
     pub(super) fn generated_hubs(self) -> Range<u64> {
-        let (first, sectors) = (REAL_HUBS.start + SECTOR_NODES + 1, u64::from(self.0).div_ceil(SECTOR_NODES));
+        let first = REAL_HUBS.start + SECTOR_NODES + 1;
+        let sectors = u64::from(self.0).div_ceil(SECTOR_NODES);
         self.clip(first..first + HUBS_PER_SECTOR * (sectors - 1))
     }
 
@@ -46,8 +47,10 @@ impl Population {
     /// A volunteer that opens a sector becomes its voter, even if it already has a seat. So an ordinary node opens
     /// sector 1, and the generated volunteers follow it.
     pub(super) fn registration_order(self) -> [Range<u64>; 6] {
-        let (sector, hubs) = (self.real_sector_ordinary(), self.generated_hubs());
-        let (opener, rest) = (sector.end..hubs.start, hubs.end..self.generated().end);
+        let sector = self.real_sector_ordinary();
+        let hubs = self.generated_hubs();
+        let opener = sector.end..hubs.start;
+        let rest = hubs.end..self.generated().end;
         [REAL_HUBS.start..REAL_HUBS.start + 1, REAL_HUBS.start + 1..REAL_HUBS.end, sector, opener, hubs, rest]
     }
 

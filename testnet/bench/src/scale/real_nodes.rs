@@ -85,7 +85,8 @@ impl RealNodes {
         }
         // The nodes read only this file. A network file could not hold a genesis of this size.
         fs::write(layout.genesis_file(), serde_json::to_vec(&layout.genesis)?).context("cannot write the genesis")?;
-        let (context, program) = (layout.genesis.context(), program.to_owned());
+        let context = layout.genesis.context();
+        let program = program.to_owned();
         Ok(Self { processes: BTreeMap::new(), layout, context, population, program, stop: stop.clone() })
     }
 
@@ -198,7 +199,8 @@ impl RealNodes {
     fn execute(&self, ids: Range<u64>, nonce: u64, operation: impl Fn(u64) -> Result<Operation>) -> Result<()> {
         let sign = |id: &u64| -> Result<String> {
             let key = self.node(*id).map_or_else(|_| Ok(population::key_of(NodeId(*id))), NodeLayout::account_key)?;
-            let (account, until) = (KeyPolicy::single(key.public()).account(), TimeMs(wall_ms() + VALIDITY_MS));
+            let account = KeyPolicy::single(key.public()).account();
+            let until = TimeMs(wall_ms() + VALIDITY_MS);
             let transaction = Transaction::new(&self.context, account, nonce, until, FEE_LIMIT, operation(*id)?);
             Ok(hex::encode(transaction.sign(&[&key]).to_bytes()))
         };
@@ -207,7 +209,8 @@ impl RealNodes {
             self.stop.check()?;
             let body = BatchBody { hex: batch.iter().map(sign).collect::<Result<_>>()? };
             let answer: BatchAnswer = api.post("/v1/transactions/batch?wait_ms=30000", &body)?;
-            let (succeeded, refused) = (answer.succeeded, answer.refused.first());
+            let succeeded = answer.succeeded;
+            let refused = answer.refused.first();
             ensure!(succeeded == batch.len(), "{succeeded} of {} transactions succeeded: {refused:?}", batch.len());
         }
         Ok(())

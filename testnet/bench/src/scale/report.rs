@@ -104,7 +104,8 @@ impl ScaleReport {
         lines.extend(["", titles, "|---:|---:|---:|---:|"].map(str::to_owned));
         lines.extend(self.sizes.iter().map(|size| {
             let failover = size.hub_failover_s.map_or_else(|| "-".to_owned(), |seconds| format!("{seconds:.1}"));
-            let (first, repeated) = (size.first_placement_ms, size.repeated_placement_ms);
+            let first = size.first_placement_ms;
+            let repeated = size.repeated_placement_ms;
             format!("| {} | {first:.1} | {repeated:.1} | {failover} |", size.nodes)
         }));
         if self.sizes.iter().any(|size| !size.surges.is_empty()) {

@@ -108,10 +108,13 @@ impl Surge<'_> {
         phase: &'static str,
         nodes: impl Iterator<Item = impl Future<Output = Result<T>> + Send + 'static>,
     ) -> Result<(SurgeReport, Vec<T>)> {
-        let (Self { real, load, .. }, gap) = (self, ARRIVAL / self.nodes);
+        let Self { real, load, .. } = self;
+        let gap = ARRIVAL / self.nodes;
         let wallet = Wallet::open(real.api(REAL_ORDINARY.start)?, real.layout.unlock(OPERATOR)?)?;
         let to = real.layout.genesis.nodes.first().context("the genesis has no nodes")?.account;
-        let (before, _, began) = (self.counters()?, load.world.tally.take(), now());
+        let before = self.counters()?;
+        let _ = load.world.tally.take();
+        let began = now();
         let mut tasks = Vec::new();
         for (turn, node) in (0_u32..).zip(nodes) {
             tasks.push(load.runtime.spawn(async move {
@@ -119,10 +122,12 @@ impl Surge<'_> {
                 node.await.map(|result| (began.elapsed().as_secs_f64(), result))
             }));
         }
-        let (nodes, mut slowest_payment_s) = (tasks.len(), 0.0_f64);
+        let nodes = tasks.len();
+        let mut slowest_payment_s = 0.0_f64;
         while let waiting @ 1.. = tasks.iter().filter(|task| !task.is_finished()).count() {
             ensure!(began.elapsed() < PHASE_TIMEOUT, "{phase}: {waiting} of {nodes} nodes were never served");
-            let (payment, sent) = (Operation::Transfer(Transfer { to, amount: Uftns(1), memo: String::new() }), now());
+            let payment = Operation::Transfer(Transfer { to, amount: Uftns(1), memo: String::new() });
+            let sent = now();
             wallet.execute(payment, PAYMENT_TIMEOUT).with_context(|| format!("{phase}: a payment was lost"))?;
             slowest_payment_s = slowest_payment_s.max(sent.elapsed().as_secs_f64());
             self.stop.pause(PAYMENT_GAP)?;

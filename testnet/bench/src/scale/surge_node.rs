@@ -58,10 +58,12 @@ pub(super) async fn join(world: Arc<World>, id: NodeId, mut included: watch::Rec
     let node = GeneratedNode::start(&world, id, ConnectionPlan { kept, ..ConnectionPlan::default() }, &topics).await?;
     catch_up(&node, VALIDATORS).await?;
     let genesis = genesis_node(id, None, false)?;
-    let (account, signed) = (genesis.account, genesis.registration.sign(&world.context, &genesis.account, &node.key));
+    let account = genesis.account;
+    let signed = genesis.registration.sign(&world.context, &genesis.account, &node.key);
     let agent = AgentRegistration { key: node.key.public(), class: AgentClass::C, capabilities: Capabilities::COMPUTE };
     let op = Operation::RegisterHost(RegisterHost { node: Some(signed), agents: vec![agent] });
-    let (mut backoff, mut attempt) = (retry_backoff(id.0), id.0);
+    let mut backoff = retry_backoff(id.0);
+    let mut attempt = id.0;
     loop {
         let registered = included.borrow().get(&account).copied();
         if let Some(transaction) = registered {
@@ -123,8 +125,8 @@ async fn connected(node: &GeneratedNode, servers: Range<u64>, turn: u64) -> Vec<
 
 /// Asks two witnesses to dial a closed port, until one of them answers.
 async fn check_reachability(node: &GeneratedNode, witnesses: Range<u64>) {
-    let (body, mut backoff) =
-        (postcard::to_stdvec(&DialBackRequest::Ports(vec![1])).unwrap_or_default(), refusal_backoff(node.id.0));
+    let body = postcard::to_stdvec(&DialBackRequest::Ports(vec![1])).unwrap_or_default();
+    let mut backoff = refusal_backoff(node.id.0);
     for turn in node.id.0.. {
         let mut is_known = false;
         for witness in connected(node, witnesses.clone(), turn).await.into_iter().take(2) {
@@ -141,8 +143,8 @@ async fn check_reachability(node: &GeneratedNode, witnesses: Range<u64>) {
 
 /// Fetches the blocks after `tip` from the first of `servers` that serves them, and advances `tip`.
 async fn next_blocks(node: &GeneratedNode, servers: Range<u64>, tip: &mut Height) -> Vec<Block> {
-    let (request, mut turn) =
-        (SyncRequest::Blocks { from: tip.next(), to: Height(tip.0 + BLOCKS_PER_ANSWER) }, node.id.0);
+    let request = SyncRequest::Blocks { from: tip.next(), to: Height(tip.0 + BLOCKS_PER_ANSWER) };
+    let mut turn = node.id.0;
     loop {
         let server = connected(node, servers.clone(), turn).await[0];
         let answer = node.request(server, lanes::SYNC, encode(&request).into()).await;
@@ -164,8 +166,9 @@ enum Response {
 
 /// Downloads a snapshot from `servers`, and returns its height. A node that has given up all its hubs asks the validators.
 async fn download(node: &Arc<GeneratedNode>, servers: Range<u64>) -> Result<Height> {
-    let (roster, mut offers, mut requests) =
-        (node.world.roster.load(), Offers::new(WINDOW_BLOCKS, node.id.0), JoinSet::new());
+    let roster = node.world.roster.load();
+    let mut offers = Offers::new(WINDOW_BLOCKS, node.id.0);
+    let mut requests = JoinSet::new();
     let mut taken: Option<(Hash, Height, ChunkPlan<PeerId>)> = None;
     loop {
         let peers_of = |ids: Range<u64>| ids.filter_map(|id| roster.peer_of(NodeId(id))).collect::<Vec<_>>();
@@ -228,7 +231,9 @@ async fn offer_of(node: &GeneratedNode, peer: PeerId) -> Result<Box<Offer>, Chun
         return Err(ChunkOutcome::Absent);
     };
     let manifest = Manifest::decode(&bytes).map_err(|_| ChunkOutcome::Wrong)?;
-    let (validators, epoch, round) = (manifest.validators.clone(), manifest.header.epoch, manifest.header.round);
+    let validators = manifest.validators.clone();
+    let epoch = manifest.header.epoch;
+    let round = manifest.header.round;
     // A real node goes on without a proof, too.
     let _ = ask(node, peer, SyncRequest::ValidatorSetProof { epoch, round }).await;
     let manifest = manifest.verify(&node.world.context, &validators, Height(0)).map_err(|_| ChunkOutcome::Wrong)?;

@@ -88,7 +88,8 @@ fn rsync(bed: &Testbed) -> Result<Option<f64>> {
     Timed::run(bed.command("ssh-keygen", "-q -t ed25519 -f key -N").arg(""))?;
     // sshd needs this directory only if it runs as root, and only root can create it.
     let _ = fs::create_dir_all("/run/sshd");
-    let (dir, port) = (bed.dir().display(), Ports::default().free()?);
+    let dir = bed.dir().display();
+    let port = Ports::default().free()?;
     let config = format!(
         "ListenAddress 127.0.0.1:{port}\nHostKey \"{dir}/key\"\nAuthorizedKeysFile \"{dir}/key.pub\"\n\
          AuthenticationMethods publickey\nStrictModes no\nPidFile none\n"

@@ -39,7 +39,8 @@ pub(super) fn run(bed: &Testbed, cascades: u32) -> Result<TaskReport> {
 }
 
 fn on_time_percent(stage: &DemoContext<'_>, cascades: u32) -> Result<f64> {
-    let (mut on_time, mut enrolled) = (0_u64, 0_u64);
+    let mut on_time = 0_u64;
+    let mut enrolled = 0_u64;
     for _ in 0..cascades {
         stage.stop.check()?;
         let (cascade, _) = hold_cascade(stage)?;

@@ -24,7 +24,8 @@ pub(super) fn run(bed: &Testbed, megabytes: u64) -> Result<TaskReport> {
     let (header, rows) = data.split_once('\n').context("the grid data has no header")?;
     bed.write(MODULE_FILE, COLSTATS)?;
     bed.warm_up(COLSTATS, &["--merge"], b"")?;
-    let (mut baseline, mut cli_kib) = (None, 0_u64);
+    let mut baseline = None;
+    let mut cli_kib = 0_u64;
     for (first_year, (_, verify)) in [1_000, 5_000].into_iter().zip(VERIFY_MODES) {
         // Other years give the same totals but other blobs, so the second task cannot reuse anything from the first.
         generate(bed, header, rows, first_year, megabytes)?;

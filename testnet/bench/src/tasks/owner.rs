@@ -29,7 +29,8 @@ pub(super) fn run(bed: &Testbed, rounds: u32, millions: u32) -> Result<TaskRepor
     let host = ApiClient::new(&bed.layout.nodes.get(1).context("the testnet has no host")?.api_url());
     let cores = u32::try_from(thread::available_parallelism()?.get())?;
     bed.warm_up(TOOLBOX, &["true"], b"")?;
-    let (mut alone, mut loaded) = (Vec::new(), Vec::new());
+    let mut alone = Vec::new();
+    let mut loaded = Vec::new();
     for _ in 0..rounds {
         bed.stop.check()?;
         alone.push(owners_program(cores, millions)?);
@@ -45,7 +46,8 @@ pub(super) fn run(bed: &Testbed, rounds: u32, millions: u32) -> Result<TaskRepor
         bed.requester.cancel_task(&spec.id)?;
         thread::sleep(SETTLE);
     }
-    let (alone_s, loaded_s) = (median(alone), median(loaded));
+    let alone_s = median(alone);
+    let loaded_s = median(loaded);
     report.add("the owner's program beside an idle mesh, median", alone_s, "s");
     report.compare("the owner's program under full task load, median", loaded_s, "s", Some(alone_s));
     Ok(report)

@@ -146,7 +146,8 @@ impl Testbed {
 
     /// Makes every node fetch and compile `module`. The requester compiles it to verify the hosts' results.
     pub(super) fn warm_up(&self, module: &[u8], args: &[&str], stdin: &[u8]) -> Result<()> {
-        let (module, stdin) = (self.requester.put_blob_bytes(module)?, self.requester.put_blob_bytes(stdin)?);
+        let module = self.requester.put_blob_bytes(module)?;
+        let stdin = self.requester.put_blob_bytes(stdin)?;
         let specs = self.hosts.iter().map(|host| {
             let mut spec = tasks::wasm_task("warm-up", module, args, &[stdin]);
             spec.options.hosts = vec![*host];

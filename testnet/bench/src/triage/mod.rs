@@ -42,7 +42,8 @@ pub(crate) fn run_script(
     json: bool,
 ) -> Result<()> {
     ensure!(!json, "this benchmark prints only text; remove --json");
-    let (program, folder) = (program::mesh30k(program)?, Folder::of(None)?);
+    let program = program::mesh30k(program)?;
+    let folder = Folder::of(None)?;
     fs::create_dir_all(&folder.path)?;
     for (name, text) in scripts.iter().chain([&("harness.py", include_str!("harness.py"))]) {
         fs::write(folder.path.join(name), text).with_context(|| format!("cannot write {name}"))?;

@@ -30,7 +30,8 @@ fn small() -> ArrivalBench {
 
 /// Runs the benchmark. Returns the JSON report, the number of executed runs and the number of runs loaded from disk.
 fn run(bench: &ArrivalBench, folder: &Path) -> (Value, usize, usize) {
-    let (made, found) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let made = AtomicUsize::new(0);
+    let found = AtomicUsize::new(0);
     let report = run_bench(bench, folder, &|progress| {
         if let Progress::Over { loaded, .. } = progress {
             let count = if loaded { &found } else { &made };
@@ -50,7 +51,8 @@ fn run(bench: &ArrivalBench, folder: &Path) -> (Value, usize, usize) {
 #[test]
 fn outputs_agree_and_interrupted_benchmark_resumes() {
     let folder = tempfile::tempdir().unwrap();
-    let (bench, folder) = (small(), folder.path());
+    let bench = small();
+    let folder = folder.path();
     let (first, made, found) = run(&bench, folder);
     // Per seed: 2 scenarios × 4 strategies, one extra probability in the mixed scenario, and the cascades.
     assert_eq!((made, found), (2 * (8 + 1 + 1), 0));

@@ -69,9 +69,11 @@ fn median_error_us(clocks: &[(i64, ReplayedLink)]) -> i64 {
     let mut now = TimeMs(0);
     while now.0 < MEASURED_MS {
         for node in sources.take_due(now) {
-            let ((error_us, path), t1) = (&clocks[node.0 as usize], at(now));
+            let (error_us, path) = &clocks[node.0 as usize];
+            let t1 = at(now);
             let there_us = t1.0 + path.forward_us(t1.0);
-            let (t2, t4) = (LocalTimeUs(there_us + error_us), MeshTimeUs(there_us + path.return_us(there_us)));
+            let t2 = LocalTimeUs(there_us + error_us);
+            let t4 = MeshTimeUs(there_us + path.return_us(there_us));
             sources.on_exchange(now, node, Some(Exchange { t1, t2, t3: t2, t4 }));
         }
         now = sources.next_due().unwrap_or(TimeMs(MEASURED_MS)).max(now.plus_ms(1));

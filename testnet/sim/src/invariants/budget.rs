@@ -61,7 +61,8 @@ impl Invariant for Budget {
                 *of_event += PPM;
                 let over = *of_event > account.most || account.spent > account.earned + account.most;
                 over.then(|| {
-                    let (now, all) = (*of_event / PPM, account.spent / PPM);
+                    let now = *of_event / PPM;
+                    let all = account.spent / PPM;
                     format!("{lead:?} sent {now} standbys for {event}, {all} in total")
                 })
             }

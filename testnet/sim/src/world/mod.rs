@@ -100,7 +100,9 @@ pub(crate) fn run(
     let plans = schedule::waves(config, START_US)?;
     let mut world = World::new(config, kind, &plans)?;
     let end_us = world.drive(progress);
-    let (steps, trace_hash, violations) = (world.steps, world.trace.hex(), world.watch.into_violations());
+    let steps = world.steps;
+    let trace_hash = world.trace.hex();
+    let violations = world.watch.into_violations();
     let calibration_locks = world.leads.iter().map(|lead| lead.counters().calibration_locks).sum();
     let report = StrategyReport { calibration_locks, ..world.gathered.report(world.target_p) };
     Ok(StrategyReport { steps, trace_hash, violations, mesh_s: (end_us - START_US) / 1_000_000, ..report })

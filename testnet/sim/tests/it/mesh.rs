@@ -126,7 +126,9 @@ fn higher_target_probability_meets_more_deadlines() {
         let counts = run(&config).unwrap().strategies[&StrategyKind::Hold].counts;
         counts.kept * 1_000 / counts.promised
     };
-    let (half, most, nearly_all) = (kept(0.5), kept(0.9), kept(0.99));
+    let half = kept(0.5);
+    let most = kept(0.9);
+    let nearly_all = kept(0.99);
     assert!((500..900).contains(&half) && half < most && most < nearly_all, "{half} {most} {nearly_all}");
 }
 
@@ -135,7 +137,8 @@ fn immediate_cascade_latency_is_near_link_latency() {
     let report = run_cascades(&small(11), &|_| {}).unwrap();
     assert_eq!(report, run_cascades(&small(11), &|_| {}).unwrap());
     assert!(report.alive <= report.enrolled && report.enrolled == 2_400, "{report:?}");
-    let (delivery, round_trip) = (report.delivery, report.round_trip);
+    let delivery = report.delivery;
+    let round_trip = report.round_trip;
     // The tree links take about 35 ms and 5 ms, and the last hop a few ms. The range is wide because the latency of
     // each of the two sectors is random.
     assert!((15_000..120_000).contains(&delivery.p50_us.unwrap()), "{report:?}");

@@ -26,7 +26,8 @@ const ONSET_DAY: usize = 21;
 
 /// Returns each grid's hourly generation, relative to its mean.
 fn loads() -> Vec<Vec<f64>> {
-    let (mut text, mut grids) = (String::new(), BTreeMap::<String, Vec<f64>>::new());
+    let mut text = String::new();
+    let mut grids = BTreeMap::<String, Vec<f64>>::new();
     GzDecoder::new(GRIDS).read_to_string(&mut text).unwrap();
     for line in text.lines().skip(1) {
         let fields: Vec<&str> = line.split(',').collect();
@@ -75,7 +76,8 @@ struct Sector {
 impl Sector {
     /// Simulates one hour. `factor` says how much worse an injected regression makes a metric.
     fn hour(&mut self, load: f64, factor: impl Fn(Metric) -> f64) -> Counts {
-        let (random, (events_per_hour, agents)) = (&mut self.random, self.size);
+        let random = &mut self.random;
+        let (events_per_hour, agents) = self.size;
         self.drift = 0.9715 * self.drift + 0.06 * normal(random.bits());
         self.incident_hours_left = self.incident_hours_left.saturating_sub(1);
         if random.bits() % 240 == 0 {
@@ -101,7 +103,9 @@ impl Sector {
 fn run(load: &[f64], seed: usize, regression: Option<(Metric, f64)>) -> Vec<Option<Metric>> {
     let random = Random(blake3::Hasher::new().update(&(seed as u64).to_le_bytes()).finalize_xof());
     let mut sector = Sector { random, size: SIZES[seed % SIZES.len()], drift: 0.0, incident_hours_left: 0 };
-    let (mut history, mut now, parameters) = (SliHistory::default(), TimeUs(0), Parameters::default());
+    let mut history = SliHistory::default();
+    let mut now = TimeUs(0);
+    let parameters = Parameters::default();
     let simulate_day = |(day, hours): (usize, &[f64])| {
         let factor = |metric| regression.filter(|it| it.0 == metric && day >= ONSET_DAY).map_or(1.0, |it| it.1);
         for load in hours {
@@ -117,7 +121,8 @@ fn run(load: &[f64], seed: usize, regression: Option<(Metric, f64)>) -> Vec<Opti
 
 #[test]
 fn fewer_than_five_percent_of_quiet_weeks_produce_a_suggestion() {
-    let (mut weeks, mut alarms) = (0, 0);
+    let mut weeks = 0;
+    let mut alarms = 0;
     for (seed, load) in loads().iter().flat_map(|load| [load; 6]).enumerate() {
         // The detector is silent until it has enough days, so those must not count in its favour.
         for week in run(load, seed, None)[DAYS_NEEDED - 1..].chunks_exact(7) {

@@ -20,7 +20,8 @@ pub(super) fn bins(errors: &ErrorHistogram, reach_ms: f64) -> Vec<Bin> {
         for sign in [-1, 1] {
             let counted = errors.buckets().filter(|(edge, _)| *edge == Some(sign * high_us));
             let count = counted.map(|(_, count)| u64::from(count)).sum();
-            let (near, far) = ((sign * low_us) as f64 / 1_000.0, (sign * high_us) as f64 / 1_000.0);
+            let near = (sign * low_us) as f64 / 1_000.0;
+            let far = (sign * high_us) as f64 / 1_000.0;
             bins.push(Bin { from_ms: near.min(far), to_ms: near.max(far), count });
         }
         low_us = high_us;

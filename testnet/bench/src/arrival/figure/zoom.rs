@@ -15,7 +15,8 @@ pub(super) fn draw(svg: &mut Svg, row: &Row, (x, y): (f64, f64), (width, height)
     let ground = y + height;
     svg.text("ink bold", (x, y - 12.0), 13.0, Anchor::Start, &format!("{}, ±10 ms", words(row.strategy).0));
     svg.rect("band", (x, y), (width, height), 0.0);
-    let (bins, enrolled) = (bins(&row.errors(), REACH_MS), row.enrolled());
+    let bins = bins(&row.errors(), REACH_MS);
+    let enrolled = row.enrolled();
     let top = peak(&bins, enrolled, &axis);
     svg.path(row.strategy.name(), &outline(&bins, enrolled, &axis, ground, (height - 8.0, top)), true);
     svg.line("zero", (axis.at(0.0), y), (axis.at(0.0), ground));

@@ -63,7 +63,8 @@ mod tests {
     fn last_write_wins_and_snapshot_restores_state() {
         let put = |key: &str, value: &str| Put { key: key.into(), value: value.into() };
         let entry = borsh::to_vec(&vec![put("a", "1"), put("b", "2"), put("a", "3")]).unwrap();
-        let (mut values, at) = (Values::default(), LogPosition { term: 2, index: 7 });
+        let mut values = Values::default();
+        let at = LogPosition { term: 2, index: 7 };
         assert_eq!(values.apply(at, &entry), 3_u64.to_be_bytes());
         assert_eq!(values.held.get(b"a".as_slice()), Some(&b"3".to_vec()));
         let snapshot = values.snapshot().unwrap();
