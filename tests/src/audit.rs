@@ -108,7 +108,8 @@ impl Audit {
         let blocks = (self.before.height.0 + 1..=last.0).map(|height| self.api.block(Height(height)).expect("a block"));
         for transaction in blocks.flat_map(|block| block.transactions) {
             let final_receipt = self.api.receipt(&transaction).expect("a receipt");
-            let (sent, outcome) = (&final_receipt.transaction.tx, &final_receipt.outcome);
+            let sent = &final_receipt.transaction.tx;
+            let outcome = &final_receipt.outcome;
             let (Outcome::Executed { fee, .. } | Outcome::Rejected { fee, .. }) = outcome;
             if sent.account == self.before.account {
                 statement.fees_uftns += fee.0;
@@ -118,7 +119,9 @@ impl Audit {
                     statement.escrows.push((opened.escrow, opened.locked));
                 }
                 (Operation::EscrowRelease(release), Outcome::Executed { effect: Effect::PartReleased(part), .. }) => {
-                    let (receipt, worker, price) = (release.receipt, part.worker, part.price);
+                    let receipt = release.receipt;
+                    let worker = part.worker;
+                    let price = part.price;
                     statement.payments.push(Payment { transaction, receipt, worker, price });
                 }
                 _ => {}

@@ -91,7 +91,8 @@ impl Shell {
     /// Panics if the command cannot start or times out.
     #[track_caller]
     pub fn run(&self, arguments: &[&str]) -> CommandOutput {
-        let (out, err) = (self.home.join("stdout"), self.home.join("stderr"));
+        let out = self.home.join("stdout");
+        let err = self.home.join("stderr");
         let mut child = self.spawn(arguments, &out, &err);
         let pid = Pid::from_child(&child);
         let (ended, told) = mpsc::sync_channel(1);
@@ -99,7 +100,8 @@ impl Shell {
         let Ok(status) = told.recv_timeout(COMMAND_MAX) else {
             // Do not leave a process running after a failed test.
             let _ = kill_process(pid, Signal::KILL);
-            let (arguments, said) = (arguments.join(" "), read(&err));
+            let arguments = arguments.join(" ");
+            let said = read(&err);
             panic!("`mesh30k {arguments}` did not end within {} s; it said: {said}", COMMAND_MAX.as_secs());
         };
         let status = status.expect("own child");
@@ -120,7 +122,8 @@ impl Shell {
     /// Starts `mesh30k arguments..` in the background. Only one such command may run at a time.
     #[must_use]
     pub fn start(&self, arguments: &[&str]) -> Background {
-        let (out, err) = (self.home.join("background.stdout"), self.home.join("background.stderr"));
+        let out = self.home.join("background.stdout");
+        let err = self.home.join("background.stderr");
         Background { child: self.spawn(arguments, &out, &err), out, err }
     }
 
@@ -128,7 +131,8 @@ impl Shell {
     /// Use `exec` in the script for a command that must receive signals.
     #[must_use]
     pub fn paste(&self, name: &str, lines: &str) -> Background {
-        let (out, err) = (self.home.join(format!("{name}.stdout")), self.home.join(format!("{name}.stderr")));
+        let out = self.home.join(format!("{name}.stdout"));
+        let err = self.home.join(format!("{name}.stderr"));
         let script = format!("PATH='{}':$PATH\n{lines}", self.program.with_file_name("").display());
         Background { child: self.spawn_as(Command::new("sh"), &["-ec", &script], &out, &err), out, err }
     }

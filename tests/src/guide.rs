@@ -63,7 +63,8 @@ pub fn shell(home: &Path, mesh: &TestMesh) -> Shell {
     fs::create_dir_all(&data).expect("a data directory");
     fs::write(data.join("testnet.json"), serde_json::to_vec(&testnet).expect("JSON")).expect("a discovery file");
     layout.nodes.iter().fold(Shell::of(home, mesh).with_wasi_programs(), |shell, node| {
-        let (name, key) = (format!("NODE{}", node.number), keys_of(&node.data_dir).join(ACCOUNT_KEY_FILE));
+        let name = format!("NODE{}", node.number);
+        let key = keys_of(&node.data_dir).join(ACCOUNT_KEY_FILE);
         shell.with(&name, &node.api_url()).with(&format!("{name}_KEY"), &key.to_string_lossy())
     })
 }

@@ -88,15 +88,16 @@ impl Internet {
     /// Adds `N` machines that share one Ethernet segment, so that multicast reaches all of them.
     pub fn lan<const N: usize>(&mut self) -> [Machine; N] {
         self.sites += 1;
-        let (net, switch) = (format!("10.{}.0", self.sites), format!("lan{}", self.sites));
+        let net = format!("10.{}.0", self.sites);
+        let switch = format!("lan{}", self.sites);
         self.backbone.sh(&format!(
             "ip link add {switch} type bridge mcast_snooping 0; ip address add {net}.1/24 dev {switch}; ip link set {switch} up"
         ));
         let mut host = 0;
         [(); N].map(|()| {
             host += 20;
-            let (port, edge) =
-                (format!("{switch}-{host}"), Namespace::new(&format!("{switch}-{host}")).expect("a namespace"));
+            let port = format!("{switch}-{host}");
+            let edge = Namespace::new(&format!("{switch}-{host}")).expect("a namespace");
             self.backbone.sh(&format!(
                 "ip link add {port} type veth peer name uplink netns {}; ip link set {port} master {switch} up",
                 edge.0

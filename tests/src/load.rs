@@ -53,7 +53,9 @@ impl Load {
     /// Panics if a client's account cannot be read.
     #[must_use]
     pub fn start(clients: Vec<Client>) -> Self {
-        let (stop, settled, deaths) = (Arc::<AtomicBool>::default(), Arc::default(), Arc::default());
+        let stop = Arc::<AtomicBool>::default();
+        let settled = Arc::default();
+        let deaths = Arc::default();
         let rows: Vec<_> = clients.iter().map(|client| client.wallet.row().expect("the payer's account")).collect();
         let before = rows.iter().map(|row| (row.account, row.balance_uftns.0)).collect();
         let start = |(client, nonce): (Client, u64)| {
@@ -182,7 +184,8 @@ impl Payer {
     fn look(&mut self) {
         let mut moved = false;
         for place in 0..self.open.len() {
-            let (id, session) = (self.open[place].signed.id(), self.session());
+            let id = self.open[place].signed.id();
+            let session = self.session();
             let Some(row) = self.ask(&id, 0) else { return };
             moved |= self.note(place, &row);
             let is_owed = self.open[place].accepted_in == Some(session);

@@ -74,7 +74,8 @@ impl TestMesh {
         let started_us = monotonic_us();
         let fleet = Fleet::start(&layout, &program).expect("started nodes");
         let mut mesh = Self { fleet, layout, program, home: Some(home), paid_nonce: AtomicU64::new(0) };
-        let (console, stop) = (Console::new(true), StopFlag::default());
+        let console = Console::new(true);
+        let stop = StopFlag::default();
         if let Err(error) = ready::wait(&mut mesh.fleet, &mesh.layout, &console, &stop, started_us) {
             panic!("the mesh did not form: {error:#}");
         }
@@ -380,7 +381,8 @@ impl Drop for TestMesh {
             return;
         }
         for number in self.numbers() {
-            let (log, ended) = (self.log(number), self.ended(number));
+            let log = self.log(number);
+            let ended = self.ended(number);
             let lines: Vec<&str> = log.lines().collect();
             let shown = lines.get(lines.len().saturating_sub(LOG_LINES)..).unwrap_or_default().join("\n  ");
             eprintln!(

@@ -59,7 +59,8 @@ fn kind<T: BorshSerialize>(target: &'static str, name: &str, kind: u8, value: &T
 }
 
 fn objects() -> Vec<Input> {
-    let (world, certified) = (&CERTIFIED.world, &*CERTIFIED);
+    let world = &CERTIFIED.world;
+    let certified = &*CERTIFIED;
     let double = |block| vote(world.context, 2, 7, block).sign(&key(52));
     let evidence = Evidence::DoubleVote { first: double(b"a"), second: double(b"b") };
     let mut other = certified.block.clone();
@@ -129,7 +130,8 @@ fn ledger_files() -> Vec<Input> {
     export(&world.state, |line| lines.push(line)).expect("memory can be read");
     // Keep the first two short lines of each kind. This invalidates the state root in the header, but the fuzz target
     // recomputes it.
-    let (mut kinds, mut some) = (BTreeMap::new(), vec![lines[0].clone()]);
+    let mut kinds = BTreeMap::new();
+    let mut some = vec![lines[0].clone()];
     for line in &lines[1..] {
         let kind = line.split_once("\"kind\":").map_or("", |(_, rest)| rest.split(',').next().unwrap_or(""));
         let seen = kinds.entry(kind.to_owned()).or_insert(0);
@@ -146,7 +148,8 @@ fn ledger_files() -> Vec<Input> {
 }
 
 fn restarts() -> Vec<Input> {
-    let (world, certified) = (&CERTIFIED.world, &*CERTIFIED);
+    let world = &CERTIFIED.world;
+    let certified = &*CERTIFIED;
     let said = |n: u8| {
         let tail = TailBlock {
             block: world.block(10, Vec::new()),
@@ -225,7 +228,8 @@ fn logs_and_frames() -> Vec<Input> {
 }
 
 fn messages() -> Vec<Input> {
-    let (world, certified) = (&CERTIFIED.world, &*CERTIFIED);
+    let world = &CERTIFIED.world;
+    let certified = &*CERTIFIED;
     let announcement = ledger::Announcement {
         header: certified.block.header,
         certificate: certified.certificate.clone(),
@@ -233,7 +237,10 @@ fn messages() -> Vec<Input> {
     };
     let blocks = ledger::SyncAnswer::Blocks(vec![(certified.block.clone(), certified.certificate.clone())]);
     let ask = ledger::SyncRequest::Blocks { from: Height(1), to: Height(2) };
-    let (accuser, accused, offence, height) = (NodeId(2), NodeId(1), OffenceKind::Stalled, Height(1));
+    let accuser = NodeId(2);
+    let accused = NodeId(1);
+    let offence = OffenceKind::Stalled;
+    let height = Height(1);
     let complaint =
         Complaint { epoch: Epoch(0), accuser, accused, kind: offence, count: 1, term: 3, height, time: TimeMs(9) };
     let complaint = ledger::ValidatorNotice::Complaint(Box::new(complaint.sign(&world.context, &key(52))));
@@ -277,7 +284,8 @@ fn messages() -> Vec<Input> {
 fn texts() -> Vec<Input> {
     let signed = hex::encode(CERTIFIED.block.transactions[0].to_bytes());
     let body = |kind: u8, text: String| [&[kind], text.as_bytes()].concat();
-    let (id, blob) = (Hash([1; 32]), serde_json::json!(BlobRef::of(b"a")));
+    let id = Hash([1; 32]);
+    let blob = serde_json::json!(BlobRef::of(b"a"));
     let program = format!(r#"{{"wasm":{{"module":{blob},"args":["cat"]}}}}"#);
     let task = format!(r#"{{"id":"{id}","label":"cat","program":{program},"parts":[{{"stdin":{blob}}}]}}"#);
     let plan = r#"{"strategy":"hold","at_us":5,"sector":1,"classes":["A"],"capabilities":["compute"],"agents":[1,2],"sample":2}"#;

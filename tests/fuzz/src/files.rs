@@ -46,7 +46,8 @@ pub fn exported(bytes: &[u8]) {
         Err(ImportError::Root { found, expected }) => {
             let (head, rest) = text.split_once('\n').unwrap_or((text, ""));
             // Hex digits may be upper or lower case. Skip the input if its root contains JSON escapes.
-            let (head, expected) = (head.to_ascii_lowercase(), expected.to_string());
+            let head = head.to_ascii_lowercase();
+            let expected = expected.to_string();
             if !head.contains(&expected) {
                 return;
             }
@@ -73,7 +74,8 @@ fn written(changes: &ChangeSet) -> Option<Vec<String>> {
 
 /// A valid archive that contains only the latest block and its state.
 pub static ARCHIVE: LazyLock<Vec<String>> = LazyLock::new(|| {
-    let (store, certified) = (memory(), &*CERTIFIED);
+    let store = memory();
+    let certified = &*CERTIFIED;
     let state = certified.world.state.entries().map(|(key, value)| (key.to_vec(), Some(value.to_vec()))).collect();
     store.replace_state(&state, None).expect("memory does not fail");
     let stored = StoredBlock {
@@ -83,7 +85,8 @@ pub static ARCHIVE: LazyLock<Vec<String>> = LazyLock::new(|| {
         due: certified.execution.due.clone(),
         commitment: certified.execution.commitment,
     };
-    let (changes, transactions) = (ChangeSet::new(), certified.execution.transactions.as_slice());
+    let changes = ChangeSet::new();
+    let transactions = certified.execution.transactions.as_slice();
     let block = FinalBlock { stored: &stored, changes: &changes, transactions, position: None };
     store.commit(&block).expect("memory does not fail");
     let mut lines = Vec::new();

@@ -51,7 +51,8 @@ pub fn lane_frame(bytes: &[u8]) {
 }
 
 fn read(stream: &[u8], max: usize, step: usize) -> (Vec<Frame>, Option<FrameError>) {
-    let (mut decoder, mut frames) = (Decoder::new(max), Vec::new());
+    let mut decoder = Decoder::new(max);
+    let mut frames = Vec::new();
     for part in stream.chunks(step) {
         decoder.buffer_mut().extend_from_slice(part);
         loop {

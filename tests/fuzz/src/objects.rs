@@ -66,7 +66,8 @@ pub fn vote(bytes: &[u8]) {
     }
     let Some(signed) = strict::<SignedVote>(bytes, SMALL_BYTES) else { return };
     through_json(&signed);
-    let (genesis, certified) = (&CERTIFIED.world.genesis, &CERTIFIED.certificate);
+    let genesis = &CERTIFIED.world.genesis;
+    let certified = &CERTIFIED.certificate;
     for seat in &genesis.validators.0 {
         if signed.is_signed_by(&seat.key) {
             assert_eq!(signed.vote, certified.vote_of(seat.node), "a vote that no validator cast");
@@ -78,7 +79,8 @@ pub fn vote(bytes: &[u8]) {
 pub fn certificate(bytes: &[u8]) {
     let Some(certificate) = strict::<Certificate>(bytes, SMALL_BYTES) else { return };
     through_json(&certificate);
-    let (world, genuine) = (&CERTIFIED.world, &CERTIFIED.certificate);
+    let world = &CERTIFIED.world;
+    let genuine = &CERTIFIED.certificate;
     if certificate.verify(&world.genesis.validators, &world.context).is_ok() {
         assert_eq!(certificate.vote_of(genuine.signatures[0].node), genuine.vote_of(genuine.signatures[0].node));
         assert!(certificate.signatures.len() >= world.genesis.validators.quorum());
@@ -104,7 +106,8 @@ pub fn evidence(bytes: &[u8]) {
     let Ok(evidence) = Evidence::decode(bytes) else { return };
     assert_eq!(evidence.encode(), bytes);
     let _ = evidence.height();
-    let (set, context) = (&CERTIFIED.world.genesis.validators, &CERTIFIED.world.context);
+    let set = &CERTIFIED.world.genesis.validators;
+    let context = &CERTIFIED.world.context;
     if let Ok(finding) = evidence.verify(set, context) {
         assert!(finding.culprits.iter().all(|node| set.get(*node).is_some()), "a non-validator is accused");
     }

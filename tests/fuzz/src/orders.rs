@@ -43,7 +43,8 @@ fn obey<T: OperatorCommand + BorshDeserialize + PartialEq + Debug>(
     bytes: &[u8],
     genuine: &SignedCommand<T>,
 ) -> Option<SignedCommand<T>> {
-    let (read, mut guard) = (strict::<SignedCommand<T>>(bytes, MAX_SIGNED_COMMAND_BYTES)?, ReplayGuard::new(TimeMs(0)));
+    let read = strict::<SignedCommand<T>>(bytes, MAX_SIGNED_COMMAND_BYTES)?;
+    let mut guard = ReplayGuard::new(TimeMs(0));
     let obeyed = [(); 2].map(|()| guard.admit(&read, &CERTIFIED.world.context, &[genuine.operator], NOW).is_ok());
     assert_eq!(obeyed, [read == *genuine, false], "{read:?}");
     Some(read)

@@ -25,7 +25,8 @@ file.write(from=file.join(from=sums), path="out/${len(parts)}.txt", when=ok);
 /// Parses and checks a plan. A plan that parses must read back unchanged from both forms, and be valid in all forms or in
 /// none. The steps of a valid plan must have unique paths, and diagnostics must point into the source and be printable.
 pub fn plan_source(bytes: &[u8]) {
-    let (source, catalog) = (String::from_utf8_lossy(bytes), Catalog::offline());
+    let source = String::from_utf8_lossy(bytes);
+    let catalog = Catalog::offline();
     let compiled = compile(&source, &catalog);
     if let Ok(plan) = Plan::parse(&source) {
         serde_json::from_str::<serde::de::IgnoredAny>(&plan.to_json()).unwrap();

@@ -63,7 +63,8 @@ fn votes_once(log: &mut SignLog<MemorySignFile>) {
 /// Builds a file in the documented format. Each 96-byte body is followed by a chained checksum, which covers the
 /// previous checksum and the body.
 pub fn seal(bodies: &[u8]) -> Vec<u8> {
-    let (mut file, mut chain) = (Vec::new(), [0; 32]);
+    let mut file = Vec::new();
+    let mut chain = [0; 32];
     for body in bodies.chunks(BODY_BYTES) {
         let mut body = body.to_vec();
         body.resize(BODY_BYTES, 0);

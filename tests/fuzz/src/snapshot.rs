@@ -36,7 +36,8 @@ pub fn manifest(bytes: &[u8]) {
         return;
     };
     assert_eq!(manifest.encode(), bytes);
-    let (context, set) = (&CERTIFIED.world.context, &CERTIFIED.world.genesis.validators);
+    let context = &CERTIFIED.world.context;
+    let set = &CERTIFIED.world.genesis.validators;
     let chunks = manifest.chunks.len();
     if let Ok(verified) = manifest.verify(context, set, Height(0)) {
         assert_eq!(verified.tip().block, CERTIFIED.block.id());
@@ -51,7 +52,8 @@ pub fn chunk(bytes: &[u8]) {
     if bytes.len() > MAX_CHUNK_BYTES {
         return;
     }
-    let (context, set) = (&CERTIFIED.world.context, &CERTIFIED.world.genesis.validators);
+    let context = &CERTIFIED.world.context;
+    let set = &CERTIFIED.world.genesis.validators;
     let manifest = genuine(vec![info(bytes)]);
     let verified = manifest.verify(context, set, Height(0)).expect("the manifest is genuine");
     let mut assembler = Assembler::new(verified);

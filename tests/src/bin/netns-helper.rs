@@ -132,7 +132,9 @@ fn level(url: &str, height: Height, within: Duration) -> Result<()> {
         if status.final_height >= height && status.not_ready.is_empty() {
             return Ok(());
         }
-        let (at, peers, missing) = (status.final_height, status.peers, status.not_ready);
+        let at = status.final_height;
+        let peers = status.peers;
+        let missing = status.not_ready;
         Err(format!("it is at block {at}, has {peers} peers, not ready: {missing:?}"))
     });
     // A node that started from a snapshot has no older blocks.

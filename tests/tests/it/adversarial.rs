@@ -58,7 +58,8 @@ fn order(mesh: &TestMesh, operation: Operation) -> Duration {
 
 /// Freezes and thaws one agent. Returns the duration of the slower command.
 fn freeze_and_thaw(mesh: &TestMesh) -> Duration {
-    let (scope, reason) = ("agent:1".parse::<Scope>().unwrap(), "strangers".to_owned());
+    let scope = "agent:1".parse::<Scope>().unwrap();
+    let reason = "strangers".to_owned();
     let until = TimeMs(wall_ms() + 60_000);
     let frozen = order(mesh, Operation::Freeze(FreezeOperation { scope, reason: reason.clone(), until }));
     frozen.max(order(mesh, Operation::Thaw(ThawOperation { scope, reason })))
@@ -129,8 +130,12 @@ struct Observed {
 
 fn observe(mesh: &mut TestMesh, lasts: Duration) -> Observed {
     let began = Stopwatch::start();
-    let (alice, operator) = (mesh.wallet("alice", 2), mesh.wallet(OPERATOR, 3));
-    let (mut took, mut arrived, mut enrolled, mut order_max) = (Vec::new(), 0, 0, Duration::ZERO);
+    let alice = mesh.wallet("alice", 2);
+    let operator = mesh.wallet(OPERATOR, 3);
+    let mut took = Vec::new();
+    let mut arrived = 0;
+    let mut enrolled = 0;
+    let mut order_max = Duration::ZERO;
     while began.elapsed() < lasts {
         for _ in 0..50 {
             let one = Stopwatch::start();

@@ -17,7 +17,8 @@ fn guide_pays_an_award_and_dividends() {
     let shell = guide::shell(home.path(), &mesh);
     let json = |command: &str| serde_json::from_str::<Value>(&shell.run_ok(&format!("{command} --json"))).unwrap();
     let balance = |name: &str| mesh.api(1).account(&mesh.account(name)).unwrap().balance_uftns.0;
-    let (alice, bob) = (balance("alice"), balance("bob"));
+    let alice = balance("alice");
+    let bob = balance("bob");
     let due = wait_until("a quarter has ended", OUTCOME_TIMEOUT, || {
         let rewards = json("ledger rewards alice");
         rewards["dividends"]["due"].as_u64().filter(|due| *due > 0).ok_or_else(|| rewards.to_string())

@@ -27,8 +27,10 @@ fn fails(output: &CommandOutput, words: &str) {
 
 #[test]
 fn directory_reaches_another_node_only_once_it_is_public() {
-    let (home, mesh) = (tempfile::tempdir().unwrap(), TestMesh::start(2, 1, 4));
-    let (shell, path) = (Shell::of(home.path(), &mesh), |name: &str| home.path().join(name));
+    let home = tempfile::tempdir().unwrap();
+    let mesh = TestMesh::start(2, 1, 4);
+    let shell = Shell::of(home.path(), &mesh);
+    let path = |name: &str| home.path().join(name);
     // This is larger than the API's limit for other request bodies.
     let large: Vec<u8> = (0..1_500_000_u32).flat_map(u32::to_le_bytes).collect();
     fs::create_dir_all(path("site/empty")).unwrap();
@@ -52,7 +54,8 @@ fn directory_reaches_another_node_only_once_it_is_public() {
 
 #[test]
 fn replica_is_replaced_after_a_kill_and_restores_a_damaged_original() {
-    let (home, mut mesh) = (tempfile::tempdir().unwrap(), TestMesh::start(4, 1, 8));
+    let home = tempfile::tempdir().unwrap();
+    let mut mesh = TestMesh::start(4, 1, 8);
     let shell = Shell::of(home.path(), &mesh);
     fs::write(home.path().join("notes"), "rain").unwrap();
     let hash = succeeds(blob(&shell, &mesh, 1, "put notes --copies 2"));

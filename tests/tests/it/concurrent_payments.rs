@@ -13,7 +13,8 @@ const COMMANDS: u32 = 50;
 fn identical_payments_through_two_nodes_are_each_paid_once() {
     let home = tempfile::tempdir().unwrap();
     let mesh = TestMesh::start(2, 1, 4);
-    let (shell, bob) = (Shell::of(home.path(), &mesh), mesh.account("bob"));
+    let shell = Shell::of(home.path(), &mesh);
+    let bob = mesh.account("bob");
     let balance = || mesh.api(1).account(&bob).unwrap().balance_uftns.0;
     let before = balance();
     let send = |number: u32| {

@@ -51,9 +51,11 @@ fn two_operators_cosign_through_dashboard() {
 fn live_stream_costs_little_cpu_and_precision() {
     let number = |name: &str, default: u32| env::var(name).map_or(default, |text| text.parse().unwrap());
     let mut mesh = TestMesh::start(number("STREAM_NODES", 8) as usize, 1, number("STREAM_AGENTS", 600));
-    let (home, rounds) = (tempfile::tempdir().unwrap(), number("STREAM_ROUNDS", 10));
+    let home = tempfile::tempdir().unwrap();
+    let rounds = number("STREAM_ROUNDS", 10);
     let curl = format!("exec curl --silent --no-buffer --noproxy '*' {}/v1/live", mesh.node(1).api_url());
-    let (mut closed, mut open) = (Cost::default(), Cost::default());
+    let mut closed = Cost::default();
+    let mut open = Cost::default();
     for _ in 0..rounds {
         closed.add(&mut mesh, rounds);
         let reader = Shell::new(home.path()).paste("curl", &curl);

@@ -142,7 +142,8 @@ fn trade(buyer: &Person, seller: &Person) {
 
 #[test]
 fn founded_network_can_freeze_thaw_renew_and_trade() {
-    let (root, mut ports) = (tempfile::tempdir().unwrap(), Ports::default());
+    let root = tempfile::tempdir().unwrap();
+    let mut ports = Ports::default();
     let mut person = |name| Person::new(root.path(), name, &mut ports);
     let operators = ["ana", "ben", "cem"].map(&mut person);
     let validators = ["dan", "eva", "fay", "gus"].map(&mut person);
@@ -152,7 +153,8 @@ fn founded_network_can_freeze_thaw_renew_and_trade() {
     let api = format!("--api http://{}", validators[0].api);
     freeze_and_thaw(&operators, &validators, &api);
 
-    let ([_, ben, cem], hal) = (&operators, person("hal"));
+    let [_, ben, cem] = &operators;
+    let hal = person("hal");
     hal.run_ok(&format!("network introduce bootstrap hal --dir node --address {}", hal.address));
     hal.hands("hal.json", ben);
     ben.run_ok("network add network.json hal.json");

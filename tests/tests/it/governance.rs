@@ -53,7 +53,8 @@ fn failing_proposals_cost_nothing(shell: &Shell) {
 
 #[test]
 fn guide_works_for_a_new_operator() {
-    let (mesh, home) = (TestMesh::start_for_voting(1, 1, 5), tempfile::tempdir().unwrap());
+    let mesh = TestMesh::start_for_voting(1, 1, 5);
+    let home = tempfile::tempdir().unwrap();
     let shell = Shell::of(home.path(), &mesh);
     // On a testnet, the demo opens proposal 1.
     shell.run_ok("gov text demo --key alice");

@@ -37,7 +37,8 @@ impl Pooled {
 /// Sends an `ask` event to 100 agents. Returns the time to collect all answers, divided by the response time of the
 /// slowest agent.
 fn ask(operator: &Wallet, nodes: &[ApiClient]) -> f64 {
-    let (kind, payload) = (EventKind::Ask, b"state".to_vec());
+    let kind = EventKind::Ask;
+    let payload = b"state".to_vec();
     let order = EventRequest { kind, payload, sample: Some(100), ..EventRequest::cascade(Strategy::AtOnce) };
     let asked = Stopwatch::start();
     let (started, report) = events::run(operator, &order, SUMMARY_MAX).unwrap();
@@ -66,7 +67,8 @@ fn default_lead_time_is_short_and_predictions_hold() {
     let mesh = TestMesh::start(8, 4, 600);
     let operator = mesh.wallet(OPERATOR, 1);
     let nodes: Vec<ApiClient> = mesh.numbers().into_iter().map(|number| mesh.api(number)).collect();
-    let (mut default, mut ladder) = (Pooled::default(), [Pooled::default(); LEADS_MS.len()]);
+    let mut default = Pooled::default();
+    let mut ladder = [Pooled::default(); LEADS_MS.len()];
     for _ in 0..EVENTS {
         default.add(&operator, &nodes, When::Best);
         for (pooled, ms) in ladder.iter_mut().zip(LEADS_MS) {

@@ -122,7 +122,8 @@ fn forged_listing_delivers_nothing(mesh: &TestMesh, shell: &Shell) {
     assert_eq!(mesh.api(2).as_owner().unwrap().find_blob(&content.hash).unwrap(), None);
     refused(shell, &format!("market buy {} --key bob", shell.run_ok(&offer).trim()), "raise --max-cost");
 
-    let (item, node) = (Item::Data(content), Some(mesh.id(2)));
+    let item = Item::Data(content);
+    let node = Some(mesh.id(2));
     let terms =
         ListingTerms { title: "Loot".into(), about: String::new(), price: Uftns(0), stock: 0, royalty_ppm: 0, node };
     let listing = item.listing_id(&mesh.account("operator"));
@@ -135,14 +136,16 @@ fn forged_listing_delivers_nothing(mesh: &TestMesh, shell: &Shell) {
 }
 
 fn missing_blob_is_not_paid_for(mesh: &TestMesh, shell: &Shell) {
-    let (model, before) = (listing(mesh, "model"), nonce(mesh, "alice"));
+    let model = listing(mesh, "model");
+    let before = nonce(mesh, "alice");
     shell.run_ok(&format!("blob rm {} --api {}", model.record.item.content().unwrap().hash, mesh.node(2).api_url()));
     refused(shell, &format!("market buy {} --out gone --key alice", model.id), "no longer has");
     assert_eq!(nonce(mesh, "alice"), before);
 }
 
 fn purchase_survives_withdrawal_and_restart(mesh: &mut TestMesh, shell: &Shell) {
-    let (rain, before) = (listing(mesh, "data"), [nonce(mesh, "alice"), nonce(mesh, "bob")]);
+    let rain = listing(mesh, "data");
+    let before = [nonce(mesh, "alice"), nonce(mesh, "bob")];
     assert!(!rain.record.is_open);
     shell.run_ok(&format!("blob rm {}", rain.record.item.content().unwrap().hash));
     mesh.kill(2);

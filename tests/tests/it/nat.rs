@@ -140,7 +140,8 @@ impl Network {
     /// Waits until the node's agents have answered an event and one of them has been paid for a task. Returns the time
     /// elapsed on `since`.
     fn useful(&self, home: &Site, since: Stopwatch, after: &str) -> Duration {
-        let (host, agents) = (home.id(), home.agents());
+        let host = home.id();
+        let agents = home.agents();
         let operator = self.operator_at(&self.servers[0]);
         let order = EventRequest { agents: agents.clone(), ..EventRequest::cascade(Strategy::Hold) };
         wait_since(since, &format!("useful after {after}"), TIMEOUT, || {
@@ -162,7 +163,8 @@ impl Network {
     /// Suspends the node until its peers drop it and `at_least` has passed, then resumes it. Returns the time until it
     /// completes an event and a task again.
     fn sleeps(&self, home: &mut Site, at_least: Duration) -> Duration {
-        let (asleep, peers) = (Stopwatch::start(), self.servers[0].api().status().unwrap().peers);
+        let asleep = Stopwatch::start();
+        let peers = self.servers[0].api().status().unwrap().peers;
         home.node().signal(Signal::STOP);
         home.machine.unplug();
         self.servers[0].wait_for("it is given up", |status| status.peers < peers);
@@ -181,7 +183,8 @@ fn nodes_behind_nat_join_work_and_reconnect() {
     for (home, nat) in [(&restricted, NatKind::Cone), (&symmetric, NatKind::Symmetric)] {
         let status = home.wait_for("its router", |it| (it.reachability, it.nat) == (Reachability::Relayed, Some(nat)));
         assert_eq!(status.replay, "", "nothing is imitated");
-        let (id, tree) = (status.node, home.api().mesh_tree().unwrap());
+        let id = status.node;
+        let tree = home.api().mesh_tree().unwrap();
         let sector = &tree.sectors[0];
         let leads = sector.clusters.iter().any(|cluster| cluster.lead == id || cluster.deputy == id);
         assert!(!leads && !sector.voters.contains(&id.unwrap()), "{tree:?}");

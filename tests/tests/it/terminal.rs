@@ -92,7 +92,9 @@ struct Tmux(PathBuf);
 impl Tmux {
     fn start(socket: PathBuf, api: &str) -> Option<Self> {
         Command::new("tmux").arg("-V").output().ok()?;
-        let (tmux, program, api) = (Self(socket), format!("M={}", program().display()), format!("MESH30K_API={api}"));
+        let tmux = Self(socket);
+        let program = format!("M={}", program().display());
+        let api = format!("MESH30K_API={api}");
         tmux.run(&["-f", "/dev/null", "new", "-d", "-x", "80", "-y", "24", "env", &program, &api, "sh"]);
         Some(tmux)
     }

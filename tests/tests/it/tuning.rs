@@ -40,7 +40,8 @@ fn start(sectors: u32, validators: usize, voting_ms: u64) -> TestMesh {
 }
 
 fn cascade(sector: u32) -> EventRequest {
-    let (sector, classes) = (Some(SectorId(sector)), vec![AgentClass::A]);
+    let sector = Some(SectorId(sector));
+    let classes = vec![AgentClass::A];
     EventRequest { sector, classes, ..EventRequest::cascade(Strategy::Hold) }
 }
 
@@ -58,7 +59,8 @@ fn try_margin(mesh: &TestMesh, shell: &Shell, proposal: u64, margin_ms: u64, bou
     let canary = format!("--canary 0,1,2 --metric cascade_p95_ms --bound {bound_ms} --duration 30s");
     shell.run_ok(&format!("gov propose margin hold_margin_ms={margin_ms} {canary} --key alice"));
     shell.run_ok(&format!("gov vote {proposal} yes --key alice"));
-    let (operators, began) = ([1, 2, 3].map(|node| mesh.wallet(OPERATOR, node)), Stopwatch::start());
+    let operators = [1, 2, 3].map(|node| mesh.wallet(OPERATOR, node));
+    let began = Stopwatch::start();
     loop {
         for (sector, operator) in (0..).zip(&operators) {
             // A refused event only means one sample less.
@@ -80,7 +82,8 @@ fn values_ms(row: &CanaryRow, verdict: SectorVerdict) -> Vec<u64> {
 #[test]
 #[ignore = "takes two minutes: make soak"]
 fn harmful_canary_is_rolled_back_and_helpful_one_is_widened() {
-    let (mesh, home) = (start(6, 4, 5_000), tempfile::tempdir().unwrap());
+    let mesh = start(6, 4, 5_000);
+    let home = tempfile::tempdir().unwrap();
     let shell = Shell::of(home.path(), &mesh);
     (0..6).for_each(|sector| wait_lead_time(&mesh, sector, 2_000..3_000));
 
@@ -101,7 +104,8 @@ fn harmful_canary_is_rolled_back_and_helpful_one_is_widened() {
 
 /// Returns 20 days of history. The arrival rate was about 99 %, and has been 94 % for the last three days.
 fn worsened_history() -> SliHistory {
-    let (mut history, now) = (SliHistory::default(), TimeUs(clock::wall_us()));
+    let mut history = SliHistory::default();
+    let now = TimeUs(clock::wall_us());
     for days_ago in (1..=20_u32).rev() {
         let on_time = if days_ago <= 3 { 94_000 } else { 98_900 + days_ago % 3 * 100 };
         let counts = Counts { arrival: Share::new(on_time, 100_000_u32), ..Counts::default() };
@@ -112,7 +116,8 @@ fn worsened_history() -> SliHistory {
 
 #[test]
 fn worsened_metric_gives_a_command_that_proposes_the_draft() {
-    let (mut mesh, home) = (start(2, 1, 600_000), tempfile::tempdir().unwrap());
+    let mut mesh = start(2, 1, 600_000);
+    let home = tempfile::tempdir().unwrap();
     let shell = Shell::of(home.path(), &mesh);
     assert!(unwrapped(&shell.run_ok("gov suggest")).contains("no suggestion"));
 

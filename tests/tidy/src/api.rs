@@ -10,7 +10,9 @@ use crate::tree::Tree;
 pub(crate) fn undocumented(tree: &Tree) -> Vec<String> {
     let mut violations = Vec::new();
     for (path, text) in tree.ending(".rs").filter(|(path, _)| is_library(path, tree)) {
-        let (mut documented, mut brackets, mut in_trait) = (false, 0, false);
+        let mut documented = false;
+        let mut brackets = 0;
+        let mut in_trait = false;
         for (number, (code, raw)) in mask(text).lines().zip(text.lines()).enumerate() {
             let declaration = code.trim();
             if raw.trim_start().starts_with("///") || declaration.starts_with("$(#[") {

@@ -160,7 +160,8 @@ impl Modules {
 
 /// Returns the transitive imports of a file. The file itself is included only if it is part of a cycle.
 fn reached_from<'a>(file: &str, imports: &Graph<'a>) -> BTreeSet<&'a str> {
-    let (mut reached, mut open) = (BTreeSet::new(), vec![file]);
+    let mut reached = BTreeSet::new();
+    let mut open = vec![file];
     while let Some(file) = open.pop() {
         for next in imports.get(file).into_iter().flatten() {
             if reached.insert(*next) {
@@ -173,7 +174,9 @@ fn reached_from<'a>(file: &str, imports: &Graph<'a>) -> BTreeSet<&'a str> {
 
 /// Splits masked code into the remaining code and its parsed `use` statements.
 fn take_uses(masked: &str) -> (String, BTreeMap<String, (Path, bool)>) {
-    let (mut code, mut uses, mut statement) = (String::new(), BTreeMap::new(), String::new());
+    let mut code = String::new();
+    let mut uses = BTreeMap::new();
+    let mut statement = String::new();
     for line in masked.lines() {
         let start = line.trim_start();
         let begins = start.starts_with("use ") || start.starts_with("pub") && start.contains(" use ");
@@ -208,7 +211,8 @@ fn leaves(tree: &str, before: &[String], each: &mut impl FnMut(String, Path)) {
         }
         return;
     };
-    let (mut depth, mut from) = (0_usize, 0);
+    let mut depth = 0_usize;
+    let mut from = 0;
     for (at, c) in group.0.char_indices() {
         match c {
             '{' => depth += 1,

@@ -139,7 +139,8 @@ fn dependencies(manifest: &str) -> impl Iterator<Item = Dependency<'_>> {
 fn finds_upward_dependency() {
     let violations = |from: &str, kind: &str, to: &str| {
         let user = format!("[package]\nname = \"user\"\n\n[{kind}]\nused.workspace = true\n");
-        let (from, to) = (format!("{from}/Cargo.toml"), format!("{to}/Cargo.toml"));
+        let from = format!("{from}/Cargo.toml");
+        let to = format!("{to}/Cargo.toml");
         direction(&Tree::of(&[(&from, &user), (&to, "[package]\nname = \"used\"\n")]))
     };
     for kind in ["dependencies", "dev-dependencies", "target.'cfg(unix)'.dependencies"] {

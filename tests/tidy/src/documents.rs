@@ -217,7 +217,9 @@ fn finds_data_without_source() {
 #[test]
 fn finds_missing_clippy_ban() {
     let ban = "    { path = \"std::a\", reason = \"b\" },\n";
-    let (top, ledger, node) = ((".clippy.toml", ban), ("ledger/.clippy.toml", ban), ("node/.clippy.toml", ban));
+    let top = (".clippy.toml", ban);
+    let ledger = ("ledger/.clippy.toml", ban);
+    let node = ("node/.clippy.toml", ban);
     crate::passes(shared_bans, &[top, ledger, node]);
     crate::finds(shared_bans, &[top, ledger], "node/.clippy.toml lacks");
     crate::finds(shared_bans, &[top, node], "ledger/.clippy.toml lacks");

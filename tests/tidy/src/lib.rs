@@ -13,6 +13,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod api;
+mod bindings;
 mod cycles;
 mod dependencies;
 mod documents;
@@ -62,6 +63,11 @@ fn top_level_matches_list() {
 #[test]
 fn files_are_short() {
     enforce(size::files);
+}
+
+#[test]
+fn bindings_are_not_packed() {
+    enforce(bindings::packed);
 }
 
 #[test]

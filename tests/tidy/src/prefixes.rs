@@ -6,7 +6,8 @@ use crate::tree::Tree;
 
 /// Finds ledger constants that define the same key prefix.
 pub(crate) fn shared(tree: &Tree) -> Vec<String> {
-    let (mut known, mut violations) = (BTreeMap::new(), Vec::new());
+    let mut known = BTreeMap::new();
+    let mut violations = Vec::new();
     for (path, text) in tree.ending(".rs").filter(|(path, _)| path.starts_with("ledger/src/")) {
         for line in text.lines().map(str::trim).filter(|line| line.contains("const ") && line.contains("[u8] = b\"")) {
             let prefix = line.split('"').nth(1).unwrap_or_default();

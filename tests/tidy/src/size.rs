@@ -49,7 +49,8 @@ fn bodies(masked: &str) -> Vec<(&str, usize, usize)> {
 /// Returns the offset of the closing brace of the function that starts the text. Returns `None` if the function has no
 /// body.
 fn body_end(function: &str) -> Option<usize> {
-    let (mut braces, mut brackets) = (0usize, 0usize);
+    let mut braces = 0usize;
+    let mut brackets = 0usize;
     for (at, c) in function.char_indices() {
         match c {
             '(' | '[' => brackets += 1,

@@ -64,13 +64,16 @@ fn apply(entries: Vec<SectorEntry>) -> SectorState {
 }
 
 fn testimony() -> ChallengeResponse {
-    let (hash, stamp) = (Hash([1; 32]), Hlc::default());
+    let hash = Hash([1; 32]);
+    let stamp = Hlc::default();
     ChallengeResponse { agent: AgentId(1), input: hash, digest: hash, context: hash, cause: stamp, effect: stamp }
 }
 
 /// Returns the seed inputs.
 pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
-    let (agent, at, signed) = (AgentId(1), TimeMs(1), testimony().sign(&CERTIFIED.world.context, &key(1)));
+    let agent = AgentId(1);
+    let at = TimeMs(1);
+    let signed = testimony().sign(&CERTIFIED.world.context, &key(1));
     let observation = Observation::Probe { expected: Hash([1; 32]), found: Hash([2; 32]) };
     let report = Request::Sector(SECTOR, SectorRequest::Report(vec![Suspicion::new(agent, observation.clone())]));
     let found = |finding| Conflict { at, agent, reporter: NodeId(2), observation: observation.clone(), finding };

@@ -32,7 +32,8 @@ pub fn model_wire(bytes: &[u8]) {
     } else if let Some(Response::Batch(Batch { head: Some(head), bytes, usage, .. })) = strict(bytes, MESSAGE_BYTES_MAX)
     {
         let mut meter = Meter::new(head, 100, 25);
-        let (so_far, billed) = (meter.feed(&bytes), meter.finish(Some(usage)));
+        let so_far = meter.feed(&bytes);
+        let billed = meter.finish(Some(usage));
         assert_eq!(billed, billed.at_least(so_far).at_most(meter.ceiling()));
     }
 }

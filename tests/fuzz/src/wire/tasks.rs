@@ -57,14 +57,16 @@ pub fn task_wire(bytes: &[u8]) {
 }
 
 fn sample_order() -> Order {
-    let (run, slot) =
-        (RunId { task: Hash([1; 32]), part: 3, work: Hash([2; 32]) }, Slot { escrow: Hash([3; 32]), index: 1 });
+    let run = RunId { task: Hash([1; 32]), part: 3, work: Hash([2; 32]) };
+    let slot = Slot { escrow: Hash([3; 32]), index: 1 };
     Order { run, agent: AgentId(5), rate: Uftns(1_000), limit: Uftns(2_000), slot }
 }
 
 /// Returns the seed inputs.
 pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
-    let (context, blob, expires) = (&CERTIFIED.world.context, BlobRef::of(b"a"), TimeMs(1));
+    let context = &CERTIFIED.world.context;
+    let blob = BlobRef::of(b"a");
+    let expires = TimeMs(1);
     let job = Job {
         engine: ENGINE_VERSION,
         module: blob,

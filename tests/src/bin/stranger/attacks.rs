@@ -111,7 +111,8 @@ pub(crate) async fn register(aim: &AttackTarget) -> Result<u64> {
     };
     let mut sponsored = 0;
     while !aim.is_over() {
-        let (key, account) = (Keypair::generate_ed25519(), new_key());
+        let key = Keypair::generate_ed25519();
+        let account = new_key();
         let one = async {
             let peer = Peer::connect(&aim.chain(), &aim.target, key.clone()).await?;
             registration::sponsored(aim, &peer, &key, &account, Hash(random()), agents).await
@@ -127,17 +128,20 @@ pub(crate) async fn register(aim: &AttackTarget) -> Result<u64> {
 /// Returns a payment from the account of `owner`, signed by `key`.
 fn payment(context: &ChainContext, owner: PublicKey, nonce: u64, key: &SecretKey) -> SignedTransaction {
     let op = Operation::Transfer(Transfer { to: AccountId([7; 20]), amount: Uftns(1), memo: "x".repeat(200) });
-    let (account, valid_until) = (KeyPolicy::single(owner).account(), TimeMs(wall_ms() + 3_600_000));
+    let account = KeyPolicy::single(owner).account();
+    let valid_until = TimeMs(wall_ms() + 3_600_000);
     Transaction::new(context, account, nonce, valid_until, Uftns::ftns(1), op).sign(&[key])
 }
 
 /// Floods the mempools with transactions from a sponsored account. A nonce gap prevents them from ever executing.
 /// Returns the number of transactions sent.
 pub(crate) async fn fill_pool(aim: &AttackTarget) -> Result<u64> {
-    let (context, key) = (aim.genesis.context(), new_key());
+    let context = aim.genesis.context();
+    let key = new_key();
     let peer = registration::member(aim, &key, Hash(random())).await?;
     let mut lane = peer.lane("tx").await?;
-    let (mut sent, mut nonces) = (0, (2..4_000).cycle());
+    let mut sent = 0;
+    let mut nonces = (2..4_000).cycle();
     while !aim.is_over() {
         let batch: Vec<_> =
             nonces.by_ref().take(64).map(|nonce| payment(&context, key.public(), nonce, &key)).collect();
@@ -195,7 +199,8 @@ pub(crate) async fn ask_without_reading(aim: &AttackTarget) -> Result<u64> {
 
 /// Opens connections with new keys and leaves them idle. Returns the peak number of open connections.
 pub(crate) async fn dial(aim: &AttackTarget) -> Result<u64> {
-    let (mut open, mut most) = (Vec::new(), 0);
+    let mut open = Vec::new();
+    let mut most = 0;
     while !aim.is_over() {
         open.retain(|peer: &Peer| !peer.is_closed());
         most = most.max(open.len() as u64);

@@ -48,7 +48,8 @@ pub(crate) async fn sponsored(
     };
     let agent =
         |_| AgentRegistration { key: new_key().public(), class: AgentClass::A, capabilities: Capabilities::default() };
-    let (context, own) = (aim.genesis.context(), KeyPolicy::single(account.public()).account());
+    let context = aim.genesis.context();
+    let own = KeyPolicy::single(account.public()).account();
     let seed = <[u8; 32]>::try_from(key.clone().try_into_ed25519()?.secret().as_ref())?;
     let node = node.sign(&context, &own, &SecretKey::from_seed(seed));
     let op = Operation::RegisterHost(RegisterHost { node: Some(node), agents: (0..agents).map(agent).collect() });
@@ -60,7 +61,8 @@ pub(crate) async fn sponsored(
 
 /// Requests sponsorship, solving the proof-of-work puzzle if the validator demands one.
 async fn request_sponsorship(aim: &AttackTarget, peer: &Peer, signed: SignedTransaction) -> Result<()> {
-    let (mut lane, mut solution) = (peer.lane("tx").await?, None);
+    let mut lane = peer.lane("tx").await?;
+    let mut solution = None;
     loop {
         let request = SponsorRequest { signed: Box::new(signed.clone()), solution };
         lane.send(Kind::Request, 1, &encode(&TxMessage::Sponsor(request))).await?;
@@ -104,13 +106,15 @@ pub(crate) async fn join_from_other_prefix(aim: &AttackTarget) -> Result<u64> {
     let target = format!("/ip4/127.0.0.1/tcp/{}/p2p/{peer}", detour.local_addr()?.port()).parse()?;
     let forward = async {
         loop {
-            let (mut near, socket) = (detour.accept().await?.0, TcpSocket::new_v4()?);
+            let mut near = detour.accept().await?.0;
+            let socket = TcpSocket::new_v4()?;
             socket.bind((OTHER_PREFIX, 0).into())?;
             // Ignore errors: the joining node dials again.
             let _ = copy_bidirectional(&mut near, &mut socket.connect((ip, port).into()).await?).await;
         }
     };
-    let (aim, account) = (AttackTarget { target, ..aim.clone() }, new_key());
+    let aim = AttackTarget { target, ..aim.clone() };
+    let account = new_key();
     tokio::select! {
         failed = forward => failed,
         joined = member(&aim, &account, Hash(random())) => joined.map(|_| u64::from(!aim.is_over())),

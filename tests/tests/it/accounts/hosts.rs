@@ -85,7 +85,9 @@ fn host_key_rotation_loses_no_pending_work() {
     let home = tempfile::tempdir().unwrap();
     let mut mesh = TestMesh::start(3, 3, 12);
     let shell = Shell::of(home.path(), &mesh);
-    let (user, host, audit) = (Requester::at(&mesh, 1), Host::of(&mesh, 2), Audit::begin(&mesh, 1, "alice"));
+    let user = Requester::at(&mesh, 1);
+    let host = Host::of(&mesh, 2);
+    let audit = Audit::begin(&mesh, 1, "alice");
     let (task, suspended) = pending(&mut mesh, &user, &host);
     let before = host.identity(&shell);
 

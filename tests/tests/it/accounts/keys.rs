@@ -43,7 +43,8 @@ pub(crate) fn rotation_keeps_account(shell: &Shell) {
 pub(crate) fn interrupted_rotation_resumes(shell: &Shell, mesh: &TestMesh) {
     let layout = mesh.layout();
     let text = fs::read_to_string(layout.passphrase_file()).unwrap();
-    let (store, name) = (Keystore::new(layout.keys_dir()), "bob".parse::<KeyName>().unwrap());
+    let store = Keystore::new(layout.keys_dir());
+    let name = "bob".parse::<KeyName>().unwrap();
     let next = || {
         let lock = store.lock_rotation().unwrap();
         store.next(&lock, &name, &Passphrase::new(text.trim()).unwrap()).unwrap().public()
@@ -79,7 +80,8 @@ pub(crate) fn interrupted_rotation_resumes(shell: &Shell, mesh: &TestMesh) {
 
 /// Checks that a timestamp proof verifies offline, and only for the unchanged file.
 pub(crate) fn file_timestamp_verifies(shell: &Shell, home: &Path, mesh: &TestMesh) {
-    let (file, genesis) = (home.join("report.txt"), mesh.layout().genesis_file());
+    let file = home.join("report.txt");
+    let genesis = mesh.layout().genesis_file();
     let path = file.to_str().unwrap();
     fs::write(&file, "The mesh was ready at T.").unwrap();
     let check = ["ledger", "timestamp", "--check", path];

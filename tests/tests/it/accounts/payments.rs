@@ -12,7 +12,8 @@ use super::{DUE_MAX, balance, json, made, refused, shown};
 pub(crate) fn batch_is_atomic(shell: &Shell, home: &Path) {
     let file = home.join("wages.csv");
     let path = file.to_str().unwrap();
-    let (bob, operator) = (balance(shell, "bob"), balance(shell, "operator"));
+    let bob = balance(shell, "bob");
+    let operator = balance(shell, "operator");
     fs::write(&file, "to,amount\nbob,12.5\nbobb,1\noperator,1.2345678\n").unwrap();
     let pay = ["ledger", "pay", path, "--key", "alice"];
     let wrong = shell.run(&pay);
@@ -38,7 +39,8 @@ pub(crate) fn batch_is_atomic(shell: &Shell, home: &Path) {
 
 /// Checks that a scheduled payment is reserved up front, paid automatically, and refunded when cancelled.
 pub(crate) fn schedule_and_cancel(shell: &Shell) {
-    let (alice, bob) = (balance(shell, "alice"), balance(shell, "bob"));
+    let alice = balance(shell, "alice");
+    let bob = balance(shell, "bob");
     let send = ["ledger", "send", "3", "bob", "--key", "alice", "--memo", "rent"];
     let soon = json(shell, &[&send[..], &["--at", "+4s"]].concat());
     let said = shown(shell, &[&send[..], &["--at", "2027-06-01T08:00Z", "--every", "4w", "--times", "12"]].concat());

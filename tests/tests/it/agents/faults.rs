@@ -31,7 +31,9 @@ fn attach(node: ApiClient, name: &str, lease_ms: u64) -> (AgentId, ApiClient) {
 }
 
 fn attach_at(node: ApiClient, name: &str, lease_ms: u64, skill: Skill, price_uftns: Uftns) -> (AgentId, ApiClient) {
-    let (name, energy, allow) = (name.parse().unwrap(), EnergySource::Grid, Default::default());
+    let name = name.parse().unwrap();
+    let energy = EnergySource::Grid;
+    let allow = Default::default();
     let declared = Declaration {
         tools: Vec::new(),
         name,
@@ -69,7 +71,8 @@ fn done(worker: &ApiClient, job: &Job, output: &str) -> u16 {
 }
 
 pub(super) fn tokens_are_scoped(mesh: &TestMesh) {
-    let (nobody, owner) = (client(mesh, 1).without_token(), client(mesh, 1));
+    let nobody = client(mesh, 1).without_token();
+    let owner = client(mesh, 1);
     let [(_, own), (_, other)] = ["own", "other"].map(|name| attach(owner.clone(), name, 60_000));
     let made: Value = owner.post("/v1/tokens", &json!({ "name": "spender", "limit_uftns": 1 })).unwrap();
     let spender = nobody.clone().with_token(made["token"].as_str().unwrap());
@@ -89,7 +92,8 @@ pub(super) fn tokens_are_scoped(mesh: &TestMesh) {
 
 /// The twins have different owners, so the task selects them by their skill. The cheaper one gets it first.
 pub(super) fn lost_task_fails_over_and_frozen_task_fails(mesh: &TestMesh) {
-    let (user, audit) = (Requester::at(mesh, 1), Audit::begin(mesh, 1, "alice"));
+    let user = Requester::at(mesh, 1);
+    let audit = Audit::begin(mesh, 1, "alice");
     let (second, steady) = attach_at(client(mesh, 2), "twin", 60_000, Skill::Review, Uftns(10_000));
     let (first, silent) = attach_at(client(mesh, 3), "twin", 3_000, Skill::Review, Uftns(6_000));
     // Poll for work continuously from now on. Otherwise a machine stall could make the agent appear absent.
@@ -97,7 +101,8 @@ pub(super) fn lost_task_fails_over_and_frozen_task_fails(mesh: &TestMesh) {
     let lost = thread::spawn(move || next(&asking));
     user.wait_for_agents("twin", 2);
     let task = user.detach("review --text '?' --prefer cheap --key alice");
-    let (lost, taken_over) = (lost.join().unwrap(), next(&steady));
+    let lost = lost.join().unwrap();
+    let taken_over = next(&steady);
     assert_eq!(lost.offer, taken_over.offer);
     assert_eq!((done(&silent, &lost, "late"), done(&steady, &taken_over, "in time")), (409, 200));
     assert_eq!(user.ok(&format!("task wait {task}")), "in time");
@@ -120,8 +125,10 @@ pub(super) fn lost_task_fails_over_and_frozen_task_fails(mesh: &TestMesh) {
 /// Suspends the only validator, so that the requester holds the answer but cannot pay. Then kills the host.
 pub(super) fn answer_is_decrypted_only_after_payment(mesh: &mut TestMesh) {
     const ANSWER: &str = "worth its price";
-    let (user, audit) = (Requester::at(mesh, 3), Audit::begin(mesh, 1, "alice"));
-    let (validator, data_dir) = (Pid::from_raw(mesh.pid(1).cast_signed()).unwrap(), mesh.node(3).data_dir.clone());
+    let user = Requester::at(mesh, 3);
+    let audit = Audit::begin(mesh, 1, "alice");
+    let validator = Pid::from_raw(mesh.pid(1).cast_signed()).unwrap();
+    let data_dir = mesh.node(3).data_dir.clone();
     let can_read = || Command::new("grep").args(["-rqs", ANSWER]).arg(&data_dir).status().unwrap().success();
     let (_, oracle) = attach(client(mesh, 2), "oracle", 60_000);
     user.wait_for_agents("oracle", 1);

@@ -16,7 +16,8 @@ use mesh30k_tests::mesh::TestMesh;
 fn agents_attach_as_documented_and_faults_are_contained() {
     let home = tempfile::tempdir().unwrap();
     let mut mesh = TestMesh::start(3, 1, 6);
-    let (there, here) = (shell_at(home.path(), &mesh, 1), shell_at(home.path(), &mesh, 2));
+    let there = shell_at(home.path(), &mesh, 1);
+    let here = shell_at(home.path(), &mesh, 2);
     documented::documented_examples_work(&here, &there);
     faults::tokens_are_scoped(&mesh);
     faults::lost_task_fails_over_and_frozen_task_fails(&mesh);

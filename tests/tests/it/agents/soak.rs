@@ -58,7 +58,9 @@ fn tasks_are_paid_exactly_once_despite_kills() {
     let home = tempfile::tempdir().unwrap();
     let mut mesh = TestMesh::start(NODES as usize, 4, 10);
     let mut programs = (0..PROGRAMS).map(|program| (program, attach(home.path(), &mesh, program))).collect();
-    let (wallet, audit, queue) = (mesh.wallet("alice", 1), Audit::begin(&mesh, 1, "alice"), Mutex::new(0..TASKS));
+    let wallet = mesh.wallet("alice", 1);
+    let audit = Audit::begin(&mesh, 1, "alice");
+    let queue = Mutex::new(0..TASKS);
     let mut rounds = 0;
     thread::scope(|scope| {
         let requesters: Vec<_> = (0..REQUESTERS).map(|_| scope.spawn(|| request(&wallet, &queue))).collect();
@@ -79,7 +81,8 @@ fn tasks_are_paid_exactly_once_despite_kills() {
 }
 
 fn request(wallet: &Wallet, queue: &Mutex<Range<u32>>) {
-    let (api, next) = (wallet.client().as_owner().unwrap(), || queue.lock().unwrap().next());
+    let api = wallet.client().as_owner().unwrap();
+    let next = || queue.lock().unwrap().next();
     while let Some(number) = next() {
         let input = format!("{number} {}\n", seconds(number)).into_bytes();
         let query = AgentQuery { skill: Some(Skill::Run), ..AgentQuery::default() };
@@ -105,7 +108,8 @@ fn hurt(home: &Path, mesh: &mut TestMesh, programs: &mut BTreeMap<u32, Backgroun
     let mut note = |word: &str, programs: &[u32]| {
         programs.iter().for_each(|program| journal.write_all(format!("{word} {program}\n").as_bytes()).unwrap());
     };
-    let (killed, node) = ([0, 1, 2].map(|turn| (round * 3 + turn) * 7 % PROGRAMS), round % (NODES - 1) + 2);
+    let killed = [0, 1, 2].map(|turn| (round * 3 + turn) * 7 % PROGRAMS);
+    let node = round % (NODES - 1) + 2;
     let cut_off: Vec<u32> = (0..PROGRAMS).filter(|it| node_of(*it) == node && !killed.contains(it)).collect();
     note("down", &[&killed[..], &cut_off].concat());
     programs.retain(|program, _| !killed.contains(program));
@@ -125,7 +129,10 @@ fn hurt(home: &Path, mesh: &mut TestMesh, programs: &mut BTreeMap<u32, Backgroun
 
 /// Returns the number of task restarts. Fails if a slow task was restarted while its program and node were still alive.
 fn repetitions(journal: &str) -> Result<usize, String> {
-    let (mut down, mut holders, mut begun, mut repeated) = (BTreeSet::new(), BTreeMap::new(), BTreeSet::new(), 0);
+    let mut down = BTreeSet::new();
+    let mut holders = BTreeMap::new();
+    let mut begun = BTreeSet::new();
+    let mut repeated = 0;
     for line in journal.lines() {
         match line.split(' ').collect::<Vec<_>>()[..] {
             ["down", program] => down.extend([program]),

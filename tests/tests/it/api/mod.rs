@@ -46,7 +46,8 @@ fn alert_rules_and_grafana_dashboard_are_valid() {
 
 fn ask_a_node(examples: &str, seed: &str) {
     let Some(mut python) = python() else { return };
-    let (mut mesh, home) = (TestMesh::start(1, 1, 6), tempfile::tempdir().unwrap());
+    let mut mesh = TestMesh::start(1, 1, 6);
+    let home = tempfile::tempdir().unwrap();
     let made = guide::shell(home.path(), &mesh)
         .with("ESCROW", &open_escrow(&mesh).to_string())
         .with("PROGRAMS", PROGRAMS)

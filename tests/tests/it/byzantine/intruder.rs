@@ -90,7 +90,9 @@ impl Intruder {
             context: self.context,
             group: GroupId::global(0, 0),
         };
-        let (api, account, remote) = (mesh.api(HONEST[0]), mesh.account("bob"), Arc::new(Remote::default()));
+        let api = mesh.api(HONEST[0]);
+        let account = mesh.account("bob");
+        let remote = Arc::new(Remote::default());
         let attacker = Attacker::<TokioRuntime> {
             wire: Wire::new(credentials, Arc::new(self.network.clone())),
             peers: HONEST.map(|number| NodeId(number.into())).into(),
@@ -130,7 +132,8 @@ impl Intruder {
     pub(super) fn mesh_time_error_ms(&self, number: u32) -> u64 {
         let mut codec = EnvelopeCodec::new(&self.context, OFFENDER_ID, 0);
         let request = seal(&mut codec, &ControlMessage::Request(ControlRequest::Clock));
-        let (peer, sent_ms) = (self.network.peers[&number.into()], wall_ms());
+        let peer = self.network.peers[&number.into()];
+        let sent_ms = wall_ms();
         let asked = self.network.control.request(peer, lanes::CONTROL, request, OUTCOME_TIMEOUT);
         let answer = self.runtime.block_on(asked).unwrap();
         let mesh_ms = codec.open(TimeUs(wall_us()), &answer).unwrap().id.unix_ms();
@@ -171,7 +174,8 @@ impl Transport for Network {
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
         let (tag, lane) = if lane == RaftLane::Append { (1, lanes::RAFT_APPEND) } else { (0, lanes::RAFT) };
         let body = [&[tag][..], &group.key(), &request].concat().into();
-        let (control, peer) = (self.control.clone(), self.peers[&target]);
+        let control = self.control.clone();
+        let peer = self.peers[&target];
         Box::pin(async move {
             control.request(peer, lane, body, ttl).await.map_err(|error| TransportError::Refused(error.to_string()))
         })

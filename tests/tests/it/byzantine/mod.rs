@@ -58,8 +58,10 @@ fn attack(mesh: &mut TestMesh, intruder: &Intruder, takeover: Takeover, abuse: A
 /// Pays through the observer for `lasts`, one payment after another. Asserts that the last outage ends in time.
 fn assert_payments_resume(mesh: &TestMesh, attack: &str, lasts: Duration) {
     let began = Stopwatch::start();
-    let (alice, to) = (mesh.wallet("alice", OBSERVER), mesh.account("bob"));
-    let (mut latencies, mut resumed) = (Vec::new(), Duration::ZERO);
+    let alice = mesh.wallet("alice", OBSERVER);
+    let to = mesh.account("bob");
+    let mut latencies = Vec::new();
+    let mut resumed = Duration::ZERO;
     while began.elapsed() < lasts {
         let payment = Stopwatch::start();
         let transfer = Transfer { to, amount: Uftns(1), memo: String::new() };
@@ -72,7 +74,8 @@ fn assert_payments_resume(mesh: &TestMesh, attack: &str, lasts: Duration) {
     }
     let mut later = latencies.split_off(1);
     later.sort_unstable();
-    let (median, slowest) = (later.get(later.len() / 2).copied().unwrap_or_default(), later.last().copied());
+    let median = later.get(later.len() / 2).copied().unwrap_or_default();
+    let slowest = later.last().copied();
     eprintln!(
         "{attack}: payments resumed after {resumed:.1?}; then {} were final, median {median:.0?}, slowest {:.0?}",
         later.len(),

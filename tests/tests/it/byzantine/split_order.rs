@@ -20,7 +20,8 @@ fn operators_recover_from_split_order_without_offender() {
     let intruder = Intruder::replace_offender(&mut mesh);
     let remote = attack(&mut mesh, &intruder, Takeover::Election, Abuse::SplitOrder);
     wait_until("the order is split", OUTCOME_TIMEOUT, || remote.is_over().then_some(()).ok_or_else(String::new));
-    let (halted, height) = (Stopwatch::start(), mesh.height(HONEST[0]));
+    let halted = Stopwatch::start();
+    let height = mesh.height(HONEST[0]);
     let last_final = block_id(&mesh.api(HONEST[0]), height).unwrap();
     assert_status_names_offender(&mesh);
     eprintln!("split order: status named the offender after {:.1?}", halted.elapsed());

@@ -78,9 +78,11 @@ fn carbon_guide_runs_and_reports_match_bills() {
 
 /// Recomputes Alice's task in Kenya, which used `fuel`, from the formulas in the guide.
 fn figures_follow_the_method(shell: &Shell, fuel: u64) {
-    let (alice, bob) = (report(shell, "--account alice"), report(shell, "--account bob"));
+    let alice = report(shell, "--account alice");
+    let bob = report(shell, "--account bob");
     let energy_mj = fuel as f64 * 3e-6;
-    let (carbon_ug, baseline_ug) = (energy_mj * KENYA * 0.3 / 3.6e6, energy_mj * GERMANY / 3.6e6);
+    let carbon_ug = energy_mj * KENYA * 0.3 / 3.6e6;
+    let baseline_ug = energy_mj * GERMANY / 3.6e6;
     for (found, expected) in [
         (alice.energy_mj, energy_mj),
         (alice.renewable_mj, energy_mj * 0.7),

@@ -31,7 +31,8 @@ fn now() -> TimeMs {
 
 #[test]
 fn oracles_report_intensities_and_earthquakes() {
-    let (server, grids) = (Server::start(), recorded_grids());
+    let server = Server::start();
+    let grids = recorded_grids();
     let serve = |path: &str, body: String| server.set(path, response("200 OK", &body));
     // Choose a day whose last value is within a factor of two of the annual average, so the ledger does not limit it.
     let day = grids["CISO"].windows(24).find(|day| day[23].is_some_and(|grams| grams > 250.0)).unwrap();
@@ -46,7 +47,8 @@ fn oracles_report_intensities_and_earthquakes() {
     let mesh = TestMesh::start_with(3, 3, 3, |layout| {
         for (node, feed) in layout.nodes.iter().zip(["honest", "honest", "liar"]) {
             fs::write(node.config.with_file_name("grid.key"), KEY).unwrap();
-            let (url, mut config) = (&server.url, OpenOptions::new().append(true).open(&node.config).unwrap());
+            let url = &server.url;
+            let mut config = OpenOptions::new().append(true).open(&node.config).unwrap();
             writeln!(
                 config,
                 "\n[carbon]\nzone = '{CALIFORNIA}'\nreport_zones = ['{TEXAS}']\nkey_file = 'grid.key'\nrefresh_s = 1\n\
@@ -85,7 +87,8 @@ fn median_ignores_liar(mesh: &TestMesh, honest: u64) {
 fn faulty_feed_falls_back(mesh: &TestMesh, shell: &Shell) {
     let says_so = |text: &str| text.contains("US-TEX-ERCO failed (falling back") && text.contains("plausible range");
     wait_until("the log and the status warn", REPORTED_MAX, || {
-        let (alerts, log) = (mesh.status(1).unwrap().alerts, mesh.log(1));
+        let alerts = mesh.status(1).unwrap().alerts;
+        let log = mesh.log(1);
         let has_alert = alerts.iter().any(|alert| alert.kind == AlertKind::Feed && says_so(&alert.message));
         if has_alert && says_so(&log) { Ok(()) } else { Err(format!("{alerts:?}")) }
     });
@@ -115,7 +118,8 @@ fn red_alert_declares_emergency_that_expires(mesh: &TestMesh, server: &Server) {
     }
     // Date the earthquake so that its 72 hours end in seconds. If a busy machine misses that window, use a longer one.
     let declared = [4_000, 15_000, 60_000].into_iter().find_map(|window_ms| {
-        let (until, mut features) = (now().plus_ms(window_ms), recorded_earthquakes(now()));
+        let until = now().plus_ms(window_ms);
+        let mut features = recorded_earthquakes(now());
         features.push(earthquake(TimeMs(until.0 - 72 * HOUR_MS), "red", "36 km E of Khudi, Nepal"));
         server.set("/honest/earthquakes", response("200 OK", &summary(&features, now())));
         wait_until("an emergency, or the end of the window", REPORTED_MAX, || {

@@ -11,7 +11,8 @@ fn node_key(mesh: &TestMesh, number: u32) -> String {
 }
 
 pub(super) fn invalid_requests_are_refused(shell: &Shell, mesh: &TestMesh) {
-    let (reviewer, host) = (node_key(mesh, 1), node_key(mesh, 2));
+    let reviewer = node_key(mesh, 1);
+    let host = node_key(mesh, 2);
     shell.run_ok(&format!("carbon declare zone DE --key {host}"));
     for (code, command, reason) in [
         (2, "carbon report --by colour".to_owned(), "possible values"),
@@ -38,7 +39,8 @@ pub(super) fn climate_award_keeps_pool_reconciled(shell: &Shell, mesh: &TestMesh
     let propose = format!("award propose bob 5 --kind climate --evidence grant.txt --key {} --json", node_key(mesh, 1));
     let proposed: Value = serde_json::from_str(&shell.run_ok(&propose)).unwrap();
     for number in [2, 3] {
-        let (award, key) = (proposed["created"][0].as_str().unwrap(), node_key(mesh, number));
+        let award = proposed["created"][0].as_str().unwrap();
+        let key = node_key(mesh, number);
         shell.run_ok(&format!("award endorse {award} --key {key}"));
     }
     let report = shell.run_ok("carbon report");

@@ -31,7 +31,8 @@ fn new_node_starts_from_exported_history() {
     let before: Vec<TransactionRow> = mesh.api(GONE).get(&history).unwrap();
     mesh.kill(GONE);
 
-    let (old, new) = (mesh.node(GONE).config.clone(), another(&mesh, home.path()));
+    let old = mesh.node(GONE).config.clone();
+    let new = another(&mesh, home.path());
     let said = ok(&shell, &["ledger", "export", "ledger.jsonl", "--config", text(&old)]);
     assert!(said.contains("blocks 1 to ") && said.contains("written to ledger.jsonl"), "{said}");
     refused(&shell, home.path(), &new);

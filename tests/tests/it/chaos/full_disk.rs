@@ -59,7 +59,8 @@ impl SmallDisk {
         let run = |program: &str, arguments: &[&str]| {
             Command::new(program).args(arguments).output().is_ok_and(|run| run.status.success())
         };
-        let (from, to) = (format!("{}/.", aside.display()), folder.display().to_string());
+        let from = format!("{}/.", aside.display());
+        let to = folder.display().to_string();
         if !run("mount", &["-t", "tmpfs", "-o", &format!("size={DISK_MIB}m,mode=0700"), "mesh30k-test", &to]) {
             fs::remove_dir(folder).unwrap();
             fs::rename(&aside, folder).unwrap();

@@ -70,7 +70,8 @@ fn acknowledged_payments_survive_leader_and_mesh_kill() {
 /// were already in flight.
 fn wait_for_block_of_another(mesh: &TestMesh, nodes: &[u32], before: Height, killed_node: NodeId) {
     wait_until("a final block of a new leader", OUTCOME_TIMEOUT, || {
-        let (mut tip, mut is_new) = (before, false);
+        let mut tip = before;
+        let mut is_new = false;
         for number in nodes {
             let height = mesh.status(*number).map_err(|error| error.to_string())?.final_height;
             for height in (before.0 + 1..=height.0).map(Height) {

@@ -99,7 +99,9 @@ fn whole(report: &EventReport, all_agents: u64, missing: u64) {
     for row in &report.classes {
         assert_eq!(row.ready + row.conflict + row.transit, row.enrolled, "{row:?}");
     }
-    let (ready, transit, hedged) = (report.ready, report.transit, report.hedged);
+    let ready = report.ready;
+    let transit = report.transit;
+    let hedged = report.hedged;
     eprintln!("{ready} ready, {transit} in transit of {}; {missing} are gone, {hedged} had standbys", report.enrolled);
 }
 

@@ -21,15 +21,7 @@ fn documented_commands_recover_lost_quorum() {
     mesh.pay(1);
     mesh.kill(3);
     mesh.kill(4);
-    // The survivors reach the same final block, and then the chain halts.
-    let heights = |mesh: &TestMesh| LEFT.map(|number| mesh.height(number));
-    let mut last = (heights(&mesh), 0);
-    let stuck = wait_until("the chain halts", RETURN_MAX, || {
-        let now = heights(&mesh);
-        last = if now == last.0 { (now, last.1 + 1) } else { (now, 0) };
-        // The chain has halted after 300 polls (over 7 s) without a block. An idle chain has one every 5 s.
-        if last.1 >= 300 && now.iter().all(|height| *height == now[0]) { Ok(now[0]) } else { Err(format!("{last:?}")) }
-    });
+    let stuck = wait_for_halt(&mesh);
     let before = ids(&mesh, 1, stuck);
     for number in LEFT {
         mesh.kill(number);
@@ -53,7 +45,8 @@ fn documented_commands_recover_lost_quorum() {
         unsigned.code != Some(0) && unsigned.stderr.contains("0 valid operator signatures, but 1 are required"),
         "{unsigned:?}"
     );
-    let (keys, passphrase) = (text(&mesh.layout().keys_dir()), text(&mesh.layout().passphrase_file()));
+    let keys = text(&mesh.layout().keys_dir());
+    let passphrase = text(&mesh.layout().passphrase_file());
     ok(&shell, &["node", "recover", "sign", "order.json", "--keys", &keys, "--passphrase-file", &passphrase]);
     for number in LEFT {
         let said = ok(&shell, &["node", "recover", "apply", "order.json", "--config", &config(number)]);
@@ -84,6 +77,18 @@ fn documented_commands_recover_lost_quorum() {
         let height = mesh.height(number);
         assert_eq!(block_id(&mesh.api(number), height).unwrap(), block_id(&mesh.api(1), height).unwrap());
     }
+}
+
+/// Waits until the survivors have the same final block and the chain has halted. Returns the height of that block.
+fn wait_for_halt(mesh: &TestMesh) -> Height {
+    let heights = |mesh: &TestMesh| LEFT.map(|number| mesh.height(number));
+    let mut last = (heights(mesh), 0);
+    wait_until("the chain halts", RETURN_MAX, || {
+        let now = heights(mesh);
+        last = if now == last.0 { (now, last.1 + 1) } else { (now, 0) };
+        // The chain has halted after 300 polls (over 7 s) without a block. An idle chain has one every 5 s.
+        if last.1 >= 300 && now.iter().all(|height| *height == now[0]) { Ok(now[0]) } else { Err(format!("{last:?}")) }
+    })
 }
 
 /// Checks that proofs verify with only the genesis as the trust anchor. It uses receipts from before and after the

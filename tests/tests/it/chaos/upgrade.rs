@@ -97,7 +97,8 @@ fn has_stopped_and_says_why(mesh: &TestMesh, number: u32) {
     wait_until(&format!("node {number} logs what to do"), RETURN_MAX, || {
         if mesh.log(number).contains(REMEDY) { Ok(()) } else { Err("it does not".to_owned()) }
     });
-    let (status, since) = (mesh.status(number).unwrap(), mesh.status(1).unwrap().protocol.since);
+    let status = mesh.status(number).unwrap();
+    let since = mesh.status(1).unwrap().protocol.since;
     assert_eq!((status.final_height.next(), status.ordered_height.next()), (since, since));
     let roles: &[&str] = if number == PAST[0] { &["observer"] } else { &["hub", "ordinary"] };
     assert!(roles.contains(&status.role.as_str()) && status.halted.is_none(), "{status:?}");

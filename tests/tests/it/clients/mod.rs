@@ -63,7 +63,8 @@ impl Setup {
         fs::create_dir(&home).unwrap();
         std::os::unix::fs::symlink(&self.installed, home.join("installed")).unwrap();
         std::os::unix::fs::symlink("installed/node_modules", home.join("node_modules")).unwrap();
-        let (installed, path) = (self.installed.display(), env::var("PATH").unwrap());
+        let installed = self.installed.display();
+        let path = env::var("PATH").unwrap();
         Shell::of(&home, &self.mesh)
             .with("PATH", &format!("{installed}/python/bin:{installed}/llama/bin:{path}"))
             .with("MESH30K_API", &self.mesh.node(node).api_url())
@@ -97,7 +98,8 @@ impl Setup {
 
     /// Compares the gateway with the real model server. Meanwhile, checks its own behaviour with a stand-in and a program.
     fn check_gateway(&self, server_url: &str) {
-        let (seller, shell) = (self.shell("seller", 2), self.shell("gateway", 1));
+        let seller = self.shell("seller", 2);
+        let shell = self.shell("gateway", 1);
         fs::write(shell.home().join("differential.py"), include_str!("differential.py")).unwrap();
         fs::write(shell.home().join("gateway.py"), include_str!("gateway.py")).unwrap();
         let differential = shell.paste("differential", &format!("exec python3 differential.py {server_url}"));
@@ -116,7 +118,8 @@ impl Setup {
     /// Follows a documentation page: saves its example programs, then runs its shell commands. A program's first line
     /// gives its file name.
     fn follow(&self, name: &str, page: &str) -> String {
-        let (shell, mut commands) = (self.shell(name, 1), String::new());
+        let shell = self.shell(name, 1);
+        let mut commands = String::new();
         let page = page.replace("http://127.0.0.1:7400", &self.mesh.node(1).api_url());
         for block in page.split("```").skip(1).step_by(2) {
             match block.split_once('\n').unwrap() {

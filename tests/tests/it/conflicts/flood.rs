@@ -23,8 +23,11 @@ const FIRST_AGENT: u64 = 1_000_000;
 
 /// Returns every kind of conflict with its expected final state.
 fn sorts(receipt: TaskReceipt) -> Vec<(Observation, Finding, &'static str)> {
-    let (expected, found, signed) = (Hash::of(&[0; 32]), Hash::of(b"wrong"), receipt.report.output);
-    let (cause, effect) = (Hlc::default(), Hlc { wall: TimeUs(1), logical: 0 });
+    let expected = Hash::of(&[0; 32]);
+    let found = Hash::of(b"wrong");
+    let signed = receipt.report.output;
+    let cause = Hlc::default();
+    let effect = Hlc { wall: TimeUs(1), logical: 0 };
     let right =
         ChallengeResponse { agent: AgentId(0), input: Hash::ZERO, digest: expected, context: expected, cause, effect };
     let wrong = ChallengeResponse { digest: found, context: found, effect: cause, ..right };
@@ -32,7 +35,8 @@ fn sorts(receipt: TaskReceipt) -> Vec<(Observation, Finding, &'static str)> {
         [right, wrong].map(|response| SignedChallengeResponse { response, signature: Signature([0; 64]) });
     let polled = |answer, agreeing| Finding::Polled { answer, poll: ContextPoll { agreeing, differing: 2 } };
     let digest = || Observation::Digest { event: EventId::new(TimeUs(0), &[0; 32]), expected, said: "no".to_owned() };
-    let (probe, context) = (|| Observation::Probe { expected, found }, || Observation::Context { expected, found });
+    let probe = || Observation::Probe { expected, found };
+    let context = || Observation::Context { expected, found };
     let paradox = || Observation::Paradox { cause: effect, effect: cause };
     let repeat = || Observation::Repeat { receipt: Box::new(receipt), expected };
     let output = || Observation::Output { receipt: Box::new(receipt), found };
@@ -57,7 +61,8 @@ fn sorts(receipt: TaskReceipt) -> Vec<(Observation, Finding, &'static str)> {
 }
 
 pub(super) fn flood_survives_full_restart(mesh: &mut TestMesh, shell: &Shell) {
-    let (before, begun) = (wait_until("a list", MINUTE, || cases(mesh)), Stopwatch::start());
+    let before = wait_until("a list", MINUTE, || cases(mesh));
+    let begun = Stopwatch::start();
     let sorts = sorts(*before.iter().find_map(|row| row.case.conflict.observation.receipt()).unwrap());
     let make = |(index, (observation, finding, state))| {
         let agent = AgentId(FIRST_AGENT + index);

@@ -35,8 +35,13 @@ fn only_dishonest_agents_are_quarantined() {
     let shell = Shell::of(home.path(), &mesh);
     let all = machines(&mesh);
     let of = |host| all.iter().filter(|row| row.host.0 == host).map(|row| row.agent).collect::<Vec<_>>();
-    let (first, second, third) = (of(1), of(2), of(3));
-    let (honest, probed, lost, loud) = (first[0], second[1], second[2], third[1]);
+    let first = of(1);
+    let second = of(2);
+    let third = of(3);
+    let honest = first[0];
+    let probed = second[1];
+    let lost = second[2];
+    let loud = third[1];
     // These faults take longest to detect, so inject them first and check them last.
     set_fault(&mesh, 2, &[probed], Some(Fault::WrongOutput));
     set_fault(&mesh, 2, &[lost], Some(Fault::WrongContext));
@@ -129,7 +134,8 @@ fn forged_output_needs_an_operator(mesh: &TestMesh, shell: &Shell, honest: Agent
     let unverified = "task run toolbox.wasm --host 1 --verify never --text me -- upper";
     assert_eq!(Requester::at(mesh, 4).ok(unverified), "ME");
     let conflict = disputed_receipt(mesh, 1, "open");
-    let (id, forger) = (conflict.id().to_string(), conflict.case.conflict.agent);
+    let id = conflict.id().to_string();
+    let forger = conflict.case.conflict.agent;
     let listed = shell.run_ok("conflict list");
     assert!(listed.lines().any(|row| row.contains("urgent") && row.contains("output hash mismatch")), "{listed}");
     assert!(shell.run_ok(&format!("conflict show {id}")).contains("not backed by independent evidence"));
@@ -173,7 +179,8 @@ pub(crate) fn set_host_fault(mesh: &TestMesh, number: u32, fault: Option<Fault>)
 }
 
 fn broadcast(mesh: &TestMesh, agents: &[AgentId]) -> Result<EventReport, String> {
-    let (kind, payload) = (EventKind::Broadcast, b"noon".to_vec());
+    let kind = EventKind::Broadcast;
+    let payload = b"noon".to_vec();
     let order = EventRequest { kind, payload, agents: agents.to_vec(), ..EventRequest::cascade(Strategy::Hold) };
     events::run(&mesh.wallet(OPERATOR, 1), &order, MINUTE).map(|(_, report)| report).map_err(|error| error.to_string())
 }

@@ -89,12 +89,17 @@ fn honest_agents_arrive_despite_flapping_and_lying() {
     let all_but = |numbers: &[u32]| -> BTreeSet<AgentId> {
         agents.iter().filter(|row| !numbers.contains(&nodes[&row.host])).map(|row| row.agent).collect()
     };
-    let (office, mut flapper) = (std::env::var("SOAK_FLAPPER").ok(), NODES);
-    let (mut before, mut during) = (Arrivals::default(), Arrivals::default());
+    let office = std::env::var("SOAK_FLAPPER").ok();
+    let mut flapper = NODES;
+    let mut before = Arrivals::default();
+    let mut during = Arrivals::default();
     (0..15).for_each(|_| before.add(&mesh, flapper, &all_but(&[flapper])));
     eprintln!("before: {before}; peak RSS {:?} MiB", peak_rss_mib(&mesh));
-    let (begun, mut flapped, mut is_up) = (Stopwatch::start(), Stopwatch::start(), true);
-    let (mut times, count) = (Vec::new(), AGENTS as usize / 20);
+    let begun = Stopwatch::start();
+    let mut flapped = Stopwatch::start();
+    let mut is_up = true;
+    let mut times = Vec::new();
+    let count = AGENTS as usize / 20;
     for round in (0..).take_while(|_| begun.elapsed() < length) {
         let last = flapper;
         if let Some(office) = &office {
@@ -109,7 +114,8 @@ fn honest_agents_arrive_despite_flapping_and_lying() {
         let liars: Vec<AgentId> = spread.take(count).copied().collect();
         let honest = steady.iter().filter(|agent| !liars.contains(agent)).copied().collect();
         mesh.others(flapper).into_iter().for_each(|number| set_fault(&mesh, number, &liars, Some(Fault::WrongOutput)));
-        let (lying, mut caught) = (Stopwatch::start(), BTreeMap::new());
+        let lying = Stopwatch::start();
+        let mut caught = BTreeMap::new();
         while lying.elapsed() < ROUND {
             if flapped.elapsed() >= FLAP_EVERY {
                 if is_up {
@@ -133,17 +139,22 @@ fn honest_agents_arrive_despite_flapping_and_lying() {
     }
     times.sort();
     eprintln!("at the end: peak RSS {:?} MiB", peak_rss_mib(&mesh));
+    print_detection_times(&times);
+    let logged = wait_until("a list", MINUTE, || cases(&mesh));
+    let convicted = logged.iter().filter(|row| row.case.conflict.convicts()).count();
+    assert!(convicted <= times.len(), "a quarantine was missed between two polls: {logged:?}");
+    assert!(during.percent() >= 99.0, "{during}, and before {before}");
+    assert!(during.median_lead_time_ms() <= 2 * before.median_lead_time_ms(), "{during}, and before {before}");
+}
+
+/// Prints how long the mesh took to quarantine the liars. `times` must be sorted.
+fn print_detection_times(times: &[Duration]) {
     eprintln!(
         "{} liars were held after {:.1?} (median), {:.1?} at most",
         times.len(),
         times[times.len() / 2],
         times[times.len() - 1]
     );
-    let logged = wait_until("a list", MINUTE, || cases(&mesh));
-    let convicted = logged.iter().filter(|row| row.case.conflict.convicts()).count();
-    assert!(convicted <= times.len(), "a quarantine was missed between two polls: {logged:?}");
-    assert!(during.percent() >= 99.0, "{during}, and before {before}");
-    assert!(during.median_lead_time_ms() <= 2 * before.median_lead_time_ms(), "{during}, and before {before}");
 }
 
 fn peak_rss_mib(mesh: &TestMesh) -> BTreeMap<u32, u64> {
@@ -173,7 +184,8 @@ fn release(mesh: &TestMesh, flapper: u32, liars: &[AgentId]) {
             let sent = operator.client().post::<_, ConflictRow>("/v1/conflicts/resolutions", &order);
             sent.map_err(|error| error.to_string())?;
         }
-        let (found, told) = (held(mesh, 1)?, mesh.status(1).unwrap().conflicts);
+        let found = held(mesh, 1)?;
+        let told = mesh.status(1).unwrap().conflicts;
         if found.is_empty() && told.quarantined == 0 { Ok(()) } else { Err(format!("{found:?}, {told:?}")) }
     });
 }

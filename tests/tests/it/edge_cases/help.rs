@@ -7,7 +7,8 @@ fn every_command_help_has_example() {
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::new(home.path());
     let mut open = vec![Vec::new()];
-    let (mut leaves, mut without) = (Vec::new(), Vec::new());
+    let mut leaves = Vec::new();
+    let mut without = Vec::new();
     while let Some(command) = open.pop() {
         let words: Vec<&str> = command.iter().map(String::as_str).chain(["--help"]).collect();
         let answer = shell.run(&words);

@@ -68,7 +68,8 @@ fn data_directory_in_use(setup: &mut Setup) {
 }
 
 fn ports_in_use(setup: &Setup) {
-    let (one, two) = (setup.mesh.node(1), setup.mesh.node(2));
+    let one = setup.mesh.node(1);
+    let two = setup.mesh.node(2);
     let run = ["node", "run", "--config", text(&one.config)];
     let own = setup.home.join("own");
     let elsewhere = || Shell::new(&setup.home).with("MESH30K_NODE_DATA_DIR", text(&own));

@@ -73,7 +73,8 @@ fn signal(pid: u32, signal: Signal) {
 /// Sends a trial request to an agent until it responds, and returns the output.
 #[track_caller]
 fn ask(mesh: &TestMesh, number: u32, name: &str) -> String {
-    let (path, trial) = (format!("/v1/agents/{name}/trial?save_state=true"), TrialRequest { input: Vec::new() });
+    let path = format!("/v1/agents/{name}/trial?save_state=true");
+    let trial = TrialRequest { input: Vec::new() };
     let once = || ApiClient::new(&mesh.node(number).api_url()).as_owner()?.post::<_, TrialAnswer>(&path, &trial);
     let answer = wait_until(&format!("{name} answers"), WAIT_MAX, || once().map_err(|error| error.to_string()));
     String::from_utf8(answer.output).unwrap()

@@ -35,7 +35,8 @@ fn documented_procedures_work() {
     let before = mesh.tree(1).unwrap().sectors.remove(0);
     let voters: Vec<u32> = before.voters.iter().map(|voter| mesh.number_of(*voter)).collect();
     let query_node = mesh.numbers().into_iter().find(|number| !voters.contains(number)).unwrap();
-    let (shell, coordinator) = (shell_at(&mesh, query_node), mesh.number_of(before.coordinator.unwrap()));
+    let shell = shell_at(&mesh, query_node);
+    let coordinator = mesh.number_of(before.coordinator.unwrap());
     follow(&shell, REPLACING, |block| {
         if block.contains("stop") { assert!(mesh.stop(coordinator)) } else { mesh.restart(coordinator) }
     });

@@ -65,7 +65,8 @@ fn mesh_recovers_from_kills_within_slo() {
     });
     let query_node = 1;
     let _counter = attach_counter(&shell_at(&mesh, query_node));
-    let (is_over, alice) = (Arc::new(AtomicBool::new(false)), mesh.wallet("alice", query_node));
+    let is_over = Arc::new(AtomicBool::new(false));
+    let alice = mesh.wallet("alice", query_node);
     let hosts: Vec<NodeId> = mesh.others(query_node).into_iter().map(|number| mesh.id(number)).collect();
     let buyer = thread::spawn({
         let is_over = Arc::clone(&is_over);
@@ -103,7 +104,8 @@ fn mesh_recovers_from_kills_within_slo() {
 }
 
 fn buy(wallet: &Wallet, hosts: &[NodeId], is_over: &AtomicBool) -> (u32, u32) {
-    let (mut done, mut failed) = (0, 0);
+    let mut done = 0;
+    let mut failed = 0;
     while !is_over.load(Ordering::Relaxed) {
         match paid_cat(wallet, hosts, b"hello").inspect_err(|error| eprintln!("a task: {error}")) {
             Ok(_) => done += 1,
@@ -122,13 +124,15 @@ impl Soak {
         until_whole(&self.operator, &sector);
         if victim == Victim::Agent {
             let count = || ask(&self.mesh, self.query_node, "counter").parse::<u32>().unwrap();
-            let (before, killed) = (count(), Stopwatch::start());
+            let before = count();
+            let killed = Stopwatch::start();
             signal(only_counter(&shell_at(&self.mesh, self.query_node)), Signal::KILL);
             assert_eq!(count(), before + 1);
             return killed.elapsed();
         }
         let numbers: Vec<u32> = nodes.iter().map(|node| self.mesh.number_of(*node)).collect();
-        let (killed, killed_us) = (Stopwatch::start(), wall_us());
+        let killed = Stopwatch::start();
+        let killed_us = wall_us();
         numbers.iter().for_each(|number| self.mesh.kill(*number));
         thread::sleep(NOTICED_AFTER);
         let (elected, reports) = thread::scope(|scope| {

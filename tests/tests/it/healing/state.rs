@@ -20,7 +20,8 @@ const HOST: u32 = 2;
 #[test]
 fn agent_state_survives_crash_corruption_and_disk_loss() {
     let mut mesh = TestMesh::start(4, 4, 16);
-    let (there, here) = (shell_at(&mesh, 1), shell_at(&mesh, HOST));
+    let there = shell_at(&mesh, 1);
+    let here = shell_at(&mesh, HOST);
     let _counter = attach_counter(&here);
     assert_eq!(ask(&mesh, HOST, "counter"), "1");
     paste(&here, block("node backup"));

@@ -12,13 +12,16 @@ use super::{GrownMesh, TIMEOUT, cascade, is_refused, task};
 
 #[test]
 fn manual_breaker_blocks_work_and_survives_restart() {
-    let (mut net, home) = (GrownMesh::start(12, &[], &[(Parameter::ClusterSize, 6)]), tempfile::tempdir().unwrap());
-    let (shell, api) = (Shell::of(home.path(), &net.mesh), net.mesh.api(1));
+    let mut net = GrownMesh::start(12, &[], &[(Parameter::ClusterSize, 6)]);
+    let home = tempfile::tempdir().unwrap();
+    let shell = Shell::of(home.path(), &net.mesh);
+    let api = net.mesh.api(1);
     let [operator, alice] = ["operator", "alice"].map(|name| net.mesh.wallet(name, 1));
     let order =
         BreakerCommand { scope: "cluster:0-0".parse().unwrap(), reason: "drill".into(), open_for_ms: 3_600_000 };
     let give = |order| api.send_breaker_command(order).map_err(|error| error.to_string());
-    let (strange, open) = (alice.order(order.clone()).unwrap(), operator.order(order).unwrap());
+    let strange = alice.order(order.clone()).unwrap();
+    let open = operator.order(order).unwrap();
     is_refused("not an operator key", || give(&strange));
     give(&open).unwrap();
     net.sees("the order has spread", |seen| seen.breakers.len() == 1);

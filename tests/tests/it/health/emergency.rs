@@ -15,7 +15,8 @@ use crate::healing::{attach_counter, heal, saying, shell_at};
 #[ignore = "waits for an emergency and a breaker: `make soak`"]
 fn emergency_saves_checkpoints_and_heal_repairs() {
     let mut net = GrownMesh::start(6, &[9, 9], &[(Parameter::ClusterSize, 6), (Parameter::BreakerCluster, 1)]);
-    let (shell, api) = (shell_at(&net.mesh, 1), net.mesh.api(1));
+    let shell = shell_at(&net.mesh, 1);
+    let api = net.mesh.api(1);
     let _counter = attach_counter(&shell);
     net.sees("all are there", |seen| seen.mode == Some(Mode::Full) && seen.active >= 24);
     let heal_says = |words: &str| match heal([&shell], "global") {

@@ -30,7 +30,9 @@ fn modes_are_entered_enforced_and_left_in_order() {
     let mut net = GrownMesh::start(20, &[20, 15, 15, 15, 12, 3], &[(Parameter::SectorCapacity, 20)]);
     net.sees("all are there", |seen| (seen.mode, seen.active) == (Some(Full), 100));
     assert_eq!(net.mesh.tree(1).unwrap().sectors.len(), 6);
-    let (api, begun, mut samples) = (net.mesh.api(1), Stopwatch::start(), Vec::new());
+    let api = net.mesh.api(1);
+    let begun = Stopwatch::start();
+    let mut samples = Vec::new();
     let alive = thread::scope(|scope| {
         let walker = scope.spawn(|| walk(&mut net, begun));
         while !walker.is_finished() {
@@ -60,9 +62,12 @@ fn walk(net: &mut GrownMesh, begun: Stopwatch) -> Vec<(f64, u32)> {
         alive.push((begun.elapsed().as_secs_f64(), agents));
         let hit = Stopwatch::start();
         net.sees(&format!("{agents} agents are there"), |seen| seen.active == agents);
-        let (noticed, since) = (hit.elapsed(), Stopwatch::start());
+        let noticed = hit.elapsed();
+        let since = Stopwatch::start();
         net.sees(&format!("mode {mode}"), |seen| seen.mode == Some(mode));
-        let (entered, least, name) = (hit.elapsed(), (mode as u8).min(3), format!("mode {mode}"));
+        let entered = hit.elapsed();
+        let least = (mode as u8).min(3);
+        let name = format!("mode {mode}");
         (0..least).for_each(|priority| is_refused(&name, || cascade(&operator, priority)));
         let ready = wait_until("an event that the mode allows", TIMEOUT, || match cascade(&operator, least)? {
             report if report.ready * 2 >= agents.into() => Ok(report.ready),

@@ -19,7 +19,8 @@ const MODES: [(&str, &str); 5] = [
 /// Returns an SVG chart. Bands show the modes, and two lines show the actual and the observed number of running agents.
 pub(super) fn draw(alive: &[(f64, u32)], samples: &[Sample]) -> String {
     let end_s = samples.last().unwrap().at_s;
-    let (x, y) = (|at_s: f64| 60 + (at_s / end_s * 880.0) as u32, |percent: u32| 300 - percent * 2);
+    let x = |at_s: f64| 60 + (at_s / end_s * 880.0) as u32;
+    let y = |percent: u32| 300 - percent * 2;
     let text = |x: u32, y: u32, anchor: &str, words: &str| {
         format!("<text x='{x}' y='{y}' text-anchor='{anchor}'>{words}</text>")
     };
@@ -31,7 +32,8 @@ pub(super) fn draw(alive: &[(f64, u32)], samples: &[Sample]) -> String {
     ];
     for band in samples.chunk_by(|a, b| a.seen.mode == b.seen.mode) {
         let (name, colour) = MODES[band[0].seen.mode.unwrap() as usize];
-        let (from, to) = (x(band[0].at_s), x(band[band.len() - 1].at_s));
+        let from = x(band[0].at_s);
+        let to = x(band[band.len() - 1].at_s);
         parts.push(format!("<path d='M{from} 84H{to}V300H{from}z' fill='{colour}'/>"));
         parts.push(text(from.midpoint(to), 77, "middle", name));
     }

@@ -30,7 +30,8 @@ fn download_errors_name_cause_and_fix() {
         2,
         &["is not a file, a URL or a built-in network", "operators publish"],
     );
-    let (portal, missing) = (serve("200 OK", PORTAL), serve("404 Not Found", ""));
+    let portal = serve("200 OK", PORTAL);
+    let missing = serve("404 Not Found", "");
     for (url, cause, remedy) in [
         ("http://127.0.0.1:1/".to_owned(), "can't be reached (", "connection and DNS"),
         (format!("http://127.0.0.1:{missing}/"), "HTTP status 404", "check the URL"),
@@ -47,8 +48,10 @@ fn download_errors_name_cause_and_fix() {
 #[test]
 fn invalid_network_file_names_cause_and_fix() {
     let home = tempfile::tempdir().unwrap();
-    let (shell, net) = (Shell::new(home.path()), laid_out(home.path(), "net"));
-    let (good, long_ago) = (signed(&net, |_| {}), Some(TimeMs(1)));
+    let shell = Shell::new(home.path());
+    let net = laid_out(home.path(), "net");
+    let good = signed(&net, |_| {});
+    let long_ago = Some(TimeMs(1));
     for (text, cause, remedy) in [
         (good[..good.len() / 2].to_owned(), "not a valid network file", "fetch it again"),
         (good.replace("\"edition\": 1", "\"edition\": 2"), "forged", "fetch it again"),
@@ -76,7 +79,8 @@ fn invalid_network_file_names_cause_and_fix() {
 #[test]
 fn unsuitable_machine_names_cause_and_fix() {
     let home = tempfile::tempdir().unwrap();
-    let (shell, _net) = (Shell::new(home.path()), laid_out(home.path(), "net"));
+    let shell = Shell::new(home.path());
+    let _net = laid_out(home.path(), "net");
     let join = |flags: &[&str]| shell.run(&[&["join", "net/network.json", "--dir", "mine"], flags].concat());
     let disk = rustix::fs::statvfs(home.path()).unwrap();
     // Skip this case if more than about 1 TiB is free, because the free-space thresholds cannot be set higher than

@@ -16,8 +16,10 @@ fn own_ports() -> [String; 2] {
 
 #[test]
 fn interrupted_join_resumes_and_registers_once() {
-    let (mesh, home) = (TestMesh::start(2, 1, 4), tempfile::tempdir().unwrap());
-    let (shell, [listen, api]) = (Shell::new(home.path()), own_ports());
+    let mesh = TestMesh::start(2, 1, 4);
+    let home = tempfile::tempdir().unwrap();
+    let shell = Shell::new(home.path());
+    let [listen, api] = own_ports();
     let url =
         format!("http://127.0.0.1:{}/", serve("200 OK", &fs::read_to_string(mesh.layout().network_file()).unwrap()));
     let join = ["join", &url, "--agents=2", "--hub", &listen, &api];
@@ -45,8 +47,10 @@ fn interrupted_join_resumes_and_registers_once() {
 
 #[test]
 fn join_and_doctor_diagnose_each_bootstrap_node() {
-    let (mesh, home) = (TestMesh::start(2, 1, 4), tempfile::tempdir().unwrap());
-    let (other, [listen, api]) = (laid_out(home.path(), "other"), own_ports());
+    let mesh = TestMesh::start(2, 1, 4);
+    let home = tempfile::tempdir().unwrap();
+    let other = laid_out(home.path(), "other");
+    let [listen, api] = own_ports();
     let shell = Shell::new(home.path()).with("ALL_PROXY", "http://127.0.0.1:1");
     let portal = format!("/ip4/127.0.0.1/tcp/{}", serve("200 OK", PORTAL));
     let ways = [
@@ -65,7 +69,8 @@ fn join_and_doctor_diagnose_each_bootstrap_node() {
     says(&shell.run(&["doctor"]), 1, &wanted);
     says(&stuck.interrupt(), 0, &["Stopped."]);
 
-    let (file, other_key) = (mesh.layout().network_file(), other.nodes[0].address.rsplit('/').next().unwrap());
+    let file = mesh.layout().network_file();
+    let other_key = other.nodes[0].address.rsplit('/').next().unwrap();
     let impostor = format!("--set=network.bootstrap=/ip4/127.0.0.1/tcp/{}/p2p/{other_key}", mesh.node(1).p2p_port);
     says(&shell.run(&["node", "init", "--network", file.to_str().unwrap(), "--dir=misled", &impostor]), 0, &[]);
     says(&shell.run(&["doctor", "--dir=misled"]), 1, &["has a different key", "contact the operators"]);

@@ -34,7 +34,8 @@ pub(super) fn names_are_kept_exactly(setup: &Setup) {
 /// O6: there was no way to give a key, and a refused look-up was reported as a missing server.
 pub(super) fn api_key_is_used_and_never_shown(setup: &Setup) {
     const KEY: &str = "sk-very-secret";
-    let (shell, node) = (setup.shell(SELLER), setup.mesh.api(SELLER));
+    let shell = setup.shell(SELLER);
+    let node = setup.mesh.api(SELLER);
     let server = StandIn::start(&shell, &format!("--model locked --api-key {KEY}"));
     fs::write(shell.home().join("wrong.key"), "sk-wrong\n").unwrap();
     fs::write(shell.home().join("right.key"), format!("{KEY}\n")).unwrap();
@@ -60,7 +61,8 @@ pub(super) fn api_key_is_used_and_never_shown(setup: &Setup) {
 
 /// O3: a small `max_tokens` made a thinking model fail, which lowered its reliability.
 pub(super) fn requester_cannot_lower_reliability(setup: &Setup) {
-    let (here, there) = (setup.shell(SELLER), setup.shell(BUYER));
+    let here = setup.shell(SELLER);
+    let there = setup.shell(BUYER);
     let servers = ["--model thinker --always '#think=200'", "--model embedder --embeddings-only"];
     let [thinker, embedder] = servers.map(|options| StandIn::start(&here, options));
     let agents = [thinker.attach(&here, "--model thinker"), embedder.attach(&here, "--model embedder")];
@@ -70,7 +72,8 @@ pub(super) fn requester_cannot_lower_reliability(setup: &Setup) {
     }
     wait_for_servers(&setup.mesh.api(BUYER), "thinker", 1);
     let reliability = || setup.mesh.api(SELLER).get::<AttachedRow>("/v1/agents/thinker").unwrap().reliability_ppm;
-    let (before, mut runs) = (reliability(), Vec::new());
+    let before = reliability();
+    let mut runs = Vec::new();
     for (text, code) in
         [("why?", 0), ("#status=400", crate::tasks::MESH_FAILED), ("#status=500", crate::tasks::MESH_FAILED)]
     {

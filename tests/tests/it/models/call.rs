@@ -48,7 +48,8 @@ impl Buyer {
     /// Sends a chat request with one message. HTTP/1.0 keeps the response free of chunk headers.
     pub(super) fn begin(&self, model: &str, text: &str, mut options: Value) -> Call {
         (options["model"], options["messages"]) = (json!(model), json!([{ "role": "user", "content": text }]));
-        let (body, address) = (options.to_string(), self.node.base().trim_start_matches("http://"));
+        let body = options.to_string();
+        let address = self.node.base().trim_start_matches("http://");
         let mut stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(OUTCOME_TIMEOUT)).unwrap();
         let request = format!(

@@ -47,7 +47,8 @@ impl Client<'_> {
 
 #[test]
 fn checks_block_and_flag_answers_and_only_the_owners_open_the_breaker() {
-    let (mesh, home) = (TestMesh::start(2, 1, 4), tempfile::tempdir().unwrap());
+    let mesh = TestMesh::start(2, 1, 4);
+    let home = tempfile::tempdir().unwrap();
     let shell = guide::shell(home.path(), &mesh);
     let server = StandIn::start(&shell, "--model leaky --model smollm2");
     let on_host = |options: &str| server.attach(&shell, &format!("--api $NODE2 --no-trial --price 0.1 {options}"));
@@ -89,7 +90,8 @@ fn assert_blocked(said: &str, words: &str) {
 }
 
 fn requester_pays_for_what_it_blocks(client: &Client, server: &StandIn) {
-    let (requests, blocking) = (server.stats().requests, json!([{ "block": { "regex": PATTERN } }]));
+    let requests = server.stats().requests;
+    let blocking = json!([{ "block": { "regex": PATTERN } }]);
     for invalid in [json!([{ "block": { "regex": "(" } }]), json!([{ "block": { "agent": "absent" } }]), json!("pii")] {
         let said = client.chat("smollm2", 4, &invalid);
         assert!(said.contains(r#""param":"mesh30k.checks""#), "{said}");

@@ -77,7 +77,8 @@ fn conversations_outlive_contexts_servers_and_restarts() {
         .iter()
         .map(|(node, tokens)| setup.serve(*node, "qwen3", &format!("--context {tokens} --tokens 70")))
         .unzip();
-    let (others, tally) = (CASES.map(|(model, options, _)| setup.serve(1, model, options)), setup.tally(3));
+    let others = CASES.map(|(model, options, _)| setup.serve(1, model, options));
+    let tally = setup.tally(3);
     wait_for_servers(&setup.node(), "qwen3", 2);
     let shell = setup.shell(REQUESTER);
     shell.run_ok("chat move long --model qwen3@*");
@@ -134,7 +135,8 @@ fn prompts(server: &StandIn) -> Vec<Vec<Value>> {
 
 /// Kills the requester while a model and an agent answer, and leaves a torn line in each transcript.
 fn crash_in_mid_turn(setup: &mut Setup) {
-    let (shell, runs) = (setup.shell(REQUESTER), setup.shell(3).home().join("runs"));
+    let shell = setup.shell(REQUESTER);
+    let runs = setup.shell(3).home().join("runs");
     let model = shell.paste("stalled", "exec mesh30k chat long --text '#stall=3'");
     let agent = shell.paste("waiting", "exec mesh30k chat state --text '!'");
     model.wait_for("w2");
@@ -167,7 +169,9 @@ fn prompts_fit_and_contain_every_fact(node: &ApiClient, servers: &[StandIn]) {
             requests += 1;
         }
     }
-    let (mut bytes, mut hosts, mut calls) = (0, BTreeSet::new(), 0);
+    let mut bytes = 0;
+    let mut hosts = BTreeSet::new();
+    let mut calls = 0;
     for change in changes(node, "long") {
         match change {
             Change::Asked { messages } => (bytes, calls) = (bytes + text(&messages).len(), calls + 1),
@@ -192,7 +196,8 @@ fn openai_clients_send_only_new_messages(setup: &Setup, server: &StandIn) {
             setup.node().post("/v1/tokens", &json!({ "name": name, "limit_uftns": 1_000_000 })).unwrap();
         setup.node().with_token(&made.token)
     };
-    let (ana, bob) = (client("ana"), client("bob"));
+    let ana = client("ana");
+    let bob = client("bob");
     let ask = |messages: Value| -> Value {
         let tools = json!([{ "type": "function", "function": { "name": "f" } }]);
         let body =
@@ -239,7 +244,8 @@ fn disconnects_are_paid_once(setup: &Setup, server: &StandIn) {
 
 /// The server overstates its context, and its model writes no summaries.
 fn unknown_context_size_is_learned(setup: &Setup, server: &StandIn) {
-    let (shell, node) = (setup.shell(REQUESTER), setup.node());
+    let shell = setup.shell(REQUESTER);
+    let node = setup.node();
     shell.run_ok("chat move small --model liar");
     (0..12).for_each(|_| drop(say(&node, "small", &"word ".repeat(50))));
     let member = node.get::<ConversationRow>("/v1/conversations/small").unwrap().members.remove(0);
@@ -255,7 +261,8 @@ fn unknown_context_size_is_learned(setup: &Setup, server: &StandIn) {
 
 fn agent_is_never_replaced_by_a_namesake(setup: &Setup, pinned: Background) {
     // Tasks prefer an agent on their own node.
-    let (shell, _namesake) = (setup.shell(REQUESTER), setup.tally(REQUESTER));
+    let shell = setup.shell(REQUESTER);
+    let _namesake = setup.tally(REQUESTER);
     assert_eq!(shell.run_ok("chat state --agent tally --text c").trim(), "a!abc");
     pinned.interrupt();
     // While the registry still lists the agent, a turn waits 30 s for it before it fails.

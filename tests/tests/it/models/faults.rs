@@ -54,7 +54,8 @@ fn models_attach_and_fail_over() {
 #[test]
 fn seller_earns_exactly_what_clients_received() {
     let setup = &Setup::start(3);
-    let (shell, node) = (setup.shell(SELLER), setup.mesh.api(BUYER));
+    let shell = setup.shell(SELLER);
+    let node = setup.mesh.api(BUYER);
     let [server, slow] = [(); 2].map(|()| StandIn::start(&shell, "--model tiny --context 2000"));
     let _agents = [
         server.attach(&shell, "--model tiny --no-trial"),
@@ -62,8 +63,8 @@ fn seller_earns_exactly_what_clients_received() {
     ];
     let [seller, _] = ["tiny", "brief"].map(|name| wait_for_servers(&node, name, 1)[0].owner);
     let balance = || node.account(&seller).unwrap().balance_uftns.0;
-    let (before, audit) =
-        (balance(), Audit::of(setup.mesh.api(BUYER), node.node_account(setup.mesh.id(BUYER)).unwrap()));
+    let before = balance();
+    let audit = Audit::of(setup.mesh.api(BUYER), node.node_account(setup.mesh.id(BUYER)).unwrap());
 
     let tokens = thread::scope(|scope| {
         let overdue = scope.spawn(|| overdue_answers_end(&setup.buyer, &slow));
@@ -169,7 +170,8 @@ fn wait_for_idle(server: &StandIn, disconnects: u64) {
 
 fn small_budget_holds(setup: &Setup, server: &StandIn) -> u64 {
     const LIMIT_UFTNS: u64 = 60_000;
-    let (buyer, before) = (Buyer::new(setup.mesh.api(BUYER), "small", LIMIT_UFTNS), server.stats().requests);
+    let buyer = Buyer::new(setup.mesh.api(BUYER), "small", LIMIT_UFTNS);
+    let before = server.stats().requests;
     let calls: Vec<_> = (0..200).map(|_| buyer.begin("tiny", "#tokens=50", json!({ "max_tokens": 50 }))).collect();
     let answers = calls.into_iter().map(|call| call.finish()).inspect(|_| assert!(buyer.spent_uftns() <= LIMIT_UFTNS));
     let (served, refused): (Vec<_>, Vec<_>) = answers.partition(|seen| seen.status == 200);
@@ -192,7 +194,8 @@ fn killed_host_fails_only_the_answers_that_it_began(setup: &mut Setup) {
         (server.attach(&setup.shell(node), "--model pool --no-trial"), server)
     });
     wait_for_servers(&setup.mesh.api(BUYER), "pool", 3);
-    let (begun, Setup { mesh, buyer, .. }) = (AtomicUsize::new(0), setup);
+    let begun = AtomicUsize::new(0);
+    let Setup { mesh, buyer, .. } = setup;
     let ask = |(): &()| {
         let mut call = buyer.begin("pool@*", "hello", json!({ "stream": true }));
         call.read_until(|seen| seen.tokens() > 0);

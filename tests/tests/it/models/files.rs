@@ -12,7 +12,8 @@ use super::wait_for_servers;
 
 #[test]
 fn another_accounts_model_is_used_only_when_it_is_named() {
-    let (mesh, home) = (TestMesh::start(2, 1, 4), tempfile::tempdir().unwrap());
+    let mesh = TestMesh::start(2, 1, 4);
+    let home = tempfile::tempdir().unwrap();
     let [seller, buyer] = [1, 2].map(|node| {
         let home = home.path().join(node.to_string());
         fs::create_dir(&home).unwrap();

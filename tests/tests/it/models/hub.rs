@@ -24,8 +24,10 @@ impl Hub {
 
     /// Starts `mesh30k model ARGUMENTS` with the stand-ins. Its output files are named after the subcommand.
     pub(crate) fn model(&self, shell: &Shell, arguments: &str) -> Background {
-        let (said, folder) = (self.process.said(), self.folder.display());
-        let (url, path) = (said.split(' ').next().unwrap(), env::var("PATH").unwrap());
+        let said = self.process.said();
+        let folder = self.folder.display();
+        let url = said.split(' ').next().unwrap();
+        let path = env::var("PATH").unwrap();
         let script = format!(
             "program=$(command -v mesh30k)\nexport PATH='{folder}:{path}' HF_ENDPOINT={url} HF_TOKEN=secret\n\
              exec $program model {arguments}"

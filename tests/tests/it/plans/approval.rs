@@ -24,8 +24,10 @@ struct Scene {
 
 #[test]
 fn only_approved_plans_run() {
-    let (mesh, home) = (TestMesh::start(1, 1, 1), tempfile::tempdir().unwrap());
-    let (folder, plans) = (home.path().join("folder"), mesh.node(1).data_dir.join("plans"));
+    let mesh = TestMesh::start(1, 1, 1);
+    let home = tempfile::tempdir().unwrap();
+    let folder = home.path().join("folder");
+    let plans = mesh.node(1).data_dir.join("plans");
     fs::create_dir(&folder).unwrap();
     fs::write(home.path().join("secret"), "secret").unwrap();
     let mut scene = Scene { owner: ApiClient::new(&mesh.node(1).api_url()).as_owner().unwrap(), mesh, folder, plans };
@@ -100,7 +102,8 @@ fn changed_tool_needs_a_new_approval(scene: &Scene) {
 
 fn policy_denies_approves_and_fails_closed(scene: &Scene) {
     let set = |text: &str| fs::write(scene.plans.join("policy.toml"), text).unwrap();
-    let (writes, reads) = (scene.submit(COPY), scene.submit(r#"plan(budget=1); file.read(path="in.txt");"#));
+    let writes = scene.submit(COPY);
+    let reads = scene.submit(r#"plan(budget=1); file.read(path="in.txt");"#);
     set("auto_approve = { hazard = 'low', budget = 0.5 }");
     scene.cannot_run(&reads, "is not approved");
     set("auto_approve = { hazard = 'low', budget = 10 }");
@@ -185,7 +188,8 @@ fn resumed_run_does_not_overlap_its_schedule(scene: &mut Scene) {
     let sources = [r#"file.join(from=["a"], check=false);"#, r#"human.confirm(question="Go?");"#];
     let [failed, waiting] = sources.map(|source| {
         let request = json!({ "source": source, "name": "nightly", "folder": scene.folder, "schedule": schedule });
-        let (plan, before) = (path_of(&post(&scene.owner, "/v1/plans", &request)), scene.runs().len());
+        let plan = path_of(&post(&scene.owner, "/v1/plans", &request));
+        let before = scene.runs().len();
         scene.approve(&plan);
         post(&scene.owner, &format!("{plan}/run"), &json!({}));
         scene.mesh.kill(1);

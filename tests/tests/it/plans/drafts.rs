@@ -31,8 +31,10 @@ const SCRIPT: [&[&str]; 6] = [
 
 #[test]
 fn only_valid_drafts_are_printed_and_none_is_stored() {
-    let (home, mut ports) = (tempfile::tempdir().unwrap(), Ports::default());
-    let (shell, [p2p, api]) = (Shell::new(home.path()).with_wasi_programs(), [(); 2].map(|()| ports.free().unwrap()));
+    let home = tempfile::tempdir().unwrap();
+    let mut ports = Ports::default();
+    let shell = Shell::new(home.path()).with_wasi_programs();
+    let [p2p, api] = [(); 2].map(|()| ports.free().unwrap());
     let write = |name: &str, text: &str| fs::write(home.path().join(name), text).unwrap();
     let read = |name: &str| fs::read_to_string(home.path().join(name)).unwrap();
     write("script", &SCRIPT.concat().join("\n"));
@@ -40,8 +42,8 @@ fn only_valid_drafts_are_printed_and_none_is_stored() {
     write("private.txt", "x");
     write(".env", "x");
     let init = format!("init lab --region KE --listen /ip4/127.0.0.1/tcp/{p2p} --api-listen 127.0.0.1:{api}");
-    let (node, model) =
-        (shell.paste("node", &format!("exec mesh30k {init}")), StandIn::start(&shell, "--script script"));
+    let node = shell.paste("node", &format!("exec mesh30k {init}"));
+    let model = StandIn::start(&shell, "--script script");
     node.wait_for("Ctrl-C stops the node");
     let draft = |request: &str, file: &str, code: i32, words: &str| {
         let output = shell.run(&["plan", "draft", request, "--with", file, "--with", "toolbox.wasm", "--budget", "2"]);

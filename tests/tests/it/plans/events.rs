@@ -19,7 +19,8 @@ fn event_is_cancelled_with_its_run_and_in_doubt_after_a_freeze() {
     let events = || serde_json::from_str::<Vec<EventReport>>(&shell.run_ok("event list --json")).unwrap().len();
     let start = |lead: &str| {
         fs::write(home.path().join("go.plan"), format!(r#"event.start(payload="go"{lead}, retries=2);"#)).unwrap();
-        let (before, said) = (events(), shell.run_ok("plan run go.plan --yes --detach --json"));
+        let before = events();
+        let said = shell.run_ok("plan run go.plan --yes --detach --json");
         wait_until("the event is sent", OUTCOME_TIMEOUT, || (events() > before).then_some(()).ok_or_else(String::new));
         serde_json::from_str::<StartAnswer>(&said).unwrap().run.unwrap().id
     };

@@ -15,8 +15,10 @@ const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/plans");
 
 #[test]
 fn guides_and_examples_work_on_one_machine() {
-    let (home, mut ports) = (tempfile::tempdir().unwrap(), Ports::default());
-    let (shell, [p2p, api]) = (Shell::new(home.path()), [(); 2].map(|()| ports.free().unwrap()));
+    let home = tempfile::tempdir().unwrap();
+    let mut ports = Ports::default();
+    let shell = Shell::new(home.path());
+    let [p2p, api] = [(); 2].map(|()| ports.free().unwrap());
     let init =
         format!("exec mesh30k init lab --region KE --listen /ip4/127.0.0.1/tcp/{p2p} --api-listen 127.0.0.1:{api}");
     let start = || {
@@ -83,8 +85,8 @@ fn examples(shell: &Shell) {
     let unverified = "the model's knowledge, not verified";
     assert_eq!(sources, ["notes.txt: The observatory's battery stores 12 kWh.", unverified, unverified], "{answer}");
 
-    let (tickets, labels) =
-        (read(shell, "review/tickets.csv"), ["label", "bug", "billing", "feature", "bug", "billing"]);
+    let tickets = read(shell, "review/tickets.csv");
+    let labels = ["label", "bug", "billing", "feature", "bug", "billing"];
     let expected: String = tickets.lines().zip(labels).map(|(row, label)| format!("{row},{label}\n")).collect();
     assert_eq!(read(shell, "review/labels.csv"), expected);
     let prompts = read(shell, "prompts.jsonl");
@@ -93,7 +95,8 @@ fn examples(shell: &Shell) {
 }
 
 fn check_aggregate(shell: &Shell) {
-    let (data, mut regions) = (read(shell, "aggregate/earthquakes.csv"), BTreeMap::<&str, (u64, u64)>::new());
+    let data = read(shell, "aggregate/earthquakes.csv");
+    let mut regions = BTreeMap::<&str, (u64, u64)>::new();
     for row in data.lines().skip(1) {
         let fields: Vec<_> = row.split(',').collect();
         let region = regions.entry(fields[1]).or_default();

@@ -55,7 +55,8 @@ fn accuracy(mesh: &TestMesh, user: &Requester, name: &str, parts: usize, on: &st
         total = wasm.run(program="builtin:colstats", args=["--merge"], stdin=file.join(from=sums), on="{on}");
         file.write(from=total, path="total.csv");"#
     );
-    let (file, written) = (format!("{name}/job.plan"), user.path(&format!("{name}/total.csv")));
+    let file = format!("{name}/job.plan");
+    let written = user.path(&format!("{name}/total.csv"));
     let audit = Audit::of(mesh.api(1), user.api().node_account(mesh.id(1)).unwrap());
     let simulation = simulate(user, &file, &source);
     assert!(audit.finish().escrows.is_empty() && !written.exists(), "the simulation had an effect");
@@ -67,7 +68,8 @@ fn accuracy(mesh: &TestMesh, user: &Requester, name: &str, parts: usize, on: &st
     let ran = user.start("run", &format!("--json plan run --yes {file}")).ended_within(Duration::from_secs(600));
     let RunDetail { run, .. } = serde_json::from_str(&ran.stdout).unwrap_or_else(|_| panic!("{ran:?}"));
     assert!(written.exists());
-    let (cost, carbon) = (simulation.total.cost_uftns.0 as f64, simulation.total.carbon_ug as f64);
+    let cost = simulation.total.cost_uftns.0 as f64;
+    let carbon = simulation.total.carbon_ug as f64;
     let ratios = (cost / run.cost_uftns.0 as f64, carbon / run.carbon_ug as f64);
     let time_ms = (simulation.total.time_ms, run.ended.unwrap().since_ms(run.started));
     println!("{name}: estimate / bill {ratios:.2?} of {} and {} ug; ms {time_ms:?}", run.cost_uftns, run.carbon_ug);

@@ -28,7 +28,8 @@ fn tools_run_only_as_approved_and_never_twice() {
 #[test]
 fn plan_drives_a_browser_and_its_simulation_makes_no_request() {
     let Some(installed) = installed("browser") else { return };
-    let (home, (address, requests)) = (tempfile::tempdir().unwrap(), witness());
+    let home = tempfile::tempdir().unwrap();
+    let (address, requests) = witness();
     let (shell, _node) = init(home.path());
     // Only the server runs in this directory, so its processes can be found.
     let directory = home.path().canonicalize().unwrap().join("browser");
@@ -89,7 +90,8 @@ fn succeeds(shell: &Shell, commands: &str) -> String {
 
 /// Serves a form. Returns its address, and each request as `METHOD PATH BODY` before it is answered.
 fn witness() -> (String, Receiver<String>) {
-    let (listener, (sender, requests)) = (TcpListener::bind("127.0.0.1:0").unwrap(), sync_channel(100));
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (sender, requests) = sync_channel(100);
     let address = listener.local_addr().unwrap().to_string();
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
@@ -102,7 +104,8 @@ fn witness() -> (String, Receiver<String>) {
 }
 
 fn answer(mut stream: &TcpStream, requests: &SyncSender<String>) -> Option<()> {
-    let (mut reader, mut body) = (BufReader::new(stream), String::new());
+    let mut reader = BufReader::new(stream);
+    let mut body = String::new();
     let head = Vec::from_iter(reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()));
     let bytes = head.iter().find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok());
     reader.take(bytes.unwrap_or(0)).read_to_string(&mut body).ok()?;

@@ -32,7 +32,8 @@ fn members_need_no_keys_and_survive_move_and_restore() {
     says(&ana, "status", 2, &["no longer exists", "mesh30k join --dir NEW"]);
     ana.node = Some(ana.shell.start(&["join", "--dir", "moved"]));
     ana.wait_ready();
-    let (ben, mut cleo) = (ana.add("ben"), ana.add("cleo"));
+    let ben = ana.add("ben");
+    let mut cleo = ana.add("cleo");
     cleo.wait_validators(3);
     says(&ben, "freeze --reason drill", 4, &["not an operator", "(ana)"]);
     says(&ben, "member remove cleo", 4, &["not an operator", "(ana)"]);

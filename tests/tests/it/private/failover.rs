@@ -67,7 +67,8 @@ fn failover_takes_less_than_ten_seconds() {
 #[ignore = "waits for the seat to move: make soak"]
 fn spare_replaces_a_lost_validator_and_admits_without_the_founder() {
     let [ana, ben, cleo] = three_members();
-    let (token, mut dan) = (ana.invite(""), Member::new("dan"));
+    let token = ana.invite("");
+    let mut dan = Member::new("dan");
     drop(ana);
     dan.start("join", &token);
     dan.wait_ready();

@@ -47,8 +47,11 @@ fn one_machine_is_a_complete_mesh() {
 
 #[test]
 fn bad_tokens_are_refused_and_a_race_has_one_winner() {
-    let (ana, mut other) = (Member::init("ana"), Member::init("other"));
-    let (expired, revoked, token) = (ana.invite("--expires 2s"), ana.invite(""), ana.invite(""));
+    let ana = Member::init("ana");
+    let mut other = Member::init("other");
+    let expired = ana.invite("--expires 2s");
+    let revoked = ana.invite("");
+    let token = ana.invite("");
     ana.shell.run_ok(&format!("invite --revoke {revoked}"));
     let mut late = Member::new("late");
     fails(&late.attempt("join", &token[..token.len() - 1]), 2, "incomplete or damaged");
@@ -88,7 +91,8 @@ fn bad_tokens_are_refused_and_a_race_has_one_winner() {
 
 #[test]
 fn second_operator_removes_founder_who_can_return_by_invitation() {
-    let (mut ana, mut ben) = (Member::init("ana"), Member::new("ben"));
+    let mut ana = Member::init("ana");
+    let mut ben = Member::new("ben");
     fails(&ana.shell.run(&["member", "remove", "ana"]), 4, "last");
     ben.start("join", &ana.invite("--admin"));
     ben.wait_ready();

@@ -129,7 +129,8 @@ impl Member {
 /// Returns a mesh of three members, all of which are validators. The first is the founder.
 fn three_members() -> [Member; 3] {
     let ana = Member::init("ana");
-    let (ben, cleo) = (ana.add("ben"), ana.add("cleo"));
+    let ben = ana.add("ben");
+    let cleo = ana.add("cleo");
     let members = [ana, ben, cleo];
     members.iter().for_each(|member| member.wait_validators(3));
     members

@@ -14,7 +14,8 @@ use crate::models::{StandIn, wait_for_servers};
 #[test]
 fn one_download_serves_the_mesh_and_auto_chooses_a_model() {
     let ana = Member::init("ana");
-    let (ben, hub) = (ana.add("ben"), Hub::start(&ana.shell));
+    let ben = ana.add("ben");
+    let hub = Hub::start(&ana.shell);
     let model = |member: &Member, arguments: &str| hub.model(&member.shell, arguments);
     ends(model(&ana, "add hub.py"), 2, "not a GGUF file");
     ends(model(&ana, "add hf:lab/damaged"), 1, "SHA-256 checksum");

@@ -47,7 +47,8 @@ fn set_up([first, second, third]: [Machine; 3]) -> ([Site; 3], Duration) {
     let began = Stopwatch::start();
     let ana = Site::start(first, ana, ["init", MESH]);
     let join = |machine, member| Site::start(machine, member, ["join", &ana.enter().invite("")]);
-    let (ben, cleo) = (join(second, ben), join(third, cleo));
+    let ben = join(second, ben);
+    let cleo = join(third, cleo);
     cleo.enter().run_remote_task("hello");
     let took = began.elapsed();
     eprintln!("three machines ran their first remote task after {took:.1?}");

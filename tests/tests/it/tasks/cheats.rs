@@ -47,7 +47,9 @@ fn prove(mesh: &TestMesh, user: &Requester, task: &Hash, liar: u32) {
 }
 
 fn new_liar_is_never_paid(mesh: &TestMesh, user: &Requester, number: u32) {
-    let (liar, honest, audit) = (mesh.id(number), mesh.id(4), Audit::begin(mesh, 1, "alice"));
+    let liar = mesh.id(number);
+    let honest = mesh.id(4);
+    let audit = Audit::begin(mesh, 1, "alice");
     set_host_fault(mesh, number, Some(Fault::WrongOutput));
     let upper = "task run toolbox.wasm --key alice --input words --split lines --part-size 1KiB";
     let words: Vec<String> = (0..1_000).map(|number| format!("word {number}\n")).collect();
@@ -74,7 +76,9 @@ fn new_liar_is_never_paid(mesh: &TestMesh, user: &Requester, number: u32) {
 }
 
 fn trusted_liar_is_caught(mesh: &TestMesh, user: &Requester, number: u32) {
-    let (api, alice, liar) = (user.api(), mesh.wallet("alice", 1), mesh.id(number));
+    let api = user.api();
+    let alice = mesh.wallet("alice", 1);
+    let liar = mesh.id(number);
     let run = |parts: std::ops::Range<u32>| {
         let inputs: Vec<String> = parts.map(|part| part.to_string()).collect();
         let mut spec = toolbox_task(&api, &["cat"], &inputs).unwrap();
@@ -98,7 +102,8 @@ fn trusted_liar_is_caught(mesh: &TestMesh, user: &Requester, number: u32) {
 #[test]
 fn work_is_not_free() {
     let mesh = two_nodes();
-    let (user, audit) = (Requester::at(&mesh, 1), Audit::begin(&mesh, 1, "alice"));
+    let user = Requester::at(&mesh, 1);
+    let audit = Audit::begin(&mesh, 1, "alice");
     let job = "toolbox.wasm --remote --key alice --verify never --text valuable";
     // The first limit is below the base charge. The second pays for a tenth of the job.
     for limit in ["0.000001", "0.0005"] {
@@ -117,10 +122,13 @@ fn work_is_not_free() {
 #[test]
 fn host_cannot_move_an_escrow() {
     let mesh = two_nodes();
-    let (alice, audit) = (mesh.wallet("alice", 1), Audit::begin(&mesh, 1, "alice"));
+    let alice = mesh.wallet("alice", 1);
+    let audit = Audit::begin(&mesh, 1, "alice");
     paid_cat(&alice, &[mesh.id(2)], b"honest work").unwrap();
-    let (statement, audit) = (audit.finish(), Audit::begin(&mesh, 1, "alice"));
-    let (receipt, first) = (statement.payments[0].receipt, alice.client().escrow(&statement.escrows[0].0).unwrap());
+    let statement = audit.finish();
+    let audit = Audit::begin(&mesh, 1, "alice");
+    let receipt = statement.payments[0].receipt;
+    let first = alice.client().escrow(&statement.escrows[0].0).unwrap();
     // The host's receipt is valid for this escrow too, so only the sender can be the reason for a rejection.
     let open = EscrowOpen {
         task: receipt.report.task,

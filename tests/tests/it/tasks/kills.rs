@@ -51,7 +51,8 @@ fn survive(kills: u32) {
         kill(&mut mesh, victim, HOSTS[host as usize % HOSTS.len()], &task);
 
         let api = owner(&mesh);
-        let (status, timeline) = (api.wait_task(&task).unwrap(), api.task_timeline(&task).unwrap());
+        let status = api.wait_task(&task).unwrap();
+        let timeline = api.task_timeline(&task).unwrap();
         let context = format!("round {round}, {victim:?}: {status:?}\n{timeline:#?}");
         assert!(status.state == TaskState::Done && status.liars.is_empty(), "{context}");
         for (part, input) in (0..).zip(&inputs) {
@@ -106,7 +107,8 @@ fn kill(mesh: &mut TestMesh, victim: Victim, host: u32, task: &Hash) {
 
 /// Kills the sandbox workers of the hosts, and the ones with which the requester verifies.
 fn kill_workers(mesh: &mut TestMesh, task: &Hash) {
-    let (api, nodes) = (owner(mesh), [REQUESTER, HOSTS[0], HOSTS[1]].map(|number| mesh.pid(number)));
+    let api = owner(mesh);
+    let nodes = [REQUESTER, HOSTS[0], HOSTS[1]].map(|number| mesh.pid(number));
     wait_until("a worker is killed", OUTCOME_TIMEOUT, || {
         let workers = nodes.into_iter().flat_map(sandbox_workers);
         let killed = workers.filter(|worker| kill_process(*worker, Signal::KILL).is_ok()).count();

@@ -32,14 +32,16 @@ fn detached_task_is_found_again(mesh: &TestMesh, user: &Requester) {
     let places: Vec<_> = expected.iter().map(|stage| stages.iter().position(|found| found == stage)).collect();
     assert!(places[0].is_some() && places.is_sorted(), "{stages:?}");
     assert_eq!(user.ok(&format!("task result {short}")), "LATER");
-    let (list, shown) = (user.ok("task list"), user.ok(&format!("task show {short}")));
+    let list = user.ok("task list");
+    let shown = user.ok(&format!("task show {short}"));
     assert!([&loud, &noisy, &failing].iter().all(|id| list.contains(&id[..8])), "{list}");
     assert!(["toolbox", "placed", "verified", "paid"].iter().all(|word| shown.contains(word)), "{shown}");
     assert_eq!(audit.finish().payments.len(), 3);
 }
 
 fn ctrl_c_frees_the_money(mesh: &TestMesh, user: &Requester) {
-    let (audit, known) = (Audit::begin(mesh, 1, "alice"), user.tasks().len());
+    let audit = Audit::begin(mesh, 1, "alice");
+    let known = user.tasks().len();
     let command = user.start("loop", "task run toolbox.wasm --remote --key alice -- loop");
     wait_until("money is locked", OUTCOME_TIMEOUT, || match user.tasks() {
         tasks if tasks.len() > known && !tasks[0].bill.locked_uftns.is_zero() => Ok(()),

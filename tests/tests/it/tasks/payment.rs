@@ -70,12 +70,15 @@ fn execute(wallet: &Wallet, operation: Operation) -> Hash {
 
 fn prepaid_rate_holds_on_a_more_expensive_host(mesh: &TestMesh, user: &Requester) {
     let host = Wallet::open(ApiClient::new(&mesh.node(1).api_url()), mesh.node(2).account_key().unwrap()).unwrap();
-    let (alice, rate, title) = (mesh.wallet("alice", 1), Uftns(100), "A tenth of the usual rate".to_owned());
+    let alice = mesh.wallet("alice", 1);
+    let rate = Uftns(100);
+    let title = "A tenth of the usual rate".to_owned();
     let terms = ListingTerms { title, about: String::new(), price: rate, stock: 1_000_000, royalty_ppm: 0, node: None };
     execute(&host, Operation::Publish(Publish { item: Item::Compute, terms, parents: Vec::new() }));
     let listing = Item::Compute.listing_id(&host.account());
     let buy = |quantity| execute(&alice, Operation::Buy(Buy { listing, quantity, max_price: rate, deliver_to: None }));
-    let (prepaid, tiny) = (buy(100_000), buy(1));
+    let prepaid = buy(100_000);
+    let tiny = buy(1);
     let quotes = user.api().quotes().unwrap().quotes;
     assert!(quotes.iter().any(|quote| quote.host == mesh.id(2) && quote.rate_uftns.0 >= 10 * rate.0), "{quotes:?}");
 

@@ -20,21 +20,24 @@ fn remote_program_behaves_like_a_local_one() {
         layout.write().unwrap();
     });
     local_task_needs_no_money(&mesh);
-    let (user, audit) = (Requester::at(&mesh, 1), Audit::begin(&mesh, 1, "alice"));
+    let user = Requester::at(&mesh, 1);
+    let audit = Audit::begin(&mesh, 1, "alice");
     stdout_is_copied_byte_for_byte(&user);
     stderr_and_exit_code_are_the_programs(&user);
     parts_are_cut_at_lines_and_printed_in_order(&user);
     csv_totals_match_and_append_runs_only_the_last_part(&user);
     files_go_in_and_out(&user);
     closed_stdout_ends_quietly(&user);
-    let (paid, billed) = (audit.finish(), user.tasks());
+    let paid = audit.finish();
+    let billed = user.tasks();
     assert_eq!(billed.iter().map(|task| task.bill.cost_uftns.0).sum::<u64>(), paid.cost_uftns(), "{billed:?}");
     assert_eq!(billed.iter().map(|task| task.bill.paid_parts as usize).sum::<usize>(), paid.payments.len());
 }
 
 /// Node 2 has no money from the genesis, and has not earned any yet.
 fn local_task_needs_no_money(mesh: &TestMesh) {
-    let (newcomer, audit) = (Requester::at(mesh, 2), Audit::begin(mesh, 1, "alice"));
+    let newcomer = Requester::at(mesh, 2);
+    let audit = Audit::begin(mesh, 1, "alice");
     let done = newcomer.report(0, "task run toolbox.wasm --local --text hello -- upper");
     assert_eq!((done.stdout.as_str(), done.task.bill.local_parts), ("HELLO", 1), "{done:?}");
     assert!(mesh.api(2).account(&done.task.payer).unwrap().balance_uftns.is_zero());
@@ -67,7 +70,8 @@ fn parts_are_cut_at_lines_and_printed_in_order(user: &Requester) {
     // Both nodes take parts, so the parts end out of order.
     let split = "task run toolbox.wasm --key alice --input lines.txt --split lines --part-size 2KiB";
     assert_eq!(user.ok(&format!("{split} -- upper")), lines.concat().to_uppercase());
-    let (api, task) = (user.api(), user.tasks().remove(0));
+    let api = user.api();
+    let task = user.tasks().remove(0);
     assert!(task.parts >= 9, "{task:?}");
     assert!((0..task.parts).all(|part| api.part_stdout(&task.id, part).unwrap().ends_with(b"\n")));
 }
@@ -92,9 +96,11 @@ fn csv_totals_match_and_append_runs_only_the_last_part(user: &Requester) {
 
 /// Returns a table, and the rows and total delay of each carrier as `colstats.wasm` prints them.
 fn flights(rows: u32) -> (String, String) {
-    let (mut table, mut totals) = ("flight,carrier,delay\n".to_owned(), BTreeMap::<&str, (u32, u32)>::new());
+    let mut table = "flight,carrier,delay\n".to_owned();
+    let mut totals = BTreeMap::<&str, (u32, u32)>::new();
     for flight in 0..rows {
-        let (carrier, delay) = (["UA", "AA", "KQ", "LH", "AA"][flight as usize * 7 % 5], flight * 37 % 101);
+        let carrier = ["UA", "AA", "KQ", "LH", "AA"][flight as usize * 7 % 5];
+        let delay = flight * 37 % 101;
         writeln!(table, "{flight},{carrier},{delay}").unwrap();
         let total = totals.entry(carrier).or_default();
         *total = (total.0 + 1, total.1 + delay);

@@ -51,7 +51,8 @@ fn compare(user: &Requester, name: &str, mounts: &[&str], args: &[&str], stdin: 
 
     let mounts: Vec<String> = mounts.iter().map(|mount| format!("--mount {mount}")).collect();
     let args: Vec<String> = args.iter().map(|arg| format!("'{arg}'")).collect();
-    let (mounts, args) = (mounts.join(" "), args.join(" "));
+    let mounts = mounts.join(" ");
+    let args = args.join(" ");
     let task = user.detach(&format!("{module} --remote --input stdin --out {name}/found {mounts} -- {args}"));
     let status = user.api().wait_task(&task).unwrap();
     assert_eq!((status.exit_code, status.bill.verified_parts), (Some(0), 1), "{status:?}");

@@ -31,7 +31,8 @@ pub(crate) struct Report {
 
 impl Requester {
     pub(crate) fn at(mesh: &TestMesh, number: u32) -> Self {
-        let (home, url) = (tempfile::tempdir().unwrap(), mesh.node(number).api_url());
+        let home = tempfile::tempdir().unwrap();
+        let url = mesh.node(number).api_url();
         Self { shell: Shell::of(home.path(), mesh).with("MESH30K_API", &url).with_wasi_programs(), url, home }
     }
 

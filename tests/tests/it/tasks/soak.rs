@@ -16,7 +16,8 @@ use crate::chaos::full_disk::{SmallDisk, is};
 #[ignore = "takes minutes: make soak"]
 fn no_honest_host_is_accused_in_10000_parts() {
     let mesh = four_nodes();
-    let (api, audit) = (Requester::at(&mesh, 1).api(), Audit::begin(&mesh, 1, "alice"));
+    let api = Requester::at(&mesh, 1).api();
+    let audit = Audit::begin(&mesh, 1, "alice");
     let inputs: Vec<String> = (0..PARTS_MAX).map(|part| format!("part {part}")).collect();
     let mut spec = toolbox_task(&api, &["upper"], &inputs).unwrap();
     (spec.options.hosts, spec.options.verify) =
@@ -61,7 +62,8 @@ fn full_disk_on_either_side_loses_no_money() {
     let mut mesh = TestMesh::start(3, 1, 30);
     let Some(requester_disk) = SmallDisk::install(&mut mesh, 2, 1) else { return };
     let Some(host_disk) = SmallDisk::install(&mut mesh, 3, 1) else { return };
-    let (user, audit) = (Requester::at(&mesh, 2), Audit::begin(&mesh, 1, "alice"));
+    let user = Requester::at(&mesh, 2);
+    let audit = Audit::begin(&mesh, 1, "alice");
     let input = vec![b'x'; 4 << 20];
     user.write("large", &input);
     let command = format!("task run toolbox.wasm --host {} --key alice --input large -- cat > copy", mesh.id(3));

@@ -59,7 +59,8 @@ fn run_events_while_suspended(number: u32) {
 /// Writes the testnet discovery file, as `testnet up` does. It names this process as the supervisor.
 fn announce(mesh: &TestMesh, home: &std::path::Path) {
     let node = |number| RunningNode { name: mesh.node(number).name.clone(), api: mesh.node(number).api_url(), pid: 0 };
-    let (nodes, layout) = (mesh.numbers().into_iter().map(node).collect(), mesh.layout());
+    let nodes = mesh.numbers().into_iter().map(node).collect();
+    let layout = mesh.layout();
     let testnet = RunningTestnet {
         pid: std::process::id(),
         dir: home.to_owned(),

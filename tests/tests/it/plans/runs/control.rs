@@ -20,14 +20,17 @@ pub(super) fn budget_pauses_and_results_are_reused(scene: &Scene) {
         one = wasm.run(program="builtin:toolbox", args=["upper"], each=["a", "b", "c"], stdin="${item}${free}", on="remote");
         two = wasm.run(program="builtin:toolbox", args=["cat"], each=["d", "e", "f"], stdin="${item}${free}", on="remote");
         all = file.join(from=flatten([one, two]));"#;
-    let (before, audit, run) = (scene.user.tasks().len(), scene.audit(), scene.run(source, Uftns::ZERO));
+    let before = scene.user.tasks().len();
+    let audit = scene.audit();
+    let run = scene.run(source, Uftns::ZERO);
     let paused = scene.wait_for(run, RunState::Paused).run;
     assert!(paused.reason.as_ref().unwrap().starts_with("the budget has run out"), "{paused:?}");
     assert_eq!((scene.output(run, "free").as_str(), paused.calls_done), ("FREE", 2));
     assert!(scene.command(run, "resume", &json!({})).is_err());
 
     // Each budget is larger than the last, until one is enough.
-    let (mut budget, mut pauses) = (0, 0);
+    let mut budget = 0;
+    let mut pauses = 0;
     let done = wait_until("a budget is enough", OUTCOME_TIMEOUT, || {
         let row = scene.detail(run).run;
         assert!(row.cost_uftns <= row.budget_uftns && row.state != RunState::Failed, "{row:?}");
@@ -38,7 +41,8 @@ pub(super) fn budget_pauses_and_results_are_reused(scene: &Scene) {
         if row.state == RunState::Done { Ok(row) } else { Err(format!("{row:?}")) }
     });
     assert!(pauses > 0, "the budget never ran out between two paid calls: {done:?}");
-    let (statement, tasks) = (audit.so_far(), scene.user.tasks().len());
+    let statement = audit.so_far();
+    let tasks = scene.user.tasks().len();
     assert_eq!((statement.payments.len(), statement.cost_uftns()), (6, done.cost_uftns.0));
 
     let again = scene.wait_for(scene.run(source, Uftns::ZERO), RunState::Done).run;

@@ -20,7 +20,8 @@ const PAID_PER_ROUND: u32 = 3;
 const DELAY_MS_MAX: u64 = 120;
 
 pub(super) fn survive(scene: &mut Scene, rounds: u32, kills: u32) {
-    let (audit, mut answers) = (scene.audit(), Vec::new());
+    let audit = scene.audit();
+    let mut answers = Vec::new();
     let run = scene.run(&plan(rounds), Uftns::ftns(10));
     for kill in 0..kills {
         // The last round is left, so that every kill hits an unfinished run.
@@ -73,7 +74,8 @@ pub(super) fn interrupted_writes_are_recognised(scene: &mut Scene) {
 
 fn plan(rounds: u32) -> String {
     // The cache would hide a call that is made twice.
-    let (upper, mut source) = (r#"program="builtin:toolbox", args=["upper"], on="remote", cache=false"#, String::new());
+    let upper = r#"program="builtin:toolbox", args=["upper"], on="remote", cache=false"#;
+    let mut source = String::new();
     for round in 1..=rounds {
         let (chain, after) = match round - 1 {
             0 => (String::new(), String::new()),
