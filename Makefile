@@ -8,8 +8,11 @@ SHELL := /bin/bash
 ARGS ?=
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 MESH30K := $(TARGET)/debug/mesh30k
+# rustup puts this directory on the PATH.
+BINDIR ?= $(or $(CARGO_HOME),$(HOME)/.cargo)/bin
 DATA := $(or $(XDG_DATA_HOME),$(HOME)/.local/share)/mesh30k
 CARGO := .tools/with-rocksdb.sh cargo
+CARGO_STATIC := .tools/with-rocksdb.sh --static cargo
 STAGE := .tools/stage.sh
 CPUS = $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 # The environment that `cargo clippy -- --deny warnings` sets. With it, `cargo doc` reuses the crates that clippy has checked.
@@ -25,12 +28,19 @@ up: build ## build, start a local mesh and run the demo (ARGS="--nodes 20 --agen
 	@$(MESH30K) testnet up $(ARGS)
 
 .PHONY: build
-build: ## install missing build tools (asks first) and build the binary
+build: ## install missing build tools (asks first) and build the development binary
 	@.tools/setup.sh
 	@.tools/dependency-cache.sh restore
-	@echo "Building mesh30k. The first build compiles RocksDB and all dependencies, and takes several minutes."
+	@echo "Building mesh30k. The first build compiles all dependencies, and takes several minutes."
 	@started=$$(date +%s); $(CARGO) build --locked --package mesh30k; echo "Built in $$(($$(date +%s) - started)) s: $(MESH30K)"
 	@.tools/dependency-cache.sh save
+
+.PHONY: install
+install: ## build an optimised binary and put it on the PATH (BINDIR=~/.cargo/bin)
+	@.tools/setup.sh
+	@echo "Building an optimised mesh30k. The first build compiles RocksDB and all dependencies, and takes a while."
+	@$(STAGE) 'optimised build' $(CARGO_STATIC) build --locked --profile optimised --package mesh30k
+	@.tools/install-binary.sh $(TARGET)/optimised/mesh30k "$(BINDIR)"
 
 .PHONY: test
 test: setup-tests verify ## check format, lints and rustdoc, run all tests, then run the demo once
@@ -60,7 +70,7 @@ release-gate: ## run fault seeds 101 to 500 and ten minutes of fuzzing; `make re
 
 .PHONY: bench
 bench: ## run a benchmark and compare with alternatives (ARGS="registry --runs 5"; ARGS=--help lists them)
-	@$(CARGO) build --locked --release --package mesh30k --package mesh30k-bench
+	@$(CARGO_STATIC) build --locked --release --package mesh30k --package mesh30k-bench
 	@$(TARGET)/release/mesh30k-bench $(ARGS)
 
 .PHONY: release
@@ -81,7 +91,7 @@ roots: ## check that debug and release builds compute the same state roots (ARGS
 
 .PHONY: growth
 growth: ## measure disk, memory and time for ten million transfers on RocksDB (ARGS="ACCOUNTS TRANSFERS DIRECTORY MINUTES")
-	@$(CARGO) run --locked --release --package mesh30k-chain-core --features rocksdb --example growth -- $(ARGS)
+	@$(CARGO_STATIC) run --locked --release --package mesh30k-chain-core --features rocksdb --example growth -- $(ARGS)
 
 .PHONY: fuzz
 fuzz: ## fuzz the decoders with libFuzzer (ARGS="MINUTES TARGET...", default: 10 minutes for all; SANITIZER=address)
