@@ -43,10 +43,7 @@ install: ## build an optimised binary and put it on the PATH (BINDIR=~/.cargo/bi
 	@.tools/install-binary.sh $(TARGET)/optimised/mesh30k "$(BINDIR)"
 
 .PHONY: test
-test: setup-tests verify ## check format, lints and rustdoc, run all tests, then run the demo once
-	@# Whole-system tests start the binary. Building it with the tests compiles each dependency with one set of features.
-	@$(STAGE) build $(CARGO) build --locked --workspace --lib --bins --tests
-	@.tools/dependency-cache.sh save
+test: build-tests verify ## check format, lints and rustdoc, run all tests, then run the demo once
 	@$(STAGE) doctests $(CARGO) test --locked --workspace --exclude mesh30k-fuzz --doc
 	@# Flush the build output now, so that it does not delay the first nodes' writes.
 	@$(STAGE) sync sync
@@ -55,8 +52,7 @@ test: setup-tests verify ## check format, lints and rustdoc, run all tests, then
 	@$(STAGE) demo $(MESH30K) testnet up --once --json $(ARGS)
 
 .PHONY: soak
-soak: ## run the tests that are too slow for `make test`, such as combined attacks and sleeping nodes (needs root)
-	@$(CARGO) build --locked --workspace --lib --bins --tests
+soak: build-tests ## run the tests that are too slow for `make test`, such as combined attacks and sleeping nodes (needs root)
 	@$(CARGO) nextest run --locked --workspace --tests --profile soak --run-ignored only --no-capture $(ARGS)
 
 .PHONY: release-gate
@@ -101,10 +97,13 @@ fuzz: ## fuzz the decoders with libFuzzer (ARGS="MINUTES TARGET...", default: 10
 faults: ## simulate consensus and ledger under faults with 500 seeds (ARGS="FIRST COUNT", or one SEED for its trace)
 	@cargo run --locked --package mesh30k-chain-core --example faults -- $(ARGS)
 
-.PHONY: setup-tests
-setup-tests:
+.PHONY: build-tests
+build-tests:
 	@.tools/setup.sh --tests
 	@.tools/dependency-cache.sh restore
+	@# Whole-system tests start the binary. Building it with the tests compiles each dependency with one set of features.
+	@$(STAGE) build $(CARGO) build --locked --workspace --lib --bins --tests
+	@.tools/dependency-cache.sh save
 
 .PHONY: verify
 verify: ## check format, lints, rustdoc and that the pure crates have no heavy dependencies
