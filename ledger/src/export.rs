@@ -88,13 +88,39 @@ pub enum ImportError {
     #[error("line {line} is not a valid `{FORMAT}` header: {reason}")]
     Head { line: u64, reason: String },
     #[error("line {line} is invalid: {reason}")]
-    Line { line: u64, reason: String },
+    Line { line: u64, reason: LineError },
     #[error("line {line} is out of order; keys must be unique and ascending")]
     Order { line: u64 },
     #[error("the records have state root {found}, but the export header says {expected}")]
     Root { found: Hash, expected: Hash },
     #[error("cannot rebuild the state")]
     State(#[from] StateError),
+}
+
+/// The reason why a record line of an export is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "each variant's error message describes its fields")]
+pub enum LineError {
+    #[error("the line is {bytes} bytes, the limit is {MAX_LINE_BYTES}")]
+    TooLong { bytes: usize },
+    #[error("{reason}")]
+    Json { reason: String },
+    #[error("invalid key: {reason}")]
+    Key { reason: String },
+    #[error("the key is outside the exported key ranges")]
+    KeyOutOfRange,
+    #[error("invalid `bytes` field: {reason}")]
+    Bytes { reason: String },
+    #[error("records under this key have no JSON form")]
+    NoJsonForm,
+    #[error("the key requires a record of kind {expected}")]
+    WrongKind { expected: &'static str },
+    #[error("invalid record: {reason}")]
+    Record { reason: String },
+    #[error("both `record` and `bytes` are set")]
+    RecordAndBytes,
+    #[error("{NOT_CANONICAL}")]
+    NotCanonical,
 }
 
 /// The exported key prefixes, in order. They cover the records under the state root and the peaks of the block
@@ -170,30 +196,30 @@ fn line(key: &[u8], value: &[u8]) -> Line {
     }
 }
 
-fn entry(line: &str) -> Result<Entry, String> {
+fn entry(line: &str) -> Result<Entry, LineError> {
     if line.len() > MAX_LINE_BYTES {
-        return Err(format!("the line is {} bytes, the limit is {MAX_LINE_BYTES}", line.len()));
+        return Err(LineError::TooLong { bytes: line.len() });
     }
-    let read: Line = serde_json::from_str(line).map_err(|error| error.to_string())?;
-    let key = hex::decode(&read.key).map_err(|error| format!("invalid key: {error}"))?;
+    let read: Line = serde_json::from_str(line).map_err(|error| LineError::Json { reason: error.to_string() })?;
+    let key = hex::decode(&read.key).map_err(|error| LineError::Key { reason: error.to_string() })?;
     let is_beside = key.starts_with(keyspace::BLOCK_PEAKS) && key != keyspace::BLOCK_PEAKS;
     if is_beside || !DOMAINS.iter().any(|domain| key.starts_with(domain)) {
-        return Err("the key is outside the exported key ranges".into());
+        return Err(LineError::KeyOutOfRange);
     }
     let value = match (read.record, read.bytes) {
-        (None, Some(bytes)) => hex::decode(bytes).map_err(|error| format!("invalid `bytes` field: {error}"))?,
+        (None, Some(bytes)) => hex::decode(bytes).map_err(|error| LineError::Bytes { reason: error.to_string() })?,
         (record, None) => {
-            let form = form_of(&key).ok_or("records under this key have no JSON form")?;
+            let form = form_of(&key).ok_or(LineError::NoJsonForm)?;
             if read.kind.as_deref() != Some(form.kind) {
-                return Err(format!("the key requires a record of kind {}", form.kind));
+                return Err(LineError::WrongKind { expected: form.kind });
             }
             (form.to_bytes)(record.unwrap_or(Value::Null))?
         }
-        _ => return Err("both `record` and `bytes` are set".into()),
+        _ => return Err(LineError::RecordAndBytes),
     };
     // Reject non-canonical lines, so that each state has exactly one valid export.
     if text(&self::line(&key, &value)).as_deref() != Ok(line) {
-        return Err(NOT_CANONICAL.into());
+        return Err(LineError::NotCanonical);
     }
     Ok((key, value))
 }
@@ -203,15 +229,15 @@ struct Form {
     prefix: &'static [u8],
     kind: &'static str,
     to_json: fn(&[u8], &[u8]) -> Option<Value>,
-    to_bytes: fn(Value) -> Result<Vec<u8>, String>,
+    to_bytes: fn(Value) -> Result<Vec<u8>, LineError>,
 }
 
 fn to_json<T: BorshDeserialize + Serialize>(key: &[u8], value: &[u8]) -> Option<Value> {
     serde_json::to_value(decode_record::<T>(key, value).ok()?).ok()
 }
 
-fn to_bytes<T: BorshSerialize + DeserializeOwned>(record: Value) -> Result<Vec<u8>, String> {
-    let record: T = serde_json::from_value(record).map_err(|error| format!("invalid record: {error}"))?;
+fn to_bytes<T: BorshSerialize + DeserializeOwned>(record: Value) -> Result<Vec<u8>, LineError> {
+    let record: T = serde_json::from_value(record).map_err(|error| LineError::Record { reason: error.to_string() })?;
     Ok(encode(&record))
 }
 
