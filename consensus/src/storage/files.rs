@@ -13,8 +13,12 @@ use crate::storage::{StoreError, log_mark};
 pub(super) fn refuse_incomplete(folder: &Path) -> Result<(), StoreError> {
     // Leave this case to RocksDB. It creates the directory if it is missing, and returns an error if it is unreadable.
     let Ok(entries) = std::fs::read_dir(folder) else { return Ok(()) };
-    let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-    let what = match missing(&names.collect::<Vec<_>>()) {
+    let mut names = Vec::new();
+    for entry in entries {
+        let entry = entry.map_err(|error| StoreError::Io { action: "list its files", reason: error.to_string() })?;
+        names.push(entry.file_name().to_string_lossy().into_owned());
+    }
+    let what = match missing(&names) {
         Some(what) => Some(what.to_owned()),
         None => log_mark::missing(folder)?,
     };
