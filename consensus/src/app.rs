@@ -1,5 +1,6 @@
 //! The interface between a Raft group and its replicated state machine.
 
+use std::error::Error;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
@@ -22,10 +23,10 @@ impl fmt::Display for LogPosition {
     }
 }
 
-/// Decides whether this member accepts an entry from the leader. The error message is sent back to the leader. The
-/// check runs for each new entry, even if the leader reports it as committed. It runs on any async task, so it must not
-/// block.
-pub type EntryPolicy = Arc<dyn Fn(&[u8]) -> Result<(), String> + Send + Sync>;
+/// Decides whether this member accepts an entry from the leader. The application defines the error, and its message
+/// is sent back to the leader. The check runs for each new entry, even if the leader reports it as committed. It runs
+/// on any async task, so it must not block.
+pub type EntryPolicy = Arc<dyn Fn(&[u8]) -> Result<(), Box<dyn Error + Send + Sync>> + Send + Sync>;
 
 /// Backpressure check: returns whether [`Application::apply`] may be called now. Called on the group's task before each
 /// entry, so it must not block.

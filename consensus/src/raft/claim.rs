@@ -12,37 +12,56 @@ use crate::transport::MAX_ENTRY_BYTES;
 /// Maximum log index in a request. It leaves enough indices for later entries, so that no arithmetic overflows.
 const INDEX_MAX: u64 = u64::MAX / 2;
 
+/// A defect that no request from an honest member has.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidRequest {
+    #[error("node {from} sent a request with a vote for node {named}")]
+    ForeignVote { from: MemberId, named: MemberId },
+    #[error(
+        "the Raft vote does not match the request type: a candidate must send an uncommitted vote, and a leader must \
+         send a committed vote"
+    )]
+    WrongVoteKind,
+    #[error("the candidate for term {term} claims to have entry {last} already")]
+    CandidateAhead { term: u64, last: LogId },
+    #[error("the snapshot has no log position")]
+    EmptySnapshot,
+    #[error("the membership of the snapshot at {last} is not among its entries")]
+    SnapshotMembership { last: LogId },
+    #[error("entry {id} does not follow the previous entry")]
+    NotConsecutive { id: LogId },
+    #[error("the first entry of the log is not a membership")]
+    NoInitialMembership,
+    #[error("entry {id} has {bytes} bytes; the limit is {MAX_ENTRY_BYTES}")]
+    EntryTooLarge { id: LogId, bytes: usize },
+    #[error("the leader of term {term} cannot have entry {id}")]
+    ImpossibleId { term: u64, id: LogId },
+}
+
 /// Checks that a request's vote belongs to its sender and fits the request type, and that its log ids are possible. A
 /// candidate may request votes only for itself. Only a leader may send entries, snapshots or leadership transfers.
-///
-/// # Errors
-/// Returns the error message for the sender.
-pub(crate) fn check_request<RT: AsyncRuntime>(request: &Request<RT>, from: MemberId) -> Result<(), String> {
+pub(crate) fn check_request<RT: AsyncRuntime>(request: &Request<RT>, from: MemberId) -> Result<(), InvalidRequest> {
     let vote = request.vote();
     let is_candidate = matches!(request, Request::Vote(_) | Request::PreVote(_));
     let term = vote.leader_id.term;
     let named = vote.leader_id.voted_for;
     if named != from {
-        return Err(format!("node {from} sent a request with a vote for node {named}"));
+        return Err(InvalidRequest::ForeignVote { from, named });
     }
     if vote.committed == is_candidate {
-        return Err("the Raft vote does not match the request type: a candidate must send an uncommitted vote, and a \
-             leader must send a committed vote"
-            .to_owned());
+        return Err(InvalidRequest::WrongVoteKind);
     }
     match request {
         Request::Vote(asked) | Request::PreVote(asked) => match asked.last_log_id {
-            Some(last) if last.leader_id.term >= term => {
-                Err(format!("the candidate for term {term} claims to have entry {last} already"))
-            }
+            Some(last) if last.leader_id.term >= term => Err(InvalidRequest::CandidateAhead { term, last }),
             _ => Ok(()),
         },
         Request::Append(append) => check_append(append),
         Request::Snapshot { meta, .. } => {
-            let last = meta.last_log_id.ok_or("the snapshot has no log position")?;
+            let last = meta.last_log_id.ok_or(InvalidRequest::EmptySnapshot)?;
             let membership = *meta.last_membership.log_id();
             if membership.is_none_or(|id| id > last || id.index > last.index) {
-                return Err(format!("the membership of the snapshot at {last} is not among its entries"));
+                return Err(InvalidRequest::SnapshotMembership { last });
             }
             check_id(last, term)
         }
@@ -50,7 +69,7 @@ pub(crate) fn check_request<RT: AsyncRuntime>(request: &Request<RT>, from: Membe
     }
 }
 
-fn check_append<RT: AsyncRuntime>(append: &AppendEntriesRequest<RaftConfig<RT>>) -> Result<(), String> {
+fn check_append<RT: AsyncRuntime>(append: &AppendEntriesRequest<RaftConfig<RT>>) -> Result<(), InvalidRequest> {
     let term = append.vote.leader_id.term;
     let mut prev = append.prev_log_id;
     prev.map_or(Ok(()), |prev| check_id(prev, term))?;
@@ -58,15 +77,15 @@ fn check_append<RT: AsyncRuntime>(append: &AppendEntriesRequest<RaftConfig<RT>>)
         let id = entry.log_id;
         check_id(id, term)?;
         if id.index != prev.map_or(0, |prev| prev.index + 1) || Some(id) < prev {
-            return Err(format!("entry {id} does not follow the previous entry"));
+            return Err(InvalidRequest::NotConsecutive { id });
         }
         if id.index == 0 && !matches!(entry.payload, EntryPayload::Membership(_)) {
-            return Err("the first entry of the log is not a membership".to_owned());
+            return Err(InvalidRequest::NoInitialMembership);
         }
         if let EntryPayload::Normal(bytes) = &entry.payload
             && bytes.0.len() > MAX_ENTRY_BYTES
         {
-            return Err(format!("entry {id} has {bytes}; the limit is {MAX_ENTRY_BYTES}"));
+            return Err(InvalidRequest::EntryTooLarge { id, bytes: bytes.0.len() });
         }
         prev = Some(id);
     }
@@ -74,9 +93,9 @@ fn check_append<RT: AsyncRuntime>(append: &AppendEntriesRequest<RaftConfig<RT>>)
 }
 
 /// Checks that the leader of `term` can have an entry with this id. Term 0 has only the initial membership, at index 0.
-fn check_id(id: LogId, term: u64) -> Result<(), String> {
+fn check_id(id: LogId, term: u64) -> Result<(), InvalidRequest> {
     if id.leader_id.term > term || id.index > INDEX_MAX || (id.index == 0) != (id.leader_id.term == 0) {
-        return Err(format!("the leader of term {term} cannot have entry {id}"));
+        return Err(InvalidRequest::ImpossibleId { term, id });
     }
     Ok(())
 }

@@ -20,6 +20,7 @@ use crate::group::{GroupId, MemberId};
 use crate::raft::conduct::{Conduct, Offence, OffenceKind};
 use crate::raft::meta::MetaTable;
 use crate::raft::proof::{Electorate, Proof, Stage};
+use crate::raft::rpc_error::{RpcError, TermClaim};
 use crate::raft::{GroupConfig, LogError, Timing};
 use crate::storage::{KvStore, WriteBatch};
 
@@ -32,7 +33,7 @@ const HIGHEST_NAME: &str = "term proof";
 /// Returns the time since the group started.
 pub(crate) type Clock = Box<dyn Fn() -> Duration + Send + Sync>;
 
-/// The election state of one member, shared by its RPC server and its clients. Errors are messages for the peer.
+/// The election state of one member, shared by its RPC server and its clients.
 pub(crate) struct Elections {
     pub(crate) electorate: Electorate,
     pub(crate) me: MemberId,
@@ -118,8 +119,8 @@ impl Elections {
         action(&mut self.lock().conduct, self.now())
     }
 
-    /// Suspends a voter, and returns `evidence` for use as an error message.
-    pub(crate) fn suspend(&self, member: MemberId, kind: OffenceKind, term: u64, evidence: String) -> String {
+    /// Suspends a voter. `evidence` describes the offence to the operator.
+    pub(crate) fn suspend(&self, member: MemberId, kind: OffenceKind, term: u64, evidence: String) {
         let voters = self.electorate.voters();
         let offence = self.conduct(|conduct, now| {
             let offence = conduct.suspend(now, member, kind, term, evidence.clone());
@@ -130,7 +131,12 @@ impl Elections {
             let minutes = remaining.as_secs() / 60;
             tracing::warn!(group = %self.group, term, "node {member} {kind} and may not lead for {minutes} min: {evidence}");
         }
-        evidence
+    }
+
+    /// Suspends a voter with `error` as the evidence, and returns the error.
+    pub(crate) fn suspend_for(&self, member: MemberId, kind: OffenceKind, term: u64, error: RpcError) -> RpcError {
+        self.suspend(member, kind, term, error.to_string());
+        error
     }
 
     /// Returns the proof of the highest known term.
@@ -199,18 +205,18 @@ impl Elections {
         from: MemberId,
         grant: Option<Signature>,
         sent_at: Duration,
-    ) -> Result<(), String> {
+    ) -> Result<(), RpcError> {
         let hash = stage.signing_hash(&self.electorate.context, self.group, term, self.me);
         let voters = self.electorate.voters();
         let key = voters.get(&from);
         let Some(grant) = grant.filter(|grant| key.is_some_and(|key| verify(key, &hash.0, grant))) else {
-            return Err(format!("the vote of node {from} is not signed with the key that the ledger names"));
+            return Err(RpcError::UnsignedVote { from });
         };
         {
             let state = &mut *self.lock();
             let has_crossed = state.pre_voted_at.get(&from).is_some_and(|at| *at >= sent_at);
             if stage == Stage::PreVote && has_crossed && from < self.me {
-                return Err(format!("node {from} requested pre-votes at the same time and wins the tie-break"));
+                return Err(RpcError::LostTieBreak { from });
             }
             let (latest, grants) = state.received.entry(stage).or_default();
             if *latest < term {
@@ -230,12 +236,12 @@ impl Elections {
     }
 
     /// Checks that a member is not barred from leading `term`.
-    pub(crate) fn check_may_lead(&self, member: MemberId, term: u64) -> Result<(), String> {
+    pub(crate) fn check_may_lead(&self, member: MemberId, term: u64) -> Result<(), RpcError> {
         let voters = self.electorate.voters().len();
         if self.conduct(|conduct, now| conduct.may_lead(now, member, term, voters)) {
             return Ok(());
         }
-        Err(format!("node {member} is suspended and may not lead; run `mesh30k status` on node {}", self.me))
+        Err(RpcError::Suspended { member, me: self.me })
     }
 
     /// Checks a request for a vote or a pre-vote. A pre-vote may be for the term after the highest known one.
@@ -245,18 +251,18 @@ impl Elections {
         (term, candidate): (u64, MemberId),
         own_term: u64,
         proof: Option<&Proof>,
-    ) -> Result<(), String> {
+    ) -> Result<(), RpcError> {
         self.check_may_lead(candidate, term)?;
         let known = self.known_term(own_term, proof);
         if stage == Stage::PreVote && term > known.saturating_add(1) {
-            return Err(format!("pre-vote for term {term}, but the highest proven term is {known}"));
+            return Err(RpcError::PreVoteAhead { term, known });
         }
         if stage == Stage::Vote && term > known {
-            return Err(self.unproven(candidate, term, proof, "requested a vote in"));
+            return Err(self.unproven(candidate, term, proof, TermClaim::VoteRequest));
         }
         let state = self.lock();
         if state.is_limited(candidate, term) && !state.conduct.may_begin(self.now(), candidate, term) {
-            return Err(too_many_terms(candidate));
+            return Err(RpcError::TooManyTerms { candidate });
         }
         Ok(())
     }
@@ -270,27 +276,27 @@ impl Elections {
         term: u64,
         own_term: u64,
         vote_age: Option<Duration>,
-    ) -> Result<(), String> {
+    ) -> Result<(), RpcError> {
         let is_running = if term > own_term.saturating_add(1) {
             // This member has only seen a proof, so the election may not even have started.
             self.now() < self.lock().opened_at + Duration::from_millis(2 * self.timing.election_max_ms)
         } else {
             term > own_term && vote_age.is_some_and(|age| age < Duration::from_millis(self.timing.election_min_ms))
         };
-        if is_running { Err(format!("pre-vote for term {term} while an earlier election is running")) } else { Ok(()) }
+        if is_running { Err(RpcError::ElectionRunning { term }) } else { Ok(()) }
     }
 
     /// Signs a vote or a pre-vote that Raft has granted.
-    pub(crate) fn grant(&self, stage: Stage, term: u64, candidate: MemberId) -> Result<Signature, String> {
+    pub(crate) fn grant(&self, stage: Stage, term: u64, candidate: MemberId) -> Result<Signature, RpcError> {
         let mut state = self.lock();
         let now = self.now();
         let timeout = Duration::from_millis(self.timing.election_min_ms);
         // Raft may have granted the pre-vote just before it learned of this member's own majority.
         if stage == Stage::PreVote && state.pre_elected.is_some_and(|(won, at)| won == term && now < at + timeout) {
-            return Err(format!("node {} is already a candidate for term {term}", self.me));
+            return Err(RpcError::AlreadyCandidate { me: self.me, term });
         }
         if state.is_limited(candidate, term) && !state.conduct.begin(now, candidate, term) {
-            return Err(too_many_terms(candidate));
+            return Err(RpcError::TooManyTerms { candidate });
         }
         if stage == Stage::Vote {
             state.voted = state.voted.max(Some((term, candidate)));
@@ -305,10 +311,10 @@ impl Elections {
     }
 
     /// Checks that a majority has elected `leader` in `term`.
-    pub(crate) fn check_elected(&self, term: u64, leader: MemberId, proof: Option<&Proof>) -> Result<(), String> {
+    pub(crate) fn check_elected(&self, term: u64, leader: MemberId, proof: Option<&Proof>) -> Result<(), RpcError> {
         let proof = proof.filter(|proof| (proof.stage, proof.term, proof.candidate) == (Stage::Vote, term, leader));
         let Some(proof) = proof.filter(|proof| self.is_valid(proof)) else {
-            return Err(self.unproven(leader, term, proof, "claimed to lead"));
+            return Err(self.unproven(leader, term, proof, TermClaim::Leadership));
         };
         self.learn(proof);
         self.lock().conduct.on_elected(leader);
@@ -325,12 +331,12 @@ impl Elections {
         from: MemberId,
         own_term: u64,
         proof: Option<&Proof>,
-    ) -> Result<(), String> {
+    ) -> Result<(), RpcError> {
         if term <= self.known_term(own_term, proof) {
             return Ok(());
         }
         if self.electorate.is_fixed {
-            return Err(self.unproven(from, term, proof, "responded with"));
+            return Err(self.unproven(from, term, proof, TermClaim::Response));
         }
         let mut state = self.lock();
         let is_near = term <= state.proven_term().saturating_add(UNPROVEN_TERMS_MAX);
@@ -338,7 +344,7 @@ impl Elections {
             state.trusted_term = state.trusted_term.max(term);
             return Ok(());
         }
-        Err(format!("node {from} responded with term {term} without a valid proof"))
+        Err(RpcError::UntrustedTerm { from, term })
     }
 
     fn known_term(&self, own_term: u64, proof: Option<&Proof>) -> u64 {
@@ -348,14 +354,14 @@ impl Elections {
     }
 
     /// Counts a claim without a valid proof, unless a lagging ledger could explain it.
-    fn unproven(&self, member: MemberId, term: u64, proof: Option<&Proof>, claim: &str) -> String {
+    fn unproven(&self, member: MemberId, term: u64, proof: Option<&Proof>, claim: TermClaim) -> RpcError {
         let needed = self.electorate.voters().len() / 2 + 1;
-        let message = format!("node {member} {claim} term {term} without the {needed} valid signatures that it needs");
+        let error = RpcError::UnprovenTerm { member, claim, term, needed };
         let may_be_honest = !self.electorate.is_fixed && proof.is_some_and(|proof| proof.grants.len() >= needed);
         if !may_be_honest && self.conduct(|conduct, _| conduct.on_unproven(member)) {
-            return self.suspend(member, OffenceKind::UnprovenTerm, term, message);
+            return self.suspend_for(member, OffenceKind::UnprovenTerm, term, error);
         }
-        message
+        error
     }
 
     fn sign(&self, stage: Stage, term: u64, candidate: MemberId) -> Signature {
@@ -365,8 +371,4 @@ impl Elections {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn too_many_terms(candidate: MemberId) -> String {
-    format!("node {candidate} has begun too many terms in a short time and gets no vote until its rate limit allows")
 }

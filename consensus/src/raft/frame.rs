@@ -19,9 +19,37 @@ use crate::raft::{Opaque, Proof};
 /// Frame format version. Frames with any other version are rejected.
 const FRAME_VERSION: u8 = 1;
 
-/// Checks that a data directory id is the one registered for a member. On failure, it returns a message for that
-/// member's operator.
-pub type PeerCheck = Arc<dyn Fn(MemberId, &StoreId) -> Result<(), String> + Send + Sync>;
+/// Checks that a data directory id is the one registered for a member.
+pub type PeerCheck = Arc<dyn Fn(MemberId, &StoreId) -> Result<(), PeerRejected> + Send + Sync>;
+
+/// Error returned by a [`PeerCheck`]. The message is for the operator of the rejected member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum PeerRejected {
+    /// The member has lost its data directory, and with it the record of its past votes.
+    #[error(
+        "node {member} has a different store id than the ledger records: it must not vote under its old id; restore \
+         its data directory or let it join as a new node"
+    )]
+    WrongStore { member: MemberId },
+    /// No data directory is registered for the member.
+    #[error("node {member} is not on the ledger")]
+    Unregistered { member: MemberId },
+}
+
+/// Error returned when a frame cannot be encoded or decoded.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FrameError {
+    #[error(transparent)]
+    Encode(postcard::Error),
+    #[error("empty frame")]
+    Empty,
+    #[error("frame version {found}, expected {FRAME_VERSION}")]
+    Version { found: u8 },
+    #[error("malformed frame: {0}")]
+    Malformed(postcard::Error),
+    #[error("malformed frame: {bytes} trailing bytes")]
+    Trailing { bytes: usize },
+}
 
 /// Returns a check that accepts every data directory, for tests and single-user setups.
 #[must_use]
@@ -88,19 +116,18 @@ impl<RT: AsyncRuntime> Response<RT> {
 }
 
 /// Encodes a frame as version, sender and body.
-pub(crate) fn encode<T: Serialize>(sender: Sender, body: &T) -> Result<Bytes, String> {
-    let head = postcard::to_stdvec(&(FRAME_VERSION, sender)).map_err(|e| e.to_string())?;
-    postcard::to_extend(body, head).map(Bytes::from).map_err(|e| e.to_string())
+pub(crate) fn encode<T: Serialize>(sender: Sender, body: &T) -> Result<Bytes, FrameError> {
+    let head = postcard::to_stdvec(&(FRAME_VERSION, sender)).map_err(FrameError::Encode)?;
+    postcard::to_extend(body, head).map(Bytes::from).map_err(FrameError::Encode)
 }
 
 /// Decodes the output of [`encode`]. Rejects trailing bytes.
-pub(crate) fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<(Sender, T), String> {
-    let Some((version, rest)) = frame.split_first() else { return Err("empty frame".to_owned()) };
+pub(crate) fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<(Sender, T), FrameError> {
+    let (version, rest) = frame.split_first().ok_or(FrameError::Empty)?;
     if *version != FRAME_VERSION {
-        return Err(format!("frame version {version}, expected {FRAME_VERSION}"));
+        return Err(FrameError::Version { found: *version });
     }
-    let malformed = |e: postcard::Error| format!("malformed frame: {e}");
-    let (sender, rest) = postcard::take_from_bytes(rest).map_err(malformed)?;
-    let (body, rest) = postcard::take_from_bytes(rest).map_err(malformed)?;
-    if rest.is_empty() { Ok((sender, body)) } else { Err(format!("malformed frame: {} trailing bytes", rest.len())) }
+    let (sender, rest) = postcard::take_from_bytes(rest).map_err(FrameError::Malformed)?;
+    let (body, rest) = postcard::take_from_bytes(rest).map_err(FrameError::Malformed)?;
+    if rest.is_empty() { Ok((sender, body)) } else { Err(FrameError::Trailing { bytes: rest.len() }) }
 }

@@ -15,6 +15,7 @@ use crate::raft::OffenceKind;
 use crate::raft::elections::Elections;
 use crate::raft::frame::Request;
 use crate::raft::log_check::Local;
+use crate::raft::rpc_error::RpcError;
 use crate::raft::type_config::{Entry, RaftConfig, Vote};
 
 /// Filters requests before they reach Raft.
@@ -81,15 +82,12 @@ impl Gate {
     }
 
     /// Rejects requests that require a write while the member is read-only.
-    ///
-    /// # Errors
-    /// Returns the error message for the sender.
     pub(crate) fn check_writable<RT: AsyncRuntime>(
         &self,
         request: &Request<RT>,
         me: MemberId,
         is_leader: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), RpcError> {
         let is_written = match request {
             Request::Vote(_) | Request::PreVote(_) | Request::Snapshot { .. } => true,
             // Allow heartbeats, so that the member still knows who the leader is. Storing a new term takes only a few
@@ -98,9 +96,7 @@ impl Gate {
             Request::TransferLeader(transfer) => *transfer.to_node_id() == me,
         };
         if is_written && !is_leader && self.is_read_only() {
-            return Err(format!(
-                "the disk of node {me} is nearly full: it rejects entries and vote requests until space is freed"
-            ));
+            return Err(RpcError::ReadOnly { me });
         }
         Ok(())
     }
@@ -115,18 +111,15 @@ impl Gate {
     }
 
     /// Checks whether an append may be passed to Raft.
-    ///
-    /// # Errors
-    /// Returns the error message for the leader.
     pub(crate) fn admit<RT: AsyncRuntime>(
         &self,
         append: &AppendEntriesRequest<RaftConfig<RT>>,
         local: &Local,
         elections: &Elections,
-    ) -> Result<(), String> {
+    ) -> Result<(), RpcError> {
         let check = |entry: &Entry| match (&entry.payload, &self.entry_policy) {
             _ if local.has(&entry.log_id) || Some(entry.log_id.index) <= local.committed.map(|id| id.index) => Ok(()),
-            (EntryPayload::Normal(bytes), Some(entry_policy)) => entry_policy(&bytes.0),
+            (EntryPayload::Normal(bytes), Some(entry_policy)) => entry_policy(&bytes.0).map_err(RpcError::Policy),
             (EntryPayload::Membership(membership), _) => admit_membership(membership, &append.vote, local, elections),
             (EntryPayload::Normal(_) | EntryPayload::Blank, _) => Ok(()),
         };
@@ -138,7 +131,7 @@ impl Gate {
         for entry in &append.entries {
             if let Err(reason) = check(entry) {
                 tracing::warn!(group = %self.group, index = entry.log_id.index, "rejected entry from leader: {reason}");
-                *refused = Some(Refused { leader: append.vote, entry: entry.clone(), reason: reason.clone() });
+                *refused = Some(Refused { leader: append.vote, entry: entry.clone(), reason: reason.to_string() });
                 return Err(reason);
             }
         }
@@ -153,12 +146,12 @@ pub(crate) fn admit_membership(
     leader: &Vote,
     local: &Local,
     elections: &Elections,
-) -> Result<(), String> {
+) -> Result<(), RpcError> {
     let member = leader.leader_id.voted_for;
     let term = leader.leader_id.term;
     local.check_membership(membership, &elections.electorate).map_err(|refused| {
         if refused.is_offence {
-            return elections.suspend(member, OffenceKind::InvalidMembership, term, refused.reason);
+            return elections.suspend_for(member, OffenceKind::InvalidMembership, term, refused.reason);
         }
         refused.reason
     })

@@ -9,6 +9,7 @@ use openraft::{EmptyNode, Membership, RaftState};
 
 use crate::group::MemberId;
 use crate::raft::proof::Electorate;
+use crate::raft::rpc_error::RpcError;
 use crate::raft::type_config::{LogId, RaftConfig, Vote};
 
 /// Maximum number of learners in a membership. A new voter that never catches up stays a learner.
@@ -26,7 +27,7 @@ pub(crate) struct Local {
 
 /// The reason why a membership is refused.
 pub(crate) struct MembershipRefused {
-    pub(crate) reason: String,
+    pub(crate) reason: RpcError,
     /// `false` if a lagging ledger on either side could explain the membership.
     pub(crate) is_offence: bool,
 }
@@ -53,13 +54,10 @@ impl Local {
     /// A conflict is no offence. A Byzantine leader can commit different entries on different members, and an honest
     /// leader then inherits one of these orders. The part of the append that covers committed entries is dropped
     /// instead of refused, so that this member keeps counting towards the quorum.
-    ///
-    /// # Errors
-    /// Returns the error message for the leader.
     pub(crate) fn fit<RT: AsyncRuntime>(
         &self,
         append: &mut AppendEntriesRequest<RaftConfig<RT>>,
-    ) -> Result<(), String> {
+    ) -> Result<(), RpcError> {
         let end = |append: &AppendEntriesRequest<RaftConfig<RT>>| {
             append.entries.last().map(|entry| entry.log_id).or(append.prev_log_id).map(|id| id.index)
         };
@@ -69,7 +67,7 @@ impl Local {
             append.prev_log_id = (end(append) >= Some(committed.index)).then_some(committed);
             append.entries.retain(|entry| entry.log_id.index > committed.index);
             if append.entries.first().is_some_and(|first| first.log_id < committed) {
-                return Err(format!("the entries are older than the committed entry {committed}"));
+                return Err(RpcError::StaleEntries { committed });
             }
         }
         let ids = || append.prev_log_id.into_iter().chain(append.entries.iter().map(|entry| entry.log_id));
@@ -77,7 +75,7 @@ impl Local {
         let own_end = self.last.filter(|last| last.leader_id.term == append.vote.leader_id.term).map(|last| last.index);
         let conflicts = |id: &LogId| Some(id.index) <= own_end && Some(*id) != self.committed && !self.has(id);
         if let Some(id) = ids().find(conflicts) {
-            return Err(format!("entry {id} would truncate entries that the same leader has sent"));
+            return Err(RpcError::TruncatesOwnEntries { id });
         }
         let is_consecutive = append.prev_log_id.is_none_or(|prev| Some(prev) == self.committed || self.has(&prev));
         let commit = append.leader_commit.map(|id| id.index).min(end(append).max(own_end)).filter(|_| is_consecutive);
@@ -111,7 +109,7 @@ impl Local {
             return Ok(());
         }
         let voters: Vec<MemberId> = membership.voter_ids().take(2 * named.len()).collect();
-        let reason = format!("the membership has the voters {voters:?}, but the ledger names {named:?}");
+        let reason = RpcError::WrongVoters { voters, named };
         Err(MembershipRefused { reason, is_offence: electorate.is_fixed || !is_well_formed })
     }
 }

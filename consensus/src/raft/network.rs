@@ -18,6 +18,7 @@ use openraft::type_config::{AsyncRuntime, TypeConfigExt};
 use crate::group::{GroupId, MemberId};
 use crate::raft::elections::Elections;
 use crate::raft::frame::{PeerCheck, Request, Response, ResponseBody, Sender, decode, encode};
+use crate::raft::rpc_error::RpcError;
 use crate::raft::type_config::{RaftConfig, Snapshot, Vote};
 use crate::raft::{OffenceKind, Opaque, Proof, Stage};
 use crate::transport::{RaftLane, Transport, TransportError};
@@ -119,24 +120,24 @@ impl<RT: AsyncRuntime> Client<RT> {
                 let target = self.target;
                 return Err(RPCError::Timeout(Timeout { action, id, target, timeout: ttl }));
             }
-            Ok(Err(TransportError::Refused(sentence))) => return Err(self.refused(sentence)),
+            Ok(Err(TransportError::Refused(message))) => return Err(self.refused(&RpcError::Remote { message })),
             Ok(Err(TransportError::Unreachable(reason))) => {
                 return Err(RPCError::Unreachable(Unreachable::from_string(reason)));
             }
         };
         let (sender, body) = match decode::<ResponseBody<RT>>(&answer) {
             Ok(decoded) => decoded,
-            Err(reason) => return Err(self.refused(format!("invalid response: {reason}"))),
+            Err(error) => return Err(self.refused(&RpcError::MalformedResponse(error))),
         };
         // Ignore responses from the wrong node. Also ignore a node that has lost its data directory but kept its member
         // id.
         if sender.member != self.target {
-            return Err(self.refused(format!("the response came from node {} instead", sender.member)));
+            return Err(self.refused(&RpcError::WrongResponder { responder: sender.member }));
         }
-        if let Err(sentence) = (self.check)(sender.member, &sender.store_id) {
-            return Err(self.refused(sentence));
+        if let Err(error) = (self.check)(sender.member, &sender.store_id) {
+            return Err(self.refused(&error.into()));
         }
-        self.verify(request, body, sent_at).map_err(|sentence| self.refused(sentence))
+        self.verify(request, body, sent_at).map_err(|error| self.refused(&error))
     }
 
     fn proof_for(&mut self, request: &Request<RT>) -> Option<Proof> {
@@ -158,15 +159,15 @@ impl<RT: AsyncRuntime> Client<RT> {
         request: &Request<RT>,
         body: ResponseBody<RT>,
         sent_at: Duration,
-    ) -> Result<Response<RT>, String> {
+    ) -> Result<Response<RT>, RpcError> {
         let (mut response, proof, grant) = body;
         let asked = *request.vote();
         let term = asked.leader_id.term;
         let peer = self.target;
         let elections = &self.elections;
-        let invalid = |what: &str| {
-            let evidence = format!("node {peer} responded to the leader of term {term} with {what}");
-            Err(elections.suspend(peer, OffenceKind::InvalidFrame, term, evidence))
+        let invalid = |what: &'static str| {
+            let evidence = RpcError::ImpossibleResponse { peer, term, what };
+            Err(elections.suspend_for(peer, OffenceKind::InvalidFrame, term, evidence))
         };
         if let Some(vote) = response.rejecting_vote(&asked) {
             let reported = vote.leader_id.term;
@@ -182,7 +183,7 @@ impl<RT: AsyncRuntime> Client<RT> {
             return Ok(response);
         }
         match (request, &mut response) {
-            (_, Response::Refused(sentence)) => return Err(std::mem::take(sentence)),
+            (_, Response::Refused(message)) => return Err(RpcError::Remote { message: std::mem::take(message) }),
             (Request::PreVote(_), Response::PreVote(_)) => {
                 elections.on_grant(Stage::PreVote, term, peer, grant, sent_at)?
             }
@@ -196,7 +197,7 @@ impl<RT: AsyncRuntime> Client<RT> {
                     return invalid("a conflict before the first entry");
                 }
                 AppendEntriesResponse::Conflict if self.conflicts >= CONFLICTS_MAX => {
-                    return Err(format!("node {peer} reported more than {CONFLICTS_MAX} log conflicts in a row"));
+                    return Err(RpcError::TooManyConflicts { peer, limit: CONFLICTS_MAX });
                 }
                 _ => {
                     self.conflicts = if appended.is_conflict() { self.conflicts + 1 } else { 0 };
@@ -209,7 +210,8 @@ impl<RT: AsyncRuntime> Client<RT> {
         Ok(response)
     }
 
-    fn refused(&mut self, sentence: String) -> Failure<RT> {
+    fn refused(&mut self, error: &RpcError) -> Failure<RT> {
+        let sentence = error.to_string();
         if self.refusal != sentence {
             tracing::warn!(group = %self.group, peer = self.target, "raft request to peer failed: {sentence}");
             self.refusal.clone_from(&sentence);
@@ -218,7 +220,7 @@ impl<RT: AsyncRuntime> Client<RT> {
     }
 
     fn mismatch(&mut self) -> Failure<RT> {
-        self.refused("the response does not match the request".to_owned())
+        self.refused(&RpcError::MismatchedResponse)
     }
 }
 

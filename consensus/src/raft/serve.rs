@@ -18,6 +18,7 @@ use crate::raft::elections::Elections;
 use crate::raft::frame::{PeerCheck, Request, RequestBody, Response, ResponseBody, Sender, decode, encode};
 use crate::raft::gate::{Gate, admit_membership};
 use crate::raft::log_check::Local;
+use crate::raft::rpc_error::RpcError;
 use crate::raft::type_config::{RaftConfig, Snapshot, Vote, position};
 use crate::raft::{Leadership, OffenceKind, Proof, Stage, StateMachine};
 use crate::transport::RaftLane;
@@ -25,7 +26,7 @@ use crate::transport::RaftLane;
 /// Maximum number of entries that one snapshot may skip. A leader could otherwise use up all log indices.
 const SKIPPED_MAX: u64 = 1 << 32;
 
-/// The parts of a group that are needed to serve a request. Errors are messages for the sender.
+/// The parts of a group that are needed to serve a request.
 pub(crate) struct Server<'a, RT: AsyncRuntime> {
     pub(crate) raft: &'a Raft<RaftConfig<RT>, StateMachine<RT>>,
     pub(crate) machine: &'a StateMachine<RT>,
@@ -48,10 +49,13 @@ fn reply<RT: AsyncRuntime>(me: Sender, body: &ResponseBody<RT>) -> Bytes {
 impl<RT: AsyncRuntime> Server<'_, RT> {
     /// Serves one request frame from `from`. Never fails: errors are returned as a refusal with a message.
     pub(crate) async fn serve(&self, me: Sender, from: MemberId, lane: RaftLane, frame: &[u8]) -> Bytes {
-        self.answer(from, lane, frame).await.map_or_else(|sentence| refuse::<RT>(me, sentence), |body| reply(me, &body))
+        match self.answer(from, lane, frame).await {
+            Ok(body) => reply(me, &body),
+            Err(error) => refuse::<RT>(me, error.to_string()),
+        }
     }
 
-    async fn answer(&self, from: MemberId, lane: RaftLane, frame: &[u8]) -> Result<ResponseBody<RT>, String> {
+    async fn answer(&self, from: MemberId, lane: RaftLane, frame: &[u8]) -> Result<ResponseBody<RT>, RpcError> {
         let (request, proof) = self.admit(from, lane, frame)?;
         let here = Leadership::of(&self.raft.server_metrics().borrow_watched());
         self.gate.check_writable(&request, self.elections.me, here.is_leader)?;
@@ -76,23 +80,24 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         Ok((response, proof, grant))
     }
 
-    fn admit(&self, from: MemberId, lane: RaftLane, frame: &[u8]) -> Result<RequestBody<RT>, String> {
+    fn admit(&self, from: MemberId, lane: RaftLane, frame: &[u8]) -> Result<RequestBody<RT>, RpcError> {
         // Check the sender before decoding the frame, because any registered node can send requests. Learners need no
         // exception, because they never send requests.
         if !self.elections.electorate.voters().contains_key(&from) {
-            return Err(format!("node {from} is not a voter in this group"));
+            return Err(RpcError::NotVoter { from });
         }
         let limit = lane.max_request_bytes();
         if frame.len() > limit {
-            return Err(format!("request of {} bytes; the limit on this lane is {limit}", frame.len()));
+            return Err(RpcError::TooLarge { bytes: frame.len(), limit });
         }
         let (sender, (request, proof)) = decode::<RequestBody<RT>>(frame)?;
         if sender.member != from {
-            return Err(format!("node {from} claims to be node {}", sender.member));
+            return Err(RpcError::Impersonation { from, claimed: sender.member });
         }
         (self.check)(sender.member, &sender.store_id)?;
         let term = request.vote().leader_id.term;
-        check_request(&request, from).map_err(|e| self.elections.suspend(from, OffenceKind::InvalidFrame, term, e))?;
+        check_request(&request, from)
+            .map_err(|error| self.elections.suspend_for(from, OffenceKind::InvalidFrame, term, error.into()))?;
         let fits = match &request {
             Request::Vote(_) | Request::PreVote(_) | Request::TransferLeader(_) => lane == RaftLane::Vote,
             Request::Append(append) => {
@@ -100,11 +105,7 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
             }
             Request::Snapshot { .. } => lane == RaftLane::Snapshot,
         };
-        if fits {
-            Ok((request, proof))
-        } else {
-            Err(format!("this type of request is not allowed on the {lane:?} lane"))
-        }
+        if fits { Ok((request, proof)) } else { Err(RpcError::WrongLane { lane }) }
     }
 
     async fn vote(
@@ -113,7 +114,7 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         mut request: VoteRequest<RaftConfig<RT>>,
         own_term: u64,
         proof: Option<&Proof>,
-    ) -> Result<(VoteResponse<RaftConfig<RT>>, Option<Signature>), String> {
+    ) -> Result<(VoteResponse<RaftConfig<RT>>, Option<Signature>), RpcError> {
         let term = request.vote.leader_id.term;
         let candidate = request.vote.leader_id.voted_for;
         if stage == Stage::PreVote {
@@ -124,27 +125,27 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         request.leadership_transfer &= self.elections.follows_resignation(term);
         let response = if stage == Stage::PreVote {
             let read = self.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified()));
-            let (own, voted_at) = read.await.map_err(|e| e.to_string())?;
+            let (own, voted_at) = read.await.map_err(RpcError::raft)?;
             let vote_age = voted_at.filter(|_| !own.committed).map(|at| at.elapsed());
             self.elections.check_election_over(term, own.leader_id.term, vote_age)?;
-            self.raft.pre_vote(request).await.map_err(|e| e.to_string())?
+            self.raft.pre_vote(request).await.map_err(RpcError::raft)?
         } else if self.elections.has_voted(term, candidate) {
             // Raft would restart its election timer, so repeated requests could postpone the next election indefinitely.
             VoteResponse { vote: request.vote, vote_granted: true, last_log_id: None }
         } else {
-            self.raft.vote(request).await.map_err(|e| e.to_string())?
+            self.raft.vote(request).await.map_err(RpcError::raft)?
         };
         let grant = response.vote_granted.then(|| self.elections.grant(stage, term, candidate)).transpose()?;
         Ok((response, grant))
     }
 
-    async fn local(&self) -> Result<Local, String> {
-        self.raft.with_raft_state(Local::of::<RT>).await.map_err(|e| e.to_string())
+    async fn local(&self) -> Result<Local, RpcError> {
+        self.raft.with_raft_state(Local::of::<RT>).await.map_err(RpcError::raft)
     }
 
     /// Checks that this member follows the sender of `vote`. Raft stores a leader's vote only after this check, so the
     /// stored vote needs no further proof, even after a restart.
-    fn check_leader(&self, vote: &Vote, local: &Local, proof: Option<&Proof>) -> Result<(), String> {
+    fn check_leader(&self, vote: &Vote, local: &Local, proof: Option<&Proof>) -> Result<(), RpcError> {
         let term = vote.leader_id.term;
         let leader = vote.leader_id.voted_for;
         self.elections.check_may_lead(leader, term)?;
@@ -158,7 +159,7 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         &self,
         mut append: AppendEntriesRequest<RaftConfig<RT>>,
         proof: Option<&Proof>,
-    ) -> Result<AppendEntriesResponse<RaftConfig<RT>>, String> {
+    ) -> Result<AppendEntriesResponse<RaftConfig<RT>>, RpcError> {
         let order = self.gate.order.lock().await;
         let local = self.local().await?;
         // Raft would reject an old term too, but would still use its commit index.
@@ -177,7 +178,7 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
             Poll::Ready(response) => response,
             Poll::Pending => appended.await,
         };
-        response.map_err(|e| e.to_string())
+        response.map_err(RpcError::raft)
     }
 
     async fn install(
@@ -185,7 +186,7 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         vote: Vote,
         snapshot: Snapshot,
         proof: Option<&Proof>,
-    ) -> Result<SnapshotResponse<RaftConfig<RT>>, String> {
+    ) -> Result<SnapshotResponse<RaftConfig<RT>>, RpcError> {
         let _order = self.gate.order.lock().await;
         let local = self.local().await?;
         if vote.leader_id.term < local.vote.leader_id.term {
@@ -195,16 +196,16 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         // Raft ignores a snapshot that is not newer than the committed entries.
         if let Some(last) = snapshot.meta.last_log_id.filter(|last| Some(*last) > local.committed) {
             if let Some(committed) = local.committed.filter(|committed| last.index <= committed.index) {
-                return Err(format!("the snapshot at {last} conflicts with the committed entry {committed}"));
+                return Err(RpcError::SnapshotConflict { last, committed });
             }
             let skipped = last.index - local.committed.map_or(0, |committed| committed.index);
             if skipped > SKIPPED_MAX {
-                return Err(format!("the snapshot at {last} skips {skipped} entries; the limit is {SKIPPED_MAX}"));
+                return Err(RpcError::SnapshotTooFar { last, skipped, limit: SKIPPED_MAX });
             }
             admit_membership(snapshot.meta.last_membership.membership(), &vote, &local, self.elections)?;
-            self.machine.admits(position(&last), &snapshot.snapshot).map_err(|e| e.to_string())?;
+            self.machine.admits(position(&last), &snapshot.snapshot)?;
         }
-        self.raft.install_full_snapshot(vote, snapshot).await.map_err(|e| e.to_string())
+        self.raft.install_full_snapshot(vote, snapshot).await.map_err(RpcError::raft)
     }
 
     /// Serves a leadership transfer. A suspended leader may send one too, because it only gives up its role.
@@ -212,7 +213,7 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         &self,
         transfer: TransferLeaderRequest<RaftConfig<RT>>,
         proof: Option<&Proof>,
-    ) -> Result<Response<RT>, String> {
+    ) -> Result<Response<RT>, RpcError> {
         let leader = transfer.from_leader().leader_id;
         // The target begins the next term, and must be able to prove that term to the other members.
         self.elections.check_elected(
@@ -220,6 +221,6 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
             leader.voted_for,
             proof.filter(|proof| proof.resignation.is_some()),
         )?;
-        self.raft.handle_transfer_leader(transfer).await.map(Response::TransferLeader).map_err(|e| e.to_string())
+        self.raft.handle_transfer_leader(transfer).await.map(Response::TransferLeader).map_err(RpcError::raft)
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mesh30k_consensus::group::{GroupId, MemberId, StoreId};
-use mesh30k_consensus::raft::{Group, GroupError, GroupSet, GroupSetConfig, PeerCheck, ProposeError};
+use mesh30k_consensus::raft::{Group, GroupError, GroupSet, GroupSetConfig, PeerCheck, PeerRejected, ProposeError};
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_consensus::transport::{MAX_ENTRY_BYTES, RaftLane};
 use openraft::type_config::AsyncRuntime;
@@ -30,13 +30,12 @@ async fn three(wiped: Option<MemberId>) -> (Vec<Group<SimRuntime>>, Sets, Arc<Mu
     let last = Arc::default();
     let mut all = Vec::new();
     let mut groups = Vec::new();
-    let check: PeerCheck = Arc::new(|member, store| {
-        if *store == store_id(member) {
-            Ok(())
-        } else {
-            Err(format!("node {member} has a new disk: register it again"))
-        }
-    });
+    let check: PeerCheck =
+        Arc::new(
+            |member, store| {
+                if *store == store_id(member) { Ok(()) } else { Err(PeerRejected::WrongStore { member }) }
+            },
+        );
     for me in 1..=3 {
         let disk = if wiped == Some(me) { StoreId([99; 32]) } else { store_id(me) };
         let transport = Arc::new(Wire { sets: Arc::clone(&sets), me, last: Arc::clone(&last) });

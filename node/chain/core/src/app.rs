@@ -25,6 +25,18 @@ use crate::store::LedgerStore;
 /// [`MAX_AHEAD_MS`](mesh30k_consensus::finality::chain::MAX_AHEAD_MS).
 pub const MAX_ORDER_AHEAD_MS: u64 = 10_000;
 
+/// Error returned when a block's timestamp is more than [`MAX_ORDER_AHEAD_MS`] ahead of this validator's clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "block {height} from validator {proposer} has timestamp {time:#}, more than {MAX_ORDER_AHEAD_MS} ms ahead of this \
+     validator's clock; check the clock of validator {proposer}"
+)]
+pub struct BlockAhead {
+    height: Height,
+    proposer: NodeId,
+    time: TimeMs,
+}
+
 /// Returns the latest acceptable block timestamp, given the local time and the timestamp of the last final block.
 ///
 /// Every block that is known to be certified is within the limit. Blocks that are only executed do not raise it, or a
@@ -137,18 +149,15 @@ impl SharedCore {
     /// their clocks approached its timestamp, which would also delay all later blocks.
     ///
     /// # Errors
-    /// Returns a message with the block's height, proposer and timestamp.
-    pub fn admits(&self, entry: &[u8]) -> Result<(), String> {
+    /// Fails if the block's timestamp is too far ahead.
+    pub fn admits(&self, entry: &[u8]) -> Result<(), BlockAhead> {
         // An entry that is not a block is harmless: it is applied as a no-op.
         let Ok(header) = Header::deserialize(&mut &*entry) else { return Ok(()) };
         if header.time <= latest_block_time(self.now(), TimeMs(self.final_ms.load(Ordering::Relaxed))) {
             return Ok(());
         }
         let Header { height, proposer, time, .. } = header;
-        Err(format!(
-            "block {height} from validator {proposer} has timestamp {time:#}, more than {MAX_ORDER_AHEAD_MS} \
-             ms ahead of this validator's clock; check the clock of validator {proposer}"
-        ))
+        Err(BlockAhead { height, proposer, time })
     }
 
     /// Records the timestamp of a block that has become final.
@@ -203,7 +212,7 @@ impl Application for LedgerApp {
 
     fn entry_policy(&self) -> Option<EntryPolicy> {
         let shared = Arc::clone(&self.shared);
-        Some(Arc::new(move |entry| shared.admits(entry)))
+        Some(Arc::new(move |entry| Ok(shared.admits(entry)?)))
     }
 
     fn apply(&mut self, position: LogPosition, entry: &[u8]) -> Vec<u8> {

@@ -51,7 +51,7 @@ mod store;
 mod validator;
 mod watchdog;
 
-pub use app::{Hooks, LedgerApp, MAX_ORDER_AHEAD_MS, SharedCore, Worker};
+pub use app::{BlockAhead, Hooks, LedgerApp, MAX_ORDER_AHEAD_MS, SharedCore, Worker};
 pub use archive::{ArchiveError, Archived, History, HistoryError, MAX_ARCHIVE_LINE_BYTES};
 pub use catch_up::{BlockRequest, CatchUp};
 pub use censorship_check::CensorshipCheck;

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use mesh30k_consensus::group::StoreId;
-use mesh30k_consensus::raft::{GroupSet, GroupSetConfig, PeerCheck};
+use mesh30k_consensus::raft::{GroupSet, GroupSetConfig, PeerCheck, PeerRejected};
 use mesh30k_consensus::storage::KvStore;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_p2p::{AcceptError, Control};
@@ -66,10 +66,7 @@ impl ProcessGroups {
 fn check_by_ledger(roster: SharedRoster) -> PeerCheck {
     Arc::new(move |node, store| match roster.load().nodes.get(&NodeId(node)) {
         Some(known) if known.record.store_id.0 == store.0 => Ok(()),
-        Some(_) => Err(format!(
-            "node {node} has a different store id than the ledger records: it must not vote under its old id; \
-             restore its data directory or let it join as a new node"
-        )),
-        None => Err(format!("node {node} is not on the ledger")),
+        Some(_) => Err(PeerRejected::WrongStore { member: node }),
+        None => Err(PeerRejected::Unregistered { member: node }),
     })
 }

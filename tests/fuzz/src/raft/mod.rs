@@ -46,7 +46,7 @@ mod samples {
     use mesh30k_ledger::keys::Signature;
     use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 
-    use super::frame::{Request, Response, Sender, encode};
+    use super::frame::{FrameError, Request, Response, Sender, encode};
     use super::type_config::{Entry, LogId, SnapshotMeta, Vote, log_id};
     use super::{Opaque, Proof, TokioRuntime};
     use crate::group::StoreId;
@@ -74,7 +74,8 @@ mod samples {
         let grant = Some(Signature([7; 64]));
         let grants = grant.map(|grant| (1, grant)).into_iter().collect();
         let proof = Some(Proof { stage: Stage::Vote, term: 3, candidate: 1, grants, resignation: grant });
-        let with = |kind: u8, bytes: Result<bytes::Bytes, String>| [&[kind], &bytes.expect("it is small")[..]].concat();
+        let with =
+            |kind: u8, bytes: Result<bytes::Bytes, FrameError>| [&[kind], &bytes.expect("it is small")[..]].concat();
         let asked = requests.iter().map(|(name, body)| (*name, with(0, encode(sender, &(body, &proof)))));
         let said = answers.iter().map(|(name, body)| (*name, with(1, encode(sender, &(body, &proof, grant)))));
         asked.chain(said).collect()
