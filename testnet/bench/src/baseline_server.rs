@@ -6,7 +6,6 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use rustix::process::{Pid, Signal, kill_process};
 
 /// Maximum number of polls while waiting for the server to listen.
 const START_TRIES: u32 = 200;
@@ -40,20 +39,6 @@ impl BaselineServer {
             thread::sleep(START_PAUSE);
         }
         bail!("{name} is not listening after {:?}", START_PAUSE * START_TRIES)
-    }
-
-    /// Sends `signal` and waits for the process to exit, up to the startup timeout. If it is still running, it is
-    /// killed on drop.
-    pub(super) fn terminate(&mut self, signal: Signal) {
-        let Some(pid) = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw) else { return };
-        // This fails only if the process has already exited.
-        let _ = kill_process(pid, signal);
-        for _ in 0..START_TRIES {
-            if self.child.try_wait().is_ok_and(|ended| ended.is_some()) {
-                return;
-            }
-            thread::sleep(START_PAUSE);
-        }
     }
 
     /// Returns the process id.

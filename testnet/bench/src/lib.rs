@@ -5,12 +5,11 @@
 //! | [`arrival`] | how close to a target time agents act (simulated) | simpler scheduling strategies |
 //! | [`drafts`] | how many plans that a small model drafts are valid and right | |
 //! | [`freeze`] | how fast a freeze reaches all nodes (simulated) | |
-//! | [`ledger`] | replicated writes, transfers, failover, catch-up | etcd, PostgreSQL |
+//! | [`ledger`] | replicated writes, transfers, failover, catch-up | etcd |
 //! | [`mesh`] | startup, idle cost and event timing of real nodes | processes that only sleep |
-//! | [`messages`] | message throughput per core and between processes | NATS |
 //! | [`models`] | time to the first token, concurrent streams, scaling over servers | LiteLLM's proxy |
 //! | [`plans`] | a chain and a fan-out of durable steps, and an unchanged rerun | Temporal, Snakemake |
-//! | [`registry`] | agent lookups and queries under constant updates | Redis |
+//! | [`registry`] | agent lookups and queries under constant updates | |
 //! | [`scale`] | connections, traffic, CPU and memory of each role, at up to 30,000 nodes | |
 //! | [`tasks`] | task speed and overhead, blob transfer, placement | native code, GNU parallel, Temporal, rsync |
 //! | [`triage`] | accuracy and cost of the model `auto` | fixed and random routing |
@@ -27,7 +26,6 @@ mod folder;
 pub mod freeze;
 pub mod ledger;
 pub mod mesh;
-pub mod messages;
 pub mod models;
 pub mod plans;
 pub mod program;

@@ -13,7 +13,6 @@ use mesh30k_bench::drafts::DraftsArgs;
 use mesh30k_bench::freeze::{FreezeArgs, FreezeCase};
 use mesh30k_bench::ledger::{self, LedgerOptions, replica};
 use mesh30k_bench::mesh::{self, MeshOptions};
-use mesh30k_bench::messages::{self, MessagesOptions};
 use mesh30k_bench::models::ModelsArgs;
 use mesh30k_bench::plans::PlansArgs;
 use mesh30k_bench::registry::{self, RegistryOptions};
@@ -37,27 +36,23 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Bench {
-    /// Benchmark the registry against Redis, with 30,000 agents and 6,000 updates per second.
+    /// Benchmark the registry with 30,000 agents and 6,000 updates per second.
     #[command(after_help = "Example: mesh30k-bench registry --runs 5")]
-    Registry(RunArgs),
+    Registry(RegistryArgs),
     /// Simulate event timing for each strategy and scenario; write tables, CSV, JSON and charts.
     #[command(after_help = "Examples:\n  mesh30k-bench arrival --out arrival\n  mesh30k-bench arrival --agents 3000 \
-         --waves 20 --runs 3 --scenarios mixed,replayed --out small\nTo resume an interrupted benchmark, run it \
-         again with the same arguments.")]
+         --waves 20 --runs 3 --scenarios mixed,replayed --out small")]
     Arrival(ArrivalArgs),
     /// Simulate how fast a freeze reaches the nodes of a public network, on measured delays.
     #[command(after_help = "Example: mesh30k-bench freeze --nodes 30000")]
     Freeze(FreezeArgs),
-    /// Benchmark message throughput on one core, and between processes against NATS.
-    #[command(after_help = "Example: mesh30k-bench messages --runs 5")]
-    Messages(MessagesArgs),
     /// Benchmark startup, idle cost and event timing of a mesh of real node processes.
     #[command(after_help = "Example: mesh30k-bench mesh --nodes 100 --agents 30000 --cascades 20")]
     Mesh(MeshArgs),
     /// Measure real validators, hubs and ordinary nodes under the generated load of up to 30,000 nodes.
     #[command(after_help = "Example: mesh30k-bench scale --nodes 100,30000 --kill-hub --out scale")]
     Scale(ScaleArgs),
-    /// Benchmark ledger writes, transfers, failover and catch-up against etcd and PostgreSQL.
+    /// Benchmark ledger writes, transfers, failover and catch-up against etcd.
     #[command(after_help = "Example: mesh30k-bench ledger --out ledger")]
     Ledger(LedgerArgs),
     /// Benchmark streamed model calls against LiteLLM's proxy, which the first run installs with pip.
@@ -111,28 +106,15 @@ struct LedgerArgs {
     member: Option<String>,
 }
 
-/// Duration and number of runs.
-#[derive(Args, Clone, Copy)]
-struct RunArgs {
+/// Arguments of the registry benchmark.
+#[derive(Args)]
+struct RegistryArgs {
     /// Duration of each measurement in seconds.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=60))]
     seconds: u64,
     /// Number of runs; the median is reported.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=100))]
     runs: u64,
-}
-
-/// Arguments of the message benchmark.
-#[derive(Args)]
-struct MessagesArgs {
-    #[command(flatten)]
-    run: RunArgs,
-    /// Measure only single-core processing, without sockets.
-    #[arg(long)]
-    core_only: bool,
-    /// Run as a sender or receiver process, with this JSON configuration (internal).
-    #[arg(long, hide = true)]
-    part: Option<String>,
 }
 
 /// Arguments of the mesh benchmark.
@@ -195,35 +177,20 @@ struct ArrivalArgs {
     /// Number of parallel runs. More runs need more memory. Default: one per core.
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=64))]
     threads: Option<u8>,
-    /// Directory for completed runs, tables, charts, CSV and JSON.
+    /// Directory for tables, charts, CSV and JSON.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-}
-
-impl RunArgs {
-    const fn duration(self) -> Duration {
-        Duration::from_secs(self.seconds)
-    }
-
-    fn runs(self) -> usize {
-        usize::try_from(self.runs).unwrap_or(usize::MAX)
-    }
 }
 
 impl Bench {
     fn run(self, json: bool) -> Result<()> {
         match self {
-            Self::Registry(args) => {
-                let options = RegistryOptions { duration: args.duration(), runs: args.runs() };
-                let report = registry::run(&options, |text| tell(json, text))?;
-                print(json, &report, &report.lines())
-            }
+            Self::Registry(args) => args.run(json),
             Self::Arrival(args) => arrival::run(&args.options(json)),
             Self::Freeze(args) => {
                 let cases = args.run()?;
                 print(json, &cases, &cases.iter().map(FreezeCase::line).collect::<Vec<_>>())
             }
-            Self::Messages(args) => args.run(json),
             Self::Mesh(args) => args.run(json),
             Self::Scale(args) => {
                 let report = args.run(json)?;
@@ -260,15 +227,13 @@ impl ArrivalArgs {
     }
 }
 
-impl MessagesArgs {
+impl RegistryArgs {
     fn run(self, json: bool) -> Result<()> {
-        if let Some(part) = self.part {
-            let part = serde_json::from_str(&part)?;
-            return messages::child::run(&part);
-        }
-        let options =
-            MessagesOptions { duration: self.run.duration(), runs: self.run.runs(), core_only: self.core_only };
-        let report = messages::run(&options, |text| tell(json, text))?;
+        let options = RegistryOptions {
+            duration: Duration::from_secs(self.seconds),
+            runs: usize::try_from(self.runs).unwrap_or(usize::MAX),
+        };
+        let report = registry::run(&options, |text| tell(json, text))?;
         print(json, &report, &report.lines())
     }
 }

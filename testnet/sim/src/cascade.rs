@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use mesh30k_ledger::types::Scope;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use crate::config::{SimConfig, SimError};
 use crate::strategy::StrategyKind;
@@ -12,7 +12,7 @@ use crate::world;
 
 /// Latency quantiles (nearest rank), in microseconds. Lost messages have infinite latency, and an infinite quantile is
 /// null.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Latency {
     pub p50_us: Option<i64>,
     pub p95_us: Option<i64>,
@@ -22,7 +22,7 @@ pub struct Latency {
 
 /// The results of a cascade run. Agents that were dead or had left are excluded. Any other agent that does not respond
 /// counts as infinite latency.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct CascadeReport {
     pub seed: u64,
     pub agents: u32,

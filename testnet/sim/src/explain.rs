@@ -4,8 +4,7 @@ use std::fmt;
 
 use mesh30k_arrival_core::event::Strategy;
 use mesh30k_ledger::types::AgentClass;
-use serde::de::Error as _;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Serialize, Serializer};
 
 use crate::environment::Fault;
 use crate::truth::Slot;
@@ -108,14 +107,6 @@ impl fmt::Display for Cause {
 impl Serialize for Cause {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(self.name())
-    }
-}
-
-impl<'de> Deserialize<'de> for Cause {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let name = String::deserialize(deserializer)?;
-        let known = Self::ALL.into_iter().find(|cause| cause.name() == name);
-        known.ok_or_else(|| D::Error::custom(format!("unknown miss cause {name:?}")))
     }
 }
 

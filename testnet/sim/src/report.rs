@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use mesh30k_arrival_core::delay::ErrorHistogram;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use crate::explain::{Cause, Miss, OMEGA_US};
 use crate::strategy::StrategyKind;
@@ -24,7 +24,7 @@ pub struct SimReport {
 }
 
 /// The results of one strategy.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct StrategyReport {
     /// Counts over all events.
     #[serde(flatten)]
@@ -57,7 +57,6 @@ pub struct StrategyReport {
     /// Predicted number of releases within 10 ms of the target time, summed over all events.
     pub predicted_within_10ms: f64,
     /// Mean of the planner's recommended lead times, in microseconds.
-    #[serde(default)]
     pub planned_lead_us: i64,
     /// Number of times that a cluster lead locked its calibration because of a suspected timing attack.
     pub calibration_locks: u64,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use mesh30k_arrival_core::delay::ErrorHistogram;
 use mesh30k_ledger::types::AgentClass;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use crate::truth::SlotResult;
 
@@ -14,7 +14,7 @@ pub(crate) const WINDOWS_US: [i64; 5] = [2_000, 5_000, 10_000, 50_000, 250_000];
 const NEVER: i32 = i32::MAX;
 
 /// Agent counts for one class, event or run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Counts {
     /// Number of agents enrolled at dispatch.
     pub enrolled: u64,

@@ -65,12 +65,10 @@ pub fn run(options: &ArrivalOptions) -> Result<()> {
     console.heading("Arrival benchmark");
     console.text(&format!(
         "{} agents, {} events per run, {} runs of each strategy in each scenario, with identical events, \
-         network paths and faults. Completed runs are saved in {}/runs, so an interrupted benchmark can \
-         resume.",
+         network paths and faults.",
         grouped(u64::from(options.agents)),
         options.waves,
-        options.runs,
-        options.out.display()
+        options.runs
     ));
     let watch = Mutex::new(ProgressPrinter::new());
     let report = run_bench(&bench, &options.out, &|progress| {
@@ -110,16 +108,14 @@ struct ProgressPrinter {
     began: Instant,
     runs: usize,
     over: usize,
-    /// Total number of events. Of these, `found` were loaded from saved runs and `counted` were simulated by this
-    /// process.
+    /// Total number of events, of which `counted` have been simulated.
     events: u64,
-    found: u64,
     counted: u64,
 }
 
 impl ProgressPrinter {
     fn new() -> Self {
-        Self { bar: ProgressBar::hidden(), began: now(), runs: 0, over: 0, events: 0, found: 0, counted: 0 }
+        Self { bar: ProgressBar::hidden(), began: now(), runs: 0, over: 0, events: 0, counted: 0 }
     }
 
     fn see(&mut self, console: &Console, progress: Progress<'_>) {
@@ -133,12 +129,7 @@ impl ProgressPrinter {
                 self.bar.inc(1);
                 self.bar.set_message(format!("{job}{}", self.left()));
             }
-            Progress::Over { events, loaded: true, .. } => {
-                self.over += 1;
-                self.found += events;
-                self.bar.inc(events);
-            }
-            Progress::Over { job, report, .. } => {
+            Progress::Over { job, report } => {
                 self.over += 1;
                 let share = report.map_or_else(String::new, |report| {
                     let hit = report.counts.within_10ms;
@@ -155,7 +146,7 @@ impl ProgressPrinter {
     /// Formats the elapsed and remaining time. The estimate is rough, because strategies run at different speeds.
     fn left(&self) -> String {
         let spent = now().saturating_duration_since(self.began);
-        let to_go = self.events.saturating_sub(self.found + self.counted);
+        let to_go = self.events.saturating_sub(self.counted);
         let left_s = spent.as_secs_f64() * to_go as f64 / self.counted.max(1) as f64;
         format!("; {} elapsed, about {} remaining", clock(spent), clock(Duration::from_secs_f64(left_s.min(1e6))))
     }

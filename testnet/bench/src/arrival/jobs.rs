@@ -46,7 +46,7 @@ pub enum Job {
 }
 
 impl fmt::Display for Job {
-    /// Formats the job's name, which is also the name of its result file.
+    /// Formats the job's name.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Arrival { scenario, seed, kind, target_p: None } => write!(f, "{scenario}-{seed}-{kind}"),
@@ -112,8 +112,7 @@ impl ArrivalBench {
         Job::Arrival { scenario, seed, kind, target_p: (!usual).then_some(p) }
     }
 
-    /// Returns all jobs, ordered by seed. If the benchmark is interrupted, the results for the earlier seeds are
-    /// complete.
+    /// Returns all jobs, ordered by seed.
     #[must_use]
     pub fn jobs(&self) -> Vec<Job> {
         let mut jobs: Vec<Job> = Vec::new();

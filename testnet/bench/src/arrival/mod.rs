@@ -3,22 +3,17 @@
 //! [`ArrivalBench`] expands into independent [`Job`]s, one per scenario, strategy and seed. [`run_bench`] runs them in
 //! parallel and returns an [`ArrivalReport`] with the median over the seeds and the status of each [`Goal`].
 //! [`write_all`] saves the report as JSON, CSV, Markdown and SVG.
-//!
-//! Each completed run is saved in its own file, so an interrupted benchmark resumes where it stopped. A saved run is
-//! reused only if its arguments and build fingerprint match.
 
 mod calibration;
 pub mod command;
 mod csv;
 mod figure;
-mod fingerprint;
 mod goals;
 mod jobs;
 mod markdown;
 mod median;
 mod report;
 mod runner;
-mod store;
 mod tables;
 mod write;
 

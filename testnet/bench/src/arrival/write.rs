@@ -8,7 +8,6 @@ use super::csv::csv;
 use super::figure::figure;
 use super::markdown::markdown;
 use super::report::ArrivalReport;
-use super::store::file_error;
 
 /// Writes the report and returns the paths written.
 ///
@@ -34,4 +33,8 @@ pub fn write_all(report: &ArrivalReport, folder: &Path) -> Result<Vec<PathBuf>, 
         written.push(path);
     }
     Ok(written)
+}
+
+pub(super) fn file_error(path: &Path, source: std::io::Error) -> BenchError {
+    BenchError::File { path: path.display().to_string(), source }
 }

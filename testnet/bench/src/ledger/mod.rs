@@ -1,13 +1,13 @@
-//! Ledger benchmark (`bench ledger`): compares the ledger with etcd and PostgreSQL.
+//! Ledger benchmark (`bench ledger`): compares the ledger with etcd.
 //!
-//! Each [`Part`] starts real server processes on this host. One client program drives all systems in the same session.
+//! Each [`Part`] starts real server processes on this host. One client program drives both systems in the same session.
 //!
 //! - [`writes`]: durable replicated writes, compared with etcd. [`replica`] runs our Raft log without the ledger.
-//! - [`transfers`]: sustained signed transfers until finality, compared with PostgreSQL.
+//! - [`transfers`]: sustained signed transfers until finality.
 //! - [`gaps`]: failover time after the leader is killed, compared with etcd.
 //! - [`catch_up`]: time to synchronise a large state.
 //!
-//! [`run`] returns the results as a [`LedgerReport`]. A comparison is skipped if the other system is not installed.
+//! [`run`] returns the results as a [`LedgerReport`]. A comparison is skipped if etcd is not installed.
 
 pub mod catch_up;
 pub mod closed_loop;
@@ -16,15 +16,12 @@ pub mod gaps;
 pub mod http;
 pub mod limit;
 pub mod ours;
-pub mod pg_wire;
-pub mod postgres;
 pub mod replica;
 pub mod result;
 pub mod transfers;
 pub mod writes;
 
 use std::io::Write as _;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -35,7 +32,6 @@ use mesh30k_testnet::stop::StopFlag;
 use self::cluster::NO_ETCD;
 use self::limit::CpuLimit;
 use self::ours::BenchContext;
-use self::postgres::NO_POSTGRES;
 pub use self::result::LedgerReport;
 use crate::program;
 
@@ -44,7 +40,7 @@ use crate::program;
 pub enum Part {
     /// Replicated writes, compared with etcd.
     Writes,
-    /// Signed transfers until finality, compared with PostgreSQL.
+    /// Signed transfers until finality.
     Transfers,
     /// Failover time after the leader is killed, compared with etcd.
     FailoverTimes,
@@ -148,14 +144,6 @@ fn measure_once(options: &LedgerOptions, report: &mut LedgerReport, bench_contex
         bench_context.console.text(&format!("{validators} validators: {:.0} finalised transfers/s", done.load.per_s()));
         report.transfers.push(done);
     }
-    let folder = Folder::new()?;
-    match transfers::postgres(&folder.0, options.transfers)? {
-        Some(done) => {
-            bench_context.console.text(&format!("PostgreSQL: {:.0} transfers/s", done.load.per_s()));
-            report.postgres.push(done);
-        }
-        None => bench_context.console.text(NO_POSTGRES),
-    }
     Ok(())
 }
 
@@ -171,8 +159,6 @@ impl Folder {
     fn new() -> Result<Self> {
         let path = std::env::temp_dir().join(format!("mesh30k-bench-ledger-{}", std::process::id()));
         std::fs::create_dir_all(&path).with_context(|| format!("cannot create {}", path.display()))?;
-        // The `postgres` user must be able to reach its data directory inside this one.
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755))?;
         Ok(Self(path))
     }
 }

@@ -12,7 +12,6 @@ use super::closed_loop::Load;
 use super::cluster::{MEMBERS, NO_ETCD, VALUE_BYTES};
 use super::gaps::FailoverTimes;
 use super::limit::CpuLimit;
-use super::postgres::NO_POSTGRES;
 use super::transfers::Transfers;
 use super::writes::{VALIDATORS, Writes};
 use crate::tools::median;
@@ -26,8 +25,6 @@ pub struct LedgerReport {
     pub writes: Vec<Writes>,
     /// Ledger transfers, one entry per run and validator count.
     pub transfers: Vec<Transfers>,
-    /// PostgreSQL transfers, one entry per run. Empty if PostgreSQL is not installed.
-    pub postgres: Vec<Transfers>,
     /// Failover times after killing the leader.
     pub gaps: FailoverTimes,
     /// Times to catch up with a large state.
@@ -124,19 +121,9 @@ impl LedgerReport {
         let mut replicas: Vec<usize> = self.transfers.iter().map(|one| one.replicas).collect();
         replicas.sort_unstable_by(|one, other| other.cmp(one));
         replicas.dedup();
-        let mut rows: Vec<Vec<String>> = replicas.iter().map(|replicas| self.transfers_row(*replicas)).collect();
-        if let Some(first) = self.postgres.first() {
-            let mut row = vec!["PostgreSQL, unsigned".to_owned(), first.replicas.to_string()];
-            row.extend(Medians::of(self.postgres.iter().map(|one| &one.load)).cells());
-            row.extend(["-".to_owned(), "-".to_owned(), "-".to_owned()]);
-            rows.push(row);
-        }
-        let headings =
-            ["system", "replicas", "transfers/s", "p50 ms", "p99 ms", "limit/s", "CPU us, servers", "client"];
-        lines.extend(table(&headings, &[1, 2, 3, 4, 5, 6, 7], rows));
-        if self.postgres.is_empty() {
-            lines.push(NO_POSTGRES.to_owned());
-        }
+        let rows = replicas.iter().map(|replicas| self.transfers_row(*replicas)).collect();
+        let headings = ["replicas", "transfers/s", "p50 ms", "p99 ms", "limit/s", "CPU us, servers", "client"];
+        lines.extend(table(&headings, &[0, 1, 2, 3, 4, 5, 6], rows));
         lines.push(
             "at half of the maximum throughput, in small evenly spaced batches; latency from the scheduled \
                  send time"
@@ -144,19 +131,19 @@ impl LedgerReport {
         );
         let half = |replicas: &usize| {
             let runs = self.transfers.iter().filter(|one| one.replicas == *replicas);
-            let mut row = vec!["ours".to_owned(), replicas.to_string()];
+            let mut row = vec![replicas.to_string()];
             row.extend(Medians::of(runs.map(|one| &one.half)).cells());
             row
         };
-        let headings = ["system", "replicas", "transfers/s", "p50 ms", "p99 ms"];
-        lines.extend(table(&headings, &[1, 2, 3, 4], replicas.iter().map(half).collect()));
+        let headings = ["replicas", "transfers/s", "p50 ms", "p99 ms"];
+        lines.extend(table(&headings, &[0, 1, 2, 3], replicas.iter().map(half).collect()));
         lines
     }
 
     fn transfers_row(&self, replicas: usize) -> Vec<String> {
         let runs = self.transfers.iter().filter(|one| one.replicas == replicas);
         let of = |value: fn(&Transfers) -> f64| format!("{:.0}", median(runs.clone().map(value).collect()));
-        let mut row = vec!["ours".to_owned(), replicas.to_string()];
+        let mut row = vec![replicas.to_string()];
         row.extend(Medians::of(runs.clone().map(|one| &one.load)).cells());
         row.push(grouped(self.limit.transfers_per_s(replicas) as u64));
         row.extend([of(|one| one.servers_cpu_us), of(|one| one.client_cpu_us)]);
@@ -219,12 +206,8 @@ impl LedgerReport {
                 loads.iter().try_for_each(|load| row("writes", side, MEMBERS, run, load))?;
             }
         }
-        for (side, all) in [("ours", &self.transfers), ("postgres", &self.postgres)] {
-            for (run, one) in (1..).zip(all) {
-                row("transfers", side, one.replicas, run, &one.load)?;
-            }
-        }
         for (run, one) in (1..).zip(&self.transfers) {
+            row("transfers", "ours", one.replicas, run, &one.load)?;
             row("transfers at half load", "ours", one.replicas, run, &one.half)?;
         }
         Ok(csv.into_inner()?)
@@ -281,7 +264,6 @@ mod tests {
             limit: CpuLimit { cores: 2, verified_per_s: 64_000.0, signed_per_s: 50_000.0 },
             writes: vec![writes(9_000, 3_000), writes(8_000, 2_500), writes(1_000, 5_000)],
             transfers: vec![transfers(4, 8_500), transfers(3, 11_000), transfers(4, 7_500), transfers(4, 8_100)],
-            postgres: vec![transfers(3, 1_234)],
             gaps: FailoverTimes { ours_us: vec![900_000, 1_100_000, 2_000_000], etcd_us: vec![1_500_000] },
             catch_up: CatchUp {
                 accounts: 1_000_000,
@@ -306,7 +288,6 @@ mod tests {
             "0.25",
             "8,100",
             "11,000",
-            "1,234",
             "13,793",
             "17,582",
             "4,050",
@@ -324,12 +305,11 @@ mod tests {
     }
 
     #[test]
-    fn reports_missing_baseline_systems() {
+    fn reports_missing_etcd() {
         let mut report = example();
         report.writes.iter_mut().for_each(|run| run.etcd.clear());
-        report.postgres.clear();
         let lines = report.lines().join("\n");
-        assert!(lines.contains(NO_ETCD) && lines.contains(NO_POSTGRES), "{lines}");
+        assert!(lines.contains(NO_ETCD), "{lines}");
         assert!(LedgerReport::default().lines().is_empty());
     }
 
@@ -338,7 +318,7 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         example().write(home.path()).unwrap();
         let loads = fs::read_to_string(home.path().join("loads.csv")).unwrap();
-        assert_eq!(loads.lines().count(), 1 + 9 + 4 + 1 + 4);
+        assert_eq!(loads.lines().count(), 1 + 9 + 4 + 4);
         assert!(loads.contains("writes,etcd,3,2,64,2500,4000,8000"), "{loads}");
         assert_eq!(fs::read_to_string(home.path().join("gaps.csv")).unwrap().lines().count(), 1 + 4);
         let json: serde_json::Value =

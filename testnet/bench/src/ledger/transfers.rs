@@ -9,14 +9,11 @@ use serde::Serialize;
 
 use super::closed_loop::{self, Load};
 use super::ours::{BatchTransferClient, BenchContext, LedgerNetwork, Payer};
-use super::postgres::{self, Postgres, PostgresClient};
 use super::runtime;
 use crate::tools::cpu_of;
 
 /// Number of connections that submit batches.
 const CONNECTIONS: usize = 16;
-/// Number of connections to PostgreSQL. Each runs one transaction at a time.
-const POSTGRES_CONNECTIONS: usize = 64;
 /// Number of accounts used at full load. The run at half load uses the remaining accounts.
 const SENDERS: usize = 2_000;
 /// Transfers per batch.
@@ -27,18 +24,18 @@ const PACED_BATCH: usize = 25;
 /// Initial period that is excluded from the results.
 const WARM_UP: Duration = Duration::from_secs(5);
 
-/// Transfer results of one system.
+/// Transfer results of one run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Transfers {
     /// Number of copies of the state.
     pub replicas: usize,
     /// Throughput and latency at full load.
     pub load: Load,
-    /// Throughput and latency when the clients send at half of the full-load rate (ledger only).
+    /// Throughput and latency when the clients send at half of the full-load rate.
     pub half: Load,
-    /// Total server CPU time per transfer, in microseconds (ledger only).
+    /// Total server CPU time per transfer, in microseconds.
     pub servers_cpu_us: f64,
-    /// Client CPU time per transfer including signing, in microseconds (ledger only).
+    /// Client CPU time per transfer including signing, in microseconds.
     pub client_cpu_us: f64,
 }
 
@@ -88,24 +85,6 @@ async fn connect(
         clients.push(BatchTransferClient::connect(api, some.to_vec(), batch).await?);
     }
     Ok(clients)
-}
-
-/// Measures PostgreSQL transfers. Each is a transaction that commits once both standbys have it on disk. Returns `None`
-/// if PostgreSQL is not installed.
-///
-/// # Errors
-/// Fails if the servers do not start or a transaction fails.
-pub fn postgres(dir: &Path, duration: Duration) -> Result<Option<Transfers>> {
-    let runtime = runtime()?;
-    let Some(postgres) = runtime.block_on(Postgres::start(&dir.join("postgres")))? else { return Ok(None) };
-    let load = runtime.block_on(async {
-        let mut clients = Vec::with_capacity(POSTGRES_CONNECTIONS);
-        for seed in 0..POSTGRES_CONNECTIONS as u64 {
-            clients.push(PostgresClient::new(postgres.connect().await?, seed).await?);
-        }
-        closed_loop::run(clients, WARM_UP, duration).await
-    })?;
-    Ok(Some(Transfers { replicas: postgres::REPLICAS, load, ..Transfers::default() }))
 }
 
 fn cpu_of_all(pids: &[u32]) -> Result<Vec<Duration>> {

@@ -1,4 +1,4 @@
-//! The workload of the registry benchmark, identical for both systems.
+//! The workload of the registry benchmark.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Generates 30,000 agents and their reports from a seed. Both systems under test get the same data.
+//! Generates 30,000 agents and their reports from a seed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -101,22 +101,15 @@ impl Population {
         update(sector, from, batches)
     }
 
-    /// Returns a sector's next update and the ids of the changed agents. Each update covers one host.
-    pub fn next_update(&mut self, sector: u64, from: FencingToken) -> (SectorDelta, Vec<AgentId>) {
+    /// Returns a sector's next update. Each update covers one host.
+    pub fn next_update(&mut self, sector: u64, from: FencingToken) -> SectorDelta {
         let host = self.numbers.below(HOSTS_PER_SECTOR);
         let mut places = BTreeSet::new();
         while places.len() < CHANGES_PER_ENTRY {
             places.insert(host * AGENTS_PER_HOST + self.numbers.below(AGENTS_PER_HOST));
         }
         let batch = self.batch(sector, host, &places);
-        let changed = places.iter().map(|place| agent_id(sector, *place)).collect();
-        (update(sector, from, vec![batch]), changed)
-    }
-
-    /// Returns an agent's latest report.
-    #[must_use]
-    pub fn report_of(&self, agent: AgentId) -> Option<&AgentReport> {
-        self.reports.get(&agent)
+        update(sector, from, vec![batch])
     }
 
     fn batch(&mut self, sector: u64, host: u64, changed: &BTreeSet<u64>) -> CommittedBatch {

@@ -1,12 +1,10 @@
-//! End-to-end tests of a small arrival benchmark: the output files are consistent, and an interrupted benchmark
-//! resumes.
+//! End-to-end tests of a small arrival benchmark: the output files are consistent.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use mesh30k_bench::arrival::{ArrivalBench, BenchError, Progress, run_bench, tables, write_all};
-use mesh30k_sim::StrategyKind;
 use mesh30k_sim::{Scenario, SimConfig};
 use serde_json::Value;
 
@@ -28,14 +26,12 @@ fn small() -> ArrivalBench {
     }
 }
 
-/// Runs the benchmark. Returns the JSON report, the number of executed runs and the number of runs loaded from disk.
-fn run(bench: &ArrivalBench, folder: &Path) -> (Value, usize, usize) {
-    let made = AtomicUsize::new(0);
-    let found = AtomicUsize::new(0);
+/// Runs the benchmark. Returns the JSON report and the number of runs.
+fn run(bench: &ArrivalBench, folder: &Path) -> (Value, usize) {
+    let runs = AtomicUsize::new(0);
     let report = run_bench(bench, folder, &|progress| {
-        if let Progress::Over { loaded, .. } = progress {
-            let count = if loaded { &found } else { &made };
-            count.fetch_add(1, Ordering::Relaxed);
+        if let Progress::Over { .. } = progress {
+            runs.fetch_add(1, Ordering::Relaxed);
         }
     })
     .unwrap();
@@ -45,46 +41,19 @@ fn run(bench: &ArrivalBench, folder: &Path) -> (Value, usize, usize) {
         assert!(table.rows.iter().all(|row| row.len() == table.headings.len()), "{table:?}");
     }
     let json = serde_json::from_str(&std::fs::read_to_string(folder.join("arrival.json")).unwrap()).unwrap();
-    (json, made.into_inner(), found.into_inner())
+    (json, runs.into_inner())
 }
 
 #[test]
-fn outputs_agree_and_interrupted_benchmark_resumes() {
+fn outputs_agree() {
     let folder = tempfile::tempdir().unwrap();
     let bench = small();
     let folder = folder.path();
-    let (first, made, found) = run(&bench, folder);
+    let (first, runs) = run(&bench, folder);
     // Per seed: 2 scenarios × 4 strategies, one extra probability in the mixed scenario, and the cascades.
-    assert_eq!((made, found), (2 * (8 + 1 + 1), 0));
+    assert_eq!(runs, 2 * (8 + 1 + 1));
     the_counts_add_up(&first, folder);
     the_picture_has_everything(folder);
-
-    // Simulate an interruption with one truncated and one missing file. Only those two runs are repeated.
-    let runs = folder.join("runs");
-    std::fs::write(runs.join("mixed-2-hold.json"), "{\"made_with\":").unwrap();
-    std::fs::remove_file(runs.join("cascades-1.json")).unwrap();
-    let (again, made, found) = run(&bench, folder);
-    assert_eq!((made, found), (2, 18));
-    assert_eq!(again, first);
-
-    // Saved runs with a different mesh size are not reused.
-    let smaller = ArrivalBench {
-        base: SimConfig { agents: 120, waves: 1, ..bench.base },
-        scenarios: vec![Scenario::Mixed],
-        strategies: vec![StrategyKind::Hold],
-        calibration: Vec::new(),
-        cascades: false,
-        runs: 1,
-    };
-    let mut seen = Vec::new();
-    let found = std::sync::Mutex::new(&mut seen);
-    run_bench(&smaller, folder, &|progress| {
-        if let Progress::Over { loaded, .. } = progress {
-            found.lock().unwrap().push(loaded);
-        }
-    })
-    .unwrap();
-    assert_eq!(seen, [false]);
 }
 
 fn the_counts_add_up(report: &Value, folder: &Path) {

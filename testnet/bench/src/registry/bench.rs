@@ -1,4 +1,4 @@
-//! Our registry under an open-loop workload. Sector updates, reads and queries arrive on schedule, whether or not the
+//! The registry under an open-loop workload. Sector updates, reads and queries arrive on schedule, whether or not the
 //! node keeps up.
 
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use mesh30k_types::time::TimeUs;
 
 use super::load::{Load, ReadRequest};
 use super::population::{NOW, Population, SECTORS};
-use super::result::Side;
+use super::result::RegistryRun;
 use crate::tools::{LatencyStats, cpu_of_thread, now, rss_of, spin_until};
 
 /// Capacity of the channel that notifies the reader thread of pending updates.
 const PENDING_MAX: usize = 65_536;
 /// Delay before the first operation, to let the threads start.
-pub const LEAD_IN: Duration = Duration::from_millis(20);
+const LEAD_IN: Duration = Duration::from_millis(20);
 
 /// A registry loaded with all agents.
 pub struct RegistryBench {
@@ -87,7 +87,7 @@ impl RegistryBench {
     ///
     /// # Errors
     /// Fails if an update is rejected.
-    pub fn run(mut self, population: &mut Population, load: &Load) -> Result<Side> {
+    pub fn run(mut self, population: &mut Population, load: &Load) -> Result<RegistryRun> {
         let entries = self.entries(population, load)?;
         let (pending, awaited) = sync_channel(PENDING_MAX);
         let is_over = AtomicBool::new(false);
@@ -102,12 +102,10 @@ impl RegistryBench {
         });
         let cpu = writes?;
         let Ok(taken) = reads else { bail!("the reader thread panicked") };
-        Ok(Side {
+        Ok(RegistryRun {
             rss_bytes: self.rss_bytes,
             read: LatencyStats::of(taken.reads),
-            read_pipelined: None,
             query: LatencyStats::of(taken.queries),
-            query_ids: None,
             lag: LatencyStats::of(taken.lags),
             changes_cpu_ppm: ppm(cpu, load.duration),
         })
@@ -119,7 +117,7 @@ impl RegistryBench {
         let sectors = (0..SECTORS).cycle().take(load.entries());
         let next = sectors.map(|sector| {
             let version = known.get_mut(sector as usize).context("sector index out of range")?;
-            let (update, _) = population.next_update(sector, *version);
+            let update = population.next_update(sector, *version);
             *version = update.to;
             Ok(Entry { sector: update.sector, position: update.to, bytes: update.encode() })
         });
@@ -150,7 +148,7 @@ impl RegistryBench {
 }
 
 /// Returns CPU use in parts per million of one core.
-pub fn ppm(cpu: Duration, of: Duration) -> u64 {
+fn ppm(cpu: Duration, of: Duration) -> u64 {
     (cpu.as_secs_f64() / of.as_secs_f64() * 1e6) as u64
 }
 
@@ -205,8 +203,7 @@ fn read(
 }
 
 /// Returns the benchmark query. It selects the 50 fastest agents that have `capability` and a score of at most 500.
-#[must_use]
-pub fn best(capability: u32) -> Query {
+fn best(capability: u32) -> Query {
     Query {
         capabilities: Capabilities(1_u64.checked_shl(capability).unwrap_or(0)),
         n: super::load::BEST,
