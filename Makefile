@@ -65,7 +65,7 @@ release-gate: ## run fault seeds 101 to 500 and ten minutes of fuzzing; `make re
 	@SEED=1 $(STAGE) fuzzing .tools/fuzz.sh 10
 
 .PHONY: bench
-bench: ## run a benchmark and compare with alternatives (ARGS="registry --runs 5"; ARGS=--help lists them)
+bench: ## run a benchmark or a simulation (ARGS="registry --runs 5"; ARGS=--help lists them)
 	@$(CARGO_STATIC) build --locked --release --package mesh30k --package mesh30k-bench
 	@$(TARGET)/release/mesh30k-bench $(ARGS)
 

@@ -93,7 +93,7 @@ enum Command {
     /// Create, add, list and rotate signing keys.
     #[command(subcommand)]
     Key(cmd::key::Key),
-    /// Run or simulate a local test network.
+    /// Run a local test network.
     #[command(subcommand)]
     Testnet(cmd::testnet::Testnet),
     /// Create a public network and renew its network file.

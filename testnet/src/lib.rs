@@ -10,8 +10,7 @@
 //! 4. [`ready::wait`] polls the nodes until the mesh is ready.
 //! 5. [`demo`] exercises the mesh, and its results are collected in a [`report::Report`].
 //!
-//! [`up::run`] performs all of these steps. Two other commands need no processes: [`sim`] runs the event timing
-//! simulator, and [`replay`] runs a month of recorded work through an in-memory ledger.
+//! [`up::run`] performs all of these steps.
 //!
 //! # Invariants
 //!
@@ -27,12 +26,9 @@ pub mod layout;
 pub mod ports;
 pub mod process;
 pub mod ready;
-pub mod replay;
 pub mod report;
-pub mod sim;
 pub mod size;
 pub mod stop;
-pub mod svg;
 pub mod traffic;
 pub mod up;
 pub mod witness;

@@ -20,7 +20,6 @@ use mesh30k_ledger::features::governance::ParameterChange;
 use mesh30k_ledger::types::{ChainId, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
 
-pub(crate) use self::founding::POOLS;
 use self::introduction::{Introduce, Introduction};
 use crate::exit::{RefusedError, UsageError};
 use crate::files::{create, replace};

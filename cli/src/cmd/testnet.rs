@@ -1,6 +1,4 @@
-//! `mesh30k testnet`: runs or simulates a local test network.
-
-mod replay;
+//! `mesh30k testnet`: runs a local test network.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::PathBuf;
@@ -16,11 +14,9 @@ use mesh30k_client::{ApiClient, ClientError, in_parallel};
 use mesh30k_config::running::{self, RunningTestnet};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_testnet::layout::{Layout, OPERATOR, USERS};
-use mesh30k_testnet::sim::{self, Scenario, SimOptions, StrategyKind};
 use mesh30k_testnet::up::{self, UpOptions};
 use serde::Serialize;
 
-use self::replay::Replay;
 use super::dashboard::Server;
 use crate::output::{json, line, note, or_dash, sentence, table};
 use crate::parameter_values::duration;
@@ -34,7 +30,7 @@ const DOWN_POLL: Duration = Duration::from_millis(50);
 /// Timeout for one node's status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Run or simulate a local test network.
+/// Run a local test network.
 #[derive(Subcommand)]
 pub(crate) enum Testnet {
     /// Start a local testnet, run the demo, and keep running until Ctrl-C.
@@ -43,16 +39,6 @@ pub(crate) enum Testnet {
     /// Stop the running testnet.
     #[command(after_help = "Example: mesh30k testnet down")]
     Down,
-    /// Simulate a mesh of any size in virtual time, and compare delivery strategies.
-    #[command(
-        after_help = "Examples:\n  mesh30k testnet sim --agents 3000 --waves 20\n  mesh30k testnet sim --scenario liars \
-                            --seed 7 --explain\n  mesh30k testnet sim --delays rtt_ms_slices.csv.gz --json"
-    )]
-    Sim(SimArgs),
-    /// Replay a month of recorded work through the ledger, with and without green placement and deferral.
-    #[command(after_help = "Examples:\n  mesh30k testnet replay --plot month.svg\n  \
-                      mesh30k testnet replay --month 2022-10 --grids autumn.csv.gz --duration 7d --json")]
-    Replay(Replay),
     /// List the nodes of the running testnet.
     #[command(after_help = "Example: mesh30k testnet status")]
     Status,
@@ -92,36 +78,6 @@ pub(crate) struct UpArgs {
     keep: bool,
 }
 
-/// Arguments of `mesh30k testnet sim`.
-#[derive(Args)]
-pub(crate) struct SimArgs {
-    /// Number of agents, up to one million.
-    #[arg(long, default_value_t = 30_000)]
-    agents: u32,
-    /// Number of events, each sent to all agents; 100 events span one simulated hour.
-    #[arg(long, default_value_t = 100)]
-    waves: u32,
-    /// Random seed; the same seed reproduces a run exactly.
-    #[arg(long, default_value_t = 1)]
-    seed: u64,
-    /// Fault scenario: mixed, replayed, liars, slowdown, coordinator-killed, lead-stalled, hubs, hubs-time-service
-    /// or timing-attack.
-    #[arg(long, default_value = "mixed", value_name = "NAME")]
-    scenario: Scenario,
-    /// Replay round-trip times from this file; can be repeated. The file must use the format of a built-in data set.
-    #[arg(long, value_name = "FILE")]
-    delays: Vec<PathBuf>,
-    /// Simulate only this strategy: first_draft, learned_throw, hold or hold_hedge; can be repeated.
-    #[arg(long, value_name = "NAME")]
-    strategy: Vec<StrategyKind>,
-    /// Target probability that an agent is ready by T; overrides each strategy's default.
-    #[arg(long, value_name = "P")]
-    target_p: Option<f64>,
-    /// Explain which agents missed T and why.
-    #[arg(long)]
-    explain: bool,
-}
-
 #[derive(Serialize)]
 struct NodeRow {
     name: String,
@@ -148,21 +104,9 @@ impl Testnet {
                 keep: args.keep,
                 dashboard,
             }),
-            Self::Sim(args) => sim::run(&SimOptions {
-                agents: args.agents,
-                waves: args.waves,
-                seed: args.seed,
-                scenario: args.scenario,
-                delays: args.delays,
-                strategies: args.strategy,
-                target_p: args.target_p,
-                explain: args.explain,
-                json: session.wants_json(),
-            }),
             Self::Down => down(),
             Self::Status => status(session),
             Self::Witness => mesh30k_testnet::witness::serve(),
-            Self::Replay(replay) => replay.run(session),
         }
     }
 }

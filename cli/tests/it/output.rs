@@ -6,8 +6,7 @@ use std::process::Stdio;
 
 use crate::{exit_and_output, mesh30k};
 
-const COMMANDS: [&[&str]; 3] =
-    [&["node", "config", "--explain"], &["--help"], &["testnet", "sim", "--agents", "60", "--waves", "1", "--json"]];
+const COMMANDS: [&[&str]; 3] = [&["node", "config", "--explain"], &["--help"], &["testnet", "status", "--json"]];
 
 #[test]
 fn full_disk_is_reported_as_error() {

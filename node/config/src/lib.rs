@@ -21,6 +21,7 @@ mod layers;
 mod listen;
 mod network_file;
 mod open;
+mod pools;
 pub mod running;
 mod schema;
 mod settings;
@@ -31,6 +32,7 @@ pub use layers::Layers;
 pub use listen::{ListenError, bind};
 pub use network_file::{BootstrapNode, NetworkDescription, NetworkFile, NetworkFileError};
 pub use open::GenesisFileError;
+pub use pools::INITIAL_POOLS;
 pub use schema::Value;
 pub use settings::{
     AgentSettings, ApiSettings, BlobSettings, CarbonSettings, ClassShares, Config, HarnessSettings, LedgerSettings,

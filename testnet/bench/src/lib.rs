@@ -10,7 +10,9 @@
 //! | [`models`] | time to the first token, concurrent streams, scaling over servers | LiteLLM's proxy |
 //! | [`plans`] | a chain and a fan-out of durable steps, and an unchanged rerun | Temporal, Snakemake |
 //! | [`registry`] | agent lookups and queries under constant updates | |
+//! | [`replay`] | a month of the economy, on recorded workloads and grid data (simulated) | |
 //! | [`scale`] | connections, traffic, CPU and memory of each role, at up to 30,000 nodes | |
+//! | [`sim`] | one run of the event timing simulator, with the causes of misses | |
 //! | [`tasks`] | task speed and overhead, blob transfer, placement | native code, GNU parallel, Temporal, rsync |
 //! | [`triage`] | accuracy and cost of the model `auto` | fixed and random routing |
 //!
@@ -30,7 +32,10 @@ pub mod models;
 pub mod plans;
 pub mod program;
 pub mod registry;
+pub mod replay;
 pub mod scale;
+pub mod sim;
+pub mod svg;
 pub mod tasks;
 pub mod tools;
 pub mod triage;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::{Args, Parser, Subcommand};
 use mesh30k_bench::arrival::command::{self as arrival, ArrivalOptions};
 use mesh30k_bench::drafts::DraftsArgs;
@@ -16,14 +16,16 @@ use mesh30k_bench::mesh::{self, MeshOptions};
 use mesh30k_bench::models::ModelsArgs;
 use mesh30k_bench::plans::PlansArgs;
 use mesh30k_bench::registry::{self, RegistryOptions};
+use mesh30k_bench::replay::ReplayArgs;
 use mesh30k_bench::scale::ScaleArgs;
+use mesh30k_bench::sim::{self, SimArgs};
 use mesh30k_bench::tasks::TaskBench;
 use mesh30k_bench::triage::TriageArgs;
 use mesh30k_sim::Scenario;
 use mesh30k_sim::StrategyKind;
 use serde::Serialize;
 
-/// Run reproducible benchmarks that compare mesh30k with established systems.
+/// Run reproducible benchmarks and simulations of mesh30k.
 #[derive(Parser)]
 #[command(name = "mesh30k-bench", version)]
 struct Cli {
@@ -43,6 +45,15 @@ enum Bench {
     #[command(after_help = "Examples:\n  mesh30k-bench arrival --out arrival\n  mesh30k-bench arrival --agents 3000 \
          --waves 20 --runs 3 --scenarios mixed,replayed --out small")]
     Arrival(ArrivalArgs),
+    /// Simulate a mesh of any size in virtual time, and compare delivery strategies.
+    #[command(after_help = "Examples:\n  mesh30k-bench sim --agents 3000 --waves 20\n  \
+         mesh30k-bench sim --scenario liars --seed 7 --explain\n  \
+         mesh30k-bench sim --delays rtt_ms_slices.csv.gz --json")]
+    Sim(SimArgs),
+    /// Replay a month of recorded work through the ledger, with and without green placement and deferral.
+    #[command(after_help = "Examples:\n  mesh30k-bench replay --plot month.svg\n  \
+         mesh30k-bench replay --month 2022-10 --grids autumn.csv.gz --days 7 --json")]
+    Replay(ReplayArgs),
     /// Simulate how fast a freeze reaches the nodes of a public network, on measured delays.
     #[command(after_help = "Example: mesh30k-bench freeze --nodes 30000")]
     Freeze(FreezeArgs),
@@ -187,6 +198,8 @@ impl Bench {
         match self {
             Self::Registry(args) => args.run(json),
             Self::Arrival(args) => arrival::run(&args.options(json)),
+            Self::Sim(args) => sim::run(&args, json),
+            Self::Replay(args) => args.run(json),
             Self::Freeze(args) => {
                 let cases = args.run()?;
                 print(json, &cases, &cases.iter().map(FreezeCase::line).collect::<Vec<_>>())
@@ -293,9 +306,14 @@ fn tell(json: bool, text: &str) {
     }
 }
 
+/// Fails if any earlier write to stdout failed.
+fn check_output() -> Result<()> {
+    mesh30k_terminal::failure().map_or(Ok(()), |error| bail!("the output could not be written: {error}"))
+}
+
 fn main() -> ExitCode {
     let cli = Cli::parse();
-    match cli.bench.run(cli.json) {
+    match cli.bench.run(cli.json).and_then(|()| check_output()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("mesh30k-bench: {error:#}");

@@ -1,5 +1,7 @@
 //! Lints for crate layering: a crate may depend only on crates in lower layers.
 
+use std::collections::BTreeSet;
+
 use crate::mask::mask;
 use crate::tree::Tree;
 
@@ -100,6 +102,31 @@ pub(crate) fn light_crates(tree: &Tree) -> Vec<String> {
     violations
 }
 
+/// Finds a dependency path from the `mesh30k` binary to the simulator or the benchmarks. Users should not have to
+/// compile them. Dev-dependencies are ignored.
+pub(crate) fn simulator_in_binary(tree: &Tree) -> Vec<String> {
+    let folder_of = |name: &str| {
+        let package = format!("[package]\nname = \"{name}\"\n");
+        let (path, _) = tree.ending("/Cargo.toml").find(|(_, manifest)| manifest.contains(&package))?;
+        Some(path.trim_end_matches("/Cargo.toml"))
+    };
+    let mut violations = Vec::new();
+    let mut reached = BTreeSet::from(["cli"]);
+    let mut pending = vec!["cli"];
+    while let Some(folder) = pending.pop() {
+        let manifest = &tree.files[&format!("{folder}/Cargo.toml")];
+        let compiled = dependencies(manifest).filter(|dependency| !dependency.section.starts_with("[dev-"));
+        for used in compiled.filter_map(|dependency| folder_of(dependency.name)) {
+            if ["testnet/sim", "testnet/bench"].contains(&used) {
+                violations.push(format!("{folder} is part of the mesh30k binary, so it must not depend on {used}"));
+            } else if reached.insert(used) {
+                pending.push(used);
+            }
+        }
+    }
+    violations
+}
+
 /// Finds CLI files outside `mesh30k testnet` that use the testnet crate.
 pub(crate) fn testnet_from_cli(tree: &Tree) -> Vec<String> {
     tree.ending(".rs")
@@ -174,4 +201,13 @@ fn finds_testnet_use_in_other_command() {
     let import = "use mesh30k_testnet::size::Size;";
     crate::passes(testnet_from_cli, &[("cli/src/cmd/testnet/up.rs", import), ("cli/src/a.rs", "// mesh30k_testnet")]);
     crate::finds(testnet_from_cli, &[("cli/src/cmd/event.rs", import)], "cli/src/cmd/event.rs");
+}
+
+#[test]
+fn finds_indirect_dependency_of_binary_on_simulator() {
+    let cli = ("cli/Cargo.toml", "[dependencies]\ntestnet.workspace = true\n");
+    let sim = ("testnet/sim/Cargo.toml", "[package]\nname = \"sim\"\n");
+    let testnet = |section: &str| format!("[package]\nname = \"testnet\"\n[{section}]\nsim.workspace = true\n");
+    crate::finds(simulator_in_binary, &[cli, sim, ("testnet/Cargo.toml", &testnet("dependencies"))], "testnet is part");
+    crate::passes(simulator_in_binary, &[cli, sim, ("testnet/Cargo.toml", &testnet("dev-dependencies"))]);
 }

@@ -131,6 +131,11 @@ fn every_setting_is_read() {
 }
 
 #[test]
+fn binary_does_not_contain_simulator() {
+    enforce(dependencies::simulator_in_binary);
+}
+
+#[test]
 fn only_testnet_command_uses_testnet_crate() {
     enforce(dependencies::testnet_from_cli);
 }

@@ -2,11 +2,11 @@
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use mesh30k_config::NetworkDescription;
+use mesh30k_config::{INITIAL_POOLS, NetworkDescription};
 use mesh30k_ledger::features::faucet;
 use mesh30k_ledger::features::governance::{Constitution, ElectedRole, ParameterChange};
 use mesh30k_ledger::finality::{Validator, ValidatorSet};
-use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode, GenesisPools, GenesisRole};
+use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode, GenesisRole};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::operators::Operators;
@@ -34,16 +34,10 @@ const PARAMETERS: [(Parameter, u64); 7] = [
 ];
 /// Initial balance of each operator and validator. The balance is also their voting power.
 const FOUNDER_BALANCE: Uftns = Uftns::ftns(100_000);
-/// Initial balances of the funds.
-pub(crate) const POOLS: GenesisPools = GenesisPools {
-    treasury: Uftns::ftns(1_000_000),
-    access_fund: Uftns::ftns(10_000),
-    carbon_pool: Uftns::ftns(10_000),
-};
 const SUPPLY_CAP: Uftns = Uftns::ftns(1_000_000_000);
 /// The default constitution. The treasury limit is 5 % of the treasury.
 const CONSTITUTION: Constitution = Constitution {
-    treasury_limit: Uftns(POOLS.treasury.0 / 20),
+    treasury_limit: Uftns(INITIAL_POOLS.treasury.0 / 20),
     min_quorum_ppm: 200_000,
     min_voting_ms: DAY_MS,
     min_timelock_ms: DAY_MS,
@@ -105,7 +99,7 @@ pub(super) fn begin(
         operators: Operators { threshold, keys: Vec::new() },
         parameters,
         regions: tables::regions()?,
-        pools: POOLS,
+        pools: INITIAL_POOLS,
         supply_cap: SUPPLY_CAP,
         roles: Vec::new(),
         founder: None,

@@ -1,6 +1,6 @@
 //! A line chart over the network's size, with two logarithmic axes.
 
-use mesh30k_testnet::svg::{Anchor, Svg};
+use crate::svg::{Anchor, Svg};
 
 const SIZE: (f64, f64) = (640.0, 360.0);
 /// The pixel ranges of the axes, from the lowest value to the highest.

@@ -24,7 +24,7 @@ fn faulty(seed: u64) -> SimConfig {
 fn hold_in(seeds: std::ops::Range<u64>) {
     for seed in seeds {
         let report = run(&faulty(seed)).unwrap();
-        assert_eq!(report.violations(), Vec::<String>::new(), "replay: mesh30k testnet sim with {:?}", faulty(seed));
+        assert_eq!(report.violations(), Vec::<String>::new(), "replay: mesh30k-bench sim with {:?}", faulty(seed));
         let hedged = &report.strategies[&StrategyKind::HoldHedge];
         assert!(hedged.counts.within_10ms > 0, "seed {seed}: {hedged:?}");
     }

@@ -8,8 +8,8 @@ mod ridges;
 mod style;
 mod zoom;
 
+use crate::svg::{Anchor, Svg};
 use mesh30k_sim::Scenario;
-use mesh30k_testnet::svg::{Anchor, Svg};
 
 use super::markdown::{runs, span};
 use super::report::{ArrivalReport, Row};

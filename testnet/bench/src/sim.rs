@@ -1,47 +1,55 @@
-//! The `mesh30k testnet sim` command: runs the simulator and prints the results of each strategy.
+//! The `bench sim` command: runs the simulator and prints the results of each strategy.
 
 use std::path::PathBuf;
 use std::thread::available_parallelism;
 
 use anyhow::{Context as _, Result, bail};
-pub use mesh30k_sim::Scenario;
-pub use mesh30k_sim::StrategyKind;
-use mesh30k_sim::{Cause, Counts, Miss, SimConfig, SimReport, StrategyReport};
-
+use clap::Args;
+use mesh30k_sim::{Cause, Counts, Miss, Scenario, SimConfig, SimReport, StrategyKind, StrategyReport};
 use mesh30k_terminal::{Console, grouped, millis, percent};
 
 /// With at least this many agents, strategies run sequentially to limit memory use.
 const LARGE_MESH: u32 = 200_000;
 const MISSES_SHOWN: usize = 24;
 
-/// Options of `testnet sim`.
-#[derive(Clone, Debug)]
-pub struct SimOptions {
-    pub agents: u32,
-    pub waves: u32,
-    /// Seed for all randomness.
-    pub seed: u64,
-    /// The fault scenario.
-    pub scenario: Scenario,
-    /// Delay files that replace the embedded data. They imply the replayed scenario.
-    pub delays: Vec<PathBuf>,
-    /// Strategies to compare; empty selects all.
-    pub strategies: Vec<StrategyKind>,
-    /// Target probability that an agent has finished its work by the target time.
-    pub target_p: Option<f64>,
-    /// Whether to list sample misses with their causes.
-    pub explain: bool,
-    /// Whether to print the report as JSON on the last line of stdout. Text output then goes to stderr.
-    pub json: bool,
+/// Arguments of the simulator.
+#[derive(Args, Debug)]
+pub struct SimArgs {
+    /// Number of agents, up to one million.
+    #[arg(long, default_value_t = 30_000)]
+    agents: u32,
+    /// Number of events, each sent to all agents; 100 events span one simulated hour.
+    #[arg(long, default_value_t = 100)]
+    waves: u32,
+    /// Random seed; the same seed reproduces a run exactly.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Fault scenario: mixed, replayed, liars, slowdown, coordinator-killed, lead-stalled, hubs, hubs-time-service
+    /// or timing-attack.
+    #[arg(long, default_value = "mixed", value_name = "NAME")]
+    scenario: Scenario,
+    /// Replay round-trip times from this file; can be repeated. The file must use the format of a built-in data set.
+    #[arg(long, value_name = "FILE")]
+    delays: Vec<PathBuf>,
+    /// Simulate only this strategy: first_draft, learned_throw, hold or hold_hedge; can be repeated.
+    #[arg(long = "strategy", value_name = "NAME")]
+    strategies: Vec<StrategyKind>,
+    /// Target probability that an agent is ready by T; overrides each strategy's default.
+    #[arg(long, value_name = "P")]
+    target_p: Option<f64>,
+    /// Explain which agents missed T and why.
+    #[arg(long)]
+    explain: bool,
 }
 
-/// Runs the simulation and prints the results.
+/// Runs the simulation and prints the results. With `json`, the report is the last line of stdout, and text goes to
+/// stderr.
 ///
 /// # Errors
 /// Fails if the options or delay files are invalid, or if an invariant is violated.
-pub fn run(options: &SimOptions) -> Result<()> {
+pub fn run(options: &SimArgs, json: bool) -> Result<()> {
     let config = config(options)?;
-    let console = Console::new(options.json);
+    let console = Console::new(json);
     console.heading("Mesh simulation");
     console.text(&format!(
         "{} agents, {} events, scenario {}, seed {}. The real state machines run under a virtual clock. Each \
@@ -59,7 +67,7 @@ pub fn run(options: &SimOptions) -> Result<()> {
     bar.finish_and_clear();
     let report = report.context("the simulation failed")?;
     show(&console, &report, options.explain);
-    if options.json {
+    if json {
         console.report(&serde_json::to_string(&report)?);
     }
     let violations = report.violations();
@@ -69,7 +77,7 @@ pub fn run(options: &SimOptions) -> Result<()> {
     Ok(())
 }
 
-fn config(options: &SimOptions) -> Result<SimConfig> {
+fn config(options: &SimArgs) -> Result<SimConfig> {
     let scenario = match options.scenario {
         Scenario::Mixed if !options.delays.is_empty() => Scenario::Replayed,
         other => other,
@@ -116,7 +124,7 @@ fn show(console: &Console, report: &SimReport, explain: bool) {
     }
     console.verdict(&report.violations());
     console.note(&format!(
-        "Trace hash {}. To reproduce: mesh30k testnet sim --agents {} --waves {} --seed {} --scenario {} --explain",
+        "Trace hash {}. To reproduce: mesh30k-bench sim --agents {} --waves {} --seed {} --scenario {} --explain",
         report.trace_hash, report.agents, report.waves, report.seed, report.scenario
     ));
 }
@@ -192,8 +200,8 @@ fn miss_row(miss: &Miss) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn options() -> SimOptions {
-        SimOptions {
+    fn options() -> SimArgs {
+        SimArgs {
             agents: 60,
             waves: 1,
             seed: 1,
@@ -202,7 +210,6 @@ mod tests {
             strategies: Vec::new(),
             target_p: None,
             explain: false,
-            json: true,
         }
     }
 
@@ -210,9 +217,9 @@ mod tests {
     fn delay_files_require_replayed_scenario() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "src,dst,p50_ms,p90_ms\na,a,2,3\na,b,20,30\nb,a,40,50\n").unwrap();
-        let with = SimOptions { delays: vec![file.path().to_owned()], ..options() };
+        let with = SimArgs { delays: vec![file.path().to_owned()], ..options() };
         assert_eq!(config(&with).unwrap().scenario, Scenario::Replayed);
-        assert!(config(&SimOptions { scenario: Scenario::Liars, ..with }).is_err());
+        assert!(config(&SimArgs { scenario: Scenario::Liars, ..with }).is_err());
     }
 
     #[test]

@@ -1,29 +1,25 @@
-//! `mesh30k testnet replay`: replays a month of recorded workloads and grid data through the ledger.
+//! The `bench replay` command: replays a month of recorded workloads and grid data through the ledger.
 
+use std::fs;
 use std::path::PathBuf;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use mesh30k_ledger::types::SpanMs;
-use mesh30k_terminal::grouped;
-use mesh30k_testnet::replay::{self, FUNDS, ReplayOptions, ReplaySummary, ScenarioResult};
+use mesh30k_config::INITIAL_POOLS;
+use mesh30k_ledger::types::{SpanMs, Uftns};
+use mesh30k_terminal::{grouped, note, print, table};
 
-use crate::cmd::network::POOLS;
-use crate::files::replace;
-use crate::output::{json, line, note, table};
-use crate::session::Session;
-use crate::units::ftns;
-use crate::when::{DAY_MS, Span};
+use super::{FUNDS, ReplayOptions, ReplaySummary, ScenarioResult};
 
-/// Arguments of `mesh30k testnet replay`.
-#[derive(Args)]
-pub(crate) struct Replay {
+/// Arguments of the economy replay.
+#[derive(Args, Debug)]
+pub struct ReplayArgs {
     /// Month to replay. The bundled grid data covers 2022-01 to 2022-08.
     #[arg(long, default_value = "2022-03", value_name = "YYYY-MM")]
     month: String,
-    /// Replay only the start of the month, rounded up to whole days.
-    #[arg(long, value_name = "DURATION", value_parser = Span::within(DAY_MS, 31 * DAY_MS))]
-    duration: Option<Span>,
+    /// Replay only this many days at the start of the month.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=31))]
+    days: Option<u64>,
     /// Random seed for assigning tasks to requesters; the same seed gives the same result.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -44,17 +40,21 @@ pub(crate) struct Replay {
     plot: Option<PathBuf>,
 }
 
-impl Replay {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
-        let Self { month, duration, seed, cores, grids, batch_jobs: jobs, llm_requests: requests, plot } = self;
-        let days = duration.map(|duration| duration.ms.div_ceil(DAY_MS));
+impl ReplayArgs {
+    /// Runs the replay and prints the results, as JSON if `json` is set.
+    ///
+    /// # Errors
+    /// Fails if the data is invalid, the chart cannot be written, or the replay fails one of its checks.
+    pub fn run(self, json: bool) -> Result<()> {
+        let Self { month, days, seed, cores, grids, batch_jobs: jobs, llm_requests: requests, plot } = self;
         note("Replaying four scenarios. A whole month takes about a minute.");
-        let summary = replay::run(&ReplayOptions { month, days, seed, cores, pools: POOLS, grids, jobs, requests })?;
+        let options = ReplayOptions { month, days, seed, cores, pools: INITIAL_POOLS, grids, jobs, requests };
+        let summary = super::run(&options)?;
         if let Some(path) = plot {
-            replace(&path, &replay::plot(&summary))?;
+            fs::write(&path, super::plot(&summary)).with_context(|| format!("cannot write {}", path.display()))?;
         }
-        if session.wants_json() {
-            json(&summary)?;
+        if json {
+            print(&serde_json::to_string(&summary)?);
         } else {
             show(&summary);
         }
@@ -67,7 +67,7 @@ impl Replay {
 
 fn show(summary: &ReplaySummary) {
     let ReplaySummary { month, days, tasks, cores_per_host, scenarios, .. } = summary;
-    line(format!("{days} days of {month}: {} tasks, {cores_per_host} cores per host", grouped(*tasks as u64)));
+    print(&format!("{days} days of {month}: {} tasks, {cores_per_host} cores per host", grouped(*tasks as u64)));
     let mut rows = Vec::new();
     let mut row = |label: &str, cell: &dyn Fn(&ScenarioResult) -> String| {
         rows.push(std::iter::once(label.to_owned()).chain(scenarios.iter().map(cell)).collect());
@@ -93,5 +93,11 @@ fn show(summary: &ReplaySummary) {
     row("longest wait", &|it| SpanMs(it.max_wait_ms).to_string());
     row("missed deadlines", &|it| grouped(it.missed_deadlines));
     let headings: Vec<&str> = std::iter::once("scenario").chain(scenarios.iter().map(|it| it.name)).collect();
-    table(&headings, &[1, 2, 3, 4], rows);
+    table(&headings, &[1, 2, 3, 4], rows).iter().for_each(|line| print(line));
+}
+
+/// Formats an amount in FTNS, rounded down to two decimals.
+fn ftns(uftns: u64) -> String {
+    let cents = uftns / (Uftns::PER_FTNS / 100);
+    format!("{}.{:02}", grouped(cents / 100), cents % 100)
 }

@@ -14,9 +14,9 @@ use serde::de::DeserializeOwned;
 
 use super::ReplayOptions;
 
-const GRIDS: &[u8] = include_bytes!("../../data/carbon_hourly_us.csv.gz");
-const REQUESTS: &[u8] = include_bytes!("../../data/llm_requests.csv.gz");
-const JOBS: &[u8] = include_bytes!("../../data/cluster_jobs.csv.gz");
+const GRIDS: &[u8] = include_bytes!("../../../data/carbon_hourly_us.csv.gz");
+const REQUESTS: &[u8] = include_bytes!("../../../data/llm_requests.csv.gz");
+const JOBS: &[u8] = include_bytes!("../../../data/cluster_jobs.csv.gz");
 /// Maximum uncompressed size of a file.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 pub(super) const MINUTE_MS: u64 = 60_000;

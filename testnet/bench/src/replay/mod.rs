@@ -8,6 +8,7 @@
 
 mod audit;
 mod chain;
+mod command;
 mod data;
 mod plot;
 mod scenario;
@@ -22,6 +23,7 @@ use mesh30k_ledger::types::{Hash, Zone};
 use mesh30k_tasks_core::spec::Prefer;
 use serde::Serialize;
 
+pub use command::ReplayArgs;
 pub use plot::plot;
 
 /// The scenarios, as `(name, placement, whether tasks may wait for cleaner power)`.
