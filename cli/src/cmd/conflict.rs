@@ -186,12 +186,7 @@ fn evidence(observation: &Observation) -> Vec<(&'static str, String)> {
         Observation::Digest { event, expected, said } => {
             vec![("event", event.to_string()), ("expected", expected.to_string()), ("said", format!("{said:?}"))]
         }
-        Observation::Probe { expected, found } | Observation::Context { expected, found } => {
-            hashes(&[("expected", *expected), ("found", *found)])
-        }
-        Observation::Paradox { cause, effect } => {
-            vec![("stamped", format!("{} ms before the question", cause.wall.since_us(effect.wall) / 1_000))]
-        }
+        Observation::Context { expected, found } => hashes(&[("expected", *expected), ("found", *found)]),
         Observation::Repeat { receipt, expected } => {
             hashes(&[("task", receipt.report.task), ("expected", *expected), ("signed", receipt.report.output)])
         }
@@ -207,12 +202,8 @@ fn finding(finding: &Finding, observation: &Observation) -> String {
         (Finding::Nothing, Some(_)) => "the task could not be run again",
         (Finding::Nothing, None) => "on recheck, the host returned no signed answer",
         (Finding::Admitted, _) => "reported by the agent's own host",
-        (Finding::Asked(answer), _) => match (answer.response.is_wrong(), answer.response.is_paradox()) {
-            (true, true) => "on recheck, the host signed a wrong answer, timestamped before the question",
-            (true, false) => "on recheck, the host signed a wrong answer",
-            (false, true) => "on recheck, the host timestamped the answer before the question",
-            (false, false) => "on recheck, the agent answered correctly",
-        },
+        (Finding::Asked(answer), _) if answer.response.is_wrong() => "on recheck, the host signed a wrong answer",
+        (Finding::Asked(_), _) => "on recheck, the agent answered correctly",
         (Finding::Ran(output), Some(receipt)) if *output == receipt.report.output => {
             "rerunning the task reproduced the signed output"
         }

@@ -47,8 +47,6 @@ pub enum Fault {
     Forge,
     /// The agent uses a wrong context until the context is reloaded.
     WrongContext,
-    /// The agent's host backdates each answer to before its question.
-    Paradox,
 }
 
 /// Request body of `POST /v1/harness/conflicts`.

@@ -103,8 +103,8 @@ rules! {
     CONTROL_SLIS = on_lane(lanes::CONTROL, "control: SLIs, version", Member, (6_000, 64), "copying 30 periods");
     /// Expired messages, and messages for another protocol version or chain. Honest peers can also send these.
     CONTROL_STALE = on_lane(lanes::CONTROL, "control: late, other versions", Unregistered, (120, ANY), "decoding one envelope and sending the supported versions");
-    /// A known-answer probe sent to a host.
-    CONFLICT_PROBE = on_lane(lanes::CONFLICT, "conflict: probe", Member, (1_200, 16), "signing 64 answers, for a voter of their sector");
+    /// A coordinator's challenge to a host.
+    CONFLICT_CHALLENGE = on_lane(lanes::CONFLICT, "conflict: challenge", Member, (1_200, 16), "signing 64 answers, for a voter of their sector");
     /// Reports of suspected conflicts, sent to a coordinator.
     CONFLICT_REPORT = on_lane(lanes::CONFLICT, "conflict: report", Member, (240, 4), "probing 64 agents, or re-running a module (limited to 10 % of the time)");
     /// Conflict log queries, resolutions and context reloads.

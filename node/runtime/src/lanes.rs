@@ -18,7 +18,7 @@ pub const VOTE: Lane = Lane::new("vote").with_max_body_bytes(1 << 10).only_from(
 pub const EVENT: Lane = Lane::EVENT.only_from(PeerClass::Member);
 /// Heartbeats from host to cluster lead, and from cluster lead to coordinator.
 pub const CONTROL: Lane = Lane::CONTROL;
-/// Known-answer probes, reports of suspected conflicts, and conflict logs.
+/// Challenges, reports of suspected conflicts, and conflict logs.
 pub const CONFLICT: Lane = Lane::new("conflict").with_max_body_bytes(1 << 20).only_from(PeerClass::Member);
 /// Encrypted agent checkpoints: up to 1 MiB of state, plus a log.
 pub const CHECKPOINT: Lane = Lane::new("checkpoint").with_max_body_bytes(2 << 20).only_from(PeerClass::Member);

@@ -1,6 +1,5 @@
 //! The handle through which other services access the mesh.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mesh30k_api::mesh::HistoryAnswer;
@@ -117,12 +116,6 @@ impl MeshHandle {
     #[must_use]
     pub fn lead_of(&self, cluster: ClusterId) -> Option<(NodeId, Tenure)> {
         self.sectors.lead_of(cluster, self.now())
-    }
-
-    /// Returns the clusters that this node currently leads, with its tenure (fencing token and rank) for each.
-    #[must_use]
-    pub fn led(&self) -> BTreeMap<ClusterId, Tenure> {
-        self.sectors.led_by(self.me(), self.now())
     }
 
     /// Checks that `node` currently leads `cluster` under `tenure`.

@@ -10,7 +10,7 @@ use mesh30k_api::conflicts::{ConflictList, ConflictRow};
 use mesh30k_arrival::ArrivalHandle;
 use mesh30k_chain::LedgerHandle;
 use mesh30k_consensus::raft::GroupSet;
-use mesh30k_ledger::types::{AgentId, Hash, NodeId, SectorId, TimeMs};
+use mesh30k_ledger::types::{AgentId, NodeId, SectorId, TimeMs};
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_membership::sectors::voters;
 use mesh30k_membership_core::conflict::{Case, ConflictCounts, ConflictId, ConflictRecord, ResolveCommand};
@@ -160,7 +160,6 @@ impl ConflictHandle {
 
     pub(super) async fn answer(&self, from: NodeId, request: Request) -> Result<Answer, ConflictError> {
         match request {
-            Request::Probe { input, clusters } => self.on_probe(input, &clusters),
             Request::Challenge(challenge) => self.on_challenge(from, &challenge),
             Request::Sector(sector, request) => self.log_writer(sector)?.answer(from, request).await,
         }
@@ -177,12 +176,4 @@ impl ConflictHandle {
     pub(super) fn count_drop(&self, why: &'static str) {
         self.mesh.post().metrics().count_drops(why, 1);
     }
-}
-
-/// Returns a random nonce for a probe or challenge.
-pub(super) fn fresh_input() -> Hash {
-    let mut input = [0; 32];
-    // If the random source fails, the all-zero input is still a valid challenge.
-    let _ = getrandom::fill(&mut input);
-    Hash(input)
 }

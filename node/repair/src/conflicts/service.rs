@@ -1,5 +1,4 @@
-//! Background jobs of the conflict service: request handling, probing, reporting, context review and quarantine
-//! tracking.
+//! Background jobs of the conflict service: request handling, reporting, context review and quarantine tracking.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +22,6 @@ use tokio_util::sync::CancellationToken;
 use super::handle::ConflictHandle;
 use super::wire::{Request, SectorRequest};
 
-const PROBE_EVERY: Duration = Duration::from_secs(20);
 const REVIEW_EVERY: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -58,7 +56,6 @@ async fn run(hub: &ConflictHandle, inbox: &mut Inbox, stop: &CancellationToken) 
     tokio::select! {
         () = stop.cancelled() => {}
         () = serve(hub, inbox) => {}
-        () = every(PROBE_EVERY, || hub.probe()) => {}
         () = every(POLL_INTERVAL, || hub.report(ReportKind::Batch)) => {}
         () = every(POLL_INTERVAL, || hub.report(ReportKind::Task)) => {}
         () = review(hub) => {}
@@ -77,7 +74,7 @@ async fn serve(hub: &ConflictHandle, inbox: &mut Inbox) {
     while let Some(inbound) = inbox.recv().await {
         let request = hub.mesh.post().decode_as::<Request>(&inbound.body);
         let rule = match &request {
-            Ok(Request::Probe { .. } | Request::Challenge(_)) => &access::CONFLICT_PROBE,
+            Ok(Request::Challenge(_)) => &access::CONFLICT_CHALLENGE,
             Ok(Request::Sector(_, SectorRequest::Report(_))) | Err(_) => &access::CONFLICT_REPORT,
             Ok(Request::Sector(..)) => &access::CONFLICT_LOG,
         };

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 
 use futures::future::join_all;
-use mesh30k_ledger::types::{AgentId, NodeId, SectorId};
+use mesh30k_ledger::types::{AgentId, Hash, NodeId, SectorId};
 use mesh30k_membership_core::conflict::{
     Conflict, ContextPoll, Finding, Observation, SignedChallengeResponse, Suspicion, Work,
 };
 use mesh30k_runtime::clock::monotonic_us;
 
-use super::handle::{ConflictHandle, fresh_input};
+use super::handle::ConflictHandle;
 use super::wire::{Answer, BATCH_MAX, Challenge, ConflictError, Request};
 
 /// Cooldown after a re-execution, as a multiple of its run time. The reporter cannot trigger another re-execution
@@ -63,7 +63,7 @@ impl ConflictHandle {
         };
         let leads = self.mesh.lead_of(agent.cluster).is_some_and(|(lead, _)| lead == reporter);
         match &suspicion.observation {
-            Observation::Digest { .. } | Observation::Probe { .. } | Observation::Paradox { .. } => leads,
+            Observation::Digest { .. } => leads,
             Observation::Context { expected, .. } => {
                 reporter == post.me() && *expected == self.arrival.context_hash(post.context())
             }
@@ -85,9 +85,13 @@ impl ConflictHandle {
         for agent in agents.iter().filter_map(|agent| roster.agents.get(agent)) {
             hosts.entry(agent.node).or_default().insert(agent.id);
         }
-        let input = fresh_input();
-        let cause = self.mesh.post().stamp();
-        let ask = |(host, agents)| self.challenge_host(host, Challenge { agents, input, cause, reloads });
+        // The random input is all that prevents the replay of an earlier answer.
+        let mut input = Hash::ZERO;
+        if let Err(error) = getrandom::fill(&mut input.0) {
+            tracing::warn!(%error, "cannot challenge agents without a random input");
+            return BTreeMap::new();
+        }
+        let ask = |(host, agents)| self.challenge_host(host, Challenge { agents, input, reloads });
         let answers = join_all(hosts.into_iter().map(ask)).await;
         answers.into_iter().flatten().map(|signed| (signed.response.agent, signed)).collect()
     }
@@ -101,7 +105,7 @@ impl ConflictHandle {
         let counts = |signed: &SignedChallengeResponse| {
             let said = &signed.response;
             challenge.agents.contains(&said.agent)
-                && (said.input, said.cause) == (challenge.input, challenge.cause)
+                && said.input == challenge.input
                 && signed.is_signed_by(&key, post.context())
         };
         answers.into_iter().take(BATCH_MAX).filter(counts).collect()

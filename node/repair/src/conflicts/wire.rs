@@ -1,14 +1,13 @@
 //! Messages on the "conflict" lane, sent in envelopes. New enum variants must be appended.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_ledger::types::{AgentId, ClusterId, Hash, NodeId, SectorId};
+use mesh30k_ledger::types::{AgentId, Hash, NodeId, SectorId};
 use mesh30k_membership_core::conflict::{
     Case, ConflictId, ConflictRecord, ReportKind, ResolveCommand, SignedChallengeResponse, Suspicion,
 };
 use mesh30k_types::command::SignedCommand;
-use mesh30k_types::wire::Hlc;
 
 /// Maximum number of cases or records per response. This keeps a response under 800 KiB.
 pub const PAGE_MAX: usize = 1_000;
@@ -17,9 +16,7 @@ pub(super) const BATCH_MAX: usize = ReportKind::Batch.max_suspicions();
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(super) enum Request {
-    /// Sent by a cluster lead to a host. Each of the host's agents in `clusters` returns the digest of `input`.
-    Probe { input: Hash, clusters: BTreeSet<ClusterId> },
-    /// Sent by a coordinator to a host. Like a probe, but each answer is signed and includes the agent's context hash.
+    /// Sent by a coordinator to a host. The host signs the digest of `input` and the context hash of each agent.
     Challenge(Challenge),
     /// Sent to the coordinator of a sector.
     Sector(SectorId, SectorRequest),
@@ -29,7 +26,6 @@ pub(super) enum Request {
 pub(super) struct Challenge {
     pub(super) agents: BTreeSet<AgentId>,
     pub(super) input: Hash,
-    pub(super) cause: Hlc,
     /// Whether the agents must reload their context first.
     pub(super) reloads: bool,
 }
@@ -58,7 +54,6 @@ pub struct CaseFilter {
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(super) enum Answer {
-    Probed { effect: Hlc, digests: BTreeMap<Hash, Vec<AgentId>> },
     ChallengeResponses(Vec<SignedChallengeResponse>),
     Taken,
     Cases { matching: u64, first: Vec<Case> },

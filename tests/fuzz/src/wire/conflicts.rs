@@ -1,9 +1,10 @@
-//! Fuzz target for conflict detection messages: probes, suspicions and conflict logs.
+//! Fuzz target for conflict detection messages: challenges, suspicions and conflict logs.
 
 #[allow(dead_code, unreachable_pub, clippy::all)]
 #[path = "../../../../node/repair/src/conflicts/wire.rs"]
 mod wire;
 
+use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, SectorId, TimeMs};
 use mesh30k_membership_core::conflict::{
@@ -12,7 +13,7 @@ use mesh30k_membership_core::conflict::{
 };
 use mesh30k_membership_core::fencing::FencingToken;
 use mesh30k_membership_core::lead::{SectorEntry, SectorState};
-use mesh30k_types::wire::Hlc;
+use mesh30k_types::time::TimeUs;
 use wire::{Answer, ConflictError, Request, SectorRequest};
 
 use super::MAX_BYTES;
@@ -65,8 +66,7 @@ fn apply(entries: Vec<SectorEntry>) -> SectorState {
 
 fn testimony() -> ChallengeResponse {
     let hash = Hash([1; 32]);
-    let stamp = Hlc::default();
-    ChallengeResponse { agent: AgentId(1), input: hash, digest: hash, context: hash, cause: stamp, effect: stamp }
+    ChallengeResponse { agent: AgentId(1), input: hash, digest: hash, context: hash }
 }
 
 /// Returns the seed inputs.
@@ -74,7 +74,8 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
     let agent = AgentId(1);
     let at = TimeMs(1);
     let signed = testimony().sign(&CERTIFIED.world.context, &key(1));
-    let observation = Observation::Probe { expected: Hash([1; 32]), found: Hash([2; 32]) };
+    let event = EventId::new(TimeUs(0), &[0; 32]);
+    let observation = Observation::Digest { event, expected: Hash([1; 32]), said: "no".to_owned() };
     let report = Request::Sector(SECTOR, SectorRequest::Report(vec![Suspicion::new(agent, observation.clone())]));
     let found = |finding| Conflict { at, agent, reporter: NodeId(2), observation: observation.clone(), finding };
     let entries = vec![

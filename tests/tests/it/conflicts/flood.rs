@@ -13,7 +13,6 @@ use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::{Stopwatch, wait_until};
 use mesh30k_types::time::TimeUs;
-use mesh30k_types::wire::Hlc;
 
 use super::{MINUTE, cases, inject};
 
@@ -26,31 +25,22 @@ fn sorts(receipt: TaskReceipt) -> Vec<(Observation, Finding, &'static str)> {
     let expected = Hash::of(&[0; 32]);
     let found = Hash::of(b"wrong");
     let signed = receipt.report.output;
-    let cause = Hlc::default();
-    let effect = Hlc { wall: TimeUs(1), logical: 0 };
-    let right =
-        ChallengeResponse { agent: AgentId(0), input: Hash::ZERO, digest: expected, context: expected, cause, effect };
-    let wrong = ChallengeResponse { digest: found, context: found, effect: cause, ..right };
+    let right = ChallengeResponse { agent: AgentId(0), input: Hash::ZERO, digest: expected, context: expected };
+    let wrong = ChallengeResponse { digest: found, context: found, ..right };
     let [right, wrong] =
         [right, wrong].map(|response| SignedChallengeResponse { response, signature: Signature([0; 64]) });
     let polled = |answer, agreeing| Finding::Polled { answer, poll: ContextPoll { agreeing, differing: 2 } };
     let digest = || Observation::Digest { event: EventId::new(TimeUs(0), &[0; 32]), expected, said: "no".to_owned() };
-    let probe = || Observation::Probe { expected, found };
     let context = || Observation::Context { expected, found };
-    let paradox = || Observation::Paradox { cause: effect, effect: cause };
     let repeat = || Observation::Repeat { receipt: Box::new(receipt), expected };
     let output = || Observation::Output { receipt: Box::new(receipt), found };
     vec![
         (digest(), Finding::Asked(wrong), "quarantined"),
         (digest(), Finding::Asked(right), "dismissed"),
-        (probe(), Finding::Asked(wrong), "quarantined"),
-        (probe(), Finding::Asked(right), "dismissed"),
-        (probe(), Finding::Nothing, "open"),
+        (digest(), Finding::Nothing, "open"),
         (context(), polled(wrong, 3), "quarantined"),
         (context(), polled(right, 3), "dismissed"),
         (context(), polled(wrong, 2), "open"),
-        (paradox(), Finding::Asked(wrong), "upheld"),
-        (paradox(), Finding::Asked(right), "dismissed"),
         (repeat(), Finding::Ran(expected), "quarantined"),
         (repeat(), Finding::Ran(signed), "dismissed"),
         (repeat(), Finding::Nothing, "open"),
@@ -85,7 +75,7 @@ pub(super) fn flood_survives_full_restart(mesh: &mut TestMesh, shell: &Shell) {
     let queue = wait_until("the queue is back", MINUTE, || cases(mesh));
     let priorities: Vec<u8> = queue.iter().map(|row| row.case.conflict.observation.priority()).collect();
     assert!(queue.iter().all(|row| row.case.is_open()) && priorities.is_sorted_by(|a, b| a >= b), "{priorities:?}");
-    assert_eq!((priorities[624], priorities[999]), (4, 3));
+    assert_eq!((priorities[832], priorities[999]), (4, 3));
     let chain: ConflictChain = wait_until("the chain verifies", MINUTE, || {
         let answer = shell.run(&["--json", "conflict", "verify", "0"]);
         serde_json::from_str(&answer.stdout).map_err(|_| answer.stderr)
@@ -97,7 +87,7 @@ pub(super) fn flood_survives_full_restart(mesh: &mut TestMesh, shell: &Shell) {
     }
     wait_until("the status counts them", MINUTE, || {
         let counts = mesh.status(1).map_err(|error| error.to_string())?.conflicts;
-        if counts.open >= 2_500 && counts.urgent >= 625 { Ok(()) } else { Err(format!("{counts:?}")) }
+        if counts.open >= 3_333 && counts.urgent >= 833 { Ok(()) } else { Err(format!("{counts:?}")) }
     });
 }
 

@@ -12,7 +12,7 @@ use mesh30k_api::conflicts::{ConflictList, ConflictRow};
 use mesh30k_api::events::EventReport;
 use mesh30k_api::harness::{Fault, Injection};
 use mesh30k_api::mesh::AgentRow;
-use mesh30k_arrival_core::event::{EventKind, Strategy};
+use mesh30k_arrival_core::event::{EventId, EventKind, Strategy};
 use mesh30k_client::events::{self, EventRequest};
 use mesh30k_ledger::types::{AgentClass, AgentId, Hash};
 use mesh30k_membership_core::conflict::Observation;
@@ -21,6 +21,7 @@ use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::tasks::paid_cat;
 use mesh30k_tests::wait::wait_until;
+use mesh30k_types::time::TimeUs;
 
 use crate::tasks::{MESH_FAILED, Requester};
 
@@ -39,24 +40,19 @@ fn only_dishonest_agents_are_quarantined() {
     let second = of(2);
     let third = of(3);
     let honest = first[0];
-    let probed = second[1];
     let lost = second[2];
     let loud = third[1];
-    // These faults take longest to detect, so inject them first and check them last.
-    set_fault(&mesh, 2, &[probed], Some(Fault::WrongOutput));
+    // This fault takes longest to detect, so inject it first and check it last.
     set_fault(&mesh, 2, &[lost], Some(Fault::WrongContext));
-    set_fault(&mesh, 4, &of(4), Some(Fault::Paradox));
 
     accuse(&mesh, honest, "dismissed");
     wrong_digest_is_excluded(&mesh, honest, loud);
     let cheat = false_receipt_is_proven(&mesh, loud);
     let forger = forged_output_needs_an_operator(&mesh, &shell, honest);
-    wait_for(&mesh, &[probed], "quarantined");
-    assert!(matches!(wait_for(&mesh, &of(4), "upheld").case.conflict.observation, Observation::Paradox { .. }));
     assert!(matches!(wait_for(&mesh, &[lost], "released").case.conflict.observation, Observation::Context { .. }));
-    wait_held(&mesh, &[probed, loud, cheat, forger]);
+    wait_held(&mesh, &[loud, cheat, forger]);
     wait_until("its host says why it gets no work", MINUTE, || {
-        let said = shell.run_ok(&format!("why no-work {probed} --api {}", mesh.node(2).api_url()));
+        let said = shell.run_ok(&format!("why no-work {loud} --api {}", mesh.node(3).api_url()));
         if said.contains("$ mesh30k conflict show") { Ok(()) } else { Err(said) }
     });
 
@@ -70,11 +66,11 @@ fn only_dishonest_agents_are_quarantined() {
         if report.answers.len() == 1 { Ok(()) } else { Err(format!("{report:?}")) }
     });
     flood::flood_survives_full_restart(&mut mesh, &shell);
-    wait_held(&mesh, &[probed, cheat, forger]);
+    wait_held(&mesh, &[cheat, forger]);
 }
 
-/// Makes an agent of node `number` return wrong answers, and reports it immediately instead of waiting for the next
-/// probe.
+/// Makes an agent of node `number` return wrong answers, and reports it immediately instead of waiting for an
+/// event.
 pub(crate) fn quarantine(mesh: &TestMesh, number: u32, agent: AgentId) {
     set_fault(mesh, number, &[agent], Some(Fault::WrongOutput));
     accuse(mesh, agent, "quarantined");
@@ -82,7 +78,8 @@ pub(crate) fn quarantine(mesh: &TestMesh, number: u32, agent: AgentId) {
 
 /// Makes every node, including the agent's cluster lead, accuse the agent until its conflict reaches `state`.
 fn accuse(mesh: &TestMesh, agent: AgentId, state: &str) {
-    let observation = Observation::Probe { expected: Hash::ZERO, found: Hash::of(b"slander") };
+    let event = EventId::new(TimeUs(0), &[0; 32]);
+    let observation = Observation::Digest { event, expected: Hash::ZERO, said: "slander".to_owned() };
     let charge = Injection::Suspicion { agents: vec![agent], observation };
     wait_until(&format!("a conflict of agent {agent} is {state}"), MINUTE, || {
         mesh.numbers().into_iter().for_each(|number| inject(mesh, number, &charge).unwrap());
@@ -170,8 +167,7 @@ fn set_fault(mesh: &TestMesh, number: u32, agents: &[AgentId], fault: Option<Fau
     inject(mesh, number, &Injection::Fault { agents: agents.to_vec(), fault }).unwrap();
 }
 
-/// Sets or clears a fault for all sandboxed jobs of a node. The agent that carries it runs no tasks, so its quarantine
-/// after a probe changes nothing.
+/// Sets or clears a fault for all sandboxed jobs of a node. The agent that carries it runs no tasks.
 pub(crate) fn set_host_fault(mesh: &TestMesh, number: u32, fault: Option<Fault>) {
     let host = mesh.id(number);
     let relay = machines(mesh).into_iter().find(|row| row.host == host && row.class == AgentClass::A).unwrap();

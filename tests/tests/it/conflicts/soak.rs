@@ -17,7 +17,7 @@ use mesh30k_testnet::layout::OPERATOR;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::{Stopwatch, wait_until};
 
-use super::{MINUTE, PACE, cases, held, machines, set_fault};
+use super::{MINUTE, PACE, broadcast, cases, held, machines, set_fault};
 
 const AGENTS: u32 = 300;
 const NODES: u32 = 10;
@@ -40,8 +40,7 @@ struct Arrivals {
 }
 
 impl Arrivals {
-    /// Runs one cascade and records the result. A cascade collects no answers, so dishonest agents can be detected only
-    /// by probes.
+    /// Runs one cascade and records the result.
     fn add(&mut self, mesh: &TestMesh, flapper: u32, honest: &BTreeSet<AgentId>) {
         (self.events, self.wanted) = (self.events + 1, self.wanted + honest.len());
         let ran = events::run(&mesh.wallet(OPERATOR, 1), &EventRequest::cascade(Strategy::Hold), MINUTE);
@@ -126,6 +125,12 @@ fn honest_agents_arrive_despite_flapping_and_lying() {
                 (flapped, is_up) = (Stopwatch::start(), !is_up);
             }
             during.add(&mesh, flapper, &honest);
+            // A cascade collects no answers. Only a broadcast shows the liars to their cluster leads.
+            if caught.len() < count
+                && let Err(error) = broadcast(&mesh, &liars)
+            {
+                eprintln!("no broadcast: {error}");
+            }
             for agent in held(&mesh, 1).unwrap_or_default() {
                 assert!(liars.contains(&agent), "agent {agent} is honest: {:?}", cases(&mesh));
                 caught.entry(agent).or_insert_with(|| lying.elapsed());

@@ -250,8 +250,6 @@ pub enum ConflictKind {
     ContextDivergence,
     /// The agent's data contradicts the event.
     DataContradiction,
-    /// The agent observed an effect before its cause.
-    TemporalParadox,
     /// The agent cannot do the requested work.
     CapabilityMismatch,
     /// A hash does not match.
@@ -264,7 +262,6 @@ impl fmt::Display for ConflictKind {
         f.write_str(match self {
             Self::ContextDivergence => "has a different context",
             Self::DataContradiction => "has contradicting data",
-            Self::TemporalParadox => "saw an effect before its cause",
             Self::CapabilityMismatch => "can't do what is asked",
             Self::HashMismatch => "has a different hash",
         })

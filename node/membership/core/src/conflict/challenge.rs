@@ -6,7 +6,6 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::keys::{PublicKey, SecretKey, Signature, verify};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{AgentId, Hash};
-use mesh30k_types::wire::Hlc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -18,10 +17,6 @@ pub struct ChallengeResponse {
     pub input: Hash,
     pub digest: Hash,
     pub context: Hash,
-    /// Hybrid logical clock timestamp of the challenge.
-    pub cause: Hlc,
-    /// Hybrid logical clock timestamp of the response.
-    pub effect: Hlc,
 }
 
 /// A challenge and its response, signed by the agent's host.
@@ -35,11 +30,6 @@ impl ChallengeResponse {
     #[must_use]
     pub fn is_wrong(&self) -> bool {
         self.digest != Hash::of(self.input.as_bytes())
-    }
-
-    #[must_use]
-    pub fn is_paradox(&self) -> bool {
-        self.effect <= self.cause
     }
 
     /// Signs the evidence with the host's key.

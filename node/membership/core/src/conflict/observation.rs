@@ -6,7 +6,6 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_arrival_core::event::{ConflictKind, EventId};
 use mesh30k_ledger::features::escrow::TaskReceipt;
 use mesh30k_ledger::types::{EscrowId, Hash};
-use mesh30k_types::wire::Hlc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -22,12 +21,8 @@ pub const URGENT: u8 = 4;
 pub enum Observation {
     /// The agent's cluster lead received a wrong digest in an event.
     Digest { event: EventId, expected: Hash, said: String },
-    /// The agent's cluster lead received a wrong answer to a probe.
-    Probe { expected: Hash, found: Hash },
     /// The context hash in the host's heartbeats differs from the hash derived from the ledger.
     Context { expected: Hash, found: Hash },
-    /// Causality violation: the host's response is not timestamped later than the request.
-    Paradox { cause: Hlc, effect: Hlc },
     /// The same module and input produced a different output on another agent.
     Repeat { receipt: Box<TaskReceipt>, expected: Hash },
     /// The output delivered with a receipt does not match the hash in the receipt.
@@ -40,9 +35,8 @@ impl Observation {
     #[must_use]
     pub const fn kind(&self) -> ConflictKind {
         match self {
-            Self::Digest { .. } | Self::Probe { .. } | Self::Repeat { .. } => ConflictKind::DataContradiction,
+            Self::Digest { .. } | Self::Repeat { .. } => ConflictKind::DataContradiction,
             Self::Context { .. } => ConflictKind::ContextDivergence,
-            Self::Paradox { .. } => ConflictKind::TemporalParadox,
             Self::Output { .. } => ConflictKind::HashMismatch,
             Self::Failure { .. } => ConflictKind::CapabilityMismatch,
         }
@@ -53,20 +47,19 @@ impl Observation {
     pub const fn priority(&self) -> u8 {
         match self {
             Self::Failure { .. } => 1,
-            Self::Digest { .. } | Self::Probe { .. } | Self::Context { .. } => 2,
+            Self::Digest { .. } | Self::Context { .. } => 2,
             // This ranks higher because a requester may have paid for the wrong output.
             Self::Repeat { .. } => 3,
-            Self::Paradox { .. } | Self::Output { .. } => URGENT,
+            Self::Output { .. } => URGENT,
         }
     }
 
     /// Returns `true` if the agent is quarantined when this observation is upheld.
     ///
-    /// Task failures are exempt because any requester can cause one with a bad input. Timestamp errors are exempt
-    /// because an honest host can have a wrong clock.
+    /// Task failures are exempt because any requester can cause one with a bad input.
     #[must_use]
     pub const fn warrants_quarantine(&self) -> bool {
-        !matches!(self, Self::Failure { .. } | Self::Paradox { .. })
+        !matches!(self, Self::Failure { .. })
     }
 
     pub(super) const fn is_too_large(&self) -> bool {
@@ -86,9 +79,7 @@ impl fmt::Display for Observation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Digest { .. } => "wrong digest",
-            Self::Probe { .. } => "wrong probe answer",
             Self::Context { .. } => "wrong context",
-            Self::Paradox { .. } => "effect before cause",
             Self::Repeat { .. } => "wrong task output",
             Self::Output { .. } => "output hash mismatch",
             Self::Failure { .. } => "task failure",

@@ -45,8 +45,8 @@ pub enum ReportKind {
 
 /// Deduplicating queue of suspicions. It keeps one of each kind per agent, so one dishonest agent cannot fill it.
 ///
-/// Suspicions with a task receipt are deduplicated separately. A wrong probe answer is detected again by the next
-/// probe, but a false receipt is seen only once and must not be dropped.
+/// Suspicions with a task receipt are deduplicated separately. A wrong digest is detected again in the next
+/// event, but a false receipt is seen only once and must not be dropped.
 #[derive(Debug, Default)]
 pub struct Outbox {
     waiting: BTreeMap<(AgentId, ConflictKind, bool), Suspicion>,

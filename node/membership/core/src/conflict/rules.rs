@@ -46,8 +46,6 @@ pub enum Rule {
     Provenance,
     /// The majority's context hash is taken as correct, provided that it matches the coordinator's own.
     Majority,
-    /// An answer must have a later timestamp than its request.
-    Causality,
     /// The coordinator repeated the request or re-executed the task.
     RepeatedRun,
     /// The agent reloaded its context, which is now correct.
@@ -60,10 +58,7 @@ impl Conflict {
     pub fn ruling(&self) -> Option<(ConflictDecision, Rule)> {
         let (holds, rule) = match (&self.observation, &self.finding) {
             (Observation::Failure { .. }, Finding::Admitted) => (true, Rule::Provenance),
-            (Observation::Digest { .. } | Observation::Probe { .. }, Finding::Asked(answer)) => {
-                (answer.response.is_wrong(), Rule::RepeatedRun)
-            }
-            (Observation::Paradox { .. }, Finding::Asked(answer)) => (answer.response.is_paradox(), Rule::Causality),
+            (Observation::Digest { .. }, Finding::Asked(answer)) => (answer.response.is_wrong(), Rule::RepeatedRun),
             (Observation::Context { expected, .. }, Finding::Polled { answer, poll }) if poll.is_won() => {
                 (answer.response.context != *expected, Rule::Majority)
             }
@@ -98,7 +93,6 @@ impl fmt::Display for Rule {
         f.write_str(match self {
             Self::Provenance => "its host's own report",
             Self::Majority => "the majority of hosts",
-            Self::Causality => "the order of cause and effect",
             Self::RepeatedRun => "a repeated run",
             Self::Reload => "a reload of its context",
         })

@@ -7,7 +7,6 @@ use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, Hash, NodeId, PERIOD
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::job::Job;
 use mesh30k_types::time::MeshTimeUs;
-use mesh30k_types::wire::Hlc;
 use proptest::prelude::*;
 
 use super::*;
@@ -24,18 +23,16 @@ const RIGHT: Hash = Hash([1; 32]);
 const WRONG: Hash = Hash([2; 32]);
 
 fn answer(agent: u64, lies: bool) -> SignedChallengeResponse {
-    let cause = Hlc::default();
-    let effect = Hlc { logical: 1, ..Hlc::default() };
     let digest = if lies { WRONG } else { Hash::of(RIGHT.as_bytes()) };
-    ChallengeResponse { agent: AgentId(agent), input: RIGHT, digest, context: WRONG, cause, effect }
-        .sign(&context(), &key(1))
+    ChallengeResponse { agent: AgentId(agent), input: RIGHT, digest, context: WRONG }.sign(&context(), &key(1))
 }
 
 /// Builds a conflict about `agent`. `lies` selects a wrong answer (`Some(true)`), a correct answer (`Some(false)`) or
 /// no answer (`None`).
 fn accused(agent: u64, lies: Option<bool>) -> Conflict {
     let finding = lies.map_or(Finding::Nothing, |lies| Finding::Asked(answer(agent, lies)));
-    let observation = Observation::Probe { expected: RIGHT, found: WRONG };
+    let event = EventId::new(MeshTimeUs(0), &[0; 32]);
+    let observation = Observation::Digest { event, expected: RIGHT, said: WRONG.to_string() };
     Conflict { at: TimeMs(0), agent: AgentId(agent), reporter: NodeId(1), observation, finding }
 }
 
@@ -109,8 +106,24 @@ fn dismissed_conflicts_do_not_crowd_out_open_ones() {
     assert_eq!(offer(&mut log, 1, vec![accused(1, None); 2]), 1);
     let crowd = (1_000..11_000).map(|agent| Conflict { reporter: NodeId(agent), ..accused(agent, None) });
     assert_eq!(offer(&mut log, 2, crowd), SECTOR_BUDGET - 1);
-    let observation = Observation::Paradox { cause: Hlc::default(), effect: Hlc::default() };
-    assert!(Conflict { observation, ..accused(1, Some(false)) }.severity() < accused(1, None).severity());
+    let finding = Finding::Ran(WRONG);
+    let dismissed = Conflict { observation: repeated(RIGHT, RIGHT), finding, ..accused(1, None) };
+    assert!(dismissed.observation.priority() > accused(1, None).observation.priority());
+    assert!(dismissed.severity() < accused(1, None).severity());
+}
+
+#[test]
+fn every_quarantine_ends_with_release() {
+    let Observation::Repeat { receipt, .. } = repeated(RIGHT, RIGHT) else { unreachable!() };
+    let rerun = |observation| Conflict { observation, finding: Finding::Ran(RIGHT), ..accused(1, None) };
+    let forged = rerun(Observation::Output { receipt, found: RIGHT });
+    for conflict in [accused(1, Some(true)), lost_context(), rerun(repeated(RIGHT, RIGHT)), forged] {
+        let mut log = ConflictLog::default();
+        log.append(AT, vec![conflict.clone()]);
+        assert_eq!(log.counts().quarantined, 1, "{conflict:?}");
+        log.resolve(AT, decided(1, ConflictDecision::Released));
+        assert_eq!(log.counts().quarantined, 0, "{conflict:?}");
+    }
 }
 
 #[test]
@@ -280,7 +293,7 @@ fn outbox_is_bounded_and_deduplicates_per_agent() {
 }
 
 #[test]
-fn outbox_keeps_false_receipts_despite_probes_and_size() {
+fn outbox_keeps_false_receipts_despite_wrong_digests_and_size() {
     let mut outbox = Outbox::default();
     outbox.push(Suspicion::new(AgentId(0), accused(0, None).observation));
     for agent in (0..20).map(AgentId) {
