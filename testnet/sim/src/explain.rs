@@ -53,26 +53,6 @@ pub enum Cause {
 }
 
 impl Cause {
-    const ALL: [Self; 17] = [
-        Self::Dead,
-        Self::Gone,
-        Self::LateParent,
-        Self::NotAsked,
-        Self::Loss,
-        Self::Spike,
-        Self::ColdStart,
-        Self::SlowWork,
-        Self::Pause,
-        Self::Congestion,
-        Self::LeadTooShort,
-        Self::ClockStep,
-        Self::Liar,
-        Self::Asymmetry,
-        Self::Timer,
-        Self::Spread,
-        Self::Withheld,
-    ];
-
     /// Returns the name used in reports.
     #[must_use]
     pub const fn name(self) -> &'static str {
