@@ -125,11 +125,8 @@ fn honest_agents_arrive_despite_flapping_and_lying() {
                 (flapped, is_up) = (Stopwatch::start(), !is_up);
             }
             during.add(&mesh, flapper, &honest);
-            // A cascade collects no answers. Only a broadcast shows the liars to their cluster leads.
-            if caught.len() < count
-                && let Err(error) = broadcast(&mesh, &liars)
-            {
-                eprintln!("no broadcast: {error}");
+            if caught.len() < count {
+                expose(&mesh, &liars);
             }
             for agent in held(&mesh, 1).unwrap_or_default() {
                 assert!(liars.contains(&agent), "agent {agent} is honest: {:?}", cases(&mesh));
@@ -150,6 +147,13 @@ fn honest_agents_arrive_despite_flapping_and_lying() {
     assert!(convicted <= times.len(), "a quarantine was missed between two polls: {logged:?}");
     assert!(during.percent() >= 99.0, "{during}, and before {before}");
     assert!(during.median_lead_time_ms() <= 2 * before.median_lead_time_ms(), "{during}, and before {before}");
+}
+
+/// Asks the liars for a digest. A cascade collects no answers, so only a broadcast shows them to their cluster leads.
+fn expose(mesh: &TestMesh, liars: &[AgentId]) {
+    if let Err(error) = broadcast(mesh, liars) {
+        eprintln!("no broadcast: {error}");
+    }
 }
 
 /// Prints how long the mesh took to quarantine the liars. `times` must be sorted.
