@@ -324,7 +324,13 @@ mod tests {
         use mesh30k_client::events::EventsError;
         use mesh30k_client::operations::OperationError;
         use mesh30k_client::wallet::WalletError;
-        let problem = || Problem { kind: "refused".into(), title: "Refused".into(), status: 422, detail: "no".into() };
+        let problem = || Problem {
+            kind: "refused".into(),
+            title: "Refused".into(),
+            status: 422,
+            detail: "no".into(),
+            failure_code: None,
+        };
         let refused = || ClientError::Refused(problem());
         let unreachable = || ClientError::Unreachable { url: "http://127.0.0.1:1".into(), reason: "refused".into() };
         let code = |error: anyhow::Error| ExitCode::of(&error);

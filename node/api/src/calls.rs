@@ -15,6 +15,7 @@ use mesh30k_ledger::types::{AccountId, AgentId, Hash, TxId, Uftns};
 use mesh30k_tasks_core::attached::payload::{self, PayloadError};
 use mesh30k_tasks_core::attached::{LeaseId, Usage};
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::failure::FailureCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -111,7 +112,7 @@ pub struct CallRow {
 pub enum CallState {
     Working,
     Done(CallResult),
-    Failed { reason: String },
+    Failed { failure_code: FailureCode, reason: String },
 }
 
 /// The result of a successful call.

@@ -1,5 +1,6 @@
 //! Error responses, shared by all routes.
 
+use mesh30k_types::failure::FailureCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +16,9 @@ pub struct Problem {
     pub status: u16,
     /// Human-readable description of this error and, where possible, how to fix it.
     pub detail: String,
+    /// Why the work failed. Set only if the request was for a task or a call.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure_code: Option<FailureCode>,
 }
 
 /// Problem type: no agent matches the event's filters.

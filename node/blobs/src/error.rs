@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind};
 use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_types::blob::TreeError;
+use mesh30k_types::failure::Failure;
 
 /// The reason why a blob cannot be stored, read or fetched.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -55,5 +56,11 @@ impl From<io::Error> for BlobError {
 impl From<FileError> for BlobError {
     fn from(error: FileError) -> Self {
         Self::Io(error.source().map_or_else(|| error.to_string(), |source| format!("{error}: {source}")))
+    }
+}
+
+impl From<BlobError> for Failure {
+    fn from(error: BlobError) -> Self {
+        Self::internal(error.to_string())
     }
 }

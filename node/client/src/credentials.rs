@@ -146,7 +146,7 @@ fn no_token(reason: &str) -> ClientError {
     );
     let kind = UNAUTHORIZED.to_owned();
     let title = "Unauthorized".to_owned();
-    ClientError::Refused(Problem { kind, title, status: 401, detail })
+    ClientError::Refused(Problem { kind, title, status: 401, detail, failure_code: None })
 }
 
 #[cfg(test)]

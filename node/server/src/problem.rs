@@ -5,6 +5,7 @@ use std::error::Error;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use mesh30k_api::problem::{self, Problem};
+use mesh30k_types::failure::FailureCode;
 
 use super::extract::Segment;
 
@@ -79,7 +80,13 @@ impl ApiError {
     fn new(kind: &ProblemType, detail: impl Into<String>) -> Self {
         let title = kind.title.to_owned();
         let status = kind.status.as_u16();
-        Self(Problem { kind: kind.path.to_owned(), title, status, detail: detail.into() })
+        Self(Problem { kind: kind.path.to_owned(), title, status, detail: detail.into(), failure_code: None })
+    }
+
+    /// Adds the code of the failure that has caused this error.
+    pub(super) const fn with_code(mut self, code: FailureCode) -> Self {
+        self.0.failure_code = Some(code);
+        self
     }
 
     /// 503: the node is starting.

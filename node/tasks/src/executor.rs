@@ -17,12 +17,12 @@ use mesh30k_tasks_core::attached::{CALL_DEPTH_MAX, CallChain, Offer, OfferKind, 
 use mesh30k_tasks_core::order::{AgentCall, RunId, Work};
 use mesh30k_tasks_core::placement::PlacementError;
 use mesh30k_types::blob::{TREE_BYTES_MAX, Tree};
+use mesh30k_types::failure::{Failure, FailureCode, Retry};
 use mesh30k_types::job::Job;
 use mesh30k_types::output::{Exit, archive};
 
 use crate::attached;
 use crate::meter::EnergyMeter;
-use crate::refusal::TaskRefusal;
 use crate::services::{Services, blocking, now};
 
 /// Interval at which running work is checked for a freeze that began without a notification.
@@ -85,7 +85,7 @@ impl Inputs {
         self.leases.values()
     }
 
-    fn path(&self, hash: &Hash) -> Result<std::path::PathBuf, TaskRefusal> {
+    fn path(&self, hash: &Hash) -> Result<std::path::PathBuf, Failure> {
         Ok(self.leases.get(hash).ok_or(BlobError::Missing(*hash))?.path().to_owned())
     }
 }
@@ -96,7 +96,7 @@ impl Executor {
     }
 
     /// Fetches the work's blobs from the ticket's owner and other holders.
-    pub(crate) async fn fetch(&self, work: &Work, ticket: &Ticket) -> Result<Inputs, TaskRefusal> {
+    pub(crate) async fn fetch(&self, work: &Work, ticket: &Ticket) -> Result<Inputs, Failure> {
         let blobs = &self.services.blobs;
         let holders = [ticket.owner];
         let files = try_join_all(work.files().into_iter().map(|blob| blobs.fetch(ticket, blob, &holders)));
@@ -106,7 +106,7 @@ impl Executor {
     }
 
     /// Returns the work's blobs if the store has all of them from `owner`.
-    pub(crate) async fn stored(&self, work: &Work, owner: NodeId) -> Result<Inputs, TaskRefusal> {
+    pub(crate) async fn stored(&self, work: &Work, owner: NodeId) -> Result<Inputs, Failure> {
         let blobs = self.services.blobs.clone();
         let work = work.clone();
         blocking(move || {
@@ -136,7 +136,7 @@ impl Executor {
         meter: FuelMeter,
         origin: Origin,
         chain: CallChain,
-    ) -> Result<Finished, TaskRefusal> {
+    ) -> Result<Finished, Failure> {
         let finished = match work {
             Work::Job(job) => self.unless_denied(work.module(), self.run_job(job, inputs, meter, origin)).await,
             Work::Call(call) => self.unless_denied(work.module(), self.call_agent(id, call, inputs, chain)).await,
@@ -146,7 +146,8 @@ impl Executor {
                 (TaskOutcome::Completed, *wall_us, energy.energy_mj)
             }
             Ok(Finished { wall_us, energy, .. }) => (TaskOutcome::Failed, *wall_us, energy.energy_mj),
-            Err(TaskRefusal::Busy(_) | TaskRefusal::Unavailable(_)) => (TaskOutcome::Refused, 0, 0),
+            Err(failure) if failure.code.retry() == Retry::Later => (TaskOutcome::Refused, 0, 0),
+            Err(Failure { code: FailureCode::Frozen | FailureCode::Forbidden, .. }) => (TaskOutcome::Refused, 0, 0),
             Err(_) => (TaskOutcome::Stopped, 0, 0),
         };
         self.services.metrics.count_task(outcome, wall_us, energy_mj);
@@ -160,12 +161,12 @@ impl Executor {
         inputs: &Inputs,
         fuel_max: u64,
         origin: Origin,
-    ) -> Result<Option<Finished>, TaskRefusal> {
+    ) -> Result<Option<Finished>, Failure> {
         loop {
             let meter = FuelMeter::new(fuel_max);
             tokio::select! {
                 finished = self.unless_denied(job.module.hash, self.run_job(job, inputs, meter.clone(), origin)) => {
-                    if !matches!(finished, Err(TaskRefusal::Busy(_))) {
+                    if !matches!(finished, Err(Failure { code: FailureCode::Busy, .. })) {
                         return finished.map(Some);
                     }
                 }
@@ -176,14 +177,14 @@ impl Executor {
     }
 
     /// Checks that a job from another node is within the limits that this node's owner has set.
-    pub(crate) fn check_limits(&self, job: &Job) -> Result<(), TaskRefusal> {
-        job.check().map_err(|error| TaskRefusal::Declined(error.to_string()))?;
+    pub(crate) fn check_limits(&self, job: &Job) -> Result<(), Failure> {
+        job.check().map_err(|error| Failure::declined(error.to_string()))?;
         let listing_bytes = job.mounts.iter().fold(0, |sum: u64, mount| sum.saturating_add(mount.tree.size));
         if listing_bytes > TREE_BYTES_MAX as u64 {
             let reason = format!(
                 "the listings of the mounts have {listing_bytes} bytes, but the limit is {TREE_BYTES_MAX}; mount fewer files"
             );
-            return Err(TaskRefusal::Declined(reason));
+            return Err(Failure::declined(reason));
         }
         let settings = &self.services.settings;
         let limits = [
@@ -194,7 +195,7 @@ impl Executor {
             let mib = bytes.div_ceil(1 << 20);
             if mib > limit_mib {
                 let reason = format!("--{option} is {mib} MiB, but the host allows at most {limit_mib} MiB");
-                return Err(TaskRefusal::Declined(reason));
+                return Err(Failure::declined(reason));
             }
         }
         Ok(())
@@ -211,6 +212,11 @@ impl Executor {
         denied.or_else(frozen).map_or(Ok(()), Err)
     }
 
+    /// Returns whether this node knows of a freeze that covers an agent, which may be on any host.
+    pub(crate) fn is_frozen(&self, agent: AgentId) -> bool {
+        matches!(self.check_agent(agent), Err(PlacementError::Frozen(_)))
+    }
+
     /// Returns the denial of a module, or of the skill that the hash stands for, if any.
     pub(crate) fn check_module(&self, module: Hash) -> Result<(), PlacementError> {
         let denial = self.services.mesh.freezes().view().policy().of_module(module);
@@ -218,12 +224,12 @@ impl Executor {
     }
 
     /// The kill switch for an agent: returns once it is frozen or denied.
-    pub(crate) async fn stopped(&self, agent: AgentId) -> TaskRefusal {
+    pub(crate) async fn stopped(&self, agent: AgentId) -> Failure {
         self.first_refusal(|| self.check_agent(agent)).await
     }
 
     /// The kill switch for a module: returns once it is denied.
-    pub(crate) async fn denied(&self, module: Hash) -> TaskRefusal {
+    pub(crate) async fn denied(&self, module: Hash) -> Failure {
         self.first_refusal(|| self.check_module(module)).await
     }
 
@@ -235,8 +241,8 @@ impl Executor {
     async fn unless_denied<T>(
         &self,
         module: Hash,
-        run: impl Future<Output = Result<T, TaskRefusal>>,
-    ) -> Result<T, TaskRefusal> {
+        run: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
         tokio::select! {
             biased;
             refusal = self.denied(module) => Err(refusal),
@@ -245,25 +251,19 @@ impl Executor {
     }
 
     /// Repeats `check` whenever the freezes or the policy change, until it fails.
-    async fn first_refusal(&self, check: impl Fn() -> Result<(), PlacementError>) -> TaskRefusal {
+    async fn first_refusal(&self, check: impl Fn() -> Result<(), PlacementError>) -> Failure {
         let mut changes = self.services.mesh.freezes().watch();
         loop {
             if let Err(obstacle) = check() {
                 return obstacle.into();
             }
             if let Ok(Err(_)) = tokio::time::timeout(FREEZE_CHECK, changes.changed()).await {
-                return TaskRefusal::Unavailable("the node is shutting down".to_owned());
+                return Failure::unavailable("the node is shutting down");
             }
         }
     }
 
-    async fn run_job(
-        &self,
-        job: &Job,
-        inputs: &Inputs,
-        meter: FuelMeter,
-        origin: Origin,
-    ) -> Result<Finished, TaskRefusal> {
+    async fn run_job(&self, job: &Job, inputs: &Inputs, meter: FuelMeter, origin: Origin) -> Result<Finished, Failure> {
         let services = &self.services;
         let output = self.services.blobs.temp_file();
         let run = Run {
@@ -301,11 +301,11 @@ impl Executor {
         call: &AgentCall,
         inputs: &Inputs,
         chain: CallChain,
-    ) -> Result<Finished, TaskRefusal> {
+    ) -> Result<Finished, Failure> {
         let deadline = chain.deadline(now());
         let depth = chain.callers.len();
         if depth > CALL_DEPTH_MAX {
-            return Err(TaskRefusal::Declined(format!("the call has depth {depth}; the limit is {CALL_DEPTH_MAX}")));
+            return Err(Failure::declined(format!("the call has depth {depth}; the limit is {CALL_DEPTH_MAX}")));
         }
         let services = &self.services;
         let path = inputs.path(&call.input.hash)?;
@@ -313,19 +313,17 @@ impl Executor {
         let key = Hash::derive("mesh30k work key v1", &[id.task.as_bytes(), &id.part.to_le_bytes()]);
         let input_bytes = input.len();
         let started = self.energy.start();
-        let refusal = |error| TaskRefusal::of_agent(call.agent, error);
+        let refusal = |error: WorkError| error.into_failure(call.agent);
         let origin = attached::Origin::of(services.node(inputs.requester).map(|node| node.account));
         let CallChain { callers, at_most_once, .. } = chain;
         let offer = Offer { deadline, callers, at_most_once, ..Offer::new(OfferKind::Task, key, input) };
         let mut pending = services.attached.offer(call.agent, offer, origin).map_err(|error| match error {
             // Two jobs may each hold the slot that the other needs. A requester waits for a busy agent without limit,
             // but gives up on an unavailable one.
-            WorkError::Busy if depth > 0 && services.attached.is_blocked(call.agent) => {
-                TaskRefusal::Unavailable(format!(
-                    "all slots of agent {} wait for other calls, which may be a deadlock; give it more slots",
-                    call.name
-                ))
-            }
+            WorkError::Busy if depth > 0 && services.attached.is_blocked(call.agent) => Failure::unavailable(format!(
+                "all slots of agent {} wait for other calls, which may be a deadlock; give it more slots",
+                call.name
+            )),
             error => refusal(error),
         })?;
         let done = pending.outcome().await.map_err(refusal)?;

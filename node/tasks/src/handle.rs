@@ -15,6 +15,7 @@ use mesh30k_runtime::{access, lanes};
 use mesh30k_tasks_core::spec::{AgentQuery, TaskSpec};
 use mesh30k_tasks_core::status::PartResult;
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
 use tokio::sync::Semaphore;
 
@@ -23,7 +24,6 @@ use crate::back_off;
 use crate::executor::Executor;
 use crate::host::{Host, HostedPart};
 use crate::models::{ModelHost, Models};
-use crate::refusal::TaskRefusal;
 use crate::requester::{Outlook, Task, TaskError, Tasks};
 use crate::services::Services;
 use crate::verifier::Verifier;
@@ -175,7 +175,7 @@ impl TaskHandle {
             });
             let Inbound { peer, body, reply: Some(reply), .. } = inbound else { continue };
             match permit {
-                Err(reason) => reply.send(encode(&TaskAnswer::Refused(TaskRefusal::Busy(reason))).into()),
+                Err(reason) => reply.send(encode(&TaskAnswer::Refused(Failure::busy(reason))).into()),
                 Ok(permit) => {
                     let handle = self.clone();
                     spawn("task-request", async move {
@@ -191,11 +191,11 @@ impl TaskHandle {
         }
     }
 
-    async fn answer(&self, peer: PeerId, body: &[u8]) -> Result<TaskAnswer, TaskRefusal> {
+    async fn answer(&self, peer: PeerId, body: &[u8]) -> Result<TaskAnswer, Failure> {
         let call = decode(body, MESSAGE_BYTES_MAX)
-            .map_err(|error| TaskRefusal::Declined(format!("malformed request: {error}")))?;
+            .map_err(|error| Failure::declined(format!("malformed request: {error}")))?;
         let from = self.services.ledger.roster().node_of(&peer).and_then(|node| self.services.node(node));
-        let from = from.ok_or_else(|| TaskRefusal::Unavailable("the requester is not registered".to_owned()))?;
+        let from = from.ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
         match call {
             TaskCall::Offer { module, mounts } => self.host.offer(from.id, module, mounts).await.map(TaskAnswer::Offer),
             TaskCall::Run(request) => self.host.run(&from, *request).await,
@@ -206,7 +206,7 @@ impl TaskHandle {
             TaskCall::Key { release } => self.host.key(&from, release).await.map(TaskAnswer::Key),
             TaskCall::Attest { receipt, job, ticket } => {
                 let permit = self.services.control.admit(peer, &access::TASK_ATTEST.quota);
-                let _permit = permit.map_err(|error| TaskRefusal::Busy(error.to_string()))?;
+                let _permit = permit.map_err(|error| Failure::busy(error.to_string()))?;
                 self.verifier.attest(&receipt, *job, &ticket).await.map(TaskAnswer::Attestation)
             }
         }

@@ -41,7 +41,6 @@ mod handle;
 mod host;
 mod meter;
 pub mod models;
-mod refusal;
 mod requester;
 mod running;
 mod seal;
@@ -52,7 +51,6 @@ pub mod wire;
 
 pub use handle::{StartError, TaskHandle, start};
 pub use host::HostedPart;
-pub use refusal::TaskRefusal;
 pub use requester::{Outlook, Task, TaskError};
 pub use running::RunningParts;
 pub use services::{Services, blocking, now};

@@ -11,8 +11,7 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::escrow::TaskReport;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::types::{EscrowId, Hash, NodeId};
-
-use crate::refusal::TaskRefusal;
+use mesh30k_types::failure::Failure;
 
 const CHUNK_BYTES: usize = 64 << 10;
 
@@ -40,7 +39,7 @@ pub(crate) fn apply_keystream(key: &Hash, mut input: impl Read, mut output: impl
 }
 
 /// Encrypts or decrypts a blob, and stores the result for the node `me`. This function blocks.
-pub(crate) fn apply_to_blob(key: &Hash, blobs: &Blobs, me: NodeId, input: &Lease) -> Result<Lease, TaskRefusal> {
+pub(crate) fn apply_to_blob(key: &Hash, blobs: &Blobs, me: NodeId, input: &Lease) -> Result<Lease, Failure> {
     let output = blobs.temp_file();
     apply_keystream(key, File::open(input.path())?, File::create(output.path())?)?;
     Ok(blobs.import(me, output.path())?)

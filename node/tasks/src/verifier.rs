@@ -8,11 +8,11 @@ use mesh30k_ledger::features::escrow::{Attestation, TaskReceipt};
 use mesh30k_ledger::query;
 use mesh30k_tasks_core::order::Work;
 use mesh30k_tasks_core::trust::PROOF_FUEL_MAX;
+use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
 use tokio::sync::Semaphore;
 
 use crate::executor::{DEFAULT_PRIORITY, Executor, Finished, Origin};
-use crate::refusal::TaskRefusal;
 use crate::services::Services;
 
 /// Maximum size of the module and stdin of a disputed job, in bytes. The blob quota and the timeout limit its mounts.
@@ -40,12 +40,12 @@ impl Verifier {
         receipt: &TaskReceipt,
         job: Job,
         ticket: &Ticket,
-    ) -> Result<Attestation, TaskRefusal> {
+    ) -> Result<Attestation, Failure> {
         let services = &self.services;
         let report = &receipt.report;
         let key = self.services.identity.validator();
         let context = services.ledger.context();
-        let declined = |reason: &str| TaskRefusal::Declined(reason.to_owned());
+        let declined = |reason: &str| Failure::declined(reason.to_owned());
         if services.ledger.read(|state| query::validator_set(state))?.get(services.me()).is_none() {
             return Err(declined("this node is not a validator"));
         }
@@ -65,12 +65,12 @@ impl Verifier {
     }
 
     /// Fetches and runs a job. Returns `None` if it uses clearly more than `fuel_max` or [`PROOF_FUEL_MAX`].
-    pub(crate) async fn run(&self, job: Job, ticket: &Ticket, fuel_max: u64) -> Result<Option<Finished>, TaskRefusal> {
+    pub(crate) async fn run(&self, job: Job, ticket: &Ticket, fuel_max: u64) -> Result<Option<Finished>, Failure> {
         self.executor.check_limits(&job)?;
         let bytes = job.blobs().fold(0, |sum: u64, blob| sum.saturating_add(blob.size));
         if bytes > INPUT_BYTES_MAX {
             let reason = format!("the job's files have {bytes} bytes, but the limit for a proof is {INPUT_BYTES_MAX}");
-            return Err(TaskRefusal::Declined(reason));
+            return Err(Failure::declined(reason));
         }
         let run = async {
             // The files are fetched first, so that a slow sender does not hold up other proofs.
@@ -79,7 +79,7 @@ impl Verifier {
             let origin = Origin::Foreign(DEFAULT_PRIORITY);
             self.executor.rerun(&job, &inputs, fuel_max.min(PROOF_FUEL_MAX) + FUEL_MARGIN, origin).await
         };
-        let too_slow = |_| TaskRefusal::Failed(format!("the check took more than {} s", CHECK_TIMEOUT.as_secs()));
+        let too_slow = |_| Failure::failed(format!("the check took more than {} s", CHECK_TIMEOUT.as_secs()));
         tokio::time::timeout(CHECK_TIMEOUT, run).await.map_err(too_slow)?
     }
 }

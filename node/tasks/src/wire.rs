@@ -8,9 +8,8 @@ use mesh30k_runtime::lanes;
 use mesh30k_tasks_core::attached::{CallChain, Usage};
 use mesh30k_tasks_core::order::{Order, Quote, RunId, Signed, Work};
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
-
-use crate::refusal::TaskRefusal;
 
 /// Maximum size of a request or response on the task lane, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = lanes::TASK.max_body_bytes();
@@ -61,7 +60,7 @@ pub enum TaskAnswer {
     Cancelled,
     Key(Hash),
     Attestation(Attestation),
-    Refused(TaskRefusal),
+    Refused(Failure),
 }
 
 /// A host's price and current load.

@@ -5,6 +5,7 @@
 //! - [`time`]: mesh time and an agent's local time as distinct types, so that they cannot be mixed up.
 //! - [`wire`]: the envelope of mesh messages, with hybrid logical clocks and duplicate detection.
 //! - [`command`]: operator commands that are signed for one chain, expire, and cannot be replayed.
+//! - [`failure`]: why work has no result, as a code that programs can match on.
 //! - [`agent_name`]: how an attached agent is addressed.
 //! - [`blob`], [`job`] and [`output`]: content-addressed files, a sandboxed run over them, and its result.
 //!
@@ -24,6 +25,7 @@
 pub mod agent_name;
 pub mod blob;
 pub mod command;
+pub mod failure;
 pub mod job;
 pub mod output;
 #[doc(hidden)]

@@ -40,5 +40,4 @@ pub mod world;
 // The task lane's source files also import the blob store and the sandbox, which are too heavy to build here.
 extern crate self as mesh30k_blobs;
 extern crate self as mesh30k_sandbox;
-use wire::tasks::refusal;
-pub use wire::tasks::{BlobError, SandboxError, Ticket};
+pub use wire::tasks::{SandboxError, Ticket};

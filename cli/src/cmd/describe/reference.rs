@@ -4,6 +4,7 @@ use clap::{Arg, Command};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::rejection;
 use mesh30k_server::PROBLEM_TYPES;
+use mesh30k_types::failure::{Failure, FailureCode};
 
 use crate::exit::EXIT_CODES;
 
@@ -75,6 +76,9 @@ fn errors() -> String {
     let problems = PROBLEM_TYPES
         .iter()
         .map(|problem| [format!("`{}`", problem.path), problem.status.as_u16().to_string(), escape(problem.meaning)]);
+    let failures = FailureCode::ALL
+        .iter()
+        .map(|code| [format!("`{}`", code.name()), code.retry().to_string(), escape(code.meaning())]);
     let rejections = rejection::codes()
         .iter()
         .map(|error| [format!("`{}`", error.code), format!("{:?}", error.severity), escape(error.description)]);
@@ -83,11 +87,15 @@ fn errors() -> String {
          ## Exit codes\n\n{}\
          ## HTTP problem types\n\n\
          The API reports errors as RFC 9457 problem details. The `type` field has one of these values.\n\n{}\
+         ## Failure codes\n\n\
+         A failed task has one of these codes in `failure.code`. Problem details, failed calls and OpenAI errors have \
+         it in `failure_code`.\n\n{}\
          ## Transaction rejections\n\n\
          The API returns the code in the `rejection_code` field of a transaction. A *Charged* rejection consumes the nonce \
          and costs the fee. An *Uncharged* one costs nothing. A *Void* one cannot appear in a valid block.\n\n{}",
         table(["code", "meaning"], exit_codes),
         table(["type", "status", "meaning"], problems),
+        table(["code", "retry", "meaning"], failures),
         table(["code", "severity", "meaning"], rejections)
     )
 }

@@ -25,8 +25,7 @@ impl Progress {
             self.reason.clone_from(&task.reason);
             if let Some(reason) = &task.reason {
                 self.end_line();
-                let lead = if reason.starts_with("waiting ") { "" } else { "waiting: " };
-                note(format_args!("task {} is {lead}{}", task.id.short(), with_names(session, reason)));
+                note(format_args!("task {} is {}", task.id.short(), with_names(session, reason)));
             }
         }
         self.draw(task, task.parts_done);

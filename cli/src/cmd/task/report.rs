@@ -11,6 +11,7 @@ use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
 use mesh30k_terminal::{count, grouped, millis};
+use mesh30k_types::failure::FailureCode;
 use mesh30k_types::output::{Exit, OutputIndex};
 use serde_json::{Value, json};
 
@@ -175,7 +176,8 @@ pub(super) fn incomplete(task: &TaskStatus, part: u32) -> String {
             return format!("part {part} of task {id} has no result yet; wait for it with `mesh30k task wait {id}`");
         }
     };
-    if cause.contains("mesh30k task retry") {
+    // The reason for a lack of money already says how to continue.
+    if task.failure.as_ref().is_some_and(|it| matches!(it.code, FailureCode::Budget | FailureCode::LimitReached)) {
         return cause;
     }
     let kept = match task.parts_done {

@@ -2,8 +2,8 @@
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use mesh30k_tasks::models::ModelError;
 use mesh30k_tasks_core::models::{Endpoint, Refusal};
+use mesh30k_types::failure::{Failure, FailureCode};
 use serde_json::{Value, json};
 
 use super::event::Event;
@@ -18,6 +18,8 @@ pub struct OpenAiError {
     pub status: StatusCode,
     /// A stable name for programs, such as `model_not_found`.
     pub code: &'static str,
+    /// The mesh's own code, which is more specific than OpenAI's.
+    pub failure_code: FailureCode,
     pub message: String,
     /// The request field that caused the error.
     pub param: Option<String>,
@@ -30,7 +32,16 @@ pub struct OpenAiError {
 impl OpenAiError {
     /// Returns an error that clients must not retry.
     pub fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Self {
-        Self { status, code, message: message.into(), param: None, is_retryable: false, original: None }
+        let failure_code = match status {
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => FailureCode::Forbidden,
+            StatusCode::NOT_FOUND => FailureCode::NotFound,
+            StatusCode::UNPROCESSABLE_ENTITY => FailureCode::Blocked,
+            StatusCode::TOO_MANY_REQUESTS => FailureCode::Busy,
+            StatusCode::SERVICE_UNAVAILABLE => FailureCode::Unavailable,
+            _ if status.is_client_error() => FailureCode::Invalid,
+            _ => FailureCode::Failed,
+        };
+        Self { status, code, failure_code, message: message.into(), param: None, is_retryable: false, original: None }
     }
 
     /// 400: the request field `param` is invalid.
@@ -71,7 +82,7 @@ impl OpenAiError {
         ["context_length", "context length", "context_size", "context size"].iter().any(|sign| text.contains(sign))
     }
 
-    /// Returns the JSON body: `{"error": {"message", "type", "param", "code"}}`.
+    /// Returns the JSON body: `{"error": {"message", "type", "param", "code", "failure_code"}}`.
     #[must_use]
     pub fn body(&self) -> String {
         let kind = match self.status.as_u16() {
@@ -80,7 +91,7 @@ impl OpenAiError {
             400..500 => "invalid_request_error",
             _ => "server_error",
         };
-        let error = json!({ "message": self.message, "type": kind, "param": self.param, "code": self.code });
+        let error = json!({ "message": self.message, "type": kind, "param": self.param, "code": self.code, "failure_code": self.failure_code });
         self.original.as_deref().map_or_else(|| json!({ "error": error }).to_string(), str::to_owned)
     }
 
@@ -100,19 +111,28 @@ impl OpenAiError {
     }
 }
 
-impl From<ModelError> for OpenAiError {
-    fn from(error: ModelError) -> Self {
-        let (status, code, is_retryable) = match error {
-            ModelError::NotFound(_) => (StatusCode::NOT_FOUND, "model_not_found", false),
-            ModelError::Invalid(_) => (StatusCode::BAD_REQUEST, "invalid_request", false),
-            ModelError::Forbidden(_) => (StatusCode::FORBIDDEN, "permission_denied", false),
-            ModelError::Budget(_) => (StatusCode::TOO_MANY_REQUESTS, "insufficient_quota", false),
-            ModelError::Busy(_) => (StatusCode::TOO_MANY_REQUESTS, "rate_limit_exceeded", true),
-            ModelError::Unavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, "model_unavailable", true),
-            ModelError::Failed(_) => (StatusCode::BAD_GATEWAY, "answer_failed", false),
-            ModelError::Blocked(_) => (StatusCode::UNPROCESSABLE_ENTITY, "output_blocked", false),
+impl From<Failure> for OpenAiError {
+    fn from(failure: Failure) -> Self {
+        use FailureCode as Code;
+        let (status, code, is_retryable) = match failure.code {
+            Code::NotFound => (StatusCode::NOT_FOUND, "model_not_found", false),
+            Code::Invalid | Code::Exited => (StatusCode::BAD_REQUEST, "invalid_request", false),
+            Code::Forbidden | Code::Frozen | Code::Declined => (StatusCode::FORBIDDEN, "permission_denied", false),
+            Code::Budget | Code::LimitReached => (StatusCode::TOO_MANY_REQUESTS, "insufficient_quota", false),
+            Code::Busy => (StatusCode::TOO_MANY_REQUESTS, "rate_limit_exceeded", true),
+            Code::Absent | Code::Unavailable | Code::Failed | Code::Internal => {
+                (StatusCode::SERVICE_UNAVAILABLE, "model_unavailable", true)
+            }
+            Code::Incomplete | Code::TimedOut => (StatusCode::BAD_GATEWAY, "answer_failed", false),
+            Code::Blocked => (StatusCode::UNPROCESSABLE_ENTITY, "output_blocked", false),
         };
-        Self::new(status, code, error.to_string()).retryable(is_retryable)
+        Self { failure_code: failure.code, is_retryable, ..Self::new(status, code, failure.to_string()) }
+    }
+}
+
+impl From<OpenAiError> for Failure {
+    fn from(error: OpenAiError) -> Self {
+        Self::new(error.failure_code, error.message)
     }
 }
 

@@ -14,7 +14,8 @@ mod plain;
 mod reply;
 mod request;
 
-use mesh30k_tasks::models::{ModelError, Models};
+use mesh30k_tasks::models::Models;
+use mesh30k_types::failure::{Failure, FailureCode};
 
 pub use body::RequestBody;
 pub use completion::{Choice, Completion, ToolCall};
@@ -66,7 +67,7 @@ impl Gateway {
     pub async fn call(&self, request: &Request) -> Result<Reply, OpenAiError> {
         match self.models.call(request.to_call()?).await {
             Ok(answer) => Reply::of_answer(request, answer).await,
-            Err(ModelError::NotFound(_)) => Err(self.unknown_model(&request.model()?).await),
+            Err(Failure { code: FailureCode::NotFound, .. }) => Err(self.unknown_model(&request.model()?).await),
             Err(error) => Err(error.into()),
         }
     }

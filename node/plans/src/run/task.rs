@@ -14,6 +14,7 @@ use mesh30k_plans_core::record::{Demand, Intent};
 use mesh30k_tasks::{Task, TaskError};
 use mesh30k_tasks_core::spec::{Program, TaskSpec};
 use mesh30k_tasks_core::status::{PartResult, TaskState, TaskStatus};
+use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::sleep;
 
 use super::context::Context;
@@ -169,8 +170,12 @@ impl Worker {
         }
         // A task pays nothing after it has ended, so the bill is final although the escrows are not yet refunded.
         let mut report = self.collect(task, &mut followed, &status).await;
-        let reason = status.reason.unwrap_or_else(|| format!("task {} was cancelled", followed.id.short()));
-        if task.has_reached_limit() && !followed.calls.keys().any(|part| task.may_have_started(*part)) {
+        let failure = status
+            .failure
+            .unwrap_or_else(|| Failure::incomplete(format!("task {} was cancelled", followed.id.short())));
+        let reason = failure.to_string();
+        if failure.code == FailureCode::LimitReached && !followed.calls.keys().any(|part| task.may_have_started(*part))
+        {
             self.report(report).await;
             let lacked = followed.limit.saturating_sub(status.bill.cost_uftns);
             return Some((followed.calls.into_values().collect(), Demand::MoreThan(lacked)));
@@ -253,12 +258,10 @@ fn unfinished(task: &Task, followed: Followed, reason: &str, is_frozen: bool) ->
     // One doubtful part ends the whole task, which is not the fault of the parts that were never sent.
     let is_interrupted = is_frozen || followed.is_restored || followed.calls.iter().any(is_doubtful);
     let cause = if followed.is_restored { "the node restarted" } else { reason };
-    // `task retry` would run the task outside the run.
-    let failure = reason.split("; then run `mesh30k task retry").next().unwrap_or(reason);
     let verdicts = followed.calls.into_iter().map(|(part, call)| match is_doubtful((&part, &call)) {
         true => (call, Verdict::Unknown(cause.to_owned())),
         false if is_interrupted => (call, Verdict::Again),
-        false => (call, Verdict::Finished(Err(failure.to_owned()))),
+        false => (call, Verdict::Finished(Err(reason.to_owned()))),
     });
     verdicts.collect()
 }

@@ -36,7 +36,9 @@ pub(crate) async fn call_pinned(state: &ApiState, call: AgentCall) -> Result<Age
     let result = loop {
         match result::wait(&task, POLL).await?.state {
             CallState::Working => {}
-            CallState::Failed { reason } => return Err(explain(ApiError::refused(reason))),
+            CallState::Failed { failure_code, reason } => {
+                return Err(explain(ApiError::refused(reason).with_code(failure_code)));
+            }
             CallState::Done(result) => break result,
         }
     };

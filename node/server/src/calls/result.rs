@@ -11,6 +11,7 @@ use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::types::{TimeMs, Uftns};
 use mesh30k_runtime::clock;
 use mesh30k_tasks::Task;
+use mesh30k_types::failure::FailureCode;
 use mesh30k_types::output::{Exit, OutputIndex};
 
 use crate::ledger::blocking;
@@ -36,8 +37,11 @@ pub(super) async fn wait(task: &Task, wait: Duration) -> Result<CallRow, ApiErro
         TaskState::Done => answer(task, &status).await?,
         // A result that arrived just before the cancellation was paid for.
         _ if task.parts().iter().any(|part| part.result.is_some()) => answer(task, &status).await?,
-        TaskState::Failed => failed(&status, status.reason.as_deref().unwrap_or("no agent finished it")),
-        TaskState::Cancelled => failed(&status, "it was cancelled"),
+        TaskState::Failed => {
+            let code = status.failure.as_ref().map_or(FailureCode::Failed, |failure| failure.code);
+            failed(&status, code, status.reason.as_deref().unwrap_or("no agent finished it"))
+        }
+        TaskState::Cancelled => failed(&status, FailureCode::Incomplete, "it was cancelled"),
     };
     Ok(CallRow { id: status.id, state })
 }
@@ -66,13 +70,13 @@ async fn answer(task: &Task, status: &TaskStatus) -> Result<CallState, ApiError>
     if exit != Exit::Code(0) {
         let message: String = stderr.trim().chars().take(STDERR_CHARS_MAX).collect();
         let separator = if message.is_empty() { "" } else { ": " };
-        return Ok(failed(status, &format!("the agent {exit}{separator}{message}")));
+        return Ok(failed(status, FailureCode::Exited, &format!("the agent {exit}{separator}{message}")));
     }
     Ok(CallState::Done(CallResult { output, program: None, usage: run.and_then(|run| run.usage), bill }))
 }
 
-fn failed(status: &TaskStatus, reason: &str) -> CallState {
-    CallState::Failed { reason: format!("task {} failed: {reason}", status.id.short()) }
+fn failed(status: &TaskStatus, failure_code: FailureCode, reason: &str) -> CallState {
+    CallState::Failed { failure_code, reason: format!("task {} failed: {reason}", status.id.short()) }
 }
 
 /// Reads an archive. The task has already limited its size.

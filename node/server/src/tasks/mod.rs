@@ -178,14 +178,16 @@ pub(super) async fn detached<T: Send + 'static>(work: impl Future<Output = T> + 
 impl From<TaskError> for ApiError {
     fn from(error: TaskError) -> Self {
         let detail = error.to_string();
-        match error {
+        let code = error.code();
+        let problem = match error {
             TaskError::Invalid(_) => Self::bad_request(detail),
             TaskError::NotFound(_) => Self::not_found(detail),
             TaskError::Conflict(_) => Self::conflict(detail),
             TaskError::Funds(_) => Self::refused(detail),
             TaskError::Token(error) => error.into(),
             TaskError::Full(_) | TaskError::Unavailable(_) => Self::unavailable(detail),
-        }
+        };
+        problem.with_code(code)
     }
 }
 

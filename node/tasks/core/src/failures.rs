@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_ledger::types::TimeMs;
+use mesh30k_types::failure::Failure;
 
 use crate::schedule::{CandidateId, Placement, Scheduler};
 
@@ -14,9 +15,9 @@ const RUNS_PER_CANDIDATE_MAX: u32 = 3;
 /// with low quotes could delay it again and again, or use up its runs.
 const CANDIDATES_TRIED_MAX: usize = 2;
 
-/// The kind of a failed attempt.
+/// What a failed attempt means for its candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub enum Penalty {
     /// The candidate was busy or unreachable. The part may try it again as often as it likes.
     Transient,
     /// The run failed. The part prefers other candidates from now on.
@@ -30,7 +31,7 @@ pub enum Failure {
 pub struct Failures {
     declined: BTreeSet<CandidateId>,
     parts: BTreeMap<u32, PartFailures>,
-    last: Option<String>,
+    last: Option<Failure>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -45,16 +46,22 @@ impl Failures {
     ///
     /// # Errors
     /// Returns the reason why the task fails if the part has failed too often.
-    pub fn on_failure(&mut self, part: u32, on: CandidateId, failure: Failure, reason: String) -> Result<(), String> {
+    pub fn on_failure(
+        &mut self,
+        part: u32,
+        on: CandidateId,
+        penalty: Penalty,
+        failure: Failure,
+    ) -> Result<(), Failure> {
         let runs = self.parts.entry(part).or_default().tried.entry(on).or_default();
-        self.last = Some(reason);
-        match failure {
-            Failure::Transient => Ok(()),
-            Failure::Declined => {
+        self.last = Some(failure);
+        match penalty {
+            Penalty::Transient => Ok(()),
+            Penalty::Declined => {
                 self.declined.insert(on);
                 Ok(())
             }
-            Failure::Failed => {
+            Penalty::Failed => {
                 *runs = runs.saturating_add(1);
                 self.count_run(part)
             }
@@ -100,7 +107,7 @@ impl Failures {
 
     /// Returns the reason for the latest failure.
     #[must_use]
-    pub const fn last(&self) -> Option<&String> {
+    pub const fn last(&self) -> Option<&Failure> {
         self.last.as_ref()
     }
 
@@ -108,11 +115,15 @@ impl Failures {
         self.parts.get(&part)?.tried.get(&on).copied()
     }
 
-    fn count_run(&mut self, part: u32) -> Result<(), String> {
+    fn count_run(&mut self, part: u32) -> Result<(), Failure> {
         let runs = &mut self.parts.entry(part).or_default().runs;
         *runs = runs.saturating_add(1);
-        let last = self.last.as_deref().unwrap_or_default();
-        if *runs < RUNS_MAX { Ok(()) } else { Err(format!("part {part} failed {RUNS_MAX} times; last error: {last}")) }
+        match &self.last {
+            Some(last) if *runs >= RUNS_MAX => {
+                Err(Failure::failed(format!("part {part} failed {RUNS_MAX} times; last error: {last}")))
+            }
+            _ => Ok(()),
+        }
     }
 }
 
@@ -127,13 +138,15 @@ mod tests {
         let mut failures = Failures::default();
         let on = |host| CandidateId { host: NodeId(host), agent: None };
         for host in 0..100 {
-            assert_eq!(failures.on_failure(0, on(1), Failure::Transient, String::new()), Ok(()));
-            assert_eq!(failures.on_failure(0, on(100 + host), Failure::Declined, String::new()), Ok(()));
+            assert_eq!(failures.on_failure(0, on(1), Penalty::Transient, Failure::busy("")), Ok(()));
+            assert_eq!(failures.on_failure(0, on(100 + host), Penalty::Declined, Failure::busy("")), Ok(()));
         }
         assert!(failures.allows(0, on(1)) && !failures.allows(7, on(100)));
         let outcomes =
-            [1, 1, 1, 2, 2].map(|host| failures.on_failure(0, on(host), Failure::Failed, "crashed".to_owned()));
-        assert!(outcomes[..4].iter().all(Result::is_ok) && outcomes[4].as_ref().unwrap_err().contains("crashed"));
+            [1, 1, 1, 2, 2].map(|host| failures.on_failure(0, on(host), Penalty::Failed, Failure::failed("crashed")));
+        assert!(
+            outcomes[..4].iter().all(Result::is_ok) && outcomes[4].as_ref().unwrap_err().detail.contains("crashed")
+        );
         assert!(!failures.allows(0, on(1)) && failures.allows(1, on(1)));
     }
 }

@@ -36,6 +36,7 @@ pub mod placement;
 pub mod record;
 pub mod schedule;
 pub mod spec;
+pub mod stall;
 pub mod status;
 pub mod sybil;
 pub mod trust;

@@ -14,6 +14,7 @@ use mesh30k_membership_core::freeze::ActiveFreezes;
 use mesh30k_membership_core::health::{HealthView, Restricted};
 use mesh30k_membership_core::registry::{Capabilities, Query, Record, RegistryView, Search};
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::time::MeshTimeUs;
 
 const PPM: u128 = 1_000_000;
@@ -86,6 +87,18 @@ impl PlacementError {
             Self::Inactive { state, .. } => !matches!(state, AgentState::Quarantined),
             Self::Frozen(_) | Self::Denied(_) | Self::Jailed(_) | Self::Restricted(_) => false,
         }
+    }
+}
+
+impl From<PlacementError> for Failure {
+    fn from(error: PlacementError) -> Self {
+        let code = match error {
+            PlacementError::NoAgent => FailureCode::NotFound,
+            PlacementError::Inactive { .. } | PlacementError::Restricted(_) => FailureCode::Unavailable,
+            PlacementError::Frozen(_) => FailureCode::Frozen,
+            PlacementError::Denied(_) | PlacementError::Jailed(_) => FailureCode::Forbidden,
+        };
+        Self::new(code, error.to_string())
     }
 }
 

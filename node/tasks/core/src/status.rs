@@ -6,6 +6,7 @@ use mesh30k_ledger::features::carbon::{Footprint, IntensitySource};
 use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, TimeMs, TxId, Uftns};
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::failure::Failure;
 use mesh30k_types::output::Exit;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -25,8 +26,10 @@ pub struct TaskStatus {
     pub parts_done: u32,
     /// The first non-zero exit code among the parts, or 0. Set only if the state is `done`.
     pub exit_code: Option<u8>,
-    /// Why the task failed, or why a running task is waiting.
+    /// Why the task failed and what to do, or why a running task is waiting, as text for people.
     pub reason: Option<String>,
+    /// Why the task failed. Set only if the state is `failed`.
+    pub failure: Option<Failure>,
     /// The account that pays.
     pub payer: AccountId,
     pub bill: Bill,

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_types::failure::Failure;
 
 /// The reason why a job has no result. A program that crashes or reaches one of the job's limits does have a result.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, thiserror::Error)]
@@ -32,6 +33,16 @@ impl SandboxError {
         let (Self::BadModule(text) | Self::Busy(text) | Self::Stopped(text) | Self::Host(text)) = &mut self;
         *text = printable(text);
         self
+    }
+}
+
+impl From<SandboxError> for Failure {
+    fn from(error: SandboxError) -> Self {
+        match error {
+            SandboxError::BadModule(detail) => Self::invalid(detail),
+            SandboxError::Busy(detail) => Self::busy(detail),
+            SandboxError::Stopped(detail) | SandboxError::Host(detail) => Self::failed(detail),
+        }
     }
 }
 

@@ -5,8 +5,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, EscrowId, NodeId, TimeMs};
 use mesh30k_tasks_core::order::{Order, Work};
-
-use crate::refusal::TaskRefusal;
+use mesh30k_types::failure::Failure;
 
 /// An escrow as of the host's last final block.
 #[derive(Clone, Debug)]
@@ -28,13 +27,7 @@ impl Backing {
     }
 
     /// Checks that the account `requester` can pay the node `host` for this order.
-    pub(super) fn covers(
-        &self,
-        order: &Order,
-        work: &Work,
-        requester: AccountId,
-        host: NodeId,
-    ) -> Result<(), TaskRefusal> {
+    pub(super) fn covers(&self, order: &Order, work: &Work, requester: AccountId, host: NodeId) -> Result<(), Failure> {
         let escrow = &self.escrow;
         let index = order.slot.index;
         let problem = if escrow.status != EscrowStatus::Open || self.deadline <= self.now {
@@ -52,7 +45,7 @@ impl Backing {
         } else {
             return Ok(());
         };
-        Err(TaskRefusal::Declined(format!("escrow {} {problem}", order.slot.escrow)))
+        Err(Failure::declined(format!("escrow {} {problem}", order.slot.escrow)))
     }
 }
 
@@ -74,7 +67,7 @@ mod tests {
 
     type Change = fn(&mut Backing, &mut Order);
 
-    fn admit(change: Change) -> Result<(), TaskRefusal> {
+    fn admit(change: Change) -> Result<(), Failure> {
         let agent = AgentId(5);
         let skill = Skill::Run;
         let work = Work::Call(AgentCall { agent, name: "shout".parse().unwrap(), skill, input: BlobRef::of(b"") });

@@ -10,12 +10,12 @@ use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport};
 use mesh30k_ledger::types::NodeId;
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::order::Work;
+use mesh30k_types::failure::Failure;
 use mesh30k_types::output::{Exit, archive};
 
 use super::agent_keys::AgentKeys;
 use super::run::{Run, Terms};
 use crate::executor::Finished;
-use crate::refusal::TaskRefusal;
 use crate::seal::{apply_keystream, apply_to_blob, output_key};
 use crate::services::{Services, blocking};
 use crate::wire::{Delivery, INLINE_BYTES_MAX, SealedOutput};
@@ -41,7 +41,7 @@ impl DeliveryBuilder {
         terms: &Terms,
         finished: &Finished,
         fetch_us: u64,
-    ) -> Result<(Delivery, Option<Lease>), TaskRefusal> {
+    ) -> Result<(Delivery, Option<Lease>), Failure> {
         let (signed, sent) = self.outputs(run, finished)?;
         let receipt = self.sign(self.report(run, terms, finished, &signed))?;
         let (output, lease) = self.seal(run.key.0, terms, &receipt, sent).await?;
@@ -50,7 +50,7 @@ impl DeliveryBuilder {
 
     /// Returns the output to sign and the output to send. They are the true output unless the test harness has injected
     /// a fault.
-    fn outputs(&self, run: &Run, finished: &Finished) -> Result<(Lease, Lease), TaskRefusal> {
+    fn outputs(&self, run: &Run, finished: &Finished) -> Result<(Lease, Lease), Failure> {
         let services = &self.services;
         let truth = finished.output.clone();
         let has = |fault| matches!(run.work, Work::Job(_)) && services.arrival.harness().has_any(fault);
@@ -84,12 +84,12 @@ impl DeliveryBuilder {
 
     /// Signs a report with the keys that are on the ledger now. The ledger would not pay for a receipt that was signed
     /// before a key rotation.
-    pub(super) fn sign(&self, report: TaskReport) -> Result<TaskReceipt, TaskRefusal> {
+    pub(super) fn sign(&self, report: TaskReport) -> Result<TaskReceipt, Failure> {
         let services = &self.services;
         let roster = self.services.ledger.roster();
         let agents = u32::try_from(roster.hosted_by(report.host).count()).unwrap_or(u32::MAX);
         let key = roster.agents.get(&report.agent).and_then(|agent| self.agent_keys.find(&agent.key, agents));
-        let key = key.ok_or_else(|| TaskRefusal::Failed(format!("the host has no key for agent {}", report.agent)))?;
+        let key = key.ok_or_else(|| Failure::failed(format!("the host has no key for agent {}", report.agent)))?;
         Ok(report.sign(&services.ledger.context(), &services.host_key.get(), &key))
     }
 
@@ -99,7 +99,7 @@ impl DeliveryBuilder {
         terms: &Terms,
         receipt: &TaskReceipt,
         output: Lease,
-    ) -> Result<(SealedOutput, Option<Lease>), TaskRefusal> {
+    ) -> Result<(SealedOutput, Option<Lease>), Failure> {
         let key = output_key(&self.services.identity.transport_key(), &terms.order.slot.escrow, &receipt.report);
         let blobs = self.services.blobs.clone();
         let me = self.services.me();

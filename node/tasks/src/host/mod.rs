@@ -26,6 +26,7 @@ use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::attached::INPUT_BYTES_MAX;
 use mesh30k_tasks_core::order::{Quote, RunId, Signed, Slot, Work, fuel_for, job_price, rate_under_load};
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::job::MOUNTS_MAX;
 use tokio::time::{sleep, timeout};
 
@@ -35,7 +36,6 @@ use self::run::{Outcome, Run, Terms};
 pub use self::runs::HostedPart;
 use self::runs::Runs;
 use crate::executor::{Executor, Origin};
-use crate::refusal::{DETACHED, TaskRefusal};
 use crate::seal::output_key;
 use crate::services::{Services, blocking, now};
 use crate::wire::{HostOffer, INLINE_BYTES_MAX, RunRequest, TaskAnswer};
@@ -76,7 +76,7 @@ impl Host {
         from: NodeId,
         module: BlobRef,
         mut blobs: Vec<BlobRef>,
-    ) -> Result<HostOffer, TaskRefusal> {
+    ) -> Result<HostOffer, Failure> {
         self.check_accepting()?;
         let state = self.check_offering()?;
         blobs.truncate(MOUNTS_MAX);
@@ -98,11 +98,7 @@ impl Host {
     }
 
     /// Starts or continues a run, and waits briefly for its result.
-    pub(crate) async fn run(
-        self: &Arc<Self>,
-        from: &NodeRecord,
-        request: RunRequest,
-    ) -> Result<TaskAnswer, TaskRefusal> {
+    pub(crate) async fn run(self: &Arc<Self>, from: &NodeRecord, request: RunRequest) -> Result<TaskAnswer, Failure> {
         let order = request.order.message;
         let backing = self.admit(from, &request).await?;
         let Escrow { task, opener: payer, purpose, prepaid, .. } = backing.escrow;
@@ -133,7 +129,7 @@ impl Host {
     }
 
     /// Returns the key of the output that `release` paid for. Only the node that made the payment gets it.
-    pub(crate) async fn key(&self, from: &NodeRecord, release: TxId) -> Result<Hash, TaskRefusal> {
+    pub(crate) async fn key(&self, from: &NodeRecord, release: TxId) -> Result<Hash, Failure> {
         let paid = self.payment(from.account, release).await?;
         let report = &paid.receipt.report;
         self.runs().on_paid(Slot { escrow: paid.escrow, index: report.part }, report.input);
@@ -141,22 +137,22 @@ impl Host {
     }
 
     /// Waits briefly until `release` is final, and returns it if it is a payment from `payer` to this host.
-    pub(crate) async fn payment(&self, payer: AccountId, release: TxId) -> Result<EscrowRelease, TaskRefusal> {
+    pub(crate) async fn payment(&self, payer: AccountId, release: TxId) -> Result<EscrowRelease, Failure> {
         let ledger = &self.services.ledger;
         ledger.wait_final(&release, LEDGER_WAIT).await?;
-        let proof = ledger.receipt(&release).map_err(|error| TaskRefusal::Failed(error.to_string()))?;
+        let proof = ledger.receipt(&release).map_err(|error| Failure::failed(error.to_string()))?;
         match proof.map(|proof| (proof.transaction.tx.account, proof.transaction.tx.op, proof.outcome)) {
             Some((sender, Operation::EscrowRelease(paid), TxOutcome::Executed { .. }))
                 if sender == payer && paid.receipt.report.host == self.services.me() =>
             {
                 Ok(paid)
             }
-            _ => Err(TaskRefusal::Unavailable(format!("transaction {release} is not a final payment to this host"))),
+            _ => Err(Failure::unavailable(format!("transaction {release} is not a final payment to this host"))),
         }
     }
 
     /// Signs a report as this host and as the agent that it names.
-    pub(crate) fn sign(&self, report: TaskReport) -> Result<TaskReceipt, TaskRefusal> {
+    pub(crate) fn sign(&self, report: TaskReport) -> Result<TaskReceipt, Failure> {
         self.builder.sign(report)
     }
 
@@ -166,15 +162,13 @@ impl Host {
     }
 
     /// Checks what must hold for every order of a run, and returns the order's escrow.
-    async fn admit(&self, from: &NodeRecord, request: &RunRequest) -> Result<Backing, TaskRefusal> {
+    async fn admit(&self, from: &NodeRecord, request: &RunRequest) -> Result<Backing, Failure> {
         let services = &self.services;
         let order = &request.order.message;
         let work = &request.work;
         self.check_accepting()?;
         if !request.order.is_signed_by(&from.host_key, &services.ledger.context()) {
-            return Err(TaskRefusal::Unavailable(
-                "the order is not signed with the requester's current key".to_owned(),
-            ));
+            return Err(Failure::unavailable("the order is not signed with the requester's current key"));
         }
         let is_own = services
             .ledger
@@ -186,10 +180,10 @@ impl Host {
             && request.ticket.owner == from.id
             && !matches!(work, Work::Call(call) if call.agent != order.agent);
         if !is_own || !is_consistent {
-            return Err(TaskRefusal::Declined(format!("agent {} on this host cannot do this work", order.agent)));
+            return Err(Failure::declined(format!("agent {} on this host cannot do this work", order.agent)));
         }
         if services.mesh.sectors().quarantined().contains(&order.agent) {
-            return Err(TaskRefusal::Unavailable(format!("agent {} is quarantined", order.agent)));
+            return Err(Failure::unavailable(format!("agent {} is quarantined", order.agent)));
         }
         self.executor.check_agent(order.agent)?;
         self.executor.check_module(work.module())?;
@@ -203,13 +197,13 @@ impl Host {
         from: &NodeRecord,
         request: RunRequest,
         terms: Terms,
-    ) -> Result<Arc<Run>, TaskRefusal> {
+    ) -> Result<Arc<Run>, Failure> {
         let key = (from.id, terms.order.run);
         let mut runs = self.runs();
         if let Some(run) = runs.get(&key) {
             // The first order fixes the rate, so one prepaid order must not buy that rate for other money.
             if run.terms().prepaid_rate != terms.prepaid_rate {
-                return Err(TaskRefusal::Declined("the orders of one run must have the same prepaid rate".to_owned()));
+                return Err(Failure::declined("the orders of one run must have the same prepaid rate"));
             }
             run.set_terms(terms);
             return Ok(run);
@@ -217,7 +211,7 @@ impl Host {
         let rate = self.agree_on_rate(&request, &terms)?;
         let least = request.work.price(rate, 0, None);
         if terms.order.limit < least {
-            return Err(TaskRefusal::Declined(format!(
+            return Err(Failure::declined(format!(
                 "the price is at least {least}, but the limit is {}",
                 terms.order.limit
             )));
@@ -229,7 +223,7 @@ impl Host {
     }
 
     /// Checks that this host does the work at the order's rate. Returns the rate that it charges.
-    fn agree_on_rate(&self, request: &RunRequest, terms: &Terms) -> Result<Uftns, TaskRefusal> {
+    fn agree_on_rate(&self, request: &RunRequest, terms: &Terms) -> Result<Uftns, Failure> {
         let services = &self.services;
         let offered = request.order.message.rate;
         match &request.work {
@@ -241,24 +235,24 @@ impl Host {
                 let quoted = quote.filter(|quote| now() < quote.message.expires).map(|quote| quote.message.rate);
                 // A prepaid rate holds whatever this host's load and price are now.
                 let agreed = terms.prepaid_rate.or(quoted).filter(|rate| *rate == offered);
-                agreed.ok_or_else(|| TaskRefusal::Unavailable("the order has no valid quote".to_owned()))
+                agreed.ok_or_else(|| Failure::unavailable("the order has no valid quote"))
             }
             Work::Call(call) => {
                 // The requester's registry may be a few seconds old, and another program may now have this agent id.
                 let row = services.attached.row(call.agent);
                 let row =
                     row.filter(|row| (row.name, row.skill) == (call.name, call.skill) && row.price_uftns <= offered);
-                let absent = || TaskRefusal::Unavailable(format!("{} {DETACHED}", call.name));
+                let absent = || Failure::absent(format!("{} is no longer attached at this price", call.name));
                 let rate = row.ok_or_else(absent)?.price_uftns;
                 let caller = terms.payer;
                 if !services.attached.allows(call.agent, &caller) {
-                    return Err(TaskRefusal::Declined(format!(
+                    return Err(Failure::declined(format!(
                         "the owner of {} does not allow calls from account {caller}",
                         call.name
                     )));
                 }
                 if call.input.size > INPUT_BYTES_MAX as u64 {
-                    return Err(TaskRefusal::Invalid(format!("the input is larger than {INPUT_BYTES_MAX} bytes")));
+                    return Err(Failure::invalid(format!("the input is larger than {INPUT_BYTES_MAX} bytes")));
                 }
                 Ok(rate)
             }
@@ -271,7 +265,7 @@ impl Host {
         let running = self.services.running.enter(agent);
         let outcome = tokio::select! {
             biased;
-            () = run.forgotten.cancelled() => Err(TaskRefusal::Unavailable("the run was cancelled".to_owned())),
+            () = run.forgotten.cancelled() => Err(Failure::unavailable("the run was cancelled")),
             () = self.services.shutdown.cancelled() => return,
             refusal = self.executor.stopped(agent) => Err(refusal),
             refusal = self.abandoned(&run) => Err(refusal),
@@ -300,8 +294,7 @@ impl Host {
         };
         let inputs = self.executor.fetch(&run.work, &ticket).await?;
         let fetch_us = monotonic_us().saturating_sub(started_us);
-        let me =
-            services.node(services.me()).ok_or_else(|| TaskRefusal::Failed("the host is not registered".to_owned()))?;
+        let me = services.node(services.me()).ok_or_else(|| Failure::failed("the host is not registered"))?;
         let Terms { payer, purpose, .. } = run.terms();
         let priority = services.ledger.read(|state| query::scheduling_priority(state, &payer, purpose, &me))?;
         let finished =
@@ -309,7 +302,7 @@ impl Host {
         // Any requester can send a job that fails, or an input that a program refuses. Neither counts against the agent.
         match (&finished, &run.work) {
             (Ok(_), Work::Job(_)) => services.arrival.note_outcome(order.agent, true),
-            (Err(TaskRefusal::Failed(_)), Work::Call(_)) => {
+            (Err(Failure { code: FailureCode::Failed, .. }), Work::Call(_)) => {
                 services
                     .arrival
                     .suspect(Suspicion::new(order.agent, Observation::Failure { escrow: order.slot.escrow }));
@@ -320,7 +313,7 @@ impl Host {
     }
 
     /// Returns once the run will not be paid.
-    async fn abandoned(&self, run: &Run) -> TaskRefusal {
+    async fn abandoned(&self, run: &Run) -> Failure {
         let mut funded = monotonic();
         loop {
             sleep(CHECK_EVERY).await;
@@ -330,8 +323,10 @@ impl Host {
             }
             let order = run.terms().order;
             let backing = self.services.ledger.read(|state| Backing::read(state, &order.slot.escrow));
-            let covered =
-                backing.ok().flatten().map(|it| it.covers(&order, &run.work, run.account, self.services.me()));
+            let covered = match backing {
+                Ok(backing) => backing.map(|it| it.covers(&order, &run.work, run.account, self.services.me())),
+                Err(error) => return error.into(),
+            };
             // The requester of a paused job may close the escrow in order to open a larger one.
             if !run.meter.is_paused() {
                 if let Some(Err(refusal)) = covered {
@@ -341,15 +336,13 @@ impl Host {
             }
             let waited_ms = run.silent_ms().max(monotonic().since_ms(funded));
             if matches!(run.work, Work::Job(_)) && waited_ms > SILENCE_MAX_MS {
-                return TaskRefusal::Unavailable(
-                    "the host stopped the job while it waited for the requester".to_owned(),
-                );
+                return Failure::unavailable("the host stopped the job while it waited for the requester");
             }
         }
     }
 
     /// Answers the requester of a run that has ended.
-    async fn conclude(&self, run: &Arc<Run>, terms: &Terms, outcome: Outcome) -> Result<TaskAnswer, TaskRefusal> {
+    async fn conclude(&self, run: &Arc<Run>, terms: &Terms, outcome: Outcome) -> Result<TaskAnswer, Failure> {
         let (finished, fetch_us) = outcome.inspect_err(|_| self.runs().remove_unpaid(run))?;
         let price = run.price(&finished);
         if price > terms.order.limit {
@@ -362,7 +355,7 @@ impl Host {
         let delivered = if run.deliveries.fetch_add(1, Ordering::Relaxed) < DELIVERIES_MAX {
             self.builder.deliver(run, terms, &finished, fetch_us).await
         } else {
-            Err(TaskRefusal::Failed(format!("the result was delivered {DELIVERIES_MAX} times without payment")))
+            Err(Failure::failed(format!("the result was delivered {DELIVERIES_MAX} times without payment")))
         };
         let (delivery, lease) = delivered.inspect_err(|_| self.runs().remove_unpaid(run))?;
         *latest = Some((terms.order, delivery.clone(), lease));
@@ -371,38 +364,38 @@ impl Host {
     }
 
     /// Reads an escrow. If it is missing, waits briefly, because this node may be a block behind the requester.
-    async fn backing(&self, id: &EscrowId) -> Result<Backing, TaskRefusal> {
+    async fn backing(&self, id: &EscrowId) -> Result<Backing, Failure> {
         let ledger = &self.services.ledger;
         let mut finals = self.services.ledger.finals();
         let found = timeout(LEDGER_WAIT, async {
             loop {
                 let backing = ledger.read(|state| Backing::read(state, id))?;
                 if backing.is_some() || finals.changed().await.is_err() {
-                    return Ok::<_, TaskRefusal>(backing);
+                    return Ok::<_, Failure>(backing);
                 }
             }
         });
-        let missing = || TaskRefusal::Unavailable(format!("escrow {id} is not final on the host's ledger"));
+        let missing = || Failure::unavailable(format!("escrow {id} is not final on the host's ledger"));
         found.await.unwrap_or(Ok(None))?.ok_or_else(missing)
     }
 
-    pub(crate) fn check_accepting(&self) -> Result<(), TaskRefusal> {
-        let disabled = || TaskRefusal::Declined("the host does not accept tasks (`tasks.enabled` is false)".to_owned());
+    pub(crate) fn check_accepting(&self) -> Result<(), Failure> {
+        let disabled = || Failure::declined("the host does not accept tasks (`tasks.enabled` is false)");
         self.services.settings.enabled.then_some(()).ok_or_else(disabled)?;
-        self.services.ledger.disk().refusal().map_or(Ok(()), |full| Err(TaskRefusal::Declined(full)))
+        self.services.ledger.disk().refusal().map_or(Ok(()), |full| Err(Failure::declined(full)))
     }
 
     /// Fails while the owner's settings allow no new jobs.
-    fn check_offering(&self) -> Result<OfferState, TaskRefusal> {
+    fn check_offering(&self) -> Result<OfferState, Failure> {
         let offer = self.services.resources.latest().offer;
         if offer.slots == 0 {
-            return Err(TaskRefusal::Unavailable(format!("paused by its owner's settings: {}", offer.reason)));
+            return Err(Failure::unavailable(format!("paused by its owner's settings: {}", offer.reason)));
         }
         Ok(offer.state)
     }
 
     /// Returns the rate of this host when it is idle.
-    fn base_rate(&self) -> Result<Uftns, TaskRefusal> {
+    fn base_rate(&self) -> Result<Uftns, Failure> {
         Ok(Uftns(self.services.reference_rate()?.0.saturating_mul(self.services.settings.price_percent) / 100))
     }
 

@@ -8,15 +8,15 @@ use mesh30k_ledger::types::{AccountId, Hash, Purpose, TimeMs, Uftns};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_sandbox::FuelMeter;
 use mesh30k_tasks_core::order::{Order, Work, fuel_for};
+use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::executor::Finished;
-use crate::refusal::TaskRefusal;
 use crate::wire::{Delivery, RunKey};
 
 /// The result of a run, and the time spent fetching its inputs in microseconds.
-pub(super) type Outcome = Result<(Finished, u64), TaskRefusal>;
+pub(super) type Outcome = Result<(Finished, u64), Failure>;
 
 /// The latest order for a run, as the host accepted it.
 #[derive(Clone, Copy, Debug)]
@@ -102,7 +102,7 @@ impl Run {
     /// take hours.
     pub(super) fn occupied_ms(&self) -> u64 {
         match (&self.work, &*self.outcome.borrow()) {
-            (Work::Call(_), _) | (_, Some(Err(TaskRefusal::Busy(_)))) => 0,
+            (Work::Call(_), _) | (_, Some(Err(Failure { code: FailureCode::Busy, .. }))) => 0,
             (Work::Job(_), _) => {
                 let wall_ms = self.ended.get().copied().unwrap_or_else(monotonic).since_ms(self.started);
                 wall_ms.saturating_sub(self.starved_ms.load(Ordering::Relaxed)).max(1)

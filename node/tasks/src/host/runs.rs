@@ -7,9 +7,9 @@ use mesh30k_ledger::types::{EscrowId, Hash, SpanMs, Uftns};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::credit::Credit;
 use mesh30k_tasks_core::order::{Slot, Work};
+use mesh30k_types::failure::Failure;
 
 use super::run::Run;
-use crate::refusal::TaskRefusal;
 use crate::wire::RunKey;
 
 /// Maximum number of runs that are in progress or wait for payment.
@@ -51,7 +51,7 @@ impl Runs {
 
     /// Adds a run if the limits allow it. `slots` is the number of jobs that the sandbox runs at once. A private
     /// mesh does not limit unpaid work, so that cancelling a task never locks a member out.
-    pub(super) fn insert(&mut self, run: &Arc<Run>, slots: u32, is_private: bool) -> Result<(), TaskRefusal> {
+    pub(super) fn insert(&mut self, run: &Arc<Run>, slots: u32, is_private: bool) -> Result<(), Failure> {
         let own = || self.runs.values().filter(|other| other.key.0 == run.key.0);
         let is_job = |run: &Run| matches!(run.work, Work::Job(_));
         let jobs = own().filter(|other| is_job(other) && other.ended.get().is_none()).count();
@@ -60,10 +60,10 @@ impl Runs {
             || own().map(|other| other.output_bytes()).sum::<u64>() >= UNPAID_BYTES_MAX
             || is_job(run) && jobs >= JOBS_PER_SLOT_MAX * slots as usize
         {
-            return Err(TaskRefusal::Busy("the host has too many runs in progress".to_owned()));
+            return Err(Failure::busy("the host has too many runs in progress"));
         }
         match self.credit.wait_ms(&run.account, monotonic()) {
-            wait_ms @ 1.. if is_job(run) && !is_private => Err(TaskRefusal::Declined(format!(
+            wait_ms @ 1.. if is_job(run) && !is_private => Err(Failure::declined(format!(
                 "account {} has left too much work on this host unpaid; try again in {}",
                 run.account,
                 SpanMs(wait_ms)

@@ -28,7 +28,6 @@
 //! - A call moves to another server only before its first token.
 
 mod client;
-mod error;
 mod host;
 mod wire;
 
@@ -36,7 +35,6 @@ use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::models::{Head, Meter, estimate_prompt_tokens};
 
 pub use client::{Answer, ModelCall, Models};
-pub use error::ModelError;
 pub(crate) use host::ModelHost;
 
 /// Allowance for the tokens of a request's images and audio.

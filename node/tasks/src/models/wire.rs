@@ -7,8 +7,7 @@ use mesh30k_runtime::lanes;
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::models::{Endpoint, Head, Load, ModelInfo};
 use mesh30k_types::agent_name::AgentName;
-
-use super::ModelError;
+use mesh30k_types::failure::Failure;
 
 /// Maximum size of a request or response, in bytes.
 pub(super) const MESSAGE_BYTES_MAX: usize = lanes::MODEL.max_body_bytes();
@@ -85,7 +84,7 @@ pub(super) struct Batch {
     /// True if the host continues only after a payment, or after a read with a higher `tokens_max`.
     pub(super) wants_payment: bool,
     /// Set in the last batch.
-    pub(super) end: Option<Result<Completed, ModelError>>,
+    pub(super) end: Option<Result<Completed, Failure>>,
 }
 
 /// The end of a complete answer.

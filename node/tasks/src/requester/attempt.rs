@@ -14,6 +14,7 @@ use mesh30k_tasks_core::order::{RunId, Work};
 use mesh30k_tasks_core::record::{Accepted, Event};
 use mesh30k_tasks_core::status::{PartResult, PartRun, Stage};
 use mesh30k_tasks_core::trust::CERTAIN_PPM;
+use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
 use mesh30k_types::output::{Exit, archive};
 
@@ -22,7 +23,6 @@ use super::funding::{Funding, HeldSlot};
 use super::remote_run::{AttemptError, RemoteRun};
 use super::survey::Target;
 use crate::executor::{Finished, Inputs, Origin};
-use crate::refusal::TaskRefusal;
 use crate::services::blocking;
 use crate::verifier::FUEL_MARGIN;
 use crate::wire::{Delivery, INLINE_BYTES_MAX, SealedOutput};
@@ -54,7 +54,9 @@ impl Attempt {
         let context = &self.funding.context;
         let id = RunId { task: self.funding.task.id(), part: self.part, work: self.work.hash() };
         let inputs = context.executor.stored(&self.work, context.services.me()).await.map_err(|error| {
-            AttemptError::Fatal(format!("an input is no longer stored ({error}); run the task again"))
+            AttemptError::Fatal(
+                error.reworded(|why| format!("an input is no longer stored ({why}); run the task again")),
+            )
         })?;
         let obtained = if self.target.candidate.is_local {
             self.run_here(id, &inputs).await
@@ -62,7 +64,7 @@ impl Attempt {
             self.run_there(id, &inputs).await
         };
         match obtained {
-            Err(AttemptError::Call(CallError::Refused(TaskRefusal::Exited { code, stderr })))
+            Err(AttemptError::Call(CallError::Refused(Failure { exit_code: Some(code), detail: stderr, .. })))
                 if matches!(self.work, Work::Call(_)) =>
             {
                 Ok(self.failure_result(code, &stderr)?)
@@ -115,7 +117,9 @@ impl Attempt {
             .leases()
             .find(|lease| lease.blob() == self.work.stdin() && lease.blob().size <= INLINE_BYTES_MAX)
             .cloned();
-        let stdin = blocking(move || std::fs::read(stdin?.path()).ok()).await;
+        let stdin = blocking(move || stdin.map(|lease| std::fs::read(lease.path())).transpose())
+            .await
+            .map_err(Failure::from)?;
         let run = Box::new(RemoteRun::new(self.funding.clone(), self.target, id, self.work.clone()));
         let (Delivery { receipt, usage, output, fetch_us, compile_us }, slot) =
             run.follow(stdin, self.fuel_seen, self.is_last_host).await?;
@@ -129,7 +133,7 @@ impl Attempt {
     }
 
     /// Draws whether to verify a receipt. The draw comes after the receipt, so the host cannot predict it.
-    fn is_sampled(&self, receipt: &TaskReceipt) -> Result<bool, TaskRefusal> {
+    fn is_sampled(&self, receipt: &TaskReceipt) -> Result<bool, Failure> {
         let context = &self.funding.context;
         let report = &receipt.report;
         let account = context.services.node(report.host).map(|node| node.account);
@@ -147,7 +151,7 @@ impl Attempt {
         let report = &receipt.report;
         self.is_verifying.store(true, Ordering::Relaxed);
         let own = context.executor.rerun(job, inputs, report.fuel.saturating_add(FUEL_MARGIN), Origin::Own).await;
-        let own = own.map_err(|error| TaskRefusal::Failed(format!("this node cannot verify the result: {error}")))?;
+        let own = own.map_err(|error| Failure::failed(format!("this node cannot verify the result: {error}")))?;
         let output = own.as_ref().map(|own| own.output.blob().hash);
         match own {
             Some(own)
@@ -171,7 +175,9 @@ impl Attempt {
         // A flipped bit on this node's own disk must not be blamed on the host.
         let blobs = context.services.blobs.clone();
         if !blocking(move || inputs.leases().all(|lease| blobs.verify(lease))).await {
-            return AttemptError::Fatal("an input was damaged on this node's disk; run the task again".to_owned());
+            return AttemptError::Fatal(Failure::internal(
+                "an input was damaged on this node's disk; run the task again",
+            ));
         }
         tracing::warn!(host = %report.host, part = self.part, "a host signed a false receipt");
         context.memory.on_lie(report.host);
@@ -181,7 +187,7 @@ impl Attempt {
     }
 
     /// Puts an encrypted output into this node's blob store.
-    async fn store(&self, output: SealedOutput) -> Result<Lease, TaskRefusal> {
+    async fn store(&self, output: SealedOutput) -> Result<Lease, Failure> {
         let services = &self.funding.context.services;
         let host = self.target.candidate.id.host;
         let blobs = services.blobs.clone();
@@ -190,14 +196,14 @@ impl Attempt {
             SealedOutput::Inline(bytes) => blocking(move || blobs.put(me, &bytes)).await,
             SealedOutput::Blob(blob, ticket) if ticket.owner == host => blobs.fetch(&ticket, blob, &[host]).await,
             SealedOutput::Blob(..) => {
-                return Err(TaskRefusal::Failed("the output's ticket is not the host's".to_owned()));
+                return Err(Failure::failed("the output's ticket is not the host's"));
             }
         };
-        stored.map_err(|error| TaskRefusal::Failed(format!("this node cannot store the output: {error}")))
+        stored.map_err(|error| Failure::failed(format!("this node cannot store the output: {error}")))
     }
 
     /// Returns the result of an attached program that failed. It has no output, and is not paid.
-    fn failure_result(&self, code: u8, stderr: &str) -> Result<Obtained, TaskRefusal> {
+    fn failure_result(&self, code: u8, stderr: &str) -> Result<Obtained, Failure> {
         let services = &self.funding.context.services;
         let exit = Exit::Code(code.max(1));
         let stderr = format!("{}\n", stderr.trim_end());

@@ -10,19 +10,16 @@ use mesh30k_ledger::types::{AccountId, NodeId};
 use mesh30k_runtime::lanes;
 use mesh30k_tasks_core::order::Work;
 use mesh30k_tasks_core::spec::AgentQuery;
+use mesh30k_types::failure::Failure;
 
 use super::error::TaskError;
 use super::memory::Memory;
 use super::own_work::OwnWork;
 use super::submission::find_agents;
 use crate::executor::Executor;
-use crate::refusal::TaskRefusal;
 use crate::services::{Services, blocking};
 use crate::verifier::Verifier;
 use crate::wire::{MESSAGE_BYTES_MAX, TaskAnswer, TaskCall};
-
-/// Maximum length of a refusal from another node, in characters.
-const REFUSAL_CHARS_MAX: usize = 4_096;
 
 /// The services and the memory that all tasks share.
 pub(crate) struct Context {
@@ -39,7 +36,7 @@ pub(super) enum CallError {
     #[error("not reachable: {0}")]
     Unreachable(String),
     #[error(transparent)]
-    Refused(#[from] TaskRefusal),
+    Refused(#[from] Failure),
 }
 
 impl Context {
@@ -50,9 +47,12 @@ impl Context {
         let bytes = self.services.control.request(peer, lanes::TASK, Bytes::from(encode(call)), timeout).await;
         let bytes = bytes.map_err(|error| CallError::Unreachable(error.to_string()))?;
         match decode(&bytes, MESSAGE_BYTES_MAX) {
-            Ok(TaskAnswer::Refused(refusal)) => Err(printable(refusal).into()),
+            Ok(TaskAnswer::Refused(failure)) => {
+                let is_frozen = matches!(call, TaskCall::Run(run) if self.executor.is_frozen(run.order.message.agent));
+                Err(failure.claimed_by_peer(is_frozen).into())
+            }
             Ok(answer) => Ok(answer),
-            Err(error) => Err(TaskRefusal::Declined(format!("malformed answer: {error}")).into()),
+            Err(error) => Err(Failure::declined(format!("malformed answer: {error}")).into()),
         }
     }
 
@@ -86,19 +86,16 @@ impl Context {
 }
 
 impl CallError {
-    pub(super) fn unexpected_answer() -> Self {
-        TaskRefusal::Declined("the answer does not fit the request".to_owned()).into()
+    /// Returns the failure of a call to `node`.
+    pub(super) fn into_failure(self, node: NodeId) -> Failure {
+        let failure = match self {
+            Self::Unreachable(_) => Failure::unavailable(self.to_string()),
+            Self::Refused(failure) => failure,
+        };
+        failure.context(format_args!("node {node}"))
     }
-}
 
-/// Shortens a refusal and removes control characters, because it is stored in the journal and shown on terminals.
-fn printable(mut refusal: TaskRefusal) -> TaskRefusal {
-    let (TaskRefusal::Busy(text)
-    | TaskRefusal::Unavailable(text)
-    | TaskRefusal::Declined(text)
-    | TaskRefusal::Failed(text)
-    | TaskRefusal::Invalid(text)
-    | TaskRefusal::Exited { stderr: text, .. }) = &mut refusal;
-    *text = text.chars().filter(|letter| !letter.is_control() || *letter == '\n').take(REFUSAL_CHARS_MAX).collect();
-    refusal
+    pub(super) fn unexpected_answer() -> Self {
+        Failure::declined("the answer does not fit the request").into()
+    }
 }

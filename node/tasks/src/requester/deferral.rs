@@ -49,7 +49,7 @@ pub(super) async fn wait_for_clean_power(Funding { context, task }: &Funding) {
             None if now() >= latest => break "starting now, to finish in time",
             // Starting during an outage or a freeze would fail a task that still has time.
             None if grids.is_empty() && has_waited => {
-                task.set_reason(survey.obstacle.clone());
+                task.set_reason(survey.obstacle.as_ref().map(|obstacle| format!("waiting: {obstacle}")));
                 latest.min(now().plus_ms(OUTAGE_RETRY_MS))
             }
             None if is_warming_up && !survey.is_forbidden => {

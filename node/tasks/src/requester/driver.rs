@@ -11,22 +11,23 @@ use mesh30k_blobs::Lease;
 use mesh30k_ledger::types::{NodeId, SpanMs, TimeMs};
 use mesh30k_membership_core::registry::{Breadth, Shortage};
 use mesh30k_runtime::clock::monotonic;
-use mesh30k_tasks_core::failures::{Failure, Failures};
+use mesh30k_tasks_core::failures::{Failures, Penalty};
 use mesh30k_tasks_core::order::{AgentCall, Work};
 use mesh30k_tasks_core::record::{Event, PartState};
 use mesh30k_tasks_core::schedule::{CandidateId, Placement, Scheduler};
+use mesh30k_tasks_core::stall::Stalls;
 use mesh30k_tasks_core::status::{Stage, TaskState};
 use mesh30k_tasks_core::sybil::CANDIDATES_MAX;
+use mesh30k_types::failure::{Failure, FailureCode, Retry};
 use tokio::time::sleep;
 
 use super::attempt::{Attempt, Obtained};
 use super::context::CallError;
 use super::deferral::wait_for_clean_power;
-use super::funding::{Funding, FundingError};
+use super::funding::Funding;
 use super::payment::Payment;
 use super::remote_run::AttemptError;
 use super::survey::{Survey, Surveyor, Target};
-use crate::refusal::TaskRefusal;
 use crate::services::now;
 
 /// Interval at which pauses, stragglers and timeouts are checked.
@@ -49,7 +50,7 @@ enum Step {
     /// An attempt ended. The result is `None` if the driver stopped it.
     Attempted(u32, CandidateId, Option<Result<Obtained, AttemptError>>),
     /// A part's payment ended. The candidate is unknown after a restart. The error is the reason why the task fails.
-    Completed(u32, Option<CandidateId>, Result<(), String>),
+    Completed(u32, Option<CandidateId>, Result<(), Failure>),
 }
 
 struct Running {
@@ -74,6 +75,7 @@ pub(super) struct Driver {
     scheduler: Scheduler,
     survey: Option<Survey>,
     failures: Failures,
+    stalls: Stalls,
     attempts: BTreeMap<(u32, CandidateId), Running>,
     completing: BTreeSet<u32>,
     /// The most fuel that a part has used so far.
@@ -92,6 +94,7 @@ impl Driver {
             steps: FuturesUnordered::new(),
             survey: None,
             failures: Failures::default(),
+            stalls: Stalls::default(),
             attempts: BTreeMap::new(),
             completing: BTreeSet::new(),
             fuel_seen: 0,
@@ -103,7 +106,7 @@ impl Driver {
     pub(super) async fn run(mut self) {
         let funding = self.funding.clone();
         if funding.task.record().state() == TaskState::Running {
-            let (state, reason) = self.work().await;
+            let (state, failure) = self.work().await;
             self.attempts.values().for_each(|running| running.stop.abort());
             // An accepted execution is paid even if the task is cancelled, because its host has delivered.
             while !self.completing.is_empty() || !self.attempts.is_empty() {
@@ -114,14 +117,14 @@ impl Driver {
                     None => break,
                 }
             }
-            tracing::info!(%state, reason, "task ended");
-            funding.task.log(Event::Ended { state, reason });
+            tracing::info!(%state, reason = failure.as_ref().map(tracing::field::display), "task ended");
+            funding.task.log(Event::Ended { state, failure });
         }
         drop(self);
         funding.settle().await;
     }
 
-    async fn work(&mut self) -> (TaskState, Option<String>) {
+    async fn work(&mut self) -> (TaskState, Option<Failure>) {
         let task = Arc::clone(&self.funding.task);
         self.resume();
         tokio::select! {
@@ -142,8 +145,8 @@ impl Driver {
                 Some(step) = self.steps.next() => self.on_step(step),
                 () = sleep(TICK) => Ok(()),
             };
-            if let Err(reason) = outcome.and_then(|()| self.check_progress()) {
-                return (TaskState::Failed, Some(reason));
+            if let Err(failure) = outcome.and_then(|()| self.check_progress()) {
+                return (TaskState::Failed, Some(failure));
             }
         }
         (TaskState::Done, None)
@@ -174,7 +177,7 @@ impl Driver {
         }
     }
 
-    fn on_step(&mut self, step: Step) -> Result<(), String> {
+    fn on_step(&mut self, step: Step) -> Result<(), Failure> {
         match step {
             Step::Surveyed(survey) => {
                 self.scheduler.set_candidates(survey.targets.iter().map(|target| target.candidate).collect());
@@ -198,11 +201,12 @@ impl Driver {
                 self.completing.remove(&part);
                 outcome?;
                 if let Some(on) = on.filter(|_| self.funding.task.record().waiting().contains(&part)) {
-                    let reason = format!("node {} delivered a result that could not be used", on.host);
+                    let failure =
+                        Failure::failed(format!("node {} delivered a result that could not be used", on.host));
                     if self.funding.task.is_at_most_once() {
-                        return Err(reason);
+                        return Err(failure);
                     }
-                    return self.failures.on_failure(part, on, Failure::Failed, reason);
+                    return self.failures.on_failure(part, on, Penalty::Failed, failure);
                 }
             }
         }
@@ -215,6 +219,7 @@ impl Driver {
             Obtained::Payable { execution, .. } => (execution.receipt.report.fuel, execution.receipt.report.wall_us),
         };
         let total_ms = monotonic().since_ms(started);
+        self.stalls.on_result(on);
         self.scheduler.on_result(on, (wall_us / 1_000).min(total_ms), total_ms);
         (self.fuel_seen, self.progressed) = (self.fuel_seen.max(fuel), monotonic());
         let losers = self.attempts.iter().filter(|((of, _), running)| *of == part && !running.is_verifying());
@@ -222,51 +227,66 @@ impl Driver {
         self.complete(part, Some((on, obtained)));
     }
 
-    fn on_failed(&mut self, part: u32, on: CandidateId, error: AttemptError) -> Result<(), String> {
-        let has_not_started = error.has_not_started(on.agent);
-        let (failure, reason) = match error {
-            AttemptError::Fatal(reason) => return Err(reason),
+    fn on_failed(&mut self, part: u32, on: CandidateId, error: AttemptError) -> Result<(), Failure> {
+        let has_not_started = error.has_not_started();
+        let (penalty, failure) = match error {
+            AttemptError::Fatal(failure) => return Err(failure),
+            AttemptError::Funding(failure) if failure.code.retry() == Retry::Later => (Penalty::Transient, failure),
             // Another host may be cheaper, or this one may have asked for more than the job needs.
-            AttemptError::Funding(FundingError::Short(reason)) => (Failure::Declined, reason),
-            AttemptError::Funding(FundingError::Unavailable(reason)) => (Failure::Transient, reason),
-            AttemptError::Lie => (Failure::Declined, format!("node {} signed a false receipt", on.host)),
-            AttemptError::Call(error) => {
-                let failure = match &error {
-                    CallError::Refused(TaskRefusal::Busy(_)) => {
-                        self.progressed = monotonic();
-                        Failure::Transient
-                    }
-                    CallError::Unreachable(_) | CallError::Refused(TaskRefusal::Unavailable(_)) => Failure::Transient,
-                    CallError::Refused(TaskRefusal::Declined(_) | TaskRefusal::Exited { .. }) => Failure::Declined,
-                    CallError::Refused(TaskRefusal::Failed(_)) => Failure::Failed,
-                    // A host could claim this about any job, so only this node and attached agents are believed at once.
-                    CallError::Refused(TaskRefusal::Invalid(reason))
-                        if on.agent.is_some() || on.host == self.funding.task.submission.requester =>
-                    {
-                        let is_own = on.host == self.funding.task.submission.requester;
-                        return Err(if is_own { reason.clone() } else { format!("node {}: {reason}", on.host) });
-                    }
-                    CallError::Refused(TaskRefusal::Invalid(_)) => Failure::Failed,
-                };
-                (failure, format!("node {}: {error}", on.host))
+            AttemptError::Funding(failure) if failure.code != FailureCode::Frozen => (Penalty::Declined, failure),
+            AttemptError::Funding(failure) => (Penalty::Transient, failure),
+            AttemptError::Lie => {
+                (Penalty::Declined, Failure::failed(format!("node {} signed a false receipt", on.host)))
             }
+            AttemptError::Call(error) => self.judge(on, error)?,
         };
         match self.funding.task.is_at_most_once() {
-            true if has_not_started => self.funding.task.mark_refused(part, &reason),
-            true => return Err(reason),
-            false if self.failures.last() == Some(&reason) => {}
-            false => self.funding.task.note(part, Stage::Retried, reason.clone()),
+            true if has_not_started => self.funding.task.mark_refused(part, &failure),
+            true => return Err(failure),
+            false if self.failures.last() == Some(&failure) => {}
+            false => self.funding.task.note(part, Stage::Retried, failure.to_string()),
         }
-        if failure == Failure::Transient {
+        if penalty == Penalty::Transient {
             self.scheduler.on_refused(on, monotonic());
         } else {
             self.progressed = monotonic();
         }
-        self.failures.on_failure(part, on, failure, reason)
+        self.failures.on_failure(part, on, penalty, failure)
+    }
+
+    /// Decides what a candidate's refusal costs it. The error is the reason why the whole task fails.
+    fn judge(&mut self, on: CandidateId, error: CallError) -> Result<(Penalty, Failure), Failure> {
+        let is_own = on.host == self.funding.task.submission.requester;
+        // Any host could claim anything about a job. An attached agent is the only source of its own answers.
+        let is_believed = is_own || on.agent.is_some();
+        let failure = match error {
+            CallError::Refused(failure)
+                if is_own && matches!(failure.code, FailureCode::Invalid | FailureCode::Blocked) =>
+            {
+                return Err(failure);
+            }
+            error => error.into_failure(on.host),
+        };
+        let penalty = match failure.code {
+            FailureCode::Invalid | FailureCode::Blocked if is_believed => return Err(failure),
+            FailureCode::Declined | FailureCode::Exited => Penalty::Declined,
+            // The next survey leaves the candidate out if this node sees the same freeze or denial.
+            FailureCode::Frozen | FailureCode::Forbidden => Penalty::Transient,
+            code if code.retry() == Retry::Later => Penalty::Transient,
+            _ => Penalty::Failed,
+        };
+        let may_stall = is_believed || self.funding.context.services.is_private();
+        if penalty == Penalty::Transient && !may_stall && self.stalls.on_refused(on, monotonic()) {
+            return Ok((Penalty::Declined, failure));
+        }
+        if failure.code == FailureCode::Busy {
+            self.progressed = monotonic();
+        }
+        Ok((penalty, failure))
     }
 
     /// Fails if the task has timed out or cannot continue. Otherwise tells clients what it is waiting for.
-    fn check_progress(&mut self) -> Result<(), String> {
+    fn check_progress(&mut self) -> Result<(), Failure> {
         let task = &self.funding.task;
         let (elapsed_ms, next) = {
             let record = task.record();
@@ -274,7 +294,10 @@ impl Driver {
         };
         if let Some(timeout_ms) = task.submission.spec.options.timeout_ms.filter(|timeout_ms| elapsed_ms > *timeout_ms)
         {
-            return Err(format!("the task did not finish within its timeout of {}", SpanMs(timeout_ms)));
+            return Err(Failure::timed_out(format!(
+                "the task did not finish within its timeout of {}",
+                SpanMs(timeout_ms)
+            )));
         }
         let (Some(survey), Some(part)) = (&self.survey, next) else { return Ok(()) };
         let at = monotonic();
@@ -283,8 +306,12 @@ impl Driver {
             self.progressed = at;
         }
         let obstacle = survey.obstacle.as_ref().filter(|_| survey.targets.is_empty());
-        let reason =
-            || obstacle.or(self.failures.last()).map_or("no node that the task may use can run it", String::as_str);
+        let reason = || {
+            obstacle
+                .or(self.failures.last())
+                .cloned()
+                .unwrap_or_else(|| Failure::unavailable("no node that the task may use can run it"))
+        };
         let is_idle = self.attempts.is_empty() && self.completing.is_empty();
         let is_exhausted = match survey.targets.as_slice() {
             [] => survey.is_forbidden,
@@ -292,7 +319,7 @@ impl Driver {
         };
         let waited_ms = at.since_ms(self.progressed);
         if is_idle && (is_exhausted || waited_ms > PATIENCE_MS) {
-            return Err(reason().to_owned());
+            return Err(reason());
         }
         if self.completing.is_empty() {
             task.set_reason(

@@ -1,6 +1,7 @@
 //! Errors of task commands.
 
 use mesh30k_ledger::state::StateError;
+use mesh30k_types::failure::{Failure, FailureCode};
 
 use crate::attached::TokenError;
 
@@ -32,5 +33,25 @@ pub enum TaskError {
 impl From<StateError> for TaskError {
     fn from(error: StateError) -> Self {
         Self::Unavailable(format!("cannot read the ledger: {error}"))
+    }
+}
+
+impl TaskError {
+    /// Returns the code that clients get.
+    #[must_use]
+    pub const fn code(&self) -> FailureCode {
+        match self {
+            Self::NotFound(_) => FailureCode::NotFound,
+            Self::Invalid(_) | Self::Conflict(_) => FailureCode::Invalid,
+            Self::Token(TokenError::File(_) | TokenError::Randomness(_)) => FailureCode::Internal,
+            Self::Funds(_) | Self::Token(_) => FailureCode::Budget,
+            Self::Full(_) | Self::Unavailable(_) => FailureCode::Unavailable,
+        }
+    }
+}
+
+impl From<TaskError> for Failure {
+    fn from(error: TaskError) -> Self {
+        Self::new(error.code(), error.to_string())
     }
 }

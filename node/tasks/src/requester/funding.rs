@@ -3,39 +3,29 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_chain::{Executed, VALIDITY_MS, WalletError};
+use mesh30k_chain::{Executed, SubmitError, VALIDITY_MS, WalletError};
 use mesh30k_ledger::features::escrow::EscrowStatus;
 use mesh30k_ledger::operation::{EscrowCancel, EscrowOpen, Operation};
 use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::query;
-use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
+use mesh30k_ledger::rejection::{HOW_TO_GET_FUNDS, Rejection};
 use mesh30k_ledger::types::{EscrowId, Hash, TimeMs, Uftns};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::funds::{ESCROW_MS, EscrowSize, Need, Step};
 use mesh30k_tasks_core::order::Slot;
 use mesh30k_tasks_core::record::Event;
+use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::sleep;
 
 use super::context::Context;
 use super::stored_task::StoredTask;
 use crate::services::{blocking, now};
 
-/// The start of the reason why a task fails at its spending limit. A host's reason starts with its node number instead.
-pub(super) const LIMIT_REACHED: &str = "the next part needs at least";
 /// Delay between attempts to close an escrow. It doubles up to the maximum.
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 /// Part of the balance that is not locked, so that the node can pay the fee of each release.
 const FEE_PER_PART: u64 = 100;
-
-/// The reason why a part has no slot.
-#[derive(Debug)]
-pub(super) enum FundingError {
-    /// The ledger does not answer now.
-    Unavailable(String),
-    /// The task cannot pay for the part.
-    Short(String),
-}
 
 /// A slot that a part holds until this value is dropped.
 pub(super) struct HeldSlot {
@@ -60,7 +50,7 @@ impl Drop for HeldSlot {
 
 impl Funding {
     /// Returns a slot that pays at least `need.least`, and opens an escrow for it if necessary.
-    pub(super) async fn acquire(&self, need: Need) -> Result<HeldSlot, FundingError> {
+    pub(super) async fn acquire(&self, need: Need) -> Result<HeldSlot, Failure> {
         // A separate task finishes a transaction even if the caller loses interest. It then drops the slot.
         let funding = self.clone();
         let (sender, receiver) = tokio::sync::oneshot::channel();
@@ -73,7 +63,7 @@ impl Funding {
                 }
             }
         });
-        receiver.await.unwrap_or_else(|_| Err(FundingError::Unavailable("the node is shutting down".to_owned())))
+        receiver.await.unwrap_or_else(|_| Err(Failure::unavailable("the node is shutting down".to_owned())))
     }
 
     /// Closes all escrows of a task that has ended, and refunds its spending token. Returns only when that is done.
@@ -105,7 +95,7 @@ impl Funding {
     }
 
     /// Takes one step towards a slot. Returns `None` if another step is needed.
-    async fn step(&self, need: Need) -> Result<Option<HeldSlot>, FundingError> {
+    async fn step(&self, need: Need) -> Result<Option<HeldSlot>, Failure> {
         let ledger = &self.context.services.ledger;
         let payer = self.task.submission.payer;
         let mut changes = self.task.changes();
@@ -139,32 +129,27 @@ impl Funding {
             Step::Wait => _ = tokio::time::timeout(RETRY_MIN, changes.changed()).await,
             Step::Short => {
                 let needed = Uftns(need.least.0.saturating_add(reserve(need.least).0));
-                let id = self.task.id().short();
-                let key = if self.task.record().mandate().is_some() { " --key KEY" } else { "" };
-                let is_job = self.task.submission.agents.is_none();
-                let local = if is_job { ", or run the task for free with --local" } else { "" };
-                return Err(FundingError::Short(match prepaid {
-                    _ if needed > room => format!(
-                        "{LIMIT_REACHED} {needed}, but only {room} is left of the limit of {max_cost}; \
-                         continue with `mesh30k task retry {id} --max-cost AMOUNT{key}`"
-                    ),
-                    Some(prepaid) => format!(
+                return Err(match prepaid {
+                    _ if needed > room => Failure::limit_reached(format!(
+                        "the next part needs at least {needed}, but only {room} is left of the limit of {max_cost}"
+                    )),
+                    Some(prepaid) => Failure::budget(format!(
                         "the next part costs at least {needed}, but prepaid capacity {} has only {balance} left; buy \
                          more, or run the task without --prepaid",
                         prepaid.short()
-                    ),
-                    None => format!(
+                    )),
+                    None => Failure::budget(format!(
                         "the next part costs at least {needed} plus fees, but account {payer} has {balance}; \
-                         {HOW_TO_GET_FUNDS}; then run `mesh30k task retry {id}`{local}"
-                    ),
-                }));
+                         {HOW_TO_GET_FUNDS}"
+                    )),
+                });
             }
         }
         Ok(None)
     }
 
     /// Returns what is left of the task's prepaid capacity, or else the payer's balance.
-    fn balance(&self) -> Result<Uftns, FundingError> {
+    fn balance(&self) -> Result<Uftns, Failure> {
         let ledger = &self.context.services.ledger;
         let submission = &self.task.submission;
         let Some(id) = submission.spec.options.prepaid else {
@@ -173,10 +158,10 @@ impl Funding {
         };
         let ended = || format!("prepaid capacity {} has ended; run the task without --prepaid", id.short());
         let prepaid = ledger.read(|state| query::prepaid(state, &id)).map_err(unavailable)?;
-        prepaid.map(|prepaid| prepaid.left).ok_or_else(|| FundingError::Short(ended()))
+        prepaid.map(|prepaid| prepaid.left).ok_or_else(|| Failure::budget(ended()))
     }
 
-    async fn open(&self, size: EscrowSize) -> Result<(), FundingError> {
+    async fn open(&self, size: EscrowSize) -> Result<(), Failure> {
         let (module, capability) = self.task.submission.program();
         let mandate = self.task.record().mandate().cloned();
         let open = EscrowOpen {
@@ -205,9 +190,8 @@ impl Funding {
             (failure, signed) => {
                 signed.into_iter().for_each(|id| self.task.log(Event::EscrowClosed { id }));
                 return Err(match failure {
-                    Ok(executed) => FundingError::Short(format!("cannot open an escrow: {}", executed.outcome)),
-                    Err(error @ WalletError::CannotPay { .. }) => FundingError::Short(error.to_string()),
-                    Err(error) => unavailable(error),
+                    Ok(executed) => of_rejected(&executed.outcome).context("cannot open an escrow"),
+                    Err(error) => of_wallet(&error),
                 });
             }
         };
@@ -216,7 +200,7 @@ impl Funding {
     }
 
     /// Cancels an escrow whose opening transaction was signed at `signed`, unless it is closed or can no longer open.
-    async fn close(&self, id: EscrowId, signed: TimeMs) -> Result<(), FundingError> {
+    async fn close(&self, id: EscrowId, signed: TimeMs) -> Result<(), Failure> {
         let ledger = &self.context.services.ledger;
         let status = || {
             ledger.read(|state| query::escrow(state, &id)).map(|escrow| escrow.map(|it| it.status)).map_err(unavailable)
@@ -249,6 +233,25 @@ impl Funding {
     }
 }
 
-fn unavailable(error: impl ToString) -> FundingError {
-    FundingError::Unavailable(error.to_string())
+fn unavailable(error: impl ToString) -> Failure {
+    Failure::unavailable(error.to_string())
+}
+
+/// Classifies a transaction that the node's wallet could not execute.
+pub(crate) fn of_wallet(error: &WalletError) -> Failure {
+    let code = match error {
+        WalletError::CannotPay { .. } => FailureCode::Budget,
+        WalletError::Refused(SubmitError::Rejected(Rejection::Frozen { .. })) => FailureCode::Frozen,
+        _ => FailureCode::Unavailable,
+    };
+    Failure::new(code, error.to_string())
+}
+
+/// Classifies the outcome of a transaction that the ledger has rejected.
+fn of_rejected(outcome: &Outcome) -> Failure {
+    let code = match outcome {
+        Outcome::Rejected { rejection, .. } => FailureCode::of_rejection(rejection),
+        Outcome::Executed { .. } => FailureCode::Internal,
+    };
+    Failure::new(code, outcome.to_string())
 }

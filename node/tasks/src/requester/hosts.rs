@@ -15,9 +15,9 @@ use mesh30k_tasks_core::schedule::net_mg_per_kwh;
 use mesh30k_tasks_core::spec::Prefer;
 use mesh30k_tasks_core::sybil::{Standing, shortlist};
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::failure::Failure;
 
 use super::context::{CallError, Context};
-use crate::refusal::TaskRefusal;
 use crate::wire::{HostOffer, TaskAnswer, TaskCall};
 
 pub(super) const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -91,16 +91,21 @@ impl Context {
     }
 
     /// Asks one host for an offer for jobs with this module and these mounts.
-    pub(super) async fn offer(&self, host: NodeId, module: BlobRef, mounts: Vec<BlobRef>) -> Result<HostOffer, String> {
+    pub(super) async fn offer(
+        &self,
+        host: NodeId,
+        module: BlobRef,
+        mounts: Vec<BlobRef>,
+    ) -> Result<HostOffer, Failure> {
         let offer = match self.call(host, &TaskCall::Offer { module, mounts }, OFFER_TIMEOUT).await {
             Ok(TaskAnswer::Offer(offer)) => Ok(offer),
             answer => Err(answer.err().unwrap_or_else(CallError::unexpected_answer)),
         };
-        offer.map_err(|error| format!("node {host}: {error}"))
+        offer.map_err(|error| error.into_failure(host))
     }
 
     /// Asks the hosts that a task would survey for their quotes. `own` is this node's offer.
-    pub(super) async fn quotes(&self, own: &Result<HostOffer, TaskRefusal>) -> Result<QuotesAnswer, StateError> {
+    pub(super) async fn quotes(&self, own: &Result<HostOffer, Failure>) -> Result<QuotesAnswer, StateError> {
         let request = PlacementRequest { capabilities: Capabilities::COMPUTE, ..PlacementRequest::default() };
         let services = &self.services;
         let mut quotes = Vec::new();
@@ -110,7 +115,7 @@ impl Context {
         let bonds: BTreeMap<_, _> = agents.iter().flatten().map(|(_, it)| (it.host, it.bond)).collect();
         let offers = bonds.keys().copied().map(|host| async move {
             if host == services.me() {
-                return own.clone().map_err(|refusal| format!("node {host}: {refusal}"));
+                return own.clone().map_err(|failure| failure.context(format_args!("node {host}")));
             }
             self.offer(host, BlobRef::of(b""), Vec::new()).await
         });
@@ -124,7 +129,7 @@ impl Context {
                         QuoteRow { host, rate_uftns, slots, queued, bond_uftns, location, intensity, renewable_ppm };
                     quotes.push(row);
                 }
-                (offer, _) => unavailable.extend(offer.err()),
+                (offer, _) => unavailable.extend(offer.err().map(|failure| failure.to_string())),
             }
         }
         quotes.sort_by_key(|row| row.rate_uftns);

@@ -18,14 +18,14 @@ use mesh30k_tasks_core::order::Work;
 use mesh30k_tasks_core::record::{Accepted, Event, PartState, Settlement};
 use mesh30k_tasks_core::spec::Program;
 use mesh30k_tasks_core::status::{PartResult, PartRun, Stage};
+use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::output::OutputIndex;
 use tokio::time::sleep;
 
 use super::attempt::Obtained;
 use super::context::CallError;
-use super::funding::Funding;
+use super::funding::{Funding, of_wallet};
 use crate::executor::Origin;
-use crate::refusal::TaskRefusal;
 use crate::seal::apply_to_blob;
 use crate::services::blocking;
 use crate::wire::{TaskAnswer, TaskCall};
@@ -51,7 +51,7 @@ pub(super) struct Payment {
 
 impl Payment {
     /// Stores what an attempt obtained and pays for it. Without `obtained`, continues from the part's stored state.
-    pub(super) async fn complete(&self, obtained: Option<Obtained>) -> Result<(), String> {
+    pub(super) async fn complete(&self, obtained: Option<Obtained>) -> Result<(), Failure> {
         let _output = match obtained {
             None => None,
             Some(Obtained::Free(result, output)) => {
@@ -59,8 +59,9 @@ impl Payment {
                 return Ok(());
             }
             Some(Obtained::Payable { execution, output, slot, run }) => {
-                let unstored =
-                    |error: &dyn ToString| format!("cannot store a result, so it was not paid: {}", error.to_string());
+                let unstored = |error: &dyn ToString| {
+                    Failure::internal(format!("cannot store a result, so it was not paid: {}", error.to_string()))
+                };
                 self.sync(&output).await.map_err(|error| unstored(&error))?;
                 let accepted = Event::Accepted { part: self.part, execution };
                 self.funding.task.log_durably(accepted).await.map_err(|error| unstored(&error))?;
@@ -80,7 +81,7 @@ impl Payment {
     }
 
     /// Releases the execution's slot. Afterwards the part is paid or waits for another attempt.
-    async fn pay(&self, execution: &Accepted) -> Result<(), String> {
+    async fn pay(&self, execution: &Accepted) -> Result<(), Failure> {
         let task = &self.funding.task;
         let part = self.part;
         let started = monotonic();
@@ -91,12 +92,12 @@ impl Payment {
         }
         let mut rejection = None;
         // An earlier transaction may have paid, even if a later one is rejected for that very reason.
-        while !self.find_payment() {
+        while !self.find_payment()? {
             if let Some(Executed { id: tx, outcome, .. }) = rejection {
                 let escrow =
-                    self.funding.context.services.ledger.read(|state| query::escrow(state, &execution.slot.escrow));
+                    self.funding.context.services.ledger.read(|state| query::escrow(state, &execution.slot.escrow))?;
                 // If the slot is released, a power loss or a full disk has lost the journal entry of the payment.
-                task.log(if escrow.ok().flatten().is_some_and(|escrow| escrow.is_released(execution.slot.index)) {
+                task.log(if escrow.is_some_and(|escrow| escrow.is_released(execution.slot.index)) {
                     Event::Paid { part, tx, settlement: self.estimate(execution) }
                 } else {
                     Event::Dropped { part, reason: format!("the ledger did not pay the receipt: {outcome}") }
@@ -106,9 +107,9 @@ impl Payment {
             match self.funding.transact(release.clone(), |tx| task.log(Event::ReleaseSigned { part, tx })).await {
                 Ok(executed) if self.record_payment(&executed) => break,
                 Ok(executed) => rejection = Some(executed),
-                Err(error @ WalletError::CannotPay { .. }) => return Err(error.to_string()),
+                Err(error @ WalletError::CannotPay { .. }) => return Err(of_wallet(&error)),
                 Err(error) if monotonic().since_ms(started) > LEDGER_WAIT_MS || task.record().is_cancelling() => {
-                    return Err(format!("cannot pay for a result: {error}"));
+                    return Err(of_wallet(&error).context("cannot pay for a result"));
                 }
                 Err(error) => {
                     task.set_reason(Some(format!("waiting for the ledger: {error}")));
@@ -120,14 +121,18 @@ impl Payment {
     }
 
     /// Looks for a successful transaction among those that were signed for this part, and records it.
-    fn find_payment(&self) -> bool {
+    fn find_payment(&self) -> Result<bool, Failure> {
         let state = self.funding.task.record().parts().get(self.part as usize).cloned();
-        let Some(PartState::Accepted { releases, .. }) = state else { return true };
+        let Some(PartState::Accepted { releases, .. }) = state else { return Ok(true) };
         let wallet = self.funding.context.services.ledger.wallet();
-        releases
-            .iter()
-            .filter_map(|tx| wallet.executed(tx).ok().flatten())
-            .any(|executed| self.record_payment(&executed))
+        for tx in &releases {
+            let executed =
+                wallet.executed(tx).map_err(|error| Failure::internal(format!("cannot look up a payment: {error}")))?;
+            if executed.is_some_and(|executed| self.record_payment(&executed)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn record_payment(&self, executed: &Executed) -> bool {
@@ -148,7 +153,7 @@ impl Payment {
     }
 
     /// Obtains the plain output of a paid execution. Afterwards the part is done or waits for another attempt.
-    async fn collect(&self, execution: &Accepted, tx: TxId, settlement: Settlement) -> Result<(), String> {
+    async fn collect(&self, execution: &Accepted, tx: TxId, settlement: Settlement) -> Result<(), Failure> {
         let services = &self.funding.context.services;
         let report = execution.receipt.report;
         let cost = settlement.price.total;
@@ -163,24 +168,24 @@ impl Payment {
                 Ok(output)
             }
             Some(sealed) => self.decrypt(execution, tx, sealed).await,
-            None => Err(TaskRefusal::Declined("the encrypted output is no longer stored".to_owned())),
+            None => Err(Failure::declined("the encrypted output is no longer stored")),
         };
         let is_verified = execution.is_verified || decrypted.is_err();
         let output = match (decrypted, &self.funding.task.submission.spec.program) {
             (Ok(output), _) => output,
             (Err(error), Program::Wasm(_)) => self.recompute(execution, &error).await?,
-            (Err(TaskRefusal::Declined(reason)), Program::Agent(_)) => {
+            (Err(Failure { code: FailureCode::Declined, detail: reason, .. }), Program::Agent(_)) => {
                 self.funding.task.log(Event::Dropped { part: self.part, reason: reason.clone() });
-                return Err(format!("node {} was paid {cost}, but {reason}", report.host));
+                return Err(Failure::incomplete(format!("node {} was paid {cost}, but {reason}", report.host)));
             }
-            (Err(error), Program::Agent(_)) => return Err(format!("an answer is paid but still encrypted: {error}")),
+            (Err(error), Program::Agent(_)) => return Err(error.context("an answer is paid but still encrypted")),
         };
         let path = output.path().to_owned();
         let index = blocking(move || OutputIndex::read(&mut File::open(path)?)).await;
         let exit = match index {
             Ok(index) => index.exit,
             Err(error) if !matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) => {
-                return Err(format!("cannot read a result: {error}"));
+                return Err(Failure::internal(format!("cannot read a result: {error}")));
             }
             Err(error) => {
                 self.blame(execution, None).await;
@@ -188,7 +193,7 @@ impl Payment {
                 return Ok(());
             }
         };
-        self.sync(&output).await.map_err(|error| format!("cannot store a result: {error}"))?;
+        self.sync(&output).await.map_err(|error| error.context("cannot store a result"))?;
         let run = PartRun {
             host: report.host,
             agent: Some(report.agent),
@@ -207,7 +212,7 @@ impl Payment {
     }
 
     /// Gets the key and decrypts the output. `Declined` means that trying again is useless.
-    async fn decrypt(&self, execution: &Accepted, tx: TxId, sealed: Lease) -> Result<Lease, TaskRefusal> {
+    async fn decrypt(&self, execution: &Accepted, tx: TxId, sealed: Lease) -> Result<Lease, Failure> {
         let context = &self.funding.context;
         let report = &execution.receipt.report;
         let started = monotonic();
@@ -218,35 +223,36 @@ impl Payment {
                 answer => answer.err().unwrap_or_else(CallError::unexpected_answer),
             };
             if monotonic().since_ms(started) > wait_ms || self.funding.task.record().is_cancelling() {
-                return Err(TaskRefusal::Unavailable(format!("node {} did not send the key: {error}", report.host)));
+                return Err(Failure::unavailable(format!("node {} did not send the key: {error}", report.host)));
             }
             sleep(RETRY_PAUSE).await;
         };
         let blobs = context.services.blobs.clone();
         let me = context.services.me();
-        let decrypt = move || Ok::<_, TaskRefusal>((apply_to_blob(&key, &blobs, me, &sealed)?, blobs.verify(&sealed)));
+        let decrypt = move || Ok::<_, Failure>((apply_to_blob(&key, &blobs, me, &sealed)?, blobs.verify(&sealed)));
         let (output, is_intact) = blocking(decrypt).await?;
         if output.blob().hash != report.output {
             if is_intact {
                 self.blame(execution, Some(output.blob().hash)).await;
             }
-            return Err(TaskRefusal::Declined("its output does not match its receipt".to_owned()));
+            return Err(Failure::declined("its output does not match its receipt"));
         }
         Ok(output)
     }
 
     /// Runs a paid job on this node, because its host's output cannot be read. The part is then not paid again.
-    async fn recompute(&self, execution: &Accepted, why: &TaskRefusal) -> Result<Lease, String> {
+    async fn recompute(&self, execution: &Accepted, why: &Failure) -> Result<Lease, Failure> {
         let context = &self.funding.context;
         let task = &self.funding.task;
         task.note(self.part, Stage::Retried, format!("running the job on this node: {why}"));
-        let failed =
-            |error: TaskRefusal| format!("a result is paid, but {why}, and this node cannot compute it: {error}");
-        let job = task.submission.job(self.part).ok_or_else(|| why.to_string())?;
+        let failed = |error: Failure| {
+            error.context(format_args!("a result is paid, but {why}, and this node cannot compute it"))
+        };
+        let job = task.submission.job(self.part).ok_or_else(|| why.clone())?;
         let inputs = context.executor.stored(&Work::Job(job.clone()), context.services.me()).await.map_err(failed)?;
         let own = tokio::select! {
-            own = context.executor.rerun(&job, &inputs, u64::MAX, Origin::Own) => own.map_err(failed)?.ok_or_else(|| why.to_string())?,
-            () = task.cancelled() => return Err(why.to_string()),
+            own = context.executor.rerun(&job, &inputs, u64::MAX, Origin::Own) => own.map_err(failed)?.ok_or_else(|| why.clone())?,
+            () = task.cancelled() => return Err(why.clone()),
         };
         if own.output.blob().hash != execution.receipt.report.output {
             self.blame(execution, None).await;
@@ -271,7 +277,7 @@ impl Payment {
         context.save_memory().await;
     }
 
-    async fn sync(&self, output: &Lease) -> Result<(), TaskRefusal> {
+    async fn sync(&self, output: &Lease) -> Result<(), Failure> {
         let blobs = self.funding.context.services.blobs.clone();
         let output = output.clone();
         Ok(blocking(move || blobs.sync(&output)).await?)

@@ -15,9 +15,11 @@ use mesh30k_ledger::types::{NodeId, TxId};
 use mesh30k_membership_core::conflict::{Observation, Suspicion, Work};
 use mesh30k_tasks_core::order;
 use mesh30k_tasks_core::record::FalseReceipt;
+use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
 
 use super::context::{CallError, Context};
+use super::funding::of_wallet;
 use crate::verifier::CHECK_TIMEOUT;
 use crate::wire::{TaskAnswer, TaskCall};
 
@@ -36,40 +38,40 @@ impl Proof<'_> {
     pub(super) async fn submit(self) -> ProofRow {
         self.report_conflict().await;
         let (transaction, outcome) =
-            self.prove().await.map_or_else(|reason| (None, reason), |(tx, outcome)| (Some(tx), outcome));
+            self.prove().await.map_or_else(|failure| (None, failure.to_string()), |(tx, outcome)| (Some(tx), outcome));
         ProofRow { host: self.lie.receipt.report.host, part: self.lie.part, transaction, outcome }
     }
 
-    async fn prove(&self) -> Result<(TxId, String), String> {
+    async fn prove(&self) -> Result<(TxId, String), Failure> {
         let ledger = &self.context.services.ledger;
-        let validators = ledger.read(|state| query::validator_set(state)).map_err(|error| error.to_string())?;
+        let validators = ledger.read(|state| query::validator_set(state))?;
         let mut answers: FuturesUnordered<_> = validators.0.iter().map(|validator| self.ask(validator)).collect();
         let mut attestations = Vec::new();
         let mut last_error = String::new();
         while attestations.len() < validators.quorum() {
             match answers.next().await {
                 Some(Ok(attestation)) => attestations.push(attestation),
-                Some(Err(error)) => last_error = error,
+                Some(Err(error)) => last_error = error.to_string(),
                 None => {
                     let found = attestations.len();
                     let quorum = validators.quorum();
-                    return Err(format!(
+                    return Err(Failure::failed(format!(
                         "{found} validators confirmed the proof, but {quorum} are needed; {last_error}"
-                    ));
+                    )));
                 }
             }
         }
         attestations.sort_by_key(|attestation: &Attestation| attestation.validator);
         let proof =
             Operation::ProveFalseReceipt(ProveFalseReceipt { receipt: Box::new(self.lie.receipt), attestations });
-        let executed = ledger.wallet().execute(proof, |_| ()).await.map_err(|error| error.to_string())?;
+        let executed = ledger.wallet().execute(proof, |_| ()).await.map_err(|error| of_wallet(&error))?;
         match executed.outcome {
             Outcome::Executed { effect, .. } => Ok((executed.id, effect.to_string())),
-            rejected @ Outcome::Rejected { .. } => Err(rejected.to_string()),
+            rejected @ Outcome::Rejected { .. } => Err(Failure::invalid(rejected.to_string())),
         }
     }
 
-    async fn ask(&self, validator: &Validator) -> Result<Attestation, String> {
+    async fn ask(&self, validator: &Validator) -> Result<Attestation, Failure> {
         let services = &self.context.services;
         let receipt = self.lie.receipt;
         let node = validator.node;
@@ -84,10 +86,14 @@ impl Proof<'_> {
                 answer => Err(answer.err().unwrap_or_else(CallError::unexpected_answer)),
             }
         };
-        let attestation = attestation.map_err(|error| format!("node {node}: {error}"))?;
+        let attestation = attestation.map_err(|error| error.into_failure(node))?;
         let is_valid = attestation.validator == node
             && attestation.is_valid(&receipt.report, &services.ledger.context(), &validator.key);
-        if is_valid { Ok(attestation) } else { Err(format!("node {node} sent an invalid attestation")) }
+        if is_valid {
+            Ok(attestation)
+        } else {
+            Err(Failure::failed(format!("node {node} sent an invalid attestation")))
+        }
     }
 
     /// Reports the receipt with its job, so that the coordinator can check it and quarantine the agent.

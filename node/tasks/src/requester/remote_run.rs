@@ -10,15 +10,15 @@ use mesh30k_ledger::types::{AgentId, NodeId, Uftns};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_sandbox::archive_bytes_max;
-use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Usage, WorkError};
+use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Usage};
 use mesh30k_tasks_core::funds::Need;
 use mesh30k_tasks_core::order::{Order, RunId, Signed, Work, fuel_for};
+use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::sleep;
 
 use super::context::CallError;
-use super::funding::{Funding, FundingError, HeldSlot};
+use super::funding::{Funding, HeldSlot};
 use super::survey::Target;
-use crate::refusal::{DETACHED, TaskRefusal};
 use crate::wire::{Delivery, RunRequest, TaskAnswer, TaskCall};
 
 /// Timeout of one request. It covers the host's wait for the escrow and its long poll.
@@ -54,22 +54,20 @@ const RAISE_FACTOR: u64 = 4;
 #[derive(Debug)]
 pub(super) enum AttemptError {
     Call(CallError),
-    Funding(FundingError),
+    /// The part has no slot in an escrow.
+    Funding(Failure),
     /// The receipt was false.
     Lie,
     /// The task cannot continue on any host.
-    Fatal(String),
+    Fatal(Failure),
 }
 
 impl AttemptError {
     /// Returns whether an at-most-once call has certainly not started. Other refusals can also interrupt a call.
-    pub(super) fn has_not_started(&self, agent: Option<AgentId>) -> bool {
+    pub(super) const fn has_not_started(&self) -> bool {
         match self {
-            Self::Funding(_) | Self::Call(CallError::Refused(TaskRefusal::Busy(_))) => true,
-            Self::Call(CallError::Refused(TaskRefusal::Unavailable(text))) if text.ends_with(DETACHED) => true,
-            Self::Call(CallError::Refused(refusal)) => agent.is_some_and(|agent| {
-                [WorkError::Absent, WorkError::BreakerOpen].map(|it| TaskRefusal::of_agent(agent, it)).contains(refusal)
-            }),
+            Self::Funding(_) => true,
+            Self::Call(CallError::Refused(failure)) => failure.code.has_not_started(),
             _ => false,
         }
     }
@@ -165,14 +163,15 @@ impl RemoteRun {
     /// Returns the slot for the next order. `is_accepted` says whether the host has accepted an earlier one.
     async fn acquire(&self, need: Need, is_accepted: bool) -> Result<HeldSlot, AttemptError> {
         let task = &self.funding.task;
-        let held = self.funding.acquire(need).await.map_err(|error| match error {
-            FundingError::Short(reason) | FundingError::Unavailable(reason)
-                if is_accepted && task.is_at_most_once() =>
-            {
-                let reason = reason.split(';').next().unwrap_or_default();
-                AttemptError::Fatal(format!("node {} has run the call, but cannot be paid: {reason}", self.host()))
+        let held = self.funding.acquire(need).await.map_err(|failure| {
+            if is_accepted && task.is_at_most_once() {
+                AttemptError::Fatal(Failure::incomplete(format!(
+                    "node {} has run the call, but cannot be paid: {failure}",
+                    self.host()
+                )))
+            } else {
+                AttemptError::Funding(failure)
             }
-            error => AttemptError::Funding(error),
         })?;
         task.mark_sent(self.id.part).await.map_err(AttemptError::Fatal)?;
         Ok(held)
@@ -191,9 +190,9 @@ impl RemoteRun {
         Need { least: price(0, tokens(0, 1)), wanted }
     }
 
-    fn raised_need(&self, limit: Uftns, least: Uftns) -> Result<Need, TaskRefusal> {
+    fn raised_need(&self, limit: Uftns, least: Uftns) -> Result<Need, Failure> {
         if least <= limit || least > self.price_max() {
-            return Err(TaskRefusal::Declined(format!("the host asks {least}, which its own price does not justify")));
+            return Err(Failure::declined(format!("the host asks {least}, which its own price does not justify")));
         }
         let wanted = match self.work {
             Work::Job(_) => Uftns(limit.0.saturating_mul(RAISE_FACTOR)).clamp(least, self.price_max()),
@@ -214,15 +213,15 @@ impl RemoteRun {
     }
 
     /// Fails if a job has taken too long for its reported progress. An attached agent may take any time.
-    fn check_progress(&self, fuel: u64, elapsed_ms: u64) -> Result<(), TaskRefusal> {
+    fn check_progress(&self, fuel: u64, elapsed_ms: u64) -> Result<(), Failure> {
         let Work::Job(job) = &self.work else { return Ok(()) };
         let bytes = job.blobs().fold(0, |sum: u64, blob| sum.saturating_add(blob.size));
         let allowed_ms = SETUP_MS + bytes / BYTES_PER_MS_MIN + fuel.min(job.limits.fuel) / FUEL_PER_MS_MIN;
-        if elapsed_ms <= allowed_ms { Ok(()) } else { Err(TaskRefusal::Declined("the host is too slow".to_owned())) }
+        if elapsed_ms <= allowed_ms { Ok(()) } else { Err(Failure::declined("the host is too slow")) }
     }
 
     /// Checks everything about a delivery that does not need the job to run again.
-    fn check(&self, order: &Order, delivery: Delivery) -> Result<Delivery, TaskRefusal> {
+    fn check(&self, order: &Order, delivery: Delivery) -> Result<Delivery, Failure> {
         let services = &self.funding.context.services;
         let receipt = &delivery.receipt;
         let TaskReport { task, part, module, input, fuel, tokens, price, host, agent, .. } = receipt.report;
@@ -253,7 +252,7 @@ impl RemoteRun {
             ("signature", services.is_signed(receipt)),
         ];
         match checks.into_iter().find(|(_, holds)| !holds) {
-            Some((field, _)) => Err(TaskRefusal::Failed(format!("the receipt has a wrong {field}"))),
+            Some((field, _)) => Err(Failure::failed(format!("the receipt has a wrong {field}"))),
             None => Ok(delivery),
         }
     }
@@ -296,10 +295,10 @@ fn tolerate(
     is_recent: Option<bool>,
 ) -> Result<(), AttemptError> {
     match (&error, is_recent) {
-        (CallError::Refused(TaskRefusal::Exited { .. }), _) | (_, None) => Err(error.into()),
-        (CallError::Refused(TaskRefusal::Busy(_)), Some(true)) => Ok(()),
+        (CallError::Refused(Failure { code: FailureCode::Exited, .. }), _) | (_, None) => Err(error.into()),
+        (CallError::Refused(Failure { code: FailureCode::Busy, .. }), Some(true)) => Ok(()),
         // No refusal proves any longer that the call has not started. A host that has restarted would start it again.
-        _ if is_at_most_once => Err(AttemptError::Fatal(format!("node {host}: {error}"))),
+        _ if is_at_most_once => Err(AttemptError::Fatal(error.into_failure(host))),
         (CallError::Unreachable(_), Some(true)) => Ok(()),
         _ => Err(error.into()),
     }
@@ -311,7 +310,7 @@ mod tests {
 
     #[test]
     fn accepted_at_most_once_call_is_never_placed_again() {
-        let busy = CallError::from(TaskRefusal::Busy(String::new()));
+        let busy = CallError::from(Failure::busy(String::new()));
         let lost = CallError::Unreachable(String::new());
         let poll = |error: &CallError, is_once, is_recent| tolerate(error.clone(), NodeId(1), is_once, is_recent);
         assert!(matches!(poll(&busy, true, None), Err(AttemptError::Call(_))));

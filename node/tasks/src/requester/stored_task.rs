@@ -10,13 +10,11 @@ use mesh30k_ledger::types::Hash;
 use mesh30k_tasks_core::attached::CallChain;
 use mesh30k_tasks_core::record::{Event, Submission, TaskRecord};
 use mesh30k_tasks_core::status::{Stage, TaskStatus};
+use mesh30k_types::failure::Failure;
 use tokio::sync::watch;
 
 use super::journal::{Entry, Journal};
 use crate::services::{blocking, now};
-
-/// The start of the note that cancels the note that a part was sent.
-const NOT_STARTED: &str = "not started: ";
 
 /// The shared state of one task. Every change to the record goes through the journal.
 pub(super) struct StoredTask {
@@ -38,10 +36,8 @@ impl StoredTask {
         let mut sent = BTreeSet::new();
         for (at, event) in events {
             match &event {
-                Event::Note { part: Some(part), stage: Stage::Placed, .. } => _ = sent.insert(*part),
-                Event::Note { part: Some(part), stage: Stage::Retried, detail } if detail.starts_with(NOT_STARTED) => {
-                    _ = sent.remove(part)
-                }
+                Event::Sending { part } => _ = sent.insert(*part),
+                Event::NotStarted { part, .. } => _ = sent.remove(part),
                 _ => {}
             }
             record.apply(at, event);
@@ -87,10 +83,10 @@ impl StoredTask {
     }
 
     /// For an at-most-once task, records on disk that a part is about to be sent.
-    pub(super) async fn mark_sent(&self, part: u32) -> Result<(), String> {
+    pub(super) async fn mark_sent(&self, part: u32) -> Result<(), Failure> {
         if self.is_at_most_once() && !self.sent().contains(&part) {
-            let note = Event::Note { part: Some(part), stage: Stage::Placed, detail: "sending the call".to_owned() };
-            self.log_durably(note).await.map_err(|error| format!("cannot write the task's journal: {error}"))?;
+            let logged = self.log_durably(Event::Sending { part }).await;
+            logged.map_err(|error| Failure::internal(format!("cannot write the task's journal: {error}")))?;
             self.sent().insert(part);
         }
         Ok(())
@@ -98,9 +94,9 @@ impl StoredTask {
 
     /// Records that a part has certainly not started. Once the timeline is full, the part stays marked as sent, so that
     /// the journal does not grow while an agent is busy.
-    pub(super) fn mark_refused(&self, part: u32, reason: &str) {
+    pub(super) fn mark_refused(&self, part: u32, failure: &Failure) {
         if !self.record().is_timeline_full() && self.sent().remove(&part) {
-            self.log(Event::Note { part: Some(part), stage: Stage::Retried, detail: format!("{NOT_STARTED}{reason}") });
+            self.log(Event::NotStarted { part, failure: failure.clone() });
         }
     }
 

@@ -17,6 +17,7 @@ use mesh30k_tasks_core::schedule::{Candidate, CandidateId, net_mg_per_kwh};
 use mesh30k_tasks_core::spec::{AgentQuery, Program, WasmProgram};
 use mesh30k_tasks_core::sybil::Standing;
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::failure::Failure;
 use tokio::time::{Instant, timeout_at};
 
 use super::context::Context;
@@ -47,7 +48,7 @@ pub(super) struct Target {
 pub(super) struct Survey {
     pub(super) targets: Vec<Target>,
     /// Why a node was left out. It explains an empty list of targets.
-    pub(super) obstacle: Option<String>,
+    pub(super) obstacle: Option<Failure>,
     /// True if the obstacle is a freeze, a denial or another decision, so that waiting a few seconds will not help.
     pub(super) is_forbidden: bool,
     /// True if some hosts had not answered when the survey ended.
@@ -71,7 +72,7 @@ impl Surveyor<'_> {
         loop {
             let mut survey = Survey::default();
             if let Err(error) = self.fill(&mut survey, is_quick, breadth).await {
-                survey.obstacle = Some(format!("cannot read the ledger: {error}"));
+                survey.obstacle = Some(error.into());
             }
             match survey.breadth.map(|searched| (searched, searched.after(Shortage::Capacity))) {
                 Some((searched, next)) if next > searched && survey.targets.is_empty() => breadth = next,
@@ -131,7 +132,8 @@ impl Surveyor<'_> {
             |host: &NodeId| roster.nodes.contains_key(host) && hosts.as_ref().is_none_or(|hosts| hosts.contains(host));
         let mut excluded: BTreeSet<NodeId> = self.context.memory.banned().into_iter().filter(is_wanted).collect();
         if let Some(host) = excluded.last() {
-            survey.obstacle = Some(format!("node {host} signed a false receipt in the last 24 hours"));
+            survey.obstacle =
+                Some(Failure::forbidden(format!("node {host} signed a false receipt in the last 24 hours")));
         }
         // The owner of a node that takes no tasks does not expect their own tasks to run there by chance.
         let is_unwanted =
@@ -208,7 +210,7 @@ impl Surveyor<'_> {
     }
 
     /// Asks one host for an offer.
-    async fn ask(&self, program: &WasmProgram, agent: AgentId, standing: Standing) -> Result<Target, String> {
+    async fn ask(&self, program: &WasmProgram, agent: AgentId, standing: Standing) -> Result<Target, Failure> {
         let submission = self.submission;
         let module = program.module;
         let started = monotonic();
@@ -224,7 +226,7 @@ impl Surveyor<'_> {
             fetch_bytes: offer.missing_bytes,
             compile_bytes: if offer.is_compiled { 0 } else { module.size },
             latency_ms: monotonic().since_ms(started),
-            ..idle.map_err(|error| error.to_string())?
+            ..idle?
         };
         Ok(Target { candidate, agent: Some(agent), name: None, quote: Some(offer.quote) })
     }
@@ -239,12 +241,16 @@ impl Surveyor<'_> {
             }
             // A token that could call a tool would not need the owner's approval of a plan.
             if row.tools > 0 && (self.submission.token.is_some() || agents.name.is_none()) {
-                survey.obstacle = Some(format!("only the node's owner may call the tools of {}, by name", row.name));
+                survey.obstacle = Some(Failure::forbidden(format!(
+                    "only the node's owner may call the tools of {}, by name",
+                    row.name
+                )));
                 survey.is_forbidden = true;
                 continue;
             }
             if let Err(obstacle) = self.context.executor.check_agent(row.agent) {
-                (survey.obstacle, survey.is_forbidden) = (Some(obstacle.to_string()), true);
+                survey.obstacle = Some(obstacle.into());
+                survey.is_forbidden = true;
                 continue;
             }
             let candidate = self.own_candidate(Some(row.agent))?;
@@ -277,8 +283,10 @@ impl Surveyor<'_> {
         let callers = &self.submission.spec.options.callers;
         let Some(start) = callers.iter().position(|caller| *caller == agent) else { return false };
         let cycle: Vec<_> = callers.iter().skip(start).chain([&agent]).map(AgentId::to_string).collect();
-        survey.obstacle =
-            Some(format!("call cycle: agent {}; an agent cannot call one of its callers", cycle.join(" -> ")));
+        survey.obstacle = Some(Failure::invalid(format!(
+            "call cycle: agent {}; an agent cannot call one of its callers",
+            cycle.join(" -> ")
+        )));
         survey.is_forbidden = true;
         true
     }
@@ -289,7 +297,8 @@ impl Surveyor<'_> {
         if rate <= limit {
             survey.targets.push(target);
         } else {
-            survey.obstacle = Some(format!("node {} asks {rate}, but this task accepts at most {limit}", id.host));
+            survey.obstacle =
+                Some(Failure::declined(format!("node {} asks {rate}, but this task accepts at most {limit}", id.host)));
         }
     }
 
@@ -328,7 +337,7 @@ impl Survey {
 
     fn exclude(&mut self, error: &PlacementError) {
         if !self.is_forbidden {
-            self.obstacle = Some(error.to_string());
+            self.obstacle = Some(error.clone().into());
             self.is_forbidden = !error.is_transient();
         }
     }

@@ -12,7 +12,7 @@ use tracing::Instrument as _;
 use super::context::Context;
 use super::driver::Driver;
 use super::error::TaskError;
-use super::funding::{Funding, LIMIT_REACHED};
+use super::funding::Funding;
 use super::proof::Proof;
 use super::stored_task::StoredTask;
 use super::submission::lease_inputs;
@@ -32,12 +32,6 @@ impl Task {
     #[must_use]
     pub fn token(&self) -> Option<TokenId> {
         self.0.task.submission.token.map(|(token, _)| token)
-    }
-
-    /// Returns whether the task has failed because its spending limit does not cover the next part.
-    #[must_use]
-    pub fn has_reached_limit(&self) -> bool {
-        self.status().reason.is_some_and(|reason| reason.starts_with(LIMIT_REACHED))
     }
 
     /// Returns whether an agent may have started a part of an at-most-once task.

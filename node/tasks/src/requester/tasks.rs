@@ -14,6 +14,7 @@ use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::record::{Event, Submission};
 use mesh30k_tasks_core::spec::{AgentQuery, TaskSpec};
+use mesh30k_types::failure::Failure;
 
 use super::context::Context;
 use super::error::TaskError;
@@ -25,7 +26,6 @@ use super::submission::{find_agents, lease_inputs, prepare};
 use super::task::Task;
 use crate::attached::TokenId;
 use crate::executor::Executor;
-use crate::refusal::TaskRefusal;
 use crate::services::{Services, blocking, now};
 use crate::verifier::Verifier;
 use crate::wire::HostOffer;
@@ -147,7 +147,7 @@ impl Tasks {
         Ok((agents.skill.unwrap_or_default(), median))
     }
 
-    pub(crate) async fn quotes(&self, own: &Result<HostOffer, TaskRefusal>) -> Result<QuotesAnswer, TaskError> {
+    pub(crate) async fn quotes(&self, own: &Result<HostOffer, Failure>) -> Result<QuotesAnswer, TaskError> {
         Ok(self.context.quotes(own).await?)
     }
 

@@ -4,7 +4,6 @@
 #[path = "../../../../node/tasks/src/models/wire.rs"]
 mod wire;
 
-use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{AgentId, Uftns};
 use mesh30k_tasks_core::attached::Usage;
@@ -12,13 +11,6 @@ use mesh30k_tasks_core::models::{Endpoint, Format, Head, Load, Meter, check_requ
 use wire::{Batch, MESSAGE_BYTES_MAX, Open, Read, Request, Response, Terms};
 
 use crate::strict::{choose, strict};
-
-/// Stub with the encoding of the lane's error, whose source file needs the task service.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-struct ModelError {
-    kind: u8,
-    message: String,
-}
 
 /// Decodes a request or a response of the model lane. Checks a request as a host does, and counts a batch as a
 /// requester does.

@@ -1,9 +1,6 @@
 //! Fuzz target for the task lane: offers, orders, deliveries, keys and attestations.
 
 #[allow(dead_code, unreachable_pub, clippy::all)]
-#[path = "../../../../node/tasks/src/refusal.rs"]
-pub(crate) mod refusal;
-#[allow(dead_code, unreachable_pub, clippy::all)]
 #[path = "../../../../node/tasks/sandbox/src/error.rs"]
 mod sandbox_error;
 #[allow(dead_code, unreachable_pub, clippy::all)]
@@ -16,8 +13,8 @@ use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs, Uftns};
 use mesh30k_tasks_core::order::{Order, Quote, RunId, Signed, Slot, Work};
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::failure::Failure;
 use mesh30k_types::job::{ENGINE_VERSION, Job, Limits, Mount};
-use refusal::TaskRefusal;
 pub use sandbox_error::SandboxError;
 use wire::{MESSAGE_BYTES_MAX, RunRequest, TaskAnswer, TaskCall};
 
@@ -34,9 +31,6 @@ pub struct Ticket {
     expires: TimeMs,
     signature: Signature,
 }
-
-/// Stub for the blob store's error, which is never encoded.
-pub type BlobError = std::fmt::Error;
 
 /// Decodes a request or a response of the task lane. Checks and prices the work of an order, as a host does.
 pub fn task_wire(bytes: &[u8]) {
@@ -92,6 +86,6 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
     vec![
         ("offer", encode(&(0_u8, TaskCall::Offer { module: blob, mounts: vec![blob] }))),
         ("request", encode(&(0_u8, TaskCall::Run(Box::new(request))))),
-        ("refusal", encode(&(1_u8, TaskAnswer::Refused(TaskRefusal::Exited { code: 3, stderr: "no".to_owned() })))),
+        ("refusal", encode(&(1_u8, TaskAnswer::Refused(Failure::of_exit(3, "no".to_owned()))))),
     ]
 }

@@ -17,7 +17,7 @@ const FILES_SHOWN: usize = 100;
 pub(super) async fn of(call: CallRow, node: Upstream, out: Option<String>) -> Result<Value, ToolError> {
     let id = call.id;
     let (program, bill) = match call.state {
-        CallState::Failed { reason } => return Err(ToolError::new(reason)),
+        CallState::Failed { reason, .. } => return Err(ToolError::new(reason)),
         CallState::Done(CallResult { program: Some(program), bill, .. }) => (program, bill),
         state => return Ok(json!(CallRow { id, state })),
     };

@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::types::{AgentId, Hash, TimeMs};
+use mesh30k_types::failure::Failure;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -188,6 +189,22 @@ pub enum WorkError {
          working on the job"
     )]
     NoLease,
+}
+
+impl WorkError {
+    /// Returns the failure that the requester of `agent` gets.
+    #[must_use]
+    pub fn into_failure(self, agent: AgentId) -> Failure {
+        let detail = format!("agent {agent}: {self}");
+        match self {
+            Self::Absent | Self::BreakerOpen => Failure::absent(detail),
+            Self::Busy => Failure::busy(detail),
+            Self::Failed { retry: true, .. } | Self::Lost | Self::NoLease => Failure::failed(detail),
+            Self::Failed { reason, exit_code: Some(code @ 1..), .. } => Failure::of_exit(code, reason),
+            Self::Failed { .. } => Failure::invalid(detail),
+            Self::Blocked(_) => Failure::blocked(detail),
+        }
+    }
 }
 
 /// Describes a failed job in one sentence.

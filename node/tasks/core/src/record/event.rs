@@ -5,6 +5,7 @@ use mesh30k_ledger::features::escrow::{Mandate, TaskReceipt};
 use mesh30k_ledger::features::pricing::Price;
 use mesh30k_ledger::types::{AccountId, Capabilities, EscrowId, Hash, NodeId, TimeMs, TxId, Uftns};
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
 use serde::{Deserialize, Serialize};
 
@@ -99,6 +100,15 @@ pub enum Event {
         on: CandidateId,
         detail: String,
     },
+    /// A part of an at-most-once task is about to be sent. From now on, it may have had its effect.
+    Sending {
+        part: u32,
+    },
+    /// The part that was sent has certainly not started.
+    NotStarted {
+        part: u32,
+        failure: Failure,
+    },
     EscrowSigned {
         id: EscrowId,
         size: EscrowSize,
@@ -143,7 +153,7 @@ pub enum Event {
     Cancelling,
     Ended {
         state: TaskState,
-        reason: Option<String>,
+        failure: Option<Failure>,
     },
     /// The task has ended, and all its escrows are closed.
     Settled,

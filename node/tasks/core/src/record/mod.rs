@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_ledger::features::escrow::{Mandate, TaskReceipt};
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs, TxId, Uftns};
+use mesh30k_types::failure::{Failure, FailureCode};
 
 pub use self::event::{Accepted, Event, Settlement, Submission};
 use crate::funds::Funds;
@@ -62,8 +63,9 @@ pub struct FalseReceipt {
 #[derive(Clone, Debug)]
 pub struct TaskRecord {
     pub funds: Funds,
-    /// Why a running task is waiting, or why it failed. Only the latter is stored.
+    /// What a running task is doing instead of making progress, as text that follows "the task is". It is not stored.
     pub reason: Option<String>,
+    failure: Option<Failure>,
     id: Hash,
     requester: NodeId,
     parts: Vec<PartState>,
@@ -93,6 +95,7 @@ impl TaskRecord {
         Self {
             funds: Funds::default(),
             reason: None,
+            failure: None,
             id: spec.id,
             requester: submission.requester,
             parts: vec![PartState::Waiting { placed: None }; spec.parts.len()],
@@ -127,6 +130,10 @@ impl TaskRecord {
                     *placed = Some(on);
                 }
                 self.note(at, Some(part), Stage::Placed, detail);
+            }
+            Event::Sending { part } => self.note(at, Some(part), Stage::Placed, "sending the call".to_owned()),
+            Event::NotStarted { part, failure } => {
+                self.note(at, Some(part), Stage::Retried, format!("not started: {failure}"))
             }
             Event::EscrowSigned { id, size } => self.funds.on_signed(id, size, at),
             Event::EscrowOpened { id } => {
@@ -167,12 +174,13 @@ impl TaskRecord {
                 self.on_refuted(at, &FalseReceipt { part, receipt: *receipt, output });
             }
             Event::Cancelling => self.is_cancelling = true,
-            Event::Ended { state, reason } => self.on_ended(at, state, reason),
+            Event::Ended { state, failure } => self.on_ended(at, state, failure),
             Event::Settled => self.is_settled = true,
             Event::Read => self.is_read = true,
             Event::Retried { max_cost, mandate } => {
                 (self.state, self.started, self.ended, self.is_deferred) = (TaskState::Running, at, None, false);
                 (self.is_cancelling, self.is_settled, self.is_read, self.reason) = (false, false, false, None);
+                self.failure = None;
                 self.max_cost = max_cost.unwrap_or(self.max_cost);
                 self.mandate = mandate.or_else(|| self.mandate.take());
                 self.note(at, None, Stage::Queued, "retry".to_owned());
@@ -193,7 +201,12 @@ impl TaskRecord {
             parts: self.parts_done.saturating_add(self.parts_left()),
             parts_done: self.parts_done,
             exit_code: (self.state == TaskState::Done).then(|| first_failure().unwrap_or(0)),
-            reason: self.reason.clone(),
+            reason: self
+                .failure
+                .as_ref()
+                .map(|failure| self.explain(failure, submission))
+                .or_else(|| self.reason.clone()),
+            failure: self.failure.clone(),
             payer: submission.payer,
             bill: self.bill(),
             liars: self.liars.keys().copied().collect(),
@@ -302,6 +315,22 @@ impl TaskRecord {
         self.timeline.len() >= TIMELINE_MAX
     }
 
+    /// Describes a failure. If the task lacks money, adds the command that continues it.
+    fn explain(&self, failure: &Failure, submission: &Submission) -> String {
+        let id = self.id.short();
+        match failure.code {
+            FailureCode::LimitReached => {
+                let key = if self.mandate.is_some() { " --key KEY" } else { "" };
+                format!("{failure}; continue with `mesh30k task retry {id} --max-cost AMOUNT{key}`")
+            }
+            FailureCode::Budget if submission.spec.options.prepaid.is_none() => {
+                let local = if submission.agents.is_none() { ", or run the task for free with --local" } else { "" };
+                format!("{failure}; then run `mesh30k task retry {id}`{local}")
+            }
+            _ => failure.to_string(),
+        }
+    }
+
     fn on_paid(&mut self, at: TimeMs, part: u32, tx: TxId, settlement: Settlement) {
         let Some(PartState::Accepted { execution, .. }) = self.parts.get(part as usize).cloned() else { return };
         self.funds.on_payment_ended(&execution.slot, true);
@@ -353,15 +382,19 @@ impl TaskRecord {
         }
     }
 
-    fn on_ended(&mut self, at: TimeMs, state: TaskState, reason: Option<String>) {
+    fn on_ended(&mut self, at: TimeMs, state: TaskState, failure: Option<Failure>) {
         let stage = match state {
             TaskState::Running => return,
             TaskState::Done => Stage::Done,
             TaskState::Failed => Stage::Failed,
             TaskState::Cancelled => Stage::Cancelled,
         };
-        self.timeline.push(TimelineEntry { at, part: None, stage, detail: reason.clone().unwrap_or_default() });
-        (self.state, self.ended, self.reason) = (state, Some(at), reason);
+        let detail = failure.as_ref().map(Failure::to_string).unwrap_or_default();
+        self.timeline.push(TimelineEntry { at, part: None, stage, detail });
+        self.state = state;
+        self.ended = Some(at);
+        self.reason = None;
+        self.failure = failure;
     }
 
     fn set(&mut self, part: u32, state: PartState) {

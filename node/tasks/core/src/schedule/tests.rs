@@ -1,7 +1,8 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::failures::{Failure, Failures};
+use crate::failures::{Failures, Penalty};
+use mesh30k_types::failure::Failure;
 
 fn host(node: u64) -> Candidate {
     Candidate {
@@ -104,7 +105,7 @@ fn crowd_that_quotes_low_and_does_not_deliver_neither_blocks_nor_fails_a_part() 
     // Each Sybil host undercuts the next by half, so a requester that prefers low prices tries them one by one.
     let sybil = |node: u64| Candidate { rate: Uftns(1 << node), is_established: false, ..host(node) };
     let honest = Candidate { rate: Uftns(1 << 31), ..host(31) };
-    for failure in [Failure::Transient, Failure::Failed, Failure::Declined] {
+    for failure in [Penalty::Transient, Penalty::Failed, Penalty::Declined] {
         let mut scheduler = Scheduler::new(Prefer::Cheap);
         let mut failures = Failures::default();
         scheduler.set_candidates((0..31).map(sybil).chain([honest]).collect());
@@ -112,8 +113,8 @@ fn crowd_that_quotes_low_and_does_not_deliver_neither_blocks_nor_fails_a_part() 
             let Some(placement) = failures.choose(&scheduler, 0, (0, 0), |_| true, now) else { return false };
             let on = placement.candidate.id;
             if on != honest.id {
-                failures.on_failure(0, on, failure, String::new()).unwrap();
-                if failure == Failure::Transient {
+                failures.on_failure(0, on, failure, Failure::busy("")).unwrap();
+                if failure == Penalty::Transient {
                     scheduler.on_refused(on, now);
                 }
             }

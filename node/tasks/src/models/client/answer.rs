@@ -2,9 +2,8 @@
 
 use mesh30k_api::models::ModelBill;
 use mesh30k_tasks_core::models::Head;
+use mesh30k_types::failure::Failure;
 use tokio::sync::mpsc::Receiver;
-
-use crate::models::ModelError;
 
 /// What a call's task tells its [`Answer`].
 #[derive(Debug)]
@@ -15,7 +14,7 @@ pub(super) enum Update {
         bill: ModelBill,
     },
     /// The last update. A complete answer has the flags of the owner's checks.
-    End(Result<Vec<String>, ModelError>),
+    End(Result<Vec<String>, Failure>),
 }
 
 /// A model server's answer. Dropping it stops the generation, and only the tokens read so far are paid.
@@ -24,17 +23,17 @@ pub struct Answer {
     head: Head,
     bill: ModelBill,
     first: Option<Vec<u8>>,
-    end: Option<Result<Vec<String>, ModelError>>,
+    end: Option<Result<Vec<String>, Failure>>,
     updates: Receiver<Update>,
 }
 
 impl Answer {
     /// Waits for the first part.
-    pub(super) async fn first(mut updates: Receiver<Update>) -> Result<Self, ModelError> {
+    pub(super) async fn first(mut updates: Receiver<Update>) -> Result<Self, Failure> {
         match updates.recv().await {
             Some(Update::Part { head, bytes, bill }) => Ok(Self { head, bill, first: Some(bytes), end: None, updates }),
             Some(Update::End(Err(error))) => Err(error),
-            _ => Err(ModelError::Unavailable("the node is shutting down".to_owned())),
+            _ => Err(Failure::unavailable("the node is shutting down")),
         }
     }
 
@@ -49,7 +48,7 @@ impl Answer {
     ///
     /// # Errors
     /// Fails if the answer breaks off, is blocked, or exceeds the budget.
-    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, ModelError> {
+    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, Failure> {
         loop {
             match (self.first.take(), &self.end) {
                 (Some(bytes), _) if !bytes.is_empty() => return Ok(Some(bytes)),
@@ -59,7 +58,7 @@ impl Answer {
             match self.updates.recv().await {
                 Some(Update::Part { bytes, bill, .. }) => (self.first, self.bill) = (Some(bytes), bill),
                 Some(Update::End(end)) => self.end = Some(end),
-                None => self.end = Some(Err(ModelError::Failed("the node is shutting down".to_owned()))),
+                None => self.end = Some(Err(Failure::incomplete("the node is shutting down"))),
             }
         }
     }

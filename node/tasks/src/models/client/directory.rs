@@ -16,9 +16,9 @@ use mesh30k_tasks_core::placement::{PlacementError, PlacementRequest};
 use mesh30k_tasks_core::spec::{AgentQuery, Prefer};
 use mesh30k_tasks_core::sybil::median_price;
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::failure::Failure;
 
 use super::link::Link;
-use crate::models::ModelError;
 use crate::models::wire::{Request, Response, Served, Terms};
 use crate::requester::{AGENT_RATE_FACTOR, Context};
 
@@ -63,7 +63,7 @@ impl Directory {
         self: &Arc<Self>,
         address: ModelAddress,
         is_cached: bool,
-    ) -> Result<Vec<Server>, ModelError> {
+    ) -> Result<Vec<Server>, Failure> {
         let services = &self.context.services;
         let own = self.own(address);
         services.mesh.health().view().admit(&Demand::of_work(1)).map_err(PlacementError::from)?;
@@ -144,7 +144,7 @@ impl Directory {
         Some(cached.servers.clone())
     }
 
-    async fn refresh(&self, address: ModelAddress) -> Result<Vec<Server>, ModelError> {
+    async fn refresh(&self, address: ModelAddress) -> Result<Vec<Server>, Failure> {
         let found = Box::pin(self.find(address)).await;
         match &found {
             Ok(servers) => {
@@ -157,7 +157,7 @@ impl Directory {
     }
 
     /// Looks in the registry for the servers on other nodes whose price is near the median.
-    async fn find(&self, ModelAddress { name, owners }: ModelAddress) -> Result<Vec<Server>, ModelError> {
+    async fn find(&self, ModelAddress { name, owners }: ModelAddress) -> Result<Vec<Server>, Failure> {
         let context = &self.context;
         let services = &self.context.services;
         let owner: Option<AccountId> = match owners {
@@ -176,10 +176,8 @@ impl Directory {
         };
         let agents = context.shortlist(&request, Prefer::Fast, &mut Breadth::Narrow).await?;
         let agents = agents.map_err(|error| match error {
-            PlacementError::NoAgent => {
-                ModelError::NotFound(format!("no agent serves {name}; see `mesh30k model list`"))
-            }
-            error => ModelError::from(error).reworded(|reason| format!("{name} is not available: {reason}")),
+            PlacementError::NoAgent => Failure::not_found(format!("no agent serves {name}; see `mesh30k model list`")),
+            error => Failure::from(error).reworded(|reason| format!("{name} is not available: {reason}")),
         })?;
         let median = median_price(agents.iter().map(|(record, it)| (Uftns(record.price_uftns), it.bond)).collect());
         let rate_max = median.unwrap_or_default().0.saturating_mul(AGENT_RATE_FACTOR);

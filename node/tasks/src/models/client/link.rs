@@ -6,15 +6,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mesh30k_ledger::codec::{decode, encode};
-use mesh30k_ledger::types::NodeId;
+use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_p2p::{MAX_IN_FLIGHT, RequestError};
 use mesh30k_runtime::lanes;
+use mesh30k_types::failure::Failure;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use crate::attached::one_line;
+use crate::models::ModelHost;
 use crate::models::wire::{MESSAGE_BYTES_MAX, Request, Response};
-use crate::models::{ModelError, ModelHost};
 use crate::services::Services;
 
 /// Maximum number of open calls to one host. The rest of the lane's capacity is for bills and model lists.
@@ -26,7 +27,7 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(super) enum LinkError {
     Unreachable(String),
-    Refused(ModelError),
+    Refused(Failure),
 }
 
 pub(super) struct Link {
@@ -47,9 +48,18 @@ impl Link {
         Arc::clone(places.entry(host).or_insert_with(|| Arc::new(Semaphore::new(CALLS_PER_HOST_MAX))))
     }
 
+    /// Limits a failure that `host` reports about a call to `agent` to what this node can believe.
+    pub(super) fn believe(&self, host: NodeId, agent: Option<AgentId>, failure: Failure) -> Failure {
+        if host == self.services.me() {
+            return failure.reworded(one_line);
+        }
+        failure.claimed_by_peer(agent.is_some_and(|agent| self.own.is_frozen(agent))).reworded(one_line)
+    }
+
     /// Sends a request and waits up to `timeout` for the response. It waits for room if the lane is full.
     pub(super) async fn send(&self, host: NodeId, request: Request, timeout: Duration) -> Result<Response, LinkError> {
-        let refused = |error: ModelError| LinkError::Refused(error.reworded(one_line));
+        let agent = if let Request::Open(open, _) = &request { Some(open.terms.agent) } else { None };
+        let refused = |failure| LinkError::Refused(self.believe(host, agent, failure));
         if host == self.services.me() {
             return Box::pin(self.own.answer(Some(host), request)).await.map_err(refused);
         }
@@ -64,7 +74,7 @@ impl Link {
             }
             sleep(RETRY_PAUSE).await;
         };
-        let response: Result<Response, ModelError> =
+        let response: Result<Response, Failure> =
             decode(&bytes, MESSAGE_BYTES_MAX).map_err(|_| LinkError::malformed())?;
         response.map_err(refused)
     }
@@ -72,14 +82,14 @@ impl Link {
 
 impl LinkError {
     pub(super) fn malformed() -> Self {
-        Self::Refused(ModelError::Unavailable("the response does not fit the request".to_owned()))
+        Self::Refused(Failure::unavailable("the response does not fit the request"))
     }
 }
 
-impl From<LinkError> for ModelError {
+impl From<LinkError> for Failure {
     fn from(error: LinkError) -> Self {
         match error {
-            LinkError::Unreachable(reason) => Self::Unavailable(format!("not reachable: {reason}")),
+            LinkError::Unreachable(reason) => Self::unavailable(format!("not reachable: {reason}")),
             LinkError::Refused(error) => error,
         }
     }

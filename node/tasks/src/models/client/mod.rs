@@ -19,6 +19,7 @@ use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::attached::INPUT_BYTES_MAX;
 use mesh30k_tasks_core::models::{Endpoint, MODEL_ID_BYTES_MAX, ModelAddress, Router};
 use mesh30k_types::agent_name::NameError;
+use mesh30k_types::failure::Failure;
 use tokio::sync::mpsc;
 
 pub use self::answer::Answer;
@@ -26,7 +27,7 @@ use self::directory::Directory;
 use self::link::Link;
 use self::payer::Payer;
 use self::session::Session;
-use super::{ModelError, ModelHost};
+use super::ModelHost;
 use crate::attached::{Attached, TokenId};
 use crate::requester::Context;
 
@@ -113,16 +114,14 @@ impl Models {
     ///
     /// # Errors
     /// Fails if no server gave an answer. An error status from the last server is an answer.
-    pub async fn call(&self, call: ModelCall) -> Result<Answer, ModelError> {
+    pub async fn call(&self, call: ModelCall) -> Result<Answer, Failure> {
         let invalid = |_| {
-            ModelError::Invalid(format!("a model's name has 1 to {MODEL_ID_BYTES_MAX} bytes and no control characters"))
+            Failure::invalid(format!("a model's name has 1 to {MODEL_ID_BYTES_MAX} bytes and no control characters"))
         };
         let address = self.address(&call.model).map_err(invalid)?;
         let bytes = call.body.len();
         if bytes > INPUT_BYTES_MAX {
-            return Err(ModelError::Invalid(format!(
-                "the request has {bytes} bytes, but the limit is {INPUT_BYTES_MAX}"
-            )));
+            return Err(Failure::invalid(format!("the request has {bytes} bytes, but the limit is {INPUT_BYTES_MAX}")));
         }
         // A separate task closes the call and settles its bill even if the caller loses interest.
         let (updates, receiver) = mpsc::channel(1);

@@ -19,12 +19,12 @@ use mesh30k_ledger::types::{NodeId, Purpose, Skill, TimeMs, TxId};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::models::{CREDIT_TOKENS, token_price};
+use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::directory::Server;
 use super::link::{Link, LinkError};
-use crate::models::ModelError;
 use crate::models::wire::{Request, Response, Terms};
 use crate::services::{Services, now};
 
@@ -164,7 +164,7 @@ impl Payer {
             }
             self.with(server, |debt| debt.failure = Some(error.to_string()));
             // A try that reaches the ledger costs fees, so the host must not be able to shorten the pause after it.
-            sleep(if matches!(error, ModelError::Budget(_)) { pause } else { RETRY_MIN }).await;
+            sleep(if error.code == FailureCode::Budget { pause } else { RETRY_MIN }).await;
             let _ = timeout(pause, due.notified()).await;
             pause = RETRY_MAX.min(2 * pause);
         }
@@ -172,7 +172,7 @@ impl Payer {
     }
 
     /// Pays one receipt. If it is for fewer tokens than were read, the host has forgotten the rest.
-    async fn pay(&self, payment: &mut Payment) -> Result<(), ModelError> {
+    async fn pay(&self, payment: &mut Payment) -> Result<(), Failure> {
         let server @ Server { host, terms, .. } = payment.server;
         let tokens_max = payment.tokens_max;
         let release = match payment.release {
@@ -203,7 +203,7 @@ impl Payer {
     }
 
     /// Pays a receipt. A transaction with an unknown result counts as paid, so that no token is paid twice.
-    async fn release(&self, server: Server, receipt: TaskReceipt) -> Result<TxId, ModelError> {
+    async fn release(&self, server: Server, receipt: TaskReceipt) -> Result<TxId, Failure> {
         let ledger = &self.services.ledger;
         let payer = self.services.account();
         let price = receipt.report.price;
@@ -224,7 +224,7 @@ impl Payer {
             listing,
             purpose: Purpose::default(),
         };
-        let failed = |error: WalletError| ModelError::Budget(error.to_string());
+        let failed = |error: WalletError| Failure::budget(error.to_string());
         let escrow = succeeded(ledger.wallet().execute(Operation::EscrowOpen(open), |_| ()).await.map_err(failed)?)?;
         // The host then credits the payment even if this node crashes before it can report it.
         let announce = |release| {
@@ -256,9 +256,9 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn succeeded(Executed { id, outcome, .. }: Executed) -> Result<TxId, ModelError> {
+fn succeeded(Executed { id, outcome, .. }: Executed) -> Result<TxId, Failure> {
     match outcome {
         Outcome::Executed { .. } => Ok(id),
-        rejected => Err(ModelError::Budget(rejected.to_string())),
+        rejected => Err(Failure::budget(rejected.to_string())),
     }
 }

@@ -9,12 +9,12 @@ use mesh30k_ledger::types::Uftns;
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::models::{PIECE_TOKENS_MAX, token_price};
 use mesh30k_tasks_core::spec::MAX_COST_DEFAULT;
+use mesh30k_types::failure::Failure;
 
 use super::Shared;
 use super::directory::Server;
 use super::payer::PAYMENT_TOKENS;
 use crate::attached::TokenId;
-use crate::models::ModelError;
 use crate::services::blocking;
 
 /// The fees of one payment, at about twice the minimum base fee.
@@ -38,7 +38,7 @@ impl Reservation {
     }
 
     /// Makes sure that the next piece of an answer is covered after `used`.
-    pub(super) async fn extend(&mut self, used: Usage) -> Result<(), ModelError> {
+    pub(super) async fn extend(&mut self, used: Usage) -> Result<(), Failure> {
         let ahead = |tokens| Usage { completion_tokens: used.completion_tokens.saturating_add(tokens), ..self.covered };
         let least = ahead(PIECE_TOKENS_MAX);
         let wanted = ahead(STEP_TOKENS);
@@ -49,12 +49,12 @@ impl Reservation {
     }
 
     /// Raises the reservation to `usage`.
-    pub(super) async fn cover(&mut self, usage: Usage) -> Result<(), ModelError> {
+    pub(super) async fn cover(&mut self, usage: Usage) -> Result<(), Failure> {
         let services = &self.shared.context.services;
         let cost = self.cost(usage)?;
         if cost > MAX_COST_DEFAULT {
             let limit = format!("this request may cost {cost}, but the limit for one request is {MAX_COST_DEFAULT}");
-            return Err(ModelError::Budget(limit));
+            return Err(Failure::budget(limit));
         }
         let more = cost.0.saturating_sub(self.amount.0);
         if more > 0 {
@@ -62,7 +62,7 @@ impl Reservation {
             let balance = services.ledger.read(|state| query::account(state, &account))?.unwrap_or_default().balance;
             let add = |reserved: u64| reserved.checked_add(more).filter(|total| *total <= balance.0);
             if let Err(reserved) = self.shared.reserved_uftns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add) {
-                return Err(ModelError::Budget(format!(
+                return Err(Failure::budget(format!(
                     "this request may cost {cost}, but the node's account {account} has only {} available; \
                      {HOW_TO_GET_FUNDS}",
                     Uftns(balance.0.saturating_sub(reserved))
@@ -74,7 +74,7 @@ impl Reservation {
                 && let Err(error) = blocking(move || tokens.charge(token, Uftns(more))).await
             {
                 self.shared.reserved_uftns.fetch_sub(more, Ordering::Relaxed);
-                return Err(ModelError::Budget(error.to_string()));
+                return Err(Failure::budget(error.to_string()));
             }
             self.amount = cost;
         }
@@ -98,7 +98,7 @@ impl Reservation {
 
     /// Returns the price of `usage`, the highest possible charges, and an estimate of the fees. The actual charges and
     /// fees are not known for one call, because many calls share a payment.
-    fn cost(&self, usage: Usage) -> Result<Uftns, ModelError> {
+    fn cost(&self, usage: Usage) -> Result<Uftns, Failure> {
         let services = &self.shared.context.services;
         let price = token_price(usage.tokens(), self.server.terms.rate);
         if usage.tokens() == 0 || self.server.host == services.me() || services.is_private() && price.is_zero() {

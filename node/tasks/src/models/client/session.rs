@@ -13,6 +13,7 @@ use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::models::{
     ANSWER_BYTES_MAX, CREDIT_TOKENS, Format, Head, Meter, ModelAddress, PIECE_TOKENS_MAX, token_price,
 };
+use mesh30k_types::failure::{Failure, FailureCode, Retry};
 use tokio::sync::mpsc::Sender;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -22,9 +23,9 @@ use super::link::{LinkError, RETRY_PAUSE};
 use super::reservation::Reservation;
 use super::{ModelCall, Shared};
 use crate::attached::one_line;
+use crate::models::Prompt;
 use crate::models::host::MEASURED_TOKENS_MIN;
 use crate::models::wire::{Batch, CallId, Open, Read, Request, Response};
-use crate::models::{ModelError, Prompt};
 
 /// Maximum number of servers that one call tries.
 const SERVERS_MAX: usize = 5;
@@ -75,14 +76,14 @@ struct Attempt<'a> {
 }
 
 /// The reason why an attempt has no complete answer.
-enum Failure {
-    Error(ModelError),
+enum AttemptError {
+    Error(Failure),
     /// The model server's own error, which another server may not have.
     Status(Head, Vec<u8>),
     Cancelled,
 }
 
-impl<E: Into<ModelError>> From<E> for Failure {
+impl<E: Into<Failure>> From<E> for AttemptError {
     fn from(error: E) -> Self {
         Self::Error(error.into())
     }
@@ -99,7 +100,7 @@ impl Session {
     }
 
     /// Tries servers until one begins to answer. Returns the owner's flags.
-    async fn answer(&self, address: ModelAddress) -> Result<Vec<String>, ModelError> {
+    async fn answer(&self, address: ModelAddress) -> Result<Vec<String>, Failure> {
         let mut tried = BTreeSet::new();
         let mut last_error = None;
         let mut last_status = None;
@@ -114,33 +115,31 @@ impl Session {
             let on_host = |reason: &str| format!("{} on node {}: {reason}", server.name, server.host);
             match outcome {
                 Ok(flags) => return Ok(flags),
-                Err(Failure::Cancelled) => return Ok(Vec::new()),
-                Err(Failure::Status(head, bytes)) => last_status = Some((server, head, bytes)),
-                Err(Failure::Error(error @ ModelError::Budget(_))) if has_begun => return Err(error),
-                Err(Failure::Error(error)) if has_begun => {
-                    return Err(ModelError::Failed(format!(
-                        "the answer is incomplete: {}",
-                        on_host(&error.to_string())
-                    )));
-                }
-                Err(Failure::Error(error @ (ModelError::Invalid(_) | ModelError::Blocked(_)))) => return Err(error),
-                Err(Failure::Error(error @ ModelError::Budget(_))) => last_error = Some(error),
-                Err(Failure::Error(ModelError::Failed(reason))) => {
-                    last_error = Some(ModelError::Unavailable(on_host(&reason)))
-                }
-                Err(Failure::Error(error)) => last_error = Some(error.reworded(on_host)),
+                Err(AttemptError::Cancelled) => return Ok(Vec::new()),
+                Err(AttemptError::Status(head, bytes)) => last_status = Some((server, head, bytes)),
+                Err(AttemptError::Error(error)) => match error.code {
+                    FailureCode::Budget if has_begun => return Err(error),
+                    code if has_begun => {
+                        let code = if code == FailureCode::Frozen { code } else { FailureCode::Incomplete };
+                        return Err(Failure::new(
+                            code,
+                            format!("the answer is incomplete: {}", on_host(&error.to_string())),
+                        ));
+                    }
+                    code if code.retry() == Retry::Never => return Err(error),
+                    FailureCode::Budget => last_error = Some(error),
+                    _ => last_error = Some(error.reworded(on_host)),
+                },
             }
         }
         let Some((server, head, bytes)) = last_status else {
-            return Err(
-                last_error.unwrap_or_else(|| ModelError::Unavailable(format!("{} has no server", address.name)))
-            );
+            return Err(last_error.unwrap_or_else(|| Failure::unavailable(format!("{} has no server", address.name))));
         };
         let _ = self.updates.send(Update::Part { head, bytes, bill: self.bill(server, Usage::default()) }).await;
         Ok(Vec::new())
     }
 
-    async fn choose(&self, address: ModelAddress, tried: &BTreeSet<AgentId>) -> Result<Option<Server>, ModelError> {
+    async fn choose(&self, address: ModelAddress, tried: &BTreeSet<AgentId>) -> Result<Option<Server>, Failure> {
         let mut servers = self.shared.directory.servers(address, tried.is_empty()).await?;
         if let Some(rate_max) = self.call.rate_max {
             servers.retain(|server| server.terms.rate <= rate_max);
@@ -152,7 +151,7 @@ impl Session {
     }
 
     /// Runs the call on a chosen server, and settles it. Also returns whether a part of the answer was passed on.
-    async fn attempt(&self, server: Server) -> (Result<Vec<String>, Failure>, bool) {
+    async fn attempt(&self, server: Server) -> (Result<Vec<String>, AttemptError>, bool) {
         let shared = &self.shared;
         let agent = server.terms.agent;
         let mut attempt = Attempt {
@@ -170,11 +169,13 @@ impl Session {
         let outcome = attempt.run().await;
         shared.router().on_ended(agent);
         let has_failed = match &outcome {
-            Ok(_) | Err(Failure::Error(ModelError::Invalid(_) | ModelError::Blocked(_))) => false,
-            Err(Failure::Error(ModelError::Budget(_))) => attempt.unpaid_since.is_some(),
-            Err(Failure::Error(_)) => true,
-            Err(Failure::Status(head, _)) => matches!(head.status, 401 | 403 | 429 | 502..=504),
-            Err(Failure::Cancelled) => attempt.meter.is_none() && monotonic().since_ms(attempt.progress) > PATIENCE_MS,
+            Ok(_) => false,
+            Err(AttemptError::Error(error)) if error.code == FailureCode::Budget => attempt.unpaid_since.is_some(),
+            Err(AttemptError::Error(error)) => error.code.retry() != Retry::Never,
+            Err(AttemptError::Status(head, _)) => matches!(head.status, 401 | 403 | 429 | 502..=504),
+            Err(AttemptError::Cancelled) => {
+                attempt.meter.is_none() && monotonic().since_ms(attempt.progress) > PATIENCE_MS
+            }
         };
         if has_failed {
             shared.router().on_failed(agent, monotonic());
@@ -189,22 +190,22 @@ impl Session {
     }
 
     /// Drives `future`, unless the caller drops the answer first.
-    async fn unless_cancelled<T>(&self, future: impl Future<Output = T>) -> Result<T, Failure> {
+    async fn unless_cancelled<T>(&self, future: impl Future<Output = T>) -> Result<T, AttemptError> {
         tokio::select! {
             biased;
-            () = self.updates.closed() => Err(Failure::Cancelled),
+            () = self.updates.closed() => Err(AttemptError::Cancelled),
             value = future => Ok(value),
         }
     }
 }
 
 impl Attempt<'_> {
-    async fn run(&mut self) -> Result<Vec<String>, Failure> {
+    async fn run(&mut self) -> Result<Vec<String>, AttemptError> {
         let Session { shared, call, prompt, .. } = self.session;
         let completion_tokens = call.max_tokens.unwrap_or(0).saturating_add(2 * PIECE_TOKENS_MAX);
         let reserved = self.reservation.cover(Usage { prompt_tokens: prompt.tokens_max(), completion_tokens }).await;
-        reserved.map_err(|error| match (&error, call.max_tokens) {
-            (ModelError::Budget(_), Some(most)) => {
+        reserved.map_err(|error| match (error.code, call.max_tokens) {
+            (FailureCode::Budget, Some(most)) => {
                 error.reworded(|reason| format!("with `max_tokens` of {most}, {reason}"))
             }
             _ => error,
@@ -221,7 +222,7 @@ impl Attempt<'_> {
             link.send(host, Request::Close(id), READ_TIMEOUT).await
         });
         // An answer that this node has cut off also costs its prompt, and the tokens that were on their way.
-        if !self.is_ended && (self.meter.is_some() || matches!(outcome, Err(Failure::Cancelled))) {
+        if !self.is_ended && (self.meter.is_some() || matches!(outcome, Err(AttemptError::Cancelled))) {
             let counted = self.usage.cut_short(prompt.estimated_tokens);
             let most = Usage {
                 prompt_tokens: prompt.tokens_max(),
@@ -236,7 +237,7 @@ impl Attempt<'_> {
     }
 
     /// Reads the answer to its end.
-    async fn follow(&mut self) -> Result<Vec<String>, Failure> {
+    async fn follow(&mut self) -> Result<Vec<String>, AttemptError> {
         let session = self.session;
         for index in 0.. {
             let next_read = Instant::now() + READ_INTERVAL * session.shared.reading.load(Ordering::Relaxed);
@@ -257,7 +258,13 @@ impl Attempt<'_> {
                     return Ok(completed.flags.iter().take(FLAGS_MAX).map(|flag| one_line(flag)).collect());
                 }
                 Some(Ok(_)) => return Err(LinkError::malformed().into()),
-                Some(Err(error)) => return Err(error.reworded(one_line).into()),
+                Some(Err(error)) => {
+                    return Err(session
+                        .shared
+                        .link
+                        .believe(self.server.host, Some(self.server.terms.agent), error)
+                        .into());
+                }
                 None => self.check_progress(&batch)?,
             }
             self.reservation.extend(self.usage).await?;
@@ -269,7 +276,7 @@ impl Attempt<'_> {
     }
 
     /// Gets one batch. Before the first token, a failure ends the attempt at once, because another server can take over.
-    async fn read(&self, index: u64) -> Result<Batch, ModelError> {
+    async fn read(&self, index: u64) -> Result<Batch, Failure> {
         let Session { shared, call, .. } = self.session;
         let Server { host, name, terms } = self.server;
         let read = Read { id: self.id, index, tokens_max: self.reservation.covered.completion_tokens };
@@ -287,7 +294,7 @@ impl Attempt<'_> {
             match shared.link.send(host, request, timeout).await {
                 Ok(Response::Batch(batch)) => return Ok(batch),
                 Ok(_) => return Err(LinkError::malformed().into()),
-                Err(LinkError::Unreachable(_) | LinkError::Refused(ModelError::Busy(_)))
+                Err(LinkError::Unreachable(_) | LinkError::Refused(Failure { code: FailureCode::Busy, .. }))
                     if self.meter.is_some() && monotonic().since_ms(started) < READ_RETRY_MS => {}
                 Err(error) => return Err(error.into()),
             }
@@ -296,14 +303,14 @@ impl Attempt<'_> {
     }
 
     /// Counts a batch and sends it to the caller.
-    async fn pass_on(&mut self, head: Head, batch: &Batch) -> Result<(), Failure> {
+    async fn pass_on(&mut self, head: Head, batch: &Batch) -> Result<(), AttemptError> {
         let Session { shared, call, prompt, updates } = self.session;
         self.bytes += batch.bytes.len();
         if !matches!(head.status, 200 | 400..=599) || self.bytes > ANSWER_BYTES_MAX {
             return Err(LinkError::malformed().into());
         }
         if head.is_server_fault() && self.meter.is_none() {
-            return Err(Failure::Status(head, batch.bytes.clone()));
+            return Err(AttemptError::Status(head, batch.bytes.clone()));
         }
         let meter = self.meter.get_or_insert_with(|| prompt.meter(head));
         let mut usage = batch.usage;
@@ -321,13 +328,15 @@ impl Attempt<'_> {
             let footprint = services.footprint((0, self.usage.tokens()), (self.server.host, None), &services.account());
             bill.carbon_ug = footprint.map_or(0, |footprint| footprint.carbon_ug);
         }
-        updates.send(Update::Part { head, bytes: batch.bytes.clone(), bill }).await.map_err(|_| Failure::Cancelled)?;
+        updates
+            .send(Update::Part { head, bytes: batch.bytes.clone(), bill })
+            .await
+            .map_err(|_| AttemptError::Cancelled)?;
         // A program that answers in plain text may not know the limit, which does no harm if it is free.
         let is_limited = head.format != Format::Text || !self.server.terms.rate.is_zero();
         match call.max_tokens.filter(|_| is_limited && !self.is_ended) {
             Some(most) if self.usage.completion_tokens > most.saturating_add(PIECE_TOKENS_MAX) => {
-                Err(ModelError::Budget(format!("the model server generated more than the limit of {most} tokens"))
-                    .into())
+                Err(Failure::budget(format!("the model server generated more than the limit of {most} tokens")).into())
             }
             _ => Ok(()),
         }
@@ -341,7 +350,7 @@ impl Attempt<'_> {
     }
 
     /// Starts a payment if the host waits for one, and fails if the host has sent nothing for too long.
-    fn check_progress(&mut self, batch: &Batch) -> Result<(), ModelError> {
+    fn check_progress(&mut self, batch: &Batch) -> Result<(), Failure> {
         let payer = &self.session.shared.payer;
         let waited_ms = monotonic().since_ms(self.progress);
         if !batch.bytes.is_empty() {
@@ -358,10 +367,10 @@ impl Attempt<'_> {
             let reason = payer.failure(self.server).unwrap_or_else(|| {
                 "it claims more tokens than this node has read, and forgets such a debt after ten minutes".to_owned()
             });
-            return Err(ModelError::Budget(format!("node {} waits for a payment: {reason}", self.server.host)));
+            return Err(Failure::budget(format!("node {} waits for a payment: {reason}", self.server.host)));
         }
         if waited_ms > STALL_MAX_MS {
-            return Err(ModelError::Unavailable("the host has sent nothing for 15 minutes".to_owned()));
+            return Err(Failure::unavailable("the host has sent nothing for 15 minutes"));
         }
         Ok(())
     }

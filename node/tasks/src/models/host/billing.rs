@@ -9,9 +9,9 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_sandbox::energy::Energy;
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::models::{Tab, token_price};
+use mesh30k_types::failure::Failure;
 
 use super::ModelHost;
-use crate::models::ModelError;
 use crate::models::wire::Terms;
 
 /// Settled tabs are dropped when there are this many tabs.
@@ -80,7 +80,7 @@ impl ModelHost {
         account: AccountId,
         terms: Terms,
         tokens_max: u64,
-    ) -> Result<Option<Box<TaskReceipt>>, ModelError> {
+    ) -> Result<Option<Box<TaskReceipt>>, Failure> {
         let report = self.state().tabs.0.get(&(account, terms)).map(|it| {
             let tokens = it.tab.owed().min(tokens_max);
             TaskReport {
@@ -108,7 +108,7 @@ impl ModelHost {
     }
 
     /// Credits the payment `release` once it is final. A payment that was already credited changes nothing.
-    pub(super) async fn on_paid(&self, account: AccountId, terms: Terms, release: TxId) -> Result<(), ModelError> {
+    pub(super) async fn on_paid(&self, account: AccountId, terms: Terms, release: TxId) -> Result<(), Failure> {
         let report = self.tasks.payment(account, release).await?.receipt.report;
         if let Some(it) = self.state().tabs.0.get_mut(&(account, terms)).filter(|it| it.task == report.task) {
             it.tab.pay(report.tokens);

@@ -4,10 +4,11 @@ use mesh30k_ledger::types::{AccountId, TimeMs};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::models::{Format, Head, Load, Outbox, Tab};
+use mesh30k_types::failure::Failure;
 use tokio::sync::watch;
 
+use crate::models::Prompt;
 use crate::models::wire::{Batch, Completed, Open, Read, Terms};
-use crate::models::{ModelError, Prompt};
 
 /// A call from its `Open` until its `Close`. Dropping it stops the generation.
 pub(super) struct Call {
@@ -21,7 +22,7 @@ pub(super) struct Call {
     pub(super) heard: TimeMs,
     pub(super) outbox: Outbox,
     pub(super) head: Option<Head>,
-    pub(super) end: Option<Result<Completed, ModelError>>,
+    pub(super) end: Option<Result<Completed, Failure>>,
     /// The latest batch and its index, in case the response is lost.
     last: Option<(u64, Batch)>,
     changes: watch::Sender<()>,

@@ -9,15 +9,15 @@ use mesh30k_runtime::telemetry::TaskOutcome;
 use mesh30k_tasks_core::attached::{Offer, OfferKind, Usage};
 use mesh30k_tasks_core::checks::Output;
 use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, Head, Meter};
+use mesh30k_types::failure::Failure;
 use tokio::sync::{MutexGuard, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::ModelHost;
 use super::call::Call;
 use crate::attached::{Chunk, Origin, Pending};
+use crate::models::Prompt;
 use crate::models::wire::{CallId, Completed, Open, Terms};
-use crate::models::{ModelError, Prompt};
-use crate::refusal::TaskRefusal;
 
 /// A call is closed if its requester neither reads nor pays for this long.
 const SILENCE_MAX_MS: u64 = 30_000;
@@ -58,8 +58,8 @@ impl Generation {
         let work = async {
             let end = tokio::select! {
                 biased;
-                refusal = host.executor.stopped(agent) => Err(ModelError::Forbidden(refusal.to_string())),
-                refusal = host.executor.denied(Skill::Infer.module()) => Err(ModelError::Forbidden(refusal.to_string())),
+                refusal = host.executor.stopped(agent) => Err(refusal),
+                refusal = host.executor.denied(Skill::Infer.module()) => Err(refusal),
                 end = self.generate(open, account, prompt) => end,
             };
             self.change(|call| call.end = Some(end));
@@ -72,7 +72,7 @@ impl Generation {
         }
     }
 
-    async fn generate(&self, open: Open, account: AccountId, prompt: Prompt) -> Result<Completed, ModelError> {
+    async fn generate(&self, open: Open, account: AccountId, prompt: Prompt) -> Result<Completed, Failure> {
         let services = &self.host.services;
         let terms = open.terms;
         let _running = services.running.enter(terms.agent);
@@ -107,13 +107,13 @@ impl Generation {
             (Err(error), Some(checks)) => Err(checks.check_error(error).await),
             (outcome, _) => outcome,
         };
-        let done = outcome.map_err(|error| TaskRefusal::of_agent(terms.agent, error))?;
+        let done = outcome.map_err(|error| error.into_failure(terms.agent))?;
         let mut draft = draft.unwrap_or_else(|| new_draft(Head::TEXT));
         draft.add(&done.output)?;
         let usage = draft.meter.finish(done.usage);
         let flags = match checks.zip(draft.output.take()) {
             Some((checks, output)) => {
-                checks.check(output).await.map_err(|error| ModelError::Blocked(error.to_string()))?
+                checks.check(output).await.map_err(|error| Failure::blocked(error.to_string()))?
             }
             None => Vec::new(),
         };
@@ -138,7 +138,7 @@ impl Generation {
     }
 
     /// Waits for a free slot, and offers the job.
-    async fn queue(&self, open: Open, account: AccountId) -> Result<Pending, ModelError> {
+    async fn queue(&self, open: Open, account: AccountId) -> Result<Pending, Failure> {
         let (NodeId(node), id) = self.key;
         let key = Hash::derive("mesh30k model call v1", &[&node.to_le_bytes(), &id.to_le_bytes()]);
         let offer = Offer { endpoint: Some(open.endpoint), ..Offer::new(OfferKind::Task, key, open.body) };
@@ -146,8 +146,8 @@ impl Generation {
             let _turn = self.wait_for_turn(account, open.terms).await;
             self.host.services.attached.offer_when_free(open.terms.agent, offer, Origin::Account(account)).await
         });
-        let busy = || ModelError::Busy(format!("no slot of {} was free for {} s", open.name, QUEUE_WAIT.as_secs()));
-        Ok(offered.await.map_err(|_| busy())?.map_err(|error| TaskRefusal::of_agent(open.terms.agent, error))?)
+        let busy = || Failure::busy(format!("no slot of {} was free for {} s", open.name, QUEUE_WAIT.as_secs()));
+        offered.await.map_err(|_| busy())?.map_err(|error| error.into_failure(open.terms.agent))
     }
 
     fn publish(&self, draft: &mut Draft, usage: Usage) {
@@ -158,14 +158,14 @@ impl Generation {
     }
 
     /// Waits until the requester has read enough, and deducts the time from `patience`.
-    async fn wait_for_room(&self, patience: &mut Duration) -> Result<(), ModelError> {
+    async fn wait_for_room(&self, patience: &mut Duration) -> Result<(), Failure> {
         let mut changes = self.changes.clone();
         let is_full =
             || self.host.state().calls.get(&self.key).is_some_and(|call| call.outbox.bytes() > UNREAD_BYTES_MAX);
         let deadline = Instant::now() + *patience;
         let waited = timeout_at(deadline, async { while is_full() && changes.changed().await.is_ok() {} }).await;
         *patience = deadline.saturating_duration_since(Instant::now());
-        waited.map_err(|_| ModelError::Failed("the requester reads the answer too slowly".to_owned()))
+        waited.map_err(|_| Failure::failed("the requester reads the answer too slowly"))
     }
 
     fn record_speed(&self, agent: AgentId, usage: Usage, wall_us: u64) {
@@ -211,10 +211,10 @@ impl Draft {
     }
 
     /// Appends bytes, and returns the usage so far.
-    fn add(&mut self, bytes: &[u8]) -> Result<Usage, ModelError> {
+    fn add(&mut self, bytes: &[u8]) -> Result<Usage, Failure> {
         self.total_bytes += bytes.len();
         if self.total_bytes > ANSWER_BYTES_MAX {
-            return Err(ModelError::Invalid(format!("the answer exceeds the limit of {ANSWER_BYTES_MAX} bytes")));
+            return Err(Failure::invalid(format!("the answer exceeds the limit of {ANSWER_BYTES_MAX} bytes")));
         }
         self.held.extend_from_slice(bytes);
         self.output.iter_mut().for_each(|output| output.feed(bytes));

@@ -19,6 +19,7 @@ use mesh30k_tasks_core::attached::{INPUT_BYTES_MAX, Usage};
 use mesh30k_tasks_core::credit::Credit;
 use mesh30k_tasks_core::models::Load;
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::failure::Failure;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -26,8 +27,8 @@ use self::billing::Tabs;
 use self::call::Call;
 use self::generation::Generation;
 pub(super) use self::generation::MEASURED_TOKENS_MIN;
+use super::Prompt;
 use super::wire::{Batch, CallId, MESSAGE_BYTES_MAX, Open, Read, Request, Response, Served, Terms};
-use super::{ModelError, Prompt};
 use crate::executor::Executor;
 use crate::host::Host;
 use crate::requester::{Context, OwnWork};
@@ -81,14 +82,14 @@ impl ModelHost {
     /// Serves the model lane until the node shuts down.
     pub(crate) async fn serve(self: Arc<Self>, inbox: &mut Inbox) {
         while let Some(Some(inbound)) = self.services.shutdown.run_until_cancelled(inbox.recv()).await {
-            let permit = inbound.admit(&access::MODEL.quota).map_err(|error| ModelError::Busy(error.to_string()));
+            let permit = inbound.admit(&access::MODEL.quota).map_err(|error| Failure::busy(error.to_string()));
             let Inbound { peer, body, reply: Some(reply), .. } = inbound else { continue };
             let host = Arc::clone(&self);
             spawn("model-request", async move {
                 let response = async {
                     let _permit = permit?;
                     let request = decode(&body, MESSAGE_BYTES_MAX)
-                        .map_err(|error| ModelError::Unavailable(format!("malformed request: {error}")))?;
+                        .map_err(|error| Failure::unavailable(format!("malformed request: {error}")))?;
                     host.answer(host.services.ledger.roster().node_of(&peer), request).await
                 };
                 reply.send(encode(&Box::pin(response).await).into());
@@ -97,12 +98,8 @@ impl ModelHost {
     }
 
     /// Answers a request from this node or another.
-    pub(super) async fn answer(
-        self: &Arc<Self>,
-        from: Option<NodeId>,
-        request: Request,
-    ) -> Result<Response, ModelError> {
-        let unknown = || ModelError::Unavailable("the requester is not registered".to_owned());
+    pub(super) async fn answer(self: &Arc<Self>, from: Option<NodeId>, request: Request) -> Result<Response, Failure> {
+        let unknown = || Failure::unavailable("the requester is not registered");
         let id = from.ok_or_else(unknown)?;
         let node = || self.services.node(id).ok_or_else(unknown);
         Ok(match request {
@@ -142,14 +139,14 @@ impl ModelHost {
         served.collect()
     }
 
-    fn open(self: &Arc<Self>, from: &NodeRecord, id: CallId, open: Open) -> Result<(), ModelError> {
+    fn open(self: &Arc<Self>, from: &NodeRecord, id: CallId, open: Open) -> Result<(), Failure> {
         let slots = self.admit(from, &open)?;
         let prompt = Prompt::of(&open.body);
         let mut state = self.state();
         let is_own = from.id == self.services.me();
         state.check_room(from.id, id, open.body.len(), is_own)?;
         if let wait_ms @ 1.. = state.credit.wait_ms(&from.account, monotonic()) {
-            return Err(ModelError::Busy(format!(
+            return Err(Failure::busy(format!(
                 "account {} has left too many answers unread; try again in {}",
                 from.account,
                 SpanMs(wait_ms)
@@ -168,8 +165,13 @@ impl ModelHost {
         Ok(())
     }
 
+    /// Returns whether this node knows of a freeze that covers an agent, which may be on any host.
+    pub(super) fn is_frozen(&self, agent: AgentId) -> bool {
+        self.executor.is_frozen(agent)
+    }
+
     /// Checks that the agent takes this call, and returns its number of slots.
-    fn admit(&self, from: &NodeRecord, open: &Open) -> Result<u32, ModelError> {
+    fn admit(&self, from: &NodeRecord, open: &Open) -> Result<u32, Failure> {
         let services = &self.services;
         let Terms { agent, rate } = open.terms;
         let name = open.name;
@@ -180,26 +182,24 @@ impl ModelHost {
         let row = services.attached.row(agent);
         let row =
             row.filter(|row| (row.name, row.skill) == (name, Skill::Infer) && (is_own || row.price_uftns == rate));
-        let row = row.ok_or_else(|| ModelError::Unavailable(format!("{name} is no longer attached at this price")))?;
+        let row = row.ok_or_else(|| Failure::absent(format!("{name} is no longer attached at this price")))?;
         if !services.attached.allows(agent, &from.account) {
             let account = from.account;
-            return Err(ModelError::Forbidden(format!(
-                "the owner of {name} does not allow calls from account {account}"
-            )));
+            return Err(Failure::forbidden(format!("the owner of {name} does not allow calls from account {account}")));
         }
         if services.mesh.sectors().quarantined().contains(&agent) {
-            return Err(ModelError::Unavailable(format!("agent {agent} is quarantined")));
+            return Err(Failure::unavailable(format!("agent {agent} is quarantined")));
         }
         if open.body.len() > INPUT_BYTES_MAX {
-            return Err(ModelError::Invalid(format!("the request is larger than {INPUT_BYTES_MAX} bytes")));
+            return Err(Failure::invalid(format!("the request is larger than {INPUT_BYTES_MAX} bytes")));
         }
         self.executor.check_agent(agent)?;
         self.executor.check_module(Skill::Infer.module())?;
         Ok(row.slots.into())
     }
 
-    async fn read(&self, from: NodeId, read: Read) -> Result<Batch, ModelError> {
-        let gone = || ModelError::Unavailable("the host has stopped the call, or was restarted".to_owned());
+    async fn read(&self, from: NodeId, read: Read) -> Result<Batch, Failure> {
+        let gone = || Failure::unavailable("the host has stopped the call, or was restarted");
         let mut changes = self.state().calls.get(&(from, read.id)).ok_or_else(gone)?.watch();
         let mut payments = self.payments.subscribe();
         let deadline = Instant::now() + HOLD;
@@ -235,7 +235,7 @@ impl ModelHost {
 }
 
 impl State {
-    fn check_room(&self, from: NodeId, id: CallId, bytes: usize, is_own: bool) -> Result<(), ModelError> {
+    fn check_room(&self, from: NodeId, id: CallId, bytes: usize, is_own: bool) -> Result<(), Failure> {
         let fits = |share: usize, is_counted: &dyn Fn(NodeId) -> bool| {
             let sizes = || self.calls.iter().filter(|(key, _)| is_counted(key.0)).map(|(_, call)| call.request_bytes);
             sizes().count() < CALLS_MAX / share && sizes().sum::<usize>() + bytes <= REQUEST_BYTES_MAX / share
@@ -243,7 +243,7 @@ impl State {
         let is_same = |node| node == from;
         let has_room = if is_own { fits(1, &is_same) } else { fits(1, &|_| true) && fits(4, &is_same) };
         if self.calls.contains_key(&(from, id)) || !has_room {
-            return Err(ModelError::Busy("the host has too many calls in progress; try again later".to_owned()));
+            return Err(Failure::busy("the host has too many calls in progress; try again later"));
         }
         Ok(())
     }
