@@ -4,10 +4,11 @@
 //! counts in the unit of the name.
 
 use mesh30k_ledger::features::governance::{Constitution, ParameterChange};
-use mesh30k_ledger::parameters::Parameter;
+use mesh30k_ledger::parameters::{Parameter, ParameterError};
 use mesh30k_ledger::types::{Uftns, decimal};
 
-use crate::when::{Span, duration_us};
+use crate::exit::UsageError;
+use crate::when::{Span, WhenError, duration_us};
 
 /// Number of decimal places of a percentage that are whole parts per million.
 const PERCENT_PLACES: u8 = 4;
@@ -50,32 +51,55 @@ impl Unit {
     }
 }
 
+/// An invalid value of a parameter or metric.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ValueError {
+    #[error("`{text}` is not a value for {name}; use {syntax}")]
+    Syntax { text: String, name: String, syntax: &'static str },
+    #[error("{parameter} must be from {min} to {max}, not {value}")]
+    OutOfRange { parameter: Parameter, value: String, min: String, max: String },
+    #[error("`{text}` is not of the form NAME=VALUE")]
+    NotAssignment { text: String },
+    #[error(transparent)]
+    Name(#[from] ParameterError),
+}
+
+impl From<ValueError> for UsageError {
+    fn from(error: ValueError) -> Self {
+        Self(error.to_string())
+    }
+}
+
 /// Parses a value of the parameter or metric called `name`, without checking its range.
-pub(crate) fn in_unit_of(name: &str, text: &str) -> Result<u64, String> {
+pub(crate) fn in_unit_of(name: &str, text: &str) -> Result<u64, ValueError> {
     let unit = Unit::of(name);
-    unit.parse(text.trim()).ok_or_else(|| format!("`{text}` is not a value for {name}; use {}", unit.syntax()))
+    unit.parse(text.trim()).ok_or_else(|| ValueError::Syntax {
+        text: text.to_owned(),
+        name: name.to_owned(),
+        syntax: unit.syntax(),
+    })
 }
 
 /// Parses a value, and checks that it is within the parameter's bounds.
-pub(crate) fn value(parameter: Parameter, text: &str) -> Result<u64, String> {
+pub(crate) fn value(parameter: Parameter, text: &str) -> Result<u64, ValueError> {
     let value = in_unit_of(parameter.name(), text)?;
     let (min, max) = parameter.bounds();
     if parameter.allows(value) {
         return Ok(value);
     }
     let [value, min, max] = [value, min, max].map(|value| parameter.format_value(value));
-    Err(format!("{parameter} must be from {min} to {max}, not {value}"))
+    Err(ValueError::OutOfRange { parameter, value, min, max })
 }
 
 /// Parses `NAME=VALUE`.
-pub(crate) fn change(text: &str) -> Result<ParameterChange, String> {
-    let (name, given) = text.split_once('=').ok_or_else(|| format!("`{text}` is not of the form NAME=VALUE"))?;
-    let parameter = name.trim().parse::<Parameter>().map_err(|error| error.to_string())?;
+pub(crate) fn change(text: &str) -> Result<ParameterChange, ValueError> {
+    let (name, given) = text.split_once('=').ok_or_else(|| ValueError::NotAssignment { text: text.to_owned() })?;
+    let parameter = name.trim().parse::<Parameter>()?;
     Ok(ParameterChange { parameter, value: value(parameter, given)? })
 }
 
 /// Returns a parser for an option whose duration must be within the parameter's bounds.
-pub(crate) fn duration(parameter: Parameter) -> impl Fn(&str) -> Result<Span, String> + Clone + Send + Sync {
+pub(crate) fn duration(parameter: Parameter) -> impl Fn(&str) -> Result<Span, WhenError> + Clone + Send + Sync {
     let (min_ms, max_ms) = parameter.bounds();
     Span::within(min_ms, max_ms)
 }
@@ -124,7 +148,7 @@ mod tests {
             ("quorum_ppm=33.44444%", "such as 33.4%"),
             ("cluster_size=-1", "use a whole number"),
         ] {
-            let error = change(text).unwrap_err();
+            let error = change(text).unwrap_err().to_string();
             assert!(error.contains(advice), "{text}: {error}");
         }
     }

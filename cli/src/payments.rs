@@ -1,10 +1,10 @@
 //! Parser for batch payment files in CSV or JSON Lines format. Errors include line numbers.
 
 use mesh30k_ledger::operation::MAX_TRANSFERS;
-use mesh30k_ledger::types::Uftns;
+use mesh30k_ledger::types::{AmountError, Uftns};
 use serde::Deserialize;
 
-use crate::spreadsheet::{fields, lines, normalise_decimal, separator};
+use crate::spreadsheet::{AmbiguousNumber, fields, lines, normalise_decimal, separator};
 
 /// Maximum number of invalid lines reported individually.
 const ERRORS_MAX: usize = 10;
@@ -89,7 +89,7 @@ pub(crate) fn read(text: &str) -> Result<Vec<Payment>, BadLines> {
                 bad_lines.add(number, format!("payment {} exceeds the limit of {MAX_TRANSFERS} per file", place + 1));
                 break;
             }
-            Err(why) => bad_lines.add(number, why),
+            Err(why) => bad_lines.add(number, why.to_string()),
         }
     }
     if payments.is_empty() && bad_lines.is_empty() {
@@ -106,11 +106,26 @@ fn short(line: &str) -> String {
     line.chars().take(60).collect()
 }
 
-fn payment(line: &str, form: Form) -> Result<(String, Uftns), String> {
+/// The reason why a line is not a payment.
+#[derive(Debug, thiserror::Error)]
+enum LineError {
+    #[error("expected {{\"to\":\"ACCOUNT\",\"amount\":\"12.5\"}} with the amount as a string: {0}")]
+    Json(serde_json::Error),
+    #[error("`{start}` must have the two fields `ACCOUNT,AMOUNT`, but has {fields}")]
+    FieldCount { start: String, fields: usize },
+    #[error("the recipient is missing")]
+    NoRecipient,
+    #[error(transparent)]
+    Ambiguous(#[from] AmbiguousNumber),
+    #[error(transparent)]
+    Amount(#[from] AmountError),
+    #[error("amount is 0 for {to}; the minimum is 0.000001 FTNS")]
+    Zero { to: String },
+}
+
+fn payment(line: &str, form: Form) -> Result<(String, Uftns), LineError> {
     let (to, amount) = if line.starts_with('{') {
-        let row: Row = serde_json::from_str(line).map_err(|error| {
-            format!("expected {{\"to\":\"ACCOUNT\",\"amount\":\"12.5\"}} with the amount as a string: {error}")
-        })?;
+        let row: Row = serde_json::from_str(line).map_err(LineError::Json)?;
         (row.to, row.amount)
     } else {
         let found = fields(line, form.separator);
@@ -118,20 +133,16 @@ fn payment(line: &str, form: Form) -> Result<(String, Uftns), String> {
             (Some(amount), Some(to), 2) if form.amount_first => (to.to_owned(), amount.to_owned()),
             (Some(to), Some(amount), 2) => (to.to_owned(), amount.to_owned()),
             _ => {
-                return Err(format!(
-                    "`{}` must have the two fields `ACCOUNT,AMOUNT`, but has {}",
-                    short(line),
-                    found.len()
-                ));
+                return Err(LineError::FieldCount { start: short(line), fields: found.len() });
             }
         }
     };
     if to.is_empty() {
-        return Err("the recipient is missing".to_owned());
+        return Err(LineError::NoRecipient);
     }
-    let amount: Uftns = normalise_decimal(&amount, form.separator)?.parse().map_err(|error| format!("{error}"))?;
+    let amount: Uftns = normalise_decimal(&amount, form.separator)?.parse()?;
     if amount.is_zero() {
-        return Err(format!("amount is 0 for {to}; the minimum is 0.000001 FTNS"));
+        return Err(LineError::Zero { to });
     }
     Ok((to, amount))
 }

@@ -23,9 +23,18 @@ pub(crate) fn fields(line: &str, separator: u8) -> StringRecord {
     table.from_reader(line.as_bytes()).into_records().next().and_then(Result::ok).unwrap_or_default()
 }
 
+/// A number whose point or comma could be a thousands separator.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AmbiguousNumber {
+    #[error("`{number}` is ambiguous; remove the point if it groups thousands, or add a fourth decimal place")]
+    Point { number: String },
+    #[error("`{number}` is ambiguous; use a decimal point and no comma")]
+    Comma { number: String },
+}
+
 /// Converts a decimal comma to a point. Rejects ambiguous numbers such as `1,500`, in which the comma or point could be
 /// a thousands separator.
-pub(crate) fn normalise_decimal(number: &str, separator: u8) -> Result<Cow<'_, str>, String> {
+pub(crate) fn normalise_decimal(number: &str, separator: u8) -> Result<Cow<'_, str>, AmbiguousNumber> {
     // A unit may follow the digits.
     let is_group = |rest: &str| rest.bytes().take_while(u8::is_ascii_digit).count() == 3;
     // In locales with a decimal comma, points group thousands.
@@ -35,16 +44,14 @@ pub(crate) fn normalise_decimal(number: &str, separator: u8) -> Result<Cow<'_, s
         && !whole.starts_with('0')
         && is_group(rest)
     {
-        return Err(format!(
-            "`{number}` is ambiguous; remove the point if it groups thousands, or add a fourth decimal place"
-        ));
+        return Err(AmbiguousNumber::Point { number: number.to_owned() });
     }
     match number.split_once(',') {
         None => Ok(Cow::Borrowed(number)),
         Some((whole, decimals)) if !decimals.contains([',', '.']) && !whole.contains('.') && !is_group(decimals) => {
             Ok(Cow::Owned(format!("{whole}.{decimals}")))
         }
-        Some(_) => Err(format!("`{number}` is ambiguous; use a decimal point and no comma")),
+        Some(_) => Err(AmbiguousNumber::Comma { number: number.to_owned() }),
     }
 }
 
@@ -72,7 +79,7 @@ mod tests {
             assert_eq!(normalise_decimal(number, b',').unwrap(), read);
         }
         for number in ["1,500", "1,500.25", "1.500,25", "1,500,000"] {
-            assert!(normalise_decimal(number, b',').unwrap_err().contains("is ambiguous"), "{number}");
+            assert!(normalise_decimal(number, b',').unwrap_err().to_string().contains("is ambiguous"), "{number}");
         }
     }
 }

@@ -44,6 +44,8 @@ pub(crate) enum WhenError {
         "`{0}` is not a time; include the time zone, as in 2026-12-01T08:00Z or 2026-12-01T10:00+02:00, or use a delay such as +36h"
     )]
     Instant(String),
+    #[error("must be from {} to {}", SpanMs(*min_ms), SpanMs(*max_ms))]
+    OutOfRange { min_ms: u64, max_ms: u64 },
 }
 
 impl Span {
@@ -52,11 +54,10 @@ impl Span {
     }
 
     /// Returns a parser for an option that accepts `min_ms` to `max_ms`, inclusive.
-    pub(crate) fn within(min_ms: u64, max_ms: u64) -> impl Fn(&str) -> Result<Self, String> + Clone + Send + Sync {
+    pub(crate) fn within(min_ms: u64, max_ms: u64) -> impl Fn(&str) -> Result<Self, WhenError> + Clone + Send + Sync {
         move |text: &str| {
-            let span = text.parse::<Self>().map_err(|error| error.to_string())?;
-            let limits = || format!("must be from {} to {}", SpanMs(min_ms), SpanMs(max_ms));
-            (min_ms..=max_ms).contains(&span.ms).then_some(span).ok_or_else(limits)
+            let span = text.parse::<Self>()?;
+            (min_ms..=max_ms).contains(&span.ms).then_some(span).ok_or(WhenError::OutOfRange { min_ms, max_ms })
         }
     }
 
@@ -173,7 +174,7 @@ mod tests {
             assert_eq!(ms(text), Ok(5_400_000), "{text}");
         }
         assert_eq!((duration_us("0.05ms"), ms("4y")), (Some(50), Ok(35_064 * HOUR_MS)));
-        assert_eq!(Span::within(SECOND_MS, MINUTE_MS)("2m"), Err("must be from 1 s to 1 min".to_owned()));
+        assert_eq!(Span::within(SECOND_MS, MINUTE_MS)("2m").unwrap_err().to_string(), "must be from 1 s to 1 min");
         let drawn = |ms| Span::of_ms(ms).to_string();
         assert_eq!([drawn(604_800_000), drawn(129_600_000), drawn(61_500)], ["7 d", "1 d 12 h", "1 min 1 s"]);
         assert_eq!([drawn(0), drawn(999)], ["0 ms", "999 ms"]);

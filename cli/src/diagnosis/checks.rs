@@ -15,6 +15,7 @@ use mesh30k_terminal::{count, grouped};
 
 use super::facts::{Disk, Facts, Keys, Port, Process};
 use super::{Finding, State};
+use crate::output::sentence;
 
 /// Clock offset that triggers a warning. Equal to half of the clock probe timeout.
 const CLOCK_WARN_MS: u64 = 2_000;
@@ -101,7 +102,7 @@ pub(crate) fn network(file: &NetworkFile, is_known: bool, now: TimeMs) -> Findin
 
 pub(crate) fn keys(keys: &Keys) -> Finding {
     match (&keys.account, &keys.exposed) {
-        (Err(reason), _) => State::Fail.of("keys", reason),
+        (Err(error), _) => State::Fail.of("keys", sentence(error)),
         (Ok(_), Some(dir)) => State::Fail.of("keys", IdentityError::Exposed { dir: dir.clone() }.to_string()),
         (Ok(account), None) => State::Ok.of("keys", format!("account {account}")),
     }

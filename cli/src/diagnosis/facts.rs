@@ -15,8 +15,6 @@ use mesh30k_ledger::types::AccountId;
 use mesh30k_membership::probe::{Probe, probe_all, socket_of};
 use mesh30k_runtime::disk::DiskLimits;
 
-use crate::output::sentence;
-
 /// Timeout for requests to the local node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Proxy environment variables, in the order in which `ureq` reads them.
@@ -71,7 +69,7 @@ impl Facts {
 /// The state of the node's keys.
 pub(crate) struct Keys {
     /// The node's account, or the reason why its key cannot be used.
-    pub(crate) account: Result<AccountId, String>,
+    pub(crate) account: anyhow::Result<AccountId>,
     /// Path of the key directory if any key file is accessible to other users, and otherwise `None`.
     pub(crate) exposed: Option<PathBuf>,
 }
@@ -79,7 +77,7 @@ pub(crate) struct Keys {
 impl Keys {
     pub(crate) fn inspect(config: &Config) -> Self {
         let dir = datadir::keys_of(&config.node.data_dir);
-        let key = read_account_key(&dir.join(ACCOUNT_KEY_FILE)).map_err(|error| sentence(&error.into()));
+        let key = read_account_key(&dir.join(ACCOUNT_KEY_FILE)).map_err(anyhow::Error::from);
         let exposed = are_exposed(&dir, config.node.group_readable_keys).then_some(dir);
         Self { account: key.map(|key| KeyPolicy::single(key.public()).account()), exposed }
     }

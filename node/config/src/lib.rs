@@ -17,6 +17,7 @@ mod addresses;
 pub mod datadir;
 mod error;
 mod explain;
+mod invalid_text;
 mod layers;
 mod listen;
 mod network_file;
@@ -36,7 +37,7 @@ pub use pools::INITIAL_POOLS;
 pub use schema::Value;
 pub use settings::{
     AgentSettings, ApiSettings, BlobSettings, CarbonSettings, ClassShares, Config, HarnessSettings, LedgerSettings,
-    NetworkSettings, NodeSettings, P2pSettings, ResourceSettings, TaskSettings,
+    NetworkSettings, NodeSettings, P2pSettings, ResourceSettings, SharesError, TaskSettings,
 };
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use mesh30k_ledger::types::{Region, Zone};
 pub(super) use self::keys::{KEYS, SECTIONS};
 use super::addresses::{check_address, check_host, check_loopback, check_origin};
 use super::error::{ConfigError, Origin};
+use super::invalid_text::InvalidText;
 use super::settings::ClassShares;
 
 /// Maximum length of a string value, in bytes.
@@ -160,48 +161,42 @@ impl Key {
                     return Err(self.refused(origin, &items.len().to_string(), reason));
                 }
                 for item in items {
-                    self.check_text(item).map_err(|reason| self.refused(origin, item, reason))?;
+                    self.check_text(item).map_err(|reason| self.refused(origin, item, reason.to_string()))?;
                 }
             }
             (Kind::Bool | Kind::Integer(..) | Kind::Addresses | Kind::Hosts | Kind::Origins | Kind::Zones, found) => {
                 return Err(self.wrong_type(origin, found.describe()));
             }
             (_, Value::Text(text)) => {
-                self.check_text(text).map_err(|reason| self.refused(origin, text, reason))?;
+                self.check_text(text).map_err(|reason| self.refused(origin, text, reason.to_string()))?;
             }
             (_, found) => return Err(self.wrong_type(origin, found.describe())),
         }
         Ok(value)
     }
 
-    /// Validates a string value or list entry, and returns the reason if it is invalid.
-    fn check_text(&self, text: &str) -> Result<(), String> {
+    /// Validates a string value or list entry.
+    fn check_text(&self, text: &str) -> Result<(), InvalidText> {
         if text.len() > MAX_TEXT_BYTES {
-            return Err(format!("a string can have at most {MAX_TEXT_BYTES} bytes"));
+            return Err(InvalidText::TooLong { limit: MAX_TEXT_BYTES });
         }
         match self.kind {
             Kind::Choice(choices) if !choices.contains(&text) => {
-                let hint = super::nearest(text, choices.iter().copied());
-                Err(format!(
-                    "it must be {}{}",
-                    self.expects(),
-                    hint.map_or(String::new(), |h| format!("; did you mean {h}?"))
-                ))
+                let nearest = super::nearest(text, choices.iter().copied()).map(Into::into);
+                Err(InvalidText::Unexpected { expected: self.expects(), nearest })
             }
-            Kind::Region => text.parse::<Region>().map(|_| ()).map_err(|error| error.to_string()),
+            Kind::Region => text.parse::<Region>().map(drop).map_err(InvalidText::from),
             Kind::Loopback => check_loopback(text),
             Kind::Source if text.split_once("://").is_some_and(|(scheme, _)| !matches!(scheme, "https" | "http")) => {
-                Err(format!("it must be {}", self.expects()))
+                Err(InvalidText::Unexpected { expected: self.expects(), nearest: None })
             }
             Kind::Zone if text.is_empty() => Ok(()),
-            Kind::Zone | Kind::Zones => text.parse::<Zone>().map(|_| ()).map_err(|error| error.to_string()),
-            Kind::Checkpoint if !text.is_empty() => {
-                text.parse::<Checkpoint>().map(|_| ()).map_err(|error| error.to_string())
-            }
+            Kind::Zone | Kind::Zones => text.parse::<Zone>().map(drop).map_err(InvalidText::from),
+            Kind::Checkpoint if !text.is_empty() => text.parse::<Checkpoint>().map(drop).map_err(InvalidText::from),
             Kind::Addresses => check_address(text),
             Kind::Hosts => check_host(text),
             Kind::Origins => check_origin(text),
-            Kind::Shares => text.parse::<ClassShares>().map(|_| ()),
+            Kind::Shares => text.parse::<ClassShares>().map(drop).map_err(InvalidText::from),
             _ => Ok(()),
         }
     }

@@ -306,30 +306,38 @@ impl ClassShares {
     }
 }
 
-impl FromStr for ClassShares {
-    type Err = String;
+/// Error parsing [`ClassShares`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SharesError {
+    #[error("{part:?} is not CLASS=SHARE with a class from A to F and a share up to {MAX_SHARE}")]
+    Syntax { part: String },
+    #[error("at least one class needs a share above 0")]
+    AllZero,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for ClassShares {
+    type Err = SharesError;
+
+    fn from_str(text: &str) -> Result<Self, SharesError> {
         let mut shares = [0_u32; 6];
         for part in text.split(',') {
-            let expected =
-                || format!("{part:?} is not CLASS=SHARE with a class from A to F and a share up to {MAX_SHARE}");
+            let expected = || SharesError::Syntax { part: part.to_owned() };
             let (class, share) = part.trim().split_once('=').ok_or_else(expected)?;
             let share = share.parse().ok().filter(|share| *share <= MAX_SHARE).ok_or_else(expected)?;
             let slot = AgentClass::ALL.iter().zip(&mut shares).find(|(known, _)| known.as_str() == class);
             *slot.ok_or_else(expected)?.1 = share;
         }
         if shares.iter().all(|share| *share == 0) {
-            return Err("at least one class needs a share above 0".to_owned());
+            return Err(SharesError::AllZero);
         }
         Ok(Self(shares))
     }
 }
 
 impl TryFrom<String> for ClassShares {
-    type Error = String;
+    type Error = SharesError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, SharesError> {
         text.parse()
     }
 }

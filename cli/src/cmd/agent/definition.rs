@@ -106,6 +106,21 @@ impl Default for Definition {
     }
 }
 
+/// The reason why the text of a definition is invalid.
+#[derive(Debug, thiserror::Error)]
+enum DefinitionError {
+    #[error("line {line}: {message}")]
+    Syntax { line: usize, message: String },
+    #[error("set exactly one of `command`, `model` and `person`")]
+    NotOneKind,
+    #[error("`resident` needs a `command`")]
+    ResidentWithoutCommand,
+    #[error("`mcp` needs a `command`, and cannot be combined with `resident` or `skill`")]
+    McpCombination,
+    #[error("`timeout_s` is {timeout_s}, but must be between 1 and {TIMEOUT_S_MAX}")]
+    Timeout { timeout_s: u64 },
+}
+
 impl Definition {
     /// Reads the file of a saved agent.
     pub(super) fn read(file: &Path) -> Result<Self> {
@@ -114,22 +129,25 @@ impl Definition {
     }
 
     /// Parses a definition. The error is one line, because `agent list` shows it.
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, DefinitionError> {
         let it: Self = toml::from_str(text).map_err(|error: toml::de::Error| {
             let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-            format!("line {}: {}", before.matches('\n').count() + 1, error.message().replace('\n', " "))
+            DefinitionError::Syntax {
+                line: before.matches('\n').count() + 1,
+                message: error.message().replace('\n', " "),
+            }
         })?;
         if [!it.command.is_empty(), it.model.is_some(), it.person].into_iter().filter(|is_set| *is_set).count() != 1 {
-            return Err("set exactly one of `command`, `model` and `person`".to_owned());
+            return Err(DefinitionError::NotOneKind);
         }
         if it.resident && it.command.is_empty() {
-            return Err("`resident` needs a `command`".to_owned());
+            return Err(DefinitionError::ResidentWithoutCommand);
         }
         if it.mcp && (it.command.is_empty() || it.resident || it.skill.is_some()) {
-            return Err("`mcp` needs a `command`, and cannot be combined with `resident` or `skill`".to_owned());
+            return Err(DefinitionError::McpCombination);
         }
         if !(1..=TIMEOUT_S_MAX).contains(&it.timeout_s) {
-            return Err(format!("`timeout_s` is {}, but must be between 1 and {TIMEOUT_S_MAX}", it.timeout_s));
+            return Err(DefinitionError::Timeout { timeout_s: it.timeout_s });
         }
         Ok(it)
     }
@@ -265,7 +283,7 @@ mod tests {
             ("person = true\nalow = ['owner']", "line 2: unknown field `alow`"),
             ("command = [", "line 1"),
         ] {
-            let reason = Definition::parse(text).unwrap_err();
+            let reason = Definition::parse(text).unwrap_err().to_string();
             assert!(reason.contains(words) && !reason.contains('\n'), "{text}: {reason}");
         }
     }

@@ -10,7 +10,7 @@ use mesh30k_ledger::features::governance::{
     TreasuryPayment,
 };
 use mesh30k_ledger::features::policy::PolicyChange;
-use mesh30k_ledger::types::{CarbonMass, PolicyTarget, Region, Scope, SectorId, Uftns, decimal};
+use mesh30k_ledger::types::{CarbonMass, PolicyTarget, Region, RegionError, Scope, SectorId, Uftns, decimal};
 
 use super::proposing::{Details, Proposer};
 use crate::exit::UsageError;
@@ -55,7 +55,7 @@ impl ParameterArgs {
                 changes,
                 sectors: canary.into_iter().collect(),
                 metric,
-                bound: parameter_values::in_unit_of(metric.name(), &bound).map_err(UsageError)?,
+                bound: parameter_values::in_unit_of(metric.name(), &bound).map_err(UsageError::from)?,
                 duration_ms: duration.ms,
             }),
             None => ProposalKind::Parameter(changes),
@@ -226,26 +226,39 @@ impl CarbonTableArgs {
     }
 }
 
-fn region_and_value(text: &str) -> Result<(Region, &str), String> {
-    let (region, value) = text.split_once('=').ok_or("expected a region, `=` and a value")?;
-    Ok((region.parse::<Region>().map_err(|error| error.to_string())?, value))
+/// An invalid `REGION=VALUE` argument.
+#[derive(Debug, thiserror::Error)]
+enum RegionValueError {
+    #[error("expected a region, `=` and a value")]
+    NotAssignment,
+    #[error(transparent)]
+    Region(#[from] RegionError),
+    #[error("expected grams per kWh with at most three decimals, such as 369.5, or `none`")]
+    Intensity,
+    #[error("expected `yes` or `no` after the region")]
+    Membership,
+}
+
+fn region_and_value(text: &str) -> Result<(Region, &str), RegionValueError> {
+    let (region, value) = text.split_once('=').ok_or(RegionValueError::NotAssignment)?;
+    Ok((region.parse::<Region>()?, value))
 }
 
 /// Parses `REGION=GRAMS` into milligrams per kWh, and `REGION=none` into `None`.
-fn intensity(text: &str) -> Result<(Region, Option<u32>), String> {
+fn intensity(text: &str) -> Result<(Region, Option<u32>), RegionValueError> {
     let (region, grams) = region_and_value(text)?;
     if grams == "none" {
         return Ok((region, None));
     }
     let mg = decimal(grams, 3).ok().and_then(|mg| u32::try_from(mg).ok());
-    Ok((region, Some(mg.ok_or("expected grams per kWh with at most three decimals, such as 369.5, or `none`")?)))
+    Ok((region, Some(mg.ok_or(RegionValueError::Intensity)?)))
 }
 
-fn membership(text: &str) -> Result<(Region, bool), String> {
+fn membership(text: &str) -> Result<(Region, bool), RegionValueError> {
     match region_and_value(text)? {
         (region, "yes") => Ok((region, true)),
         (region, "no") => Ok((region, false)),
-        _ => Err("expected `yes` or `no` after the region".to_owned()),
+        _ => Err(RegionValueError::Membership),
     }
 }
 

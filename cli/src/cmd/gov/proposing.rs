@@ -172,7 +172,7 @@ pub(super) fn simulate(session: &Session, subject: &[String]) -> Result<()> {
             detail.kind
         }
         None => {
-            let changes = subject.iter().map(|text| parameter_values::change(text).map_err(UsageError));
+            let changes = subject.iter().map(|text| parameter_values::change(text).map_err(UsageError::from));
             ProposalKind::Parameter(changes.collect::<Result<_, _>>()?)
         }
     };

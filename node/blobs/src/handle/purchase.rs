@@ -85,6 +85,6 @@ impl Blobs {
             let server = Arc::clone(&self.server);
             return on_pool(move || Ok(server.answer(sale.seller, request))).await;
         }
-        self.transfer.ask(sale.seller, &request).await.map_err(|reason| sale.failure(&reason))
+        self.transfer.ask(sale.seller, &request).await.map_err(|error| sale.failure(&error.to_string()))
     }
 }

@@ -12,6 +12,7 @@ use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::clock;
 
 use super::Transfer;
+use super::ask_error::AskError;
 use super::link::{Grant, Link};
 use super::plan::{Outcome, POLL_MS, Plan};
 use crate::error::BlobError;
@@ -21,7 +22,7 @@ use crate::wire::{Claim, Request, Response};
 const LOCATE_RETRY: Duration = Duration::from_millis(100);
 
 enum Event {
-    Located(Result<Vec<NodeId>, String>),
+    Located(Result<Vec<NodeId>, AskError>),
     Granted(NodeId, Grant),
     Answered(NodeId, Range<u64>, Result<Outcome, BlobError>),
 }
@@ -86,7 +87,7 @@ impl Download<'_> {
     }
 
     /// Asks the owner for other holders. Retries until the stall timeout, or the owner would send a whole extra copy.
-    async fn locate(self) -> Result<Vec<NodeId>, String> {
+    async fn locate(self) -> Result<Vec<NodeId>, AskError> {
         let request = Request::Locate(self.claim.clone());
         let me = self.transfer.store.me;
         let deadline = tokio::time::Instant::now() + self.transfer.stall_timeout;
@@ -109,7 +110,7 @@ impl Download<'_> {
             Ok(Response::Data { available, encoded }) => (available, encoded),
             Ok(Response::Pending { available }) => return Ok(Outcome::Pending { available }),
             Ok(_) => return Ok(Outcome::Rejected("it does not have the blob, or does not accept the ticket")),
-            Err(reason) => return Ok(Outcome::Failed(reason)),
+            Err(reason) => return Ok(Outcome::Failed(reason.to_string())),
         };
         grant.on_response(bytes, clock::monotonic_us() - sent_us);
         let blob = self.claim.blob;

@@ -3,6 +3,7 @@
 //! `plan` decides which range to request from which holder, and `window` decides how much may be in flight. Both are
 //! free of I/O. `download` and `link` connect them to the network and the store.
 
+mod ask_error;
 mod download;
 mod link;
 mod plan;
@@ -15,12 +16,13 @@ use std::time::Duration;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::NodeId;
-use mesh30k_p2p::{Control, RequestError};
+use mesh30k_p2p::Control;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_runtime::{clock, lanes};
 use mesh30k_types::blob::BlobRef;
 use tokio::sync::Semaphore;
 
+use self::ask_error::AskError;
 use self::download::Download;
 use self::link::Link;
 pub(crate) use self::plan::HOLDERS_MAX;
@@ -53,15 +55,11 @@ impl Transfer {
         Self { store, control, roster, stall_timeout, links: Mutex::default(), memory, writers }
     }
 
-    /// Sends one request. An error describes the failure for the user.
-    pub(crate) async fn ask(&self, node: NodeId, request: &Request) -> Result<Response, String> {
-        let peer = self.roster.load().peer_of(node).ok_or("it is not registered")?;
-        match self.control.request(peer, lanes::BLOB, encode(request).into(), self.stall_timeout).await {
-            Ok(body) => borsh::from_slice(&body).map_err(|error| format!("its response is malformed: {error}")),
-            Err(RequestError::Timeout { after, .. }) => Err(format!("no response within {after:?}")),
-            Err(RequestError::Unreachable { .. }) => Err("it is unreachable".to_owned()),
-            Err(error) => Err(error.to_string()),
-        }
+    /// Sends one request.
+    pub(crate) async fn ask(&self, node: NodeId, request: &Request) -> Result<Response, AskError> {
+        let peer = self.roster.load().peer_of(node).ok_or(AskError::Unregistered)?;
+        let body = self.control.request(peer, lanes::BLOB, encode(request).into(), self.stall_timeout).await?;
+        borsh::from_slice(&body).map_err(AskError::Malformed)
     }
 
     /// Returns a lease on the claimed blob, and downloads the blob first if necessary.

@@ -13,6 +13,7 @@ use std::ops::Range;
 use bao_tree::ByteRanges;
 use mesh30k_ledger::types::NodeId;
 
+use super::ask_error::AskError;
 use crate::store::BLOCK_BYTES;
 
 /// Maximum number of holders of one download, besides the origin.
@@ -101,11 +102,11 @@ impl Plan {
         self.is_locating
     }
 
-    pub(super) fn on_located(&mut self, holders: Result<Vec<NodeId>, String>) {
+    pub(super) fn on_located(&mut self, holders: Result<Vec<NodeId>, AskError>) {
         self.is_locating = false;
         match holders {
             Ok(holders) => self.add_holders(holders),
-            Err(reason) => self.drop_holder(self.origin, reason),
+            Err(error) => self.drop_holder(self.origin, error.to_string()),
         }
     }
 

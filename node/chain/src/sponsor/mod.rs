@@ -4,6 +4,7 @@
 //! puzzle. Requests are processed one at a time, and puzzles are verified on a blocking thread so that Raft is not
 //! delayed.
 
+mod error;
 mod puzzle;
 mod rate_limit;
 
@@ -29,6 +30,7 @@ use tokio::sync::mpsc;
 
 use super::handle::{LedgerHandle, SubmitError};
 use super::wire::{SponsorAnswer, SponsorRequest};
+use error::SponsorError;
 use rate_limit::{Declined, SponsorLimits, SponsorRateLimiter};
 
 /// Capacity of the request queue. It is small so that queued requests are answered before they time out.
@@ -57,9 +59,7 @@ impl SponsorQueue {
     /// Queues a request, or refuses it immediately if the queue is full.
     pub(crate) fn ask(&self, peer: PeerId, request: SponsorRequest, reply: Reply, pass: Permit) {
         if let Err(refused) = self.0.try_send(PendingRequest { peer, request, reply, pass }) {
-            let busy = SponsorAnswer::Refused(
-                "temporarily unavailable: too many sponsorship requests are queued; try another validator".to_owned(),
-            );
+            let busy = SponsorAnswer::Refused(SponsorError::QueueFull.to_string());
             refused.into_inner().reply.send(Bytes::from(encode(&busy)));
         }
     }
@@ -93,7 +93,7 @@ impl SponsorService {
                     Ok(Examined::MoreWorkRequired { tries }) => Ok(SponsorAnswer::MoreWorkRequired { tries }),
                     Err(reason) => Err(reason),
                 };
-                let answer = answer.unwrap_or_else(SponsorAnswer::Refused);
+                let answer = answer.unwrap_or_else(|error| SponsorAnswer::Refused(error.to_string()));
                 ledger.metrics().conduct.count_sponsor_request(match answer {
                     SponsorAnswer::Sponsored(_) => "sponsored",
                     SponsorAnswer::MoreWorkRequired { .. } => "harder",
@@ -105,42 +105,36 @@ impl SponsorService {
         }
     }
 
-    /// Validates a request, running the cheapest checks first. The error is the refusal message.
-    async fn examine(&self, peer: PeerId, request: SponsorRequest) -> Result<Examined, String> {
+    /// Validates a request, running the cheapest checks first.
+    async fn examine(&self, peer: PeerId, request: SponsorRequest) -> Result<Examined, SponsorError> {
         let SponsorRequest { mut signed, solution } = request;
         if self.ledger.validator().is_none() {
-            return Err("this node is not a validator".to_owned());
+            return Err(SponsorError::NotValidator);
         }
         if !signed.tx.op.is_sponsorable() {
-            return Err(format!("only registrations are sponsored, not {}", signed.tx.op.name()));
+            return Err(SponsorError::NotSponsorable { operation: signed.tx.op.name() });
         }
         if signed.tx.sponsor != Some(KeyPolicy::single(self.key.public()).account()) {
-            return Err("the transaction names a different sponsor".to_owned());
+            return Err(SponsorError::OtherSponsor);
         }
-        let terms = self.ledger.read(terms).map_err(|error| error.to_string())?;
+        let terms = self.ledger.read(terms)?;
         let quota = quota(&self.ledger)?;
-        locked(&self.limiter).check_quota(clock::monotonic(), quota).map_err(|declined| declined.to_string())?;
+        locked(&self.limiter).check_quota(clock::monotonic(), quota)?;
         // The rate limit is per IP address prefix, and a relay would hide the requester's address.
-        let info = self
-            .ledger
-            .control()
-            .peer(&peer)
-            .filter(|info| !info.is_relayed())
-            .ok_or("sponsorship needs a direct connection, not a relayed one")?;
+        let info = self.ledger.control().peer(&peer).filter(|info| !info.is_relayed()).ok_or(SponsorError::Relayed)?;
         let prefix = AddressPrefix::of(&info.address);
         let tries = solution.map_or(0, |solution| solution.tries);
         let taken = locked(&self.limiter).take(clock::monotonic(), prefix, tries, terms);
         match taken {
             Ok(()) => {}
             Err(Declined::MoreWorkRequired { tries }) => return Ok(Examined::MoreWorkRequired { tries }),
-            Err(declined) => return Err(declined.to_string()),
+            Err(declined) => return Err(declined.into()),
         }
         signed.add_sponsor_signature(&self.key);
         let now = TimeMs(clock::wall_ms());
         let oracle = self.ledger.signatures().as_ref();
-        let verdict =
-            self.ledger.read(|state| check(state, now, &signed, oracle)).map_err(|error| error.to_string())?;
-        verdict.map_err(|rejection| rejection.to_string())?;
+        let verdict = self.ledger.read(|state| check(state, now, &signed, oracle))?;
+        verdict?;
         if terms.tries > 0 {
             check_work(&self.ledger, &signed.tx, solution, now).await?;
         }
@@ -160,8 +154,8 @@ fn locked(limiter: &Mutex<SponsorRateLimiter>) -> MutexGuard<'_, SponsorRateLimi
     limiter.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn quota(ledger: &LedgerHandle) -> Result<u64, String> {
-    ledger.read(|state| query::parameter(state, Parameter::SponsoredPerMinute)).map_err(|error| error.to_string())
+fn quota(ledger: &LedgerHandle) -> Result<u64, StateError> {
+    ledger.read(|state| query::parameter(state, Parameter::SponsoredPerMinute))
 }
 
 /// Submits the transaction. The quota is charged only after the dial-back, so a slow or failed one holds no slot.
@@ -170,15 +164,15 @@ async fn pay(
     limiter: &Mutex<SponsorRateLimiter>,
     asker: &PeerInfo,
     signed: SignedTransaction,
-) -> Result<SponsorAnswer, String> {
+) -> Result<SponsorAnswer, SponsorError> {
     check_addresses(ledger, asker, &signed.tx).await?;
     let quota = quota(ledger)?;
     let key = (signed.tx.account, signed.tx.nonce);
     let submitted = locked(limiter).submit_within_quota(clock::monotonic(), quota, key, || ledger.submit(signed));
-    match submitted.map_err(|declined| declined.to_string())? {
+    match submitted? {
         Ok(id) => Ok(SponsorAnswer::Sponsored(id)),
-        Err(error @ SubmitError::Rejected(_)) => Err(error.to_string()),
-        Err(error) => Err(format!("temporarily unavailable: {error}")),
+        Err(SubmitError::Rejected(rejection)) => Err(rejection.into()),
+        Err(error) => Err(SponsorError::Unavailable(error)),
     }
 }
 
@@ -194,33 +188,32 @@ async fn check_work(
     tx: &Transaction,
     solution: Option<Solution>,
     now: TimeMs,
-) -> Result<(), String> {
-    let solution = solution.ok_or("the request has no puzzle solution")?;
+) -> Result<(), SponsorError> {
+    let solution = solution.ok_or(SponsorError::NoSolution)?;
     let height = solution.height;
-    let known = ledger.store().block(height).map_err(|error| error.to_string())?;
-    let block =
-        known.ok_or_else(|| format!("the puzzle refers to block {height}, which is not final on this node"))?.block;
+    let known = ledger.store().block(height)?;
+    let block = known.ok_or(SponsorError::UnknownBlock { height })?.block;
     let age_ms = now.since_ms(block.header.time);
     if age_ms > PUZZLE_MAX_AGE_MS {
         let age_s = age_ms / 1_000;
         let limit_s = PUZZLE_MAX_AGE_MS / 1_000;
-        return Err(format!("the puzzle refers to block {height}, which is {age_s} s old; the limit is {limit_s} s"));
+        return Err(SponsorError::StalePuzzle { height, age_s, limit_s });
     }
     let puzzle = Puzzle::new(&ledger.context(), &tx.account, tx.nonce, &block.id());
     let checked = supervise::spawn_blocking("puzzle", move || puzzle.is_solved_by(&solution)).await;
-    let is_solved = checked.map_err(|error| error.to_string())?;
-    if is_solved { Ok(()) } else { Err("the puzzle solution is invalid".to_owned()) }
+    let is_solved = checked?;
+    if is_solved { Ok(()) } else { Err(SponsorError::InvalidSolution) }
 }
 
 /// Dials the node back at its declared addresses. The ledger treats a validator's sponsorship as an attestation that
 /// the node is reachable.
-async fn check_addresses(ledger: &LedgerHandle, asker: &PeerInfo, tx: &Transaction) -> Result<(), String> {
+async fn check_addresses(ledger: &LedgerHandle, asker: &PeerInfo, tx: &Transaction) -> Result<(), SponsorError> {
     let (peer, named) = match &tx.op {
         Operation::RegisterHost(RegisterHost { node: Some(node), .. }) => {
             (roster::peer_of(&node.registration.transport_key), &node.registration.addresses)
         }
         Operation::ChangeAddresses(change) => {
-            let node = ledger.read(|state| query::node_of_account(state, &tx.account)).ok().flatten();
+            let node = ledger.read(|state| query::node_of_account(state, &tx.account))?;
             (node.and_then(|node| ledger.roster().peer_of(node)), &change.addresses)
         }
         _ => return Ok(()),
@@ -229,5 +222,5 @@ async fn check_addresses(ledger: &LedgerHandle, asker: &PeerInfo, tx: &Transacti
     if named.is_empty() || (peer == Some(asker.peer) && dial_back(asker, &addresses).await) {
         return Ok(());
     }
-    Err("the node is not reachable at any of its declared addresses; open its port, or declare no addresses".to_owned())
+    Err(SponsorError::Unreachable)
 }

@@ -1,6 +1,6 @@
 //! Keystore errors.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::reference::KeyKind;
 
@@ -56,6 +56,34 @@ pub enum KeystoreError {
         #[source]
         source: std::io::Error,
     },
+}
+
+/// The reason why the content of a key file is invalid.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Defect {
+    #[error("format version {found}; this program supports version {supported}")]
+    Version { found: u32, supported: u32 },
+    #[error("its KDF parameters are too high: {memory_kib} KiB, {passes} passes, {lanes} lanes")]
+    KdfTooCostly { memory_kib: u32, passes: u32, lanes: u32 },
+    #[error("{0}")]
+    Kdf(argon2::Error),
+    #[error("{0}")]
+    Cipher(chacha20poly1305::Error),
+    #[error("the decrypted seed has {bytes} bytes, expected 32")]
+    SeedLength { bytes: usize },
+    #[error("its public key does not match its secret key")]
+    KeyMismatch,
+    #[error("a {kind} entry cannot consist of {keys} public keys")]
+    KeyCount { kind: KeyKind, keys: usize },
+    #[error("its threshold or its keys are invalid")]
+    Policy,
+}
+
+impl Defect {
+    /// Returns the error for the file at `path`.
+    pub(super) fn in_file(&self, path: &Path) -> KeystoreError {
+        KeystoreError::Damaged { path: path.to_owned(), reason: self.to_string() }
+    }
 }
 
 const fn without_secret(kind: KeyKind) -> &'static str {

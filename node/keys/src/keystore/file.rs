@@ -9,6 +9,7 @@ use mesh30k_ledger::types::AccountId;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
+use super::error::Defect;
 use super::kdf::Kdf;
 use super::passphrase::Passphrase;
 
@@ -20,7 +21,7 @@ pub(super) enum OpenError {
     /// The passphrase is wrong or the authenticated data was modified. The cipher cannot distinguish the two.
     Wrong,
     /// The file is malformed.
-    Damaged(String),
+    Damaged(Defect),
 }
 
 /// The JSON content of a key file. Byte fields are hex-encoded.
@@ -52,7 +53,7 @@ impl KeyFile {
         kdf: Kdf,
         entropy: &[u8; 28],
         account: Option<AccountId>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Defect> {
         let mut file = Self {
             version: VERSION,
             kdf,
@@ -67,7 +68,7 @@ impl KeyFile {
         file.nonce.copy_from_slice(nonce);
         let cipher = file.cipher(passphrase)?;
         let payload = Payload { msg: seed, aad: &file.bound() };
-        file.ciphertext = cipher.encrypt(Nonce::from_slice(nonce), payload).map_err(|error| error.to_string())?;
+        file.ciphertext = cipher.encrypt(Nonce::from_slice(nonce), payload).map_err(Defect::Cipher)?;
         Ok(file)
     }
 
@@ -80,18 +81,18 @@ impl KeyFile {
         let opened = Zeroizing::new(opened);
         let mut seed = Zeroizing::new([0_u8; 32]);
         if opened.len() != seed.len() {
-            return Err(OpenError::Damaged(format!("the decrypted seed has {} bytes, expected 32", opened.len())));
+            return Err(OpenError::Damaged(Defect::SeedLength { bytes: opened.len() }));
         }
         seed.copy_from_slice(&opened);
         if public_of(&seed) != self.public {
-            return Err(OpenError::Damaged("its public key does not match its secret key".to_owned()));
+            return Err(OpenError::Damaged(Defect::KeyMismatch));
         }
         Ok(seed)
     }
 
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), Defect> {
         if self.version != VERSION {
-            return Err(format!("format version {}; this program supports version {VERSION}", self.version));
+            return Err(Defect::Version { found: self.version, supported: VERSION });
         }
         Ok(())
     }
@@ -110,7 +111,7 @@ impl KeyFile {
         self.account.unwrap_or_else(|| KeyPolicy::single(PublicKey(self.public)).account())
     }
 
-    fn cipher(&self, passphrase: &Passphrase) -> Result<ChaCha20Poly1305, String> {
+    fn cipher(&self, passphrase: &Passphrase) -> Result<ChaCha20Poly1305, Defect> {
         let key = self.kdf.derive(passphrase.as_bytes(), &self.salt)?;
         Ok(ChaCha20Poly1305::new(Key::from_slice(&key[..])))
     }

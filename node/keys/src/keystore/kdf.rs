@@ -4,6 +4,8 @@ use argon2::{Algorithm, Argon2, Params, Version};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
+use super::error::Defect;
+
 /// Maximum memory cost accepted from a key file, in KiB. This stops a malicious file from exhausting memory.
 const MAX_MEMORY_KIB: u32 = 1 << 20;
 /// Maximum number of passes accepted from a key file.
@@ -36,19 +38,16 @@ impl Kdf {
         Self { memory_kib: 64, passes: 1, lanes: 1 }
     }
 
-    /// Derives the encryption key from a passphrase. Returns an error message if the parameters are out of range.
-    pub(super) fn derive(self, passphrase: &[u8], salt: &[u8]) -> Result<Zeroizing<[u8; 32]>, String> {
+    /// Derives the encryption key from a passphrase. Fails if the parameters are out of range.
+    pub(super) fn derive(self, passphrase: &[u8], salt: &[u8]) -> Result<Zeroizing<[u8; 32]>, Defect> {
         if self.memory_kib > MAX_MEMORY_KIB || self.passes > MAX_PASSES || self.lanes > MAX_LANES {
-            return Err(format!(
-                "its KDF parameters are too high: {} KiB, {} passes, {} lanes",
-                self.memory_kib, self.passes, self.lanes
-            ));
+            return Err(Defect::KdfTooCostly { memory_kib: self.memory_kib, passes: self.passes, lanes: self.lanes });
         }
-        let params = Params::new(self.memory_kib, self.passes, self.lanes, Some(32)).map_err(|e| e.to_string())?;
+        let params = Params::new(self.memory_kib, self.passes, self.lanes, Some(32)).map_err(Defect::Kdf)?;
         let mut key = Zeroizing::new([0_u8; 32]);
         Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
             .hash_password_into(passphrase, salt, &mut key[..])
-            .map_err(|error| error.to_string())?;
+            .map_err(Defect::Kdf)?;
         Ok(key)
     }
 }

@@ -6,6 +6,8 @@ use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::types::AccountId;
 use serde::{Deserialize, Serialize};
 
+use super::error::Defect;
+
 /// Where the secret of a keystore entry is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -40,11 +42,11 @@ pub(super) struct ReferenceFile {
 }
 
 impl ReferenceFile {
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), Defect> {
         let has_several = self.policy.keys.len() > 1;
         if self.kind == KeyKind::Encrypted || has_several != (self.kind == KeyKind::Multisig) {
-            return Err(format!("a {} entry cannot consist of {} public keys", self.kind, self.policy.keys.len()));
+            return Err(Defect::KeyCount { kind: self.kind, keys: self.policy.keys.len() });
         }
-        if self.policy.is_well_formed() { Ok(()) } else { Err("its threshold or its keys are invalid".to_owned()) }
+        if self.policy.is_well_formed() { Ok(()) } else { Err(Defect::Policy) }
     }
 }

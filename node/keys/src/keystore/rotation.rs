@@ -80,7 +80,7 @@ impl Keystore {
             random(&mut seed[..])?;
             random(&mut entropy)?;
             let file = KeyFile::seal(&seed, passphrase, kdf, &entropy, Some(old.account()))
-                .map_err(|reason| KeystoreError::Damaged { path: path.clone(), reason })?;
+                .map_err(|defect| defect.in_file(&path))?;
             self.write(name, &path, &file)?;
         }
         let next = self.open(name, path.clone(), passphrase)?;

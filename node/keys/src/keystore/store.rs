@@ -159,8 +159,7 @@ impl Keystore {
         }
         let mut entropy = [0_u8; 28];
         random(&mut entropy)?;
-        let file = KeyFile::seal(seed, passphrase, kdf, &entropy, None)
-            .map_err(|reason| KeystoreError::Damaged { path: path.clone(), reason })?;
+        let file = KeyFile::seal(seed, passphrase, kdf, &entropy, None).map_err(|defect| defect.in_file(&path))?;
         self.write(name, &path, &file)?;
         Ok(Unlocked::new(name, &file, Zeroizing::new(*seed)))
     }
@@ -179,7 +178,7 @@ impl Keystore {
     ) -> Result<KeyEntry, KeystoreError> {
         let path = self.path(name);
         let file = ReferenceFile { kind, policy, account };
-        file.check().map_err(|reason| KeystoreError::Damaged { path: path.clone(), reason })?;
+        file.check().map_err(|defect| defect.in_file(&path))?;
         self.write(name, &path, &file)?;
         self.show(name)
     }
@@ -209,7 +208,7 @@ impl Keystore {
         let file = self.read(name, &path)?;
         let seed = file.open(passphrase).map_err(|error| match error {
             OpenError::Wrong => KeystoreError::WrongPassphrase { name: name.to_string(), path },
-            OpenError::Damaged(reason) => KeystoreError::Damaged { path, reason },
+            OpenError::Damaged(defect) => defect.in_file(&path),
         })?;
         Ok(Unlocked::new(name, &file, seed))
     }
@@ -297,10 +296,10 @@ impl Keystore {
         let damaged = |reason| KeystoreError::Damaged { path: path.to_owned(), reason };
         if serde_json::from_str::<serde_json::Value>(&text).is_ok_and(|json| json.get("kind").is_some()) {
             let file: ReferenceFile = serde_json::from_str(&text).map_err(|error| damaged(error.to_string()))?;
-            return file.check().map(|()| Stored::Reference(file)).map_err(damaged);
+            return file.check().map(|()| Stored::Reference(file)).map_err(|defect| defect.in_file(path));
         }
         let file: KeyFile = serde_json::from_str(&text).map_err(|error| damaged(error.to_string()))?;
-        file.check().map(|()| Stored::Encrypted(file)).map_err(damaged)
+        file.check().map(|()| Stored::Encrypted(file)).map_err(|defect| defect.in_file(path))
     }
 
     fn not_found(&self, name: &KeyName) -> KeystoreError {

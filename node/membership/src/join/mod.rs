@@ -15,6 +15,7 @@
 //! exponential backoff and jitter, against a different validator each time.
 
 mod batch;
+mod error;
 mod proof_of_work;
 mod upkeep;
 
@@ -25,7 +26,8 @@ use bytes::Bytes;
 use mesh30k_chain::{LedgerHandle, SponsorAnswer, SponsorRequest, TxMessage, TxStatus};
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::codec::{decode, encode};
-use mesh30k_ledger::features::topology::{AgentRegistration, MAX_ADDRESSES, NodeRegistration, PROVEN_DAYS};
+use mesh30k_ledger::features::topology::{AgentRegistration, MAX_ADDRESSES, NodeRegistration};
+use mesh30k_ledger::finality::ValidatorSet;
 use mesh30k_ledger::operation::{ChangeAddresses, Declare, Operation, RegisterHost, Volunteer};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
@@ -36,6 +38,7 @@ use mesh30k_runtime::{clock, lanes, shared_tick};
 use tokio_util::sync::CancellationToken;
 
 use self::batch::AgentBatch;
+pub use self::error::RegistrationError;
 use self::proof_of_work::ProofOfWork;
 use self::upkeep::{AddressWatch, UpdateThrottle};
 use crate::reachability::ReachabilityWatch;
@@ -155,7 +158,7 @@ impl Registrar {
                     Ok(()) => backoff.reset(),
                     Err(reason) => {
                         tracing::warn!(%reason, "registration failed; retrying");
-                        failed(reason);
+                        failed(reason.to_string());
                         tokio::time::sleep(backoff.next_delay()).await;
                     }
                 },
@@ -182,22 +185,19 @@ impl Registrar {
     }
 
     /// Registers one agent in addition to those in the profile.
-    pub async fn add_agent(&mut self, class: AgentClass, capabilities: Capabilities) -> Result<(), String> {
-        let known = self.registration().map_err(|error| error.to_string())?;
+    pub async fn add_agent(&mut self, class: AgentClass, capabilities: Capabilities) -> Result<(), RegistrationError> {
+        let known = self.registration()?;
         let hosted = known.agents.saturating_add(known.attached);
         if known.agents >= known.agents_max {
-            return Err(format!(
-                "this node has {hosted} agents, the limit until it has served for {PROVEN_DAYS} days; detach \
-                 an agent with the same skill"
-            ));
+            return Err(RegistrationError::AgentLimit { hosted });
         }
         let key = self.identity.host_keys().newest().agent(u32::try_from(hosted).unwrap_or(u32::MAX)).public();
         let agents = vec![AgentRegistration { key, class, capabilities }];
         self.submit_operation(known, Operation::RegisterHost(RegisterHost { node: None, agents })).await
     }
 
-    async fn reconcile(&mut self) -> Result<(), String> {
-        let known = self.registration().map_err(|error| error.to_string())?;
+    async fn reconcile(&mut self) -> Result<(), RegistrationError> {
+        let known = self.registration()?;
         let now = clock::monotonic();
         if known.node.is_none() && self.control.is_private() {
             // This member has been removed.
@@ -215,11 +215,11 @@ impl Registrar {
         } else if self.is_volunteer_flag_stale(&known) && self.volunteering.allows(now) {
             let volunteer = Volunteer { is_volunteer: self.profile.is_volunteer };
             let executed = self.ledger.wallet().execute(Operation::Volunteer(volunteer), |_| {}).await;
-            executed.map(drop).map_err(|error| error.to_string())
+            executed.map(drop).map_err(RegistrationError::from)
         } else if self.has_moved(&known) && self.new_region.allows(now) {
             let declare = Declare { what: Declaration::Region(self.profile.region), evidence: Hash::ZERO };
             let executed = self.ledger.wallet().execute(Operation::Declare(declare), |_| {}).await;
-            executed.map(drop).map_err(|error| error.to_string())
+            executed.map(drop).map_err(RegistrationError::from)
         } else {
             Ok(())
         }
@@ -284,23 +284,27 @@ impl Registrar {
     }
 
     /// Waits until this member's record has arrived from the other members.
-    async fn await_own_record(&self) -> Result<(), String> {
+    async fn await_own_record(&self) -> Result<(), RegistrationError> {
         let mut finals = self.ledger.finals();
-        let is_synced = || self.registration().is_ok_and(|registration| registration.node.is_some());
-        let synced = async { while !is_synced() && finals.changed().await.is_ok() {} };
-        if tokio::time::timeout(FINAL_TIMEOUT, synced).await.is_ok() && is_synced() {
-            return Ok(());
-        }
-        let reason = if self.control.peers().is_empty() && self.control.guests().is_empty() {
-            "no member of the mesh is connected yet"
-        } else {
-            "this machine is not among the members in the blocks received so far; if it was removed, it needs a new \
-             invitation"
+        let synced = async {
+            while self.registration()?.node.is_none() {
+                if finals.changed().await.is_err() {
+                    return Ok(false);
+                }
+            }
+            Ok::<_, StateError>(true)
         };
-        Err(reason.to_owned())
+        match tokio::time::timeout(FINAL_TIMEOUT, synced).await {
+            Ok(Ok(true)) => Ok(()),
+            Ok(Err(error)) => Err(error.into()),
+            _ if self.control.peers().is_empty() && self.control.guests().is_empty() => {
+                Err(RegistrationError::NoMember)
+            }
+            _ => Err(RegistrationError::NotAdmitted),
+        }
     }
 
-    async fn register(&mut self, registration: Registration) -> Result<(), String> {
+    async fn register(&mut self, registration: Registration) -> Result<(), RegistrationError> {
         if self.control.is_private() && registration.node.is_none() {
             return self.await_own_record().await;
         }
@@ -315,7 +319,7 @@ impl Registrar {
         }
         if registration.node.is_none() {
             let found = tokio::time::timeout(SPONSOR_TIMEOUT, self.profile.findings.wait_for(Option::is_some));
-            found.await.map(drop).map_err(|_| "no validator is connected yet")?;
+            found.await.map(drop).map_err(|_| RegistrationError::NoValidator)?;
         }
         let transport = self.identity.transport_key();
         let node = registration.node.is_none().then(|| {
@@ -337,29 +341,32 @@ impl Registrar {
     /// Submits an operation and waits for its result. A validator pays its own fee, and a private mesh has none. Any
     /// other node asks the validators in turn to pay the fee for it. Submits nothing if the record has changed since
     /// `registration` was read.
-    async fn submit_operation(&mut self, registration: Registration, op: Operation) -> Result<(), String> {
+    async fn submit_operation(&mut self, registration: Registration, op: Operation) -> Result<(), RegistrationError> {
         // `op` is correct only for `registration`, so it must never be signed again with a later nonce. An earlier
         // attempt, even one from before a restart, has either used a lower nonce by now or competes for this one.
-        let turn = self.ledger.wallet().reserve_turn(FINAL_TIMEOUT).await.map_err(|error| error.to_string())?;
+        let turn = self.ledger.wallet().reserve_turn(FINAL_TIMEOUT).await?;
         let registration = Registration { nonce: turn.nonce(), ..registration };
-        if self.registration().map_err(|error| error.to_string())? != registration {
+        if self.registration()? != registration {
             return Ok(());
         }
         let id = if self.control.is_private() || self.ledger.chain_status().is_validator {
-            self.ledger.submit(turn.sign(op, None)).map_err(|error| error.to_string())?
+            self.ledger.submit(turn.sign(op, None))?
         } else {
-            let (peer, sponsor) = self.next_sponsor().ok_or("no validator is connected yet")?;
+            let validators = self.ledger.read(query::validator_set)?;
+            let (peer, sponsor) = self.next_sponsor(&validators).ok_or(RegistrationError::NoValidator)?;
             let account = self.account();
             let solution = self.work.solution(&self.ledger, account, turn.nonce()).await?;
             self.ask(peer, SponsorRequest { signed: Box::new(turn.sign(op, Some(sponsor))), solution }).await?
         };
-        match self.settled(registration, &id).await.map_err(|error| error.to_string())? {
+        match self.settled(registration, &id).await? {
             None => Ok(()),
             Some(TxStatus::Final(_, outcome)) => match outcome.rejection() {
                 None => Ok(()),
-                Some(rejection) => Err(rejection.to_string()),
+                Some(rejection) => Err(rejection.clone().into()),
             },
-            Some(other) => Err(format!("the registration is still {other:?} after {} s", FINAL_TIMEOUT.as_secs())),
+            Some(other) => {
+                Err(RegistrationError::NotFinal { status: Box::new(other), waited_s: FINAL_TIMEOUT.as_secs() })
+            }
         }
     }
 
@@ -391,9 +398,8 @@ impl Registrar {
     /// Picks a validator, round-robin. Connected ones are preferred; the request dials any other.
     ///
     /// An ordinary node has no preference, because it is connected only to the validator that it last asked.
-    fn next_sponsor(&mut self) -> Option<(PeerId, AccountId)> {
+    fn next_sponsor(&mut self, validators: &ValidatorSet) -> Option<(PeerId, AccountId)> {
         let roster = self.ledger.roster();
-        let validators = self.ledger.read(|state| query::validator_set(state)).ok()?;
         let seats = validators.0.iter();
         let mut known: Vec<_> = seats.filter_map(|seat| Some((roster.peer_of(seat.node)?, seat.account))).collect();
         if self.ledger.shared_roster().hubs().is_ordinary() {
@@ -408,23 +414,20 @@ impl Registrar {
         known.get(turn).copied()
     }
 
-    async fn ask(&mut self, peer: PeerId, request: SponsorRequest) -> Result<Hash, String> {
+    async fn ask(&mut self, peer: PeerId, request: SponsorRequest) -> Result<Hash, RegistrationError> {
         let body = Bytes::from(encode(&TxMessage::Sponsor(request)));
         let answer = self
             .control
             .request(peer, lanes::TX, body, SPONSOR_TIMEOUT)
             .await
-            .map_err(|error| format!("the validator did not respond: {error}"))?;
-        match decode::<SponsorAnswer>(&answer, 4_096).map_err(|error| error.to_string())? {
+            .map_err(RegistrationError::NoResponse)?;
+        match decode::<SponsorAnswer>(&answer, 4_096)? {
             SponsorAnswer::Sponsored(id) => Ok(id),
             SponsorAnswer::MoreWorkRequired { tries } => {
                 self.work.set_difficulty(tries);
-                Err(format!(
-                    "many nodes are registering, so the validator raised the proof-of-work difficulty to \
-                     {tries} tries"
-                ))
+                Err(RegistrationError::MoreWorkRequired { tries })
             }
-            SponsorAnswer::Refused(reason) => Err(format!("the validator refused: {reason}")),
+            SponsorAnswer::Refused(reason) => Err(RegistrationError::SponsorRefused { reason }),
         }
     }
 }

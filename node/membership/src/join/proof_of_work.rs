@@ -6,6 +6,8 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, TimeMs};
 use mesh30k_runtime::supervise;
 
+use super::error::RegistrationError;
+
 /// Maximum age of a reusable solution, in ms of block time. Validators reject solutions for much older blocks.
 const SOLUTION_MAX_AGE_MS: u64 = 120_000;
 
@@ -43,15 +45,14 @@ impl ProofOfWork {
     /// Returns `None` if the ledger requires no proof of work.
     ///
     /// # Errors
-    /// Returns a message that explains why no solution is available yet.
+    /// Fails if the ledger cannot be read or has no final block yet.
     pub(super) async fn solution(
         &mut self,
         ledger: &LedgerHandle,
         account: AccountId,
         nonce: u64,
-    ) -> Result<Option<Solution>, String> {
-        let least = ledger.read(|state| query::parameter(state, Parameter::RegistrationTries));
-        let least = least.map_err(|error| error.to_string())?;
+    ) -> Result<Option<Solution>, RegistrationError> {
+        let least = ledger.read(|state| query::parameter(state, Parameter::RegistrationTries))?;
         if least == 0 {
             return Ok(None);
         }
@@ -64,12 +65,12 @@ impl ProofOfWork {
             return Ok(Some(done.solution));
         }
         if tip.height.0 == 0 {
-            return Err("waiting for the first final block, which the registration puzzle needs".to_owned());
+            return Err(RegistrationError::NoFinalBlock);
         }
         tracing::info!(tries, "solving the proof-of-work puzzle for registration");
         let puzzle = Puzzle::new(&ledger.context(), &account, nonce, &tip.block);
         let solved = supervise::spawn_blocking("puzzle", move || puzzle.solve(tip.height, tries)).await;
-        let solution = solved.map_err(|error| error.to_string())?;
+        let solution = solved?;
         self.done = Some(Done { nonce, at: tip.time, solution });
         Ok(Some(solution))
     }

@@ -11,7 +11,7 @@ use mesh30k_ledger::operation::AdmitMember;
 use mesh30k_p2p::{Control, Keypair, PeerId};
 
 use super::token::InvitationToken;
-use super::wire::{APPLY_TIMEOUT, Request, Response};
+use super::wire::{APPLY_TIMEOUT, Request, Response, SendError};
 use crate::probe::network_name;
 
 /// Timeout for connecting to a member and getting its first answer.
@@ -86,7 +86,7 @@ impl Applicant<'_> {
                 Ok(refused @ Admission::Refused(_)) => admission = refused,
                 Ok(decided) => return decided,
                 Err(_) if matches!(admission, Admission::Refused(_)) => {}
-                Err(reason) => admission = Admission::Postponed(reason),
+                Err(error) => admission = Admission::Postponed(error.to_string()),
             }
         }
         match admission {
@@ -104,7 +104,7 @@ impl Applicant<'_> {
         found.len() >= contacts.len() && found.iter().all(|node| contacts.iter().all(|it| it.peer != node.peer))
     }
 
-    async fn ask(&self, control: &Control, peer: PeerId) -> Result<Admission, String> {
+    async fn ask(&self, control: &Control, peer: PeerId) -> Result<Admission, SendError> {
         let request = Request::Apply(Box::new(self.admit.clone()));
         match request.send(control, peer, APPLY_TIMEOUT.saturating_add(CONTACT_TIMEOUT)).await? {
             Response::Admitted(genesis) if genesis.context() == self.token.context && genesis.kind().is_private() => {
@@ -113,7 +113,7 @@ impl Applicant<'_> {
             Response::Admitted(_) => Ok(Admission::Refused("the member belongs to another mesh".to_owned())),
             Response::Refused(reason) => Ok(Admission::Refused(reason)),
             Response::Removed { .. } => Ok(Admission::Removed),
-            Response::Member { .. } | Response::Unknown => Err("the member did not answer the application".to_owned()),
+            Response::Member { .. } | Response::Unknown => Err(SendError::UnexpectedAnswer),
         }
     }
 }

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use mesh30k_chain::LedgerHandle;
-use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_chain::{LedgerHandle, WalletError};
+use mesh30k_ledger::codec::{CodecError, decode, encode};
 use mesh30k_ledger::operation::{AdmitMember, Operation};
 use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_p2p::{Inbox, PeerId, public_key_of};
 use mesh30k_runtime::{access, clock, roster, supervise};
@@ -18,7 +19,21 @@ const PENDING_MAX: usize = 16;
 /// A node whose last block is older may not know a new invitation, so it leaves the decision to others. An idle ledger
 /// makes three blocks in this time.
 const CURRENT_MS: u64 = 15_000;
-const NO_QUORUM: &str = "the mesh cannot admit members now, because too few of its validators are online";
+
+/// The reason why this member cannot answer a request. The applicant receives the message, and may ask another member.
+#[derive(Debug, thiserror::Error)]
+enum Undecided {
+    #[error("the request is invalid ({0}); run the same version on both machines")]
+    Malformed(CodecError),
+    #[error("the mesh cannot admit members now, because too few of its validators are online")]
+    NoQuorum,
+    #[error("{PENDING_MAX} other machines are joining")]
+    Busy,
+    #[error(transparent)]
+    State(#[from] StateError),
+    #[error(transparent)]
+    Wallet(#[from] WalletError),
+}
 
 /// Serves requests until the network shuts down.
 pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle) {
@@ -38,26 +53,26 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle) {
             let answer = match decode(&inbound.body, inbound.body.len()) {
                 Ok(Request::Check) => check(&ledger, &inbound.peer),
                 Ok(Request::Apply(admit)) => apply(&ledger, &inbound.peer, *admit, &pending).await,
-                Err(error) => Err(format!("the request is invalid ({error}); run the same version on both machines")),
+                Err(error) => Err(Undecided::Malformed(error)),
             };
             drop(permit);
             match answer {
                 Ok(response) => reply.send(encode(&response).into()),
-                Err(reason) => reply.refuse(&reason),
+                Err(error) => reply.refuse(&error.to_string()),
             }
         });
     }
 }
 
-fn check(ledger: &LedgerHandle, peer: &PeerId) -> Result<Response, String> {
+fn check(ledger: &LedgerHandle, peer: &PeerId) -> Result<Response, Undecided> {
     if ledger.roster().node_of(peer).is_some() {
         return Ok(Response::Member { height: ledger.finals().borrow().height, can_vote: can_vote(ledger) });
     }
     if was_removed(ledger, peer)? { removed(ledger) } else { Ok(Response::Unknown) }
 }
 
-fn removed(ledger: &LedgerHandle) -> Result<Response, String> {
-    Ok(Response::Removed { round: ledger.read(query::tip).map_err(|error| error.to_string())?.round })
+fn removed(ledger: &LedgerHandle) -> Result<Response, Undecided> {
+    Ok(Response::Removed { round: ledger.read(query::tip)?.round })
 }
 
 /// Returns whether this node votes, or would vote if it were a validator.
@@ -68,9 +83,9 @@ pub(super) fn can_vote(ledger: &LedgerHandle) -> bool {
 }
 
 /// Returns whether this node's ledger records the removal of `peer`.
-pub(super) fn was_removed(ledger: &LedgerHandle, peer: &PeerId) -> Result<bool, String> {
+pub(super) fn was_removed(ledger: &LedgerHandle, peer: &PeerId) -> Result<bool, StateError> {
     let Some(key) = public_key_of(peer) else { return Ok(false) };
-    let node = ledger.read(|state| query::removed_node(state, &key)).map_err(|error| error.to_string())?;
+    let node = ledger.read(|state| query::removed_node(state, &key))?;
     Ok(node.is_some())
 }
 
@@ -79,35 +94,35 @@ async fn apply(
     peer: &PeerId,
     admit: AdmitMember,
     pending: &Semaphore,
-) -> Result<Response, String> {
+) -> Result<Response, Undecided> {
     let key = admit.application.node.registration.transport_key.clone();
     if roster::peer_of(&key) != Some(*peer) {
         return Ok(Response::Refused("the application was made for another machine".to_owned()));
     }
     let admitted = || Response::Admitted(Box::new(ledger.genesis().clone()));
     // The roster follows the state a moment later, so read the state.
-    let is_member = || ledger.read(|state| query::node_of_transport(state, &key)).is_ok_and(|node| node.is_some());
-    if is_member() {
+    let is_member = || ledger.read(|state| query::node_of_transport(state, &key)).map(|node| node.is_some());
+    if is_member()? {
         return Ok(admitted());
     }
     let now = TimeMs(clock::wall_ms());
     if now.since_ms(ledger.finals().borrow().time) > CURRENT_MS {
-        return Err(NO_QUORUM.to_owned());
+        return Err(Undecided::NoQuorum);
     }
-    if let Err(rejection) = ledger.read(|state| admit.check(state, now)).map_err(|error| error.to_string())? {
+    if let Err(rejection) = ledger.read(|state| admit.check(state, now))? {
         return Ok(Response::Refused(rejection.to_string()));
     }
     if was_removed(ledger, peer)? {
         return removed(ledger);
     }
-    let _place = pending.try_acquire().map_err(|_| format!("{PENDING_MAX} other machines are joining"))?;
+    let _place = pending.try_acquire().map_err(|_| Undecided::Busy)?;
     let executed = ledger.wallet().execute(Operation::AdmitMember(admit), |_| {});
-    let executed = tokio::time::timeout(APPLY_TIMEOUT, executed).await.map_err(|_| NO_QUORUM)?;
+    let executed = tokio::time::timeout(APPLY_TIMEOUT, executed).await.map_err(|_| Undecided::NoQuorum)?;
     match executed.map(|executed| executed.outcome.rejection().cloned()) {
         // An earlier attempt by the same applicant may have been executed first.
-        _ if is_member() => Ok(admitted()),
+        _ if is_member()? => Ok(admitted()),
         Ok(Some(rejection)) => Ok(Response::Refused(rejection.to_string())),
         Ok(None) => Ok(admitted()),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(error.into()),
     }
 }

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::codec::{CodecError, decode, encode};
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::operation::AdmitMember;
 use mesh30k_ledger::types::{Height, Round};
-use mesh30k_p2p::{Control, PeerId};
+use mesh30k_p2p::{Control, PeerId, RequestError};
 use mesh30k_runtime::lanes;
 
 /// Time that a member waits for an application to become final.
@@ -35,14 +35,28 @@ pub(super) enum Response {
     Refused(String),
 }
 
+/// The reason why a member gave no usable answer. A later attempt may succeed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SendError {
+    /// The member cannot decide now. Only its message is sent over the wire.
+    #[error("{reason}")]
+    Postponed { reason: String },
+    #[error(transparent)]
+    Request(RequestError),
+    #[error("the member's answer is invalid: {0}")]
+    Malformed(CodecError),
+    #[error("the member did not answer the application")]
+    UnexpectedAnswer,
+}
+
 impl Request {
-    /// Sends the request. An error is a sentence for the user, and means that a later attempt may succeed.
-    pub(super) async fn send(&self, control: &Control, peer: PeerId, timeout: Duration) -> Result<Response, String> {
+    /// Sends the request to a member.
+    pub(super) async fn send(&self, control: &Control, peer: PeerId, timeout: Duration) -> Result<Response, SendError> {
         let answer = control.request(peer, lanes::ADMISSION, encode(self).into(), timeout).await;
         let answer = answer.map_err(|error| match error {
-            mesh30k_p2p::RequestError::Refused { reason } => reason,
-            other => other.to_string(),
+            RequestError::Refused { reason } => SendError::Postponed { reason },
+            other => SendError::Request(other),
         })?;
-        decode(&answer, answer.len()).map_err(|error| format!("the member's answer is invalid: {error}"))
+        decode(&answer, answer.len()).map_err(SendError::Malformed)
     }
 }

@@ -216,7 +216,7 @@ impl AttachService {
                 return Ok(agent);
             }
             if let Err(reason) = registrar.add_agent(skill.class(), skill.capabilities()).await {
-                failure = reason;
+                failure = reason.to_string();
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
