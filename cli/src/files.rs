@@ -116,6 +116,15 @@ pub(crate) fn replace(path: &Path, text: &str) -> Result<()> {
     mesh30k_files::replace(path, text.as_bytes(), Access::Shared).with_context(|| format!("writing {}", path.display()))
 }
 
+/// Reads a file, or returns `None` if it does not exist. Any other error is returned, so that no caller mistakes an
+/// unreadable file for a missing one and replaces it.
+pub(crate) fn read_if_present(path: &Path) -> Result<Option<Vec<u8>>> {
+    match std::fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        read => read.map(Some).with_context(|| format!("cannot read {}", path.display())),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -131,7 +131,7 @@ mod tests {
             ("arrival_p_ppm=99.9999 %", 999_999),
             ("cluster_size=40", 40),
         ] {
-            assert_eq!(change(text).map(|change| change.value), Ok(value), "{text}");
+            assert_eq!(change(text).unwrap().value, value, "{text}");
         }
     }
 

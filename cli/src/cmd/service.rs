@@ -19,7 +19,7 @@ use serde_json::json;
 use self::manager::Manager;
 use self::unit::Unit;
 use crate::exit::UsageError;
-use crate::files::replace;
+use crate::files::{read_if_present, replace};
 use crate::joined::JoinedNode;
 use crate::node_dir::{NETWORK_FILE, NodeDir};
 use crate::output::{json, line, lines, note, sentence};
@@ -106,7 +106,7 @@ fn install(manager: &Manager, folder: &NodeDir) -> Result<()> {
     let client = ApiClient::new(&Layers::new().file(&folder.config_file())?.finish()?.api.listen.to_string());
     manager.check_available(folder.path())?;
 
-    let previous = fs::read_to_string(manager.file()).ok();
+    let previous = read_if_present(manager.file())?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     if let Err(error) = manager.add(&text) {
         // The error to report is the first one.
         let _ = previous.map_or_else(|| manager.discard(), |text| replace(manager.file(), &text));

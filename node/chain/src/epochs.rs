@@ -125,7 +125,7 @@ impl Epochs {
                     .await;
                     self.votes = Some(seat.votes);
                     // At the end of an epoch, the group lingers. See `delete_old_groups`.
-                    if self.ledger.outdated().is_some() || !matches!(outcome, Outcome::Ended(_)) {
+                    if !matches!(self.ledger.outdated(), Ok(None)) || !matches!(outcome, Outcome::Ended(_)) {
                         leave(seat.groups, seat.group).await;
                         self.ledger.set_validator(None);
                     }
@@ -168,7 +168,7 @@ impl Epochs {
     async fn begin(&mut self, groups: &Arc<ProcessGroups>) -> Result<EpochRole, LedgerStartError> {
         let epochal = self.read()?;
         self.peers.follow(epochal.validators.clone());
-        if let Some(outdated) = self.ledger.outdated() {
+        if let Some(outdated) = self.ledger.outdated()? {
             self.ledger.set_validator(None);
             return Ok(EpochRole::Outdated(outdated));
         }

@@ -245,7 +245,7 @@ impl ObserverDriver {
                 super::stop_process(&error);
             }
             self.ledger.publish(&stored, &changes, &transactions, false);
-            self.is_epoch_over = ends_epoch(&changes) || self.ledger.outdated().is_some();
+            self.is_epoch_over = ends_epoch(&changes) || !matches!(self.ledger.outdated(), Ok(None));
         }
         Ok(Some(commitment))
     }
@@ -361,7 +361,7 @@ impl ObserverDriver {
         let is_changing = |state: &dyn StateRead| {
             Ok::<_, StateError>(query::next_validator_set(state)? != query::validator_set(state)?)
         };
-        if self.observer.halted().is_none() && (is_silent || self.ledger.read(is_changing).unwrap_or(false)) {
+        if self.observer.halted().is_none() && (is_silent || self.ledger.read(is_changing) != Ok(false)) {
             self.polls = self.polls.wrapping_add(1);
             self.fetch_ahead(self.polls);
             self.fetch_validator_set_proof(self.polls);

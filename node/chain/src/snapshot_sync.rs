@@ -395,10 +395,12 @@ async fn manifest_of(control: &Control, peer: PeerId) -> Result<Manifest, Snapsh
     Ok(manifest)
 }
 
-/// Returns the validator set that this node currently trusts, or the genesis set if the store cannot be read.
-fn authority_here(ledger: &LedgerHandle) -> Authority {
-    let place = ledger.read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)));
-    place.and_then(|place| ledger.authority(place)).unwrap_or_else(|_| Authority::of(ledger.genesis()))
+/// Returns the validator set that this node currently trusts.
+///
+/// There is no fallback to the genesis set, because its retired keys could certify a forged chain.
+fn authority_here(ledger: &LedgerHandle) -> Result<Authority, StateError> {
+    let place = ledger.read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)))?;
+    ledger.authority(place)
 }
 
 /// Fetches and verifies the validator-set changes after `followed` from `peer`. Returns the resulting validator set and
@@ -412,7 +414,10 @@ async fn follow_set_changes(
     followed: &Mutex<Option<Authority>>,
 ) -> Result<(Authority, Vec<ValidatorSetChange>), SnapshotSyncError> {
     let known = followed.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    let mut authority = known.unwrap_or_else(|| authority_here(ledger));
+    let mut authority = match known {
+        Some(known) => known,
+        None => authority_here(ledger).map_err(|error| SnapshotSyncError::Storage(error.to_string()))?,
+    };
     let mut last = Vec::new();
     while let Some(shown) = validator_set_proof::ask(control, peer, authority.place()).await {
         let next = shown.verify(authority.clone())?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use mesh30k_ledger::features::upgrades::{Outdated, PendingUpgrade};
 use mesh30k_ledger::operation::{Operation, SignalVersion};
 use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::{clock, shared_tick};
 
@@ -29,9 +30,11 @@ impl LedgerHandle {
     }
 
     /// Returns the version mismatch if this node cannot follow the chain beyond its last final block.
-    #[must_use]
-    pub fn outdated(&self) -> Option<Outdated> {
-        self.read(query::protocol).ok()?.check(self.supported_version()).err()
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read. The node must not vote or accept transactions then.
+    pub fn outdated(&self) -> Result<Option<Outdated>, StateError> {
+        Ok(self.read(query::protocol)?.check(self.supported_version()).err())
     }
 
     /// Returns whether this node has been outdated for longer than the grace period. It should then stop hosting agents
@@ -39,7 +42,7 @@ impl LedgerHandle {
     #[must_use]
     pub fn is_left_behind(&self) -> bool {
         let last_block = self.finals().borrow().time;
-        TimeMs(clock::wall_ms()) >= last_block.plus_ms(GRACE_MS) && self.outdated().is_some()
+        TimeMs(clock::wall_ms()) >= last_block.plus_ms(GRACE_MS) && matches!(self.outdated(), Ok(Some(_)))
     }
 
     /// Returns a warning if a pending upgrade needs a protocol version that this node does not support.

@@ -127,7 +127,7 @@ impl DataDir {
         make_folder(path)?;
         let lock = lock(path)?;
         let store_id = load_or_create_store_id(path)?;
-        if path.join(DATABASE_MARKER).exists() && !has_database(path) {
+        if path.join(DATABASE_MARKER).exists() && !has_database(path)? {
             return Err(DataDirError::DatabaseMissing { path: path.to_owned() });
         }
         for folder in FOLDERS {
@@ -274,7 +274,7 @@ fn load_or_create_store_id(dir: &Path) -> Result<[u8; 32], DataDirError> {
         Err(error) if error.kind() == ErrorKind::InvalidData => return Err(DataDirError::StoreIdDamaged { path }),
         Err(error) => return Err(io("reading")(error)),
     }
-    if has_database(dir) {
+    if has_database(dir)? {
         return Err(DataDirError::StoreIdMissing { path: dir.to_owned() });
     }
     let mut id = [0_u8; 32];
@@ -283,8 +283,15 @@ fn load_or_create_store_id(dir: &Path) -> Result<[u8; 32], DataDirError> {
     Ok(id)
 }
 
-fn has_database(dir: &Path) -> bool {
-    fs::read_dir(dir.join("db")).is_ok_and(|mut entries| entries.next().is_some())
+/// Returns whether the database folder has any file. An unreadable folder is an error, because the caller would
+/// otherwise give an existing database a new store id.
+fn has_database(dir: &Path) -> Result<bool, DataDirError> {
+    let path = dir.join("db");
+    match fs::read_dir(&path) {
+        Ok(mut entries) => Ok(entries.next().is_some()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
+        Err(source) => Err(DataDirError::Io { action: "reading", path, source }),
+    }
 }
 
 #[cfg(test)]
@@ -292,6 +299,14 @@ mod tests {
     use std::process::{Command, Stdio};
 
     use super::*;
+
+    #[test]
+    fn unreadable_database_gets_no_new_store_id() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("db"), "not a folder").unwrap();
+        assert!(matches!(DataDir::open(dir.path()), Err(DataDirError::Io { action: "reading", .. })));
+        assert!(!dir.path().join("store_id").exists());
+    }
 
     #[test]
     fn lock_reports_holder_and_releases_on_drop() {

@@ -34,6 +34,18 @@ pub fn load<T: DeserializeOwned + Default>(path: &Path) -> Result<T, FileError> 
     read.map_err(|source| FileError { path: path.to_owned(), action: "read (fix or remove it)", source })
 }
 
+/// Like [`load`], for a caller that starts again with an empty value after an error. An unreadable file is renamed to
+/// `NAME.damaged`, so that the next [`save`] does not destroy it.
+///
+/// # Errors
+/// The file cannot be read or parsed.
+pub fn load_or_move_aside<T: DeserializeOwned + Default>(path: &Path) -> Result<T, FileError> {
+    load(path).map_err(|error| match fs::rename(path, path.with_added_extension("damaged")) {
+        Ok(()) => FileError { action: "read (it now has the suffix .damaged)", ..error },
+        Err(_) => error,
+    })
+}
+
 /// Writes `value` as JSON with [`replace`].
 ///
 /// # Errors
@@ -47,4 +59,20 @@ pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     let written = fs::create_dir_all(path.parent().unwrap_or(path))
         .and_then(|()| mesh30k_files::replace(path, bytes, Access::Owner));
     written.map_err(|source| FileError::unwritten(path, source))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damaged_file_survives_the_next_save() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("history.json");
+        fs::write(&path, "[1, 2").unwrap();
+        assert!(load_or_move_aside::<Vec<u8>>(&path).is_err());
+        save(&path, &[3]).unwrap();
+        assert_eq!(fs::read_to_string(dir.path().join("history.json.damaged")).unwrap(), "[1, 2");
+        assert_eq!(load_or_move_aside::<Vec<u8>>(&path).unwrap(), [3]);
+    }
 }

@@ -15,11 +15,12 @@ use super::state::ApiState;
 pub(super) fn offenders(state: &ApiState) -> Vec<OffenderRow> {
     let ledger = state.ledger();
     let now = TimeMs(clock::wall_ms());
-    let seats = ledger.read(|state| query::validator_set(state)).map(|set| set.0).unwrap_or_default();
+    // If the seats are unreadable, the node reports that it is not ready, and no offender is hidden.
+    let seats = ledger.read(|state| query::validator_set(state)).map(|set| set.0).ok();
     // The ledger knows when a jail term ends, so `jailed` reports it instead.
     let offences = ledger.offences().into_iter().filter(|offence| offence.kind != OffenceKind::Jailed);
     let mut rows: Vec<OffenderRow> = offences.map(|offence| suspended(None, offence, now)).collect();
-    rows.extend(seats.iter().filter_map(|seat| jailed(ledger, seat, now)));
+    rows.extend(seats.iter().flatten().filter_map(|seat| jailed(ledger, seat, now)));
     rows.extend(equivocators(ledger));
     rows.extend(ledger.split_order().map(|(node, height)| {
         let description = "gave the validators different blocks".to_owned();
@@ -30,7 +31,9 @@ pub(super) fn offenders(state: &ApiState) -> Vec<OffenderRow> {
         let in_sectors = member.mesh.sectors().offences().into_iter().filter(|(_, one)| !one.remaining.is_zero());
         rows.extend(in_sectors.map(|(sector, offence)| suspended(Some(sector), offence, now)));
     }
-    rows.retain(|row| row.sector.is_some() || seats.iter().any(|seat| seat.node == row.node));
+    if let Some(seats) = seats {
+        rows.retain(|row| row.sector.is_some() || seats.iter().any(|seat| seat.node == row.node));
+    }
     rows
 }
 

@@ -27,7 +27,15 @@ impl ApiState {
     pub(super) fn not_ready(&self) -> Vec<ReportedProblem> {
         let ledger = self.ledger();
         let mut missing = about(Kind::Behind, ledger.halted().map(|reason| format!("the chain is halted: {reason}")));
-        missing.extend(about(Kind::Upgrade, ledger.outdated().map(|outdated| outdated.to_string())));
+        let readable =
+            ledger.read(|state| query::validator_set(state)).and_then(|_| ledger.read(|state| query::members(state)));
+        match readable.and_then(|_| ledger.outdated()) {
+            Ok(outdated) => missing.extend(about(Kind::Upgrade, outdated.map(|outdated| outdated.to_string()))),
+            // The rest of the status omits what it cannot read, so this problem tells the operator that it is incomplete.
+            Err(error) => {
+                missing.push((Kind::NotReady, format!("cannot read the ledger: {error}; check this node's disk")))
+            }
+        }
         missing.extend(about(Kind::Disk, ledger.disk().refusal()));
         missing.extend(about(Kind::NotReady, ledger.checkpoint_warning()));
         let members = super::members::rows(self).unwrap_or_default();

@@ -221,7 +221,13 @@ fn start_blobs(
         control: control.clone(),
         roster: roster.clone(),
         delivery_node: Arc::new(move |buyer, listing| {
-            purchases.read(|state| mesh30k_ledger::query::purchase(state, buyer, listing)).ok()??.deliver_to
+            match purchases.read(|state| mesh30k_ledger::query::purchase(state, buyer, listing)) {
+                Ok(purchase) => purchase?.deliver_to,
+                Err(error) => {
+                    tracing::warn!(rate_limited = true, %error, "cannot read a purchase; refusing its delivery");
+                    None
+                }
+            }
         }),
         dir: data.blobs(),
         quota_bytes: config.blobs.quota_mib << 20,

@@ -18,6 +18,7 @@ use super::definition::Definition;
 use super::runner::{REGISTER_TIMEOUT, patient_owner};
 use super::{print_answer, say, trial};
 use crate::exit::RefusedError;
+use crate::files::read_if_present;
 use crate::output::{line, note};
 use crate::session::Session;
 
@@ -51,7 +52,7 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, i
     }
     let tokens = owner.get::<OwnerAnswer>("/v1/owner")?.directory;
     let file = definition_file(tokens.parent().context("the node did not name its data directory")?, name);
-    let previous = fs::read(&file).ok();
+    let previous = read_if_present(&file)?;
     private_file::replace(&file, text.as_bytes())?;
     let revision = Hash::of(text.as_bytes());
     let started = wait_until_attached(&owner, name, revision)

@@ -227,7 +227,7 @@ impl CarbonTableArgs {
 }
 
 /// An invalid `REGION=VALUE` argument.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum RegionValueError {
     #[error("expected a region, `=` and a value")]
     NotAssignment,

@@ -15,7 +15,7 @@ use mesh30k_ledger::types::Hash;
 
 use self::snapshot::Snapshot;
 use crate::exit::UsageError;
-use crate::files::replace;
+use crate::files::{read_if_present, replace};
 use crate::joined::JoinedNode;
 use crate::output::{json, line};
 use crate::session::Session;
@@ -40,7 +40,7 @@ pub(crate) struct Page {
 impl Page {
     pub(super) fn run(self, session: &Session) -> Result<()> {
         let index = self.out.join("index.html");
-        let is_foreign = std::fs::read(&index).is_ok_and(|bytes| !String::from_utf8_lossy(&bytes).contains(MARK));
+        let is_foreign = read_if_present(&index)?.is_some_and(|bytes| !String::from_utf8_lossy(&bytes).contains(MARK));
         ensure!(
             !is_foreign,
             UsageError(format!(

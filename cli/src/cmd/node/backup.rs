@@ -25,9 +25,10 @@ use mesh30k_tasks::checkpoints::{OWN_CHECKPOINT_DIR, REPLICA_DIR};
 use serde_json::json;
 
 use super::{keys_of, layers};
+
 use crate::diagnosis::facts::client;
 use crate::exit::{RefusedError, UsageError};
-use crate::files::create_bytes;
+use crate::files::{create_bytes, read_if_present};
 use crate::node_dir::{NETWORK_FILE, NodeDir};
 use crate::output::{json, line, note};
 use crate::session::Session;
@@ -127,8 +128,9 @@ pub(super) fn restore(session: &Session, backup: &Path, dir: Option<&Path>) -> R
     let mut files = read(backup)?;
     let source = files.remove(SOURCE).unwrap_or_default();
     let source = Path::new(OsStr::from_bytes(&source));
-    let is_same_node = fs::read(source.join(STORE_ID_FILE)).is_ok_and(|id| Some(&id) == files.get(STORE_ID_FILE));
-    if let Some(pid) = datadir::holder(source).filter(|_| is_same_node) {
+    if let Some(pid) = datadir::holder(source)
+        && read_if_present(&source.join(STORE_ID_FILE))?.is_some_and(|id| Some(&id) == files.get(STORE_ID_FILE))
+    {
         bail!(RefusedError(format!("this node is still running as pid {pid} and must never run twice; stop it first")));
     }
     let genesis = String::from_utf8_lossy(files.get(GENESIS_FILE).context("the backup has no genesis")?);

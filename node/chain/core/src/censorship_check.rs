@@ -14,13 +14,14 @@ use mesh30k_ledger::finality::SignedHeader;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{AccountId, Height, NodeId, TimeMs};
+use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 use openraft::type_config::AsyncRuntime;
 
 use crate::app::MAX_ORDER_AHEAD_MS;
 use crate::censorship_detector::{LeaderView, WATCHED_MAX};
 use crate::core::{Core, StorageFailed};
 use crate::mempool::Mempool;
+use crate::next_nonces::with_next_nonces;
 use crate::signature_cache::SignatureCache;
 use crate::validator::Validator;
 
@@ -205,9 +206,11 @@ fn fit(
     signatures: &SignatureCache,
 ) -> Result<Vec<SignedTransaction>, StorageFailed> {
     let failed = |error: StateError| StorageFailed(error.to_string());
-    let next_nonce = |account: &AccountId| query::next_nonce(state, account).unwrap_or(0);
     let since = TimeMs(now.0.saturating_sub(WAITING_MS));
-    let mut waiting = pool.lock().unwrap_or_else(PoisonError::into_inner).next_overdue(since, WATCHED_MAX, next_nonce);
+    let overdue = with_next_nonces(state, |next_nonce| {
+        pool.lock().unwrap_or_else(PoisonError::into_inner).next_overdue(since, WATCHED_MAX, next_nonce)
+    });
+    let mut waiting = overdue.map_err(failed)?;
     // Skip transactions that a leader with a fast clock may consider expired.
     waiting.retain(|signed| signed.tx.valid_until >= now.plus_ms(MAX_ORDER_AHEAD_MS));
     Ok(select(state, now, waiting, signatures).map_err(failed)?.included)

@@ -35,6 +35,7 @@ mod complaint_tally;
 mod core;
 mod hub_poller;
 mod mempool;
+mod next_nonces;
 mod nonces;
 mod offers;
 mod order;

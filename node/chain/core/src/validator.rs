@@ -15,11 +15,12 @@ use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::{StateError, StateRead};
-use mesh30k_ledger::types::{AccountId, Height, NodeId, TimeMs};
+use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 
 use crate::app::SharedCore;
 use crate::core::{Finalized, StorageFailed, Timing};
 use crate::mempool::Mempool;
+use crate::next_nonces::with_next_nonces;
 use crate::signature_cache::SignatureCache;
 
 /// A side effect that the caller must perform after the validator has executed an action.
@@ -204,11 +205,10 @@ impl<F: SignFile> Validator<F> {
                 return next.map_or_else(|| pause(None), |to| Ok(Proposal::StepDown { to }));
             }
         }
-        let candidates = {
-            let state = core.state();
-            let next_nonce = |account: &AccountId| query::next_nonce(state, account).unwrap_or(0);
+        let candidates = with_next_nonces(core.state(), |next_nonce| {
             pool.lock().unwrap_or_else(PoisonError::into_inner).candidates(MAX_TRANSACTIONS, next_nonce)
-        };
+        });
+        let candidates = candidates.map_err(failed)?;
         let time = match core.decide(now, term, may_sign, candidates.len(), timing) {
             Decision::Propose { time, .. } => time,
             Decision::Wait { until, .. } => return pause(until),

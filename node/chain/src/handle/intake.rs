@@ -91,8 +91,10 @@ impl LedgerHandle {
         if let Some(reason) = self.halted() {
             return batch.iter().map(|_| Err(SubmitError::Halted(reason.clone()))).collect();
         }
-        if let Some(outdated) = self.outdated() {
-            return batch.iter().map(|_| Err(SubmitError::Outdated(outdated))).collect();
+        match self.outdated() {
+            Ok(None) => {}
+            Ok(Some(outdated)) => return batch.iter().map(|_| Err(SubmitError::Outdated(outdated))).collect(),
+            Err(error) => return batch.iter().map(|_| Err(SubmitError::State(error.clone()))).collect(),
         }
         let now = TimeMs(clock::wall_ms());
         let assessed = match self.assess(now, &batch, origin) {

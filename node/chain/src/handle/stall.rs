@@ -20,7 +20,9 @@ impl LedgerHandle {
         let has_advanced = height > self.0.height_at_start;
         let progress = Progress { now: TimeMs(clock::wall_ms()), height, block_time, still_ms, has_advanced };
         let blocker = (still_ms > NO_PROGRESS_MS).then(|| self.blocker()).flatten();
-        let complaint = progress.complaint(kind, blocker.as_ref()).filter(|_| !is_waiting && self.outdated().is_none());
+        let complaint = progress
+            .complaint(kind, blocker.as_ref())
+            .filter(|_| !is_waiting && !matches!(self.outdated(), Ok(Some(_))));
         let hubs = self.0.roster.hubs();
         if !hubs.is_ordinary() || still_ms <= NO_PROGRESS_MS {
             return complaint;

@@ -155,7 +155,10 @@ impl HubService {
     fn visit(&mut self, kept: &[Hub]) -> Option<Visit> {
         let Assignment { roster, validators, plan, candidates } = &self.assignment;
         let ledger = &self.ledger;
-        if !plan.is_ordinary || ledger.halted().is_some() || ledger.outdated().is_some() || ledger.disk().is_read_only()
+        if !plan.is_ordinary
+            || ledger.halted().is_some()
+            || !matches!(ledger.outdated(), Ok(None))
+            || ledger.disk().is_read_only()
         {
             return None;
         }

@@ -265,7 +265,7 @@ pub(super) async fn submit_operation(parts: &BackgroundJobParts, (job, op): (Bac
 }
 
 pub(super) fn unreadable(error: &StateError) {
-    tracing::error!(%error, "cannot read the ledger");
+    tracing::warn!(rate_limited = true, %error, "cannot read the ledger");
 }
 
 /// Reads sector attestations from the ledger, and checks whether the node's account can pay for one.

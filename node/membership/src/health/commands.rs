@@ -39,7 +39,7 @@ pub(crate) struct BreakerCommandStore {
 impl BreakerCommandStore {
     /// Loads the saved commands. A corrupt file does not prevent startup, because other nodes also have the commands.
     pub(crate) fn open(path: PathBuf, ledger: LedgerHandle, now: TimeMs) -> Self {
-        let lines: Vec<String> = private_file::load(&path).unwrap_or_else(|error| {
+        let lines: Vec<String> = private_file::load_or_move_aside(&path).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot load breaker commands; will fetch them from other nodes");
             Vec::new()
         });

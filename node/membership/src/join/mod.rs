@@ -352,7 +352,7 @@ impl Registrar {
         let id = if self.control.is_private() || self.ledger.chain_status().is_validator {
             self.ledger.submit(turn.sign(op, None))?
         } else {
-            let validators = self.ledger.read(query::validator_set)?;
+            let validators = self.ledger.read(|state| query::validator_set(state))?;
             let (peer, sponsor) = self.next_sponsor(&validators).ok_or(RegistrationError::NoValidator)?;
             let account = self.account();
             let solution = self.work.solution(&self.ledger, account, turn.nonce()).await?;

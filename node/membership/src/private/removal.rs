@@ -8,6 +8,7 @@ use arc_swap::ArcSwap;
 use futures::future::join_all;
 use mesh30k_chain::LedgerHandle;
 use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_p2p::Control;
 use mesh30k_runtime::{clock, shared_tick};
@@ -44,7 +45,8 @@ impl RemovalWatch {
         let mut finals = ledger.finals();
         let mut heard_at = clock::monotonic();
         let mut asked_at = None;
-        while was_removed(ledger, &control.local_peer_id()) != Ok(true) {
+        let unreadable = |error: &StateError| tracing::warn!(rate_limited = true, %error, "cannot check whether this node was removed");
+        while was_removed(ledger, &control.local_peer_id()).inspect_err(unreadable) != Ok(true) {
             shared_tick::sleep(POLL_INTERVAL).await;
             let now = clock::monotonic();
             if finals.borrow_and_update().has_changed() {

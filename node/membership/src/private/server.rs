@@ -78,8 +78,8 @@ fn removed(ledger: &LedgerHandle) -> Result<Response, Undecided> {
 /// Returns whether this node votes, or would vote if it were a validator.
 pub(super) fn can_vote(ledger: &LedgerHandle) -> bool {
     ledger.silent().or_else(|| ledger.halted()).or_else(|| ledger.disk().refusal()).is_none()
-        && ledger.outdated().is_none()
-        && !super::validator_key::is_outdated(ledger)
+        && matches!(ledger.outdated(), Ok(None))
+        && super::validator_key::is_outdated(ledger) == Ok(false)
 }
 
 /// Returns whether this node's ledger records the removal of `peer`.

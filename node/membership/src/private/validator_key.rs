@@ -14,19 +14,22 @@ use mesh30k_runtime::shared_tick;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Returns whether this node's member record names a validator key that the node does not have.
-pub(super) fn is_outdated(ledger: &LedgerHandle) -> bool {
+pub(super) fn is_outdated(ledger: &LedgerHandle) -> Result<bool, StateError> {
     let member = ledger.read(|state| -> Result<_, StateError> {
         let Some(node) = query::node_of_account(state, &ledger.wallet().account())? else { return Ok(None) };
         query::member(state, node)
     });
-    member.is_ok_and(|member| member.is_some_and(|member| member.validator_key != ledger.validator_key()))
+    Ok(member?.is_some_and(|member| member.validator_key != ledger.validator_key()))
 }
 
 /// Runs until the future is dropped.
 pub(super) async fn publish(ledger: &LedgerHandle) {
     loop {
         shared_tick::sleep(POLL_INTERVAL).await;
-        if is_outdated(ledger) {
+        let is_outdated = is_outdated(ledger).inspect_err(
+            |error| tracing::warn!(rate_limited = true, %error, "cannot read this member's validator key"),
+        );
+        if is_outdated == Ok(true) {
             let op = Operation::RotateKey(RotateKey::Validator(ledger.validator_key()));
             if let Err(error) = ledger.wallet().execute(op, |_| {}).await {
                 tracing::warn!(%error, "cannot publish the new validator key; will retry");

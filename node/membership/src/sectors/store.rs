@@ -35,8 +35,8 @@ impl SliStore {
     /// Loads the history from `file`. A corrupt file resets the history instead of preventing startup.
     #[must_use]
     pub fn open(file: PathBuf) -> Self {
-        let histories = private_file::load(&file).unwrap_or_else(|_| {
-            tracing::warn!(file = %file.display(), "cannot read SLI history; starting with an empty one");
+        let histories = private_file::load_or_move_aside(&file).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read SLI history; starting with an empty one");
             BTreeMap::new()
         });
         Self { file: Mutex::new(Some(file)), state: Mutex::new(State { histories, ..State::default() }) }

@@ -9,7 +9,7 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use super::raft_throttle::RaftThrottle;
+use super::log_throttle::LogThrottle;
 use crate::output::{self, Lines};
 use crate::supervise;
 
@@ -103,9 +103,9 @@ pub fn subscriber(
     let builder =
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(move || writer.clone()).with_ansi(has_colours);
     Ok(if is_json {
-        builder.json().flatten_event(true).finish().with(RaftThrottle::default()).into()
+        builder.json().flatten_event(true).finish().with(LogThrottle::default()).into()
     } else {
-        builder.with_target(false).finish().with(RaftThrottle::default()).into()
+        builder.with_target(false).finish().with(LogThrottle::default()).into()
     })
 }
 

@@ -4,10 +4,10 @@ mod blobs;
 mod duties;
 mod feeds;
 mod health;
+mod log_throttle;
 mod logs;
 mod metrics;
 mod misbehaviour;
-mod raft_throttle;
 mod resources;
 
 pub use blobs::BlobMetrics;

@@ -17,6 +17,7 @@ use mesh30k_types::time::{TimeUs, round_us};
 
 use super::cells::{self, Known};
 use crate::hub_status::hub_status;
+use crate::problem::ApiError;
 use crate::state::{ApiState, Member};
 use crate::{gov, ledger, status};
 
@@ -53,28 +54,38 @@ pub(super) struct Composer {
 }
 
 impl Composer {
-    /// Updates the earnings if some blocks have not been scanned yet.
-    pub(super) async fn count(&mut self, state: &ApiState) {
+    /// Updates the earnings if some blocks have not been scanned yet. After a read error, which is logged where it
+    /// occurs, the last value stays and the next update tries again.
+    pub(super) async fn update_earnings(&mut self, state: &ApiState) {
         let is_complete = self.earnings.as_ref().is_some_and(|earnings| earnings.is_complete);
         let height = Some(state.ledger().chain_status().tip.height);
         if !is_complete || self.counted_at != height {
             let read = state.live().0.earnings.read(state.ledger(), state.node(), EARNINGS_BUDGET).await;
-            (self.counted_at, self.earnings) = (height, read.unwrap_or_default());
+            if let Ok(earnings) = read {
+                self.counted_at = height;
+                self.earnings = earnings;
+            }
         }
     }
 
     /// Updates the unsettled proposals.
-    pub(super) async fn rank(&mut self, state: &ApiState) {
-        // Read errors have already been logged.
-        self.proposals = gov::unsettled(state).await.unwrap_or_default();
+    ///
+    /// # Errors
+    /// Fails if the ledger cannot be read. The last list stays.
+    pub(super) async fn update_proposals(&mut self, state: &ApiState) -> Result<(), ApiError> {
+        self.proposals = gov::unsettled(state).await?;
+        Ok(())
     }
 
     pub(super) fn state(&mut self, state: &ApiState) -> LiveState {
         let status = status::current_status(state);
         let member = state.member().ok();
-        if self.read_at != Some(status.final_height) {
+        // After a read error, the last account stays and the next update tries again.
+        if self.read_at != Some(status.final_height)
+            && let Ok(account) = own_account(state)
+        {
             self.read_at = Some(status.final_height);
-            self.account = own_account(state);
+            self.account = account;
         }
         let now = now(state);
         let bound_us = member.map(|member| member.mesh.clock().reading().bound_us).filter(|bound| bound.is_finite());
@@ -139,8 +150,8 @@ pub(super) fn events(member: &Member) -> Vec<EventReport> {
     events
 }
 
-fn own_account(state: &ApiState) -> Option<AccountRow> {
-    ledger::account_row(state, &state.account()?).ok()
+fn own_account(state: &ApiState) -> Result<Option<AccountRow>, ApiError> {
+    state.account().map(|id| ledger::account_row(state, &id)).transpose()
 }
 
 fn known(sectors: &SectorHandle, sector: SectorId, is_kept: bool, now: TimeUs) -> Known {

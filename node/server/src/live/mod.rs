@@ -176,11 +176,11 @@ pub(super) async fn recent_carbon(State(state): State<ApiState>) -> Result<Json<
 }
 
 /// Returns a single `state` message without streaming.
-pub(super) async fn once(State(state): State<ApiState>) -> Json<LiveState> {
+pub(super) async fn once(State(state): State<ApiState>) -> Result<Json<LiveState>, ApiError> {
     let earnings = earnings(State(state.clone())).await.ok().map(|answer| answer.0);
     let mut composer = Composer::default();
-    composer.rank(&state).await;
-    Json(LiveState { earnings, ..composer.state(&state) })
+    composer.update_proposals(&state).await?;
+    Ok(Json(LiveState { earnings, ..composer.state(&state) }))
 }
 
 /// Builds live stream messages while there are viewers, until `stop` is cancelled.
@@ -206,8 +206,9 @@ pub async fn compose_live(state: &ApiState, stop: &CancellationToken) {
             Some(wait_us) => Duration::from_micros(wait_us.unsigned_abs()),
             None => {
                 composed = now;
-                composer.count(state).await;
-                composer.rank(state).await;
+                composer.update_earnings(state).await;
+                // The error is already logged, and the stream shows the last list.
+                composer.update_proposals(state).await.ok();
                 hub.show(frame(state, &mut composer));
                 PACE
             }

@@ -44,7 +44,8 @@ impl TrendStore {
     /// Loads the history from `path`. If the file is damaged, the history starts again.
     #[must_use]
     pub fn open(path: PathBuf) -> Self {
-        let rings = private_file::load::<Rings>(&path).inspect_err(|error| tracing::warn!(%error, "trends were reset"));
+        let rings = private_file::load_or_move_aside::<Rings>(&path)
+            .inspect_err(|error| tracing::warn!(%error, "trends were reset"));
         Self { path, rings: Arc::new(Mutex::new(rings.unwrap_or_default())) }
     }
 

@@ -1,4 +1,7 @@
-//! Rate limit for openraft's warnings. A node without a quorum would otherwise log several failed votes per second.
+//! Rate limit for warnings that repeat as long as their cause lasts.
+//!
+//! It covers openraft's warnings, because a node without a quorum would log several failed votes per second. A loop in
+//! the node opts in with the field `rate_limited`, as in `warn!(rate_limited = true, %error, "cannot read the ledger")`.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -13,15 +16,16 @@ use crate::clock;
 
 const INTERVAL_MS: u64 = 60_000;
 
-/// Passes one warning per [`INTERVAL_MS`] from each place in openraft's code, and all other events.
+/// Passes one warning per [`INTERVAL_MS`] from each rate-limited call site, and all other events.
 #[derive(Default)]
-pub(super) struct RaftThrottle(Mutex<HashMap<Identifier, TimeMs>>);
+pub(super) struct LogThrottle(Mutex<HashMap<Identifier, TimeMs>>);
 
-impl<S: Subscriber> Layer<S> for RaftThrottle {
+impl<S: Subscriber> Layer<S> for LogThrottle {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
         let metadata = event.metadata();
         let now = clock::monotonic();
-        if *metadata.level() != Level::WARN || !metadata.target().starts_with("openraft") {
+        let is_limited = metadata.target().starts_with("openraft") || metadata.fields().field("rate_limited").is_some();
+        if *metadata.level() != Level::WARN || !is_limited {
             return true;
         }
         let mut next_at = self.0.lock().unwrap_or_else(PoisonError::into_inner);
