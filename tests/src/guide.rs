@@ -31,6 +31,17 @@ pub fn blocks(page: &str) -> impl Iterator<Item = (&str, &str)> {
     page.split("```").skip(1).step_by(2).filter_map(|block| block.split_once('\n'))
 }
 
+/// Returns the text below a second-level heading, up to the next such heading.
+///
+/// # Panics
+/// Panics if the page has no such heading.
+#[must_use]
+#[track_caller]
+pub fn section<'a>(page: &'a str, heading: &str) -> &'a str {
+    let found = page.split("\n## ").find_map(|section| section.strip_prefix(heading)?.strip_prefix('\n'));
+    found.unwrap_or_else(|| panic!("the page has no section `{heading}`"))
+}
+
 /// Returns the text of the first block that contains `words`.
 ///
 /// # Panics
@@ -69,7 +80,8 @@ pub fn shell(home: &Path, mesh: &TestMesh) -> Shell {
     })
 }
 
-/// Runs a page, given by its path in the repository. Returns the standard output and standard error of its commands.
+/// Runs a page, given by its path in the repository, or one [`section`] of it, given as `PATH#HEADING`. Returns the
+/// standard output and standard error of its commands.
 ///
 /// # Panics
 /// Panics if a command fails, or the page takes more than three minutes.
@@ -87,8 +99,10 @@ pub fn run(mesh: &TestMesh, page: &str) -> String {
 #[must_use]
 #[track_caller]
 pub fn run_in(shell: &Shell, page: &str) -> String {
-    let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page)).expect("the page");
-    let script: String = blocks(&text).filter(|(language, _)| *language == "sh").map(|(_, lines)| lines).collect();
+    let (path, heading) = page.split_once('#').map_or((page, None), |(path, heading)| (path, Some(heading)));
+    let whole = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)).expect("the page");
+    let text = heading.map_or(whole.as_str(), |heading| section(&whole, heading));
+    let script: String = blocks(text).filter(|(language, _)| *language == "sh").map(|(_, lines)| lines).collect();
     assert!(!script.is_empty(), "{page} has no `sh` block");
     fs::write(shell.home().join("guide.sh"), [PRELUDE, &script].concat()).expect("the script is written");
     let answer = shell.paste("guide", "exec bash -e guide.sh").ended_within(PAGE_MAX);

@@ -24,7 +24,7 @@ fn guide_pays_an_award_and_dividends() {
         rewards["dividends"]["due"].as_u64().filter(|due| *due > 0).ok_or_else(|| rewards.to_string())
     });
 
-    let transcript = guide::run_in(&shell, "docs/guides/awards.md");
+    let transcript = guide::run_in(&shell, "docs/guides/accounts.md#Earn awards and dividends");
     assert!(transcript.contains("endorsed by 1 of the 3 reviewers needed"), "{transcript}");
     wait_until("one award is paid and one cancelled", OUTCOME_TIMEOUT, || {
         let awards = json("award list");

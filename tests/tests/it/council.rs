@@ -16,7 +16,7 @@ use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
 use serde_json::{Value, json};
 
-const PAGE: &str = include_str!("../../../docs/guides/councils.md");
+const PAGE: &str = include_str!("../../../docs/guides/events.md");
 /// Overall timeout for retrying an event. Retries are needed because a machine stall can make a single event fail.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const WINDOW_US: i64 = 10_000;

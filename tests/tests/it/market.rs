@@ -1,4 +1,4 @@
-//! Runs docs/guides/market.md and checks its results, then attacks the delivery of blobs on the same mesh.
+//! Runs the market section of docs/guides/accounts.md, then attacks the delivery of blobs on the same mesh.
 
 use std::fs;
 
@@ -21,7 +21,7 @@ fn guide_works_and_only_buyers_receive_blobs() {
     });
     let home = tempfile::tempdir().unwrap();
     let shell = guide::shell(home.path(), &mesh);
-    let said = unwrapped(&guide::run_in(&shell, "docs/guides/market.md"));
+    let said = unwrapped(&guide::run_in(&shell, "docs/guides/accounts.md#Use the market"));
     println!("{said}");
     sales_pay_sellers_and_parents(&mesh, &shell, &said);
     tasks_pay_royalties_and_agents(&mesh, &said);

@@ -16,7 +16,7 @@
 //!
 //! A private mesh has other witnesses and publishes more addresses; see `private.rs`.
 //!
-//! See docs/guides/nat.md.
+//! See docs/guides/joining.md.
 
 mod finding;
 mod interfaces;

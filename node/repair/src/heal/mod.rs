@@ -12,7 +12,7 @@
 //! group, or an agent's host and supervisor. Concurrent runs, even on both sides of a partition, therefore cannot
 //! create duplicate instances. Any node may request a dry run, but a repair needs a signed operator command.
 //!
-//! See docs/guides/healing.md.
+//! See docs/guides/troubleshooting.md.
 
 mod host;
 mod run;

@@ -84,6 +84,7 @@ pub(super) fn documented_examples_work(here: &Shell, there: &Shell) {
     poet.wait_for("poet is ready");
     let ode = here.run_ok("task run poet --text rain --key alice");
     assert!(ode.contains("An ode to rain") && here.run_ok("agent logs poet").contains("thinking"), "{ode}");
-    pasted(here, "--manual", &["forty-two"]);
-    pasted(here, "token new", &["m30k_", "editor is revoked"]);
+    let manual = here.paste("manual", python::block("--manual")).ended();
+    assert!(manual.code == Some(0) && manual.stdout.contains("forty-two"), "{manual:?}");
+    pasted(here, "token new editor", &["m30k_", "editor is revoked"]);
 }

@@ -29,7 +29,7 @@ fn carbon_guide_runs_and_reports_match_bills() {
     let mesh = TestMesh::start(4, 4, 30);
     let shell = guide::shell(home.path(), &mesh);
     assert!(shell.run_ok("carbon report").contains("No paid tasks found"));
-    let said = guide::run_in(&shell, "docs/guides/carbon.md");
+    let said = guide::run_in(&shell, "docs/guides/carbon.md#Lower and report emissions");
     for words in [
         "region KE: 0 of 2 attestations",
         "350 kg over 35064 hours, 4 concurrent tasks: 2.5 g per task-hour",

@@ -66,7 +66,7 @@ fn oracles_report_intensities_and_earthquakes() {
     assert!(server.requests("/honest/US").iter().all(|head| head.contains(&format!("auth-token: {KEY}"))));
     assert!(!mesh.log(1).contains(KEY) && !shell.run_ok("carbon intensity --json").contains(KEY));
 
-    let shown = guide::run(&mesh, "docs/guides/carbon-feeds.md");
+    let shown = guide::run(&mesh, "docs/guides/carbon.md#Use live feeds");
     for words in ["intensity now 395.2 g/kWh", "BD: flood in force until", "no emergency in BD: 1 of the 2 signals"] {
         assert!(shown.contains(words), "{words}: {shown}");
     }

@@ -30,7 +30,8 @@ fn official_clients_buy_inference_as_documented() {
     let setup = Setup { mesh: TestMesh::start(2, 1, 4), home: tempfile::tempdir().unwrap(), installed };
     let (_agents, server_url) = setup.attach();
 
-    let said = setup.follow("openai", include_str!("../../../../docs/guides/openai.md"));
+    let requests = mesh30k_tests::guide::section(include_str!("../../../../docs/guides/openai.md"), "Send a request");
+    let said = setup.follow("openai", requests);
     for wanted in [" smollm2\n", "Paris", "tokens for", "Rome", "looking up Paris", "answer: "] {
         assert!(said.contains(wanted), "`{wanted}` is not in: {said}");
     }

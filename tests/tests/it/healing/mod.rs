@@ -11,11 +11,13 @@ use mesh30k_api::agents::{TrialAnswer, TrialRequest};
 use mesh30k_api::heal::HealReport;
 use mesh30k_client::ApiClient;
 use mesh30k_tests::cli::{Background, Shell};
+use mesh30k_tests::guide::section;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
 use rustix::process::{Pid, Signal, kill_process};
 
-const CHECKPOINTS: &str = include_str!("../../../../docs/guides/checkpoints.md");
+const PYTHON: &str = include_str!("../../../../docs/guides/python.md");
+const RECOVERY: &str = include_str!("../../../../docs/guides/recovery.md");
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 fn blocks(page: &str) -> impl Iterator<Item = &str> {
@@ -23,7 +25,8 @@ fn blocks(page: &str) -> impl Iterator<Item = &str> {
 }
 
 fn block(words: &str) -> &'static str {
-    blocks(CHECKPOINTS).find(|block| block.contains(words)).unwrap_or_else(|| panic!("no block has `{words}`"))
+    let mut documented = blocks(section(PYTHON, "Save state")).chain(blocks(RECOVERY));
+    documented.find(|block| block.contains(words)).unwrap_or_else(|| panic!("no block has `{words}`"))
 }
 
 /// Returns a shell for the owner of a node.

@@ -3,21 +3,36 @@
 use std::fs;
 
 use mesh30k_tests::cli::Shell;
+use mesh30k_tests::guide::section;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
 
 use super::{WAIT_MAX, blocks, paste, shell_at};
 
-pub(super) const DAILY_CHECK: &str = include_str!("../../../../docs/guides/runbooks/daily-check.md");
-pub(super) const AFTER_A_FREEZE: &str = include_str!("../../../../docs/guides/runbooks/after-a-freeze.md");
-const ADDING_AGENTS: &str = include_str!("../../../../docs/guides/runbooks/adding-agents.md");
-const SILENT_SECTOR: &str = include_str!("../../../../docs/guides/runbooks/unresponsive-sector.md");
-const REPLACING: &str = include_str!("../../../../docs/guides/runbooks/replacing-a-coordinator.md");
+/// A section of a guide.
+#[derive(Clone, Copy)]
+pub(super) struct Runbook {
+    page: &'static str,
+    heading: &'static str,
+}
+
+pub(super) const DAILY_CHECK: Runbook =
+    Runbook { page: include_str!("../../../../docs/guides/monitoring.md"), heading: "Daily check" };
+pub(super) const AFTER_A_FREEZE: Runbook =
+    Runbook { page: include_str!("../../../../docs/guides/governance.md"), heading: "Resume after a freeze" };
+const ADDING_AGENTS: Runbook =
+    Runbook { page: include_str!("../../../../docs/guides/running.md"), heading: "Add 1,000 agents" };
+const SILENT_SECTOR: Runbook = Runbook {
+    page: include_str!("../../../../docs/guides/troubleshooting.md"),
+    heading: "Recover an unresponsive sector",
+};
+const REPLACING: Runbook =
+    Runbook { page: include_str!("../../../../docs/guides/running.md"), heading: "Replace a coordinator" };
 
 /// Runs a runbook's code blocks and returns their output. Blocks meant for other machines are passed to `elsewhere`.
-pub(super) fn follow(shell: &Shell, page: &str, mut elsewhere: impl FnMut(&str)) -> String {
+pub(super) fn follow(shell: &Shell, runbook: Runbook, mut elsewhere: impl FnMut(&str)) -> String {
     let mut printed = String::new();
-    for block in blocks(page) {
+    for block in blocks(section(runbook.page, runbook.heading)) {
         if block.starts_with("sudo systemctl") || block.starts_with("mesh30k join") {
             elsewhere(block);
         } else {

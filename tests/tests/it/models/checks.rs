@@ -1,4 +1,4 @@
-//! Output checks of an owner and of a requester, across two nodes. Also runs docs/guides/output-checks.md.
+//! Output checks of an owner and of a requester, across two nodes. Also runs their section of the agents guide.
 
 use mesh30k_api::agents::AttachedRow;
 use mesh30k_api::calls::BudgetAnswer;
@@ -109,7 +109,7 @@ fn requester_pays_for_what_it_blocks(client: &Client, server: &StandIn) {
 }
 
 fn guide_works(shell: &Shell) {
-    let said = unwrapped(&guide::run_in(shell, "docs/guides/output-checks.md"));
+    let said = unwrapped(&guide::run_in(shell, "docs/guides/agents.md#Check an agent's answers"));
     for words in [
         "Write to ana@example.org",
         "flagged: output check 3 (pii) failed: the answer contains an email address",

@@ -28,7 +28,9 @@ printf %s "$input" >> "$MESH30K_WORK_STATE"; cat "$MESH30K_WORK_STATE""#;
 
 /// Independent cases, each with the model and the options of its own stand-in.
 const CASES: [(&str, &str, Case); 4] = [
-    ("gemma3", "", |setup, _| drop(guide::run_in(&setup.shell(REQUESTER), "docs/guides/conversations.md"))),
+    ("gemma3", "", |setup, _| {
+        drop(guide::run_in(&setup.shell(REQUESTER), "docs/guides/openai.md#Hold long conversations"))
+    }),
     ("tools", "", openai_clients_send_only_new_messages),
     ("slow", "--rate 20", disconnects_are_paid_once),
     ("liar", "--context 400 --stated-context 8000 --tokens 0", unknown_context_size_is_learned),

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::models::{StandIn, wait_for_servers};
 
-const GUIDE: &str = include_str!("../../../../docs/guides/plan-drafting.md");
+const GUIDE: &str = include_str!("../../../../docs/guides/plans.md");
 const FAILS: &str = r#"{"step1":{"run":{"program":"toolbox.wasm","args":["cat","/missing"],"from":"notes.txt"}}}"#;
 const SAVES: &str = r#"{"step1":{"upper":{"from":"notes.txt"}},"step2":{"save":{"from":"step1","path":"out.txt"}}}"#;
 const ASKS: &str = r#"{"question":"Where to?\u001b[2J"}"#;

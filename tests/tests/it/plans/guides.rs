@@ -60,7 +60,7 @@ fn checks_without_node(shell: &Shell) {
 }
 
 fn first_guide(shell: &Shell) {
-    let said = guide::run_in(shell, "docs/guides/plans.md");
+    let said = guide::run_in(shell, "docs/guides/plans.md#Write your own plan");
     assert_eq!(read(shell, "first-plan/totals.csv"), "Lima,2,32.000\nOslo,1,5.000\n");
     for words in [r#"["LIMA","OSLO"] after 3 rounds"#, "no sums today\n", "is intact", "no longer scheduled"] {
         assert!(said.contains(words), "no `{words}` in {said}");
@@ -76,7 +76,7 @@ fn examples(shell: &Shell) {
     wait_until("the model is attached", OUTCOME_TIMEOUT, || {
         shell.run_ok("model list").contains("stand-in").then_some(()).ok_or_else(|| agent.said())
     });
-    let _ = guide::run_in(shell, "docs/guides/plan-examples.md");
+    let _ = guide::run_in(shell, "docs/guides/plans.md#Run the example plans");
     check_aggregate(shell);
     check_teach(shell);
 

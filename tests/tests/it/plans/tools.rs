@@ -8,10 +8,10 @@ use std::{env, fs, thread};
 
 use mesh30k_testnet::ports::Ports;
 use mesh30k_tests::cli::{Background, Shell};
-use mesh30k_tests::guide::block;
+use mesh30k_tests::guide::{block, section};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 
-const PAGE: &str = include_str!("../../../../docs/guides/plan-tools.md");
+const PAGE: &str = include_str!("../../../../docs/guides/plans.md");
 const FORM: &str = r#"<form method="post" action="/signup"><input name="email"><button>Sign up</button></form>"#;
 
 #[test]
@@ -34,15 +34,16 @@ fn plan_drives_a_browser_and_its_simulation_makes_no_request() {
     // Only the server runs in this directory, so its processes can be found.
     let directory = home.path().canonicalize().unwrap().join("browser");
     let server = installed.join("node_modules/.bin/playwright-mcp");
-    let attach = block(PAGE, "--mcp").replace("npx -y @playwright/mcp@0.0.86", server.to_str().unwrap());
+    let guide = section(PAGE, "Use MCP tools in plans");
+    let attach = block(guide, "--mcp").replace("npx -y @playwright/mcp@0.0.86", server.to_str().unwrap());
     let chromium = "$(command -v chromium || command -v chromium-browser || command -v google-chrome)";
     let said =
         succeeds(&shell, &format!("mkdir browser; cd browser; {attach} --no-sandbox --executable-path {chromium}"));
-    for line in block(PAGE, "read-only\n").lines().filter(|line| line.contains("action")) {
+    for line in block(guide, "read-only\n").lines().filter(|line| line.contains("action")) {
         assert!(said.contains(line), "`{line}` is not in: {said}");
     }
 
-    fs::write(home.path().join("signup.plan"), block(PAGE, "plan(name").replace("localhost:8000", &address)).unwrap();
+    fs::write(home.path().join("signup.plan"), block(guide, "plan(name").replace("localhost:8000", &address)).unwrap();
     let simulation = shell.run_ok("plan simulate signup.plan");
     assert!(simulation.contains("ada@example.org") && simulation.contains("browser.click"), "{simulation}");
     assert_ne!(shell.run(&["plan", "run", "signup.plan"]).code, Some(0), "it ran without an approval");
