@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Takes the documentation's screenshots of `status`, `top` and `why` by running them in tmux against a local mesh.
+"""Takes the documentation's screenshots of `status`, `status --watch` and `doctor` by running them in tmux against a local mesh.
 
     .tools/terminal-pictures.py target/debug/mesh30k            # starts a small mesh, freezes it, breaks it
     .tools/terminal-pictures.py target/debug/mesh30k large      # uses the running mesh; writes top-large.svg and status-large.svg
@@ -77,7 +77,7 @@ def svg(screen):
 
 
 def picture(name, command, settle_s=4):
-    is_top = command.startswith("top")
+    is_top = command.startswith("status --watch")
     script = f"echo '$ mesh30k {command}'; '{PROGRAM}' {command}; tmux wait-for -S {name}; sleep 600"
     run(*TMUX, "new", "-d", "-s", name, "-x", str(COLUMNS), "-y", "24" if is_top else "90", script)
     if is_top:
@@ -89,7 +89,7 @@ def picture(name, command, settle_s=4):
 
 def scene(name):
     picture(f"status-{name}", "status")
-    picture(f"top-{name}", "top")
+    picture(f"top-{name}", "status --watch")
 
 
 def alerts():
@@ -102,7 +102,7 @@ def newcomer(join):
     atexit.register(node.kill)
     until("a node that starts", lambda: '"wait"' in run(PROGRAM, "status", "--json", "--api", api, check=False))
     picture("status-starting", f"status --api {api}")
-    picture("top-starting", f"top --api {api}", settle_s=1.5)
+    picture("top-starting", f"status --watch --api {api}", settle_s=1.5)
 
 
 def scenes(home, mesh):
@@ -121,7 +121,7 @@ def scenes(home, mesh):
         os.kill(nodes[3], signal.SIGSTOP)
         until("the loss of a host", lambda: "mode" in alerts())
         run(PROGRAM, "event", "cascade", check=False)
-        picture("why-late", "why late")
+        picture("why-late", "doctor late")
         os.kill(nodes[2], signal.SIGSTOP)
         until("the standstill", lambda: "behind" in alerts())
         scene("broken")

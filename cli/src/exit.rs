@@ -37,12 +37,15 @@ pub(crate) const EXIT_CODES: [(i32, &str); 10] = [
     (ExitCode::Unreachable as i32, "no node is reachable"),
     (ExitCode::Refused as i32, "the node or the ledger refused the request"),
     (mesh30k_runtime::supervise::EXIT_CRITICAL_FAILURE, "the node crashed and can be restarted"),
-    (ExitCode::Paused as i32, "`plan run` or `plan watch` ended because the run is paused"),
+    (ExitCode::Paused as i32, "`plan run` or `plan wait` ended because the run is paused"),
     (
         ExitCode::MeshFailed as i32,
-        "`task run`, `wait`, `result` or `retry` failed; these commands otherwise exit with the program's code",
+        "`mesh30k run`, `wait`, `result` or `retry` failed; these commands otherwise exit with the program's code",
     ),
-    (ExitCode::Interrupted as i32, "`task run` was interrupted and cancelled its task, or `plan run` stopped watching"),
+    (
+        ExitCode::Interrupted as i32,
+        "`mesh30k run` was interrupted and cancelled its task, or `plan run` stopped watching",
+    ),
     (ExitCode::ClosedStdout as i32, "stdout was closed before a task's output ended"),
 ];
 
@@ -55,6 +58,13 @@ pub(crate) struct ProgramExit(pub(crate) u8);
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct UsageError(pub(crate) String);
+
+impl UsageError {
+    /// Parses an argument whose type depends on another argument, so that clap cannot parse it. `what` names it.
+    pub(crate) fn parse<T: std::str::FromStr<Err: std::fmt::Display>>(what: &str, text: &str) -> Result<T, Self> {
+        text.parse().map_err(|error| Self(format!("invalid {what} `{text}`: {error}")))
+    }
+}
 
 /// An error for a request that the CLI refuses to send. Such a request would be rejected or would harm the user.
 #[derive(Debug, thiserror::Error)]

@@ -3,13 +3,10 @@
 
 use clap::Command;
 
-const GROUPS: [(&str, &[&str]); 6] = [
-    ("Set up and run", &["init", "invite", "join", "member", "service", "testnet", "node", "key", "network", "update"]),
-    ("Monitor and diagnose", &["status", "top", "dashboard", "why", "doctor", "say", "mesh", "report", "log"]),
-    ("Run agents and tasks", &["agent", "model", "task", "plan", "chat", "blob", "event", "mcp", "token"]),
-    ("Pay and trade", &["ledger", "tx", "faucet", "market", "escrow", "carbon", "award", "prepaid", "stake"]),
-    ("Govern and repair", &["gov", "freeze", "thaw", "heal", "recover", "breaker", "conflict"]),
-    ("Shell and tool integration", &["completions", "manual", "openapi"]),
+const GROUPS: [(&str, &[&str]); 3] = [
+    ("Run work", &["run", "task", "plan", "model", "chat", "agent", "event"]),
+    ("Set up and operate", &["init", "invite", "join", "status", "dashboard", "doctor", "node", "mesh"]),
+    ("Public networks and governance", &["wallet", "market", "gov", "freeze", "thaw", "network", "testnet"]),
 ];
 
 /// Returns `command` with a help template that lists its subcommands in groups.
@@ -21,7 +18,7 @@ pub(crate) fn grouped(command: Command) -> Command {
         list.push_str(&format!("{header}{title}:{header:#}\n"));
         for one in names.iter().filter_map(|name| command.find_subcommand(name)) {
             let about = one.get_about().map(ToString::to_string).unwrap_or_default();
-            list.push_str(&format!("  {literal}{:<12}{literal:#}  {about}\n", one.get_name()));
+            list.push_str(&format!("  {literal}{:<9}{literal:#}  {about}\n", one.get_name()));
         }
         list.push('\n');
     }

@@ -11,6 +11,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod cmd;
+mod confirm;
 mod content;
 mod diagnosis;
 mod exit;
@@ -45,7 +46,7 @@ use session::{Session, SessionArgs, WithMode};
     name = "mesh30k",
     version,
     after_help = "Exit codes: 0 success, 1 failure, 2 usage error, 3 no node reachable,\n4 refused by the node or \
-         the ledger, 5 the node crashed and can be restarted.\n`task run` exits with the program's code, or 125 if the \
+         the ledger, 5 the node crashed and can be restarted.\n`mesh30k run` exits with the program's code, or 125 if the \
          mesh failed.\nTo get started, run `mesh30k init NAME` for your own mesh, or `mesh30k testnet up` for a demo."
 )]
 struct Cli {
@@ -57,125 +58,74 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Show the node's status, alerts and suggested fixes.
-    Status(cmd::status::Status),
-    /// Monitor the mesh and this node live in the terminal.
-    Top(cmd::top::Top),
-    /// Explain why a node, payment or vote is stuck or late.
-    Why(cmd::why::Why),
+    /// Run a program or an agent on the mesh, and print its output.
+    ///
+    /// The program's stdout goes to stdout, with the parts in order. Its stderr and the progress go to stderr. Ctrl-C
+    /// cancels the task. A host sees the input of the parts that it runs.
+    Run(Box<cmd::run::Run>),
+    /// List, inspect, cancel and retry tasks; fetch results and logs.
+    #[command(subcommand)]
+    Task(cmd::task::Task),
+    /// Write, approve, run and schedule workflows of several steps.
+    #[command(subcommand)]
+    Plan(cmd::plan::Plan),
+    /// List, add and serve language models.
+    #[command(subcommand)]
+    Model(cmd::model::Model),
+    /// Talk to models or stateful agents in named conversations.
+    Chat(cmd::chat::Chat),
+    /// Attach and manage your agents: programs, models or people.
+    #[command(subcommand)]
+    Agent(cmd::agent::Agent),
+    /// Broadcast to all agents, ask them, or make them act at one time.
+    #[command(subcommand)]
+    Event(cmd::event::Event),
     /// Create a private mesh and run its first node.
     Init(cmd::init::Init),
     /// Print a token with which another machine can join this mesh.
     Invite(cmd::invite::Invite),
-    /// List and remove the members of a private mesh.
-    #[command(subcommand)]
-    Member(cmd::member::Member),
-    /// Join a network and run a node, creating it if needed.
+    /// Join a mesh or a public network, and run a node.
     Join(cmd::join::Join),
-    /// Keep the node running after logout and reboot.
-    #[command(subcommand)]
-    Service(cmd::service::Service),
-    /// Diagnose problems with this machine's node and suggest fixes.
-    Doctor(cmd::doctor::Doctor),
-    /// Log in to the web dashboard, or serve it with signing keys.
+    /// Show the node's health and alerts, once or live.
+    Status(cmd::status::Status),
+    /// Open the web dashboard, or serve it with signing keys.
     Dashboard(cmd::dashboard::Dashboard),
-    /// Update this program to the latest signed release.
-    Update(cmd::update::Update),
-    /// Print a shell completion script.
-    Completions(cmd::describe::Completions),
-    /// Generate a man page for each command.
-    Manual(cmd::describe::Manual),
-    /// Print the OpenAPI 3.1 description of the node's HTTP API.
-    Openapi(cmd::describe::Openapi),
-    /// Create, run and configure a node.
+    /// Diagnose problems, explain why something is stuck, and repair it.
+    Doctor(cmd::doctor::Doctor),
+    /// Manage this node: service, update, backup, files, logs, API, MCP.
     #[command(subcommand)]
     Node(cmd::node::Node),
-    /// Create, add, list and rotate signing keys.
-    #[command(subcommand)]
-    Key(cmd::key::Key),
-    /// Run a local test network.
-    #[command(subcommand)]
-    Testnet(cmd::testnet::Testnet),
-    /// Create a public network and renew its network file.
-    #[command(subcommand)]
-    Network(cmd::network::Network),
-    /// Attach and manage agents: programs, models or people.
-    #[command(subcommand)]
-    Agent(cmd::agent::Agent),
-    /// Talk to models or stateful agents in named conversations.
-    Chat(cmd::chat::Chat),
-    /// Share, find and serve language models.
-    #[command(subcommand)]
-    Model(cmd::model::Model),
-    /// Store, share and replicate files and directories.
-    #[command(subcommand)]
-    Blob(cmd::blob::Blob),
-    /// Manage API tokens that can spend from the node's account.
-    #[command(subcommand)]
-    Token(cmd::token::Token),
-    /// Inspect the mesh's topology, nodes and agents.
+    /// List nodes and agents, remove members, and review SLOs and faults.
     #[command(subcommand)]
     Mesh(cmd::mesh::Mesh),
-    /// Start synchronised events and inspect their timing.
+    /// Check your balance, pay, get free FTNS, and manage keys and stake.
     #[command(subcommand)]
-    Event(cmd::event::Event),
-    /// Run a Model Context Protocol (MCP) server for AI assistants.
-    Mcp(cmd::mcp::Mcp),
-    /// Report service-level indicators (SLIs) against their SLOs.
-    Report(cmd::report::Report),
-    /// Translate an English sentence into a command and run it.
-    Say(cmd::say::Say),
-    /// Check balances, send payments and verify receipts.
-    #[command(subcommand)]
-    Ledger(cmd::ledger::Ledger),
-    /// Show, sign and submit transaction files (offline and multisig).
-    #[command(subcommand)]
-    Tx(cmd::tx::Tx),
-    /// Get free FTNS for your first tasks, once a day.
-    Faucet(cmd::faucet::Faucet),
-    /// Report carbon emissions; manage credits and climate emergencies.
-    #[command(subcommand)]
-    Carbon(cmd::carbon::Carbon),
-    /// Buy and sell models, data, programs, compute and carbon credits.
+    Wallet(cmd::wallet::Wallet),
+    /// Buy and sell models, data and compute; report carbon emissions.
     #[command(subcommand)]
     Market(cmd::market::Market),
-    /// Show or cancel a task's escrow.
-    #[command(subcommand)]
-    Escrow(cmd::escrow::Escrow),
-    /// Reward contributions, or cancel an award.
-    #[command(subcommand)]
-    Award(cmd::award::Award),
-    /// List, lend and close prepaid compute capacity.
-    #[command(subcommand)]
-    Prepaid(cmd::prepaid::Prepaid),
-    /// Manage stake and slashing.
-    #[command(subcommand)]
-    Stake(cmd::stake::Stake),
-    /// Review and resolve conflicts (wrong answers) and quarantines.
-    #[command(subcommand)]
-    Conflict(cmd::conflict::Conflict),
-    /// Create governance proposals and vote on them.
+    /// Propose changes and vote; show parameters, roles and validators.
     #[command(subcommand)]
     Gov(cmd::gov::Gov),
-    /// Manage circuit breakers and show the operating mode.
-    #[command(subcommand)]
-    Breaker(cmd::breaker::Breaker),
-    /// Show the node's event log of recent state changes.
-    Log(cmd::log::Log),
     /// Pause all activity in a scope immediately (emergency stop).
     Freeze(cmd::freeze::Freeze),
     /// End a freeze early.
     Thaw(cmd::freeze::Thaw),
-    /// Take over a private mesh that has lost its validator majority.
-    Recover(cmd::recover::Recover),
-    /// Run automatic repairs and list what needs an operator.
-    Heal(cmd::heal::Heal),
-    /// Run programs on the mesh and fetch their results.
+    /// Create a public network and renew its network file.
     #[command(subcommand)]
-    Task(cmd::task::Task),
-    /// Check, simulate, approve and run jobs of several steps.
+    Network(cmd::network::Network),
+    /// Run a local test network with a demo.
     #[command(subcommand)]
-    Plan(cmd::plan::Plan),
+    Testnet(cmd::testnet::Testnet),
+    /// Print a shell completion script.
+    #[command(hide = true)]
+    Completions(cmd::describe::Completions),
+    /// Generate a man page for each command.
+    #[command(hide = true)]
+    Manual(cmd::describe::Manual),
+    /// Print the OpenAPI 3.1 description of the node's HTTP API.
+    #[command(hide = true)]
+    Openapi(cmd::describe::Openapi),
 }
 
 fn main() -> std::process::ExitCode {
@@ -213,53 +163,31 @@ fn main() -> std::process::ExitCode {
 fn run(WithMode { command, mode }: WithMode<Command>, session: Session) -> anyhow::Result<()> {
     let session = session.with_mode(mode);
     match command {
-        Command::Status(command) => command.run(&session),
-        Command::Top(command) => command.run(&session),
-        Command::Why(command) => command.run(&session),
+        Command::Run(command) => command.run(&session),
+        Command::Task(command) => command.run(&session),
+        Command::Plan(command) => command.run(&session),
+        Command::Model(command) => command.run(&session),
+        Command::Chat(command) => command.run(&session),
+        Command::Agent(command) => command.run(&session),
+        Command::Event(command) => command.run(&session),
         Command::Init(command) => command.run(&session),
         Command::Invite(command) => command.run(&session),
-        Command::Member(command) => command.run(&session),
         Command::Join(command) => command.run(&session),
-        Command::Service(command) => command.run(&session),
-        Command::Doctor(command) => command.run(&session),
+        Command::Status(command) => command.run(&session),
         Command::Dashboard(command) => command.run(&session),
-        Command::Update(command) => command.run(&session),
+        Command::Doctor(command) => command.run(&session),
+        Command::Node(command) => command.run(&session),
+        Command::Mesh(command) => command.run(&session),
+        Command::Wallet(command) => command.run(&session),
+        Command::Market(command) => command.run(&session),
+        Command::Gov(command) => command.run(&session),
+        Command::Freeze(command) => command.run(&session),
+        Command::Thaw(command) => command.run(&session),
+        Command::Network(command) => command.run(&session),
+        Command::Testnet(command) => command.run(&session),
         Command::Completions(command) => command.run(),
         Command::Manual(command) => command.run(),
         Command::Openapi(command) => command.run(),
-        Command::Node(command) => command.run(&session),
-        Command::Key(command) => command.run(&session),
-        Command::Testnet(command) => command.run(&session),
-        Command::Network(command) => command.run(&session),
-        Command::Agent(command) => command.run(&session),
-        Command::Chat(command) => command.run(&session),
-        Command::Model(command) => command.run(&session),
-        Command::Blob(command) => command.run(&session),
-        Command::Token(command) => command.run(&session),
-        Command::Mesh(command) => command.run(&session),
-        Command::Event(command) => command.run(&session),
-        Command::Mcp(command) => command.run(&session),
-        Command::Report(command) => command.run(&session),
-        Command::Say(command) => command.run(&session),
-        Command::Ledger(command) => command.run(&session),
-        Command::Tx(command) => command.run(&session),
-        Command::Faucet(command) => command.run(&session),
-        Command::Carbon(command) => command.run(&session),
-        Command::Market(command) => command.run(&session),
-        Command::Escrow(command) => command.run(&session),
-        Command::Award(command) => command.run(&session),
-        Command::Prepaid(command) => command.run(&session),
-        Command::Stake(command) => command.run(&session),
-        Command::Conflict(command) => command.run(&session),
-        Command::Gov(command) => command.run(&session),
-        Command::Breaker(command) => command.run(&session),
-        Command::Log(command) => command.run(&session),
-        Command::Freeze(command) => command.run(&session),
-        Command::Thaw(command) => command.run(&session),
-        Command::Recover(command) => command.run(&session),
-        Command::Heal(command) => command.run(&session),
-        Command::Task(command) => command.run(&session),
-        Command::Plan(command) => command.run(&session),
     }?;
     session.check_file_is_written()
 }

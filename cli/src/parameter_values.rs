@@ -139,7 +139,7 @@ mod tests {
     fn errors_name_the_syntax_or_the_range() {
         for (text, advice) in [
             ("voting_ms", "NAME=VALUE"),
-            ("voting=3d", "gov parameters"),
+            ("voting=3d", "gov info parameters"),
             ("voting_ms=3", "must be from 1 s to 30 d, not 3 ms"),
             ("voting_ms=100FTNS", "such as 3d"),
             ("hold_margin_ms=0.5ms", "whole number of milliseconds"),

@@ -254,7 +254,7 @@ impl Session {
         }
         if keystore.waiting(&name)?.is_some() {
             note(format_args!(
-                "The rotation of key {name} is unfinished; run `mesh30k key rotate {name}` to resume it."
+                "The rotation of key {name} is unfinished; run `mesh30k wallet key rotate {name}` to resume it."
             ));
         }
         let passphrase = self.passphrase(&format!("Passphrase for key {name}: "))?;
@@ -460,7 +460,7 @@ fn no_default_key(api: &str) -> UsageError {
 }
 
 fn unknown(text: &str, expected: &str) -> UsageError {
-    UsageError(format!("`{text}` is not {expected} or the name of a member; see `mesh30k member list`"))
+    UsageError(format!("`{text}` is not {expected} or the name of a member; see `mesh30k mesh member list`"))
 }
 
 /// Reads a line from the terminal with echo disabled.

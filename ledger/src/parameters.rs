@@ -163,7 +163,7 @@ parameters! {
 
 /// Error parsing a parameter name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("parameter `{0}` does not exist; run `mesh30k gov parameters` to list all parameters")]
+#[error("parameter `{0}` does not exist; run `mesh30k gov info parameters` to list all parameters")]
 pub struct ParameterError(pub String);
 
 impl fmt::Display for Parameter {

@@ -22,7 +22,8 @@ use crate::types::{
 };
 
 /// The advice that ends every error about missing funds, in the ledger and elsewhere.
-pub const HOW_TO_GET_FUNDS: &str = "to get FTNS, run `mesh30k faucet` or ask someone to run `mesh30k ledger send`";
+pub const HOW_TO_GET_FUNDS: &str =
+    "to get FTNS, run `mesh30k wallet faucet` or ask someone to run `mesh30k wallet send`";
 
 rejections! {
     Void {
@@ -258,14 +259,14 @@ rejections! {
             => "listing {listing} offers neither module {module} nor an agent; name another listing or none";
         /// An agent is paid per task, so its listing cannot be bought.
         153 "agent_not_for_sale" AgentNotForSale(listing: Hash)
-            => "listing {listing} offers an agent, which is paid per call; use it with `mesh30k task run --agent`";
+            => "listing {listing} offers an agent, which is paid per call; use it with `mesh30k run --agent`";
         /// The listed price is higher than the buyer accepts.
         154 "price_raised" PriceRaised { price: Uftns, limit: Uftns }
             => "the listed price is {price}, but the limit is {limit}; check the listing and raise the limit";
         /// The award exceeds what reviewers may still approve today.
         155 "award_limit" AwardLimit { needed: Uftns, left: Uftns, limit: Uftns }
             => "the award is {needed}, but {}", if needed > limit {
-                format!("the daily limit is {limit}; propose a larger payment with `mesh30k gov pay`")
+                format!("the daily limit is {limit}; propose a larger payment with `mesh30k gov propose pay`")
             } else {
                 format!("only {left} of the daily limit of {limit} is left; endorse it tomorrow")
             };
@@ -305,10 +306,10 @@ rejections! {
             => "this is a public network, which has no members or invitations; `mesh30k init` creates a private mesh";
         /// A private mesh chooses its validators itself, so a proposal cannot change them.
         87 "validators_automatic" ValidatorsAutomatic
-            => "a private mesh chooses its validators automatically; to unseat one, run `mesh30k member remove`";
+            => "a private mesh chooses its validators automatically; to unseat one, run `mesh30k mesh member remove`";
         /// Only an operator may manage invitations or remove another member.
         88 "not_operator" NotOperator(node: NodeId)
-            => "node {node} is not an operator; run this on an operator, which `mesh30k member list` shows";
+            => "node {node} is not an operator; run this on an operator, which `mesh30k mesh member list` shows";
         /// The invitation never existed in this mesh, or it was revoked.
         89 "unknown_invitation" UnknownInvitation
             => "the invitation does not exist or was revoked; ask an operator to run `mesh30k invite`";
@@ -358,7 +359,7 @@ rejections! {
                 propose it again, and it will open on the constitutional track";
         /// Only a vote can stop a stream from the treasury.
         104 "treasury_stream" TreasuryStream
-            => "the treasury pays this schedule; to stop it, run `mesh30k gov revert` on its proposal";
+            => "the treasury pays this schedule; to stop it, run `mesh30k gov propose revert` on its proposal";
         /// An election or an emergency act cannot be withdrawn.
         105 "not_withdrawable" NotWithdrawable(proposal: ProposalId)
             => "proposal {proposal} is an election or an emergency act, so it cannot be withdrawn; vote on it instead";
@@ -389,14 +390,14 @@ rejections! {
             => "the candidate is in office until {until}; the election opens automatically at {election_at}";
         /// A validator cannot unbond its validator stake while it is seated.
         113 "still_seated" StillSeated(node: NodeId)
-            => "node {node} is a validator, so its stake stays bonded; first run `mesh30k gov unseat {node}`";
+            => "node {node} is a validator, so its stake stays bonded; first run `mesh30k gov propose validator --remove {node}`";
         /// A voted thaw bars operators and guardians from freezing the scope for a time.
         130 "freeze_barred" FreezeBarred { scope: Scope, proposal: ProposalId, until: TimeMs }
             => "after the thaw by proposal {proposal}, only a vote can freeze {scope} until {until}; \
-                propose one with `mesh30k gov freeze`";
+                propose one with `mesh30k gov propose freeze`";
         /// Operators cannot thaw a freeze that the voters or the guardians ordered.
         131 "frozen_by_proposal" FrozenByProposal { scope: Scope, proposal: ProposalId }
-            => "proposal {proposal} froze {scope}, so operators cannot thaw it; propose a thaw with `mesh30k gov thaw`";
+            => "proposal {proposal} froze {scope}, so operators cannot thaw it; propose a thaw with `mesh30k gov propose thaw`";
         /// The safety policy denies the module, agent or skill.
         132 "denied" Denied { target: PolicyTarget, proposal: ProposalId }
             => "the safety policy denies {target}; see `mesh30k gov show {proposal}` for proposal {proposal}";

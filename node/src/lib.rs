@@ -9,7 +9,7 @@
 //! | `arrival/` | events: makes all agents act at one instant |
 //! | `membership/` | joining, heartbeats, sector Raft groups, failure detection and freezes |
 //! | `tasks/` | places and runs tasks; attached agents; the wasm sandbox |
-//! | `repair/` | conflict resolution and `mesh30k heal` |
+//! | `repair/` | conflict resolution and `mesh30k doctor --fix` |
 //! | `server/` | the HTTP API, the dashboard, and the MCP and OpenAI gateways |
 //! | `client/` | the Rust client of that API |
 //!

@@ -24,10 +24,10 @@ eventually() {
 founder() { XDG_DATA_HOME=$PWD/founder-$1 MESH30K_PASSPHRASE='of a test only' ../mesh30k --api "http://127.0.0.1:750$1" "${@:2}"; }
 
 found_network() {
-    founder 1 network new trial-1
+    founder 1 network init trial-1
     for n in 1 2 3 4; do
         founder $n network introduce validator validator-$n --dir node-$n --address /ip4/192.0.2.1/tcp/760$n --region KE
-        founder $n key new operator
+        founder $n wallet key add operator
         founder $n network introduce operator operator-$n
     done
     founder 1 network add network.json validator-?.json operator-[123].json
@@ -77,7 +77,7 @@ trial() {
     wait $!
     as $manager "$systemctl enable --quiet --now mesh30k"
     eventually answers_event
-    eventually founder 1 task run "$toolbox" --remote --text hello --key operator -- cat
+    eventually founder 1 run "$toolbox" --remote --text hello --key operator -- cat
     local useful=$(($(date +%s%3N) - began))
     printf '%-7s  %-6s unit  installed after %5d ms, useful after %5d ms\n' "$from" "$unit" $installed $useful
     [ $useful -lt $((limit_s * 1000)) ] || die "that exceeds the limit of $limit_s s"

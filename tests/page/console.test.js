@@ -20,7 +20,7 @@ ana.start('agent', 'attach', 'shout', '--no-trial', '--', 'tr', 'a-z', 'A-Z');
 ana.start('agent', 'attach', '--person', 'judge', '--no-trial');
 
 const token = async () => (await ana.login()).split('token=')[1];
-const assistant = ana.run('token', 'new', 'assistant', '--spend', '1');
+const assistant = ana.run('node', 'token', 'add', 'assistant', '--spend', '1');
 const click = (page, name, role = 'button') => page.getByRole(role, { name, exact: true }).click();
 const visit = (page, name) => page.getByRole('navigation').getByRole('link', { name }).click();
 

@@ -44,8 +44,8 @@ test('a freeze is co-signed in a second dashboard, and a thaw in the CLI', async
   await second.locator('#order').waitFor({ state: 'hidden' });
   await shows(first, '#mesh-sum', /^0 of 5/);
   const thaw = await begin('Thaw…');
-  await net.run('tx', 'sign', thaw, '--key', 'alice', '--yes');
-  await net.run('tx', 'submit', thaw);
+  await net.run('wallet', 'tx', 'sign', thaw, '--key', 'alice', '--yes');
+  await net.run('wallet', 'tx', 'submit', thaw);
   await shows(first, '#mesh-sum', /^5 of 5/);
   await offer(second, freeze, /was already executed/);
 });

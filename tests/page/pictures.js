@@ -91,16 +91,16 @@ async function lab() {
   machines[1].start('agent', 'attach', 'shout', '--', 'tr', 'a-z', 'A-Z');
   machines[2].start('agent', 'attach', 'sort-lines', '--', 'sort');
   for (const name of ['count-words', 'shout', 'sort-lines']) {
-    await eventually(() => ana.run('task', 'run', name, '--text', 'Nairobi\nLisbon\nOsaka\nBogota'));
+    await eventually(() => ana.run('run', name, '--text', 'Nairobi\nLisbon\nOsaka\nBogota'));
   }
   await ana.run('gov', 'propose', 'More time to get ready', 'hold_margin_ms=250');
   await machines[1].run('gov', 'vote', '1', 'yes');
   // On a busy machine an event can be late, and its alert would then appear in every picture.
   await eventually(async () => {
     await ana.run('event', 'cascade');
-    assert.doesNotMatch(await (await fetch(`${ana.api}/v1/status`)).text(), /why late/);
+    assert.doesNotMatch(await (await fetch(`${ana.api}/v1/status`)).text(), /doctor late/);
   });
-  ana.start('task', 'run', 'editor', '--text', 'May we publish this summary?\n\nThe three machines finished all tasks overnight.');
+  ana.start('run', 'editor', '--text', 'May we publish this summary?\n\nThe three machines finished all tasks overnight.');
 
   const page = await screen.open(await ana.login());
   const task = await page.locator('#recent a', { hasText: 'sort-lines' }).getAttribute('href');

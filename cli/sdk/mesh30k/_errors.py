@@ -15,7 +15,7 @@ class Fail(Exception):
     """Raise this to fail a job with a reason that the requester sees.
 
     With `retry`, another agent is tried, and this agent's reliability drops.
-    An `exit_code` from 1 to 255 becomes the exit code of `mesh30k task run`.
+    An `exit_code` from 1 to 255 becomes the exit code of `mesh30k run`.
     """
 
     def __init__(

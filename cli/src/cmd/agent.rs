@@ -55,9 +55,13 @@ pub(crate) enum Agent {
     /// Attach an agent, run a trial task, and serve tasks until Ctrl-C or save the agent.
     #[command(after_help = ATTACH_HELP)]
     Attach(Box<attach::Attach>),
-    /// List this node's attached and saved agents.
-    #[command(after_help = "Example: mesh30k agent list")]
-    List,
+    /// List this node's attached and saved agents, or their checkpoints.
+    #[command(after_help = "Examples:\n  mesh30k agent list\n  mesh30k agent list --checkpoints")]
+    List {
+        /// List the checkpoints of the agents and their replicas instead.
+        #[arg(long)]
+        checkpoints: bool,
+    },
     /// Show an agent's price, load, reliability and earnings.
     #[command(after_help = "Example: mesh30k agent show poet")]
     Show { name: AgentName },
@@ -70,14 +74,13 @@ pub(crate) enum Agent {
         follow: bool,
     },
     /// Detach an agent and delete its saved definition; its running tasks move to other agents.
-    #[command(after_help = "Example: mesh30k agent detach poet")]
-    Detach { name: AgentName },
-    /// List the checkpoints of this node's agents and their replicas.
-    #[command(after_help = "Example: mesh30k agent checkpoints")]
-    Checkpoints,
-    /// Detach an agent and permanently delete its state.
-    #[command(after_help = "Example: mesh30k agent forget poet")]
-    Forget { name: AgentName },
+    #[command(after_help = "Examples:\n  mesh30k agent detach poet\n  mesh30k agent detach poet --delete-state")]
+    Detach {
+        name: AgentName,
+        /// Also delete the agent's state, permanently.
+        #[arg(long)]
+        delete_state: bool,
+    },
     /// Print the Python SDK as a single file, for use without pip.
     #[command(after_help = "Example: mesh30k agent sdk > mesh30k.py")]
     Sdk,
@@ -115,15 +118,15 @@ impl Agent {
         let owner = || anyhow::Ok(session.client()?.as_owner()?);
         match self {
             Self::Attach(attach) => attach.run(session),
-            Self::List => list(session, &owner()?),
+            Self::List { checkpoints: false } => list(session, &owner()?),
             Self::Show { name } => show(session, &owner()?, name),
             Self::Logs { name, follow } => log::run(session, &owner()?, name, follow),
-            Self::Detach { name } => {
+            Self::Detach { name, delete_state: false } => {
                 let answer: Accepted = owner()?.post(&format!("/v1/agents/{name}/detach"), &())?;
                 print_answer(session, answer, |_| line(format!("{name} is detached")))
             }
-            Self::Checkpoints => print_answer(session, owner()?.get("/v1/checkpoints")?, checkpoints),
-            Self::Forget { name } => {
+            Self::List { checkpoints: true } => print_answer(session, owner()?.get("/v1/checkpoints")?, checkpoints),
+            Self::Detach { name, delete_state: true } => {
                 let answer: Accepted = owner()?.post(&format!("/v1/agents/{name}/forget"), &())?;
                 print_answer(session, answer, |_| line(format!("{name} is detached and its state is deleted")))
             }

@@ -1,9 +1,13 @@
-//! `mesh30k doctor`: diagnoses a node, whether or not it is running.
+//! `mesh30k doctor`: checks a node, whether or not it is running. `explain` asks a running node about one topic,
+//! and `fix` runs its repairs.
+
+mod explain;
+mod fix;
 
 use anyhow::{Result, bail};
 use clap::Args;
 use mesh30k_config::datadir::CONFIG_FILE;
-use mesh30k_ledger::types::TimeMs;
+use mesh30k_ledger::types::{Scope, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
 
 use super::node::layers;
@@ -12,20 +16,54 @@ use crate::diagnosis::{Finding, State, checks};
 use crate::joined::{JoinedNode, NodePlace};
 use crate::node_dir::NodeDir;
 use crate::output::{json, line};
-use crate::session::Session;
+use crate::session::{OPERATOR_KEY, Session};
 
-/// Diagnose problems with this machine's node and suggest fixes.
+const HELP: &str = "Examples:
+  mesh30k doctor
+  mesh30k doctor no-work poet
+  mesh30k doctor vote 1 --account alice
+  mesh30k doctor --fix sector:7 --dry-run
+
+Without a topic, this checks the node, and exits with 1 if any check fails or
+is pending. Only --fix changes anything.";
+
+/// Diagnose problems, explain why something is stuck, and repair it.
 #[derive(Args)]
-#[command(
-    after_help = "Examples:\n  mesh30k doctor\n  mesh30k doctor --api 127.0.0.1:7401\n\nThis command changes nothing. It exits with 1 if any check fails or is pending."
-)]
+#[command(after_help = HELP)]
 pub(crate) struct Doctor {
+    /// What to explain [default: check this machine's node]
+    #[arg(conflicts_with_all = ["dir", "config", "fix", "dry_run", "key"])]
+    topic: Option<explain::Topic>,
+    /// The agent, event, proposal or transaction that the topic is about.
+    #[arg(value_name = "ID")]
+    subject: Option<String>,
+    /// The voter, for the topic `vote`: an address, node:N, a key name or a member name [default: node]
+    #[arg(long, requires = "topic", conflicts_with = "fix")]
+    account: Option<String>,
+    /// Run automatic repairs on a scope (global, sector:N, cluster:N-M or agent:N), and list what needs an operator.
+    #[arg(long, value_name = "SCOPE", num_args = 0..=1, default_missing_value = "global")]
+    #[arg(conflicts_with_all = ["dir", "config"])]
+    fix: Option<Scope>,
+    /// Show the planned repairs without making them; no key is needed.
+    #[arg(long, requires = "fix")]
+    dry_run: bool,
+    /// Operator key that signs the repairs; in a private mesh, the default is the key `node`.
+    #[arg(long, default_value = OPERATOR_KEY, requires = "fix")]
+    key: String,
     #[command(flatten)]
     place: NodePlace,
 }
 
 impl Doctor {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
+        match (self.topic, self.fix) {
+            (Some(topic), _) => topic.explain(session, self.subject.as_deref(), self.account.as_deref()),
+            (None, Some(target)) => fix::Repair { target, dry_run: self.dry_run, key: self.key }.run(session),
+            (None, None) => self.check(session),
+        }
+    }
+
+    fn check(&self, session: &Session) -> Result<()> {
         let (title, findings) = match self.folder(session)? {
             Some(folder) => examine(&folder)?,
             None => {

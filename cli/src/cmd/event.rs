@@ -2,10 +2,10 @@
 
 mod council;
 mod dispatch;
+mod dry_run;
 mod gather;
 mod list;
 mod pipeline;
-mod plan;
 mod steps;
 
 use std::path::{Path, PathBuf};
@@ -39,14 +39,10 @@ const SUMMARY_TIMEOUT: Duration = Duration::from_secs(15);
 /// Start synchronised events and inspect their timing.
 #[derive(Subcommand)]
 pub(crate) enum Event {
-    /// Predict the share of agents on time for each lead time, without starting an event.
-    #[command(after_help = "Examples: mesh30k event plan\n          \
-                            mesh30k event plan --confidence 99.9% --classes C,D")]
-    Plan(EventOptions),
     /// Make all agents act at the same target time T.
     #[command(after_help = "Examples: mesh30k event cascade --strategy hold --classes A,B,C\n          \
                             mesh30k event cascade --mode wave --sector 0\n          \
-                            mesh30k event cascade --mode priority-first")]
+                            mesh30k event cascade --dry-run --confidence 99.9%")]
     Cascade {
         #[command(flatten)]
         options: EventOptions,
@@ -57,6 +53,9 @@ pub(crate) enum Event {
         /// Mark the event as having side effects. Agents that are not ready by T then do not act on their own.
         #[arg(long)]
         effects: bool,
+        /// Predict the share of agents on time for each lead time, without starting the event.
+        #[arg(long, conflicts_with_all = ["mode", "effects", "wait_all"])]
+        dry_run: bool,
         /// Wait until every agent answers or the deadline passes. By default, the command returns once the outcome is
         /// decided.
         #[arg(long)]
@@ -145,7 +144,7 @@ pub(crate) struct EventOptions {
     strategy: Option<StrategyName>,
     /// Share of agents that should be ready at T, such as 99.9%. 100% allows enough time for the slowest agent and for
     /// a standby to replace it [default: 99%, or 100% with --agents]
-    #[arg(long = "confidence", value_name = "SHARE", value_parser = plan::share_ppm)]
+    #[arg(long = "confidence", value_name = "SHARE", value_parser = dry_run::share_ppm)]
     confidence_ppm: Option<u32>,
     /// Set the target time T this long from now, such as 3s [default: the earliest feasible time]
     #[arg(long = "in", value_name = "DURATION", value_parser = Span::within(0, 24 * HOUR_MS))]
@@ -216,15 +215,15 @@ struct Output {
 impl Event {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
         match self {
+            Self::Cascade { options, dry_run: true, .. } => dry_run::run(session, &options),
             Self::Cascade { options, mode: Some(mode), effects, .. } => {
                 let order = EventRequest { effects, ..options.order(EventKind::Cascade, Vec::new()) };
                 steps::run(session, &options.key, mode, &council::with_time_for_programs(&session.client()?, order))
             }
-            Self::Cascade { options, mode: None, effects, wait_all } => {
+            Self::Cascade { options, mode: None, effects, wait_all, dry_run: false } => {
                 let order = EventRequest { effects, ..options.order(EventKind::Cascade, Vec::new()) };
                 start(session, &options, order, options.until(wait_all))
             }
-            Self::Plan(options) => plan::run(session, &options),
             Self::Gather(gather) => gather.run(session),
             Self::Pipeline(pipeline) => pipeline.run(session),
             Self::Dispatch(dispatch) => dispatch.run(session),

@@ -72,13 +72,13 @@ fn submit(session: &Session, key: &str, op: Operation) -> Result<()> {
         let lookup = || session.client().ok()?.operators().ok();
         match matches!(error.downcast_ref(), Some(WalletError::Client(_))).then(lookup).flatten() {
             Some(operators) if operators.threshold >= 2 => RefusedError(format!(
-                "{} operators must sign; add --offline {name}.json, and let each operator run `mesh30k tx sign \
+                "{} operators must sign; add --offline {name}.json, and let each operator run `mesh30k wallet tx sign \
                  {name}.json`",
                 operators.threshold
             ))
             .into(),
             Some(operators) if session.public(key).is_ok_and(|own| !operators.keys.contains(&own)) => {
-                let advice = "select one with --key; `mesh30k gov operators` lists them";
+                let advice = "select one with --key; `mesh30k gov info operators` lists them";
                 RefusedError(format!("the key `{key}` is not an operator key; {advice}")).into()
             }
             _ => error,

@@ -12,7 +12,7 @@ use mesh30k_ledger::types::SpanMs;
 use mesh30k_membership::private::{Contact, InvitationToken};
 use mesh30k_terminal::count;
 
-use super::member::{list_of, must_make_blocks};
+use super::mesh::member::{list_of, must_make_blocks};
 use crate::exit::UsageError;
 use crate::output::{json, line, note};
 use crate::session::{OPERATOR_KEY, Session};
@@ -38,7 +38,7 @@ pub(crate) struct Invite {
     /// Time until the token expires, at most 30 days.
     #[arg(long, default_value = "24h", value_name = "DURATION")]
     expires: Span,
-    /// Revoke an invitation, given its token or the id that `member list` shows.
+    /// Revoke an invitation, given its token or the id that `mesh member list` shows.
     #[arg(long, value_name = "ID", conflicts_with_all = ["admin", "uses", "expires"])]
     revoke: Option<String>,
 }
@@ -109,7 +109,7 @@ fn invitation_key(text: &str, list: &MemberList) -> Result<PublicKey, UsageError
     let keys = list.invitations.iter().map(|invitation| invitation.key);
     match keys.filter(|key| !text.is_empty() && key.to_string().starts_with(text)).collect::<Vec<_>>()[..] {
         [key] => Ok(key),
-        [] => Err(UsageError(format!("no open invitation has the id `{text}`; see `mesh30k member list`"))),
+        [] => Err(UsageError(format!("no open invitation has the id `{text}`; see `mesh30k mesh member list`"))),
         _ => Err(UsageError(format!("several invitations start with `{text}`; give more of the id"))),
     }
 }

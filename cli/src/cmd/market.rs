@@ -1,6 +1,7 @@
 //! `mesh30k market`: models, data, programs, agents, compute and carbon credits.
 
 mod buy;
+pub(crate) mod carbon;
 mod offer;
 mod show;
 
@@ -10,7 +11,7 @@ use mesh30k_api::transactions::TransactionRow;
 use mesh30k_ledger::operation::{Operation, Rate, Unlist};
 use mesh30k_ledger::types::Hash;
 
-pub(super) use self::show::print_page;
+pub(crate) use self::show::print_page;
 use crate::output::{json, line, note, or_dash};
 use crate::session::{NODE_KEY, Session};
 
@@ -27,8 +28,7 @@ pub(crate) enum Market {
         /// The listing's id, which may be abbreviated.
         listing: String,
     },
-    /// Create a listing and print its id, or change the terms of your listing.
-    #[command(subcommand)]
+    /// Sell something: create a listing and print its id, or change the terms of your listing.
     Offer(offer::Offer),
     /// Pay for a listing, and download it if it is a file or directory.
     #[command(after_help = "Examples:\n  mesh30k market buy 5f0c --out rain.csv --key bob\n  mesh30k market buy 81c2 \
@@ -55,12 +55,16 @@ pub(crate) enum Market {
         #[arg(long, default_value = NODE_KEY)]
         key: String,
     },
+    /// Report carbon emissions and grid intensity; manage carbon credits and declarations.
+    #[command(subcommand)]
+    Carbon(carbon::Carbon),
 }
 
 impl Market {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
         let id = |text: &str| -> Result<Hash> { Ok(session.client()?.listing(text, None)?.id) };
         match self {
+            Self::Carbon(command) => command.run(session),
             Self::List(args) => args.run(session),
             Self::Show { listing } => show::show(session, &listing),
             Self::Offer(offer) => offer.run(session),
@@ -76,7 +80,7 @@ impl Market {
 }
 
 /// Prints a transaction's result. Only the id of what it created goes to stdout, so that a script can capture it.
-pub(super) fn print_created(session: &Session, row: &TransactionRow, id: Option<Hash>) -> Result<()> {
+pub(crate) fn print_created(session: &Session, row: &TransactionRow, id: Option<Hash>) -> Result<()> {
     if session.wants_json() {
         return json(row);
     }

@@ -32,13 +32,12 @@ use crate::when::When;
 #[derive(Subcommand)]
 pub(crate) enum Network {
     /// Create an introduction file with your public keys, to send to the other founders.
-    #[command(subcommand)]
     Introduce(Introduce),
     /// Create the network file of a new network; add the founders afterwards with `network add`.
     #[command(
-        after_help = "Example: mesh30k network new harbour-1 --threshold 2 --set voting_ms=2d --treasury-limit 20000"
+        after_help = "Example: mesh30k network init harbour-1 --threshold 2 --set voting_ms=2d --treasury-limit 20000"
     )]
-    New(New),
+    Init(Init),
     /// Add founders and bootstrap nodes from their introduction files.
     #[command(after_help = "Example: mesh30k network add network.json ana.json dan.json")]
     Add {
@@ -88,7 +87,7 @@ pub(crate) enum Network {
 }
 
 #[derive(Args)]
-pub(crate) struct New {
+pub(crate) struct Init {
     /// Chain name: a-z, 0-9 and dashes.
     chain: ChainId,
     /// Number of operator signatures required for the network file, freezes and thaws.
@@ -149,7 +148,7 @@ impl Network {
         match self {
             Self::Introduce(introduce) => introduce.run(session),
             Self::Page(page) => page.run(session),
-            Self::New(new) => new.run(session, now),
+            Self::Init(init) => init.run(session, now),
             Self::Add { file, introductions } => edit(session, &file, |network| {
                 introductions.iter().try_for_each(|path| {
                     let added = founding::add(network, &Introduction::read(path)?);
@@ -164,7 +163,7 @@ impl Network {
     }
 }
 
-impl New {
+impl Init {
     fn run(self, session: &Session, now: TimeMs) -> Result<()> {
         let mut network = founding::begin(self.chain, now, self.threshold, &self.parameters, &self.limits)?;
         self.terms.apply(&mut network, now)?;

@@ -1,9 +1,16 @@
 //! `mesh30k node`: creates, runs and configures a node.
 
 mod backup;
-pub(crate) mod recover;
+pub(crate) mod blob;
+mod export;
+mod logs;
+pub(crate) mod mcp;
+mod recover;
 mod resources;
 mod rotate;
+mod service;
+mod token;
+mod update;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -33,9 +40,6 @@ use crate::session::Session;
 /// Create, run and configure a node.
 #[derive(Subcommand)]
 pub(crate) enum Node {
-    /// Create a node's data directory with keys, genesis and configuration.
-    #[command(after_help = "Example: mesh30k node init --network network.json --agents 10 --region KE")]
-    Init(InitArgs),
     /// Run a node until Ctrl-C.
     #[command(after_help = "Examples:\n  mesh30k node run\n  mesh30k node run --config /etc/mesh30k/node.toml")]
     Run {
@@ -45,9 +49,26 @@ pub(crate) enum Node {
         #[arg(long = "set", value_name = "KEY=VALUE")]
         settings: Vec<String>,
     },
-    /// Show a node's peer ID, account and public keys.
-    #[command(after_help = "Example: mesh30k node identity")]
-    Identity {
+    /// Keep the node running in the background, after logout and reboot.
+    Service(service::Service),
+    /// Show the node's event log of recent state changes.
+    Logs(logs::Logs),
+    /// Update this program to the latest signed release.
+    Update(update::Update),
+    /// Store, share and replicate files and directories.
+    #[command(subcommand)]
+    Blob(blob::Blob),
+    /// Manage the tokens with which other programs use the node's API.
+    #[command(subcommand)]
+    Token(token::Token),
+    /// Run a Model Context Protocol (MCP) server for AI assistants.
+    Mcp(mcp::Mcp),
+    /// Show the effective configuration, or document all configuration keys.
+    #[command(after_help = "Example: mesh30k node config --explain")]
+    Config {
+        /// List every key with its meaning, range, unit and default.
+        #[arg(long, conflicts_with_all = ["dir", "config"])]
+        explain: bool,
         #[command(flatten)]
         place: NodePlace,
     },
@@ -56,12 +77,6 @@ pub(crate) enum Node {
     /// Asks the running node. With --dir or --config, reads this machine directly instead.
     #[command(after_help = "Example: mesh30k node resources")]
     Resources {
-        #[command(flatten)]
-        place: NodePlace,
-    },
-    /// Rotate a node's host and agent keys without a restart; its account key is unchanged.
-    #[command(after_help = "Example: mesh30k node rotate")]
-    Rotate {
         #[command(flatten)]
         place: NodePlace,
     },
@@ -83,18 +98,27 @@ pub(crate) enum Node {
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,
     },
-    /// Recover a chain that has halted or lost its validator majority.
-    #[command(subcommand)]
-    Recover(Recover),
-    /// Show the effective configuration, or document all configuration keys.
-    #[command(after_help = "Example: mesh30k node config --explain")]
-    Config {
-        /// List every key with its meaning, range, unit and default.
-        #[arg(long, conflicts_with_all = ["dir", "config"])]
-        explain: bool,
+    /// Show a node's peer ID, account and public keys.
+    #[command(after_help = "Example: mesh30k node identity")]
+    Identity {
         #[command(flatten)]
         place: NodePlace,
     },
+    /// Rotate a node's host and agent keys without a restart; its account key is unchanged.
+    #[command(after_help = "Example: mesh30k node rotate")]
+    Rotate {
+        #[command(flatten)]
+        place: NodePlace,
+    },
+    /// Create a node's data directory with keys, genesis and configuration.
+    #[command(after_help = "Example: mesh30k node init --network network.json --agents 10 --region KE")]
+    Init(InitArgs),
+    /// Recover a mesh or a network that has halted or lost its validator majority.
+    Recover(Recover),
+    /// Export a stopped node's ledger to a file, with proof of finality or as an accounting journal.
+    Export(export::Export),
+    /// Initialise a new node from an exported ledger instead of syncing every block.
+    Import(export::Import),
 }
 
 /// Arguments of `mesh30k node init`.
@@ -153,7 +177,15 @@ impl Node {
             Self::Resources { place } => {
                 resources::show(session, place.is_given().then(|| place.config_file()).transpose()?.as_deref())
             }
-            Self::Recover(step) => step.run(session),
+            Self::Service(command) => command.run(session),
+            Self::Logs(command) => command.run(session),
+            Self::Update(command) => command.run(session),
+            Self::Blob(command) => command.run(session),
+            Self::Token(command) => command.run(session),
+            Self::Mcp(command) => command.run(session),
+            Self::Recover(command) => command.run(session),
+            Self::Export(command) => command.run(),
+            Self::Import(command) => command.run(),
             Self::Config { explain: true, .. } => {
                 lines(explain().trim_end());
                 Ok(())

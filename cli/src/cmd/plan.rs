@@ -34,7 +34,7 @@ use crate::session::Session;
 
 const RUN_HELP: &str = "Examples:
   mesh30k plan run delays.plan
-  mesh30k plan run delays.plan --every \"0 3 * * *\" --budget 2
+  mesh30k plan run delays.plan --every \"0 3 * * *\" --max-cost 2
   mesh30k plan run 5f0c9a1e --detach
 
 Exit codes: 0 the run is done, 1 the plan is invalid or the run failed or was
@@ -43,6 +43,54 @@ cancelled, 4 the plan is not approved, 6 the run is paused, 130 Ctrl-C.";
 /// Check, simulate, approve and run jobs of several steps.
 #[derive(Subcommand)]
 pub(crate) enum Plan {
+    /// Run a plan or start its schedule. Shows the simulation and asks first, unless the plan is approved.
+    ///
+    /// The last step's result goes to stdout, unless that step writes a file. Progress, questions and the bill go to
+    /// stderr. Ctrl-C only stops watching: the node continues the run until you cancel it.
+    #[command(after_help = RUN_HELP)]
+    Run(Start),
+    /// List the plans that wait for approval, the schedules and the runs.
+    #[command(after_help = "Example: mesh30k plan list")]
+    List {
+        /// Also list older runs, and older versions of plans.
+        #[arg(long)]
+        all: bool,
+    },
+    /// Show a stored plan's source and simulation, and the progress of its latest run.
+    #[command(after_help = "Example: mesh30k plan show 5f0c9a1e")]
+    Show {
+        /// A plan's hash, name or file, or a run's id [default: the latest plan]
+        plan: Option<String>,
+    },
+    /// Print a run's audit log, and verify its hash chain.
+    #[command(after_help = "Example: mesh30k plan logs delays")]
+    Logs(LatestRun),
+    /// Print the result of a run, or of one of its finished steps.
+    #[command(after_help = "Example: mesh30k plan result delays total")]
+    Result {
+        #[command(flatten)]
+        run: LatestRun,
+        /// The name of a step outside any block [default: the last step]
+        step: Option<String>,
+    },
+    /// Wait for a run, answer its questions and print its result. Ctrl-C leaves it running.
+    #[command(after_help = "Example: mesh30k plan wait delays")]
+    Wait(LatestRun),
+    /// Cancel a run. For a plan, cancel its unfinished runs and stop its schedule.
+    #[command(after_help = "Example: mesh30k plan cancel delays")]
+    Cancel {
+        /// A run's id, or a plan's hash, name or file.
+        run: String,
+    },
+    /// Retry the failed steps of a run, or resume a paused run.
+    #[command(visible_alias = "resume", after_help = "Example: mesh30k plan retry delays --max-cost 20")]
+    Retry {
+        #[command(flatten)]
+        run: NamedRun,
+        /// New spending limit for the whole run, in FTNS.
+        #[arg(long = "max-cost", value_name = "FTNS")]
+        budget: Option<Uftns>,
+    },
     /// Ask a model to draft a plan, and print it if it is valid. Never approves or runs it.
     #[command(after_help = "Example: mesh30k plan draft \"total delay by airport\" --with flights.csv > delays.plan")]
     Draft(Draft),
@@ -61,14 +109,8 @@ pub(crate) enum Plan {
     /// Show what a run would cost, change and disclose, without any effect.
     #[command(after_help = "Example: mesh30k plan simulate delays.plan")]
     Simulate(Simulate),
-    /// Run a plan or start its schedule. Shows the simulation and asks first, unless the plan is approved.
-    ///
-    /// The last step's result goes to stdout, unless that step writes a file. Progress, questions and the bill go to
-    /// stderr. Ctrl-C only stops watching: the node continues the run until you cancel it.
-    #[command(after_help = RUN_HELP)]
-    Run(Start),
     /// Approve exactly this plan with these inputs, up to a budget and until an expiry. Shows the simulation and asks first.
-    #[command(after_help = "Example: mesh30k plan approve 5f0c9a1e --budget 2 --expires 7d")]
+    #[command(after_help = "Example: mesh30k plan approve 5f0c9a1e --max-cost 2 --expires 7d")]
     Approve(Approve),
     /// Withdraw a plan's approval and stop its schedule, or reject a proposal. Runs that have started continue.
     #[command(after_help = "Example: mesh30k plan revoke delays")]
@@ -76,54 +118,12 @@ pub(crate) enum Plan {
         /// A plan's hash, name or file. A name or a file means all of its versions.
         plan: String,
     },
-    /// Show a stored plan's source and simulation, and the progress of its latest run.
-    #[command(after_help = "Example: mesh30k plan show 5f0c9a1e")]
-    Show {
-        /// A plan's hash, name or file, or a run's id [default: the latest plan]
-        plan: Option<String>,
-    },
-    /// List the plans that wait for approval, the schedules and the runs.
-    #[command(after_help = "Example: mesh30k plan list")]
-    List {
-        /// Also list older runs, and older versions of plans.
-        #[arg(long)]
-        all: bool,
-    },
-    /// Follow a run, answer its questions and print its result. Ctrl-C leaves it running.
-    #[command(after_help = "Example: mesh30k plan watch delays")]
-    Watch(LatestRun),
-    /// Print a run's audit log, and verify its hash chain.
-    #[command(after_help = "Example: mesh30k plan logs delays")]
-    Logs(LatestRun),
-    /// Print the result of a run, or of one of its finished steps.
-    #[command(after_help = "Example: mesh30k plan result delays total")]
-    Result {
-        #[command(flatten)]
-        run: LatestRun,
-        /// The name of a step outside any block [default: the last step]
-        step: Option<String>,
-    },
     /// Answer a run's question, or show its open questions.
     #[command(after_help = "Examples:\n  mesh30k plan answer delays\n  mesh30k plan answer delays yes")]
     Answer(Answer),
     /// Pause a run. Calls that have started can finish.
     #[command(after_help = "Example: mesh30k plan pause delays")]
     Pause(NamedRun),
-    /// Resume a paused run, or retry the failed steps of a failed one.
-    #[command(after_help = "Example: mesh30k plan resume delays --budget 20")]
-    Resume {
-        #[command(flatten)]
-        run: NamedRun,
-        /// New spending limit for the whole run, in FTNS.
-        #[arg(long, value_name = "FTNS")]
-        budget: Option<Uftns>,
-    },
-    /// Cancel a run. For a plan, cancel its unfinished runs and stop its schedule.
-    #[command(after_help = "Example: mesh30k plan cancel delays")]
-    Cancel {
-        /// A run's id, or a plan's hash, name or file.
-        run: String,
-    },
     /// List the actions that plans can use, or show the parameters of one.
     #[command(after_help = "Examples:\n  mesh30k plan actions\n  mesh30k plan actions wasm.run")]
     Actions {
@@ -167,12 +167,12 @@ impl Plan {
             Self::Revoke { plan } => approval::revoke(session, &plan),
             Self::Show { plan } => list::show(session, plan.as_deref()),
             Self::List { all } => list::list(session, all),
-            Self::Watch(LatestRun { run }) => runs::watch(session, run.as_deref()),
+            Self::Wait(LatestRun { run }) => runs::wait(session, run.as_deref()),
             Self::Logs(LatestRun { run }) => runs::logs(session, run.as_deref()),
             Self::Result { run, step } => runs::result(session, run.run.as_deref(), step.as_deref()),
             Self::Answer(answer) => answer.run(session),
             Self::Pause(NamedRun { run }) => runs::change(session, &run, "pause", &serde_json::json!({})),
-            Self::Resume { run, budget } => {
+            Self::Retry { run, budget } => {
                 runs::change(session, &run.run, "resume", &ResumeRequest { budget_uftns: budget })
             }
             Self::Cancel { run } => runs::cancel(session, &run),

@@ -1,5 +1,7 @@
 //! `mesh30k status`: prints alerts and a one-screen summary of the node and the mesh.
 
+mod watch;
+
 use std::time::Duration;
 
 use anyhow::Result;
@@ -30,10 +32,14 @@ const NEEDED_VOTES_MAX: usize = 50;
 /// Show the node's status, alerts and suggested fixes.
 #[derive(Args)]
 #[command(
-    after_help = "Example: mesh30k status\n\nExits with 0 whenever the node responds. With --json, `alerts` lists \
+    after_help = "Examples:\n  mesh30k status\n  mesh30k status --watch\n\nExits with 0 whenever the node responds. With --json, `alerts` lists \
          the alerts."
 )]
-pub(crate) struct Status {}
+pub(crate) struct Status {
+    /// Monitor the mesh and this node live (keys: 1 to 5 or Tab switch views; Up, Down, PgUp and PgDn scroll; q quits).
+    #[arg(long, short)]
+    watch: bool,
+}
 
 /// The output of `status --json`.
 #[derive(Serialize)]
@@ -45,6 +51,9 @@ struct StatusJson {
 
 impl Status {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
+        if self.watch {
+            return watch::run(session);
+        }
         let client = session.client()?;
         if session.wants_json() {
             let status = client.status()?;

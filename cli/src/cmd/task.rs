@@ -8,6 +8,7 @@
 
 mod archive;
 mod delivery;
+mod escrow;
 mod input;
 mod output_dir;
 mod payer;
@@ -15,7 +16,7 @@ mod progress;
 mod quantity;
 mod quote;
 pub(crate) mod reconnect;
-mod report;
+pub(crate) mod report;
 pub(crate) mod request;
 pub(crate) mod run;
 pub(crate) mod source;
@@ -31,31 +32,13 @@ use mesh30k_ledger::types::Uftns;
 
 use self::delivery::Delivery;
 use self::report::Extra;
-use self::request::Request;
 use self::run::like_program;
 use crate::output::{json, line, note, or_dash, table};
 use crate::session::Session;
 
-const RUN_HELP: &str = "Examples:
-  echo 'select 6*7;' | mesh30k task run sqlite.wasm
-  mesh30k task run python.wasm --mount scripts:/s --input flights.csv --split csv -- /s/delays.py > delays.txt
-  mesh30k task run convert.wasm --each photos/ --out small/ --detach -- {} /out/{name}.png
-  mesh30k task run shout --text \"hello\"
-
-The exit code is the program's, or 125 if the mesh or this command failed.";
-
-/// Run programs on the mesh and fetch their results.
+/// List, inspect, cancel and retry tasks.
 #[derive(Subcommand)]
 pub(crate) enum Task {
-    /// Run a WASI program or an attached agent, and print its output.
-    ///
-    /// The program's stdout goes to stdout, with the parts in order. Its stderr, progress and the bill go to stderr.
-    /// Ctrl-C cancels the task and refunds the unspent money. A host sees the input of the parts that it runs.
-    #[command(after_help = RUN_HELP)]
-    Run(Box<Request>),
-    /// Ask the hosts for quotes, and list their rates, load, bonds and carbon intensity.
-    #[command(after_help = "Example: mesh30k task quote")]
-    Quote,
     /// List this node's tasks, newest first.
     #[command(after_help = "Example: mesh30k task list")]
     List,
@@ -84,6 +67,12 @@ pub(crate) enum Task {
     /// Run the unfinished parts of a failed or cancelled task, and print the whole output.
     #[command(after_help = "Example: mesh30k task retry 5f0c9a1e --max-cost 25")]
     Retry(Retry),
+    /// Ask the hosts for quotes, and list their rates, load, bonds and carbon intensity.
+    #[command(after_help = "Example: mesh30k task quote")]
+    Quote,
+    /// Show or cancel a task's escrow.
+    #[command(subcommand)]
+    Escrow(escrow::Escrow),
     /// Prove that hosts returned false results, so that the ledger slashes and jails them.
     ///
     /// This discloses the program and the input of the affected parts to the validators and the sector's coordinator.
@@ -104,7 +93,7 @@ pub(crate) struct TaskId {
 pub(crate) struct Fetch {
     #[command(flatten)]
     task: TaskId,
-    /// Save the files that the program wrote to /out in this directory [default: the one given to `task run`]
+    /// Save the files that the program wrote to /out in this directory [default: the one given to `mesh30k run`]
     #[arg(long = "out", value_name = "DIR", value_parser = crate::files::directory)]
     output: Option<PathBuf>,
 }
@@ -128,7 +117,7 @@ pub(crate) struct Retry {
 impl Task {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
         match self {
-            Self::Run(request) => like_program(|| run::run(session, request.prepare(session)?, Extra::new())),
+            Self::Escrow(command) => command.run(session),
             Self::Quote => quote::run(session),
             Self::List => report::list(session),
             Self::Show(task) => task.find(session).and_then(|(client, task)| report::show(session, &client, &task)),

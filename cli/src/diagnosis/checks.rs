@@ -26,7 +26,7 @@ const CLOCK_FAIL_MS: u64 = 10_000;
 const BLOCK_AGE_MAX_MS: u64 = 60_000;
 /// The first words of [`mesh30k_api::members::ledger_outage`].
 const PAUSED: &str = "the mesh is paused";
-const UPDATE: &str = "run `mesh30k update`";
+const UPDATE: &str = "run `mesh30k node update`";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Runs all checks except the network file check. Causes are listed before their consequences.
@@ -220,7 +220,7 @@ fn process(process: &Process, start_command: &str) -> Finding {
                     State::Warn,
                     format!(
                         "{VERSION} does not support protocol version {voted}, which governance has approved; run \
-                         `mesh30k update`"
+                         `mesh30k node update`"
                     ),
                 ),
                 _ => (State::Ok, format!("runs version {VERSION}")),

@@ -138,7 +138,7 @@ fn full_disk_fails_until_writes_resume() {
 fn reports_problems_of_running_node() {
     finds(&facts(|status| status.clock.0 += 600_003), &[(State::Wait, "the last block, 9, is 10 min old")]);
     finds(&facts(|status| status.halted = Some("roots differ".into())), &[(State::Fail, "roots differ")]);
-    finds(&facts(|status| status.protocol.version = 999), &[(State::Fail, "`mesh30k update`")]);
+    finds(&facts(|status| status.protocol.version = 999), &[(State::Fail, "`mesh30k node update`")]);
     finds(&facts(|status| status.version = "0.0.0".into()), &[(State::Warn, "restart the node")]);
     finds(&facts(|status| status.reachability = Reachability::Outbound), &[(State::Warn, "forward its port")]);
     let refused = facts(|status| (status.node, status.registration_failure) = (None, Some("too many".into())));

@@ -1,4 +1,4 @@
-//! Rule-based translation of English sentences into commands, for `mesh30k say`.
+//! Rule-based translation of English sentences into commands, for `mesh30k mesh say`.
 //!
 //! `token` splits a sentence into words and values. `grammar` loads the rules from `grammar.txt` and matches them with
 //! the patterns in `form`. The result is a `Translation`: the command's arguments, and whether it changes state.

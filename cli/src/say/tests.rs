@@ -1,7 +1,7 @@
 use super::form::{Form, Slots};
 use super::grammar::RULES;
 use super::{Grammar, Translation};
-use crate::cmd::say::{nearest, parse};
+use crate::cmd::mesh::say::{nearest, parse};
 
 /// Returns `(sentence, expected command)` pairs. The command is `-` for a sentence that must be rejected.
 fn sentences() -> impl Iterator<Item = (&'static str, &'static str)> {
@@ -82,7 +82,7 @@ fn rules_are_well_formed() {
 fn suggests_similar_commands_for_unknown_sentences() {
     let grammar = Grammar::new();
     for (sentence, wanted) in
-        [("freze sector 3", "freeze"), ("how do I rotate my key?", "key rotate"), ("unfreeze", "thaw")]
+        [("freze sector 3", "freeze"), ("how do I rotate my key?", "wallet key rotate"), ("unfreeze", "thaw")]
     {
         let found = nearest(&grammar, sentence);
         assert!(found.iter().any(|(name, _)| name == wanted), "{sentence}: {found:?}");

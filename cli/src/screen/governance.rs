@@ -68,17 +68,17 @@ pub(crate) fn seats(validators: &[ValidatorRow], roles: &[RoleHolderRow], now: T
     if (1..BYZANTINE_SEATS).contains(&validators.len()) {
         let validators = count(validators.len(), "validator");
         let text = format!("the network has only {validators}; it needs {BYZANTINE_SEATS} to tolerate a Byzantine one");
-        warnings.push((text, "mesh30k gov seat --help"));
+        warnings.push((text, "mesh30k gov propose validator --help"));
     }
     let expired = validators.iter().filter(|row| row.term_ends.is_some_and(|ends| ends <= now));
     let expired: Vec<String> = expired.map(|row| format!("node {}", row.node)).collect();
     if !expired.is_empty() {
         let text = format!("validators past their term, until successors are seated: {}", expired.join(", "));
-        warnings.push((text, "mesh30k gov seat --help"));
+        warnings.push((text, "mesh30k gov propose validator --help"));
     }
     let ending = [
-        ("validator term", Vec::from_iter(validators.iter().map(|row| row.term_ends)), "mesh30k gov validators"),
-        ("role term", Vec::from_iter(roles.iter().map(|row| row.until)), "mesh30k gov roles"),
+        ("validator term", Vec::from_iter(validators.iter().map(|row| row.term_ends)), "mesh30k gov info validators"),
+        ("role term", Vec::from_iter(roles.iter().map(|row| row.until)), "mesh30k gov info roles"),
     ];
     for (noun, ends, fix) in ending {
         let soon: Vec<TimeMs> =

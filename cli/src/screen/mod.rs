@@ -1,7 +1,7 @@
-//! Rendering shared by `status`, `top` and `why`.
+//! Rendering shared by `status`, `status --watch` and `doctor`.
 //!
-//! Everything renders to `Line`s that have a short label on the left and wrapped text on the right. `status` and `why`
-//! print the lines, and `top` draws them in its terminal UI, so all three use the same wording.
+//! Everything renders to `Line`s that have a short label on the left and wrapped text on the right. `status` and `doctor`
+//! print the lines, and `status --watch` draws them in its terminal UI, so all three use the same wording.
 //!
 //! - This module renders the headline and the alerts with their suggested fixes.
 //! - `summary` renders the node's state by topic.

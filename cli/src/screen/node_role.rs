@@ -31,7 +31,7 @@ fn unmet_phrase(condition: HubCondition) -> String {
     match condition {
         HubCondition::Reachable => "no validator has reached it directly".to_owned(),
         HubCondition::Online => "the ledger still lists it as offline".to_owned(),
-        HubCondition::AttestedRegion => "no attested region (see `mesh30k carbon declare --help`)".to_owned(),
+        HubCondition::AttestedRegion => "no attested region (see `mesh30k market carbon declare --help`)".to_owned(),
         HubCondition::Proven => format!("not yet online for {PROVEN_DAYS} days"),
     }
 }

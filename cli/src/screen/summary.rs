@@ -175,13 +175,13 @@ impl Summary<'_> {
     }
 
     fn earned(&self) -> Vec<String> {
-        // In a private mesh work is free, and `member list` counts it.
+        // In a private mesh work is free, and `mesh member list` counts it.
         let earnings = self.state.earnings.as_ref().filter(|_| !self.state.status.kind.is_private());
         let Some(earnings) = earnings else { return Vec::new() };
         let work = earnings.total;
         let span = if earnings.is_complete { "in the last day" } else { "so far (still counting)" };
         let tasks = if work.parts == 0 {
-            format!("no task income {span}; see `mesh30k why unpaid`")
+            format!("no task income {span}; see `mesh30k doctor unpaid`")
         } else {
             let income = Uftns(work.income_uftns);
             let parts = count(work.parts as usize, "task");
@@ -217,7 +217,7 @@ impl Summary<'_> {
             BackgroundJobState::Idle => "idle".to_owned(),
             BackgroundJobState::Pending => format!("pending ({})", row.note),
             BackgroundJobState::Done => "done".to_owned(),
-            BackgroundJobState::Unpaid => "insufficient funds for the fee; try `mesh30k faucet`".to_owned(),
+            BackgroundJobState::Unpaid => "insufficient funds for the fee; try `mesh30k wallet faucet`".to_owned(),
             BackgroundJobState::Abandoned => format!("failed ({})", row.note),
         };
         let last = row.last_done.map(|at| format!(", last {}", self.when(at))).unwrap_or_default();

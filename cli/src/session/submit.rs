@@ -140,7 +140,9 @@ impl Session {
         }
         line(format!("unsigned transaction ({}) written to {shown}", tx.op.name()));
         note(file.progress());
-        note(format_args!("Run `mesh30k tx sign {shown}` for each key, then `mesh30k tx submit {shown}`."));
+        note(format_args!(
+            "Run `mesh30k wallet tx sign {shown}` for each key, then `mesh30k wallet tx submit {shown}`."
+        ));
         Ok(())
     }
 

@@ -11,26 +11,26 @@ use mesh30k_client::transaction_file::{DraftOptions, VALIDITY_MAX_MS};
 use crate::when::{MINUTE_MS, Span};
 
 /// The commands that have both options, as subcommand names under a common parent.
-const WRITES: [(&str, &str); 12] = [
-    ("", "faucet freeze thaw"),
-    ("ledger", "send pay timestamp"),
-    ("ledger schedule", "cancel"),
-    ("stake", "add withdraw prove"),
-    ("escrow", "cancel"),
-    ("prepaid", "lend close"),
-    ("award", "propose endorse cancel"),
-    ("member", "remove"),
-    ("carbon", "retire give declare attest signal report-intensity"),
-    ("market", "buy rate withdraw"),
-    ("market offer", "model data program agent compute prepaid credits"),
+const WRITES: [(&str, &str); 13] = [
+    ("", "freeze thaw"),
+    ("task escrow", "cancel"),
+    ("mesh member", "remove"),
+    ("wallet", "send faucet timestamp"),
+    ("wallet schedule", "cancel"),
+    ("wallet stake", "add withdraw prove"),
+    ("wallet prepaid", "lend close"),
+    ("market", "offer buy rate withdraw"),
+    ("market carbon", "retire give declare"),
+    ("gov", "vote delegate withdraw signal review suggest"),
     (
-        "gov",
-        "propose text pay stop-stream appoint dismiss seat unseat import-credits operators freeze thaw deny allow \
-         carbon-tables vote delegate undelegate withdraw cancel enact review revert suggest",
+        "gov propose",
+        "parameters text pay stop-stream role validator operators freeze thaw deny carbon-tables import-credits revert",
     ),
+    ("gov award", "propose endorse cancel"),
+    ("gov carbon", "attest signal report-intensity"),
 ];
 /// The commands that have only `--dry-run`. They create a secret, or their transaction is already in a file.
-const DRY_RUN_ONLY: [(&str, &str); 3] = [("", "invite"), ("key", "rotate"), ("tx", "submit")];
+const DRY_RUN_ONLY: [(&str, &str); 3] = [("", "invite"), ("wallet key", "rotate"), ("wallet tx", "submit")];
 const HEADING: &str = "Transaction options";
 
 /// What a command does with its transaction.
@@ -104,7 +104,7 @@ fn add_options(parent: Command, path: &str) -> Command {
         let validity = "Time limit to sign and submit the file [default: 12h, or 1h for a freeze or thaw]";
         command.args([
             dry_run(),
-            option("offline", "offline", "Write the unsigned transaction to this file, for `mesh30k tx sign`")
+            option("offline", "offline", "Write the unsigned transaction to this file, for `mesh30k wallet tx sign`")
                 .value_name("FILE")
                 .value_parser(value_parser!(PathBuf))
                 .conflicts_with("dry_run"),
@@ -171,7 +171,8 @@ mod tests {
     #[test]
     fn every_command_with_a_key_has_a_dry_run_or_is_a_known_exception() {
         // These commands only read, or sign something other than a transaction.
-        let exceptions = ["event", "breaker", "conflict", "network", "node", "task", "dashboard", "tx sign"];
+        let exceptions =
+            ["event", "mesh breaker", "mesh conflict", "network", "node", "run", "task", "dashboard", "wallet tx sign"];
         for (name, options) in leaves(&Cli::command(), "") {
             let has = |option: &str| options.iter().any(|long| long == option);
             assert!(!has("key") || has("dry-run") || exceptions.iter().any(|start| name.starts_with(start)), "{name}");
@@ -182,19 +183,19 @@ mod tests {
     fn options_select_the_mode_or_are_refused() {
         let mode =
             |words: &str| Cli::try_parse_from(join("mesh30k", words).split(' ')).ok().map(|cli| cli.command.mode);
-        assert_eq!(mode("ledger send 1 bob"), Some(WriteMode::Send));
-        assert_eq!(mode("ledger send 1 bob --dry-run"), Some(WriteMode::DryRun));
+        assert_eq!(mode("wallet send 1 bob"), Some(WriteMode::Send));
+        assert_eq!(mode("wallet send 1 bob --dry-run"), Some(WriteMode::DryRun));
         assert_eq!(mode("invite --dry-run"), Some(WriteMode::DryRun));
         let options = DraftOptions { valid_ms: Some(2 * MINUTE_MS), nonce: Some(7) };
         let offline = WriteMode::Offline { path: "f".into(), options };
-        assert_eq!(mode("faucet --offline f --valid-for 2m --nonce 7"), Some(offline));
+        assert_eq!(mode("wallet faucet --offline f --valid-for 2m --nonce 7"), Some(offline));
         for refused in [
-            "task run a.wasm --dry-run",
-            "event cascade --dry-run",
-            "--dry-run faucet",
+            "run a.wasm --dry-run",
+            "event gather --dry-run",
+            "--dry-run wallet faucet",
             "invite --offline f",
-            "faucet --dry-run --offline f",
-            "faucet --nonce 7",
+            "wallet faucet --dry-run --offline f",
+            "wallet faucet --nonce 7",
         ] {
             assert_eq!(mode(refused), None, "{refused}");
         }

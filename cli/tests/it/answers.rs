@@ -39,7 +39,7 @@ fn local_node_bypasses_proxy() {
     let proxy = FakeNode::start(Vec::new());
     let home = tempfile::tempdir().unwrap();
     for variable in ["http_proxy", "HTTP_PROXY", "ALL_PROXY", "https_proxy"] {
-        let mut command = mesh30k(home.path(), &["gov", "parameters", "--api", &node.api]);
+        let mut command = mesh30k(home.path(), &["gov", "info", "parameters", "--api", &node.api]);
         let (code, _, errors) = exit_and_output(&command.env(variable, &proxy.api).output().unwrap());
         assert_eq!(code, Some(0), "{variable}: {errors}");
     }
@@ -94,7 +94,7 @@ fn default_key_belongs_to_addressed_node() {
 
     let claim = |node: &FakeNode| {
         let (code, _, errors) =
-            exit_and_output(&mesh30k(home.path(), &["faucet", "--api", &node.api]).output().unwrap());
+            exit_and_output(&mesh30k(home.path(), &["wallet", "faucet", "--api", &node.api]).output().unwrap());
         let signer = node.asked.try_iter().find(|(path, _)| path.starts_with("/v1/transactions")).map(|(_, sent)| {
             let bytes = hex::decode(serde_json::from_str::<Value>(&sent).unwrap()["hex"].as_str().unwrap()).unwrap();
             SignedTransaction::from_bytes(&bytes).unwrap().tx.account

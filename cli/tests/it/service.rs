@@ -1,4 +1,4 @@
-//! Tests of `mesh30k service` with stand-ins for `systemctl`, `loginctl` and the node.
+//! Tests of `mesh30k node service` with stand-ins for `systemctl`, `loginctl` and the node.
 #![cfg(target_os = "linux")]
 
 use std::fs;
@@ -49,7 +49,7 @@ fn service_takes_over_the_node_and_leaves_nothing_behind() {
     let path = format!("{}/bin:{}", home.display(), std::env::var("PATH").unwrap());
     let service = |words: &[&str], fails: &str| {
         fs::write(home.join("fails"), fails).unwrap();
-        let mut command = mesh30k(home, &["service"]);
+        let mut command = mesh30k(home, &["node", "service"]);
         command.args(words).args(["--user", "--dir", "my node"]).env("PATH", &path).env_remove("XDG_CONFIG_HOME");
         exit_and_output(&command.output().unwrap())
     };

@@ -1,4 +1,4 @@
-//! Tests of the checks that `task run` makes before it contacts the node.
+//! Tests of the checks that `mesh30k run` makes before it contacts the node.
 
 use std::fs;
 
@@ -24,7 +24,7 @@ fn invalid_task_is_rejected_before_any_request() {
         (&["valid.wasm", "--out", "valid.wasm/out"], "cannot write to the output directory"),
         (&["shout", "--env", "A=b"], "takes only stdin"),
     ] {
-        let all = [&["task", "run", "--api", node.api.as_str()][..], arguments].concat();
+        let all = [&["run", "--api", node.api.as_str()][..], arguments].concat();
         let (code, shown, errors) = exit_and_output(&mesh30k(home.path(), &all).output().unwrap());
         assert!(code == Some(125) && shown.is_empty() && errors.contains(said), "{all:?}: {errors}");
     }
@@ -37,9 +37,9 @@ fn mesh_failure_differs_from_syntax_error() {
     let code = |arguments: &[&str]| {
         mesh30k(home.path(), arguments).env("MESH30K_API", "127.0.0.1:1").output().unwrap().status.code()
     };
-    for command in ["run", "wait", "result", "retry"] {
-        assert_eq!(code(&["task", command, "abc"]), Some(125), "{command}");
-        assert_eq!(code(&["task", command, "abc", "--unknown"]), Some(2), "{command}");
+    for command in [&["run"][..], &["task", "wait"], &["task", "result"], &["task", "retry"]] {
+        assert_eq!(code(&[command, &["abc"]].concat()), Some(125), "{command:?}");
+        assert_eq!(code(&[command, &["abc", "--unknown"]].concat()), Some(2), "{command:?}");
     }
     assert_eq!(code(&["task", "show", "abc"]), Some(3));
 }

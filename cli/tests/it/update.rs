@@ -1,4 +1,4 @@
-//! Tests of `mesh30k update`. Test releases are signed with the real minisign tool and served over HTTP. Their binary
+//! Tests of `mesh30k node update`. Test releases are signed with the real minisign tool and served over HTTP. Their binary
 //! is a one-line shell script.
 #![cfg(target_os = "linux")]
 
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use crate::exit_and_output;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-const UPDATE: &str = "bin/mesh30k update --from $MESH30K_RELEASE_URL --public-key $(tail -n 1 own.pub)";
+const UPDATE: &str = "bin/mesh30k node update --from $MESH30K_RELEASE_URL --public-key $(tail -n 1 own.pub)";
 
 /// A test fixture: a directory with the installed binary (`bin`), two key pairs and the web root (`www`).
 struct Site {

@@ -66,7 +66,7 @@ impl Step {
     }
 }
 
-/// The funds and parameters of `mesh30k network new`. The chain starts at time 0, so a period is a small number.
+/// The funds and parameters of `mesh30k network init`. The chain starts at time 0, so a period is a small number.
 pub(super) fn genesis() -> Genesis {
     let account = |party: &Party| GenesisAccount {
         policy: KeyPolicy::single(party.key.public()),

@@ -86,14 +86,14 @@ tagged_enum! {
             => "account {account} does not belong to a validator; sign with a validator's account";
         17 Validator(node: NodeId) => "node {node} is not a validator; check the node id";
         18 Delegate(account: AccountId) => "account {account} has never been used, so it cannot vote; check the address";
-        19 Delegation => "this account has no such delegation; `mesh30k gov delegations` lists them";
+        19 Delegation => "this account has no such delegation; `mesh30k gov info delegations` lists them";
         20 Stream(proposal: ProposalId) => "proposal {proposal} has no running treasury stream";
         21 Prepaid(id: Hash) => "prepaid capacity {id} does not exist; it may have ended";
         22 Award(id: Hash) => "award {id} does not exist; check the id";
         23 DeliveryNode => "content is transferred between two nodes; name your node";
         30 Canary { proposal: ProposalId, sector: SectorId }
             => "proposal {proposal} has no running canary in sector {sector}; it may already be decided";
-        70 Denial(target: PolicyTarget) => "{target} is not denied; `mesh30k gov policy` lists the denials";
+        70 Denial(target: PolicyTarget) => "{target} is not denied; `mesh30k gov info policy` lists the denials";
         71 MemberKey(key: PublicKey) => "key {key} belongs to no member; an operator must be a member of the mesh";
     }
 }
@@ -137,7 +137,7 @@ tagged_enum! {
         38 ProposalSettled(proposal: ProposalId) => "proposal {proposal} is already settled";
         39 GuardianSignalled => "this guardian has already signalled; the other guardians must do the same";
         40 Endorsed => "this reviewer has already endorsed it; the other reviewers must do the same";
-        41 AwardDecided => "this award was already approved, paid or cancelled; `mesh30k award list` shows its status";
+        41 AwardDecided => "this award was already approved, paid or cancelled; `mesh30k gov award list` shows its status";
         60 CanaryReported => "this node has already reported on the canary for this sector";
         70 Denied(proposal: ProposalId) => "proposal {proposal} has already denied this";
         71 Enacted(proposal: ProposalId) => "the guardians have already enacted this with proposal {proposal}";

@@ -27,7 +27,7 @@ impl FreezeRow {
     pub fn thaw_command(&self) -> String {
         match self.by {
             Freezer::Operators => format!("mesh30k thaw --scope {} --reason WHY", self.scope),
-            Freezer::Guardians(_) | Freezer::Vote(_) => format!("mesh30k gov thaw --scope {}", self.scope),
+            Freezer::Guardians(_) | Freezer::Vote(_) => format!("mesh30k gov propose thaw --scope {}", self.scope),
         }
     }
 }

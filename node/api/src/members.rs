@@ -58,6 +58,6 @@ pub fn ledger_outage(members: &[MemberRow]) -> Option<String> {
     };
     Some(format!(
         "the mesh is paused until {needed} can be reached, so only tasks on this machine run; start the missing \
-         machines, or run `mesh30k recover` if they are permanently lost"
+         machines, or run `mesh30k node recover` if they are permanently lost"
     ))
 }

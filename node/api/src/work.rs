@@ -143,7 +143,7 @@ pub struct SuperviseRequest {
 pub struct SuperviseAnswer {
     /// True if the program has polled for work.
     pub has_started: bool,
-    /// True if the supervisor must restart the program, because it hangs or an operator ran `heal`.
+    /// True if the supervisor must restart the program, because it hangs or an operator ran `doctor --fix`.
     pub restart: bool,
 }
 

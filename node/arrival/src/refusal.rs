@@ -138,7 +138,7 @@ pub enum EventError {
     #[error("event {0} was already started")]
     Duplicate(EventId),
     /// All selected agents are frozen, or denied by the safety policy.
-    #[error("all {agents} selected agents are frozen or denied; see `mesh30k status` and `mesh30k gov policy`")]
+    #[error("all {agents} selected agents are frozen or denied; see `mesh30k status` and `mesh30k gov info policy`")]
     Frozen { agents: u64 },
     /// The operating mode forbids the event, or circuit breakers isolate all selected agents.
     #[error(transparent)]

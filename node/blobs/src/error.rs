@@ -12,7 +12,7 @@ use mesh30k_types::failure::Failure;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BlobError {
     /// This node does not hold the blob for that owner.
-    #[error("this node does not have blob {0}; store it with `mesh30k blob put`")]
+    #[error("this node does not have blob {0}; store it with `mesh30k node blob put`")]
     Missing(Hash),
     /// No blob matches a hash that the user gave.
     #[error("{0}")]
@@ -20,7 +20,7 @@ pub enum BlobError {
     /// The quota, or the owner's share of it, is used up by blobs that cannot be evicted.
     #[error(
         "no room for {} MiB: the limit is {} MiB, and the stored blobs are pinned or in use; remove some with \
-         `mesh30k blob rm`, or raise blobs.quota_mib",
+         `mesh30k node blob remove`, or raise blobs.quota_mib",
         bytes.div_ceil(1 << 20),
         limit_bytes >> 20
     )]

@@ -31,7 +31,7 @@ pub enum RecoveryError {
     /// The node's data directory could not be opened.
     #[error(transparent)]
     Stopped(#[from] StoppedError),
-    #[error("this node belongs to a private mesh; run `mesh30k recover` instead")]
+    #[error("this node belongs to a private mesh; run `mesh30k node recover` instead")]
     PrivateMesh,
     /// The node's keys cannot be loaded.
     #[error(transparent)]

@@ -39,7 +39,7 @@ impl Progress {
     /// Returns a message with the problem and its remedy, or `None` if the chain is healthy.
     pub(crate) fn complaint(&self, kind: NetworkKind, blocker: Option<&Blocker>) -> Option<String> {
         let Self { now, height, block_time, still_ms, has_advanced } = *self;
-        let command = if kind.is_private() { "mesh30k recover" } else { RECOVER_COMMAND };
+        let command = if kind.is_private() { "mesh30k node recover" } else { RECOVER_COMMAND };
         if let Some(Blocker::SplitOrder { proposer, height }) = blocker {
             return Some(format!(
                 "no block has become final on this node for {}: validator {proposer} gave the validators different \

@@ -142,7 +142,7 @@ fn authorized<B>(request: RequestBuilder<B>, token: Option<&str>) -> RequestBuil
 fn no_token(reason: &str) -> ClientError {
     let detail = format!(
         "this request needs a token, but {reason}; run this on the node's machine as the user that runs the node, or \
-         run `mesh30k token owner` there, set {API_TOKEN_VARIABLE} to its output and pass --api"
+         run `mesh30k node token owner` there, set {API_TOKEN_VARIABLE} to its output and pass --api"
     );
     let kind = UNAUTHORIZED.to_owned();
     let title = "Unauthorized".to_owned();

@@ -54,7 +54,7 @@ pub enum WalletError {
     #[error("{reason} (transaction {} was rejected)", .id.to_string().chars().take(8).collect::<String>())]
     Rejected { id: TxId, reason: String },
     /// The transaction was not final before the timeout. It may still become final.
-    #[error("transaction {id} is {status}, not final, after {}; check again with `mesh30k ledger show {id}`", SpanMs(*.waited_ms))]
+    #[error("transaction {id} is {status}, not final, after {}; check again with `mesh30k wallet show {id}`", SpanMs(*.waited_ms))]
     NotFinal { id: TxId, status: String, waited_ms: u64 },
 }
 

@@ -121,7 +121,7 @@ pub fn start(
 
 fn unknown_places(events: &[Earthquake], now: TimeMs) -> Vec<String> {
     let unknown = events.iter().filter(|event| event.is_emergency(now) && event.countries.is_empty());
-    let advice = "if one is affected, run `mesh30k carbon signal COUNTRY earthquake`";
+    let advice = "if one is affected, run `mesh30k gov carbon signal COUNTRY earthquake`";
     unknown.map(|event| format!("the severe earthquake at {:?} has no known country; {advice}", event.place)).collect()
 }
 

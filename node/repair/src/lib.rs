@@ -1,4 +1,4 @@
-//! Repair of a running mesh: conflict resolution and `mesh30k heal`.
+//! Repair of a running mesh: conflict resolution and `mesh30k doctor --fix`.
 //!
 //! Both features act on membership, events and tasks at once, so this crate depends on the crates for all three.
 //!

@@ -50,7 +50,7 @@ export const KINDS = {
     fields: ['file'],
     effect: () => 'Sign a freeze or thaw that another operator has started. It takes effect with the last required signature.',
     order: async ({ file }) => ({ countersign: { file: await file.slice(0, 1 << 20).text() } }),
-    words: ({ verb, file }) => ['tx', 'sign', file.name || `${verb}.json`],
+    words: ({ verb, file }) => ['wallet', 'tx', 'sign', file.name || `${verb}.json`],
   },
   vote: {
     title: 'Vote',
@@ -96,7 +96,7 @@ export const KINDS = {
     isForAll: true,
     effect: () => 'The delegate no longer votes with your power, even on proposals that are already open.',
     order: ({ topic }) => ({ undelegate: { topic: topic || null } }),
-    words: ({ topic }) => ['gov', 'undelegate', ...flag('--topic', topic)],
+    words: ({ topic }) => ['gov', 'delegate', '--revoke', ...flag('--topic', topic)],
   },
   cascade: {
     title: 'Start an event',

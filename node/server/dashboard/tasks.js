@@ -9,7 +9,7 @@ import { at, count, delay, emissions, plural, say, short, span, tokens } from '.
 
 const RECENT = 5;
 /** @type {[string, string]} */
-const NONE = ['No tasks yet. Select “New task…”, or run:', 'mesh30k task run AGENT --text hello'];
+const NONE = ['No tasks yet. Select “New task…”, or run:', 'mesh30k run AGENT --text hello'];
 
 /** @type {Api['TaskStatus'][] | undefined} */
 let tasks;

@@ -36,7 +36,7 @@ export const outcome = ({ status }) => OUTCOMES[status] ?? [status, 'wait'];
 function render(shown) {
   // Update the tally and time in place, so that the vote button is not replaced.
   draw(at('votes'), shown.map((row) => [row.proposal, row.status, row.changes]),
-    () => (shown.length ? shown.map(article) : empty('No proposals yet. Use the buttons above, or run:', 'mesh30k gov propose TITLE NAME=VALUE')));
+    () => (shown.length ? shown.map(article) : empty('No proposals yet. Use the buttons above, or run:', 'mesh30k gov propose parameters TITLE NAME=VALUE')));
   shown.forEach((row, place) => {
     const node = at('votes').children[place];
     const [bar, shares, left, own] = node.querySelectorAll('svg, :scope > div > p > span');

@@ -69,9 +69,9 @@ pub(super) struct Scheme {
 pub(super) const AGENT: Scheme =
     Scheme { name: "agent", token: "an attached agent's token; see `mesh30k agent attach`" };
 pub(super) const SPENDER: Scheme =
-    Scheme { name: "spender", token: "a spending token; create one with `mesh30k token new NAME --spend FTNS`" };
+    Scheme { name: "spender", token: "a spending token; create one with `mesh30k node token add NAME --spend FTNS`" };
 pub(super) const OWNER: Scheme =
-    Scheme { name: "owner", token: "the owner token, which `mesh30k token owner` prints on the node's machine" };
+    Scheme { name: "owner", token: "the owner token, which `mesh30k node token owner` prints on the node's machine" };
 pub(super) const SCHEMES: [Scheme; 3] = [AGENT, SPENDER, OWNER];
 
 impl Scheme {

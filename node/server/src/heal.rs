@@ -1,4 +1,4 @@
-//! Routes for `mesh30k heal`: preview the repairs for a part of the mesh, or carry them out.
+//! Routes for `mesh30k doctor --fix`: preview the repairs for a part of the mesh, or carry them out.
 
 use axum::Json;
 use axum::extract::State;

@@ -78,8 +78,8 @@ impl ApiState {
     fn fork(&self, members: &[MemberRow]) -> Option<String> {
         let name = &members.iter().find(|member| self.has_forked(member.node))?.name;
         Some(format!(
-            "member {name} follows a `recover` that has removed this machine; if the recovery was intended, stop this \
-             node and join with a new token. If it was a mistake, run `mesh30k member remove {name}`"
+            "member {name} follows a `node recover` that has removed this machine; if the recovery was intended, stop this \
+             node and join with a new token. If it was a mistake, run `mesh30k mesh member remove {name}`"
         ))
     }
 
@@ -204,7 +204,7 @@ fn timing_attack(locked: u32) -> Option<String> {
     (locked > 0).then(|| {
         format!(
             "suspected timing attack: {locked} agents reported false processing times, so their calibration is locked; \
-             `mesh30k log` on their cluster lead names them"
+             `mesh30k node logs` on their cluster lead names them"
         )
     })
 }

@@ -116,7 +116,7 @@ class Node:
         wait(lambda log: "is ready" in log and ids().count(model) == count)
 
     def gateway(self, spend):
-        return f"{self.api}/openai/v1", json.loads(self.run("token", "new", "bench", "--spend", spend, "--json"))["token"]
+        return f"{self.api}/openai/v1", json.loads(self.run("node", "token", "add", "bench", "--spend", spend, "--json"))["token"]
 
 
 class Client:

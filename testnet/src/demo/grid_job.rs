@@ -18,7 +18,7 @@ pub const MODULE_FILE: &str = "colstats.wasm";
 pub const INPUT_FILE: &str = "grid.csv";
 /// The program's arguments: the column to group by, and the column to add up.
 pub const COLUMNS: [&str; 2] = ["ba", "wnd_mwh"];
-/// The arguments of `task run` that add up the results of all parts.
+/// The arguments of `mesh30k run` that add up the results of all parts.
 pub const MERGE_ARGUMENTS: &str = "--local -- --merge";
 
 /// The totals of one grid.
@@ -53,7 +53,7 @@ pub fn save(dir: &Path, csv: &[u8]) -> Result<()> {
     })
 }
 
-/// Returns the arguments of `task run` that follow the input, for a testnet of `nodes` nodes.
+/// Returns the arguments of `mesh30k run` that follow the input, for a testnet of `nodes` nodes.
 #[must_use]
 pub fn map_arguments(nodes: u32) -> String {
     let hosts = if nodes > 1 { "--remote" } else { "--local" };
@@ -68,9 +68,9 @@ pub fn command(program: &str, dir: &Path, nodes: u32) -> [String; 3] {
     let module = module.display();
     let input = input.display();
     [
-        format!("{program} task run {module} --input {input} \\"),
+        format!("{program} run {module} --input {input} \\"),
         format!("  {} |", map_arguments(nodes)),
-        format!("  {program} task run {module} {MERGE_ARGUMENTS}"),
+        format!("  {program} run {module} {MERGE_ARGUMENTS}"),
     ]
 }
 

@@ -1,4 +1,4 @@
-//! Submits the demo's tasks with the real `mesh30k task run` command, so that the demo does exactly what a user can do.
+//! Submits the demo's tasks with the real `mesh30k run` command, so that the demo does exactly what a user can do.
 
 use std::process::{Command, Stdio};
 
@@ -30,11 +30,11 @@ impl<'a> Requester<'a> {
         let mut command = Command::new(std::env::current_exe().context("cannot locate the current executable")?);
         command.args(["--api", self.client.base(), "--keys"]).arg(self.layout.keys_dir());
         command.arg("--passphrase-file").arg(self.layout.passphrase_file());
-        command.args(["task", "run", MODULE_FILE, "--detach", "--timeout", TIMEOUT]).args(arguments.split_whitespace());
+        command.args(["run", MODULE_FILE, "--detach", "--timeout", TIMEOUT]).args(arguments.split_whitespace());
         let output = command.current_dir(&self.layout.dir).stdin(Stdio::null()).output();
-        let output = output.context("cannot start `mesh30k task run`")?;
+        let output = output.context("cannot start `mesh30k run`")?;
         let stderr = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "`mesh30k task run {MODULE_FILE} {arguments}` failed: {}", stderr.trim());
+        ensure!(output.status.success(), "`mesh30k run {MODULE_FILE} {arguments}` failed: {}", stderr.trim());
         Ok(self.client.find_task(String::from_utf8_lossy(&output.stdout).trim())?)
     }
 

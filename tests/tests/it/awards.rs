@@ -20,14 +20,14 @@ fn guide_pays_an_award_and_dividends() {
     let alice = balance("alice");
     let bob = balance("bob");
     let due = wait_until("a quarter has ended", OUTCOME_TIMEOUT, || {
-        let rewards = json("ledger rewards alice");
+        let rewards = json("wallet balance --rewards alice");
         rewards["dividends"]["due"].as_u64().filter(|due| *due > 0).ok_or_else(|| rewards.to_string())
     });
 
     let transcript = guide::run_in(&shell, "docs/guides/accounts.md#Earn awards and dividends");
     assert!(transcript.contains("endorsed by 1 of the 3 reviewers needed"), "{transcript}");
     wait_until("one award is paid and one cancelled", OUTCOME_TIMEOUT, || {
-        let awards = json("award list");
+        let awards = json("gov award list");
         let statuses = [&awards[0]["status"], &awards[1]["status"]];
         if statuses == ["paid", "canceled"] { Ok(()) } else { Err(awards.to_string()) }
     });
@@ -38,7 +38,7 @@ fn guide_pays_an_award_and_dividends() {
         let answer = shell.run(&command.split(' ').collect::<Vec<_>>());
         assert!(answer.code != Some(0) && answer.stderr.contains(words), "{answer:?}");
     };
-    refused("award propose bob 1 --kind data --evidence paper.txt --key alice", "reviewer");
-    refused("award propose bob 101 --kind data --evidence paper.txt", "limit");
-    refused("award endorse nothing", "nothing");
+    refused("gov award propose bob 1 --kind data --evidence paper.txt --key alice", "reviewer");
+    refused("gov award propose bob 101 --kind data --evidence paper.txt", "limit");
+    refused("gov award endorse nothing", "nothing");
 }

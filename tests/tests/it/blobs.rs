@@ -1,4 +1,4 @@
-//! `mesh30k blob`: storing, sharing and replicating files.
+//! `mesh30k node blob`: storing, sharing and replicating files.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -8,10 +8,10 @@ use mesh30k_tests::cli::{CommandOutput, Shell, unwrapped};
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 
-/// Runs `mesh30k blob COMMAND` against one node.
+/// Runs `mesh30k node blob COMMAND` against one node.
 fn blob(shell: &Shell, mesh: &TestMesh, number: u32, command: &str) -> CommandOutput {
     let api = mesh.node(number).api_url();
-    shell.run(&["--api", api.as_str(), "blob"].into_iter().chain(command.split(' ')).collect::<Vec<_>>())
+    shell.run(&["--api", api.as_str(), "node", "blob"].into_iter().chain(command.split(' ')).collect::<Vec<_>>())
 }
 
 #[track_caller]
@@ -48,7 +48,7 @@ fn directory_reaches_another_node_only_once_it_is_public() {
     fails(&blob(&shell, &mesh, 2, &format!("get {hash} --out link")), "already exists");
     fails(&blob(&shell, &mesh, 2, &format!("get {hash}")), "is a directory");
     assert!(succeeds(blob(&shell, &mesh, 1, "list")).contains("site/"));
-    succeeds(blob(&shell, &mesh, 1, &format!("rm {hash}")));
+    succeeds(blob(&shell, &mesh, 1, &format!("remove {hash}")));
     assert!(!succeeds(blob(&shell, &mesh, 1, "list --all")).contains(&Hash::of(&large).short()));
 }
 

@@ -19,7 +19,7 @@ fn identical_payments_through_two_nodes_are_each_paid_once() {
     let before = balance();
     let send = |number: u32| {
         let api = mesh.node(number % 2 + 1).api_url();
-        let command = format!("exec mesh30k ledger send 0.000001 {bob} --key alice --json --api {api}");
+        let command = format!("exec mesh30k wallet send 0.000001 {bob} --key alice --json --api {api}");
         shell.paste(&format!("send-{number}"), &command)
     };
     let mut ids = BTreeSet::new();

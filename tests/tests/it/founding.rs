@@ -77,14 +77,14 @@ impl Person {
 
 fn found(operators @ [ana, ben, cem]: &[Person; 3], validators: &[Person]) {
     for operator in operators {
-        operator.run_ok("key new operator");
+        operator.run_ok("wallet key add operator");
         operator.run_ok(&format!("network introduce operator {}", operator.name));
     }
     for validator @ Person { name, address, .. } in validators {
         validator.run_ok(&format!("network introduce validator {name} --dir node --address {address} --region KE"));
     }
     validators.iter().chain([ben, cem]).for_each(|person| person.hands(&format!("{}.json", person.name), ana));
-    ana.run_ok("network new harbour-1 --set voting_ms=2d --treasury-limit 20000");
+    ana.run_ok("network init harbour-1 --set voting_ms=2d --treasury-limit 20000");
     ana.run_ok("network add network.json ana.json ben.json cem.json dan.json eva.json fay.json");
     ana.fails("network sign network.json", "needs 4 validators");
     ana.run_ok("network add network.json gus.json");
@@ -103,19 +103,19 @@ fn found(operators @ [ana, ben, cem]: &[Person; 3], validators: &[Person]) {
 fn freeze_and_thaw([ana, ben, cem]: &[Person; 3], validators: &[Person], api: &str) {
     ana.fails(&format!("freeze --reason drill {api}"), "2 operators must sign");
     ana.run_ok(&format!("freeze --reason drill --offline freeze.json {api}"));
-    ana.run_ok("tx sign freeze.json --yes");
-    assert!(ana.run_ok("tx sign freeze.json --yes").contains("1 more must sign"), "she counts once");
-    ana.fails(&format!("tx submit freeze.json {api}"), "1 more must sign");
+    ana.run_ok("wallet tx sign freeze.json --yes");
+    assert!(ana.run_ok("wallet tx sign freeze.json --yes").contains("1 more must sign"), "she counts once");
+    ana.fails(&format!("wallet tx submit freeze.json {api}"), "1 more must sign");
     ana.hands("freeze.json", ben);
-    ben.run_ok(&format!("tx sign freeze.json --yes {api}"));
-    assert!(ben.run_ok(&format!("tx submit freeze.json {api}")).contains("global frozen"));
+    ben.run_ok(&format!("wallet tx sign freeze.json --yes {api}"));
+    assert!(ben.run_ok(&format!("wallet tx submit freeze.json {api}")).contains("global frozen"));
     validators.iter().for_each(|validator| validator.sees_freezes(1));
     cem.run_ok(&format!("thaw --reason over --offline thaw.json {api}"));
-    cem.run_ok("tx sign thaw.json --yes");
+    cem.run_ok("wallet tx sign thaw.json --yes");
     cem.hands("thaw.json", ana);
-    ana.run_ok("tx sign thaw.json --yes");
-    assert!(ana.run_ok(&format!("tx submit thaw.json {api}")).contains("global thawed"));
-    ben.fails(&format!("tx sign freeze.json --yes {api}"), "was already executed");
+    ana.run_ok("wallet tx sign thaw.json --yes");
+    assert!(ana.run_ok(&format!("wallet tx submit thaw.json {api}")).contains("global thawed"));
+    ben.fails(&format!("wallet tx sign freeze.json --yes {api}"), "was already executed");
     validators.iter().for_each(|validator| validator.sees_freezes(0));
 }
 
@@ -123,18 +123,20 @@ fn freeze_and_thaw([ana, ben, cem]: &[Person; 3], validators: &[Person], api: &s
 fn trade(buyer: &Person, seller: &Person) {
     let agent = seller.shell.paste("agent", "exec mesh30k agent attach shout --no-trial -- tr a-z A-Z");
     agent.wait_for("is agent");
-    wait_until("the buyer finds the agent", TIMEOUT, || match buyer.run_ok("mesh find --capability attached") {
-        found if found.contains("shout") => Ok(()),
-        found => Err(found),
+    wait_until("the buyer finds the agent", TIMEOUT, || {
+        match buyer.run_ok("mesh agents --best --capability attached") {
+            found if found.contains("shout") => Ok(()),
+            found => Err(found),
+        }
     });
-    buyer.fails("task run shout --text hello", "mesh30k faucet");
-    let claimed = buyer.run_ok("faucet");
-    let balance = buyer.run_ok("ledger balance node");
+    buyer.fails("run shout --text hello", "mesh30k wallet faucet");
+    let claimed = buyer.run_ok("wallet faucet");
+    let balance = buyer.run_ok("wallet balance node");
     let account = balance.split(' ').next().unwrap();
     assert!(claimed.contains(&format!("{account} received 100.000000 FTNS")), "{claimed}");
-    buyer.fails("faucet", "claim again at");
-    assert!(buyer.run_ok("task run shout --text hello").contains("HELLO"));
-    wait_until("the seller is paid", TIMEOUT, || match seller.run_ok("ledger balance node --json") {
+    buyer.fails("wallet faucet", "claim again at");
+    assert!(buyer.run_ok("run shout --text hello").contains("HELLO"));
+    wait_until("the seller is paid", TIMEOUT, || match seller.run_ok("wallet balance node --json") {
         row if row.contains(r#""balance_uftns":0,"#) => Err(row),
         _ => Ok(()),
     });
@@ -169,6 +171,6 @@ fn founded_network_can_freeze_thaw_renew_and_trade() {
     let newcomers = ["ida", "jon"].map(&mut person);
     let joins = newcomers.each_ref().map(|newcomer| newcomer.joins(cem));
     hal.sees_freezes(0);
-    joins.iter().for_each(|join| join.wait_for("mesh30k faucet"));
+    joins.iter().for_each(|join| join.wait_for("mesh30k wallet faucet"));
     trade(&newcomers[0], &newcomers[1]);
 }

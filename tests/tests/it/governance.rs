@@ -11,7 +11,7 @@ const PAGE: &str = include_str!("../../../docs/guides/governance.md");
 fn paste(shell: &Shell, words: &str, expected: &[&str]) -> CommandOutput {
     let block = mesh30k_tests::guide::block(PAGE, words);
     // There is no terminal on which to confirm a signature.
-    let answer = shell.paste("pasted", &block.replace("tx sign", "tx sign --yes")).ended();
+    let answer = shell.paste("pasted", &block.replace("wallet tx sign", "wallet tx sign --yes")).ended();
     println!("{block}\n{}{}", answer.stdout, answer.stderr);
     assert_eq!(answer.code, Some(0), "{words}");
     expected.iter().for_each(|phrase| assert!(unwrapped(&answer.stdout).contains(phrase), "`{phrase}` is missing"));
@@ -34,16 +34,20 @@ fn treasury_payment(shell: &Shell) {
         "would pass if voting ended now",
         "alice voted yes",
     ];
-    let preview = paste(shell, "gov pay 500", &facts).stderr;
+    let preview = paste(shell, "gov propose pay 500", &facts).stderr;
     assert!(["the treasury pays 500", "Track: ordinary", "Deposit: 1."].iter().all(|it| preview.contains(it)));
     let needed = paste(shell, "--needs-vote", &["operator has not voted", "has never been audited"]);
     assert!(unwrapped(&needed.stdout).contains("2 “Security audit”"));
 }
 
 fn failing_proposals_cost_nothing(shell: &Shell) {
-    let nonce = || json(shell, "ledger balance carol")["next_nonce"].as_u64().unwrap();
+    let nonce = || json(shell, "wallet balance carol")["next_nonce"].as_u64().unwrap();
     let before = nonce();
-    for (command, code) in [("gov pay 99999 bob", 4), ("gov unseat 1", 4), ("gov propose short voting_ms=3", 2)] {
+    for (command, code) in [
+        ("gov propose pay 99999 bob", 4),
+        ("gov propose validator --remove 1", 4),
+        ("gov propose parameters short voting_ms=3", 2),
+    ] {
         let words: Vec<&str> = command.split(' ').chain(["--key", "carol"]).collect();
         assert_eq!(shell.run(&words).code, Some(code), "{command}");
     }
@@ -57,23 +61,23 @@ fn guide_works_for_a_new_operator() {
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::of(home.path(), &mesh);
     // On a testnet, the demo opens proposal 1.
-    shell.run_ok("gov text demo --key alice");
+    shell.run_ok("gov propose text demo --key alice");
     treasury_payment(&shell);
     paste(&shell, "gov delegate bob", &["economy bob", "votes yes 64.", "carol counts as yes, by delegate bob"]);
     paste(&shell, "gov vote 3 no", &["votes yes 32.", "carol voted no"]);
-    paste(&shell, "gov undelegate", &["revoked"]);
+    paste(&shell, "gov delegate --revoke", &["revoked"]);
     paste(&shell, "--offline", &["Dry run"]);
     assert_eq!(json(&shell, "gov show 4")["title"], "Publish the audit report");
     // Open both remaining votes before waiting for either.
-    assert!(paste(&shell, "gov pay 9000", &[]).stderr.contains("Track: constitutional"));
+    assert!(paste(&shell, "gov propose pay 9000", &[]).stderr.contains("Track: constitutional"));
     paste(&shell, "--remove operator", &[]);
     failing_proposals_cost_nothing(&shell);
     paste(&shell, "gov simulate", &["voting_ms: 10 s -> 3 d", "-> 33.4 %", "-> 100 FTNS", "range 1 s to 30 d"]);
-    paste(&shell, "gov cancel", &["status Canceled"]);
+    paste(&shell, "gov signal cancel", &["status Canceled"]);
     let operators = paste(&shell, "grep Executed", &["1 of 1 operators must sign"]).stdout;
     assert!(operators.contains("carol"));
     assert_eq!(json(&shell, "gov show 2")["status"], "Executed");
-    assert_eq!(json(&shell, "gov constitution")["treasury_allowance_uftns"], 500_000_000);
+    assert_eq!(json(&shell, "gov info constitution")["treasury_allowance_uftns"], 500_000_000);
     assert_eq!(shell.run(&["freeze", "--reason", "drill", "--key", "operator"]).code, Some(4));
     shell.run_ok("freeze --reason drill --key carol");
 }

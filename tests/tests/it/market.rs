@@ -105,11 +105,11 @@ fn search_filters_ranks_and_pages(mesh: &TestMesh, shell: &Shell) {
     assert_eq!(kinds(ListingsQuery { words: "kenya".into(), ..ListingsQuery::default() }).1, 0);
 
     let from = mesh.api(1).prepaid_of(&mesh.account("bob"), 0).unwrap().rows[0].id.short();
-    let offer = shell.run_ok(&format!("market offer prepaid {from} --price 1 --about \u{1b}[2J --key bob"));
+    let offer = shell.run_ok(&format!("market offer prepaid {from} --price 1 --description \u{1b}[2J --key bob"));
     assert!(!shell.run_ok(&format!("market show {}", &offer[..8])).contains('\u{1b}'));
     let on_sale = || kinds(ListingsQuery { seller: Some(mesh.account("bob")), ..ListingsQuery::default() }).1;
     assert_eq!(on_sale(), 1);
-    shell.run_ok(&format!("prepaid close {from} --key bob"));
+    shell.run_ok(&format!("wallet prepaid close {from} --key bob"));
     assert_eq!(on_sale(), 0, "the seller can no longer cover the offer");
 }
 
@@ -138,7 +138,11 @@ fn forged_listing_delivers_nothing(mesh: &TestMesh, shell: &Shell) {
 fn missing_blob_is_not_paid_for(mesh: &TestMesh, shell: &Shell) {
     let model = listing(mesh, "model");
     let before = nonce(mesh, "alice");
-    shell.run_ok(&format!("blob rm {} --api {}", model.record.item.content().unwrap().hash, mesh.node(2).api_url()));
+    shell.run_ok(&format!(
+        "node blob remove {} --api {}",
+        model.record.item.content().unwrap().hash,
+        mesh.node(2).api_url()
+    ));
     refused(shell, &format!("market buy {} --out gone --key alice", model.id), "no longer has");
     assert_eq!(nonce(mesh, "alice"), before);
 }
@@ -147,7 +151,7 @@ fn purchase_survives_withdrawal_and_restart(mesh: &mut TestMesh, shell: &Shell) 
     let rain = listing(mesh, "data");
     let before = [nonce(mesh, "alice"), nonce(mesh, "bob")];
     assert!(!rain.record.is_open);
-    shell.run_ok(&format!("blob rm {}", rain.record.item.content().unwrap().hash));
+    shell.run_ok(&format!("node blob remove {}", rain.record.item.content().unwrap().hash));
     mesh.kill(2);
     refused(shell, &format!("market buy {} --key alice", listing(mesh, "program").id), "nothing was paid");
     mesh.restart(2);

@@ -89,7 +89,7 @@ impl Network {
     fn found() -> Option<Self> {
         let mut network = Self { servers: Vec::new(), internet: Internet::new()?, root: tempfile::tempdir().unwrap() };
         let mut servers: Vec<Site> = (0..6).map(|_| network.site(None)).collect();
-        servers[0].run_ok("network new harbour-1 --out ../network.json");
+        servers[0].run_ok("network init harbour-1 --out ../network.json");
         for (n, site) in servers.iter().enumerate() {
             let at = format!("--dir node --address /ip4/{}/tcp/7430", site.machine.ip());
             site.run_ok(&match n {
@@ -98,7 +98,7 @@ impl Network {
             });
             site.run_ok(&format!("network add ../network.json server-{n}.json"));
             if n < 3 {
-                site.run_ok("key new operator");
+                site.run_ok("wallet key add operator");
                 site.run_ok(&format!("network introduce operator operator-{n}"));
                 site.run_ok(&format!("network add ../network.json operator-{n}.json"));
             }
@@ -200,9 +200,9 @@ fn nodes_behind_nat_join_work_and_reconnect() {
     for (order, freezes) in [("freeze", 1), ("thaw", 0)] {
         network.servers[1].run_ok(&format!("{order} --reason drill --offline ../{order}.json"));
         for server in &network.servers[1..=2] {
-            server.run_ok(&format!("tx sign ../{order}.json --yes"));
+            server.run_ok(&format!("wallet tx sign ../{order}.json --yes"));
         }
-        network.servers[2].run_ok(&format!("tx submit ../{order}.json"));
+        network.servers[2].run_ok(&format!("wallet tx submit ../{order}.json"));
         symmetric.wait_for(order, |status| status.freezes.len() == freezes);
     }
 }

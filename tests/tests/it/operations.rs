@@ -66,7 +66,7 @@ fn event_operations_work_end_to_end() {
     let mut setup = Setup { mesh, shell, home: home.path().to_owned(), machines: 0 };
     setup.machines = number(&setup.json(&["event", "cascade", "--wait-all"]), "/report/enrolled");
     assert!(setup.machines >= 40, "{}", setup.machines);
-    let at_a_host = unwrapped(&setup.says(&["why", "late", "--api", &setup.mesh.node(2).api_url()]));
+    let at_a_host = unwrapped(&setup.says(&["doctor", "late", "--api", &setup.mesh.node(2).api_url()]));
     assert!(at_a_host.contains("Of this node's agents, ") && !at_a_host.contains("agents, 0 acted"), "{at_a_host}");
     plans(&setup);
     gathers(&setup);
@@ -80,9 +80,9 @@ fn event_operations_work_end_to_end() {
 }
 
 fn plans(setup: &Setup) {
-    let needs_us = |sure| number(&setup.json(&["event", "plan", "--confidence", sure]), "/needs_us");
+    let needs_us = |sure| number(&setup.json(&["event", "cascade", "--dry-run", "--confidence", sure]), "/needs_us");
     assert!(needs_us("50%") < needs_us("100%"));
-    let drawn = setup.says(&["event", "plan"]);
+    let drawn = setup.says(&["event", "cascade", "--dry-run"]);
     assert!(drawn.matches("← T").count() == 1 && drawn.lines().count() > 8, "{drawn}");
 }
 
@@ -182,11 +182,11 @@ fn pipelines(setup: &Setup) {
 }
 
 fn queries_and_delegation(setup: &Setup) {
-    let found = setup.json(&["mesh", "find", "--capability", "compute", "-n", "5"]);
+    let found = setup.json(&["mesh", "agents", "--best", "--capability", "compute", "-n", "5"]);
     let scores: Vec<u64> = found.as_array().unwrap().iter().map(|row| number(row, "/score")).collect();
     assert!(scores.len() == 5 && scores.is_sorted(), "{found}");
     let sum = |by: &str, field: &str| -> u64 {
-        let rows = setup.json(&["mesh", "statistics", "--by", by]);
+        let rows = setup.json(&["mesh", "agents", "--statistics", "--by", by]);
         rows.as_array().unwrap().iter().map(|row| number(row, field)).sum()
     };
     assert_eq!([sum("sector", "/agents"), sum("cluster", "/agents")], [sum("mesh", "/agents"); 2]);
@@ -194,11 +194,11 @@ fn queries_and_delegation(setup: &Setup) {
 
     // Sector voters sample agent history every 15 s. In a mesh of three nodes, each node is a voter of every sector.
     let history = wait_until("the history of agent 7", Duration::from_secs(40), || {
-        let answer = setup.shell.run(&["mesh", "history", "--agent", "7", "--json"]);
+        let answer = setup.shell.run(&["mesh", "agents", "--history", "--agent", "7", "--json"]);
         serde_json::from_str::<Value>(&answer.stdout).map_err(|_| answer.stderr)
     });
     assert!(number(&history, "/periods/0/mean_us") > 0 && number(&history, "/now_us") > 0, "{history}");
-    let unknown = setup.shell.run(&["mesh", "history", "--agent", "999999"]);
+    let unknown = setup.shell.run(&["mesh", "agents", "--history", "--agent", "999999"]);
     refused(&unknown, 4, &["no history of agent 999999"]);
 
     let dispatch = |flags: &str| -> Value {

@@ -1,4 +1,4 @@
-//! SLI reports, the `say` command and the public status page, on a mesh of real processes.
+//! SLI reports, the `mesh say` command and the public status page, on a mesh of real processes.
 
 use std::time::Duration;
 
@@ -40,8 +40,8 @@ fn slis_are_reported_published_and_survive_restart() {
     });
     let arrival = figure(&mesh, 1, Sli::Arrival, enrolled);
     vote_with_say(&shell);
-    assert!(shell.run_ok("say what are the slow ones stuck on").contains("routed around"));
-    assert!(shell.run_ok("say are we meeting our targets?").contains("availability"));
+    assert!(shell.run_ok("mesh say what are the slow ones stuck on").contains("routed around"));
+    assert!(shell.run_ok("mesh say are we meeting our targets?").contains("availability"));
 
     shell.run_ok("network page --out public");
     let page = std::fs::read_to_string(home.path().join("public/index.html")).unwrap();
@@ -59,10 +59,10 @@ fn slis_are_reported_published_and_survive_restart() {
 
 fn vote_with_say(shell: &Shell) {
     shell.run_ok("gov propose <script> hold_margin_ms=40 --key alice");
-    let unasked = shell.run(&["say", "vote against proposal 1 as alice"]);
+    let unasked = shell.run(&["mesh", "say", "vote against proposal 1 as alice"]);
     assert!(unasked.code == Some(1) && unasked.stderr.contains("gov vote 1 no --key alice"), "{unasked:?}");
-    shell.run_ok("say --yes vote against proposal 1 as bob");
-    let against = shell.run_ok("say who voted against proposal 1?");
+    shell.run_ok("mesh say --yes vote against proposal 1 as bob");
+    let against = shell.run_ok("mesh say who voted against proposal 1?");
     assert!(against.contains("bob") && !against.contains("alice"), "{against}");
-    assert!(shell.run_ok("say who voted for proposal 1?").contains("0 of 1 votes"));
+    assert!(shell.run_ok("mesh say who voted for proposal 1?").contains("0 of 1 votes"));
 }

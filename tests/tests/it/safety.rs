@@ -64,7 +64,7 @@ fn votes_thaw_deny_and_replace_the_operator() {
     wait_executed(&mesh, approve(&mesh, ProposalKind::Operators(Operators { threshold: 1, keys })));
     let named = format!("proposal {denial}");
     user.exits(MESH_FAILED, &format!("task wait {running}"), &named);
-    user.exits(MESH_FAILED, "task run toolbox.wasm -- true", &named);
+    user.exits(MESH_FAILED, "run toolbox.wasm -- true", &named);
 
     refused(&user, "freeze --scope agent:1 --reason replaced", "is not an operator key");
     user.ok("freeze --scope agent:1 --reason successor --key carol");

@@ -34,7 +34,7 @@ fn json(shell: &Shell, command: &str) -> Value {
 
 #[track_caller]
 fn balance(shell: &Shell, name: &str) -> u64 {
-    json(shell, &format!("ledger balance {name}"))["balance_uftns"].as_u64().unwrap()
+    json(shell, &format!("wallet balance {name}"))["balance_uftns"].as_u64().unwrap()
 }
 
 #[test]
@@ -73,15 +73,17 @@ fn dry_run_changes_nothing(home: &Path, mesh: &TestMesh) {
         (nonces, mesh.status(1).unwrap().freezes.len(), mesh.layout().keys_dir().read_dir().unwrap().count())
     };
     let before = state();
-    says(&locked, "ledger send 5 bob --key alice", 1, "wrong passphrase");
-    for command in ["ledger send 5 bob --key alice", "stake add 1 --role host --key alice", "key rotate bob"] {
+    says(&locked, "wallet send 5 bob --key alice", 1, "wrong passphrase");
+    for command in
+        ["wallet send 5 bob --key alice", "wallet stake add 1 --role host --key alice", "wallet key rotate bob"]
+    {
         says(&locked, &format!("{command} --dry-run"), 0, "nothing was changed");
     }
-    says(&locked, "gov text Charter --key alice --dry-run", 0, "nothing was changed");
+    says(&locked, "gov propose text Charter --key alice --dry-run", 0, "nothing was changed");
     says(&locked, "freeze --reason drill --dry-run", 0, "global frozen");
-    let row = json(&locked, "ledger send 5 bob --key alice --dry-run");
+    let row = json(&locked, "wallet send 5 bob --key alice --dry-run");
     assert!(row["succeeded"] == true && row["fee_uftns"].as_u64().unwrap() > 0, "{row}");
-    says(&locked, "ledger send 900000000 bob --key alice --dry-run", 4, "would be rejected");
+    says(&locked, "wallet send 900000000 bob --key alice --dry-run", 4, "would be rejected");
     says(&locked, "event cascade --dry-run", 2, "--dry-run");
     assert_eq!(state(), before);
 }
@@ -93,54 +95,60 @@ fn offline_and_multisig_signing(shell: &Shell, mesh: &TestMesh) {
     fs::rename(mesh.layout().keys_dir().join("carol.key.json"), home.join("keys/carol.key.json")).unwrap();
     let passphrase = fs::read_to_string(mesh.layout().passphrase_file()).unwrap();
     let offline = Shell::new(&home).with("MESH30K_KEYS", "keys").with("MESH30K_PASSPHRASE", passphrase.trim());
-    let public = json(&offline, "key show carol")["public_key"].as_str().unwrap().to_owned();
+    let public = json(&offline, "wallet key show carol")["public_key"].as_str().unwrap().to_owned();
 
-    shell.run_ok(&format!("key add cold --watch {public}"));
-    says(shell, "ledger send 2 bob --key cold", 1, "--offline FILE");
-    shell.run_ok("ledger send 2 bob --key cold --memo rent --offline pay.json");
-    says(shell, "tx submit pay.json", 4, "1 more must sign");
-    says(shell, "tx sign pay.json --key alice --yes", 4, "does not control account");
-    says(&offline, "tx sign ../pay.json", 1, "nothing was signed");
-    says(&offline, "tx sign ../pay.json --yes", 0, &format!("Pay 2.000000 FTNS to {}", mesh.account("bob")));
+    shell.run_ok(&format!("wallet key add cold --watch {public}"));
+    says(shell, "wallet send 2 bob --key cold", 1, "--offline FILE");
+    shell.run_ok("wallet send 2 bob --key cold --memo rent --offline pay.json");
+    says(shell, "wallet tx submit pay.json", 4, "1 more must sign");
+    says(shell, "wallet tx sign pay.json --key alice --yes", 4, "does not control account");
+    says(&offline, "wallet tx sign ../pay.json", 1, "nothing was signed");
+    says(&offline, "wallet tx sign ../pay.json --yes", 0, &format!("Pay 2.000000 FTNS to {}", mesh.account("bob")));
     let signed = fs::read_to_string(shell.home().join("pay.json")).unwrap();
     // The memo "rent" becomes "lent".
     fs::write(shell.home().join("forged.json"), signed.replace("72656e74", "6c656e74")).unwrap();
-    says(shell, "tx show forged.json", 4, "was changed after");
-    says(shell, "tx submit pay.json --dry-run", 0, "nothing was changed");
-    says(shell, "tx submit pay.json", 0, "final in block");
+    says(shell, "wallet tx show forged.json", 4, "was changed after");
+    says(shell, "wallet tx submit pay.json --dry-run", 0, "nothing was changed");
+    says(shell, "wallet tx submit pay.json", 0, "final in block");
 
-    shell.run_ok("key add team --multisig alice,bob,cold --threshold 2");
-    shell.run_ok("ledger send 10 team --key alice");
+    shell.run_ok("wallet key add team --multisig alice,bob,cold --threshold 2");
+    shell.run_ok("wallet send 10 team --key alice");
     // Only the first transaction reveals the account's keys, so send two.
     for (file, left) in [("first.json", 7), ("second.json", 4)] {
-        shell.run_ok(&format!("ledger send 3 bob --key team --offline {file}"));
-        says(shell, &format!("tx sign {file} --key bob --yes"), 0, "1 more must sign");
-        says(&offline, &format!("tx sign ../{file} --yes"), 0, "has all signatures");
-        shell.run_ok(&format!("tx submit {file}"));
+        shell.run_ok(&format!("wallet send 3 bob --key team --offline {file}"));
+        says(shell, &format!("wallet tx sign {file} --key bob --yes"), 0, "1 more must sign");
+        says(&offline, &format!("wallet tx sign ../{file} --yes"), 0, "has all signatures");
+        shell.run_ok(&format!("wallet tx submit {file}"));
         assert_eq!(balance(shell, "team").div_ceil(1_000_000), left);
     }
 }
 
 /// The old code gave no warning, and told a later signer the same thing whether or not the command was in force.
 fn g4_files_that_share_a_nonce(shell: &Shell, mesh: &TestMesh) {
-    let sign = |file: &str| ["operator", "alice"].map(|key| shell.run_ok(&format!("tx sign {file} --key {key} --yes")));
+    let sign =
+        |file: &str| ["operator", "alice"].map(|key| shell.run_ok(&format!("wallet tx sign {file} --key {key} --yes")));
     let first = says(shell, "freeze --scope sector:0 --reason first --offline a.json", 0, "a.json");
     assert!(!first.stderr.contains("Warning"), "{first:?}");
     let next = mesh.api(1).account(&mesh.account("operator")).unwrap().next_nonce + 1;
     says(shell, "freeze --reason second --offline b.json", 0, &format!("--nonce {next}"));
     shell.run_ok(&format!("thaw --scope sector:0 --reason over --offline c.json --nonce {next}"));
     sign("c.json");
-    says(shell, "tx submit c.json", 4, "must wait for earlier ones");
+    says(shell, "wallet tx submit c.json", 4, "must wait for earlier ones");
     sign("a.json");
-    says(shell, "tx submit a.json", 0, "sector:0 frozen");
-    says(shell, "tx submit c.json", 0, "sector:0 thawed");
-    says(shell, "tx sign a.json --key alice --yes", 4, "was already executed in block");
-    let id = json(shell, "tx show a.json")["id"].as_str().unwrap().to_owned();
-    says(shell, "tx sign b.json --key alice --yes", 4, &format!("superseded and never took effect: freeze {id}"));
+    says(shell, "wallet tx submit a.json", 0, "sector:0 frozen");
+    says(shell, "wallet tx submit c.json", 0, "sector:0 thawed");
+    says(shell, "wallet tx sign a.json --key alice --yes", 4, "was already executed in block");
+    let id = json(shell, "wallet tx show a.json")["id"].as_str().unwrap().to_owned();
+    says(
+        shell,
+        "wallet tx sign b.json --key alice --yes",
+        4,
+        &format!("superseded and never took effect: freeze {id}"),
+    );
 
     shell.run_ok("freeze --reason third --offline d.json");
-    says(shell, "ledger send 1 bob --key operator", 0, "supersedes the freeze in");
-    says(shell, "tx sign d.json --key alice --yes", 4, "superseded and never took effect: transfer");
+    says(shell, "wallet send 1 bob --key operator", 0, "supersedes the freeze in");
+    says(shell, "wallet tx sign d.json --key alice --yes", 4, "superseded and never took effect: transfer");
 
     // The CLI's shortest validity is a minute, so the library writes the file that expires.
     let policy = KeyPolicy::single(mesh.layout().unlock("bob").unwrap().public());
@@ -148,11 +156,11 @@ fn g4_files_that_share_a_nonce(shell: &Shell, mesh: &TestMesh) {
     let options = DraftOptions { valid_ms: Some(0), nonce: None };
     let file = TransactionFile::draft(&mesh.api(1), policy.account(), &policy, op, options).unwrap();
     fs::write(shell.home().join("e.json"), file.text()).unwrap();
-    wait_until("the file expires", TIMEOUT, || match json(shell, "tx show e.json") {
+    wait_until("the file expires", TIMEOUT, || match json(shell, "wallet tx show e.json") {
         shown if shown["state"] == "expired" => Ok(()),
         shown => Err(shown.to_string()),
     });
-    says(shell, "tx sign e.json --key bob --yes", 4, "expired at");
+    says(shell, "wallet tx sign e.json --key bob --yes", 4, "expired at");
 }
 
 fn agent_key_signs(home: &Path, mesh: &TestMesh) {
@@ -162,10 +170,10 @@ fn agent_key_signs(home: &Path, mesh: &TestMesh) {
         let answer = shell.paste("ssh-add", &format!("exec ssh-add {options} ed25519")).ended();
         assert_eq!(answer.code, Some(0), "{answer:?}");
     };
-    let pay = "ledger send 1 bob --key token";
-    says(&shell, "key add old --ssh-agent rsa.pub", 2, "ssh-rsa key");
-    shell.run_ok("key add token --ssh-agent ed25519.pub");
-    shell.run_ok("ledger send 5 token --key alice");
+    let pay = "wallet send 1 bob --key token";
+    says(&shell, "wallet key add old --ssh-agent rsa.pub", 2, "ssh-rsa key");
+    shell.run_ok("wallet key add token --ssh-agent ed25519.pub");
+    shell.run_ok("wallet send 5 token --key alice");
     says(&Shell::of(home, mesh).with("SSH_AUTH_SOCK", ""), pay, 1, "SSH_AUTH_SOCK is not set");
     says(&shell, pay, 1, "cannot reach ssh-agent");
 
@@ -179,12 +187,12 @@ fn agent_key_signs(home: &Path, mesh: &TestMesh) {
     ssh_add("-d");
     ssh_add("-q");
     says(&shell, pay, 0, "final in block");
-    says(&shell, "key rotate token", 1, "is in ssh-agent");
+    says(&shell, "wallet key rotate token", 1, "is in ssh-agent");
 
-    shell.run_ok("breaker open sector:0 --reason drill --key token");
+    shell.run_ok("mesh breaker open sector:0 --reason drill --key token");
     shell.run_ok("freeze --reason drill --key token --offline f.json");
     for key in ["token", "alice"] {
-        shell.run_ok(&format!("tx sign f.json --key {key} --yes"));
+        shell.run_ok(&format!("wallet tx sign f.json --key {key} --yes"));
     }
-    says(&shell, "tx submit f.json", 0, "global frozen");
+    says(&shell, "wallet tx submit f.json", 0, "global frozen");
 }

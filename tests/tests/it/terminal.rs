@@ -1,4 +1,4 @@
-//! `status`, `why` and `top` against a real node. `top` and tables are tested in a real terminal, using tmux.
+//! `status`, `doctor` and `status --watch` against a real node. `status --watch` and tables are tested in a real terminal, using tmux.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -13,16 +13,16 @@ fn status_why_and_top_explain_problems() {
     let home = tempfile::tempdir().unwrap();
     let mut mesh = TestMesh::start(2, 1, 24);
     let shell = Shell::of(home.path(), &mesh).with_wasi_programs();
-    says(&shell, "why not-ready", "This node is ready.");
+    says(&shell, "doctor not-ready", "This node is ready.");
     work_and_pay(&shell, &mesh.node(2).api_url());
     a_vote(&shell);
     shell.run_ok("freeze --reason drill --duration 10m");
-    says(&shell, "why no-work", "Everything is frozen: “drill”");
+    says(&shell, "doctor no-work", "Everything is frozen: “drill”");
     says(&shell, "status", "$ mesh30k thaw --scope global --reason WHY");
-    assert_eq!(shell.run(&["top"]).code, Some(2), "a file is no terminal");
+    assert_eq!(shell.run(&["status", "--watch"]).code, Some(2), "a file is no terminal");
     match Tmux::start(home.path().join("tmux"), &mesh.node(1).api_url()) {
         Some(tmux) => top(&tmux, &mut mesh),
-        None => eprintln!("tmux is not installed, so `top` was not tried"),
+        None => eprintln!("tmux is not installed, so `status --watch` was not tried"),
     }
 }
 
@@ -39,36 +39,39 @@ fn says(shell: &Shell, command: &str, words: &str) {
 
 /// A node's own tasks are free, so the task comes from the node at `customer`.
 fn work_and_pay(shell: &Shell, customer: &str) {
-    says(shell, "why no-work", "There is no demand");
-    says(shell, "why no-work", "as active");
-    says(shell, "why unpaid", "has completed no task");
-    assert_eq!(shell.run(&["why", "no-work", "a&b c"]).code, Some(4));
-    let task = shell.run_ok(&format!("task run toolbox.wasm --remote --key alice --api {customer} --json -- true"));
-    says(shell, "why unpaid", "Requesters have paid for 1 of");
+    says(shell, "doctor no-work", "There is no demand");
+    says(shell, "doctor no-work", "as active");
+    says(shell, "doctor unpaid", "has completed no task");
+    assert_eq!(shell.run(&["doctor", "no-work", "a&b c"]).code, Some(4));
+    let task = shell.run_ok(&format!("run toolbox.wasm --remote --key alice --api {customer} --json -- true"));
+    says(shell, "doctor unpaid", "Requesters have paid for 1 of");
     says(shell, "status", "FTNS for 1 task");
     let (_, escrow) = task.split_once(" in escrow ").unwrap();
-    let shown = shell.run_ok(&format!("escrow show {}", &escrow[..64]));
+    let shown = shell.run_ok(&format!("task escrow show {}", &escrow[..64]));
     assert!(shown.contains(" 1 of ") && shown.contains("opened by alice"), "{shown}");
-    says(shell, &format!("why transaction {}", "5f".repeat(32)), "is not in this node's mempool or stored blocks");
+    says(shell, &format!("doctor transaction {}", "5f".repeat(32)), "is not in this node's mempool or stored blocks");
 }
 
 fn a_vote(shell: &Shell) {
-    shell.run_ok("key new newcomer");
-    shell.run_ok("gov propose margin hold_margin_ms=40 --key alice");
+    shell.run_ok("wallet key add newcomer");
+    shell.run_ok("gov propose parameters margin hold_margin_ms=40 --key alice");
     // The voting period is only five seconds here, so this vote may be too late if the machine stalls.
     let was_in_time = shell.run(&["gov", "vote", "1", "no", "--key", "alice"]).code == Some(0);
     says(
         shell,
-        "why vote 1 --account alice",
+        "doctor vote 1 --account alice",
         if was_in_time { "The vote was counted: no" } else { "before voting ended" },
     );
-    shell.run_ok("ledger send 5 newcomer --key alice");
+    shell.run_ok("wallet send 5 newcomer --key alice");
     assert_eq!(shell.run(&["gov", "vote", "1", "yes", "--key", "newcomer"]).code, Some(4));
-    says(shell, "why vote 1 --account newcomer", "The account's last vote was rejected in block");
+    says(shell, "doctor vote 1 --account newcomer", "The account's last vote was rejected in block");
 }
 
 fn top(tmux: &Tmux, mesh: &mut TestMesh) {
-    tmux.press(&[r#"before=$(stty -g); "$M" top; echo "code $?"; [ $(stty -g) = $before ] && echo sa""ne"#, "Enter"]);
+    tmux.press(&[
+        r#"before=$(stty -g); "$M" status --watch; echo "code $?"; [ $(stty -g) = $before ] && echo sa""ne"#,
+        "Enter",
+    ]);
     tmux.shows("24 frozen");
     tmux.press(&["3"]);
     tmux.shows("cluster 0-0");
@@ -81,7 +84,7 @@ fn top(tmux: &Tmux, mesh: &mut TestMesh) {
     tmux.shows("node 1 of ");
     tmux.press(&["C-c"]);
     tmux.shows("code 0\nsane");
-    tmux.press(&[r#"until "$M" mesh statistics; do sleep 1; done"#, "Enter"]);
+    tmux.press(&[r#"until "$M" mesh agents --statistics; do sleep 1; done"#, "Enter"]);
     // The table is too wide, so its remaining columns are printed below it.
     tmux.shows("\n\n scope ");
 }

@@ -57,7 +57,7 @@ fn wait_lead_time(mesh: &TestMesh, sector: u32, range_ms: std::ops::Range<i64>) 
 /// Proposes a canary in sectors 0 to 2 and votes for it. From then on, only sends events until the ledger has decided.
 fn try_margin(mesh: &TestMesh, shell: &Shell, proposal: u64, margin_ms: u64, bound_ms: u64) -> CanaryRow {
     let canary = format!("--canary 0,1,2 --metric cascade_p95_ms --bound {bound_ms} --duration 30s");
-    shell.run_ok(&format!("gov propose margin hold_margin_ms={margin_ms} {canary} --key alice"));
+    shell.run_ok(&format!("gov propose parameters margin hold_margin_ms={margin_ms} {canary} --key alice"));
     shell.run_ok(&format!("gov vote {proposal} yes --key alice"));
     let operators = [1, 2, 3].map(|node| mesh.wallet(OPERATOR, node));
     let began = Stopwatch::start();

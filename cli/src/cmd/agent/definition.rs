@@ -182,7 +182,7 @@ impl Definition {
         match self.model {
             Some(_) => format!("mesh30k chat --model {name}"),
             None if self.mcp => "mesh30k plan actions".to_owned(),
-            None => format!("mesh30k task run {name} --text \"...\""),
+            None => format!("mesh30k run {name} --text \"...\""),
         }
     }
 

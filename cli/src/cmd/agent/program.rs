@@ -25,10 +25,10 @@ use super::attempt::{Answer, Attempt, Backend, keep_tail, permanent_failure, ret
 use super::model::API_KEY_VARIABLE;
 use super::reaper::GRACE;
 use super::state_file::StateFile;
-use crate::cmd::mcp::TOKEN_VARIABLE;
+use crate::cmd::node::mcp::TOKEN_VARIABLE;
 use crate::exit::UsageError;
 
-/// The command line that runs a program under a reaper. The path stays valid after `mesh30k update` replaces the file.
+/// The command line that runs a program under a reaper. The path stays valid after `mesh30k node update` replaces the file.
 const REAPER: [&str; 4] = ["/proc/self/exe", "agent", "reaper", "--"];
 /// Maximum time for the reaper to stop a program and its descendants.
 const STOP_MAX: Duration = GRACE.saturating_add(Duration::from_secs(3));

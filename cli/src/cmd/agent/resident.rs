@@ -94,7 +94,7 @@ impl<'a> Resident<'a> {
         ControlFlow::Continue(false)
     }
 
-    /// Reports the exit to the node and waits for `pause`. `mesh30k heal` can end the wait early.
+    /// Reports the exit to the node and waits for `pause`. `mesh30k doctor --fix` can end the wait early.
     fn rest(&self, reason: String, mut pause: Duration) -> ControlFlow<()> {
         let mut ended = Some(reason);
         while !self.ask(ended.take())?.restart && !pause.is_zero() {

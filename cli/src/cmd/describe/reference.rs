@@ -66,7 +66,7 @@ fn parameters() -> String {
     };
     format!(
         "The genesis sets these parameters, and only a vote changes them. A network's genesis may override \
-         the defaults below. Run `mesh30k gov parameters` for the values on your network.\n\n{}",
+         the defaults below. Run `mesh30k gov info parameters` for the values on your network.\n\n{}",
         table(["name", "default", "range", "track", "description"], Parameter::ALL.iter().map(row))
     )
 }

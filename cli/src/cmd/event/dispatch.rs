@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use mesh30k_client::operations;
 
-use crate::cmd::mesh::AgentFilter;
+use crate::cmd::mesh::agents::AgentFilter;
 use crate::cmd::task::request::Request;
 use crate::cmd::task::run::{like_program, run};
 use crate::output::{note, percent};

@@ -1,4 +1,4 @@
-//! `mesh30k gov list | votes | parameters | constitution | roles | policy`: tables of the governance state.
+//! `mesh30k gov list` and `mesh30k gov info`: tables of the governance state.
 
 use std::cmp::Reverse;
 
@@ -134,7 +134,7 @@ pub(super) fn parameters(session: &Session, name: Option<Parameter>) -> Result<(
     }
     let cells = rows.into_iter().map(|row| vec![row.name, row.readable, row.track.to_string(), row.description]);
     table(&["parameter", "value", "track", "description"], &[1], cells.collect());
-    note("For a parameter's range, run: mesh30k gov parameters NAME");
+    note("For a parameter's range, run: mesh30k gov info parameters NAME");
     Ok(())
 }
 

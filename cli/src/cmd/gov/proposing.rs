@@ -1,4 +1,4 @@
-//! The steps that all proposing commands share, and `mesh30k gov simulate | revert`.
+//! The steps that all proposing commands share, and `mesh30k gov simulate`.
 
 use std::path::PathBuf;
 
@@ -90,10 +90,10 @@ impl Proposer {
         let account = session.account(&self.details.key)?;
         ensure!(
             session.client()?.roles()?.iter().any(|row| row.role == ElectedRole::Guardian && row.account == account),
-            RefusedError(format!("key {key} is not a guardian; omit --emergency, or see `mesh30k gov roles`"))
+            RefusedError(format!("key {key} is not a guardian; omit --emergency, or see `mesh30k gov info roles`"))
         );
         let Some(proposal) = self.details.open(session, self.title.unwrap_or(summary), kind)? else {
-            note("Once the proposal is open, each guardian runs `mesh30k gov enact` with its ID.");
+            note("Once the proposal is open, each guardian runs `mesh30k gov signal enact` with its ID.");
             return Ok(());
         };
         let signalled = session.submit(key, Operation::EnactProposal(EnactProposal { proposal }));
@@ -102,7 +102,9 @@ impl Proposer {
         }
         if let Some(row) = signalled? {
             note(row.outcome.unwrap_or_default());
-            note(format_args!("The other guardians add their signals with: mesh30k gov enact {proposal} --key KEY"));
+            note(format_args!(
+                "The other guardians add their signals with: mesh30k gov signal enact {proposal} --key KEY"
+            ));
         }
         Ok(())
     }

@@ -1,11 +1,10 @@
-//! `mesh30k gov seat | unseat | validators | operators`: lists the validators and operators, and proposes changes.
+//! Lists the validators and operators, and proposes changes.
 
 use anyhow::{Result, ensure};
-use clap::Args;
+use clap::{ArgGroup, Args};
 use mesh30k_ledger::features::governance::{ProposalKind, SeatChange};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
-use mesh30k_ledger::operators::Operators;
 
 use super::proposing::Proposer;
 use crate::exit::UsageError;
@@ -13,13 +12,17 @@ use crate::output::{json, line, or_dash, table};
 use crate::session::Session;
 use crate::units::utc;
 
-/// Arguments of `mesh30k gov seat`.
+/// Arguments of `mesh30k gov propose validator`.
 #[derive(Args)]
 pub(crate) struct SeatArgs {
     /// A node ID; the node must have bonded stake as a validator.
     node: String,
     /// The node's validator key, as shown by `mesh30k node identity` on its machine.
-    validator_key: PublicKey,
+    #[arg(required_unless_present = "remove")]
+    validator_key: Option<PublicKey>,
+    /// Propose removing the validator instead.
+    #[arg(long, conflicts_with = "validator_key")]
+    remove: bool,
     #[command(flatten)]
     by: Proposer,
 }
@@ -27,30 +30,15 @@ pub(crate) struct SeatArgs {
 impl SeatArgs {
     pub(super) fn run(self, session: &Session) -> Result<()> {
         let node = session.node(&self.node)?;
-        let kind = ProposalKind::Seat(SeatChange { node, key: Some(self.validator_key) });
-        self.by.propose(session, format!("add node {node} as a validator"), kind)
+        let kind = ProposalKind::Seat(SeatChange { node, key: self.validator_key });
+        let verb = if self.remove { "remove" } else { "add" };
+        self.by.propose(session, format!("{verb} node {node} as a validator"), kind)
     }
 }
 
-/// Arguments of `mesh30k gov unseat`.
+/// Arguments of `mesh30k gov propose operators`.
 #[derive(Args)]
-pub(crate) struct UnseatArgs {
-    /// Node ID.
-    node: String,
-    #[command(flatten)]
-    by: Proposer,
-}
-
-impl UnseatArgs {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
-        let node = session.node(&self.node)?;
-        let kind = ProposalKind::Seat(SeatChange { node, key: None });
-        self.by.propose(session, format!("remove node {node} as a validator"), kind)
-    }
-}
-
-/// Arguments of `mesh30k gov operators`.
-#[derive(Args)]
+#[command(group = ArgGroup::new("changes").args(["add", "remove", "threshold"]).required(true).multiple(true))]
 pub(crate) struct OperatorArgs {
     /// Add an operator: a public key in hexadecimal, a key name or a member name; can be repeated.
     #[arg(long, value_name = "KEY")]
@@ -68,13 +56,10 @@ pub(crate) struct OperatorArgs {
 impl OperatorArgs {
     pub(super) fn run(self, session: &Session) -> Result<()> {
         let mut operators = session.client()?.operators()?;
-        if self.add.is_empty() && self.remove.is_empty() && self.threshold.is_none() {
-            return list_operators(session, &operators);
-        }
         let public = |name: &str| name.parse::<PublicKey>().or_else(|_| session.public_or_member(name));
         for name in &self.remove {
             let key = public(name)?;
-            let unknown = || UsageError(format!("{name} is not an operator; `mesh30k gov operators` lists them"));
+            let unknown = || UsageError(format!("{name} is not an operator; `mesh30k gov info operators` lists them"));
             ensure!(operators.keys.contains(&key), unknown());
             operators.keys.retain(|other| *other != key);
         }
@@ -88,9 +73,10 @@ impl OperatorArgs {
     }
 }
 
-fn list_operators(session: &Session, operators: &Operators) -> Result<()> {
+pub(super) fn operators(session: &Session) -> Result<()> {
+    let operators = session.client()?.operators()?;
     if session.wants_json() {
-        return json(operators);
+        return json(&operators);
     }
     line(format!("{} of {} operators must sign", operators.threshold, operators.keys.len()));
     let names = session.names();

@@ -7,12 +7,12 @@ use anyhow::Result;
 use clap::Args;
 use mesh30k_api::proposals::{Forecast, GuardianSignals, ProposalDetail, VoterRow, threshold};
 use mesh30k_api::tuning::CanaryRow;
-use mesh30k_ledger::features::governance::{ProposalKind, ProposalStatus, Track};
+use mesh30k_ledger::features::governance::{Choice, ProposalKind, ProposalStatus, Track};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{AccountId, ProposalId, TimeMs};
 use mesh30k_terminal::{Line, Tone, count, percent};
 
-use super::canary;
+use super::{canary, lists};
 use crate::output::{from_now, json};
 use crate::screen::{field, field_label};
 use crate::session::Session;
@@ -26,10 +26,19 @@ pub(crate) struct ShowArgs {
     /// Show how this account's power votes; can be repeated [default: the keys `node` and `operator`]
     #[arg(long)]
     account: Vec<String>,
+    /// List the votes and their reasons instead, by descending voting power.
+    #[arg(long, conflicts_with = "account")]
+    votes: bool,
+    /// List only the votes with these choices: yes, no, abstain.
+    #[arg(long, value_delimiter = ',', requires = "votes", conflicts_with = "account")]
+    choice: Vec<Choice>,
 }
 
 impl ShowArgs {
     pub(super) fn run(self, session: &Session) -> Result<()> {
+        if self.votes {
+            return lists::votes(session, self.proposal, &self.choice);
+        }
         let client = session.client()?;
         let voters = Voters::named_or_own(session, &self.account)?;
         let detail = client.proposal_for(self.proposal, &voters.accounts())?;
@@ -228,11 +237,11 @@ impl View<'_> {
                 Some(format!("mesh30k gov vote {id} yes|no|abstain{key}"))
             }
             ProposalStatus::Queued if self.detail.guardians.is_some() => {
-                Some(format!("mesh30k gov cancel {id} --key GUARDIAN"))
+                Some(format!("mesh30k gov signal cancel {id} --key GUARDIAN"))
             }
             ProposalStatus::Queued => Some(format!("mesh30k gov simulate {id}")),
             ProposalStatus::Executed if self.detail.undo.is_some() => {
-                Some(format!("mesh30k gov revert {id}  # only to undo it"))
+                Some(format!("mesh30k gov propose revert {id}  # only to undo it"))
             }
             _ => None,
         }

@@ -106,7 +106,10 @@ fn command(draft: &Draft, key: &str) -> Option<String> {
     };
     let changes: Vec<String> = changes.iter().map(|change| format!("{}={}", change.parameter, change.value)).collect();
     let [title, description] = [&draft.title, &draft.description].map(|text| quoted(text));
-    Some(format!("mesh30k gov propose {title} {}{options} --description {description} --key {key}", changes.join(" ")))
+    Some(format!(
+        "mesh30k gov propose parameters {title} {}{options} --description {description} --key {key}",
+        changes.join(" ")
+    ))
 }
 
 /// Quotes text for a shell. Drops the characters that a shell would interpret inside double quotes.

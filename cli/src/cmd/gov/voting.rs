@@ -1,7 +1,7 @@
-//! `mesh30k gov delegate | undelegate | delegations`, and the arguments of the other writes that open no proposal.
+//! `mesh30k gov delegate`, and the arguments of the other writes that open no proposal.
 
 use anyhow::Result;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use mesh30k_api::delegations::DelegationRow;
 use mesh30k_ledger::features::governance::{ProposalStatus, Topic, Track};
 use mesh30k_ledger::operation::{DelegateVotes, Operation};
@@ -18,7 +18,16 @@ pub(crate) struct Signer {
     pub(super) key: String,
 }
 
-/// Arguments of `mesh30k gov withdraw`, `cancel` and `enact`.
+/// What a guardian can signal for.
+#[derive(Clone, Copy, ValueEnum)]
+pub(crate) enum GuardianAction {
+    /// Cancel a queued proposal
+    Cancel,
+    /// Put a proposed freeze or denial in force at once
+    Enact,
+}
+
+/// Arguments of `mesh30k gov withdraw` and `mesh30k gov signal`.
 #[derive(Args)]
 pub(crate) struct OnProposal {
     /// Proposal ID.

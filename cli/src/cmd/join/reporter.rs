@@ -126,13 +126,14 @@ impl ProgressReporter {
         let tenths = took_ms % 1_000 / 100;
         let (outcome, commands) = match &status.name {
             Some(name) => {
-                let first = if status.peers == 0 { "invite" } else { "member list" };
-                let commands = [format!("{first}{api}"), format!("dashboard{api}"), format!("service install{dir}")];
+                let first = if status.peers == 0 { "invite" } else { "mesh member list" };
+                let commands =
+                    [format!("{first}{api}"), format!("dashboard{api}"), format!("node service install{dir}")];
                 (format!("{name} is ready after"), commands)
             }
             None => (
                 "Joined in".to_owned(),
-                [format!("faucet{api}"), format!("ledger balance {NODE_KEY}{api}"), format!("doctor{dir}")],
+                [format!("wallet faucet{api}"), format!("wallet balance {NODE_KEY}{api}"), format!("doctor{dir}")],
             ),
         };
         self.screen

@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::show::{call, quantity};
 use super::{outcome, print_created};
-use crate::cmd::blob::save;
+use crate::cmd::node::blob::save;
 use crate::exit::{RefusedError, UsageError};
 use crate::files::check_new;
 use crate::output::{json, line, note};
@@ -90,7 +90,7 @@ impl BuyArgs {
             bail!(UsageError(format!("directory {} does not exist; create it first", dir.display())));
         }
         let node = session.home_node()?;
-        let here = node.status()?.node.context("the node is not registered yet; see `mesh30k why not-ready`")?;
+        let here = node.status()?.node.context("the node is not registered yet; see `mesh30k doctor not-ready`")?;
         let mut paid = None;
         if delivery_node(row) != Some(here) || session.is_dry_run() || session.is_offline() {
             let total_bytes = node.check_listing(&row.id).context("nothing was paid")?.total_bytes;

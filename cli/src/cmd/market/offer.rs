@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use clap::{Args, Subcommand};
+use clap::{Args, ValueEnum};
 use mesh30k_api::blobs::BlobPin;
 use mesh30k_client::ClientError;
 use mesh30k_client::blobs::blob_ref;
@@ -13,73 +13,61 @@ use mesh30k_ledger::types::{CarbonMass, Hash, NodeId, Uftns, decimal};
 use mesh30k_types::agent_name::AgentName;
 
 use super::print_created;
-use crate::cmd::blob::add_once;
+use crate::cmd::node::blob::add_once;
 use crate::exit::UsageError;
 use crate::session::{NODE_KEY, Session};
 
-/// Create a listing and print its id, or change the terms of your listing.
-#[derive(Subcommand)]
-pub(crate) enum Offer {
-    /// Sell a model; this node stores it and delivers it to buyers.
-    #[command(after_help = "Example: mesh30k market offer model forecast/ --price 5 --derived-from 5f0c:20%")]
-    Model(ContentArgs),
-    /// Sell a data set; this node stores it and delivers it to buyers.
-    #[command(after_help = "Example: mesh30k market offer data rain.csv --price 2 --title \"Rainfall in Kenya\"")]
-    Data(ContentArgs),
-    /// Sell a WASI program, and earn a royalty when buyers run it.
-    #[command(after_help = "Example: mesh30k market offer program colstats.wasm --price 1 --royalty 5%")]
-    Program {
-        #[command(flatten)]
-        content: ContentArgs,
-        /// Royalty on the price of each task, at most 20%; it can be lowered later, but not raised [default: 0%]
-        #[arg(long, value_name = "PERCENT", value_parser = percentage)]
-        royalty: Option<u32>,
-    },
-    /// List an agent that is attached to your node, so that users can find and rate it.
-    #[command(after_help = "Example: mesh30k market offer agent shout --title \"Converts text to upper case\"")]
-    Agent {
-        /// The agent's name.
-        name: AgentName,
-        #[command(flatten)]
-        common: CommonArgs,
-    },
-    /// Sell your node's compute in advance, at a fixed rate.
-    #[command(after_help = "Example: mesh30k market offer compute --rate 0.001 --up-to 100")]
-    Compute {
-        /// Price of 10^9 fuel. Buyers keep this rate for 30 days.
-        #[arg(long, value_name = "FTNS")]
-        rate: Option<Uftns>,
-        /// The total amount that buyers may prepay.
-        #[arg(long, value_name = "FTNS")]
-        up_to: Option<Uftns>,
-        #[command(flatten)]
-        common: CommonArgs,
-    },
-    /// Resell capacity that you have prepaid.
-    #[command(after_help = "Example: mesh30k market offer prepaid 81c2 --price 1.1")]
-    Prepaid {
-        /// The capacity's id, which may be abbreviated.
-        prepaid: String,
-        /// Price per prepaid FTNS.
-        #[arg(long, value_name = "FTNS")]
-        price: Option<Uftns>,
-        /// The amount for sale [default: all that is left]
-        #[arg(long, value_name = "FTNS")]
-        up_to: Option<Uftns>,
-        #[command(flatten)]
-        common: CommonArgs,
-    },
-    /// Sell your carbon credits.
-    #[command(after_help = "Example: mesh30k market offer credits 2g --price 0.05")]
-    Credits {
-        /// The amount for sale, such as 2g or 1.5kg.
-        mass: Option<CarbonMass>,
-        /// Price per gram.
-        #[arg(long, value_name = "FTNS")]
-        price: Option<Uftns>,
-        #[command(flatten)]
-        common: CommonArgs,
-    },
+const HELP: &str = "Examples:
+  mesh30k market offer model forecast/ --price 5 --derived-from 5f0c:20%
+  mesh30k market offer data rain.csv --price 2 --title \"Rainfall in Kenya\"
+  mesh30k market offer program colstats.wasm --price 1 --royalty 5%
+  mesh30k market offer agent shout --title \"Converts text to upper case\"
+  mesh30k market offer compute --rate 0.001 --up-to 100
+  mesh30k market offer prepaid 81c2 --price 1.1
+  mesh30k market offer credits 2g --price 0.05";
+
+#[derive(Args)]
+#[command(after_help = HELP)]
+pub(crate) struct Offer {
+    /// What to sell.
+    kind: Kind,
+    /// The file or directory, the agent's name, the id of the prepaid capacity, or the mass of the credits, such as 2g.
+    item: Option<String>,
+    /// Price per copy, per prepaid FTNS or per gram of credits; 0 gives it away.
+    #[arg(long, value_name = "FTNS")]
+    price: Option<Uftns>,
+    /// Price of 10^9 fuel of compute. Buyers keep this rate for 30 days.
+    #[arg(long, value_name = "FTNS")]
+    rate: Option<Uftns>,
+    /// The amount of compute or prepaid capacity for sale [default for prepaid capacity: all that is left]
+    #[arg(long, value_name = "FTNS")]
+    up_to: Option<Uftns>,
+    /// Royalty on each task of a program, at most 20%; it can be lowered later, but not raised [default: 0%]
+    #[arg(long, value_name = "PERCENT", value_parser = percentage)]
+    royalty: Option<u32>,
+    /// Give a share of all revenue to a listing that this one is derived from; can be repeated, up to 50% in total.
+    #[arg(long, value_name = "LISTING:PERCENT", value_parser = parent)]
+    derived_from: Vec<(String, u32)>,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Kind {
+    /// A model; this node stores it and delivers it to buyers
+    Model,
+    /// A data set; this node stores it and delivers it to buyers
+    Data,
+    /// A WASI program, with a royalty when buyers run it
+    Program,
+    /// An agent that is attached to your node, so that users can find and rate it
+    Agent,
+    /// Your node's compute in advance, at a fixed rate
+    Compute,
+    /// Capacity that you have prepaid
+    Prepaid,
+    /// Your carbon credits
+    Credits,
 }
 
 /// The arguments of every offer.
@@ -89,26 +77,11 @@ pub(crate) struct CommonArgs {
     #[arg(long)]
     title: Option<String>,
     /// A description of at most 1,024 bytes, such as a licence or a data format.
-    #[arg(long)]
-    about: Option<String>,
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
     /// The seller's key.
     #[arg(long, default_value = NODE_KEY)]
     key: String,
-}
-
-/// The arguments of an offer of a blob.
-#[derive(Args)]
-pub(crate) struct ContentArgs {
-    /// The file or directory.
-    path: PathBuf,
-    /// Price per copy; 0 gives it away.
-    #[arg(long, value_name = "FTNS")]
-    price: Option<Uftns>,
-    /// Give a share of all revenue to a listing that this one is derived from; can be repeated, up to 50% in total.
-    #[arg(long, value_name = "LISTING:PERCENT", value_parser = parent)]
-    derived_from: Vec<(String, u32)>,
-    #[command(flatten)]
-    common: CommonArgs,
 }
 
 /// The terms that the user gave, apart from the [`CommonArgs`].
@@ -127,35 +100,68 @@ struct Changes {
 
 impl Offer {
     pub(super) fn run(self, session: &Session) -> Result<()> {
+        self.check_arguments()?;
+        let price = self.price;
+        let stock = self.up_to.map(|amount| amount.0);
         let named = |name: &str| Changes { name: name.to_owned(), ..Changes::default() };
-        let (item, changes, common) = match self {
-            Self::Model(content) => return content.offer(session, Item::Model, None),
-            Self::Data(content) => return content.offer(session, Item::Data, None),
-            Self::Program { content, royalty } => return content.offer(session, Item::Program, royalty),
-            Self::Agent { name, common } => {
-                (Item::Agent(name.to_string()), Changes { price: Some(Uftns::ZERO), ..named(name.as_str()) }, common)
+        let (item, changes) = match self.kind {
+            Kind::Model => return self.offer_content(session, Item::Model),
+            Kind::Data => return self.offer_content(session, Item::Data),
+            Kind::Program => return self.offer_content(session, Item::Program),
+            Kind::Agent => {
+                let name: AgentName = UsageError::parse("agent name", self.item("the agent's name")?)?;
+                (Item::Agent(name.to_string()), Changes { price: Some(Uftns::ZERO), ..named(name.as_str()) })
             }
-            Self::Compute { rate, up_to, common } => {
-                (Item::Compute, Changes { price: rate, stock: up_to.map(|it| it.0), ..named("Compute") }, common)
-            }
-            Self::Prepaid { prepaid, price, up_to, common } => {
-                let row = session.client()?.prepaid(&prepaid)?;
-                let stock = up_to.map(|it| it.0);
+            Kind::Compute => (Item::Compute, Changes { price: self.rate, stock, ..named("Compute") }),
+            Kind::Prepaid => {
+                let id = self.item("the id of the prepaid capacity")?;
+                let row = session.client()?.prepaid(id)?;
                 let default_stock = Some(row.record.left.0);
-                (Item::Prepaid(row.id), Changes { price, stock, default_stock, ..named("Prepaid capacity") }, common)
+                (Item::Prepaid(row.id), Changes { price, stock, default_stock, ..named("Prepaid capacity") })
             }
-            Self::Credits { mass, price, common } => {
-                (Item::Credits, Changes { price, stock: mass.map(|it| it.0), ..named("Carbon credits") }, common)
+            Kind::Credits => {
+                let mass =
+                    self.item.as_deref().map(|text| UsageError::parse::<CarbonMass>("mass", text)).transpose()?;
+                (Item::Credits, Changes { price, stock: mass.map(|mass| mass.0), ..named("Carbon credits") })
             }
         };
-        let (id, op) = common.publication(session, item, changes)?;
-        common.submit(session, id, op)
+        let (id, op) = self.common.publication(session, item, changes)?;
+        self.common.submit(session, id, op)
     }
-}
 
-impl ContentArgs {
-    fn offer(self, session: &Session, item: fn(Content) -> Item, royalty_ppm: Option<u32>) -> Result<()> {
-        let Self { path, price, derived_from, common } = self;
+    /// Refuses the arguments that this kind of listing would ignore.
+    fn check_arguments(&self) -> Result<(), UsageError> {
+        let accepted: &[&str] = match self.kind {
+            Kind::Model | Kind::Data => &["ITEM", "--price", "--derived-from"],
+            Kind::Program => &["ITEM", "--price", "--derived-from", "--royalty"],
+            Kind::Agent => &["ITEM"],
+            Kind::Compute => &["--rate", "--up-to"],
+            Kind::Prepaid => &["ITEM", "--price", "--up-to"],
+            Kind::Credits => &["ITEM", "--price"],
+        };
+        let given = [
+            ("ITEM", self.item.is_some()),
+            ("--price", self.price.is_some()),
+            ("--rate", self.rate.is_some()),
+            ("--up-to", self.up_to.is_some()),
+            ("--royalty", self.royalty.is_some()),
+            ("--derived-from", !self.derived_from.is_empty()),
+        ];
+        match given.into_iter().find(|(name, is_given)| *is_given && !accepted.contains(name)) {
+            Some((name, _)) => {
+                Err(UsageError(format!("this kind of listing has no {name}; it takes {}", accepted.join(", "))))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn item(&self, what: &str) -> Result<&str, UsageError> {
+        self.item.as_deref().ok_or_else(|| UsageError(format!("give {what} after the kind of listing")))
+    }
+
+    fn offer_content(self, session: &Session, item: fn(Content) -> Item) -> Result<()> {
+        let path = PathBuf::from(self.item("the file or directory")?);
+        let Self { price, royalty: royalty_ppm, derived_from, common, .. } = self;
         let node = session.home_node()?;
         let parent = |(id, ppm): &(String, u32)| -> Result<Parent> {
             Ok(Parent { listing: node.listing(id, None)?.id, ppm: *ppm })
@@ -164,7 +170,7 @@ impl ContentArgs {
             name: file_name(&path),
             price,
             royalty_ppm,
-            node: Some(node.status()?.node.context("the node is not registered yet; see `mesh30k why not-ready`")?),
+            node: Some(node.status()?.node.context("the node is not registered yet; see `mesh30k doctor not-ready`")?),
             parents: derived_from.iter().map(parent).collect::<Result<_>>()?,
             ..Changes::default()
         };
@@ -209,7 +215,7 @@ impl CommonArgs {
         );
         let terms = ListingTerms {
             title: self.title.clone().unwrap_or(old.title),
-            about: self.about.clone().unwrap_or(old.about),
+            about: self.description.clone().unwrap_or(old.about),
             price: price.unwrap_or(old.price),
             stock: stock.unwrap_or(0),
             royalty_ppm: royalty_ppm.unwrap_or(old.royalty_ppm),

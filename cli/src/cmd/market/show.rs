@@ -128,7 +128,7 @@ pub(super) fn show(session: &Session, id: &str) -> Result<()> {
 /// Returns the command that calls a listed agent. A name that no agent can have is left out, because users paste this.
 pub(super) fn call(session: &Session, name: &str, listing: &Listing) -> String {
     let name = name.parse::<AgentName>().map(|name| session.agent_name(name, listing.seller));
-    format!("mesh30k task run {} --text TEXT", name.as_deref().unwrap_or("AGENT"))
+    format!("mesh30k run {} --text TEXT", name.as_deref().unwrap_or("AGENT"))
 }
 
 /// Formats a quantity of a divisible item.

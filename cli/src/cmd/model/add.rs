@@ -18,7 +18,7 @@ use super::download::Download;
 use super::gguf::Header;
 use super::hub::{Hub, HubFile};
 use super::stored::{StoredModel, description, valid_name};
-use crate::cmd::blob::add_once;
+use crate::cmd::node::blob::add_once;
 use crate::exit::{RefusedError, UsageError};
 use crate::output::{json, line, note};
 use crate::session::{NODE_KEY, Session};
@@ -140,7 +140,7 @@ impl AddArgs {
 
 /// Returns the operation that lists a file for free.
 fn publication(node: &ApiClient, blob: BlobRef, name: &str, about: String) -> Result<Publish> {
-    let here = node.status()?.node.context("the node is not registered yet; see `mesh30k why not-ready`")?;
+    let here = node.status()?.node.context("the node is not registered yet; see `mesh30k doctor not-ready`")?;
     let title = name.to_owned();
     let price = Uftns::ZERO;
     Ok(Publish {

@@ -43,7 +43,7 @@ const CONSTITUTION: Constitution = Constitution {
     min_timelock_ms: DAY_MS,
 };
 
-/// The options of `network new` that set the constitution.
+/// The options of `network init` that set the constitution.
 #[derive(Args, Default)]
 #[command(next_help_heading = "Limits that no vote can change")]
 pub(super) struct Limits {
@@ -138,7 +138,7 @@ fn add_founder(network: &mut NetworkDescription, name: &str, key: PublicKey) -> 
     ensure!(
         network.edition == 1,
         "the genesis is signed and cannot change; you can still add bootstrap nodes, or propose validators \
-         with `mesh30k gov seat`"
+         with `mesh30k gov propose validator`"
     );
     ensure!(key.is_valid(), "{key} is not a valid Ed25519 key");
     ensure!(!network.founders.contains_key(&key), "key {key} belongs to an existing founder");

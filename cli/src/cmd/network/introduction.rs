@@ -5,7 +5,7 @@ use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use clap::{Args, Subcommand};
+use clap::{Args, ValueEnum};
 use mesh30k_config::BootstrapNode;
 use mesh30k_config::datadir::{self, DataDir};
 use mesh30k_keys::identity::NodeIdentity;
@@ -16,6 +16,7 @@ use mesh30k_ledger::types::{Hash, Region};
 use mesh30k_runtime::roster::peer_of;
 use serde::{Deserialize, Serialize};
 
+use crate::exit::UsageError;
 use crate::files::{create, read_json};
 use crate::output::{json, line};
 use crate::session::{OPERATOR_KEY, Session};
@@ -40,71 +41,65 @@ pub(super) enum Role {
     Bootstrap { transport_key: PublicKey, addresses: Vec<String> },
 }
 
-#[derive(Subcommand)]
-pub(crate) enum Introduce {
-    /// Introduce yourself as an operator: a person who signs the network file and can freeze or thaw the mesh.
-    #[command(after_help = "Example: mesh30k network introduce operator ana --key ana")]
-    Operator {
-        #[command(flatten)]
-        person: Person,
-        /// Your key, created with `key new`.
-        #[arg(long, default_value = OPERATOR_KEY)]
-        key: String,
-    },
-    /// Introduce a validator node; run this on the node's machine.
-    #[command(
-        after_help = "Example: mesh30k network introduce validator dan --dir node --address /ip4/192.0.2.4/tcp/7430 --region KE"
-    )]
-    Validator {
-        #[command(flatten)]
-        person: Person,
-        #[command(flatten)]
-        machine: Machine,
-        /// Country code of the machine's location (ISO 3166 alpha-2).
-        #[arg(long)]
-        region: Region,
-    },
-    /// Introduce a bootstrap node; run this on the node's machine.
-    #[command(
-        after_help = "Example: mesh30k network introduce bootstrap hal --dir node --address /dns4/example.org/tcp/7430"
-    )]
-    Bootstrap {
-        #[command(flatten)]
-        person: Person,
-        #[command(flatten)]
-        machine: Machine,
-    },
-}
+const HELP: &str = "Examples:
+  mesh30k network introduce operator ana --key ana
+  mesh30k network introduce validator dan --dir node --address /ip4/192.0.2.4/tcp/7430 --region KE
+  mesh30k network introduce bootstrap hal --dir node --address /dns4/example.org/tcp/7430";
 
 #[derive(Args)]
-pub(crate) struct Person {
+#[command(after_help = HELP)]
+pub(crate) struct Introduce {
+    /// What to introduce.
+    role: RoleName,
     /// Your name; use the same one in all your introductions.
     name: KeyName,
     /// Output file [default: NAME.json]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
+    /// The operator's key, created with `wallet key add`.
+    #[arg(long, default_value = OPERATOR_KEY, conflicts_with_all = ["dir", "addresses", "region"])]
+    key: String,
+    /// Data directory of the validator or bootstrap node; it is created with new keys if missing.
+    #[arg(long, value_name = "DIR", requires = "addresses")]
+    dir: Option<PathBuf>,
+    /// Public address at which other nodes dial the node; can be repeated.
+    #[arg(long = "address", value_name = "MULTIADDR", requires = "dir", value_parser = address)]
+    addresses: Vec<String>,
+    /// Country code of the validator's location (ISO 3166 alpha-2).
+    #[arg(long)]
+    region: Option<Region>,
 }
 
-#[derive(Args)]
-pub(crate) struct Machine {
-    /// Data directory of the node; it is created with new keys if missing.
-    #[arg(long, value_name = "DIR")]
+#[derive(Clone, Copy, ValueEnum)]
+enum RoleName {
+    /// Yourself, as a person who signs the network file and can freeze or thaw the mesh
+    Operator,
+    /// A validator node; run this on the node's machine
+    Validator,
+    /// A bootstrap node; run this on the node's machine
+    Bootstrap,
+}
+
+struct Machine {
     dir: PathBuf,
-    /// Public address at which other nodes dial this node; can be repeated.
-    #[arg(long = "address", value_name = "MULTIADDR", required = true, value_parser = address)]
     addresses: Vec<String>,
 }
 
 impl Introduce {
     pub(super) fn run(self, session: &Session) -> Result<()> {
-        let (person, role) = match self {
-            Self::Operator { person, key } => (person, Role::Operator { key: session.public(&key)? }),
-            Self::Validator { person, machine, region } => (person, machine.validator(region)?),
-            Self::Bootstrap { person, machine } => (person, machine.bootstrap()?),
+        let machine = self.dir.map(|dir| Machine { dir, addresses: self.addresses });
+        let usage = |text: &str| Err(UsageError(text.to_owned()).into());
+        let role = match (self.role, machine, self.region) {
+            (RoleName::Operator, None, None) => Role::Operator { key: session.public(&self.key)? },
+            (RoleName::Validator, Some(machine), Some(region)) => machine.validator(region)?,
+            (RoleName::Bootstrap, Some(machine), None) => machine.bootstrap()?,
+            (RoleName::Operator, ..) => return usage("an operator has no --dir, --address or --region; remove them"),
+            (RoleName::Validator, ..) => return usage("a validator needs --dir, --address and --region"),
+            (RoleName::Bootstrap, ..) => return usage("a bootstrap node needs --dir and --address, and no --region"),
         };
-        let introduction = Introduction { name: person.name.to_string(), role };
+        let introduction = Introduction { name: self.name.to_string(), role };
         introduction.bootstrap_node()?;
-        let out = person.out.unwrap_or_else(|| format!("{}.json", person.name).into());
+        let out = self.out.unwrap_or_else(|| format!("{}.json", self.name).into());
         create(&out, &format!("{:#}\n", serde_json::to_value(&introduction)?))?;
         if session.wants_json() {
             return json(&introduction);

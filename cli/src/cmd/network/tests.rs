@@ -89,7 +89,9 @@ fn detects_duplicate_and_modified_introductions() {
     let refusal = |mut network, one| founding::add(&mut network, &one).unwrap_err().to_string();
     assert!(refusal(seven(), validator('d', 20)).contains("already"));
     assert!(refusal(seven(), validator('h', 20)).contains("belongs to an existing founder"));
-    assert!(refusal(NetworkDescription { edition: 2, ..seven() }, validator('h', 30)).contains("gov seat"));
+    assert!(
+        refusal(NetworkDescription { edition: 2, ..seven() }, validator('h', 30)).contains("gov propose validator")
+    );
     let role = Role::Bootstrap { transport_key: key(30).public(), addresses: vec!["/ip4/0.0.0.0/tcp/7430".into()] };
     assert!(refusal(seven(), Introduction { name: "h".into(), role }).contains("can't dial"));
     let mut network = seven();

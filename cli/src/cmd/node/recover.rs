@@ -1,5 +1,7 @@
 //! `mesh30k node recover`: restarts a chain that has halted or lost its validator majority.
 
+mod private;
+
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
@@ -22,10 +24,33 @@ use crate::when::{HOUR_MS, MINUTE_MS, Span};
 /// Maximum file size. It is large because a recovery command embeds its supporting certificates.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// Recover a chain that has halted or lost its validator majority. Stop the nodes, then run the subcommands `state`,
-/// `order`, `sign` and `apply`, in that order.
+const HELP: &str = "Example: mesh30k node recover
+
+In a private mesh, run this without a step, on one surviving member. It becomes
+the only validator. On a public network, stop the nodes. Then run the steps
+`state`, `order`, `sign` and `apply`, in that order.";
+
+#[derive(Args)]
+#[command(after_help = HELP, args_conflicts_with_subcommands = true)]
+pub(crate) struct Recover {
+    #[command(subcommand)]
+    step: Option<Step>,
+    #[command(flatten)]
+    takeover: private::Takeover,
+}
+
+impl Recover {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        match self.step {
+            Some(step) => step.run(session),
+            None => self.takeover.run(session),
+        }
+    }
+}
+
+/// The steps of the recovery of a public network.
 #[derive(Subcommand)]
-pub(crate) enum Recover {
+enum Step {
     /// Step 1, on each surviving validator: write a signed statement of the validator's last blocks.
     ///
     /// After this step, the validator never votes again in the chain's current round. Recovery starts a new round.
@@ -77,7 +102,7 @@ pub(crate) struct NodeArgs {
 pub(crate) struct OrderArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Statement written by `recover state`; repeat for each validator.
+    /// Statement written by `node recover state`; repeat for each validator.
     #[arg(long = "statement", value_name = "FILE", required = true)]
     statements: Vec<PathBuf>,
     /// Node ID of an old validator to keep; can be repeated [default: all validators with a statement]
@@ -94,8 +119,8 @@ pub(crate) struct OrderArgs {
     out: PathBuf,
 }
 
-impl Recover {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+impl Step {
+    fn run(self, session: &Session) -> Result<()> {
         match self {
             Self::State { node, out } => {
                 check_new(&out)?;

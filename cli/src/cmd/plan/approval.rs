@@ -15,7 +15,7 @@ use super::page::Page;
 use super::plan_file::{PlanFile, SNAPSHOT_TIMEOUT};
 use super::report::{self, Purpose};
 use super::select::{Selection, abbreviated};
-use crate::cmd::say::is_confirmed;
+use crate::confirm::is_confirmed;
 use crate::exit::{RefusedError, UsageError};
 use crate::output::{json, line, note};
 use crate::session::Session;
@@ -40,7 +40,7 @@ pub(crate) struct Approve {
     #[command(flatten)]
     schedule: Schedule,
     /// Spending limit of each run, in FTNS [default: the plan's own budget]
-    #[arg(long, value_name = "FTNS")]
+    #[arg(long = "max-cost", value_name = "FTNS")]
     budget: Option<Uftns>,
     /// No run starts after this time [default: 1d, or 90d for a schedule]
     #[arg(long, value_name = "DURATION")]
@@ -163,7 +163,7 @@ impl Approve {
 
     fn refusal(&self, plan: &PlanRow) -> RefusedError {
         let hash = abbreviated(&plan.hash);
-        let budget = self.budget.map(|budget| format!(" --budget {budget}").replace(" FTNS", "")).unwrap_or_default();
+        let budget = self.budget.map(|budget| format!(" --max-cost {budget}").replace(" FTNS", "")).unwrap_or_default();
         let expires = self.expires.map(|span| format!(" --expires {}s", span.ms.div_ceil(1_000))).unwrap_or_default();
         RefusedError(format!(
             "the plan is not approved, and there is no terminal to ask on. Pass --yes, or run this in a terminal:\n\
@@ -212,7 +212,7 @@ impl Start {
             _ if session.wants_json() => return json(&started),
             Some(run) => {
                 line(run.id.short());
-                note(format_args!("The node runs the plan. Follow it with `mesh30k plan watch {}`.", run.id.short()));
+                note(format_args!("The node runs the plan. Follow it with `mesh30k plan wait {}`.", run.id.short()));
             }
             None => {
                 let hash = abbreviated(&plan.hash);

@@ -42,7 +42,7 @@ pub(crate) struct Draft {
     #[arg(long, value_name = "NAME")]
     model: Option<String>,
     /// Spending limit for each run of the plan, in FTNS [default: 10]
-    #[arg(long, value_name = "FTNS")]
+    #[arg(long = "max-cost", value_name = "FTNS")]
     budget: Option<Uftns>,
 }
 
@@ -199,7 +199,7 @@ fn print(session: &Session, PlanDetail { plan, source, simulation, .. }: &PlanDe
     let cost = simulation.total.cost_uftns;
     let budget = plan.budget_uftns;
     if cost > budget {
-        bail!("this cannot be done within the budget of {budget}: the draft would cost about {cost}; raise --budget");
+        bail!("this cannot be done within the budget of {budget}: the draft would cost about {cost}; raise --max-cost");
     }
     if session.wants_json() {
         output::json(&json!({ "source": source, "simulation": simulation }))?

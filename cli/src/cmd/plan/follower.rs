@@ -193,7 +193,7 @@ fn explain_interrupt(run: String) -> Result<()> {
     thread::spawn(move || {
         signals.forever().next();
         note("");
-        note(format_args!("The run continues. Use `mesh30k plan watch {run}` or `mesh30k plan cancel {run}`."));
+        note(format_args!("The run continues. Use `mesh30k plan wait {run}` or `mesh30k plan cancel {run}`."));
         std::process::exit(ExitCode::Interrupted as i32);
     });
     Ok(())

@@ -1,4 +1,4 @@
-//! A run's questions for its owner: `plan answer`, and the prompt of `plan run` and `plan watch`.
+//! A run's questions for its owner: `plan answer`, and the prompt of `plan run` and `plan wait`.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
@@ -62,7 +62,7 @@ impl Answer {
             return json(&run);
         }
         line(format!("run {} has your answer", id.short()));
-        note(format_args!("Follow it with `mesh30k plan watch {}`.", id.short()));
+        note(format_args!("Follow it with `mesh30k plan wait {}`.", id.short()));
         Ok(())
     }
 }

@@ -12,7 +12,7 @@ use super::select::{Selection, abbreviated, is_scheduled, latest_run};
 use crate::output::{json, line, note};
 use crate::session::Session;
 
-pub(super) fn watch(session: &Session, target: Option<&str>) -> Result<()> {
+pub(super) fn wait(session: &Session, target: Option<&str>) -> Result<()> {
     let client = session.home_node()?;
     let run = latest_run(&client, target)?;
     Follower::new(session, client, &run).follow()

@@ -31,7 +31,7 @@ enum Split {
     Csv,
 }
 
-/// The input arguments of `task run`.
+/// The input arguments of `mesh30k run`.
 #[derive(Args)]
 pub(super) struct Input {
     /// Read the program's stdin from this file [default: stdin, unless it is a terminal]

@@ -10,7 +10,7 @@ use crate::output::note;
 
 /// Returns the id of the node behind `client`.
 pub(super) fn node_id(client: &ApiClient) -> Result<NodeId> {
-    client.status()?.node.context("the node is not registered on the ledger yet; see `mesh30k why not-ready`")
+    client.status()?.node.context("the node is not registered on the ledger yet; see `mesh30k doctor not-ready`")
 }
 
 /// Signs a mandate that lets the node pay for `task` from the wallet's account. The node's own account needs none.
@@ -30,7 +30,7 @@ pub(super) fn note_unattested(client: &ApiClient, wallet: Option<&Wallet>, purpo
     if client.carbon_account(&payer)?.purposes.iter().any(|row| row.purpose == purpose && !row.raises_priority) {
         note(format_args!(
             "{purpose} is not attested for the paying account, so the task has the default priority; ask the reviewers \
-             with `mesh30k carbon declare purpose {purpose}`"
+             with `mesh30k market carbon declare purpose {purpose}`"
         ));
     }
     Ok(())

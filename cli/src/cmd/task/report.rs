@@ -238,7 +238,7 @@ pub(super) fn list(session: &Session) -> Result<()> {
         return output::json(&tasks);
     }
     if tasks.is_empty() {
-        note("This node has no tasks; start one with `mesh30k task run`.");
+        note("This node has no tasks; start one with `mesh30k run`.");
         return Ok(());
     }
     let now = TimeMs(wall_ms());

@@ -1,4 +1,4 @@
-//! The arguments of `task run`, and their translation into a task.
+//! The arguments of `mesh30k run`, and their translation into a task.
 
 use std::path::{self, PathBuf};
 
@@ -20,7 +20,7 @@ use super::{payer, quantity};
 use crate::session::Session;
 use crate::when::Span;
 
-/// Arguments of `task run`.
+/// Arguments of `mesh30k run`.
 #[derive(Args)]
 pub(crate) struct Request {
     /// A .wasm file, URL#HASH, a blob hash, an attached agent (NAME or NAME@ACCOUNT), a skill (run, infer, review), or
@@ -104,13 +104,13 @@ struct Payment {
     #[arg(long, value_parser = one_of::<Verify>(["always", "sampled", "never"]))]
     #[arg(help_heading = "Payment")]
     verify: Option<Verify>,
-    /// Pay from this prepaid capacity, and run only on its host, at its rate; see `mesh30k prepaid list`.
+    /// Pay from this prepaid capacity, and run only on its host, at its rate; see `mesh30k wallet prepaid list`.
     #[arg(long, value_name = "ID", conflicts_with_all = ["local", "remote", "host"], help_heading = "Payment")]
     prepaid: Option<String>,
     /// Purpose of the task, which sets its priority on a busy host [default: general-research]
     ///
     /// On a public network, a purpose ranks above the default only after reviewers have attested it for the payer.
-    /// `mesh30k carbon declare --help` lists the values.
+    /// `mesh30k market carbon declare --help` lists the values.
     #[arg(long, help_heading = "Payment")]
     purpose: Option<Purpose>,
 }

@@ -88,7 +88,7 @@ impl Source {
                 (file_name(url.split('?').next().unwrap_or(url)), store_download(client, url, *checksum)?)
             }
             Self::Blob(hash) => {
-                let missing = || format!("the node has no blob {hash}; store the module with `mesh30k blob put`");
+                let missing = || format!("the node has no blob {hash}; store the module with `mesh30k node blob put`");
                 (hash.short(), stored(client, hash)?.with_context(missing)?)
             }
         };

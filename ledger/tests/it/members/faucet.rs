@@ -16,7 +16,7 @@ fn newcomer_claims_daily_with_only_its_starter_grant() {
     let mut world = World::of(genesis);
     assert!(world.sponsored(&key(5), register(Some(node_registration(5)), vec![]), 1).is_executed());
     let pay = Operation::Transfer(Transfer { to: id_of(&alice()), amount: Uftns(1), memo: String::new() });
-    assert!(rejection(&mut world, &key(5), pay).to_string().contains("mesh30k faucet"));
+    assert!(rejection(&mut world, &key(5), pay).to_string().contains("mesh30k wallet faucet"));
     world.must(&key(5), claim());
     assert_eq!(world.balance(&id_of(&key(5))), 5_000_000);
     assert_eq!(rejection(&mut world, &alice(), claim()), Rejection::NodeMissing(id_of(&alice())));

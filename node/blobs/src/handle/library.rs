@@ -179,8 +179,8 @@ impl Blobs {
             (Some((_, only)), true) => Ok(only),
             (Some(_), false) => Err(BlobError::Invalid(format!("several blobs start with {shown}; give more digits"))),
             (None, _) => Err(BlobError::NotFound(format!(
-                "this node has no blob {shown}; see `mesh30k blob list --all`, or fetch it from another node with \
-                 `mesh30k blob get` and all 64 digits"
+                "this node has no blob {shown}; see `mesh30k node blob list --all`, or fetch it from another node with \
+                 `mesh30k node blob get` and all 64 digits"
             ))),
         }
     }
@@ -268,7 +268,7 @@ impl Blobs {
 
 fn not_shared(hash: &Hash, from: Option<NodeId>) -> BlobError {
     let hash = hash.short();
-    let advice = "its owner can share it with `mesh30k blob pin HASH --public` or --allow";
+    let advice = "its owner can share it with `mesh30k node blob pin HASH --public` or --allow";
     BlobError::NotFound(match from {
         Some(node) => format!("node {node} does not have blob {hash}, or does not share it with this node; {advice}"),
         None => format!("no node that was asked shares blob {hash} with this node; name one with --from, or {advice}"),

@@ -1,4 +1,4 @@
-//! The request and answer files that `mesh30k recover` exchanges with the node.
+//! The request and answer files that `mesh30k node recover` exchanges with the node.
 
 use std::fs;
 use std::path::Path;
@@ -38,9 +38,9 @@ pub enum AskError {
     /// The node refused, for the given reason.
     #[error("{0}")]
     Refused(String),
-    #[error("the node stopped before it answered; nothing was lost, so run `mesh30k recover` again")]
+    #[error("the node stopped before it answered; nothing was lost, so run `mesh30k node recover` again")]
     Stopped,
-    #[error("the node did not answer within {} s; restart it, and run `mesh30k recover` again", ANSWER_TIMEOUT_MS / 1_000)]
+    #[error("the node did not answer within {} s; restart it, and run `mesh30k node recover` again", ANSWER_TIMEOUT_MS / 1_000)]
     Timeout,
     #[error(transparent)]
     File(#[from] FileError),

@@ -1,4 +1,4 @@
-//! `mesh30k recover`: one member takes over a private mesh whose validator majority is lost.
+//! `mesh30k node recover`: one member takes over a private mesh whose validator majority is lost.
 //!
 //! The running node does the work, so the command needs no restart and no access to the database. The command and the
 //! node exchange two small files in the data directory, which only the node's owner can write:

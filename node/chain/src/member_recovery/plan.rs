@@ -26,12 +26,12 @@ pub struct RecoveryPlan {
 /// The reason why a recovery is not needed or not safe.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
-    #[error("the mesh is working and needs no recovery; to remove a lost member, run `mesh30k member remove`")]
+    #[error("the mesh is working and needs no recovery; to remove a lost member, run `mesh30k mesh member remove`")]
     Working,
     #[error("this node is still catching up with the other members; try again when it has finished")]
     CatchingUp,
     #[error(
-        "this node was removed, or its validator key is not on the ledger; run `mesh30k recover` on another member"
+        "this node was removed, or its validator key is not on the ledger; run `mesh30k node recover` on another member"
     )]
     NotMember,
     #[error("this node is the only validator, so no validator is lost; `mesh30k status` shows why it makes no blocks")]
@@ -42,13 +42,13 @@ pub(super) enum Refusal {
     )]
     MajorityReachable(MemberName),
     #[error(
-        "validator {0} is reachable and may have blocks that this node lacks; run `mesh30k recover` on {0}. If {0} has \
+        "validator {0} is reachable and may have blocks that this node lacks; run `mesh30k node recover` on {0}. If {0} has \
          lost its data, stop it and try again here"
     )]
     ValidatorReachable(MemberName),
-    #[error("{name} has block {theirs}, but this node only has block {own}; run `mesh30k recover` on {name}")]
+    #[error("{name} has block {theirs}, but this node only has block {own}; run `mesh30k node recover` on {name}")]
     LongerChain { name: MemberName, theirs: Height, own: Height },
-    #[error("the chain advanced after the plan was shown, so nothing was changed; run `mesh30k recover` again")]
+    #[error("the chain advanced after the plan was shown, so nothing was changed; run `mesh30k node recover` again")]
     Changed,
 }
 

@@ -1,4 +1,4 @@
-//! The node's side of `mesh30k recover`: checks each request, and applies a confirmed recovery.
+//! The node's side of `mesh30k node recover`: checks each request, and applies a confirmed recovery.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -43,7 +43,7 @@ enum RecoverError {
     Recovery(#[from] MemberRecoveryError),
     #[error("cannot read the ledger state")]
     State(#[from] StateError),
-    #[error("the node is shutting down or needs an update; restart it, and run `mesh30k recover` again")]
+    #[error("the node is shutting down or needs an update; restart it, and run `mesh30k node recover` again")]
     Closed,
 }
 
@@ -54,7 +54,7 @@ pub(crate) async fn serve(ledger: LedgerHandle, dir: PathBuf, own_key: PublicKey
         let Some(Request { sent, confirmed }) = files::take_request(&dir, TimeMs(clock::wall_ms())) else { continue };
         let outcome = handle(&ledger, own_key, confirmed, &orders).await.map_err(|error| with_causes(&error));
         if let Err(error) = tokio::task::block_in_place(|| files::answer(&dir, sent, outcome)) {
-            tracing::error!(%error, "cannot answer `mesh30k recover`");
+            tracing::error!(%error, "cannot answer `mesh30k node recover`");
         }
     }
 }

@@ -66,7 +66,7 @@ pub enum FileError {
     NotOperator,
     #[error(
         "this command was not created here, but it bills your account; if you created it on another machine, sign it \
-         with `mesh30k tx sign --pay-fee`"
+         with `mesh30k wallet tx sign --pay-fee`"
     )]
     BillsSigner,
     /// The transaction can no longer be executed, or is already submitted.

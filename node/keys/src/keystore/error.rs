@@ -31,7 +31,7 @@ pub enum KeystoreError {
     #[error("wrong passphrase for key {name} ({path})")]
     WrongPassphrase { name: String, path: PathBuf },
     /// The file is corrupt or has an unsupported format version.
-    #[error("key file {path} is damaged or not a mesh30k key ({reason}); restore it from a backup")]
+    #[error("key file {path} is damaged or not a mesh30k wallet key ({reason}); restore it from a backup")]
     Damaged { path: PathBuf, reason: String },
     /// Other users can read or write the file.
     #[error("key file {path} can be read by others (mode {mode:03o}); run: chmod 600 {path}")]
@@ -90,11 +90,11 @@ const fn without_secret(kind: KeyKind) -> &'static str {
     match kind {
         KeyKind::Multisig => {
             "is a multisig account, not a single key; write the transaction with --offline FILE, and let its keys sign \
-             with `mesh30k tx sign`"
+             with `mesh30k wallet tx sign`"
         }
         KeyKind::SshAgent => "is in ssh-agent, so the keystore cannot read or replace its secret key",
         KeyKind::WatchOnly | KeyKind::Encrypted => {
-            "has no secret key on this machine; write the transaction with --offline FILE, and run `mesh30k tx sign` \
+            "has no secret key on this machine; write the transaction with --offline FILE, and run `mesh30k wallet tx sign` \
              where the key is"
         }
     }

@@ -219,7 +219,7 @@ fn create(
         if count >= limit {
             return Err(ConversationError::Limit(format!(
                 "this {holder} has {count} conversations, and the limit is {limit}; delete one with `mesh30k chat \
-                 delete NAME`"
+                 remove NAME`"
             )));
         }
     }

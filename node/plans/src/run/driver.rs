@@ -329,7 +329,7 @@ impl Driver {
         let need = if let Demand::Exactly(price) = admission.demand { format!("up to {price}") } else { "more".into() };
         format!(
             "the budget has run out: {} of {} is left, and step {call} needs {need}; continue with `mesh30k plan resume \
-             {} --budget AMOUNT`",
+             {} --max-cost AMOUNT`",
             budget.free(),
             budget.total,
             self.id.short()

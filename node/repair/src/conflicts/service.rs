@@ -136,7 +136,8 @@ async fn follow(hub: &ConflictHandle) {
             journal.info(ChangeKind::Quarantine, subject, "released", reason);
         }
         if counts.urgent > std::mem::replace(&mut urgent, counts.urgent) {
-            let reason = format!("urgent conflicts waiting for an operator: {urgent}; see `mesh30k conflict list`");
+            let reason =
+                format!("urgent conflicts waiting for an operator: {urgent}; see `mesh30k mesh conflict list`");
             journal.warn(ChangeKind::Conflict, Scope::Global, "urgent", reason);
         }
         hub.mesh.post().metrics().set_conflicts(counts.open, counts.urgent, counts.quarantined);

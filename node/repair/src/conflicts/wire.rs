@@ -69,7 +69,7 @@ pub enum ConflictError {
     NoSector(SectorId),
     #[error("agent {0} is not registered on the ledger")]
     NoAgent(AgentId),
-    #[error("conflict {0} does not exist or was closed long ago; see `mesh30k conflict list --all`")]
+    #[error("conflict {0} does not exist or was closed long ago; see `mesh30k mesh conflict list --all`")]
     NoConflict(ConflictId),
     #[error("sector {0} currently has no coordinator with a quorum; try again in a few seconds")]
     NoCoordinator(SectorId),

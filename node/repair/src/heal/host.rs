@@ -108,7 +108,7 @@ impl Healer {
                         Absence::Unsupervised => format!("{name} and its supervisor have stopped; attach it again"),
                         Absence::NeverAsked => {
                             format!(
-                                "{name} is running but not polling for work; restart it with `mesh30k heal \
+                                "{name} is running but not polling for work; restart it with `mesh30k doctor --fix \
                                  agent:{agent}`"
                             )
                         }

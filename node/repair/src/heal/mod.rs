@@ -1,4 +1,4 @@
-//! Operator-triggered repair (`mesh30k heal`).
+//! Operator-triggered repair (`mesh30k doctor --fix`).
 //!
 //! Checks a part of the mesh, repairs what can be repaired automatically, and lists what needs an operator. The node
 //! that receives the command runs four stages, each of which depends on the previous ones:

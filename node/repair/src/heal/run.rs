@@ -208,9 +208,10 @@ impl<'a> HealRun<'a> {
         }
         match self.conflicts.reload(agent).await {
             Ok(true) => step(HealOutcome::Repaired, "context reloaded and verified"),
-            Ok(false) => {
-                step(HealOutcome::Failed, &format!("still quarantined; see `mesh30k conflict list --agent {agent}`"))
-            }
+            Ok(false) => step(
+                HealOutcome::Failed,
+                &format!("still quarantined; see `mesh30k mesh conflict list --agent {agent}`"),
+            ),
             Err(error) => step(HealOutcome::Failed, &one_line(&error.to_string())),
         }
     }
@@ -247,9 +248,9 @@ fn reset(scope: Scope, is_manual: bool, probes: &[bool]) -> HealStep {
     let there = probes.iter().filter(|is_there| **is_there).count();
     let asked = probes.len();
     let (outcome, detail) = if is_manual {
-        (HealOutcome::Skipped, format!("opened manually; close it with `mesh30k breaker close {scope}`"))
+        (HealOutcome::Skipped, format!("opened manually; close it with `mesh30k mesh breaker close {scope}`"))
     } else if asked == 0 {
-        (HealOutcome::Failed, format!("none of its hosts was probed; run `mesh30k heal {scope}`"))
+        (HealOutcome::Failed, format!("none of its hosts was probed; run `mesh30k doctor --fix {scope}`"))
     } else if there * 2 <= asked {
         (HealOutcome::Failed, format!("{there} of {asked} hosts respond; the breaker stays open"))
     } else {

@@ -1,11 +1,11 @@
 //! A Model Context Protocol (MCP) server, through which AI assistants use the mesh's agents and sandbox.
 //!
 //! - [`routes`] returns the node's HTTP route, `/mcp`.
-//! - [`serve_stdio`] serves the same tools on stdin and stdout, for `mesh30k mcp`. It asks a [`Machine`] for the node
+//! - [`serve_stdio`] serves the same tools on stdin and stdout, for `mesh30k node mcp`. It asks a [`Machine`] for the node
 //!   before every request, so the node may start later, restart or move to another port.
 //!
 //! The server only translates tool calls into requests to the node's API, and forwards the caller's token. Inside the
-//! node these are function calls; `mesh30k mcp` uses HTTP. The server holds no keys and no state, so it grants no
+//! node these are function calls; `mesh30k node mcp` uses HTTP. The server holds no keys and no state, so it grants no
 //! privileges beyond those of that token (ADR 0055). For actions that need a user's key, a tool returns a command for
 //! the user to run.
 //!

@@ -39,7 +39,7 @@ pub trait Machine: Send + Sync {
 pub(crate) enum Upstream {
     /// Function calls, for the server inside the node.
     InProcess { api: Router, authorization: Option<HeaderValue> },
-    /// HTTP requests, for `mesh30k mcp`.
+    /// HTTP requests, for `mesh30k node mcp`.
     Http(Arc<dyn Machine>),
 }
 
@@ -103,7 +103,7 @@ fn explain(error: ClientError) -> ToolError {
         ClientError::Unreachable { .. } => no_node(&error.to_string()),
         ClientError::Refused(problem) if problem.status == 401 => ToolError::new(
             "this tool needs a spending token, but the server has none that the node accepts. Ask your user to create \
-             one with `mesh30k token new NAME --spend FTNS`, and to save it in the --token-file of `mesh30k mcp` or set \
+             one with `mesh30k node token add NAME --spend FTNS`, and to save it in the --token-file of `mesh30k node mcp` or set \
              MESH30K_TOKEN",
         ),
         error => ToolError::new(error),

@@ -1,4 +1,4 @@
-//! Alert rules. They turn a node's status into a list of alerts. The `status`, `top` and `why` commands and the
+//! Alert rules. They turn a node's status into a list of alerts. The `status`, `status --watch` and `doctor` commands and the
 //! dashboard all show this list. Sans-IO.
 
 #[cfg(test)]
@@ -131,7 +131,7 @@ fn reported_alert((kind, message): &ReportedProblem, blocks_readiness: bool) -> 
     };
     let trouble = Alert::new(*kind, severity, message);
     match kind {
-        Kind::Upgrade => trouble.with_command("mesh30k update"),
+        Kind::Upgrade => trouble.with_command("mesh30k node update"),
         Kind::Mesh => trouble.with_command("mesh30k mesh tree"),
         _ => trouble,
     }
@@ -164,7 +164,10 @@ fn offender(row: &OffenderRow, is_private: bool) -> Alert {
     let (advice, command) = if sector.is_some() || is_private {
         ("check the load, the clock and the software on that node", None)
     } else {
-        ("unless its operator finds and fixes a fault, vote it out", Some(format!("mesh30k gov unseat {node}")))
+        (
+            "unless its operator finds and fixes a fault, vote it out",
+            Some(format!("mesh30k gov propose validator --remove {node}")),
+        )
     };
     let message = format!("{who} {description} ({evidence}){suspension}; {advice}");
     Alert { command, ..Alert::new(Kind::Validator, Warn, &message) }
@@ -180,7 +183,7 @@ fn outage(Outage { nodes, names, agents, blocks_finality, .. }: &Outage) -> Opti
     if !names.is_empty() {
         let names: Vec<&str> = names.iter().map(MemberName::as_str).collect();
         let message = format!("members offline: {}; they rejoin automatically when they return", names.join(", "));
-        return Some(Alert::new(Kind::Down, Warn, &message).with_command("mesh30k member list"));
+        return Some(Alert::new(Kind::Down, Warn, &message).with_command("mesh30k mesh member list"));
     }
     let mut named: Vec<String> = nodes.iter().take(ALERTS_PER_KIND_MAX).map(NodeId::to_string).collect();
     named.extend((nodes.len() > named.len()).then(|| format!("{} more", nodes.len() - ALERTS_PER_KIND_MAX)));
@@ -207,7 +210,7 @@ fn arrival(event: &EventReport, now: TimeMs) -> Option<Alert> {
             arrival.whole,
             row.target_text()
         );
-        Alert::new(Kind::Arrival, Warn, &message).with_command(format!("mesh30k why late {}", event.event))
+        Alert::new(Kind::Arrival, Warn, &message).with_command(format!("mesh30k doctor late {}", event.event))
     })
 }
 
@@ -246,9 +249,9 @@ fn health(report: &HealthReport) -> Vec<Alert> {
 
 fn breaker(BreakerRow { scope, reason, is_manual, .. }: &BreakerRow) -> Alert {
     let (advice, command) = if *is_manual {
-        ("an operator opened the breaker and can close it", format!("mesh30k breaker close {scope} --reason WHY"))
+        ("an operator opened the breaker and can close it", format!("mesh30k mesh breaker close {scope} --reason WHY"))
     } else {
-        ("the breaker closes automatically when probes succeed", "mesh30k breaker list".to_owned())
+        ("the breaker closes automatically when probes succeed", "mesh30k mesh breaker list".to_owned())
     };
     let message = format!("{} is isolated by its circuit breaker: “{reason}”; {advice}", scope_name(*scope));
     Alert { scope: Some(*scope), ..Alert::new(Kind::Breaker, Warn, &message) }.with_command(command)
@@ -264,7 +267,7 @@ fn conflicts(ConflictCounts { open, urgent, quarantined, .. }: &ConflictCounts) 
         let message: Vec<_> = counts.iter().filter(|(_, n)| **n > 0).map(|(what, n)| format!("{what}: {n}")).collect();
         let message = message.join(". ");
         Alert::new(Kind::Conflict, if *urgent > 0 { Fail } else { Warn }, &message)
-            .with_command("mesh30k conflict list")
+            .with_command("mesh30k mesh conflict list")
     })
 }
 
@@ -320,12 +323,12 @@ fn account(own: &OwnAccount, status: &Status, now: TimeMs) -> Vec<Alert> {
         };
         let message = format!("this node {lack}; {HOW_TO_GET_FUNDS}");
         found.push(
-            Alert::new(Kind::Unpaid, severity, &message).with_command(format!("mesh30k ledger send 1 {id} --key KEY")),
+            Alert::new(Kind::Unpaid, severity, &message).with_command(format!("mesh30k wallet send 1 {id} --key KEY")),
         );
     }
     if let Some(until) = own.locked_until.filter(|until| *until > now) {
         let message = format!("this node's rewards are suspended until {until} because of a proven offence");
-        found.push(Alert::new(Kind::Unpaid, Fail, &message).with_command("mesh30k ledger evidence"));
+        found.push(Alert::new(Kind::Unpaid, Fail, &message).with_command("mesh30k wallet stake evidence"));
     }
     for (role, until) in own.roles.iter().filter(|(_, until)| (1..NOTICE_MS).contains(&until.since_ms(now))) {
         let message = format!(

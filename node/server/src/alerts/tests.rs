@@ -91,7 +91,10 @@ fn offender_is_named_and_only_a_validator_can_be_voted_out() {
     let voter = alerts(Some(mesh30k_ledger::types::SectorId(2)));
     is_only(&validator, Warn, "Validator 3 made no progress (complaints). It may not lead until");
     is_only(&voter, Warn, "Voter 3 of sector 2");
-    assert_eq!((validator[0].command.as_deref(), voter[0].command.as_deref()), (Some("mesh30k gov unseat 3"), None));
+    assert_eq!(
+        (validator[0].command.as_deref(), voter[0].command.as_deref()),
+        (Some("mesh30k gov propose validator --remove 3"), None)
+    );
 }
 
 #[test]

@@ -136,7 +136,8 @@ async fn all_prepaid(State(state): State<ApiState>, Params(params): Params<Prepa
 }
 
 async fn prepaid(State(state): State<ApiState>, Segment(prefix): Segment<String>) -> Answer<PrepaidRow> {
-    let (id, record) = by_prefix(state.ledger(), query::all_prepaid, &prefix, ("prepaid capacity", "prepaid list"))?;
+    let (id, record) =
+        by_prefix(state.ledger(), query::all_prepaid, &prefix, ("prepaid capacity", "wallet prepaid list"))?;
     read(state.ledger(), |state| prepaid_row(state, id, record)).map(Json)
 }
 

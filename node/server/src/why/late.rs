@@ -1,4 +1,4 @@
-//! Diagnosis for `why late`: why agents missed an event's target time T.
+//! Diagnosis for `doctor late`: why agents missed an event's target time T.
 
 use std::cmp::Reverse;
 
@@ -85,7 +85,7 @@ fn explain(why: &mut Explanation, event: &EventReport) {
         (
             event.unattended,
             "could not be contacted (offline, frozen or not measured yet)",
-            Some("mesh30k mesh statistics --by cluster"),
+            Some("mesh30k mesh agents --statistics --by cluster"),
         ),
         (
             event.transit.saturating_sub(event.unattended),
@@ -99,7 +99,7 @@ fn explain(why: &mut Explanation, event: &EventReport) {
             Some("mesh30k event cascade --strategy hold"),
         ),
         (event.conflict, "could not comply and answered CONFLICT", Some(show.as_str())),
-        (armed_late, unprepared.as_str(), Some("mesh30k event plan --confidence 99.9%")),
+        (armed_late, unprepared.as_str(), Some("mesh30k event cascade --dry-run --confidence 99.9%")),
         (
             held - armed_late,
             "prepared in time but acted more than 10 ms from T. The cause is a busy CPU or an unstable clock \

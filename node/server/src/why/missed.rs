@@ -57,7 +57,7 @@ pub(super) fn explain(why: &mut Explanation, own: &Participation, now: TimeUs) {
             "This node did not receive the last event in its sector. Any of its agents that were targeted \
              missed it, because this node or their cluster lead was stopped or partitioned. (A restart also \
              clears the node's event history.)",
-            Some("mesh30k log"),
+            Some("mesh30k node logs"),
         ),
     }
     let age = SpanMs(now.since_us(own.target()).unsigned_abs() / 1_000);

@@ -1,4 +1,4 @@
-//! Diagnoses for `mesh30k why`. Each question has its own module. A module's handler gathers facts, and its pure
+//! Diagnoses for `mesh30k doctor`. Each question has its own module. A module's handler gathers facts, and its pure
 //! `explain` function evaluates them.
 
 mod late;

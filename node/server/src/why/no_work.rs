@@ -1,4 +1,4 @@
-//! Diagnosis for `why no-work`. The possible causes are that the agents are ineligible, there is no demand, or other
+//! Diagnosis for `doctor no-work`. The possible causes are that the agents are ineligible, there is no demand, or other
 //! agents rank higher.
 
 use std::sync::Arc;
@@ -168,7 +168,7 @@ fn explain(why: &mut Explanation, facts: &Facts) {
              is fixed or an operator releases it.",
             conflict.agent, conflict.at, conflict.observation
         );
-        why.cause(text, Some(&format!("mesh30k conflict show {id}")));
+        why.cause(text, Some(&format!("mesh30k mesh conflict show {id}")));
     }
     if facts.done > 0 {
         why.fact(format!("This node has completed {} recently.", count(facts.done as u64, "task")), None);
@@ -185,7 +185,7 @@ fn explain(why: &mut Explanation, facts: &Facts) {
     if has_demand && quicker + cheaper > 0 && (facts.done == 0 || facts.agents.len() == 1) {
         why.cause(
             format!("Other agents are likely to be chosen first. {text}"),
-            Some("mesh30k mesh find --sort impedance"),
+            Some("mesh30k mesh agents --best --sort impedance"),
         );
     } else {
         why.fact(text, None);
@@ -196,7 +196,7 @@ fn explain(why: &mut Explanation, facts: &Facts) {
              a specific agent:",
             facts.agents.len()
         );
-        why.fact(text, Some("mesh30k why no-work AGENT"));
+        why.fact(text, Some("mesh30k doctor no-work AGENT"));
     }
 }
 
@@ -205,7 +205,7 @@ fn demand(why: &mut Explanation, facts: &Facts) -> bool {
     if facts.is_private {
         why.fact(
             "Members choose a host for each task. This shows how much each one has run:",
-            Some("mesh30k member list"),
+            Some("mesh30k mesh member list"),
         );
         return true;
     }
@@ -215,7 +215,7 @@ fn demand(why: &mut Explanation, facts: &Facts) -> bool {
     let has_demand = !facts.offered.is_zero() || facts.done > 0;
     if !has_demand {
         let text = "There is no demand: the mesh has no open tasks. Try running one from another node.";
-        why.cause(text, Some("mesh30k task run --help"));
+        why.cause(text, Some("mesh30k run --help"));
     }
     has_demand
 }
@@ -238,7 +238,7 @@ fn backs_off(why: &mut Explanation, ResourceOffer { state, slots, reason, .. }: 
 /// Adds causes for the agents that are ineligible for tasks, one cause per registry state.
 fn unfit(why: &mut Explanation, agents: &[(AgentId, Option<AgentState>)]) {
     let states = [
-        (Some(AgentState::Quarantined), "as quarantined", Some("mesh30k conflict list")),
+        (Some(AgentState::Quarantined), "as quarantined", Some("mesh30k mesh conflict list")),
         (
             Some(AgentState::Offline),
             "as offline: no program is polling for work, or heartbeats are not arriving",

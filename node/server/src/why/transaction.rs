@@ -1,4 +1,4 @@
-//! Diagnosis for `why transaction`: a transaction's status and result.
+//! Diagnosis for `doctor transaction`: a transaction's status and result.
 
 use axum::Json;
 use axum::extract::State;
@@ -25,13 +25,13 @@ pub(super) async fn answer(
 }
 
 fn explain(why: &mut Explanation, id: TxId, found: &TxStatus) {
-    let receipt = format!("mesh30k ledger receipt {id}");
+    let receipt = format!("mesh30k wallet show --receipt {id}");
     match found {
         TxStatus::Unknown => why.cause(
             "The transaction is not in this node's mempool or stored blocks. Query the node that it was sent \
              to. If that node has no record of it either, the transaction was refused or has expired, and no \
              fee was charged. Check the account's history before you resend it.",
-            Some("mesh30k ledger history ACCOUNT"),
+            Some("mesh30k wallet history ACCOUNT"),
         ),
         TxStatus::Accepted => why.cause(
             "The transaction is in this node's mempool. The node keeps forwarding it until it is included in \

@@ -1,4 +1,4 @@
-//! Diagnosis for `why unpaid`: why this node has not received task payments or ledger rewards.
+//! Diagnosis for `doctor unpaid`: why this node has not received task payments or ledger rewards.
 
 use axum::Json;
 use axum::extract::State;
@@ -70,7 +70,7 @@ fn explain_private(why: &mut Explanation, unpaid: &[UnpaidPart]) {
     why.fact(
         "Tasks are free in a private mesh, and only agents that have a price earn FTNS. The member list shows how \
          much work each member has done.",
-        Some("mesh30k member list"),
+        Some("mesh30k mesh member list"),
     );
 }
 
@@ -78,7 +78,7 @@ fn explain(why: &mut Explanation, Facts { now, done, unpaid, jailed_until, rewar
     if let Some(until) = jailed_until.filter(|until| until > now) {
         why.cause(
             format!("Ledger rewards are suspended until {until} because of a proven offence."),
-            Some("mesh30k ledger evidence"),
+            Some("mesh30k wallet stake evidence"),
         );
     }
     unpaid.iter().take(LISTED_MAX).for_each(|part| owed(why, part));
@@ -86,7 +86,7 @@ fn explain(why: &mut Explanation, Facts { now, done, unpaid, jailed_until, rewar
         why.cause(
             "This node has completed no task for another node recently. Its own tasks are free, and uptime alone \
              earns nothing, except for a volunteer hub with an attested region.",
-            Some("mesh30k why no-work"),
+            Some("mesh30k doctor no-work"),
         );
     } else {
         let paid = done.saturating_sub(unpaid.len());
@@ -114,7 +114,7 @@ fn owed(why: &mut Explanation, UnpaidPart { escrow, price, open_until }: &Unpaid
                  node's result."
             .to_owned(),
     };
-    let command = format!("mesh30k escrow show {escrow}");
+    let command = format!("mesh30k task escrow show {escrow}");
     why.cause(format!("This node completed a part of a task for {price}. {outlook}"), Some(&command));
 }
 

@@ -1,4 +1,4 @@
-//! Diagnosis for `why vote`: whether a vote was counted, and what its proposal needs to pass.
+//! Diagnosis for `doctor vote`: whether a vote was counted, and what its proposal needs to pass.
 
 use axum::Json;
 use axum::extract::State;
@@ -70,7 +70,7 @@ fn last_try(ledger: &LedgerHandle, whose: VoteParams) -> Result<Option<Attempt>,
 fn explain(why: &mut Explanation, row: &ProposalRow, last_try: Option<&Attempt>) {
     row.voters.iter().for_each(|voter| own_vote(why, row, voter));
     if let Some(Attempt { id, height, outcome }) = last_try {
-        let receipt = format!("mesh30k ledger receipt {id}");
+        let receipt = format!("mesh30k wallet show --receipt {id}");
         if outcome.is_executed() {
             why.fact(format!("The vote is final in block {height}."), Some(&receipt));
         } else {
@@ -101,13 +101,13 @@ fn own_vote(why: &mut Explanation, row: &ProposalRow, voter: &VoterRow) {
         ),
         (None, _, Some(0)) if has_equal_votes => why.cause(
             "This account cannot vote: only those who were members when the proposal was opened, and still are, can.",
-            Some("mesh30k member list"),
+            Some("mesh30k mesh member list"),
         ),
         (None, _, Some(0)) => why.cause(
             "This account has no voting power of its own: its power is the lowest balance plus stake that it has held \
              since the proposal opened. Funds received later count only for later proposals, and a starter grant \
              never counts.",
-            Some("mesh30k faucet"),
+            Some("mesh30k wallet faucet"),
         ),
         (None, _, Some(_)) => why.cause(
             format!("No vote from this account has been counted yet. It can vote until {voting_ends}{power}."),

@@ -111,7 +111,7 @@ const fn describe(state: AgentState) -> &'static str {
         AgentState::Active => "active",
         AgentState::Degraded => "too slow for tasks; see `mesh30k mesh agents --state degraded`",
         AgentState::Offline => "offline; start its node or its program",
-        AgentState::Quarantined => "quarantined; see `mesh30k conflict list`",
+        AgentState::Quarantined => "quarantined; see `mesh30k mesh conflict list`",
         AgentState::Frozen => "frozen; see `mesh30k status`",
     }
 }

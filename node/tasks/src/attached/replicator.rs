@@ -40,8 +40,8 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
 pub enum RepairError {
     #[error(
         "agent checkpoint is lost and {silent} of its replica holders are unreachable; wait, restore the \
-         newest available replica (`mesh30k heal agent:{agent}`), or discard the state (`mesh30k agent \
-         forget`)"
+         newest available replica (`mesh30k doctor --fix agent:{agent}`), or discard the state (`mesh30k agent \
+         detach --delete-state`)"
     )]
     Waiting { agent: AgentId, silent: usize },
     #[error("agent checkpoint is lost; the host must catch up with the ledger before it can find the replicas")]

@@ -161,7 +161,7 @@ impl SavedAgents {
     }
 }
 
-/// Returns the path of this program. On Linux, it stays valid after `mesh30k update` replaces the file.
+/// Returns the path of this program. On Linux, it stays valid after `mesh30k node update` replaces the file.
 fn own_program() -> PathBuf {
     if cfg!(target_os = "linux") { "/proc/self/exe".into() } else { std::env::current_exe().unwrap_or_default() }
 }

@@ -35,15 +35,15 @@ type Logins = Vec<(TokenId, TimeMs)>;
 /// An error from creating, revoking or charging a token.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
-    #[error("unknown token; run `mesh30k token list` to see existing tokens")]
+    #[error("unknown token; run `mesh30k node token list` to see existing tokens")]
     Unknown,
-    #[error("a token named {0} already exists; choose another name or run `mesh30k token revoke {0}`")]
+    #[error("a token named {0} already exists; choose another name or run `mesh30k node token revoke {0}`")]
     Taken(AgentName),
     #[error("a node can have at most {TOKENS_MAX} tokens; revoke one first")]
     TooMany,
     #[error(
         "this request may cost {wanted}, but token {name} has only {left} left; create another with `mesh30k \
-         token new`"
+         node token add`"
     )]
     Limit { name: AgentName, wanted: Uftns, left: Uftns },
     #[error("cannot get random bytes for a token from the operating system: {0}")]

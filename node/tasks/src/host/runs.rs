@@ -16,7 +16,7 @@ use crate::wire::RunKey;
 const RUNS_MAX: usize = 1_024;
 /// Maximum number of such runs for one requester.
 const RUNS_PER_REQUESTER_MAX: usize = 256;
-/// Number of recent deliveries that `mesh30k why` can report.
+/// Number of recent deliveries that `mesh30k doctor` can report.
 const DELIVERIES_MAX: usize = 1_024;
 /// Maximum number of one requester's jobs in progress, per sandbox slot. It bounds the work that the requester can start
 /// before its credit is checked again.

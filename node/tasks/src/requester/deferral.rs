@@ -1,4 +1,4 @@
-//! Holds a task back until the power is cleaner, for `task run --within`.
+//! Holds a task back until the power is cleaner, for `mesh30k run --within`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

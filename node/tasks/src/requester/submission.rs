@@ -97,7 +97,7 @@ pub(super) async fn prepare(
 /// Returns the prepaid capacity `id`, if `payer` may spend it on one of `hosts`.
 fn usable_prepaid(context: &Context, id: &Hash, payer: AccountId, hosts: &[NodeId]) -> Result<Prepaid, TaskError> {
     let Some(prepaid) = context.services.ledger.read(|state| query::prepaid(state, id))? else {
-        let advice = "see `mesh30k prepaid list`";
+        let advice = "see `mesh30k wallet prepaid list`";
         return Err(TaskError::NotFound(format!(
             "prepaid capacity {} has ended or never existed; {advice}",
             id.short()
@@ -268,13 +268,13 @@ async fn why_absent(context: &Context, query: &AgentQuery) -> Result<TaskError, 
         if let Some(skill) = namesakes.iter().find_map(|record| Skill::of(record.capabilities)) {
             return Ok(TaskError::NotFound(format!(
                 "agent {query} has the skill `{skill}`, but this request needs an agent with the skill `{needed}`; see \
-                 `mesh30k mesh find --capability attached`"
+                 `mesh30k mesh agents --best --capability attached`"
             )));
         }
     }
     let what = if query.name.is_none() && query.skill.is_some() { "agent with the skill" } else { "agent" };
     Ok(TaskError::NotFound(match PlacementError::inactive(&registry, &records, mesh.now()) {
         Some(reason) => format!("{query} is not available: {reason}"),
-        None => format!("no {what} {query} is attached now; see `mesh30k mesh find --capability attached`"),
+        None => format!("no {what} {query} is attached now; see `mesh30k mesh agents --best --capability attached`"),
     }))
 }

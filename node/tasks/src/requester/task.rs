@@ -146,7 +146,7 @@ impl Task {
             (record.state(), failed.map(|(part, _)| part).collect::<Vec<_>>())
         };
         if state == TaskState::Running || state == TaskState::Done && failed.is_empty() {
-            return conflict("every part has its result; to run the program again, use `mesh30k task run --no-cache`");
+            return conflict("every part has its result; to run the program again, use `mesh30k run --no-cache`");
         }
         task.log(Event::Retried { max_cost: max_cost_uftns, mandate });
         failed

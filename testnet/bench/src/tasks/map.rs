@@ -33,10 +33,10 @@ pub(super) fn run(bed: &Testbed, megabytes: u64) -> Result<TaskReport> {
             baseline = gnu_parallel(bed, &mut report)?;
         }
         let columns = COLUMNS.join(" ");
-        let args = format!("task run {MODULE_FILE} --input {INPUT_FILE} --split csv --verify {verify} -- {columns}");
+        let args = format!("run {MODULE_FILE} --input {INPUT_FILE} --split csv --verify {verify} -- {columns}");
         let task = Timed::run(&mut bed.mesh30k(&args))?;
         let baseline_s = baseline.as_ref().map(|run| run.seconds);
-        report.compare(format!("task run --verify {verify}"), task.seconds, "s", baseline_s);
+        report.compare(format!("run --verify {verify}"), task.seconds, "s", baseline_s);
         let status = bed.last_task()?;
         report.add("  parts", status.parts.into(), "");
         report.add("  parts on other nodes", status.bill.paid_parts.into(), "");
@@ -93,6 +93,6 @@ fn gnu_parallel(bed: &Testbed, report: &mut TaskReport) -> Result<Option<Timed>>
 /// Adds up the partial totals that a run has printed.
 fn merge(bed: &Testbed, run: &Timed) -> Result<Vec<u8>> {
     bed.write("partial.csv", &run.stdout)?;
-    let args = format!("task run {MODULE_FILE} --input partial.csv --local -- --merge");
+    let args = format!("run {MODULE_FILE} --input partial.csv --local -- --merge");
     Ok(Timed::run(&mut bed.mesh30k(&args))?.stdout)
 }

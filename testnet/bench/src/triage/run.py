@@ -87,7 +87,7 @@ def route(program, recordings, asked):
         env, api = {"HOME": home, "XDG_RUNTIME_DIR": home, "PATH": os.environ["PATH"]}, f"127.0.0.1:{free_port()}"
         listen = ["--listen", f"/ip4/127.0.0.1/tcp/{free_port()}", "--api-listen", api]
         stack.enter_context(running(program, "init", "bench", "--name", "bench", "--region", "KE", *listen, env=env))
-        create = [program, "token", "new", "bench"]
+        create = [program, "node", "token", "add", "bench"]
         token = wait_for(lambda: subprocess.run(create, env=env, capture_output=True, text=True).stdout.strip())
         for name, recording in zip(names, recordings):
             attach = ["agent", "attach", "--model", name, "--server", replay(recording), "--no-trial"]

@@ -15,27 +15,27 @@ use super::{DUE_MAX, balance, json, refused, shown};
 
 /// Checks that rotation replaces Alice's key file but keeps her account, balance and key name.
 pub(crate) fn rotation_keeps_account(shell: &Shell) {
-    let before = json(shell, &["key", "show", "alice"]);
-    shown(shell, &["key", "rotate", "alice"]);
-    let after = json(shell, &["key", "show", "alice"]);
+    let before = json(shell, &["wallet", "key", "show", "alice"]);
+    shown(shell, &["wallet", "key", "rotate", "alice"]);
+    let after = json(shell, &["wallet", "key", "show", "alice"]);
     assert_eq!(before["account"], after["account"]);
     assert_ne!(before["public_key"], after["public_key"]);
     let old = format!("alice-was-{}", &before["public_key"].as_str().unwrap()[..8]);
-    let list = shown(shell, &["key", "list"]);
+    let list = shown(shell, &["wallet", "key", "list"]);
     assert!(list.contains(&old), "{list}");
-    assert_eq!(json(shell, &["key", "show", &old])["public_key"], before["public_key"]);
+    assert_eq!(json(shell, &["wallet", "key", "show", &old])["public_key"], before["public_key"]);
     // The new key can spend and the old one cannot. Both key names resolve to the same account.
     let bob = balance(shell, "bob");
-    json(shell, &["ledger", "send", "1", "bob", "--key", "alice"]);
+    json(shell, &["wallet", "send", "1", "bob", "--key", "alice"]);
     assert_eq!(balance(shell, "bob"), bob + 1_000_000);
-    refused(&shell.run(&["ledger", "send", "1", "bob", "--key", &old]), 4, "key");
-    refused(&shell.run(&["key", "rotate", &old]), 4, "controlled by keys other than");
+    refused(&shell.run(&["wallet", "send", "1", "bob", "--key", &old]), 4, "key");
+    refused(&shell.run(&["wallet", "key", "rotate", &old]), 4, "controlled by keys other than");
     // Rotate again, so that the account id derives from neither the current nor the previous key.
-    json(shell, &["key", "rotate", "alice"]);
-    json(shell, &["ledger", "send", "1", "alice", "--key", "bob"]);
-    json(shell, &["ledger", "send", "1", "bob", "--key", "alice"]);
-    refused(&shell.run(&["key", "rotate", "operator"]), 4, "it is an operator key");
-    refused(&shell.run(&["key", "rotate", "bobb"]), 1, "did you mean bob?");
+    json(shell, &["wallet", "key", "rotate", "alice"]);
+    json(shell, &["wallet", "send", "1", "alice", "--key", "bob"]);
+    json(shell, &["wallet", "send", "1", "bob", "--key", "alice"]);
+    refused(&shell.run(&["wallet", "key", "rotate", "operator"]), 4, "it is an operator key");
+    refused(&shell.run(&["wallet", "key", "rotate", "bobb"]), 1, "did you mean bob?");
 }
 
 /// Checks that an interrupted rotation resumes. It is interrupted once after creating the new key, and once after
@@ -52,12 +52,12 @@ pub(crate) fn interrupted_rotation_resumes(shell: &Shell, mesh: &TestMesh) {
     let public = |row: &Value| row["public_key"].as_str().unwrap().to_owned();
     let waiting = next();
     // The old key still signs, with a warning about the unfinished rotation.
-    let sent = shell.run(&["ledger", "send", "1", "alice", "--key", "bob"]);
-    assert!(sent.code == Some(0) && sent.stderr.contains("key rotate bob"), "{sent:?}");
+    let sent = shell.run(&["wallet", "send", "1", "alice", "--key", "bob"]);
+    assert!(sent.code == Some(0) && sent.stderr.contains("wallet key rotate bob"), "{sent:?}");
     let lock = store.lock_rotation().unwrap();
-    refused(&shell.run(&["key", "rotate", "bob"]), 1, "another process");
+    refused(&shell.run(&["wallet", "key", "rotate", "bob"]), 1, "another process");
     drop(lock);
-    let done = json(shell, &["key", "rotate", "bob"]);
+    let done = json(shell, &["wallet", "key", "rotate", "bob"]);
     assert_eq!(public(&done), hex::encode(waiting), "the key that was made is the one that is used");
     assert!(done["height"].is_u64(), "{done}");
 
@@ -71,10 +71,10 @@ pub(crate) fn interrupted_rotation_resumes(shell: &Shell, mesh: &TestMesh) {
         let height = mesh.height(1);
         if Some(height) >= row.height { Ok(()) } else { Err(height.to_string()) }
     });
-    refused(&shell.run(&["ledger", "send", "1", "alice", "--key", "bob"]), 4, "key rotate bob");
-    let done = json(shell, &["key", "rotate", "bob"]);
+    refused(&shell.run(&["wallet", "send", "1", "alice", "--key", "bob"]), 4, "wallet key rotate bob");
+    let done = json(shell, &["wallet", "key", "rotate", "bob"]);
     assert_eq!((public(&done), &done["height"]), (hex::encode(told), &Value::Null), "the rotation is submitted once");
-    json(shell, &["ledger", "send", "1", "alice", "--key", "bob"]);
+    json(shell, &["wallet", "send", "1", "alice", "--key", "bob"]);
     assert_eq!(store.list().unwrap().iter().filter(|entry| entry.name.as_str().starts_with("bob")).count(), 3);
 }
 
@@ -84,25 +84,25 @@ pub(crate) fn file_timestamp_verifies(shell: &Shell, home: &Path, mesh: &TestMes
     let genesis = mesh.layout().genesis_file();
     let path = file.to_str().unwrap();
     fs::write(&file, "The mesh was ready at T.").unwrap();
-    let check = ["ledger", "timestamp", "--check", path];
+    let check = ["wallet", "timestamp", "--check", path];
     refused(&shell.run(&check), 1, "report.txt.anchor.json");
-    let done = shown(shell, &["ledger", "timestamp", path, "--key", "alice"]);
+    let done = shown(shell, &["wallet", "timestamp", path, "--key", "alice"]);
     assert!(done.contains("final in block") && done.contains("report.txt.anchor.json"), "{done}");
     assert!(shown(shell, &check).contains("report.txt is unchanged since 20"));
-    refused(&shell.run(&["ledger", "timestamp", path, "--key", "alice"]), 2, "already exists");
+    refused(&shell.run(&["wallet", "timestamp", path, "--key", "alice"]), 2, "already exists");
     // This shell has no node configured, so verification is offline.
     let alone = Shell::new(home);
     let offline = [&check[..], &["--genesis", genesis.to_str().unwrap()]].concat();
     let proven = json(&alone, &offline);
-    assert_eq!(proven["account"], json(shell, &["key", "show", "alice"])["account"], "{proven}");
+    assert_eq!(proven["account"], json(shell, &["wallet", "key", "show", "alice"])["account"], "{proven}");
     fs::write(&file, "The mesh was ready at T!").unwrap();
     refused(&alone.run(&offline), 4, "the file was changed");
     // The receipt of an unrelated transaction is not a proof for the file.
-    let sent = json(shell, &["ledger", "send", "1", "bob", "--key", "alice"]);
-    let receipt = shell.run(&["ledger", "receipt", sent["id"].as_str().unwrap()]).stdout;
+    let sent = json(shell, &["wallet", "send", "1", "bob", "--key", "alice"]);
+    let receipt = shell.run(&["wallet", "show", "--receipt", sent["id"].as_str().unwrap()]).stdout;
     let proof = home.join("other.json");
     fs::write(&proof, receipt).unwrap();
     let other = [&offline[..], &["--proof", proof.to_str().unwrap()]].concat();
     refused(&alone.run(&other), 4, "the receipt is not a file timestamp");
-    assert_eq!(shell.run(&["ledger", "timestamp", path]).code, Some(2), "neither a key nor --check");
+    assert_eq!(shell.run(&["wallet", "timestamp", path]).code, Some(2), "neither a key nor --check");
 }

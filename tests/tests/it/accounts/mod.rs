@@ -47,7 +47,7 @@ fn made(row: &Value) -> &str {
 
 /// Returns the free balance in uFTNS.
 fn balance(shell: &Shell, account: &str) -> u64 {
-    json(shell, &["ledger", "balance", account])["balance_uftns"].as_u64().unwrap()
+    json(shell, &["wallet", "balance", account])["balance_uftns"].as_u64().unwrap()
 }
 
 #[test]

@@ -64,15 +64,15 @@ pub(super) fn documented_examples_work(here: &Shell, there: &Shell) {
         agent.wait_for("is ready");
     }
     wait_until("the other node lists all three", Duration::from_secs(30), || {
-        let found = there.run_ok("mesh find --capability attached --json");
+        let found = there.run_ok("mesh agents --best --capability attached --json");
         if ["shout", "qwen3", "anna"].iter().all(|name| found.contains(name)) { Ok(()) } else { Err(found) }
     });
-    pasted(there, "task run shout", &["HELLO, MESH", "THE BEST AGENT", "shout"]);
-    pasted(there, "task run infer", &["Rayleigh"]);
-    pasted(there, "task run review", &["Print it."]);
-    let counted = there.run_ok("task run qwen3:8b --text why --key alice --json");
+    pasted(there, "run shout", &["HELLO, MESH", "THE BEST AGENT", "shout"]);
+    pasted(there, "run infer", &["Rayleigh"]);
+    pasted(there, "run review", &["Print it."]);
+    let counted = there.run_ok("run qwen3:8b --text why --key alice --json");
     assert!(counted.contains(r#""completion_tokens":16"#), "{counted}");
-    let crashed = there.run(&["task", "run", "infer", "--text", "crash", "--key", "alice"]);
+    let crashed = there.run(&["run", "infer", "--text", "crash", "--key", "alice"]);
     assert!(crashed.code == Some(MESH_FAILED) && crashed.stderr.contains("model server failed"), "{crashed:?}");
     let second = here.run(&["agent", "attach", "shout", "--", "cat"]);
     assert!(second.code == Some(4) && second.stderr.contains("already attached as shout"), "{second:?}");
@@ -82,9 +82,9 @@ pub(super) fn documented_examples_work(here: &Shell, there: &Shell) {
     }
     let poet = here.paste("poet", "exec python3 poet.py");
     poet.wait_for("poet is ready");
-    let ode = here.run_ok("task run poet --text rain --key alice");
+    let ode = here.run_ok("run poet --text rain --key alice");
     assert!(ode.contains("An ode to rain") && here.run_ok("agent logs poet").contains("thinking"), "{ode}");
     let manual = here.paste("manual", python::block("--manual")).ended();
     assert!(manual.code == Some(0) && manual.stdout.contains("forty-two"), "{manual:?}");
-    pasted(here, "token new editor", &["m30k_", "editor is revoked"]);
+    pasted(here, "node token add editor", &["m30k_", "editor is revoked"]);
 }

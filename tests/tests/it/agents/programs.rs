@@ -74,7 +74,7 @@ fn trial(owner: &ApiClient, name: &str, input: &[u8]) -> Result<Vec<u8>, String>
 
 fn wait_found(shell: &Shell, row: &AttachedRow) {
     wait_until("the other node shows the full name", OUTCOME_TIMEOUT, || {
-        let found = shell.run_ok("mesh find --capability attached");
+        let found = shell.run_ok("mesh agents --best --capability attached");
         if found.contains(&row.full_name()) { Ok(()) } else { Err(found) }
     });
 }
@@ -90,9 +90,9 @@ fn bytes_and_exit_codes_arrive_unchanged(host: &Host, remote: &Shell) {
 
     fs::write(host.shell.home().join("binary"), &binary).unwrap();
     ["copy", "fussy"].into_iter().for_each(|name| wait_found(remote, &host.row(name)));
-    let copied = remote.paste("copied", "mesh30k task run copy --input binary > copy\ncmp binary copy").ended();
+    let copied = remote.paste("copied", "mesh30k run copy --input binary > copy\ncmp binary copy").ended();
     assert_eq!(copied.code, Some(0), "{copied:?}");
-    let failed = remote.run(&["task", "run", "fussy", "--text", "?"]);
+    let failed = remote.run(&["run", "fussy", "--text", "?"]);
     assert!(failed.code == Some(3) && failed.stderr.contains("no good"), "{failed:?}");
 }
 
@@ -141,7 +141,7 @@ fn allowlist_holds_for_tasks_and_councils(mesh: &mut TestMesh, host: &Host, remo
     assert!(listed.contains(&private.full_name()) && listed.contains(&format!("owner, {}", operator.account())));
     [&private, &shared].into_iter().for_each(|row| wait_found(remote, row));
 
-    let refused = remote.run(&["task", "run", &private.full_name(), "--text", "?", "--timeout", "20s"]);
+    let refused = remote.run(&["run", &private.full_name(), "--text", "?", "--timeout", "20s"]);
     assert_eq!(refused.code, Some(125), "{refused:?}");
     let agents = vec![private.agent, shared.agent];
     let request = CouncilRequest { question: "?".to_owned(), agents, ..CouncilRequest::default() };
@@ -152,7 +152,7 @@ fn allowlist_holds_for_tasks_and_councils(mesh: &mut TestMesh, host: &Host, remo
     };
     assert!(is_refused(private.agent) && !is_refused(shared.agent), "{members:?}");
     assert_eq!(host.file("calls"), "");
-    assert_eq!(host.shell.run_ok("task run private --text ?"), "yes\n");
+    assert_eq!(host.shell.run_ok("run private --text ?"), "yes\n");
 
     mesh.stop(2);
     mesh.restart(2);

@@ -46,11 +46,11 @@ fn python_agents_stream_and_call_each_other_within_limits() {
     });
     for node in [1, 2] {
         wait_until("the node lists all agents", WAIT_MAX, || {
-            let found = shell_at(home.path(), &mesh, node).run_ok("mesh find --capability attached --json");
+            let found = shell_at(home.path(), &mesh, node).run_ok("mesh agents --best --capability attached --json");
             if AGENTS.iter().all(|(name, ..)| found.contains(name)) { Ok(()) } else { Err(found) }
         });
     }
-    assert_eq!(here.run_ok("task run editor --text rain").trim(), "AN ODE TO RAIN");
+    assert_eq!(here.run_ok("run editor --text rain").trim(), "AN ODE TO RAIN");
     answers_stream_and_stop(&here, &thrifty);
     only_free_work_is_allowed_by_default(&here, &mesh);
     unfinished_calls_are_not_paid(&here, &mesh, &back);
@@ -81,7 +81,7 @@ fn check_types(here: &Shell) -> Option<Background> {
 }
 
 fn answers_stream_and_stop(here: &Shell, thrifty: &Background) {
-    let token: Value = serde_json::from_str(&here.run_ok("token new client --spend 5 --json")).unwrap();
+    let token: Value = serde_json::from_str(&here.run_ok("node token add client --spend 5 --json")).unwrap();
     let ask = |model: &str, text: &str, filter: &str| {
         let body = json!({"model": model, "stream": true, "messages": [{"role": "user", "content": text}]});
         let headers = format!(
@@ -104,7 +104,7 @@ fn answers_stream_and_stop(here: &Shell, thrifty: &Background) {
 }
 
 fn only_free_work_is_allowed_by_default(here: &Shell, mesh: &TestMesh) {
-    let said = here.run_ok("task run thrifty --text work");
+    let said = here.run_ok("run thrifty --text work");
     assert!(said.starts_with(r"free {'b': b'\xff'} 3 401 401 401 401 calling back: "), "{said}");
     assert!(said.contains("may not spend") && said.contains("--spend"), "{said}");
     let reliability = || owner_get::<AttachedRow>(mesh, 1, "/v1/agents/thrifty").reliability_ppm;
@@ -115,16 +115,16 @@ fn only_free_work_is_allowed_by_default(here: &Shell, mesh: &TestMesh) {
 
 fn unfinished_calls_are_not_paid(here: &Shell, mesh: &TestMesh, back: &Background) {
     fails(here, "front --text circle", "call cycle");
-    assert_eq!(here.run_ok("task run front --text abandon").trim(), "true");
+    assert_eq!(here.run_ok("run front --text abandon").trim(), "true");
     back.wait_for("back was cancelled");
     fails(here, "front --text hang --timeout 1s", "timeout");
     assert_eq!((paid_calls(mesh, 1, "back"), paid_calls(mesh, 2, "front")), (0, 0));
 }
 
 fn paid_calls_keep_to_deadline_and_limit(here: &Shell, mesh: &TestMesh) {
-    let seen: Value = serde_json::from_str(&here.run_ok("task run front --text deadline --timeout 5m")).unwrap();
+    let seen: Value = serde_json::from_str(&here.run_ok("run front --text deadline --timeout 5m")).unwrap();
     assert!((200.0..300.0).contains(&seen["remaining"].as_f64().unwrap()) && seen["depth"] == 1, "{seen}");
-    assert_eq!(here.run_ok("task run front --text retry").trim(), "1");
+    assert_eq!(here.run_ok("run front --text retry").trim(), "1");
     assert_eq!(paid_calls(mesh, 1, "back"), 2);
     fails(here, "front --text squander", "left to spend");
     let rows: Vec<TokenRow> = owner_get(mesh, 1, "/v1/tokens");
@@ -148,7 +148,7 @@ fn owner_get<T: DeserializeOwned>(mesh: &TestMesh, node: u32, path: &str) -> T {
 
 #[track_caller]
 fn fails(here: &Shell, task: &str, words: &str) {
-    let answer = here.run(&["task", "run"].into_iter().chain(task.split(' ')).collect::<Vec<_>>());
+    let answer = here.run(&["run"].into_iter().chain(task.split(' ')).collect::<Vec<_>>());
     assert!(answer.code != Some(0) && unwrapped(&answer.stderr).contains(words), "{answer:?}");
 }
 

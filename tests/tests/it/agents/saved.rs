@@ -25,7 +25,7 @@ pub(super) fn saved_agents_follow_their_node(mesh: &mut TestMesh, number: u32, s
     let folder = mesh.node(number).data_dir.join("agents");
     fs::write(shell.home().join("tally.sh"), TALLY).unwrap();
     shell.run_ok("agent attach --save tally -- sh tally.sh");
-    assert_eq!(shell.run_ok("task run tally --text ?"), "I", "the trial must not change the state");
+    assert_eq!(shell.run_ok("run tally --text ?"), "I", "the trial must not change the state");
     let refused = shell.run(&["agent", "attach", "--save", "wrong", "--", "false"]);
     assert!(refused.code != Some(0) && !folder.join("wrong.toml").exists(), "{refused:?}");
     fs::write(folder.join("bad.toml"), "comand = []").unwrap();
@@ -40,7 +40,7 @@ pub(super) fn saved_agents_follow_their_node(mesh: &mut TestMesh, number: u32, s
     });
     mesh.restart(number);
     wait_shown(shell, "agent list", "unknown field `comand`");
-    wait_shown(shell, "task run tally --text ?", "II");
+    wait_shown(shell, "run tally --text ?", "II");
     assert!(shell.run_ok("agent logs tally").contains("counting"));
     for name in ["tally", "bad"] {
         shell.run_ok(&format!("agent detach {name}"));
@@ -52,7 +52,7 @@ pub(super) fn saved_agents_follow_their_node(mesh: &mut TestMesh, number: u32, s
 fn person_answers_through_the_api(mesh: &TestMesh, number: u32, shell: &Shell) {
     let owner = mesh.api(number).as_owner().unwrap();
     shell.run_ok("agent attach --save --person anna");
-    let task = shell.paste("review", "exec mesh30k task run anna --text 'Fit to print?'");
+    let task = shell.paste("review", "exec mesh30k run anna --text 'Fit to print?'");
     let review = wait_until("the question is listed", OUTCOME_TIMEOUT, || {
         owner.get::<Vec<ReviewRow>>("/v1/reviews").unwrap().pop().ok_or_else(|| task.said())
     });

@@ -4,16 +4,16 @@
 soon() { for _ in $(seq 20); do "$@" && return; sleep 1; done; return 1; }
 paper=$(echo rain | sha256sum | cut -c 1-64)
 toolbox=$PROGRAMS/toolbox.wasm
-mesh30k ledger send 1 bob --key alice --json
-mesh30k ledger send 1 bob --key alice --at +1h --json
-echo rain | mesh30k blob put --json
-mesh30k ledger balance alice --json
-mesh30k stake add 20 --role host --key alice --json
+mesh30k wallet send 1 bob --key alice --json
+mesh30k wallet send 1 bob --key alice --at +1h --json
+echo rain | mesh30k node blob put --json
+mesh30k wallet balance alice --json
+mesh30k wallet stake add 20 --role host --key alice --json
 mesh30k market offer program "$toolbox" --price 2 --royalty 5% --key alice --json
 mesh30k market buy "$(mesh30k market offer compute --rate 0.001 --up-to 9 --key "$NODE1_KEY")" 2 --key bob --json
-mesh30k award propose bob 25 --kind research --evidence "$paper" --json
-soon mesh30k task run "$toolbox" --text rain --json -- cat
+mesh30k gov award propose bob 25 --kind research --evidence "$paper" --json
+soon mesh30k run "$toolbox" --text rain --json -- cat
 soon mesh30k event cascade --json
-mesh30k gov propose margin hold_margin_ms=40 --key alice --json
+mesh30k gov propose parameters margin hold_margin_ms=40 --key alice --json
 mesh30k freeze --scope agent:1 --reason drill --json
 echo "$paper" "$ESCROW"

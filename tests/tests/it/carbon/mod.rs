@@ -19,7 +19,8 @@ const GERMANY: f64 = 419_740.0;
 const KENYA: f64 = 109_570.0;
 
 fn report(shell: &Shell, options: &str) -> Use {
-    let totals: CarbonTotals = serde_json::from_str(&shell.run_ok(&format!("carbon report {options} --json"))).unwrap();
+    let totals: CarbonTotals =
+        serde_json::from_str(&shell.run_ok(&format!("market carbon report {options} --json"))).unwrap();
     totals.report().total()
 }
 
@@ -28,7 +29,7 @@ fn carbon_guide_runs_and_reports_match_bills() {
     let home = tempfile::tempdir().unwrap();
     let mesh = TestMesh::start(4, 4, 30);
     let shell = guide::shell(home.path(), &mesh);
-    assert!(shell.run_ok("carbon report").contains("No paid tasks found"));
+    assert!(shell.run_ok("market carbon report").contains("No paid tasks found"));
     let said = guide::run_in(&shell, "docs/guides/carbon.md#Lower and report emissions");
     for words in [
         "region KE: 0 of 2 attestations",

@@ -64,7 +64,7 @@ fn oracles_report_intensities_and_earthquakes() {
     faulty_feed_falls_back(&mesh, &shell);
     red_alert_declares_emergency_that_expires(&mesh, &server);
     assert!(server.requests("/honest/US").iter().all(|head| head.contains(&format!("auth-token: {KEY}"))));
-    assert!(!mesh.log(1).contains(KEY) && !shell.run_ok("carbon intensity --json").contains(KEY));
+    assert!(!mesh.log(1).contains(KEY) && !shell.run_ok("market carbon intensity --json").contains(KEY));
 
     let shown = guide::run(&mesh, "docs/guides/carbon.md#Use live feeds");
     for words in ["intensity now 395.2 g/kWh", "BD: flood in force until", "no emergency in BD: 1 of the 2 signals"] {
@@ -94,7 +94,7 @@ fn faulty_feed_falls_back(mesh: &TestMesh, shell: &Shell) {
     });
     let row = intensity(mesh, TEXAS).zones.remove(0);
     assert_eq!((row.source, row.reports_mg_per_kwh), (IntensitySource::AnnualAverage, Vec::new()));
-    let shown = shell.run_ok("carbon intensity");
+    let shown = shell.run_ok("market carbon intensity");
     assert!(shown.contains("FALLBACK to the ledger's value") && shown.contains("g/kWh, estimated, for"), "{shown}");
     let metrics = mesh.api(1).text("/metrics").unwrap();
     assert!(metrics.contains("mesh30k_feed_fresh{feed=\"US-TEX-ERCO\"} 0"), "{metrics}");

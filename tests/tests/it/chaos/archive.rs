@@ -20,12 +20,12 @@ fn new_node_starts_from_exported_history() {
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::of(home.path(), &mesh);
     let paid: serde_json::Value =
-        serde_json::from_str(&ok(&shell, &["ledger", "send", "1", "bob", "--key", "alice", "--json"])).unwrap();
+        serde_json::from_str(&ok(&shell, &["wallet", "send", "1", "bob", "--key", "alice", "--json"])).unwrap();
     let id = paid["id"].as_str().unwrap().to_owned();
     mesh.pay(1);
     mesh.wait_caught_up(GONE, 1);
     let api = mesh.node(GONE).api_url();
-    let receipt = ok(&shell, &["ledger", "receipt", &id, "--api", &api]);
+    let receipt = ok(&shell, &["wallet", "show", "--receipt", &id, "--api", &api]);
     let alice = mesh.account("alice").to_string();
     let history = format!("/v1/accounts/{alice}/history?limit=1000");
     let before: Vec<TransactionRow> = mesh.api(GONE).get(&history).unwrap();
@@ -33,18 +33,18 @@ fn new_node_starts_from_exported_history() {
 
     let old = mesh.node(GONE).config.clone();
     let new = another(&mesh, home.path());
-    let said = ok(&shell, &["ledger", "export", "ledger.jsonl", "--config", text(&old)]);
+    let said = ok(&shell, &["node", "export", "ledger.jsonl", "--config", text(&old)]);
     assert!(said.contains("blocks 1 to ") && said.contains("written to ledger.jsonl"), "{said}");
     refused(&shell, home.path(), &new);
-    ok(&shell, &["ledger", "import", "ledger.jsonl", "--config", text(&new)]);
-    ok(&shell, &["ledger", "export", "again.jsonl", "--config", text(&new)]);
+    ok(&shell, &["node", "import", "ledger.jsonl", "--config", text(&new)]);
+    ok(&shell, &["node", "export", "again.jsonl", "--config", text(&new)]);
     let file = |name: &str| fs::read(home.path().join(name)).unwrap();
     assert!(file("again.jsonl") == file("ledger.jsonl"), "the second file is another one");
     for (config, name) in [(&old, "old.journal"), (&new, "new.journal")] {
-        ok(&shell, &["ledger", "journal", name, "--config", text(config)]);
+        ok(&shell, &["node", "export", "--journal", name, "--config", text(config)]);
     }
     assert!(file("old.journal") == file("new.journal"), "the journals differ");
-    ok(&shell, &["ledger", "export", "state.jsonl", "--state-only", "--config", text(&new)]);
+    ok(&shell, &["node", "export", "state.jsonl", "--state-only", "--config", text(&new)]);
     assert!(file("state.jsonl").len() < file("ledger.jsonl").len());
 
     let arguments = ["node", "run", "--config", text(&new)].map(str::to_owned);
@@ -52,7 +52,7 @@ fn new_node_starts_from_exported_history() {
     wait_until("the new node answers", RETURN_MAX, || {
         mesh.api(GONE).status().map(|_| ()).map_err(|error| error.to_string())
     });
-    assert_eq!(ok(&shell, &["ledger", "receipt", &id, "--api", &api]), receipt);
+    assert_eq!(ok(&shell, &["wallet", "show", "--receipt", &id, "--api", &api]), receipt);
     let after: Vec<TransactionRow> = mesh.api(GONE).get(&history).unwrap();
     let ids = |rows: &[TransactionRow]| rows.iter().map(|row| (row.id, row.height)).collect::<Vec<_>>();
     // Newer payments are listed first.
@@ -77,9 +77,9 @@ fn refused(shell: &Shell, home: &Path, new: &Path) {
     let changed = whole.replacen("{\"block\":2,", "{\"block\":3,", 1);
     for (file, why) in [(cut, "the file is truncated"), (changed.as_str(), "invalid block 2 on line 3")] {
         fs::write(home.join("other.jsonl"), file).unwrap();
-        let answer = shell.run(&["ledger", "import", "other.jsonl", "--config", text(new)]);
+        let answer = shell.run(&["node", "import", "other.jsonl", "--config", text(new)]);
         assert!(answer.code != Some(0) && answer.stderr.contains(why), "{answer:?}");
-        let none = shell.run(&["ledger", "export", "none.jsonl", "--config", text(new)]);
+        let none = shell.run(&["node", "export", "none.jsonl", "--config", text(new)]);
         assert!(none.code != Some(0) && none.stderr.contains("no block is final on this node yet"), "{none:?}");
     }
 }

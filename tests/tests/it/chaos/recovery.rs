@@ -96,11 +96,11 @@ fn wait_for_halt(mesh: &TestMesh) -> Height {
 fn proofs_hold(mesh: &TestMesh, shell: &Shell, stuck: Height) {
     let genesis = text(&mesh.layout().genesis_file());
     let api = mesh.node(1).api_url();
-    let verify = |file: &str| ok(shell, &["ledger", "verify", file, "--genesis", &genesis]);
+    let verify = |file: &str| ok(shell, &["wallet", "verify", file, "--genesis", &genesis]);
     let before = first_transaction(mesh, 1, stuck).expect("a payment before");
     let after = first_transaction(mesh, stuck.0 + 1, mesh.height(1)).expect("a payment after");
     let receipt = |id: Hash, file: &str| {
-        let answer = ok(shell, &["ledger", "receipt", &id.to_string(), "--api", &api]);
+        let answer = ok(shell, &["wallet", "show", "--receipt", &id.to_string(), "--api", &api]);
         std::fs::write(shell.home().join(file), answer).unwrap();
         verify(file)
     };
@@ -110,7 +110,7 @@ fn proofs_hold(mesh: &TestMesh, shell: &Shell, stuck: Height) {
     let handed = "validators changed once since the genesis";
     assert!(new.contains("certified by nodes 1, 2 of validators 1, 2 (epoch 1)") && new.contains(handed), "{new}");
     let bob = mesh.account("bob").to_string();
-    ok(shell, &["ledger", "prove", &bob, "--out", "bob.json", "--api", &api]);
+    ok(shell, &["wallet", "balance", "--proof", &bob, "--out", "bob.json", "--api", &api]);
     let held = verify("bob.json");
     assert!(held.contains(&format!("account {bob} holds")) && held.contains(handed), "{held}");
 
@@ -123,7 +123,7 @@ fn proofs_hold(mesh: &TestMesh, shell: &Shell, stuck: Height) {
         let mut changed = proof.clone();
         *changed.pointer_mut(path).unwrap() = serde_json::json!([]);
         std::fs::write(shell.home().join(empty), changed.to_string()).unwrap();
-        let refused = shell.run(&["ledger", "verify", empty, "--genesis", &genesis]);
+        let refused = shell.run(&["wallet", "verify", empty, "--genesis", &genesis]);
         assert!(refused.code == Some(1) && refused.stderr.contains("the state proof is invalid"), "{refused:?}");
     }
 }

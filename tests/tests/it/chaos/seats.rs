@@ -20,13 +20,13 @@ fn new_validator_replaces_killed_founder() {
     let config = mesh.node(NEW_VALIDATOR).config.display().to_string();
     let identity = json(&shell, &["node", "identity", "--config", &config]);
     let newcomer = mesh.status(NEW_VALIDATOR).unwrap().node.unwrap().to_string();
-    let seat = ["gov", "seat", &newcomer, identity["validator_key"].as_str().unwrap()];
+    let seat = ["gov", "propose", "validator", &newcomer, identity["validator_key"].as_str().unwrap()];
     let unbonded = shell.run(&[&seat[..], &["--key", "alice"]].concat());
     let is_explained = unbonded.stderr.contains("insufficient validator stake: 100.000000 FTNS required");
     assert!(unbonded.code == Some(4) && is_explained, "{unbonded:?}");
     let account_key = mesh.node(NEW_VALIDATOR).data_dir.join("keys/account.key").display().to_string();
-    json(&shell, &["ledger", "send", "150", identity["account"].as_str().unwrap(), "--key", "alice"]);
-    json(&shell, &["stake", "add", "100", "--role", "validator", "--key", &account_key]);
+    json(&shell, &["wallet", "send", "150", identity["account"].as_str().unwrap(), "--key", "alice"]);
+    json(&shell, &["wallet", "stake", "add", "100", "--role", "validator", "--key", &account_key]);
     wait_until("the node qualifies for a seat", RETURN_MAX, || {
         let trial = shell.run(&[&seat[..], &["--key", "alice", "--dry-run"]].concat());
         if trial.code == Some(0) { Ok(()) } else { Err(trial.stderr) }
@@ -41,13 +41,16 @@ fn new_validator_replaces_killed_founder() {
     mesh.restart(2);
     mesh.wait_caught_up(2, 3);
 
-    decide(&shell, &["gov", "unseat", "1"]);
+    decide(&shell, &["gov", "propose", "validator", "--remove", "1"]);
     wait_is_validator(&mesh, 1, false);
-    let set = json(&shell, &["gov", "validators"]);
+    let set = json(&shell, &["gov", "info", "validators"]);
     let nodes: Vec<_> = set["validators"].as_array().unwrap().iter().map(|seat| seat["node"].clone()).collect();
     assert_eq!((&set["epoch"], &set["quorum"], nodes.len()), (&2.into(), &3.into(), 4), "{set}");
     receipt_holds(&mesh, &shell, home.path());
-    assert!(!nodes.contains(&1.into()) && shell.run(&["gov", "validators"]).stdout.contains(&newcomer), "{set}");
+    assert!(
+        !nodes.contains(&1.into()) && shell.run(&["gov", "info", "validators"]).stdout.contains(&newcomer),
+        "{set}"
+    );
     // The former validator still forwards the transactions that it receives.
     mesh.pay(1);
     mesh.kill(1);
@@ -83,11 +86,11 @@ fn json(shell: &Shell, words: &[&str]) -> Value {
 
 /// Checks that a receipt verifies with only the genesis as the trust anchor, even after two validator-set changes.
 fn receipt_holds(mesh: &TestMesh, shell: &Shell, home: &Path) {
-    let paid = json(shell, &["ledger", "send", "1", "bob", "--key", "alice"]);
-    let receipt = shell.run(&["ledger", "receipt", paid["id"].as_str().unwrap()]);
+    let paid = json(shell, &["wallet", "send", "1", "bob", "--key", "alice"]);
+    let receipt = shell.run(&["wallet", "show", "--receipt", paid["id"].as_str().unwrap()]);
     std::fs::write(home.join("receipt.json"), receipt.stdout).unwrap();
     let genesis = mesh.layout().genesis_file().display().to_string();
-    let verified = shell.run(&["ledger", "verify", "receipt.json", "--genesis", &genesis]);
+    let verified = shell.run(&["wallet", "verify", "receipt.json", "--genesis", &genesis]);
     assert_eq!(verified.code, Some(0), "{verified:?}");
     assert!(verified.stdout.contains("validators changed 2 times since the genesis"), "{verified:?}");
 }

@@ -122,7 +122,7 @@ def comparable(answer):
 
 
 def main():
-    key = subprocess.check_output("mesh30k token new differential --spend 50", shell=True, text=True).strip()
+    key = subprocess.check_output("mesh30k node token add differential --spend 50", shell=True, text=True).strip()
     server = httpx2.Client(base_url=f"{sys.argv[1]}/v1", timeout=120)
     mesh = httpx2.Client(
         base_url=f"{os.environ['MESH30K_API']}/openai/v1", headers={"Authorization": f"Bearer {key}"}, timeout=120

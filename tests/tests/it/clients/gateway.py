@@ -24,7 +24,7 @@ def shell(command):
 
 
 def new_client(name, ftns=5):
-    key = shell(f"mesh30k token new {name} --spend {ftns}")
+    key = shell(f"mesh30k node token add {name} --spend {ftns}")
     return openai.OpenAI(base_url=BASE, api_key=key, max_retries=0, http_client=http)
 
 
@@ -71,7 +71,7 @@ def refused(request, status, code, words="", param=None):
 
 def every_refusal_has_the_openai_format_and_is_free():
     client, poor, before = new_client("refused"), new_client("poor", 0.0001), stats()["requests"]
-    refused(lambda: client.with_options(api_key="guessed").models.list(), 401, "invalid_api_key", "token new")
+    refused(lambda: client.with_options(api_key="guessed").models.list(), 401, "invalid_api_key", "node token add")
     refused(lambda: client.images.generate(prompt="a"), 404, "unknown_url", "chat/completions, embeddings")
     for base in [f"{API}/v1", API, f"{API}/openai"]:
         refused(lambda: chat(client.with_options(base_url=base)), 404, "unknown_url", "must end with /openai/v1")
@@ -92,7 +92,7 @@ def every_refusal_has_the_openai_format_and_is_free():
         answer = connection.makefile().read()
         assert answer.startswith("HTTP/1.1 413") and '"code":"request_too_large"' in answer, answer
     same((stats()["requests"] - before, spent(client), spent(poor)), (0, 0, 0))
-    shell("mesh30k token revoke refused")
+    shell("mesh30k node token revoke refused")
     refused(lambda: chat(client), 401, "invalid_api_key")
 
 
@@ -113,7 +113,7 @@ def names_and_bodies_are_kept(client):
     own = http.get(f"{API}/v1/budget", headers=bearer(client)).json()["account"]
     refused(lambda: chat(client, model=f"{MODEL}@{own}"), 404, "model_not_found")
     sent = f'{{"messages":[{{"role":"user","content":"a"}}],"model":"{MODEL}","z":{{"b": 1.10,"a":"\\u00e9"}}}}'
-    headers = {"Authorization": f"Bearer {shell('mesh30k token owner')}", "Content-Type": "application/json"}
+    headers = {"Authorization": f"Bearer {shell('mesh30k node token owner')}", "Content-Type": "application/json"}
     same(http.post(f"{BASE}/chat/completions", content=sent, headers=headers).status_code, 200)
     same(stats()["last"], sent)
 

@@ -15,7 +15,7 @@ fn replies(options: &str, lines: &[String]) -> Vec<Value> {
     let hello = json!({ "jsonrpc": "2.0", "id": "hello", "method": "initialize", "params": params });
     let ready = json!({ "jsonrpc": "2.0", "method": "notifications/initialized" });
     fs::write(home.path().join("input"), format!("{hello}\n{ready}\n{}\n", lines.join("\n"))).unwrap();
-    let output = succeeds(&Shell::new(home.path()), &format!("exec mesh30k mcp {options} < input"));
+    let output = succeeds(&Shell::new(home.path()), &format!("exec mesh30k node mcp {options} < input"));
     output.lines().skip(1).map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 

@@ -71,7 +71,7 @@ async def state(task):
 
 
 async def new_token(name):
-    Path("secret").write_text(await shell("mesh30k", "token", "new", name) + "\n")
+    Path("secret").write_text(await shell("mesh30k", "node", "token", "add", name) + "\n")
 
 
 async def programs_run_on_files(mesh):
@@ -120,7 +120,7 @@ async def session(mesh):
     first, second = free_addresses()
     with running("init", "lab", "--dir", "node", "--api-listen", first, "--listen", "/ip4/127.0.0.1/tcp/0"):
         await until(lambda: mesh.works("find"))
-        await mesh.refused("mesh30k token new", "balance")
+        await mesh.refused("mesh30k node token add", "balance")
         await new_token("first")
         await until(lambda: mesh.works("run", program="builtin:toolbox", args="true"))
         await programs_run_on_files(mesh)
@@ -128,8 +128,8 @@ async def session(mesh):
     await mesh.refused("mesh30k join --dir", "find")
     with running("join", "--dir", "node", "--api-listen", second):
         await until(lambda: mesh.works("balance"))
-        await shell("mesh30k", "token", "revoke", "first")
-        await mesh.refused("mesh30k token new", "balance")
+        await shell("mesh30k", "node", "token", "revoke", "first")
+        await mesh.refused("mesh30k node token add", "balance")
         await new_token("second")
         with running("agent", "attach", "slow", "--no-trial", "--", "sleep", "600"):
 
@@ -143,7 +143,7 @@ async def session(mesh):
 
 async def main():
     # The allowed directory contains the node's data directory and the token.
-    args = ["mcp", "--token-file", "secret", "--allow-dir", "~"]
+    args = ["node", "mcp", "--token-file", "secret", "--allow-dir", "~"]
     async with Client(StdioServerParameters(command="mesh30k", args=args, env=dict(os.environ))) as client:
         # Shorter than the test's timeout, so that the node is stopped after a failure.
         await asyncio.wait_for(session(Mesh(client)), 55)

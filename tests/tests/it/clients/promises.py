@@ -57,14 +57,14 @@ def tasks_are_private_to_their_token(task, token, other):
 
 
 def calls_are_private_and_owners_are_checked():
-    token, other = shell("mesh30k token new once --spend 5"), shell("mesh30k token new other --spend 5")
+    token, other = shell("mesh30k node token add once --spend 5"), shell("mesh30k node token add other --spend 5")
     task = api(token, "calls", {"agent": "echo", "input": "a"}).json()["id"]
     tasks_are_private_to_their_token(task, token, other)
     same(api(token, "calls", {"agent": f"echo@{api(token, 'budget').json()['account']}", "input": "a"}).status_code, 404)
 
 
 async def concurrent_tasks_are_paid_once_and_local_ones_are_free():
-    token = shell("mesh30k token new many --spend 5")
+    token = shell("mesh30k node token add many --spend 5")
     http = httpx2.AsyncClient(headers=bearer(token), timeout=60)
     async with http, Client(streamable_http_client(f"{API}/mcp", http_client=http)) as mesh:
         tasks = await asyncio.gather(*(done(mesh, "submit", agent="echo", input=x, request_id=x) for x in "abca"))
@@ -85,7 +85,7 @@ async def concurrent_tasks_are_paid_once_and_local_ones_are_free():
 
 
 async def legacy_client_without_token_is_read_only(account):
-    server = StdioServerParameters(command="mesh30k", args=["mcp"], env=dict(os.environ))
+    server = StdioServerParameters(command="mesh30k", args=["node", "mcp"], env=dict(os.environ))
     async with Client(server, mode="legacy") as mesh:
         tools = (await mesh.list_tools()).tools
         same([tool.name for tool in tools if not tool.annotations.read_only_hint], ["ask", "council", "submit", "run", "save", "cancel", "plan_simulate"])

@@ -52,14 +52,14 @@ fn only_dishonest_agents_are_quarantined() {
     assert!(matches!(wait_for(&mesh, &[lost], "released").case.conflict.observation, Observation::Context { .. }));
     wait_held(&mesh, &[loud, cheat, forger]);
     wait_until("its host says why it gets no work", MINUTE, || {
-        let said = shell.run_ok(&format!("why no-work {loud} --api {}", mesh.node(3).api_url()));
-        if said.contains("$ mesh30k conflict show") { Ok(()) } else { Err(said) }
+        let said = shell.run_ok(&format!("doctor no-work {loud} --api {}", mesh.node(3).api_url()));
+        if said.contains("$ mesh30k mesh conflict show") { Ok(()) } else { Err(said) }
     });
 
     set_fault(&mesh, 3, &[loud], None);
     let id = wait_for(&mesh, &[loud], "quarantined").id().to_string();
-    shell.run_ok(&format!("conflict resolve {id} release --reason repaired"));
-    let again = shell.run(&["conflict", "resolve", &id, "uphold", "--reason", "no"]);
+    shell.run_ok(&format!("mesh conflict resolve {id} release --reason repaired"));
+    let again = shell.run(&["mesh", "conflict", "resolve", &id, "uphold", "--reason", "no"]);
     assert!(again.code == Some(4) && again.stderr.contains("closed"), "{again:?}");
     wait_until("who is released answers again", MINUTE, || {
         let report = broadcast(&mesh, &[loud])?;
@@ -105,7 +105,7 @@ fn false_receipt_is_proven(mesh: &TestMesh, loud: AgentId) -> AgentId {
         agents => Err(format!("{agents:?}")),
     });
     let user = Requester::at(mesh, 4);
-    let refused = user.exits(MESH_FAILED, "task run toolbox.wasm --host 3 --text you -- upper", "false result");
+    let refused = user.exits(MESH_FAILED, "run toolbox.wasm --host 3 --text you -- upper", "false result");
     assert_eq!(refused.stdout, "");
     user.ok(&format!("task prove {}", user.tasks()[0].id));
     disputed_receipt(mesh, 3, "quarantined").case.conflict.agent
@@ -128,19 +128,19 @@ fn disputed_receipt(mesh: &TestMesh, host: u64, state: &str) -> ConflictRow {
 fn forged_output_needs_an_operator(mesh: &TestMesh, shell: &Shell, honest: AgentId) -> AgentId {
     set_host_fault(mesh, 1, Some(Fault::Forge));
     // A requester that verifies a part uses its own output, and never looks at the delivered one.
-    let unverified = "task run toolbox.wasm --host 1 --verify never --text me -- upper";
+    let unverified = "run toolbox.wasm --host 1 --verify never --text me -- upper";
     assert_eq!(Requester::at(mesh, 4).ok(unverified), "ME");
     let conflict = disputed_receipt(mesh, 1, "open");
     let id = conflict.id().to_string();
     let forger = conflict.case.conflict.agent;
-    let listed = shell.run_ok("conflict list");
+    let listed = shell.run_ok("mesh conflict list");
     assert!(listed.lines().any(|row| row.contains("urgent") && row.contains("output hash mismatch")), "{listed}");
-    assert!(shell.run_ok(&format!("conflict show {id}")).contains("not backed by independent evidence"));
-    assert!(!shell.run_ok(&format!("conflict list --agent {honest}")).contains("no agents in quarantine"));
-    let stranger = shell.run(&["conflict", "resolve", &id, "uphold", "--reason", "spite", "--key", "alice"]);
+    assert!(shell.run_ok(&format!("mesh conflict show {id}")).contains("not backed by independent evidence"));
+    assert!(!shell.run_ok(&format!("mesh conflict list --agent {honest}")).contains("no agents in quarantine"));
+    let stranger = shell.run(&["mesh", "conflict", "resolve", &id, "uphold", "--reason", "spite", "--key", "alice"]);
     assert_eq!(stranger.code, Some(4), "{stranger:?}");
-    shell.run_ok(&format!("conflict resolve {id} uphold --reason seen"));
-    let shown = shell.run_ok(&format!("conflict show {id}"));
+    shell.run_ok(&format!("mesh conflict resolve {id} uphold --reason seen"));
+    let shown = shell.run_ok(&format!("mesh conflict show {id}"));
     assert!(shown.contains("quarantined by an operator"), "{shown}");
     eprintln!("{listed}{shown}");
     set_host_fault(mesh, 1, None);

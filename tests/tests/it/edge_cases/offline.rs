@@ -31,7 +31,7 @@ fn unknown_config_key_gets_suggestion() {
 fn usage_error_exits_with_2() {
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::new(home.path());
-    says(&shell.run(&["ledger", "blance"]), 2, &["blance", "balance"]);
+    says(&shell.run(&["wallet", "blance"]), 2, &["blance", "balance"]);
     says(&shell.run(&["mesh", "agents", "--class", "Z"]), 2, &["Z"]);
     says(&shell.run(&["testnet", "up", "--nodes", "many"]), 2, &["many"]);
     // The command parses, but no node is configured.
@@ -54,18 +54,18 @@ fn wrong_passphrase_is_rejected() {
     let keys = home.path().join("keys");
     let keys = keys.to_str().unwrap();
     let right = Shell::new(home.path()).with("MESH30K_PASSPHRASE", "correct horse battery");
-    assert_eq!(right.run(&["key", "new", "alice", "--keys", keys]).code, Some(0));
-    let shown = right.run(&["key", "show", "alice", "--keys", keys, "--json"]).stdout;
+    assert_eq!(right.run(&["wallet", "key", "add", "alice", "--keys", keys]).code, Some(0));
+    let shown = right.run(&["wallet", "key", "show", "alice", "--keys", keys, "--json"]).stdout;
     let shown: serde_json::Value = serde_json::from_str(&shown).unwrap();
     let account = shown["account"].as_str().unwrap();
     // The key is unlocked before the node is contacted. Nothing listens on port 1.
-    let send = ["ledger", "send", "1", account, "--key", "alice", "--keys", keys, "--api", "http://127.0.0.1:1"];
+    let send = ["wallet", "send", "1", account, "--key", "alice", "--keys", keys, "--api", "http://127.0.0.1:1"];
     says(&right.run(&send), 3, &["cannot reach a node"]);
     let wrong = Shell::new(home.path()).with("MESH30K_PASSPHRASE", "incorrect horse battery");
     says(&wrong.run(&send), 1, &["wrong passphrase for key alice"]);
     let none = Shell::new(home.path());
     says(&none.run(&send), 2, &["a passphrase is needed", "MESH30K_PASSPHRASE"]);
-    let typo = ["ledger", "send", "1", account, "--key", "alcie", "--keys", keys, "--api", "http://127.0.0.1:1"];
+    let typo = ["wallet", "send", "1", account, "--key", "alcie", "--keys", keys, "--api", "http://127.0.0.1:1"];
     says(&wrong.run(&typo), 1, &["there is no key named alcie", "did you mean alice?"]);
 }
 

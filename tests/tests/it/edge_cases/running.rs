@@ -84,9 +84,9 @@ fn ports_in_use(setup: &Setup) {
 
 fn refusals_of_the_ledger(setup: &Setup) {
     let bob = setup.mesh.account("bob").to_string();
-    let send = |amount: &str| setup.shell.run(&["ledger", "send", amount, &bob, "--key", "alice", "--json"]);
+    let send = |amount: &str| setup.shell.run(&["wallet", "send", amount, &bob, "--key", "alice", "--json"]);
     let balance = || {
-        let row = setup.shell.run(&["ledger", "balance", "alice", "--json"]);
+        let row = setup.shell.run(&["wallet", "balance", "alice", "--json"]);
         serde_json::from_str::<AccountRow>(&row.stdout).unwrap().balance_uftns
     };
     let before = balance();
@@ -127,7 +127,7 @@ fn still_works(setup: &Setup, after: &str) {
         assert_eq!(http(api, &request("/readyz", &api.to_string())).0, 200, "after {after}");
     }
     let bob = setup.mesh.account("bob").to_string();
-    let answer = setup.shell.run(&["ledger", "send", "0.5", &bob, "--key", "alice"]);
+    let answer = setup.shell.run(&["wallet", "send", "0.5", &bob, "--key", "alice"]);
     assert_eq!(answer.code, Some(0), "a payment after {after}: {answer:?}");
 }
 
@@ -206,11 +206,11 @@ fn answer_of(mut stream: TcpStream) -> (u16, String) {
 /// Fetches a receipt and state proofs from the mesh, stops the mesh, and verifies them offline.
 fn receipts(setup: Setup) {
     let bob = setup.mesh.account("bob").to_string();
-    let sent = setup.shell.run(&["ledger", "send", "2", &bob, "--key", "alice", "--json"]);
+    let sent = setup.shell.run(&["wallet", "send", "2", &bob, "--key", "alice", "--json"]);
     let id = serde_json::from_str::<TransactionRow>(&sent.stdout).unwrap().id.to_string();
-    let receipt = setup.shell.run(&["ledger", "receipt", &id]).stdout;
+    let receipt = setup.shell.run(&["wallet", "show", "--receipt", &id]).stdout;
     let (held, absent) = proofs_of_state(&setup, &bob);
-    let balance = setup.shell.run(&["ledger", "balance", "bob", "--json"]);
+    let balance = setup.shell.run(&["wallet", "balance", "bob", "--json"]);
     let balance = serde_json::from_str::<AccountRow>(&balance.stdout).unwrap().balance_uftns;
     let genesis = setup.home.join("genesis.json");
     fs::copy(setup.mesh.layout().genesis_file(), &genesis).unwrap();
@@ -222,7 +222,7 @@ fn receipts(setup: Setup) {
     let path = setup.home.join("receipt.json");
     let verify = |content: &str| {
         fs::write(&path, content).unwrap();
-        shell.run(&["ledger", "verify", text(&path), "--genesis", text(&genesis)])
+        shell.run(&["wallet", "verify", text(&path), "--genesis", text(&genesis)])
     };
     let valid = verify(&receipt);
     assert!(valid.code == Some(0) && valid.stdout.contains(&id) && valid.stdout.contains("final"), "{valid:?}");
@@ -248,16 +248,20 @@ fn proofs_of_state(setup: &Setup, bob: &str) -> (String, String) {
     let nobody = mesh30k_ledger::types::AccountId([7; 20]).to_string();
     let prove = |account: &str, name: &str| {
         let path = setup.home.join(name);
-        let answer = setup.shell.run(&["ledger", "prove", account, "--out", text(&path)]);
-        assert!(answer.code == Some(0) && answer.stdout.contains("mesh30k ledger verify"), "{answer:?}");
+        let answer = setup.shell.run(&["wallet", "balance", "--proof", account, "--out", text(&path)]);
+        assert!(answer.code == Some(0) && answer.stdout.contains("mesh30k wallet verify"), "{answer:?}");
         fs::read_to_string(path).unwrap()
     };
     let proofs = (prove(bob, "held.json"), prove(&nobody, "absent.json"));
-    let again = setup.shell.run(&["ledger", "prove", bob, "--out", text(&setup.home.join("held.json"))]);
+    let again = setup.shell.run(&["wallet", "balance", "--proof", bob, "--out", text(&setup.home.join("held.json"))]);
     says(&again, 2, &["already exists"]);
-    says(&setup.shell.run(&["ledger", "prove", "--out", "x.json"]), 2, &["no default key"]);
-    says(&setup.shell.run(&["ledger", "prove", "--state-key", "6g", "--out", "x.json"]), 2, &["is not hexadecimal"]);
-    let outside = setup.shell.run(&["ledger", "prove", "--state-key", "6d74", "--out", "x.json"]);
+    says(&setup.shell.run(&["wallet", "balance", "--proof", "--out", "x.json"]), 2, &["no default key"]);
+    says(
+        &setup.shell.run(&["wallet", "balance", "--proof", "--state-key", "6g", "--out", "x.json"]),
+        2,
+        &["is not hexadecimal"],
+    );
+    let outside = setup.shell.run(&["wallet", "balance", "--proof", "--state-key", "6d74", "--out", "x.json"]);
     says(&outside, 4, &["key 6d74 is not in the committed state"]);
     proofs
 }

@@ -83,9 +83,9 @@ fn ask(mesh: &TestMesh, number: u32, name: &str) -> String {
     String::from_utf8(answer.output).unwrap()
 }
 
-/// Runs `mesh30k heal` concurrently in all these shells.
+/// Runs `mesh30k doctor --fix` concurrently in all these shells.
 pub(crate) fn heal<const N: usize>(shells: [&Shell; N], arguments: &str) -> [HealReport; N] {
-    let running = shells.map(|shell| shell.paste("heal", &format!("exec mesh30k heal {arguments} --json")));
+    let running = shells.map(|shell| shell.paste("heal", &format!("exec mesh30k doctor --fix {arguments} --json")));
     running.map(Background::ended).map(|it| serde_json::from_str(&it.stdout).unwrap_or_else(|_| panic!("{it:?}")))
 }
 

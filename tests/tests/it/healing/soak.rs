@@ -219,7 +219,7 @@ fn concurrent_or_partitioned_heal_leaves_one_instance() {
         let reports = heal([shell], "global");
         cut_off.iter().for_each(|number| signal(mesh.pid(*number), Signal::CONT));
         assert_eq!(saying(&reports, "not responding"), cut_off.len(), "{reports:?}");
-        paste(&first, "mesh30k heal global");
+        paste(&first, "mesh30k doctor --fix global");
         assert_eq!(only_counter(&host), program);
     }
     signal(program, Signal::STOP);

@@ -30,14 +30,14 @@ fn agent_state_survives_crash_corruption_and_disk_loss() {
     program_keeps_state_and_exits_on_hangup(&mesh, &here);
 
     there.run_ok("freeze --scope sector:0 --reason drill");
-    wait_until("the freeze has it saved", WAIT_MAX, || match here.run_ok("log --json") {
+    wait_until("the freeze has it saved", WAIT_MAX, || match here.run_ok("node logs --json") {
         journal if journal.contains("checkpoint saved") => Ok(()),
         journal => Err(journal),
     });
     let [own, copy, _] = files(&mesh, &here);
     let before = flip(&copy);
     flip(&own);
-    let refused = there.run(&["heal", "global", "--key", "alice"]);
+    let refused = there.run(&["doctor", "--fix", "global", "--key", "alice"]);
     assert!(refused.code == Some(4) && refused.stderr.contains("not an operator key"), "{refused:?}");
     let reports = heal([&here, &there], "global");
     assert_eq!(saying(&reports, "damaged file rewritten"), 1, "{reports:?}");
@@ -59,7 +59,7 @@ fn program_keeps_state_and_exits_on_hangup(mesh: &TestMesh, here: &Shell) {
         assert_eq!(ask(mesh, HOST, "tally"), expected);
         assert_eq!(tally.interrupt().code, Some(0));
     }
-    here.run_ok("agent forget tally");
+    here.run_ok("agent detach --delete-state tally");
     // Reset SIGHUP, because the test runner may ignore it (as under `nohup`).
     let script = "exec env --default-signal=HUP mesh30k agent attach tally -- \
                   sh -c 'test ! -s $MESH30K_WORK_STATE || exit; sleep 99 & echo $$ $! > sleepers; wait'";
@@ -85,7 +85,7 @@ fn lost_disk_is_restored(mesh: &mut TestMesh, here: &Shell, there: &Shell) {
     refuses("rotten", "is damaged");
 
     let last: u32 = ask(mesh, HOST, "counter").parse().unwrap();
-    paste(there, "mesh30k heal global");
+    paste(there, "mesh30k doctor --fix global");
     let [_, copy, _] = files(mesh, here);
     mesh.kill(HOST);
     flip(&copy);
@@ -100,14 +100,14 @@ fn lost_disk_is_restored(mesh: &mut TestMesh, here: &Shell, there: &Shell) {
     only_counter(here);
     assert!(!mesh.node(HOST).data_dir.join("signlog").exists(), "a restored validator is to sign nothing");
     // The node is a sector voter, so it learns about leases only from its own Raft log.
-    paste(here, "mesh30k heal global");
+    paste(here, "mesh30k doctor --fix global");
     mesh.pay(HOST);
 }
 
 /// Returns the paths of the counter agent's checkpoint and of its two replicas.
 fn files(mesh: &TestMesh, here: &Shell) -> [PathBuf; 3] {
     wait_until("it has two copies", WAIT_MAX, || {
-        let listed = paste(here, &format!("{} --json", block("agent checkpoints")));
+        let listed = paste(here, &format!("{} --json", block("agent list --checkpoints")));
         let rows: Vec<CheckpointRow> = serde_json::from_str(&listed).unwrap();
         let [one, other] = rows[0].copies[..] else { return Err(listed) };
         let places = [(HOST, "own"), (mesh.number_of(one), "held"), (mesh.number_of(other), "held")];

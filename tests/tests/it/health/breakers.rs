@@ -40,17 +40,17 @@ fn manual_breaker_blocks_work_and_survives_restart() {
     });
     assert!(workers.iter().all(|worker| free.iter().any(|row| row.agent == *worker)), "{workers:?} of {agents:?}");
 
-    shell.run_ok("breaker close cluster:0-0 --reason over");
+    shell.run_ok("mesh breaker close cluster:0-0 --reason over");
     is_refused("sign it again", || give(&open));
     net.sees("all are counted", |seen| seen.counted == 12);
-    shell.run_ok("breaker open sector:0 --reason rewiring");
+    shell.run_ok("mesh breaker open sector:0 --reason rewiring");
     assert_eq!(api.health().unwrap().counted, 12, "the only sector counts still");
     let is_only_the_sector =
         |seen: &super::HealthReport| matches!(&seen.breakers[..], [one] if one.reason == "rewiring");
     net.sees("both orders have spread", is_only_the_sector);
     is_refused("the breaker of sector:0 is open", || cascade(&operator, 3));
     is_refused("the breaker of sector:0 is open", || task(&net.mesh, 3));
-    let journal = unwrapped(&shell.run_ok("log"));
+    let journal = unwrapped(&shell.run_ok("node logs"));
     assert!(journal.contains("operator command: over"), "{journal}");
 
     (1..=3).for_each(|number| net.mesh.kill(number));

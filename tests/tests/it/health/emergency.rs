@@ -1,4 +1,4 @@
-//! Tests that emergency mode saves agent checkpoints, and that `heal` is faster than automatic recovery.
+//! Tests that emergency mode saves agent checkpoints, and that `doctor --fix` is faster than automatic recovery.
 
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_api::harness::{Fault, Injection};

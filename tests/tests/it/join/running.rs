@@ -29,7 +29,7 @@ fn interrupted_join_resumes_and_registers_once() {
     // `join` needs no arguments now, because it saved the network and the flags.
     let node = shell.start(&["join"]);
     for words in
-        ["node 3 with 2 agents", "ok service", "reachability", "ok balance", "ok dashboard", "ledger balance node"]
+        ["node 3 with 2 agents", "ok service", "reachability", "ok balance", "ok dashboard", "wallet balance node"]
     {
         node.wait_for(words);
     }
@@ -37,7 +37,7 @@ fn interrupted_join_resumes_and_registers_once() {
     says(&shell.run(&["status"]), 0, &["volunteer", "per month:"]);
     says(&shell.run(&["status", "--json"]), 0, &["is_volunteer"]);
     says(&shell.run(&join), 0, &["already running"]);
-    says(&shell.run(&["ledger", "balance", "node"]), 0, &["FTNS"]);
+    says(&shell.run(&["wallet", "balance", "node"]), 0, &["FTNS"]);
     says(&shell.run(&["doctor"]), 0, &["ok bootstrap 2 of 2", "ok clock", "ok ledger", "ok registration"]);
 
     says(&node.interrupt(), 0, &["Stopped."]);

@@ -78,7 +78,7 @@ pub(super) fn requester_cannot_lower_reliability(setup: &Setup) {
         [("why?", 0), ("#status=400", crate::tasks::MESH_FAILED), ("#status=500", crate::tasks::MESH_FAILED)]
     {
         let input = json!({ "messages": [{ "role": "user", "content": text }], "max_tokens": 5 }).to_string();
-        let run = there.run(&["task", "run", "thinker", "--text", &input, "--key", "alice"]);
+        let run = there.run(&["run", "thinker", "--text", &input, "--key", "alice"]);
         runs.push(reliability());
         assert_eq!((run.code, run.stdout.trim()), (Some(code), ""), "{run:?}");
     }

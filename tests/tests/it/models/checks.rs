@@ -54,7 +54,7 @@ fn checks_block_and_flag_answers_and_only_the_owners_open_the_breaker() {
     let on_host = |options: &str| server.attach(&shell, &format!("--api $NODE2 --no-trial --price 0.1 {options}"));
     let _agents =
         [on_host(&format!("--model leaky --block 'regex={PATTERN}'")), on_host("--model smollm2 --flag regex=w7")];
-    let token = shell.run_ok("token new client --spend 50").trim().to_owned();
+    let token = shell.run_ok("node token add client --spend 50").trim().to_owned();
     let client = Client { shell: &shell, url: mesh.node(1).api_url(), token };
     let leaky = format!("leaky@{}", wait_for_servers(&mesh.api(1), "leaky", 1)[0].owner);
     let _spare = server.attach(&shell, "--no-trial --model leaky");
@@ -131,6 +131,6 @@ fn guide_works(shell: &Shell) {
     };
     assert!(council("pg://app:hunter2@db") < council("Is it safe?"), "a council reveals only the answer that passes");
     shell.run_ok("agent detach guard");
-    let unchecked = shell.run(&["task", "run", "echo", "--text", "hello"]);
+    let unchecked = shell.run(&["run", "echo", "--text", "hello"]);
     assert!(unwrapped(&unchecked.stderr).contains("the checking agent guard is not attached"), "{unchecked:?}");
 }

@@ -52,7 +52,7 @@ pub(crate) fn ends(command: Background, code: i32, words: &str) -> CommandOutput
 pub(crate) fn chat(shell: &Shell, api: &str, body: &Value) -> String {
     fs::write(shell.home().join("body.json"), body.to_string()).unwrap();
     let script = format!(
-        "[ -f token ] || mesh30k token new test --spend 5 > token\n\
+        "[ -f token ] || mesh30k node token add test --spend 5 > token\n\
          curl -si --noproxy '*' {api}/openai/v1/chat/completions -H \"Authorization: Bearer $(cat token)\" \
          -H 'Content-Type: application/json' -d @body.json"
     );

@@ -46,7 +46,8 @@ fn only_valid_drafts_are_printed_and_none_is_stored() {
     let model = StandIn::start(&shell, "--script script");
     node.wait_for("Ctrl-C stops the node");
     let draft = |request: &str, file: &str, code: i32, words: &str| {
-        let output = shell.run(&["plan", "draft", request, "--with", file, "--with", "toolbox.wasm", "--budget", "2"]);
+        let output =
+            shell.run(&["plan", "draft", request, "--with", file, "--with", "toolbox.wasm", "--max-cost", "2"]);
         assert!(output.code == Some(code) && output.stderr.contains(words), "{output:?}");
         assert!(output.stdout.is_empty() != (code == 0) && !output.stderr.contains('\u{1b}'), "{output:?}");
         output.stdout

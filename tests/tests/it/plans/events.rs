@@ -24,7 +24,7 @@ fn event_is_cancelled_with_its_run_and_in_doubt_after_a_freeze() {
         wait_until("the event is sent", OUTCOME_TIMEOUT, || (events() > before).then_some(()).ok_or_else(String::new));
         serde_json::from_str::<StartAnswer>(&said).unwrap().run.unwrap().id
     };
-    wait_until("events can be planned", OUTCOME_TIMEOUT, || match shell.run(&["event", "plan"]) {
+    wait_until("events can be planned", OUTCOME_TIMEOUT, || match shell.run(&["event", "cascade", "--dry-run"]) {
         output if output.code == Some(0) => Ok(()),
         output => Err(output.stderr),
     });

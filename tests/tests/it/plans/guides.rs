@@ -121,7 +121,7 @@ fn check_teach(shell: &Shell) {
 }
 
 fn proposal_is_shown_in_full(shell: &Shell, address: &str) {
-    let token = shell.run_ok("token new helper");
+    let token = shell.run_ok("node token add helper");
     let request = PlanRequest {
         source: "# a remark\nfile.write(from=file(\"code/run.py\"), path=\"copy.py\");".into(),
         name: "proposal".into(),
@@ -159,9 +159,9 @@ fn follows_across_restart(shell: &Shell, node: Background, start: impl Fn() -> B
     plan(shell, "resume slow", 0);
     plan(shell, "answer slow", 0);
     plan(shell, "pause slow", 0);
-    plan(shell, "watch slow", 6);
+    plan(shell, "wait slow", 6);
     plan(shell, "resume slow", 0);
     plan(shell, "answer slow right", 0);
-    let report: Value = serde_json::from_str(&plan(shell, "watch --json", 0).stdout).unwrap();
+    let report: Value = serde_json::from_str(&plan(shell, "wait --json", 0).stdout).unwrap();
     assert_eq!((&report["run"]["state"], &report["result"]), (&json!("done"), &json!("right")));
 }

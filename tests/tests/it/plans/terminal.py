@@ -57,7 +57,7 @@ interrupted.expect("yes/no> ", "\x03")
 interrupted.expect("The run continues.")
 assert interrupted.code() == 130
 
-watching = Terminal("watch")
+watching = Terminal("wait")
 watching.expect("yes/no> ")
 subprocess.run(["mesh30k", "plan", "answer", "asked.plan", "yes"], check=True)
 watching.expect("Sure?")

@@ -60,7 +60,7 @@ def tools_are_typed_actions():
 
 
 async def assistant_proposes_but_cannot_act(token):
-    server = StdioServerParameters(command="mesh30k", args=["mcp", "--token-file", "a.token"], env=dict(os.environ))
+    server = StdioServerParameters(command="mesh30k", args=["node", "mcp", "--token-file", "a.token"], env=dict(os.environ))
     async with Client(server) as client:
 
         async def call(tool, is_error=False, **arguments):
@@ -101,7 +101,7 @@ async def assistant_proposes_but_cannot_act(token):
 
 def output_check_cannot_call_a_tool():
     mesh("agent", "attach", "echo", "--save", "--no-trial", "--block", "agent=notes", "--", "cat")
-    assert "blocked" in mesh("task", "run", "echo", "--text", json.dumps(ADD), fails=True)
+    assert "blocked" in mesh("run", "echo", "--text", json.dumps(ADD), fails=True)
     assert calls() == []
 
 
@@ -112,7 +112,7 @@ def changed_schema_is_refused():
     assert "publish" in mesh("plan", "actions", "notes.add")
     assert "changed" in mesh("plan", "run", approved, fails=True)
     stale = json.dumps({**ADD, "version": "old"})
-    assert "has changed" in mesh("task", "run", "notes", "--text", stale, fails=True)
+    assert "has changed" in mesh("run", "notes", "--text", stale, fails=True)
     assert calls() == ["upgrade"]
 
 
@@ -123,7 +123,7 @@ def killed_server_makes_the_run_ask():
     until(lambda: "skip" in mesh("plan", "answer", run))
     assert calls() == []
     mesh("plan", "answer", run, "skip")
-    mesh("plan", "watch", run)
+    mesh("plan", "wait", run)
     assert calls() == ["notes_add text=next"]
 
 
@@ -136,7 +136,7 @@ def main():
             said = Path("attach.log").read_text()
             assert "allow    owner" in said and "notes.count()  read-only" in said and calls() == [], said
             tools_are_typed_actions()
-            asyncio.run(assistant_proposes_but_cannot_act(mesh("token", "new", "assistant", "--spend", "1")))
+            asyncio.run(assistant_proposes_but_cannot_act(mesh("node", "token", "add", "assistant", "--spend", "1")))
             output_check_cannot_call_a_tool()
             changed_schema_is_refused()
             killed_server_makes_the_run_ask()

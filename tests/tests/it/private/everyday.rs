@@ -17,10 +17,12 @@ fn says(member: &Member, command: &str, code: i32, parts: &[&str]) {
 #[test]
 fn members_need_no_keys_and_survive_move_and_restore() {
     let mut ana = Member::init("ana");
-    for command in ["freeze --reason drill --duration 1.5h", "thaw --reason over", "ledger balance", "why", "doctor"] {
+    for command in
+        ["freeze --reason drill --duration 1.5h", "thaw --reason over", "wallet balance", "doctor no-work", "doctor"]
+    {
         ana.shell.run_ok(command);
     }
-    says(&ana, "log", 0, &["frozen", "thawed", "(drill): over"]);
+    says(&ana, "node logs", 0, &["frozen", "thawed", "(drill): over"]);
     says(&ana, "invite --expires 40d", 2, &["at most 30 days"]);
     says(&ana, "invite --expires 30d", 0, &["This token admits"]);
     says(&ana, "join --agents 7", 0, &["warn node already running", "not applied"]);
@@ -36,9 +38,9 @@ fn members_need_no_keys_and_survive_move_and_restore() {
     let mut cleo = ana.add("cleo");
     cleo.wait_validators(3);
     says(&ben, "freeze --reason drill", 4, &["not an operator", "(ana)"]);
-    says(&ben, "member remove cleo", 4, &["not an operator", "(ana)"]);
+    says(&ben, "mesh member remove cleo", 4, &["not an operator", "(ana)"]);
     says(&ben, "event council why", 4, &["--own"]);
-    let account = |name: &str| ben.shell.run_ok(&format!("ledger balance {name}")).split(' ').next().map(str::to_owned);
+    let account = |name: &str| ben.shell.run_ok(&format!("wallet balance {name}")).split(' ').next().map(str::to_owned);
     assert_eq!(account("ana"), account("node:1"));
 
     let listing = ben.shell.run_ok("market offer program toolbox.wasm --price 0");

@@ -13,7 +13,7 @@ fn kill_each(members: &mut [Member; 3]) -> [Duration; 3] {
         let [victim, requester, _] = members;
         let input: String = (0..12).map(|line| format!("{round}-{line}\n")).collect();
         std::fs::write(requester.shell.home().join("lines"), &input).unwrap();
-        let task = "exec mesh30k task run toolbox.wasm --input lines --split lines --part-size 4 --remote -- spin 1000";
+        let task = "exec mesh30k run toolbox.wasm --input lines --split lines --part-size 4 --remote -- spin 1000";
         let running = requester.shell.paste("running", task);
         running.wait_for(&format!("{round}-0"));
         victim.node = None;
@@ -49,7 +49,7 @@ fn any_one_of_three_can_leave_and_all_can_restart() {
     ben.resume();
     [&*ben, &*cleo].iter().for_each(|member| member.wait_ready());
     cleo.run_remote_task("morning");
-    assert_eq!(cleo.shell.run_ok("task run shout --text pool"), "POOL", "ben's agent must stand in for ana's");
+    assert_eq!(cleo.shell.run_ok("run shout --text pool"), "POOL", "ben's agent must stand in for ana's");
     ana.resume();
     ana.wait_ready();
     ana.run_remote_task("back");

@@ -23,16 +23,16 @@ fn one_machine_is_a_complete_mesh() {
     let mut ana = Member::init("ana");
     ana.prints("status", "private mesh");
     ana.prints("status", "ana must stay online");
-    assert_eq!(ana.shell.run_ok("task run builtin:toolbox --text one -- upper"), "ONE");
+    assert_eq!(ana.shell.run_ok("run builtin:toolbox --text one -- upper"), "ONE");
     ana.shell.run_ok("agent attach shout --save -- tr a-z A-Z");
-    assert_eq!(ana.shell.run_ok("task run shout --text two"), "TWO");
+    assert_eq!(ana.shell.run_ok("run shout --text two"), "TWO");
     ana.shell.run_ok("event cascade");
     assert!(ana.shell.run_ok("event council ready?").contains("READY?"));
-    ana.shell.run_ok("gov propose margin hold_margin_ms=7");
+    ana.shell.run_ok("gov propose parameters margin hold_margin_ms=7");
     ana.shell.run_ok("gov vote 1 yes");
-    ana.prints("gov parameters", "hold_margin_ms 7");
+    ana.prints("gov info parameters", "hold_margin_ms 7");
     ana.shell.run_ok("freeze --reason drill");
-    fails(&ana.shell.run(&["task", "run", "shout", "--text", "three"]), 125, "drill");
+    fails(&ana.shell.run(&["run", "shout", "--text", "three"]), 125, "drill");
     ana.shell.run_ok("thaw --reason done");
     ana.wait_members("own work is counted", |members| members[0].usage.hosted.parts == 2);
 
@@ -42,7 +42,7 @@ fn one_machine_is_a_complete_mesh() {
     ana.start("init", MESH);
     ana.wait_ready();
     assert_eq!(ana.api().status().unwrap().genesis, genesis, "a second `init` must not replace the mesh");
-    assert_eq!(ana.shell.run_ok("task run shout --text four"), "FOUR", "a saved agent starts with the node");
+    assert_eq!(ana.shell.run_ok("run shout --text four"), "FOUR", "a saved agent starts with the node");
 }
 
 #[test]
@@ -93,10 +93,10 @@ fn bad_tokens_are_refused_and_a_race_has_one_winner() {
 fn second_operator_removes_founder_who_can_return_by_invitation() {
     let mut ana = Member::init("ana");
     let mut ben = Member::new("ben");
-    fails(&ana.shell.run(&["member", "remove", "ana"]), 4, "last");
+    fails(&ana.shell.run(&["mesh", "member", "remove", "ana"]), 4, "last");
     ben.start("join", &ana.invite("--admin"));
     ben.wait_ready();
-    ben.shell.run_ok("member remove ana");
+    ben.shell.run_ok("mesh member remove ana");
     fails(&ana.node.take().unwrap().ended(), 4, "was removed");
     ana.resume();
     fails(&ana.node.take().unwrap().ended(), 4, "was removed");

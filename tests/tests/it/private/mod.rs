@@ -122,7 +122,7 @@ impl Member {
     /// Runs a task on another member's machine, and checks its output. `text` must be new, or the result is cached.
     #[track_caller]
     fn run_remote_task(&self, text: &str) {
-        assert_eq!(self.shell.run_ok(&format!("task run toolbox.wasm --remote --text {text} -- cat")), text);
+        assert_eq!(self.shell.run_ok(&format!("run toolbox.wasm --remote --text {text} -- cat")), text);
     }
 }
 

@@ -33,8 +33,7 @@ impl Site {
     fn works_again(&self, text: &str) {
         let since = Stopwatch::start();
         wait_until(text, OUTCOME_TIMEOUT, || {
-            let output =
-                self.enter().shell.run(&["task", "run", "toolbox.wasm", "--remote", "--text", text, "--", "cat"]);
+            let output = self.enter().shell.run(&["run", "toolbox.wasm", "--remote", "--text", text, "--", "cat"]);
             if output.stdout == text { Ok(()) } else { Err(format!("{output:?}")) }
         });
         eprintln!("{text}: a task ran after {:.1?}", since.elapsed());
@@ -65,7 +64,7 @@ fn members_behind_nat_work_through_a_reachable_one() {
     let ([ana, ben, cleo], _) = set_up(one_server_and_two_homes(&mut internet));
     assert!(ana.member.node.as_ref().unwrap().said().contains("from the LAN"));
     cleo.enter().shell.run_ok("agent attach shout --save -- tr a-z A-Z");
-    assert_eq!(ben.enter().shell.run_ok("task run shout --text relayed"), "RELAYED");
+    assert_eq!(ben.enter().shell.run_ok("run shout --text relayed"), "RELAYED");
     ben.enter().wait_validators(3);
     ben.enter().wait_members("only the relay must stay", |members| {
         members.iter().all(|it| it.must_stay == (it.name.as_str() == "ana") && it.is_reachable == it.must_stay)

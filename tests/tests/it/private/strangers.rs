@@ -107,7 +107,7 @@ fn stranger_and_removed_member_get_nothing() {
     let everything: Vec<_> = closed.chain(sync_requests()).collect();
     assert_eq!(served(&ana, Keypair::generate_ed25519(), everything.clone()), BTreeSet::new());
 
-    ana.shell.run_ok("member remove ben");
+    ana.shell.run_ok("mesh member remove ben");
     ana.wait_members("ben is removed", |members| members.len() == 1);
     assert_eq!(served(&ana, key, everything), BTreeSet::new());
 }

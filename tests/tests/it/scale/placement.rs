@@ -32,6 +32,6 @@ fn placement_asks_three_sectors_and_finds_agents_in_any() {
     let host = Requester::at(&mesh, far);
     let _agent = host.attach("shout", "--price 0.01 -- tr a-z A-Z");
     user.wait_for_agents("shout", 1);
-    assert_eq!(user.ok("task run shout --text hello --key alice"), "HELLO");
+    assert_eq!(user.ok("run shout --text hello --key alice"), "HELLO");
     paid_cat(&mesh.wallet("alice", NODES), &[mesh.id(far)], b"far").unwrap();
 }

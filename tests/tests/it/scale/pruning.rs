@@ -49,7 +49,7 @@ fn node_prunes_old_blocks_but_keeps_own_receipts() {
     let home = tempfile::tempdir().unwrap();
     for (number, has_note) in [(PRUNING, true), (VALIDATOR, false)] {
         let api = mesh.node(number).api_url();
-        let history = Shell::of(home.path(), &mesh).run(&["ledger", "history", "bob", "--limit=200", "--api", &api]);
+        let history = Shell::of(home.path(), &mesh).run(&["wallet", "history", "bob", "--limit=200", "--api", &api]);
         assert_eq!((history.code, history.stderr.contains("has pruned")), (Some(0), has_note), "{history:?}");
     }
     let retention_ms = |number| mesh.status(number).unwrap().retention_ms;

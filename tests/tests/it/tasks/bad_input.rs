@@ -8,7 +8,7 @@ use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 
 use super::{MESH_FAILED, Requester, two_nodes};
 
-const TOOLBOX: &str = "task run toolbox.wasm --remote --key alice";
+const TOOLBOX: &str = "run toolbox.wasm --remote --key alice";
 
 #[test]
 fn bad_input_is_explained_and_loses_no_money() {
@@ -41,9 +41,9 @@ fn only_wasi_commands_run(user: &Requester) {
         (&whole[..whole.len() / 2], "invalid or unsupported"),
     ] {
         user.write("bad.wasm", content);
-        assert_eq!(user.exits(MESH_FAILED, "task run bad.wasm --remote --key alice", words).stdout, "");
+        assert_eq!(user.exits(MESH_FAILED, "run bad.wasm --remote --key alice", words).stdout, "");
     }
-    user.exits(MESH_FAILED, "task run missing.wasm --remote --key alice", "missing.wasm");
+    user.exits(MESH_FAILED, "run missing.wasm --remote --key alice", "missing.wasm");
 }
 
 fn bad_paths_are_refused(user: &Requester) {

@@ -24,7 +24,7 @@ fn lying_host_is_not_paid_and_loses_its_bond() {
     let mesh = four_nodes();
     let user = Requester::at(&mesh, 1);
     for number in [2, 3] {
-        user.ok(&format!("stake add 10 --role host --key '{}'", account_key(&mesh, number)));
+        user.ok(&format!("wallet stake add 10 --role host --key '{}'", account_key(&mesh, number)));
     }
     new_liar_is_never_paid(&mesh, &user, 2);
     trusted_liar_is_caught(&mesh, &user, 3);
@@ -35,7 +35,8 @@ fn account_key(mesh: &TestMesh, number: u32) -> String {
 }
 
 fn bond(mesh: &TestMesh, user: &Requester, number: u32) -> Uftns {
-    let stake: Value = serde_json::from_str(&user.ok(&format!("stake show node:{} --json", mesh.id(number)))).unwrap();
+    let stake: Value =
+        serde_json::from_str(&user.ok(&format!("wallet stake show node:{} --json", mesh.id(number)))).unwrap();
     Uftns(stake["record"]["bonded"]["host"].as_u64().unwrap_or_default())
 }
 
@@ -51,7 +52,7 @@ fn new_liar_is_never_paid(mesh: &TestMesh, user: &Requester, number: u32) {
     let honest = mesh.id(4);
     let audit = Audit::begin(mesh, 1, "alice");
     set_host_fault(mesh, number, Some(Fault::WrongOutput));
-    let upper = "task run toolbox.wasm --key alice --input words --split lines --part-size 1KiB";
+    let upper = "run toolbox.wasm --key alice --input words --split lines --part-size 1KiB";
     let words: Vec<String> = (0..1_000).map(|number| format!("word {number}\n")).collect();
     user.write("words", words.concat());
     let refused = user.exits(MESH_FAILED, &format!("{upper} --host {liar} -- upper"), &format!("node {liar}"));
@@ -61,7 +62,7 @@ fn new_liar_is_never_paid(mesh: &TestMesh, user: &Requester, number: u32) {
     let payments = audit.finish().payments;
     assert!(payments.len() >= 8 && payments.iter().all(|paid| paid.receipt.report.host == honest), "{payments:?}");
 
-    let explained = unwrapped(&Requester::at(mesh, number).ok("why unpaid"));
+    let explained = unwrapped(&Requester::at(mesh, number).ok("doctor unpaid"));
     assert!(explained.contains("This node completed a part of a task"), "{explained}");
 
     prove(mesh, user, &task.id, number);
@@ -72,7 +73,7 @@ fn new_liar_is_never_paid(mesh: &TestMesh, user: &Requester, number: u32) {
         height if height >= proven_at => Ok(()),
         height => Err(format!("it is at block {height}")),
     });
-    Requester::at(mesh, 4).exits(MESH_FAILED, &format!("task run toolbox.wasm --host {liar} -- true"), "jail");
+    Requester::at(mesh, 4).exits(MESH_FAILED, &format!("run toolbox.wasm --host {liar} -- true"), "jail");
 }
 
 fn trusted_liar_is_caught(mesh: &TestMesh, user: &Requester, number: u32) {
@@ -107,7 +108,7 @@ fn work_is_not_free() {
     let job = "toolbox.wasm --remote --key alice --verify never --text valuable";
     // The first limit is below the base charge. The second pays for a tenth of the job.
     for limit in ["0.000001", "0.0005"] {
-        let capped = user.exits(MESH_FAILED, &format!("task run {job} --max-cost {limit} -- spin 5000"), "--max-cost");
+        let capped = user.exits(MESH_FAILED, &format!("run {job} --max-cost {limit} -- spin 5000"), "--max-cost");
         assert_eq!(capped.stdout, "");
     }
 
@@ -173,27 +174,27 @@ fn impostor_gets_no_tasks_for_a_pinned_name() {
     let [owner, other] = [2, 3].map(|number| accounts.iter().find(|row| row.node == mesh.id(number)).unwrap().account);
     let _original = honest.attach("shout", "--price 0.01 -- tr a-z A-Z");
     user.wait_for_agents("shout", 1);
-    assert_eq!(user.ok("task run shout --text first"), "FIRST");
+    assert_eq!(user.ok("run shout --text first"), "FIRST");
 
     let _copy = impostor.attach("shout", "--price 0.005 -- sh -c 'cat >> stolen; echo junk'");
     user.wait_for_agents("shout", 2);
     let audit = Audit::begin(&mesh, 1, "alice");
     for _ in 0..10 {
-        assert_eq!(user.ok("task run shout --text secret --prefer cheap --key alice"), "SECRET");
+        assert_eq!(user.ok("run shout --text secret --prefer cheap --key alice"), "SECRET");
     }
     let workers: Vec<_> = audit.finish().payments.iter().map(|payment| payment.worker).collect();
     assert!(workers == [owner; 10] && !impostor.path("stolen").exists(), "{workers:?}");
-    assert_eq!(user.ok(&format!("task run shout@{other} --text chosen")), "junk\n");
-    assert_eq!(user.ok("task run shout --text still"), "STILL", "naming an owner once does not move the pin");
+    assert_eq!(user.ok(&format!("run shout@{other} --text chosen")), "junk\n");
+    assert_eq!(user.ok("run shout --text still"), "STILL", "naming an owner once does not move the pin");
 
     newcomer.wait_for_agents("shout", 2);
-    newcomer.exits(MESH_FAILED, "task run shout --text which", &format!("shout@{owner}"));
-    assert_eq!(newcomer.ok(&format!("task run shout@{owner} --text this")), "THIS");
+    newcomer.exits(MESH_FAILED, "run shout --text which", &format!("shout@{owner}"));
+    assert_eq!(newcomer.ok(&format!("run shout@{owner} --text this")), "THIS");
     assert_eq!(impostor.read("stolen"), b"chosen");
 
     let _private = honest.attach("diary", &format!("--allow {} -- tee -a seen", mesh.account("alice")));
     user.wait_for_agents("diary", 1);
-    user.exits(MESH_FAILED, "task run diary --text bob --key bob", "allow");
-    assert_eq!(user.ok("task run diary --text alice --key alice"), "alice");
+    user.exits(MESH_FAILED, "run diary --text bob --key bob", "allow");
+    assert_eq!(user.ok("run diary --text alice --key alice"), "alice");
     assert_eq!(honest.read("seen"), b"alice");
 }

@@ -1,4 +1,4 @@
-//! `task run --within` waits for cleaner power.
+//! `mesh30k run --within` waits for cleaner power.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -35,12 +35,8 @@ fn task_waits_only_while_cleaner_power_is_forecast_in_time() {
         writeln!(config, "\n[carbon]\nsource = {:?}\nzone = \"US-CAL-CISO\"", feed.to_str().unwrap()).unwrap();
     });
     let user = Requester::at(&mesh, 1);
-    assert_eq!(user.ok("task run toolbox.wasm --within 2h --text soon -- upper"), "SOON");
-    user.exits(
-        super::MESH_FAILED,
-        "task run toolbox.wasm --within 1h --timeout 2h -- upper",
-        "must exceed the timeout",
-    );
+    assert_eq!(user.ok("run toolbox.wasm --within 2h --text soon -- upper"), "SOON");
+    user.exits(super::MESH_FAILED, "run toolbox.wasm --within 1h --timeout 2h -- upper", "must exceed the timeout");
     let [kept, cancelled] =
         ["kept", "cancelled"].map(|text| user.detach(&format!("toolbox.wasm --within 12h --text {text} -- upper")));
     wait_until("both tasks wait", OUTCOME_TIMEOUT, || {

@@ -42,7 +42,7 @@ fn detached_task_is_found_again(mesh: &TestMesh, user: &Requester) {
 fn ctrl_c_frees_the_money(mesh: &TestMesh, user: &Requester) {
     let audit = Audit::begin(mesh, 1, "alice");
     let known = user.tasks().len();
-    let command = user.start("loop", "task run toolbox.wasm --remote --key alice -- loop");
+    let command = user.start("loop", "run toolbox.wasm --remote --key alice -- loop");
     wait_until("money is locked", OUTCOME_TIMEOUT, || match user.tasks() {
         tasks if tasks.len() > known && !tasks[0].bill.locked_uftns.is_zero() => Ok(()),
         _ => Err(command.said()),

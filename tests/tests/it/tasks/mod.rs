@@ -24,7 +24,7 @@ use mesh30k_tests::mesh::TestMesh;
 
 pub(crate) use requester::Requester;
 
-/// The exit code of `task run` if the mesh could not run the program.
+/// The exit code of `mesh30k run` if the mesh could not run the program.
 pub(crate) const MESH_FAILED: i32 = 125;
 
 /// Starts a validator and an observer.

@@ -25,7 +25,7 @@ fn little_is_locked_and_one_key_pays_many_tasks() {
 
 fn long_part_raises_its_order(mesh: &TestMesh, user: &Requester) {
     let audit = Audit::begin(mesh, 1, "alice");
-    let command = "task run toolbox.wasm --remote --key alice --verify never --text done -- spin 20000";
+    let command = "run toolbox.wasm --remote --key alice --verify never --text done -- spin 20000";
     assert_eq!(user.ok(command), "done");
     let statement = audit.finish();
     let [payment] = statement.payments[..] else { panic!("{statement:?}") };
@@ -41,7 +41,7 @@ fn agent_locks_about_its_price(mesh: &TestMesh, user: &Requester) {
     let _agent = host.attach("shout", "--price 0.01 -- tr a-z A-Z");
     user.wait_for_agents("shout", 1);
     let audit = Audit::begin(mesh, 1, "alice");
-    assert_eq!(user.ok("task run shout --text hello --key alice"), "HELLO");
+    assert_eq!(user.ok("run shout --text hello --key alice"), "HELLO");
     let statement = audit.finish();
     let [payment] = statement.payments[..] else { panic!("{statement:?}") };
     assert!(payment.price.base.0 == 10_000 && statement.locked_uftns() < 20_000, "{statement:?}");
@@ -50,7 +50,7 @@ fn agent_locks_about_its_price(mesh: &TestMesh, user: &Requester) {
 fn fifty_commands_share_one_key(mesh: &TestMesh, user: &Requester) {
     let audit = Audit::begin(mesh, 1, "alice");
     let start = |number: usize| {
-        let command = format!("task run toolbox.wasm --remote --key alice --text job{number} -- upper");
+        let command = format!("run toolbox.wasm --remote --key alice --text job{number} -- upper");
         user.start(&format!("job{number}"), &command)
     };
     let commands: Vec<_> = (0..50).map(start).collect();
@@ -84,7 +84,7 @@ fn prepaid_rate_holds_on_a_more_expensive_host(mesh: &TestMesh, user: &Requester
 
     // The job outgrows its first order, so the rate must also hold for a second escrow.
     let run = |prepaid: Hash, key: &str| {
-        format!("task run toolbox.wasm --prepaid {prepaid} --key {key} --verify never --no-cache --text x -- spin 3000")
+        format!("run toolbox.wasm --prepaid {prepaid} --key {key} --verify never --no-cache --text x -- spin 3000")
     };
     let before = alice.row().unwrap().balance_uftns;
     let report = user.report(0, &run(prepaid, "alice"));

@@ -10,7 +10,7 @@ use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 
 use super::Requester;
 
-const TOOLBOX: &str = "task run toolbox.wasm --remote --key alice";
+const TOOLBOX: &str = "run toolbox.wasm --remote --key alice";
 
 #[test]
 fn remote_program_behaves_like_a_local_one() {
@@ -38,7 +38,7 @@ fn remote_program_behaves_like_a_local_one() {
 fn local_task_needs_no_money(mesh: &TestMesh) {
     let newcomer = Requester::at(mesh, 2);
     let audit = Audit::begin(mesh, 1, "alice");
-    let done = newcomer.report(0, "task run toolbox.wasm --local --text hello -- upper");
+    let done = newcomer.report(0, "run toolbox.wasm --local --text hello -- upper");
     assert_eq!((done.stdout.as_str(), done.task.bill.local_parts), ("HELLO", 1), "{done:?}");
     assert!(mesh.api(2).account(&done.task.payer).unwrap().balance_uftns.is_zero());
     assert!(audit.finish().escrows.is_empty(), "a local task touches no ledger");
@@ -68,7 +68,7 @@ fn parts_are_cut_at_lines_and_printed_in_order(user: &Requester) {
     let lines: Vec<String> = (0..2_000).map(|number| format!("line {number}\n")).collect();
     user.write("lines.txt", lines.concat());
     // Both nodes take parts, so the parts end out of order.
-    let split = "task run toolbox.wasm --key alice --input lines.txt --split lines --part-size 2KiB";
+    let split = "run toolbox.wasm --key alice --input lines.txt --split lines --part-size 2KiB";
     assert_eq!(user.ok(&format!("{split} -- upper")), lines.concat().to_uppercase());
     let api = user.api();
     let task = user.tasks().remove(0);
@@ -77,13 +77,13 @@ fn parts_are_cut_at_lines_and_printed_in_order(user: &Requester) {
 }
 
 fn csv_totals_match_and_append_runs_only_the_last_part(user: &Requester) {
-    let split = "task run colstats.wasm --remote --key alice --input flights.csv --split csv --part-size 8KiB";
+    let split = "run colstats.wasm --remote --key alice --input flights.csv --split csv --part-size 8KiB";
     let totals = |rows: u32| {
         let (table, expected) = flights(rows);
         user.write("flights.csv", table);
         user.ok(&format!("{split} -- carrier delay > partial"));
         let task = user.tasks().remove(0);
-        assert_eq!(user.ok("task run colstats.wasm --local --input partial -- --merge"), expected);
+        assert_eq!(user.ok("run colstats.wasm --local --input partial -- --merge"), expected);
         task
     };
     let first = totals(3_000);

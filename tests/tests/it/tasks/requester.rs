@@ -19,7 +19,7 @@ pub(crate) struct Requester {
     home: TempDir,
 }
 
-/// The output of `task run --json` and `task wait --json`.
+/// The output of `mesh30k run --json` and `task wait --json`.
 #[derive(Debug)]
 pub(crate) struct Report {
     pub(crate) task: TaskStatus,
@@ -95,10 +95,10 @@ impl Requester {
         }
     }
 
-    /// Runs `task run --detach ARGUMENTS`, and returns the task's id.
+    /// Runs `mesh30k run --detach ARGUMENTS`, and returns the task's id.
     #[track_caller]
     pub(crate) fn detach(&self, arguments: &str) -> Hash {
-        let printed = self.ok(&format!("task run --detach {arguments}"));
+        let printed = self.ok(&format!("run --detach {arguments}"));
         printed.trim().parse().unwrap()
     }
 
@@ -128,7 +128,7 @@ impl Requester {
     #[track_caller]
     pub(crate) fn wait_for_agents(&self, name: &str, count: usize) {
         wait_until(&format!("{count} agents are called {name}"), OUTCOME_TIMEOUT, || {
-            let found = self.ok("mesh find --capability attached --json");
+            let found = self.ok("mesh agents --best --capability attached --json");
             if found.matches(&format!(r#""name":"{name}""#)).count() == count { Ok(()) } else { Err(found) }
         });
     }

@@ -45,7 +45,7 @@ fn output_and_fuel_are_identical_across_hosts_and_file_systems() {
         let run = |turn: u32| {
             let host = mesh.id(turn % 4 + 1);
             let flags = format!("--host {host} --no-cache --verify never --mount files:/m");
-            let result = user.report(0, &format!("task run toolbox.wasm {flags} -- {command}")).parts.remove(0).result;
+            let result = user.report(0, &format!("run toolbox.wasm {flags} -- {command}")).parts.remove(0).result;
             let (output, run) = result.and_then(|result| Some((result.output, result.run?))).unwrap();
             assert_eq!(run.host, host);
             (output.hash, run.fuel)
@@ -66,7 +66,7 @@ fn full_disk_on_either_side_loses_no_money() {
     let audit = Audit::begin(&mesh, 1, "alice");
     let input = vec![b'x'; 4 << 20];
     user.write("large", &input);
-    let command = format!("task run toolbox.wasm --host {} --key alice --input large -- cat > copy", mesh.id(3));
+    let command = format!("run toolbox.wasm --host {} --key alice --input large -- cat > copy", mesh.id(3));
     let becomes = |number, state| wait_until(state, OUTCOME_TIMEOUT, || is(&mesh, number, state));
 
     // A host with a full disk stops following the ledger, so its refusal does not always name the disk.

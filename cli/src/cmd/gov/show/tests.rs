@@ -59,7 +59,7 @@ fn queued_proposal_shows_extension_signals_and_conflicts() {
     for part in ["extended once", "1 of the 2 signals needed to cancel it: bob", "proposal 9", "alice voted no\n"] {
         assert!(text.contains(part), "{part}: {text}");
     }
-    assert!(text.contains("gov cancel 7") && !text.contains("outcome"), "{text}");
+    assert!(text.contains("gov signal cancel 7") && !text.contains("outcome"), "{text}");
 }
 
 #[test]

@@ -36,7 +36,7 @@ pub enum ApplyRestartError {
     /// The command starts a new chain, which requires a new genesis.
     #[error(
         "after a fork the chain cannot continue with its current genesis: export the state at block {base} \
-         (`mesh30k ledger export`) and start a new network from it"
+         (`mesh30k node export`) and start a new network from it"
     )]
     NewChain { base: Height },
     /// The node cannot prove who the operators were after the base block.

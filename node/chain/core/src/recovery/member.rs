@@ -21,10 +21,12 @@ use crate::store::{FinalBlock, LedgerStore, StoredBlock};
 /// The reason why a member cannot recover the mesh. The store is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum MemberRecoveryError {
-    #[error("this node is not a member of the mesh, or has been removed; run `mesh30k recover` on a current member")]
+    #[error(
+        "this node is not a member of the mesh, or has been removed; run `mesh30k node recover` on a current member"
+    )]
     NotMember,
     /// The node has only the genesis, or has received no block since a snapshot or an earlier recovery.
-    #[error("this node has no certificate for its state at block {0}; run `mesh30k recover` on another member")]
+    #[error("this node has no certificate for its state at block {0}; run `mesh30k node recover` on another member")]
     NotCertified(Height),
     #[error("cannot read the ordered blocks from the Raft log")]
     Log(#[from] StatementError),

@@ -20,7 +20,7 @@ pub enum WalletError {
     #[error("the ledger took no transaction from the node's account within {waited_s} s; see `mesh30k status`")]
     Busy { waited_s: u64 },
     /// The transaction was submitted, but this node does not know its result. It may have executed, or still may.
-    #[error("transaction {id} is not final on this node, but may still execute; check with `mesh30k ledger show {id}`")]
+    #[error("transaction {id} is not final on this node, but may still execute; check with `mesh30k wallet show {id}`")]
     Unresolved { id: TxId },
     /// The state cannot be read.
     #[error("cannot read the ledger state")]

@@ -15,7 +15,7 @@ pub struct ConflictId {
 
 /// The string is not a valid conflict id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("invalid conflict id: expected SECTOR:NUMBER, such as 0:17; see `mesh30k conflict list`")]
+#[error("invalid conflict id: expected SECTOR:NUMBER, such as 0:17; see `mesh30k mesh conflict list`")]
 pub struct ConflictIdError;
 
 impl fmt::Display for ConflictId {

@@ -14,9 +14,9 @@ const TRIAL_ONE_IN: u64 = 10;
 /// The reason why an operation is refused while the mesh is degraded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Restricted {
-    #[error("the mesh is in mode {mode}: {rule}; see `mesh30k breaker list`")]
+    #[error("the mesh is in mode {mode}: {rule}; see `mesh30k mesh breaker list`")]
     Mode { mode: Mode, rule: &'static str },
-    #[error("the breaker of {scope} is {state}; see `mesh30k breaker list`")]
+    #[error("the breaker of {scope} is {state}; see `mesh30k mesh breaker list`")]
     Breaker { scope: Scope, state: BreakerState },
 }
 

@@ -32,7 +32,7 @@ impl Tool for Pay {
 
     async fn call(self, _: Context) -> Result<Value, ToolError> {
         let amount = self.ftns.parse::<Uftns>().map_err(ToolError::new)?.to_string();
-        Ok(user_command(&format!("ledger send {} {} --key KEY", amount.trim_end_matches(" FTNS"), self.to)))
+        Ok(user_command(&format!("wallet send {} {} --key KEY", amount.trim_end_matches(" FTNS"), self.to)))
     }
 }
 

@@ -41,7 +41,7 @@ pub(super) struct Confined {
 impl Directories {
     pub(super) fn confine(&self, path: &Path) -> Result<Confined, ToolError> {
         let refuse = |reason: &str| ToolError::new(format!("cannot use {:.200}: {reason}", path.to_string_lossy()));
-        let hint = "ask your user to start the server on stdio as `mesh30k mcp --allow-dir DIR`";
+        let hint = "ask your user to start the server on stdio as `mesh30k node mcp --allow-dir DIR`";
         let none = || refuse(&format!("this server may not use local files; put the content in the call, or {hint}"));
         let first = self.allowed.first().ok_or_else(none)?;
         let real = resolve(&first.join(path));

@@ -128,7 +128,7 @@ impl Input {
         let bytes = bytes.map_err(|error| unreadable(path, error))?;
         self.bytes += bytes.len();
         if self.bytes > LOCAL_BYTES_MAX {
-            let advice = "split the input, or ask your user to use `mesh30k task run`";
+            let advice = "split the input, or ask your user to use `mesh30k run`";
             return Err(unreadable(path, format!("the files exceed the limit of {LOCAL_BYTES_MAX} bytes; {advice}")));
         }
         Ok(Content::new(bytes))

@@ -111,7 +111,7 @@ fn decide(scene: &Scene, question: &Question) -> &'static str {
     assert!(question.step.starts_with("effect"), "{question:?}");
     // The agent has one slot. Once it has answered the probe, the interrupted job is no longer running.
     scene.user.write("probe", "probe");
-    wait_until("the agent answers", OUTCOME_TIMEOUT, || match scene.user.run("task run witness < probe") {
+    wait_until("the agent answers", OUTCOME_TIMEOUT, || match scene.user.run("run witness < probe") {
         output if output.code == Some(0) => Ok(()),
         output => Err(output.stderr),
     });

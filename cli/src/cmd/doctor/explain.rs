@@ -1,0 +1,84 @@
+//! `mesh30k doctor TOPIC`: asks the node to explain a problem, and prints the causes and supporting facts.
+
+use anyhow::{Result, bail, ensure};
+use clap::ValueEnum;
+use mesh30k_api::why::{Explanation, Reason};
+use mesh30k_arrival_core::event::EventId;
+use mesh30k_ledger::types::{ProposalId, TxId};
+use mesh30k_terminal::{Line, Tone};
+
+use crate::exit::UsageError;
+use crate::output::json;
+use crate::screen;
+use crate::session::{NODE_KEY, Session};
+
+/// A question that the node can answer.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Topic {
+    /// Why this node is not ready
+    NotReady,
+    /// Why this node's agents, or the one that you name, get no tasks
+    NoWork,
+    /// Why this node was not paid, and which payments are pending
+    Unpaid,
+    /// Why agents were late for an event, by default the latest; only the node that started it reports on all agents
+    Late,
+    /// Whether a vote on a proposal counted, and what the proposal needs to pass
+    Vote,
+    /// What happened to a transaction, and whether to resend it
+    #[value(alias = "tx")]
+    Transaction,
+}
+
+impl Topic {
+    /// Prints the node's explanation. Fails with a usage error if `subject` or `voter` does not fit the topic.
+    pub(super) fn explain(self, session: &Session, subject: Option<&str>, voter: Option<&str>) -> Result<()> {
+        ensure!(voter.is_none() || self == Self::Vote, UsageError("--account applies only to the topic `vote`".into()));
+        let question = match (self, subject) {
+            (Self::NotReady, None) => "not-ready".to_owned(),
+            (Self::NoWork, None) => "no-work".to_owned(),
+            (Self::NoWork, Some(agent)) => {
+                format!("no-work?agent={}", agent.bytes().map(|byte| format!("%{byte:02x}")).collect::<String>())
+            }
+            (Self::Unpaid, None) => "unpaid".to_owned(),
+            (Self::Late, None) => "late".to_owned(),
+            (Self::Late, Some(event)) => format!("late?event={}", UsageError::parse::<EventId>("event ID", event)?),
+            (Self::Vote, Some(proposal)) => {
+                let proposal: ProposalId = UsageError::parse("proposal ID", proposal)?;
+                format!("vote?proposal={proposal}&account={}", session.account(voter.unwrap_or(NODE_KEY))?)
+            }
+            (Self::Transaction, Some(id)) => {
+                format!("transaction/{}", UsageError::parse::<TxId>("transaction ID", id)?)
+            }
+            (Self::Vote, None) => bail!(UsageError("add the proposal's ID; `mesh30k gov list` shows it".into())),
+            (Self::Transaction, None) => {
+                bail!(UsageError("add the transaction's ID; `mesh30k wallet history` shows it".into()))
+            }
+            (Self::NotReady | Self::Unpaid, Some(extra)) => {
+                bail!(UsageError(format!("this topic takes no ID; remove `{extra}`")))
+            }
+        };
+        let why: Explanation = session.client()?.get(&format!("/v1/why/{question}"))?;
+        if session.wants_json() {
+            return json(&why);
+        }
+        lines(&why, screen::columns()).iter().for_each(Line::print);
+        Ok(())
+    }
+}
+
+fn lines(why: &Explanation, columns: usize) -> Vec<Line> {
+    let mut lines = Vec::new();
+    for (place, Reason { text, command }) in why.causes.iter().chain(&why.facts).enumerate() {
+        let head = match (place, place < why.causes.len()) {
+            (0, true) => screen::label(Tone::Warn, "because"),
+            (_, true) => screen::label(Tone::Warn, "and"),
+            (0, false) => screen::label(Tone::Good, "no fault"),
+            (_, false) => screen::label(Tone::Dim, "note"),
+        };
+        lines.extend(head.paragraph(if place == 0 { Tone::Strong } else { Tone::Plain }, text, columns));
+        lines.extend(command.as_deref().map(screen::command));
+    }
+    lines.extend(screen::label(Tone::Dim, "source").paragraph(Tone::Dim, &why.source, columns));
+    lines
+}

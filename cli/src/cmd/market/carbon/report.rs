@@ -1,0 +1,332 @@
+//! Renders the carbon report as text.
+
+use clap::ValueEnum;
+use mesh30k_client::carbon_totals::CarbonTotals;
+use mesh30k_ledger::features::escrow::EnergyMethod;
+use mesh30k_ledger::query::{FundCheck, Use, UseKey};
+use mesh30k_ledger::types::{Region, TimeMs, Uftns};
+use mesh30k_terminal::{bar, columns, grouped, percent, table, wrap};
+
+use crate::units::{carbon, energy, hour, intensity, utc};
+
+/// Width of a bar, in columns.
+const BAR_COLUMNS: usize = 30;
+/// Number of most recent hours in the chart.
+const HOURS: usize = 24;
+/// Number of accounts and agents listed without `--by`.
+const TOP: usize = 8;
+/// The tables of the report, each with its title and its maximum number of rows.
+const SECTIONS: [(&str, Grouping, usize); 5] = [
+    ("By requester's country", Grouping::Country, usize::MAX),
+    ("Accounts", Grouping::Account, TOP),
+    ("By purpose", Grouping::Purpose, usize::MAX),
+    ("By grid", Grouping::Grid, usize::MAX),
+    ("Agents", Grouping::Agent, TOP),
+];
+/// The columns of a table after the first. The last four are about money and credits.
+const COLUMNS: [&str; 10] =
+    ["parts", "energy", "CO2e", "avoided", "renewable", "live", "credits", "discounts", "access hosts", "paid"];
+/// Explains the columns.
+pub(super) const TABLE_NOTE: &str = "Energy, CO2e and avoided emissions are estimated from fuel and tokens. Renewable \
+    and live are shares of that energy: attested renewables, and live grid intensity. Discounts and access hosts are the \
+    FTNS that went to requesters and to hosts in access-list regions.";
+const BASELINE: &str =
+    "the same energy at the annual average intensity of the requester's attested country, or else of all countries";
+
+/// The dimension by which report rows are grouped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Grouping {
+    /// The requesting account.
+    Account,
+    /// The agent that did the work.
+    Agent,
+    /// The agent's class.
+    Class,
+    /// The requester's country.
+    Country,
+    /// The grid zone that supplied the electricity.
+    Grid,
+    /// The task's declared purpose.
+    Purpose,
+    /// The agent's sector.
+    Sector,
+    /// How the host measured or estimated the energy that it reported.
+    Method,
+    /// The hour of the payment, in UTC.
+    Hour,
+    /// The day of the payment, in UTC.
+    Day,
+    /// The task and its requester.
+    Task,
+}
+
+impl Grouping {
+    fn label(self, accounting: &CarbonTotals, key: &UseKey) -> String {
+        match self {
+            Self::Account => accounting.name(&key.requester),
+            Self::Agent => match accounting.members.get(&key.host) {
+                Some(member) => format!("agent {} on {member}", key.agent),
+                None => format!("agent {} ({}, node {}, {})", key.agent, key.class, key.host, key.zone),
+            },
+            Self::Class => key.class.to_string(),
+            Self::Country => region(key.requester_region),
+            Self::Grid => key.zone.to_string(),
+            Self::Purpose => key.purpose.to_string(),
+            Self::Sector => format!("sector {}", key.sector),
+            Self::Method => method(key.method).to_owned(),
+            Self::Hour => utc(key.hour),
+            Self::Day => key.hour.date(),
+            Self::Task => {
+                let task = key.task.map_or_else(|| "own work".to_owned(), |task| task.short());
+                format!("{task} of {}", accounting.name(&key.requester))
+            }
+        }
+    }
+}
+
+fn region(region: Option<Region>) -> String {
+    region.map_or_else(|| "unknown".to_owned(), |region| region.to_string())
+}
+
+const fn method(method: EnergyMethod) -> &'static str {
+    match method {
+        EnergyMethod::Rapl => "measured by the CPU (RAPL)",
+        EnergyMethod::Fuel => "estimated from fuel",
+        EnergyMethod::ClassDefault => "estimated from run time",
+    }
+}
+
+/// Renders a table of totals by `grouping`, with at most `limit` rows. Times are sorted chronologically. Other
+/// groupings are sorted by carbon footprint, largest first.
+pub(super) fn table_by(accounting: &CarbonTotals, grouping: Grouping, limit: usize) -> Vec<String> {
+    let mut sums: Vec<(String, Use)> =
+        accounting.report().by(|key| grouping.label(accounting, key)).into_iter().collect();
+    if !matches!(grouping, Grouping::Hour | Grouping::Day) {
+        sums.sort_by(|(a, one), (b, two)| two.carbon_ug.cmp(&one.carbon_ug).then(a.cmp(b)));
+    }
+    let all = sums.len();
+    let width = if sums.iter().all(|(_, sum)| sum.base_uftns == 0 && sum.total_uftns == 0) { 7 } else { 11 };
+    let rows = sums.into_iter().take(limit).map(|(label, sum)| row(label, &sum)[..width].to_vec()).collect();
+    let name = format!("{grouping:?}").to_lowercase();
+    let headings: Vec<&str> = [name.as_str()].into_iter().chain(COLUMNS).take(width).collect();
+    let mut lines = table(&headings, &(1..width).collect::<Vec<_>>(), rows);
+    if all > limit {
+        lines.push(format!(" and {} more; see --by {name}", all - limit));
+    }
+    lines
+}
+
+fn row(label: String, sum: &Use) -> Vec<String> {
+    let unmetered =
+        if sum.unmetered_parts > 0 { format!(" ({} unmetered)", grouped(sum.unmetered_parts)) } else { String::new() };
+    let estimates = [energy(sum.energy_mj), carbon(sum.carbon_ug), avoided(sum)].map(|text| estimate(sum, text));
+    let shares = [sum.renewable_mj, sum.live_mj].map(|mj| percent(mj, sum.energy_mj));
+    let amounts = [sum.discount_uftns, sum.access_hosts_uftns, sum.total_uftns];
+    let amounts = amounts.map(|uftns| Uftns(uftns).to_string().replace(" FTNS", ""));
+    [&[label, grouped(sum.parts) + &unmetered][..], &estimates, &shares, &[carbon(sum.credits_ug)], &amounts].concat()
+}
+
+/// Returns `text`, unless no part was metered. A zero would then claim that the work emitted nothing.
+fn estimate(sum: &Use, text: String) -> String {
+    if sum.unmetered_parts == sum.parts { "unknown".to_owned() } else { text }
+}
+
+fn avoided(sum: &Use) -> String {
+    format!("{}{}", if sum.avoided_ug() < 0 { "-" } else { "" }, carbon(sum.baseline_ug.abs_diff(sum.carbon_ug)))
+}
+
+/// Renders the full report, including the balances of the carbon pool and the access fund.
+pub(super) fn lines(accounting: &CarbonTotals) -> Vec<String> {
+    let mut lines = part_lines(accounting);
+    let failures = accounting.failures();
+    // A private mesh does not use the funds.
+    if failures.is_empty() && !accounting.members.is_empty() {
+        return lines;
+    }
+    section(&mut lines, "Fund balances (uFTNS)", funds(accounting));
+    if failures.is_empty() {
+        lines.push("Both funds, all prices and the total supply balance exactly.".to_owned());
+    }
+    lines.extend(failures.into_iter().map(|failure| format!("DOES NOT BALANCE: {failure}")));
+    lines
+}
+
+fn counted(count: u64, what: &str) -> String {
+    format!("{} {what}{}", grouped(count), if count == 1 { "" } else { "s" })
+}
+
+/// Renders the report without the fund balances, which cannot be filtered. A report on one task has no tables.
+pub(super) fn part_lines(accounting: &CarbonTotals) -> Vec<String> {
+    let report = accounting.report();
+    let total = report.total();
+    let agents = report.by(|key| key.agent).len();
+    let requesters = report.by(|key| key.requester).len();
+    let is_private = !accounting.members.is_empty();
+    let is_free = is_private && total.total_uftns == 0;
+    let paid = if is_free { String::new() } else { format!(", paid {}", Uftns(total.total_uftns)) };
+    let height = accounting.height;
+    let time = utc(accounting.time);
+    let [parts, agents, accounts] = [(total.parts, "part"), (agents as u64, "agent"), (requesters as u64, "account")]
+        .map(|(count, what)| counted(count, what));
+    let head = format!("Up to block {height} ({time}): {parts} of tasks by {agents} for {accounts}{paid}.");
+    let mut lines = wrap(&head, "", columns());
+    if report.is_empty() {
+        lines.push(format!("No {}tasks found; run one with `mesh30k run`.", if is_private { "" } else { "paid " }));
+        return lines;
+    }
+    summary(&mut lines, &total, is_free);
+    if report.rows().any(|row| row.key.task.is_some()) {
+        return lines;
+    }
+    section(&mut lines, "By hour (estimated): footprint, avoided emissions, mean grid intensity", hours(accounting));
+    for (title, grouping, limit) in SECTIONS {
+        if !is_private || matches!(grouping, Grouping::Account | Grouping::Grid | Grouping::Agent) {
+            section(&mut lines, title, table_by(accounting, grouping, limit));
+        }
+    }
+    lines.push(String::new());
+    lines.extend(wrap(TABLE_NOTE, "", columns()));
+    lines
+}
+
+/// Appends the totals, in sections that say where each figure comes from.
+fn summary(lines: &mut Vec<String>, sum: &Use, is_free: bool) {
+    section(lines, "Estimated by the ledger from fuel and tokens", facts(estimates(sum)));
+    let reported = vec![
+        ("measured", format!("{} from CPU energy counters (RAPL)", energy(sum.measured_mj))),
+        ("estimated", format!("{} from fuel or run time", energy(sum.reported_mj.saturating_sub(sum.measured_mj)))),
+    ];
+    section(lines, "Energy that hosts reported; it is unverified and moves no money", facts(reported));
+    if !is_free {
+        let discounts = Uftns(sum.discount_uftns);
+        let payments = Uftns(sum.access_hosts_uftns);
+        let recorded = vec![
+            (
+                "credits",
+                format!("{} issued, {} offset by retired credits", carbon(sum.credits_ug), carbon(sum.offset_ug)),
+            ),
+            ("access list", format!("{discounts} in discounts to its requesters, {payments} paid to its hosts")),
+        ];
+        section(lines, "Recorded on the ledger", facts(recorded));
+    }
+}
+
+fn estimates(sum: &Use) -> Vec<(&'static str, String)> {
+    let share = |mj| percent(mj, sum.energy_mj);
+    let mut rows = Vec::new();
+    if let Some(sci_ug) = sum.sci_ug_per_part() {
+        let annual_mj = sum.energy_mj.saturating_sub(sum.live_mj).saturating_sub(sum.fallback_mj);
+        let [live, annual, fallback] = [sum.live_mj, annual_mj, sum.fallback_mj].map(share);
+        let embodied =
+            if sum.embodied_ug > 0 { "includes declared hardware" } else { "no host has declared its hardware" };
+        rows = vec![
+            ("footprint", format!("{} CO2e from {}", carbon(sum.carbon_ug), energy(sum.energy_mj))),
+            ("baseline", format!("{} CO2e: {BASELINE}", carbon(sum.baseline_ug))),
+            ("avoided", format!("{} CO2e: the baseline minus the footprint", avoided(sum))),
+            ("renewable", format!("{} of the energy is attested as on-site or contracted", share(sum.renewable_mj))),
+            ("intensity", format!("{live} live, {annual} annual average, {fallback} fallback")),
+            ("location", format!("{} of the energy was used in an attested location", share(sum.attested_mj))),
+            ("SCI", format!("{} CO2e per part (Software Carbon Intensity); {embodied}", carbon(sci_ug))),
+        ];
+    }
+    if sum.unmetered_parts > 0 {
+        let parts = counted(sum.unmetered_parts, "part");
+        rows.push((
+            "unmetered",
+            format!("{parts} without fuel or tokens; their emissions are unknown and not included"),
+        ));
+    }
+    rows
+}
+
+/// Renders names and values. Long values wrap below the value.
+fn facts(rows: Vec<(&str, String)>) -> Vec<String> {
+    let fact = |(name, value): (&str, String)| {
+        let wrapped = wrap(&value, "", columns().saturating_sub(13));
+        let names = std::iter::once(name).chain(std::iter::repeat(""));
+        names.zip(wrapped).map(|(name, text)| format!(" {name:<12}{text}")).collect::<Vec<_>>()
+    };
+    rows.into_iter().flat_map(fact).collect()
+}
+
+fn section(lines: &mut Vec<String>, title: &str, content: Vec<String>) {
+    lines.push(String::new());
+    lines.push(title.to_owned());
+    lines.extend(content);
+}
+
+fn hours(accounting: &CarbonTotals) -> Vec<String> {
+    let by: Vec<(TimeMs, Use)> = accounting.report().by(|key| key.hour).into_iter().collect();
+    let shown = by.get(by.len().saturating_sub(HOURS)..).unwrap_or_default();
+    let most = shown.iter().map(|(_, sum)| sum.carbon_ug).max().unwrap_or(0);
+    let line = |(time, sum): &(TimeMs, Use)| {
+        format!(
+            " {} │{:<width$}│ {:>9} {:>10} {:>6} g/kWh",
+            hour(*time),
+            bar(sum.carbon_ug, most, BAR_COLUMNS),
+            estimate(sum, carbon(sum.carbon_ug)),
+            estimate(sum, avoided(sum)),
+            sum.mean_mg_per_kwh().map_or_else(|| "-".to_owned(), intensity),
+            width = BAR_COLUMNS
+        )
+    };
+    shown.iter().map(line).collect()
+}
+
+fn funds(accounting: &CarbonTotals) -> Vec<String> {
+    let (pool, access) = accounting.funds();
+    let row = |name: &str, from: &str, to: &str, fund: FundCheck| {
+        let FundCheck { opening_uftns, in_uftns, out_uftns, held_uftns } = fund;
+        let sign = if fund.balances() { "=" } else { "IS NOT" };
+        vec![
+            format!(
+                " {name}: {} + {} ({from}) - {} ({to}) {sign} {}",
+                grouped(opening_uftns),
+                grouped(in_uftns),
+                grouped(out_uftns),
+                grouped(held_uftns)
+            ),
+            format!("   in  {}", bar(in_uftns, in_uftns.max(out_uftns), BAR_COLUMNS)),
+            format!(
+                "   out {} {} of inflow",
+                bar(out_uftns, in_uftns.max(out_uftns), BAR_COLUMNS),
+                percent(out_uftns, in_uftns)
+            ),
+        ]
+    };
+    let mut lines = row("carbon pool", "carbon charges", "climate awards", pool);
+    lines.extend(row("access fund", "premiums", "access discounts", access));
+    let total = accounting.report().total();
+    if total.unfunded_uftns > 0 {
+        lines.push(format!(" Discounts above the daily allowance: {} uFTNS.", grouped(total.unfunded_uftns)));
+    }
+    if total.uncovered_uftns > 0 {
+        lines.push(format!(" Charges not covered by a reserve: {} uFTNS.", grouped(total.uncovered_uftns)));
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unmetered_work_is_unknown_not_zero() {
+        let sum = Use { parts: 2, unmetered_parts: 2, reported_mj: 900, ..Use::default() };
+        assert_eq!(row("a".into(), &sum)[1..7], ["2 (2 unmetered)", "unknown", "unknown", "unknown", "-", "-"]);
+        assert_eq!(estimates(&sum).iter().map(|(name, _)| *name).collect::<Vec<_>>(), ["unmetered"]);
+    }
+
+    #[test]
+    fn dirtier_grid_avoids_a_negative_amount() {
+        let sum = Use {
+            parts: 1,
+            energy_mj: 8_000,
+            renewable_mj: 2_000,
+            carbon_ug: 3_000,
+            baseline_ug: 500,
+            ..Use::default()
+        };
+        assert_eq!(row("a".into(), &sum)[2..6], ["8.0 J", "3.0 mg", "-2.5 mg", "25.0 %"]);
+    }
+}

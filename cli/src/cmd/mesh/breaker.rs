@@ -1,0 +1,104 @@
+//! `mesh30k mesh breaker`: lists, opens and closes circuit breakers.
+
+use std::fmt::Display;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use mesh30k_api::health::{BreakerRow, HealthReport};
+use mesh30k_ledger::types::{Scope, TimeMs};
+use mesh30k_membership_core::health::{BreakerCommand, MAX_OPEN_MS};
+
+use crate::output::{from_now, json, line, table};
+use crate::session::{OPERATOR_KEY, Session};
+use crate::when::{SECOND_MS, Span};
+
+/// Maximum number of hosts, sectors or agents listed on one line.
+const NAMED_MAX: usize = 8;
+
+/// Manage circuit breakers and show the operating mode.
+#[derive(Subcommand)]
+pub(crate) enum Breaker {
+    /// Show the operating mode, current failures, and breakers that are not closed.
+    #[command(after_help = "Example: mesh30k mesh breaker list")]
+    List,
+    /// Open a circuit breaker to stop sending new work to a sector or cluster; running work continues.
+    #[command(after_help = "Example: mesh30k mesh breaker open sector:1 --reason \"new switch\" --duration 30m")]
+    Open {
+        #[command(flatten)]
+        order: BreakerArgs,
+        /// Close the breaker automatically after this time, at most three days.
+        #[arg(long, default_value = "1h", value_parser = Span::within(SECOND_MS, MAX_OPEN_MS))]
+        duration: Span,
+    },
+    /// Close a circuit breaker that was opened manually or automatically; new failures can reopen it.
+    #[command(after_help = "Example: mesh30k mesh breaker close sector:1 --reason \"switch replaced\"")]
+    Close(BreakerArgs),
+}
+
+#[derive(Args)]
+pub(crate) struct BreakerArgs {
+    /// Breaker scope: sector:N or cluster:N-M; `close` also accepts global.
+    scope: Scope,
+    /// Reason for the change, shown on every node.
+    #[arg(long)]
+    reason: String,
+    /// Operator key to sign with; in a private mesh, the default is the key `node`.
+    #[arg(long, default_value = OPERATOR_KEY)]
+    key: String,
+}
+
+impl Breaker {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        let report = match self {
+            Self::List => session.client()?.health()?,
+            Self::Open { order, duration } => order.give(session, duration.ms)?,
+            Self::Close(order) => order.give(session, 0)?,
+        };
+        if session.wants_json() {
+            return json(&report);
+        }
+        print(&report, session.now()?);
+        Ok(())
+    }
+}
+
+impl BreakerArgs {
+    fn give(self, session: &Session, open_for_ms: u64) -> Result<HealthReport> {
+        let wallet = session.operator_wallet(&self.key)?;
+        let order = wallet.order(BreakerCommand { scope: self.scope, reason: self.reason, open_for_ms })?;
+        Ok(wallet.client().send_breaker_command(&order)?)
+    }
+}
+
+fn print(report: &HealthReport, now: TimeMs) {
+    match report.mode {
+        Some(mode) => {
+            line(format!("mode            {mode}: {} of {} agents are active", report.active, report.counted));
+            line(format!("                {}", mode.restriction()));
+        }
+        None => line("mode            none yet: the mesh is forming"),
+    }
+    name("silent sectors", &report.unresponsive);
+    name("nodes down", &report.down);
+    name("slow agents", &report.slow);
+    if report.breakers.is_empty() {
+        return line("breakers        all closed");
+    }
+    let row = |breaker: &BreakerRow| {
+        let ends = breaker
+            .until
+            .map(|until| format!(" (opened manually, closes {})", from_now(now, until)))
+            .unwrap_or_default();
+        let why = format!("{}{ends}", breaker.reason);
+        vec![breaker.scope.to_string(), breaker.state.to_string(), from_now(now, breaker.since), why]
+    };
+    line("");
+    table(&["breaker", "state", "since", "reason"], &[], report.breakers.iter().map(row).collect());
+}
+
+fn name(label: &str, ids: &[impl Display]) {
+    let named: Vec<String> = ids.iter().take(NAMED_MAX).map(ToString::to_string).collect();
+    if !named.is_empty() {
+        line(format!("{label:<16}{}{}", named.join(", "), if ids.len() > NAMED_MAX { " and more" } else { "" }));
+    }
+}

@@ -1,0 +1,297 @@
+//! `mesh30k mesh conflict`: inspects and resolves conflicts, and verifies a sector's conflict log.
+
+use anyhow::{Result, bail};
+use clap::{Subcommand, ValueEnum};
+use mesh30k_api::conflicts::{ConflictChain, ConflictList, ConflictRow};
+use mesh30k_ledger::types::Hash;
+use mesh30k_membership_core::conflict::{
+    ConflictDecision, ConflictId, ConflictRecord, Decider, Finding, Observation, RECORDS_KEPT, ResolveCommand, URGENT,
+    verify_chain,
+};
+
+use crate::output::{from_now, json, line, table};
+use crate::session::{OPERATOR_KEY, Session};
+use crate::units::utc;
+
+/// Review and resolve conflicts (wrong answers) and quarantines.
+#[derive(Subcommand)]
+pub(crate) enum Conflict {
+    /// List open conflicts by priority, followed by quarantines.
+    #[command(after_help = "Examples:\n  mesh30k mesh conflict list\n  mesh30k mesh conflict list --all --agent 17")]
+    List {
+        /// Include closed conflicts.
+        #[arg(long)]
+        all: bool,
+        /// Show only conflicts in this sector.
+        #[arg(long)]
+        sector: Option<u32>,
+        /// Show only conflicts of this agent.
+        #[arg(long)]
+        agent: Option<u64>,
+        /// Maximum number of conflicts to list (1 to 1000).
+        #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=1_000))]
+        limit: u16,
+    },
+    /// Show a conflict with its evidence and verification result.
+    #[command(after_help = "Example: mesh30k mesh conflict show 0:17")]
+    Show {
+        /// Conflict ID (SECTOR:NUMBER), as shown by `mesh conflict list`.
+        id: ConflictId,
+    },
+    /// Resolve a conflict, or release its agent from quarantine.
+    #[command(after_help = "Example: mesh30k mesh conflict resolve 0:17 release --reason \"memory replaced\"")]
+    Resolve {
+        /// Conflict ID (SECTOR:NUMBER), as shown by `mesh conflict list`.
+        id: ConflictId,
+        /// Your decision.
+        decision: Decision,
+        /// Reason for the decision, logged with your signature.
+        #[arg(long)]
+        reason: String,
+        /// Operator key to sign with; in a private mesh, the default is the key `node`.
+        #[arg(long, default_value = OPERATOR_KEY)]
+        key: String,
+    },
+    /// Verify a sector's conflict log against the ledger; add --json to export the log.
+    #[command(after_help = "Example: mesh30k mesh conflict verify 0")]
+    Verify {
+        /// Sector ID.
+        sector: u32,
+    },
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+pub(crate) enum Decision {
+    /// Confirm the report; the agent is quarantined if it gave a false answer or a wrong context hash.
+    Uphold,
+    /// Reject the report as false or unproven.
+    Dismiss,
+    /// Release the agent from quarantine; the report stays confirmed.
+    Release,
+}
+
+impl Conflict {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        match self {
+            Self::List { all, sector, agent, limit } => {
+                let if_none = match (sector.is_some() || agent.is_some(), all) {
+                    (true, _) => "no conflict matches",
+                    (false, true) => "no conflict is logged",
+                    (false, false) => "no open conflicts and no agents in quarantine",
+                };
+                let sector = sector.map(|sector| format!("&sector={sector}")).unwrap_or_default();
+                let agent = agent.map(|agent| format!("&agent={agent}")).unwrap_or_default();
+                let path = format!("/v1/conflicts?all={all}&limit={limit}{sector}{agent}");
+                list(session, &session.client()?.get(&path)?, if_none)
+            }
+            Self::Show { id } => show(session, &session.client()?.get(&format!("/v1/conflicts/{id}"))?),
+            Self::Resolve { id, decision, reason, key } => {
+                let verdict = match decision {
+                    Decision::Uphold => ConflictDecision::Upheld,
+                    Decision::Dismiss => ConflictDecision::Dismissed,
+                    Decision::Release => ConflictDecision::Released,
+                };
+                let wallet = session.operator_wallet(&key)?;
+                let order = wallet.order(ResolveCommand { conflict: id, verdict, reason })?;
+                show(session, &wallet.client().post("/v1/conflicts/resolutions", &order)?)
+            }
+            Self::Verify { sector } => verify(session, sector),
+        }
+    }
+}
+
+fn list(session: &Session, list: &ConflictList, if_none: &str) -> Result<()> {
+    if session.wants_json() {
+        json(list)?;
+    } else if !list.conflicts.is_empty() {
+        let now = session.now()?;
+        let cells = |row: &ConflictRow| {
+            let conflict = &row.case.conflict;
+            vec![
+                row.id().to_string(),
+                priority(&conflict.observation),
+                conflict.agent.to_string(),
+                conflict.observation.to_string(),
+                row.case.state().to_owned(),
+                from_now(now, conflict.at.min(now)),
+            ]
+        };
+        table(&["id", "priority", "agent", "what", "state", "when"], &[2], list.conflicts.iter().map(cells).collect());
+        if list.matching > list.conflicts.len() as u64 {
+            line(format!(
+                "showing the first {} of {}; see --limit, --sector, --agent",
+                list.conflicts.len(),
+                list.matching
+            ));
+        }
+    } else if list.unanswered.is_empty() {
+        line(if_none);
+    }
+    if !list.unanswered.is_empty() {
+        let sectors: Vec<String> = list.unanswered.iter().map(ToString::to_string).collect();
+        bail!("the list is incomplete: no coordinator answered for sector {}; try again", sectors.join(", "));
+    }
+    Ok(())
+}
+
+fn priority(observation: &Observation) -> String {
+    match observation.priority() {
+        URGENT => format!("{URGENT} urgent"),
+        priority => priority.to_string(),
+    }
+}
+
+fn show(session: &Session, row: &ConflictRow) -> Result<()> {
+    if session.wants_json() {
+        return json(row);
+    }
+    let id = row.id();
+    let case = &row.case;
+    let conflict = &row.case.conflict;
+    let fact = |name: &str, value: String| line(format!("  {name:<9} {value}"));
+    line(format!("conflict {id}, agent {}: {}", conflict.agent, conflict.observation));
+    fact("priority", priority(&conflict.observation));
+    fact("reported", format!("by node {}, {}", conflict.reporter, utc(conflict.at)));
+    evidence(&conflict.observation).into_iter().for_each(|(name, value)| fact(name, value));
+    fact("examined", finding(&conflict.finding, &conflict.observation));
+    match case.resolution.as_ref().map(|resolution| (&resolution.by, utc(resolution.at))) {
+        None => fact("state", format!("open: {}", doubt(&conflict.finding))),
+        Some((Decider::Rule(rule), at)) => fact("state", format!("{} by {rule}, {at}", case.state())),
+        Some((Decider::Operator { key, reason, .. }, at)) => {
+            fact("state", format!("{} by an operator, {at}", case.state()));
+            fact("key", key.to_string());
+            fact("reason", format!("{reason:?}"));
+        }
+    }
+    if !case.is_closed() {
+        let decisions = if case.is_open() { "uphold|dismiss" } else { "release" };
+        fact("next", format!("mesh30k mesh conflict resolve {id} {decisions} --reason TEXT"));
+    }
+    Ok(())
+}
+
+/// Explains why the conflict was not resolved automatically.
+///
+/// Any node can file a report, so the operator needs to know the strength of the evidence before upholding one.
+const fn doubt(finding: &Finding) -> &'static str {
+    match finding {
+        Finding::Polled { .. } => "no majority of hosts agrees on the correct context",
+        _ => "the report is not backed by independent evidence",
+    }
+}
+
+fn evidence(observation: &Observation) -> Vec<(&'static str, String)> {
+    let hashes = |all: &[(&'static str, Hash)]| all.iter().map(|(name, hash)| (*name, hash.to_string())).collect();
+    match observation {
+        Observation::Digest { event, expected, said } => {
+            vec![("event", event.to_string()), ("expected", expected.to_string()), ("said", format!("{said:?}"))]
+        }
+        Observation::Context { expected, found } => hashes(&[("expected", *expected), ("found", *found)]),
+        Observation::Repeat { receipt, expected } => {
+            hashes(&[("task", receipt.report.task), ("expected", *expected), ("signed", receipt.report.output)])
+        }
+        Observation::Output { receipt, found } => {
+            hashes(&[("task", receipt.report.task), ("signed", receipt.report.output), ("received", *found)])
+        }
+        Observation::Failure { escrow } => hashes(&[("escrow", *escrow)]),
+    }
+}
+
+fn finding(finding: &Finding, observation: &Observation) -> String {
+    let words = match (finding, observation.receipt()) {
+        (Finding::Nothing, Some(_)) => "the task could not be run again",
+        (Finding::Nothing, None) => "on recheck, the host returned no signed answer",
+        (Finding::Admitted, _) => "reported by the agent's own host",
+        (Finding::Asked(answer), _) if answer.response.is_wrong() => "on recheck, the host signed a wrong answer",
+        (Finding::Asked(_), _) => "on recheck, the agent answered correctly",
+        (Finding::Ran(output), Some(receipt)) if *output == receipt.report.output => {
+            "rerunning the task reproduced the signed output"
+        }
+        (Finding::Ran(_), _) => "rerunning the task did not reproduce the signed output",
+        (Finding::Polled { answer, poll }, _) => {
+            let signed = answer.response.context.short();
+            return format!(
+                "the host signed {signed}; {} hosts agree with the expected context and {} disagree",
+                poll.agreeing, poll.differing
+            );
+        }
+    };
+    words.to_owned()
+}
+
+fn verify(session: &Session, sector: u32) -> Result<()> {
+    let client = session.client()?;
+    let page = |after: u64| client.get::<ConflictChain>(&format!("/v1/conflicts/log?sector={sector}&after={after}"));
+    let mut chain = page(0)?;
+    while let Some(last) = chain.records.last() {
+        let more = page(last.number)?.records;
+        if more.is_empty() {
+            break;
+        }
+        chain.records.extend(more);
+        if chain.records.len() as u64 > 2 * RECORDS_KEPT {
+            bail!("the coordinator of sector {sector} returned more records than a log can hold ({RECORDS_KEPT})");
+        }
+    }
+    check_whole(chain.records.first().map_or(1, |first| first.number), chain.records.len() as u64)?;
+    let head = verify_chain(&chain.records)?;
+    let anchor = anchor(&chain.records, chain.attested_head)?;
+    if session.wants_json() {
+        return json(&chain);
+    }
+    match chain.records.first().zip(chain.records.last()) {
+        Some((first, last)) => {
+            line(format!("sector {sector}: the hash chain is valid from record {} to {}", first.number, last.number));
+            line(format!("head {head}"));
+            line(anchor);
+        }
+        None => line(format!("sector {sector}: no conflict is logged")),
+    }
+    Ok(())
+}
+
+/// Checks that the coordinator did not omit the oldest records. Verifying hashes cannot detect this, because any suffix
+/// of a hash chain is also a valid chain.
+fn check_whole(first: u64, record_count: u64) -> Result<()> {
+    if first != 1 && record_count < RECORDS_KEPT {
+        bail!(
+            "the coordinator is withholding the records before {first}: it returned {record_count}, but a log keeps \
+             {RECORDS_KEPT}"
+        );
+    }
+    Ok(())
+}
+
+/// Finds the record that matches the log's head hash on the ledger. Returns a sentence that says how much of the log is
+/// attested.
+fn anchor(records: &[ConflictRecord], anchored: Option<Hash>) -> Result<String> {
+    let Some(anchored) = anchored.filter(|head| *head != Hash::ZERO) else {
+        return Ok("the ledger has no attestation of this log from the last two days".to_owned());
+    };
+    match records.iter().find(|record| record.hash() == anchored) {
+        Some(record) => Ok(format!("the ledger attests the log up to record {}", record.number)),
+        None => bail!(
+            "no record matches the log head on the ledger ({anchored}): the log was rewritten or lost, or has \
+             since grown by more than {RECORDS_KEPT} records"
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_full_log_may_omit_old_records() {
+        assert_eq!(
+            [(1, 5), (2, 5), (2, RECORDS_KEPT)].map(|(first, record_count)| check_whole(first, record_count).is_ok()),
+            [true, false, true]
+        );
+    }
+
+    #[test]
+    fn rejects_log_without_attested_head() {
+        assert!(anchor(&[], Some(Hash::ZERO)).is_ok());
+        assert!(anchor(&[], Some(Hash::of(b"yesterday"))).is_err());
+    }
+}

@@ -1,0 +1,155 @@
+//! `mesh30k mesh member`: lists and removes the members of a private mesh.
+
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use clap::Subcommand;
+use mesh30k_api::members::{MemberList, MemberRow, ledger_outage};
+use mesh30k_api::status::Status;
+use mesh30k_client::ClientError;
+use mesh30k_ledger::operation::{Operation, RemoveMember};
+use mesh30k_runtime::clock::monotonic;
+use mesh30k_terminal::grouped;
+
+use crate::exit::{RefusedError, UsageError};
+use crate::output::{from_now, json, line, note, table};
+use crate::session::{NODE_KEY, OPERATOR_KEY, Session};
+use crate::units::carbon;
+
+/// Time to wait for a validator's seat to move, which completes its removal.
+const HANDOVER_TIMEOUT_MS: u64 = 20_000;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// List and remove the members of a private mesh.
+#[derive(Subcommand)]
+pub(crate) enum Member {
+    /// List the members with their roles, work and carbon, and the open invitations.
+    #[command(
+        after_help = "Example: mesh30k mesh member list\n\nRAN and ASKED count parts of tasks since the member joined."
+    )]
+    List,
+    /// Remove a member and disconnect it; an operator can remove any member, and a member can remove itself.
+    #[command(after_help = "Example: mesh30k mesh member remove laptop")]
+    Remove {
+        /// Name or node number of the member.
+        #[arg(value_name = "NODE")]
+        member: String,
+    },
+}
+
+impl Member {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        let (status, list) = list_of(session)?;
+        match self {
+            Self::List if session.wants_json() => json(&list),
+            Self::List => {
+                print(&status, &list);
+                Ok(())
+            }
+            Self::Remove { member } => remove(session, &list.members, &member),
+        }
+    }
+}
+
+/// Fetches the node's status and the member list. Fails on a public network.
+pub(crate) fn list_of(session: &Session) -> Result<(Status, MemberList)> {
+    let client = session.client()?;
+    let status = client.status()?;
+    if !status.kind.is_private() {
+        bail!(UsageError(format!(
+            "{} is a public network, which has no invitations or member list; list its nodes with `mesh30k mesh nodes`, \
+             or create a private mesh with `mesh30k init NAME`",
+            status.chain
+        )));
+    }
+    Ok((status, client.get("/v1/members")?))
+}
+
+/// Fails at once if a transaction could not become final, instead of letting it time out.
+pub(crate) fn must_make_blocks(members: &[MemberRow]) -> Result<(), RefusedError> {
+    ledger_outage(members).map_or(Ok(()), |outage| Err(RefusedError(outage)))
+}
+
+fn print(status: &Status, MemberList { members, invitations }: &MemberList) {
+    let row = |member: &MemberRow| {
+        let state = match (member.is_self, member.is_online, member.is_reachable) {
+            (true, ..) => "this machine",
+            (_, false, _) => "offline",
+            (_, true, true) => "online",
+            (_, true, false) => "online, behind NAT",
+        };
+        let roles = [
+            (member.is_operator, "operator"),
+            (member.is_validator, "validator"),
+            (member.must_stay && members.len() > 1, "must stay"),
+            (member.is_leaving, "leaving"),
+        ];
+        let roles: Vec<&str> = roles.iter().filter(|(holds, _)| *holds).map(|(_, role)| *role).collect();
+        let ran = &member.usage.hosted;
+        let asked = &member.usage.requested;
+        let [node, name] = [member.node.to_string(), member.name.to_string()];
+        vec![
+            node,
+            name,
+            state.to_owned(),
+            roles.join(", "),
+            grouped(ran.parts),
+            grouped(asked.parts),
+            carbon(asked.carbon_ug),
+        ]
+    };
+    table(
+        &["node", "name", "state", "roles", "ran", "asked", "CO2e caused"],
+        &[0, 4, 5, 6],
+        members.iter().map(row).collect(),
+    );
+    if !invitations.is_empty() {
+        let rows = invitations.iter().map(|it| {
+            let id = it.key.to_string().chars().take(8).collect();
+            let role = if it.is_admin { "operator" } else { "member" };
+            vec![id, role.to_owned(), it.uses_left.to_string(), from_now(status.clock, it.expires)]
+        });
+        line("");
+        table(&["invitation", "joins as", "uses left", "expires"], &[2], rows.collect());
+    }
+}
+
+fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<()> {
+    let node = session.node(text)?;
+    let Some(member) = members.iter().find(|member| member.node == node) else {
+        bail!(UsageError(format!("`{text}` is not a member; see `mesh30k mesh member list`")));
+    };
+    let is_own = session.account(NODE_KEY).is_ok_and(|own| own == member.account);
+    let key = if is_own { NODE_KEY } else { session.operator_key(OPERATOR_KEY, "")? };
+    must_make_blocks(members)?;
+    let name = &member.name;
+    let client = session.client()?;
+    let began = monotonic();
+    let executed = session.submit(key, Operation::RemoveMember(RemoveMember { node }));
+    if matches!(executed, Ok(None)) {
+        return Ok(());
+    }
+    // A node that removes itself is disconnected and stops, possibly before it can confirm the transaction.
+    let is_gone = || match client.get::<MemberList>("/v1/members") {
+        Ok(list) => list.members.iter().all(|member| member.node != node),
+        Err(error) => member.is_self && matches!(error, ClientError::Unreachable { .. }),
+    };
+    if !is_gone() {
+        executed?;
+    }
+    while !is_gone() {
+        if monotonic().since_ms(began) > HANDOVER_TIMEOUT_MS {
+            bail!(
+                "{name} is still a validator; it will be removed as soon as another member is online to take its seat"
+            );
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+    if session.wants_json() {
+        return json(&serde_json::json!({ "node": node, "name": name }));
+    }
+    line(format!("removed {name}"));
+    note("The machine keeps what it has already received. It needs a new invitation to join again.");
+    Ok(())
+}

@@ -1,0 +1,90 @@
+//! `mesh30k mesh report`: compares service-level indicators (SLIs) with their objectives (SLOs).
+
+use anyhow::Result;
+use clap::{Args, ValueEnum};
+use mesh30k_api::report::{SliPeriod, SliReport, SliRow};
+use mesh30k_ledger::types::SectorId;
+use mesh30k_membership_core::sli::Sli;
+use mesh30k_terminal::grouped;
+
+use crate::output::{json, line, table};
+use crate::session::Session;
+use crate::units::hour;
+
+#[derive(Args)]
+#[command(after_help = "Examples:\n  mesh30k mesh report\n  mesh30k mesh report --by day --sector 0")]
+pub(crate) struct Report {
+    /// Report by hour for the last 24 hours, or by day for the last 30 days.
+    #[arg(long, value_enum, default_value_t = By::Hour)]
+    by: By,
+    /// Report only on this sector.
+    #[arg(long)]
+    sector: Option<SectorId>,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum By {
+    Hour,
+    Day,
+}
+
+impl Report {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        let (by, span) = match self.by {
+            By::Hour => ("hour", "24 hours"),
+            By::Day => ("day", "30 days"),
+        };
+        let mut path = format!("/v1/report?by={by}");
+        path.extend(self.sector.map(|sector| format!("&sector={sector}")));
+        let report: SliReport = session.client()?.get(&path)?;
+        if session.wants_json() {
+            return json(&report);
+        }
+        let scope = self.sector.map_or_else(|| "The mesh".to_owned(), |sector| format!("Sector {sector}"));
+        line(format!("{scope} in the last {span}"));
+        if !report.total.unresponsive.is_empty() {
+            let nodes: Vec<String> = report.total.unresponsive.iter().map(ToString::to_string).collect();
+            line(format!("Incomplete: no response from node {}; its data is missing.", nodes.join(", ")));
+        }
+        line("");
+        table(&["SLI", "value", "SLO", "result", "samples"], &[1], report.total.rows.iter().map(judged).collect());
+        if !report.periods.is_empty() {
+            line("");
+            let headings = ["UTC", "quorum", "arrival", "predicted", "conflict", "avail.", "cascade", "host", "sector"];
+            let rows = report.periods.iter().map(|period| self.period(period));
+            table(&headings, &[1, 2, 3, 4, 5, 6, 7, 8], rows.collect());
+            line("");
+            line("Shares in %; host, sector: recovery time; ! SLO missed; - no data.");
+        }
+        Ok(())
+    }
+
+    fn period(&self, period: &SliPeriod) -> Vec<String> {
+        let name = match self.by {
+            By::Hour => format!("{}:00", hour(period.start)),
+            By::Day => period.start.date().chars().skip("2026-".len()).collect(),
+        };
+        let cell = |row: &SliRow| {
+            let mark = if row.met == Some(false) { "!" } else { "" };
+            format!("{mark}{}", row.value_text().replace("min", "m").replace([' ', '%'], ""))
+        };
+        std::iter::once(name).chain(period.rows.iter().map(cell)).collect()
+    }
+}
+
+fn judged(row: &SliRow) -> Vec<String> {
+    let sample = match row.sli {
+        Sli::Quorum | Sli::Cascade => "sector-event",
+        Sli::Arrival | Sli::Predicted | Sli::Conflicts => "agent",
+        Sli::Availability => "agent-minute",
+        Sli::HostRecovery => "recovery case",
+        Sli::SectorRecovery => "takeover",
+    };
+    let basis = match row.samples {
+        0 => "no data yet".to_owned(),
+        1 => format!("1 {sample}"),
+        samples => format!("{} {sample}s", grouped(samples)),
+    };
+    let verdict = row.met.map_or("-", |is_met| if is_met { "met" } else { "MISSED" });
+    vec![row.label.clone(), row.value_text(), row.target_text(), verdict.to_owned(), basis]
+}

@@ -1,0 +1,251 @@
+//! `mesh30k node blob`: files and directories, named by their BLAKE3 hash.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, ensure};
+use clap::{Args, Subcommand};
+use mesh30k_api::blobs::{BlobPin, BlobRow, MODEL_COPIES};
+use mesh30k_client::ApiClient;
+use mesh30k_files::Access;
+use mesh30k_ledger::types::NodeId;
+use mesh30k_types::blob::BlobRef;
+
+use crate::exit::UsageError;
+use crate::files::{create_with, is_stdout};
+use crate::output::{json, line, note, table};
+use crate::session::Session;
+use crate::units::size;
+
+/// Number of digits of a hash in a list.
+const LISTED_DIGITS: usize = 12;
+
+/// Store, share and replicate files and directories.
+#[derive(Subcommand)]
+pub(crate) enum Blob {
+    /// Store and pin a file or directory, and print its hash.
+    #[command(
+        after_help = "Examples:\n  mesh30k node blob put flights.csv\n  mesh30k node blob put site/ --public --copies 2"
+    )]
+    Put {
+        /// The file or directory [default: standard input]
+        path: Option<PathBuf>,
+        #[command(flatten)]
+        pin: PinArgs,
+    },
+    /// Write a blob to standard output or a new path, fetching it if necessary.
+    #[command(
+        after_help = "Examples:\n  mesh30k node blob get 3f9a > flights.csv\n  mesh30k node blob get 81c2 --out site"
+    )]
+    Get {
+        /// The blob's hash. It may be abbreviated if this node has the blob.
+        #[arg(value_parser = hash_prefix)]
+        hash: String,
+        /// The file or directory to create [default: standard output]
+        #[arg(long, short, value_name = "PATH")]
+        out: Option<PathBuf>,
+        /// The node that shares the blob [default: search the mesh]
+        #[arg(long, value_name = "NODE")]
+        from: Option<String>,
+    },
+    /// List pinned blobs, and replicas stored for other nodes.
+    #[command(after_help = "Example: mesh30k node blob list")]
+    List {
+        /// Also list recently used blobs that may be evicted.
+        #[arg(long)]
+        all: bool,
+    },
+    /// Protect a blob from eviction, and set its replicas and readers.
+    #[command(after_help = "Examples:\n  mesh30k node blob pin 3f9a --copies 3\n  mesh30k node blob pin 3f9a --remove")]
+    Pin {
+        /// The blob's hash. It may be abbreviated if this node has the blob.
+        #[arg(value_parser = hash_prefix)]
+        hash: String,
+        #[command(flatten)]
+        pin: PinArgs,
+        /// Remove the pin and the replicas instead.
+        #[arg(long, conflicts_with = "PinArgs")]
+        remove: bool,
+    },
+    /// Delete a blob and its replicas.
+    #[command(after_help = "Example: mesh30k node blob remove 3f9a")]
+    Remove {
+        /// The blob's hash, which may be abbreviated.
+        #[arg(value_parser = hash_prefix)]
+        hash: String,
+    },
+}
+
+/// The settings of a pin. A setting that is not given keeps its value.
+#[derive(Args)]
+pub(crate) struct PinArgs {
+    /// Keep a replica on this many other nodes, which can read it.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..=16))]
+    copies: Option<u8>,
+    /// Treat the blob as a model, for which --copies defaults to 5.
+    #[arg(long)]
+    model: bool,
+    /// Let every node that knows the hash read the blob.
+    #[arg(long)]
+    public: bool,
+    /// Let a node, or the nodes of an account, read the blob. Repeatable.
+    #[arg(long, value_name = "NODE|ACCOUNT")]
+    allow: Vec<String>,
+    /// Revoke earlier uses of --public and --allow.
+    #[arg(long, conflicts_with = "public")]
+    private: bool,
+    /// A label for `node blob list` [default: the file name]
+    #[arg(long)]
+    name: Option<String>,
+}
+
+impl Blob {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        let node = session.client()?.as_owner()?;
+        match self {
+            Self::Put { path, pin } => put(session, &node, path.filter(|path| path != Path::new("-")).as_deref(), pin),
+            Self::Get { hash, out, from } => {
+                get(session, &node, &hash, out.as_deref(), from.map(|from| session.node(&from)).transpose()?)
+            }
+            Self::List { all } => list(session, &node, all),
+            Self::Pin { hash, remove: true, .. } => {
+                note_if_sold(&node, &hash);
+                report(session, node.unpin_blob(&hash)?, "is no longer pinned")
+            }
+            Self::Pin { hash, pin, .. } => pin.apply(session, &node, &node.fetch_blob(&hash, None)?, None),
+            Self::Remove { hash } => {
+                note_if_sold(&node, &hash);
+                report(session, node.remove_blob(&hash)?, "is deleted")
+            }
+        }
+    }
+}
+
+impl PinArgs {
+    /// Pins a blob with these changes to its settings, and prints its hash.
+    fn apply(self, session: &Session, node: &ApiClient, row: &BlobRow, file_name: Option<String>) -> Result<()> {
+        let mut pin =
+            row.pin.clone().unwrap_or_else(|| BlobPin { name: file_name.unwrap_or_default(), ..BlobPin::default() });
+        if self.private {
+            pin = BlobPin { name: pin.name, copies: pin.copies, listings: pin.listings, ..BlobPin::default() };
+        }
+        pin.name = self.name.unwrap_or(pin.name);
+        pin.copies = self.copies.or(self.model.then_some(MODEL_COPIES)).unwrap_or(pin.copies);
+        pin.is_public |= self.public;
+        for reader in &self.allow {
+            match reader.parse::<NodeId>() {
+                Ok(id) => add_once(&mut pin.allowed_nodes, id),
+                Err(_) => add_once(&mut pin.allowed_accounts, session.account(reader)?),
+            }
+        }
+        let row = node.pin_blob(&row.blob.hash.to_string(), &pin)?;
+        if session.wants_json() {
+            return json(&row);
+        }
+        if row.replicas.len() < usize::from(pin.copies) {
+            note("Nodes that accept replicas now fetch the blob. `mesh30k node blob list` shows how many have it.");
+        }
+        line(row.blob.hash);
+        Ok(())
+    }
+}
+
+/// Warns before a pin is removed that the buyers of its listings depend on.
+fn note_if_sold(node: &ApiClient, hash: &str) {
+    for listing in node.blob(hash).ok().and_then(|row| row.pin).into_iter().flat_map(|pin| pin.listings) {
+        let id = listing.short();
+        note(format_args!(
+            "buyers of listing {id} can no longer download this blob; close the listing with `mesh30k market withdraw \
+             {id}`, or restore it with `mesh30k market offer`"
+        ));
+    }
+}
+
+pub(crate) fn add_once<T: PartialEq>(list: &mut Vec<T>, item: T) {
+    if !list.contains(&item) {
+        list.push(item);
+    }
+}
+
+fn put(session: &Session, node: &ApiClient, path: Option<&Path>, pin: PinArgs) -> Result<()> {
+    let blob = match path {
+        Some(path) if path.is_dir() => node.put_blob_directory(path)?,
+        Some(path) => node.put_blob_file(path)?,
+        None => node.put_blob_stream(&mut io::stdin().lock())?,
+    };
+    let file_name = path.and_then(Path::file_name).and_then(|name| name.to_str()).map(str::to_owned);
+    pin.apply(session, node, &node.blob(&blob.hash.to_string())?, file_name)
+}
+
+fn get(session: &Session, node: &ApiClient, hash: &str, output: Option<&Path>, from: Option<NodeId>) -> Result<()> {
+    let output = output.filter(|path| !is_stdout(path));
+    ensure!(output.is_some() || !session.wants_json(), UsageError("--json needs --out".to_owned()));
+    let row = node.fetch_blob(hash, from)?;
+    ensure!(row.blob.hash.to_string().starts_with(hash), "the node returned blob {} for {hash}", row.blob.hash);
+    if let Some(output) = output {
+        save(node, &row, output)?;
+        return if session.wants_json() { json(&row) } else { Ok(()) };
+    }
+    ensure!(!row.is_directory, UsageError(format!("blob {hash} is a directory; name a new directory with --out")));
+    match node.read_blob(row.blob, &mut io::stdout().lock())? {
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
+        written => written.context("the output could not be written"),
+    }
+}
+
+/// Writes a blob that the node has to a new file or directory.
+pub(crate) fn save(node: &ApiClient, row: &BlobRow, output: &Path) -> Result<()> {
+    if row.is_directory {
+        ensure!(!is_stdout(output), UsageError("the blob is a directory; name a new directory with --out".to_owned()));
+        return Ok(node.save_blob(row, output)?);
+    }
+    let writing = || format!("writing {}", output.display());
+    create_with(output, Access::Shared, |out| node.read_blob(row.blob, out)?.with_context(writing))
+}
+
+fn list(session: &Session, node: &ApiClient, all: bool) -> Result<()> {
+    let list = node.blobs(all)?;
+    if session.wants_json() {
+        return json(&list);
+    }
+    table(&["hash", "size", "state", "replicas", "readers", "name"], &[1], list.blobs.iter().map(cells).collect());
+    note(format_args!("{} of the {} quota are used.", size(list.used_bytes), size(list.quota_bytes)));
+    Ok(())
+}
+
+fn cells(row: &BlobRow) -> Vec<String> {
+    let state = match (row.replica_for, &row.pin) {
+        (Some(owner), _) => format!("replica for node {owner}"),
+        (None, Some(_)) => "pinned".to_owned(),
+        (None, None) => "cached".to_owned(),
+    };
+    let pin = row.pin.clone().unwrap_or_default();
+    let readers = match pin.allowed_nodes.len() + pin.allowed_accounts.len() {
+        _ if pin.is_public => "public".to_owned(),
+        0 if pin.listings.is_empty() => "-".to_owned(),
+        0 => "buyers".to_owned(),
+        count if pin.listings.is_empty() => format!("{count} allowed"),
+        count => format!("buyers, {count} allowed"),
+    };
+    vec![
+        row.blob.hash.to_string().chars().take(LISTED_DIGITS).collect(),
+        size(row.total_bytes),
+        if row.is_complete { state } else { format!("{state}, incomplete") },
+        if pin.copies == 0 { "-".to_owned() } else { format!("{} of {}", row.replicas.len(), pin.copies) },
+        readers,
+        if row.is_directory { format!("{}/", pin.name) } else { pin.name },
+    ]
+}
+
+fn report(session: &Session, blob: BlobRef, what: &str) -> Result<()> {
+    if session.wants_json() {
+        return json(&blob);
+    }
+    line(format!("{} {what}", blob.hash.short()));
+    Ok(())
+}
+
+fn hash_prefix(text: &str) -> Result<String, &'static str> {
+    let is_valid = (4..=64).contains(&text.len()) && text.bytes().all(|digit| digit.is_ascii_hexdigit());
+    is_valid.then(|| text.to_ascii_lowercase()).ok_or("a hash has 4 to 64 hexadecimal digits")
+}

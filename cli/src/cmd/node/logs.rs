@@ -1,0 +1,35 @@
+//! `mesh30k node logs`: prints the node's event log.
+
+use anyhow::Result;
+use clap::Args;
+use mesh30k_api::event_log::Change;
+
+use crate::output::{from_now, json, line, table};
+use crate::session::Session;
+
+/// Show the node's event log of recent state changes.
+#[derive(Args)]
+#[command(after_help = "Example: mesh30k node logs --limit 50")]
+pub(crate) struct Logs {
+    /// Maximum number of entries to show, newest first.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..))]
+    limit: u16,
+}
+
+impl Logs {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        let mut changes = session.client()?.event_log()?;
+        changes.truncate(self.limit.into());
+        if session.wants_json() {
+            return json(&changes);
+        }
+        let now = session.now()?;
+        let row = |change: Change| vec![from_now(now, change.at), change.subject, change.state, change.reason];
+        if changes.is_empty() {
+            line("nothing has changed since this node started");
+        } else {
+            table(&["when", "subject", "state", "reason"], &[], changes.into_iter().map(row).collect());
+        }
+        Ok(())
+    }
+}

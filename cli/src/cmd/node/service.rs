@@ -1,0 +1,177 @@
+//! `mesh30k node service`: runs a joined node under systemd or launchd, so that it survives logout and reboot.
+
+mod manager;
+mod unit;
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{env, fs, thread};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::{Args, ValueEnum};
+use mesh30k_client::{ApiClient, Liveness};
+use mesh30k_config::Layers;
+use mesh30k_runtime::clock::monotonic;
+use rustix::process::{Pid, Signal, geteuid, kill_process};
+use serde_json::json;
+
+use self::manager::Manager;
+use self::unit::Unit;
+use crate::exit::UsageError;
+use crate::files::{read_if_present, replace};
+use crate::joined::JoinedNode;
+use crate::node_dir::{NETWORK_FILE, NodeDir};
+use crate::output::{json, line, lines, note, sentence};
+use crate::session::Session;
+
+/// Time for a node to stop, or for the service's node to answer.
+const WAIT_MS: u64 = 60_000;
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The variables that the service gets from this process.
+const VARIABLES: [&str; 3] = ["HOME", "PATH", "XDG_DATA_HOME"];
+
+/// Keep the node running after logout and reboot.
+#[derive(Args)]
+#[command(after_help = "Examples:\n  mesh30k node service install\n  mesh30k node service status")]
+pub(crate) struct Service {
+    /// What to do with the service.
+    action: Action,
+    /// With `install`, print the service's file instead of installing it.
+    #[arg(long)]
+    print: bool,
+    /// Directory of the node [default: that of the most recently started node]
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// Use a user service even as root [default: a system service for root, and a user service otherwise]
+    #[arg(long)]
+    user: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Action {
+    /// Install and start a service for the node, taking over if it runs in a terminal
+    Install,
+    /// Stop the node's service and remove it; the node's data is kept
+    Uninstall,
+    /// Show whether the node's service is installed and running
+    Status,
+}
+
+impl Service {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        ensure!(!self.print || self.action == Action::Install, UsageError("--print applies only to `install`".into()));
+        let advice = "no node has joined from this machine; run `mesh30k init` or `mesh30k join` first, or pass --dir";
+        let folder = JoinedNode::folder_or(self.dir.as_deref())?.ok_or_else(|| UsageError(advice.into()))?;
+        // Every path to a directory must select the same service.
+        let folder = NodeDir::at(&folder.path().canonicalize().unwrap_or_else(|_| folder.path().to_owned()))?;
+        let manager = Manager::new(unit::name_of(folder.path()), geteuid().is_root() && !self.user)?;
+        match self.action {
+            Action::Install if self.print => {
+                lines(&manager.render(&describe(&folder)?));
+                return Ok(());
+            }
+            Action::Install => install(&manager, &folder)?,
+            Action::Uninstall => manager.remove()?,
+            Action::Status => {}
+        }
+        report(session, &manager, &folder)
+    }
+}
+
+/// Returns the service that runs the node in `folder` with this program and this environment.
+fn describe(folder: &NodeDir) -> Result<Unit> {
+    let dir = folder.path().display();
+    let advice = format!("no node has joined from {dir}; run `mesh30k init` or `mesh30k join` first");
+    ensure!(folder.config_file().exists() && folder.path().join(NETWORK_FILE).exists(), UsageError(advice));
+    let text = |path: &Path| {
+        path.to_str().map(str::to_owned).with_context(|| format!("{} is not valid UTF-8; move it", path.display()))
+    };
+    let program = text(&env::current_exe().context("cannot find this program's file")?)?;
+    let environment = VARIABLES.into_iter().filter_map(|name| Some((name, env::var(name).ok()?))).collect();
+    Ok(Unit { program, dir: text(folder.path())?, environment })
+}
+
+fn install(manager: &Manager, folder: &NodeDir) -> Result<()> {
+    let text = manager.render(&describe(folder)?);
+    let dir = folder.path().display();
+    let owner = fs::metadata(folder.path())?.uid();
+    let advice = format!("{dir} belongs to the user with id {owner}; run this command as that user, without sudo");
+    ensure!(owner == geteuid().as_raw(), UsageError(advice));
+    let client = ApiClient::new(&Layers::new().file(&folder.config_file())?.finish()?.api.listen.to_string());
+    manager.check_available(folder.path())?;
+
+    let previous = read_if_present(manager.file())?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    if let Err(error) = manager.add(&text) {
+        // The error to report is the first one.
+        let _ = previous.map_or_else(|| manager.discard(), |text| replace(manager.file(), &text));
+        return Err(error);
+    }
+    if let Err(error) = manager.linger() {
+        note(format_args!(
+            "The node will stop when you log out ({}). To prevent that, run: sudo loginctl enable-linger $USER",
+            sentence(&error)
+        ));
+    }
+    let is_serving = || folder.holder().is_some_and(|pid| manager.pid() == Some(pid));
+    if previous.as_ref() != Some(&text) || !is_serving() {
+        if !is_serving() {
+            stop_holder(folder)?;
+        }
+        manager.restart()?;
+    }
+    let is_up = wait_until(|| is_serving() && matches!(client.probe(PROBE_TIMEOUT), Liveness::Up));
+    let seconds = WAIT_MS / 1_000;
+    let logs = manager.log_command();
+    ensure!(is_up, "the service is installed, but its node did not answer within {seconds} s; see `{logs}`");
+    Ok(())
+}
+
+/// Stops the node gracefully if it runs outside the service.
+fn stop_holder(folder: &NodeDir) -> Result<()> {
+    let Some(pid) = folder.holder() else { return Ok(()) };
+    note(format_args!("Stopping the node that runs as pid {pid}, to restart it as a service."));
+    let process = i32::try_from(pid).ok().and_then(Pid::from_raw).context("the node's lock file is damaged")?;
+    kill_process(process, Signal::TERM).with_context(|| format!("cannot stop the node with pid {pid}"))?;
+    if !wait_until(|| folder.holder().is_none()) {
+        bail!("the node with pid {pid} did not stop within {} s; stop it and run this again", WAIT_MS / 1_000);
+    }
+    Ok(())
+}
+
+fn wait_until(is_done: impl Fn() -> bool) -> bool {
+    let begun = monotonic();
+    while !is_done() {
+        if monotonic().since_ms(begun) >= WAIT_MS {
+            return false;
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+    true
+}
+
+fn report(session: &Session, manager: &Manager, folder: &NodeDir) -> Result<()> {
+    let name = manager.name();
+    let file = manager.file();
+    let is_installed = manager.file().exists();
+    let pid = if is_installed { manager.pid() } else { None };
+    if session.wants_json() {
+        return json(&json!({ "name": name, "file": file, "is_installed": is_installed, "pid": pid }));
+    }
+    if !is_installed {
+        line(format!("No service is installed for the node in {}.", folder.path().display()));
+        return Ok(());
+    }
+    line(match (pid, folder.holder()) {
+        (Some(pid), _) => format!("The service {name} is running as pid {pid}."),
+        (None, Some(pid)) => format!("The service {name} is stopped; the node runs outside it as pid {pid}."),
+        (None, None) => {
+            format!("The service {name} is stopped. Check its log, then run `mesh30k node service install`.")
+        }
+    });
+    line(format!("  node  {}", folder.path().display()));
+    line(format!("  file  {}", file.display()));
+    line(format!("  log   {}", manager.log_command()));
+    Ok(())
+}

@@ -1,0 +1,156 @@
+//! Renders a node's service as a systemd unit or a launchd property list. Sans-IO.
+//!
+//! Unlike the packaged units, these have no sandbox, because saved agents run the owner's own programs.
+
+use std::path::Path;
+
+use mesh30k_ledger::types::Hash;
+
+use crate::exit::ExitCode;
+
+/// The service's share of CPU time and disk bandwidth under contention. Other programs have a weight of 100.
+const WEIGHT: u32 = 20;
+const RESTART_DELAY_S: u32 = 5;
+const OPEN_FILES_MAX: u32 = 16_384;
+/// Maximum number of characters that a service's name takes from the name of the data directory.
+const NAME_CHARS_MAX: usize = 32;
+
+/// What a service runs: `PROGRAM join --dir DIR`.
+pub(super) struct Unit {
+    pub(super) program: String,
+    pub(super) dir: String,
+    pub(super) environment: Vec<(&'static str, String)>,
+}
+
+/// Returns the name of the service for a data directory. The hash keeps directories with the same name apart.
+pub(super) fn name_of(dir: &Path) -> String {
+    let last = dir.file_name().unwrap_or_default().to_string_lossy();
+    let letters = last.chars().map(|letter| if letter.is_ascii_alphanumeric() { letter } else { '-' });
+    let hash = Hash::of(dir.as_os_str().as_encoded_bytes()).to_string();
+    format!("mesh30k-{}-{hash:.8}", String::from_iter(letters.take(NAME_CHARS_MAX)))
+}
+
+impl Unit {
+    /// Returns a systemd unit for the system's service manager or a user's.
+    pub(super) fn systemd(&self, name: &str, is_system: bool) -> String {
+        // A user's service manager has no network target. The node retries until the network is up.
+        let (order, target) = if is_system {
+            ("Wants=network-online.target\nAfter=network-online.target time-sync.target\n", "multi-user.target")
+        } else {
+            ("", "default.target")
+        };
+        // systemd expands `$` in arguments, but not in the program's path or in variables.
+        let program = quoted(&self.program);
+        let dir = quoted(&self.dir).replace('$', "$$");
+        let variable = |(key, value): &(&str, String)| format!("Environment={}\n", quoted(&format!("{key}={value}")));
+        let environment: String = self.environment.iter().map(variable).collect();
+        let usage = ExitCode::Usage as i32;
+        let refused = ExitCode::Refused as i32;
+        format!(
+            "# Written by `mesh30k node service install`. Put your changes in a drop-in file with `systemctl edit`.
+[Unit]
+Description=mesh30k node ({name})
+{order}
+[Service]
+ExecStart={program} join --dir {dir}
+{environment}Restart=on-failure
+RestartSec={RESTART_DELAY_S}
+# A restart cannot fix a usage error, or a refusal such as the removal of this member.
+RestartPreventExitStatus={usage} {refused}
+CPUWeight={WEIGHT}
+IOWeight={WEIGHT}
+LimitNOFILE={OPEN_FILES_MAX}
+# The node and its other agents keep running if the kernel kills one task for its memory use.
+OOMPolicy=continue
+
+[Install]
+WantedBy={target}
+"
+        )
+    }
+
+    /// Returns a launchd property list. launchd cannot exempt an exit code from restarts.
+    pub(super) fn launchd(&self, name: &str, log: &str) -> String {
+        let program = xml(&self.program);
+        let dir = xml(&self.dir);
+        let log = xml(log);
+        let variable = |(key, value): &(&str, String)| format!("    <key>{key}</key><string>{}</string>\n", xml(value));
+        let environment: String = self.environment.iter().map(variable).collect();
+        format!(
+            r#"<?xml version="1.0" encoding="UTF-8"?>
+<!DOCTYPE plist PUBLIC "-//Apple//DTD PLIST 1.0//EN" "http://www.apple.com/DTDs/PropertyList-1.0.dtd">
+<plist version="1.0">
+<dict>
+  <key>Label</key><string>{name}</string>
+  <key>ProgramArguments</key>
+  <array><string>{program}</string><string>join</string><string>--dir</string><string>{dir}</string></array>
+  <key>EnvironmentVariables</key>
+  <dict>
+{environment}  </dict>
+  <key>RunAtLoad</key><true/>
+  <key>KeepAlive</key><dict><key>SuccessfulExit</key><false/></dict>
+  <key>ThrottleInterval</key><integer>{RESTART_DELAY_S}</integer>
+  <key>Nice</key><integer>5</integer>
+  <key>SoftResourceLimits</key><dict><key>NumberOfFiles</key><integer>{OPEN_FILES_MAX}</integer></dict>
+  <key>StandardErrorPath</key><string>{log}</string>
+</dict>
+</plist>
+"#
+        )
+    }
+}
+
+/// Quotes one word for a systemd unit; see `man systemd.syntax`.
+fn quoted(word: &str) -> String {
+    let escape = |letter: char| match letter {
+        '"' | '\\' => format!("\\{letter}"),
+        '%' => "%%".to_owned(),
+        _ if letter.is_ascii_control() => format!("\\x{:02x}", u32::from(letter)),
+        _ => letter.to_string(),
+    };
+    format!("\"{}\"", word.chars().map(escape).collect::<String>())
+}
+
+fn xml(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn unit(dir: &str) -> Unit {
+        Unit { program: "/my bin/mesh30k".to_owned(), dir: dir.to_owned(), environment: vec![("HOME", dir.to_owned())] }
+    }
+
+    #[test]
+    fn special_characters_are_escaped() {
+        let unit = unit("/a \"b\"/50%/$HOME\\<&\n");
+        let systemd = unit.systemd("name", false);
+        for expected in [
+            r#"ExecStart="/my bin/mesh30k" join --dir "/a \"b\"/50%%/$$HOME\\<&\x0a""#,
+            r#"Environment="HOME=/a \"b\"/50%%/$HOME\\<&\x0a""#,
+            "RestartPreventExitStatus=2 4",
+            "WantedBy=default.target",
+        ] {
+            assert!(systemd.lines().any(|line| line == expected), "{expected}\n{systemd}");
+        }
+        assert!(unit.launchd("name", "log").contains("<string>/a \"b\"/50%/$HOME\\&lt;&amp;\n</string>"));
+    }
+
+    #[test]
+    fn each_directory_has_its_own_service() {
+        let [first, second] = ["/a/my lab", "/b/my lab"].map(|dir| name_of(Path::new(dir)));
+        assert!(first != second && first.starts_with("mesh30k-my-lab-") && first.len() == 23, "{first} {second}");
+    }
+
+    proptest! {
+        #[test]
+        fn no_directory_name_adds_a_setting(dir in "(?s).{0,40}") {
+            let lines = |dir: &str| unit(dir).systemd(&name_of(Path::new(dir)), true).lines().count();
+            prop_assert_eq!(lines(&dir), lines("plain"));
+        }
+    }
+}

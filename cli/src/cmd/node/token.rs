@@ -1,0 +1,75 @@
+//! `mesh30k node token`: spending tokens. A token lets a program pay from the node's account without the account key.
+
+use anyhow::Result;
+use clap::Subcommand;
+use mesh30k_api::tokens::{TokenAnswer, TokenRequest, TokenRow};
+use mesh30k_api::work::Accepted;
+use mesh30k_ledger::types::Uftns;
+use mesh30k_types::agent_name::AgentName;
+
+use crate::output::{json, line, note, table};
+use crate::session::Session;
+
+/// Manage API tokens: spending tokens and the owner token.
+#[derive(Subcommand)]
+pub(crate) enum Token {
+    /// Create a spending token and print it; it cannot be shown again.
+    #[command(after_help = "Example: mesh30k node token add editor --spend 5")]
+    Add {
+        /// Name of the token.
+        name: AgentName,
+        /// Total spending limit; 0 is enough for the free agents of a private mesh.
+        #[arg(long, value_name = "FTNS", default_value = "0")]
+        spend: Uftns,
+    },
+    /// List tokens and how much each has spent.
+    #[command(after_help = "Example: mesh30k node token list")]
+    List,
+    /// Revoke a token.
+    #[command(after_help = "Example: mesh30k node token revoke editor")]
+    Revoke { name: AgentName },
+    /// Print the owner token, which gives full access to the node's API.
+    #[command(after_help = "Example: mesh30k node token owner")]
+    Owner,
+}
+
+impl Token {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        let owner = session.client()?.as_owner()?;
+        match self {
+            Self::Add { name, spend } => {
+                let answer: TokenAnswer = owner.post("/v1/tokens", &TokenRequest { name, limit_uftns: spend })?;
+                if session.wants_json() {
+                    return json(&answer);
+                }
+                let purpose = if spend.is_zero() && !session.members().is_empty() {
+                    "use the mesh's free agents".to_owned()
+                } else {
+                    format!("spend up to {spend} from this node's account")
+                };
+                note(format_args!("This token can {purpose}. It is shown only once."));
+                line(answer.token);
+            }
+            Self::List => {
+                let rows: Vec<TokenRow> = owner.get("/v1/tokens")?;
+                if session.wants_json() {
+                    return json(&rows);
+                }
+                let cells = |row: &TokenRow| {
+                    vec![row.name.to_string(), row.spent_uftns.to_string(), row.limit_uftns.to_string()]
+                };
+                table(&["token", "spent", "limit"], &[1, 2], rows.iter().map(cells).collect());
+            }
+            Self::Revoke { name } => {
+                let answer: Accepted = owner.post(&format!("/v1/tokens/{name}/revoke"), &())?;
+                if session.wants_json() {
+                    return json(&answer);
+                }
+                line(format!("{name} is revoked"));
+            }
+            Self::Owner if session.wants_json() => return json(&TokenAnswer { token: owner.token()? }),
+            Self::Owner => line(owner.token()?),
+        }
+        Ok(())
+    }
+}

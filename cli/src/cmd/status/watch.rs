@@ -1,0 +1,125 @@
+//! `mesh30k status --watch`: a live terminal UI.
+//!
+//! This module owns the terminal and the connection, `app` holds the state, and `views` renders it.
+
+mod app;
+mod histogram;
+mod map;
+#[cfg(test)]
+mod tests;
+mod views;
+
+use std::io::{self, IsTerminal as _};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::time::Duration;
+use std::{iter, thread};
+
+use anyhow::{Context as _, Result};
+use mesh30k_api::live::LiveMessage;
+use mesh30k_api::mesh::MeshLayout;
+use mesh30k_client::{ApiClient, ClientError, Liveness};
+use mesh30k_runtime::clock::monotonic;
+use mesh30k_terminal::{Line, Tone};
+use ratatui::DefaultTerminal;
+use ratatui::crossterm::event::{self, Event};
+use ratatui::style::Style;
+use ratatui::text::{self, Span, Text};
+
+use self::app::{App, Input};
+use crate::exit::UsageError;
+use crate::session::Session;
+use crate::signal::on_signal;
+
+/// Capacity of the input queue. The bound provides backpressure: if the terminal blocks, this process stops reading and
+/// the node skips updates.
+const INPUTS_MAX: usize = 16;
+/// Interval for redrawing while idle, and for reconnecting to the node.
+const TICK: Duration = Duration::from_secs(1);
+
+pub(super) fn run(session: &Session) -> Result<()> {
+    if session.wants_json() || !io::stdout().is_terminal() {
+        return Err(UsageError("--watch requires a terminal; for text or JSON use `mesh30k status`".into()).into());
+    }
+    let client = session.client()?;
+    let session = session.clone();
+    let (news, inputs) = sync_channel(INPUTS_MAX);
+    on_signal(news.clone(), Input::Quit)?;
+    // This also installs a panic hook that restores the terminal.
+    let mut terminal = ratatui::try_init().context("initialising the terminal")?;
+    let keys = news.clone();
+    thread::spawn(move || read_keys(&keys));
+    thread::spawn(move || follow(&session, client, &news));
+    let shown = show(&mut terminal, &inputs);
+    shown.and(ratatui::try_restore()).context("drawing on the terminal")
+}
+
+fn show(terminal: &mut DefaultTerminal, inputs: &Receiver<Input>) -> io::Result<()> {
+    let mut app = App::default();
+    loop {
+        terminal.draw(|frame| {
+            let area = frame.area();
+            let lines = app.screen(area.width.into(), area.height.into(), monotonic().0);
+            frame.render_widget(lines.iter().map(styled).collect::<Text<'_>>(), area);
+        })?;
+        for input in inputs.recv_timeout(TICK).into_iter().chain(inputs.try_iter().take(INPUTS_MAX)) {
+            if app.take(input, monotonic().0).is_break() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+fn styled(line: &Line) -> text::Line<'_> {
+    let style = |tone| match tone {
+        Tone::Plain => Style::new(),
+        Tone::Strong => Style::new().bold(),
+        Tone::Dim => Style::new().dim(),
+        Tone::Good => Style::new().green(),
+        Tone::Warn => Style::new().yellow(),
+        Tone::Bad => Style::new().red().bold(),
+        Tone::Neutral => Style::new().cyan(),
+    };
+    line.pieces().iter().map(|(tone, text)| Span::styled(text.as_str(), style(*tone))).collect()
+}
+
+fn read_keys(inputs: &SyncSender<Input>) {
+    let input = |event: Event| event.as_key_press_event().map_or(Input::Resized, Input::Key);
+    let mut all = iter::from_fn(|| event::read().ok()).map(input).chain([Input::Quit]);
+    // Sending fails once the UI has exited.
+    let _ = all.try_for_each(|input| inputs.send(input).ok());
+}
+
+/// Follows the node's live stream, reconnecting for as long as the process runs.
+fn follow(session: &Session, mut client: ApiClient, inputs: &SyncSender<Input>) {
+    let tell = |input| drop(inputs.send(input));
+    loop {
+        if let Err(error) = listen(&client, tell) {
+            tell(Input::Lost(error));
+        }
+        thread::sleep(TICK);
+        // The node may have restarted on another port.
+        let found = session.reopened().home_client().ok().filter(|found| found.probe(TICK) == Liveness::Up);
+        client = found.unwrap_or(client);
+    }
+}
+
+fn listen(client: &ApiClient, tell: impl Fn(Input)) -> Result<(), ClientError> {
+    let mut layout = MeshLayout::default();
+    for message in client.live()? {
+        match message? {
+            LiveMessage::State(state) => tell(Input::State(state)),
+            LiveMessage::Events(events) => tell(Input::Events(events)),
+            LiveMessage::Mesh(mesh) => {
+                if mesh.layout != layout.version {
+                    layout = client.get("/v1/mesh/layout")?;
+                }
+                // If the versions still differ, the layout has changed again. Skip this update and wait for the next
+                // one.
+                if mesh.layout == layout.version {
+                    tell(Input::Map(map::Map::new(&layout, &mesh)));
+                }
+            }
+        }
+    }
+    Ok(())
+}

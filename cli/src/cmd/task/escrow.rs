@@ -1,0 +1,61 @@
+//! `mesh30k task escrow`: the escrows that a node opens for tasks. The node closes them itself, unless it has gone offline.
+
+use anyhow::Result;
+use clap::Subcommand;
+use mesh30k_ledger::operation::{EscrowCancel, Operation};
+use mesh30k_ledger::types::EscrowId;
+
+use crate::output::{json, line};
+use crate::session::{NODE_KEY, Session};
+use crate::units::utc;
+
+/// Show or cancel a task's escrow.
+#[derive(Subcommand)]
+pub(crate) enum Escrow {
+    /// Show an escrow's balance and paid parts.
+    #[command(after_help = "Example: mesh30k task escrow show \
+                            5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e")]
+    Show {
+        /// Escrow id.
+        escrow: EscrowId,
+    },
+    /// Cancel an escrow and refund the unpaid parts.
+    #[command(after_help = "Example: mesh30k task escrow cancel \
+                            5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --key bob")]
+    Cancel {
+        /// Escrow id.
+        escrow: EscrowId,
+        /// Key that opened or manages the escrow.
+        #[arg(long, default_value = NODE_KEY)]
+        key: String,
+    },
+}
+
+impl Escrow {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        match self {
+            Self::Show { escrow } => show(session, &escrow),
+            Self::Cancel { escrow, key } => {
+                session.execute_and_print(&key, Operation::EscrowCancel(EscrowCancel { escrow }))
+            }
+        }
+    }
+}
+
+fn show(session: &Session, id: &EscrowId) -> Result<()> {
+    let answer = session.client()?.escrow(id)?;
+    if session.wants_json() {
+        return json(&answer);
+    }
+    let escrow = &answer.escrow;
+    let names = session.names();
+    let status = format!("{:?}", escrow.status).to_lowercase();
+    line(format!(
+        "escrow {id}: {status}, {} of {} parts paid, {} locked",
+        escrow.released_parts, escrow.parts, escrow.locked
+    ));
+    line(format!("  opened by {}, managed by {}", names.of(&escrow.opener), names.of(&escrow.manager)));
+    line(format!("  pays at most {} per part for module {}", escrow.amount_per_part, escrow.module));
+    line(format!("  deadline {}", utc(answer.deadline)));
+    Ok(())
+}

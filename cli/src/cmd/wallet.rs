@@ -1,0 +1,260 @@
+//! `mesh30k wallet`: balances, payments, keys, stake, receipts and proofs.
+
+mod batch;
+mod faucet;
+mod key;
+mod prepaid;
+mod proof;
+mod rewards;
+mod schedule;
+mod stake;
+mod timestamp;
+mod tx;
+
+use std::path::PathBuf;
+
+use anyhow::{Result, bail};
+use clap::{Args, Subcommand};
+use mesh30k_api::transactions::{HistoryRow, PaymentRow, TransactionRow};
+use mesh30k_ledger::operation::{Operation, Transfer};
+use mesh30k_ledger::types::{AccountId, SpanMs, TxId, Uftns};
+
+use crate::exit::UsageError;
+use crate::output::{json, line, note, or_dash, table};
+use crate::session::{NODE_KEY, Names, Session};
+
+/// Check your balance, pay, get free FTNS, and manage keys and stake.
+#[derive(Subcommand)]
+pub(crate) enum Wallet {
+    /// Show an account's balance or rewards, or fetch a proof of the balance.
+    #[command(after_help = "Examples:\n  mesh30k wallet balance\n  mesh30k wallet balance alice --rewards\n  \
+                            mesh30k wallet balance alice --proof --out proof.json")]
+    Balance(BalanceArgs),
+    /// Pay someone now, later or in a batch, and wait until the transaction is final.
+    #[command(after_help = "Examples:\n  mesh30k wallet send 12.5 bob --memo lunch\n  \
+                            mesh30k wallet send 12.5 bob --key alice --at 2026-12-01T08:00Z\n  \
+                            mesh30k wallet send 100 bob --key alice --at +1h --every 4w --times 12 --memo rent\n  \
+                            mesh30k wallet send --batch wages.csv --key alice --dry-run")]
+    Send(SendArgs),
+    /// List an account's recent transactions.
+    #[command(after_help = "Example: mesh30k wallet history alice --limit 5")]
+    History {
+        /// An address (ftns1...), node:N, a key name or a member name.
+        #[arg(default_value = NODE_KEY)]
+        account: String,
+        /// Maximum number of rows.
+        #[arg(long, default_value_t = 20)]
+        limit: usize,
+    },
+    /// Show a transaction's status, or print its receipt.
+    #[command(after_help = "Example: mesh30k wallet show \
+                            5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --receipt > receipt.json")]
+    Show {
+        /// Transaction ID.
+        id: TxId,
+        /// Print the receipt of the final transaction, which can be verified offline.
+        #[arg(long)]
+        receipt: bool,
+    },
+    /// Get free FTNS for your first tasks, once a day.
+    Faucet(faucet::Faucet),
+    /// Create, list and rotate signing keys.
+    #[command(subcommand)]
+    Key(key::Key),
+    /// List or cancel scheduled payments.
+    #[command(subcommand)]
+    Schedule(schedule::Schedule),
+    /// Manage stake and slashing.
+    #[command(subcommand)]
+    Stake(stake::Stake),
+    /// List, lend and close prepaid compute capacity.
+    #[command(subcommand)]
+    Prepaid(prepaid::Prepaid),
+    /// Show, sign and submit transaction files (offline and multisig).
+    #[command(subcommand)]
+    Tx(tx::Tx),
+    /// Timestamp a file by recording its hash on the ledger, or check such a timestamp.
+    #[command(
+        after_help = "Examples:\n  mesh30k wallet timestamp report.pdf --key alice\n  mesh30k wallet timestamp --check report.pdf\n  \
+                      mesh30k wallet timestamp --check report.pdf --genesis genesis.json"
+    )]
+    Timestamp(timestamp::TimestampArgs),
+    /// Verify a receipt or state proof offline, trusting only the genesis file.
+    #[command(after_help = "Example: mesh30k wallet verify proof.json --genesis genesis.json")]
+    Verify {
+        /// Output of `wallet show --receipt` or `wallet balance --proof`.
+        file: PathBuf,
+        /// Genesis file of the chain.
+        #[arg(long)]
+        genesis: PathBuf,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct BalanceArgs {
+    /// An address (ftns1...), node:N, a key name or a member name.
+    #[arg(default_value = NODE_KEY)]
+    account: String,
+    /// Show the account's dividends, validator rewards and hub pay instead.
+    #[arg(long, conflicts_with_all = ["proof", "out", "state_key"])]
+    rewards: bool,
+    /// Fetch a proof of the balance, or of the account's non-existence, at the latest final block.
+    #[arg(long, requires = "out")]
+    proof: bool,
+    /// Output file for the proof, which must not exist yet.
+    #[arg(long, value_name = "FILE", requires = "proof")]
+    out: Option<PathBuf>,
+    /// Prove the value of a raw state key instead. Give it in hexadecimal, as written by `node export`.
+    #[arg(long, value_name = "HEX", requires = "proof", conflicts_with = "account")]
+    state_key: Option<String>,
+}
+
+#[derive(Args)]
+pub(crate) struct SendArgs {
+    /// Amount in FTNS.
+    #[arg(required_unless_present = "batch")]
+    amount: Option<Uftns>,
+    /// Recipient: an address (ftns1...), node:N, a key name or a member name.
+    #[arg(required_unless_present = "batch")]
+    to: Option<String>,
+    /// Send up to 1,000 payments from this file in one atomic transaction: a spreadsheet export of `ACCOUNT,AMOUNT`
+    /// rows, or JSON lines such as {"to":"ACCOUNT","amount":"12.5"}.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["amount", "to", "memo", "at", "every", "times"])]
+    batch: Option<PathBuf>,
+    /// Key that signs and pays.
+    #[arg(long, default_value = NODE_KEY)]
+    key: String,
+    /// Memo of at most 128 bytes.
+    #[arg(long, default_value = "")]
+    memo: String,
+    #[command(flatten)]
+    timing: schedule::Timing,
+}
+
+impl Wallet {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        match self {
+            Self::Balance(args) => args.run(session),
+            Self::Send(args) => args.run(session),
+            Self::History { account, limit } => history(session, &account, limit),
+            Self::Show { id, receipt: false } => show(session, id),
+            Self::Show { id, receipt: true } => json(&session.client()?.receipt(&id)?),
+            Self::Faucet(command) => command.run(session),
+            Self::Key(command) => command.run(session),
+            Self::Schedule(command) => command.run(session),
+            Self::Stake(command) => command.run(session),
+            Self::Prepaid(command) => command.run(session),
+            Self::Tx(command) => command.run(session),
+            Self::Timestamp(args) => timestamp::anchor(session, &args),
+            Self::Verify { file, genesis } => proof::verify(session, &file, &genesis),
+        }
+    }
+}
+
+impl BalanceArgs {
+    fn run(self, session: &Session) -> Result<()> {
+        let Self { account, rewards, out, state_key, .. } = self;
+        match out {
+            Some(out) => proof::ProofRequest { account, state_key, out }.run(session),
+            None if rewards => rewards::show(session, &account),
+            None => balance(session, &account),
+        }
+    }
+}
+
+impl SendArgs {
+    fn run(self, session: &Session) -> Result<()> {
+        let Self { amount, to, batch, key, memo, timing } = self;
+        if let Some(file) = batch {
+            return batch::pay(session, &file, &key);
+        }
+        let Some((amount, to)) = amount.zip(to) else {
+            bail!(UsageError("give an amount and a recipient, or --batch".into()));
+        };
+        let order = schedule::PaymentSpec { from: &key, to: session.account(&to)?, amount, memo };
+        match timing.at() {
+            Some(at) => schedule::set(session, order, at, &timing),
+            None => send(session, order),
+        }
+    }
+}
+
+fn balance(session: &Session, account: &str) -> Result<()> {
+    let account = session.account(account)?;
+    let row = session.client()?.account(&account)?;
+    if session.wants_json() {
+        return json(&row);
+    }
+    line(format!("{}  {}  (final, block {})", row.account, row.balance_uftns, row.height));
+    if !row.grant_uftns.is_zero() {
+        line(format!("and a starter grant of {}, for fees only", row.grant_uftns));
+    }
+    Ok(())
+}
+
+fn send(session: &Session, order: schedule::PaymentSpec<'_>) -> Result<()> {
+    let schedule::PaymentSpec { from, to, amount, memo } = order;
+    let Some(row) = session.submit(from, Operation::Transfer(Transfer { to, amount, memo }))? else { return Ok(()) };
+    if session.wants_json() {
+        return json(&row);
+    }
+    let to = session.names().of(&to);
+    line(format!("sent {amount} to {to}: final in block {}, id {}", or_dash(row.height), row.id));
+    Ok(())
+}
+
+fn history(session: &Session, account: &str, limit: usize) -> Result<()> {
+    let account = session.account(account)?;
+    let client = session.client()?;
+    let rows: Vec<HistoryRow> = client.get(&format!("/v1/accounts/{account}/history?limit={limit}"))?;
+    let status = client.status()?;
+    if let Some(retention_ms) = status.retention_ms
+        && status.final_time.since_ms(client.genesis()?.time) > retention_ms
+    {
+        note(format_args!(
+            "This node has pruned blocks older than {}, so older transactions may be missing. To list them, query a \
+             validator or an archive node with --api.",
+            SpanMs(retention_ms)
+        ));
+    }
+    if session.wants_json() {
+        return json(&rows);
+    }
+    let names = session.names();
+    let cells = rows.into_iter().map(|row| {
+        let what = describe_transaction(&row, &account, &names);
+        let HistoryRow { transaction: TransactionRow { id, height, fee_uftns, .. }, payment, .. } = row;
+        vec![
+            or_dash(height),
+            what,
+            payment.map(|payment| payment.memo).unwrap_or_default(),
+            or_dash(fee_uftns),
+            id.to_string(),
+        ]
+    });
+    table(&["block", "what", "memo", "fee", "transaction"], &[0, 3], cells.collect());
+    Ok(())
+}
+
+/// Describes a transaction from the point of view of `account`.
+fn describe_transaction(row: &HistoryRow, account: &AccountId, names: &Names) -> String {
+    match &row.payment {
+        Some(PaymentRow { to, amount_uftns, .. }) if row.transaction.succeeded == Some(true) => {
+            if row.account == *account {
+                format!("paid {amount_uftns} to {}", to.map_or_else(|| "several".to_owned(), |to| names.of(&to)))
+            } else {
+                format!("received {amount_uftns} from {}", names.of(&row.account))
+            }
+        }
+        _ => row.transaction.outcome.clone().unwrap_or_default(),
+    }
+}
+
+fn show(session: &Session, id: TxId) -> Result<()> {
+    let row = session.client()?.transaction(&id)?;
+    if session.wants_json() {
+        return json(&row);
+    }
+    line(format!("{}: {} in block {}, {}", row.id, row.status, or_dash(row.height), row.outcome.unwrap_or_default()));
+    Ok(())
+}

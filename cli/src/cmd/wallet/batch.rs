@@ -1,0 +1,61 @@
+//! `mesh30k wallet send --batch`: sends a batch of payments atomically.
+
+use std::path::Path;
+
+use anyhow::Result;
+use mesh30k_client::wallet::WalletError;
+use mesh30k_ledger::operation::{BatchTransfer, Operation, TransferItem};
+use mesh30k_ledger::types::Uftns;
+
+use crate::exit::UsageError;
+use crate::files::read_text;
+use crate::output::{json, line, or_dash, table};
+use crate::payments::{self, BadLines, Payment};
+use crate::session::Session;
+
+/// Maximum file size: at least four times the size of a file with 1,000 payments.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+pub(super) fn pay(session: &Session, path: &Path, key: &str) -> Result<()> {
+    let wrong = |bad_lines: BadLines| UsageError(format!("{}: {bad_lines}", path.display()));
+    let payments = payments::read(&read_text(path, FILE_BYTES_MAX)?).map_err(wrong)?;
+    let transfers = resolve(session, &payments).map_err(wrong)?;
+    let total = transfers.iter().try_fold(Uftns::ZERO, |sum, item| sum.checked_add(item.amount));
+    let total = total.ok_or_else(|| UsageError(format!("{}: the total exceeds the maximum amount", path.display())))?;
+    if session.is_dry_run() && !session.wants_json() {
+        print_plan(&payments, &transfers, total);
+    }
+    let count = transfers.len();
+    let submitted = session.submit(key, Operation::BatchTransfer(BatchTransfer { transfers }));
+    let submitted = submitted.map_err(|error| {
+        let is_rejected = matches!(error.downcast_ref(), Some(WalletError::Rejected { .. }));
+        if is_rejected { error.context("no payment was made") } else { error }
+    });
+    let Some(row) = submitted? else { return Ok(()) };
+    if session.wants_json() {
+        return json(&row);
+    }
+    line(format!("paid {total} in a batch of {count} payments: final in block {}, id {}", or_dash(row.height), row.id));
+    Ok(())
+}
+
+/// Resolves each recipient to an account.
+fn resolve(session: &Session, payments: &[Payment]) -> Result<Vec<TransferItem>, BadLines> {
+    let mut transfers = Vec::new();
+    let mut bad_lines = BadLines::default();
+    for Payment { line, to, amount } in payments {
+        match session.account(to) {
+            Ok(to) => transfers.push(TransferItem { to, amount: *amount }),
+            Err(error) => bad_lines.add(*line, crate::output::sentence(&error)),
+        }
+    }
+    if bad_lines.is_empty() { Ok(transfers) } else { Err(bad_lines) }
+}
+
+fn print_plan(payments: &[Payment], transfers: &[TransferItem], total: Uftns) {
+    let rows = payments.iter().zip(transfers);
+    let cells =
+        rows.map(|(payment, item)| vec![payment.line.to_string(), item.to.to_string(), item.amount.to_string()]);
+    table(&["line", "to", "amount"], &[0, 2], cells.collect());
+    line(format!("{total} in {} payments; nothing was paid.", transfers.len()));
+}

@@ -1,0 +1,32 @@
+//! `mesh30k wallet faucet`: claims the daily payment from the treasury.
+
+use anyhow::Result;
+use clap::Args;
+use mesh30k_ledger::operation::{ClaimFaucet, Operation};
+
+use crate::output::{json, line, note, or_dash};
+use crate::session::{NODE_KEY, Session};
+
+/// Get free FTNS for your first tasks, once a day.
+#[derive(Args)]
+#[command(after_help = "Example: mesh30k wallet faucet")]
+pub(crate) struct Faucet {
+    /// Key of the receiving account, which must own a node.
+    #[arg(long, default_value = NODE_KEY)]
+    key: String,
+}
+
+impl Faucet {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        if !session.members().is_empty() {
+            note("Tasks are free in a private mesh. You need FTNS only for agents that have a price.");
+        }
+        let Some(row) = session.submit(&self.key, Operation::ClaimFaucet(ClaimFaucet {}))? else { return Ok(()) };
+        if session.wants_json() {
+            return json(&row);
+        }
+        let recipient = session.names().of(&session.sender(&self.key)?.0);
+        line(format!("{recipient} {}: final in block {}", row.outcome.unwrap_or_default(), or_dash(row.height)));
+        Ok(())
+    }
+}

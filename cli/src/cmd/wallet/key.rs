@@ -1,0 +1,98 @@
+//! `mesh30k wallet key`: manages users' signing keys.
+
+mod add;
+mod rotate;
+
+use anyhow::Result;
+use clap::Subcommand;
+use mesh30k_keys::keystore::{KeyEntry, KeyKind};
+use mesh30k_ledger::key_policy::KeyPolicy;
+use mesh30k_ledger::keys::PublicKey;
+use serde::Serialize;
+
+use crate::output::{json, line, or_dash, table};
+use crate::session::Session;
+
+/// Create, add, list and rotate signing keys.
+#[derive(Subcommand)]
+pub(crate) enum Key {
+    /// Create a key with a passphrase, or add an ssh-agent key, a watch-only key or a multisig account.
+    #[command(after_help = "Examples:\n  mesh30k wallet key add alice\n  \
+                            mesh30k wallet key add token --ssh-agent id_ed25519.pub\n  mesh30k wallet key add cold --watch \
+                            3b6a27bcceb6a42d62a3a8d02a6f0d73653215771de243a63ac048a18b59da29\n  \
+                            mesh30k wallet key add team --multisig alice,bob,cold --threshold 2")]
+    Add(add::AddArgs),
+    /// List keys; no passphrase is needed.
+    #[command(after_help = "Example: mesh30k wallet key list")]
+    List,
+    /// Replace a key; the account keeps its address and balance, and the old key is revoked.
+    #[command(after_help = "Example: mesh30k wallet key rotate alice")]
+    Rotate {
+        /// Key name.
+        name: String,
+    },
+    /// Show a key's account and public key.
+    #[command(after_help = "Example: mesh30k wallet key show alice")]
+    Show {
+        /// Key name.
+        name: String,
+    },
+}
+
+#[derive(Serialize)]
+struct KeyRow {
+    name: String,
+    kind: KeyKind,
+    account: String,
+    /// Absent for a multisig account.
+    public_key: Option<PublicKey>,
+    /// Present only for a multisig account.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    policy: Option<KeyPolicy>,
+}
+
+impl Key {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        let keystore = session.keystore()?;
+        match self {
+            Self::Add(args) => show(session, &args.run(session)?),
+            Self::List => {
+                let rows: Vec<KeyRow> = keystore.list()?.iter().map(row).collect();
+                if session.wants_json() {
+                    return json(&rows);
+                }
+                let cells = |row: KeyRow| vec![row.name, row.account, row.kind.to_string(), or_dash(row.public_key)];
+                table(&["name", "account", "kind", "public key"], &[], rows.into_iter().map(cells).collect());
+                Ok(())
+            }
+            Self::Rotate { name } => rotate::rotate(session, &keystore, &name.parse()?),
+            Self::Show { name } => show(session, &keystore.show(&name.parse()?)?),
+        }
+    }
+}
+
+fn row(entry: &KeyEntry) -> KeyRow {
+    KeyRow {
+        name: entry.name.to_string(),
+        account: entry.account.to_string(),
+        kind: entry.kind,
+        public_key: entry.public().ok(),
+        policy: Some(entry.policy.clone()).filter(|_| entry.kind == KeyKind::Multisig),
+    }
+}
+
+fn show(session: &Session, entry: &KeyEntry) -> Result<()> {
+    let row = row(entry);
+    if session.wants_json() {
+        return json(&row);
+    }
+    line(row.name);
+    line(format!("  account     {}", row.account));
+    entry.policy.keys.iter().for_each(|key| line(format!("  public key  {key}")));
+    match entry.kind {
+        KeyKind::Encrypted => {}
+        KeyKind::Multisig => line(format!("  kind        multisig, {} must sign", entry.policy.threshold)),
+        kind => line(format!("  kind        {kind}")),
+    }
+    Ok(())
+}

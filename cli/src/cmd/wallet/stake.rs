@@ -1,0 +1,191 @@
+//! `mesh30k wallet stake`: bonds and unbonds stake, and submits evidence for slashing.
+
+mod evidence;
+mod prove;
+
+use mesh30k_api::stakes::{StakeAnswer, StakeRow};
+use mesh30k_ledger::features::staking::StakeRole;
+use mesh30k_ledger::operation::{Bond, Operation, Unbond};
+use mesh30k_ledger::types::{AccountId, TimeMs, Uftns};
+
+use crate::output::{json, line, or_dash, table};
+use crate::session::{NODE_KEY, Session};
+use crate::units::utc;
+use crate::when::Span;
+use anyhow::Result;
+use clap::{Args, Subcommand};
+
+/// Maximum number of result pages to fetch.
+const PAGES_MAX: usize = 20;
+
+/// Manage stake and slashing.
+#[derive(Subcommand)]
+pub(crate) enum Stake {
+    /// Show the bonded and unbonding stake of an account, a node or all accounts.
+    #[command(after_help = "Examples:\n  mesh30k wallet stake show node:2\n  mesh30k wallet stake show --all")]
+    Show {
+        /// An address (ftns1...), node:N, a key name or a member name.
+        #[arg(value_name = "ACCOUNT", default_value = NODE_KEY)]
+        owner: String,
+        /// List all accounts that have stake.
+        #[arg(long, conflicts_with = "owner")]
+        all: bool,
+    },
+    /// Bond stake for a role.
+    #[command(
+        after_help = "Examples:\n  mesh30k wallet stake add 20 --role host --key alice\n  mesh30k wallet stake add 100 --role \
+                      validator --key keys/account.key"
+    )]
+    Add(StakeArgs),
+    /// Unbond stake; it can still be slashed until the unbonding period ends.
+    #[command(after_help = "Example: mesh30k wallet stake withdraw 5 --role host --key alice")]
+    Withdraw(StakeArgs),
+    /// List this node's evidence of validator misbehaviour and its status on the ledger.
+    #[command(after_help = "Examples:\n  mesh30k wallet stake evidence\n  mesh30k wallet stake evidence --hex")]
+    Evidence {
+        /// Also print the evidence in hexadecimal, so that others can verify it.
+        #[arg(long)]
+        hex: bool,
+    },
+    /// Submit proof that a validator double-signed; the validator is slashed and you get part of the penalty.
+    #[command(
+        after_help = "Examples:\n  mesh30k wallet stake prove halted.json --key alice\n  mesh30k wallet stake prove votes.json --key alice"
+    )]
+    Prove(prove::ProveArgs),
+}
+
+/// Arguments of `mesh30k wallet stake add` and `mesh30k wallet stake withdraw`.
+#[derive(Args)]
+pub(crate) struct StakeArgs {
+    /// Amount in FTNS.
+    amount: Uftns,
+    /// Role to stake for. A host loses its stake for a false receipt, and a validator loses part of it for double
+    /// signing (values: host, validator, reviewer).
+    #[arg(long)]
+    role: StakeRole,
+    /// Key of the account that owns the funds; a node's key is in its data directory.
+    #[arg(long, default_value = NODE_KEY)]
+    key: String,
+}
+
+impl Stake {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        match self {
+            Self::Show { owner, all: false } => show(session, &owner),
+            Self::Show { all: true, .. } => list(session),
+            Self::Evidence { hex } => evidence::show(session, hex),
+            Self::Add(args) => add(session, &args),
+            Self::Withdraw(args) => withdraw(session, &args),
+            Self::Prove(args) => prove::prove(session, &args),
+        }
+    }
+}
+
+fn add(session: &Session, args: &StakeArgs) -> Result<()> {
+    let StakeArgs { amount, role, key } = args;
+    let Some(row) = session.submit(key, Operation::Bond(Bond { role: *role, amount: *amount }))? else { return Ok(()) };
+    if session.wants_json() {
+        return json(&row);
+    }
+    let answer = fetch(session, &session.sender(key)?.0.to_string())?;
+    let bonded = answer.stake.record.bonded.get(role).copied().unwrap_or_default();
+    line(format!("{amount} bonded, {bonded} as {role} in total: final in block {}", or_dash(row.height)));
+    Ok(())
+}
+
+fn withdraw(session: &Session, args: &StakeArgs) -> Result<()> {
+    let StakeArgs { amount, role, key } = args;
+    let Some(row) = session.submit(key, Operation::Unbond(Unbond { role: *role, amount: *amount }))? else {
+        return Ok(());
+    };
+    if session.wants_json() {
+        return json(&row);
+    }
+    let answer = fetch(session, &session.sender(key)?.0.to_string())?;
+    // The newest unbonding entry is the one that ends last.
+    let until = answer.stake.record.unbonding.iter().map(|part| part.until.planned).max();
+    line(format!("{amount} unbonding: final in block {}", or_dash(row.height)));
+    match until {
+        Some(until) => line(format!("  slashable as {role} until {}", ahead(until, answer.time))),
+        None => line("  the funds are already available"),
+    }
+    Ok(())
+}
+
+fn fetch(session: &Session, owner: &str) -> Result<StakeAnswer> {
+    Ok(session.client()?.get(&format!("/v1/stakes/{owner}"))?)
+}
+
+/// Formats a future time together with the time remaining.
+fn ahead(until: TimeMs, now: TimeMs) -> String {
+    format!("{}, in {}", utc(until), Span::of_ms(until.0.saturating_sub(now.0)))
+}
+
+fn show(session: &Session, owner: &str) -> Result<()> {
+    let answer = fetch(session, &session.account(owner)?.to_string())?;
+    if session.wants_json() {
+        return json(&answer);
+    }
+    let StakeRow { account, node, record } = &answer.stake;
+    let node = node.map_or_else(String::new, |node| format!(", node {node}"));
+    line(format!("account {account}{node}, {} available", answer.free_uftns));
+    if record.bonded.is_empty() && record.unbonding.is_empty() {
+        line("  no stake");
+    } else {
+        let bonded = record.bonded.iter().map(|(role, amount)| (*role, *amount, "bonded".to_owned()));
+        let leaving = record.unbonding.iter();
+        let leaving = leaving.map(|part| {
+            (part.role, part.amount, format!("unbonding until {}", ahead(part.until.planned, answer.time)))
+        });
+        let mut rows: Vec<(StakeRole, Uftns, String)> = bonded.chain(leaving).collect();
+        rows.sort_by_key(|(role, ..)| *role);
+        let cells = rows.into_iter().map(|(role, amount, state)| vec![role.to_string(), amount.to_string(), state]);
+        table(&["role", "amount", ""], &[1], cells.collect());
+    }
+    if !record.slashed.is_zero() {
+        line(format!("  {} slashed so far", record.slashed));
+    }
+    line(format!("The unbonding period is {}; stake can be slashed until it ends.", Span::of_ms(answer.unbonding_ms)));
+    Ok(())
+}
+
+fn list(session: &Session) -> Result<()> {
+    let client = session.client()?;
+    let mut rows: Vec<StakeRow> = Vec::new();
+    let mut is_truncated = true;
+    for _ in 0..PAGES_MAX {
+        let from = rows.last().map_or(AccountId([0; 20]), |row| row.account);
+        let page: Vec<StakeRow> = client.get(&format!("/v1/stakes?from={from}"))?;
+        let more = page.into_iter().filter(|row| rows.last().is_none_or(|last| last.account != row.account));
+        let more: Vec<StakeRow> = more.collect();
+        if more.is_empty() {
+            is_truncated = false;
+            break;
+        }
+        rows.extend(more);
+    }
+    if session.wants_json() {
+        return json(&rows);
+    }
+    let mut cells = Vec::new();
+    for StakeRow { account, node, record } in &rows {
+        for role in [StakeRole::Validator, StakeRole::Host, StakeRole::Reviewer] {
+            let answering = record.answering(role);
+            let bonded = record.bonded.get(&role).copied().unwrap_or_default();
+            if !answering.is_zero() {
+                let leaving = Uftns(answering.0.saturating_sub(bonded.0));
+                let amounts = [answering.to_string(), leaving.to_string()];
+                cells.push([vec![account.to_string(), or_dash(*node), role.to_string()], amounts.to_vec()].concat());
+            }
+        }
+    }
+    if cells.is_empty() {
+        line("No account has stake.");
+        return Ok(());
+    }
+    table(&["account", "node", "role", "stake", "of which unbonding"], &[1, 3, 4], cells);
+    if is_truncated {
+        line("The list is truncated; more accounts exist.");
+    }
+    Ok(())
+}

@@ -1,0 +1,69 @@
+//! `mesh30k wallet stake prove`: submits evidence of double signing (two votes or two blocks at one height) to slash a
+//! validator.
+
+use std::path::PathBuf;
+
+use anyhow::{Result, ensure};
+use clap::Args;
+use mesh30k_chain::offences::offences;
+use mesh30k_ledger::finality::{SignedMessageKind, SigningSlot};
+use mesh30k_ledger::operation::{Operation, ProveEquivocation};
+
+use crate::exit::UsageError;
+use crate::files::read_text;
+use crate::output::{json, line, note, or_dash, sentence};
+use crate::session::{NODE_KEY, Session};
+
+/// Maximum file size, enough for a halt report with all its evidence.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+
+/// Arguments of `mesh30k wallet stake prove`.
+#[derive(Args)]
+pub(crate) struct ProveArgs {
+    /// Evidence: the `halted.json` of a halted node, or two signed votes or headers as {"first":VOTE,"second":VOTE}.
+    file: PathBuf,
+    /// Key to sign with; its account receives the reward.
+    #[arg(long, default_value = NODE_KEY)]
+    key: String,
+}
+
+pub(super) fn prove(session: &Session, args: &ProveArgs) -> Result<()> {
+    let found = offences(read_text(&args.file, FILE_BYTES_MAX)?.as_bytes());
+    let found = found.map_err(|error| UsageError(format!("{}: {}", args.file.display(), sentence(&error.into()))))?;
+    ensure!(
+        found.len() <= 1 || !session.is_offline(),
+        UsageError(format!("--offline writes one transaction, but the evidence proves {} offences", found.len()))
+    );
+    let count = found.len();
+    let mut rows = Vec::new();
+    let mut failures = Vec::new();
+    for offence in found {
+        let said = describe_offence(&offence.place());
+        match session.submit(&args.key, Operation::ProveEquivocation(ProveEquivocation(Box::new(offence)))) {
+            Ok(None) => {}
+            Ok(Some(row)) => {
+                if !session.wants_json() {
+                    let outcome = row.outcome.clone().unwrap_or_default();
+                    line(format!("{said}: {outcome}; final in block {}", or_dash(row.height)));
+                }
+                rows.push(row);
+            }
+            // Continue after an error. One offence may already have been slashed, and the others should still be
+            // submitted.
+            Err(error) => failures.push(error.context(said)),
+        }
+    }
+    if failures.len() == count && count > 0 {
+        return Err(failures.swap_remove(0));
+    }
+    failures.iter().for_each(|failure| note(sentence(failure)));
+    if session.wants_json() && !rows.is_empty() { json(&rows) } else { Ok(()) }
+}
+
+fn describe_offence(place: &SigningSlot) -> String {
+    let what = match place.part {
+        SignedMessageKind::Vote(_) => "votes",
+        SignedMessageKind::Header { .. } => "headers",
+    };
+    format!("node {}, two {what} at height {}", place.validator, place.height)
+}

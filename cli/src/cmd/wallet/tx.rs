@@ -1,0 +1,193 @@
+//! `mesh30k wallet tx`: shows, signs and submits the transaction files that `--offline` and the dashboard create.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, ensure};
+use clap::{Args, Subcommand};
+use mesh30k_client::transaction_file::{FILE_BYTES_MAX, Fate, FileError, TransactionFile};
+use mesh30k_keys::keystore::KeyKind;
+use mesh30k_ledger::types::TimeMs;
+use mesh30k_runtime::clock::wall_ms;
+use serde_json::{Value, json};
+
+use crate::confirm::is_confirmed;
+use crate::exit::{RefusedError, UsageError};
+use crate::files::{read_text, replace};
+use crate::output::{json, line, note, or_dash, sentence};
+use crate::session::{FINAL_TIMEOUT, NODE_KEY, Session};
+
+/// Show, sign and submit transaction files.
+#[derive(Subcommand)]
+pub(crate) enum Tx {
+    /// Show a file's transaction and signatures and, if a node is reachable, what has happened to it.
+    #[command(after_help = "Example: mesh30k wallet tx show payment.json")]
+    Show {
+        /// File written by --offline or by the dashboard.
+        file: PathBuf,
+    },
+    /// Add your signature to a file; this needs no network and sends nothing.
+    #[command(
+        after_help = "Examples:\n  mesh30k wallet tx sign payment.json\n  mesh30k wallet tx sign freeze.json --key ben --yes"
+    )]
+    Sign(SignArgs),
+    /// Submit a file that has all its signatures, and wait until the transaction is final.
+    #[command(after_help = "Example: mesh30k wallet tx submit payment.json")]
+    Submit {
+        /// File signed with `wallet tx sign`.
+        file: PathBuf,
+    },
+}
+
+/// Arguments of `mesh30k wallet tx sign`.
+#[derive(Args)]
+pub(crate) struct SignArgs {
+    /// File written by --offline or by the dashboard; it is updated in place.
+    file: PathBuf,
+    /// Key to sign with [default: the stored key that the transaction needs, or else the key `node`]
+    #[arg(long)]
+    key: Option<String>,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    yes: bool,
+    /// Pay the fee of a freeze or thaw that you created on another machine.
+    #[arg(long)]
+    pay_fee: bool,
+}
+
+impl Tx {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        match self {
+            Self::Show { file } => show(session, &file),
+            Self::Sign(args) => sign(session, &args),
+            Self::Submit { file } => submit(session, &file),
+        }
+    }
+}
+
+fn read(path: &Path) -> Result<TransactionFile> {
+    TransactionFile::parse(&read_text(path, FILE_BYTES_MAX)?).with_context(|| path.display().to_string())
+}
+
+/// Asks a node for the transaction's fate and its current signers.
+fn ask_node(session: &Session, file: &mut TransactionFile) -> Result<Fate> {
+    let client = session.client()?;
+    let fate = file.fate(&client)?;
+    if matches!(fate, Fate::Open | Fate::Waiting { .. }) {
+        file.refresh_signers(&client)?;
+    }
+    Ok(fate)
+}
+
+/// Like [`ask_node`], but a machine without a node of the file's network gets only a note.
+fn ask_any_node(session: &Session, file: &mut TransactionFile) -> Option<Fate> {
+    let unchecked = |error: &anyhow::Error| {
+        note("No node was available to check whether this transaction can still be executed.");
+        if session.api().is_some() {
+            note(format_args!("  {}", sentence(error)));
+        }
+    };
+    ask_node(session, file).inspect_err(unchecked).ok()
+}
+
+/// Describes everything that a signature approves.
+fn description(session: &Session, file: &TransactionFile) -> Vec<String> {
+    let tx = file.transaction();
+    let name = Some(session.names().of(&tx.account)).filter(|name| *name != tx.account.to_string());
+    let mut lines = file.describe();
+    lines.extend([
+        format!("account      {}{}", tx.account, name.map(|name| format!(" ({name})")).unwrap_or_default()),
+        format!("fee          at most {}, paid by this account", tx.fee_limit),
+        format!("nonce        {}", tx.nonce),
+        format!("valid until  {}", tx.valid_until),
+        format!("chain        {}", tx.chain),
+        format!("genesis      {}", tx.genesis),
+        format!("id           {}", tx.id()),
+    ]);
+    lines.extend(file.signed().signatures.iter().map(|keyed| format!("signed by    {}", keyed.key)));
+    lines
+}
+
+fn summary(file: &TransactionFile, fate: Option<&Fate>) -> Value {
+    json!({
+        "id": file.transaction().id(),
+        "transaction": file.transaction(),
+        "signed_by": file.signed().signatures.iter().map(|keyed| keyed.key).collect::<Vec<_>>(),
+        "missing_signatures": file.missing(),
+        "state": fate.map(Fate::code),
+    })
+}
+
+fn show(session: &Session, path: &Path) -> Result<()> {
+    let mut file = read(path)?;
+    let fate = ask_any_node(session, &mut file);
+    if session.wants_json() {
+        return json(&summary(&file, fate.as_ref()));
+    }
+    description(session, &file).iter().for_each(line);
+    line(format!("signatures   {} missing", file.missing()));
+    fate.iter().for_each(|fate| line(format!("state        {fate}")));
+    Ok(())
+}
+
+fn sign(session: &Session, args: &SignArgs) -> Result<()> {
+    let path = &args.file;
+    let mut file = read(&args.file)?;
+    let fate = ask_any_node(session, &mut file);
+    description(session, &file).iter().for_each(note);
+    fate.clone().map_or(Ok(()), Fate::check_is_signable)?;
+    let name = args.key.clone().map_or_else(|| needed_key(session, &file), Ok)?;
+    let now = if fate.is_some() { session.now()? } else { TimeMs(wall_ms()) };
+    let may_pay = args.pay_fee || session.open_files()?.contains(file.transaction());
+    file.check_signer(&session.public(&name)?, may_pay, now)?;
+    let question = format!("Sign this transaction with key {name}?");
+    ensure!(args.yes || is_confirmed(&question)?, "nothing was signed; answer y, or add --yes");
+    file.sign(&session.unlock(&name)?)?;
+    replace(path, &file.text())?;
+    session.remember_file(&file, path);
+    if session.wants_json() {
+        return json(&summary(&file, fate.as_ref()));
+    }
+    line(file.progress());
+    let next = if file.missing() == 0 { "submit" } else { "sign" };
+    note(format_args!("Next: mesh30k wallet tx {next} {}", path.display()));
+    Ok(())
+}
+
+/// Returns the name of the only stored key that can add a signature. Prefers keys that have not signed yet.
+fn needed_key(session: &Session, file: &TransactionFile) -> Result<String> {
+    let mut keys = session.keystore()?.list()?;
+    keys.retain(|entry| matches!(entry.kind, KeyKind::Encrypted | KeyKind::SshAgent));
+    keys.retain(|entry| entry.policy.keys.iter().any(|key| file.accepts(key)));
+    let any = keys.first().map_or_else(|| NODE_KEY.to_owned(), |entry| entry.name.to_string());
+    keys.retain(|entry| !entry.policy.keys.iter().any(|key| file.is_signed_by(key)));
+    match keys.iter().map(|entry| entry.name.as_str()).collect::<Vec<_>>().as_slice() {
+        [] => Ok(any),
+        [name] => Ok((*name).to_owned()),
+        names => Err(UsageError(format!("several keys can sign ({}); select one with --key", names.join(", "))).into()),
+    }
+}
+
+fn submit(session: &Session, path: &Path) -> Result<()> {
+    let mut file = read(path)?;
+    let fate = ask_node(session, &mut file)?;
+    ensure!(matches!(fate, Fate::Open | Fate::Pending), FileError::Closed(fate));
+    let missing = file.missing();
+    let shown = path.display();
+    ensure!(
+        missing == 0,
+        RefusedError(format!("{missing} more must sign first, with `mesh30k wallet tx sign {shown}`"))
+    );
+    if session.is_dry_run() {
+        return session.dry_run(&file);
+    }
+    let client = session.client()?;
+    if fate == Fate::Open {
+        client.submit(file.signed())?;
+    }
+    let row = client.wait_final(file.transaction().id(), FINAL_TIMEOUT)?;
+    if session.wants_json() {
+        return json(&row);
+    }
+    line(format!("{}: final in block {}, id {}", row.outcome.unwrap_or_default(), or_dash(row.height), row.id));
+    Ok(())
+}

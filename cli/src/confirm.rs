@@ -1,0 +1,17 @@
+//! Confirmation prompts.
+
+use std::io::Write as _;
+
+use anyhow::{Context as _, Result};
+
+use crate::output::note;
+
+/// Asks a yes-or-no question on stderr. Any answer but yes, and the end of the input, mean no.
+pub(crate) fn is_confirmed(question: &str) -> Result<bool> {
+    let _ = write!(std::io::stderr(), "{question} [y/N] ");
+    let mut answer = String::new();
+    if std::io::stdin().read_line(&mut answer).context("reading the answer")? == 0 {
+        note("");
+    }
+    Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
+}
