@@ -88,7 +88,6 @@ mod activity;
 mod address;
 mod address_book;
 mod address_prefix;
-mod backoff;
 mod behaviour;
 mod clock;
 mod command;
@@ -128,7 +127,6 @@ mod transport;
 
 pub use address::{ip_of, port_of, tcp_address, through_any_relay};
 pub use address_prefix::AddressPrefix;
-pub use backoff::Backoff;
 pub use command::COMMAND_QUEUE;
 pub use config::{Config, Limits, MAX_CHAIN_NAME_BYTES, Timing, TransportKind};
 pub use connection_plan::ConnectionPlan;

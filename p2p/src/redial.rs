@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use libp2p::{Multiaddr, PeerId};
+use mesh30k_backoff::{Backoff, JitteredBackoff};
 
-use crate::backoff::Backoff;
 use crate::clock::Instant;
 
 /// Maximum total number of bootstrap addresses and reserved peers.
@@ -22,7 +22,7 @@ pub(crate) enum Target {
 
 #[derive(Debug)]
 struct Plan {
-    backoff: Backoff,
+    backoff: JitteredBackoff,
     state: State,
     /// True for a reserved peer, false for a bootstrap target.
     reserved: bool,
@@ -59,7 +59,7 @@ impl Redial {
         }
         self.seed = self.seed.wrapping_add(1);
         let plan = self.plans.entry(target).or_insert_with(|| Plan {
-            backoff: Backoff::new(self.first, self.max, self.seed),
+            backoff: Backoff::new(self.first, self.max).with_jitter(self.seed),
             state: connected.map_or(State::DueAt(now), State::Connected),
             reserved: false,
         });

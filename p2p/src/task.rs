@@ -11,12 +11,12 @@ use libp2p::metrics::{Metrics, Recorder};
 use libp2p::swarm::dial_opts::DialOpts;
 use libp2p::swarm::{ConnectionId, DialError, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Swarm};
+use mesh30k_backoff::SplitMix;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::address::ip_of;
 use crate::address_book::AddressBook;
-use crate::backoff::SplitMix;
 use crate::behaviour::{Behaviour, BehaviourEvent, Services, ServicesEvent};
 use crate::clock::{self, Instant};
 use crate::command::{Command, Report, Violation};

@@ -13,12 +13,10 @@ use mesh30k_ledger::keys::{SecretKey, Signature, verify};
 use mesh30k_ledger::signing::{ChainContext, Domain, signing_hash};
 use mesh30k_ledger::types::{Epoch, Hash, Height, NodeId, TimeMs};
 
-use crate::raft::{Offence, OffenceKind, SUSPENSION};
+use crate::raft::{Offence, OffenceKind, SUSPENSION_BACKOFF};
 
 /// Complaints count together only if their times are at most this many ms apart.
 pub const COMPLAINT_WINDOW_MS: u64 = 30_000;
-/// A suspension doubles at most this many times.
-const DOUBLINGS_MAX: u32 = 7;
 
 /// One validator's accusation of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -104,7 +102,7 @@ impl Suspension {
     #[must_use]
     pub fn offence(&self, now: TimeMs) -> Option<Offence> {
         let Complaint { accused, kind, count, term, time, .. } = self.complaint;
-        let length = SUSPENSION * (1 << count.saturating_sub(1).min(DOUBLINGS_MAX));
+        let length = SUSPENSION_BACKOFF.delay(count.saturating_sub(1));
         let remaining = length.saturating_sub(Duration::from_millis(now.since_ms(time)));
         (time <= now.plus_ms(COMPLAINT_WINDOW_MS) && !remaining.is_zero()).then(|| {
             let accusers: Vec<String> = self.accusers.iter().map(ToString::to_string).collect();
@@ -121,6 +119,7 @@ mod tests {
 
     use super::*;
     use crate::finality::Evidence;
+    use crate::raft::SUSPENSION;
 
     const NOW: TimeMs = TimeMs(1_000_000);
 

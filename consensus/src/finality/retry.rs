@@ -1,5 +1,6 @@
-//! Exponential backoff for vote and block requests.
+//! Retry timers for vote and block requests.
 
+use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::TimeMs;
 
 /// Initial retry delay for vote requests, in ms. This allows for several WAN round trips.
@@ -14,30 +15,29 @@ pub const FETCH_RETRY_MS: u64 = 300;
 /// Maximum retry delay for block requests, in ms.
 pub const FETCH_RETRY_MAX_MS: u64 = 5_000;
 
-/// Backoff state of one request.
+/// The retry timer of one request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Retry {
-    first_ms: u64,
-    most_ms: u64,
+    backoff: Backoff,
     next: TimeMs,
     attempt: u32,
 }
 
 impl Retry {
-    /// Creates the backoff for votes. The first request is due `VOTE_RETRY_MS` after `restart`.
+    /// Creates the timer for votes. The first request is due `VOTE_RETRY_MS` after `restart`.
     pub(super) fn votes() -> Self {
-        Self { first_ms: VOTE_RETRY_MS, most_ms: VOTE_RETRY_MAX_MS, next: TimeMs(0), attempt: 0 }
+        Self { backoff: Backoff::from_millis(VOTE_RETRY_MS, VOTE_RETRY_MAX_MS), next: TimeMs(0), attempt: 0 }
     }
 
-    /// Creates the backoff for blocks. The first request is due at `first`.
+    /// Creates the timer for blocks. The first request is due at `first`.
     pub(super) fn blocks(first: TimeMs) -> Self {
-        Self { first_ms: FETCH_RETRY_MS, most_ms: FETCH_RETRY_MAX_MS, next: first, attempt: 0 }
+        Self { backoff: Backoff::from_millis(FETCH_RETRY_MS, FETCH_RETRY_MAX_MS), next: first, attempt: 0 }
     }
 
     /// Resets the backoff, so that the next request is due after the initial delay.
     pub(super) fn restart(&mut self, now: TimeMs) {
         self.attempt = 0;
-        self.next = now.plus_ms(self.first_ms);
+        self.next = now.plus_ms(self.backoff.delay_ms(0));
     }
 
     /// Schedules the next request after a short delay. Called after a response has advanced the chain, because the next
@@ -51,12 +51,12 @@ impl Retry {
     /// exceeds the maximum delay, the clock has stepped back, and the request is due immediately.
     pub(super) fn due(&mut self, now: TimeMs) -> Option<u32> {
         let wait_ms = self.next.0.saturating_sub(now.0);
-        if wait_ms > 0 && wait_ms <= self.most_ms {
+        let longest_ms = self.backoff.delay_ms(u32::MAX);
+        if wait_ms > 0 && wait_ms <= longest_ms {
             return None;
         }
         let attempt = self.attempt;
-        let doubled = self.first_ms.saturating_mul(1 << attempt.min(16));
-        self.next = now.plus_ms(doubled.min(self.most_ms));
+        self.next = now.plus_ms(self.backoff.delay_ms(attempt));
         self.attempt = attempt.saturating_add(1);
         Some(attempt)
     }

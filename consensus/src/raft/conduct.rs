@@ -5,12 +5,14 @@ use std::fmt;
 use std::time::Duration;
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_backoff::Backoff;
 
 use crate::group::MemberId;
 
 /// Length of a member's first suspension. It doubles with each further offence, up to 128 times this length.
 pub const SUSPENSION: Duration = Duration::from_secs(600);
-const DOUBLINGS_MAX: u32 = 7;
+/// The length of a suspension, by the number of earlier offences.
+pub(crate) const SUSPENSION_BACKOFF: Backoff = Backoff::new(SUSPENSION, SUSPENSION.saturating_mul(128));
 /// Number of unproven claims that are refused without an offence. An honest leader omits its proof once on each lane
 /// if the follower was restored from a backup.
 const UNPROVEN_CLAIMS_MAX: u32 = 4;
@@ -148,7 +150,7 @@ impl Conduct {
             return None;
         }
         let earlier = record.offence.as_ref().map_or(0, |last| last.count);
-        let remaining = SUSPENSION * (1 << earlier.min(DOUBLINGS_MAX));
+        let remaining = SUSPENSION_BACKOFF.delay(earlier);
         let offence = Offence { member, kind, term, count: earlier.saturating_add(1), evidence, remaining };
         self.resume(now, offence.clone());
         Some(offence)

@@ -57,6 +57,7 @@ mod state_machine;
 mod step_down;
 mod type_config;
 
+pub(crate) use conduct::SUSPENSION_BACKOFF;
 pub use conduct::{Offence, OffenceKind, SUSPENSION};
 pub use config::{Durability, GroupConfig, Retention, Timing};
 pub use error::{GroupError, LogError, ProposeError};

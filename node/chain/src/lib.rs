@@ -31,7 +31,6 @@
 
 mod announcer;
 pub mod archive;
-pub mod backoff;
 pub mod base_services;
 mod censorship;
 mod chain_gap;
@@ -56,6 +55,7 @@ mod pruning;
 mod recent;
 pub mod recovery;
 mod requests;
+pub mod retry_policy;
 mod snapshot_server;
 mod snapshot_sync;
 mod sponsor;

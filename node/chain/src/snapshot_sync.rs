@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use mesh30k_backoff::Backoff;
 use mesh30k_chain_core::{
     ChunkOutcome, ChunkPlan, ChunkRequest, LATE_MS, NextStep, Offer, Offers, SnapshotFailed, ValidatorSetProofError,
 };
@@ -17,7 +18,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{Hash, Height, TimeMs};
 use mesh30k_ledger::validator_set_change::ValidatorSetChange;
-use mesh30k_p2p::{Backoff, Control, PeerId, RequestError};
+use mesh30k_p2p::{Control, PeerId, RequestError};
 use mesh30k_runtime::clock::{monotonic, wall_us};
 use mesh30k_runtime::hubs::Role;
 use mesh30k_runtime::{lanes, supervise};
@@ -338,7 +339,8 @@ pub async fn request_snapshot_part(
                 after: Duration::from_millis(LATE_MS),
             });
         }
-        tokio::time::sleep(Backoff::new(BUSY_PAUSE, BUSY_PAUSE, wall_us().unsigned_abs()).next_delay()).await;
+        let mut backoff = Backoff::new(BUSY_PAUSE, BUSY_PAUSE).with_jitter(wall_us().unsigned_abs());
+        tokio::time::sleep(backoff.next_delay()).await;
     }
     answer
 }

@@ -10,8 +10,8 @@ use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::{clock, shared_tick};
 
-use super::backoff::pause_ms;
 use super::handle::{Executed, LedgerHandle};
+use super::retry_policy::RETRY_BACKOFF;
 
 /// Interval between checks for a pending upgrade.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -94,7 +94,7 @@ pub(crate) async fn watch(ledger: &LedgerHandle) {
                 tracing::warn!(%error, "cannot signal the supported protocol version; retrying")
             }
         }
-        shared_tick::sleep(Duration::from_millis(pause_ms(tries))).await;
+        shared_tick::sleep(RETRY_BACKOFF.delay(tries)).await;
         tries = tries.saturating_add(1);
     }
 }

@@ -1,5 +1,6 @@
 //! The state of one feed: its last valid document, its last error and its backoff. Sans-IO.
 
+use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
 
 use super::error::FeedError;
@@ -55,8 +56,7 @@ impl<T> Feed<T> {
 
     /// Returns the delay before the next poll. It doubles with each consecutive failure after the first.
     pub(crate) fn delay_ms(&self, refresh_ms: u64) -> u64 {
-        let factor = 2_u64.saturating_pow(self.consecutive_failures.saturating_sub(1));
-        refresh_ms.saturating_mul(factor).min(BACKOFF_MAX_MS)
+        Backoff::from_millis(refresh_ms, BACKOFF_MAX_MS).delay_ms(self.consecutive_failures.saturating_sub(1))
     }
 
     fn check_age(&self, at: TimeMs, now: TimeMs) -> Result<(), FeedError> {

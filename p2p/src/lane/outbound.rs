@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use libp2p::{PeerId, Stream, StreamProtocol};
 use libp2p_stream::OpenStreamError;
+use mesh30k_backoff::{Backoff, JitteredBackoff};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -18,7 +19,6 @@ use super::hub::Hub;
 use super::link::{Link, LinkError};
 use super::queue::{Answer, Outgoing, QueueReceiver};
 use super::{Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES};
-use crate::backoff::Backoff;
 use crate::clock;
 use crate::command::{Command, Violation};
 use crate::counters::LiveLane;
@@ -86,7 +86,7 @@ pub(crate) struct Worker {
     queue: QueueReceiver,
     reach: watch::Receiver<Reach>,
     counters: Arc<LiveLane>,
-    backoff: Backoff,
+    backoff: JitteredBackoff,
 }
 
 impl Worker {
@@ -99,7 +99,7 @@ impl Worker {
             reach: hub.directory.watch(peer),
             counters: hub.counters.lane(lane.name()),
             protocol: lane.protocol(),
-            backoff: Backoff::new(REOPEN_FIRST, REOPEN_MAX, salt),
+            backoff: Backoff::new(REOPEN_FIRST, REOPEN_MAX).with_jitter(salt),
             hub,
             peer,
             lane,

@@ -7,7 +7,8 @@ use crate::tree::Tree;
 
 /// The pure crates, from the lowest layer to the highest. They build and run without a network, a database or an async
 /// runtime.
-const PURE: [&str; 13] = [
+const PURE: [&str; 14] = [
+    "p2p/backoff",
     "ledger",
     "consensus",
     "node/types",
@@ -72,8 +73,8 @@ pub(crate) fn direction(tree: &Tree) -> Vec<String> {
             let is_allowed = if folder.starts_with("node") && used.starts_with("testnet") {
                 *used == "testnet/emulator" && dependency.section.starts_with("[dev-")
             } else {
-                // The network layer (`p2p`) must not depend on any other crate of the workspace.
-                *folder != "p2p" && layer(used) < layer(folder)
+                // The network layer (`p2p`) may depend only on the crates in its own folder.
+                (*folder != "p2p" || used.starts_with("p2p/")) && layer(used) < layer(folder)
             };
             if !is_allowed {
                 violations.push(format!("{folder} must not depend on {used}"));
@@ -173,6 +174,7 @@ fn finds_upward_dependency() {
     for kind in ["dependencies", "dev-dependencies", "target.'cfg(unix)'.dependencies"] {
         assert_eq!(violations("ledger", kind, "p2p"), ["ledger must not depend on p2p"]);
         assert_eq!(violations("p2p", kind, "ledger").len(), 1);
+        assert!(violations("p2p", kind, "p2p/backoff").is_empty());
         assert!(violations("consensus", kind, "ledger").is_empty());
     }
     assert_eq!(violations("node/arrival", "dependencies", "testnet/emulator").len(), 1);

@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result};
 use mesh30k_api::work::{SuperviseAnswer, SuperviseRequest};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_runtime::clock::monotonic;
-use mesh30k_runtime::supervise::Backoff;
+use mesh30k_runtime::supervise::RestartDelay;
 
 use super::attempt::{LOG_BYTES_MAX, keep_tail};
 use super::program::{Program, has_exited, stop};
@@ -45,7 +45,7 @@ impl<'a> Resident<'a> {
 
     /// Supervises the program until the agent is detached. Stops the old processes before each restart.
     pub(super) fn supervise(&self) -> Result<()> {
-        let mut backoff = Backoff::default();
+        let mut backoff = RestartDelay::default();
         loop {
             let mut child = self.start()?;
             let watched = self.watch(&child, &mut backoff);
@@ -79,7 +79,7 @@ impl<'a> Resident<'a> {
 
     /// Waits until the program exits or the node requests a restart. Returns `Continue(true)` for a restart request,
     /// `Continue(false)` for an exit, and `Break` if supervision must stop.
-    fn watch(&self, child: &Child, backoff: &mut Backoff) -> ControlFlow<(), bool> {
+    fn watch(&self, child: &Child, backoff: &mut RestartDelay) -> ControlFlow<(), bool> {
         while !has_exited(child) {
             let answer = self.ask(None)?;
             if answer.restart {
@@ -87,7 +87,7 @@ impl<'a> Resident<'a> {
             }
             // The program has started, so reset the backoff. The delay grows only with consecutive startup failures.
             if answer.has_started {
-                *backoff = Backoff::default();
+                *backoff = RestartDelay::default();
             }
             thread::sleep(POLL_INTERVAL);
         }

@@ -19,7 +19,7 @@ use mesh30k_api::work::{Accepted, DoneRequest, FailRequest, STDERR_BYTES_MAX};
 use mesh30k_client::ApiClient;
 use mesh30k_plans_core::action::Action;
 use mesh30k_runtime::clock::monotonic;
-use mesh30k_runtime::supervise::Backoff;
+use mesh30k_runtime::supervise::RestartDelay;
 use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Offer, OfferKind, Tool, ToolCall};
 use mesh30k_types::agent_name::{AgentName, NAME_BYTES_MAX};
 use rmcp::ServiceError;
@@ -83,7 +83,7 @@ impl ToolServer {
     /// Restarts the server when it exits and follows changes of its tools, until `is_stopping`. Then stops the server.
     pub(super) fn supervise(&self, is_stopping: &AtomicBool) {
         let is_over = || is_stopping.load(Ordering::Relaxed);
-        let mut backoff = Backoff::default();
+        let mut backoff = RestartDelay::default();
         let mut next_try = monotonic();
         let mut has_failed = false;
         while !is_over() {

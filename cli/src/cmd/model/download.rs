@@ -2,9 +2,9 @@
 
 use std::io::{self, Read};
 use std::thread;
-use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
+use mesh30k_backoff::Backoff;
 use mesh30k_client::ApiClient;
 use mesh30k_types::blob::BlobRef;
 use sha2::{Digest as _, Sha256};
@@ -15,7 +15,8 @@ use crate::units::size;
 
 /// Maximum number of consecutive requests that deliver nothing.
 const ATTEMPTS_MAX: u32 = 6;
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Delay before each request but the first.
+const RETRY_BACKOFF: Backoff = Backoff::from_millis(1_000, 5_000);
 /// Progress is printed after each tenth of the file, but at most once for this many bytes.
 const PROGRESS_BYTES_MIN: u64 = 64 << 20;
 
@@ -66,7 +67,9 @@ impl<'a> Download<'a> {
             if let Ok(count @ 1..) = self.body.read(buffer) {
                 return Ok(count);
             }
-            thread::sleep(RETRY_PAUSE * attempt);
+            if let Some(earlier) = attempt.checked_sub(1) {
+                thread::sleep(RETRY_BACKOFF.delay(earlier));
+            }
             match self.hub.get(&self.file.url, self.done_bytes) {
                 Ok(rest) if rest.status() == 206 || self.done_bytes == 0 => self.body = rest.into_body().into_reader(),
                 Ok(_) => failure = anyhow!("the server cannot resume a download"),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs};
 
 /// A record is renewed after this time per record of this node. A connection costs an estimated 5 kB, so renewals
@@ -20,8 +21,8 @@ pub(super) struct Announcements(BTreeMap<(NodeId, Hash), Attempt>);
 #[derive(Clone, Copy, Default)]
 struct Attempt {
     next: TimeMs,
-    /// The delay after the last attempt if it failed, and otherwise 0.
-    retry_ms: u64,
+    /// Number of consecutive failures.
+    failures: u32,
 }
 
 impl Announcements {
@@ -37,8 +38,9 @@ impl Announcements {
     pub(super) fn on_answer(&mut self, record: (NodeId, Hash), is_stored: bool, started: TimeMs) {
         let renew_ms = (self.0.len() as u64).saturating_mul(RENEW_PER_RECORD_MS).clamp(RENEW_MS_MIN, RENEW_MS_MAX);
         let Some(attempt) = self.0.get_mut(&record) else { return };
-        attempt.retry_ms = if is_stored { 0 } else { (2 * attempt.retry_ms).clamp(RETRY_MS_MIN, renew_ms) };
-        attempt.next = started.plus_ms(if is_stored { renew_ms } else { attempt.retry_ms });
+        let retry_ms = Backoff::from_millis(RETRY_MS_MIN, renew_ms).delay_ms(attempt.failures);
+        attempt.failures = if is_stored { 0 } else { attempt.failures.saturating_add(1) };
+        attempt.next = started.plus_ms(if is_stored { renew_ms } else { retry_ms });
     }
 }
 

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bao_tree::ByteRanges;
+use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::NodeId;
 
 use super::ask_error::AskError;
@@ -22,8 +23,8 @@ pub(crate) const HOLDERS_MAX: usize = 8;
 const SMALL_BYTES: u64 = 1 << 20;
 /// Delay before a holder that did not have a range yet is asked again.
 pub(super) const POLL_MS: u64 = 25;
-/// Longest delay before a holder is asked again after a failure.
-const BACKOFF_MS_MAX: u64 = 1_000;
+/// Delay before a holder is asked again, by its number of consecutive failures.
+const RETRY_BACKOFF: Backoff = Backoff::from_millis(POLL_MS, 1_000);
 
 /// The result of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -166,7 +167,7 @@ impl Plan {
                 // A lost connection fails all open requests at once. That counts as one failure.
                 if now_ms >= holder.paused_until_ms {
                     holder.failures += 1;
-                    holder.paused_until_ms = now_ms + (POLL_MS << holder.failures.min(8)).min(BACKOFF_MS_MAX);
+                    holder.paused_until_ms = now_ms + RETRY_BACKOFF.delay_ms(holder.failures);
                 }
                 reason
             }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use mesh30k_backoff::Backoff;
 use mesh30k_consensus::finality::proposer::IDLE_BLOCK_MS;
 use mesh30k_consensus::raft::OffenceKind;
 use mesh30k_ledger::types::{Height, NodeId, TimeMs, TxId};
@@ -19,9 +20,8 @@ const LATE_MS: u64 = CHECK_INTERVAL_MS + CHECK_INTERVAL_MS / 2;
 /// Censorship timeout in ms. A validator complains once the leader has caused this much delay. Equals the idle block
 /// interval.
 pub const CENSORSHIP_TIMEOUT_MS: u64 = 5_000;
-/// Maximum exponent of the censorship timeout's backoff. The timeout doubles with each suspension, so that an overload
-/// does not get one leader after another suspended.
-const DOUBLINGS_MAX: u32 = 4;
+/// The timeout doubles with each suspension, so that an overload does not get one leader after another suspended.
+const TIMEOUT_BACKOFF: Backoff = Backoff::from_millis(CENSORSHIP_TIMEOUT_MS, 16 * CENSORSHIP_TIMEOUT_MS);
 /// The censorship timeout resets after this many ms without a suspension. A debt expires after the same time.
 const BACKOFF_RESET_MS: u64 = 300_000;
 /// A newly committed block is stale if its timestamp is more than this many ms behind the local clock. Equals the limit
@@ -210,7 +210,7 @@ impl CensorshipDetector {
     }
 
     fn timeout_ms(&self) -> u64 {
-        CENSORSHIP_TIMEOUT_MS << self.suspensions.min(DOUBLINGS_MAX)
+        TIMEOUT_BACKOFF.delay_ms(self.suspensions)
     }
 
     /// Advances the internal clock. Returns the time since the previous check, capped at two check intervals.

@@ -4,6 +4,7 @@
 //! node also *probes* its other hubs when it is waiting. It deprioritises the first hub only if that hub fails or
 //! another one has more. In a stall the probes back off, and the open poll still delivers the next block at once.
 
+use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 
 /// Time for which a hub holds a poll if it has no block, in ms. An idle chain produces a block every 5 s.
@@ -19,11 +20,10 @@ const FRESH_POLL_MS: u64 = 400;
 const BUSY_MAX: u32 = 4;
 /// Number of consecutive failures that are retried at once, each at the next hub.
 const IMMEDIATE_RETRIES: u32 = 3;
-/// Delay after the next failure, in ms. It doubles up to [`DOUBLINGS_MAX`] times.
-const RETRY_MS: u64 = 250;
-/// Delay after the first probe, in ms. It doubles up to [`DOUBLINGS_MAX`] times.
-const PROBE_MS: u64 = 1_000;
-const DOUBLINGS_MAX: u32 = 4;
+/// Delay after each further failure.
+const RETRY_BACKOFF: Backoff = Backoff::from_millis(250, 4_000);
+/// Delay between probes at the same tip.
+const PROBE_BACKOFF: Backoff = Backoff::from_millis(1_000, 16_000);
 
 /// The result of a poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +83,8 @@ impl HubPoller {
             // A hub that answers early would make the node poll in a tight loop.
             PollOutcome::NoNews => tip == after && now.since_ms(since) >= POLL_HOLD_MS / 2,
             PollOutcome::Busy if busy < BUSY_MAX => {
-                (self.busy, self.retry_at) = (busy, now.plus_ms(RETRY_MS));
+                self.busy = busy;
+                self.retry_at = now.plus_ms(RETRY_BACKOFF.delay_ms(0));
                 return None;
             }
             PollOutcome::Busy | PollOutcome::Failed => false,
@@ -92,8 +93,8 @@ impl HubPoller {
             self.failures = 0;
             return None;
         }
-        if let Some(doublings) = self.failures.checked_sub(IMMEDIATE_RETRIES) {
-            self.retry_at = now.plus_ms(RETRY_MS << doublings.min(DOUBLINGS_MAX));
+        if let Some(earlier) = self.failures.checked_sub(IMMEDIATE_RETRIES) {
+            self.retry_at = now.plus_ms(RETRY_BACKOFF.delay_ms(earlier));
         }
         self.failures = self.failures.saturating_add(1);
         Some(hub)
@@ -103,7 +104,7 @@ impl HubPoller {
     /// last block is [`POLL_TIMEOUT_MS`] old, or one of its transactions is overdue.
     pub fn probe(&mut self, now: TimeMs, hubs: &[NodeId], tip: Height) -> Option<NodeId> {
         let probes = if self.probed.0 == tip { self.probed.1 } else { 0 };
-        let pause_ms = PROBE_MS << probes.saturating_sub(1).min(DOUBLINGS_MAX);
+        let pause_ms = PROBE_BACKOFF.delay_ms(probes.saturating_sub(1));
         let is_early = self.probed_at.is_some_and(|at| now.since_ms(at) < pause_ms);
         let is_fresh = self.open.is_some_and(|open| now.since_ms(open.since) < FRESH_POLL_MS);
         if is_early || (is_fresh && now.since_ms(*self.deferred_at.get_or_insert(now)) < POLL_TIMEOUT_MS) {

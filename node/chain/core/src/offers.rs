@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesh30k_backoff::Backoff;
 use mesh30k_consensus::finality::snapshot::VerifiedManifest;
 use mesh30k_ledger::types::{Epoch, Hash, Height, Round, TimeMs};
 use mesh30k_ledger::validator_set_change::ValidatorSetChange;
@@ -170,7 +171,7 @@ impl<P: Copy + Ord> Offers<P> {
         let stalls = sources.iter().filter_map(|peer| self.asked.get(peer)).map(|one| one.stalls).min().unwrap_or(0);
         let latest = self.offers().map(|(.., offer)| offer.place()).max();
         let has_other = self.offers().any(|(_, offered, offer)| offered != content && Some(offer.place()) == latest);
-        if !has_other || idle_ms < STALL_MS.saturating_mul(2_u64.saturating_pow(stalls)) {
+        if !has_other || idle_ms < Backoff::from_millis(STALL_MS, u64::MAX).delay_ms(stalls) {
             return false;
         }
         let sequence = self.asked.values().map(|one| one.last_stall).max().unwrap_or(0).saturating_add(1);

@@ -1,12 +1,12 @@
 //! Backoff for the rebroadcast of overdue transactions to all validators.
 
+use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::{Height, TimeMs};
 
 /// Number of rebroadcasts without a new block before the backoff starts. They cover a leader failover.
 const PROMPT_REBROADCASTS: u32 = 8;
-/// The first delay, in ms. It doubles up to [`DOUBLINGS_MAX`] times.
-const PAUSE_MS: u64 = 1_000;
-const DOUBLINGS_MAX: u32 = 4;
+/// Delay between the later rebroadcasts.
+const BACKOFF: Backoff = Backoff::from_millis(1_000, 16_000);
 
 /// Slows a hub's rebroadcasts down while they produce no block. All times are monotonic.
 #[derive(Clone, Copy, Debug, Default)]
@@ -34,8 +34,8 @@ impl RebroadcastTimer {
     /// Records a rebroadcast.
     pub fn on_sent(&mut self, now: TimeMs, tip: Height) {
         let sent = if tip == self.tip { self.sent.saturating_add(1) } else { 1 };
-        let doublings = sent.saturating_sub(PROMPT_REBROADCASTS).min(DOUBLINGS_MAX);
-        *self = Self { tip, sent, next_at: now.plus_ms(PAUSE_MS << doublings) };
+        let pause_ms = BACKOFF.delay_ms(sent.saturating_sub(PROMPT_REBROADCASTS));
+        *self = Self { tip, sent, next_at: now.plus_ms(pause_ms) };
     }
 }
 

@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
+use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::TimeMs;
 
-/// Delay before the first resend, in ms. It doubles up to [`DOUBLINGS_MAX`] times.
+/// Delay before the first resend, in ms.
 const RESEND_MS: u64 = 1_000;
-const DOUBLINGS_MAX: u32 = 5;
+const RESEND_BACKOFF: Backoff = Backoff::from_millis(RESEND_MS, 32_000);
 
 /// The peers to which a transaction is sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,7 +93,7 @@ impl<K: Copy + Ord, H: Copy + Eq> ResendSchedule<K, H> {
                 _ => Recipients::AllHubs,
             };
             pending.resends = pending.resends.saturating_add(1);
-            pending.next_resend = now.plus_ms(RESEND_MS << pending.resends.min(DOUBLINGS_MAX));
+            pending.next_resend = now.plus_ms(RESEND_BACKOFF.delay_ms(pending.resends));
             chosen.push((recipients, *key));
         }
         chosen

@@ -4,16 +4,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use mesh30k_backoff::Backoff;
 use mesh30k_consensus::raft::{Group, RaftConfig, STEP_DOWN_MAX};
 use mesh30k_ledger::types::TimeMs;
 use openraft::type_config::{AsyncRuntime, TypeConfigExt};
 
-/// Initial stall timeout in ms. A leader is stalled if its event loop does not run for this long. An idle loop runs
-/// four times per second.
-const STUCK_MS: u64 = 1_000;
-/// Maximum stall timeout in ms. The timeout doubles after each leadership transfer. Otherwise slow validators would
-/// keep passing leadership to each other.
-const STUCK_MAX_MS: u64 = 16_000;
+/// A leader is stalled if its event loop does not run for this long. An idle loop runs four times per second.
+///
+/// The timeout doubles after each leadership transfer. Otherwise slow validators would keep passing leadership to each
+/// other.
+const STALL_TIMEOUT: Backoff = Backoff::from_millis(1_000, 16_000);
 /// The stall timeout resets after this many ms without a leadership transfer.
 const BACKOFF_RESET_MS: u64 = 300_000;
 /// Interval between checks.
@@ -53,15 +53,16 @@ pub async fn run_watchdog<RT: AsyncRuntime>(
     watchdog: Weak<Watchdog>,
     now: impl Fn() -> TimeMs + Send,
 ) {
-    let mut timeout_ms = STUCK_MS;
+    let mut transfers = 0_u32;
     let mut last = now();
     while let Some(stalled_ms) = watchdog.upgrade().map(|watchdog| watchdog.stalled_ms(now())) {
         if now().since_ms(last) >= BACKOFF_RESET_MS {
-            timeout_ms = STUCK_MS;
+            transfers = 0;
         }
-        let steps_down = stalled_ms >= timeout_ms && group.is_leader();
+        let steps_down = stalled_ms >= STALL_TIMEOUT.delay_ms(transfers) && group.is_leader();
         if steps_down {
-            (timeout_ms, last) = (timeout_ms.saturating_mul(2).min(STUCK_MAX_MS), now());
+            transfers = transfers.saturating_add(1);
+            last = now();
             tracing::warn!(group = %group.id(), "validator stalled, possibly on disk I/O; transferring leadership");
             group.step_down(STEP_DOWN_MAX).await;
         }

@@ -9,7 +9,7 @@ use mesh30k_ledger::types::{Height, NodeId, TimeMs, TxId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::backoff::{RETRY_MAX_MS, TRIES_MAX, pause_ms};
+use crate::retry_policy::{RETRY_BACKOFF, RETRY_MAX_MS, TRIES_MAX};
 
 /// Capacity of the pool. When it is full, an entry in state `Punished` or `GivenUp` is evicted. If there is none, the
 /// new entry is dropped and counted in the metrics.
@@ -202,7 +202,7 @@ impl EvidencePool {
             if kept.tries >= TRIES_MAX {
                 kept.state = EvidenceState::GivenUp;
             } else if view.can_pay(&proof) {
-                kept.next_at = now.plus_ms(pause_ms(kept.tries));
+                kept.next_at = now.plus_ms(RETRY_BACKOFF.delay_ms(kept.tries));
                 kept.tries = kept.tries.saturating_add(1);
                 due.push(proof);
             } else {

@@ -6,16 +6,18 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::hubs::Hub;
 
 /// Age of the last block at which a node is behind, in ms. An idle chain produces a block every 5 s.
 const BEHIND_MS: u64 = 10_000;
-/// Minimum time before the first visit to a stand-in, in ms. It doubles up to [`DOUBLINGS_MAX`] times.
+/// Minimum time before the first visit to a stand-in, in ms. It doubles with each visit.
 const STAND_IN_PAUSE_MS: u64 = 20_000;
 /// The same for validators and bootstrap nodes.
 const CENTRAL_PAUSE_MS: u64 = 60_000;
-const DOUBLINGS_MAX: u32 = 4;
+/// Both times grow by at most this factor.
+const PAUSE_GROWTH_MAX: u64 = 16;
 /// Spread of the visits to validators and bootstrap nodes, in ms per registered node. It allows five visits a second.
 const SPREAD_PER_NODE_MS: u64 = 200;
 /// A visit ends after this many ms without a block.
@@ -93,7 +95,7 @@ impl Scout {
         let seed = self.seed;
         let spread_ms = outlook.nodes.saturating_mul(SPREAD_PER_NODE_MS);
         let timer = |visits: u32, first_ms: u64, spread_ms: u64| {
-            let pause_ms = first_ms << visits.min(DOUBLINGS_MAX);
+            let pause_ms = Backoff::from_millis(first_ms, first_ms.saturating_mul(PAUSE_GROWTH_MAX)).delay_ms(visits);
             let jitter_ms = hash((seed, now.0, first_ms)).checked_rem(spread_ms.max(pause_ms / 2)).unwrap_or(0);
             let pause_ms = if visits == 0 { pause_ms } else { pause_ms.max(spread_ms) };
             Timer { visits, due_at: now.plus_ms(pause_ms.saturating_add(jitter_ms)) }

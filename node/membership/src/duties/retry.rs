@@ -1,7 +1,7 @@
 //! Retry state of a background job: exponential backoff with a limit on attempts.
 
 use mesh30k_api::status::BackgroundJobState;
-use mesh30k_chain::backoff::{RETRY_MAX_MS, TRIES_MAX, pause_ms};
+use mesh30k_chain::retry_policy::{RETRY_BACKOFF, RETRY_MAX_MS, TRIES_MAX};
 use mesh30k_ledger::types::TimeMs;
 
 /// The retry state of one transaction.
@@ -33,11 +33,13 @@ impl RetryState {
         if self.tries >= TRIES_MAX {
             self.state = BackgroundJobState::Abandoned;
         } else if can_pay() {
-            (self.state, self.next_at) = (BackgroundJobState::Pending, now.plus_ms(pause_ms(self.tries)));
+            self.state = BackgroundJobState::Pending;
+            self.next_at = now.plus_ms(RETRY_BACKOFF.delay_ms(self.tries));
             self.tries = self.tries.saturating_add(1);
             return true;
         } else {
-            (self.state, self.next_at) = (BackgroundJobState::Unpaid, now.plus_ms(RETRY_MAX_MS));
+            self.state = BackgroundJobState::Unpaid;
+            self.next_at = now.plus_ms(RETRY_MAX_MS);
         }
         false
     }

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mesh30k_backoff::{Backoff, JitteredBackoff};
 use mesh30k_chain::{LedgerHandle, SponsorAnswer, SponsorRequest, TxMessage, TxStatus};
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::codec::{decode, encode};
@@ -33,7 +34,7 @@ use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AccountId, AgentClass, Capabilities, Declaration, Hash, NodeId, Region};
-use mesh30k_p2p::{Backoff, Control, PeerId};
+use mesh30k_p2p::{Control, PeerId};
 use mesh30k_runtime::{clock, lanes, shared_tick};
 use tokio_util::sync::CancellationToken;
 
@@ -60,8 +61,8 @@ const ADDRESS_WAIT: Duration = Duration::from_millis(500);
 
 /// Returns the pauses between a node's attempts to register. `seed` must differ between nodes.
 #[must_use]
-pub fn retry_backoff(seed: u64) -> Backoff {
-    Backoff::new(RETRY_PAUSE, RETRY_PAUSE_MAX, seed)
+pub fn retry_backoff(seed: u64) -> JitteredBackoff {
+    Backoff::new(RETRY_PAUSE, RETRY_PAUSE_MAX).with_jitter(seed)
 }
 
 /// The information that a host registers on the ledger.

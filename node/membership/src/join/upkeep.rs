@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use mesh30k_backoff::Backoff;
 use mesh30k_ledger::features::topology::MAX_ADDRESSES;
 use mesh30k_ledger::types::TimeMs;
 
@@ -19,18 +20,20 @@ const PAUSE_MAX_MS: u64 = 3_600_000;
 #[derive(Debug, Default)]
 pub(super) struct UpdateThrottle {
     last: Option<TimeMs>,
-    pause_ms: u64,
+    /// Number of attempts since the backoff was reset.
+    attempts: u32,
 }
 
 impl UpdateThrottle {
     /// Returns whether an attempt is allowed now, and if so records it.
     pub(super) fn allows(&mut self, now: TimeMs) -> bool {
         let since_ms = self.last.map_or(u64::MAX, |last| now.since_ms(last));
-        if since_ms < self.pause_ms {
+        let pause_ms = Backoff::from_millis(PAUSE_MS, PAUSE_MAX_MS).delay_ms(self.attempts.saturating_sub(1));
+        if since_ms < pause_ms {
             return false;
         }
-        let is_quiet = since_ms >= self.pause_ms.saturating_add(PAUSE_MAX_MS);
-        self.pause_ms = if is_quiet { PAUSE_MS } else { self.pause_ms.saturating_mul(2).clamp(PAUSE_MS, PAUSE_MAX_MS) };
+        let is_quiet = since_ms >= pause_ms.saturating_add(PAUSE_MAX_MS);
+        self.attempts = if is_quiet { 1 } else { self.attempts.saturating_add(1) };
         self.last = Some(now);
         true
     }

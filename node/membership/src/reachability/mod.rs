@@ -30,9 +30,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use mesh30k_api::status::NatKind;
+use mesh30k_backoff::{Backoff, JitteredBackoff};
 use mesh30k_chain::LedgerHandle;
 use mesh30k_config::P2pSettings;
-use mesh30k_p2p::{AcceptError, Backoff, Control, DIAL_BACK_TIMEOUT, PeerId, PeerInfo, ip_of, port_of};
+use mesh30k_p2p::{AcceptError, Control, DIAL_BACK_TIMEOUT, PeerId, PeerInfo, ip_of, port_of};
 use mesh30k_runtime::hubs::Hubs;
 use mesh30k_runtime::supervise::spawn_restarted;
 use mesh30k_runtime::{lanes, shared_tick};
@@ -65,8 +66,8 @@ pub type ReachabilityWatch = watch::Receiver<Option<Reachability>>;
 ///
 /// Without backoff, a node that a busy witness refuses would use up its rate limit there within seconds.
 #[must_use]
-pub fn refusal_backoff(seed: u64) -> Backoff {
-    Backoff::new(ASK_SOON, ASK_AGAIN.saturating_mul(2), seed)
+pub fn refusal_backoff(seed: u64) -> JitteredBackoff {
+    Backoff::new(ASK_SOON, ASK_AGAIN.saturating_mul(2)).with_jitter(seed)
 }
 
 /// Starts the dial-back client and server.

@@ -3,6 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
 use mesh30k_membership_core::lead::{ConfirmedFeed, FeedCursor, FeedProgress, HubRotation, SectorFeed, SectorNews};
 use mesh30k_runtime::clock::monotonic;
@@ -24,7 +25,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum interval between polls.
 const POLL_GAP: Duration = Duration::from_millis(50);
 /// Interval between polls after repeated failures. It doubles after eight of them, and again after eight more.
-const RETRY_GAP: Duration = Duration::from_millis(250);
+const RETRY_BACKOFF: Backoff = Backoff::from_millis(250, 1_000);
 
 impl SectorHandle {
     /// Follows the feed of one of this node's own sectors. Never returns.
@@ -37,7 +38,7 @@ impl SectorHandle {
             let started = Instant::now();
             let is_served = self.poll_feed(sector, &mut rotation, &mut feed, &mut confirmed).await;
             failures = if is_served { 0 } else { failures.saturating_add(1) };
-            let gap = if failures < 2 { POLL_GAP } else { RETRY_GAP.saturating_mul(1 << (failures / 8).min(2)) };
+            let gap = if failures < 2 { POLL_GAP } else { RETRY_BACKOFF.delay(failures / 8) };
             sleep(gap.saturating_sub(started.elapsed())).await;
         }
     }

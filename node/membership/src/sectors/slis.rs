@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::stream::{self, StreamExt as _};
 use mesh30k_api::events::ReleaseErrorRow;
 use mesh30k_api::report::{LastEventRow, SliPeriod, SliReport, SliRow, SliSet};
+use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::{NodeId, ProposalId, SectorId};
 use mesh30k_membership_core::sli::{
     AvailabilitySample, Counts, Granularity, LastEvent, Sli, SliExcerpt, UptimeMeter, Window,
@@ -66,7 +67,9 @@ impl SectorHandle {
 
     /// Keeps the daily counts of this node's own sectors up to date. Never returns.
     async fn collect_daily(&self) {
-        let mut pause = SAMPLE_INTERVAL;
+        let backoff = Backoff::new(SAMPLE_INTERVAL, DAILY_INTERVAL);
+        let mut retries = 0_u32;
+        let mut pause = backoff.delay(retries);
         loop {
             shared_tick::sleep(pause).await;
             let sectors = self.own();
@@ -74,7 +77,9 @@ impl SectorHandle {
             // Just after a start, the node may not know its sectors or reach their voters yet.
             let is_complete = !sectors.is_empty() && unresponsive.is_empty();
             let interval = DAILY_INTERVAL.saturating_mul(if self.is_ordinary() { ORDINARY_SLOWDOWN.into() } else { 1 });
-            pause = if is_complete { interval } else { pause.saturating_mul(2).min(DAILY_INTERVAL) };
+            // Only the first collection is retried sooner than the regular interval.
+            retries = if is_complete { u32::MAX } else { retries.saturating_add(1) };
+            pause = if is_complete { interval } else { backoff.delay(retries) };
             self.sli_store().set_daily(DailyCounts { sectors, days: sum.periods });
         }
     }

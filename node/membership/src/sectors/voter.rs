@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_backoff::Backoff;
 use mesh30k_consensus::raft::{
     Electorate, Group, GroupError, GroupSet, Leadership, LeadershipWatch, OffenceKind, Timing,
 };
@@ -38,8 +39,8 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Minimum interval between iterations, so that the loop does not spin in a busy group.
 const MIN_POLL_GAP_US: i64 = 5_000;
-/// Initial interval at which a new coordinator repeats its announcement. It doubles each time.
-const ANNOUNCE_AGAIN_US: i64 = 1_000_000;
+/// Interval at which a new coordinator repeats its announcement.
+const ANNOUNCE_BACKOFF: Backoff = Backoff::from_millis(1_000, 8_000);
 /// Duration for which announcements are repeated. Early announcements can be lost, because the topic may have no
 /// subscribers while the mesh is forming.
 const ANNOUNCE_FOR_US: i64 = 10_000_000;
@@ -67,7 +68,7 @@ pub(super) struct Voter {
 #[derive(Clone, Copy)]
 struct Announce {
     next: TimeUs,
-    gap_us: i64,
+    sent: u32,
     until: TimeUs,
 }
 
@@ -335,7 +336,7 @@ impl Voter {
                     self.hub.sli_store().write(self.sector, |history| history.on_takeover(now, leased_until, agents));
                 }
                 let until = now.plus_us(ANNOUNCE_FOR_US);
-                self.announce = Some(Announce { next: now, gap_us: ANNOUNCE_AGAIN_US, until });
+                self.announce = Some(Announce { next: now, sent: 0, until });
                 tracing::info!(sector = %self.sector, term = self.group.term(), "became coordinator of the sector");
                 self.hub.post().metrics().set_leads("coordinator", self.hub.count_coordinated(self.sector, true));
             }
@@ -416,8 +417,8 @@ impl Voter {
             self.hub.post().publish(lanes::TOPIC_SUMMARY, &SectorGossip::Leads { sector: self.sector, claim });
             self.hub.health().state().mesh.on_announcement(now, self.sector);
         }
-        let gap_us = if is_new { announce.gap_us } else { ALIVE_EVERY_US };
-        self.announce = Some(Announce { next: now.plus_us(gap_us), gap_us: gap_us.saturating_mul(2), ..announce });
+        let gap_us = if is_new { ANNOUNCE_BACKOFF.delay_us(announce.sent).cast_signed() } else { ALIVE_EVERY_US };
+        self.announce = Some(Announce { next: now.plus_us(gap_us), sent: announce.sent.saturating_add(1), ..announce });
     }
 }
 

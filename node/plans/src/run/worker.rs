@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::record::{Demand, Intent};
@@ -20,9 +21,8 @@ use crate::services::blocking;
 /// After a restart, calls wait this long for their agents, models and tools to attach again.
 const REATTACH_MS: u64 = 60_000;
 pub(super) const POLL: Duration = Duration::from_millis(100);
-/// The delay before the first retry. It doubles up to the maximum.
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// The delay before a retry.
+const RETRY_BACKOFF: Backoff = Backoff::from_millis(100, 5_000);
 
 /// Makes the calls of one run. Clones are cheap.
 #[derive(Clone)]
@@ -63,8 +63,8 @@ impl Worker {
     }
 
     pub(super) async fn back_off(&self, retry: u32) {
-        if let Some(doublings) = retry.checked_sub(1) {
-            self.stop.run_until_cancelled(sleep(BACKOFF_MAX.min(BACKOFF_MIN * (1 << doublings.min(16))))).await;
+        if let Some(earlier) = retry.checked_sub(1) {
+            self.stop.run_until_cancelled(sleep(RETRY_BACKOFF.delay(earlier))).await;
         }
     }
 

@@ -10,8 +10,8 @@
 //! thread can sign partially updated state.
 #![expect(clippy::disallowed_methods, reason = "the only place that spawns tasks and threads")]
 
-mod backoff;
 mod child;
+mod restart_delay;
 mod task;
 
 use std::fmt::Display;
@@ -27,8 +27,8 @@ use tokio::task::JoinHandle;
 use self::task::{Label, Named, OnPanic};
 use crate::{clock, output};
 
-pub use self::backoff::Backoff;
 pub use self::child::die_with_parent;
+pub use self::restart_delay::RestartDelay;
 pub use self::task::{Running, inject_panic, names};
 
 /// Exit code after a critical task has failed. The process can be restarted immediately.
@@ -86,7 +86,7 @@ pub fn spawn_restarted<S: Send + 'static>(
 ) -> JoinHandle<()> {
     let task = Running::new(name, OnPanic::Restart);
     tokio::spawn(async move {
-        let mut backoff = Backoff::default();
+        let mut backoff = RestartDelay::default();
         loop {
             let run = Named::running(task.clone(), async { begin(&mut kept).await });
             if AssertUnwindSafe(run).catch_unwind().await.is_ok() {

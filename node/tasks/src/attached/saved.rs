@@ -20,7 +20,7 @@ use mesh30k_api::tokens::API_TOKEN_VARIABLE;
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_runtime::clock::{monotonic, wall_ms};
 use mesh30k_runtime::shared_tick;
-use mesh30k_runtime::supervise::{Backoff, spawn, spawn_blocking, spawn_restarted};
+use mesh30k_runtime::supervise::{RestartDelay, spawn, spawn_blocking, spawn_restarted};
 use mesh30k_types::agent_name::AgentName;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, ChildStderr, Command};
@@ -93,11 +93,11 @@ impl SavedAgents {
     /// Runs one agent until its file is deleted or the node stops.
     async fn keep_running(self, name: AgentName) {
         let file = definition_file(&self.0.data_dir, name);
-        let mut backoff = Backoff::default();
+        let mut backoff = RestartDelay::default();
         let mut row = None::<SavedRow>;
         while let Some(revision) = self.revision(&file).await {
             let mut now = row.take().filter(|row| row.revision == revision).unwrap_or_else(|| {
-                backoff = Backoff::default();
+                backoff = RestartDelay::default();
                 SavedRow { name, file: file.clone(), revision, is_running: true, failure: None, failed_at: None }
             });
             self.lock().insert(name, SavedRow { is_running: true, ..now.clone() });

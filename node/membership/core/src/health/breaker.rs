@@ -1,8 +1,10 @@
 //! Circuit breaker state machine with closed, open and half-open states.
 
 use std::fmt;
+use std::time::Duration;
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_backoff::Backoff;
 use mesh30k_types::time::TimeUs;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -13,6 +15,10 @@ const WINDOW_US: i64 = 60_000_000;
 /// ten minutes.
 const PROBE_FIRST_US: i64 = 30_000_000;
 const PROBE_MAX_US: i64 = 600_000_000;
+const PROBE_BACKOFF: Backoff = Backoff::new(
+    Duration::from_micros(PROBE_FIRST_US.unsigned_abs()),
+    Duration::from_micros(PROBE_MAX_US.unsigned_abs()),
+);
 /// Maximum number of new failures that a recovery probe or a half-open trial tolerates.
 const TOLERATED_FAILURES: usize = 1;
 /// Grace period after a breaker opens. Confirming simultaneous host failures takes several seconds. Failures confirmed
@@ -81,7 +87,7 @@ pub(super) struct Breaker {
     status: Option<BreakerStatus>,
     /// Time of the last state change or probe. Earlier failures are no longer counted.
     evaluated_at: TimeUs,
-    probe_after_us: i64,
+    failed_probes: u32,
     healthy_since: Option<TimeUs>,
 }
 
@@ -89,7 +95,7 @@ impl Breaker {
     /// Restores a breaker from the status that the previous coordinator published.
     pub(super) fn resume(now: TimeUs, status: BreakerStatus) -> Self {
         let status = BreakerStatus { since: status.since.min(now), ..status };
-        Self { status: Some(status), evaluated_at: status.since, probe_after_us: PROBE_FIRST_US, healthy_since: None }
+        Self { status: Some(status), evaluated_at: status.since, failed_probes: 0, healthy_since: None }
     }
 
     /// Returns the status, or `None` if the breaker never opened or closed long ago.
@@ -110,7 +116,7 @@ impl Breaker {
         let cause = match self.status.filter(|status| status.state() != BreakerState::Closed) {
             Some(status) => self.retry(now, status, &signals),
             None => {
-                self.probe_after_us = PROBE_FIRST_US;
+                self.failed_probes = 0;
                 trips(&signals.failures)
             }
         };
@@ -128,12 +134,14 @@ impl Breaker {
         }
         let is_on_trial = status.state() == BreakerState::HalfOpen;
         let waited_us = now.since_us(self.evaluated_at);
-        if !is_on_trial && (waited_us < self.probe_after_us || !signals.answers) {
+        let probe_after_us = PROBE_BACKOFF.delay_us(self.failed_probes).cast_signed();
+        if !is_on_trial && (waited_us < probe_after_us || !signals.answers) {
             return None;
         }
         let further = signals.failures.iter().filter(|at| is_on_trial || at.since_us(status.since) > BURST_US);
         if further.count() > TOLERATED_FAILURES {
-            (self.evaluated_at, self.probe_after_us) = (now, self.probe_after_us.saturating_mul(2).min(PROBE_MAX_US));
+            self.evaluated_at = now;
+            self.failed_probes = self.failed_probes.saturating_add(1);
             return is_on_trial.then_some(BreakerCause::TrialFailed);
         }
         if is_on_trial {

@@ -2,7 +2,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_api::status::BackgroundJobState;
-use mesh30k_chain::backoff::TRIES_MAX;
+use mesh30k_chain::retry_policy::TRIES_MAX;
 use mesh30k_ledger::features::topology::{SectorAttestationRecord, SectorDigests};
 use mesh30k_ledger::operation::AttestSector;
 use mesh30k_ledger::types::{Hash, NodeId, SectorId, TimeMs, period_of};

@@ -1,4 +1,4 @@
-use mesh30k_chain::backoff::TRIES_MAX;
+use mesh30k_chain::retry_policy::TRIES_MAX;
 
 use super::*;
 

@@ -2,22 +2,22 @@
 //!
 //! The breakers in `mesh30k-membership-core` count failed hosts and probe with heartbeats, so they do not fit answers.
 
+use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::SpanMs;
 
 /// The breaker opens when `FAILURES_MAX` of the last `WINDOW` answers have failed.
 const WINDOW: u32 = 10;
 const FAILURES_MAX: u32 = 5;
 /// Time until the first trial. It doubles after each failed trial.
-const OPEN_FIRST_US: u64 = 10_000_000;
-const OPEN_MAX_US: u64 = 300_000_000;
+const OPEN_BACKOFF: Backoff = Backoff::from_millis(10_000, 300_000);
 
 /// A circuit breaker. Closed admits all work, open admits none, and half-open admits one job at a time.
 #[derive(Clone, Debug)]
 pub enum Breaker {
     /// `failures` has one bit for each recent answer. The lowest bit is the latest.
     Closed { failures: u16 },
-    /// The breaker is half-open from `wait_us` after `since_us`.
-    Open { since_us: u64, wait_us: u64 },
+    /// The breaker is half-open after a delay from `since_us`, which grows with `failed_trials`.
+    Open { since_us: u64, failed_trials: u32 },
 }
 
 impl Default for Breaker {
@@ -46,12 +46,12 @@ impl Breaker {
                     *self = Self::Closed { failures };
                     return false;
                 }
-                Self::Open { since_us: now_us, wait_us: OPEN_FIRST_US }
+                Self::Open { since_us: now_us, failed_trials: 0 }
             }
             Self::Open { .. } if self.left_us(now_us) != Some(0) => return false,
             Self::Open { .. } if has_passed => Self::default(),
-            Self::Open { wait_us, .. } => {
-                Self::Open { since_us: now_us, wait_us: wait_us.saturating_mul(2).min(OPEN_MAX_US) }
+            Self::Open { failed_trials, .. } => {
+                Self::Open { since_us: now_us, failed_trials: failed_trials.saturating_add(1) }
             }
         };
         true
@@ -70,7 +70,9 @@ impl Breaker {
     const fn left_us(&self, now_us: u64) -> Option<u64> {
         match *self {
             Self::Closed { .. } => None,
-            Self::Open { since_us, wait_us } => Some(wait_us.saturating_sub(now_us.saturating_sub(since_us))),
+            Self::Open { since_us, failed_trials } => {
+                Some(OPEN_BACKOFF.delay_us(failed_trials).saturating_sub(now_us.saturating_sub(since_us)))
+            }
         }
     }
 }
@@ -80,6 +82,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    const OPEN_MAX_US: u64 = 300_000_000;
 
     proptest! {
         #[test]
@@ -98,7 +102,7 @@ mod tests {
 
     #[test]
     fn failed_trials_back_off_and_a_passed_trial_closes() {
-        let mut breaker = Breaker::Open { since_us: 0, wait_us: OPEN_FIRST_US };
+        let mut breaker = Breaker::Open { since_us: 0, failed_trials: 0 };
         let mut now_us = 0;
         for wait_s in [10, 20, 40, 80, 160, 300, 300] {
             now_us += wait_s * 1_000_000;

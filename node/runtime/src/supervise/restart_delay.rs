@@ -1,7 +1,8 @@
-//! Exponential backoff for restarting a crashed task or program.
+//! The delay before a crashed task or program restarts.
 
 use std::time::Duration;
 
+use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::TimeMs;
 
 /// Delay after the first crash.
@@ -11,21 +12,23 @@ const LONGEST_MS: u64 = 30_000;
 /// The delay resets after a run of at least this duration.
 const RESET_AFTER_MS: u64 = 60_000;
 
-/// Exponential backoff. The delay doubles after each crash, and resets after a long enough run.
+/// A restart delay that backs off with each crash, and resets after a long enough run.
 #[derive(Debug, Default)]
-pub struct Backoff {
-    /// The last delay and the time at which it ended.
-    last: Option<(u64, TimeMs)>,
+pub struct RestartDelay {
+    /// Number of crashes since the last long run.
+    crashes: u32,
+    restarted_at: TimeMs,
 }
 
-impl Backoff {
+impl RestartDelay {
     /// Returns the restart delay for a crash at `now`.
     pub fn after_crash(&mut self, now: TimeMs) -> Duration {
-        let pause_ms = match self.last {
-            Some((last_ms, over)) if now.since_ms(over) < RESET_AFTER_MS => last_ms.saturating_mul(2).min(LONGEST_MS),
-            _ => FIRST_MS,
-        };
-        self.last = Some((pause_ms, now.plus_ms(pause_ms)));
+        if now.since_ms(self.restarted_at) >= RESET_AFTER_MS {
+            self.crashes = 0;
+        }
+        let pause_ms = Backoff::from_millis(FIRST_MS, LONGEST_MS).delay_ms(self.crashes);
+        self.crashes = self.crashes.saturating_add(1);
+        self.restarted_at = now.plus_ms(pause_ms);
         Duration::from_millis(pause_ms)
     }
 }
@@ -39,7 +42,7 @@ mod tests {
     proptest! {
         #[test]
         fn delay_grows_with_repeated_crashes(runs_ms in prop::collection::vec(0..RESET_AFTER_MS, 1..40)) {
-            let mut backoff = Backoff::default();
+            let mut backoff = RestartDelay::default();
             let mut now = TimeMs(5);
             let mut last = Duration::ZERO;
             for ran_ms in &runs_ms {
