@@ -6,7 +6,11 @@
 //!
 //! Use [`replace`] or [`create`] for content that is in memory. Only a crash can leave a temporary file; its name ends
 //! in [`TEMPORARY_SUFFIX`].
+//!
+//! Use a [`journal`] for a file that grows by one record at a time.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
+
+pub mod journal;
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
@@ -73,7 +77,9 @@ impl AtomicFile {
     pub fn create(self) -> io::Result<()> {
         self.file().sync_all()?;
         self.temporary.persist_noclobber(&self.path)?;
-        File::open(directory_of(&self.path))?.sync_all()
+        let synced = File::open(directory_of(&self.path)).and_then(|directory| directory.sync_all());
+        // The caller takes an error to mean that the file does not exist.
+        synced.inspect_err(|_| drop(fs::remove_file(&self.path)))
     }
 
     fn with(path: &Path, bytes: &[u8], access: Access) -> io::Result<Self> {
