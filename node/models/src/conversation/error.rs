@@ -1,6 +1,9 @@
 //! Errors of conversations.
 
 use std::io;
+use std::sync::Arc;
+
+use mesh30k_files::journal::JournalError;
 
 /// Why a request about a conversation was refused. Each variant has a complete message.
 #[derive(Debug, thiserror::Error)]
@@ -20,6 +23,15 @@ pub enum ConversationError {
     Busy(String),
     #[error("cannot access the transcript: {0}")]
     Storage(#[from] io::Error),
+    /// The transcript is damaged, or cannot be read or written.
+    #[error(transparent)]
+    Transcript(Arc<JournalError>),
+}
+
+impl From<JournalError> for ConversationError {
+    fn from(error: JournalError) -> Self {
+        Self::Transcript(Arc::new(error))
+    }
 }
 
 impl ConversationError {
@@ -31,7 +43,7 @@ impl ConversationError {
             Self::NotFound(_) => 404,
             Self::Busy(_) => 409,
             Self::Limit(_) => 422,
-            Self::Storage(_) => 500,
+            Self::Storage(_) | Self::Transcript(_) => 500,
         }
     }
 }

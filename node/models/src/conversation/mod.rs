@@ -29,7 +29,6 @@ mod state;
 mod store;
 #[cfg(test)]
 mod tests;
-mod transcript;
 mod turn;
 
 pub use chat::{AgentCall, AgentCaller, AgentReply, Chat};

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
 use mesh30k_api::conversations::{Change, ConversationRow, Partner, TranscriptEntry};
+use mesh30k_files::journal::{Damage, Format, Journal, JournalError, Position, Reader};
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::{clock, supervise};
 use mesh30k_tasks::attached::TokenId;
@@ -14,7 +15,6 @@ use tokio::sync::{OwnedMutexGuard, Semaphore};
 
 use super::error::ConversationError;
 use super::state::{Conversation, id_of};
-use super::transcript::Transcript;
 
 const CONVERSATIONS_MAX: usize = 256;
 const CONVERSATIONS_PER_TOKEN_MAX: usize = 64;
@@ -22,9 +22,18 @@ const CONVERSATIONS_PER_TOKEN_MAX: usize = 64;
 const TRANSCRIPT_BYTES_MAX: u64 = 16 << 20;
 /// Maximum number of requests that wait for one conversation's current turn.
 const WAITING_MAX: usize = 4;
-const EXTENSION: &str = "jsonl";
+const EXTENSION: &str = "journal";
+const FORMAT: Format = Format { name: "conversation", version: 1 };
 
-type Slots = BTreeMap<AgentName, Arc<Slot>>;
+type Transcript = Journal<TranscriptEntry>;
+
+/// The conversations by id.
+#[derive(Default)]
+struct Slots {
+    readable: BTreeMap<AgentName, Arc<Slot>>,
+    /// The transcripts that cannot be read. Their files are kept, and their names cannot be used again.
+    unreadable: BTreeMap<AgentName, Arc<JournalError>>,
+}
 
 /// The conversations in one directory. They are read on first use. Clones share the same state.
 ///
@@ -63,7 +72,7 @@ impl ConversationStore {
     /// Fails if the directory cannot be read.
     pub async fn list(&self, token: Option<TokenId>) -> Result<Vec<ConversationRow>, ConversationError> {
         self.with_slots(move |slots| {
-            let states = slots.values().map(|slot| slot.state());
+            let states = slots.readable.values().map(|slot| slot.state());
             let mut rows: Vec<_> =
                 states.filter(|it| token.is_none() || it.token == token).map(|it| it.row()).collect();
             rows.sort_by_key(|row| std::cmp::Reverse(row.updated));
@@ -90,7 +99,7 @@ impl ConversationStore {
         name: AgentName,
     ) -> Result<Vec<TranscriptEntry>, ConversationError> {
         let slot = self.with_slots(move |slots| find(slots, token, name)).await?;
-        blocking(move || Ok(lock(&slot.transcript).clone().ok_or_else(|| not_found(name))?.read()?)).await
+        blocking(move || Ok(lock(&slot.transcript).as_ref().ok_or_else(|| not_found(name))?.read()?)).await
     }
 
     /// Deletes a conversation and its transcript, after its current turn.
@@ -103,7 +112,7 @@ impl ConversationStore {
             let mut transcript = lock(&locked.slot.transcript);
             transcript.as_ref().ok_or_else(|| not_found(name))?.delete()?;
             *transcript = None;
-            slots.retain(|_, slot| !Arc::ptr_eq(slot, &locked.slot));
+            slots.readable.retain(|_, slot| !Arc::ptr_eq(slot, &locked.slot));
             Ok(())
         })
         .await
@@ -118,7 +127,7 @@ impl ConversationStore {
     ) -> Result<Locked, ConversationError> {
         let folder = Arc::clone(&self.folder);
         let slot = self.with_slots(move |slots| match (find(slots, token, name), partners) {
-            (Err(_), Some(partners)) => create(slots, &folder, token, name, partners),
+            (Err(ConversationError::NotFound(_)), Some(partners)) => create(slots, &folder, token, name, partners),
             (found, _) => found,
         });
         let slot = slot.await?;
@@ -184,13 +193,13 @@ impl Locked {
             let transcript = transcript.as_mut().ok_or_else(|| not_found(name))?;
             // A resumed turn adds no entry now, but its outcome does. It may exceed the limit, though not without bound.
             let bytes_max = if entries.is_empty() { bytes_max.saturating_mul(2) } else { bytes_max };
-            if transcript.bytes >= bytes_max {
+            if transcript.bytes() >= bytes_max {
                 return Err(ConversationError::Limit(format!(
                     "the transcript of {name} has {} bytes, but the limit is {bytes_max}; start a new conversation",
-                    transcript.bytes
+                    transcript.bytes()
                 )));
             }
-            transcript.append(&entries)?;
+            transcript.append_durably(&entries)?;
             let mut state = lock(&slot.state);
             entries.iter().for_each(|entry| Arc::make_mut(&mut state).apply(entry));
             Ok(())
@@ -201,8 +210,12 @@ impl Locked {
 
 /// A spending token gets the same error for another client's conversation as for an unknown name.
 fn find(slots: &Slots, token: Option<TokenId>, name: AgentName) -> Result<Arc<Slot>, ConversationError> {
-    let by_id = || slots.get(&name).filter(|_| token.is_none());
-    slots.get(&id_of(token, name)).or_else(by_id).cloned().ok_or_else(|| not_found(name))
+    let lookup = |id: AgentName| match slots.unreadable.get(&id) {
+        Some(error) => Some(Err(ConversationError::Transcript(Arc::clone(error)))),
+        None => slots.readable.get(&id).cloned().map(Ok),
+    };
+    let by_id = || lookup(name).filter(|_| token.is_none());
+    lookup(id_of(token, name)).or_else(by_id).unwrap_or_else(|| Err(not_found(name)))
 }
 
 fn create(
@@ -212,9 +225,9 @@ fn create(
     name: AgentName,
     partners: Vec<Partner>,
 ) -> Result<Arc<Slot>, ConversationError> {
-    let of_token = slots.values().filter(|slot| token.is_some() && slot.state().token == token).count();
+    let of_token = slots.readable.values().filter(|slot| token.is_some() && slot.state().token == token).count();
     for (holder, count, limit) in
-        [("token", of_token, CONVERSATIONS_PER_TOKEN_MAX), ("node", slots.len(), CONVERSATIONS_MAX)]
+        [("token", of_token, CONVERSATIONS_PER_TOKEN_MAX), ("node", slots.readable.len(), CONVERSATIONS_MAX)]
     {
         if count >= limit {
             return Err(ConversationError::Limit(format!(
@@ -225,9 +238,10 @@ fn create(
     }
     let id = id_of(token, name);
     let first = entry(Change::Created { name, token, partners });
-    let transcript = Transcript::create(folder.join(format!("{id}.{EXTENSION}")), &first)?;
+    let transcript =
+        Transcript::create(folder.join(format!("{id}.{EXTENSION}")), FORMAT, std::slice::from_ref(&first))?;
     let slot = Slot::new(Conversation::new(&first).ok_or_else(|| not_found(name))?, transcript);
-    slots.insert(id, Arc::clone(&slot));
+    slots.readable.insert(id, Arc::clone(&slot));
     Ok(slot)
 }
 
@@ -235,25 +249,35 @@ fn create(
 fn load(folder: &Path) -> io::Result<Slots> {
     fs::create_dir_all(folder)?;
     folder.parent().map_or(Ok(()), |parent| fs::File::open(parent)?.sync_all())?;
-    let mut slots = Slots::new();
+    let mut slots = Slots::default();
     for file in fs::read_dir(folder)? {
         let path = file?.path();
         if path.extension().is_none_or(|extension| extension != EXTENSION) {
             continue;
         }
         match replay(path.clone()) {
-            Ok((state, transcript)) => drop(slots.insert(id_of(state.token, state.name), Slot::new(state, transcript))),
-            Err(error) => tracing::warn!(path = %path.display(), %error, "cannot load a conversation"),
+            Ok((state, transcript)) => {
+                drop(slots.readable.insert(id_of(state.token, state.name), Slot::new(state, transcript)))
+            }
+            Err(error) => {
+                tracing::error!(%error, "cannot load a conversation");
+                let id = path.file_stem().and_then(|stem| stem.to_str()?.parse::<AgentName>().ok());
+                slots.unreadable.extend(id.map(|id| (id, Arc::new(error))));
+            }
         }
     }
     Ok(slots)
 }
 
-fn replay(path: PathBuf) -> io::Result<(Conversation, Transcript)> {
-    let (transcript, entries) = Transcript::open(path)?;
-    let mut state = entries.first().and_then(Conversation::new).ok_or(io::Error::other("the first line is damaged"))?;
-    entries.iter().for_each(|entry| state.apply(entry));
-    Ok((state, transcript))
+fn replay(path: PathBuf) -> Result<(Conversation, Transcript), JournalError> {
+    let mut reader = Reader::<TranscriptEntry>::open(path, FORMAT, Position::default())?;
+    let first = reader.next_record()?.ok_or_else(|| reader.damaged(Damage::Missing))?;
+    let mut state = Conversation::new(&first).ok_or_else(|| reader.damaged(Damage::Misplaced))?;
+    state.apply(&first);
+    while let Some(entry) = reader.next_record()? {
+        state.apply(&entry);
+    }
+    Ok((state, reader.into_journal()?))
 }
 
 fn entry(change: Change) -> TranscriptEntry {
@@ -297,7 +321,7 @@ mod tests {
             start(&store, ana, &number.to_string()).await.unwrap();
         }
         assert!(matches!(start(&store, ana, "more").await, Err(ConversationError::Limit(_))));
-        fs::write(folder.path().join("damaged.jsonl"), "{\n").unwrap();
+        fs::write(folder.path().join("damaged.journal"), "{\n").unwrap();
 
         let store = ConversationStore::new(folder.path().into());
         let row = store.list(ana).await.unwrap().remove(0);
@@ -305,6 +329,22 @@ mod tests {
         assert!(store.row(bob, row.name).await.is_err() && store.row(bob, row.id).await.is_err());
         store.delete(None, row.id).await.unwrap();
         start(&store, ana, "more").await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn damaged_transcript_is_reported_and_kept() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = ConversationStore::new(folder.path().into());
+        start(&store, None, "intact").await.unwrap();
+        start(&store, None, "harmed").await.unwrap();
+        let path = folder.path().join(format!("{}.{EXTENSION}", id_of(None, "harmed".parse().unwrap())));
+        let damaged = fs::read_to_string(&path).unwrap().replace("harmed", "farmed");
+        fs::write(&path, &damaged).unwrap();
+
+        let store = ConversationStore::new(folder.path().into());
+        assert!(matches!(start(&store, None, "harmed").await, Err(ConversationError::Transcript(_))));
+        assert_eq!(store.list(None).await.unwrap().len(), 1);
+        assert_eq!(fs::read_to_string(&path).unwrap(), damaged);
     }
 
     #[tokio::test]

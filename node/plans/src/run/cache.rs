@@ -1,42 +1,52 @@
 //! The cache of results that later runs may reuse.
 //!
-//! It has two generations, each with an append-only file. When the current one is full, it replaces the older one, and a
-//! hit in the older one is copied to the current one. The files are not synced, because a lost entry only costs a call.
+//! It has two generations, each with a journal. When the current one is full, it replaces the older one, and a hit in
+//! the older one is copied to the current one. Appends are not synced, because a lost entry only costs a call. For the
+//! same reason, a damaged generation is renamed and the cache continues without it.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
+use mesh30k_files::journal::{Format, Journal};
 use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::value::Value;
 
-/// Maximum size of one generation, in bytes.
-const GENERATION_BYTES_MAX: usize = 16 << 20;
-const FILES: [&str; 2] = ["cache", "cache.old"];
+/// A generation is full at this size, in bytes. Its last entry may exceed it.
+const GENERATION_BYTES_MAX: u64 = 16 << 20;
+const CURRENT_FILE: &str = "cache";
+const OLDER_FILE: &str = "cache.old";
+const DAMAGED_FILE: &str = "cache.damaged";
+const FORMAT: Format = Format { name: "plan-cache", version: 1 };
 
 /// Results by reuse key. All methods block.
 pub(super) struct Cache {
     dir: PathBuf,
     /// The current and the older generation. They are read at the first use, so that they do not delay the node's start.
-    generations: Option<[BTreeMap<Hash, Value>; 2]>,
-    current_bytes: usize,
-    bytes_max: usize,
+    generations: Option<[Generation; 2]>,
+    bytes_max: u64,
+}
+
+#[derive(Default)]
+struct Generation {
+    /// `None` until the generation has a file.
+    journal: Option<Journal<(Hash, Value)>>,
+    results: BTreeMap<Hash, Value>,
 }
 
 impl Cache {
     pub(super) fn new(dir: &Path) -> Self {
-        Self { dir: dir.to_owned(), generations: None, current_bytes: 0, bytes_max: GENERATION_BYTES_MAX }
+        Self { dir: dir.to_owned(), generations: None, bytes_max: GENERATION_BYTES_MAX }
     }
 
     /// Returns a result. Its blobs may have been evicted.
     pub(super) fn get(&mut self, key: Hash) -> Option<Value> {
         let [current, older] = self.generations();
-        if let Some(value) = current.get(&key) {
+        if let Some(value) = current.results.get(&key) {
             return Some(value.clone());
         }
-        let value = older.remove(&key)?;
+        let value = older.results.remove(&key)?;
         self.insert(key, value.clone());
         Some(value)
     }
@@ -48,27 +58,39 @@ impl Cache {
     }
 
     fn append(&mut self, key: Hash, value: Value) -> io::Result<()> {
-        // The line starts with the newline, so that an incomplete line cannot damage the next one.
-        let line = [b"\n".as_slice(), &serde_json::to_vec(&(key, &value))?].concat();
-        let [path, older_path] = FILES.map(|name| self.dir.join(name));
-        self.generations();
-        if self.current_bytes + line.len() > self.bytes_max {
-            let [current, older] = self.generations();
-            *older = std::mem::take(current);
-            self.current_bytes = 0;
+        let path = self.dir.join(CURRENT_FILE);
+        let older_path = self.dir.join(OLDER_FILE);
+        let bytes_max = self.bytes_max;
+        let [current, older] = self.generations();
+        if current.journal.as_ref().is_some_and(|journal| journal.bytes() >= bytes_max) {
             fs::rename(&path, older_path)?;
+            *older = Generation { journal: None, ..std::mem::take(current) };
         }
-        self.generations()[0].insert(key, value);
-        self.current_bytes += line.len();
-        File::options().append(true).create(true).mode(0o600).open(path)?.write_all(&line)
+        let records = [(key, value)];
+        match &mut current.journal {
+            Some(journal) => drop(journal.append(&records).map_err(io::Error::other)?),
+            None => current.journal = Some(Journal::create(path, FORMAT, &records).map_err(io::Error::other)?),
+        }
+        current.results.extend(records);
+        Ok(())
     }
 
-    fn generations(&mut self) -> &mut [BTreeMap<Hash, Value>; 2] {
-        self.generations.get_or_insert_with(|| {
-            let files = FILES.map(|name| fs::read(self.dir.join(name)).unwrap_or_default());
-            self.current_bytes = files[0].len();
-            files.map(|bytes| bytes.split(|byte| *byte == b'\n').flat_map(serde_json::from_slice).collect())
-        })
+    fn generations(&mut self) -> &mut [Generation; 2] {
+        self.generations.get_or_insert_with(|| [CURRENT_FILE, OLDER_FILE].map(|name| Generation::load(&self.dir, name)))
+    }
+}
+
+impl Generation {
+    fn load(dir: &Path, name: &str) -> Self {
+        match Journal::open(dir.join(name), FORMAT) {
+            Ok((journal, records)) => Self { journal: Some(journal), results: records.into_iter().collect() },
+            Err(error) if error.is_not_found() => Self::default(),
+            Err(error) => {
+                let renamed = fs::rename(dir.join(name), dir.join(DAMAGED_FILE));
+                tracing::warn!(%error, ?renamed, "cannot read cached results; renaming the file to {DAMAGED_FILE}");
+                Self::default()
+            }
+        }
     }
 }
 
@@ -87,6 +109,18 @@ mod tests {
             assert_eq!(cache.get(key(0)), Some(Value::Number(0.0)));
         }
         assert_eq!((open().get(key(1)), open().get(key(98))), (None, Some(Value::Number(98.0))));
-        assert!(FILES.iter().all(|name| fs::metadata(dir.path().join(name)).unwrap().len() <= 1_000));
+        let entry_bytes_max = 120;
+        for name in [CURRENT_FILE, OLDER_FILE] {
+            assert!(fs::metadata(dir.path().join(name)).unwrap().len() < 1_000 + entry_bytes_max);
+        }
+    }
+
+    #[test]
+    fn damaged_generation_is_kept_and_caching_continues() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join(CURRENT_FILE), "damaged").unwrap();
+        Cache::new(dir.path()).insert(Hash::ZERO, Value::Number(1.0));
+        assert_eq!(Cache::new(dir.path()).get(Hash::ZERO), Some(Value::Number(1.0)));
+        assert_eq!(fs::read(dir.path().join(DAMAGED_FILE)).unwrap(), b"damaged");
     }
 }

@@ -14,7 +14,7 @@ use tokio::sync::{OwnedMutexGuard, mpsc, oneshot, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::journal::Journal;
+use super::journal::RunJournal;
 use super::message::{Admission, Bill, Command, Lane, Message};
 use super::view::{Live, View};
 use super::worker::Worker;
@@ -39,7 +39,7 @@ pub(super) struct Driver {
     pub(super) view: watch::Sender<View>,
     /// Cancelled by the owner.
     pub(super) cancel: CancellationToken,
-    journal: Journal,
+    journal: RunJournal,
     last_step: String,
     /// True if the buffered events must survive a power loss.
     pub(super) needs_sync: bool,
@@ -71,7 +71,7 @@ pub(super) struct Open {
 }
 
 impl Driver {
-    pub(super) fn new(id: Hash, plan: Prepared, worker: Worker, (journal, record): (Journal, RunRecord)) -> Self {
+    pub(super) fn new(id: Hash, plan: Prepared, worker: Worker, (journal, record): (RunJournal, RunRecord)) -> Self {
         let context = &worker.context;
         let cancel = worker.stop.clone();
         let view = watch::Sender::new(View::new(id, (plan.definition.hash, &plan.definition.name), &record, now()));
@@ -151,9 +151,11 @@ impl Driver {
 
     /// Writes the buffered events, and then replies to the workers.
     pub(super) fn commit(&mut self) {
-        self.disk_problem = self.journal.commit(self.needs_sync).err().map(|error| {
-            format!("cannot write the run's journal: {error}; the run continues once the disk works again")
-        });
+        self.disk_problem = self
+            .journal
+            .commit(self.needs_sync)
+            .err()
+            .map(|error| format!("{error}; the run continues once the disk works again"));
         self.publish();
         if self.disk_problem.is_none() {
             self.needs_sync = false;
@@ -264,7 +266,7 @@ impl Driver {
             let mut text = admission.describe(&self.record.answers);
             let Admission { calls, intent, reply, .. } = admission;
             let calls = calls.into_iter().map(|call| call.id).collect();
-            let id = Hash::derive("mesh30k plan batch v1", &[&self.journal.end().hash.0]);
+            let id = Hash::derive("mesh30k plan batch v1", &[&self.journal.last_hash().0]);
             if intent == Intent::Task {
                 unfunded = unfunded.saturating_sub(1);
                 text = format!("task {} for {text}", id.short());

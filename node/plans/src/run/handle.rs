@@ -1,10 +1,10 @@
 //! A client's handle to one run.
 
-use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use mesh30k_blobs::Lease;
+use mesh30k_files::journal::JournalError;
 use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::api::{AnswerRequest, AuditEntry, ResumeRequest, RunDetail, RunRow, RunState};
 use mesh30k_plans_core::value::Value;
@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::context::Context;
-use super::journal::{Position, Reader};
+use super::journal::{AuditReader, Cursor};
 use super::message::{Command, Message};
 use super::view::View;
 use crate::error::PlanError;
@@ -31,7 +31,7 @@ pub struct Run {
     driver: mpsc::Sender<Message>,
     pub(super) cancel: CancellationToken,
     /// Where the last page of the audit log ended, so that following the log does not read it again.
-    cursor: Arc<Mutex<Position>>,
+    cursor: Arc<Mutex<Cursor>>,
 }
 
 impl Run {
@@ -149,7 +149,7 @@ impl Run {
         cancel: CancellationToken,
     ) -> Self {
         let id = view.borrow().detail.run.id;
-        Self { id, context, view, driver, cancel, cursor: Arc::new(Mutex::new(Position::start(id))) }
+        Self { id, context, view, driver, cancel, cursor: Arc::new(Mutex::new(Cursor::start(id))) }
     }
 
     pub(super) fn has_driver(&self) -> bool {
@@ -168,19 +168,19 @@ impl Run {
         }
     }
 
-    fn read_log(&self, after: u64) -> io::Result<Vec<AuditEntry>> {
+    fn read_log(&self, after: u64) -> Result<Vec<AuditEntry>, JournalError> {
         let mut cursor = self.cursor.lock().unwrap_or_else(PoisonError::into_inner);
-        let start = if cursor.number <= after { *cursor } else { Position::start(self.id) };
-        let mut reader = Reader::open(&self.dir(), start)?;
+        let start = if cursor.number <= after { *cursor } else { Cursor::start(self.id) };
+        let mut reader = AuditReader::open(&self.dir(), start)?;
         let mut entries = Vec::new();
         while entries.len() < PAGE_ENTRIES_MAX {
             match reader.next() {
-                Ok(Some((entry, _))) => entries.extend((entry.number > after).then_some(entry)),
+                Ok(Some(record)) => entries.extend((record.entry.number > after).then_some(record.entry)),
                 Err(error) if entries.is_empty() => return Err(error),
                 Ok(None) | Err(_) => break,
             }
         }
-        *cursor = reader.position;
+        *cursor = reader.cursor;
         Ok(entries)
     }
 

@@ -1,173 +1,151 @@
-//! A run's journal: an append-only, hash-chained log.
+//! A run's journal, which is also its hash-chained audit log.
 //!
-//! Each line is an [`AuditEntry`], a tab and the full [`Event`], both as JSON. The entry has the hash of the event and
-//! of the entry before it. Clients get only the entries, because events contain results and therefore secrets.
+//! Each record has an [`AuditEntry`] and the full [`Event`]. The entry has the hash of the event and of the entry before
+//! it. Clients get only the entries, because events contain results and therefore secrets.
 
-use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Seek as _, SeekFrom};
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::io;
 use std::path::Path;
 
+use mesh30k_files::journal::{Damage, Format, Journal, JournalError, Position, Reader};
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_plans_core::api::AuditEntry;
 use mesh30k_plans_core::record::Event;
+use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
 
 const FILE: &str = "journal";
+const FORMAT: Format = Format { name: "run", version: 1 };
 
-/// The end of an entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Position {
-    pub(super) number: u64,
-    pub(super) hash: Hash,
-    offset: u64,
+#[derive(Serialize, Deserialize)]
+pub(super) struct Record {
+    pub(super) entry: AuditEntry,
+    /// The exact JSON that `entry.event` is the hash of.
+    event: Box<RawValue>,
 }
 
-/// A journal that is open for appending.
-pub(super) struct Journal {
-    file: File,
-    /// The end of the last entry, which may still be in `buffer`.
-    end: Position,
-    buffer: Vec<u8>,
+/// The end of an entry in the audit log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Cursor {
+    pub(super) number: u64,
+    hash: Hash,
+    position: Position,
+}
+
+/// A run's journal that is open for appending.
+pub(super) struct RunJournal {
+    journal: Journal<Record>,
+    /// The number and hash of the last entry, which may still be in `pending`.
+    number: u64,
+    hash: Hash,
+    pending: Vec<Record>,
 }
 
 /// Reads entries and verifies their chain.
-pub(super) struct Reader {
-    file: BufReader<File>,
-    pub(super) position: Position,
+pub(super) struct AuditReader {
+    reader: Reader<Record>,
+    pub(super) cursor: Cursor,
 }
 
-impl Position {
-    /// Returns the position before the first entry of a run.
-    pub(super) const fn start(run: Hash) -> Self {
-        Self { number: 0, hash: run, offset: 0 }
+impl Cursor {
+    /// Returns the cursor before the first entry of a run.
+    pub(super) fn start(run: Hash) -> Self {
+        Self { number: 0, hash: run, position: Position::default() }
     }
 }
 
-impl Journal {
-    /// Opens or creates the journal in `dir`, and passes its events to `apply`. Removes an incomplete last line.
-    pub(super) fn open(dir: &Path, run: Hash, mut apply: impl FnMut(TimeMs, Event)) -> io::Result<Self> {
-        let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(dir.join(FILE))?;
-        let mut reader = Reader::open(dir, Position::start(run))?;
-        while let Some((entry, event)) = reader.next()? {
-            apply(entry.at, serde_json::from_slice(&event)?);
+impl RunJournal {
+    /// Creates an empty journal in `dir`.
+    pub(super) fn create(dir: &Path, run: Hash) -> Result<Self, JournalError> {
+        let journal = Journal::create(dir.join(FILE), FORMAT, &[])?;
+        Ok(Self { journal, number: 0, hash: run, pending: Vec::new() })
+    }
+
+    /// Opens the journal in `dir`, and passes its events to `apply`.
+    pub(super) fn open(dir: &Path, run: Hash, mut apply: impl FnMut(TimeMs, Event)) -> Result<Self, JournalError> {
+        let mut audit = AuditReader::open(dir, Cursor::start(run))?;
+        while let Some(Record { entry, event }) = audit.next()? {
+            let event = serde_json::from_str(event.get());
+            apply(entry.at, event.map_err(|error| audit.reader.damaged(Damage::Undecodable(error)))?);
         }
-        file.set_len(reader.position.offset)?;
-        Ok(Self { file, end: reader.position, buffer: Vec::new() })
+        let Cursor { number, hash, .. } = audit.cursor;
+        Ok(Self { journal: audit.reader.into_journal()?, number, hash, pending: Vec::new() })
     }
 
     pub(super) fn remove(dir: &Path) -> io::Result<()> {
         std::fs::remove_file(dir.join(FILE))
     }
 
-    pub(super) const fn end(&self) -> Position {
-        self.end
+    pub(super) const fn last_hash(&self) -> Hash {
+        self.hash
     }
 
-    /// Adds an entry to the buffer.
+    /// Adds an entry, which the next [`Self::commit`] writes.
     pub(super) fn push(&mut self, at: TimeMs, text: String, event: &Event) {
-        // Both types have only string keys, so they can always be encoded.
-        let event = serde_json::to_vec(event).unwrap_or_default();
-        let mut entry = AuditEntry { number: self.end.number + 1, at, text, event: Hash::of(&event), hash: Hash::ZERO };
-        entry.hash = entry.chain(&self.end.hash);
-        let line = [&serde_json::to_vec(&entry).unwrap_or_default()[..], b"\t", &event, b"\n"].concat();
-        self.end = Position { number: entry.number, hash: entry.hash, offset: self.end.offset + line.len() as u64 };
-        self.buffer.extend(line);
+        // An event has only string keys, so it can always be encoded.
+        let event = to_raw_value(event).unwrap_or_default();
+        self.number += 1;
+        let event_hash = Hash::of(event.get().as_bytes());
+        let mut entry = AuditEntry { number: self.number, at, text, event: event_hash, hash: Hash::ZERO };
+        entry.hash = entry.chain(&self.hash);
+        self.hash = entry.hash;
+        self.pending.push(Record { entry, event });
     }
 
-    /// Writes the buffer, so that it survives a crash, and with `is_durable` also a power loss. After an error, the next
-    /// call writes the same bytes to the same place.
-    pub(super) fn commit(&mut self, is_durable: bool) -> io::Result<()> {
-        self.file.write_all_at(&self.buffer, self.end.offset - self.buffer.len() as u64)?;
+    /// Writes the pending entries, so that they survive a crash, and with `is_durable` also a power loss. After an
+    /// error, the next call writes them again.
+    pub(super) fn commit(&mut self, is_durable: bool) -> Result<(), JournalError> {
         if is_durable {
-            self.file.sync_data()?;
+            self.journal.append_durably(&self.pending)?;
+        } else if !self.pending.is_empty() {
+            self.journal.append(&self.pending)?;
         }
-        self.buffer = Vec::new();
+        self.pending = Vec::new();
         Ok(())
     }
 }
 
-impl Reader {
-    pub(super) fn open(dir: &Path, position: Position) -> io::Result<Self> {
-        let mut file = File::open(dir.join(FILE))?;
-        file.seek(SeekFrom::Start(position.offset))?;
-        Ok(Self { file: BufReader::new(file), position })
+impl AuditReader {
+    pub(super) fn open(dir: &Path, cursor: Cursor) -> Result<Self, JournalError> {
+        Ok(Self { reader: Reader::open(dir.join(FILE), FORMAT, cursor.position)?, cursor })
     }
 
-    /// Returns the next entry and its encoded event, or `None` if no complete line follows.
-    pub(super) fn next(&mut self) -> io::Result<Option<(AuditEntry, Vec<u8>)>> {
-        let mut line = Vec::new();
-        let length = self.file.read_until(b'\n', &mut line)?;
-        if line.pop() != Some(b'\n') {
-            return Ok(None);
+    /// Returns the next record, or `None` if no complete one follows.
+    pub(super) fn next(&mut self) -> Result<Option<Record>, JournalError> {
+        let Some(record) = self.reader.next_record()? else { return Ok(None) };
+        let entry = &record.entry;
+        let is_chained = entry.number == self.cursor.number + 1
+            && entry.event == Hash::of(record.event.get().as_bytes())
+            && entry.hash == entry.chain(&self.cursor.hash);
+        if !is_chained {
+            return Err(self.reader.damaged(Damage::Misplaced));
         }
-        let Position { number, hash, offset } = self.position;
-        let event = line.iter().position(|byte| *byte == b'\t').map(|tab| line.split_off(tab).split_off(1));
-        let entry = serde_json::from_slice::<AuditEntry>(&line).ok();
-        let is_intact = |(entry, event): &(AuditEntry, Vec<u8>)| {
-            (entry.number, entry.event, entry.hash) == (number + 1, Hash::of(event), entry.chain(&hash))
-        };
-        let Some((entry, event)) = entry.zip(event).filter(is_intact) else {
-            let message = format!("line {} of the journal is damaged", number + 1);
-            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
-        };
-        self.position = Position { number: entry.number, hash: entry.hash, offset: offset + length as u64 };
-        Ok(Some((entry, event)))
+        self.cursor = Cursor { number: entry.number, hash: entry.hash, position: self.reader.position() };
+        Ok(Some(record))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
 
     const RUN: Hash = Hash::ZERO;
 
-    fn append(dir: &Path, numbers: &[u64]) {
-        let mut journal = Journal::open(dir, RUN, |_, _| ()).unwrap();
-        for &question in numbers {
-            journal.push(TimeMs(1), "x\ty\nz".to_owned(), &Event::Answered { question, answer: "\t\n".to_owned() });
-        }
-        journal.commit(false).unwrap();
-    }
-
-    fn read(dir: &Path, run: Hash) -> io::Result<Vec<u64>> {
-        let mut numbers = Vec::new();
-        Journal::open(dir, run, |_, event| {
-            numbers.extend(if let Event::Answered { question, .. } = event { Some(question) } else { None });
-        })?;
-        Ok(numbers)
+    fn answer(question: u64) -> Event {
+        Event::Answered { question, answer: "\t\n".to_owned() }
     }
 
     #[test]
-    fn line_cut_at_any_byte_loses_only_itself() {
+    fn chain_continues_after_a_restart_and_belongs_to_one_run() {
         let dir = tempfile::tempdir().unwrap();
-        append(dir.path(), &[1, 2]);
-        let bytes = fs::read(dir.path().join(FILE)).unwrap();
-        for length in bytes.len() / 2..bytes.len() {
-            fs::write(dir.path().join(FILE), &bytes[..length]).unwrap();
-            append(dir.path(), &[3]);
-            assert_eq!(read(dir.path(), RUN).unwrap(), [1, 3]);
+        RunJournal::create(dir.path(), RUN).unwrap();
+        for question in 1..=3 {
+            let mut replayed = 0;
+            let mut journal = RunJournal::open(dir.path(), RUN, |_, _| replayed += 1).unwrap();
+            assert_eq!(replayed, question - 1);
+            journal.push(TimeMs(1), "x\ty\nz".to_owned(), &answer(question));
+            journal.commit(false).unwrap();
         }
-    }
-
-    #[test]
-    fn changed_or_missing_bytes_are_reported() {
-        let dir = tempfile::tempdir().unwrap();
-        append(dir.path(), &[1, 2, 3]);
-        assert!(read(dir.path(), Hash::of(b"another run")).is_err());
-        let path = dir.path().join(FILE);
-        let bytes = fs::read(dir.path().join(FILE)).unwrap();
-        let line_bytes = bytes.len() / 3;
-        for index in 0..bytes.len() - 1 {
-            let mut damaged = bytes.clone();
-            damaged[index] ^= 1;
-            fs::write(&path, &damaged).unwrap();
-            let error = read(dir.path(), RUN).unwrap_err().to_string();
-            assert_eq!(error, format!("line {} of the journal is damaged", index / line_bytes + 1));
-            assert_eq!(fs::read(&path).unwrap(), damaged);
-        }
-        fs::write(&path, [&bytes[..line_bytes], &bytes[2 * line_bytes..]].concat()).unwrap();
-        assert!(read(dir.path(), RUN).is_err());
+        let other_run = RunJournal::open(dir.path(), Hash::of(b"another run"), |_, _| ());
+        assert!(matches!(other_run, Err(JournalError::Damaged { record: 1, damage: Damage::Misplaced, .. })));
     }
 }

@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use mesh30k_files::journal::JournalError;
 use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_plans_core::api::{RunRow, RunState};
 use mesh30k_plans_core::record::{Event, RunRecord};
@@ -18,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::context::Context;
 use super::driver::{Driver, MESSAGES_MAX};
 use super::handle::Run;
-use super::journal::Journal;
+use super::journal::RunJournal;
 use super::message::Message;
 use super::view::View;
 use super::worker::Worker;
@@ -106,8 +107,7 @@ impl Runs {
         let bytes = serde_json::to_vec(&*plan.definition)?;
         self.context.sync(&plan.leases).map_err(io::Error::other)?;
         DirBuilder::new().mode(0o700).create(&dir)?;
-        let journal = Journal::open(&dir, id, |_, _| ())?;
-        // This also syncs the directory, and with it the journal's name.
+        let journal = RunJournal::create(&dir, id).map_err(io::Error::other)?;
         private_file::replace(&dir.join(PLAN_FILE), &bytes).map_err(io::Error::other)?;
         File::open(&self.context.dir)?.sync_all()?;
         let text = format!(
@@ -126,14 +126,15 @@ impl Runs {
         let dir = self.context.dir_of(id);
         let mut record = RunRecord::default();
         let mut expected = None;
-        let journal = Journal::open(&dir, id, |at, event| {
+        let journal = RunJournal::open(&dir, id, |at, event| {
             if let Event::Started { definition, .. } = event {
                 expected = Some(definition);
             }
             record.apply(at, event);
         });
-        if journal.is_ok() && expected.is_none() {
-            // The node stopped before the run had started.
+        let is_readable_or_missing = journal.as_ref().err().is_none_or(JournalError::is_not_found);
+        if is_readable_or_missing && expected.is_none() {
+            // The node stopped before the run had started, or while it deleted the run.
             return drop(fs::remove_dir_all(dir));
         }
         let bytes = fs::read(dir.join(PLAN_FILE)).unwrap_or_default();
@@ -164,7 +165,7 @@ impl Runs {
         &self,
         id: Hash,
         plan: Prepared,
-        stored: (Journal, RunRecord),
+        stored: (RunJournal, RunRecord),
         is_restored: bool,
     ) -> (Driver, mpsc::Receiver<Message>) {
         let context = Arc::clone(&self.context);
@@ -200,7 +201,8 @@ impl Runs {
             let Some(run) = self.lock().get(&id).cloned() else { continue };
             if run.has_driver() {
                 active.extend((state != RunState::Done && !run.cancel.is_cancelled()).then_some((state, run)));
-            } else if surplus > 0 {
+            } else if surplus > 0 && state != RunState::Failed {
+                // A failed run without a driver could not be restored. Its files stay until a person cancels it.
                 self.forget(id);
                 surplus -= 1;
             }
@@ -221,7 +223,7 @@ impl Runs {
     /// Deletes a run. The journal goes first, so that a crash in between cannot leave a run that is replayed.
     fn forget(&self, id: Hash) {
         let dir = self.context.dir_of(id);
-        drop(Journal::remove(&dir).and_then(|()| fs::remove_dir_all(dir)));
+        drop(RunJournal::remove(&dir).and_then(|()| fs::remove_dir_all(dir)));
         self.lock().remove(&id);
     }
 

@@ -63,7 +63,15 @@ impl Worker {
 
     /// Continues a batch that was open when the node stopped.
     pub(super) async fn rejoin_task(&self, followed: Followed) {
-        if let Ok(task) = self.context.services.tasks.find(&followed.id.to_string()) {
+        let found = self.context.services.tasks.find(&followed.id.to_string());
+        if let Err(error) = &found
+            && !matches!(error, TaskError::NotFound(_))
+        {
+            // The task may have been paid for, so a person decides whether its calls run again.
+            let verdict = Verdict::Unknown(error.to_string());
+            return self.report(Report::of(followed.calls.into_values(), &verdict, None)).await;
+        }
+        if let Ok(task) = found {
             let Some((calls, _)) = self.follow(&task, followed, self.freeze_test()).await else { return };
             return self.report(Report::of(calls, &Verdict::Again, None)).await;
         }

@@ -1,69 +1,66 @@
-//! A task's journal: a file with its submission and then one event per line, as JSON.
+//! A task's journal: its submission, and then its events.
 
-use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use mesh30k_files::journal::{Damage, Format, Journal, JournalError, Position, Reader, Unsynced};
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_tasks_core::record::{Event, Submission};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-/// The file name extension of journals.
+/// The file name extension of journals. The rest of the name is the task's id.
 pub(super) const EXTENSION: &str = "journal";
+const FORMAT: Format = Format { name: "task", version: 1 };
 
 /// An event and its time.
 pub(super) type Entry = (TimeMs, Event);
 
-/// An append-only journal. It holds no open file, because a node remembers many more tasks than it runs.
-#[derive(Debug)]
-pub(super) struct Journal {
-    path: PathBuf,
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Record {
+    Submission(Box<Submission>),
+    Event(Box<Entry>),
 }
 
-impl Journal {
-    /// Creates a journal in `dir`. It is durable when this function returns.
-    pub(super) fn create(dir: &Path, submission: &Submission) -> io::Result<Self> {
+/// The journal of one task.
+#[derive(Debug)]
+pub(super) struct TaskJournal(Mutex<Journal<Record>>);
+
+impl TaskJournal {
+    /// Creates a journal in `dir`. It is durable when this function returns, and never replaces another.
+    pub(super) fn create(dir: &Path, submission: &Submission) -> Result<Self, JournalError> {
         let path = dir.join(format!("{}.{EXTENSION}", submission.spec.id));
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
-        let written = file
-            .write_all(&line(submission)?)
-            .and_then(|()| file.sync_all())
-            .and_then(|()| File::open(dir)?.sync_all());
-        let journal = Self { path };
-        written.inspect_err(|_| journal.remove())?;
-        Ok(journal)
+        let first = Record::Submission(Box::new(submission.clone()));
+        Ok(Self(Mutex::new(Journal::create(path, FORMAT, &[first])?)))
     }
 
-    /// Reads a journal. Lines that a crash or a full disk cut short are skipped.
-    pub(super) fn read(path: PathBuf) -> io::Result<(Self, Submission, Vec<Entry>)> {
-        let mut lines = BufReader::new(File::open(&path)?).split(b'\n');
-        let submission = serde_json::from_slice(&lines.nth(1).transpose()?.unwrap_or_default())?;
+    pub(super) fn read(path: PathBuf) -> Result<(Self, Submission, Vec<Entry>), JournalError> {
+        let mut reader = Reader::open(path, FORMAT, Position::default())?;
+        let Some(Record::Submission(submission)) = reader.next_record()? else {
+            return Err(reader.damaged(Damage::Missing));
+        };
         let mut events = Vec::new();
-        for line in lines {
-            events.extend(serde_json::from_slice::<Entry>(&line?));
+        while let Some(record) = reader.next_record()? {
+            let Record::Event(entry) = record else { return Err(reader.damaged(Damage::Misplaced)) };
+            events.push(*entry);
         }
-        Ok((Self { path }, submission, events))
+        Ok((Self(Mutex::new(reader.into_journal()?)), *submission, events))
     }
 
-    /// Appends an event. It survives a crash of the process, and after [`File::sync_data`] on the returned file also a
-    /// power loss.
-    pub(super) fn append(&self, at: TimeMs, event: &Event) -> io::Result<File> {
-        let mut file = File::options().append(true).open(&self.path)?;
-        file.write_all(&line(&(at, event))?)?;
-        Ok(file)
+    /// Appends an event. It survives a crash of the process, and after [`Unsynced::sync`] also a power loss.
+    pub(super) fn append(&self, at: TimeMs, event: &Event) -> Result<Unsynced, JournalError> {
+        self.lock().append(&[Record::Event(Box::new((at, event.clone())))])
     }
 
     pub(super) fn remove(&self) {
-        if let Err(error) = std::fs::remove_file(&self.path) {
-            tracing::warn!(path = %self.path.display(), %error, "cannot remove a task's journal");
+        if let Err(error) = self.lock().delete() {
+            tracing::warn!(%error, "cannot remove a task's journal");
         }
     }
-}
 
-/// Each entry starts with the newline, so that an incomplete entry cannot damage the next one.
-fn line(entry: &impl Serialize) -> io::Result<Vec<u8>> {
-    Ok([b"\n".as_slice(), &serde_json::to_vec(entry)?].concat())
+    fn lock(&self) -> MutexGuard<'_, Journal<Record>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 #[cfg(test)]
@@ -74,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entry_cut_at_any_byte_loses_only_itself() {
+    fn torn_payment_is_dropped_but_a_damaged_one_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let program = Program::Agent(AgentQuery::default());
         let limit = Uftns(1);
@@ -95,13 +92,22 @@ mod tests {
             token: None,
         };
         let fee = |amount| Event::FeePaid(Uftns(amount));
-        let torn = line(&(at, fee(2))).unwrap();
-        for length in 0..torn.len() {
-            let journal = Journal::create(dir.path(), &submission).unwrap();
-            journal.append(at, &fee(1)).unwrap().write_all(&torn[..length]).unwrap();
-            journal.append(at, &fee(3)).unwrap();
-            let (_, read, events) = Journal::read(journal.path).unwrap();
-            assert_eq!((&read, events), (&submission, vec![(at, fee(1)), (at, fee(3))]));
-        }
+        let journal = TaskJournal::create(dir.path(), &submission).unwrap();
+        journal.append(at, &fee(1)).unwrap();
+        journal.append(at, &fee(2)).unwrap();
+        let path = dir.path().join(format!("{}.{EXTENSION}", Hash::ZERO));
+        let text = std::fs::read_to_string(&path).unwrap();
+
+        std::fs::write(&path, &text[..text.len() - 2]).unwrap();
+        TaskJournal::read(path.clone()).unwrap().0.append(at, &fee(3)).unwrap();
+        let (_, read, events) = TaskJournal::read(path.clone()).unwrap();
+        assert_eq!(read, submission);
+        assert_eq!(events, [(at, fee(1)), (at, fee(3))]);
+
+        let damaged = text.replacen("fee_paid", "fee_pain", 1);
+        std::fs::write(&path, &damaged).unwrap();
+        assert!(matches!(TaskJournal::read(path.clone()), Err(JournalError::Damaged { record: 2, .. })));
+        TaskJournal::create(dir.path(), &submission).unwrap_err();
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), damaged);
     }
 }

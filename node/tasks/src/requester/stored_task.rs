@@ -1,11 +1,10 @@
 //! A task's record together with its journal and its files.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use mesh30k_blobs::Lease;
+use mesh30k_files::journal::JournalError;
 use mesh30k_ledger::types::Hash;
 use mesh30k_tasks_core::attached::CallChain;
 use mesh30k_tasks_core::record::{Event, Submission, TaskRecord};
@@ -13,13 +12,13 @@ use mesh30k_tasks_core::status::{Stage, TaskStatus};
 use mesh30k_types::failure::Failure;
 use tokio::sync::watch;
 
-use super::journal::{Entry, Journal};
+use super::journal::{Entry, TaskJournal};
 use crate::services::{blocking, now};
 
 /// The shared state of one task. Every change to the record goes through the journal.
 pub(super) struct StoredTask {
     pub(super) submission: Submission,
-    pub(super) journal: Journal,
+    pub(super) journal: TaskJournal,
     /// Serialises opening and closing escrows.
     pub(super) funding: tokio::sync::Mutex<()>,
     record: Mutex<TaskRecord>,
@@ -31,7 +30,7 @@ pub(super) struct StoredTask {
 }
 
 impl StoredTask {
-    pub(super) fn new(journal: Journal, submission: Submission, events: Vec<Entry>) -> Self {
+    pub(super) fn new(journal: TaskJournal, submission: Submission, events: Vec<Entry>) -> Self {
         let mut record = TaskRecord::new(&submission);
         let mut sent = BTreeSet::new();
         for (at, event) in events {
@@ -86,7 +85,7 @@ impl StoredTask {
     pub(super) async fn mark_sent(&self, part: u32) -> Result<(), Failure> {
         if self.is_at_most_once() && !self.sent().contains(&part) {
             let logged = self.log_durably(Event::Sending { part }).await;
-            logged.map_err(|error| Failure::internal(format!("cannot write the task's journal: {error}")))?;
+            logged.map_err(|error| Failure::internal(error.to_string()))?;
             self.sent().insert(part);
         }
         Ok(())
@@ -140,10 +139,10 @@ impl StoredTask {
     }
 
     /// Applies an event only once it is on disk.
-    pub(super) async fn log_durably(&self, event: Event) -> io::Result<()> {
+    pub(super) async fn log_durably(&self, event: Event) -> Result<(), JournalError> {
         let at = now();
-        let file = self.journal.append(at, &event)?;
-        blocking(move || File::sync_data(&file)).await?;
+        let written = self.journal.append(at, &event)?;
+        blocking(move || written.sync()).await?;
         self.change(|record| record.apply(at, event));
         Ok(())
     }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mesh30k_api::tasks::QuotesAnswer;
+use mesh30k_files::journal::JournalError;
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
 use mesh30k_ledger::types::{Hash, Skill, Uftns};
@@ -18,7 +19,7 @@ use mesh30k_types::failure::Failure;
 
 use super::context::Context;
 use super::error::TaskError;
-use super::journal::{EXTENSION, Journal};
+use super::journal::{EXTENSION, TaskJournal};
 use super::memory::Memory;
 use super::own_work::OwnWork;
 use super::stored_task::StoredTask;
@@ -43,6 +44,8 @@ pub(crate) struct Tasks {
     context: Arc<Context>,
     dir: PathBuf,
     tasks: Mutex<BTreeMap<Hash, Task>>,
+    /// The tasks whose journals cannot be read. Their files are kept, and their ids cannot be used again.
+    unreadable: BTreeMap<Hash, JournalError>,
     /// Submissions whose ids start with the same byte take turns, so that a repeated submission is charged only once.
     turns: [tokio::sync::Mutex<()>; 256],
 }
@@ -61,19 +64,25 @@ impl Tasks {
         let own_work = OwnWork::start(Arc::clone(&services));
         let context = Arc::new(Context { services, executor, verifier, memory, own_work });
         let mut tasks = BTreeMap::new();
+        let mut unreadable = BTreeMap::new();
         for path in paths.filter(|path| path.extension().is_some_and(|extension| extension == EXTENSION)) {
-            match Journal::read(path.clone()) {
+            match TaskJournal::read(path.clone()) {
                 Ok((journal, submission, events)) => {
                     let task = Task::new(&context, StoredTask::new(journal, submission, events));
                     tasks.insert(task.0.task.id(), resume(task));
                 }
-                Err(error) => tracing::warn!(path = %path.display(), %error, "skipping an unreadable task journal"),
+                Err(error) => {
+                    tracing::error!(%error, "cannot resume a task");
+                    let id = path.file_stem().and_then(|stem| stem.to_str()?.parse::<Hash>().ok());
+                    unreadable.extend(id.map(|id| (id, error)));
+                }
             }
         }
         Ok(Self {
             context,
             dir: dir.to_owned(),
             tasks: Mutex::new(tasks),
+            unreadable,
             turns: std::array::from_fn(|_| Default::default()),
         })
     }
@@ -81,6 +90,9 @@ impl Tasks {
     pub(crate) async fn submit(&self, spec: TaskSpec, token: Option<TokenId>) -> Result<Task, TaskError> {
         spec.check().map_err(|error| TaskError::Invalid(error.to_string()))?;
         let _turn = self.turns[usize::from(spec.id.0[0])].lock().await;
+        if let Some(error) = self.unreadable.get(&spec.id) {
+            return Err(not_resumed(spec.id, error));
+        }
         let existing = self.lock().get(&spec.id).cloned();
         if let Some(task) = existing {
             let taken = || TaskError::Conflict(format!("task id {} is already in use; choose a random id", spec.id));
@@ -101,11 +113,11 @@ impl Tasks {
         let tokens = self.context.services.tokens.clone();
         let stored = blocking(move || {
             submission.token.map_or(Ok(()), |(token, amount)| tokens.charge(token, amount))?;
-            match Journal::create(&dir, &submission) {
+            match TaskJournal::create(&dir, &submission) {
                 Ok(journal) => Ok(StoredTask::new(journal, submission, Vec::new())),
                 Err(error) => {
                     submission.token.map_or(Ok(()), |(token, amount)| tokens.refund(token, amount))?;
-                    Err(TaskError::Unavailable(format!("cannot store the task in {}: {error}", dir.display())))
+                    Err(TaskError::Unavailable(format!("cannot store the task: {error}")))
                 }
             }
         });
@@ -135,8 +147,11 @@ impl Tasks {
         let (Ok(first), Ok(last)) = (bound('0'), bound('f')) else {
             return Err(TaskError::Invalid(format!("{shown:?} is not a task id; use its first hexadecimal digits")));
         };
-        match tasks.range(first..=last).take(2).collect::<Vec<_>>().as_slice() {
-            [(_, task)] => Ok((*task).clone()),
+        let readable = tasks.range(first..=last).map(|(_, task)| Ok(task));
+        let unreadable = self.unreadable.range(first..=last).map(Err);
+        match readable.chain(unreadable).take(2).collect::<Vec<_>>().as_slice() {
+            [Ok(task)] => Ok((*task).clone()),
+            [Err((id, error))] => Err(not_resumed(**id, error)),
             [] => Err(TaskError::NotFound(format!("this node has no task {shown}; see `mesh30k task list`"))),
             _ => Err(TaskError::Invalid(format!("several task ids start with {shown}; add more digits"))),
         }
@@ -195,6 +210,10 @@ impl Tasks {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Hash, Task>> {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn not_resumed(id: Hash, error: &JournalError) -> TaskError {
+    TaskError::Conflict(format!("task {} cannot be resumed: {error}", id.short()))
 }
 
 /// Puts a stored task's results back into the cache, and starts its driver unless it is settled.

@@ -149,7 +149,12 @@ fn crash_in_mid_turn(setup: &mut Setup) {
     assert_eq!([model.ended().code, agent.ended().code], [Some(3); 2]);
     let folder = setup.mesh.node(REQUESTER).data_dir.join("conversations");
     for file in fs::read_dir(folder).unwrap() {
-        fs::File::options().append(true).open(file.unwrap().path()).unwrap().write_all(br#"{"at":17"#).unwrap();
+        fs::File::options()
+            .append(true)
+            .open(file.unwrap().path())
+            .unwrap()
+            .write_all(br#"00000090 0123456789abcdef {"at":17"#)
+            .unwrap();
     }
     setup.mesh.restart(REQUESTER);
     setup.mesh.wait_caught_up(REQUESTER, 1);

@@ -56,7 +56,8 @@ pub(super) fn interrupted_writes_are_recognised(scene: &mut Scene) {
         let dir = scene.mesh.node(NODE).config.with_file_name(format!("data/plans/runs/{run}"));
         let summary = dir.join("summary.json");
         wait_until("the run has ended", OUTCOME_TIMEOUT, || fs::remove_file(&summary).map_err(|it| it.to_string()));
-        let kept: String = fs::read_to_string(dir.join("journal")).unwrap().split_inclusive('\n').take(2).collect();
+        // The header and the first two records.
+        let kept: String = fs::read_to_string(dir.join("journal")).unwrap().split_inclusive('\n').take(3).collect();
         fs::write(dir.join("journal"), if path == "damaged" { kept.replacen("budget", "gadget", 1) } else { kept })
             .unwrap();
         run
@@ -68,7 +69,7 @@ pub(super) fn interrupted_writes_are_recognised(scene: &mut Scene) {
     let states = [RunState::Done, RunState::Done, RunState::Waiting, RunState::Failed];
     let rows: Vec<_> = runs.into_iter().zip(states).map(|(run, state)| scene.wait_for(run, state).run).collect();
     assert_eq!(["done", "undone", "changed"].map(|path| scene.read(path)), ["old,new", "old,new", "other"]);
-    assert!(rows[3].reason.as_ref().unwrap().contains("line 1 of the journal is damaged"), "{rows:?}");
+    assert!(rows[3].reason.as_ref().unwrap().contains("record 1 of the journal"), "{rows:?}");
     assert_eq!(scene.command(runs[3], "cancel", &json!({})).unwrap().state, RunState::Cancelled);
 }
 
