@@ -4,7 +4,7 @@ use clap::{Arg, Command};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::rejection;
 use mesh30k_server::PROBLEM_TYPES;
-use mesh30k_types::failure::{Failure, FailureCode};
+use mesh30k_types::failure::FailureCode;
 
 use crate::exit::EXIT_CODES;
 
