@@ -182,7 +182,7 @@ impl Key {
         }
         match self.kind {
             Kind::Choice(choices) if !choices.contains(&text) => {
-                let nearest = super::nearest(text, choices.iter().copied()).map(Into::into);
+                let nearest = super::nearest(text, choices.iter().copied());
                 Err(InvalidText::Unexpected { expected: self.expects(), nearest })
             }
             Kind::Region => text.parse::<Region>().map(drop).map_err(InvalidText::from),

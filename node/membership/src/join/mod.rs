@@ -363,7 +363,7 @@ impl Registrar {
             None => Ok(()),
             Some(TxStatus::Final(_, outcome)) => match outcome.rejection() {
                 None => Ok(()),
-                Some(rejection) => Err(rejection.clone().into()),
+                Some(rejection) => Err((*rejection).into()),
             },
             Some(other) => {
                 Err(RegistrationError::NotFinal { status: Box::new(other), waited_s: FINAL_TIMEOUT.as_secs() })

@@ -80,7 +80,7 @@ impl Sector {
         let (events_per_hour, agents) = self.size;
         self.drift = 0.9715 * self.drift + 0.06 * normal(random.bits());
         self.incident_hours_left = self.incident_hours_left.saturating_sub(1);
-        if random.bits() % 240 == 0 {
+        if random.bits().is_multiple_of(240) {
             self.incident_hours_left = 1 + random.bits() % 6;
         }
         let stress = load * self.drift.exp() * if self.incident_hours_left > 0 { 10.0 } else { 1.0 };
