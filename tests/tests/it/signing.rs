@@ -84,7 +84,7 @@ fn dry_run_changes_nothing(home: &Path, mesh: &TestMesh) {
     let row = json(&locked, "wallet send 5 bob --key alice --dry-run");
     assert!(row["succeeded"] == true && row["fee_uftns"].as_u64().unwrap() > 0, "{row}");
     says(&locked, "wallet send 900000000 bob --key alice --dry-run", 4, "would be rejected");
-    says(&locked, "event cascade --dry-run", 2, "--dry-run");
+    says(&locked, "event broadcast hello --dry-run", 2, "--dry-run");
     assert_eq!(state(), before);
 }
 
