@@ -58,7 +58,7 @@ fn slis_are_reported_published_and_survive_restart() {
 }
 
 fn vote_with_say(shell: &Shell) {
-    shell.run_ok("gov propose <script> hold_margin_ms=40 --key alice");
+    shell.run_ok("gov propose parameters <script> hold_margin_ms=40 --key alice");
     let unasked = shell.run(&["mesh", "say", "vote against proposal 1 as alice"]);
     assert!(unasked.code == Some(1) && unasked.stderr.contains("gov vote 1 no --key alice"), "{unasked:?}");
     shell.run_ok("mesh say --yes vote against proposal 1 as bob");
