@@ -112,7 +112,7 @@ test('behind nginx under a path, everything requires a login and works', { skip:
 
 test('a member votes, freezes and thaws after logging in', async () => {
   const page = await direct.open(`${ana.api}/#/governance?token=${await token()}`);
-  await ana.run('gov', 'propose', 'More time', 'hold_margin_ms=250');
+  await ana.run('gov', 'propose', 'parameters', 'More time', 'hold_margin_ms=250');
   await click(page, 'Vote on 1');
   await page.getByLabel('Choice').selectOption('yes');
   await page.click('#order-go');

@@ -79,7 +79,7 @@ test('event histogram matches the API', async () => {
 
 test('voting works and HTML in the title is escaped', async () => {
   await visit('Governance');
-  await net.run('gov', 'propose', '<img src=//example.org>', 'hold_margin_ms=40', '--key', 'bob');
+  await net.run('gov', 'propose', 'parameters', '<img src=//example.org>', 'hold_margin_ms=40', '--key', 'bob');
   await shows(page, '#votes', /1\. <img src=\/\/example.org>.*No votes yetEnds in [1-9]/);
   await page.getByRole('button', { name: 'Vote on 1' }).click();
   await page.getByLabel('Sign as').selectOption('alice');

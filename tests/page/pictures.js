@@ -93,7 +93,7 @@ async function lab() {
   for (const name of ['count-words', 'shout', 'sort-lines']) {
     await eventually(() => ana.run('run', name, '--text', 'Nairobi\nLisbon\nOsaka\nBogota'));
   }
-  await ana.run('gov', 'propose', 'More time to get ready', 'hold_margin_ms=250');
+  await ana.run('gov', 'propose', 'parameters', 'More time to get ready', 'hold_margin_ms=250');
   await machines[1].run('gov', 'vote', '1', 'yes');
   // On a busy machine an event can be late, and its alert would then appear in every picture.
   await eventually(async () => {

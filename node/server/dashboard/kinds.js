@@ -25,7 +25,7 @@ const proposalKind = ({ title, fields, effect, change, words }) => ({
   isForAll: true,
   effect: () => effect,
   order: (values) => ({ propose: { title: values.title, description: values.description, change: change(values) } }),
-  words: (values) => ['gov', ...words(values), ...textFlag('--description', values.description)],
+  words: (values) => ['gov', 'propose', ...words(values), ...textFlag('--description', values.description)],
 });
 
 export const KINDS = {
@@ -66,7 +66,7 @@ export const KINDS = {
     fields: ['changes'],
     effect: 'If the vote passes, the ledger sets these parameters together. Give each value as a whole number, in the unit that ends its name.',
     change: ({ changes }) => ({ parameters: pairs(changes) }),
-    words: ({ title, changes }) => ['propose', positional(title, 'TITLE'), ...pairs(changes || 'NAME=VALUE')],
+    words: ({ title, changes }) => ['parameters', positional(title, 'TITLE'), ...pairs(changes || 'NAME=VALUE')],
   }),
   payment: proposalKind({
     title: 'Propose a payment',
