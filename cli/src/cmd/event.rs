@@ -1,7 +1,6 @@
 //! `mesh30k event`: starts synchronised events and reports how closely agents met the target time T.
 
 mod council;
-mod dispatch;
 mod dry_run;
 mod gather;
 mod list;
@@ -106,10 +105,6 @@ pub(crate) enum Event {
         /// Transcript written by `mesh30k event council --out`.
         file: PathBuf,
     },
-    /// Run a task on the node of the agent that best matches your filters.
-    #[command(after_help = "Examples: mesh30k event dispatch shout --text hello\n          \
-                            mesh30k event dispatch sqlite.wasm --input query.sql --class D --max-score 500 --key bob")]
-    Dispatch(dispatch::Dispatch),
     /// Authorise another key to start events for a limited time, and print the signed session file.
     #[command(after_help = "Example: mesh30k event session --for alice --duration 60m > alice.session")]
     Session {
@@ -226,7 +221,6 @@ impl Event {
             }
             Self::Gather(gather) => gather.run(session),
             Self::Pipeline(pipeline) => pipeline.run(session),
-            Self::Dispatch(dispatch) => dispatch.run(session),
             Self::Broadcast { text, wait_all, options } => {
                 let order = options.order(EventKind::Broadcast, text.into_bytes());
                 start(session, &options, order, options.until(wait_all))

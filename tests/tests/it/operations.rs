@@ -12,6 +12,8 @@ use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
 use serde_json::Value;
 
+use crate::tasks::MESH_FAILED;
+
 /// Flags for a wide on-time window, because the test machine is busy. These tests check which agents are counted, not
 /// their timing.
 const WIDE: [&str; 4] = ["--window", "2000ms", "--min-ready", "0.9"];
@@ -201,17 +203,17 @@ fn queries_and_delegation(setup: &Setup) {
     let unknown = setup.shell.run(&["mesh", "agents", "--history", "--agent", "999999"]);
     refused(&unknown, 4, &["no history of agent 999999"]);
 
-    let dispatch = |flags: &str| -> Value {
-        let command = format!("event dispatch toolbox.wasm --remote --no-cache --json {flags} -- true");
+    let run_on_best = |flags: &str| -> Value {
+        let command = format!("run toolbox.wasm --best --remote --no-cache --json {flags} -- true");
         serde_json::from_str(&setup.shell.run_ok(&command)).unwrap()
     };
-    let done = dispatch("--key alice");
+    let done = run_on_best("--key alice");
     assert_eq!(number(&done, "/task/bill/verified_parts"), 1, "{done}");
     assert_eq!(number(&done, "/parts/0/result/run/host"), number(&done, "/best/host"), "the best one did it: {done}");
-    let named = dispatch(&format!("--class {} --key bob", word(&done, "/best/class")));
+    let named = run_on_best(&format!("--class {} --key bob", word(&done, "/best/class")));
     assert_eq!(word(&named, "/best/class"), word(&done, "/best/class"));
-    let nobody = setup.shell.run(&["event", "dispatch", "toolbox.wasm", "--sector", "77", "--key", "alice"]);
-    refused(&nobody, 4, &["no agent that can run tasks"]);
+    let nobody = setup.shell.run(&["run", "toolbox.wasm", "--best", "--sector", "77", "--key", "alice"]);
+    refused(&nobody, MESH_FAILED, &["no agent that can run tasks"]);
 }
 
 fn mistakes(setup: &Setup) {
