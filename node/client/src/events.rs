@@ -30,8 +30,6 @@ const STATUS_TOO_SOON: u16 = 409;
 const WAIT_STEP: Duration = Duration::from_secs(20);
 /// Lead time for an event that stops at the coordinators or cluster leads instead of reaching the agents.
 const CONFIRM_AHEAD_US: i64 = 300_000;
-/// Upper bound on an event's `ttl_ms`, which limits how long late answers are accepted.
-const TTL_MS_MAX: u32 = 3_600_000;
 /// Delay before polling again after the node returned an incomplete report.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -191,10 +189,7 @@ impl EventRequest {
         // because the summary is sent as soon as the last agent answers.
         let work_us = if self.strategy == Strategy::AtOnce { plan.needs_us } else { 0 };
         let after_us = i64::try_from(self.summary_after.as_micros()).unwrap_or(i64::MAX).saturating_add(work_us);
-        event.deadline = event.target.plus_us(after_us);
-        // Set the TTL for late answers to at least three times the summary timeout.
-        let ttl_ms = u32::try_from(after_us.saturating_mul(3) / 1_000).unwrap_or(u32::MAX);
-        event.ttl_ms = event.ttl_ms.max(ttl_ms).min(TTL_MS_MAX);
+        event.set_timeout(after_us);
         event.effects = self.effects;
         event.priority = self.priority;
         event.scope = self.sector.map_or(Scope::Global, Scope::Sector);

@@ -1,16 +1,21 @@
-//! `event.start` and `council.ask`: the actions in which agents act at one instant T. The node's account key signs them.
+//! `event.start`, `event.gather` and `council.ask`: the actions in which agents act at one instant T. The node's account
+//! key signs them.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_api::councils::CouncilRequest;
-use mesh30k_api::events::PlanRequest;
+use mesh30k_api::events::{EventReport, PlanRequest};
 use mesh30k_arrival::{Admission, EventError};
-use mesh30k_arrival_core::event::{EventKind, InvalidEvent, Strategy};
-use mesh30k_ledger::types::Capabilities;
+use mesh30k_arrival_core::event::{
+    ClassSet, DEFAULT_READY_PPM, DEFAULT_WINDOW_US, Event, EventKind, GatherRequest, InvalidEvent, Session,
+    SignedEvent, Strategy,
+};
+use mesh30k_ledger::types::{AgentClass, Capabilities, Scope, SectorId};
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::Value;
+use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_types::time::MeshTimeUs;
 use tokio_util::sync::CancellationToken;
 
@@ -19,8 +24,12 @@ use crate::services::{Services, blocking};
 
 /// The time between the earliest feasible T and the chosen one. It covers signing and delays in a busy node.
 const SLACK_US: i64 = 400_000;
-/// How long after T a report may take.
+/// How long after its deadline a report may take.
 const REPORT_WAIT: Duration = Duration::from_secs(60);
+/// The default `timeout` of a gather.
+const GATHER_TIMEOUT_US: i64 = 2_000_000;
+/// An operator's session for the node's key, in the data directory. Only a node that is no operator needs one.
+const SESSION_FILE: &str = "plans/event.session";
 
 /// The reason why a request has no result.
 pub(crate) enum Failure {
@@ -38,34 +47,80 @@ impl From<String> for Failure {
 
 /// Starts an event and waits for its report. `stop` cancels the event, if T has not passed.
 pub(crate) async fn start(services: &Arc<Services>, call: &Call, stop: &CancellationToken) -> Result<Value, Failure> {
-    let arguments = &call.arguments;
     let payload = text(services, call, "payload").await?;
-    let names = arguments.items("capabilities").iter().map(|name| Ok(name.to_text(&**services)?.to_string()));
-    let request = PlanRequest {
-        strategy: "hold".to_owned(),
-        confidence_ppm: None,
-        at_us: None,
-        in_us: microseconds(arguments.number("in")),
-        at_best: false,
-        sector: None,
-        classes: Vec::new(),
-        capabilities: names.collect::<Result<_, String>>()?,
-        agents: Vec::new(),
-        sample: arguments.number("sample").map(|agents| agents as u32),
-    };
+    let report = send(services, call, stop, EventKind::Cascade, payload).await?;
+    Ok(Value::record([
+        ("id", Value::text(&report.event.to_string())),
+        ("agents", Value::Number(report.enrolled as f64)),
+        ("on_time", Value::Number(report.estimated_within_10ms as f64)),
+    ]))
+}
+
+/// Asks agents a question and counts their answers. Fails if a smaller share than `min_ready` is on time.
+pub(crate) async fn gather(services: &Arc<Services>, call: &Call, stop: &CancellationToken) -> Result<Value, Failure> {
+    let arguments = &call.arguments;
+    let question = text(services, call, "question").await?;
+    let input = if arguments.contains_key("input") { text(services, call, "input").await? } else { String::new() };
+    let sent = send(services, call, stop, EventKind::Gather, format!("{question}\n{input}")).await;
+    // A question has no effects, so its outcome is never in doubt.
+    let id = sent.map_err(|(Failure::Known(reason) | Failure::Unknown(reason))| reason)?.event;
+
+    let window_us = microseconds(arguments.number("window")).unwrap_or(DEFAULT_WINDOW_US);
+    let wanted_ppm = arguments.number("min_ready").map_or(DEFAULT_READY_PPM, |share| (share * 1e6).round() as u32);
+    // A plan may accept any share, but a request needs a positive one.
+    let criteria = GatherRequest { window_us, ready_ppm: wanted_ppm.max(1) };
+    let judged = services.arrival.gather(id, &criteria, Duration::ZERO).await.map_err(|error| error.to_string())?;
+    let judged = judged.ok_or_else(|| format!("the report of event {id} has expired"))?;
+    let agents = judged.report.enrolled;
+    let on_time = judged.in_window;
+    if judged.ready_ppm < wanted_ppm {
+        let advice = format!("widen `window` or lower `min_ready`, and see `mesh30k event show {id}`");
+        return Err(format!("only {on_time} of {agents} agents were on time; {advice}").into());
+    }
+    let answers = judged.report.answers.iter().map(|(answer, count)| {
+        Value::record([("answer", Value::text(answer)), ("count", Value::Number(*count as f64))])
+    });
+    Ok(Value::record([
+        ("id", Value::text(&id.to_string())),
+        ("agents", Value::Number(agents as f64)),
+        ("on_time", Value::Number(on_time as f64)),
+        ("answers", Value::List(answers.collect())),
+    ]))
+}
+
+/// Sends an event to the agents that the call selects, and waits for its report.
+async fn send(
+    services: &Services,
+    call: &Call,
+    stop: &CancellationToken,
+    kind: EventKind,
+    payload: String,
+) -> Result<EventReport, Failure> {
+    let arguments = &call.arguments;
+    let request = plan_request(services, call)?;
     let stopped = "the run has ended";
     let is_frozen = new_freeze(services);
     stop.run_until_cancelled(services.mesh.await_failover(&request)).await.ok_or_else(|| stopped.to_owned())?;
     let plan = services.arrival.plan(&request).await.map_err(|error| error.to_string())?;
     let at_us = if request.in_us.is_some() { plan.at_us } else { plan.earliest_us.saturating_add(SLACK_US) };
-    let mut event = EventKind::Cascade.event(Strategy::Hold, MeshTimeUs(at_us), payload.into_bytes(), &nonce()?);
+    let mut event = kind.event(Strategy::Hold, MeshTimeUs(at_us), payload.into_bytes(), &nonce()?);
     let capabilities = request.capabilities.iter().filter_map(|name| Capabilities::named(name));
     event.capabilities = capabilities.fold(Capabilities(0), Capabilities::union).0;
-    (event.effects, event.agents) = (true, plan.agents);
-    let signed = event.sign(&services.ledger.context(), &services.identity.account());
+    event.agents = plan.agents;
+    event.scope = request.sector.map_or(Scope::Global, Scope::Sector);
+    event.priority = arguments.number("priority").map_or(event.priority, |priority| priority as u8);
+    event.effects = kind == EventKind::Cascade;
+    if !request.classes.is_empty() {
+        event.classes = ClassSet::of(&request.classes);
+    }
+    if kind == EventKind::Gather {
+        event.set_timeout(microseconds(arguments.number("timeout")).unwrap_or(GATHER_TIMEOUT_US));
+    }
+    let deadline = event.deadline;
+    let signed = sign(services, event).await.map_err(|error| error.to_string())?;
     let id = services.arrival.start(signed, Admission::InTime).await.map_err(|error| error.to_string())?;
     let report = async {
-        let mut report = pin!(services.arrival.wait_report(id, until_report(services, at_us)));
+        let mut report = pin!(services.arrival.wait_report(id, until_report(services, deadline.0)));
         // The agents that a freeze does not cover still act at T.
         tokio::select! {
             biased;
@@ -87,10 +142,38 @@ pub(crate) async fn start(services: &Arc<Services>, call: &Call, stop: &Cancella
     if !["decided", "complete"].contains(&report.state.as_str()) {
         return Err(unknown(&format!("its state is `{}`", report.state)));
     }
-    let agents = report.enrolled;
-    let on_time = report.estimated_within_10ms;
-    let counts = [("agents", agents), ("on_time", on_time)].map(|(name, count)| (name, Value::Number(count as f64)));
-    Ok(Value::record(counts.into_iter().chain([("id", Value::text(&id.to_string()))])))
+    Ok(report)
+}
+
+/// Translates the arguments that select the agents and T.
+fn plan_request(services: &Services, call: &Call) -> Result<PlanRequest, Failure> {
+    let arguments = &call.arguments;
+    let capabilities = arguments.items("capabilities").iter().map(|name| Ok(name.to_text(services)?.to_string()));
+    let is_selected = |class: &AgentClass| arguments.items("classes").contains(&Value::text(&class.to_string()));
+    Ok(PlanRequest {
+        strategy: "hold".to_owned(),
+        confidence_ppm: None,
+        at_us: None,
+        in_us: microseconds(arguments.number("in")),
+        at_best: false,
+        sector: arguments.number("sector").map(|sector| SectorId(sector as u32)),
+        classes: AgentClass::ALL.into_iter().filter(is_selected).collect(),
+        capabilities: capabilities.collect::<Result<_, Failure>>()?,
+        agents: Vec::new(),
+        sample: arguments.number("sample").map(|agents| agents as u32),
+    })
+}
+
+/// Signs with the node's key, under the session in [`SESSION_FILE`] if that file exists.
+async fn sign(services: &Services, event: Event) -> Result<SignedEvent, FileError> {
+    let path = services.data_dir.join(SESSION_FILE);
+    let session: Option<Session> = blocking(move || private_file::load(&path)).await?;
+    let context = services.ledger.context();
+    let key = services.identity.account();
+    Ok(match session {
+        Some(session) => event.sign_by_session(&context, &key, session),
+        None => event.sign(&context, &key),
+    })
 }
 
 /// Holds a council and returns its answers. A node whose key is not an operator's can ask only its own agents.
@@ -137,7 +220,7 @@ async fn text(services: &Arc<Services>, call: &Call, name: &str) -> Result<Strin
 }
 
 fn microseconds(ms: Option<f64>) -> Option<i64> {
-    ms.map(|ms| (ms * 1e3) as i64)
+    ms.map(|ms| (ms * 1e3).round() as i64)
 }
 
 fn until_report(services: &Services, at_us: i64) -> Duration {

@@ -33,6 +33,7 @@ pub(crate) enum Kind {
     Model,
     Council,
     Event,
+    Gather,
     Confirm,
     Ask,
 }
@@ -52,6 +53,7 @@ impl Kind {
             "model.ask" => Self::Model,
             "council.ask" => Self::Council,
             "event.start" => Self::Event,
+            "event.gather" => Self::Gather,
             "human.confirm" => Self::Confirm,
             "human.ask" => Self::Ask,
             _ => return None,

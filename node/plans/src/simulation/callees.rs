@@ -37,7 +37,7 @@ pub(super) async fn estimate(
         (Some(Kind::Agent), _) => agent(services, market, word(first, "agent").unwrap_or_default(), calls).await,
         (Some(Kind::Model), _) => ask_model(services, market, first, calls).await,
         (Some(Kind::Council), _) => wait("wait"),
-        (Some(Kind::Event), _) => wait("in"),
+        (Some(Kind::Event | Kind::Gather), _) => wait("in"),
         _ => Ok(Estimate::default()),
     }
 }

@@ -16,6 +16,8 @@ use super::session::Session;
 
 /// Maximum payload size of an event, in bytes. Larger data travels as a blob that the payload references by hash.
 pub const MAX_PAYLOAD_LEN: usize = 64 * 1024;
+/// Maximum value of [`Event::ttl_ms`].
+const MAX_TTL_MS: u32 = 3_600_000;
 /// Maximum value of [`Event::weight_milli`].
 pub const MAX_WEIGHT_MILLI: u32 = 1_000_000;
 /// Maximum time by which an event can be scheduled in advance, in microseconds (one day).
@@ -196,7 +198,7 @@ impl Event {
             ("weight", u64::from(self.weight_milli), u64::from(MAX_WEIGHT_MILLI)),
             ("priority", u64::from(self.priority), 3),
             ("classes", u64::from(self.classes.0), u64::from(ClassSet::ALL.0)),
-            ("ttl_ms", u64::from(self.ttl_ms), 3_600_000),
+            ("ttl_ms", u64::from(self.ttl_ms), u64::from(MAX_TTL_MS)),
             ("number of named agents", self.agents.len() as u64, MAX_NAMED_AGENTS as u64),
         ];
         for (field, value, limit) in limits {
@@ -215,6 +217,14 @@ impl Event {
             return Err(InvalidEvent::DeadlineBeforeTarget { deadline: self.deadline, target: self.target });
         }
         Ok(())
+    }
+
+    /// Sets the summary's deadline to `timeout_us` after the target time. Late answers are accepted for at least three
+    /// times as long, up to one hour.
+    pub fn set_timeout(&mut self, timeout_us: i64) {
+        self.deadline = self.target.plus_us(timeout_us);
+        let ttl_ms = u32::try_from(timeout_us.saturating_mul(3) / 1_000).unwrap_or(u32::MAX);
+        self.ttl_ms = self.ttl_ms.max(ttl_ms).min(MAX_TTL_MS);
     }
 
     /// Returns whether the event selects an agent with this id, class, capabilities and cluster.

@@ -1,5 +1,7 @@
 //! The rules of the built-in actions that their parameters' types cannot express.
 
+use std::ops::RangeInclusive;
+
 use mesh30k_tasks_core::checks::{Check, Checks, Rule};
 use mesh30k_types::blob::check_path;
 use mesh30k_types::job::{JobError, MOUNTS_MAX, OUTPUT_DIR, TEMP_DIR};
@@ -47,6 +49,9 @@ impl Checker<'_> {
                 check_listed(typed.text().unwrap_or_default(), "model", self.catalog.models.as_deref(), span)
             }
             ("model.ask", "schema", _) => typed.constant().map_or(Ok(()), |schema| self.check_schema(schema, span)),
+            ("event.gather", "window", _) => check_range(field, &typed, 0.05..=60_000.0, "0.05ms to 60s"),
+            ("event.gather", "timeout", _) => check_range(field, &typed, 50.0..=600_000.0, "50ms to 10m"),
+            ("event.gather", "min_ready", _) => check_range(field, &typed, 0.0..=1.0, "0 to 1"),
             _ => Ok(()),
         };
         checked.map_or_else(|diagnostic| self.report(diagnostic), |()| typed)
@@ -111,6 +116,16 @@ fn check_listed(name: &str, what: &str, known: Option<&[String]>, span: Span) ->
         Some([]) => Err(error.help(format!("no {what} is available now; attach one with `mesh30k agent attach`"))),
         Some(known) if known.iter().all(|it| it != name) => {
             Err(error.help(suggest(name, known.iter().map(String::as_str))))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a constant outside `range`. `written` is the range as a plan would write it.
+fn check_range(field: &Field, typed: &Typed, range: RangeInclusive<f64>, written: &str) -> Result<(), Diagnostic> {
+    match typed.constant() {
+        Some(Value::Number(number)) if !range.contains(number) => {
+            Err(field.value.span.error(format!("`{}` must be from {written}", field.name.text)))
         }
         _ => Ok(()),
     }

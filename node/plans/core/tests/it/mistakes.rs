@@ -40,6 +40,24 @@ fn each_mistake_has_the_right_position_and_message() {
 }
 
 #[test]
+fn gather_is_checked_before_any_event_starts() {
+    let mut catalog = catalog();
+    catalog.denied.clear();
+    let check = |arguments: &str| compile(&format!("event.gather({arguments});"), &catalog);
+    check(r#"question="class", classes=["A", "D"], window=0.05ms, timeout=10m, min_ready=0"#).unwrap();
+    for (arguments, message) in [
+        (r#"question="wc""#, r#""context_hash" or "class""#),
+        (r#"question="class", classes=["X"]"#, "`classes`"),
+        (r#"question="class", window=0.049ms"#, "0.05ms to 60s"),
+        (r#"question="class", timeout=11m"#, "50ms to 10m"),
+        (r#"question="class", min_ready=95"#, "0 to 1"),
+    ] {
+        let found = check(arguments).unwrap_err();
+        assert!(found[0].message.contains(message), "{found:?}");
+    }
+}
+
+#[test]
 fn several_mistakes_are_reported_in_order_up_to_a_limit() {
     let source: String = (0..100).map(|number| format!("a{number} = missing;\n")).collect();
     let lines: Vec<_> = compile(&source, &catalog()).unwrap_err().iter().map(|found| found.line as usize).collect();
