@@ -114,7 +114,6 @@ impl ExitCode {
             OperationError::Event(error) => Self::of_event(error),
             OperationError::Client(error) => Self::of_client(error),
             OperationError::NoMatchingAgent => Some(Self::Refused),
-            OperationError::Pipeline(_) => Some(Self::Usage),
         }
     }
 

@@ -4,7 +4,6 @@ mod council;
 mod dry_run;
 mod gather;
 mod list;
-mod pipeline;
 mod steps;
 
 use std::path::{Path, PathBuf};
@@ -65,10 +64,6 @@ pub(crate) enum Event {
                             mesh30k event gather state --agents 3,17,204 --timeout 5s\n          \
                             mesh30k event gather digest --input \"plan 7\" --classes D --capability infer")]
     Gather(gather::Gather),
-    /// Run gather events in sequence, passing each result to the next stage.
-    #[command(after_help = "Examples: mesh30k event pipeline class digest\n          \
-                            mesh30k event pipeline A,B:state C:digest D:digest --min-ready 0.9 --continue-on-partial")]
-    Pipeline(pipeline::PipelineArgs),
     /// Send a message to all agents and collect their acknowledgements.
     #[command(after_help = "Example: mesh30k event broadcast \"maintenance at noon\" --sector 0")]
     Broadcast {
@@ -220,7 +215,6 @@ impl Event {
                 start(session, &options, order, options.until(wait_all))
             }
             Self::Gather(gather) => gather.run(session),
-            Self::Pipeline(pipeline) => pipeline.run(session),
             Self::Broadcast { text, wait_all, options } => {
                 let order = options.order(EventKind::Broadcast, text.into_bytes());
                 start(session, &options, order, options.until(wait_all))

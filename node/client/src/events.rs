@@ -20,7 +20,7 @@ use crate::wallet::Wallet;
 use crate::{ApiClient, ClientError, in_parallel};
 
 /// Margin added to the earliest feasible T. It allows time to sign and submit the event after planning.
-pub const EVENT_SLACK_US: i64 = 25_000;
+const EVENT_SLACK_US: i64 = 25_000;
 /// Larger margins for successive retries. The node refuses an event if a slow submission leaves too little time before
 /// T.
 const RETRY_SLACKS_US: [i64; 2] = [400_000, 1_500_000];

@@ -153,7 +153,7 @@ fn questions(setup: &Setup) {
 
     let newest = || setup.json(&["event", "list"])[0]["event"].clone();
     let before = newest();
-    for words in [&["ask", "What is 2+2?"][..], &["gather", "shout"], &["pipeline", "class", "wc"]] {
+    for words in [&["ask", "What is 2+2?"][..], &["gather", "shout"]] {
         refused(&setup.shell.run(&[&["event"][..], words].concat()), 2, &["unknown question", "context_hash, class"]);
     }
     assert!(before.is_string() && newest() == before, "no event was started");
@@ -166,21 +166,43 @@ fn questions(setup: &Setup) {
 }
 
 fn pipelines(setup: &Setup) {
-    let words = [&["event", "pipeline", "class", "C,D:digest"][..], &WIDE].concat();
-    let result = setup.json(&words);
-    assert_eq!(word(&result, "/state"), "done", "{result}");
-    let gathered = word(&result, "/stages/0/gathered");
-    assert!(gathered.lines().next().unwrap().ends_with("ready") && gathered.lines().count() > 2, "{gathered}");
-    let digests = result.pointer("/stages/1/judged/report/answers").unwrap().as_array().unwrap();
-    assert_eq!(digests.len(), 1, "{result}");
-    assert_eq!(word(&digests[0], "/0"), Hash::of(gathered.as_bytes()).to_string(), "what was gathered was handed on");
-    let at = |stage: usize, field: &str| result["stages"][stage][field].as_i64().unwrap();
-    assert!(at(1, "forecast_us") > at(0, "at_us"), "{result}");
-    let off_ms = (at(1, "at_us") - at(1, "forecast_us")).abs() / 1_000;
-    assert!(off_ms < 5_000, "the second T was foreseen {off_ms} ms off: {result}");
+    let run = |plan: &str| {
+        fs::write(setup.home.join("stages.plan"), plan).unwrap();
+        setup.shell.run(&["plan", "run", "stages.plan", "--yes"])
+    };
+    let fails = |plan: &str, words: &str| {
+        let answer = run(plan);
+        let said = unwrapped(&format!("{}{}", answer.stdout, answer.stderr));
+        assert!(answer.code != Some(0) && said.contains(words), "{answer:?}");
+    };
+    let stages = r#"
+        first = event.gather(question="class", window=2s, min_ready=0.9);
+        second = event.gather(question="digest", input=first.answers, classes=["C", "D"], window=2s, min_ready=0.9);
+        file.write(from={first: first, second: second}, path="stages.json");"#;
+    fails(stages, "not an operator");
+    let data_dir = &setup.mesh.node(1).data_dir;
+    let session = setup.says(&["event", "session", "--for", text(&data_dir.join("keys/account.key"))]);
+    fs::write(data_dir.join("plans/event.session"), session).unwrap();
 
-    let stopped = setup.json(&["event", "pipeline", "class", "digest", "--window", "0.05ms", "--min-ready", "1"]);
-    assert_eq!((word(&stopped, "/state"), stopped["stages"].as_array().unwrap().len()), ("stopped", 1), "{stopped}");
+    let done = run(stages);
+    assert_eq!(done.code, Some(0), "{done:?}");
+    let result: Value = serde_json::from_slice(&fs::read(setup.home.join("stages.json")).unwrap()).unwrap();
+    assert_eq!(number(&result, "/first/agents"), setup.machines);
+    assert!(result["first"]["answers"].as_array().unwrap().len() > 1, "{result}");
+    let selected = setup.json(&["event", "cascade", "--dry-run", "--classes", "C,D"]);
+    assert_eq!(number(&result, "/second/agents"), number(&selected, "/enrolled"));
+    assert_eq!(result["second"]["answers"].as_array().unwrap().len(), 1, "{result}");
+    let digest = Hash::of(result["first"]["answers"].to_string().as_bytes());
+    assert_eq!(word(&result, "/second/answers/0/answer"), digest.to_string(), "what was gathered was handed on");
+
+    // No gather meets a window of 50 us. The first stage accepts that, and the second stops the plan.
+    let before = setup.json(&["event", "list"])[0]["event"].clone();
+    let impossible = r#"
+        first = event.gather(question="class", window=0.05ms, min_ready=0);
+        second = event.gather(question="class", window=0.05ms, min_ready=1, after=first);
+        event.gather(question="digest", input=second.answers);"#;
+    fails(impossible, "agents were on time");
+    assert_eq!(setup.json(&["event", "list"])[2]["event"], before, "exactly two events were started");
 }
 
 fn queries_and_delegation(setup: &Setup) {

@@ -32,7 +32,7 @@ pub(crate) struct Gather {
 
 /// Success criteria of a gather.
 #[derive(Args, Clone, Copy)]
-pub(crate) struct GatherCriteria {
+struct GatherCriteria {
     /// Count an agent as on time if it answers within this time of T.
     #[arg(long = "window", default_value = "10ms", value_name = "DURATION", value_parser = microseconds)]
     window_us: i64,
@@ -46,7 +46,7 @@ pub(crate) struct GatherCriteria {
 
 impl GatherCriteria {
     /// Builds a gather request for `event` with these criteria.
-    pub(super) fn order(self, event: EventRequest) -> GatherSpec {
+    fn order(self, event: EventRequest) -> GatherSpec {
         let event = EventRequest { summary_after: Duration::from_millis(self.timeout.ms), ..event };
         GatherSpec { event, window_us: self.window_us, ready_ppm: self.ready_ppm }
     }
@@ -81,7 +81,7 @@ impl Gather {
 }
 
 /// Formats the outcome as one line.
-pub(super) fn verdict(judged: &GatherAnswer) -> String {
+fn verdict(judged: &GatherAnswer) -> String {
     format!(
         "{}: {} of {} enrolled within ±{} ms of T, {} ({} required)",
         judged.outcome,
@@ -100,7 +100,7 @@ fn decimal(us: i64) -> String {
 }
 
 /// Formats a piece of advice as a sentence.
-pub(super) fn sentence(advice: &Advice) -> String {
+fn sentence(advice: &Advice) -> String {
     match advice {
         Advice::Wait { ms, agents } => format!("wait {ms} ms and check again: {agents} agents are still in transit"),
         Advice::LargerWindow { window_us } => {

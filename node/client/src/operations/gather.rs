@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use mesh30k_api::events::GatherAnswer;
-use mesh30k_arrival_core::event::{DEFAULT_READY_PPM, DEFAULT_WINDOW_US, EventKind, Strategy};
 
 use super::OperationError;
 use crate::events::{self, EventRequest, EventsError, Started};
@@ -21,15 +20,6 @@ pub struct GatherSpec {
     pub window_us: i64,
     /// Share of enrolled agents that must release within the window, in parts per million.
     pub ready_ppm: u32,
-}
-
-impl GatherSpec {
-    /// Creates a gather that sends `payload` to all agents except humans, with the default window and threshold.
-    #[must_use]
-    pub fn new(payload: Vec<u8>) -> Self {
-        let event = EventRequest { kind: EventKind::Gather, payload, ..EventRequest::cascade(Strategy::Hold) };
-        Self { event, window_us: DEFAULT_WINDOW_US, ready_ppm: DEFAULT_READY_PPM }
-    }
 }
 
 /// Starts the event and evaluates it when the summary arrives or the timeout expires.

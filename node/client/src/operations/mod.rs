@@ -1,4 +1,4 @@
-//! Operations built on events: gathers, multi-step cascades, pipelines and delegation.
+//! Operations built on events: gathers, multi-step cascades and delegation.
 //!
 //! The sans-IO state machines in the `mesh30k-arrival-core` crate make the decisions. This module signs and starts the
 //! events and waits for their reports.
@@ -7,16 +7,13 @@ mod cascade;
 mod delegate;
 mod find;
 mod gather;
-mod pipeline;
 
 pub use cascade::{CascadeResult, StepRow, cascade};
 pub use delegate::delegate;
 pub use find::{FindRequest, find};
 pub use gather::{GatherSpec, gather};
-pub use pipeline::{PipelineResult, StageRow, StageSpec, pipeline};
 
 use mesh30k_api::problem::NO_AGENTS_MATCH;
-use mesh30k_arrival_core::event::PipelineError;
 
 use crate::ClientError;
 use crate::events::EventsError;
@@ -34,9 +31,6 @@ pub enum OperationError {
         "no agent that can run tasks matches the filters; see `mesh30k mesh agents --best --capability compute --state any`"
     )]
     NoMatchingAgent,
-    /// The pipeline definition is invalid.
-    #[error(transparent)]
-    Pipeline(#[from] PipelineError),
 }
 
 /// Returns true if the node refused the event because no agent matches.

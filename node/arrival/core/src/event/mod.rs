@@ -43,7 +43,6 @@ mod message;
 mod miss;
 mod params;
 mod parent;
-mod pipeline;
 mod plan;
 mod progress;
 mod question;
@@ -68,7 +67,6 @@ pub use message::{
 pub use miss::{MissCause, miss_cause};
 pub use params::ArrivalParams;
 pub use parent::{Enrolment, MAX_CHILDREN, MAX_RUNS, ParentAction, ParentCounters, ParentMachine};
-pub use pipeline::{FIRST_GATHER_US, MAX_STAGES, Pipeline, PipelineError, PipelineNext, gathered_text};
 pub use plan::{ALL_AGENTS_PPM, DEFAULT_CONFIDENCE_PPM, Plan, PlanError, PlanInputs, plan};
 pub use progress::is_decided;
 pub use question::{QuestionKind, UnknownQuestion};

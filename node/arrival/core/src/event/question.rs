@@ -1,4 +1,4 @@
-//! The questions that `ask`, `gather` and `pipeline` events can put to agents.
+//! The questions that `ask` and `gather` events can put to agents.
 
 use std::fmt;
 use std::str::FromStr;

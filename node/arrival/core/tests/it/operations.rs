@@ -1,12 +1,10 @@
-//! Tests of gathers, cascades, pipelines and sampling.
+//! Tests of gathers, cascades and sampling.
 
 use mesh30k_arrival_core::event::{
-    Advice, Agreement, CLASSES, Cascade, CascadeForm, CascadeNext, ClassSet, FIRST_GATHER_US, GatherError,
-    GatherOutcome, GatherRequest, MAX_STAGES, Pipeline, PipelineError, PipelineNext, Reach, Tally, class_index,
-    gathered_text, sample,
+    Advice, Agreement, CLASSES, Cascade, CascadeForm, CascadeNext, ClassSet, GatherError, GatherOutcome, GatherRequest,
+    Reach, Tally, class_index, sample,
 };
 use mesh30k_ledger::types::{AgentClass, AgentId};
-use mesh30k_types::time::MeshTimeUs;
 use proptest::prelude::*;
 
 /// Builds a tally for one class from release errors and the numbers of agents in conflict and in TRANSIT.
@@ -116,34 +114,6 @@ fn agreement_reports_majority_and_silent_agents() {
     let even = Agreement::of(&said(&[("b", 3), ("a", 3)]), 6);
     assert_eq!(even.majority.as_deref(), Some("a"), "a tie goes to the answer that sorts first");
     assert_eq!(Agreement::of(&[], 7), Agreement { silent: 7, ..Agreement::default() });
-}
-
-#[test]
-fn pipeline_predicts_each_stage_from_previous() {
-    let at = MeshTimeUs;
-    let mut pipeline = Pipeline::new(at(1_000_000), &[500_000, 300_000, 400_000]).unwrap();
-    let first = [1_500_000, 1_800_000 + FIRST_GATHER_US, 2_200_000 + 2 * FIRST_GATHER_US].map(at);
-    assert_eq!(pipeline.forecast(), first);
-    assert_eq!(pipeline.next(), PipelineNext::Start(0));
-    assert_eq!(pipeline.on_gathered(at(9), true), PipelineNext::Start(0), "a result before the start is ignored");
-    pipeline.on_started(at(1_600_000));
-    assert_eq!(pipeline.on_gathered(at(1_700_000), true), PipelineNext::Start(1));
-    // The first stage's result took 100 ms, so the same is assumed for the next.
-    assert_eq!(pipeline.forecast(), [1_600_000, 2_000_000, 2_500_000].map(at));
-    pipeline.on_started(at(2_050_000));
-    assert_eq!(pipeline.on_gathered(at(2_150_000), false), PipelineNext::Stopped);
-    assert_eq!(pipeline.on_gathered(at(2_200_000), true), PipelineNext::Stopped);
-    assert_eq!(Pipeline::new(at(0), &[]).unwrap_err(), PipelineError::Stages(0));
-    assert_eq!(Pipeline::new(at(0), &[1; MAX_STAGES + 1]).unwrap_err(), PipelineError::Stages(MAX_STAGES + 1));
-    let mut one = Pipeline::new(at(0), &[-5]).unwrap();
-    one.on_started(at(0));
-    assert_eq!(one.on_gathered(at(10), true), PipelineNext::Done);
-}
-
-#[test]
-fn gathered_text_keeps_answer_on_one_line() {
-    let text = gathered_text(10, 9, &[("A\nB".to_owned(), 8), ("C".to_owned(), 1)]);
-    assert_eq!(text, "9 of 10 ready\n8\tA B\n1\tC\n");
 }
 
 proptest! {
