@@ -10,7 +10,7 @@
 //! Checkpoints are encrypted with the host's key. A holder can detect corruption, but cannot read or forge a
 //! checkpoint. Versions only increase, and a holder never replaces a replica with an older one.
 //!
-//! See docs/guides/python.md.
+//! See docs/guides/python.md. ADR 0066 explains why checkpoints are not blobs.
 
 pub(crate) mod encryption;
 mod own;
