@@ -11,10 +11,10 @@ use std::fmt;
 use std::str::FromStr;
 
 use mesh30k_ledger::types::Skill;
-use mesh30k_ledger::types::{AccountId, AgentId, Hash, TxId, Uftns};
+use mesh30k_ledger::types::{AccountId, AddressError, AgentId, Hash, TxId, Uftns};
 use mesh30k_tasks_core::attached::payload::{self, PayloadError};
 use mesh30k_tasks_core::attached::{LeaseId, Usage};
-use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::agent_name::{AgentName, NameError};
 use mesh30k_types::failure::FailureCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -94,6 +94,15 @@ pub struct ProgramOutput {
 pub struct AgentAddress {
     pub name: AgentName,
     pub owner: Option<AccountId>,
+}
+
+/// The reason why a text is not an [`AgentAddress`].
+#[derive(Debug, thiserror::Error)]
+pub enum AgentAddressError {
+    #[error(transparent)]
+    Name(#[from] NameError),
+    #[error("invalid account after `{name}@`: {error}")]
+    Owner { name: AgentName, error: AddressError },
 }
 
 /// Response to `POST /v1/calls` and `GET /v1/calls/{id}`.
@@ -182,20 +191,20 @@ impl Default for Content {
 }
 
 impl FromStr for AgentAddress {
-    type Err = String;
+    type Err = AgentAddressError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, AgentAddressError> {
         let (name, owner) = text.split_once('@').map_or((text, None), |(name, owner)| (name, Some(owner)));
-        let name = name.parse::<AgentName>().map_err(|error| error.to_string())?;
+        let name = name.parse::<AgentName>()?;
         let owner = owner.map(str::parse::<AccountId>).transpose();
-        Ok(Self { name, owner: owner.map_err(|error| format!("invalid account after `{name}@`: {error}"))? })
+        Ok(Self { name, owner: owner.map_err(|error| AgentAddressError::Owner { name, error })? })
     }
 }
 
 impl TryFrom<String> for AgentAddress {
-    type Error = String;
+    type Error = AgentAddressError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, AgentAddressError> {
         text.parse()
     }
 }

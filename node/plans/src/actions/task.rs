@@ -113,13 +113,13 @@ fn failure(call: &Call, exit: &Exit, stderr: &str) -> String {
 }
 
 fn agent(address: &str) -> Result<Program, String> {
-    let AgentAddress { name, owner } = address.parse()?;
+    let AgentAddress { name, owner } = address.parse::<AgentAddress>().map_err(|error| error.to_string())?;
     Ok(Program::Agent(AgentQuery { skill: None, name: Some(name), owner }))
 }
 
 /// Refuses an MCP server of this node, because a text could then choose a tool that was not approved or is denied.
 fn plain_agent(services: &Services, address: &str) -> Result<Program, String> {
-    let AgentAddress { name, owner } = address.parse()?;
+    let AgentAddress { name, owner } = address.parse::<AgentAddress>().map_err(|error| error.to_string())?;
     let mut own = services.attached.rows().into_iter().filter(|row| owner.is_none_or(|it| it == row.owner));
     if own.any(|row| row.name == name && row.tools > 0) {
         return Err(format!("{name} is an MCP server; call its tools as actions, see `mesh30k plan actions`"));

@@ -43,7 +43,7 @@ pub(super) async fn estimate(
 }
 
 async fn agent(services: &Services, market: &Market, address: &str, calls: &[Call]) -> Result<Estimate, String> {
-    let AgentAddress { name, owner } = address.parse()?;
+    let AgentAddress { name, owner } = address.parse::<AgentAddress>().map_err(|error| error.to_string())?;
     let mut own = services.attached.rows().into_iter().filter(|row| row.is_present);
     let own = own.find(|row| row.name == name && owner.is_none_or(|owner| owner == row.owner));
     let (skill, rate) = match &own {
