@@ -12,19 +12,18 @@ use mesh30k_p2p::{AcceptError, Inbound, Inbox, PeerId};
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::supervise::{spawn, spawn_restarted};
 use mesh30k_runtime::{access, lanes};
-use mesh30k_tasks_core::spec::{AgentQuery, TaskSpec};
+use mesh30k_tasks_core::spec::AgentQuery;
 use mesh30k_tasks_core::status::PartResult;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
 use tokio::sync::Semaphore;
 
-use crate::attached::TokenId;
 use crate::back_off;
 use crate::executor::Executor;
 use crate::host::{Host, HostedPart};
 use crate::models::{ModelHost, Models};
-use crate::requester::{Outlook, Task, TaskError, Tasks};
+use crate::requester::{NewTask, Outlook, Task, TaskError, Tasks};
 use crate::services::Services;
 use crate::verifier::Verifier;
 use crate::wire::{MESSAGE_BYTES_MAX, TaskAnswer, TaskCall};
@@ -77,12 +76,15 @@ pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
 impl TaskHandle {
     /// Stores a task and starts it. If a task with the same id exists, returns that task instead.
     ///
-    /// `token` is the spending token that pays. It is charged the task's spending limit, and the task refunds the rest.
+    /// Every task starts here. Dropping the future does not stop the submission, so a token is never charged for a task
+    /// that does not start.
     ///
     /// # Errors
     /// Returns a [`TaskError`] if the task is invalid, names no attached agent, or cannot be paid for or stored.
-    pub async fn submit(&self, spec: TaskSpec, token: Option<TokenId>) -> Result<Task, TaskError> {
-        self.tasks.submit(spec, token).await
+    pub async fn submit(&self, new: NewTask) -> Result<Task, TaskError> {
+        let tasks = Arc::clone(&self.tasks);
+        let submitted = spawn("task-submit", async move { tasks.submit(new).await });
+        submitted.await.map_err(|error| TaskError::Unavailable(format!("the submission was interrupted: {error}")))?
     }
 
     /// Returns the handle for streamed calls to language models.

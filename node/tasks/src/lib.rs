@@ -51,6 +51,6 @@ pub mod wire;
 
 pub use handle::{StartError, TaskHandle, start};
 pub use host::HostedPart;
-pub use requester::{Outlook, Task, TaskError};
+pub use requester::{NewTask, Outlook, Task, TaskError};
 pub use running::RunningParts;
 pub use services::{Services, blocking, now};

@@ -11,7 +11,7 @@ use mesh30k_ledger::types::{Hash, NodeId, Uftns};
 use mesh30k_plans_core::action::{Action, Hazard};
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::record::{Demand, Intent};
-use mesh30k_tasks::{Task, TaskError};
+use mesh30k_tasks::{NewTask, Task, TaskError};
 use mesh30k_tasks_core::spec::{Program, TaskSpec};
 use mesh30k_tasks_core::status::{PartResult, TaskState, TaskStatus};
 use mesh30k_types::failure::{Failure, FailureCode};
@@ -140,7 +140,7 @@ impl Worker {
     /// Submits a task, and waits while the node has too many. The error is the verdict for its calls.
     async fn submit(&self, spec: TaskSpec) -> Result<Task, Verdict> {
         while !self.stop.is_cancelled() {
-            match self.context.services.tasks.submit(spec.clone(), None).await {
+            match self.context.services.tasks.submit(NewTask::of_owner(spec.clone())).await {
                 Ok(task) => return Ok(task),
                 Err(TaskError::Full(_)) => sleep(POLL).await,
                 Err(error) => return Err(Verdict::Finished(Err(error.to_string()))),

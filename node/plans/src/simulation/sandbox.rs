@@ -6,6 +6,7 @@ use mesh30k_blobs::Lease;
 use mesh30k_ledger::types::{Hash, SpanMs};
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::Value;
+use mesh30k_tasks::NewTask;
 use mesh30k_tasks_core::spec::{Prefer, Program, TaskOptions, TaskSpec};
 use mesh30k_tasks_core::status::{PartResult, TaskState};
 use mesh30k_types::job::Job;
@@ -153,7 +154,7 @@ impl Simulator<'_> {
         let hosts = vec![self.services.mesh.me()];
         let label = format!("sample of {}", spec.label);
         let options = TaskOptions { hosts, timeout_ms: Some(timeout_ms), ..TaskOptions::default() };
-        let task = self.services.tasks.submit(TaskSpec { label, options, ..spec }, None).await;
+        let task = self.services.tasks.submit(NewTask::of_owner(TaskSpec { label, options, ..spec })).await;
         let task = task.map_err(|error| error.to_string())?;
         let mut archives = Vec::new();
         let status = task.settled().await;

@@ -16,8 +16,8 @@ use axum::Json;
 use axum::extract::State;
 use mesh30k_api::calls::{BudgetAnswer, CALL_BYTES_MAX, CallRequest, CallRow};
 use mesh30k_api::models::ModelRow;
-use mesh30k_api::tasks::{Program, TaskSpec};
-use mesh30k_ledger::types::{Hash, Uftns};
+use mesh30k_api::tasks::Program;
+use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks::attached::{ParentJob, TokenError, TokenId};
 use mesh30k_tasks::{Task, TaskError};
@@ -27,13 +27,10 @@ use self::spec::Work;
 use super::bearer::{Caller, PayerAuth, SpenderAuth};
 use super::extract::{Body, Params, Segment, Wait};
 use super::ledger::blocking;
-use super::problem::{ApiError, sentence};
+use super::problem::ApiError;
 use super::routes::Routes;
 use super::state::ApiState;
 use super::tasks::{detached, find};
-
-/// Maximum number of one token's unfinished programs. They are free on this node, so no spending limit bounds them.
-const PROGRAMS_MAX: usize = 32;
 
 type Answer<T> = Result<Json<T>, ApiError>;
 
@@ -89,52 +86,25 @@ async fn call(
 }
 
 async fn submit(state: ApiState, NewCall { id, token, work, timeout_ms, job }: NewCall) -> Result<Task, ApiError> {
-    let member = state.member()?;
-    let mut spec = work.task(&state, id, Some(token)).await?;
-    spec.options.timeout_ms = spec.options.timeout_ms.into_iter().chain(timeout_ms).min();
-    job.iter().try_for_each(|job| nested::inherit(&mut spec.options, job))?;
-    let free = free_variant(&state, &spec, job.is_some())?;
-    let refusal = |error| refusal(error, job.is_some());
-    if free.is_none() {
-        // Without this check, a token that cannot pay could still fill the blob store with inputs.
-        let charge = member.tasks.token_charge(spec.options.max_cost_uftns.unwrap_or_default());
-        state.tokens().check_room(token, charge).map_err(|error| refusal(error.into()))?;
-    }
-    let is_open = |task: &&Task| task.token() == Some(token) && task.is_sandboxed() && !task.status().is_settled;
-    if matches!(spec.program, Program::Wasm(_)) && member.tasks.list().iter().filter(is_open).count() >= PROGRAMS_MAX {
-        let limit = format!("this token has {PROGRAMS_MAX} unfinished programs, which is the limit; wait for one");
-        return Err(ApiError::unavailable(limit));
-    }
-    let blobs = member.blobs.clone();
-    let me = member.mesh.me();
-    let stored = blocking(move || work.blobs.iter().map(|bytes| blobs.put(me, bytes)).collect::<Result<Vec<_>, _>>());
-    // The leases prevent eviction until the task holds its own.
-    let _inputs = stored
-        .await?
-        .map_err(|error| ApiError::unavailable(format!("cannot store the input: {}", sentence(&error))))?;
-    let task = match (member.tasks.submit(spec, Some(token)).await, free) {
-        (Err(TaskError::Token(_) | TaskError::Funds(_)), Some(free)) => member.tasks.submit(free, Some(token)).await,
-        (submitted, _) => submitted,
-    };
-    let task = task.map_err(refusal)?;
+    let is_nested = job.is_some();
+    let mut new = work.into_task(&state, id, Some(token)).await?;
+    new.has_free_fallback = has_free_fallback(&state, &new.spec.program, is_nested)?;
+    let options = &mut new.spec.options;
+    options.timeout_ms = options.timeout_ms.into_iter().chain(timeout_ms).min();
+    job.iter().try_for_each(|job| nested::inherit(options, job))?;
+    let task = state.member()?.tasks.submit(new).await.map_err(|error| refusal(error, is_nested))?;
     if let Some(job) = job {
         spawn("nested-call", nested::cancel_with(job, task.clone()));
     }
     Ok(task)
 }
 
-/// Returns the task restricted to this node, where work is free, if the caller may use that when it cannot pay.
-fn free_variant(state: &ApiState, spec: &TaskSpec, is_nested: bool) -> Result<Option<TaskSpec>, ApiError> {
-    let member = state.member()?;
-    if let Program::Agent(query) = spec.program {
-        let mut own = member.attached.rows().into_iter().filter(|row| query.owner.is_none_or(|it| it == row.owner));
-        if !is_nested || !own.any(|row| row.is_present && query.matches(row.name, row.skill)) {
-            return Ok(None);
-        }
-    }
-    let mut free = spec.clone();
-    (free.options.hosts, free.options.max_cost_uftns) = (vec![member.mesh.me()], Some(Uftns::ZERO));
-    Ok(Some(free))
+/// Returns whether a caller that cannot pay may use this node for free: its sandbox, or its agents in a nested call.
+fn has_free_fallback(state: &ApiState, program: &Program, is_nested: bool) -> Result<bool, ApiError> {
+    let Program::Agent(query) = program else { return Ok(true) };
+    let mut own =
+        state.member()?.attached.rows().into_iter().filter(|row| query.owner.is_none_or(|it| it == row.owner));
+    Ok(is_nested && own.any(|row| row.is_present && query.matches(row.name, row.skill)))
 }
 
 /// Explains a refused task. An agent's owner changes its limit in another way than a spending token's.

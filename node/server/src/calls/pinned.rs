@@ -9,7 +9,7 @@ use mesh30k_tasks::{Task, TaskError};
 use super::result;
 use super::spec::Work;
 use crate::ledger::blocking;
-use crate::problem::{ApiError, sentence};
+use crate::problem::ApiError;
 use crate::state::ApiState;
 
 const POLL: Duration = Duration::from_secs(20);
@@ -30,8 +30,8 @@ pub(crate) async fn call_pinned(state: &ApiState, call: AgentCall) -> Result<Age
         error
     };
     let task = match state.member()?.tasks.find(&call.id.to_string()) {
-        Ok(task) => task,
-        Err(_) => submit(state, call).await.map_err(explain)?,
+        Err(TaskError::NotFound(_)) => submit(state, call).await.map_err(explain)?,
+        found => found?,
     };
     let result = loop {
         match result::wait(&task, POLL).await?.state {
@@ -47,24 +47,12 @@ pub(crate) async fn call_pinned(state: &ApiState, call: AgentCall) -> Result<Age
 }
 
 async fn submit(state: &ApiState, AgentCall { id, name, host, input, token }: AgentCall) -> Result<Task, ApiError> {
-    let member = state.member()?;
     let roster = state.ledger().roster();
     // Without the owner, a namesake on this node would be preferred.
     let owner = name.owner.or_else(|| Some(roster.nodes.get(&host?)?.record.account));
     let request = CallRequest { agent: Some(AgentAddress { owner, ..name }), input, ..CallRequest::default() };
     let work = blocking(move || Work::new(request)).await??;
-    let mut spec = work.task(state, id, token).await?;
-    spec.options.hosts = Vec::from_iter(host);
-    if let Some(token) = token {
-        let charge = member.tasks.token_charge(spec.options.max_cost_uftns.unwrap_or_default());
-        state.tokens().check_room(token, charge).map_err(TaskError::from)?;
-    }
-    let blobs = member.blobs.clone();
-    let me = member.mesh.me();
-    let stored = blocking(move || work.blobs.iter().map(|bytes| blobs.put(me, bytes)).collect::<Result<Vec<_>, _>>());
-    // The leases prevent eviction until the task holds its own.
-    let _input = stored
-        .await?
-        .map_err(|error| ApiError::unavailable(format!("cannot store the input: {}", sentence(&error))))?;
-    Ok(member.tasks.submit(spec, token).await?)
+    let mut new = work.into_task(state, id, token).await?;
+    new.spec.options.hosts = Vec::from_iter(host);
+    Ok(state.member()?.tasks.submit(new).await?)
 }

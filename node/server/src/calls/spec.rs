@@ -4,6 +4,7 @@ use mesh30k_api::calls::CallRequest;
 use mesh30k_api::tasks::{AgentQuery, PartSpec, Prefer, Program, TaskOptions, TaskSpec};
 use mesh30k_ledger::query::{self, needed_reserve};
 use mesh30k_ledger::types::{Hash, Skill, Uftns};
+use mesh30k_tasks::NewTask;
 use mesh30k_tasks::attached::TokenId;
 use mesh30k_tasks_core::attached::INPUT_BYTES_MAX;
 use mesh30k_types::blob::BlobRef;
@@ -26,7 +27,7 @@ pub(super) struct Work {
     program: Program,
     stdin: BlobRef,
     /// The contents of all blobs that the work names.
-    pub(super) blobs: Vec<Vec<u8>>,
+    blobs: Vec<Vec<u8>>,
 }
 
 impl Work {
@@ -62,7 +63,12 @@ impl Work {
     /// Returns the task for this work. For an agent, its spending limit covers the matching agents' median price and
     /// the charges. The lowest price would not do, because one cheap agent that never answers could then block every
     /// call.
-    pub(super) async fn task(&self, state: &ApiState, id: Hash, token: Option<TokenId>) -> Result<TaskSpec, ApiError> {
+    pub(super) async fn into_task(
+        self,
+        state: &ApiState,
+        id: Hash,
+        token: Option<TokenId>,
+    ) -> Result<NewTask, ApiError> {
         let tasks = &state.member()?.tasks;
         let mut program = self.program.clone();
         let (label, options) = match &mut program {
@@ -81,7 +87,8 @@ impl Work {
             }
         };
         let part = PartSpec { name: self.part_name(), stdin: self.stdin, args: Vec::new(), mounts: Vec::new() };
-        Ok(TaskSpec { id, label, program, parts: vec![part], options })
+        let spec = TaskSpec { id, label, program, parts: vec![part], options };
+        Ok(NewTask { spec, token, inline_inputs: self.blobs.into(), has_free_fallback: false })
     }
 }
 

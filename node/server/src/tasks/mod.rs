@@ -12,7 +12,7 @@ use axum::extract::State;
 use mesh30k_api::resources::Resources;
 use mesh30k_api::tasks::{PartRow, ProofRow, QuotesAnswer, RetryRequest, TaskSpec, TaskStatus, TimelineEntry};
 use mesh30k_runtime::supervise;
-use mesh30k_tasks::{Task, TaskError};
+use mesh30k_tasks::{NewTask, Task, TaskError};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::timeout;
@@ -85,8 +85,7 @@ async fn submit(
     _: Owner,
     Body(spec): Body<TaskSpec, SPEC_BYTES_MAX>,
 ) -> Answer<TaskStatus> {
-    let tasks = state.member()?.tasks.clone();
-    let task = detached(async move { tasks.submit(spec, None).await }).await??;
+    let task = state.member()?.tasks.submit(NewTask::of_owner(spec)).await?;
     Ok(Json(task.status()))
 }
 

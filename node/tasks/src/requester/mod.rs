@@ -14,6 +14,7 @@ mod funding;
 mod hosts;
 mod journal;
 mod memory;
+mod new_task;
 mod outlook;
 mod own_work;
 mod payment;
@@ -27,6 +28,7 @@ mod tasks;
 
 pub(crate) use context::Context;
 pub use error::TaskError;
+pub use new_task::NewTask;
 pub use outlook::Outlook;
 pub(crate) use own_work::OwnWork;
 pub(crate) use submission::AGENT_RATE_FACTOR;

@@ -129,6 +129,14 @@ fn find_listing(
     Ok(query::listing(state, &id)?.map(|_| id))
 }
 
+/// Puts inputs into the blob store. The leases prevent their eviction.
+pub(super) async fn store_inputs(context: &Context, inputs: Arc<[Vec<u8>]>) -> Result<Vec<Lease>, TaskError> {
+    let blobs = context.services.blobs.clone();
+    let me = context.services.me();
+    let stored = blocking(move || inputs.iter().map(|bytes| blobs.put(me, bytes)).collect::<Result<Vec<_>, _>>());
+    stored.await.map_err(|error| TaskError::Unavailable(format!("cannot store the input: {error}")))
+}
+
 /// Leases all inputs of a task, and checks that its module is WebAssembly.
 pub(super) async fn lease_inputs(context: &Context, spec: &TaskSpec) -> Result<Vec<Lease>, TaskError> {
     let blobs = context.services.blobs.clone();

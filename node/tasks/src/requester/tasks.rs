@@ -14,16 +14,17 @@ use mesh30k_ledger::types::{Hash, Skill, Uftns};
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::record::{Event, Submission};
-use mesh30k_tasks_core::spec::{AgentQuery, TaskSpec};
+use mesh30k_tasks_core::spec::{AgentQuery, MAX_COST_DEFAULT, Program, TaskSpec};
 use mesh30k_types::failure::Failure;
 
 use super::context::Context;
 use super::error::TaskError;
 use super::journal::{EXTENSION, TaskJournal};
 use super::memory::Memory;
+use super::new_task::NewTask;
 use super::own_work::OwnWork;
 use super::stored_task::StoredTask;
-use super::submission::{find_agents, lease_inputs, prepare};
+use super::submission::{find_agents, lease_inputs, prepare, store_inputs};
 use super::task::Task;
 use crate::attached::TokenId;
 use crate::executor::Executor;
@@ -33,6 +34,8 @@ use crate::wire::HostOffer;
 
 /// Maximum number of tasks that are running or not yet settled.
 const UNSETTLED_MAX: usize = 256;
+/// Maximum number of one token's unfinished programs. They are free on this node, so no spending limit bounds them.
+const PROGRAMS_MAX: usize = 32;
 /// The node remembers at most this many tasks, with at most this many parts in total. The oldest are forgotten first.
 const TASKS_MAX: usize = 1_000;
 const PARTS_MAX: usize = 50_000;
@@ -87,7 +90,8 @@ impl Tasks {
         })
     }
 
-    pub(crate) async fn submit(&self, spec: TaskSpec, token: Option<TokenId>) -> Result<Task, TaskError> {
+    pub(crate) async fn submit(&self, new: NewTask) -> Result<Task, TaskError> {
+        let spec = &new.spec;
         spec.check().map_err(|error| TaskError::Invalid(error.to_string()))?;
         let _turn = self.turns[usize::from(spec.id.0[0])].lock().await;
         if let Some(error) = self.unreadable.get(&spec.id) {
@@ -96,18 +100,28 @@ impl Tasks {
         let existing = self.lock().get(&spec.id).cloned();
         if let Some(task) = existing {
             let taken = || TaskError::Conflict(format!("task id {} is already in use; choose a random id", spec.id));
-            return if task.token() == token { Ok(task) } else { Err(taken()) };
+            return if task.token() == new.token { Ok(task) } else { Err(taken()) };
         }
         self.make_room()?;
+        let fallback = new.has_free_fallback.then(|| new.clone().free_on(self.context.services.me()));
+        match (self.start(new).await, fallback) {
+            (Err(TaskError::Token(_) | TaskError::Funds(_)), Some(free)) => self.start(free).await,
+            (started, _) => started,
+        }
+    }
+
+    /// Stores a task with an unused id, charges its token, and starts it.
+    async fn start(&self, NewTask { spec, token, inline_inputs, .. }: NewTask) -> Result<Task, TaskError> {
+        // This check comes first, so that a token that cannot pay cannot fill the blob store either.
+        if let Some(token) = token {
+            self.check_token(token, &spec)?;
+        }
+        let _stored_inputs = store_inputs(&self.context, inline_inputs).await?;
         let inputs = lease_inputs(&self.context, &spec).await?;
         let mut submission = prepare(&self.context, spec, token.is_none()).await?;
         if let Some(token) = token {
             self.check_balance(&submission)?;
-            // Work on this node costs no fees.
-            let services = &self.context.services;
-            let cost = submission.max_cost;
-            let is_local = submission.spec.options.hosts == [services.me()];
-            submission.token = Some((token, if is_local { cost } else { services.token_charge(cost) }));
+            submission.token = Some((token, self.token_charge(&submission.spec)));
         }
         let dir = self.dir.clone();
         let tokens = self.context.services.tokens.clone();
@@ -164,6 +178,25 @@ impl Tasks {
 
     pub(crate) async fn quotes(&self, own: &Result<HostOffer, Failure>) -> Result<QuotesAnswer, TaskError> {
         Ok(self.context.quotes(own).await?)
+    }
+
+    /// Returns what a spending token is charged in advance. Work on this node costs no fees.
+    fn token_charge(&self, spec: &TaskSpec) -> Uftns {
+        let services = &self.context.services;
+        let max_cost = spec.options.max_cost_uftns.unwrap_or(MAX_COST_DEFAULT);
+        if spec.options.hosts == [services.me()] { max_cost } else { services.token_charge(max_cost) }
+    }
+
+    /// Refuses a task that exceeds its token's spending limit or number of programs.
+    fn check_token(&self, token: TokenId, spec: &TaskSpec) -> Result<(), TaskError> {
+        self.context.services.tokens.check_room(token, self.token_charge(spec))?;
+        let is_open = |task: &&Task| task.token() == Some(token) && task.is_sandboxed() && !task.status().is_settled;
+        if matches!(spec.program, Program::Wasm(_)) && self.list().iter().filter(is_open).count() >= PROGRAMS_MAX {
+            return Err(TaskError::Unavailable(format!(
+                "this token has {PROGRAMS_MAX} unfinished programs, which is the limit; wait for one"
+            )));
+        }
+        Ok(())
     }
 
     /// Refuses a token's task at once if another node must be paid and the node's account cannot do that.

@@ -1,0 +1,36 @@
+//! A request to start a task.
+
+use std::sync::Arc;
+
+use mesh30k_ledger::types::{NodeId, Uftns};
+use mesh30k_tasks_core::spec::TaskSpec;
+
+use crate::attached::TokenId;
+
+/// What [`crate::TaskHandle::submit`] needs to start a task.
+#[derive(Clone)]
+pub struct NewTask {
+    pub spec: TaskSpec,
+    /// The spending token that pays, or `None` for the node's owner. The token is charged the task's spending limit,
+    /// and the task refunds the rest.
+    pub token: Option<TokenId>,
+    /// The contents of the blobs that `spec` names and that are not in the blob store yet.
+    pub inline_inputs: Arc<[Vec<u8>]>,
+    /// Whether the task runs on this node, where work is free, if the token or the node's account cannot pay.
+    pub has_free_fallback: bool,
+}
+
+impl NewTask {
+    /// Returns a task of the node's owner, whose inputs are already in the blob store.
+    #[must_use]
+    pub fn of_owner(spec: TaskSpec) -> Self {
+        Self { spec, token: None, inline_inputs: Arc::default(), has_free_fallback: false }
+    }
+
+    /// Returns the same task, restricted to the node `me` and to a cost of 0.
+    pub(super) fn free_on(mut self, me: NodeId) -> Self {
+        self.spec.options.hosts = vec![me];
+        self.spec.options.max_cost_uftns = Some(Uftns::ZERO);
+        self
+    }
+}
