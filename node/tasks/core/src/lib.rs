@@ -3,7 +3,8 @@
 //! - [`spec`] and [`status`]: a task as a client submits it, and as the client sees it afterwards.
 //! - [`record`]: the stored state machine of a task.
 //! - [`placement`] ranks the agents in the registry, [`sybil`] chooses the ones to survey, and [`schedule`] assigns
-//!   parts to them. [`failures`] limits how often a part is tried.
+//!   parts to them. [`retries`] limits how often a part is tried, and [`recent_failures`] steers tasks and model calls
+//!   away from an agent that has just failed.
 //! - [`order`]: quotes, orders and prices. [`funds`] decides which escrows a task opens.
 //! - [`trust`] decides which parts a requester runs again, and [`credit`] limits a host's unpaid work.
 //! - [`attached`] is the work queue of an attached agent. A program takes an offer under a lease, renews the lease while
@@ -28,12 +29,13 @@ pub mod attached;
 pub mod checks;
 pub mod credit;
 pub mod deferral;
-pub mod failures;
 pub mod funds;
 pub mod models;
 pub mod order;
 pub mod placement;
+pub mod recent_failures;
 pub mod record;
+pub mod retries;
 pub mod schedule;
 pub mod spec;
 pub mod stall;

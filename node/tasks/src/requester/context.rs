@@ -1,6 +1,6 @@
 //! What all tasks of a requester share.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +9,7 @@ use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::types::{AccountId, NodeId};
 use mesh30k_runtime::lanes;
 use mesh30k_tasks_core::order::Work;
+use mesh30k_tasks_core::recent_failures::RecentFailures;
 use mesh30k_tasks_core::spec::AgentQuery;
 use mesh30k_types::failure::Failure;
 
@@ -27,6 +28,7 @@ pub(crate) struct Context {
     pub(crate) executor: Arc<Executor>,
     pub(super) verifier: Arc<Verifier>,
     pub(super) memory: Memory,
+    pub(super) recent_failures: Mutex<RecentFailures>,
     pub(crate) own_work: Arc<OwnWork>,
 }
 
@@ -40,6 +42,10 @@ pub(super) enum CallError {
 }
 
 impl Context {
+    pub(crate) fn recent_failures(&self) -> MutexGuard<'_, RecentFailures> {
+        self.recent_failures.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Sends a request on the task lane.
     pub(super) async fn call(&self, node: NodeId, call: &TaskCall, timeout: Duration) -> Result<TaskAnswer, CallError> {
         let peer = self.services.ledger.roster().peer_of(node);

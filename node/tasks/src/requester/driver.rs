@@ -11,9 +11,9 @@ use mesh30k_blobs::Lease;
 use mesh30k_ledger::types::{NodeId, SpanMs, TimeMs};
 use mesh30k_membership_core::registry::{Breadth, Shortage};
 use mesh30k_runtime::clock::monotonic;
-use mesh30k_tasks_core::failures::{Failures, Penalty};
 use mesh30k_tasks_core::order::{AgentCall, Work};
 use mesh30k_tasks_core::record::{Event, PartState};
+use mesh30k_tasks_core::retries::{Penalty, Retries};
 use mesh30k_tasks_core::schedule::{CandidateId, Placement, Scheduler};
 use mesh30k_tasks_core::stall::Stalls;
 use mesh30k_tasks_core::status::{Stage, TaskState};
@@ -74,7 +74,7 @@ pub(super) struct Driver {
     steps: FuturesUnordered<BoxFuture<'static, Step>>,
     scheduler: Scheduler,
     survey: Option<Survey>,
-    failures: Failures,
+    retries: Retries,
     stalls: Stalls,
     attempts: BTreeMap<(u32, CandidateId), Running>,
     completing: BTreeSet<u32>,
@@ -93,7 +93,7 @@ impl Driver {
             _inputs: inputs,
             steps: FuturesUnordered::new(),
             survey: None,
-            failures: Failures::default(),
+            retries: Retries::default(),
             stalls: Stalls::default(),
             attempts: BTreeMap::new(),
             completing: BTreeSet::new(),
@@ -206,7 +206,7 @@ impl Driver {
                     if self.funding.task.is_at_most_once() {
                         return Err(failure);
                     }
-                    return self.failures.on_failure(part, on, Penalty::Failed, failure);
+                    return self.retries.on_failure(part, on, Penalty::Failed, failure);
                 }
             }
         }
@@ -220,6 +220,9 @@ impl Driver {
         };
         let total_ms = monotonic().since_ms(started);
         self.stalls.on_result(on);
+        if let Some(agent) = on.agent {
+            self.funding.context.recent_failures().on_result(agent);
+        }
         self.scheduler.on_result(on, (wall_us / 1_000).min(total_ms), total_ms);
         (self.fuel_seen, self.progressed) = (self.fuel_seen.max(fuel), monotonic());
         let losers = self.attempts.iter().filter(|((of, _), running)| *of == part && !running.is_verifying());
@@ -243,7 +246,7 @@ impl Driver {
         match self.funding.task.is_at_most_once() {
             true if has_not_started => self.funding.task.mark_refused(part, &failure),
             true => return Err(failure),
-            false if self.failures.last() == Some(&failure) => {}
+            false if self.retries.last() == Some(&failure) => {}
             false => self.funding.task.note(part, Stage::Retried, failure.to_string()),
         }
         if penalty == Penalty::Transient {
@@ -251,7 +254,7 @@ impl Driver {
         } else {
             self.progressed = monotonic();
         }
-        self.failures.on_failure(part, on, penalty, failure)
+        self.retries.on_failure(part, on, penalty, failure)
     }
 
     /// Decides what a candidate's refusal costs it. The error is the reason why the whole task fails.
@@ -275,6 +278,9 @@ impl Driver {
             code if code.retry() == Retry::Later => Penalty::Transient,
             _ => Penalty::Failed,
         };
+        if let (Penalty::Failed, Some(agent)) = (penalty, on.agent) {
+            self.funding.context.recent_failures().on_failure(agent, monotonic());
+        }
         let may_stall = is_believed || self.funding.context.services.is_private();
         if penalty == Penalty::Transient && !may_stall && self.stalls.on_refused(on, monotonic()) {
             return Ok((Penalty::Declined, failure));
@@ -308,7 +314,7 @@ impl Driver {
         let obstacle = survey.obstacle.as_ref().filter(|_| survey.targets.is_empty());
         let reason = || {
             obstacle
-                .or(self.failures.last())
+                .or(self.retries.last())
                 .cloned()
                 .unwrap_or_else(|| Failure::unavailable("no node that the task may use can run it"))
         };
@@ -332,7 +338,7 @@ impl Driver {
     }
 
     fn have_all_failed(&self, survey: &Survey, part: u32) -> bool {
-        survey.targets.iter().all(|target| !self.failures.allows(part, target.candidate.id))
+        survey.targets.iter().all(|target| !self.retries.allows(part, target.candidate.id))
     }
 
     /// Returns the breadth of the survey after `survey`. It is wider if a part has no host and more candidates may help.
@@ -373,7 +379,7 @@ impl Driver {
             };
             let next = parts.into_iter().find_map(|(part, placed)| {
                 // After a restart, a part goes back to its host, which may have finished it in the meantime.
-                let earlier = placed.filter(|_| !self.failures.has_failed(part));
+                let earlier = placed.filter(|_| !self.retries.has_failed(part));
                 let earlier =
                     earlier.filter(|on| self.scheduler.candidates().iter().any(|candidate| candidate.id == *on));
                 Some((part, self.choose(part, backlog, |on| earlier.is_none_or(|earlier| earlier == on))?))
@@ -409,7 +415,8 @@ impl Driver {
 
     fn choose(&self, part: u32, backlog: usize, is_wanted: impl Fn(CandidateId) -> bool) -> Option<Placement> {
         let input_bytes = self.funding.task.submission.spec.parts.get(part as usize)?.stdin.size;
-        self.failures.choose(&self.scheduler, part, (input_bytes, backlog), is_wanted, monotonic())
+        let recent = self.funding.context.recent_failures();
+        self.retries.choose(&self.scheduler, &recent, part, (input_bytes, backlog), is_wanted, monotonic())
     }
 
     /// Starts an attempt. Returns `false` if the candidate cannot take the part after all.
@@ -419,13 +426,13 @@ impl Driver {
         let Some((target, work)) = target.and_then(|target| Some((*target, self.work_for(part, target)?))) else {
             return false;
         };
-        if !self.failures.is_repeating(part, on) {
+        if !self.retries.is_repeating(part, on) {
             self.funding.task.log(Event::Placed { part, on, detail: format!("{why}{placement}") });
         }
         let funding = self.funding.clone();
         let is_verifying = Arc::default();
         let is_last_host =
-            !self.scheduler.candidates().iter().any(|it| it.id != on && self.failures.allows(part, it.id));
+            !self.scheduler.candidates().iter().any(|it| it.id != on && self.retries.allows(part, it.id));
         let fuel_seen = self.fuel_seen;
         let attempt =
             Attempt { funding, part, work, target, fuel_seen, is_last_host, is_verifying: Arc::clone(&is_verifying) };

@@ -65,7 +65,8 @@ impl Tasks {
         let paths = entries.map_err(|error| FileError::unwritten(dir, error))?.flatten().map(|entry| entry.path());
         let memory = Memory::open(dir)?;
         let own_work = OwnWork::start(Arc::clone(&services));
-        let context = Arc::new(Context { services, executor, verifier, memory, own_work });
+        let context =
+            Arc::new(Context { services, executor, verifier, memory, recent_failures: Mutex::default(), own_work });
         let mut tasks = BTreeMap::new();
         let mut unreadable = BTreeMap::new();
         for path in paths.filter(|path| path.extension().is_some_and(|extension| extension == EXTENSION)) {

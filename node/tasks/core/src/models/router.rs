@@ -4,11 +4,11 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use hashlink::LruCache;
 use mesh30k_ledger::types::{AgentId, Hash, TimeMs};
 
+use crate::recent_failures::RecentFailures;
+
 /// Maximum number of servers and of conversations that the router remembers.
 const SERVERS_MAX: usize = 4_096;
 const CONVERSATIONS_MAX: usize = 16_384;
-/// A server that has failed is used only as a last resort for this long.
-const PENALTY_MS: u64 = 10_000;
 /// The load that other requesters put on a server is believed for this long.
 const LOAD_VALID_MS: u64 = 10_000;
 /// A conversation leaves a full server if another one is predicted to finish this much earlier, in percent.
@@ -30,7 +30,6 @@ struct Server {
     own: u32,
     /// Moving average of the time per generated token.
     token_us: Option<u64>,
-    failed: Option<TimeMs>,
 }
 
 /// Chooses the server with the earliest predicted finish. All times come from a monotonic clock.
@@ -51,11 +50,17 @@ impl Router {
     ///
     /// A `conversation` stays with its previous server, which has its prompt cached, unless that server is full and
     /// another one is much faster. An unmeasured server is assumed to be as fast as the fastest, so that it gets tried.
-    pub fn choose(&mut self, candidates: &[AgentId], conversation: Option<Hash>, now: TimeMs) -> Option<AgentId> {
+    pub fn choose(
+        &mut self,
+        candidates: &[AgentId],
+        recent: &RecentFailures,
+        conversation: Option<Hash>,
+        now: TimeMs,
+    ) -> Option<AgentId> {
         let known = |agent: &AgentId| (*agent, self.servers.peek(agent).copied().unwrap_or_default());
         let mut servers: Vec<_> = candidates.iter().map(known).collect();
-        if !servers.iter().all(|(_, server)| server.is_penalised(now)) {
-            servers.retain(|(_, server)| !server.is_penalised(now));
+        if !servers.iter().all(|(agent, _)| recent.is_last_resort(*agent, now)) {
+            servers.retain(|(agent, _)| !recent.is_last_resort(*agent, now));
         }
         let fastest_us = servers.iter().filter_map(|(_, server)| server.token_us).min().unwrap_or(1);
         let finish = |server: &Server| server.finish(fastest_us, now);
@@ -82,13 +87,8 @@ impl Router {
         let Some(sample_us) = wall_us.checked_div(tokens.into()) else { return };
         self.update(agent, |server| {
             let average_us = server.token_us.unwrap_or(sample_us).saturating_mul(3).saturating_add(sample_us) / 4;
-            (server.token_us, server.failed) = (Some(average_us.max(1)), None);
+            server.token_us = Some(average_us.max(1));
         });
-    }
-
-    /// Makes the server a last resort for ten seconds, or until it completes an answer.
-    pub fn on_failed(&mut self, agent: AgentId, now: TimeMs) {
-        self.update(agent, |server| server.failed = Some(now));
     }
 
     /// Ends a call that [`Self::choose`] has counted.
@@ -104,10 +104,6 @@ impl Router {
 }
 
 impl Server {
-    fn is_penalised(&self, now: TimeMs) -> bool {
-        self.failed.is_some_and(|at| now.since_ms(at) < PENALTY_MS)
-    }
-
     /// Returns the number of jobs and of slots.
     fn jobs_and_slots(&self, now: TimeMs) -> (u64, u64) {
         let (load, at) = self.load.unwrap_or_default();
@@ -146,7 +142,7 @@ mod tests {
         let mut done = 0;
         while now < 1_000_000 {
             while running.len() < clients {
-                let agent = router.choose(agents, conversation, TimeMs(now)).unwrap();
+                let agent = router.choose(agents, &RecentFailures::default(), conversation, TimeMs(now)).unwrap();
                 let index = agent.0 as usize;
                 free_at[index] = now.max(free_at[index]) + 100 * token_ms[index];
                 running.push((free_at[index], agent));
@@ -173,16 +169,17 @@ mod tests {
     #[test]
     fn conversation_stays_until_its_server_fails() {
         let mut router = Router::default();
+        let mut recent = RecentFailures::default();
         let conversation = Some(Hash::ZERO);
-        let first = router.choose(&AGENTS, conversation, NOW).unwrap();
+        let first = router.choose(&AGENTS, &recent, conversation, NOW).unwrap();
         router.on_measured(first, 1, 9_000);
         router.on_ended(first);
         router.on_measured(AGENTS[2], 1, 1_000);
-        assert_eq!(router.choose(&AGENTS, conversation, NOW), Some(first));
+        assert_eq!(router.choose(&AGENTS, &recent, conversation, NOW), Some(first));
         router.on_ended(first);
-        router.on_failed(first, NOW);
-        assert_ne!(router.choose(&AGENTS, conversation, NOW), Some(first));
-        assert_eq!(router.choose(&[first], conversation, NOW), Some(first));
+        recent.on_failure(first, NOW);
+        assert_ne!(router.choose(&AGENTS, &recent, conversation, NOW), Some(first));
+        assert_eq!(router.choose(&[first], &recent, conversation, NOW), Some(first));
     }
 
     #[test]
@@ -190,7 +187,7 @@ mod tests {
         for (later_ms, wanted) in [(0, AGENTS[1]), (LOAD_VALID_MS, AGENTS[0])] {
             let mut router = Router::default();
             router.on_load(AGENTS[0], Load { slots: 2, foreign: 2 }, NOW);
-            assert_eq!(router.choose(&AGENTS, None, NOW.plus_ms(later_ms)), Some(wanted));
+            assert_eq!(router.choose(&AGENTS, &RecentFailures::default(), None, NOW.plus_ms(later_ms)), Some(wanted));
         }
     }
 }

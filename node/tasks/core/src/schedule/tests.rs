@@ -1,7 +1,8 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::failures::{Failures, Penalty};
+use crate::recent_failures::RecentFailures;
+use crate::retries::{Penalty, Retries};
 use mesh30k_types::failure::Failure;
 
 fn host(node: u64) -> Candidate {
@@ -107,13 +108,16 @@ fn crowd_that_quotes_low_and_does_not_deliver_neither_blocks_nor_fails_a_part() 
     let honest = Candidate { rate: Uftns(1 << 31), ..host(31) };
     for failure in [Penalty::Transient, Penalty::Failed, Penalty::Declined] {
         let mut scheduler = Scheduler::new(Prefer::Cheap);
-        let mut failures = Failures::default();
+        let mut retries = Retries::default();
         scheduler.set_candidates((0..31).map(sybil).chain([honest]).collect());
         let is_placed = (0..=PREFERENCE_WAIT_MS + 2 * PAUSE_MS).step_by(50).map(TimeMs).any(|now| {
-            let Some(placement) = failures.choose(&scheduler, 0, (0, 0), |_| true, now) else { return false };
+            let Some(placement) = retries.choose(&scheduler, &RecentFailures::default(), 0, (0, 0), |_| true, now)
+            else {
+                return false;
+            };
             let on = placement.candidate.id;
             if on != honest.id {
-                failures.on_failure(0, on, failure, Failure::busy("")).unwrap();
+                retries.on_failure(0, on, failure, Failure::busy("")).unwrap();
                 if failure == Penalty::Transient {
                     scheduler.on_refused(on, now);
                 }
@@ -122,6 +126,26 @@ fn crowd_that_quotes_low_and_does_not_deliver_neither_blocks_nor_fails_a_part() 
         });
         assert!(is_placed, "{failure:?}");
     }
+}
+
+#[test]
+fn new_task_uses_an_agent_that_has_just_failed_only_instead_of_waiting() {
+    let [cheap, dear] = [1, 9].map(|node| {
+        let id = CandidateId { host: NodeId(node), agent: Some(AgentId(node)) };
+        Candidate { id, rate: Uftns(node), ..host(node) }
+    });
+    let now = TimeMs(0);
+    let choose = |scheduler: &Scheduler, recent: &RecentFailures| {
+        Retries::default().choose(scheduler, recent, 0, (0, 0), |_| true, now).unwrap().candidate.id
+    };
+    let mut scheduler = Scheduler::new(Prefer::Cheap);
+    scheduler.set_candidates(vec![cheap, dear]);
+    let mut recent = RecentFailures::default();
+    assert_eq!(choose(&scheduler, &recent), cheap.id);
+    recent.on_failure(AgentId(1), now);
+    assert_eq!(choose(&scheduler, &recent), dear.id);
+    scheduler.on_refused(dear.id, now);
+    assert_eq!(choose(&scheduler, &recent), cheap.id);
 }
 
 #[test]

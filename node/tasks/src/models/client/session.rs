@@ -146,7 +146,8 @@ impl Session {
         }
         servers.retain(|server| !tried.contains(&server.terms.agent));
         let agents: Vec<_> = servers.iter().map(|server| server.terms.agent).collect();
-        let chosen = self.shared.router().choose(&agents, self.call.conversation, monotonic());
+        let recent = self.shared.context.recent_failures();
+        let chosen = self.shared.router().choose(&agents, &recent, self.call.conversation, monotonic());
         Ok(servers.into_iter().find(|server| Some(server.terms.agent) == chosen))
     }
 
@@ -178,7 +179,7 @@ impl Session {
             }
         };
         if has_failed {
-            shared.router().on_failed(agent, monotonic());
+            shared.context.recent_failures().on_failure(agent, monotonic());
         }
         attempt.reservation.settle(attempt.usage).await;
         (outcome, attempt.meter.is_some())
@@ -254,6 +255,7 @@ impl Attempt<'_> {
                         let agent = self.server.terms.agent;
                         let tokens = self.usage.completion_tokens;
                         session.shared.router().on_measured(agent, tokens, completed.wall_us);
+                        session.shared.context.recent_failures().on_result(agent);
                     }
                     return Ok(completed.flags.iter().take(FLAGS_MAX).map(|flag| one_line(flag)).collect());
                 }

@@ -1,10 +1,11 @@
-//! The failed attempts of a task, and which candidates its parts may still try.
+//! The retry budget of a task: which candidates its parts may still try, and how often.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_types::failure::Failure;
 
+use crate::recent_failures::RecentFailures;
 use crate::schedule::{CandidateId, Placement, Scheduler};
 
 /// Maximum number of failed runs of one part.
@@ -28,7 +29,7 @@ pub enum Penalty {
 
 /// The failed attempts of a task since it started or was last retried.
 #[derive(Clone, Debug, Default)]
-pub struct Failures {
+pub struct Retries {
     declined: BTreeSet<CandidateId>,
     parts: BTreeMap<u32, PartFailures>,
     last: Option<Failure>,
@@ -41,7 +42,7 @@ struct PartFailures {
     tried: BTreeMap<CandidateId, u32>,
 }
 
-impl Failures {
+impl Retries {
     /// Records a failed attempt.
     ///
     /// # Errors
@@ -68,11 +69,13 @@ impl Failures {
         }
     }
 
-    /// Chooses a candidate like [`Scheduler::choose`], but avoids those on which the part has failed.
+    /// Chooses a candidate like [`Scheduler::choose`], but avoids those on which the part has failed. An agent
+    /// that has just failed other work gets the part only if it would otherwise wait.
     #[must_use]
     pub fn choose(
         &self,
         scheduler: &Scheduler,
+        recent: &RecentFailures,
         part: u32,
         (input_bytes, backlog): (u64, usize),
         is_wanted: impl Fn(CandidateId) -> bool,
@@ -84,7 +87,13 @@ impl Failures {
         let established = untried().filter(|it| is_wary && it.is_established && scheduler.is_working(it, now));
         let tiers: [Vec<_>; 3] = [established.collect(), untried().collect(), allowed().collect()];
         let tier = tiers.iter().find(|tier| !tier.is_empty())?;
-        scheduler.choose(input_bytes, backlog, |on| tier.iter().any(|it| it.id == on), now)
+        let is_in_tier = |on: CandidateId| tier.iter().any(|it| it.id == on);
+        let is_last_resort = |on: CandidateId| on.agent.is_some_and(|agent| recent.is_last_resort(agent, now));
+        let best = scheduler.choose(input_bytes, backlog, is_in_tier, now)?;
+        if !is_last_resort(best.candidate.id) {
+            return Some(best);
+        }
+        scheduler.choose(input_bytes, backlog, |on| is_in_tier(on) && !is_last_resort(on), now).or(Some(best))
     }
 
     /// Returns whether a part may run on a candidate.
@@ -135,18 +144,18 @@ mod tests {
 
     #[test]
     fn only_failed_runs_use_up_a_parts_attempts() {
-        let mut failures = Failures::default();
+        let mut retries = Retries::default();
         let on = |host| CandidateId { host: NodeId(host), agent: None };
         for host in 0..100 {
-            assert_eq!(failures.on_failure(0, on(1), Penalty::Transient, Failure::busy("")), Ok(()));
-            assert_eq!(failures.on_failure(0, on(100 + host), Penalty::Declined, Failure::busy("")), Ok(()));
+            assert_eq!(retries.on_failure(0, on(1), Penalty::Transient, Failure::busy("")), Ok(()));
+            assert_eq!(retries.on_failure(0, on(100 + host), Penalty::Declined, Failure::busy("")), Ok(()));
         }
-        assert!(failures.allows(0, on(1)) && !failures.allows(7, on(100)));
+        assert!(retries.allows(0, on(1)) && !retries.allows(7, on(100)));
         let outcomes =
-            [1, 1, 1, 2, 2].map(|host| failures.on_failure(0, on(host), Penalty::Failed, Failure::failed("crashed")));
+            [1, 1, 1, 2, 2].map(|host| retries.on_failure(0, on(host), Penalty::Failed, Failure::failed("crashed")));
         assert!(
             outcomes[..4].iter().all(Result::is_ok) && outcomes[4].as_ref().unwrap_err().detail.contains("crashed")
         );
-        assert!(!failures.allows(0, on(1)) && failures.allows(1, on(1)));
+        assert!(!retries.allows(0, on(1)) && retries.allows(1, on(1)));
     }
 }
