@@ -3,7 +3,7 @@
 //! | route | request | response |
 //! |---|---|---|
 //! | `POST /v1/tasks` | [`TaskSpec`] | [`TaskStatus`] |
-//! | `GET /v1/tasks` | | [`TaskStatus`] of each task, newest first |
+//! | `GET /v1/tasks` | | [`TaskStatus`] of each task and model call, newest first |
 //! | `GET /v1/tasks/{id}?after=VERSION&wait_ms=MS` | | [`TaskStatus`], once its version exceeds `after` |
 //! | `GET /v1/tasks/{id}/parts` | | one [`PartRow`] per part |
 //! | `GET /v1/tasks/{id}/parts/{part}/output?wait_ms=MS` | | the output archive as bytes, or 204 if there is none yet |
@@ -15,6 +15,8 @@
 //!
 //! Every request needs a token. Only the owner token can submit, retry, prove and get quotes. A spending token submits
 //! tasks through [`crate::calls`], and can read and cancel only those. An id may be abbreviated to a unique prefix.
+//!
+//! A model call or a damaged task has only a status. Its parts and its timeline are empty, and the other routes answer 409.
 
 use mesh30k_ledger::features::carbon::{Intensity, Location};
 use mesh30k_ledger::features::escrow::Mandate;
@@ -22,7 +24,9 @@ use mesh30k_ledger::types::{NodeId, TxId, Uftns};
 pub use mesh30k_tasks_core::spec::{
     AgentQuery, MAX_COST_DEFAULT, PARTS_MAX, PartSpec, Prefer, Program, TaskOptions, TaskSpec, Verify, WasmProgram,
 };
-pub use mesh30k_tasks_core::status::{Bill, PartResult, PartRun, Stage, TaskState, TaskStatus, TimelineEntry};
+pub use mesh30k_tasks_core::status::{
+    Bill, ModelCallStatus, PartResult, PartRun, Stage, TaskState, TaskStatus, TimelineEntry,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -71,21 +71,23 @@ const refresh = poll(['task'], () => (task?.is_settled ? 5000 : 700), async (isC
 
 /** @param {Api['TaskStatus']} task */
 function show(task) {
-  const [{ bill, state }, { text, severity }] = [task, stateOf(task)];
+  const [{ bill, state, model_call: call }, { text, severity }] = [task, stateOf(task)];
   setHeading(task.label || 'Task');
   draw(at('task-badge'), text, () => badge(text, severity));
   at('task-body').hidden = false;
-  at('task-cancel').hidden = state !== 'running';
-  at('task-retry').hidden = state !== 'failed' && state !== 'cancelled';
-  at('task-reason').dataset.severity = state === 'failed' ? 'fail' : 'wait';
+  at('task-cancel').hidden = !!call || state !== 'running';
+  at('task-retry').hidden = !!call || (state !== 'failed' && state !== 'cancelled');
+  at('task-reason').dataset.severity = task.failure ? 'fail' : 'wait';
   say(at('task-reason'), sentence(task.reason ?? ''));
   facts(at('task-facts'), [
     ['ID', short(task.id)],
     ['Submitted', date(task.created)],
     ['Duration', task.ended && duration(task)],
-    ['Parts done', `${count(task.parts_done)} of ${count(task.parts)}`],
+    ['Parts done', task.parts ? `${count(task.parts_done)} of ${count(task.parts)}` : null],
+    ['Ran on', call && call.host !== null ? nodeName(call.host) : null],
+    ['Tokens', call && `${count(call.usage.prompt_tokens)} prompt, ${count(call.usage.completion_tokens)} generated`],
     ['From the cache', bill.cached_parts ? plural(bill.cached_parts, 'part') : null],
-    ['Cost', state === 'running' && !bill.cost_uftns ? 'nothing so far' : cost(bill.cost_uftns)],
+    ['Cost', state === 'damaged' ? 'unknown' : state === 'running' && !bill.cost_uftns ? 'nothing so far' : cost(bill.cost_uftns)],
     ['Transaction fees', bill.fees_uftns ? tokens(bill.fees_uftns) : null],
     ['Held in escrow', bill.locked_uftns ? tokens(bill.locked_uftns) : null],
     ['Royalties', bill.royalty_uftns ? tokens(bill.royalty_uftns) : null],
@@ -98,7 +100,7 @@ function show(task) {
 /** @param {Api['Bill']} bill */
 function footprint(bill) {
   if (!bill.intensity_source) return [];
-  const reported = ['Energy reported by hosts', `${energy(bill.reported_energy_mj)}, ${bill.energy_method === 'rapl' ? 'measured' : 'estimated'}; moves no money`];
+  const reported = ['Energy reported by hosts', bill.energy_method && `${energy(bill.reported_energy_mj)}, ${bill.energy_method === 'rapl' ? 'measured' : 'estimated'}; moves no money`];
   if (!bill.energy_mj) return [['Carbon', 'unmetered: no fuel or tokens'], reported];
   return [
     ['Estimated energy', energy(bill.energy_mj)],
@@ -138,6 +140,7 @@ function showResult() {
   const { part, result } = parts[Number(route.query.get('part'))] ?? parts[0] ?? {};
   say(at('result-sum'), parts.length > 1 ? `part ${part}` : '');
   draw(at('result-body'), [id, part, result?.output.hash ?? state], () => {
+    if (task?.model_call) return element('p', { class: 'hint' }, 'The history stores no prompts or answers.');
     if (!result) return element('p', { class: 'hint' }, state === 'running' ? 'The result appears here when it is ready.' : 'There is no result.');
     const box = element('div', { class: 'outputs' });
     const button = element('button', { type: 'button' }, `Load the output (${bytes(result.output.size)})`);

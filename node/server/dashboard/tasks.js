@@ -17,7 +17,7 @@ let tasks;
 /** @param {Api['TaskStatus']} task */
 export function stateOf({ state, exit_code: code }) {
   if (state === 'done' && code) return { text: `exit code ${code}`, severity: 'warn' };
-  return { text: state, severity: { running: 'frozen', done: 'none', failed: 'fail', cancelled: 'wait' }[state] };
+  return { text: state, severity: { running: 'frozen', done: 'none', failed: 'fail', cancelled: 'wait', damaged: 'fail' }[state] };
 }
 
 /** @param {Api['TaskStatus']} task */
@@ -28,9 +28,11 @@ export const cost = (uftns) => (uftns ? tokens(uftns) : 'free');
 function cells(task) {
   const { id, label, bill, parts, parts_done: done, created, state } = task;
   const spent = bill.cost_uftns + bill.fees_uftns;
+  const title = { text: label || 'Task', href: `#/tasks/${id}`, note: short(id), tags: [!!task.model_call && 'model call'] };
+  if (state === 'damaged') return [title, stateOf(task), ago(created), '–', '–', '–', '–'];
   return [
-    { text: label || 'Task', href: `#/tasks/${id}`, note: short(id) }, stateOf(task), ago(created), duration(task),
-    `${count(done)} of ${count(parts)}`, state === 'running' && !spent && !isPrivate() ? '–' : cost(spent), emissions({ ...bill, parts: bill.paid_parts + bill.local_parts }),
+    title, stateOf(task), ago(created), duration(task),
+    parts ? `${count(done)} of ${count(parts)}` : '–', state === 'running' && !spent && !isPrivate() ? '–' : cost(spent), emissions({ ...bill, parts: task.model_call ? 1 : bill.paid_parts + bill.local_parts }),
   ];
 }
 

@@ -38,11 +38,11 @@ pub(super) enum Caller {
 }
 
 impl Caller {
-    /// Returns whether the caller may see a task that was submitted with the spending token `submitter`.
-    pub(super) fn may_see(self, submitter: Option<TokenId>) -> bool {
+    /// Returns the caller's spending token, or `None` for the node's owner.
+    pub(super) const fn token(self) -> Option<TokenId> {
         match self {
-            Self::Owner => true,
-            Self::Spender(token) => submitter == Some(token),
+            Self::Owner => None,
+            Self::Spender(token) => Some(token),
         }
     }
 }

@@ -53,10 +53,7 @@ pub(super) fn chat(state: &ApiState, caller: Caller) -> Result<Chat, ApiError> {
         };
         async move { call_pinned(&state, call).await.map_err(convert) }.boxed()
     });
-    let token = match caller {
-        Caller::Owner => None,
-        Caller::Spender(token) => Some(token),
-    };
+    let token = caller.token();
     Ok(Chat { store: member.conversations.clone(), gateway: member.gateway.clone(), agents, token })
 }
 

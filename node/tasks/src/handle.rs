@@ -19,12 +19,15 @@ use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
 use tokio::sync::Semaphore;
 
+use crate::attached::TokenId;
 use crate::back_off;
 use crate::executor::Executor;
+use crate::history::History;
 use crate::host::{Host, HostedPart};
+use crate::models::call_log::{CallLog, Writer};
 use crate::models::{ModelHost, Models};
 use crate::requester::{NewTask, Outlook, Task, TaskError, Tasks};
-use crate::services::Services;
+use crate::services::{Services, now};
 use crate::verifier::Verifier;
 use crate::wire::{MESSAGE_BYTES_MAX, TaskAnswer, TaskCall};
 
@@ -48,6 +51,7 @@ pub struct TaskHandle {
     verifier: Arc<Verifier>,
     tasks: Arc<Tasks>,
     models: Models,
+    calls: CallLog,
 }
 
 /// Starts the task service, and resumes the tasks whose journals are in `dir`.
@@ -65,10 +69,12 @@ pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
     let verifier = Arc::new(Verifier::new(Arc::clone(&services), Arc::clone(&executor)));
     let tasks = Arc::new(Tasks::open(Arc::clone(&services), executor, Arc::clone(&verifier), dir)?);
     let model_host = Arc::new(ModelHost::new(tasks.context(), Arc::clone(&host)));
-    let models = Models::new(Arc::clone(tasks.context()), Arc::clone(&model_host));
+    let (writer, calls) = Writer::open(dir, now())?;
+    spawn("model-call-log", writer.run(services.shutdown.clone()));
+    let models = Models::new(Arc::clone(tasks.context()), Arc::clone(&model_host), calls.clone());
     let served = (services.control.accept(lanes::MODEL)?, model_host);
     spawn_restarted("models", served, |(inbox, host)| Box::pin(Arc::clone(host).serve(inbox)));
-    let handle = TaskHandle { services, host, verifier, tasks, models };
+    let handle = TaskHandle { services, host, verifier, tasks, models, calls };
     spawn_restarted("tasks", (inbox, handle.clone()), |(inbox, handle)| Box::pin(handle.serve(inbox)));
     Ok(handle)
 }
@@ -93,6 +99,12 @@ impl TaskHandle {
         self.models.clone()
     }
 
+    /// Returns the tasks and model calls of the spending token `viewer`, or all of them for `None`.
+    #[must_use]
+    pub fn history(&self, viewer: Option<TokenId>) -> History {
+        History { tasks: Arc::clone(&self.tasks), calls: self.calls.clone(), viewer }
+    }
+
     /// Returns the tasks that this node remembers, newest first.
     #[must_use]
     pub fn list(&self) -> Vec<Task> {
@@ -104,7 +116,7 @@ impl TaskHandle {
     /// # Errors
     /// Fails unless exactly one task matches.
     pub fn find(&self, prefix: &str) -> Result<Task, TaskError> {
-        self.tasks.find(prefix)
+        self.history(None).task(prefix)
     }
 
     /// Returns the parts that this node has most recently delivered as a host, newest first.

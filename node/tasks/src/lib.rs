@@ -6,6 +6,7 @@
 //! # Main types
 //! - [`start`] starts the service from [`Services`] and returns a [`TaskHandle`].
 //! - [`Task`] is a task that this node runs for a client. It survives a restart.
+//! - [`History`] lists and finds a client's tasks and model calls.
 //! - [`wire`] has the messages between requester and host.
 //! - [`attached`] connects external programs, models and people as agents.
 //! - [`models`] streams the answers of language models, and pays for them afterwards.
@@ -38,6 +39,7 @@ mod back_off;
 pub mod checkpoints;
 mod executor;
 mod handle;
+mod history;
 mod host;
 mod meter;
 pub mod models;
@@ -50,6 +52,7 @@ mod verifier;
 pub mod wire;
 
 pub use handle::{StartError, TaskHandle, start};
+pub use history::History;
 pub use host::HostedPart;
 pub use requester::{NewTask, Outlook, Task, TaskError};
 pub use running::RunningParts;

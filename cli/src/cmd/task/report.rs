@@ -169,8 +169,8 @@ pub(super) fn liars(task: &TaskStatus) -> Option<String> {
 pub(super) fn incomplete(task: &TaskStatus, part: u32) -> String {
     let id = task.id.short();
     let cause = match (task.state, &task.reason) {
-        (TaskState::Failed, Some(reason)) => format!("task {id} failed: {reason}"),
-        (TaskState::Failed, None) => format!("task {id} failed"),
+        (TaskState::Failed | TaskState::Damaged, Some(reason)) => format!("task {id} failed: {reason}"),
+        (TaskState::Failed | TaskState::Damaged, None) => format!("task {id} failed"),
         (TaskState::Cancelled, _) => format!("task {id} was cancelled"),
         (TaskState::Running | TaskState::Done, _) => {
             return format!("part {part} of task {id} has no result yet; wait for it with `mesh30k task wait {id}`");

@@ -12,7 +12,7 @@ use axum::extract::State;
 use mesh30k_api::resources::Resources;
 use mesh30k_api::tasks::{PartRow, ProofRow, QuotesAnswer, RetryRequest, TaskSpec, TaskStatus, TimelineEntry};
 use mesh30k_runtime::supervise;
-use mesh30k_tasks::{NewTask, Task, TaskError};
+use mesh30k_tasks::{History, NewTask, Task, TaskError};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::timeout;
@@ -58,8 +58,8 @@ pub(super) fn routes() -> Routes {
         .get("/v1/resources", resources, "Get the machine's resources and what the node offers to other nodes")
         .get("/v1/quotes", quotes, "Ask the hosts for their current rates and load")
         .post("/v1/tasks", submit, "Submit a task")
-        .get("/v1/tasks", list, "List tasks, newest first")
-        .get("/v1/tasks/{id}", show, "Get a task's status, or wait for it to change")
+        .get("/v1/tasks", list, "List tasks and model calls, newest first")
+        .get("/v1/tasks/{id}", show, "Get the status of a task or model call, or wait for it to change")
         .get("/v1/tasks/{id}/parts", parts, "List a task's parts and their results")
         .get("/v1/tasks/{id}/parts/{part}/output", part_output, "Download a part's output archive")
         .get("/v1/tasks/{id}/timeline", timeline, "Get a task's timeline, oldest first")
@@ -90,8 +90,7 @@ async fn submit(
 }
 
 async fn list(State(state): State<ApiState>, caller: Caller) -> Answer<Vec<TaskStatus>> {
-    let tasks = state.member()?.tasks.list();
-    Ok(Json(tasks.iter().filter(|task| caller.may_see(task.token())).map(Task::status).collect()))
+    Ok(Json(history(&state, caller)?.list()))
 }
 
 async fn show(
@@ -100,15 +99,17 @@ async fn show(
     Segment(id): Segment<String>,
     Params(ChangeParams { after, wait_ms }): Params<ChangeParams>,
 ) -> Answer<TaskStatus> {
-    let task = find(&state, caller, &id)?;
-    if let Some(version) = after {
-        let _ = timeout(Wait { wait_ms }.duration(), task.changed(version)).await;
+    let history = history(&state, caller)?;
+    if let Some(version) = after
+        && let Ok(changed) = timeout(Wait { wait_ms }.duration(), history.changed(&id, version)).await
+    {
+        changed?;
     }
-    Ok(Json(task.status()))
+    Ok(Json(history.status(&id)?))
 }
 
 async fn parts(State(state): State<ApiState>, caller: Caller, Segment(id): Segment<String>) -> Answer<Vec<PartRow>> {
-    Ok(Json(find(&state, caller, &id)?.parts()))
+    Ok(Json(history(&state, caller)?.parts(&id)?))
 }
 
 async fn part_output(
@@ -127,7 +128,7 @@ async fn timeline(
     caller: Caller,
     Segment(id): Segment<String>,
 ) -> Answer<Vec<TimelineEntry>> {
-    Ok(Json(find(&state, caller, &id)?.timeline()))
+    Ok(Json(history(&state, caller)?.timeline(&id)?))
 }
 
 /// If the refund takes longer than [`CANCEL_WAIT`], it continues in the background, and `is_settled` is false.
@@ -162,11 +163,11 @@ async fn prove(State(state): State<ApiState>, _: Owner, Segment(id): Segment<Str
 /// Returns the task whose id starts with `prefix`. A spending token gets the same error for another client's task as
 /// for an unknown id.
 pub(super) fn find(state: &ApiState, caller: Caller, prefix: &str) -> Result<Task, ApiError> {
-    match (state.member()?.tasks.find(prefix), caller) {
-        (Ok(task), _) if caller.may_see(task.token()) => Ok(task),
-        (Err(error), Caller::Owner) => Err(error.into()),
-        _ => Err(ApiError::not_found(format!("this token has no task with the id `{prefix:.80}`"))),
-    }
+    Ok(history(state, caller)?.task(prefix)?)
+}
+
+fn history(state: &ApiState, caller: Caller) -> Result<History, ApiError> {
+    Ok(state.member()?.tasks.history(caller.token()))
 }
 
 /// Runs `work` to completion even if the client disconnects, which drops the request's future.

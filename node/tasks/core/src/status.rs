@@ -13,22 +13,25 @@ use serde::{Deserialize, Serialize};
 
 use crate::attached::Usage;
 
-/// The summary of a task.
+/// The summary of a task or a model call. A model call and a damaged task have no parts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TaskStatus {
     pub id: Hash,
+    /// A description of the task's program, or the name of the model.
     pub label: String,
+    /// Set only for a model call.
+    pub model_call: Option<ModelCallStatus>,
     pub state: TaskState,
     pub created: TimeMs,
     pub ended: Option<TimeMs>,
     pub parts: u32,
     /// Number of parts that have a result.
     pub parts_done: u32,
-    /// The first non-zero exit code among the parts, or 0. Set only if the state is `done`.
+    /// The first non-zero exit code among the parts, or 0. Set only for a task whose state is `done`.
     pub exit_code: Option<u8>,
     /// Why the task failed and what to do, or why a running task is waiting, as text for people.
     pub reason: Option<String>,
-    /// Why the task failed. Set only if the state is `failed`.
+    /// Why the task failed. Set only if the state is `failed` or `damaged`.
     pub failure: Option<Failure>,
     /// The account that pays.
     pub payer: AccountId,
@@ -43,6 +46,19 @@ pub struct TaskStatus {
     pub version: u64,
 }
 
+/// The server and the tokens of a model call.
+///
+/// The call's bill has the price of these tokens. It has no carbon charge and no fees, because many calls share a payment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ModelCallStatus {
+    /// The node that answered, or that was tried last. `None` if no server was chosen.
+    pub host: Option<NodeId>,
+    /// The agent on that node.
+    pub agent: Option<AgentId>,
+    /// The billed tokens so far.
+    pub usage: Usage,
+}
+
 /// The state of a task. A failed or cancelled task keeps its results, and runs again if it is retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
@@ -53,6 +69,8 @@ pub enum TaskState {
     /// The mesh could not run a part.
     Failed,
     Cancelled,
+    /// The task's journal cannot be read, so its outcome and its cost are unknown.
+    Damaged,
 }
 
 /// What a task has cost and emitted so far. Cached parts and this node's verification runs are not counted.
@@ -163,23 +181,53 @@ pub enum Stage {
     Refunded,
 }
 
+impl TaskStatus {
+    /// Returns a status without parts, a bill or an outcome.
+    #[must_use]
+    pub fn without_parts(id: Hash, state: TaskState, created: TimeMs, payer: AccountId) -> Self {
+        Self {
+            id,
+            label: String::new(),
+            model_call: None,
+            state,
+            created,
+            ended: None,
+            parts: 0,
+            parts_done: 0,
+            exit_code: None,
+            reason: None,
+            failure: None,
+            payer,
+            bill: Bill::default(),
+            liars: Vec::new(),
+            output_dir: None,
+            is_settled: false,
+            version: 0,
+        }
+    }
+}
+
 impl Bill {
     /// Adds the work and the footprint of a run.
     pub(crate) fn add_run(&mut self, run: &PartRun) {
         let Some(footprint) = run.footprint else { return };
+        self.fuel = self.fuel.saturating_add(run.fuel);
+        self.reported_energy_mj = self.reported_energy_mj.saturating_add(run.reported_energy_mj);
+        self.energy_method = self.energy_method.max(Some(run.energy_method));
+        self.add_footprint(footprint);
+    }
+
+    pub(crate) fn add_footprint(&mut self, footprint: Footprint) {
         let renewable_mj = footprint.energy_mj.saturating_mul(footprint.renewable_ppm.into()) / 1_000_000;
         for (total, amount) in [
-            (&mut self.fuel, run.fuel),
             (&mut self.energy_mj, footprint.energy_mj),
             (&mut self.renewable_mj, renewable_mj),
             (&mut self.carbon_ug, footprint.carbon_ug),
             (&mut self.baseline_ug, footprint.baseline_ug),
-            (&mut self.reported_energy_mj, run.reported_energy_mj),
         ] {
             *total = total.saturating_add(amount);
         }
         self.intensity_source = self.intensity_source.max(Some(footprint.intensity.source));
-        self.energy_method = self.energy_method.max(Some(run.energy_method));
     }
 }
 

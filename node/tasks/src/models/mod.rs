@@ -4,6 +4,7 @@
 //! chat. A model call is therefore not a task: it lives in memory, and the requester pays after it has read the tokens.
 //!
 //! - [`Models`] is the requester's side. It routes a [`ModelCall`], fails over, and returns an [`Answer`].
+//! - `call_log` remembers each call's server, cost and outcome for the [`crate::History`].
 //! - `host` queues calls for the attached agents, buffers their answers and bills them.
 //! - `wire` has the messages between the two. A call to this node's own agent uses the same messages, and is free.
 //!
@@ -27,6 +28,7 @@
 //! - A spending token is charged before the tokens are read, so it never exceeds its limit.
 //! - A call moves to another server only before its first token.
 
+pub(crate) mod call_log;
 mod client;
 mod host;
 mod wire;

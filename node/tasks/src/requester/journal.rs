@@ -36,15 +36,18 @@ impl TaskJournal {
 
     pub(super) fn read(path: PathBuf) -> Result<(Self, Submission, Vec<Entry>), JournalError> {
         let mut reader = Reader::open(path, FORMAT, Position::default())?;
-        let Some(Record::Submission(submission)) = reader.next_record()? else {
-            return Err(reader.damaged(Damage::Missing));
-        };
+        let submission = next_submission(&mut reader)?;
         let mut events = Vec::new();
         while let Some(record) = reader.next_record()? {
             let Record::Event(entry) = record else { return Err(reader.damaged(Damage::Misplaced)) };
             events.push(*entry);
         }
-        Ok((Self(Mutex::new(reader.into_journal()?)), *submission, events))
+        Ok((Self(Mutex::new(reader.into_journal()?)), submission, events))
+    }
+
+    /// Reads only the first record, which may be intact in a damaged journal.
+    pub(super) fn read_submission(path: PathBuf) -> Result<Submission, JournalError> {
+        next_submission(&mut Reader::open(path, FORMAT, Position::default())?)
     }
 
     /// Appends an event. It survives a crash of the process, and after [`Unsynced::sync`] also a power loss.
@@ -63,12 +66,20 @@ impl TaskJournal {
     }
 }
 
+fn next_submission(reader: &mut Reader<Record>) -> Result<Submission, JournalError> {
+    match reader.next_record()? {
+        Some(Record::Submission(submission)) => Ok(*submission),
+        _ => Err(reader.damaged(Damage::Missing)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use mesh30k_ledger::types::{AccountId, Hash, NodeId, Uftns};
     use mesh30k_tasks_core::spec::{AgentQuery, Program, TaskOptions, TaskSpec};
 
     use super::*;
+    use crate::requester::DamagedTask;
 
     #[test]
     fn torn_payment_is_dropped_but_a_damaged_one_is_refused() {
@@ -89,7 +100,7 @@ mod tests {
             listing: None,
             rate_max: limit,
             max_cost: limit,
-            token: None,
+            token: Some((Hash::of(b"ana"), limit)),
         };
         let fee = |amount| Event::FeePaid(Uftns(amount));
         let journal = TaskJournal::create(dir.path(), &submission).unwrap();
@@ -109,5 +120,14 @@ mod tests {
         assert!(matches!(TaskJournal::read(path.clone()), Err(JournalError::Damaged { record: 2, .. })));
         TaskJournal::create(dir.path(), &submission).unwrap_err();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), damaged);
+
+        let listed = || {
+            let error = TaskJournal::read(path.clone()).unwrap_err();
+            let task = DamagedTask::new(&path, &error, payer, TimeMs(9)).unwrap();
+            (task.status.created, task.token)
+        };
+        assert_eq!(listed(), (at, Some(Hash::of(b"ana"))));
+        std::fs::write(&path, text.replacen("label", "libel", 1)).unwrap();
+        assert_eq!(listed(), (TimeMs(9), None), "only the owner sees a task whose token is unknown");
     }
 }

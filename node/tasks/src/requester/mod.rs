@@ -7,6 +7,7 @@
 
 mod attempt;
 mod context;
+mod damaged_task;
 mod deferral;
 mod driver;
 mod error;
@@ -27,6 +28,7 @@ mod task;
 mod tasks;
 
 pub(crate) use context::Context;
+pub(crate) use damaged_task::DamagedTask;
 pub use error::TaskError;
 pub use new_task::NewTask;
 pub use outlook::Outlook;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
+use std::ops::RangeInclusive;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mesh30k_api::tasks::QuotesAnswer;
-use mesh30k_files::journal::JournalError;
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
 use mesh30k_ledger::types::{Hash, Skill, Uftns};
@@ -18,6 +18,7 @@ use mesh30k_tasks_core::spec::{AgentQuery, MAX_COST_DEFAULT, Program, TaskSpec};
 use mesh30k_types::failure::Failure;
 
 use super::context::Context;
+use super::damaged_task::DamagedTask;
 use super::error::TaskError;
 use super::journal::{EXTENSION, TaskJournal};
 use super::memory::Memory;
@@ -47,8 +48,7 @@ pub(crate) struct Tasks {
     context: Arc<Context>,
     dir: PathBuf,
     tasks: Mutex<BTreeMap<Hash, Task>>,
-    /// The tasks whose journals cannot be read. Their files are kept, and their ids cannot be used again.
-    unreadable: BTreeMap<Hash, JournalError>,
+    damaged: BTreeMap<Hash, DamagedTask>,
     /// Submissions whose ids start with the same byte take turns, so that a repeated submission is charged only once.
     turns: [tokio::sync::Mutex<()>; 256],
 }
@@ -68,7 +68,7 @@ impl Tasks {
         let context =
             Arc::new(Context { services, executor, verifier, memory, recent_failures: Mutex::default(), own_work });
         let mut tasks = BTreeMap::new();
-        let mut unreadable = BTreeMap::new();
+        let mut damaged = BTreeMap::new();
         for path in paths.filter(|path| path.extension().is_some_and(|extension| extension == EXTENSION)) {
             match TaskJournal::read(path.clone()) {
                 Ok((journal, submission, events)) => {
@@ -77,8 +77,8 @@ impl Tasks {
                 }
                 Err(error) => {
                     tracing::error!(%error, "cannot resume a task");
-                    let id = path.file_stem().and_then(|stem| stem.to_str()?.parse::<Hash>().ok());
-                    unreadable.extend(id.map(|id| (id, error)));
+                    let task = DamagedTask::new(&path, &error, context.services.account(), now());
+                    damaged.extend(task.map(|task| (task.status.id, task)));
                 }
             }
         }
@@ -86,7 +86,7 @@ impl Tasks {
             context,
             dir: dir.to_owned(),
             tasks: Mutex::new(tasks),
-            unreadable,
+            damaged,
             turns: std::array::from_fn(|_| Default::default()),
         })
     }
@@ -95,8 +95,8 @@ impl Tasks {
         let spec = &new.spec;
         spec.check().map_err(|error| TaskError::Invalid(error.to_string()))?;
         let _turn = self.turns[usize::from(spec.id.0[0])].lock().await;
-        if let Some(error) = self.unreadable.get(&spec.id) {
-            return Err(not_resumed(spec.id, error));
+        if let Some(damaged) = self.damaged.get(&spec.id) {
+            return Err(damaged.refusal());
         }
         let existing = self.lock().get(&spec.id).cloned();
         if let Some(task) = existing {
@@ -153,23 +153,12 @@ impl Tasks {
         tasks
     }
 
-    pub(crate) fn find(&self, prefix: &str) -> Result<Task, TaskError> {
-        let tasks = self.lock();
-        let shown: String = prefix.chars().take(64).collect();
-        let bound = |filler: char| {
-            format!("{prefix}{}", filler.to_string().repeat(64_usize.saturating_sub(prefix.len()))).parse::<Hash>()
-        };
-        let (Ok(first), Ok(last)) = (bound('0'), bound('f')) else {
-            return Err(TaskError::Invalid(format!("{shown:?} is not a task id; use its first hexadecimal digits")));
-        };
-        let readable = tasks.range(first..=last).map(|(_, task)| Ok(task));
-        let unreadable = self.unreadable.range(first..=last).map(Err);
-        match readable.chain(unreadable).take(2).collect::<Vec<_>>().as_slice() {
-            [Ok(task)] => Ok((*task).clone()),
-            [Err((id, error))] => Err(not_resumed(**id, error)),
-            [] => Err(TaskError::NotFound(format!("this node has no task {shown}; see `mesh30k task list`"))),
-            _ => Err(TaskError::Invalid(format!("several task ids start with {shown}; add more digits"))),
-        }
+    pub(crate) fn within(&self, ids: &RangeInclusive<Hash>) -> Vec<Task> {
+        self.lock().range(ids.clone()).map(|(_, task)| task.clone()).collect()
+    }
+
+    pub(crate) fn damaged_within(&self, ids: &RangeInclusive<Hash>) -> Vec<DamagedTask> {
+        self.damaged.range(ids.clone()).map(|(_, task)| task.clone()).collect()
     }
 
     pub(crate) async fn agent_price(&self, query: AgentQuery) -> Result<(Skill, Uftns), TaskError> {
@@ -244,10 +233,6 @@ impl Tasks {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Hash, Task>> {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn not_resumed(id: Hash, error: &JournalError) -> TaskError {
-    TaskError::Conflict(format!("task {} cannot be resumed: {error}", id.short()))
 }
 
 /// Puts a stored task's results back into the cache, and starts its driver unless it is settled.

@@ -45,6 +45,11 @@ impl Buyer {
         rows.iter().find(|row| row.name.as_str() == self.name).unwrap().spent_uftns.0
     }
 
+    /// Returns a client that uses this token.
+    pub(super) fn api(&self) -> ApiClient {
+        self.node.clone().with_token(&self.token)
+    }
+
     /// Sends a chat request with one message. HTTP/1.0 keeps the response free of chunk headers.
     pub(super) fn begin(&self, model: &str, text: &str, mut options: Value) -> Call {
         (options["model"], options["messages"]) = (json!(model), json!([{ "role": "user", "content": text }]));

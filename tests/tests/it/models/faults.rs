@@ -3,11 +3,13 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
+use mesh30k_api::tasks::TaskState;
 use mesh30k_client::in_parallel;
 use mesh30k_tests::audit::Audit;
 use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+use mesh30k_types::failure::FailureCode;
 use serde_json::json;
 
 use super::call::{Buyer, Seen};
@@ -82,6 +84,26 @@ fn seller_earns_exactly_what_clients_received() {
     });
     let payments = audit.finish().payments;
     assert_eq!(payments.iter().map(|it| it.receipt.report.tokens).sum::<u64>(), tokens, "{payments:?}");
+    history_agrees_with_the_ledger(setup, earned);
+}
+
+fn history_agrees_with_the_ledger(setup: &Setup, earned_uftns: u64) {
+    let calls = setup.mesh.api(BUYER).as_owner().unwrap().tasks().unwrap();
+    assert_eq!(calls.iter().map(|call| call.bill.cost_uftns.0).sum::<u64>(), earned_uftns, "{calls:?}");
+    let codes: Vec<_> = calls.iter().filter_map(|call| Some(call.failure.as_ref()?.code)).collect();
+    for code in [FailureCode::Invalid, FailureCode::Busy, FailureCode::Incomplete, FailureCode::Budget] {
+        assert!(codes.contains(&code), "{code:?} is not in {codes:?}");
+    }
+    assert!(calls.iter().any(|call| call.state == TaskState::Cancelled), "{calls:?}");
+
+    let own = setup.buyer.api().tasks().unwrap();
+    let done = own.iter().find(|call| call.state == TaskState::Done && call.label == "tiny").unwrap();
+    assert_eq!(done.model_call.unwrap().host, Some(setup.mesh.id(SELLER)));
+    let shown = setup.shell(BUYER).run_ok(&format!("task show {}", done.id.short()));
+    assert!(shown.contains("tiny") && shown.contains("generated"), "{shown}");
+    let stranger = Buyer::new(setup.mesh.api(BUYER), "stranger", 1).api();
+    assert_eq!(stranger.tasks().unwrap(), []);
+    stranger.task(&done.id).unwrap_err();
 }
 
 /// Returns the billed tokens of a complete answer.

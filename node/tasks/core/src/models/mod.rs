@@ -9,6 +9,7 @@
 //! - [`Outbox`] holds an answer on its host until the requester may read it.
 //! - [`Tab`] is what a requester owes a host. The requester pays it in the background, so no token waits for a block.
 
+mod call_record;
 mod meter;
 mod name;
 mod outbox;
@@ -17,10 +18,12 @@ mod router;
 mod tab;
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_types::failure::{Failure, FailureCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use crate::attached::Endpoint;
+pub use call_record::CallRecord;
 pub use meter::{Meter, estimate_prompt_tokens};
 pub use name::{MODEL_ID_BYTES_MAX, ModelAddress, Owners, agent_name_of};
 pub use outbox::{CREDIT_TOKENS, Outbox, PIECE_TOKENS_MAX};
@@ -78,5 +81,17 @@ impl Head {
     #[must_use]
     pub const fn is_server_fault(self) -> bool {
         !self.is_success() && !matches!(self.status, 400 | 413 | 422)
+    }
+
+    /// Returns the failure that an error status stands for.
+    #[must_use]
+    pub fn failure(self) -> Failure {
+        let code = match self.status {
+            429 => FailureCode::Busy,
+            502..=504 => FailureCode::Unavailable,
+            _ if self.is_server_fault() => FailureCode::Failed,
+            _ => FailureCode::Invalid,
+        };
+        Failure::new(code, format!("the model server answered with status {}", self.status))
     }
 }

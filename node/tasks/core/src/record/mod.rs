@@ -195,6 +195,7 @@ impl TaskRecord {
         TaskStatus {
             id: self.id,
             label: submission.spec.label.clone(),
+            model_call: None,
             state: self.state,
             created: submission.at,
             ended: self.ended,
@@ -386,7 +387,7 @@ impl TaskRecord {
         let stage = match state {
             TaskState::Running => return,
             TaskState::Done => Stage::Done,
-            TaskState::Failed => Stage::Failed,
+            TaskState::Failed | TaskState::Damaged => Stage::Failed,
             TaskState::Cancelled => Stage::Cancelled,
         };
         let detail = failure.as_ref().map(Failure::to_string).unwrap_or_default();

@@ -28,6 +28,7 @@ use self::link::Link;
 use self::payer::Payer;
 use self::session::Session;
 use super::ModelHost;
+use super::call_log::CallLog;
 use crate::attached::{Attached, TokenId};
 use crate::requester::Context;
 
@@ -59,6 +60,7 @@ struct Shared {
     directory: Arc<Directory>,
     payer: Arc<Payer>,
     router: Mutex<Router>,
+    log: CallLog,
     /// It starts from the wall clock, so that ids are not reused after a restart.
     next_id: AtomicU64,
     /// Number of answers that are being read.
@@ -68,7 +70,7 @@ struct Shared {
 }
 
 impl Models {
-    pub(crate) fn new(context: Arc<Context>, host: Arc<ModelHost>) -> Self {
+    pub(crate) fn new(context: Arc<Context>, host: Arc<ModelHost>, log: CallLog) -> Self {
         let link = Arc::new(Link::new(Arc::clone(&context.services), host));
         Self(Arc::new(Shared {
             directory: Arc::new(Directory::new(Arc::clone(&context), Arc::clone(&link))),
@@ -76,6 +78,7 @@ impl Models {
             context,
             link,
             router: Mutex::default(),
+            log,
             next_id: AtomicU64::new(wall_us().unsigned_abs()),
             reading: AtomicU32::new(0),
             reserved_uftns: AtomicU64::new(0),

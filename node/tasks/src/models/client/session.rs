@@ -13,6 +13,7 @@ use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::models::{
     ANSWER_BYTES_MAX, CREDIT_TOKENS, Format, Head, Meter, ModelAddress, PIECE_TOKENS_MAX, token_price,
 };
+use mesh30k_tasks_core::status::{ModelCallStatus, TaskState};
 use mesh30k_types::failure::{Failure, FailureCode, Retry};
 use tokio::sync::mpsc::Sender;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -24,8 +25,10 @@ use super::reservation::Reservation;
 use super::{ModelCall, Shared};
 use crate::attached::one_line;
 use crate::models::Prompt;
+use crate::models::call_log::LoggedCall;
 use crate::models::host::MEASURED_TOKENS_MIN;
 use crate::models::wire::{Batch, CallId, Open, Read, Request, Response};
+use crate::services::now;
 
 /// Maximum number of servers that one call tries.
 const SERVERS_MAX: usize = 5;
@@ -55,6 +58,7 @@ pub(super) struct Session {
     call: ModelCall,
     prompt: Prompt,
     updates: Sender<Update>,
+    logged: LoggedCall,
 }
 
 /// The call on one server.
@@ -75,6 +79,13 @@ struct Attempt<'a> {
     unpaid_since: Option<TimeMs>,
 }
 
+/// The end of a call that the mesh has not failed.
+enum Ending {
+    /// The caller has the whole answer, which may be the model server's error. The texts are the owner's flags.
+    Answered(Head, Vec<String>),
+    Cancelled,
+}
+
 /// The reason why an attempt has no complete answer.
 enum AttemptError {
     Error(Failure),
@@ -91,16 +102,28 @@ impl<E: Into<Failure>> From<E> for AttemptError {
 
 impl Session {
     pub(super) fn new(shared: Arc<Shared>, call: ModelCall, updates: Sender<Update>) -> Self {
-        Self { shared, prompt: Prompt::of(&call.body), call, updates }
+        let logged = shared.log.begin(call.token, &call.model, now());
+        Self { shared, prompt: Prompt::of(&call.body), call, updates, logged }
     }
 
     pub(super) async fn run(self, address: ModelAddress) {
         let end = self.answer(address).await;
-        let _ = self.updates.send(Update::End(end)).await;
+        self.logged.update(|record| match &end {
+            Ok(Ending::Answered(head, _)) if head.is_success() => record.end(TaskState::Done, now()),
+            Ok(Ending::Answered(head, _)) => record.fail(&head.failure(), now()),
+            Ok(Ending::Cancelled) => record.end(TaskState::Cancelled, now()),
+            Err(failure) => record.fail(failure, now()),
+        });
+        let flags = match end {
+            Ok(Ending::Answered(_, flags)) => Ok(flags),
+            Ok(Ending::Cancelled) => return,
+            Err(failure) => Err(failure),
+        };
+        let _ = self.updates.send(Update::End(flags)).await;
     }
 
-    /// Tries servers until one begins to answer. Returns the owner's flags.
-    async fn answer(&self, address: ModelAddress) -> Result<Vec<String>, Failure> {
+    /// Tries servers until one begins to answer.
+    async fn answer(&self, address: ModelAddress) -> Result<Ending, Failure> {
         let mut tried = BTreeSet::new();
         let mut last_error = None;
         let mut last_status = None;
@@ -111,11 +134,12 @@ impl Session {
                 _ => break,
             };
             tried.insert(server.terms.agent);
+            self.log_usage(server, Usage::default());
             let (outcome, has_begun) = self.attempt(server).await;
             let on_host = |reason: &str| format!("{} on node {}: {reason}", server.name, server.host);
             match outcome {
-                Ok(flags) => return Ok(flags),
-                Err(AttemptError::Cancelled) => return Ok(Vec::new()),
+                Ok(ending) => return Ok(ending),
+                Err(AttemptError::Cancelled) => return Ok(Ending::Cancelled),
                 Err(AttemptError::Status(head, bytes)) => last_status = Some((server, head, bytes)),
                 Err(AttemptError::Error(error)) => match error.code {
                     FailureCode::Budget if has_begun => return Err(error),
@@ -136,7 +160,8 @@ impl Session {
             return Err(last_error.unwrap_or_else(|| Failure::unavailable(format!("{} has no server", address.name))));
         };
         let _ = self.updates.send(Update::Part { head, bytes, bill: self.bill(server, Usage::default()) }).await;
-        Ok(Vec::new())
+        self.log_usage(server, Usage::default());
+        Ok(Ending::Answered(head, Vec::new()))
     }
 
     async fn choose(&self, address: ModelAddress, tried: &BTreeSet<AgentId>) -> Result<Option<Server>, Failure> {
@@ -152,7 +177,7 @@ impl Session {
     }
 
     /// Runs the call on a chosen server, and settles it. Also returns whether a part of the answer was passed on.
-    async fn attempt(&self, server: Server) -> (Result<Vec<String>, AttemptError>, bool) {
+    async fn attempt(&self, server: Server) -> (Result<Ending, AttemptError>, bool) {
         let shared = &self.shared;
         let agent = server.terms.agent;
         let mut attempt = Attempt {
@@ -190,6 +215,14 @@ impl Session {
         ModelBill { agent: terms.agent, host, usage, cost_uftns, carbon_ug: 0 }
     }
 
+    fn log_usage(&self, server: Server, usage: Usage) {
+        let bill = self.bill(server, usage);
+        self.logged.update(|record| {
+            record.served = ModelCallStatus { host: Some(bill.host), agent: Some(bill.agent), usage };
+            record.cost = bill.cost_uftns;
+        });
+    }
+
     /// Drives `future`, unless the caller drops the answer first.
     async fn unless_cancelled<T>(&self, future: impl Future<Output = T>) -> Result<T, AttemptError> {
         tokio::select! {
@@ -201,7 +234,7 @@ impl Session {
 }
 
 impl Attempt<'_> {
-    async fn run(&mut self) -> Result<Vec<String>, AttemptError> {
+    async fn run(&mut self) -> Result<Ending, AttemptError> {
         let Session { shared, call, prompt, .. } = self.session;
         let completion_tokens = call.max_tokens.unwrap_or(0).saturating_add(2 * PIECE_TOKENS_MAX);
         let reserved = self.reservation.cover(Usage { prompt_tokens: prompt.tokens_max(), completion_tokens }).await;
@@ -238,28 +271,31 @@ impl Attempt<'_> {
     }
 
     /// Reads the answer to its end.
-    async fn follow(&mut self) -> Result<Vec<String>, AttemptError> {
+    async fn follow(&mut self) -> Result<Ending, AttemptError> {
         let session = self.session;
+        let mut first_head = None;
         for index in 0.. {
             let next_read = Instant::now() + READ_INTERVAL * session.shared.reading.load(Ordering::Relaxed);
             let batch = session.unless_cancelled(self.read(index)).await??;
             session.shared.router().on_load(self.server.terms.agent, batch.load, monotonic());
             self.is_ended = batch.end.is_some();
+            first_head = first_head.or(batch.head);
             if let Some(head) = batch.head {
                 self.pass_on(head, &batch).await?;
             }
             let next_read = if batch.bytes.is_empty() { next_read + RETRY_PAUSE } else { next_read };
             match batch.end {
-                Some(Ok(completed)) if self.meter.is_some() => {
+                Some(Ok(completed)) => {
+                    let head = first_head.ok_or_else(LinkError::malformed)?;
                     if self.usage.completion_tokens >= MEASURED_TOKENS_MIN {
                         let agent = self.server.terms.agent;
                         let tokens = self.usage.completion_tokens;
                         session.shared.router().on_measured(agent, tokens, completed.wall_us);
                         session.shared.context.recent_failures().on_result(agent);
                     }
-                    return Ok(completed.flags.iter().take(FLAGS_MAX).map(|flag| one_line(flag)).collect());
+                    let flags = completed.flags.iter().take(FLAGS_MAX).map(|flag| one_line(flag));
+                    return Ok(Ending::Answered(head, flags.collect()));
                 }
-                Some(Ok(_)) => return Err(LinkError::malformed().into()),
                 Some(Err(error)) => {
                     return Err(session
                         .shared
@@ -306,7 +342,7 @@ impl Attempt<'_> {
 
     /// Counts a batch and sends it to the caller.
     async fn pass_on(&mut self, head: Head, batch: &Batch) -> Result<(), AttemptError> {
-        let Session { shared, call, prompt, updates } = self.session;
+        let Session { shared, call, prompt, updates, logged } = self.session;
         self.bytes += batch.bytes.len();
         if !matches!(head.status, 200 | 400..=599) || self.bytes > ANSWER_BYTES_MAX {
             return Err(LinkError::malformed().into());
@@ -329,6 +365,7 @@ impl Attempt<'_> {
             let services = &shared.context.services;
             let footprint = services.footprint((0, self.usage.tokens()), (self.server.host, None), &services.account());
             bill.carbon_ug = footprint.map_or(0, |footprint| footprint.carbon_ug);
+            logged.update(|record| record.footprint = footprint);
         }
         updates
             .send(Update::Part { head, bytes: batch.bytes.clone(), bill })
@@ -349,6 +386,7 @@ impl Attempt<'_> {
         let before = self.usage;
         self.usage = before.at_least(usage.at_most(self.reservation.covered));
         self.session.shared.payer.owe(self.server, self.usage.tokens() - before.tokens());
+        self.session.log_usage(self.server, self.usage);
     }
 
     /// Starts a payment if the host waits for one, and fails if the host has sent nothing for too long.

@@ -1,0 +1,121 @@
+//! The log of this node's recent model calls.
+//!
+//! It is a write-behind cache: a call changes only memory, and a [`Writer`] copies the changes to a journal. So no call
+//! waits for the disk, and a crash loses the latest changes. Nothing is resumed or paid from this log.
+
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use mesh30k_ledger::types::{Hash, TimeMs};
+use mesh30k_tasks_core::models::CallRecord;
+use tokio::sync::watch;
+
+pub(crate) use self::writer::Writer;
+use crate::attached::TokenId;
+
+/// Maximum number of calls in the log. The oldest call that has ended is forgotten first.
+const CALLS_MAX: usize = 1_000;
+
+/// A call's sequence number and its record.
+type Numbered = (u64, CallRecord);
+
+/// The recent model calls. Clones share the same state.
+#[derive(Clone)]
+pub(crate) struct CallLog(watch::Sender<Calls>);
+
+struct Calls {
+    /// The records by sequence number.
+    records: BTreeMap<u64, CallRecord>,
+    /// The version of the latest change to any record.
+    version: u64,
+}
+
+/// One running call's access to its record. Dropping it before the call has ended marks the call as incomplete.
+pub(super) struct LoggedCall {
+    log: CallLog,
+    number: u64,
+}
+
+impl CallLog {
+    /// Restores the log from a journal's records, of which the last for each call counts.
+    fn restore(stored: Vec<Numbered>, now: TimeMs) -> Self {
+        // Starting from the time makes the version increase across restarts, too.
+        let version = now.0.saturating_mul(1_000);
+        let mut calls = Calls { records: BTreeMap::new(), version };
+        calls.records.extend(stored);
+        calls.shrink_to(CALLS_MAX);
+        for record in calls.records.values_mut() {
+            record.interrupt();
+            record.version = version;
+        }
+        Self(watch::Sender::new(calls))
+    }
+
+    /// Adds a call that starts `now`.
+    pub(super) fn begin(&self, token: Option<TokenId>, model: &str, now: TimeMs) -> LoggedCall {
+        let mut number = 0;
+        self.0.send_modify(|calls| {
+            number = calls.records.last_key_value().map_or(0, |(last, _)| last + 1);
+            let id = Hash::derive("mesh30k model call id v1", &[&number.to_le_bytes(), &now.0.to_le_bytes()]);
+            let mut record = CallRecord::new(id, token, model, now);
+            calls.version += 1;
+            record.version = calls.version;
+            calls.shrink_to(CALLS_MAX - 1);
+            calls.records.insert(number, record);
+        });
+        LoggedCall { log: self.clone(), number }
+    }
+
+    /// Returns the calls with these ids, newest first.
+    pub(crate) fn within(&self, ids: &RangeInclusive<Hash>) -> Vec<CallRecord> {
+        self.0.borrow().records.values().rev().filter(|record| ids.contains(&record.id)).cloned().collect()
+    }
+
+    /// Waits until the call's version exceeds `after`, or the call is forgotten.
+    pub(crate) async fn changed(&self, id: Hash, after: u64) {
+        let is_unchanged = |record: &CallRecord| record.id == id && record.version <= after;
+        // The sender is part of `self`, so the channel cannot close.
+        drop(self.0.subscribe().wait_for(|calls| !calls.records.values().rev().any(is_unchanged)).await);
+    }
+
+    /// Returns the records that have changed after `version`, and the current version.
+    fn changes_after(&self, version: u64) -> (Vec<Numbered>, u64) {
+        let calls = self.0.borrow();
+        let changed = calls.records.iter().filter(|(_, record)| record.version > version);
+        (changed.map(|(number, record)| (*number, record.clone())).collect(), calls.version)
+    }
+}
+
+impl Calls {
+    fn shrink_to(&mut self, count: usize) {
+        while self.records.len() > count {
+            match self.records.iter().find(|(_, record)| !record.is_running()) {
+                Some((&oldest_ended, _)) => drop(self.records.remove(&oldest_ended)),
+                None => drop(self.records.pop_first()),
+            }
+        }
+    }
+}
+
+impl LoggedCall {
+    /// Changes the record, unless the call has ended. So the first outcome is final.
+    pub(super) fn update(&self, change: impl FnOnce(&mut CallRecord)) {
+        self.log.0.send_if_modified(|calls| {
+            let Some(record) = calls.records.get_mut(&self.number).filter(|it| it.is_running()) else { return false };
+            change(record);
+            calls.version += 1;
+            record.version = calls.version;
+            true
+        });
+    }
+}
+
+impl Drop for LoggedCall {
+    fn drop(&mut self) {
+        self.update(CallRecord::interrupt);
+    }
+}
