@@ -68,6 +68,9 @@ pub struct ConversationRow {
     /// The price of all answers and summaries.
     pub cost_uftns: Uftns,
     pub updated: TimeMs,
+    /// Why the transcript cannot be read. If this is set, the other fields describe the conversation at its creation.
+    /// If even that entry is unreadable, `name` is the id, and only the owner sees the row.
+    pub damage: Option<String>,
 }
 
 /// A member of a conversation and its token budget.

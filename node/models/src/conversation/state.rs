@@ -178,6 +178,7 @@ impl Conversation {
             turns: self.turns,
             cost_uftns: self.cost,
             updated: self.updated,
+            damage: None,
         }
     }
 

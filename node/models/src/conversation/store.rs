@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use mesh30k_api::conversations::{Change, ConversationRow, Partner, TranscriptEntry};
 use mesh30k_files::journal::{Damage, Format, Journal, JournalError, Position, Reader};
-use mesh30k_ledger::types::TimeMs;
+use mesh30k_ledger::types::{TimeMs, Uftns};
 use mesh30k_runtime::{clock, supervise};
 use mesh30k_tasks::attached::TokenId;
 use mesh30k_types::agent_name::AgentName;
@@ -32,7 +32,13 @@ type Transcript = Journal<TranscriptEntry>;
 struct Slots {
     readable: BTreeMap<AgentName, Arc<Slot>>,
     /// The transcripts that cannot be read. Their files are kept, and their names cannot be used again.
-    unreadable: BTreeMap<AgentName, Arc<JournalError>>,
+    unreadable: BTreeMap<AgentName, Unreadable>,
+}
+
+struct Unreadable {
+    error: Arc<JournalError>,
+    /// The state after the first entry, if that entry is intact.
+    created: Option<Conversation>,
 }
 
 /// The conversations in one directory. They are read on first use. Clones share the same state.
@@ -73,8 +79,10 @@ impl ConversationStore {
     pub async fn list(&self, token: Option<TokenId>) -> Result<Vec<ConversationRow>, ConversationError> {
         self.with_slots(move |slots| {
             let states = slots.readable.values().map(|slot| slot.state());
-            let mut rows: Vec<_> =
-                states.filter(|it| token.is_none() || it.token == token).map(|it| it.row()).collect();
+            let readable = states.map(|state| (state.token, state.row()));
+            let unreadable = slots.unreadable.iter().map(|(id, it)| (it.token(), it.row(*id)));
+            let visible = readable.chain(unreadable).filter(|(creator, _)| token.is_none() || *creator == token);
+            let mut rows: Vec<_> = visible.map(|(_, row)| row).collect();
             rows.sort_by_key(|row| std::cmp::Reverse(row.updated));
             Ok(rows)
         })
@@ -167,6 +175,30 @@ impl Slot {
     }
 }
 
+impl Unreadable {
+    fn token(&self) -> Option<TokenId> {
+        self.created.as_ref()?.token
+    }
+
+    fn row(&self, id: AgentName) -> ConversationRow {
+        let damage = Some(self.error.to_string());
+        match &self.created {
+            Some(created) => ConversationRow { damage, ..created.row() },
+            None => ConversationRow {
+                name: id,
+                id,
+                is_of_token: false,
+                members: Vec::new(),
+                facts: Vec::new(),
+                turns: 0,
+                cost_uftns: Uftns::ZERO,
+                updated: TimeMs(0),
+                damage,
+            },
+        }
+    }
+}
+
 impl Locked {
     pub(super) fn state(&self) -> Arc<Conversation> {
         self.slot.state()
@@ -211,7 +243,7 @@ impl Locked {
 /// A spending token gets the same error for another client's conversation as for an unknown name.
 fn find(slots: &Slots, token: Option<TokenId>, name: AgentName) -> Result<Arc<Slot>, ConversationError> {
     let lookup = |id: AgentName| match slots.unreadable.get(&id) {
-        Some(error) => Some(Err(ConversationError::Transcript(Arc::clone(error)))),
+        Some(Unreadable { error, .. }) => Some(Err(ConversationError::Transcript(Arc::clone(error)))),
         None => slots.readable.get(&id).cloned().map(Ok),
     };
     let by_id = || lookup(name).filter(|_| token.is_none());
@@ -262,18 +294,24 @@ fn load(folder: &Path) -> io::Result<Slots> {
             Err(error) => {
                 tracing::error!(%error, "cannot load a conversation");
                 let id = path.file_stem().and_then(|stem| stem.to_str()?.parse::<AgentName>().ok());
-                slots.unreadable.extend(id.map(|id| (id, Arc::new(error))));
+                let created = replay_first(path).ok().map(|(state, _)| state);
+                slots.unreadable.extend(id.map(|id| (id, Unreadable { error: Arc::new(error), created })));
             }
         }
     }
     Ok(slots)
 }
 
-fn replay(path: PathBuf) -> Result<(Conversation, Transcript), JournalError> {
+fn replay_first(path: PathBuf) -> Result<(Conversation, Reader<TranscriptEntry>), JournalError> {
     let mut reader = Reader::<TranscriptEntry>::open(path, FORMAT, Position::default())?;
     let first = reader.next_record()?.ok_or_else(|| reader.damaged(Damage::Missing))?;
     let mut state = Conversation::new(&first).ok_or_else(|| reader.damaged(Damage::Misplaced))?;
     state.apply(&first);
+    Ok((state, reader))
+}
+
+fn replay(path: PathBuf) -> Result<(Conversation, Transcript), JournalError> {
+    let (mut state, mut reader) = replay_first(path)?;
     while let Some(entry) = reader.next_record()? {
         state.apply(&entry);
     }
@@ -343,8 +381,23 @@ mod tests {
 
         let store = ConversationStore::new(folder.path().into());
         assert!(matches!(start(&store, None, "harmed").await, Err(ConversationError::Transcript(_))));
-        assert_eq!(store.list(None).await.unwrap().len(), 1);
+        let rows = store.list(None).await.unwrap();
+        assert_eq!(rows.iter().map(|row| row.damage.is_some()).collect::<Vec<_>>(), [false, true]);
         assert_eq!(fs::read_to_string(&path).unwrap(), damaged);
+    }
+
+    #[tokio::test]
+    async fn damaged_conversation_is_listed_by_name_for_its_own_token() {
+        let folder = tempfile::tempdir().unwrap();
+        let ana = Some(Hash::of(b"a"));
+        let row = start(&ConversationStore::new(folder.path().into()), ana, "harmed").await.unwrap().state().row();
+        let path = folder.path().join(format!("{}.{EXTENSION}", row.id));
+        fs::write(&path, fs::read_to_string(&path).unwrap() + "not a record\n").unwrap();
+
+        let store = ConversationStore::new(folder.path().into());
+        let listed = store.list(ana).await.unwrap().remove(0);
+        assert!(listed.name == row.name && listed.damage.is_some(), "{listed:?}");
+        assert_eq!(store.list(Some(Hash::of(b"b"))).await.unwrap(), []);
     }
 
     #[tokio::test]
