@@ -39,7 +39,7 @@ use crate::session::Session;
 /// List, inspect, cancel and retry tasks.
 #[derive(Subcommand)]
 pub(crate) enum Task {
-    /// List this node's tasks, newest first.
+    /// List this node's tasks and model calls, newest first.
     #[command(after_help = "Example: mesh30k task list")]
     List,
     /// Show a task's state, bill, parts and timeline.
@@ -148,6 +148,13 @@ impl TaskId {
 impl Fetch {
     fn delivery(&self, session: &Session) -> Result<Delivery> {
         let (client, task) = self.task.find(session)?;
+        if task.model_call.is_some() {
+            let id = task.id.short();
+            bail!("{id} is a model call, so its answer is not stored; see `mesh30k task show {id}`");
+        }
+        if let (TaskState::Damaged, Some(failure)) = (task.state, &task.failure) {
+            bail!(failure.clone());
+        }
         Delivery::new(client, task, self.output.as_deref(), session)
     }
 

@@ -19,6 +19,9 @@ pub(super) fn list(session: &Session, rows: &[ConversationRow]) -> Result<()> {
     let now = session.now()?;
     let cells = |row: &ConversationRow| {
         let name = if row.is_of_token { format!("{} (a token's {})", row.id, row.name) } else { row.name.to_string() };
+        if row.damage.is_some() {
+            return [&name, "(damaged)", "-", "-", "-"].map(str::to_owned).to_vec();
+        }
         let with = labels(session, row.members.iter().map(|member| &member.partner));
         vec![name, with, row.turns.to_string(), row.cost_uftns.to_string(), from_now(now.max(row.updated), row.updated)]
     };

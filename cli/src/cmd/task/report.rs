@@ -61,6 +61,36 @@ pub(super) fn hosts(session: &Session, client: &ApiClient, task: &TaskStatus) ->
     }
 }
 
+/// Names a task's program, or the model and the host of a model call.
+fn program(task: &TaskStatus) -> String {
+    match task.model_call.map(|call| call.host) {
+        None => task.label.clone(),
+        Some(None) => format!("model {}", task.label),
+        Some(Some(host)) => format!("model {} on node {host}", task.label),
+    }
+}
+
+fn state(task: &TaskStatus) -> String {
+    match (&task.failure, task.state) {
+        (Some(failure), TaskState::Failed) => format!("failed ({})", failure.code.name()),
+        (_, state) => state.to_string(),
+    }
+}
+
+/// States the cost, and the fuel or tokens that it paid for.
+fn bill(task: &TaskStatus) -> String {
+    if task.state == TaskState::Damaged {
+        return "unknown".to_owned();
+    }
+    let Some(call) = task.model_call else { return format!("{}, {} fuel", cost(&task.bill), grouped(task.bill.fuel)) };
+    let price = if is_free(&task.bill) {
+        "free".to_owned()
+    } else {
+        format!("{} before charges and fees", task.bill.cost_uftns)
+    };
+    format!("{price}, {} prompt and {} generated tokens", call.usage.prompt_tokens, call.usage.completion_tokens)
+}
+
 fn parts_done(task: &TaskStatus) -> String {
     let Bill { paid_parts, verified_parts, local_parts, cached_parts, .. } = task.bill;
     let paid = if is_free(&task.bill) { "remote" } else { "paid" };
@@ -245,11 +275,11 @@ pub(super) fn list(session: &Session) -> Result<()> {
     let rows = tasks.iter().map(|task| {
         vec![
             task.id.short(),
-            with_names(session, &task.label),
-            task.state.to_string(),
-            format!("{}/{}", task.parts_done, task.parts),
+            with_names(session, &program(task)),
+            state(task),
+            or_dash((task.parts > 0).then(|| format!("{}/{}", task.parts_done, task.parts))),
             or_dash(task.exit_code),
-            task.bill.cost_uftns.to_string(),
+            or_dash((task.state != TaskState::Damaged).then_some(task.bill.cost_uftns)),
             from_now(now, task.created),
         ]
     });
@@ -266,13 +296,13 @@ pub(super) fn show(session: &Session, client: &ApiClient, task: &TaskStatus) -> 
     let locked = task.bill.locked_uftns;
     let fields = [
         ("task", Some(task.id.to_string())),
-        ("program", Some(task.label.clone())),
-        ("state", Some(format!("{}{exit}", task.state))),
+        ("program", Some(program(task))),
+        ("state", Some(format!("{}{exit}", state(task)))),
         ("reason", task.reason.clone()),
         ("created", Some(format!("{} ({})", units::utc(task.created), from_now(TimeMs(wall_ms()), task.created)))),
         ("took", task.ended.map(|ended| SpanMs(ended.since_ms(task.created)).to_string())),
-        ("done", Some(parts_done(task))),
-        ("bill", Some(format!("{}, {} fuel", cost(&task.bill), grouped(task.bill.fuel)))),
+        ("done", (task.parts > 0).then(|| parts_done(task))),
+        ("bill", Some(bill(task))),
         ("locked", (!locked.is_zero()).then(|| locked.to_string())),
         ("payer", (!is_free(&task.bill)).then(|| session.names().of(&task.payer))),
         ("output", task.output_dir.clone()),
@@ -280,6 +310,9 @@ pub(super) fn show(session: &Session, client: &ApiClient, task: &TaskStatus) -> 
     ];
     for (name, value) in fields.into_iter().chain(carbon_fields(&task.bill)) {
         value.iter().for_each(|value| line(format!("{name:<8} {}", with_names(session, value))));
+    }
+    if task.parts == 0 {
+        return Ok(());
     }
     show_parts(session, client.task_parts(&task.id)?, is_free(&task.bill));
     show_timeline(session, task.created, &client.task_timeline(&task.id)?);
