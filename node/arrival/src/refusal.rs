@@ -8,6 +8,7 @@ use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, Scope, SectorId, SpanMs};
 use mesh30k_membership_core::health::Restricted;
 use mesh30k_membership_core::lead::LeaseError;
+use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::time::TimeUs;
 use mesh30k_types::wire::{MessageId, WireError};
 
@@ -193,6 +194,32 @@ const fn spec_name(error: &InvalidEvent) -> &'static str {
         InvalidEvent::ForeignChain { .. } => "start_foreign_chain",
         InvalidEvent::SessionExpired { .. } => "start_session_expired",
         InvalidEvent::ForgedSession(_) => "start_forged_session",
+    }
+}
+
+impl From<EventError> for Failure {
+    fn from(error: EventError) -> Self {
+        let code = match error {
+            EventError::State(error) => return error.into(),
+            EventError::Frozen { .. } => FailureCode::Frozen,
+            EventError::Event(InvalidEvent::NotAnOperator(_)) => FailureCode::Forbidden,
+            EventError::EmptySet | EventError::UnknownAgents { .. } => FailureCode::NotFound,
+            EventError::NoProgram => FailureCode::Absent,
+            EventError::Busy | EventError::TooMany { .. } => FailureCode::Busy,
+            EventError::Restricted(_) | EventError::NotReady { .. } | EventError::InsufficientLead { .. } => {
+                FailureCode::Unavailable
+            }
+            EventError::Event(_)
+            | EventError::Expired { .. }
+            | EventError::InPast { .. }
+            | EventError::TooFarAhead { .. }
+            | EventError::CouncilQuestion(_)
+            | EventError::Gather(_)
+            | EventError::Question(_)
+            | EventError::Duplicate(_)
+            | EventError::UnknownValue { .. } => FailureCode::Invalid,
+        };
+        Self::new(code, error.to_string())
     }
 }
 

@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use mesh30k_types::blob::check_path;
+use mesh30k_types::failure::Failure;
 use rustix::fs::{self as at, Access, AtFlags, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
@@ -40,35 +41,39 @@ pub(crate) enum Entry {
 
 impl Folder {
     /// Opens the folder at `path`, which must be the result of [`Self::resolve`].
-    pub(crate) fn open(services: &Services, path: &Path) -> Result<Self, String> {
+    pub(crate) fn open(services: &Services, path: &Path) -> Result<Self, Failure> {
         Self::open_outside(&services.data_dir, path)
     }
 
     /// Returns the absolute path of a folder without symbolic links.
-    pub(crate) fn resolve(path: &Path) -> Result<PathBuf, String> {
+    pub(crate) fn resolve(path: &Path) -> Result<PathBuf, Failure> {
         if !path.is_absolute() {
-            return Err(format!("the plan's folder {path:?} is not an absolute path"));
+            return Err(Failure::invalid(format!("the plan's folder {path:?} is not an absolute path")));
         }
         path.canonicalize().map_err(|error| inaccessible("open", path, &error))
     }
 
-    fn open_outside(data_dir: &Path, path: &Path) -> Result<Self, String> {
+    fn open_outside(data_dir: &Path, path: &Path) -> Result<Self, Failure> {
         let failed = |error: io::Error| inaccessible("open", path, &error);
         let root = File::from(at::open(path, READ | OFlags::DIRECTORY, Mode::empty()).map_err(|it| failed(it.into()))?);
         let identity = |metadata: std::fs::Metadata| (metadata.dev(), metadata.ino());
         if Self::resolve(path)? != path || root.metadata().map(identity).ok() != path.metadata().map(identity).ok() {
-            return Err(format!("the plan's folder {path:?} now leads through a symbolic link; submit the plan again"));
+            return Err(Failure::invalid(format!(
+                "the plan's folder {path:?} now leads through a symbolic link; submit the plan again"
+            )));
         }
         let data_dir = data_dir.canonicalize().map_err(failed)?;
         if path.starts_with(&data_dir) && path.parent() != Some(&data_dir.join(FOLDERS_DIR)) {
-            return Err(format!("{path:?} is in the node's data directory; move the plan to another folder"));
+            return Err(Failure::invalid(format!(
+                "{path:?} is in the node's data directory; move the plan to another folder"
+            )));
         }
         Ok(Self { root, path: path.to_owned(), data_dir: data_dir.metadata().map(identity).map_err(failed)? })
     }
 
     /// Fails if the node may not create files in the directory that `path` would be written to.
-    pub(crate) fn check_writable(&self, path: &str) -> Result<(), String> {
-        let mut directory = self.root.try_clone().map_err(|error| error.to_string())?;
+    pub(crate) fn check_writable(&self, path: &str) -> Result<(), Failure> {
+        let mut directory = self.root.try_clone()?;
         for name in path.rsplit_once('/').into_iter().flat_map(|(parents, _)| parents.split('/')) {
             check(name)?;
             let Some(inner) = self.subdirectory(&directory, name, path)? else { break };
@@ -79,12 +84,12 @@ impl Folder {
     }
 
     /// Opens a file, or returns `None` if it does not exist.
-    pub(crate) fn read(&self, path: &str) -> Result<Option<File>, String> {
+    pub(crate) fn read(&self, path: &str) -> Result<Option<File>, Failure> {
         self.entry(path)?.map(|entry| entry.into_file(path)).transpose()
     }
 
     /// Opens a file or a directory, or returns `None` if it does not exist.
-    pub(crate) fn entry(&self, path: &str) -> Result<Option<Entry>, String> {
+    pub(crate) fn entry(&self, path: &str) -> Result<Option<Entry>, Failure> {
         let Some((parent, name)) = self.parent(path, false)? else { return Ok(None) };
         self.child(&parent, name, path)
     }
@@ -95,8 +100,8 @@ impl Folder {
         &self,
         directory: &File,
         path: &str,
-        visit: &mut dyn FnMut(&str, File) -> Result<(), String>,
-    ) -> Result<(), String> {
+        visit: &mut dyn FnMut(&str, File) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         let mut visit = |file_path: &str, file| visit(file_path.get(path.len() + 1..).unwrap_or_default(), file);
         self.walk_below(directory, path, &mut 0, &mut visit)
     }
@@ -106,21 +111,24 @@ impl Folder {
         directory: &File,
         path: &str,
         entries: &mut usize,
-        visit: &mut dyn FnMut(&str, File) -> Result<(), String>,
-    ) -> Result<(), String> {
-        let failed = |error: Errno| format!("cannot list {path:?}: {error}");
+        visit: &mut dyn FnMut(&str, File) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let failed = |error: Errno| Failure::internal(format!("cannot list {path:?}: {error}"));
         for entry in at::Dir::read_from(directory).map_err(failed)? {
             let entry = entry.map_err(failed)?;
             if entry.file_name().to_bytes().starts_with(b".") {
                 continue;
             }
-            let name = entry.file_name().to_str().map_err(|_| format!("a name in {path:?} is not UTF-8; rename it"))?;
+            let name = entry
+                .file_name()
+                .to_str()
+                .map_err(|_| Failure::invalid(format!("a name in {path:?} is not UTF-8; rename it")))?;
             let path = format!("{path}/{name}");
             *entries += 1;
             if *entries > ENTRIES_MAX || path.matches('/').count() > DEPTH_MAX {
-                return Err(format!(
+                return Err(Failure::invalid(format!(
                     "{path:?} exceeds a directory's limit of {ENTRIES_MAX} entries or {DEPTH_MAX} levels"
-                ));
+                )));
             }
             match self.child(directory, name, &path)? {
                 Some(Entry::File(file)) => visit(&path, file)?,
@@ -132,11 +140,13 @@ impl Folder {
     }
 
     /// Writes a file atomically and durably, and creates its directories. A replaced file keeps its permissions.
-    pub(crate) fn replace(&self, path: &str, content: &mut dyn Read) -> Result<(), String> {
-        let (parent, name) =
-            self.parent(path, true)?.ok_or_else(|| format!("the directory of {path:?} was removed"))?;
+    pub(crate) fn replace(&self, path: &str, content: &mut dyn Read) -> Result<(), Failure> {
+        let (parent, name) = self
+            .parent(path, true)?
+            .ok_or_else(|| Failure::invalid(format!("the directory of {path:?} was removed")))?;
         let old = self.child(&parent, name, path)?.map(|entry| entry.into_file(path)).transpose()?;
-        let temporary = format!(".mesh30k-{:016x}.part", getrandom::u64().map_err(|error| error.to_string())?);
+        let temporary =
+            format!(".mesh30k-{:016x}.part", getrandom::u64().map_err(|error| Failure::internal(error.to_string()))?);
         let mut write = || {
             let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
             let mut file = File::from(at::openat(&parent, &temporary, flags, Mode::from_raw_mode(0o666))?);
@@ -150,14 +160,14 @@ impl Folder {
         };
         write().map_err(|error| {
             at::unlinkat(&parent, &temporary, AtFlags::empty()).unwrap_or_default();
-            format!("cannot write {path:?}: {error}")
+            Failure::internal(format!("cannot write {path:?}: {error}"))
         })
     }
 
     /// Returns the directory that contains `path`, and the last name of `path`.
-    fn parent<'a>(&self, path: &'a str, creates: bool) -> Result<Option<(File, &'a str)>, String> {
+    fn parent<'a>(&self, path: &'a str, creates: bool) -> Result<Option<(File, &'a str)>, Failure> {
         check(path)?;
-        let mut directory = self.root.try_clone().map_err(|error| error.to_string())?;
+        let mut directory = self.root.try_clone()?;
         let mut rest = path;
         while let Some((name, below)) = rest.split_once('/') {
             if creates {
@@ -165,7 +175,7 @@ impl Folder {
                     Err(Errno::EXIST) => Ok(()),
                     made => made.and_then(|()| at::fsync(&directory)),
                 }
-                .map_err(|error| format!("cannot create the directory of {path:?}: {error}"))?;
+                .map_err(|error| Failure::internal(format!("cannot create the directory of {path:?}: {error}")))?;
             }
             let Some(inner) = self.subdirectory(&directory, name, path)? else { return Ok(None) };
             (directory, rest) = (inner, below);
@@ -173,18 +183,20 @@ impl Folder {
         Ok(Some((directory, rest)))
     }
 
-    fn subdirectory(&self, directory: &File, name: &str, path: &str) -> Result<Option<File>, String> {
+    fn subdirectory(&self, directory: &File, name: &str, path: &str) -> Result<Option<File>, Failure> {
         match self.child(directory, name, path)? {
-            Some(Entry::File(_)) => Err(format!("cannot use {path:?}: {name:?} is a file, not a directory")),
+            Some(Entry::File(_)) => {
+                Err(Failure::invalid(format!("cannot use {path:?}: {name:?} is a file, not a directory")))
+            }
             Some(Entry::Directory(inner)) => Ok(Some(inner)),
             None => Ok(None),
         }
     }
 
     /// Opens one name of `path`.
-    fn child(&self, directory: &File, name: &str, path: &str) -> Result<Option<Entry>, String> {
-        let refused = |reason: &str| format!("cannot use {path:?}: {name:?} is {reason}");
-        let failed = |error: io::Error| format!("cannot open {path:?}: {error}");
+    fn child(&self, directory: &File, name: &str, path: &str) -> Result<Option<Entry>, Failure> {
+        let refused = |reason: &str| Failure::invalid(format!("cannot use {path:?}: {name:?} is {reason}"));
+        let failed = |error: io::Error| Failure::internal(format!("cannot open {path:?}: {error}"));
         // Opening a device can have an effect, so the type is checked first, and again afterwards.
         match at::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW).map(|it| FileType::from_raw_mode(it.st_mode)) {
             Ok(FileType::RegularFile | FileType::Directory) => {}
@@ -204,26 +216,32 @@ impl Folder {
 }
 
 impl Entry {
-    fn into_file(self, path: &str) -> Result<File, String> {
-        if let Self::File(file) = self { Ok(file) } else { Err(format!("{path:?} is a directory, not a file")) }
+    fn into_file(self, path: &str) -> Result<File, Failure> {
+        if let Self::File(file) = self {
+            Ok(file)
+        } else {
+            Err(Failure::invalid(format!("{path:?} is a directory, not a file")))
+        }
     }
 }
 
 /// Fails unless `path` is relative and has no `..`, hidden name or control character.
-pub(crate) fn check(path: &str) -> Result<(), String> {
-    check_path(path).map_err(|error| error.to_string())?;
+pub(crate) fn check(path: &str) -> Result<(), Failure> {
+    check_path(path).map_err(|error| Failure::invalid(error.to_string()))?;
     if path.contains(char::is_control) || path.split('/').any(|name| name.starts_with('.')) {
-        return Err(format!("invalid path {path:?}: a plan cannot use hidden names or control characters"));
+        return Err(Failure::invalid(format!(
+            "invalid path {path:?}: a plan cannot use hidden names or control characters"
+        )));
     }
     Ok(())
 }
 
-fn inaccessible(verb: &str, folder: &Path, error: &io::Error) -> String {
-    format!(
+fn inaccessible(verb: &str, folder: &Path, error: &io::Error) -> Failure {
+    Failure::invalid(format!(
         "the node cannot {verb} the plan's folder {folder:?}: {error}. The folder must be on the node's machine, and \
          open to the node's user. The packaged systemd units hide most folders: run `systemctl [--user] edit mesh30k`, \
          add `ProtectHome=tmpfs` and `BindPaths={folder:?}` under `[Service]`, and restart the node"
-    )
+    ))
 }
 
 #[cfg(test)]

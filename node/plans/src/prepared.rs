@@ -11,6 +11,7 @@ use mesh30k_plans_core::catalog::Catalog;
 use mesh30k_plans_core::compile;
 use mesh30k_plans_core::program::Program;
 use mesh30k_plans_core::value::Value;
+use mesh30k_types::failure::Failure;
 use serde::{Deserialize, Serialize};
 
 use crate::services::Services;
@@ -42,17 +43,19 @@ pub(crate) struct Prepared {
 
 impl Definition {
     /// Compiles the plan with the actions that it was checked with.
-    pub(crate) fn compile(&self) -> Result<Program, String> {
+    pub(crate) fn compile(&self) -> Result<Program, Failure> {
         compile(&self.source, &Catalog { actions: self.actions.clone(), ..Catalog::offline() }).map_err(|errors| {
             let first = errors.first().map(|it| format!("line {}: {}", it.line, it.message)).unwrap_or_default();
-            format!("this version of mesh30k cannot run the stored plan ({first}); submit the plan again")
+            Failure::invalid(format!(
+                "this version of mesh30k cannot run the stored plan ({first}); submit the plan again"
+            ))
         })
     }
 }
 
 impl Prepared {
     /// Compiles a stored plan, and leases the inputs that are still stored. Blocks.
-    pub(crate) fn restore(services: &Services, definition: Definition) -> Result<Self, String> {
+    pub(crate) fn restore(services: &Services, definition: Definition) -> Result<Self, Failure> {
         let program = definition.compile()?;
         let leases = definition.inputs.values().flat_map(|input| match input {
             Value::File(blob) => services.lease(*blob).into_iter().collect(),

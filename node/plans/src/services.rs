@@ -11,11 +11,12 @@ use mesh30k_chain::LedgerHandle;
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_models::Gateway;
-use mesh30k_plans_core::value::Contents;
+use mesh30k_plans_core::value::{Contents, ValueError};
 use mesh30k_tasks::TaskHandle;
 use mesh30k_tasks::attached::Attached;
 pub(crate) use mesh30k_tasks::{blocking, now};
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::failure::Failure;
 use tokio_util::sync::CancellationToken;
 
 /// The dependencies of the plan service.
@@ -39,9 +40,9 @@ pub struct Services {
 
 impl Services {
     /// Leases one of this node's own blobs. Blocks.
-    pub(crate) fn lease(&self, blob: BlobRef) -> Result<Lease, String> {
+    pub(crate) fn lease(&self, blob: BlobRef) -> Result<Lease, Failure> {
         let missing = || format!("file {} is no longer in the blob store; run the plan again", blob.hash.short());
-        self.blobs.get(self.mesh.me(), &blob).ok_or_else(missing)
+        self.blobs.get(self.mesh.me(), &blob).ok_or_else(|| Failure::not_found(missing()))
     }
 
     /// Creates a file that can become a blob, if the disk has room for `size` bytes. Blocks. The blob store checks that
@@ -59,7 +60,9 @@ impl Services {
 }
 
 impl Contents for Services {
-    fn read(&self, blob: BlobRef) -> Result<Vec<u8>, String> {
-        std::fs::read(self.lease(blob)?.path()).map_err(|error| format!("cannot read a stored file: {error}"))
+    fn read(&self, blob: BlobRef) -> Result<Vec<u8>, ValueError> {
+        let lease = self.lease(blob).map_err(ValueError::Unreadable)?;
+        let unreadable = |error| Failure::internal(format!("cannot read a stored file: {error}"));
+        std::fs::read(lease.path()).map_err(unreadable).map_err(ValueError::Unreadable)
     }
 }

@@ -6,6 +6,7 @@
 use std::io::{self, BufRead, Read as _};
 
 use memchr::memchr_iter;
+use mesh30k_types::failure::Failure;
 
 /// The most bytes that are read past the part size to complete a record. It also limits a CSV header.
 const RECORD_BYTES_MAX: usize = 16 << 20;
@@ -29,6 +30,15 @@ pub enum SplitError {
          input is text with newlines, and that a CSV file has no unclosed quote"
     )]
     LongRecord(usize),
+}
+
+impl From<SplitError> for Failure {
+    fn from(error: SplitError) -> Self {
+        match error {
+            SplitError::Read(error) => error.into(),
+            SplitError::LongRecord(_) => Self::invalid(error.to_string()),
+        }
+    }
 }
 
 /// Reads one part at a time. Even an empty input has one part.

@@ -21,7 +21,7 @@ pub(super) fn pinned(rule: &str) -> std::io::Result<String> {
 pub(super) fn parse(block: &[String], flag: &[String]) -> Result<Checks, UsageError> {
     let blocking = block.iter().map(|text| rule(text).map(Check::Block));
     let checks = blocking.chain(flag.iter().map(|text| rule(text).map(Check::Flag))).collect::<Result<Vec<_>>>();
-    checks.map_err(|error| format!("{error:#}")).and_then(Checks::try_from).map_err(UsageError)
+    checks.and_then(|checks| Ok(Checks::try_from(checks)?)).map_err(|error| UsageError(format!("{error:#}")))
 }
 
 fn rule(text: &str) -> Result<Rule> {

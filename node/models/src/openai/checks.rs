@@ -32,7 +32,7 @@ impl Gateway {
     pub(super) async fn checks_of(&self, request: &Request) -> Result<Option<Checks>, OpenAiError> {
         let Some(checks) = request.option("checks")? else { return Ok(None) };
         let compiled = self.models.attached().compile_checks(checks).await;
-        compiled.map(Some).map_err(|reason| OpenAiError::invalid(&format!("{MESH_FIELD}.checks"), reason))
+        compiled.map(Some).map_err(|failure| OpenAiError::invalid(&format!("{MESH_FIELD}.checks"), failure.detail))
     }
 
     /// Checks `reply` when it is complete. If a check can block it, waits until then, so that no event leaves earlier.

@@ -26,6 +26,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use mesh30k_ledger::types::{AccountId, Hash, TimeMs, Uftns};
+use mesh30k_types::failure::Failure;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -261,6 +262,8 @@ pub struct RunRow {
     pub state: RunState,
     /// Why the run has failed, is paused or is waiting.
     pub reason: Option<String>,
+    /// What has made the run fail or pause, with secrets redacted. `None` if a person has paused it.
+    pub failure: Option<Failure>,
     pub started: TimeMs,
     pub ended: Option<TimeMs>,
     pub budget_uftns: Uftns,

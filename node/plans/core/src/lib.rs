@@ -37,5 +37,6 @@ pub mod syntax;
 mod tool;
 pub mod types;
 pub mod value;
+mod value_error;
 
 pub use check::{DIAGNOSTICS_MAX, compile};

@@ -26,6 +26,17 @@ pub struct Schedule {
     cron: Cron,
 }
 
+/// An invalid cron expression.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "invalid schedule {text:?} ({}); give minute, hour, day, month and weekday in UTC, such as \"0 3 * * *\"",
+    reason.escape_debug()
+)]
+pub struct ScheduleError {
+    text: String,
+    reason: String,
+}
+
 /// An active schedule and the ticks that it has handled.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Timetable {
@@ -47,14 +58,10 @@ impl Schedule {
     ///
     /// # Errors
     /// Fails if the expression is invalid or matches no date.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let invalid = |reason: &str| {
-            let text = format!("{text:.60}");
-            let reason = reason.trim_end_matches('.').escape_debug();
-            format!(
-                "invalid schedule {text:?} ({reason}); give minute, hour, day, month and weekday in UTC, such as \
-                 \"0 3 * * *\""
-            )
+    pub fn parse(text: &str) -> Result<Self, ScheduleError> {
+        let invalid = |reason: &str| ScheduleError {
+            text: format!("{text:.60}"),
+            reason: reason.trim_end_matches('.').to_owned(),
         };
         if text.len() > EXPRESSION_BYTES_MAX {
             return Err(invalid(&format!("it is longer than {EXPRESSION_BYTES_MAX} bytes")));
@@ -137,9 +144,9 @@ fn from_civil(time: DateTime) -> Option<TimeMs> {
 }
 
 impl TryFrom<String> for Schedule {
-    type Error = String;
+    type Error = ScheduleError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, ScheduleError> {
         Self::parse(&text)
     }
 }
@@ -185,7 +192,7 @@ mod tests {
     #[test]
     fn invalid_expressions_are_refused() {
         for text in ["", "* * * *", "* * * * * *", "61 * * * *", "*/0 * * * *", "0 0 30 2 *", "@reboot", "\u{1b}"] {
-            let error = Schedule::parse(text).unwrap_err();
+            let error = Schedule::parse(text).unwrap_err().to_string();
             assert!(error.contains("0 3 * * *") && !error.contains(char::is_control), "{error}");
         }
         let weekly = Timetable::new(Schedule::parse(" 30 3  * * MON").unwrap(), at(0));

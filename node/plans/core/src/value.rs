@@ -7,6 +7,8 @@ use mesh30k_types::blob::BlobRef;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+pub use crate::value_error::ValueError;
+
 /// Maximum size of an output that is kept in the journal instead of the blob store, in bytes.
 pub const INLINE_BYTES_MAX: usize = 2 << 10;
 /// Maximum size of a text that an expression reads or builds, in bytes. Larger files can only be passed to actions.
@@ -44,8 +46,8 @@ pub trait Contents: Send + Sync {
     /// Returns the bytes of a blob of at most [`TEXT_BYTES_MAX`] bytes.
     ///
     /// # Errors
-    /// Explains why the blob cannot be read.
-    fn read(&self, blob: BlobRef) -> Result<Vec<u8>, String>;
+    /// Returns [`ValueError::Unreadable`] if the blob cannot be read.
+    fn read(&self, blob: BlobRef) -> Result<Vec<u8>, ValueError>;
 }
 
 /// The form of a value in a journal. Every variant is tagged, so that data cannot pose as a reference to a blob.
@@ -81,9 +83,10 @@ impl Value {
     ///
     /// # Errors
     /// Fails if the text is not JSON, or is nested more than [`DEPTH_MAX`] levels deep.
-    pub fn parse_json(text: &str) -> Result<Self, String> {
-        let json = serde_json::from_str(text).map_err(|error| format!("the text is not JSON ({error}): {text:.80}"))?;
-        Self::from_json(json, DEPTH_MAX).ok_or_else(|| format!("the JSON is nested more than {DEPTH_MAX} levels deep"))
+    pub fn parse_json(text: &str) -> Result<Self, ValueError> {
+        let json = serde_json::from_str(text)
+            .map_err(|error| ValueError::NotJson { syntax: error.to_string(), excerpt: format!("{text:.80}") })?;
+        Self::from_json(json, DEPTH_MAX).ok_or(ValueError::JsonTooDeep)
     }
 
     fn from_json(json: Json, depth_left: usize) -> Option<Self> {
@@ -104,12 +107,10 @@ impl Value {
     ///
     /// # Errors
     /// As for [`Self::to_text`], and if the value's files together exceed [`JSON_BYTES_MAX`].
-    pub fn to_json(&self, contents: &dyn Contents) -> Result<Json, String> {
+    pub fn to_json(&self, contents: &dyn Contents) -> Result<Json, ValueError> {
         match self.file_bytes() {
             ..=JSON_BYTES_MAX => self.json(contents),
-            bytes => {
-                Err(format!("the value has {bytes} bytes, but JSON is limited to {JSON_BYTES_MAX}; use file.join"))
-            }
+            bytes => Err(ValueError::JsonTooLarge { bytes }),
         }
     }
 
@@ -123,18 +124,18 @@ impl Value {
         bytes
     }
 
-    fn json(&self, contents: &dyn Contents) -> Result<Json, String> {
+    fn json(&self, contents: &dyn Contents) -> Result<Json, ValueError> {
         Ok(match self {
             Self::Null => Json::Null,
             Self::Bool(truth) => Json::Bool(*truth),
             Self::Number(number) if number.fract() == 0.0 && number.abs() < 1e18 => Json::from(*number as i64),
             Self::Number(number) => Json::from(*number),
             Self::Text(_) | Self::File(_) => Json::from(&*self.to_text(contents)?),
-            Self::Unknown | Self::Directory(_) => return Err(format!("{} cannot be used as text", self.kind())),
+            Self::Unknown | Self::Directory(_) => return Err(ValueError::NotText { kind: self.kind() }),
             Self::List(items) => items.iter().map(|item| item.json(contents)).collect::<Result<_, _>>()?,
             Self::Record(fields) => {
                 let field = |(name, value): (&String, &Self)| Ok((name.clone(), value.json(contents)?));
-                Json::Object(fields.iter().map(field).collect::<Result<_, String>>()?)
+                Json::Object(fields.iter().map(field).collect::<Result<_, ValueError>>()?)
             }
         })
     }
@@ -143,16 +144,13 @@ impl Value {
     ///
     /// # Errors
     /// Fails for a directory, an unknown value, and a file that is not UTF-8 or exceeds [`TEXT_BYTES_MAX`].
-    pub fn to_text(&self, contents: &dyn Contents) -> Result<Arc<str>, String> {
+    pub fn to_text(&self, contents: &dyn Contents) -> Result<Arc<str>, ValueError> {
         match self {
             Self::Text(text) => Ok(Arc::clone(text)),
-            Self::File(blob) if blob.size > TEXT_BYTES_MAX as u64 => Err(format!(
-                "the file has {} bytes, but a text has at most {TEXT_BYTES_MAX}; split it with file.split",
-                blob.size
-            )),
-            Self::File(blob) => String::from_utf8(contents.read(*blob)?)
-                .map(Arc::from)
-                .map_err(|_| "the file is not UTF-8 text".to_owned()),
+            Self::File(blob) if blob.size > TEXT_BYTES_MAX as u64 => Err(ValueError::FileTooLarge { bytes: blob.size }),
+            Self::File(blob) => {
+                String::from_utf8(contents.read(*blob)?).map(Arc::from).map_err(|_| ValueError::NotUtf8)
+            }
             other => Ok(other.to_json(contents)?.to_string().into()),
         }
     }

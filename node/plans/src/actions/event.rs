@@ -16,6 +16,7 @@ use mesh30k_ledger::types::{AgentClass, Capabilities, Scope, SectorId};
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::Value;
 use mesh30k_runtime::private_file::{self, FileError};
+use mesh30k_types::failure::Failure;
 use mesh30k_types::time::MeshTimeUs;
 use tokio_util::sync::CancellationToken;
 
@@ -32,21 +33,25 @@ const GATHER_TIMEOUT_US: i64 = 2_000_000;
 const SESSION_FILE: &str = "plans/event.session";
 
 /// The reason why a request has no result.
-pub(crate) enum Failure {
+pub(crate) enum RequestError {
     /// No agent has acted on it.
-    Known(String),
+    Known(Failure),
     /// Agents may have acted on it.
     Unknown(String),
 }
 
-impl From<String> for Failure {
-    fn from(reason: String) -> Self {
-        Self::Known(reason)
+impl<E: Into<Failure>> From<E> for RequestError {
+    fn from(error: E) -> Self {
+        Self::Known(error.into())
     }
 }
 
 /// Starts an event and waits for its report. `stop` cancels the event, if T has not passed.
-pub(crate) async fn start(services: &Arc<Services>, call: &Call, stop: &CancellationToken) -> Result<Value, Failure> {
+pub(crate) async fn start(
+    services: &Arc<Services>,
+    call: &Call,
+    stop: &CancellationToken,
+) -> Result<Value, RequestError> {
     let payload = text(services, call, "payload").await?;
     let report = send(services, call, stop, EventKind::Cascade, payload).await?;
     Ok(Value::record([
@@ -57,25 +62,32 @@ pub(crate) async fn start(services: &Arc<Services>, call: &Call, stop: &Cancella
 }
 
 /// Asks agents a question and counts their answers. Fails if a smaller share than `min_ready` is on time.
-pub(crate) async fn gather(services: &Arc<Services>, call: &Call, stop: &CancellationToken) -> Result<Value, Failure> {
+pub(crate) async fn gather(
+    services: &Arc<Services>,
+    call: &Call,
+    stop: &CancellationToken,
+) -> Result<Value, RequestError> {
     let arguments = &call.arguments;
     let question = text(services, call, "question").await?;
     let input = if arguments.contains_key("input") { text(services, call, "input").await? } else { String::new() };
     let sent = send(services, call, stop, EventKind::Gather, format!("{question}\n{input}")).await;
     // A question has no effects, so its outcome is never in doubt.
-    let id = sent.map_err(|(Failure::Known(reason) | Failure::Unknown(reason))| reason)?.event;
+    let id = match sent {
+        Err(RequestError::Unknown(cause)) => return Err(Failure::incomplete(cause).into()),
+        sent => sent?.event,
+    };
 
     let window_us = microseconds(arguments.number("window")).unwrap_or(DEFAULT_WINDOW_US);
     let wanted_ppm = arguments.number("min_ready").map_or(DEFAULT_READY_PPM, |share| (share * 1e6).round() as u32);
     // A plan may accept any share, but a request needs a positive one.
     let criteria = GatherRequest { window_us, ready_ppm: wanted_ppm.max(1) };
-    let judged = services.arrival.gather(id, &criteria, Duration::ZERO).await.map_err(|error| error.to_string())?;
-    let judged = judged.ok_or_else(|| format!("the report of event {id} has expired"))?;
+    let judged = services.arrival.gather(id, &criteria, Duration::ZERO).await?;
+    let judged = judged.ok_or_else(|| Failure::incomplete(format!("the report of event {id} has expired")))?;
     let agents = judged.report.enrolled;
     let on_time = judged.in_window;
     if judged.ready_ppm < wanted_ppm {
         let advice = format!("widen `window` or lower `min_ready`, and see `mesh30k event show {id}`");
-        return Err(format!("only {on_time} of {agents} agents were on time; {advice}").into());
+        return Err(Failure::failed(format!("only {on_time} of {agents} agents were on time; {advice}")).into());
     }
     let answers = judged.report.answers.iter().map(|(answer, count)| {
         Value::record([("answer", Value::text(answer)), ("count", Value::Number(*count as f64))])
@@ -95,13 +107,15 @@ async fn send(
     stop: &CancellationToken,
     kind: EventKind,
     payload: String,
-) -> Result<EventReport, Failure> {
+) -> Result<EventReport, RequestError> {
     let arguments = &call.arguments;
     let request = plan_request(services, call)?;
     let stopped = "the run has ended";
     let is_frozen = new_freeze(services);
-    stop.run_until_cancelled(services.mesh.await_failover(&request)).await.ok_or_else(|| stopped.to_owned())?;
-    let plan = services.arrival.plan(&request).await.map_err(|error| error.to_string())?;
+    stop.run_until_cancelled(services.mesh.await_failover(&request))
+        .await
+        .ok_or_else(|| Failure::incomplete(stopped))?;
+    let plan = services.arrival.plan(&request).await?;
     let at_us = if request.in_us.is_some() { plan.at_us } else { plan.earliest_us.saturating_add(SLACK_US) };
     let mut event = kind.event(Strategy::Hold, MeshTimeUs(at_us), payload.into_bytes(), &nonce()?);
     let capabilities = request.capabilities.iter().filter_map(|name| Capabilities::named(name));
@@ -117,8 +131,8 @@ async fn send(
         event.set_timeout(microseconds(arguments.number("timeout")).unwrap_or(GATHER_TIMEOUT_US));
     }
     let deadline = event.deadline;
-    let signed = sign(services, event).await.map_err(|error| error.to_string())?;
-    let id = services.arrival.start(signed, Admission::InTime).await.map_err(|error| error.to_string())?;
+    let signed = sign(services, event).await.map_err(|error| Failure::internal(error.to_string()))?;
+    let id = services.arrival.start(signed, Admission::InTime).await?;
     let report = async {
         let mut report = pin!(services.arrival.wait_report(id, until_report(services, deadline.0)));
         // The agents that a freeze does not cover still act at T.
@@ -131,7 +145,7 @@ async fn send(
             report = &mut report => report.ok_or("it has no report"),
         }
     };
-    let unknown = |why: &str| Failure::Unknown(format!("event {id} was sent, but {why}"));
+    let unknown = |why: &str| RequestError::Unknown(format!("event {id} was sent, but {why}"));
     let Some(report) = stop.run_until_cancelled(report).await else {
         if let Err(error) = services.arrival.cancel(id).await {
             tracing::warn!(%id, %error, "cannot cancel the event of a run");
@@ -177,24 +191,23 @@ async fn sign(services: &Services, event: Event) -> Result<SignedEvent, FileErro
 }
 
 /// Holds a council and returns its answers. A node whose key is not an operator's can ask only its own agents.
-pub(crate) async fn council(services: &Arc<Services>, call: &Call) -> Result<Value, Failure> {
+pub(crate) async fn council(services: &Arc<Services>, call: &Call) -> Result<Value, RequestError> {
     let request = CouncilRequest {
         question: text(services, call, "question").await?,
         sample: call.arguments.number("size").map(|members| members as u32),
         in_us: microseconds(call.arguments.number("wait")),
         ..CouncilRequest::default()
     };
-    let plan = services.arrival.plan_council(&request).await.map_err(|error| error.to_string())?;
+    let plan = services.arrival.plan_council(&request).await?;
     let signed =
         plan.event(&request.question, &nonce()?).sign(&services.ledger.context(), &services.identity.account());
     let convened = match services.arrival.convene(signed).await {
         Err(EventError::Event(InvalidEvent::NotAnOperator(_))) => services.arrival.convene_own(&request).await,
         convened => convened,
-    };
-    let convened = convened.map_err(|error| error.to_string())?;
+    }?;
     let report = services.arrival.wait_council(convened.council, until_report(services, convened.at_us)).await;
     let report = report.unwrap_or(convened);
-    let silent = || Failure::Unknown("no member of the council answered in time; set a longer `wait`".to_owned());
+    let silent = || RequestError::Unknown("no member of the council answered in time; set a longer `wait`".to_owned());
     let largest = report.groups.first().ok_or_else(silent)?;
     let answers = report.groups.iter().flat_map(|group| group.agents.iter().map(|_| Value::text(&group.answer)));
     Ok(Value::record([
@@ -213,7 +226,7 @@ fn new_freeze(services: &Services) -> impl Future<Output = ()> {
     async move { while list().iter().all(|freeze| before.contains(freeze)) && changes.changed().await.is_ok() {} }
 }
 
-async fn text(services: &Arc<Services>, call: &Call, name: &str) -> Result<String, String> {
+async fn text(services: &Arc<Services>, call: &Call, name: &str) -> Result<String, Failure> {
     let services = Arc::clone(services);
     let value = call.arguments.required(name)?.clone();
     blocking(move || Ok(value.to_text(&*services)?.to_string())).await
@@ -227,8 +240,8 @@ fn until_report(services: &Services, at_us: i64) -> Duration {
     Duration::from_micros(at_us.saturating_sub(services.mesh.now().0).try_into().unwrap_or(0)) + REPORT_WAIT
 }
 
-fn nonce() -> Result<[u8; 32], String> {
+fn nonce() -> Result<[u8; 32], Failure> {
     let mut nonce = [0; 32];
-    getrandom::fill(&mut nonce).map_err(|error| format!("cannot get random bytes: {error}"))?;
+    getrandom::fill(&mut nonce).map_err(|error| Failure::internal(format!("cannot get random bytes: {error}")))?;
     Ok(nonce)
 }

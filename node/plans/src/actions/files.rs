@@ -8,6 +8,7 @@ use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::program::ITEMS_MAX;
 use mesh30k_plans_core::value::{Fields, INLINE_BYTES_MAX, Value};
 use mesh30k_tasks::split::{Format, Splitter};
+use mesh30k_types::failure::Failure;
 
 use super::{Arguments as _, Kind, Output};
 use crate::prepared::Definition;
@@ -25,7 +26,7 @@ pub(crate) fn compute(
     definition: &Definition,
     call: &Call,
     bytes_max: u64,
-) -> Result<Output, String> {
+) -> Result<Output, Failure> {
     let mut output = Output::default();
     let arguments = &call.arguments;
     output.value = match Kind::of(&call.action) {
@@ -33,44 +34,49 @@ pub(crate) fn compute(
         Some(Kind::Split) => split(services, arguments, bytes_max, &mut output)?,
         Some(Kind::Join) => join(services, arguments, bytes_max, &mut output)?,
         Some(Kind::List) => list(services, arguments, &mut output)?,
-        _ => return Err(format!("{} is not a file action", call.action.name)),
+        _ => return Err(Failure::invalid(format!("{} is not a file action", call.action.name))),
     };
     Ok(output)
 }
 
-fn read(definition: &Definition, arguments: &Fields) -> Result<Value, String> {
+fn read(definition: &Definition, arguments: &Fields) -> Result<Value, Failure> {
     let path = arguments.word("path").unwrap_or_default();
     let found = definition.inputs.get(path).filter(|input| **input != Value::Null);
-    found.or_else(|| arguments.get("default")).cloned().ok_or_else(|| format!("{path} does not exist"))
+    found
+        .or_else(|| arguments.get("default"))
+        .cloned()
+        .ok_or_else(|| Failure::not_found(format!("{path} does not exist")))
 }
 
-fn split(services: &Services, arguments: &Fields, bytes_max: u64, output: &mut Output) -> Result<Value, String> {
+fn split(services: &Services, arguments: &Fields, bytes_max: u64, output: &mut Output) -> Result<Value, Failure> {
     let format = if arguments.word("format") == Some("csv") { Format::Csv } else { Format::Lines };
     let part_bytes = arguments.number("size").map_or(PART_BYTES_DEFAULT, |size| size as u64);
     if part_bytes > PART_BYTES_MAX {
-        return Err(format!("`size` is {part_bytes} bytes, but the limit is {PART_BYTES_MAX}"));
+        return Err(Failure::invalid(format!("`size` is {part_bytes} bytes, but the limit is {PART_BYTES_MAX}")));
     }
     let mut splitter = Splitter::new(BufReader::new(open(services, arguments.required("from")?)?), format, part_bytes);
     let mut parts = Vec::new();
     let mut total_bytes = 0;
-    while let Some(part) = splitter.next_part().map_err(|error| error.to_string())? {
+    while let Some(part) = splitter.next_part()? {
         total_bytes += part.len() as u64;
         if parts.len() == ITEMS_MAX || total_bytes > bytes_max {
-            return Err(format!("there are more than {ITEMS_MAX} parts or {bytes_max} bytes; use a larger `size`"));
+            return Err(Failure::invalid(format!(
+                "there are more than {ITEMS_MAX} parts or {bytes_max} bytes; use a larger `size`"
+            )));
         }
         parts.push(output.text_or_file(services, part.as_slice(), part.len() as u64)?);
     }
     Ok(Value::List(parts.into()))
 }
 
-fn join(services: &Services, arguments: &Fields, bytes_max: u64, output: &mut Output) -> Result<Value, String> {
+fn join(services: &Services, arguments: &Fields, bytes_max: u64, output: &mut Output) -> Result<Value, Failure> {
     let end = arguments.get("end").map(|end| end.to_text(services)).transpose()?.unwrap_or_default();
     let items: Vec<_> = arguments.items("from").iter().filter_map(|item| Some((item, item.content()?.size))).collect();
     let bytes = items.iter().fold(0_u64, |sum, (_, size)| sum.saturating_add(size + end.len() as u64));
     if bytes > bytes_max {
-        return Err(format!("the result would have {bytes} bytes, but the limit is {bytes_max}"));
+        return Err(Failure::invalid(format!("the result would have {bytes} bytes, but the limit is {bytes_max}")));
     }
-    let failed = |error| format!("cannot join the files: {error}");
+    let failed = |error| Failure::internal(format!("cannot join the files: {error}"));
     let (temp, mut joined) = services.temp_file(bytes).map_err(failed)?;
     for (item, size) in items {
         io::copy(&mut open(services, item)?, &mut joined).map_err(failed)?;
@@ -93,14 +99,14 @@ fn terminate(file: &mut File, item_bytes: u64, end: &[u8]) -> io::Result<()> {
     if tail == end { Ok(()) } else { file.write_all(end) }
 }
 
-fn list(services: &Services, arguments: &Fields, output: &mut Output) -> Result<Value, String> {
+fn list(services: &Services, arguments: &Fields, output: &mut Output) -> Result<Value, Failure> {
     let Value::Directory(root) = arguments.required("from")? else {
-        return Err("`from` is not a directory".to_owned());
+        return Err(Failure::invalid("`from` is not a directory"));
     };
-    let (tree, leases) = services.blobs.tree(services.mesh.me(), root).map_err(|error| error.to_string())?;
+    let (tree, leases) = services.blobs.tree(services.mesh.me(), root)?;
     let count = tree.files().count();
     if count > ITEMS_MAX {
-        return Err(format!("the directory has {count} files, but the limit is {ITEMS_MAX}"));
+        return Err(Failure::invalid(format!("the directory has {count} files, but the limit is {ITEMS_MAX}")));
     }
     output.leases = leases;
     let row = |(path, blob)| Value::record([("path", Value::text(path)), ("content", Value::File(blob))]);
@@ -108,10 +114,10 @@ fn list(services: &Services, arguments: &Fields, output: &mut Output) -> Result<
 }
 
 /// Opens a file, or the text of any other value.
-pub(crate) fn open(services: &Services, value: &Value) -> Result<Box<dyn Read + Send>, String> {
+pub(crate) fn open(services: &Services, value: &Value) -> Result<Box<dyn Read + Send>, Failure> {
     let Value::File(blob) = value else {
         return Ok(Box::new(Cursor::new(Arc::<[u8]>::from(value.to_text(services)?))));
     };
     let file = File::open(services.lease(*blob)?.path());
-    Ok(Box::new(file.map_err(|error| format!("cannot read a stored file: {error}"))?))
+    Ok(Box::new(file.map_err(|error| Failure::internal(format!("cannot read a stored file: {error}")))?))
 }

@@ -1,6 +1,6 @@
 //! What each action does. A run journals the calls, and a simulation makes only those that have no effects.
 //!
-//! All errors here are messages for people, and fail only the step.
+//! A [`Failure`] here fails only the step. That of a task, a model or an event keeps its code.
 
 mod describe;
 pub(crate) mod event;
@@ -13,6 +13,7 @@ use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::action::Action;
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::{Fields, Value};
+use mesh30k_types::failure::Failure;
 use mesh30k_types::job::ENGINE_VERSION;
 use serde_json::{Value as Json, json};
 
@@ -96,7 +97,7 @@ trait Arguments {
     fn number(&self, name: &str) -> Option<f64>;
     fn items(&self, name: &str) -> &[Value];
     fn fields(&self, name: &str) -> impl Iterator<Item = (&String, &Value)>;
-    fn required(&self, name: &str) -> Result<&Value, String>;
+    fn required(&self, name: &str) -> Result<&Value, Failure>;
 }
 
 impl Arguments for Fields {
@@ -117,8 +118,8 @@ impl Arguments for Fields {
         record.into_iter().flatten()
     }
 
-    fn required(&self, name: &str) -> Result<&Value, String> {
-        self.get(name).ok_or_else(|| format!("the argument `{name}` is missing"))
+    fn required(&self, name: &str) -> Result<&Value, Failure> {
+        self.get(name).ok_or_else(|| Failure::invalid(format!("the argument `{name}` is missing")))
     }
 }
 

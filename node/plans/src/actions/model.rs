@@ -9,6 +9,7 @@ use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::{Fields, Value};
 use mesh30k_tasks_core::checks::{self, Check, Checks, Rule};
 use mesh30k_tasks_core::models::{Endpoint, token_price};
+use mesh30k_types::failure::Failure;
 use serde_json::json;
 
 use super::{Arguments as _, Output};
@@ -30,7 +31,7 @@ pub(crate) struct Quote {
 }
 
 /// Returns the most that a call can cost at the current prices.
-pub(crate) async fn quote(services: &Services, call: &Call) -> Result<Quote, String> {
+pub(crate) async fn quote(services: &Services, call: &Call) -> Result<Quote, Failure> {
     let models = services.tasks.models();
     let arguments = &call.arguments;
     let model = arguments.word("model").unwrap_or(AUTO);
@@ -48,17 +49,16 @@ pub(crate) async fn quote(services: &Services, call: &Call) -> Result<Quote, Str
     let texts = ["prompt", "system"].into_iter().filter_map(|name| arguments.get(name)?.content());
     let tokens = texts.map(|text| text.size).sum::<u64>() + TEMPLATE_TOKENS + max_tokens(arguments);
     let price = token_price(tokens.saturating_mul(factor), rate);
-    let charges = services.ledger.read(|state| needed_reserve(state, &services.tasks.account(), price, None));
-    let charges = charges.map_err(|error| format!("cannot read the ledger: {error}"))?;
+    let charges = services.ledger.read(|state| needed_reserve(state, &services.tasks.account(), price, None))?;
     Ok(Quote { rate, price_max: price.saturating_add(charges.total()) })
 }
 
 /// Asks the model. The [`Output`] has the bill, also if the answer is unusable. Dropping the future stops the model.
-pub(crate) async fn ask(services: &Arc<Services>, call: &Call, quote: Quote) -> (Result<Value, String>, Output) {
+pub(crate) async fn ask(services: &Arc<Services>, call: &Call, quote: Quote) -> (Result<Value, Failure>, Output) {
     let mut output = Output::default();
     let text = match answer(services, call, quote, &mut output).await {
         Ok(text) => text,
-        Err(reason) => return (Err(reason), output),
+        Err(failure) => return (Err(failure), output),
     };
     let services = Arc::clone(services);
     let schema = call.arguments.get("schema").cloned();
@@ -73,7 +73,7 @@ pub(crate) async fn ask(services: &Arc<Services>, call: &Call, quote: Quote) -> 
     .await
 }
 
-async fn answer(services: &Arc<Services>, call: &Call, quote: Quote, bill: &mut Output) -> Result<String, String> {
+async fn answer(services: &Arc<Services>, call: &Call, quote: Quote, bill: &mut Output) -> Result<String, Failure> {
     let contents = Arc::clone(services);
     let arguments = call.arguments.clone();
     let body = blocking(move || body(&contents, &arguments)).await?;
@@ -90,12 +90,12 @@ async fn answer(services: &Arc<Services>, call: &Call, quote: Quote, bill: &mut 
             if error.status.is_server_error() && !error.is_retryable {
                 bill.cost = quote.price_max;
             }
-            Err(error.message)
+            Err(error.into())
         }
     }
 }
 
-fn body(services: &Services, arguments: &Fields) -> Result<RequestBody, String> {
+fn body(services: &Services, arguments: &Fields) -> Result<RequestBody, Failure> {
     let mut messages = Vec::new();
     for (role, name) in [("system", "system"), ("user", "prompt")] {
         if let Some(text) = arguments.get(name) {
@@ -117,12 +117,15 @@ fn body(services: &Services, arguments: &Fields) -> Result<RequestBody, String> 
 }
 
 /// Checks an answer against its schema, because a server may ignore `response_format`.
-fn parse(services: &Services, text: &str, schema: &Value) -> Result<Value, String> {
+fn parse(services: &Services, text: &str, schema: &Value) -> Result<Value, Failure> {
     let advice = "the answer may have been cut off by `max_tokens`";
-    let value = Value::parse_json(text).map_err(|reason| format!("{reason}; {advice}"))?;
+    let value = Value::parse_json(text).map_err(|reason| Failure::failed(format!("{reason}; {advice}")))?;
     let checks = Checks::try_from(vec![Check::Block(Rule::Schema(schema.to_json(services)?))]);
-    let (verdict, _) = checks?.evaluate(checks::Output::of_text(text.into()));
-    verdict.blocked.map_or(Ok(value), |reason| Err(format!("the answer does not match `schema`: {reason}")))
+    let checks = checks.map_err(|error| Failure::invalid(error.to_string()))?;
+    let (verdict, _) = checks.evaluate(checks::Output::of_text(text.into()));
+    verdict
+        .blocked
+        .map_or(Ok(value), |reason| Err(Failure::blocked(format!("the answer does not match `schema`: {reason}"))))
 }
 
 fn max_tokens(arguments: &Fields) -> u64 {

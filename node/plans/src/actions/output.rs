@@ -7,6 +7,7 @@ use mesh30k_blobs::{Lease, TempFile};
 use mesh30k_ledger::types::Uftns;
 use mesh30k_plans_core::value::{INLINE_BYTES_MAX, Value};
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
+use mesh30k_types::failure::Failure;
 
 use crate::services::Services;
 
@@ -28,7 +29,7 @@ impl Default for Output {
 
 impl Output {
     /// Returns `size` bytes as a text if they are short, and otherwise stores them as a file.
-    pub(super) fn text_or_file(&mut self, services: &Services, bytes: impl Read, size: u64) -> Result<Value, String> {
+    pub(super) fn text_or_file(&mut self, services: &Services, bytes: impl Read, size: u64) -> Result<Value, Failure> {
         if size > INLINE_BYTES_MAX as u64 {
             return self.file(services, bytes, size).map(Value::File);
         }
@@ -41,22 +42,22 @@ impl Output {
     }
 
     /// Stores the next `size` bytes of a reader.
-    pub(super) fn file(&mut self, services: &Services, bytes: impl Read, size: u64) -> Result<BlobRef, String> {
+    pub(super) fn file(&mut self, services: &Services, bytes: impl Read, size: u64) -> Result<BlobRef, Failure> {
         let (temp, mut file) = services.temp_file(size).map_err(unstored)?;
         io::copy(&mut bytes.take(size), &mut file).map_err(unstored)?;
         self.import(services, &temp)
     }
 
-    pub(super) fn import(&mut self, services: &Services, temp: &TempFile) -> Result<BlobRef, String> {
+    pub(super) fn import(&mut self, services: &Services, temp: &TempFile) -> Result<BlobRef, Failure> {
         Ok(self.keep(services.blobs.import(services.mesh.me(), temp.path()).map_err(unstored)?))
     }
 
-    pub(super) fn bytes(&mut self, services: &Services, bytes: &[u8]) -> Result<BlobRef, String> {
+    pub(super) fn bytes(&mut self, services: &Services, bytes: &[u8]) -> Result<BlobRef, Failure> {
         Ok(self.keep(services.blobs.put(services.mesh.me(), bytes).map_err(unstored)?))
     }
 
     /// Returns the blob with a value's text, and stores it if necessary.
-    pub(crate) fn blob(&mut self, services: &Services, value: &Value) -> Result<BlobRef, String> {
+    pub(crate) fn blob(&mut self, services: &Services, value: &Value) -> Result<BlobRef, Failure> {
         match value {
             Value::File(blob) => Ok(self.keep(services.lease(*blob)?)),
             other => self.bytes(services, other.to_text(services)?.as_bytes()),
@@ -64,9 +65,9 @@ impl Output {
     }
 
     /// Stores the listing of a directory with these files.
-    pub(super) fn tree(&mut self, services: &Services, files: BTreeMap<String, BlobRef>) -> Result<BlobRef, String> {
+    pub(super) fn tree(&mut self, services: &Services, files: BTreeMap<String, BlobRef>) -> Result<BlobRef, Failure> {
         let entries = files.into_iter().map(|(path, blob)| (path, TreeEntry::File(blob))).collect();
-        self.bytes(services, &Tree::new(entries).map_err(|error| error.to_string())?.to_bytes())
+        self.bytes(services, &Tree::new(entries).map_err(|error| Failure::invalid(error.to_string()))?.to_bytes())
     }
 
     fn keep(&mut self, lease: Lease) -> BlobRef {
@@ -76,6 +77,6 @@ impl Output {
     }
 }
 
-fn unstored(error: impl std::fmt::Display) -> String {
-    format!("cannot store the result: {error}")
+fn unstored(error: impl std::fmt::Display) -> Failure {
+    Failure::internal(format!("cannot store the result: {error}"))
 }

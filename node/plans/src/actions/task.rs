@@ -13,6 +13,7 @@ use mesh30k_plans_core::value::{Fields, JSON_BYTES_MAX, Value};
 use mesh30k_sandbox::programs;
 use mesh30k_tasks_core::attached::ToolCall;
 use mesh30k_tasks_core::spec::{AgentQuery, PartSpec, Prefer, Program, TaskOptions, TaskSpec, WasmProgram};
+use mesh30k_types::failure::Failure;
 use mesh30k_types::job::{Limits, Mount};
 use mesh30k_types::output::{Exit, OutputIndex};
 use serde_json::json;
@@ -35,8 +36,10 @@ pub(crate) fn batch_key(call: &Call) -> Hash {
 
 /// Returns the task for calls with the same [`batch_key`], and the leases of its inputs. It has no spending limit yet.
 /// Blocks.
-pub(crate) fn spec(services: &Services, id: Hash, calls: &[Call]) -> Result<(TaskSpec, Vec<Lease>), String> {
-    let Some(first @ Call { action, arguments, .. }) = calls.first() else { return Err("a task needs a call".into()) };
+pub(crate) fn spec(services: &Services, id: Hash, calls: &[Call]) -> Result<(TaskSpec, Vec<Lease>), Failure> {
+    let Some(first @ Call { action, arguments, .. }) = calls.first() else {
+        return Err(Failure::invalid("a task needs a call"));
+    };
     check_read_bytes(calls)?;
     let mut stored = Output::default();
     let program = match (Kind::of(action), &action.tool) {
@@ -47,20 +50,20 @@ pub(crate) fn spec(services: &Services, id: Hash, calls: &[Call]) -> Result<(Tas
     let parts = calls.iter().map(|call| part(services, call, &mut stored)).collect::<Result<_, _>>()?;
     let label = format!("plan step {:.200}", first.step);
     let spec = TaskSpec { id, label, program, parts, options: options(services, first)? };
-    spec.check().map_err(|error| error.to_string())?;
+    spec.check().map_err(|error| Failure::invalid(error.to_string()))?;
     Ok((spec, stored.leases))
 }
 
 /// Returns a call's result from the output archive of its part. The task's bill has the cost. Blocks.
-pub(crate) fn output(services: &Services, call: &Call, archive: &Lease) -> Result<Output, String> {
-    let unreadable = |error: io::Error| format!("cannot read the output: {error}");
+pub(crate) fn output(services: &Services, call: &Call, archive: &Lease) -> Result<Output, Failure> {
+    let unreadable = |error: io::Error| Failure::internal(format!("cannot read the output: {error}"));
     let mut reader = BufReader::new(File::open(archive.path()).map_err(unreadable)?);
     let index = OutputIndex::read(&mut reader).map_err(unreadable)?;
     let mut output = Output::default();
     // A host of an unverified part writes the index, so its sizes may be wrong.
     let sizes = index.files.values().chain([&index.stdout_bytes, &index.stderr_bytes]);
     if sizes.fold(0_u64, |sum, size| sum.saturating_add(*size)) > archive.blob().size {
-        return Err("the host returned a malformed output".to_owned());
+        return Err(Failure::failed("the host returned a malformed output"));
     }
     if index.exit != Exit::Code(0) {
         let shown_bytes = index.stderr_bytes.min(STDERR_BYTES_MAX);
@@ -72,7 +75,7 @@ pub(crate) fn output(services: &Services, call: &Call, archive: &Lease) -> Resul
     output.value = if call.action.tool.is_none() && call.arguments.word("output") == Some("files") {
         reader.seek_relative((index.stdout_bytes + index.stderr_bytes) as i64).map_err(unreadable)?;
         let files = index.files.into_iter().map(|(path, size)| Ok((path, output.file(services, &mut reader, size)?)));
-        let files = files.collect::<Result<_, String>>()?;
+        let files = files.collect::<Result<_, Failure>>()?;
         Value::Directory(output.tree(services, files)?)
     } else {
         output.text_or_file(services, reader, index.stdout_bytes)?
@@ -81,7 +84,7 @@ pub(crate) fn output(services: &Services, call: &Call, archive: &Lease) -> Resul
 }
 
 /// Limits the files that become arguments or JSON, because those are held in memory. All others are only referred to.
-fn check_read_bytes(calls: &[Call]) -> Result<(), String> {
+fn check_read_bytes(calls: &[Call]) -> Result<(), Failure> {
     let read = calls.iter().flat_map(|call| call.arguments.iter().map(move |argument| (call, argument))).map(
         |(call, (name, value))| match (name.as_str(), value) {
             _ if call.action.tool.is_some() => value.file_bytes(),
@@ -96,38 +99,44 @@ fn check_read_bytes(calls: &[Call]) -> Result<(), String> {
     );
     match read.fold(0, u64::saturating_add) {
         ..=JSON_BYTES_MAX => Ok(()),
-        bytes => Err(format!(
+        bytes => Err(Failure::invalid(format!(
             "the arguments have {bytes} bytes, but the limit is {JSON_BYTES_MAX}; pass files as `stdin` or `mount`"
-        )),
+        ))),
     }
 }
 
-fn failure(call: &Call, exit: &Exit, stderr: &str) -> String {
+fn failure(call: &Call, exit: &Exit, stderr: &str) -> Failure {
     let what = match exit {
         _ if call.action.tool.is_some() => "the tool failed".to_owned(),
         Exit::Code(_) | Exit::Trap(_) => format!("the program {exit:.200}"),
         Exit::OutOfFuel => "the program ran out of fuel; look for an endless loop, or split the input".to_owned(),
         Exit::OutputLimit => "the program reached its output limit; split the input".to_owned(),
     };
-    if stderr.is_empty() { what } else { format!("{what}: {stderr}") }
+    Failure::exited(if stderr.is_empty() { what } else { format!("{what}: {stderr}") })
 }
 
-fn agent(address: &str) -> Result<Program, String> {
-    let AgentAddress { name, owner } = address.parse::<AgentAddress>().map_err(|error| error.to_string())?;
+pub(crate) fn parse_address(address: &str) -> Result<AgentAddress, Failure> {
+    address.parse().map_err(|error| Failure::invalid(format!("argument `agent`: {error}")))
+}
+
+fn agent(address: &str) -> Result<Program, Failure> {
+    let AgentAddress { name, owner } = parse_address(address)?;
     Ok(Program::Agent(AgentQuery { skill: None, name: Some(name), owner }))
 }
 
 /// Refuses an MCP server of this node, because a text could then choose a tool that was not approved or is denied.
-fn plain_agent(services: &Services, address: &str) -> Result<Program, String> {
-    let AgentAddress { name, owner } = address.parse::<AgentAddress>().map_err(|error| error.to_string())?;
+fn plain_agent(services: &Services, address: &str) -> Result<Program, Failure> {
+    let AgentAddress { name, owner } = parse_address(address)?;
     let mut own = services.attached.rows().into_iter().filter(|row| owner.is_none_or(|it| it == row.owner));
     if own.any(|row| row.name == name && row.tools > 0) {
-        return Err(format!("{name} is an MCP server; call its tools as actions, see `mesh30k plan actions`"));
+        return Err(Failure::forbidden(format!(
+            "{name} is an MCP server; call its tools as actions, see `mesh30k plan actions`"
+        )));
     }
     agent(address)
 }
 
-fn wasm_program(services: &Services, arguments: &Fields, stored: &mut Output) -> Result<WasmProgram, String> {
+fn wasm_program(services: &Services, arguments: &Fields, stored: &mut Output) -> Result<WasmProgram, Failure> {
     let (name, module) = match arguments.word("program").and_then(programs::built_in) {
         Some((name, module)) => (name, stored.bytes(services, module)?),
         None => ("program", stored.blob(services, arguments.required("program")?)?),
@@ -136,11 +145,11 @@ fn wasm_program(services: &Services, arguments: &Fields, stored: &mut Output) ->
     let env = env.map(|(name, value)| Ok((name.clone(), value.to_text(services)?.to_string())));
     let mut limits = Limits::default();
     limits.memory_bytes = arguments.number("memory").map_or(limits.memory_bytes, |bytes| bytes as u64);
-    let env = env.collect::<Result<_, String>>()?;
+    let env = env.collect::<Result<_, Failure>>()?;
     Ok(WasmProgram { module, args: vec![name.to_owned()], env, mounts: Vec::new(), limits })
 }
 
-fn part(services: &Services, call: &Call, stored: &mut Output) -> Result<PartSpec, String> {
+fn part(services: &Services, call: &Call, stored: &mut Output) -> Result<PartSpec, Failure> {
     let name = format!("{:.1000}", call.id);
     let arguments = &call.arguments;
     if let Some(tool) = &call.action.tool {
@@ -150,32 +159,33 @@ fn part(services: &Services, call: &Call, stored: &mut Output) -> Result<PartSpe
     let stdin = arguments.get("stdin").or_else(|| arguments.get("input"));
     let stdin = stored.blob(services, stdin.unwrap_or(&Value::text("")))?;
     let args = arguments.items("args").iter().filter(|arg| **arg != Value::Null);
-    let args = args.map(|arg| Ok(arg.to_text(services)?.to_string())).collect::<Result<_, String>>()?;
+    let args = args.map(|arg| Ok(arg.to_text(services)?.to_string())).collect::<Result<_, Failure>>()?;
     let mounts = arguments.fields("mount").filter(|(_, content)| **content != Value::Null);
     let mounts = mounts.map(|(path, content)| mount(services, path, content, stored)).collect::<Result<_, _>>()?;
     Ok(PartSpec { name, stdin, args, mounts })
 }
 
-fn tool_input(services: &Services, call: &Call, tool: &ToolName) -> Result<Vec<u8>, String> {
+fn tool_input(services: &Services, call: &Call, tool: &ToolName) -> Result<Vec<u8>, Failure> {
     let given = call.action.parameters.iter().filter_map(|it| Some((it, call.arguments.get(&it.name)?)));
     let arguments =
         given.map(|(it, value)| Ok((it.tool_name.as_ref().unwrap_or(&it.name).clone(), value.to_json(services)?)));
-    let arguments = arguments.collect::<Result<_, String>>()?;
+    let arguments = arguments.collect::<Result<_, Failure>>()?;
     let version = Some(call.action.version.clone());
     Ok(json!(ToolCall { tool: tool.name.clone(), arguments, version }).to_string().into_bytes())
 }
 
 /// Mounts a directory at `path`. Any other value becomes the only file of a directory that is mounted at the parent.
-fn mount(services: &Services, path: &str, content: &Value, stored: &mut Output) -> Result<Mount, String> {
+fn mount(services: &Services, path: &str, content: &Value, stored: &mut Output) -> Result<Mount, Failure> {
     if let Value::Directory(tree) = content {
         return Ok(Mount { path: path.to_owned(), tree: *tree });
     }
-    let (parent, name) = path.rsplit_once('/').ok_or_else(|| format!("the mount path {path:.100} is not absolute"))?;
+    let (parent, name) =
+        path.rsplit_once('/').ok_or_else(|| Failure::invalid(format!("the mount path {path:.100} is not absolute")))?;
     let files = BTreeMap::from([(name.to_owned(), stored.blob(services, content)?)]);
     Ok(Mount { path: if parent.is_empty() { "/" } else { parent }.to_owned(), tree: stored.tree(services, files)? })
 }
 
-fn options(services: &Services, Call { action, arguments, .. }: &Call) -> Result<TaskOptions, String> {
+fn options(services: &Services, Call { action, arguments, .. }: &Call) -> Result<TaskOptions, Failure> {
     let me = services.mesh.me();
     let at_most_once = action.hazard == Hazard::High;
     if action.tool.is_some() {
@@ -187,7 +197,7 @@ fn options(services: &Services, Call { action, arguments, .. }: &Call) -> Result
         _ => Vec::new(),
     };
     if hosts.is_empty() && arguments.word("on") == Some("remote") {
-        return Err("`on` is \"remote\", but the mesh has no other node".to_owned());
+        return Err(Failure::not_found("`on` is \"remote\", but the mesh has no other node"));
     }
     let prefer = match arguments.word("prefer") {
         Some("cheap") => Prefer::Cheap,

@@ -11,6 +11,7 @@ use mesh30k_ledger::types::{Hash, Scope};
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::Value;
 use mesh30k_tasks_core::placement::PlacementError;
+use mesh30k_types::failure::Failure;
 
 use super::cache::Cache;
 use crate::actions::{Output, reuse_key};
@@ -54,21 +55,20 @@ impl Context {
     }
 
     /// Makes blobs durable. `Blobs::sync` also syncs a blob's directories, which is needed only once for each.
-    pub(super) fn sync(&self, leases: &[Lease]) -> Result<(), String> {
+    pub(super) fn sync(&self, leases: &[Lease]) -> Result<(), Failure> {
         let mut directories = BTreeSet::new();
         let files = leases.iter().map(|lease| (lease.path(), lease));
         files.collect::<BTreeMap<_, _>>().into_iter().try_for_each(|(path, lease)| {
-            let synced = if directories.insert(path.parent()) {
-                self.services.blobs.sync(lease).map_err(|error| error.to_string())
+            if directories.insert(path.parent()) {
+                Ok(self.services.blobs.sync(lease)?)
             } else {
-                File::open(path).and_then(|file| file.sync_all()).map_err(|error| error.to_string())
-            };
-            synced.map_err(|error| format!("cannot write a file to disk: {error}"))
+                Ok(File::open(path)?.sync_all()?)
+            }
         })
     }
 
     /// Makes a call's result durable, and offers it to later runs.
-    pub(super) fn keep(&self, call: &Call, output: Output) -> Result<Output, String> {
+    pub(super) fn keep(&self, call: &Call, output: Output) -> Result<Output, Failure> {
         self.sync(&output.leases)?;
         if let Some(key) = reuse_key(call) {
             self.cache().insert(key, output.value.clone());
@@ -85,7 +85,7 @@ impl Context {
     }
 
     /// Returns a blob with a text as it is, or with any other value as JSON.
-    pub(super) fn content(&self, value: &Value) -> Result<Lease, String> {
+    pub(super) fn content(&self, value: &Value) -> Result<Lease, Failure> {
         let mut stored = Output::default();
         self.services.lease(stored.blob(&self.services, value)?)
     }
@@ -95,7 +95,7 @@ impl Context {
     }
 
     /// Describes the freeze that covers the whole mesh or all agents of this node, if there is one.
-    pub(super) fn freeze(&self) -> Option<String> {
+    pub(super) fn freeze(&self) -> Option<Failure> {
         let mesh = &self.services.mesh;
         let view = mesh.freezes().view();
         let roster = mesh.roster();
@@ -104,7 +104,7 @@ impl Context {
             let freezes = roster.hosted_by(mesh.me()).map(|agent| view.active().why(agent.id, agent.cluster, at));
             freezes.collect::<Option<Vec<_>>>()?.pop()
         };
-        view.active().scope(Scope::Global, at).or_else(own).map(|freeze| PlacementError::Frozen(freeze).to_string())
+        view.active().scope(Scope::Global, at).or_else(own).map(|freeze| PlacementError::Frozen(freeze).into())
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {

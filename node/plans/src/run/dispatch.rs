@@ -12,6 +12,7 @@ use mesh30k_plans_core::record::{Batch, Event, GIVEN_UP, Inquiry, Intent, Topic}
 use mesh30k_plans_core::value::Value;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::spec::PARTS_MAX;
+use mesh30k_types::failure::Failure;
 
 use super::driver::Driver;
 use super::message::{Bill, Lane, Message, Report, Verdict};
@@ -87,21 +88,21 @@ impl Driver {
                 }
                 None => self.open.ready.push(call),
             },
-            Request::Failure(failure) => match self.record.decision(&failure.id) {
-                Some(decision) => self.interpreter.decide(&failure.id, decision),
-                None if failure.is_question => {
-                    let text = format!("{} has failed: {:.2000}", failure.id, self.redact(&failure.reason));
-                    self.ask(Request::Failure(failure), Topic::Failure, text, None);
+            Request::Failure(failed) => match self.record.decision(&failed.id) {
+                Some(decision) => self.interpreter.decide(&failed.id, decision),
+                None if failed.is_question => {
+                    let text = format!("{} has failed: {:.2000}", failed.id, self.redact(&failed.failure.to_string()));
+                    self.ask(Request::Failure(failed), Topic::Failure, text, None);
                 }
-                None => _ = self.open.failures.insert(failure.id, failure.reason),
+                None => _ = self.open.failures.insert(failed.id, failed.failure),
             },
         }
     }
 
     pub(super) fn on_report(&mut self, Report { verdicts, bill, freeze }: Report) {
         verdicts.into_iter().for_each(|(call, verdict)| self.on_verdict(call, verdict));
-        if let Some(reason) = freeze {
-            self.freeze.get_or_insert_with(|| (reason, self.worker.context.freezes()));
+        if let Some(failure) = freeze {
+            self.freeze.get_or_insert_with(|| (failure, self.worker.context.freezes()));
         }
         match bill {
             Some(Bill { batch: id, cost, carbon_ug, unconfirmed: None }) => {
@@ -155,7 +156,7 @@ impl Driver {
             let kind = Kind::of(&call.action);
             let lane = Lane::of(&call.action);
             if self.record.is_given_up(&call.id) {
-                self.on_verdict(call, Verdict::Finished(Err(GIVEN_UP.to_owned())));
+                self.on_verdict(call, Verdict::Finished(Err(Failure::incomplete(GIVEN_UP))));
             } else if let Some(Kind::Confirm | Kind::Ask) = kind {
                 let excerpt = |name, bytes_max| call.arguments.get(name).map(|value| self.excerpt(value, bytes_max));
                 let text = excerpt("question", QUESTION_BYTES_MAX);
@@ -198,7 +199,7 @@ impl Driver {
         let text = match &outcome {
             Ok(_) if is_reused => format!("{} reused an earlier result", call.id),
             Ok(_) => format!("{} is done", call.id),
-            Err(reason) => format!("{} failed: {:.2000}", call.id, self.redact(reason)),
+            Err(failure) => format!("{} failed: {:.2000}", call.id, self.redact(&failure.to_string())),
         };
         let outcome = outcome.map(|output| {
             self.leases.extend(output.leases);
@@ -211,7 +212,7 @@ impl Driver {
     fn ask(&mut self, request: Request, topic: Topic, text: String, show: Option<String>) {
         let (subject, step) = match &request {
             Request::Call(call) => (call.id.clone(), call.step.clone()),
-            Request::Failure(failure) => (failure.id.clone(), failure.step.clone()),
+            Request::Failure(failed) => (failed.id.clone(), failed.step.clone()),
         };
         if !self.record.is_asked(&subject) && !self.record.is_final() {
             let line = format!("question {} from {subject}: {text}", self.record.questions_asked + 1);
@@ -226,13 +227,13 @@ impl Driver {
             let lease = self.worker.context.content(value)?;
             let mut bytes = Vec::new();
             let start = File::open(lease.path()).and_then(|file| file.take(bytes_max as u64).read_to_end(&mut bytes));
-            let rest = lease.blob().size.saturating_sub(start.map_err(|error| error.to_string())? as u64);
+            let rest = lease.blob().size.saturating_sub(start? as u64);
             let end = if rest == 0 { String::new() } else { format!("\n[{rest} more bytes]") };
             Ok(format!("{}{end}", String::from_utf8_lossy(&bytes)))
         };
         match value {
             Value::Text(text) if text.len() <= bytes_max => text.to_string(),
-            _ => read().unwrap_or_else(|reason: String| format!("[{reason}]")),
+            _ => read().unwrap_or_else(|failure: Failure| format!("[{failure}]")),
         }
     }
 

@@ -9,7 +9,8 @@ use mesh30k_ledger::features::freeze::FreezeRecord;
 use mesh30k_ledger::types::{Hash, Uftns, visible};
 use mesh30k_plans_core::api::{AnswerRequest, RunState};
 use mesh30k_plans_core::interpreter::{Call, Decision, Interpreter, Request};
-use mesh30k_plans_core::record::{Batch, Demand, Event, Intent, RunRecord, Topic};
+use mesh30k_plans_core::record::{Batch, Demand, Event, Intent, RunRecord, Status, Topic};
+use mesh30k_types::failure::Failure;
 use tokio::sync::{OwnedMutexGuard, mpsc, oneshot, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -48,7 +49,7 @@ pub(super) struct Driver {
     /// Why the last commit failed.
     disk_problem: Option<String>,
     /// The freeze that pauses the run, and all freezes at that time. The run tries again when they change.
-    pub(super) freeze: Option<(String, Vec<FreezeRecord>)>,
+    pub(super) freeze: Option<(Failure, Vec<FreezeRecord>)>,
 }
 
 /// The unfinished work of a run. A replay rebuilds it, so it is not stored.
@@ -66,8 +67,8 @@ pub(super) struct Open {
     pub(super) bills: BTreeMap<Hash, Bill>,
     /// The requests that wait for an answer, by id.
     pub(super) asked: BTreeMap<String, Request>,
-    /// The reasons of the failures that wait for `resume`, by id.
-    pub(super) failures: BTreeMap<String, String>,
+    /// The failures that wait for `resume`, by id.
+    pub(super) failures: BTreeMap<String, Failure>,
 }
 
 impl Driver {
@@ -75,7 +76,7 @@ impl Driver {
         let context = &worker.context;
         let cancel = worker.stop.clone();
         let view = watch::Sender::new(View::new(id, (plan.definition.hash, &plan.definition.name), &record, now()));
-        if record.state == RunState::Cancelled {
+        if record.status.state == RunState::Cancelled {
             cancel.cancel();
         }
         Self {
@@ -196,7 +197,7 @@ impl Driver {
         let freezes = context.freezes();
         self.freeze = self.freeze.take().filter(|(_, before)| *before == freezes && !freezes.is_empty());
         if self.freeze.is_none() && !freezes.is_empty() {
-            self.freeze = context.freeze().map(|reason| (reason, freezes));
+            self.freeze = context.freeze().map(|failure| (failure, freezes));
         }
         self.advance();
         self.start_workers();
@@ -211,12 +212,14 @@ impl Driver {
     fn on_command(&mut self, command: Command) -> Result<(), PlanError> {
         match command {
             Command::Flush => {}
-            _ if self.has_ended() => return Err(PlanError::Conflict(format!("the run is {}", self.record.state))),
+            _ if self.has_ended() => {
+                return Err(PlanError::Conflict(format!("the run is {}", self.record.status.state)));
+            }
             Command::Pause if self.record.is_paused => {}
             Command::Pause => self.log("the owner paused the run", Event::Paused),
             Command::Resume(budget) => self.resume(budget.unwrap_or(self.record.budget.total))?,
             Command::Answer(AnswerRequest { question, answer }) => {
-                let (question, inquiry) = self.record.check_answer(&question, &answer).map_err(PlanError::Invalid)?;
+                let (question, inquiry) = self.record.check_answer(&question, &answer)?;
                 // A free text may be a password, which has no recognisable format.
                 let shown =
                     if inquiry.topic == Topic::Text { format!("{} bytes", answer.len()) } else { answer.clone() };
@@ -238,7 +241,7 @@ impl Driver {
         }
         let is_stopped = self.record.is_paused || !open.failures.is_empty() || self.interpreter.unreadable().is_some();
         let changes_nothing = budget == old.total && !is_stopped;
-        if let Some(reason) = self.record.reason.as_ref().filter(|_| changes_nothing) {
+        if let Some(reason) = self.record.status.reason.as_ref().filter(|_| changes_nothing) {
             return Err(PlanError::Conflict(format!("the run cannot continue yet: {reason}")));
         }
         // Prices may have changed during the wait, so the workers start again.
@@ -285,44 +288,61 @@ impl Driver {
     }
 
     fn update_state(&mut self) {
-        let (state, reason) = self.state();
-        let reason = reason.map(|reason| visible(&format!("{:.2000}", self.redact(&reason))).into_owned());
+        let mut status = self.status();
+        let detail = status.failure.as_mut().map(|failure| &mut failure.detail);
+        for text in status.reason.iter_mut().chain(detail) {
+            *text = visible(&format!("{:.2000}", self.redact(text))).into_owned();
+        }
         if self.has_ended() {
             self.worker.stop.cancel();
         }
-        if !self.record.is_final() && (state, &reason) != (self.record.state, &self.record.reason) {
+        if !self.record.is_final() && status != self.record.status {
+            let Status { state, reason, .. } = &status;
             let text = reason.as_ref().map_or_else(|| state.to_string(), |reason| format!("{state}: {reason}"));
-            self.log(&text, Event::Changed { state, reason });
+            self.log(&text, Event::Changed(status));
         }
     }
 
-    fn state(&self) -> (RunState, Option<String>) {
-        let record = &self.record;
+    fn status(&self) -> Status {
+        match self.interpreter.end() {
+            _ if self.cancel.is_cancelled() => Status::of(RunState::Cancelled),
+            Some(Ok(())) if self.record.batches().is_empty() => Status::of(RunState::Done),
+            Some(Err(failure)) => {
+                let reason = format!("{failure}; this run cannot be resumed");
+                Status::stopped(RunState::Failed, failure).because(reason)
+            }
+            _ => self.paused().or_else(|| self.stalled()).unwrap_or(Status::of(RunState::Running)),
+        }
+    }
+
+    /// Returns the status if no new call may start.
+    fn paused(&self) -> Option<Status> {
+        if self.record.is_paused {
+            return Some(Status::of(RunState::Paused).because("the owner has paused the run"));
+        }
+        if let Some(failure) = self.interpreter.unreadable() {
+            let reason = format!("{failure}; `mesh30k plan resume` reads it again");
+            return Some(Status::stopped(RunState::Paused, failure).because(reason));
+        }
+        let (failure, _) = self.freeze.as_ref()?;
+        Some(Status::stopped(RunState::Paused, failure.clone()))
+    }
+
+    /// Returns the status if all remaining work waits for the owner.
+    fn stalled(&self) -> Option<Status> {
         let open = &self.open;
-        let unreadable = self.interpreter.unreadable().map(|it| format!("{it}; `mesh30k plan resume` reads it again"));
-        let (state, reason) =
-            match (self.interpreter.end(), unreadable.as_ref().or(self.freeze.as_ref().map(|it| &it.0))) {
-                _ if self.cancel.is_cancelled() => return (RunState::Cancelled, None),
-                (Some(Ok(())), _) if record.batches().is_empty() => return (RunState::Done, None),
-                (Some(Err(reason)), _) => (RunState::Failed, format!("{reason}; this run cannot be resumed")),
-                _ if record.is_paused => (RunState::Paused, "the owner has paused the run".to_owned()),
-                (_, Some(reason)) => (RunState::Paused, reason.clone()),
-                _ if open.workers() > open.admissions.len() || !open.ready.is_empty() => {
-                    return (RunState::Running, None);
-                }
-                _ => {
-                    match (open.admissions.first(), record.questions().values().next(), open.failures.first_key_value())
-                    {
-                        (Some(admission), ..) => (RunState::Paused, self.shortage(admission)),
-                        (_, Some(inquiry), _) => {
-                            (RunState::Waiting, format!("step {} asks: {}", inquiry.step, inquiry.text))
-                        }
-                        (.., Some((id, reason))) => (RunState::Failed, format!("step {id}: {reason}")),
-                        (None, None, None) => return (RunState::Running, None),
-                    }
-                }
-            };
-        (state, Some(reason))
+        if open.workers() > open.admissions.len() || !open.ready.is_empty() {
+            return None;
+        }
+        if let Some(admission) = open.admissions.first() {
+            return Some(Status::stopped(RunState::Paused, Failure::limit_reached(self.shortage(admission))));
+        }
+        if let Some(inquiry) = self.record.questions().values().next() {
+            let reason = format!("step {} asks: {}", inquiry.step, inquiry.text);
+            return Some(Status::of(RunState::Waiting).because(reason));
+        }
+        let (id, failure) = open.failures.first_key_value()?;
+        Some(Status::stopped(RunState::Failed, failure.clone()).because(format!("step {id}: {failure}")))
     }
 
     fn shortage(&self, admission: &Admission) -> String {
@@ -351,7 +371,10 @@ impl Driver {
             }
         }
         if let Some(problem) = &self.disk_problem {
-            (run.state, run.reason, run.ended) = (RunState::Paused, Some(problem.clone()), None);
+            run.state = RunState::Paused;
+            run.reason = Some(problem.clone());
+            run.failure = Some(Failure::internal(problem));
+            run.ended = None;
         }
         run.version = run.version.max(self.view.borrow().detail.run.version + 1);
         view.live =

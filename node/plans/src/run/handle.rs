@@ -77,20 +77,19 @@ impl Run {
             let step = step.unwrap_or(results.last_step);
             match results.steps.get(&step) {
                 Some(Value::Directory(_)) => {
-                    Err(format!("the result of {step} is a directory; save it with file.write"))
+                    Err(PlanError::Conflict(format!("the result of {step} is a directory; save it with file.write")))
                 }
-                Some(value) => run.context.content(value),
+                Some(value) => run.context.content(value).map_err(|failure| PlanError::Conflict(failure.to_string())),
                 None => {
                     let shown = format!("{step:.80}");
                     let names = results.steps.into_keys().take(20).collect::<Vec<_>>();
                     let state = view.detail.run.state;
-                    return Err(PlanError::NotFound(format!(
+                    Err(PlanError::NotFound(format!(
                         "step {shown:?} has no result in this {state} run; the steps with results are: {}",
                         if names.is_empty() { "none".to_owned() } else { names.join(", ") }
-                    )));
+                    )))
                 }
             }
-            .map_err(PlanError::Conflict)
         })
         .await
     }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 const FILE: &str = "journal";
-const FORMAT: Format = Format { name: "run", version: 1 };
+const FORMAT: Format = Format { name: "run", version: 2 };
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Record {

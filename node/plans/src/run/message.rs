@@ -7,6 +7,7 @@ use mesh30k_plans_core::action::{Action, Hazard};
 use mesh30k_plans_core::api::AnswerRequest;
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::record::{Demand, Intent};
+use mesh30k_types::failure::Failure;
 use tokio::sync::oneshot;
 
 use crate::actions::{Kind, Output, describe};
@@ -34,14 +35,14 @@ pub(super) struct Admission {
 pub(super) struct Report {
     pub(super) verdicts: Vec<(Call, Verdict)>,
     pub(super) bill: Option<Bill>,
-    /// Describes the freeze that has stopped the calls.
-    pub(super) freeze: Option<String>,
+    /// The failure with which a freeze has stopped the calls.
+    pub(super) freeze: Option<Failure>,
 }
 
 /// What has become of a call.
 #[derive(Clone)]
 pub(super) enum Verdict {
-    Finished(Result<Output, String>),
+    Finished(Result<Output, Failure>),
     Reused(Output),
     /// The call may have had its effect. The text says why that is unknown.
     Unknown(String),

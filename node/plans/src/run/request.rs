@@ -8,7 +8,7 @@ use mesh30k_plans_core::value::Value;
 
 use super::message::{Bill, Report, Verdict};
 use super::worker::Worker;
-use crate::actions::event::{self, Failure};
+use crate::actions::event::{self, RequestError};
 use crate::actions::{Kind, Output, model};
 use crate::services::blocking;
 
@@ -21,7 +21,7 @@ impl Worker {
             if kind == Some(Kind::Model) { model::quote(services, &call).await } else { Ok(Default::default()) };
         let quote = match quote {
             Ok(quote) => quote,
-            Err(reason) => return Report::of([call], &Verdict::Finished(Err(reason)), None),
+            Err(failure) => return Report::of([call], &Verdict::Finished(Err(failure)), None),
         };
         let opened = self.open(std::slice::from_ref(&call), Intent::Request, Demand::Exactly(quote.price_max)).await;
         let Some((batch, limit)) = opened else { return Report::of([call], &Verdict::Again, None) };
@@ -29,7 +29,7 @@ impl Worker {
         let answer = match kind {
             Some(Kind::Model) => {
                 let answer = self.stop.run_until_cancelled(Box::pin(model::ask(services, &call, quote))).await;
-                answer.map(|(value, output)| (value.map_err(Failure::Known), output))
+                answer.map(|(value, output)| (value.map_err(RequestError::Known), output))
             }
             Some(Kind::Council) => {
                 let answer = self.stop.run_until_cancelled(Box::pin(event::council(services, &call))).await;
@@ -44,11 +44,11 @@ impl Worker {
         };
         let bill = Some(Bill { cost: output.cost, carbon_ug: output.carbon_ug, ..Bill::free(batch) });
         match value {
-            Err(Failure::Unknown(cause)) => Report::of([call], &Verdict::Unknown(cause), bill),
-            Err(Failure::Known(reason)) if is_freeze(&reason) => {
-                Report { freeze: Some(reason), ..Report::of([call], &Verdict::Again, bill) }
+            Err(RequestError::Unknown(cause)) => Report::of([call], &Verdict::Unknown(cause), bill),
+            Err(RequestError::Known(failure)) if is_freeze(&failure) => {
+                Report { freeze: Some(failure), ..Report::of([call], &Verdict::Again, bill) }
             }
-            Err(Failure::Known(reason)) => Report::of([call], &Verdict::Finished(Err(reason)), bill),
+            Err(RequestError::Known(failure)) => Report::of([call], &Verdict::Finished(Err(failure)), bill),
             Ok(value) => {
                 let context = Arc::clone(&self.context);
                 blocking(move || {

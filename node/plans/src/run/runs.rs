@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mesh30k_files::journal::JournalError;
 use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_plans_core::api::{RunRow, RunState};
-use mesh30k_plans_core::record::{Event, RunRecord};
+use mesh30k_plans_core::record::{Event, RunRecord, Status};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::private_file;
 use mesh30k_runtime::supervise::spawn;
+use mesh30k_types::failure::Failure;
 use tokio::sync::{OwnedMutexGuard, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -48,11 +50,17 @@ impl Runs {
         let runs = Self { context: Arc::new(Context::new(services)), runs: Arc::default(), starting: Arc::default() };
         DirBuilder::new().recursive(true).mode(0o700).create(&runs.context.dir)?;
         let writing = Arc::new(Arc::clone(&runs.context.writing).try_lock_owned().map_err(io::Error::other)?);
-        for entry in fs::read_dir(&runs.context.dir)?.flatten() {
-            let Some(id) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
+        for entry in fs::read_dir(&runs.context.dir)? {
+            let entry = entry?;
+            let Some(id) = entry.file_name().to_str().and_then(|name| name.parse::<Hash>().ok()) else { continue };
             match View::load(&entry.path()) {
                 Ok(view) => runs.add_ended(view),
-                Err(_) => runs.restore(id, &writing),
+                Err(error) => {
+                    if error.kind() != io::ErrorKind::NotFound {
+                        tracing::warn!(run = %id.short(), %error, "cannot read the summary of a run; replaying it");
+                    }
+                    runs.restore(id, &writing);
+                }
             }
         }
         Ok(runs)
@@ -137,12 +145,13 @@ impl Runs {
             // The node stopped before the run had started, or while it deleted the run.
             return drop(fs::remove_dir_all(dir));
         }
-        let bytes = fs::read(dir.join(PLAN_FILE)).unwrap_or_default();
-        let definition = serde_json::from_slice::<Definition>(&bytes).ok();
-        let (hash, name) = definition.as_ref().map(|it| (it.hash, it.name.clone())).unwrap_or_default();
-        let restored = journal.map_err(|error| error.to_string()).and_then(|journal| {
-            let intact = definition.filter(|_| expected == Some(Hash::of(&bytes)));
-            let definition = intact.ok_or_else(|| format!("{PLAN_FILE} is damaged"))?;
+        let stored = load_definition(&dir);
+        let (hash, name) = stored.as_ref().map(|(it, _)| (it.hash, it.name.clone())).unwrap_or_default();
+        let restored = journal.map_err(|error| Failure::internal(error.to_string())).and_then(|journal| {
+            let (definition, file_hash) = stored?;
+            if expected != Some(file_hash) {
+                return Err(Failure::internal(format!("{PLAN_FILE} is damaged")));
+            }
             Ok((journal, Prepared::restore(&self.context.services, definition)?))
         });
         match restored {
@@ -150,10 +159,10 @@ impl Runs {
                 let (driver, inbox) = self.driver(id, plan, (journal, record), true);
                 self.launch(driver, inbox, Some(Arc::clone(writing)));
             }
-            Err(problem) => {
-                tracing::warn!(dir = %dir.display(), problem, "cannot restore a run");
-                let reason = Some(format!("the run cannot be restored: {problem}; check its effects, and cancel it"));
-                record.apply(now(), Event::Changed { state: RunState::Failed, reason });
+            Err(failure) => {
+                tracing::warn!(dir = %dir.display(), %failure, "cannot restore a run");
+                let reason = format!("the run cannot be restored: {failure}; check its effects, and cancel it");
+                record.apply(now(), Event::Changed(Status::stopped(RunState::Failed, failure).because(reason)));
                 let mut view = View::new(id, (hash, &name), &record, now());
                 (view.detail.run.open_questions, view.detail.questions) = (0, Vec::new());
                 self.add_ended(view);
@@ -230,4 +239,11 @@ impl Runs {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Hash, Run>> {
         self.runs.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns a run's stored plan and the hash of its file.
+fn load_definition(dir: &Path) -> Result<(Definition, Hash), Failure> {
+    let bytes = fs::read(dir.join(PLAN_FILE)).map_err(|error| Failure::from(error).context(PLAN_FILE))?;
+    let damaged = |error| Failure::internal(format!("{PLAN_FILE} is damaged: {error}"));
+    Ok((serde_json::from_slice(&bytes).map_err(damaged)?, Hash::of(&bytes)))
 }

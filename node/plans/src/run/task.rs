@@ -95,7 +95,7 @@ impl Worker {
             for call in calls {
                 match spec(std::slice::from_ref(&call)) {
                     Ok(_) => valid.push(call),
-                    Err(reason) => verdicts.push((call, Verdict::Finished(Err(reason)))),
+                    Err(failure) => verdicts.push((call, Verdict::Finished(Err(failure)))),
                 }
             }
             let spec = spec(&valid);
@@ -114,13 +114,13 @@ impl Worker {
         let checked = self.check_tool(&calls.first()?.action);
         match checked.and(spec) {
             Ok((spec, inputs)) => return Some((calls, spec, inputs)),
-            Err(reason) => self.report(Report::of(calls, &Verdict::Finished(Err(reason)), None)).await,
+            Err(failure) => self.report(Report::of(calls, &Verdict::Finished(Err(failure)), None)).await,
         }
         None
     }
 
     /// Checks that a tool is the one that the owner has approved.
-    fn check_tool(&self, action: &Action) -> Result<(), String> {
+    fn check_tool(&self, action: &Action) -> Result<(), Failure> {
         let (Some(wanted), attached) = (&action.tool, &self.context.services.attached) else { return Ok(()) };
         let is_approved = |agent| {
             let tool = attached.tools(agent).into_iter().find(|tool| tool.name == wanted.name);
@@ -129,11 +129,14 @@ impl Worker {
         let rows = attached.rows().into_iter().filter(|row| row.is_present && row.name.to_string() == wanted.agent);
         match rows.map(|row| is_approved(row.agent)).min() {
             Some(true) => Ok(()),
-            Some(false) => Err(format!(
+            Some(false) => Err(Failure::forbidden(format!(
                 "the tool {} has changed since the plan was approved; run the plan again to approve the new version",
                 action.name
-            )),
-            None => Err(format!("the MCP server {} is not attached; attach it, and resume the run", wanted.agent)),
+            ))),
+            None => Err(Failure::absent(format!(
+                "the MCP server {} is not attached; attach it, and resume the run",
+                wanted.agent
+            ))),
         }
     }
 
@@ -143,7 +146,7 @@ impl Worker {
             match self.context.services.tasks.submit(NewTask::of_owner(spec.clone())).await {
                 Ok(task) => return Ok(task),
                 Err(TaskError::Full(_)) => sleep(POLL).await,
-                Err(error) => return Err(Verdict::Finished(Err(error.to_string()))),
+                Err(error) => return Err(Verdict::Finished(Err(error.into()))),
             }
         }
         Err(Verdict::Again)
@@ -154,7 +157,7 @@ impl Worker {
         &self,
         task: &Task,
         mut followed: Followed,
-        is_freeze: impl Fn(&str) -> bool,
+        is_freeze: impl Fn(&Failure) -> bool,
     ) -> Option<(Vec<Call>, Demand)> {
         let mut cancel = pin!(async {
             self.stop.cancelled().await;
@@ -181,7 +184,6 @@ impl Worker {
         let failure = status
             .failure
             .unwrap_or_else(|| Failure::incomplete(format!("task {} was cancelled", followed.id.short())));
-        let reason = failure.to_string();
         if failure.code == FailureCode::LimitReached && !followed.calls.keys().any(|part| task.may_have_started(*part))
         {
             self.report(report).await;
@@ -189,8 +191,8 @@ impl Worker {
             return Some((followed.calls.into_values().collect(), Demand::MoreThan(lacked)));
         }
         if !followed.calls.is_empty() && !self.stop.is_cancelled() {
-            report.freeze = is_freeze(&reason).then(|| reason.clone());
-            report.verdicts.extend(unfinished(task, followed, &reason, report.freeze.is_some()));
+            report.freeze = is_freeze(&failure).then(|| failure.clone());
+            report.verdicts.extend(unfinished(task, followed, &failure, report.freeze.is_some()));
         }
         self.report(report).await;
         None
@@ -244,32 +246,32 @@ fn verdict(
     archive: Result<Lease, TaskError>,
     is_trusted: bool,
 ) -> Verdict {
-    let output = archive.map_err(|error| error.to_string()).and_then(|it| task::output(&context.services, call, &it));
+    let output = archive.map_err(Failure::from).and_then(|it| task::output(&context.services, call, &it));
     let keep = |output: Output| {
         if is_trusted { context.keep(call, output) } else { context.sync(&output.leases).map(|()| output) }
     };
     match output.and_then(keep) {
         Ok(output) if result.run.is_none() => Verdict::Reused(output),
-        Err(reason) if is_effect(call) && result.exit.code() == 0 => {
-            Verdict::Unknown(format!("it has succeeded, but its result is lost: {reason}"))
+        Err(failure) if is_effect(call) && result.exit.code() == 0 => {
+            Verdict::Unknown(format!("it has succeeded, but its result is lost: {failure}"))
         }
-        Err(reason) if is_effect(call) && result.exit.code() > SIGNAL_BASE => {
-            Verdict::Unknown(format!("a signal has probably killed it: {reason}"))
+        Err(failure) if is_effect(call) && result.exit.code() > SIGNAL_BASE => {
+            Verdict::Unknown(format!("a signal has probably killed it: {failure}"))
         }
         outcome => Verdict::Finished(outcome),
     }
 }
 
 /// Returns the verdicts for the calls of a task that has ended without their results.
-fn unfinished(task: &Task, followed: Followed, reason: &str, is_frozen: bool) -> Vec<(Call, Verdict)> {
+fn unfinished(task: &Task, followed: Followed, failure: &Failure, is_frozen: bool) -> Vec<(Call, Verdict)> {
     let is_doubtful = |(part, call): (&u32, &Call)| is_effect(call) && task.may_have_started(*part);
     // One doubtful part ends the whole task, which is not the fault of the parts that were never sent.
     let is_interrupted = is_frozen || followed.is_restored || followed.calls.iter().any(is_doubtful);
-    let cause = if followed.is_restored { "the node restarted" } else { reason };
+    let cause = if followed.is_restored { "the node restarted".to_owned() } else { failure.to_string() };
     let verdicts = followed.calls.into_iter().map(|(part, call)| match is_doubtful((&part, &call)) {
-        true => (call, Verdict::Unknown(cause.to_owned())),
+        true => (call, Verdict::Unknown(cause.clone())),
         false if is_interrupted => (call, Verdict::Again),
-        false => (call, Verdict::Finished(Err(reason.to_owned()))),
+        false => (call, Verdict::Finished(Err(failure.clone()))),
     });
     verdicts.collect()
 }

@@ -8,6 +8,7 @@ use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::record::{Demand, Intent};
 use mesh30k_runtime::clock::monotonic;
+use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -76,16 +77,16 @@ impl Worker {
         }
     }
 
-    /// Returns a test for whether a freeze has caused a failure with the given reason. Call this before the work starts,
+    /// Returns a test for whether a freeze has caused a failure. Call this before the work starts,
     /// because the freeze may have ended by the time of the failure.
-    pub(super) fn freeze_test(&self) -> impl Fn(&str) -> bool + Send + Sync + use<> {
+    pub(super) fn freeze_test(&self) -> impl Fn(&Failure) -> bool + Send + Sync + use<> {
         let context = Arc::clone(&self.context);
         let mut changes = self.context.services.mesh.freezes().watch();
         changes.mark_unchanged();
-        move |reason| {
-            // A peer can claim a freeze, so this node must have seen one too.
+        move |failure| {
+            // An event has the same code if the safety policy denies its agents, and no thaw would follow.
             let has_seen_one = || !context.freezes().is_empty() || changes.has_changed().unwrap_or(false);
-            context.freeze().is_some() || reason.contains("frozen") && has_seen_one()
+            context.freeze().is_some() || failure.code == FailureCode::Frozen && has_seen_one()
         }
     }
 }

@@ -1,7 +1,7 @@
 //! `file.write`. The journal has each file's hash before and after the write, so recovery can tell whether it happened.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::Read;
 use std::sync::Arc;
 
 use mesh30k_blobs::Lease;
@@ -9,6 +9,7 @@ use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::record::{Demand, FileChange, Intent};
 use mesh30k_plans_core::value::Value;
+use mesh30k_types::failure::Failure;
 
 use super::message::{Bill, Report, Verdict};
 use super::worker::Worker;
@@ -34,7 +35,7 @@ impl Worker {
         let planned = call.clone();
         let write = match blocking(move || worker.plan_write(&planned)).await {
             Ok(write) => write,
-            Err(reason) => return self.report(Report::of([call], &Verdict::Finished(Err(reason)), None)).await,
+            Err(failure) => return self.report(Report::of([call], &Verdict::Finished(Err(failure)), None)).await,
         };
         let intent = Intent::Write { path: write.path.clone(), files: write.files.clone() };
         let Some((batch, _)) = self.open(std::slice::from_ref(&call), intent, Demand::Exactly(Uftns::ZERO)).await
@@ -45,8 +46,8 @@ impl Worker {
         let verdict = blocking(move || match worker.apply(&write) {
             Ok(()) => written(&write.path),
             // The error may have come after the rename, and a retry must not append again.
-            Err(reason) => match worker.inspect_write(&write.path, &write.files) {
-                Verdict::Again => Verdict::Finished(Err(reason)),
+            Err(failure) => match worker.inspect_write(&write.path, &write.files) {
+                Verdict::Again => Verdict::Finished(Err(failure)),
                 verdict => verdict,
             },
         });
@@ -61,28 +62,28 @@ impl Worker {
             for FileChange { path, before, after } in files {
                 let found = folder.read(path)?.map(hash).transpose()?;
                 if found != *before && found != Some(*after) {
-                    return Err(format!("{path} has neither its old nor its new content"));
+                    return Err(Failure::incomplete(format!("{path} has neither its old nor its new content")));
                 }
                 is_complete &= found == Some(*after);
             }
             // Only directories have several files. They are never appended to, so writing a file again is harmless.
             Ok(if is_complete { written(path) } else { Verdict::Again })
         };
-        inspect().unwrap_or_else(Verdict::Unknown)
+        inspect().unwrap_or_else(|failure| Verdict::Unknown(failure.to_string()))
     }
 
-    fn plan_write(&self, Call { arguments, .. }: &Call) -> Result<Write, String> {
+    fn plan_write(&self, Call { arguments, .. }: &Call) -> Result<Write, Failure> {
         let services = &self.context.services;
         let path = arguments.get("path").unwrap_or(&Value::Null).to_text(&**services)?.to_string();
         let is_append = arguments.get("append") == Some(&Value::Bool(true));
         let (paths, contents): (Vec<_>, Vec<_>) = match arguments.get("from").unwrap_or(&Value::Null) {
             Value::Directory(_) if is_append => {
-                return Err("a directory cannot be appended; remove `append`".to_owned());
+                return Err(Failure::invalid("a directory cannot be appended; remove `append`"));
             }
             Value::Directory(root) => {
-                let (tree, _leases) = services.blobs.tree(services.mesh.me(), root).map_err(|it| it.to_string())?;
+                let (tree, _leases) = services.blobs.tree(services.mesh.me(), root)?;
                 let file = |(name, blob)| Ok((format!("{}/{name}", path.trim_end_matches('/')), services.lease(blob)?));
-                tree.files().map(file).collect::<Result<_, String>>()?
+                tree.files().map(file).collect::<Result<_, Failure>>()?
             }
             value => (vec![path.clone()], vec![self.context.content(value)?]),
         };
@@ -97,10 +98,10 @@ impl Worker {
         Ok(write)
     }
 
-    fn apply(&self, write: &Write) -> Result<(), String> {
+    fn apply(&self, write: &Write) -> Result<(), Failure> {
         for (file, content) in write.files.iter().zip(&write.contents).filter(|(it, _)| it.before != Some(it.after)) {
             if self.stop.is_cancelled() {
-                return Err("the run has ended".to_owned());
+                return Err(Failure::incomplete("the run has ended"));
             }
             write.folder.replace(&file.path, &mut write.new_content(&file.path, content)?)?;
         }
@@ -109,8 +110,8 @@ impl Worker {
 }
 
 impl Write {
-    fn new_content(&self, path: &str, content: &Lease) -> Result<Box<dyn Read>, String> {
-        let added = File::open(content.path()).map_err(unreadable)?;
+    fn new_content(&self, path: &str, content: &Lease) -> Result<Box<dyn Read>, Failure> {
+        let added = File::open(content.path())?;
         let old = if self.is_append { self.folder.read(path)? } else { None };
         Ok(match old {
             Some(old) => Box::new(old.chain(added)),
@@ -123,10 +124,6 @@ fn written(path: &str) -> Verdict {
     Verdict::Finished(Ok(Output { value: Value::Text(Arc::from(path)), ..Output::default() }))
 }
 
-fn hash(content: impl Read) -> Result<Hash, String> {
-    Ok(Hash(*blake3::Hasher::new().update_reader(content).map_err(unreadable)?.finalize().as_bytes()))
-}
-
-fn unreadable(error: io::Error) -> String {
-    format!("cannot read a file: {error}")
+fn hash(content: impl Read) -> Result<Hash, Failure> {
+    Ok(Hash(*blake3::Hasher::new().update_reader(content)?.finalize().as_bytes()))
 }

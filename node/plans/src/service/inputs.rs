@@ -12,6 +12,7 @@ use mesh30k_plans_core::expression::Expression;
 use mesh30k_plans_core::program::{Body, Program, Step};
 use mesh30k_plans_core::value::Value;
 use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, Tree, TreeEntry};
+use mesh30k_types::failure::Failure;
 
 use crate::folder::{Entry, Folder};
 use crate::services::Services;
@@ -41,7 +42,7 @@ pub(super) fn inspect(program: &Program, source: &str, place: Place<'_>) -> Vec<
     let programs = programs(program);
     let reads = reads(program).filter_map(|(step, path)| {
         let message = match place.is_wasm(path) {
-            Err(error) => error,
+            Err(failure) => failure.to_string(),
             Ok(None) if step.constant("default").is_none() => format!("{path:?} does not exist in the plan's folder"),
             Ok(Some(false)) if programs.contains(path) => {
                 format!("{path:?} is not a WebAssembly module; compile the program for wasm32-wasip1")
@@ -53,14 +54,14 @@ pub(super) fn inspect(program: &Program, source: &str, place: Place<'_>) -> Vec<
     let writes = calls(program, "file.write").filter_map(|step| {
         let (Place::Folder(folder), path) = (place, written_path(step)?) else { return None };
         let checked = if step.constant("path").is_some() { folder.entry(path).map(drop) } else { Ok(()) };
-        Some(diagnostic(source, step, path, checked.and_then(|()| folder.check_writable(path)).err()?))
+        Some(diagnostic(source, step, path, checked.and_then(|()| folder.check_writable(path)).err()?.to_string()))
     });
     reads.chain(writes).take(ERRORS_MAX).collect()
 }
 
 impl Snapshot {
     /// Stores every file and directory that the plan reads.
-    pub(super) fn take(services: &Services, folder: &Folder, program: &Program) -> Result<Self, String> {
+    pub(super) fn take(services: &Services, folder: &Folder, program: &Program) -> Result<Self, Failure> {
         let mut snapshot = Self { inputs: BTreeMap::new(), leases: Vec::new(), bytes: 0 };
         for path in reads(program).map(|(_, path)| path).collect::<BTreeSet<_>>() {
             let value = match folder.entry(path)? {
@@ -68,34 +69,39 @@ impl Snapshot {
                 Some(Entry::File(file)) => snapshot.file(services, file).map(Value::File),
                 Some(Entry::Directory(open)) => snapshot.directory(services, folder, &open, path).map(Value::Directory),
             };
-            let value = value.map_err(|error| format!("cannot store the input {path:?}: {error}"))?;
+            let value = value.map_err(|failure| failure.context(format_args!("cannot store the input {path:?}")))?;
             snapshot.inputs.insert(path.to_owned(), value);
         }
         Ok(snapshot)
     }
 
-    fn directory(&mut self, services: &Services, folder: &Folder, open: &File, path: &str) -> Result<BlobRef, String> {
+    fn directory(&mut self, services: &Services, folder: &Folder, open: &File, path: &str) -> Result<BlobRef, Failure> {
         let mut entries = BTreeMap::new();
         folder.walk(open, path, &mut |name, file| {
             entries.insert(name.to_owned(), TreeEntry::File(self.file(services, file)?));
             Ok(())
         })?;
-        let listing = Tree::new(entries).map_err(|error| error.to_string())?.to_bytes();
+        let listing = Tree::new(entries).map_err(|error| Failure::invalid(error.to_string()))?.to_bytes();
         if listing.len() > TREE_BYTES_MAX {
-            return Err(format!("its listing has {} bytes, but the limit is {TREE_BYTES_MAX}", listing.len()));
+            return Err(Failure::invalid(format!(
+                "its listing has {} bytes, but the limit is {TREE_BYTES_MAX}",
+                listing.len()
+            )));
         }
-        Ok(self.keep(services.blobs.put(services.mesh.me(), &listing).map_err(|error| error.to_string())?))
+        Ok(self.keep(services.blobs.put(services.mesh.me(), &listing)?))
     }
 
-    fn file(&mut self, services: &Services, file: File) -> Result<BlobRef, String> {
-        let size = file.metadata().map_err(|error| error.to_string())?.len();
+    fn file(&mut self, services: &Services, file: File) -> Result<BlobRef, Failure> {
+        let size = file.metadata()?.len();
         self.bytes = self.bytes.saturating_add(size);
         let bytes = self.bytes;
         let (_, quota) = services.blobs.usage();
         if bytes > quota {
-            return Err(format!("the inputs have {bytes} bytes, but the quota is {quota}; raise `blobs.quota_mib`"));
+            return Err(Failure::invalid(format!(
+                "the inputs have {bytes} bytes, but the quota is {quota}; raise `blobs.quota_mib`"
+            )));
         }
-        Ok(self.keep(store(services, &file, size).map_err(|error| error.to_string())?))
+        Ok(self.keep(store(services, &file, size)?))
     }
 
     fn keep(&mut self, lease: Lease) -> BlobRef {
@@ -121,7 +127,7 @@ fn store(services: &Services, mut file: &File, size: u64) -> io::Result<Lease> {
 
 impl Place<'_> {
     /// Returns whether `path` is a WebAssembly module, or `None` if it does not exist.
-    fn is_wasm(self, path: &str) -> Result<Option<bool>, String> {
+    fn is_wasm(self, path: &str) -> Result<Option<bool>, Failure> {
         Ok(match self {
             Self::Folder(folder) => folder.entry(path)?.map(|entry| {
                 let mut start = [0; 4];

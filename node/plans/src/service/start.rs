@@ -5,6 +5,7 @@ use std::sync::Arc;
 use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_plans_core::api::{RunRow, StartAnswer};
 use mesh30k_plans_core::schedule::{Schedule, Timetable};
+use mesh30k_types::failure::Failure;
 
 use super::inputs::{self, Place, Snapshot};
 use super::policy::Policy;
@@ -43,7 +44,7 @@ impl Plans {
         self.blocking(move |shared| {
             let _slot = slot;
             shared.admit(hash)?;
-            let timetable = Timetable::new(Schedule::parse(&schedule).map_err(PlanError::Invalid)?, now());
+            let timetable = Timetable::new(Schedule::parse(&schedule)?, now());
             Ok(StartAnswer { plan: shared.row(&*shared.store.activate(hash, timetable)?), run: None })
         })
         .await
@@ -79,12 +80,12 @@ impl Shared {
     fn admit(&self, hash: Hash) -> Result<(Prepared, Permission), PlanError> {
         let record = self.store.get(hash)?;
         self.permission(&self.policy()?, &record)?;
-        let plan = self.refresh(&record).map_err(PlanError::Conflict)?;
+        let plan = self.refresh(&record).map_err(|failure| PlanError::Conflict(failure.to_string()))?;
         // A snapshot can take minutes, and the owner may have revoked the approval in the meantime.
         Ok((plan, self.permission(&self.policy()?, &*self.store.get(hash)?)?))
     }
 
-    fn refresh(&self, record: &Record) -> Result<Prepared, String> {
+    fn refresh(&self, record: &Record) -> Result<Prepared, Failure> {
         let stored = &record.definition;
         let current = actions(&self.services);
         let every = stored.schedule.as_ref().map(|cron| format!(" --every {cron:?}")).unwrap_or_default();
@@ -92,26 +93,30 @@ impl Shared {
         for action in &stored.actions {
             let name = &action.name;
             let gone = || format!("the tool {name} is gone; attach its MCP server with `mesh30k agent attach --mcp`");
-            let found = current.iter().find(|it| it.name == *name).ok_or_else(gone)?;
+            let found = current.iter().find(|it| it.name == *name).ok_or_else(|| Failure::absent(gone()))?;
             if (&found.version, &found.tool) != (&action.version, &action.tool) {
-                return Err(format!("the schema of {name} has changed since the plan was checked; {again}"));
+                return Err(Failure::forbidden(format!(
+                    "the schema of {name} has changed since the plan was checked; {again}"
+                )));
             }
         }
         let program = stored.compile()?;
         let folder = Folder::open(&self.services, &stored.folder)?;
         if let Some(error) = inputs::inspect(&program, &stored.source, Place::Folder(&folder)).first() {
-            return Err(format!("line {}: {}", error.line, error.message));
+            return Err(Failure::invalid(format!("line {}: {}", error.line, error.message)));
         }
         let Snapshot { inputs, leases, .. } = Snapshot::take(&self.services, &folder, &program)?;
         let mut bound = inputs.iter().filter(|(path, _)| !record.by_path.contains(*path));
         if let Some((path, _)) = bound.find(|(path, value)| stored.inputs.get(*path) != Some(value)) {
             let hint = stored.schedule.as_ref().map_or("", |_| ". To let data change, list it in `plan(inputs=[...])`");
-            return Err(format!("the input {path:?} has changed since the plan was checked; {again}{hint}"));
+            return Err(Failure::forbidden(format!(
+                "the input {path:?} has changed since the plan was checked; {again}{hint}"
+            )));
         }
         // The signature covers only the hash, so the hash must cover what is about to run.
         let definition = Definition { inputs, ..stored.clone() };
         if hash_of(&definition, &record.by_path) != stored.hash {
-            return Err(format!("the stored plan does not match its hash; {again}"));
+            return Err(Failure::forbidden(format!("the stored plan does not match its hash; {again}")));
         }
         Ok(Prepared { definition: Arc::new(definition), program: Arc::new(program), leases })
     }

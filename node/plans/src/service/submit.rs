@@ -11,6 +11,7 @@ use mesh30k_plans_core::compile;
 use mesh30k_plans_core::program::Program;
 use mesh30k_plans_core::schedule::Schedule;
 use mesh30k_runtime::supervise::spawn;
+use mesh30k_types::failure::Failure;
 use serde_json::json;
 
 use super::inputs::{self, Place, Snapshot};
@@ -103,7 +104,7 @@ impl Plans {
         }
         let (record, plan, may_run) = self
             .blocking(move |shared| {
-                let (record, plan) = shared.prepare(checked, folder, by).map_err(PlanError::Invalid)?;
+                let (record, plan) = shared.prepare(checked, folder, by)?;
                 let stored = shared.store.get(record.definition.hash).ok();
                 let may_run = shared.row(stored.as_deref().unwrap_or(&record)).may_run;
                 Ok::<_, PlanError>((record, plan, may_run))
@@ -137,7 +138,7 @@ impl Shared {
         if request.folder.is_some() && !is_owner {
             return Err(PlanError::Forbidden("only the node's owner may set `folder`; send `files` instead".into()));
         }
-        let folder = self.normalise(&mut request).map_err(PlanError::Invalid)?;
+        let folder = self.normalise(&mut request)?;
         Ok(compile(&request.source, catalog).and_then(|program| {
             let place = folder.as_ref().map_or(Place::Files(&request.files), Place::Folder);
             let errors = inputs::inspect(&program, &request.source, place);
@@ -147,24 +148,25 @@ impl Shared {
     }
 
     /// Validates everything but the source, and opens the request's folder.
-    fn normalise(&self, request: &mut PlanRequest) -> Result<Option<Folder>, String> {
+    fn normalise(&self, request: &mut PlanRequest) -> Result<Option<Folder>, PlanError> {
         request.schedule = request.schedule.as_deref().map(Schedule::parse).transpose()?.map(String::from);
         let bytes: usize = request.files.values().map(String::len).sum();
         let names: usize = request.files.keys().map(|path| path.split('/').count()).sum();
         if bytes > FILES_BYTES_MAX || names > FILE_NAMES_MAX {
-            return Err(format!(
+            return Err(PlanError::Invalid(format!(
                 "`files` has {bytes} bytes and {names} names in its paths, but the limits are {FILES_BYTES_MAX} and \
                  {FILE_NAMES_MAX}; use fewer or smaller files"
-            ));
+            )));
         }
         request.files.keys().try_for_each(|path| folder::check(path))?;
         let Some(path) = &mut request.folder else { return Ok(None) };
         if names > 0 {
-            return Err("set either `folder` or `files`, not both".into());
+            return Err(PlanError::Invalid("set either `folder` or `files`, not both".into()));
         }
         *path = Folder::resolve(path)?;
-        path.to_str().ok_or_else(|| format!("the path {path:?} is not UTF-8; rename the folder"))?;
-        Folder::open(&self.services, path).map(Some)
+        path.to_str()
+            .ok_or_else(|| PlanError::Invalid(format!("the path {path:?} is not UTF-8; rename the folder")))?;
+        Ok(Some(Folder::open(&self.services, path)?))
     }
 
     /// Answers a repeated proposal once the owner has used its folder, which may now hold results that are private.
@@ -179,10 +181,11 @@ impl Shared {
         Some(detail.ok_or_else(|| PlanError::Conflict("this plan was already proposed; give it another name".into())))
     }
 
-    fn prepare(&self, checked: Checked, path: PathBuf, by: Option<Proposer>) -> Result<(Record, Prepared), String> {
+    fn prepare(&self, checked: Checked, path: PathBuf, by: Option<Proposer>) -> Result<(Record, Prepared), Failure> {
         let Checked { request: PlanRequest { source, name, folder: named, files, schedule, .. }, program } = checked;
         if named.is_none() {
-            std::fs::create_dir_all(&path).map_err(|error| format!("cannot create the plan's folder: {error}"))?;
+            std::fs::create_dir_all(&path)
+                .map_err(|error| Failure::internal(format!("cannot create the plan's folder: {error}")))?;
         }
         let folder = Folder::open(&self.services, &path)?;
         for (path, text) in &files {

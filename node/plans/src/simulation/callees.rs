@@ -8,10 +8,11 @@ use mesh30k_plans_core::value::Value;
 use mesh30k_tasks_core::models::token_price;
 use mesh30k_tasks_core::schedule::Candidate;
 use mesh30k_tasks_core::spec::AgentQuery;
+use mesh30k_types::failure::Failure;
 
 use super::market::{Market, add};
 use super::samples::bytes_of;
-use crate::actions::{Kind, model};
+use crate::actions::{Kind, model, task};
 use crate::services::Services;
 
 /// Assumptions for what is not advertised.
@@ -29,7 +30,7 @@ pub(super) async fn estimate(
     market: &Market,
     kind: Option<Kind>,
     calls: &[Call],
-) -> Result<Estimate, String> {
+) -> Result<Estimate, Failure> {
     let Some(first) = calls.first() else { return Ok(Estimate::default()) };
     let wait = |name| Ok(Estimate { time_ms: number(first, name).unwrap_or(CALL_MS), ..Estimate::default() });
     match (kind, &first.action.tool) {
@@ -42,15 +43,15 @@ pub(super) async fn estimate(
     }
 }
 
-async fn agent(services: &Services, market: &Market, address: &str, calls: &[Call]) -> Result<Estimate, String> {
-    let AgentAddress { name, owner } = address.parse::<AgentAddress>().map_err(|error| error.to_string())?;
+async fn agent(services: &Services, market: &Market, address: &str, calls: &[Call]) -> Result<Estimate, Failure> {
+    let AgentAddress { name, owner } = task::parse_address(address)?;
     let mut own = services.attached.rows().into_iter().filter(|row| row.is_present);
     let own = own.find(|row| row.name == name && owner.is_none_or(|owner| owner == row.owner));
     let (skill, rate) = match &own {
         Some(row) => (row.skill, Uftns::ZERO),
         None => {
             let query = AgentQuery { skill: None, name: Some(name), owner };
-            services.tasks.agent_price(query).await.map_err(|error| error.to_string())?
+            services.tasks.agent_price(query).await?
         }
     };
     let host = Candidate { is_local: own.is_some(), ..market.outlook.own };
@@ -64,7 +65,7 @@ async fn agent(services: &Services, market: &Market, address: &str, calls: &[Cal
 }
 
 /// Assumes that every answer has `max_tokens`, and that the dearest server gives it.
-async fn ask_model(services: &Services, market: &Market, first: &Call, calls: &[Call]) -> Result<Estimate, String> {
+async fn ask_model(services: &Services, market: &Market, first: &Call, calls: &[Call]) -> Result<Estimate, Failure> {
     let models = services.tasks.models();
     let name = word(first, "model").unwrap_or("auto");
     let is_auto = name.split('@').next() == Some("auto");
@@ -73,7 +74,7 @@ async fn ask_model(services: &Services, market: &Market, first: &Call, calls: &[
     let is_free = model::quote(services, first).await?.price_max.is_zero();
     let usable = || servers.iter().filter(|server| !is_free || server.price_uftns.is_zero());
     let server = usable().max_by_key(|server| server.price_uftns);
-    let server = server.ok_or_else(|| format!("no node serves the model {name} now"))?;
+    let server = server.ok_or_else(|| Failure::not_found(format!("no node serves the model {name} now")))?;
     let host = host_or_own(market, server.host);
     let bills = calls.iter().map(|call| bill_tokens(market, &host, server.price_uftns, call));
     let slots: u64 = usable().map(|server| u64::from(server.slots)).sum();

@@ -32,9 +32,10 @@ use mesh30k_blobs::Lease;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_plans_core::api::{Estimate, Simulation};
-use mesh30k_plans_core::interpreter::{Call, Decision, Failure, Interpreter, Request};
+use mesh30k_plans_core::interpreter::{Call, Decision, FailedStep, Interpreter, Request};
 use mesh30k_plans_core::value::{Contents, Value};
 use mesh30k_runtime::clock::monotonic;
+use mesh30k_types::failure::Failure;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -114,6 +115,9 @@ pub(crate) async fn simulate(services: &Arc<Services>, plan: &Prepared) -> Simul
         }
         let writes = writes.finish(&services, &plan.definition, &mut report);
         let account = services.ledger.read(|state| query::account(state, &services.tasks.account()));
+        if let Err(error) = &account {
+            report.warn_of_plan(format!("cannot read the balance from the ledger: {error}"));
+        }
         let balance = account.ok().map(|account| account.unwrap_or_default().balance);
         Simulation { writes, ..report.finish(busy_ms, balance) }
     })
@@ -134,8 +138,11 @@ impl Simulator<'_> {
             for request in requests {
                 match request {
                     Request::Call(call) => batches.entry(self.report.flow.index(&call.step)).or_default().push(call),
-                    Request::Failure(Failure { id, step, reason, .. }) => {
-                        self.report.flow.index(&step).inspect(|index| self.report.on_failure(*index, &reason));
+                    Request::Failure(FailedStep { id, step, failure, .. }) => {
+                        self.report
+                            .flow
+                            .index(&step)
+                            .inspect(|index| self.report.on_failure(*index, &failure.to_string()));
                         interpreter.decide(&id, Decision::Skip);
                     }
                 }
@@ -152,13 +159,13 @@ impl Simulator<'_> {
                 calls.iter().zip(outcomes).for_each(|(call, outcome)| interpreter.finish(&call.id, outcome));
             }
         }
-        if let Some(reason) = interpreter.end().and_then(Result::err).or_else(|| interpreter.unreadable()) {
-            self.report.on_stopped(reason);
+        if let Some(failure) = interpreter.end().and_then(Result::err).or_else(|| interpreter.unreadable()) {
+            self.report.on_stopped(failure.to_string());
         }
     }
 
     /// Returns the outcome of each call of the step at `index`.
-    fn answer(&mut self, index: usize, calls: &[Call]) -> Vec<Result<Value, String>> {
+    fn answer(&mut self, index: usize, calls: &[Call]) -> Vec<Result<Value, Failure>> {
         let Some(first) = calls.first() else { return Vec::new() };
         self.report.on_calls(index, calls);
         match Kind::of(&first.action) {
@@ -178,7 +185,7 @@ impl Simulator<'_> {
             kind => {
                 match self.wait(callees::estimate(self.services, &self.market, kind, calls)) {
                     Some(Ok(estimate)) => self.report.add(index, estimate),
-                    Some(Err(reason)) => self.report.warn(index, &format!("has no estimate: {reason}")),
+                    Some(Err(failure)) => self.report.warn(index, &format!("has no estimate: {failure}")),
                     None => {}
                 }
                 vec![Ok(Value::Unknown); calls.len()]
@@ -186,7 +193,7 @@ impl Simulator<'_> {
         }
     }
 
-    fn compute(&mut self, index: usize, call: &Call) -> Result<Value, String> {
+    fn compute(&mut self, index: usize, call: &Call) -> Result<Value, Failure> {
         if self.is_over() || !call.arguments.values().all(Value::is_known) {
             return Ok(Value::Unknown);
         }

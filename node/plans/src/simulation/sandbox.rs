@@ -9,6 +9,7 @@ use mesh30k_plans_core::value::Value;
 use mesh30k_tasks::NewTask;
 use mesh30k_tasks_core::spec::{Prefer, Program, TaskOptions, TaskSpec};
 use mesh30k_tasks_core::status::{PartResult, TaskState};
+use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
 
 use super::market::Part;
@@ -79,7 +80,7 @@ impl Simulator<'_> {
                     }
                 }
                 Ok(_) => {}
-                Err(reason) => self.report.on_failure(index, &reason),
+                Err(failure) => self.report.on_failure(index, &failure.to_string()),
             }
             if self.is_over() {
                 break;
@@ -111,8 +112,8 @@ impl Simulator<'_> {
                 self.leases.extend(output.leases);
                 output.value
             }
-            Err(reason) => {
-                self.report.on_failure(index, &format!("in the sample {}, {reason}", call.id));
+            Err(failure) => {
+                self.report.on_failure(index, &format!("in the sample {}, {failure}", call.id));
                 Value::Unknown
             }
         }
@@ -139,7 +140,7 @@ impl Simulator<'_> {
                     self.report
                         .warn(index, &format!("has a sample that took over {limit}; its estimate may be too low"));
                 }
-                Some(Err(reason)) => self.report.warn(index, &format!("could not be sampled: {reason}")),
+                Some(Err(failure)) => self.report.warn(index, &format!("could not be sampled: {failure}")),
                 None => break,
             }
         }
@@ -147,15 +148,14 @@ impl Simulator<'_> {
     }
 
     /// Returns the output archives, or `None` after a timeout.
-    async fn run_task(&self, calls: &[Call], timeout_ms: u64) -> Result<Option<Vec<Lease>>, String> {
+    async fn run_task(&self, calls: &[Call], timeout_ms: u64) -> Result<Option<Vec<Lease>>, Failure> {
         let mut id = Hash::ZERO;
-        getrandom::fill(&mut id.0).map_err(|error| error.to_string())?;
+        getrandom::fill(&mut id.0).map_err(|error| Failure::internal(format!("no random id: {error}")))?;
         let (spec, _inputs) = task::spec(self.services, id, calls)?;
         let hosts = vec![self.services.mesh.me()];
         let label = format!("sample of {}", spec.label);
         let options = TaskOptions { hosts, timeout_ms: Some(timeout_ms), ..TaskOptions::default() };
-        let task = self.services.tasks.submit(NewTask::of_owner(TaskSpec { label, options, ..spec })).await;
-        let task = task.map_err(|error| error.to_string())?;
+        let task = self.services.tasks.submit(NewTask::of_owner(TaskSpec { label, options, ..spec })).await?;
         let mut archives = Vec::new();
         let status = task.settled().await;
         // The node keeps an output for a week unless it is read.
@@ -165,7 +165,7 @@ impl Simulator<'_> {
         match (status.state, status.ended) {
             (TaskState::Done, _) => Ok(Some(archives)),
             (_, Some(ended)) if ended.since_ms(status.created) >= timeout_ms => Ok(None),
-            (state, _) => Err(status.reason.unwrap_or_else(|| format!("its task was {state}"))),
+            (state, _) => Err(status.failure.unwrap_or_else(|| Failure::incomplete(format!("its task was {state}")))),
         }
     }
 

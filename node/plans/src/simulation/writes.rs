@@ -8,6 +8,7 @@ use mesh30k_plans_core::api::FileWrite;
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::program::Body;
 use mesh30k_plans_core::value::Value;
+use mesh30k_types::failure::Failure;
 use similar::TextDiff;
 
 use super::effects::pattern;
@@ -28,7 +29,7 @@ const DIFF_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The files that a run would write.
 pub(super) struct Writes {
-    folder: Result<Folder, String>,
+    folder: Result<Folder, Failure>,
     /// Each with the index of its step.
     listed: Vec<(usize, FileWrite)>,
     /// The steps that write files that are not listed.
@@ -131,7 +132,7 @@ impl Writes {
         let inside =
             (content.is_none() && self.folder.as_ref().is_ok_and(is_directory)).then(|| format!("{directory}/*"));
         let path = inside.as_deref().unwrap_or(path);
-        let opened = self.folder.as_ref().map_err(String::clone).and_then(|folder| folder.read(path));
+        let opened = self.folder.as_ref().map_err(Failure::clone).and_then(|folder| folder.read(path));
         if let Some(reason) = opened.as_ref().err().filter(|_| content.is_some()) {
             report.warn(index, &format!("cannot write {path:.200}: {reason}"));
         }

@@ -7,8 +7,9 @@ use mesh30k_ledger::types::{AgentId, Hash, TimeMs};
 use mesh30k_runtime::clock::{monotonic_us, wall_ms};
 use mesh30k_runtime::supervise::spawn_blocking;
 use mesh30k_tasks_core::attached::{Done, Offer, OfferKind, WorkError};
-use mesh30k_tasks_core::checks::{AgentCheck, Check, Checks, Output, Verdict};
+use mesh30k_tasks_core::checks::{AgentCheck, Check, Checks, NoReply, Output, Verdict};
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::failure::Failure;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -35,10 +36,13 @@ impl Attached {
     ///
     /// # Errors
     /// Explains which check is invalid, or which checking agent is not attached to this node.
-    pub async fn compile_checks(&self, checks: Vec<Check>) -> Result<Checks, String> {
-        let checks = off_thread(move || Checks::try_from(checks)).await??;
+    pub async fn compile_checks(&self, checks: Vec<Check>) -> Result<Checks, Failure> {
+        let checks = off_thread(move || Checks::try_from(checks)).await?;
+        let checks = checks.map_err(|error| Failure::invalid(error.to_string()))?;
         if let Some(name) = checks.agents().find(|name| self.present(*name).is_none()) {
-            return Err(format!("the checking agent {name} is not attached to this node; see `mesh30k agent list`"));
+            return Err(Failure::invalid(format!(
+                "the checking agent {name} is not attached to this node; see `mesh30k agent list`"
+            )));
         }
         Ok(checks)
     }
@@ -48,17 +52,16 @@ impl Attached {
         let checks = checks.clone();
         let (mut verdict, questions) = match off_thread(move || checks.evaluate(output)).await {
             Ok(evaluated) => evaluated,
-            Err(reason) => return Verdict { blocked: Some(reason), flags: Vec::new() },
+            Err(failure) => return Verdict { blocked: Some(failure.detail), flags: Vec::new() },
         };
         let replies = join_all(questions.iter().map(|question| self.ask(question, callers))).await;
         questions.iter().zip(replies).for_each(|(question, replies)| verdict.on_replies(question, replies));
         verdict
     }
 
-    /// Returns a checking agent's reply to each text. The error leaves out its own words, which may quote the answer.
-    async fn ask(&self, question: &AgentCheck, callers: &[AgentId]) -> Result<Vec<Vec<u8>>, String> {
-        const ABSENT: &str = "is not attached";
-        let (agent, executor) = self.present(question.agent).zip(self.executor()).ok_or(ABSENT)?;
+    /// Returns a checking agent's reply to each text.
+    async fn ask(&self, question: &AgentCheck, callers: &[AgentId]) -> Result<Vec<Vec<u8>>, NoReply> {
+        let (agent, executor) = self.present(question.agent).zip(self.executor()).ok_or(NoReply::Absent)?;
         let deadline = Some(TimeMs(wall_ms()).plus_ms(AGENT_TIMEOUT.as_secs() * 1_000));
         let reply = |text: Vec<u8>| async move {
             // No check applies to this job's answer, so checking agents cannot form a loop.
@@ -68,12 +71,12 @@ impl Attached {
         };
         tokio::select! {
             biased;
-            _ = executor.stopped(agent) => Err("is frozen or denied".to_owned()),
+            _ = executor.stopped(agent) => Err(NoReply::Stopped),
             replies = timeout(AGENT_TIMEOUT, try_join_all(question.texts.iter().cloned().map(reply))) => match replies {
                 Ok(Ok(replies)) => Ok(replies),
-                Ok(Err(WorkError::Absent)) => Err(ABSENT.to_owned()),
-                Ok(Err(_)) => Err("failed; see its log".to_owned()),
-                Err(_) => Err(format!("did not reply within {} s", AGENT_TIMEOUT.as_secs())),
+                Ok(Err(WorkError::Absent)) => Err(NoReply::Absent),
+                Ok(Err(_)) => Err(NoReply::Failed),
+                Err(_) => Err(NoReply::TimedOut(AGENT_TIMEOUT)),
             },
         }
     }
@@ -122,11 +125,11 @@ impl JobChecks {
     }
 }
 
-async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
+async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {
     let permit = THREADS.acquire().await;
     let done = spawn_blocking("output-checks", move || {
         let _permit = permit;
         work()
     });
-    done.await.map_err(|error| format!("the output checks could not run: {error}"))
+    done.await.map_err(|error| Failure::internal(format!("the output checks could not run: {error}")))
 }

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use mesh30k_tasks_core::checks::{Check, Checks, Rule};
+use mesh30k_tasks_core::checks::{Check, Checks, ChecksError, Rule};
 use mesh30k_types::blob::check_path;
 use mesh30k_types::job::{JobError, MOUNTS_MAX, OUTPUT_DIR, TEMP_DIR};
 
@@ -78,15 +78,18 @@ impl Checker<'_> {
     }
 
     fn check_schema(&mut self, schema: &Value, span: Span) -> Result<(), Diagnostic> {
-        let json = schema.to_json(&NoFiles).map_err(|reason| span.error(reason))?;
+        let json = schema.to_json(&NoFiles).map_err(|error| span.error(error.to_string()))?;
         if self.schemas.insert(json.to_string()) {
             if self.schemas.len() > SCHEMAS_MAX {
                 return Err(span
                     .error(format!("the plan has more than {SCHEMAS_MAX} different schemas"))
                     .help("split the plan"));
             }
-            Checks::try_from(vec![Check::Block(Rule::Schema(json))]).map_err(|reason| {
-                let reason = reason.split_once(" is invalid: ").map_or(reason.as_str(), |(_, reason)| reason);
+            Checks::try_from(vec![Check::Block(Rule::Schema(json))]).map_err(|error| {
+                let reason = match error {
+                    ChecksError::Rule { error, .. } => error.to_string(),
+                    ChecksError::TooMany(_) => error.to_string(),
+                };
                 let example = "{type: \"object\", properties: {score: {type: \"number\"}}, required: [\"score\"]}";
                 span.error(format!("invalid JSON Schema: {reason}")).help(format!("a schema looks like {example}"))
             })?;

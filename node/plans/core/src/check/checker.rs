@@ -203,7 +203,7 @@ impl<'a> Checker<'a> {
         }
         match can_fold.then(|| evaluate_constant(&expression, &Type::Any)) {
             None => Typed::new(expression, kind),
-            Some(Err(reason)) => self.report(span.error(reason)),
+            Some(Err(error)) => self.report(span.error(error.to_string())),
             Some(Ok(value)) => {
                 self.charge_value(&value, 0, span);
                 Typed::new(Expression::Constant(value), kind)

@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value as Json, json};
 
+use super::error::StepError;
 use super::{Brief, STEPS_MAX};
 use crate::action::Action;
 use crate::types::Type;
@@ -89,14 +90,14 @@ impl Form {
     }
 
     /// Checks the names of the fields, and the choices. The plan's checker checks all other types.
-    pub(super) fn validate(&self, given: &Map<String, Json>) -> Result<(), String> {
+    pub(super) fn validate(&self, given: &Map<String, Json>) -> Result<(), StepError> {
         if let Some(name) = given.keys().find(|name| self.fields.iter().all(|field| field.name != **name)) {
-            return Err(format!("{} has no field {name:.40}", self.name));
+            return Err(StepError::UnknownField { form: self.name.clone(), field: name.clone() });
         }
         self.fields.iter().try_for_each(|Field { name, kind, is_required }| match given.get(name) {
-            None if *is_required => Err(format!("{} needs the field {name}", self.name)),
+            None if *is_required => Err(StepError::MissingField { form: self.name.clone(), field: name.clone() }),
             Some(value) if !fits(value, kind) => {
-                Err(format!("{name} is {:.80}, but must be {kind}", value.to_string()))
+                Err(StepError::WrongType { field: name.clone(), found: value.to_string(), expected: kind.clone() })
             }
             _ => Ok(()),
         })

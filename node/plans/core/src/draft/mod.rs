@@ -18,6 +18,7 @@
 //! - One draft makes at most 1 + [`REPAIRS_MAX`] + [`QUESTIONS_MAX`] requests.
 
 mod brief;
+mod error;
 mod form;
 mod prompt;
 #[cfg(test)]
@@ -28,6 +29,7 @@ use mesh30k_ledger::types::visible;
 use serde_json::{Map, Value as Json, json};
 
 pub use self::brief::{Brief, Column, GivenFile};
+use self::error::ReplyError;
 use self::form::Form;
 use self::prompt::message;
 use self::writer::Writer;
@@ -102,7 +104,7 @@ impl Drafter {
     pub fn on_reply(&mut self, content: &str) -> Next {
         let content = content.split_once("</think>").map_or(content, |(_, rest)| rest).trim();
         self.reply = format!("{content:.2000}");
-        self.read(content).unwrap_or_else(|error| self.on_errors(&[error]))
+        self.read(content).unwrap_or_else(|error| self.on_errors(&[error.to_string()]))
     }
 
     /// Takes the errors of the plan in [`Next::Check`]. Returns [`Next::Retry`] or [`Next::GiveUp`].
@@ -119,15 +121,15 @@ impl Drafter {
         self.error = None;
     }
 
-    fn read(&mut self, content: &str) -> Result<Next, String> {
+    fn read(&mut self, content: &str) -> Result<Next, ReplyError> {
         if content.len() > REPLY_BYTES_MAX {
-            return Err(format!("the reply has {} bytes, but the limit is {REPLY_BYTES_MAX}", content.len()));
+            return Err(ReplyError::TooLong(content.len()));
         }
         // A server that ignores the schema may put prose or a code fence around the object.
         let start = content.find('{').and_then(|at| content.get(at..)).unwrap_or_default();
         let reply = serde_json::Deserializer::from_str(start).into_iter::<Map<String, Json>>().next();
-        let reply = reply.ok_or("the reply is not a JSON object")?;
-        let reply = reply.map_err(|error| format!("the reply is not complete JSON: {error}"))?;
+        let reply = reply.ok_or(ReplyError::NoObject)?;
+        let reply = reply.map_err(ReplyError::Json)?;
         let only = |key: &str| reply.get(key)?.as_str().filter(|_| reply.len() == 1).map(|text| format!("{text:.500}"));
         if let Some(question) = only("question") {
             self.questions = self.questions.saturating_add(1);

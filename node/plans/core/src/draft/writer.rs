@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use mesh30k_ledger::types::visible;
 use serde_json::{Map, Value as Json, json};
 
+use super::error::{ReplyError, StepError};
 use super::form::Form;
 use super::{Brief, GivenFile, STEPS_MAX};
 
@@ -20,7 +21,7 @@ pub(super) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     /// Returns the plan for `{"step1": {FORM: FIELDS}, ..}`, or what is wrong with it. The plan is not checked yet.
-    pub(super) fn plan(brief: &'a Brief, steps: &Map<String, Json>) -> Result<String, String> {
+    pub(super) fn plan(brief: &'a Brief, steps: &Map<String, Json>) -> Result<String, ReplyError> {
         let mut writer = Self { brief, text: String::new(), results: BTreeMap::new(), condition: None };
         if let Some(budget) = brief.budget {
             let number = budget.to_string();
@@ -29,21 +30,21 @@ impl<'a> Writer<'a> {
         }
         for (name, step) in steps {
             if !(1..=STEPS_MAX).any(|number| *name == format!("step{number}")) {
-                return Err(format!("unknown key {name:.40}; use step1 to step{STEPS_MAX}, question or impossible"));
+                return Err(ReplyError::UnknownKey(name.clone()));
             }
-            writer.step(name, step).map_err(|error| format!("{name}: {error}"))?;
+            writer.step(name, step).map_err(|error| ReplyError::Step { name: name.clone(), error })?;
         }
-        if steps.is_empty() { Err("the plan has no steps".to_owned()) } else { Ok(writer.text) }
+        if steps.is_empty() { Err(ReplyError::NoSteps) } else { Ok(writer.text) }
     }
 
-    fn step(&mut self, name: &str, step: &Json) -> Result<(), String> {
+    fn step(&mut self, name: &str, step: &Json) -> Result<(), StepError> {
         let only = step.as_object().filter(|step| step.len() == 1).and_then(|step| step.iter().next());
         let Some((kind, fields @ Json::Object(given))) = only else {
-            return Err(r#"a step must look like {"ACTION":{"FIELD":"VALUE"}}"#.to_owned());
+            return Err(StepError::Malformed);
         };
         let forms = Form::all(self.brief, &self.results.keys().cloned().collect::<Vec<_>>());
         let mut outcomes = forms.iter().filter(|form| form.name == *kind).map(|form| form.validate(given));
-        let first = outcomes.next().ok_or_else(|| format!("the action {kind:.40} is not available here"))?;
+        let first = outcomes.next().ok_or_else(|| StepError::UnknownAction(kind.clone()))?;
         outcomes.fold(first, |best, next| best.or_else(|error| next.map_err(|_| error)))?;
         let text = |field: &str| fields[field].as_str().unwrap_or_default();
         let from = if given.contains_key("from") { self.source(text("from")) } else { String::new() };

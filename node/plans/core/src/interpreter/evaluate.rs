@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{self, AtomicU64};
 
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::failure::Failure;
 
 use super::scope::Scope;
 use crate::expression::{Expression, Function, Operator};
 use crate::program::ITEMS_MAX;
 use crate::types::Type;
-use crate::value::{Contents, DEPTH_MAX, TEXT_BYTES_MAX, Value};
+use crate::value::{Contents, DEPTH_MAX, TEXT_BYTES_MAX, Value, ValueError};
 
 /// Maximum amount of data that the expressions of one run may read and build, in bytes. It bounds time and memory,
 /// because values share their parts and a short plan can describe a huge one.
@@ -18,7 +19,7 @@ const PROCESSED_BYTES_MAX: u64 = 1 << 30;
 /// What each value counts as, besides its text.
 const VALUE_BYTES: usize = 64;
 
-type Evaluated = Result<Value, String>;
+pub(super) type Evaluated = Result<Value, ValueError>;
 
 /// The evaluator of one run.
 pub(super) struct Evaluator {
@@ -27,7 +28,7 @@ pub(super) struct Evaluator {
 }
 
 impl Contents for Evaluator {
-    fn read(&self, blob: BlobRef) -> Result<Vec<u8>, String> {
+    fn read(&self, blob: BlobRef) -> Result<Vec<u8>, ValueError> {
         self.charge(blob.size as usize)?;
         self.contents.read(blob)
     }
@@ -47,12 +48,12 @@ impl Evaluator {
         let all = |parts: &[Expression]| parts.iter().map(|it| self.evaluate(it, scope)).collect::<Result<Vec<_>, _>>();
         match expression {
             Expression::Constant(value) => Ok(value.clone()),
-            Expression::Name(name) => scope.get(name).cloned().ok_or_else(|| format!("`{name}` is not defined")),
+            Expression::Name(name) => scope.get(name).cloned().ok_or_else(|| ValueError::Undefined(name.clone())),
             Expression::Template(parts) => self.strict(all(parts)?, |parts| self.concatenate(parts)),
             Expression::List(items) => Ok(Value::List(all(items)?.into())),
             Expression::Record(fields) => {
                 let fields = fields.iter().map(|(name, field)| Ok((name.as_str(), self.evaluate(field, scope)?)));
-                Ok(Value::record(fields.collect::<Result<Vec<_>, String>>()?))
+                Ok(Value::record(fields.collect::<Result<Vec<_>, ValueError>>()?))
             }
             Expression::Index(base, key) => self.index(&self.evaluate(base, scope)?, &self.evaluate(key, scope)?),
             Expression::Not(operand) => {
@@ -64,12 +65,12 @@ impl Evaluator {
     }
 
     /// Returns whether a condition holds, or `None` if that is unknown.
-    pub(super) fn condition(&self, expression: &Expression, scope: &Scope) -> Result<Option<bool>, String> {
+    pub(super) fn condition(&self, expression: &Expression, scope: &Scope) -> Result<Option<bool>, ValueError> {
         match self.evaluate(expression, scope)? {
             Value::Bool(truth) => Ok(Some(truth)),
             Value::Null => Ok(Some(false)),
             Value::Unknown => Ok(None),
-            other => Err(format!("a condition must be true or false, but it is {}", self.excerpt(&other))),
+            other => Err(ValueError::NotCondition { excerpt: self.excerpt(&other) }),
         }
     }
 
@@ -88,8 +89,8 @@ impl Evaluator {
         self.text(value).map_or_else(|_| value.kind().to_owned(), |text| format!("{:?}", format!("{text:.200}")))
     }
 
-    fn walk(&self, value: &Value, depth_left: usize) -> Result<(), String> {
-        let too_deep = || format!("a value is nested more than {} levels deep", 2 * DEPTH_MAX);
+    fn walk(&self, value: &Value, depth_left: usize) -> Result<(), ValueError> {
+        let too_deep = || ValueError::TooDeep { depth_max: 2 * DEPTH_MAX };
         let inner = |value| self.walk(value, depth_left.checked_sub(1).ok_or_else(too_deep)?);
         self.charge(VALUE_BYTES)?;
         match value {
@@ -102,18 +103,15 @@ impl Evaluator {
         }
     }
 
-    fn charge(&self, bytes: usize) -> Result<(), String> {
+    fn charge(&self, bytes: usize) -> Result<(), ValueError> {
         self.processed_bytes.fetch_add(bytes as u64, atomic::Ordering::Relaxed);
         if self.is_exhausted() {
-            return Err(format!(
-                "the run's expressions have processed more than {PROCESSED_BYTES_MAX} bytes; process large data with \
-                 wasm.run instead"
-            ));
+            return Err(ValueError::Exhausted { bytes_max: PROCESSED_BYTES_MAX });
         }
         Ok(())
     }
 
-    fn text(&self, value: &Value) -> Result<Arc<str>, String> {
+    fn text(&self, value: &Value) -> Result<Arc<str>, ValueError> {
         self.bounded(value.clone())?.to_text(self)
     }
 
@@ -131,7 +129,7 @@ impl Evaluator {
         for part in parts {
             text.push_str(&part.to_text(self)?);
             if text.len() > TEXT_BYTES_MAX {
-                return Err(format!("a text exceeds {TEXT_BYTES_MAX} bytes; use file.join instead"));
+                return Err(ValueError::TextTooLarge);
             }
         }
         Ok(Value::text(&text))
@@ -145,16 +143,16 @@ impl Evaluator {
             (Value::List(items), Value::Number(index)) => {
                 let position = if *index < 0.0 { index + items.len() as f64 } else { *index };
                 let item = items.get(position as usize).filter(|_| position >= 0.0 && position.fract() == 0.0);
-                item.cloned().ok_or_else(|| format!("the list has {} items, so it has no index {index}", items.len()))
+                item.cloned().ok_or_else(|| ValueError::NoIndex { items: items.len(), index: *index })
             }
             (Value::List(items), Value::Text(_)) => {
                 items.iter().map(|item| self.index(item, key)).collect::<Result<_, _>>().map(Value::List)
             }
             (Value::Record(fields), Value::Text(name)) => fields.get(&**name).cloned().ok_or_else(|| {
                 let known: Vec<_> = fields.keys().take(10).map(|name| format!("{name:.40}")).collect();
-                format!("the record has no field `{name:.40}`; its fields are: {}", known.join(", "))
+                ValueError::NoField { name: format!("{name:.40}"), known }
             }),
-            _ => Err(format!("cannot look up {} in {}", self.excerpt(key), base.kind())),
+            _ => Err(ValueError::NotIndexable { excerpt: self.excerpt(key), kind: base.kind() }),
         }
     }
 
@@ -178,7 +176,7 @@ impl Evaluator {
         }
         self.strict(vec![left, right], |operands| match operands {
             [Value::Number(left), Value::Number(right)] => calculate(operator, *left, *right),
-            _ => Err(format!("expected two numbers, but got {}; json(text) reads a number", kinds(operands))),
+            _ => Err(ValueError::NotNumbers { kinds: kinds(operands) }),
         })
     }
 
@@ -210,7 +208,7 @@ impl Evaluator {
                 Value::List(text.lines().filter(|line| !line.trim().is_empty()).map(Value::text).collect())
             }
             (Function::Range, [Value::Number(count)]) if !(0.0..=ITEMS_MAX as f64).contains(count) => {
-                return Err(format!("range() got {count}, but needs a number from 0 to {ITEMS_MAX}"));
+                return Err(ValueError::InvalidRange(*count));
             }
             (Function::Range, [Value::Number(count)]) => {
                 self.bounded(Value::List((0..*count as u32).map(|number| Value::Number(number.into())).collect()))?
@@ -220,17 +218,17 @@ impl Evaluator {
                     Value::Number(number) => Ok(sum + number),
                     Value::Bool(truth) => Ok(sum + f64::from(*truth)),
                     Value::Null => Ok(sum),
-                    other => Err(format!("sum() cannot add {}", other.kind())),
+                    other => Err(ValueError::NotSummable { kind: other.kind() }),
                 };
                 finite(items.iter().try_fold(0.0, add)?)?
             }
             (Function::Trim, [text]) => Value::text(text.to_text(self)?.trim()),
-            _ => return Err(format!("{}() cannot take {}", function.name(), kinds(arguments))),
+            _ => return Err(ValueError::WrongArguments { function: function.name(), kinds: kinds(arguments) }),
         })
     }
 
     /// Compares two values. Texts and files are equal if their bytes are.
-    fn are_equal(&self, left: &Value, right: &Value) -> Result<bool, String> {
+    fn are_equal(&self, left: &Value, right: &Value) -> Result<bool, ValueError> {
         let all = |pairs: &mut dyn Iterator<Item = (&Value, &Value)>| {
             pairs.map(|(left, right)| self.are_equal(left, right)).find(|it| *it != Ok(true)).unwrap_or(Ok(true))
         };
@@ -272,9 +270,15 @@ impl Evaluator {
             }
             (Type::Map(kind), Value::Record(fields)) => {
                 let fields = fields.iter().map(|(name, field)| Ok((name.as_str(), self.convert(field, kind)?)));
-                Value::record(fields.collect::<Result<Vec<_>, String>>()?)
+                Value::record(fields.collect::<Result<Vec<_>, ValueError>>()?)
             }
-            _ => return Err(format!("expected {kind}, but got {}: {}", value.kind(), self.excerpt(value))),
+            _ => {
+                return Err(ValueError::WrongType {
+                    expected: kind.clone(),
+                    kind: value.kind(),
+                    excerpt: self.excerpt(value),
+                });
+            }
         })
     }
 }
@@ -283,8 +287,8 @@ impl Evaluator {
 pub(crate) struct NoFiles;
 
 impl Contents for NoFiles {
-    fn read(&self, _: BlobRef) -> Result<Vec<u8>, String> {
-        Err("a constant cannot contain a file".to_owned())
+    fn read(&self, _: BlobRef) -> Result<Vec<u8>, ValueError> {
+        Err(ValueError::Unreadable(Failure::invalid("a constant cannot contain a file")))
     }
 }
 
@@ -305,15 +309,15 @@ fn calculate(operator: Operator, left: f64, right: f64) -> Evaluated {
         Operator::Multiply => finite(left * right),
         Operator::Divide => finite(left / right),
         Operator::Default | Operator::Or | Operator::And | Operator::Equal | Operator::NotEqual => {
-            Err(format!("{operator:?} is not an arithmetic operator"))
+            Err(ValueError::NotArithmetic(operator))
         }
     }
 }
 
 fn finite(number: f64) -> Evaluated {
-    if number.is_finite() { Ok(Value::Number(number)) } else { Err("division by zero, or overflow".to_owned()) }
+    if number.is_finite() { Ok(Value::Number(number)) } else { Err(ValueError::NotFinite) }
 }
 
-fn kinds(values: &[Value]) -> String {
-    values.iter().map(Value::kind).collect::<Vec<_>>().join(" and ")
+fn kinds(values: &[Value]) -> Vec<&'static str> {
+    values.iter().map(Value::kind).collect()
 }

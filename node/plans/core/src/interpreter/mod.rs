@@ -17,7 +17,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use futures::FutureExt as _;
 use futures::channel::oneshot;
 use futures::future::BoxFuture;
-use mesh30k_types::blob::BlobRef;
+use mesh30k_types::failure::Failure;
 
 use self::evaluate::Evaluator;
 pub(crate) use self::evaluate::{NoFiles, evaluate_constant};
@@ -36,7 +36,7 @@ pub enum Request {
     /// Answer it with [`Interpreter::finish`].
     Call(Call),
     /// Answer it with [`Interpreter::decide`].
-    Failure(Failure),
+    Failure(FailedStep),
 }
 
 /// One call of an action.
@@ -60,17 +60,17 @@ pub struct Call {
 
 /// A step whose last attempt has failed. The steps that need it wait, and all others continue.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct FailedStep {
     /// The id of the failed attempt.
     pub id: String,
     /// The path of the step.
     pub step: String,
-    pub reason: String,
+    pub failure: Failure,
     /// True if the step has `on_failure="ask"`.
     pub is_question: bool,
 }
 
-/// The answer to a [`Failure`].
+/// The answer to a [`FailedStep`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Decision {
@@ -92,27 +92,20 @@ pub struct Observer(Arc<Shared>);
 /// The state that the futures of all steps share.
 struct Shared {
     evaluator: Evaluator,
-    files: Arc<Files>,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
     requests: Vec<Request>,
-    calls: BTreeMap<String, oneshot::Sender<Result<Value, String>>>,
+    calls: BTreeMap<String, oneshot::Sender<Result<Value, Failure>>>,
     failures: BTreeMap<String, oneshot::Sender<Decision>>,
     /// The expressions that wait for [`Interpreter::read_again`], with their reasons.
-    unreadable: Vec<(String, oneshot::Sender<()>)>,
+    unreadable: Vec<(Failure, oneshot::Sender<()>)>,
     progress: BTreeMap<String, StepProgress>,
     results: Fields,
     visits: u32,
-    end: Option<Result<(), String>>,
-}
-
-/// Remembers the last error of a read, which an expression's outcome does not tell apart from its own errors.
-struct Files {
-    contents: Arc<dyn Contents>,
-    error: Mutex<Option<String>>,
+    end: Option<Result<(), Failure>>,
 }
 
 struct WakeFlag(AtomicBool);
@@ -121,9 +114,7 @@ impl Interpreter {
     /// Prepares a run. Nothing is evaluated before [`Self::advance`].
     #[must_use]
     pub fn new(program: Arc<Program>, contents: Arc<dyn Contents>) -> Self {
-        let files = Arc::new(Files { contents, error: Mutex::default() });
-        let shared =
-            Arc::new(Shared { evaluator: Evaluator::new(Arc::clone(&files) as _), files, state: Mutex::default() });
+        let shared = Arc::new(Shared { evaluator: Evaluator::new(contents), state: Mutex::default() });
         let inner = Arc::clone(&shared);
         let root = async move {
             let end = inner.block(&program.steps, Scope::default()).await.map(drop);
@@ -146,7 +137,7 @@ impl Interpreter {
     }
 
     /// Gives a call its result, or the reason why it failed. An id that is not open is ignored.
-    pub fn finish(&mut self, id: &str, outcome: Result<Value, String>) {
+    pub fn finish(&mut self, id: &str, outcome: Result<Value, Failure>) {
         let waiting = self.shared.state().calls.remove(id);
         if let Some(waiting) = waiting {
             drop(waiting.send(outcome));
@@ -163,8 +154,8 @@ impl Interpreter {
 
     /// Returns why an expression cannot read a file. Its step does not fail, but waits for [`Self::read_again`].
     #[must_use]
-    pub fn unreadable(&self) -> Option<String> {
-        self.shared.state().unreadable.first().map(|(reason, _)| reason.clone())
+    pub fn unreadable(&self) -> Option<Failure> {
+        self.shared.state().unreadable.first().map(|(failure, _)| failure.clone())
     }
 
     /// Lets the next [`Self::advance`] repeat the expressions that could not read a file.
@@ -175,7 +166,7 @@ impl Interpreter {
 
     /// Returns `None` until the program has ended. An error means that it has reached a limit and cannot be resumed.
     #[must_use]
-    pub fn end(&self) -> Option<Result<(), String>> {
+    pub fn end(&self) -> Option<Result<(), Failure>> {
         self.shared.state().end.clone()
     }
 
@@ -214,18 +205,6 @@ impl Observer {
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Files {
-    fn error(&self) -> MutexGuard<'_, Option<String>> {
-        self.error.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Contents for Files {
-    fn read(&self, blob: BlobRef) -> Result<Vec<u8>, String> {
-        self.contents.read(blob).inspect_err(|error| *self.error() = Some(error.clone()))
     }
 }
 

@@ -8,17 +8,19 @@ use futures::channel::oneshot;
 use futures::future::BoxFuture;
 use futures::stream::{self, FuturesUnordered};
 use futures::{FutureExt as _, StreamExt as _};
+use mesh30k_types::failure::Failure;
 
+use super::evaluate::Evaluated;
 use super::scope::Scope;
-use super::{Call, Decision, Failure, Request, Shared, VISITS_MAX};
+use super::{Call, Decision, FailedStep, Request, Shared, VISITS_MAX};
 use crate::action::Action;
 use crate::api::StepProgress;
 use crate::expression::Expression;
 use crate::program::{Body, ITEMS_MAX, OnFailure, Step};
-use crate::value::{Fields, Value};
+use crate::value::{Fields, Value, ValueError};
 
 /// A step's result. An error travels up to the enclosing block that deals with it.
-type Outcome = Result<Value, String>;
+type Outcome = Result<Value, Failure>;
 
 impl Shared {
     /// Runs each step as soon as the steps that it needs have their results. After a failure, it starts no more steps
@@ -44,7 +46,7 @@ impl Shared {
                 }));
                 match running.next().await {
                     None => break,
-                    Some((index, Err(reason))) => _ = errors.insert(index, reason),
+                    Some((index, Err(failure))) => _ = errors.insert(index, failure),
                     Some((index, Ok(result))) => {
                         if scope.id.is_empty() {
                             self.state().results.insert(steps[index].name.clone(), result.clone());
@@ -95,13 +97,11 @@ impl Shared {
         }
     }
 
-    fn items(&self, each: &Expression, scope: &Scope) -> Outcome {
+    fn items(&self, each: &Expression, scope: &Scope) -> Evaluated {
         match self.evaluator.evaluate(each, scope)? {
-            Value::List(items) if items.len() > ITEMS_MAX => {
-                Err(format!("`each` has {} items, but the limit is {ITEMS_MAX}; use larger parts", items.len()))
-            }
+            Value::List(items) if items.len() > ITEMS_MAX => Err(ValueError::TooManyItems(items.len())),
             list @ (Value::List(_) | Value::Null | Value::Unknown) => Ok(list),
-            other => Err(format!("`each` needs a list, but got {}", other.kind())),
+            other => Err(ValueError::NotList { kind: other.kind() }),
         }
     }
 
@@ -156,17 +156,17 @@ impl Shared {
             inner.has_handler |= step.retries > 0 || step.on_failure != OnFailure::Stop;
             inner.is_checked |= step.check.is_some();
             let id = inner.id.clone();
-            let reason = match work(inner).await {
+            let failure = match work(inner).await {
                 Ok(result) => return Ok(result),
-                Err(reason) if self.evaluator.is_exhausted() => return self.halt(format!("{id}: {reason}")).await,
-                Err(reason) => reason,
+                Err(failure) if self.evaluator.is_exhausted() => return self.halt(failure.context(id)).await,
+                Err(failure) => failure,
             };
             retry += 1;
             let decision = match step.on_failure {
                 _ if retry <= retries => Decision::Retry,
                 OnFailure::Skip => Decision::Skip,
-                OnFailure::Stop if scope.has_handler => return Err(format!("{}: {reason}", step.name)),
-                OnFailure::Stop | OnFailure::Ask => self.raise(step, id, reason).await,
+                OnFailure::Stop if scope.has_handler => return Err(failure.context(&step.name)),
+                OnFailure::Stop | OnFailure::Ask => self.raise(step, id, failure).await,
             };
             if decision == Decision::Skip {
                 return Ok(Value::Null);
@@ -184,7 +184,7 @@ impl Shared {
         };
         let Some(check) = step.check.as_ref().filter(|_| result != Value::Null) else { return Ok(result) };
         self.read(|| match self.evaluator.condition(check, &scope.enter("", [("result", result.clone())]))? {
-            Some(false) => Err(format!("`check` is false for the result {}", self.evaluator.excerpt(&result))),
+            Some(false) => Err(ValueError::CheckFailed { excerpt: self.evaluator.excerpt(&result) }),
             _ => Ok(result.clone()),
         })
         .await
@@ -192,12 +192,12 @@ impl Shared {
 
     /// Evaluates until all files could be read. A failed read must not fail the step: a replay would not fail in the same
     /// way, so its calls would get other ids and be made again.
-    async fn read(&self, evaluate: impl Fn() -> Outcome) -> Outcome {
+    async fn read(&self, evaluate: impl Fn() -> Evaluated) -> Outcome {
         loop {
             let outcome = evaluate();
-            let Some(reason) = self.files.error().take() else { return outcome };
+            let Err(ValueError::Unreadable(failure)) = outcome else { return Ok(outcome?) };
             let (sender, again) = oneshot::channel();
-            self.state().unreadable.push((reason, sender));
+            self.state().unreadable.push((failure, sender));
             again.await.unwrap_or_default();
         }
     }
@@ -213,7 +213,7 @@ impl Shared {
         for parameter in &action.parameters {
             let Some(expression) = given.get(&parameter.name) else { continue };
             let argument = self.read(|| self.evaluator.argument(expression, &parameter.kind, scope)).await;
-            match argument.map_err(|reason| format!("argument `{}`: {reason}", parameter.name))? {
+            match argument.map_err(|failure| failure.context(format_args!("argument `{}`", parameter.name)))? {
                 // Running a program on an empty input would hide that its input was skipped.
                 Value::Null if parameter.is_required || parameter.name == "stdin" => return Ok(Value::Null),
                 Value::Null => {}
@@ -229,16 +229,17 @@ impl Shared {
             state.calls.insert(id.clone(), sender);
             state.requests.push(Request::Call(Call { id, step, action, arguments, retry, is_one_of_many, is_checked }));
         }
-        self.evaluator.bounded(outcome.await.map_err(|dropped| dropped.to_string())??)
+        let result = outcome.await.map_err(|_| Failure::incomplete("the run has ended"))??;
+        Ok(self.evaluator.bounded(result)?)
     }
 
-    async fn raise(&self, step: &Step, id: String, reason: String) -> Decision {
+    async fn raise(&self, step: &Step, id: String, failure: Failure) -> Decision {
         let (sender, decision) = oneshot::channel();
         {
             let mut state = self.state();
             let is_question = step.on_failure == OnFailure::Ask;
             state.failures.insert(id.clone(), sender);
-            state.requests.push(Request::Failure(Failure { id, step: step.path.clone(), reason, is_question }));
+            state.requests.push(Request::Failure(FailedStep { id, step: step.path.clone(), failure, is_question }));
         }
         self.count(step, |progress| progress.failed += 1);
         let decision = decision.await.unwrap_or(Decision::Skip);
@@ -254,13 +255,14 @@ impl Shared {
         };
         if visits > VISITS_MAX {
             let advice = "use fewer items or rounds, or split the plan";
-            self.halt(format!("the run has reached its steps more than {VISITS_MAX} times; {advice}")).await
+            let detail = format!("the run has reached its steps more than {VISITS_MAX} times; {advice}");
+            self.halt(Failure::invalid(detail)).await
         }
     }
 
     /// Ends the whole run.
-    async fn halt<T>(&self, reason: String) -> T {
-        self.state().end.get_or_insert(Err(reason));
+    async fn halt<T>(&self, failure: Failure) -> T {
+        self.state().end.get_or_insert(Err(failure));
         pending().await
     }
 

@@ -3,17 +3,19 @@
 use std::collections::BTreeSet;
 
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::failure::FailureCode;
 use proptest::prelude::*;
 
 use super::*;
 use crate::catalog::Catalog;
 use crate::compile;
+use crate::value::ValueError;
 
 struct NoFiles;
 
 impl Contents for NoFiles {
-    fn read(&self, _: BlobRef) -> Result<Vec<u8>, String> {
-        Err("there are no files".to_owned())
+    fn read(&self, _: BlobRef) -> Result<Vec<u8>, ValueError> {
+        Err(ValueError::Unreadable(Failure::internal("there are no files")))
     }
 }
 
@@ -22,12 +24,12 @@ struct Trace {
     interpreter: Interpreter,
     /// The id and the input of each call.
     calls: Vec<(String, Value)>,
-    failures: Vec<Failure>,
+    failures: Vec<FailedStep>,
 }
 
 impl Trace {
     /// Runs a plan in which `ask(` calls an agent. `picks` chooses which open call is answered next.
-    fn new(source: &str, picks: &[usize], answer: impl Fn(&Call) -> Result<Value, String>) -> Self {
+    fn new(source: &str, picks: &[usize], answer: impl Fn(&Call) -> Result<Value, Failure>) -> Self {
         let program = compile(&source.replace("ask(", "agent.ask(agent=\"a\", "), &Catalog::offline()).unwrap();
         let mut interpreter = Interpreter::new(Arc::new(program), Arc::new(NoFiles));
         let mut open = Vec::new();
@@ -64,10 +66,10 @@ impl Trace {
 }
 
 /// Returns the input. The input `bad` always fails, and `flaky` fails unless it is a retry.
-fn echo(call: &Call) -> Result<Value, String> {
+fn echo(call: &Call) -> Result<Value, Failure> {
     let input = call.arguments["input"].clone();
     let fails = input == Value::text("bad") || input == Value::text("flaky") && call.retry == 0;
-    if fails { Err("refused".to_owned()) } else { Ok(input) }
+    if fails { Err(Failure::declined("refused")) } else { Ok(input) }
 }
 
 proptest! {
@@ -99,6 +101,16 @@ fn failure_stops_only_the_steps_that_need_it() {
     assert!(matches!(&trace.interpreter.advance()[..], [Request::Call(call)] if call.id == "a~1"));
     trace.interpreter.finish("a~1", Ok(Value::text("good")));
     assert!(matches!(&trace.interpreter.advance()[..], [Request::Call(call)] if call.id == "b"));
+}
+
+#[test]
+fn failure_of_a_call_keeps_its_code_through_retries_and_blocks() {
+    for code in FailureCode::ALL {
+        let failure = Failure::new(*code, "the pond is frozen");
+        let raised = |source| Trace::new(source, &[], |_| Err(failure.clone())).failures.remove(0).failure;
+        assert_eq!(raised(r#"a = ask(input="x", retries=1);"#), failure);
+        assert_eq!(raised(r#"a = do(retries=1) { b = ask(each=["x", "y"]); }"#).code, *code);
+    }
 }
 
 #[test]
@@ -144,19 +156,19 @@ fn unknown_value_reaches_every_step_that_might_run() {
 fn runaway_plan_ends_at_a_limit() {
     let big = format!("\"{}\"", "x".repeat(100_000));
     let doubling = format!("r = do(repeat=60) {{ x = [previous.x ?? {big}, previous.x ?? {big}]; }}");
-    assert!(Trace::of(&doubling).interpreter.end().unwrap().unwrap_err().contains("processed more than"));
+    assert!(Trace::of(&doubling).interpreter.end().unwrap().unwrap_err().to_string().contains("processed more than"));
     let nested = r#"n = json(ask(input="10000")); r = do(each=range(n)) { s = do(each=range(n)) { x = 1; } }"#;
-    assert!(Trace::of(nested).interpreter.end().unwrap().unwrap_err().contains("more than 200000 times"));
+    assert!(Trace::of(nested).interpreter.end().unwrap().unwrap_err().to_string().contains("more than 200000 times"));
 }
 
 #[test]
 fn references_to_large_files_cannot_be_multiplied() {
     let file = Value::File(BlobRef { hash: BlobRef::of(b"").hash, size: 8 << 20 });
     let files = Value::List(vec![file; 1_000].into());
-    assert!(files.to_json(&NoFiles).unwrap_err().contains("JSON is limited"));
+    assert!(files.to_json(&NoFiles).unwrap_err().to_string().contains("JSON is limited"));
     let answer = |call: &Call| Ok(if call.id == "a" { files.clone() } else { Value::text(&"x".repeat(8 << 20)) });
     let trace = Trace::new(r#"a = ask(input="a"); b = ask(input="b"); c = contains(a, b);"#, &[], answer);
-    assert!(trace.interpreter.end().unwrap().unwrap_err().contains("processed more than"));
+    assert!(trace.interpreter.end().unwrap().unwrap_err().to_string().contains("processed more than"));
 }
 
 #[test]
@@ -180,7 +192,7 @@ fn expressions_have_their_documented_values() {
         (r#"json(ask(input="yes"))"#, "not JSON"),
     ] {
         let trace = Trace::of(&format!("x = {expression};"));
-        assert!(trace.failures[0].reason.contains(expected), "{}", trace.failures[0].reason);
+        assert!(trace.failures[0].failure.detail.contains(expected), "{}", trace.failures[0].failure.detail);
     }
 }
 
@@ -188,8 +200,12 @@ fn expressions_have_their_documented_values() {
 fn unreadable_file_delays_a_step_and_changes_no_call() {
     struct Flaky(AtomicBool);
     impl Contents for Flaky {
-        fn read(&self, _: BlobRef) -> Result<Vec<u8>, String> {
-            if self.0.fetch_not(Ordering::Relaxed) { Err("disk error".to_owned()) } else { Ok(b"x".to_vec()) }
+        fn read(&self, _: BlobRef) -> Result<Vec<u8>, ValueError> {
+            if self.0.fetch_not(Ordering::Relaxed) {
+                Err(ValueError::Unreadable(Failure::internal("disk error")))
+            } else {
+                Ok(b"x".to_vec())
+            }
         }
     }
     let source = r#"a = ask(input="");

@@ -1,6 +1,7 @@
 //! The events in a run's journal.
 
 use mesh30k_ledger::types::{Hash, Uftns};
+use mesh30k_types::failure::Failure;
 use serde::{Deserialize, Serialize};
 
 use crate::api::{Question, RunState};
@@ -22,7 +23,7 @@ pub enum Event {
     },
     Finished {
         call: String,
-        outcome: Result<Value, String>,
+        outcome: Result<Value, Failure>,
         is_reused: bool,
     },
     /// A batch has ended. Its calls that have neither finished nor led to a question can be made again.
@@ -43,12 +44,17 @@ pub enum Event {
         budget: Uftns,
         retried: Vec<String>,
     },
-    Changed {
-        state: RunState,
-        reason: Option<String>,
-    },
+    Changed(Status),
     /// The node has restarted.
     Restored,
+}
+
+/// The state of a run and its cause. See [`RunRow`](crate::api::RunRow) for the fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Status {
+    pub state: RunState,
+    pub reason: Option<String>,
+    pub failure: Option<Failure>,
 }
 
 /// Calls that start together and share a reservation.
@@ -104,6 +110,26 @@ pub enum Topic {
     Failure,
     /// An effect may or may not have happened.
     Effect,
+}
+
+impl Status {
+    /// Returns a status that needs no explanation.
+    #[must_use]
+    pub const fn of(state: RunState) -> Self {
+        Self { state, reason: None, failure: None }
+    }
+
+    /// Returns the status of a run that a failure has paused or ended.
+    #[must_use]
+    pub fn stopped(state: RunState, failure: Failure) -> Self {
+        Self { state, reason: Some(failure.to_string()), failure: Some(failure) }
+    }
+
+    /// Replaces the text that people see.
+    #[must_use]
+    pub fn because(self, reason: impl Into<String>) -> Self {
+        Self { reason: Some(reason.into()), ..self }
+    }
 }
 
 impl Topic {

@@ -22,9 +22,10 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_ledger::types::{Hash, TimeMs};
+use mesh30k_types::failure::Failure;
 
 pub use self::budget::{Budget, Demand};
-pub use self::event::{Batch, Event, FileChange, Inquiry, Intent, Topic};
+pub use self::event::{Batch, Event, FileChange, Inquiry, Intent, Status, Topic};
 use crate::api::RunState;
 use crate::interpreter::Decision;
 use crate::value::Value;
@@ -41,8 +42,7 @@ pub const GIVEN_UP: &str = "the outcome of the call is unknown, and the owner ch
 pub struct RunRecord {
     pub budget: Budget,
     pub carbon_ug: u64,
-    pub state: RunState,
-    pub reason: Option<String>,
+    pub status: Status,
     pub started: TimeMs,
     pub ended: Option<TimeMs>,
     /// True from the owner's `pause` until `resume`.
@@ -58,7 +58,7 @@ pub struct RunRecord {
     batches: BTreeMap<Hash, Batch>,
     /// The batch that each running call belongs to.
     running: BTreeMap<String, Hash>,
-    outcomes: BTreeMap<String, Result<Value, String>>,
+    outcomes: BTreeMap<String, Result<Value, Failure>>,
     decisions: BTreeMap<String, Decision>,
     /// The open questions by number, and their subjects.
     questions: BTreeMap<u64, Inquiry>,
@@ -67,13 +67,23 @@ pub struct RunRecord {
     given_up: BTreeSet<String>,
 }
 
+/// The reason why a person's answer is refused.
+#[derive(Debug, thiserror::Error)]
+pub enum AnswerError {
+    #[error("the run has no open question {0:?}; it may have been answered")]
+    NoQuestion(String),
+    #[error("the answer has {0} bytes, but the limit is {ANSWER_BYTES_MAX}")]
+    TooLong(usize),
+    #[error("the answer is {answer:?}, but must be one of: {}", choices.join(", "))]
+    NotAChoice { answer: String, choices: &'static [&'static str] },
+}
+
 impl Default for RunRecord {
     fn default() -> Self {
         Self {
             budget: Budget::default(),
             carbon_ug: 0,
-            state: RunState::Running,
-            reason: None,
+            status: Status::of(RunState::Running),
             started: TimeMs(0),
             ended: None,
             is_paused: false,
@@ -130,10 +140,10 @@ impl RunRecord {
                 (self.is_paused, self.budget.total) = (false, budget);
                 retried.into_iter().for_each(|failure| self.on_retry(failure));
             }
-            Event::Changed { .. } if self.is_final() => {}
-            Event::Changed { state, reason } => {
-                (self.state, self.reason) = (state, reason);
-                self.ended = (self.is_final() || state == RunState::Failed).then_some(at);
+            Event::Changed(_) if self.is_final() => {}
+            Event::Changed(status) => {
+                self.status = status;
+                self.ended = (self.is_final() || self.status.state == RunState::Failed).then_some(at);
                 if self.is_final() {
                     self.questions.clear();
                 }
@@ -145,7 +155,7 @@ impl RunRecord {
     /// Returns whether the run is done or cancelled. Its batches may still be open.
     #[must_use]
     pub const fn is_final(&self) -> bool {
-        matches!(self.state, RunState::Done | RunState::Cancelled)
+        matches!(self.status.state, RunState::Done | RunState::Cancelled)
     }
 
     /// Returns the open batches, by id.
@@ -161,7 +171,7 @@ impl RunRecord {
     }
 
     /// Returns the outcome of a finished call. It can be taken once, because the interpreter asks once.
-    pub fn take_outcome(&mut self, call: &str) -> Option<Result<Value, String>> {
+    pub fn take_outcome(&mut self, call: &str) -> Option<Result<Value, Failure>> {
         self.outcomes.remove(call)
     }
 
@@ -198,21 +208,21 @@ impl RunRecord {
     ///
     /// # Errors
     /// Fails if there is no such question, or if the answer is not valid for it.
-    pub fn check_answer(&self, id: &str, answer: &str) -> Result<(u64, &Inquiry), String> {
+    pub fn check_answer(&self, id: &str, answer: &str) -> Result<(u64, &Inquiry), AnswerError> {
         let Some((number, inquiry)) = id.parse().ok().and_then(|number| self.questions.get_key_value(&number)) else {
-            return Err(format!("the run has no open question {:?}; it may have been answered", format!("{id:.40}")));
+            return Err(AnswerError::NoQuestion(format!("{id:.40}")));
         };
         let choices = inquiry.topic.choices();
         if answer.len() > ANSWER_BYTES_MAX {
-            Err(format!("the answer has {} bytes, but the limit is {ANSWER_BYTES_MAX}", answer.len()))
+            Err(AnswerError::TooLong(answer.len()))
         } else if !choices.is_empty() && !choices.contains(&answer) {
-            Err(format!("the answer is {:?}, but must be one of: {}", format!("{answer:.40}"), choices.join(", ")))
+            Err(AnswerError::NotAChoice { answer: format!("{answer:.40}"), choices })
         } else {
             Ok((*number, inquiry))
         }
     }
 
-    fn on_finished(&mut self, call: String, outcome: Result<Value, String>) {
+    fn on_finished(&mut self, call: String, outcome: Result<Value, Failure>) {
         let intent = self.running.remove(&call).and_then(|id| self.batches.get(&id)).map(|batch| &batch.intent);
         if let (Some(Intent::Write { files, .. }), Ok(_)) = (intent, &outcome) {
             let room = SHOWN_MAX.saturating_sub(self.written.len());
@@ -237,7 +247,7 @@ impl RunRecord {
             (Topic::Effect, "skip") => self.on_finished(subject, Ok(Value::Null)),
             (Topic::Effect, _) => {
                 self.given_up.insert(without_retries(&subject));
-                self.on_finished(subject, Err(GIVEN_UP.to_owned()));
+                self.on_finished(subject, Err(Failure::incomplete(GIVEN_UP)));
             }
         }
     }

@@ -86,7 +86,7 @@ fn only_the_owner_can_retry_an_effect_that_was_given_up() {
     assert!(record.check_answer("1", "yes").is_err() && record.check_answer("2", "fail").is_err());
     apply(&mut record, &answered(1, "fail"));
     assert!(record.check_answer("1", "retry").is_err());
-    assert_eq!(record.take_outcome("block/send[1]"), Some(Err(GIVEN_UP.to_owned())));
+    assert_eq!(record.take_outcome("block/send[1]"), Some(Err(Failure::incomplete(GIVEN_UP))));
     assert!(record.is_given_up("block~12/send[1]~1") && !record.is_given_up("block/send[10]"));
     for (failure, is_given_up) in [("bloc", true), ("block~2", false)] {
         apply(&mut record, &Event::Resumed { budget: Uftns::ZERO, retried: vec![failure.to_owned()] });
@@ -97,9 +97,26 @@ fn only_the_owner_can_retry_an_effect_that_was_given_up() {
 #[test]
 fn final_state_never_changes() {
     let mut record = RunRecord::default();
-    let changed = |state| Event::Changed { state, reason: None };
+    let changed = |state| Event::Changed(Status::of(state));
     for event in [doubt("a"), changed(RunState::Cancelled), changed(RunState::Running)] {
         apply(&mut record, &event);
     }
-    assert_eq!((record.state, record.ended, record.questions().len()), (RunState::Cancelled, Some(TimeMs(1)), 0));
+    assert_eq!(
+        (record.status.state, record.ended, record.questions().len()),
+        (RunState::Cancelled, Some(TimeMs(1)), 0)
+    );
+}
+
+#[test]
+fn failure_is_unchanged_after_a_replay() {
+    let failure = Failure::of_exit(3, "the pond is frozen".to_owned());
+    let finished = Event::Finished { call: "a".to_owned(), outcome: Err(failure.clone()), is_reused: false };
+    let changed = Event::Changed(Status::stopped(RunState::Failed, failure.clone()));
+    let mut record = RunRecord::default();
+    for event in [finished, changed] {
+        let stored = serde_json::to_string(&event).unwrap();
+        record.apply(TimeMs(1), serde_json::from_str(&stored).unwrap());
+    }
+    assert_eq!(record.take_outcome("a"), Some(Err(failure.clone())));
+    assert_eq!(record.status.failure, Some(failure));
 }

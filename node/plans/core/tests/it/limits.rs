@@ -7,8 +7,9 @@ use mesh30k_plans_core::compile;
 use mesh30k_plans_core::interpreter::{Decision, Interpreter, Request};
 use mesh30k_plans_core::program::{Program, STEPS_MAX};
 use mesh30k_plans_core::syntax::Plan;
-use mesh30k_plans_core::value::{Contents, Value};
+use mesh30k_plans_core::value::{Contents, Value, ValueError};
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::failure::Failure;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
@@ -62,8 +63,8 @@ fn nested_calls_cannot_multiply_a_condition() {
 struct NoFiles;
 
 impl Contents for NoFiles {
-    fn read(&self, _: BlobRef) -> Result<Vec<u8>, String> {
-        Err("no files".to_owned())
+    fn read(&self, _: BlobRef) -> Result<Vec<u8>, ValueError> {
+        Err(ValueError::Unreadable(Failure::internal("no files")))
     }
 }
 
@@ -76,9 +77,9 @@ fn assert_sound(program: Program) {
         for request in interpreter.advance() {
             match request {
                 Request::Call(call) => interpreter.finish(&call.id, Ok(Value::Unknown)),
-                Request::Failure(failure) => {
-                    assert!(!failure.reason.contains("is not defined"), "{failure:?}");
-                    interpreter.decide(&failure.id, Decision::Skip);
+                Request::Failure(failed) => {
+                    assert!(!failed.failure.detail.contains("is not defined"), "{failed:?}");
+                    interpreter.decide(&failed.id, Decision::Skip);
                 }
             }
         }

@@ -8,6 +8,7 @@
 //! - [`Breaker`] stops the work of an agent whose answers often fail its owner's checks.
 
 mod breaker;
+mod error;
 mod output;
 mod patterns;
 mod rule;
@@ -25,10 +26,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use breaker::Breaker;
+pub use error::{ChecksError, RuleError};
 pub use output::Output;
 pub use patterns::find_secret;
 pub use rule::{Check, Rule};
-pub use verdict::{AgentCheck, Verdict};
+pub use verdict::{AgentCheck, NoReply, Verdict};
 
 use self::output::Choice;
 use self::schema::Schema;
@@ -92,7 +94,7 @@ impl Checks {
 }
 
 impl Matcher {
-    fn of(rule: &Rule) -> Result<Self, String> {
+    fn of(rule: &Rule) -> Result<Self, RuleError> {
         Ok(match rule {
             Rule::MaxBytes(bytes) => Self::MaxBytes(*bytes as usize),
             Rule::Schema(schema) => Self::Schema(Schema::compile(schema)?),
@@ -124,15 +126,15 @@ impl Matcher {
 }
 
 impl TryFrom<Vec<Check>> for Checks {
-    type Error = String;
+    type Error = ChecksError;
 
-    fn try_from(checks: Vec<Check>) -> Result<Self, String> {
+    fn try_from(checks: Vec<Check>) -> Result<Self, ChecksError> {
         if checks.len() > CHECKS_MAX {
-            return Err(format!("there are {} output checks; the limit is {CHECKS_MAX}", checks.len()));
+            return Err(ChecksError::TooMany(checks.len()));
         }
         let compiled = (1..).zip(checks).map(|(number, check)| match Matcher::of(check.rule()) {
             Ok(matcher) => Ok((check, matcher)),
-            Err(reason) => Err(format!("{} is invalid: {reason}", check.label(number))),
+            Err(error) => Err(ChecksError::Rule { label: check.label(number).to_string(), error }),
         });
         Ok(Self(Arc::new(compiled.collect::<Result<_, _>>()?)))
     }

@@ -4,8 +4,10 @@ use std::sync::LazyLock;
 
 use regex::bytes::{Regex, RegexBuilder};
 
+use super::RuleError;
+
 /// Maximum length of a user's pattern, in bytes.
-const PATTERN_BYTES_MAX: usize = 512;
+pub(super) const PATTERN_BYTES_MAX: usize = 512;
 /// Maximum size of a compiled pattern, in bytes. It bounds the search time for each byte of text.
 const COMPILED_BYTES_MAX: usize = 64 << 10;
 /// Levels of JSON escapes that are removed. A tool call's argument can itself be JSON in a string.
@@ -39,15 +41,13 @@ const PII: &[Kind] = &[
 ];
 
 /// Compiles a pattern. Its character classes are ASCII unless it starts with `(?u)`.
-pub(super) fn compile(pattern: &str) -> Result<Regex, String> {
+pub(super) fn compile(pattern: &str) -> Result<Regex, RuleError> {
     if pattern.len() > PATTERN_BYTES_MAX {
-        return Err(format!("a pattern has {} bytes; the limit is {PATTERN_BYTES_MAX}", pattern.len()));
+        return Err(RuleError::PatternTooLong(pattern.len()));
     }
     RegexBuilder::new(pattern).unicode(false).size_limit(COMPILED_BYTES_MAX).build().map_err(|error| match error {
-        regex::Error::CompiledTooBig(limit) => {
-            format!("a pattern takes more than {limit} bytes when compiled; use smaller repetition counts")
-        }
-        other => format!("cannot parse a pattern ({})", other.to_string().lines().last().unwrap_or_default()),
+        regex::Error::CompiledTooBig(limit) => RuleError::PatternTooComplex(limit),
+        other => RuleError::PatternSyntax(other.to_string().lines().last().unwrap_or_default().to_owned()),
     })
 }
 

@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 use boon::{Compiler, SchemaIndex, Schemas, SchemeUrlLoader};
 use serde_json::Value;
 
-use super::patterns;
+use super::{RuleError, patterns};
 
-const SCHEMA_BYTES_MAX: usize = 32 << 10;
+pub(super) const SCHEMA_BYTES_MAX: usize = 32 << 10;
 /// Limits for a schema whose references are expanded.
-const SUBSCHEMAS_MAX: usize = 10_000;
-const DEPTH_MAX: usize = 48;
-const PATTERNS_MAX: usize = 64;
+pub(super) const SUBSCHEMAS_MAX: usize = 10_000;
+pub(super) const DEPTH_MAX: usize = 48;
+pub(super) const PATTERNS_MAX: usize = 64;
 /// Maximum number of pairs of a subschema and a value that one validation may compare. Each pair can allocate an error.
 const STEPS_MAX: usize = 500_000;
 const LOCATION: &str = "urn:mesh30k:check";
@@ -38,22 +38,24 @@ struct Walk<'a> {
 }
 
 impl Schema {
-    pub(super) fn compile(schema: &Value) -> Result<Self, String> {
+    pub(super) fn compile(schema: &Value) -> Result<Self, RuleError> {
         let mut schema = schema.clone();
         schema.as_object_mut().map(|fields| fields.remove("$id"));
         let text = schema.to_string();
         if text.len() > SCHEMA_BYTES_MAX {
-            return Err(format!("the schema has {} bytes; the limit is {SCHEMA_BYTES_MAX}", text.len()));
+            return Err(RuleError::SchemaTooLong(text.len()));
         }
         if let Some(word) = UNSUPPORTED.into_iter().find(|word| text.contains(word)) {
-            return Err(format!("`{}` is not supported; remove it from the schema", word.trim_matches(['"', ':'])));
+            return Err(RuleError::Unsupported(word.trim_matches(['"', ':'])));
         }
         let width = Walk { root: &schema, subschemas: 0, patterns: BTreeSet::new() }.width(&schema, 0)?;
         let mut compiler = Compiler::new();
         let mut schemas = Schemas::new();
         // The default loader reads files.
         compiler.use_loader(Box::new(SchemeUrlLoader::new()));
-        let describe = |error: boon::CompileError| format!("{error:#}").replace(LOCATION, "schema").replace('\n', " ");
+        let describe = |error: boon::CompileError| {
+            RuleError::SchemaSyntax(format!("{error:#}").replace(LOCATION, "schema").replace('\n', " "))
+        };
         compiler.add_resource(LOCATION, schema).map_err(describe)?;
         let root = compiler.compile(LOCATION, &mut schemas).map_err(describe)?;
         Ok(Self { schemas, root, width })
@@ -77,13 +79,13 @@ impl Schema {
 
 impl<'a> Walk<'a> {
     /// Returns an upper bound on the number of subschemas of `schema` that apply to any one value.
-    fn width(&mut self, schema: &'a Value, depth: usize) -> Result<usize, String> {
+    fn width(&mut self, schema: &'a Value, depth: usize) -> Result<usize, RuleError> {
         self.subschemas = self.subschemas.saturating_add(1);
         if depth > DEPTH_MAX {
-            return Err(format!("the schema is recursive or has more than {DEPTH_MAX} levels; flatten it"));
+            return Err(RuleError::SchemaTooDeep);
         }
         if self.subschemas > SUBSCHEMAS_MAX {
-            return Err(format!("the schema expands to more than {SUBSCHEMAS_MAX} subschemas; use fewer references"));
+            return Err(RuleError::TooManySubschemas);
         }
         let depth = depth.saturating_add(1);
         let mut total = usize::from(!schema.is_string());
@@ -96,7 +98,7 @@ impl<'a> Walk<'a> {
         Ok(total)
     }
 
-    fn keyword_width(&mut self, keyword: &str, value: &'a Value, depth: usize) -> Result<usize, String> {
+    fn keyword_width(&mut self, keyword: &str, value: &'a Value, depth: usize) -> Result<usize, RuleError> {
         let members = || value.as_object().into_iter().flatten();
         let mut widths = || members().map(|(_, member)| self.width(member, depth)).collect::<Result<Vec<_>, _>>();
         Ok(match (keyword, value) {
@@ -112,8 +114,7 @@ impl<'a> Walk<'a> {
             ("$ref", Value::String(target)) => {
                 let pointer = target.strip_prefix('#').filter(|pointer| !pointer.contains('%'));
                 let found = pointer.and_then(|pointer| self.root.pointer(pointer));
-                let missing =
-                    || format!("cannot resolve `{target}`; refer to a part of the schema, like `#/$defs/name`");
+                let missing = || RuleError::UnresolvedReference(target.clone());
                 self.width(found.ok_or_else(missing)?, depth)?
             }
             ("const" | "enum" | "required", _) => size_of(value) / 16,
@@ -122,12 +123,12 @@ impl<'a> Walk<'a> {
         })
     }
 
-    fn add_pattern(&mut self, pattern: &'a str) -> Result<(), String> {
+    fn add_pattern(&mut self, pattern: &'a str) -> Result<(), RuleError> {
         if self.patterns.insert(pattern.as_ptr()) {
             patterns::compile(pattern).or_else(|_| patterns::compile(&format!("(?u){pattern}")))?;
         }
         if self.patterns.len() > PATTERNS_MAX {
-            return Err(format!("the schema has more than {PATTERNS_MAX} patterns; remove some"));
+            return Err(RuleError::TooManyPatterns);
         }
         Ok(())
     }

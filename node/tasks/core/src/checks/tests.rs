@@ -188,11 +188,11 @@ fn checking_agent_fails_closed_and_is_never_quoted() {
     let guarded = checks(json!([{ "block": { "agent": "guard" } }, { "block": "secrets" }])).unwrap();
     assert!(guarded.evaluate(text(KEY)).1.is_empty());
     for (reply, passes) in
-        [(Ok(" Pass.\n"), true), (Ok("password found"), false), (Ok(""), false), (Err("is away"), false)]
+        [(Ok(" Pass.\n"), true), (Ok("password found"), false), (Ok(""), false), (Err(NoReply::Absent), false)]
     {
         let (mut verdict, questions) = guarded.evaluate(text("hello"));
         assert_eq!(questions[0].texts, [b"hello"]);
-        verdict.on_replies(&questions[0], reply.map(|reply| vec![reply.into()]).map_err(str::to_owned));
+        verdict.on_replies(&questions[0], reply.map(|reply| vec![reply.into()]));
         assert_eq!(verdict.is_clean(), passes);
         assert!(!verdict.blocked.unwrap_or_default().contains("password"));
     }

@@ -1,6 +1,7 @@
 //! The result of checking one answer.
 
 use std::fmt;
+use std::time::Duration;
 
 use mesh30k_types::agent_name::AgentName;
 
@@ -22,6 +23,19 @@ pub struct AgentCheck {
     pub(super) label: Label,
 }
 
+/// The reason why a checking agent gave no reply. It has none of the agent's own words, which may quote the answer.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub enum NoReply {
+    #[error("is not attached")]
+    Absent,
+    #[error("is frozen or denied")]
+    Stopped,
+    #[error("failed; see its log")]
+    Failed,
+    #[error("did not reply within {} s", .0.as_secs())]
+    TimedOut(Duration),
+}
+
 /// Identifies a check without its value, because a pattern can be confidential.
 #[derive(Debug)]
 pub(super) struct Label {
@@ -38,7 +52,7 @@ impl Verdict {
 
     /// Adds a checking agent's replies, or the reason why it gave none. The check fails closed: it passes only if the
     /// first word of each reply is `pass`. The rest of a reply is dropped, because it may quote the answer.
-    pub fn on_replies(&mut self, check: &AgentCheck, replies: Result<Vec<Vec<u8>>, String>) {
+    pub fn on_replies(&mut self, check: &AgentCheck, replies: Result<Vec<Vec<u8>>, NoReply>) {
         let passes = |reply: &Vec<u8>| {
             let mut words = reply.split(|byte| !byte.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
             words.next().is_some_and(|word| word.eq_ignore_ascii_case(b"pass"))
@@ -46,7 +60,7 @@ impl Verdict {
         let reason = match replies {
             Ok(replies) if replies.iter().all(passes) => return,
             Ok(_) => "rejected the answer".to_owned(),
-            Err(reason) => reason,
+            Err(reason) => reason.to_string(),
         };
         self.fail(&check.label, &format!("the checking agent {} {reason}", check.agent));
     }

@@ -4,6 +4,7 @@ use mesh30k_api::tasks::TaskState;
 use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_plans_core::api::{AuditEntry, RunState};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+use mesh30k_types::failure::FailureCode;
 use serde_json::json;
 
 use super::Scene;
@@ -69,7 +70,9 @@ pub(super) fn freeze_pauses_writes_and_tasks(scene: &Scene) {
     assert_eq!(answer("ok"), RunState::Paused);
     scene.user.ok("freeze --reason drill");
     wait_for_newest_task(scene, TaskState::Failed);
-    assert!(scene.command(run, "resume", &json!({})).unwrap().reason.unwrap().contains("drill"));
+    let frozen = scene.command(run, "resume", &json!({})).unwrap();
+    assert!(frozen.reason.unwrap().contains("drill"));
+    assert_eq!(frozen.failure.unwrap().code, FailureCode::Frozen);
     assert!(!audit_log(scene, run).contains("file.write") && !scene.user.path("out").exists());
 
     scene.user.ok("thaw --reason over");
@@ -111,7 +114,7 @@ pub(super) fn questions_and_cancellation_survive_a_crash(scene: &mut Scene) {
     let question = scene.wait_for(doubtful, RunState::Waiting).questions.remove(0);
     assert_eq!(question.choices, ["retry", "skip", "fail"]);
     scene.answer(doubtful, &question, "fail").unwrap();
-    scene.wait_for(doubtful, RunState::Failed);
+    assert_eq!(scene.wait_for(doubtful, RunState::Failed).run.failure.unwrap().code, FailureCode::Incomplete);
     assert_eq!(audit_log(scene, doubtful).matches("starting task").count(), 1);
     scene.command(doubtful, "resume", &json!({})).unwrap();
     wait_for_hangs(scene, 3);
