@@ -1,10 +1,12 @@
 //! Process exit codes, and the mapping from errors to them.
 
+use mesh30k_api::problem::Problem;
 use mesh30k_client::ClientError;
 use mesh30k_client::events::EventsError;
 use mesh30k_client::operations::OperationError;
 use mesh30k_client::transaction_file::FileError;
 use mesh30k_client::wallet::WalletError;
+use mesh30k_types::failure::{Failure, FailureCode};
 
 /// The documented exit codes. In addition, a crashed node exits with
 /// [`mesh30k_runtime::supervise::EXIT_CRITICAL_FAILURE`] (5).
@@ -82,9 +84,26 @@ impl ExitCode {
         error.chain().find_map(Self::of_cause).unwrap_or(Self::Failed)
     }
 
+    /// Returns the exit code for work that has no result: a task, a model call, a turn of a chat or a plan's run.
+    ///
+    /// A command that exits with a program's code uses [`Self::MeshFailed`] instead, because programs use these codes too.
+    pub(crate) const fn of_failure(code: FailureCode) -> Self {
+        use FailureCode::{
+            Absent, Blocked, Budget, Busy, Declined, Exited, Failed, Forbidden, Frozen, Incomplete, Internal, Invalid,
+            LimitReached, NotFound, TimedOut, Unavailable,
+        };
+        match code {
+            Busy | Absent | Declined | Frozen | Forbidden | NotFound | Budget | LimitReached | Invalid => Self::Refused,
+            Unavailable | Failed | Internal | TimedOut | Incomplete | Exited | Blocked => Self::Failed,
+        }
+    }
+
     fn of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<Self> {
         if cause.is::<UsageError>() {
             return Some(Self::Usage);
+        }
+        if let Some(failure) = cause.downcast_ref::<Failure>() {
+            return Some(Self::of_failure(failure.code));
         }
         if cause.is::<StoppedError>() || cause.is::<crate::failover::UnresponsiveError>() {
             return Some(Self::Unreachable);
@@ -128,6 +147,7 @@ impl ExitCode {
     const fn of_client(error: &ClientError) -> Option<Self> {
         match error {
             ClientError::Unreachable { .. } => Some(Self::Unreachable),
+            ClientError::Refused(Problem { failure_code: Some(code), .. }) => Some(Self::of_failure(*code)),
             ClientError::Refused(_) => Some(Self::Refused),
             ClientError::Unexpected { .. } | ClientError::File { .. } => None,
         }
@@ -148,5 +168,22 @@ impl ExitCode {
 impl From<ExitCode> for std::process::ExitCode {
     fn from(code: ExitCode) -> Self {
         Self::from(code as u8)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exit_code_depends_only_on_the_failure_code() {
+        for (code, expected) in [(FailureCode::Frozen, ExitCode::Refused), (FailureCode::Exited, ExitCode::Failed)] {
+            let failure = anyhow::Error::new(Failure::new(code, "frozen")).context("asking a model");
+            assert_eq!(ExitCode::of(&failure), expected);
+            let problem =
+                serde_json::json!({ "type": "", "title": "", "status": 422, "detail": "frozen", "failure_code": code });
+            let refused = ClientError::Refused(serde_json::from_value(problem).unwrap());
+            assert_eq!(ExitCode::of(&refused.into()), expected);
+        }
     }
 }

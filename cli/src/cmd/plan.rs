@@ -38,7 +38,8 @@ const RUN_HELP: &str = "Examples:
   mesh30k plan run 5f0c9a1e --detach
 
 Exit codes: 0 the run is done, 1 the plan is invalid or the run failed or was
-cancelled, 4 the plan is not approved, 6 the run is paused, 130 Ctrl-C.";
+cancelled, 4 the plan is not approved or a step was refused or is invalid,
+6 the run is paused, 130 Ctrl-C.";
 
 /// Check, simulate, approve and run jobs of several steps.
 #[derive(Subcommand)]

@@ -9,6 +9,7 @@ use std::fmt;
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs, Uftns};
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::failure::FailureCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -176,6 +177,7 @@ pub struct MemberFailure {
     pub member: usize,
     /// An HTTP status code.
     pub status: u16,
+    pub failure_code: FailureCode,
     pub reason: String,
 }
 

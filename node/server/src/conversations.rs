@@ -49,7 +49,9 @@ pub(super) fn chat(state: &ApiState, caller: Caller) -> Result<Chat, ApiError> {
         let state = state.clone();
         let convert = |ApiError(problem)| {
             let status = StatusCode::from_u16(problem.status).unwrap_or(StatusCode::BAD_GATEWAY);
-            OpenAiError::new(status, "agent_failed", problem.detail)
+            let mut error = OpenAiError::new(status, "agent_failed", problem.detail);
+            error.failure_code = problem.failure_code.unwrap_or(error.failure_code);
+            error
         };
         async move { call_pinned(&state, call).await.map_err(convert) }.boxed()
     });

@@ -8,6 +8,7 @@ use mesh30k_api::conversations::{ConversationRow, Partner, TurnEvent, TurnReques
 use mesh30k_client::ApiClient;
 use mesh30k_terminal::print_part;
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::failure::Failure;
 use serde_json::json;
 
 use super::show;
@@ -71,8 +72,10 @@ impl Talk<'_> {
             TurnRequest { messages: vec![json!({ "role": "user", "content": text })], max_tokens: self.max_tokens };
         let mut printer = Printer::default();
         let mut failures = Vec::new();
+        let mut first_code = None;
         let outcome = self.client.turn(self.name.as_str(), &request, |event| {
             if let TurnEvent::Failed(failure) = &event {
+                first_code.get_or_insert(failure.failure_code);
                 let speaker = printer.partners.get(failure.member).filter(|_| printer.partners.len() > 1);
                 failures.push(speaker.map_or_else(String::new, |speaker| format!("{speaker}: ")) + &failure.reason);
             }
@@ -84,8 +87,8 @@ impl Talk<'_> {
         });
         printer.end_line();
         outcome?;
-        if !failures.is_empty() {
-            bail!("{}", failures.join("; "));
+        if let Some(code) = first_code {
+            bail!(Failure::new(code, failures.join("; ")));
         }
         Ok(())
     }

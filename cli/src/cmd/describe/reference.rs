@@ -6,7 +6,7 @@ use mesh30k_ledger::rejection;
 use mesh30k_server::PROBLEM_TYPES;
 use mesh30k_types::failure::FailureCode;
 
-use crate::exit::EXIT_CODES;
+use crate::exit::{EXIT_CODES, ExitCode};
 
 /// Returns the file name and the Markdown of each page. The caller must first call `build` on `program`.
 pub(super) fn pages(program: &Command) -> [(&'static str, String); 4] {
@@ -76,9 +76,10 @@ fn errors() -> String {
     let problems = PROBLEM_TYPES
         .iter()
         .map(|problem| [format!("`{}`", problem.path), problem.status.as_u16().to_string(), escape(problem.meaning)]);
+    let exit_code = |code| (ExitCode::of_failure(code) as u8).to_string();
     let failures = FailureCode::ALL
         .iter()
-        .map(|code| [format!("`{}`", code.name()), code.retry().to_string(), escape(code.meaning())]);
+        .map(|code| [format!("`{}`", code.name()), code.retry().to_string(), exit_code(*code), escape(code.meaning())]);
     let rejections = rejection::codes()
         .iter()
         .map(|error| [format!("`{}`", error.code), format!("{:?}", error.severity), escape(error.description)]);
@@ -88,14 +89,14 @@ fn errors() -> String {
          ## HTTP problem types\n\n\
          The API reports errors as RFC 9457 problem details. The `type` field has one of these values.\n\n{}\
          ## Failure codes\n\n\
-         A failed task has one of these codes in `failure.code`. Problem details, failed calls and OpenAI errors have \
-         it in `failure_code`.\n\n{}\
+         A failed task or run has one of these codes in `failure.code`. Problem details, failed calls, turns and OpenAI \
+         errors have it in `failure_code`. Commands that exit with a program's code exit with 125 instead.\n\n{}\
          ## Transaction rejections\n\n\
          The API returns the code in the `rejection_code` field of a transaction. A *Charged* rejection consumes the nonce \
          and costs the fee. An *Uncharged* one costs nothing. A *Void* one cannot appear in a valid block.\n\n{}",
         table(["code", "meaning"], exit_codes),
         table(["type", "status", "meaning"], problems),
-        table(["code", "retry", "meaning"], failures),
+        table(["code", "retry", "exit code", "meaning"], failures),
         table(["code", "severity", "meaning"], rejections)
     )
 }

@@ -14,6 +14,7 @@ use mesh30k_plans_core::api::{CheckAnswer, PlanDetail, PlanRequest};
 use mesh30k_plans_core::catalog::Catalog;
 use mesh30k_plans_core::draft::{Brief, Drafter, GivenFile, Next, REPAIRS_MAX, quote};
 use mesh30k_plans_core::syntax::Plan;
+use mesh30k_types::failure::{Failure, FailureCode};
 use serde_json::{Value, json};
 
 use super::plan_file::SNAPSHOT_TIMEOUT;
@@ -166,7 +167,9 @@ fn complete(client: &ApiClient, body: &Value) -> Result<String> {
     let response = request.header("authorization", format!("Bearer {}", client.token()?)).send_json(body);
     let reply: Value = response.and_then(|mut it| it.body_mut().read_json()).context("the model did not answer")?;
     if let Some(message) = reply["error"]["message"].as_str() {
-        bail!("the model did not answer: {message:.500}");
+        // The error of a model server is passed on unchanged, so it has no code.
+        let code = serde_json::from_value(reply["error"]["failure_code"].clone()).unwrap_or(FailureCode::Failed);
+        bail!(Failure::new(code, format!("the model did not answer: {message:.500}")));
     }
     if let Some(cost) = reply["mesh30k"]["cost_uftns"].as_u64().filter(|cost| *cost > 0) {
         note(format_args!("The model's answer cost {}.", price(Uftns(cost))));

@@ -113,7 +113,8 @@ impl<'a> Follower<'a> {
         let (advice, code) = match run.state {
             RunState::Failed => {
                 note("If the plan is wrong, edit it and run it again.");
-                ("To try the failed steps again", ExitCode::Failed)
+                let code = run.failure.as_ref().map_or(ExitCode::Failed, |failure| ExitCode::of_failure(failure.code));
+                ("To try the failed steps again", code)
             }
             RunState::Paused => ("To continue", ExitCode::Paused),
             RunState::Cancelled => return Err(ProgramExit(ExitCode::Failed as u8).into()),

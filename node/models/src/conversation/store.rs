@@ -23,7 +23,7 @@ const TRANSCRIPT_BYTES_MAX: u64 = 16 << 20;
 /// Maximum number of requests that wait for one conversation's current turn.
 const WAITING_MAX: usize = 4;
 const EXTENSION: &str = "journal";
-const FORMAT: Format = Format { name: "conversation", version: 1 };
+const FORMAT: Format = Format { name: "conversation", version: 2 };
 
 type Transcript = Journal<TranscriptEntry>;
 

@@ -122,7 +122,8 @@ fn count_values(value: &Value) -> usize {
 async fn run_member(turn: MemberTurn<'_>, budget: Budget, cut: usize) {
     let Err(error) = turn.run(budget, cut).await else { return };
     let reason = format!("{:.REASON_CHARS_MAX$}", error.message);
-    let failure = MemberFailure { member: turn.index, status: error.status.as_u16(), reason };
+    let failure =
+        MemberFailure { member: turn.index, status: error.status.as_u16(), failure_code: error.failure_code, reason };
     if let Err(error) = turn.locked.record(Change::Failed(failure.clone())).await {
         tracing::warn!(%error, "cannot record a failed turn");
     }

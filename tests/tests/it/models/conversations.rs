@@ -279,7 +279,7 @@ fn agent_is_never_replaced_by_a_namesake(setup: &Setup, pinned: Background) {
         if rows.iter().all(is_own) { Ok(()) } else { Err(format!("{rows:?}")) }
     });
     let failed = shell.run(&["chat", "state", "--text", "d"]);
-    assert!(failed.code == Some(1) && failed.stderr.contains("which has this conversation's state"), "{failed:?}");
+    assert!(failed.code == Some(4) && failed.stderr.contains("which has this conversation's state"), "{failed:?}");
     assert!(!shell.home().join("runs").exists());
     let host = setup.mesh.id(REQUESTER);
     shell.run_ok(&format!("chat move state --agent tally --host {host}"));
