@@ -39,9 +39,9 @@ pub(crate) struct Dashboard {
 }
 
 /// Adds the trailing slash that the page's relative URLs need.
-fn page_url(text: &str) -> Result<String, String> {
+fn page_url(text: &str) -> Result<String, &'static str> {
     if !(text.starts_with("http://") || text.starts_with("https://")) || text.contains(['#', '?']) {
-        return Err("must be a URL like https://example.org/mesh/, without a query or fragment".to_owned());
+        return Err("must be a URL like https://example.org/mesh/, without a query or fragment");
     }
     Ok(format!("{}/", text.trim_end_matches('/')))
 }

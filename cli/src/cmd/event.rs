@@ -24,6 +24,7 @@ use mesh30k_ledger::types::{AgentClass, AgentId, Hash, SectorId};
 use mesh30k_terminal::histogram;
 use serde::Serialize;
 
+use crate::exit::UsageError;
 use crate::files::read_json;
 use crate::output::{json, line, note, percent, sentence, table};
 use crate::session::{OPERATOR_KEY, Session, TESTNET_NODE_TIMEOUT};
@@ -168,9 +169,9 @@ pub(crate) struct EventOptions {
     session: Option<EventSession>,
 }
 
-fn read_session(path: &str) -> Result<EventSession, String> {
+fn read_session(path: &str) -> Result<EventSession, UsageError> {
     read_json(Path::new(path), SESSION_BYTES_MAX, "a session printed by `mesh30k event session`")
-        .map_err(|error| sentence(&error))
+        .map_err(|error| UsageError(sentence(&error)))
 }
 
 #[derive(Clone, Copy, ValueEnum)]

@@ -46,14 +46,18 @@ pub(super) enum BlockName {
     At(Height),
 }
 
-impl std::str::FromStr for BlockName {
-    type Err = String;
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected a block height or `latest`")]
+pub(super) struct InvalidBlockName;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl std::str::FromStr for BlockName {
+    type Err = InvalidBlockName;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
         if text == "latest" {
             return Ok(Self::Latest);
         }
-        text.parse().map(Self::At).map_err(|_| "expected a block height or `latest`".to_owned())
+        text.parse().map(Self::At).map_err(|_| InvalidBlockName)
     }
 }
 

@@ -33,14 +33,20 @@ pub(super) enum Owner {
     Node(NodeId),
 }
 
-impl FromStr for Owner {
-    type Err = String;
+#[derive(Debug, thiserror::Error)]
+#[error("expected an account (ftns1...) or node:N: {0}")]
+pub(super) enum InvalidOwner {
+    Account(<AccountId as FromStr>::Err),
+    Node(<NodeId as FromStr>::Err),
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let wanted = |error: &dyn std::fmt::Display| format!("expected an account (ftns1...) or node:N: {error}");
+impl FromStr for Owner {
+    type Err = InvalidOwner;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
         match text.strip_prefix("node:") {
-            Some(number) => number.parse().map(Self::Node).map_err(|error| wanted(&error)),
-            None => text.parse().map(Self::Account).map_err(|error| wanted(&error)),
+            Some(number) => number.parse().map(Self::Node).map_err(InvalidOwner::Node),
+            None => text.parse().map(Self::Account).map_err(InvalidOwner::Account),
         }
     }
 }
@@ -164,10 +170,10 @@ mod tests {
     #[test]
     fn owner_parses_as_account_or_node() {
         let account = AccountId([7; 20]);
-        assert_eq!(account.to_string().parse(), Ok(Owner::Account(account)));
-        assert_eq!("node:2".parse(), Ok(Owner::Node(NodeId(2))));
+        assert_eq!(account.to_string().parse().ok(), Some(Owner::Account(account)));
+        assert_eq!("node:2".parse().ok(), Some(Owner::Node(NodeId(2))));
         for bad in ["", "2", "node:", "node:x", "alice"] {
-            assert!(bad.parse::<Owner>().unwrap_err().contains("node:N"), "{bad}");
+            assert!(bad.parse::<Owner>().unwrap_err().to_string().contains("node:N"), "{bad}");
         }
     }
 }

@@ -44,11 +44,11 @@ fn draw(plan: &PlanAnswer) -> Vec<String> {
     points.iter().map(row).collect()
 }
 
-pub(super) fn share_ppm(text: &str) -> Result<u32, String> {
+pub(super) fn share_ppm(text: &str) -> Result<u32, &'static str> {
     let ppm =
         text.strip_suffix('%').and_then(|number| fixed(number.trim_end(), 4)).and_then(|ppm| u32::try_from(ppm).ok());
     ppm.filter(|ppm| (1..=ALL_AGENTS_PPM).contains(ppm))
-        .ok_or_else(|| "expected a percentage above 0 and at most 100, such as 99.9%".to_owned())
+        .ok_or("expected a percentage above 0 and at most 100, such as 99.9%")
 }
 
 #[cfg(test)]

@@ -122,14 +122,14 @@ pub(super) fn fixed(text: &str, digits: u32) -> Option<u64> {
     padded.parse().ok()
 }
 
-fn microseconds(text: &str) -> Result<i64, String> {
+fn microseconds(text: &str) -> Result<i64, &'static str> {
     let us = duration_us(text).and_then(|us| i64::try_from(us).ok()).filter(|us| (50..=60_000_000).contains(us));
-    us.ok_or_else(|| "the window must be a duration from 0.05ms to 60s".to_owned())
+    us.ok_or("the window must be a duration from 0.05ms to 60s")
 }
 
-fn share(text: &str) -> Result<u32, String> {
+fn share(text: &str) -> Result<u32, &'static str> {
     let ppm = fixed(text, 6).and_then(|ppm| u32::try_from(ppm).ok()).filter(|ppm| (1..=1_000_000).contains(ppm));
-    ppm.ok_or_else(|| "the share must be greater than 0 and at most 1, with at most six decimal places".to_owned())
+    ppm.ok_or("the share must be greater than 0 and at most 1, with at most six decimal places")
 }
 
 #[cfg(test)]

@@ -107,16 +107,24 @@ pub(super) fn description(header: &Header, source: &str, sha256: Option<&str>) -
     FORMAT.to_owned() + &fields.into_iter().filter_map(line).collect::<String>()
 }
 
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InvalidName {
+    #[error("the name `auto` is reserved for triage")]
+    Reserved,
+    #[error("a model's name has 1 to {NAME_BYTES_MAX} letters, digits and -_.:/+")]
+    Malformed,
+}
+
 /// Checks a model's name. llama.cpp splits a name at commas, and `@` introduces an owner.
-pub(super) fn valid_name(name: &str) -> Result<String, String> {
+pub(super) fn valid_name(name: &str) -> Result<String, InvalidName> {
     let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_.:/+".contains(letter);
     let is_valid = name.starts_with(|first: char| first.is_ascii_alphanumeric())
         && name.len() <= NAME_BYTES_MAX
         && name.chars().all(is_allowed);
     match name {
-        "auto" => Err("the name `auto` is reserved for triage".to_owned()),
+        "auto" => Err(InvalidName::Reserved),
         _ if is_valid => Ok(name.to_owned()),
-        _ => Err(format!("a model's name has 1 to {NAME_BYTES_MAX} letters, digits and -_.:/+")),
+        _ => Err(InvalidName::Malformed),
     }
 }
 
