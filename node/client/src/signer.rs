@@ -146,7 +146,10 @@ impl Signer {
                     "After your signature, {missing} more must sign. You will get a file to pass to the next operator."
                 ),
             });
-            lines.push(format!("The command is valid until {valid_until}; account {account} pays its fee."));
+            // A private mesh has no fees by default.
+            let is_private = self.wallet.client().status()?.kind.is_private();
+            let fee = if is_private { String::new() } else { format!("; account {account} pays its fee") };
+            lines.push(format!("The command is valid until {valid_until}{fee}."));
             lines.extend(self.open_files.iter().flat_map(|files| files.conflicts(file.transaction())));
             return Ok(lines.join("\n").into());
         }

@@ -79,8 +79,7 @@ async function preview(values, mine) {
     const { said } = await send('preview', request);
     if (mine !== turn) return;
     [previewed, go.disabled] = [request, false];
-    // The node's own account pays, and a private mesh has no fees by default.
-    tell(isPrivate() ? said.replace(/; account \w+ pays its fee/, '') : said);
+    tell(said);
   } catch (error) {
     if (mine === turn) tell(sentence(error.message), 'fail');
     setTimeout(() => mine === turn && dialog.open && preview(values, mine), RETRY_MS);

@@ -116,8 +116,8 @@ function footprint(bill) {
 /** Rewords a timeline entry for a private mesh, where members have names and tasks are free by default. */
 function reword(/** @type {Api['TimelineEntry']} */ entry) {
   if (!isPrivate()) return entry;
-  const detail = entry.detail.replace(/^account (\w+) pays$/, 'submitted by $1').replace(/\b[0-9a-f]{64}\b/g, short);
-  return { ...entry, stage: entry.stage === 'paid' && detail.startsWith('free') ? 'recorded' : entry.stage, detail: withNames(detail) };
+  const detail = entry.detail.replace(/\b[0-9a-f]{64}\b/g, short);
+  return { ...entry, stage: entry.stage === 'paid' && Number(task?.bill.cost_uftns) === 0 ? 'recorded' : entry.stage, detail: withNames(detail) };
 }
 
 /** @param {Api['TimelineEntry'][]} timeline */

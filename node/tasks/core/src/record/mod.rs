@@ -91,7 +91,7 @@ impl TaskRecord {
     pub fn new(submission: &Submission) -> Self {
         let spec = &submission.spec;
         let at = submission.at;
-        let detail = format!("account {} pays", submission.payer);
+        let detail = format!("submitted by {}", submission.payer);
         Self {
             funds: Funds::default(),
             reason: None,
