@@ -114,7 +114,9 @@ impl Server {
             }
             Request::Providers(hash) => Some(Response::Holders(self.providers.get(&hash))),
             Request::Replicate(order) => self.replicate(sender, *order),
-            Request::Release(blob) => self.hosted.release(sender, &blob).ok().map(|()| Response::Released),
+            Request::Release(blob) => {
+                self.store.reported(self.hosted.release(sender, &blob)).map(|()| Response::Released)
+            }
             Request::Purchase { listing, blob, buyer } => self.deliver(sender, &listing, blob, buyer),
         };
         response.unwrap_or_else(|| {
@@ -139,7 +141,7 @@ impl Server {
             return Some(Arc::clone(files));
         }
         let files: Arc<[BlobRef]> =
-            self.store.files(&self.store.peek(owner, tree)?).ok()?.into_iter().flatten().collect();
+            self.store.reported(self.store.files(&self.store.peek(owner, tree)?))?.into_iter().flatten().collect();
         let mut trees = locked(&self.trees);
         trees.insert((owner, tree.hash), Arc::clone(&files));
         while trees.len() > 1 && trees.iter().map(|(_, files)| files.len()).sum::<usize>() > CACHED_FILES_MAX {
@@ -156,7 +158,7 @@ impl Server {
         // Take the download first. It ends only after the blob has become complete.
         let partial = lease.partial();
         let (available, encoded) = if lease.is_complete() {
-            (size, self.store.encode(&lease, &range).ok()?)
+            (size, self.store.reported(self.store.encode(&lease, &range))?)
         } else {
             let partial = partial?;
             let available = partial.available();
@@ -204,7 +206,7 @@ impl Server {
     fn deliver(&self, sender: NodeId, listing: &Hash, blob: BlobRef, buyer: Option<AccountId>) -> Option<Response> {
         let pin =
             self.pins.get(&blob.hash).filter(|pin| pin.blob == blob && pin.settings.listings.contains(listing))?;
-        self.store.get_whole(self.store.me, blob).ok()?;
+        self.store.reported(self.store.get_whole(self.store.me, blob))?;
         if buyer.and_then(|buyer| (self.delivery_node)(&buyer, listing)) != Some(sender) {
             return Some(Response::ForSale { total_bytes: pin.total_bytes, quota_bytes: pin.quota_bytes });
         }
@@ -217,6 +219,6 @@ impl Server {
         if !is_senders(&order.ticket) || !order.public.iter().all(is_senders) {
             return None;
         }
-        self.hosted.replicate(order).ok()
+        self.store.reported(self.hosted.replicate(order))
     }
 }

@@ -189,7 +189,8 @@ impl Blobs {
         let pin = self.repair.pins.get(&blob.hash).filter(|_| owner == self.store.me);
         let (is_directory, total_bytes) =
             pin.as_ref().map(|pin| (pin.is_directory, pin.total_bytes)).unwrap_or_else(|| {
-                let files = self.store.peek(owner, &blob).and_then(|root| self.store.files(&root).ok()?);
+                let files =
+                    self.store.peek(owner, &blob).and_then(|root| self.store.reported(self.store.files(&root))?);
                 (files.is_some(), files.iter().flatten().fold(blob.size, |sum, file| sum.saturating_add(file.size)))
             });
         let is_complete = self.store.missing_bytes(owner, &[blob]) == 0;

@@ -63,7 +63,7 @@ pub struct BlobParts {
 /// An *owner* is a node on whose behalf this node holds a blob. Each owner sees only the blobs that it has supplied.
 #[derive(Clone)]
 pub struct Blobs {
-    store: Arc<Store>,
+    pub(crate) store: Arc<Store>,
     tickets: Arc<Tickets>,
     transfer: Arc<Transfer>,
     repair: Arc<Repair>,

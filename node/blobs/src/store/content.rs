@@ -77,6 +77,17 @@ impl Store {
         Ok(lease.renewed())
     }
 
+    /// Logs and counts a failure of the disk, for a caller that cannot return the error. For example, a peer must not
+    /// learn why its request is denied.
+    pub(crate) fn reported<T>(&self, result: Result<T, impl Into<BlobError>>) -> Option<T> {
+        let result = result.map_err(Into::into);
+        if let Err(error @ (BlobError::Io(_) | BlobError::DiskFull)) = &result {
+            tracing::warn!(rate_limited = true, %error, "cannot read or write a blob");
+            self.metrics.count_drop("disk");
+        }
+        result.ok()
+    }
+
     /// Makes blobs durable.
     pub(crate) fn sync(&self, leases: &[Lease]) -> Result<(), BlobError> {
         let folders: BTreeSet<&Path> = leases.iter().flat_map(|lease| lease.path().parent()).collect();

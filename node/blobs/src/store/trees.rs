@@ -19,10 +19,11 @@ impl Store {
     /// Decodes a complete blob as a directory listing. Reads only the first bytes of any other file.
     pub(crate) fn listing(&self, root: &Lease) -> Result<Tree, BlobError> {
         let mut magic = [0; TREE_MAGIC.len()];
-        let is_listing = root.blob().size <= TREE_BYTES_MAX as u64
-            && File::open(root.path())?.read_exact(&mut magic).is_ok()
-            && magic == TREE_MAGIC;
-        if !is_listing {
+        if !(magic.len() as u64..=TREE_BYTES_MAX as u64).contains(&root.blob().size) {
+            return Err(TreeError::Malformed.into());
+        }
+        File::open(root.path())?.read_exact(&mut magic)?;
+        if magic != TREE_MAGIC {
             return Err(TreeError::Malformed.into());
         }
         let bytes = fs::read(root.path())?;
@@ -60,7 +61,7 @@ impl Store {
     /// Leases a blob and, if it is a directory, those of its files that exist. Does not verify them.
     pub(crate) fn peek_all(&self, owner: NodeId, root: &BlobRef) -> Vec<Lease> {
         let Some(root) = self.peek(owner, root) else { return Vec::new() };
-        let files = self.files(&root).ok().flatten().unwrap_or_default();
+        let files = root.is_complete().then(|| self.reported(self.files(&root))?).flatten().unwrap_or_default();
         std::iter::once(root).chain(files.iter().filter_map(|file| self.peek(owner, file))).collect()
     }
 
@@ -75,7 +76,7 @@ impl Store {
     /// Returns the total size of the blobs, and of the files in those directories, that are not complete.
     pub(crate) fn missing_bytes(&self, owner: NodeId, blobs: &[BlobRef]) -> u64 {
         let complete = |blob: &BlobRef| self.peek(owner, blob).filter(Lease::is_complete);
-        let files = blobs.iter().filter_map(|blob| self.files(&complete(blob)?).ok()?).flatten();
+        let files = blobs.iter().filter_map(|blob| self.reported(self.files(&complete(blob)?))?).flatten();
         let all: BTreeSet<BlobRef> = files.chain(blobs.iter().copied()).collect();
         all.iter().filter(|blob| complete(blob).is_none()).fold(0, |sum, blob| sum.saturating_add(blob.size))
     }

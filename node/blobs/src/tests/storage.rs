@@ -87,3 +87,12 @@ async fn streams_round_trip_and_never_deliver_all_of_a_damaged_blob() {
         }
     }
 }
+
+#[tokio::test]
+async fn unreadable_directory_is_not_mistaken_for_a_plain_file() {
+    let mut mesh = Mesh::new();
+    let node = mesh.start(1).await;
+    let root = node.blobs.get(node.id, &node.put_tree(&[b"listed".to_vec()])).unwrap();
+    std::fs::write(root.path(), "").unwrap();
+    assert!(matches!(node.blobs.store.files(&root), Err(BlobError::Io(_))));
+}

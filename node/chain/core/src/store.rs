@@ -347,6 +347,12 @@ impl LedgerStore {
     }
 }
 
+/// Logs a failed read of the state here, because a caller that only displays a value may leave it out and continue.
+fn unreadable(error: impl std::fmt::Display) -> StateError {
+    tracing::error!(rate_limited = true, %error, "cannot read the ledger; check this node's disk");
+    StateError::Storage(error.to_string())
+}
+
 impl StateRead for LedgerStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
         let mut found = None;
@@ -358,7 +364,7 @@ impl StateRead for LedgerStore {
         if is_page(key) {
             return self.cache.view_page(self, key, see);
         }
-        let stored = || self.kv.get(Table::State, key).map_err(|error| StateError::Storage(error.to_string()));
+        let stored = || self.kv.get(Table::State, key).map_err(unreadable);
         self.cache.view_record(key, see, stored)
     }
 
@@ -378,9 +384,7 @@ impl StateRead for LedgerStore {
                 see(*place, value);
             }
         };
-        self.cache.view_records(&records, see, |missing| {
-            self.kv.get_many(Table::State, missing).map_err(|error| StateError::Storage(error.to_string()))
-        })
+        self.cache.view_records(&records, see, |missing| self.kv.get_many(Table::State, missing).map_err(unreadable))
     }
 
     fn scan(&self, prefix: &[u8], from: &[u8], limit: usize) -> Result<Vec<Entry>, StateError> {
@@ -388,7 +392,7 @@ impl StateRead for LedgerStore {
         // Callers take a short result for the end of the range, so no byte limit may cut it.
         self.kv
             .scan_prefix(Table::State, prefix, from, ScanLimit { entries: limit, bytes: usize::MAX })
-            .map_err(|error| StateError::Storage(error.to_string()))
+            .map_err(unreadable)
     }
 }
 
