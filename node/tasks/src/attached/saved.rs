@@ -80,7 +80,7 @@ impl SavedAgents {
     async fn scan(&self, tasks: &mut BTreeMap<AgentName, JoinHandle<()>>) {
         while self.0.stop.run_until_cancelled(shared_tick::sleep(SCAN_INTERVAL)).await.is_some() {
             let folder = self.0.data_dir.join(SAVED_AGENTS_DIR);
-            let names = spawn_blocking("saved-agent-files", move || names_in(&folder)).await.unwrap_or_default();
+            let Ok(names) = on_disk(move || names_in(&folder)).await else { continue };
             tasks.retain(|_, task| !task.is_finished());
             for name in names {
                 if tasks.len() < SAVED_AGENTS_MAX {
@@ -149,11 +149,16 @@ impl SavedAgents {
         }
     }
 
-    /// Returns the hash of the file's content, or `None` if its agent must not run.
+    /// Returns the hash of the file's content, or `None` if its agent must not run. Waits while the disk fails, so
+    /// that an error neither stops nor restarts the agent.
     async fn revision(&self, file: &Path) -> Option<Hash> {
-        let file = file.to_owned();
-        let revision = spawn_blocking("saved-agent-files", move || revision_of(&file)).await.ok()?;
-        revision.filter(|_| !self.0.stop.is_cancelled())
+        loop {
+            let file = file.to_owned();
+            if let Ok(revision) = on_disk(move || revision_of(&file)).await {
+                return revision.filter(|_| !self.0.stop.is_cancelled());
+            }
+            self.0.stop.run_until_cancelled(shared_tick::sleep(SCAN_INTERVAL)).await?;
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<AgentName, SavedRow>> {
@@ -166,19 +171,38 @@ fn own_program() -> PathBuf {
     if cfg!(target_os = "linux") { "/proc/self/exe".into() } else { std::env::current_exe().unwrap_or_default() }
 }
 
-/// Lists the agents that have a definition in `folder`. Ignores other files, such as an editor's backups.
-fn names_in(folder: &Path) -> Vec<AgentName> {
-    let files = fs::read_dir(folder).into_iter().flatten().flatten().filter(|entry| entry.path().is_file());
-    files.filter_map(|entry| entry.file_name().to_str()?.strip_suffix(".toml")?.parse().ok()).collect()
+/// Reads files off the async threads, and logs an error.
+async fn on_disk<T: Send + 'static>(read: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    let result = spawn_blocking("saved-agent-files", read).await?;
+    result.inspect_err(|error| tracing::warn!(rate_limited = true, %error, "cannot read the saved agents"))
 }
 
-fn revision_of(file: &Path) -> Option<Hash> {
-    file.is_file().then(|| {
+/// Lists the agents that have a definition in `folder`. Ignores other files, such as an editor's backups.
+fn names_in(folder: &Path) -> io::Result<Vec<AgentName>> {
+    let entries = match fs::read_dir(folder) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?.collect::<io::Result<Vec<_>>>()?,
+    };
+    let files = entries.iter().filter(|entry| !entry.path().is_dir());
+    Ok(files.filter_map(|entry| entry.file_name().to_str()?.strip_suffix(".toml")?.parse().ok()).collect())
+}
+
+/// Returns the hash of a definition, or `None` if there is no such file.
+fn revision_of(file: &Path) -> io::Result<Option<Hash>> {
+    let read = || -> io::Result<_> {
+        if !file.metadata()?.is_file() {
+            return Ok(None);
+        }
         let mut bytes = Vec::new();
-        // If the file is unreadable or too large, the agent's process reports that.
-        let _ = File::open(file).and_then(|file| file.take(DEFINITION_BYTES_MAX + 1).read_to_end(&mut bytes));
-        Hash::of(&bytes)
-    })
+        File::open(file)?.take(DEFINITION_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+        Ok(Some(Hash::of(&bytes)))
+    };
+    match read() {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        // The agent's process reports this where the owner sees it, as it does for a file that is too large.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(Some(Hash::ZERO)),
+        revision => revision,
+    }
 }
 
 /// Waits for the process to exit. Returns its error message, or else its exit status.
@@ -208,8 +232,18 @@ mod tests {
             fs::write(folder.path().join(file), "").unwrap();
         }
         fs::create_dir(folder.path().join("folder.toml")).unwrap();
-        assert_eq!(names_in(folder.path()), ["qwen3.5:8b".parse::<AgentName>().unwrap()]);
-        assert_eq!(revision_of(&folder.path().join("folder.toml")), None);
-        assert!(names_in(&folder.path().join("missing")).is_empty());
+        assert_eq!(names_in(folder.path()).unwrap(), ["qwen3.5:8b".parse::<AgentName>().unwrap()]);
+        assert_eq!(revision_of(&folder.path().join("folder.toml")).unwrap(), None);
+        assert!(names_in(&folder.path().join("missing")).unwrap().is_empty());
+    }
+
+    #[test]
+    fn failed_read_does_not_count_as_a_deleted_agent() {
+        let folder = tempfile::tempdir().unwrap();
+        let cycle = folder.path().join("poet.toml");
+        assert_eq!(revision_of(&cycle).unwrap(), None);
+        std::os::unix::fs::symlink(&cycle, &cycle).unwrap();
+        assert!(revision_of(&cycle).is_err());
+        assert!(names_in(&cycle).is_err());
     }
 }
