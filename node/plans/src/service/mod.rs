@@ -15,7 +15,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_plans_core::api::{ApproveRequest, InputRow, PlanDetail, PlanRow, RunRow, RunState};
+use mesh30k_plans_core::api::{ApproveRequest, InputRow, PlanDetail, PlanRow, RunRow, RunState, Simulation};
 use mesh30k_plans_core::catalog::Catalog;
 use mesh30k_plans_core::value::Value;
 use mesh30k_runtime::supervise::spawn_restarted;
@@ -97,11 +97,11 @@ impl Plans {
     /// Returns a plan with its graph and its latest simulation.
     ///
     /// # Errors
-    /// Fails unless `id` is the start of exactly one plan's hash.
+    /// Fails unless `id` is the start of exactly one plan's hash, and the stored plan can be read.
     pub async fn detail(&self, id: String) -> Result<PlanDetail, PlanError> {
         self.blocking(move |shared| {
             let record = shared.store.find(&id)?;
-            Ok(shared.detail(&record))
+            shared.detail(&record, shared.store.simulation(record.definition.hash)?)
         })
         .await
     }
@@ -169,7 +169,7 @@ impl Shared {
         row
     }
 
-    fn detail(&self, record: &Record) -> PlanDetail {
+    fn detail(&self, record: &Record, simulation: Option<Simulation>) -> Result<PlanDetail, PlanError> {
         let definition = &record.definition;
         let input = |(path, value): (&String, &Value)| {
             let (hash, bytes) = match value {
@@ -182,13 +182,13 @@ impl Shared {
             };
             InputRow { path: path.clone(), hash, bytes, is_bound_by_path: record.by_path.contains(path) }
         };
-        PlanDetail {
+        Ok(PlanDetail {
             plan: self.row(record),
             source: definition.source.clone(),
-            steps: definition.compile().map(|program| program.rows()).unwrap_or_default(),
+            steps: definition.compile()?.rows(),
             inputs: definition.inputs.iter().map(input).collect(),
-            simulation: self.store.simulation(definition.hash),
-        }
+            simulation,
+        })
     }
 }
 

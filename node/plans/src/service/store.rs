@@ -136,8 +136,15 @@ impl Store {
         }
     }
 
-    pub(super) fn simulation(&self, hash: Hash) -> Option<Simulation> {
-        load(&self.path(hash, SIMULATION)).ok()
+    /// Returns `None` if the plan was stored without a simulation.
+    pub(super) fn simulation(&self, hash: Hash) -> Result<Option<Simulation>, PlanError> {
+        match load(&self.path(hash, SIMULATION)) {
+            Ok(simulation) => Ok(Some(simulation)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(PlanError::Unavailable(format!(
+                "cannot read the plan's simulation: {error}; simulate the plan again"
+            ))),
+        }
     }
 
     /// Stores a plan. If it is already stored, it keeps its proposer, approval and schedule. `runs` tells for each plan
@@ -159,7 +166,7 @@ impl Store {
         };
         let record = self.save(&mut records, record)?;
         if let Some(evicted) = evicted {
-            self.remove(&mut records, evicted);
+            self.remove(&mut records, evicted)?;
         }
         simulation.map_or(Ok(()), |simulation| write(&self.path(hash, SIMULATION), simulation))?;
         Ok(record)
@@ -191,19 +198,24 @@ impl Store {
         let mut records = self.lock();
         let old = records.get(&hash).cloned().ok_or_else(|| unknown(&hash.short()))?;
         if old.is_proposal() {
-            self.remove(&mut records, hash);
+            self.remove(&mut records, hash)?;
             return Ok(old);
         }
         self.save(&mut records, Record { approval: None, timetable: None, problem: None, ..Record::clone(&old) })
     }
 
-    fn remove(&self, records: &mut Records, hash: Hash) {
+    fn remove(&self, records: &mut Records, hash: Hash) -> Result<(), PlanError> {
         for extension in [SIMULATION, RECORD] {
-            fs::remove_file(self.path(hash, extension)).unwrap_or_default();
+            if let Err(error) = fs::remove_file(self.path(hash, extension))
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                return Err(PlanError::Unavailable(format!("cannot delete plan {}: {error}", hash.short())));
+            }
         }
         if let Some(old) = records.remove(&hash) {
             self.remove_folder(records, &old.definition.folder);
         }
+        Ok(())
     }
 
     /// Deletes a folder if the node has created it and no stored plan uses it.
@@ -212,8 +224,12 @@ impl Store {
     }
 
     fn remove_folder(&self, records: &Records, folder: &Path) {
-        if folder.parent() == Some(&self.folders) && records.values().all(|it| it.definition.folder != folder) {
-            fs::remove_dir_all(folder).unwrap_or_default();
+        if folder.parent() == Some(&self.folders)
+            && records.values().all(|it| it.definition.folder != folder)
+            && let Err(error) = fs::remove_dir_all(folder)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!(folder = %folder.display(), %error, "cannot delete the folder of a plan");
         }
     }
 
@@ -270,4 +286,20 @@ fn write(path: &Path, value: &impl Serialize) -> Result<(), PlanError> {
     let bytes = serde_json::to_vec(value).map_err(io::Error::from);
     let written = bytes.and_then(|bytes| mesh30k_files::replace(path, &bytes, Access::Owner));
     written.map_err(|error| PlanError::Unavailable(format!("cannot store the plan: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failing_file_is_not_taken_for_a_missing_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path()).unwrap();
+        assert!(store.simulation(Hash::ZERO).unwrap().is_none());
+        assert!(store.remove(&mut Records::new(), Hash::ZERO).is_ok());
+        fs::create_dir(store.path(Hash::ZERO, SIMULATION)).unwrap();
+        assert!(store.simulation(Hash::ZERO).is_err());
+        assert!(store.remove(&mut Records::new(), Hash::ZERO).is_err());
+    }
 }

@@ -114,7 +114,7 @@ impl Plans {
             if is_approval_enough && may_run { None } else { Some(simulate(&self.0.services, &plan).await) };
         self.blocking(move |shared| {
             if is_dry_run {
-                return Ok(PlanDetail { simulation, ..shared.detail(&record) });
+                return shared.detail(&record, simulation);
             }
             let mut runs = BTreeMap::new();
             shared.runs.list().iter().for_each(|run| *runs.entry(run.plan).or_default() |= is_active(run));
@@ -122,7 +122,7 @@ impl Plans {
                 Ok(stored) if simulation.is_none() => stored,
                 _ => shared.store.insert(record, simulation.as_ref(), &runs)?,
             };
-            Ok(shared.detail(&record))
+            shared.detail(&record, shared.store.simulation(record.definition.hash)?)
         })
         .await
     }
@@ -177,8 +177,9 @@ impl Shared {
             return None;
         }
         let proposal = records.iter().find(|record| record.proposed_by.is_some());
-        let detail = proposal.map(|record| PlanDetail { inputs: Vec::new(), simulation: None, ..self.detail(record) });
-        Some(detail.ok_or_else(|| PlanError::Conflict("this plan was already proposed; give it another name".into())))
+        let proposal =
+            proposal.ok_or_else(|| PlanError::Conflict("this plan was already proposed; give it another name".into()));
+        Some(proposal.and_then(|record| Ok(PlanDetail { inputs: Vec::new(), ..self.detail(record, None)? })))
     }
 
     fn prepare(&self, checked: Checked, path: PathBuf, by: Option<Proposer>) -> Result<(Record, Prepared), Failure> {
