@@ -5,6 +5,7 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::exit::{StoppedError, UsageError};
 use crate::files::{read_json, replace};
 use crate::node_dir::NodeDir;
+use crate::output::note;
 
 const FILE: &str = "joined.json";
 const FILE_BYTES_MAX: u64 = 1 << 16;
@@ -38,9 +40,18 @@ pub(crate) struct JoinedNode {
 }
 
 impl JoinedNode {
-    /// Loads the record. Returns `None` if no node has joined or its data directory was removed.
+    /// Returns the default node, or `None` if no node has joined or its data directory was removed.
+    pub(crate) fn try_find() -> Result<Option<Self>> {
+        Ok(Self::load()?.into_iter().next().filter(Self::exists))
+    }
+
+    /// Like [`Self::try_find`], but only warns if the record cannot be read.
     pub(crate) fn find() -> Option<Self> {
-        Self::read().filter(|joined| joined.folder.config_file().exists())
+        Self::read().filter(Self::exists)
+    }
+
+    fn exists(&self) -> bool {
+        self.folder.config_file().exists()
     }
 
     /// Returns the error to show if the record names a data directory that no longer exists.
@@ -64,15 +75,31 @@ impl JoinedNode {
         Self::all().next()
     }
 
+    /// Like [`Self::load`], but only warns of an error, for commands that also work without a joined node.
     fn all() -> impl Iterator<Item = Self> {
-        let read = |home: PathBuf| read_json(&home.join(FILE), FILE_BYTES_MAX, "a record of the joined node").ok();
-        let record: Option<Record> = data_home().ok().and_then(read);
-        record.into_iter().flat_map(|record| std::iter::once(record.latest).chain(record.earlier))
+        static WARNING: Once = Once::new();
+        let nodes = Self::load().inspect_err(|error| WARNING.call_once(|| note(format_args!("Warning: {error:#}"))));
+        nodes.into_iter().flatten()
+    }
+
+    /// Returns the recorded nodes, newest first. A user without a home directory has none.
+    fn load() -> Result<Vec<Self>> {
+        let Ok(home) = data_home() else { return Ok(Vec::new()) };
+        let path = home.join(FILE);
+        if !path.exists() {
+            return Ok(Vec::new());
+        }
+        let advice = "cannot find your nodes; delete their record, and run `mesh30k join --dir DIR`";
+        let record: Record = read_json(&path, FILE_BYTES_MAX, "a record of the joined node").context(advice)?;
+        Ok(std::iter::once(record.latest).chain(record.earlier).collect())
     }
 
     /// Returns `dir` if given, or else the joined node's data directory.
     pub(crate) fn folder_or(dir: Option<&Path>) -> Result<Option<NodeDir>> {
-        Ok(dir.map(NodeDir::at).transpose()?.or_else(|| Self::find().map(|joined| joined.folder)))
+        Ok(match dir {
+            Some(dir) => Some(NodeDir::at(dir)?),
+            None => Self::try_find()?.map(|joined| joined.folder),
+        })
     }
 
     /// Makes this node the default. Replaces any entry with the same directory or API address.

@@ -13,10 +13,10 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use mesh30k_api::members::{MemberList, MemberRow};
 use mesh30k_api::tokens::API_TOKEN_VARIABLE;
-use mesh30k_client::ApiClient;
 use mesh30k_client::signing_key::SigningKey;
 use mesh30k_client::ssh_agent::SshAgentKey;
 use mesh30k_client::wallet::Wallet;
+use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_config::running;
 use mesh30k_keys::identity::read_account_key;
 use mesh30k_keys::keystore::{KeyKind, KeyName, Keystore, KeystoreError, PASSPHRASE_VARIABLE, Passphrase};
@@ -58,7 +58,7 @@ pub(crate) struct Session {
     /// one node.
     client: OnceLock<ApiClient>,
     /// The members of a private mesh, fetched on first use.
-    members: OnceLock<Vec<MemberRow>>,
+    members: OnceLock<Result<Vec<MemberRow>, ClientError>>,
     mode: WriteMode,
     /// Set once the file of `--offline` is written.
     written: OnceLock<()>,
@@ -95,7 +95,7 @@ impl Session {
                 let advice = "no node is running on this machine; start one with `mesh30k init`, `mesh30k join` or \
                               `mesh30k testnet up`, or pass --api";
                 let missing = || JoinedNode::moved().unwrap_or_else(|| UsageError(advice.into()));
-                failover::responsive(&JoinedNode::find().ok_or_else(missing)?.reachable_api()?)?
+                failover::responsive(&JoinedNode::try_find()?.ok_or_else(missing)?.reachable_api()?)?
             }
         };
         Ok(self.client.get_or_init(|| client).clone())
@@ -154,19 +154,24 @@ impl Session {
     /// Returns the directory of the first node that commands query, among the testnet's nodes and then `joined`.
     fn queried_among(&self, mut joined: impl Iterator<Item = JoinedNode>) -> Option<NodeDir> {
         let is_queried = |api: &str| self.api().is_none_or(|given| authority(given) == authority(api));
-        let in_testnet = self.testnet.as_ref().and_then(|testnet| {
-            let node = testnet.nodes.iter().find(|node| is_queried(&node.api))?;
-            NodeDir::configured(&testnet.config_of(node)).ok()
-        });
-        in_testnet.or_else(|| Some(joined.find(|node| is_queried(&node.api.to_string()))?.folder))
+        if let Some(testnet) = &self.testnet
+            && let Some(node) = testnet.nodes.iter().find(|node| is_queried(&node.api))
+        {
+            let folder = NodeDir::configured(&testnet.config_of(node));
+            return folder.inspect_err(|error| note(format_args!("Warning: {error:#}"))).ok();
+        }
+        Some(joined.find(|node| is_queried(&node.api.to_string()))?.folder)
     }
 
-    /// Returns the members of a private mesh. The list is empty on a public network, and if the node does not answer.
+    /// Like [`Self::try_members`], but empty after an error. Use it only to display names.
     pub(crate) fn members(&self) -> &[MemberRow] {
-        self.members.get_or_init(|| {
-            let list = self.client().ok().and_then(|client| client.get::<MemberList>("/v1/members").ok());
-            list.map(|list| list.members).unwrap_or_default()
-        })
+        self.try_members().unwrap_or_default()
+    }
+
+    /// Returns the members of a private mesh. The list is empty on a public network, and if no node is running.
+    fn try_members(&self) -> Result<&[MemberRow], ClientError> {
+        let fetch = |client: ApiClient| Ok(client.get::<MemberList>("/v1/members")?.members);
+        self.members.get_or_init(|| self.client().map_or(Ok(Vec::new()), fetch)).as_deref().map_err(Clone::clone)
     }
 
     /// Returns an agent's full name, `NAME@OWNER`. In a private mesh, the owner is a member's name.
@@ -183,8 +188,8 @@ impl Session {
         member.map_or_else(|| node.to_string(), |member| member.name.to_string())
     }
 
-    fn member(&self, name: &str) -> Option<&MemberRow> {
-        self.members().iter().find(|member| member.name.as_str() == name)
+    fn member(&self, name: &str) -> Result<Option<&MemberRow>> {
+        Ok(self.try_members()?.iter().find(|member| member.name.as_str() == name))
     }
 
     /// Returns a client for each node of the running local testnet. Returns an empty list if `--api` was given.
@@ -307,8 +312,8 @@ impl Session {
         if let Some(path) = self.key_file(text)? {
             return Ok(KeyPolicy::single(read_account_key(&path)?.public()).account());
         }
-        if !self.is_stored(text) && !self.members().is_empty() {
-            return Ok(self.member(text).ok_or_else(|| unknown(text, "an account address, a key"))?.account);
+        if !self.is_stored(text) && !self.try_members()?.is_empty() {
+            return Ok(self.member(text)?.ok_or_else(|| unknown(text, "an account address, a key"))?.account);
         }
         Ok(self.keystore()?.show(&text.parse()?)?.account)
     }
@@ -316,8 +321,7 @@ impl Session {
     /// Resolves a node argument: an ID, with or without `node:`, or a member's name.
     pub(crate) fn node(&self, text: &str) -> Result<NodeId> {
         let name = text.strip_prefix(NODE_PREFIX).unwrap_or(text);
-        let found = name.parse().ok().or_else(|| Some(self.member(name)?.node));
-        Ok(found.ok_or_else(|| unknown(text, "a node ID"))?)
+        name.parse().or_else(|_| Ok(self.member(name)?.ok_or_else(|| unknown(text, "a node ID"))?.node))
     }
 
     /// Returns the public key for a key name or path as accepted by [`Self::unlock`].
@@ -330,7 +334,8 @@ impl Session {
 
     /// Like [`Self::public`], but also accepts a member's name.
     pub(crate) fn public_or_member(&self, name: &str) -> Result<PublicKey> {
-        let Some(member) = self.member(name).filter(|_| !self.is_stored(name)) else { return self.public(name) };
+        let member = if self.is_stored(name) { None } else { self.member(name)? };
+        let Some(member) = member else { return self.public(name) };
         let policy = self.client()?.account_keys(&member.account)?.policy;
         policy
             .and_then(|policy| policy.keys.first().copied())
@@ -355,13 +360,11 @@ impl Session {
         if name != OPERATOR_KEY {
             return Ok(name);
         }
-        let client = self.client()?;
-        if self.members().is_empty() {
+        self.client()?;
+        if self.try_members()?.is_empty() {
             if self.is_stored(name) {
                 return Ok(name);
             }
-            // A node that does not answer also has no members. Report that cause first.
-            client.status()?;
             let reason = format!(
                 "only an operator may do this, and there is no key named {name}; select your operator key with --key, \
                  or ask an operator to do it{alternative}"

@@ -105,4 +105,8 @@ fn default_key_belongs_to_addressed_node() {
     assert_eq!([&first, &last, &remote].map(claim), [Some(account(1)), Some(account(2)), None]);
     drop(last_lock);
     assert_eq!(claim(&last), None, "another node may have taken a stopped node's port");
+
+    fs::write(data_home.join("joined.json"), "{").unwrap();
+    let (code, _, errors) = exit_and_output(&mesh30k(home.path(), &["task", "list"]).output().unwrap());
+    assert!(code == Some(1) && errors.contains("joined.json is not a record"), "{errors}");
 }

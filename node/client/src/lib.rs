@@ -66,7 +66,7 @@ const REUSE_MAX: Duration = Duration::from_secs(15);
 const BODY_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
 /// Error returned when a request to a node fails.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum ClientError {
     /// The connection could not be established or was lost.
     #[error("cannot reach a node at {url} ({reason}); diagnose it with `mesh30k doctor`, or select another with --api")]

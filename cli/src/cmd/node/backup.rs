@@ -156,6 +156,10 @@ pub(super) fn restore(session: &Session, backup: &Path, dir: Option<&Path>) -> R
 
 /// Writes the files to a new or empty directory. A failure leaves the directory empty.
 fn write_all(dir: &Path, files: &Files) -> Result<()> {
+    // A directory that cannot be listed may not be empty.
+    if dir.exists() {
+        dir.read_dir().with_context(|| format!("cannot list {}", dir.display()))?;
+    }
     // The root of a new file system has a `lost+found` directory.
     let entries = || dir.read_dir().into_iter().flatten().flatten().filter(|entry| entry.file_name() != "lost+found");
     ensure!(
