@@ -127,8 +127,25 @@ impl NodeWallet {
         op: Operation,
         mut on_signed: impl FnMut(TxId) + Send,
     ) -> Result<Executed, WalletError> {
+        let may_submit = |id| {
+            on_signed(id);
+            true
+        };
+        self.execute_if(op, may_submit).await
+    }
+
+    /// Like [`Self::execute`], but submits a transaction only if `may_submit` returns `true` for its id. A caller that
+    /// cannot persist the id can so withhold the transaction.
+    ///
+    /// # Errors
+    /// As for [`Self::execute`], or [`WalletError::Withheld`].
+    pub async fn execute_if(
+        &self,
+        op: Operation,
+        mut may_submit: impl FnMut(TxId) -> bool + Send,
+    ) -> Result<Executed, WalletError> {
         let mut live = None;
-        let finished = timeout(WAIT_MAX, self.sign_until_final(&op, &mut on_signed, &mut live)).await;
+        let finished = timeout(WAIT_MAX, self.sign_until_final(&op, &mut may_submit, &mut live)).await;
         match (finished, live) {
             (Ok(Ok(executed)), _) => Ok(executed),
             (_, Some(id)) => Err(WalletError::Unresolved { id }),
@@ -178,14 +195,16 @@ impl NodeWallet {
     async fn sign_until_final(
         &self,
         op: &Operation,
-        on_signed: &mut (impl FnMut(TxId) + Send),
+        may_submit: &mut (impl FnMut(TxId) -> bool + Send),
         live: &mut Option<TxId>,
     ) -> Result<Executed, WalletError> {
         let _permit = self.0.wallet.in_flight.acquire().await;
         loop {
             let (reservation, signed_at) = self.reserve()?;
             let signed = reservation.sign(op.clone(), None);
-            on_signed(signed.id());
+            if !may_submit(signed.id()) {
+                return Err(WalletError::Withheld);
+            }
             // A transaction that the mempool refuses has not left this node, so it is safe to sign another.
             let pause = match self.ledger().submit(signed.clone()) {
                 Ok(id) => {

@@ -22,6 +22,9 @@ pub enum WalletError {
     /// The transaction was submitted, but this node does not know its result. It may have executed, or still may.
     #[error("transaction {id} is not final on this node, but may still execute; check with `mesh30k wallet show {id}`")]
     Unresolved { id: TxId },
+    /// The caller did not allow the signed transaction to be submitted.
+    #[error("the transaction was not submitted")]
+    Withheld,
     /// The state cannot be read.
     #[error("cannot read the ledger state")]
     State(#[from] StateError),
