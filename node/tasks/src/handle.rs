@@ -71,7 +71,7 @@ pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
     let model_host = Arc::new(ModelHost::new(tasks.context(), Arc::clone(&host)));
     let (writer, calls) = Writer::open(dir, now())?;
     spawn("model-call-log", writer.run(services.shutdown.clone()));
-    let models = Models::new(Arc::clone(tasks.context()), Arc::clone(&model_host), calls.clone());
+    let models = Models::open(Arc::clone(tasks.context()), Arc::clone(&model_host), calls.clone(), dir)?;
     let served = (services.control.accept(lanes::MODEL)?, model_host);
     spawn_restarted("models", served, |(inbox, host)| Box::pin(Arc::clone(host).serve(inbox)));
     let handle = TaskHandle { services, host, verifier, tasks, models, calls };

@@ -43,6 +43,7 @@ mod history;
 mod host;
 mod meter;
 pub mod models;
+mod payer;
 mod requester;
 mod running;
 mod seal;

@@ -6,10 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesh30k_ledger::features::escrow::EscrowStatus;
+use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{EscrowId, TimeMs, Uftns};
 use serde::{Deserialize, Serialize};
 
 use crate::order::Slot;
+use crate::payer::LedgerView;
 
 /// Lifetime of an escrow. If the requester's node never comes back, the ledger refunds the escrow after this time.
 pub const ESCROW_MS: u64 = 48 * 3_600 * 1_000;
@@ -83,34 +86,38 @@ impl Funds {
     ///
     /// `room` is the amount that may still be locked, `parts_left` the number of parts without a result, and `reserve`
     /// gives the reserve for an amount.
+    ///
+    /// # Errors
+    /// Fails if `reserve` does.
     pub fn step(
         &mut self,
         need: Need,
         room: Uftns,
         parts_left: u32,
-        reserve: impl Fn(Uftns) -> Uftns,
+        reserve: impl Fn(Uftns) -> Result<Uftns, StateError>,
         now: TimeMs,
-    ) -> Step {
+    ) -> Result<Step, StateError> {
         if let Some((slot, amount)) = self.free_slot(need.least, now) {
             self.held.insert(slot);
-            return Step::Take(slot, amount);
+            return Ok(Step::Take(slot, amount));
         }
         let is_busy = !self.held.is_empty() || self.escrows.values().any(|escrow| !escrow.paying.is_empty());
         // No escrow has a useful free slot, so an unused escrow only locks money.
         if let Some(idle) = self.open().find(|id| self.is_idle(id)) {
-            return Step::Close(idle);
+            return Ok(Step::Close(idle));
         }
-        let size = |amount| EscrowSize { amount, reserve: reserve(amount), slots: 1 };
+        let size = |amount| reserve(amount).map(|reserve| EscrowSize { amount, reserve, slots: 1 });
+        let fits = |amount| size(amount).map(|size| size.locks(1) <= room);
         let least = need.least;
-        let wanted = size(need.wanted.max(least));
+        let wanted = size(need.wanted.max(least))?;
         // Free slots lock nothing, so any number of them is affordable.
         let affordable = room.0.checked_div(wanted.locks(1).0).unwrap_or(u64::MAX);
-        match u32::try_from(affordable).unwrap_or(u32::MAX).min(parts_left.clamp(1, SLOTS_MAX)) {
+        Ok(match u32::try_from(affordable).unwrap_or(u32::MAX).min(parts_left.clamp(1, SLOTS_MAX)) {
             0 if is_busy => Step::Wait,
-            0 if size(least).locks(1) > room => Step::Short,
-            0 => Step::Open(size(largest(least, wanted.amount, |amount| size(amount).locks(1) <= room))),
+            0 if !fits(least)? => Step::Short,
+            0 => Step::Open(size(largest(least, wanted.amount, fits)?)?),
             slots => Step::Open(EscrowSize { slots, ..wanted }),
-        }
+        })
     }
 
     /// Frees a slot that [`Self::step`] returned.
@@ -132,10 +139,18 @@ impl Funds {
         self.escrows.iter().map(|(id, escrow)| (*id, escrow.signed)).collect()
     }
 
-    /// Returns the escrows whose opening transaction has no known result.
-    #[must_use]
-    pub fn unconfirmed(&self) -> Vec<EscrowId> {
-        self.escrows.iter().filter(|(_, escrow)| !escrow.is_open).map(|(id, _)| *id).collect()
+    /// Returns an escrow that has opened unnoticed, after a restart or a timeout. An escrow that locks more than `room` has
+    /// been replaced in the meantime, so the task must not use it.
+    ///
+    /// # Errors
+    /// Fails if the ledger cannot be read.
+    pub fn opened_late(&self, room: Uftns, ledger: &dyn LedgerView) -> Result<Option<EscrowId>, StateError> {
+        for (id, Escrow { size, is_open, .. }) in &self.escrows {
+            if !is_open && size.locks(size.slots) <= room && ledger.status(id)? == Some(EscrowStatus::Open) {
+                return Ok(Some(*id));
+            }
+        }
+        Ok(None)
     }
 
     pub(crate) fn on_signed(&mut self, id: EscrowId, size: EscrowSize, signed: TimeMs) {
@@ -195,12 +210,16 @@ impl Funds {
 }
 
 /// Returns the largest amount from `low` to `high` that `fits`, by bisection. `low` must fit.
-fn largest(Uftns(mut low): Uftns, Uftns(mut high): Uftns, fits: impl Fn(Uftns) -> bool) -> Uftns {
+fn largest(
+    Uftns(mut low): Uftns,
+    Uftns(mut high): Uftns,
+    fits: impl Fn(Uftns) -> Result<bool, StateError>,
+) -> Result<Uftns, StateError> {
     while low < high {
         let middle = low.midpoint(high).saturating_add(1);
-        (low, high) = if fits(Uftns(middle)) { (middle, high) } else { (low, middle.saturating_sub(1)) };
+        (low, high) = if fits(Uftns(middle))? { (middle, high) } else { (low, middle.saturating_sub(1)) };
     }
-    Uftns(low)
+    Ok(Uftns(low))
 }
 
 #[cfg(test)]
@@ -231,7 +250,9 @@ mod tests {
             let room = Uftns(budget - spent - funds.locked().0);
             let left = (prices.len() - paid.len()) as u32;
             let next = waiting.last().filter(|_| running.len() < width);
-            match next.map_or(Step::Wait, |(_, need)| funds.step(*need, room, left, reserve, NOW)) {
+            match next.map_or(Step::Wait, |(_, need)| {
+                funds.step(*need, room, left, |amount| Ok(reserve(amount)), NOW).unwrap()
+            }) {
                 Step::Take(slot, amount) => running.push((waiting.pop().unwrap().0, slot, amount)),
                 Step::Open(size) => {
                     opened += 1;
@@ -265,11 +286,14 @@ mod tests {
         let free = Need { least: Uftns::ZERO, wanted: Uftns::ZERO };
         let mut funds = Funds::default();
         let size = EscrowSize { amount: Uftns::ZERO, reserve: Uftns::ZERO, slots: 9 };
-        assert_eq!(funds.step(free, Uftns::ZERO, 9, reserve, NOW), Step::Open(size));
+        assert_eq!(funds.step(free, Uftns::ZERO, 9, |amount| Ok(reserve(amount)), NOW).unwrap(), Step::Open(size));
         funds.on_signed(Hash::ZERO, size, NOW);
         funds.on_opened(&Hash::ZERO);
         for _ in 0..9 {
-            assert!(matches!(funds.step(free, Uftns::ZERO, 9, reserve, NOW), Step::Take(_, Uftns(0))));
+            assert!(matches!(
+                funds.step(free, Uftns::ZERO, 9, |amount| Ok(reserve(amount)), NOW).unwrap(),
+                Step::Take(_, Uftns(0))
+            ));
         }
     }
 

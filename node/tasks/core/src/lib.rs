@@ -6,6 +6,7 @@
 //!   parts to them. [`retries`] limits how often a part is tried, and [`recent_failures`] steers tasks and model calls
 //!   away from an agent that has just failed.
 //! - [`order`]: quotes, orders and prices. [`funds`] decides which escrows a task opens.
+//! - [`payer`] opens, releases and cancels the escrows of tasks and model calls.
 //! - [`trust`] decides which parts a requester runs again, and [`credit`] limits a host's unpaid work.
 //! - [`attached`] is the work queue of an attached agent. A program takes an offer under a lease, renews the lease while
 //!   it works, and ends it with a result. Each offer has exactly one outcome.
@@ -32,6 +33,7 @@ pub mod deferral;
 pub mod funds;
 pub mod models;
 pub mod order;
+pub mod payer;
 pub mod placement;
 pub mod recent_failures;
 pub mod record;

@@ -22,7 +22,7 @@
 //! ```
 //!
 //! # Invariants
-//! - The requester pays only for tokens that it has received, except for a small allowance (see `client::payer`).
+//! - The requester pays only for tokens that it has received, except for a small allowance (see `client::debts`).
 //! - A host delivers at most 512 unpaid generated tokens of one answer, and starts no answer for an account with a
 //!   charge that is more than 5 s old.
 //! - A spending token is charged before the tokens are read, so it never exceeds its limit.

@@ -1,5 +1,6 @@
 //! A task's journal: its submission, and then its events.
 
+use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -24,14 +25,32 @@ enum Record {
 
 /// The journal of one task.
 #[derive(Debug)]
-pub(super) struct TaskJournal(Mutex<Journal<Record>>);
+pub(super) struct TaskJournal(Mutex<Writer>);
+
+#[derive(Debug)]
+struct Writer {
+    journal: Journal<Record>,
+    /// The events that have happened but could not be written. They precede every later one, because replaying a journal
+    /// with a gap could pay a part twice. A task pays for nothing while it has a backlog.
+    backlog: VecDeque<Record>,
+}
+
+impl Writer {
+    fn flush(&mut self) -> Result<(), JournalError> {
+        while let Some(oldest) = self.backlog.front() {
+            self.journal.append(std::slice::from_ref(oldest))?;
+            self.backlog.pop_front();
+        }
+        Ok(())
+    }
+}
 
 impl TaskJournal {
     /// Creates a journal in `dir`. It is durable when this function returns, and never replaces another.
     pub(super) fn create(dir: &Path, submission: &Submission) -> Result<Self, JournalError> {
         let path = dir.join(format!("{}.{EXTENSION}", submission.spec.id));
         let first = Record::Submission(Box::new(submission.clone()));
-        Ok(Self(Mutex::new(Journal::create(path, FORMAT, &[first])?)))
+        Ok(Self::new(Journal::create(path, FORMAT, &[first])?))
     }
 
     pub(super) fn read(path: PathBuf) -> Result<(Self, Submission, Vec<Entry>), JournalError> {
@@ -42,7 +61,7 @@ impl TaskJournal {
             let Record::Event(entry) = record else { return Err(reader.damaged(Damage::Misplaced)) };
             events.push(*entry);
         }
-        Ok((Self(Mutex::new(reader.into_journal()?)), submission, events))
+        Ok((Self::new(reader.into_journal()?), submission, events))
     }
 
     /// Reads only the first record, which may be intact in a damaged journal.
@@ -52,16 +71,29 @@ impl TaskJournal {
 
     /// Appends an event. It survives a crash of the process, and after [`Unsynced::sync`] also a power loss.
     pub(super) fn append(&self, at: TimeMs, event: &Event) -> Result<Unsynced, JournalError> {
-        self.lock().append(&[Record::Event(Box::new((at, event.clone())))])
+        let mut writer = self.lock();
+        writer.flush()?;
+        writer.journal.append(&[Record::Event(Box::new((at, event.clone())))])
+    }
+
+    /// Appends an event. If that fails, the event is written before the next one.
+    pub(super) fn append_eventually(&self, at: TimeMs, event: &Event) -> Result<(), JournalError> {
+        let mut writer = self.lock();
+        writer.backlog.push_back(Record::Event(Box::new((at, event.clone()))));
+        writer.flush()
     }
 
     pub(super) fn remove(&self) {
-        if let Err(error) = self.lock().delete() {
+        if let Err(error) = self.lock().journal.delete() {
             tracing::warn!(%error, "cannot remove a task's journal");
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Journal<Record>> {
+    const fn new(journal: Journal<Record>) -> Self {
+        Self(Mutex::new(Writer { journal, backlog: VecDeque::new() }))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Writer> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -81,9 +113,7 @@ mod tests {
     use super::*;
     use crate::requester::DamagedTask;
 
-    #[test]
-    fn torn_payment_is_dropped_but_a_damaged_one_is_refused() {
-        let dir = tempfile::tempdir().unwrap();
+    fn submission() -> Submission {
         let program = Program::Agent(AgentQuery::default());
         let limit = Uftns(1);
         let spec =
@@ -91,7 +121,7 @@ mod tests {
         let at = TimeMs(1);
         let requester = NodeId(1);
         let payer = AccountId([1; 20]);
-        let submission = Submission {
+        Submission {
             spec,
             at,
             requester,
@@ -101,8 +131,33 @@ mod tests {
             rate_max: limit,
             max_cost: limit,
             token: Some((Hash::of(b"ana"), limit)),
-        };
-        let fee = |amount| Event::FeePaid(Uftns(amount));
+        }
+    }
+
+    fn fee(amount: u64) -> Event {
+        Event::FeePaid(Uftns(amount))
+    }
+
+    #[test]
+    fn failed_write_leaves_no_gap() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = TimeMs(1);
+        let journal = TaskJournal::create(dir.path(), &submission()).unwrap();
+        let path = dir.path().join(format!("{}.{EXTENSION}", Hash::ZERO));
+        let away = dir.path().join("away");
+        std::fs::rename(&path, &away).unwrap();
+        journal.append_eventually(at, &fee(1)).unwrap_err();
+        journal.append(at, &fee(2)).unwrap_err();
+        std::fs::rename(&away, &path).unwrap();
+        journal.append(at, &fee(3)).unwrap();
+        assert_eq!(TaskJournal::read(path).unwrap().2, [(at, fee(1)), (at, fee(3))]);
+    }
+
+    #[test]
+    fn torn_payment_is_dropped_but_a_damaged_one_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let submission = submission();
+        let at = submission.at;
         let journal = TaskJournal::create(dir.path(), &submission).unwrap();
         journal.append(at, &fee(1)).unwrap();
         journal.append(at, &fee(2)).unwrap();
@@ -123,7 +178,7 @@ mod tests {
 
         let listed = || {
             let error = TaskJournal::read(path.clone()).unwrap_err();
-            let task = DamagedTask::new(&path, &error, payer, TimeMs(9)).unwrap();
+            let task = DamagedTask::new(&path, &error, submission.payer, TimeMs(9)).unwrap();
             (task.status.created, task.token)
         };
         assert_eq!(listed(), (at, Some(Hash::of(b"ana"))));

@@ -5,11 +5,6 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use mesh30k_blobs::Lease;
-use mesh30k_chain::{Executed, WalletError};
-use mesh30k_ledger::features::pricing::Price;
-use mesh30k_ledger::operation::{Effect, EscrowRelease, Operation};
-use mesh30k_ledger::outcome::Outcome;
-use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Hash, TxId};
 use mesh30k_membership_core::conflict::{Observation, Suspicion};
 use mesh30k_runtime::clock::monotonic;
@@ -24,7 +19,7 @@ use tokio::time::sleep;
 
 use super::attempt::Obtained;
 use super::context::CallError;
-use super::funding::{Funding, of_wallet};
+use super::funding::Funding;
 use crate::executor::Origin;
 use crate::seal::apply_to_blob;
 use crate::services::blocking;
@@ -36,8 +31,6 @@ const BATCH_BACKLOG_MIN: usize = 8;
 const BATCH_MS: u64 = 200;
 const KEY_TIMEOUT: Duration = Duration::from_secs(6);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// How long the task waits for the ledger to take a payment.
-const LEDGER_WAIT_MS: u64 = 300_000;
 /// How long the task waits for the key of a job's output. After that, this node runs the job itself.
 const JOB_KEY_WAIT_MS: u64 = 3_000;
 /// How long the task waits for the key of an agent's answer. It is long enough for the host to restart.
@@ -73,7 +66,7 @@ impl Payment {
         loop {
             let state = self.funding.task.record().parts().get(self.part as usize).cloned();
             match state {
-                Some(PartState::Accepted { execution, .. }) => self.pay(&execution).await?,
+                Some(PartState::Accepted { .. }) => self.pay().await?,
                 Some(PartState::Paid { execution, tx, settlement }) => self.collect(&execution, tx, settlement).await?,
                 _ => return Ok(()),
             }
@@ -81,75 +74,11 @@ impl Payment {
     }
 
     /// Releases the execution's slot. Afterwards the part is paid or waits for another attempt.
-    async fn pay(&self, execution: &Accepted) -> Result<(), Failure> {
-        let task = &self.funding.task;
-        let part = self.part;
-        let started = monotonic();
-        let release =
-            Operation::EscrowRelease(EscrowRelease { escrow: execution.slot.escrow, receipt: execution.receipt });
-        if task.record().waiting().len() >= BATCH_BACKLOG_MIN {
-            sleep(Duration::from_millis(BATCH_MS - started.0 % BATCH_MS)).await;
+    async fn pay(&self) -> Result<(), Failure> {
+        if self.funding.task.record().waiting().len() >= BATCH_BACKLOG_MIN {
+            sleep(Duration::from_millis(BATCH_MS - monotonic().0 % BATCH_MS)).await;
         }
-        let mut rejection = None;
-        // An earlier transaction may have paid, even if a later one is rejected for that very reason.
-        while !self.find_payment()? {
-            if let Some(Executed { id: tx, outcome, .. }) = rejection {
-                let escrow =
-                    self.funding.context.services.ledger.read(|state| query::escrow(state, &execution.slot.escrow))?;
-                // If the slot is released, a power loss or a full disk has lost the journal entry of the payment.
-                task.log(if escrow.is_some_and(|escrow| escrow.is_released(execution.slot.index)) {
-                    Event::Paid { part, tx, settlement: self.estimate(execution) }
-                } else {
-                    Event::Dropped { part, reason: format!("the ledger did not pay the receipt: {outcome}") }
-                });
-                return Ok(());
-            }
-            match self.funding.transact(release.clone(), |tx| task.log(Event::ReleaseSigned { part, tx })).await {
-                Ok(executed) if self.record_payment(&executed) => break,
-                Ok(executed) => rejection = Some(executed),
-                Err(error @ WalletError::CannotPay { .. }) => return Err(of_wallet(&error)),
-                Err(error) if monotonic().since_ms(started) > LEDGER_WAIT_MS || task.record().is_cancelling() => {
-                    return Err(of_wallet(&error).context("cannot pay for a result"));
-                }
-                Err(error) => {
-                    task.set_reason(Some(format!("waiting for the ledger: {error}")));
-                    sleep(RETRY_PAUSE).await;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Looks for a successful transaction among those that were signed for this part, and records it.
-    fn find_payment(&self) -> Result<bool, Failure> {
-        let state = self.funding.task.record().parts().get(self.part as usize).cloned();
-        let Some(PartState::Accepted { releases, .. }) = state else { return Ok(true) };
-        let wallet = self.funding.context.services.ledger.wallet();
-        for tx in &releases {
-            let executed =
-                wallet.executed(tx).map_err(|error| Failure::internal(format!("cannot look up a payment: {error}")))?;
-            if executed.is_some_and(|executed| self.record_payment(&executed)) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    fn record_payment(&self, executed: &Executed) -> bool {
-        let Outcome::Executed { effect: Effect::PartReleased(paid), .. } = &executed.outcome else { return false };
-        let settlement = Settlement { price: paid.price, footprint: Some(paid.footprint), credits_ug: paid.credits_ug };
-        self.funding.task.log(Event::Paid { part: self.part, tx: executed.id, settlement });
-        true
-    }
-
-    /// Estimates the settlement of a payment whose transaction is unknown. It omits the charges and the credits.
-    fn estimate(&self, execution: &Accepted) -> Settlement {
-        let report = &execution.receipt.report;
-        let payer = &self.funding.task.submission.payer;
-        let work = (report.fuel, report.tokens);
-        let host = (report.host, report.intensity_mg_per_kwh);
-        let price = Price { base: report.price, total: report.price, ..Price::default() };
-        Settlement { price, footprint: self.funding.context.services.footprint(work, host, payer), credits_ug: 0 }
+        self.funding.release(self.part).await.map_err(|failure| failure.context("cannot pay for a result"))
     }
 
     /// Obtains the plain output of a paid execution. Afterwards the part is done or waits for another attempt.
@@ -194,6 +123,9 @@ impl Payment {
             }
         };
         self.sync(&output).await.map_err(|error| error.context("cannot store a result"))?;
+        let payer = &self.funding.task.submission.payer;
+        let estimate =
+            || services.footprint((report.fuel, report.tokens), (report.host, report.intensity_mg_per_kwh), payer);
         let run = PartRun {
             host: report.host,
             agent: Some(report.agent),
@@ -201,7 +133,7 @@ impl Payment {
             wall_us: report.wall_us,
             reported_energy_mj: report.energy_mj,
             energy_method: report.energy_method,
-            footprint: settlement.footprint,
+            footprint: settlement.footprint.or_else(estimate),
             usage: execution.usage,
             cost_uftns: cost,
             payment: Some(tx),

@@ -19,7 +19,7 @@ use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
 
 use super::context::{CallError, Context};
-use super::funding::of_wallet;
+use crate::payer::of_wallet;
 use crate::verifier::CHECK_TIMEOUT;
 use crate::wire::{TaskAnswer, TaskCall};
 

@@ -13,6 +13,7 @@ use mesh30k_types::failure::Failure;
 use tokio::sync::watch;
 
 use super::journal::{Entry, TaskJournal};
+use crate::payer::Owner;
 use crate::services::{blocking, now};
 
 /// The shared state of one task. Every change to the record goes through the journal.
@@ -127,11 +128,11 @@ impl StoredTask {
         self.wait_for(|record| record.is_cancelling().then_some(())).await;
     }
 
-    /// Applies an event, even if the journal cannot be written. After a restart, the task then repeats that step.
+    /// Applies an event, even if the journal cannot be written now. After a restart, the task may then repeat that step.
     pub(super) fn log(&self, event: Event) {
         self.change(|record| {
             let at = now();
-            if let Err(error) = self.journal.append(at, &event) {
+            if let Err(error) = self.journal.append_eventually(at, &event) {
                 tracing::warn!(task = %self.id().short(), %error, "cannot write a task's journal");
             }
             record.apply(at, event);
@@ -167,5 +168,30 @@ impl StoredTask {
         let value = change(&mut self.record());
         self.version.send_modify(|version| *version += 1);
         value
+    }
+}
+
+impl Owner for StoredTask {
+    fn write_ahead(&self, event: Event) -> Result<(), Failure> {
+        self.change(|record| {
+            let at = now();
+            self.journal.append(at, &event).map_err(|error| Failure::internal(error.to_string()))?;
+            record.apply(at, event);
+            Ok(())
+        })
+    }
+
+    fn on_event(&self, event: Event) {
+        self.log(event);
+    }
+
+    fn on_wait(&self, cause: Failure) {
+        if self.record().ended().is_none() {
+            self.set_reason(Some(format!("waiting for the ledger: {cause}")));
+        }
+    }
+
+    fn is_cancelling(&self) -> bool {
+        self.record().is_cancelling()
     }
 }

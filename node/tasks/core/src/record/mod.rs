@@ -430,4 +430,4 @@ fn add(total: &mut u64, amount: u64) {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -17,7 +17,7 @@ const AT: TimeMs = TimeMs(1);
 const ESCROW: Hash = Hash([9; 32]);
 const HOST: NodeId = NodeId(2);
 
-fn submission() -> Submission {
+pub(crate) fn submission() -> Submission {
     let part = PartSpec { name: String::new(), stdin: BlobRef::of(b""), args: Vec::new(), mounts: Vec::new() };
     let program = Program::Agent(AgentQuery::default());
     let spec = TaskSpec {
@@ -42,7 +42,7 @@ fn submission() -> Submission {
     }
 }
 
-fn receipt() -> TaskReceipt {
+pub(crate) fn receipt() -> TaskReceipt {
     let report = TaskReport {
         task: Hash::ZERO,
         part: 0,
@@ -117,7 +117,7 @@ fn restart_at_any_point_neither_reruns_an_accepted_part_nor_reuses_its_slot() {
         let mut record = replay(paid_part(0, false).into_iter().take(written));
         assert!(!record.waiting().contains(&0));
         let need = Need { least: Uftns(1), wanted: Uftns(1) };
-        let step = record.funds.step(need, Uftns::ZERO, 2, |_| Uftns::ZERO, AT);
+        let step = record.funds.step(need, Uftns::ZERO, 2, |_| Ok(Uftns::ZERO), AT).unwrap();
         assert_eq!(step, Step::Take(Slot { escrow: ESCROW, index: 1 }, Uftns(10)));
     }
 }

@@ -1,31 +1,35 @@
-//! Pays hosts in the background for the tokens that this node has read.
+//! Counts the tokens that this node has read, and decides when to pay their hosts.
 //!
-//! One payment covers all calls to one agent. It opens an escrow for the exact price of the host's receipt, and releases
-//! it at once, so no money stays locked and nothing must be stored.
+//! One payment covers all calls to one agent, and runs in the background. It asks the host for a receipt, pays that with
+//! [`Payer::purchase`], and tells the host.
 
 use std::collections::BTreeMap;
 use std::mem::take;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use mesh30k_chain::{Executed, WalletError};
+use mesh30k_backoff::Backoff;
 use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport};
 use mesh30k_ledger::features::market::Item;
-use mesh30k_ledger::operation::MAX_INTENSITY_MG_PER_KWH;
-use mesh30k_ledger::operation::{EscrowCancel, EscrowOpen, EscrowRelease, Operation};
-use mesh30k_ledger::outcome::Outcome;
+use mesh30k_ledger::operation::{EscrowOpen, MAX_INTENSITY_MG_PER_KWH};
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{NodeId, Purpose, Skill, TimeMs, TxId};
 use mesh30k_runtime::clock::monotonic;
+use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::models::{CREDIT_TOKENS, token_price};
-use mesh30k_types::failure::{Failure, FailureCode};
+use mesh30k_tasks_core::payer::Payer;
+use mesh30k_tasks_core::record::Event;
+use mesh30k_types::failure::Failure;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::directory::Server;
+use super::escrows::Escrows;
 use super::link::{Link, LinkError};
 use crate::models::wire::{Request, Response, Terms};
+use crate::payer::{Owner, drive};
 use crate::services::{Services, now};
 
 /// A payment starts at this many unpaid tokens, so that it is final before the host's credit runs out.
@@ -38,12 +42,12 @@ const PAYMENT_PAUSE: Duration = Duration::from_millis(100);
 /// an answer that was cut off by a restart of this node or by a lost response.
 const ALLOWANCE_TOKENS: u64 = 1_024;
 const ALLOWANCE_INTERVAL_MS: u64 = 600_000;
-/// The ledger refunds an escrow after this long, if this node stops between its two transactions.
+/// The ledger refunds an escrow after this long, if this node stops during a payment and does not come back.
 const ESCROW_MS: u64 = 600_000;
 /// This node stops trying to pay after this long. The host has written off the debt by then.
 const GIVE_UP_MS: u64 = 600_000;
-const RETRY_MIN: Duration = Duration::from_millis(500);
-const RETRY_MAX: Duration = Duration::from_secs(30);
+/// Delay before the host is asked again.
+const RETRY: Backoff = Backoff::from_millis(500, 30_000);
 /// It covers the host's wait for the payment's block.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -56,28 +60,42 @@ struct Debt {
     is_demanded: bool,
     /// Ends the wait for the next payment.
     due: Arc<Notify>,
-    failure: Option<String>,
+    failure: Option<Failure>,
 }
 
 /// One payment, over all its tries.
-struct Payment {
+struct Payment<'a> {
+    debts: &'a Debts,
     server: Server,
     tokens_max: u64,
     /// The release, until the host has confirmed it. Asking for another receipt before then would pay twice.
     release: Option<TxId>,
+    /// True if the last try went to the ledger, which costs fees.
+    has_used_ledger: bool,
 }
 
-pub(super) struct Payer {
+/// What this node owes for model calls.
+pub(super) struct Debts {
     services: Arc<Services>,
     link: Arc<Link>,
-    debts: Mutex<BTreeMap<(NodeId, Terms), Debt>>,
+    escrows: Escrows,
+    owed: Mutex<BTreeMap<(NodeId, Terms), Debt>>,
     /// When each host last got the allowance.
     allowances: Mutex<BTreeMap<NodeId, TimeMs>>,
 }
 
-impl Payer {
-    pub(super) fn new(services: Arc<Services>, link: Arc<Link>) -> Self {
-        Self { services, link, debts: Mutex::default(), allowances: Mutex::default() }
+impl Debts {
+    /// Keeps its escrows in `dir`, and cancels those that an earlier run has left there.
+    pub(super) fn open(services: Arc<Services>, link: Arc<Link>, dir: &Path) -> Result<Self, FileError> {
+        let (escrows, left) = Escrows::open(dir).map_err(|error| FileError::unwritten(dir, error))?;
+        for id in left {
+            let services = Arc::clone(&services);
+            let escrows = escrows.clone();
+            spawn("model-refund", async move {
+                services.shutdown.run_until_cancelled(drive(Payer::cancel(id, now()), &services, &escrows)).await
+            });
+        }
+        Ok(Self { services, link, escrows, owed: Mutex::default(), allowances: Mutex::default() })
     }
 
     /// Records tokens that this node has read.
@@ -101,7 +119,7 @@ impl Payer {
     }
 
     /// Returns why the current payment to a server has failed so far.
-    pub(super) fn failure(&self, server: Server) -> Option<String> {
+    pub(super) fn failure(&self, server: Server) -> Option<Failure> {
         self.with(server, |debt| debt.failure.clone())?
     }
 
@@ -110,7 +128,7 @@ impl Payer {
         if server.host == self.services.me() {
             return 0;
         }
-        let mut debts = lock(&self.debts);
+        let mut debts = lock(&self.owed);
         let debt = debts.entry((server.host, server.terms)).or_insert_with(|| {
             let debt = Debt::default();
             let payments = Box::pin(Arc::clone(self).run(server, Arc::clone(&debt.due)));
@@ -131,10 +149,11 @@ impl Payer {
                 (counted, _) => counted,
             };
             if tokens_max > 0 {
-                self.pay_with_retries(Payment { server, tokens_max, release: None }, &due).await;
+                let payment = Payment { debts: &self, server, tokens_max, release: None, has_used_ledger: false };
+                self.pay_with_retries(payment, &due).await;
             }
             sleep(PAYMENT_PAUSE).await;
-            let mut debts = lock(&self.debts);
+            let mut debts = lock(&self.owed);
             let key = (server.host, server.terms);
             if debts.get(&key).is_none_or(|debt| debt.unbilled == 0 && !debt.is_demanded) {
                 debts.remove(&key);
@@ -152,43 +171,41 @@ impl Payer {
         is_unused
     }
 
-    async fn pay_with_retries(&self, mut payment: Payment, due: &Notify) {
+    async fn pay_with_retries(&self, mut payment: Payment<'_>, due: &Notify) {
         let server = payment.server;
         let started = monotonic();
-        let mut pause = RETRY_MIN;
-        while let Err(error) = self.pay(&mut payment).await {
+        for retries in 0.. {
+            let Err(error) = self.pay(&mut payment).await else { break };
             tracing::debug!(host = %server.host, %error, "cannot pay for tokens yet");
             if monotonic().since_ms(started) > GIVE_UP_MS {
                 self.services.metrics.count_drops("model_payments", 1);
                 break;
             }
-            self.with(server, |debt| debt.failure = Some(error.to_string()));
-            // A try that reaches the ledger costs fees, so the host must not be able to shorten the pause after it.
-            sleep(if error.code == FailureCode::Budget { pause } else { RETRY_MIN }).await;
-            let _ = timeout(pause, due.notified()).await;
-            pause = RETRY_MAX.min(2 * pause);
+            payment.on_wait(error);
+            // The host must not be able to shorten the pause after a try that has cost fees.
+            sleep(RETRY.delay(if take(&mut payment.has_used_ledger) { retries } else { 0 })).await;
+            let _ = timeout(RETRY.delay(retries), due.notified()).await;
         }
         self.with(server, |debt| debt.failure = None);
     }
 
     /// Pays one receipt. If it is for fewer tokens than were read, the host has forgotten the rest.
-    async fn pay(&self, payment: &mut Payment) -> Result<(), Failure> {
+    async fn pay(&self, payment: &mut Payment<'_>) -> Result<(), Failure> {
         let server @ Server { host, terms, .. } = payment.server;
         let tokens_max = payment.tokens_max;
         let release = match payment.release {
             Some(release) => release,
             None => match self.link.send(host, Request::Bill { terms, tokens_max }, REQUEST_TIMEOUT).await? {
                 Response::Receipt(Some(receipt)) if self.is_payable(server, &receipt, tokens_max) => {
-                    *payment.release.insert(self.release(server, *receipt).await?)
+                    let purchase = Payer::purchase(self.escrow_for(server, &receipt)?, &receipt);
+                    payment.has_used_ledger = true;
+                    drive(purchase, &self.services, payment).await?
                 }
                 Response::Receipt(None) => return Ok(()),
                 _ => return Err(LinkError::malformed().into()),
             },
         };
-        if let Some(Err(rejected)) = self.services.ledger.wallet().executed(&release)?.map(succeeded) {
-            payment.release = None;
-            return Err(rejected);
-        }
+        payment.release = Some(release);
         self.link.send(host, Request::Paid { terms, release }, REQUEST_TIMEOUT).await?;
         Ok(())
     }
@@ -202,8 +219,8 @@ impl Payer {
             && self.services.is_signed(receipt)
     }
 
-    /// Pays a receipt. A transaction with an unknown result counts as paid, so that no token is paid twice.
-    async fn release(&self, server: Server, receipt: TaskReceipt) -> Result<TxId, Failure> {
+    /// Returns the escrow for a receipt's exact price.
+    fn escrow_for(&self, server: Server, receipt: &TaskReceipt) -> Result<EscrowOpen, Failure> {
         let ledger = &self.services.ledger;
         let payer = self.services.account();
         let price = receipt.report.price;
@@ -211,7 +228,7 @@ impl Payer {
             self.services.node(server.host).map(|host| Item::Agent(server.name.to_string()).listing_id(&host.account));
         let listed = listing.map(|id| ledger.read(|state| query::listing(state, &id))).transpose()?.flatten();
         let listing = listed.and(listing);
-        let open = EscrowOpen {
+        Ok(EscrowOpen {
             task: receipt.report.task,
             module: Skill::Infer.module(),
             capability: Skill::Infer.capability(),
@@ -220,45 +237,42 @@ impl Payer {
             reserve_per_part: ledger.read(|state| query::needed_reserve(state, &payer, price, listing))?.total(),
             release_deadline: now().plus_ms(ESCROW_MS),
             mandate: None,
+            // Prepaid capacity pays only for sandboxed programs.
             prepaid: None,
             listing,
+            // A purpose gives priority to work that has not run yet.
             purpose: Purpose::default(),
-        };
-        let failed = |error: WalletError| Failure::budget(error.to_string());
-        let escrow = succeeded(ledger.wallet().execute(Operation::EscrowOpen(open), |_| ()).await.map_err(failed)?)?;
-        // The host then credits the payment even if this node crashes before it can report it.
-        let announce = |release| {
-            let link = Arc::clone(&self.link);
-            let paid = Request::Paid { terms: server.terms, release };
-            spawn("model-paid", async move { link.send(server.host, paid, REQUEST_TIMEOUT).await.is_ok() });
-        };
-        let released = match ledger
-            .wallet()
-            .execute(Operation::EscrowRelease(EscrowRelease { escrow, receipt }), announce)
-            .await
-        {
-            Err(WalletError::Unresolved { id }) => Ok(id),
-            released => released.map_err(failed).and_then(succeeded),
-        };
-        if released.is_err() {
-            // If this fails too, the escrow expires.
-            let _ = ledger.wallet().execute(Operation::EscrowCancel(EscrowCancel { escrow }), |_| ()).await;
-        }
-        released
+        })
     }
 
     fn with<T>(&self, server: Server, act: impl FnOnce(&mut Debt) -> T) -> Option<T> {
-        lock(&self.debts).get_mut(&(server.host, server.terms)).map(act)
+        lock(&self.owed).get_mut(&(server.host, server.terms)).map(act)
+    }
+}
+
+impl Owner for Payment<'_> {
+    fn write_ahead(&self, event: Event) -> Result<(), Failure> {
+        if let Event::ReleaseSigned { tx: release, .. } = event {
+            // The host then credits the payment even if this node crashes before it can report it.
+            let link = Arc::clone(&self.debts.link);
+            let Server { host, terms, .. } = self.server;
+            spawn(
+                "model-paid",
+                async move { link.send(host, Request::Paid { terms, release }, REQUEST_TIMEOUT).await },
+            );
+        }
+        self.debts.escrows.write_ahead(event)
+    }
+
+    fn on_event(&self, event: Event) {
+        self.debts.escrows.on_event(event);
+    }
+
+    fn on_wait(&self, cause: Failure) {
+        self.debts.with(self.server, |debt| debt.failure = Some(cause));
     }
 }
 
 fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn succeeded(Executed { id, outcome, .. }: Executed) -> Result<TxId, Failure> {
-    match outcome {
-        Outcome::Executed { .. } => Ok(id),
-        rejected => Err(Failure::budget(rejected.to_string())),
-    }
 }

@@ -1,12 +1,14 @@
 //! The requester's side of model calls.
 
 mod answer;
+mod debts;
 mod directory;
+mod escrows;
 mod link;
-mod payer;
 mod reservation;
 mod session;
 
+use std::path::Path;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -15,17 +17,17 @@ use mesh30k_api::models::ModelRow;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, Hash, Uftns};
 use mesh30k_runtime::clock::wall_us;
+use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::attached::INPUT_BYTES_MAX;
 use mesh30k_tasks_core::models::{Endpoint, MODEL_ID_BYTES_MAX, ModelAddress, Router};
-use mesh30k_types::agent_name::NameError;
-use mesh30k_types::failure::Failure;
+use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::sync::mpsc;
 
 pub use self::answer::Answer;
+use self::debts::Debts;
 use self::directory::Directory;
 use self::link::Link;
-use self::payer::Payer;
 use self::session::Session;
 use super::ModelHost;
 use super::call_log::CallLog;
@@ -58,7 +60,7 @@ struct Shared {
     context: Arc<Context>,
     link: Arc<Link>,
     directory: Arc<Directory>,
-    payer: Arc<Payer>,
+    debts: Arc<Debts>,
     router: Mutex<Router>,
     log: CallLog,
     /// It starts from the wall clock, so that ids are not reused after a restart.
@@ -70,11 +72,17 @@ struct Shared {
 }
 
 impl Models {
-    pub(crate) fn new(context: Arc<Context>, host: Arc<ModelHost>, log: CallLog) -> Self {
+    pub(crate) fn open(
+        context: Arc<Context>,
+        host: Arc<ModelHost>,
+        log: CallLog,
+        dir: &Path,
+    ) -> Result<Self, FileError> {
         let link = Arc::new(Link::new(Arc::clone(&context.services), host));
-        Self(Arc::new(Shared {
+        let debts = Debts::open(Arc::clone(&context.services), Arc::clone(&link), &dir.join("model-escrows"))?;
+        Ok(Self(Arc::new(Shared {
             directory: Arc::new(Directory::new(Arc::clone(&context), Arc::clone(&link))),
-            payer: Arc::new(Payer::new(Arc::clone(&context.services), Arc::clone(&link))),
+            debts: Arc::new(debts),
             context,
             link,
             router: Mutex::default(),
@@ -82,7 +90,7 @@ impl Models {
             next_id: AtomicU64::new(wall_us().unsigned_abs()),
             reading: AtomicU32::new(0),
             reserved_uftns: AtomicU64::new(0),
-        }))
+        })))
     }
 
     /// Returns this node's agents, which run a requester's output checks.
@@ -103,10 +111,21 @@ impl Models {
         self.0.directory.list().await
     }
 
-    /// Returns the rows of [`Self::list`] that a call to `model` can reach.
+    /// Returns the rows of [`Self::list`] that a call to `model` can reach. If the lookup fails, a call would fail too,
+    /// so there are none, and the cause is logged.
     pub async fn servers_of(&self, model: &str) -> Vec<ModelRow> {
-        let Ok(address) = self.address(model) else { return Vec::new() };
-        let servers = self.0.directory.servers(address, true).await.unwrap_or_default();
+        let lookup = async { self.0.directory.servers(self.address(model)?, true).await };
+        let servers = match lookup.await {
+            Ok(servers) => servers,
+            Err(failure) => {
+                if failure.code == FailureCode::Internal {
+                    tracing::warn!(%failure, "cannot look up a model's servers");
+                } else {
+                    tracing::debug!(%failure, "a model has no reachable server");
+                }
+                return Vec::new();
+            }
+        };
         let mut rows = self.list().await;
         rows.retain(|row| servers.iter().any(|server| server.terms.agent == row.agent));
         rows
@@ -118,10 +137,7 @@ impl Models {
     /// # Errors
     /// Fails if no server gave an answer. An error status from the last server is an answer.
     pub async fn call(&self, call: ModelCall) -> Result<Answer, Failure> {
-        let invalid = |_| {
-            Failure::invalid(format!("a model's name has 1 to {MODEL_ID_BYTES_MAX} bytes and no control characters"))
-        };
-        let address = self.address(&call.model).map_err(invalid)?;
+        let address = self.address(&call.model)?;
         let bytes = call.body.len();
         if bytes > INPUT_BYTES_MAX {
             return Err(Failure::invalid(format!("the request has {bytes} bytes, but the limit is {INPUT_BYTES_MAX}")));
@@ -133,12 +149,17 @@ impl Models {
     }
 
     /// Parses a model's address. In a private mesh, a member's name can stand for its account.
-    fn address(&self, model: &str) -> Result<ModelAddress, NameError> {
-        let of_member = model.rsplit_once('@').and_then(|(id, owner)| {
-            let members = self.0.context.services.ledger.read(|state| query::members(state)).ok()?;
-            Some(format!("{id}@{}", members.into_iter().find(|member| member.name.to_string() == owner)?.account))
-        });
-        of_member.as_deref().unwrap_or(model).parse()
+    fn address(&self, model: &str) -> Result<ModelAddress, Failure> {
+        let mut address = model.to_owned();
+        if let Some((id, owner)) = model.rsplit_once('@') {
+            let members = self.0.context.services.ledger.read(|state| query::members(state))?;
+            if let Some(member) = members.iter().find(|member| member.name.to_string() == owner) {
+                address = format!("{id}@{}", member.account);
+            }
+        }
+        address.parse().map_err(|_| {
+            Failure::invalid(format!("a model's name has 1 to {MODEL_ID_BYTES_MAX} bytes and no control characters"))
+        })
     }
 }
 

@@ -9,12 +9,13 @@ use mesh30k_ledger::types::Uftns;
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::models::{PIECE_TOKENS_MAX, token_price};
 use mesh30k_tasks_core::spec::MAX_COST_DEFAULT;
-use mesh30k_types::failure::Failure;
+use mesh30k_types::failure::{Failure, FailureCode};
 
 use super::Shared;
+use super::debts::PAYMENT_TOKENS;
 use super::directory::Server;
-use super::payer::PAYMENT_TOKENS;
 use crate::attached::TokenId;
+use crate::requester::TaskError;
 use crate::services::blocking;
 
 /// The fees of one payment, at about twice the minimum base fee.
@@ -42,10 +43,13 @@ impl Reservation {
         let ahead = |tokens| Usage { completion_tokens: used.completion_tokens.saturating_add(tokens), ..self.covered };
         let least = ahead(PIECE_TOKENS_MAX);
         let wanted = ahead(STEP_TOKENS);
-        if least.completion_tokens <= self.covered.completion_tokens || self.cover(wanted).await.is_ok() {
+        if least.completion_tokens <= self.covered.completion_tokens {
             return Ok(());
         }
-        self.cover(least).await
+        match self.cover(wanted).await {
+            Err(failure) if failure.code == FailureCode::Budget => self.cover(least).await,
+            covered => covered,
+        }
     }
 
     /// Raises the reservation to `usage`.
@@ -74,7 +78,7 @@ impl Reservation {
                 && let Err(error) = blocking(move || tokens.charge(token, Uftns(more))).await
             {
                 self.shared.reserved_uftns.fetch_sub(more, Ordering::Relaxed);
-                return Err(Failure::budget(error.to_string()));
+                return Err(TaskError::Token(error).into());
             }
             self.amount = cost;
         }
@@ -87,7 +91,13 @@ impl Reservation {
     /// Releases the reservation. The spending token keeps the charge for `usage`.
     pub(super) async fn settle(self, usage: Usage) {
         self.shared.reserved_uftns.fetch_sub(self.amount.0, Ordering::Relaxed);
-        let unspent = Uftns(self.amount.0.saturating_sub(self.cost(usage).unwrap_or(self.amount).0));
+        let unspent = match self.cost(usage) {
+            Ok(cost) => self.amount.saturating_sub(cost),
+            Err(error) => {
+                tracing::warn!(%error, reserved = %self.amount, "cannot price a call; its token is not refunded");
+                return;
+            }
+        };
         let tokens = self.shared.context.services.tokens.clone();
         if let Some(token) = self.token.filter(|_| !unspent.is_zero())
             && let Err(error) = blocking(move || tokens.refund(token, unspent)).await

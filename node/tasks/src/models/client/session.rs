@@ -266,7 +266,7 @@ impl Attempt<'_> {
                 if let Ok(Ok(Response::Closed(usage))) = closing.await { usage.at_most(most) } else { counted };
             self.accept(closed);
         }
-        shared.payer.pay_now(self.server);
+        shared.debts.pay_now(self.server);
         outcome
     }
 
@@ -385,13 +385,13 @@ impl Attempt<'_> {
     fn accept(&mut self, usage: Usage) {
         let before = self.usage;
         self.usage = before.at_least(usage.at_most(self.reservation.covered));
-        self.session.shared.payer.owe(self.server, self.usage.tokens() - before.tokens());
+        self.session.shared.debts.owe(self.server, self.usage.tokens() - before.tokens());
         self.session.log_usage(self.server, self.usage);
     }
 
     /// Starts a payment if the host waits for one, and fails if the host has sent nothing for too long.
     fn check_progress(&mut self, batch: &Batch) -> Result<(), Failure> {
-        let payer = &self.session.shared.payer;
+        let debts = &self.session.shared.debts;
         let waited_ms = monotonic().since_ms(self.progress);
         if !batch.bytes.is_empty() {
             self.progress = monotonic();
@@ -399,15 +399,17 @@ impl Attempt<'_> {
         self.unpaid_since = batch.wants_payment.then(|| self.unpaid_since.unwrap_or_else(monotonic));
         let unpaid_ms = self.unpaid_since.map(|since| monotonic().since_ms(since));
         match unpaid_ms {
-            Some(DEMAND_MS..) => payer.on_demand(self.server),
-            Some(_) => payer.pay_now(self.server),
+            Some(DEMAND_MS..) => debts.on_demand(self.server),
+            Some(_) => debts.pay_now(self.server),
             None => {}
         }
         if unpaid_ms > Some(PAYMENT_WAIT_MS) {
-            let reason = payer.failure(self.server).unwrap_or_else(|| {
-                "it claims more tokens than this node has read, and forgets such a debt after ten minutes".to_owned()
+            let failure = debts.failure(self.server).unwrap_or_else(|| {
+                Failure::budget(
+                    "it claims more tokens than this node has read, and forgets such a debt after ten minutes",
+                )
             });
-            return Err(Failure::budget(format!("node {} waits for a payment: {reason}", self.server.host)));
+            return Err(failure.context(format_args!("node {} waits for a payment", self.server.host)));
         }
         if waited_ms > STALL_MAX_MS {
             return Err(Failure::unavailable("the host has sent nothing for 15 minutes"));

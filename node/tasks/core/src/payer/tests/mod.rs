@@ -1,0 +1,84 @@
+//! Deterministic simulation of the payer under faults.
+
+mod chain;
+mod node;
+
+use std::panic::catch_unwind;
+
+use mesh30k_ledger::rejection::Rejection;
+use mesh30k_ledger::types::{Hash, Scope, Uftns};
+
+use self::chain::Chain;
+use self::node::{Node, PARTS, PRICE, opening};
+use super::*;
+use crate::record::Submission;
+use crate::record::tests::{receipt, submission};
+
+const RETRIED: Event = Event::Retried { max_cost: None, mandate: None };
+
+#[test]
+fn nothing_is_paid_twice_or_stays_locked_in_10_000_fault_schedules() {
+    let receipt = receipt();
+    for seed in 0..10_000 {
+        assert!(catch_unwind(|| run_schedule(seed, &receipt)).is_ok(), "seed {seed} failed");
+    }
+}
+
+fn run_schedule(seed: u64, receipt: &TaskReceipt) {
+    // The limit is too low, exact or generous.
+    let affordable_parts = PARTS - 1 + seed % 3;
+    let max_cost = Uftns(affordable_parts * PRICE.0);
+    let mut node = Node::new(seed, Submission { max_cost, ..submission() }, receipt);
+    for tick in 0..node.chain.dice.below(300) {
+        match node.chain.dice.below(100) {
+            0..4 => node.pay_for_call(PARTS + tick),
+            4 => node.log(Event::Cancelling),
+            5..20 if node.record.is_settled() => node.log(RETRIED),
+            _ => {}
+        }
+        node.tick();
+    }
+    node.chain.dice.severity = 0;
+    drain(&mut node);
+    node.log(RETRIED);
+    drain(&mut node);
+    let paid_parts = node.chain.paid.range(..PARTS).count() as u64;
+    assert_eq!(paid_parts, affordable_parts.min(PARTS), "the task must pay exactly for what its limit covers");
+}
+
+/// Runs until nothing is left to do, and checks that no money is locked.
+fn drain(node: &mut Node) {
+    let deadline = node.chain.now.plus_ms(3_600_000);
+    while !node.is_idle() {
+        assert!(node.chain.now < deadline, "a payer is stuck");
+        node.tick();
+    }
+    assert_eq!(node.chain.open_escrows().find(|id| !node.erased.contains(id)), None, "money stays locked");
+}
+
+#[test]
+fn failed_purchase_keeps_the_code_of_its_cause() {
+    let mut chain = Chain::new(0);
+    chain.dice.severity = 0;
+    let rejection = Rejection::Frozen { scope: Scope::Global, until: TimeMs(1) };
+    for (answer, code) in [
+        (Answer::Final(Box::new(Outcome::Rejected { fee: Uftns(1), rejection })), FailureCode::Frozen),
+        (Answer::NotExecuted(Failure::budget("")), FailureCode::Budget),
+        (Answer::Unresolved(Failure::unavailable("")), FailureCode::Unavailable),
+    ] {
+        let size = EscrowSize { amount: PRICE, reserve: Uftns::ZERO, slots: 1 };
+        let mut payer = Payer::purchase(opening(size), &receipt());
+        let result = loop {
+            match payer.step(chain.now, &chain) {
+                Action::Submit(_) => {
+                    payer.on_signed(Hash::ZERO, chain.now);
+                    payer.on_answer(answer.clone());
+                }
+                Action::Wait { delay_ms, .. } => chain.advance(delay_ms),
+                Action::Record(_) => {}
+                Action::Finish(result) => break result,
+            }
+        };
+        assert_eq!(result.unwrap_err().code, code);
+    }
+}
