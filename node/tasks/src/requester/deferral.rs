@@ -7,7 +7,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_membership_core::registry::Breadth;
-use mesh30k_tasks_core::deferral::{Grid, Wait, decide, latest_start};
+use mesh30k_tasks_core::deferral::{Decision, Deferral, Grid, Observation, SleepReason, Wait, latest_start};
 use mesh30k_tasks_core::record::Event;
 use mesh30k_tasks_core::schedule::net_mg_per_kwh;
 use tokio::time::sleep;
@@ -16,12 +16,6 @@ use super::funding::Funding;
 use super::survey::{Survey, Surveyor};
 use crate::services::{Services, now};
 
-/// Time between two decisions, in ms.
-const DECIDE_EVERY_MS: u64 = 600_000;
-/// Time between two surveys while a waiting task has no hosts, in ms.
-const OUTAGE_RETRY_MS: u64 = 30_000;
-/// A node that has just started knows no hosts and has no grid reading. It waits this often for a second to get them.
-const WARM_UP_TRIES: u32 = 10;
 /// The system clock is checked this often, because timers do not advance while the machine is suspended.
 const CLOCK_CHECK: Duration = Duration::from_secs(1);
 
@@ -31,43 +25,35 @@ pub(super) async fn wait_for_clean_power(Funding { context, task }: &Funding) {
     let options = &task.submission.spec.options;
     let Some(within_ms) = options.within_ms.filter(|_| task.record().is_deferred()) else { return };
     let services = &context.services;
-    let latest = latest_start(submission.at, within_ms, options.timeout_ms);
-    let mut tries = 0;
-    let mut has_waited = false;
-    let detail = loop {
-        let survey = Surveyor { context, submission }.survey(false, Breadth::Narrow).await;
-        let grids: Vec<Grid> = hosts(&survey).into_iter().filter_map(|host| grid_of(services, host).ok()?).collect();
-        let has_history = grids.iter().any(|grid| !grid.history.is_empty());
-        let may_learn_more = grids.is_empty() || services.grid.is_some() || survey.obstacle.is_some();
-        let is_warming_up = !has_history && may_learn_more && tries < WARM_UP_TRIES;
-        let next = match decide(now(), latest, &grids) {
-            Some(wait) => {
-                (tries, has_waited) = (0, true);
-                task.set_reason(Some(describe(&wait)));
-                wait.until.min(now().plus_ms(DECIDE_EVERY_MS))
+    let mut deferral = Deferral::new(latest_start(submission.at, within_ms, options.timeout_ms));
+    let reason = loop {
+        let mut survey = Surveyor { context, submission }.survey(false, Breadth::Narrow).await;
+        let mut grids = Vec::new();
+        for host in hosts(&survey) {
+            match grid_of(services, host) {
+                Ok(grid) => grids.extend(grid),
+                Err(error) => {
+                    tracing::warn!(%host, %error, "cannot read a host's grid intensity");
+                    survey.obstacle = Some(error.into());
+                }
             }
-            None if now() >= latest => break "starting now, to finish in time",
-            // Starting during an outage or a freeze would fail a task that still has time.
-            None if grids.is_empty() && has_waited => {
-                task.set_reason(survey.obstacle.as_ref().map(|obstacle| format!("waiting: {obstacle}")));
-                latest.min(now().plus_ms(OUTAGE_RETRY_MS))
-            }
-            None if is_warming_up && !survey.is_forbidden => {
-                tries += 1;
-                now().plus_ms(1_000)
-            }
-            None if grids.is_empty() => break "not waiting for cleaner power, because no host is available",
-            None if grids.iter().any(|grid| grid.has_forecast(now(), latest)) => {
-                break "starting now, because no cleaner power is forecast in time";
-            }
-            None if has_history => break "starting now, because a forecast needs yesterday's data for the coming hours",
-            None => break "starting now, because no host's grid has live intensity data",
+        }
+        let may_be_incomplete = services.grid.is_some() || survey.obstacle.is_some();
+        let observation = Observation { grids, may_be_incomplete, is_forbidden: survey.is_forbidden };
+        let (next, reason) = match deferral.step(now(), &observation) {
+            Decision::Start(reason) => break reason,
+            Decision::Sleep(next, reason) => (next, reason),
         };
+        task.set_reason(match reason {
+            SleepReason::CleanerPower(wait) => Some(describe(&wait)),
+            SleepReason::Outage => survey.obstacle.map(|obstacle| format!("waiting: {obstacle}")),
+            SleepReason::WarmingUp => None,
+        });
         while now() < next {
             sleep(CLOCK_CHECK).await;
         }
     };
-    task.log(Event::Started { detail: detail.to_owned() });
+    task.log(Event::Started { detail: reason.to_string() });
 }
 
 /// Returns the hosts that green placement would use. Otherwise any host could end the wait by claiming a clean country.
@@ -92,8 +78,9 @@ fn grid_of(services: &Services, host: NodeId) -> Result<Option<Grid>, StateError
         Some(grid) => grid,
         None => services.ledger.read(|state| {
             let zone = query::location(state, &node)?.zone;
-            let records = [zone, zone.country().into()].map(|zone| query::reported_intensity(state, zone));
-            let live = records.into_iter().flatten().flatten().find(|it| it.fresh_mg_per_kwh(now()).is_some());
+            let records =
+                [query::reported_intensity(state, zone)?, query::reported_intensity(state, zone.country().into())?];
+            let live = records.into_iter().flatten().find(|it| it.fresh_mg_per_kwh(now()).is_some());
             let history = live.map(|record| record.history).unwrap_or_default();
             Ok::<_, StateError>(Grid { mg_per_kwh: query::intensity(state, zone)?.mg_per_kwh, history })
         })?,

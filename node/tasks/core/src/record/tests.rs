@@ -152,3 +152,29 @@ fn lie_discards_the_unverified_results_of_its_host() {
         assert_eq!((record.waiting(), status.parts_done, status.liars), (&BTreeSet::from([1, 2]), 1, vec![HOST]));
     }
 }
+
+#[test]
+fn deferral_and_its_cancellation_survive_a_restart() {
+    let mut submission = submission();
+    submission.spec.options.within_ms = Some(3_600_000);
+    let after = |event| {
+        let mut record = TaskRecord::new(&submission);
+        assert!(record.is_deferred());
+        record.apply(AT, event);
+        record
+    };
+    assert!(after(Event::Cancelling).is_cancelling());
+    assert!(!after(Event::Started { detail: String::new() }).is_deferred());
+    assert!(!after(Event::Retried { max_cost: None, mandate: None }).is_deferred());
+}
+
+#[test]
+fn deferral_must_be_longer_than_the_timeout() {
+    let mut spec = submission().spec;
+    spec.program = Program::Agent(AgentQuery { name: Some("echo".parse().unwrap()), ..AgentQuery::default() });
+    spec.options.within_ms = Some(3_600_000);
+    for (timeout_ms, is_valid) in [(60_000, true), (7_200_000, false)] {
+        spec.options.timeout_ms = Some(timeout_ms);
+        assert_eq!(spec.check().is_ok(), is_valid);
+    }
+}

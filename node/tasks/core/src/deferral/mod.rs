@@ -1,13 +1,17 @@
 //! Carbon-aware deferral: deciding whether a task should wait for cleaner power.
 //!
 //! The forecast assumes that each grid changes as it did a day earlier (a persistence forecast), which captures the
-//! daily cycle of solar power and demand. The caller decides again at least once an hour, so a wrong forecast costs only
+//! daily cycle of solar power and demand. [`Deferral`] decides again every ten minutes, so a wrong forecast costs only
 //! the time waited.
+
+mod policy;
 
 use mesh30k_ledger::features::carbon::HourlyIntensity;
 use mesh30k_ledger::types::TimeMs;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+pub use self::policy::{Decision, Deferral, Observation, SleepReason, StartReason};
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
@@ -80,7 +84,7 @@ mod tests {
     use super::*;
 
     /// Returns a grid at `hour` whose intensity repeats `daily` every day.
-    fn grid(daily: &[u64; 24], hour: u64) -> Grid {
+    pub(super) fn grid(daily: &[u64; 24], hour: u64) -> Grid {
         let at = |hour: u64| HourlyIntensity { hour: TimeMs(hour * HOUR_MS), mg_per_kwh: daily[(hour % 24) as usize] };
         Grid { mg_per_kwh: at(hour).mg_per_kwh, history: (hour - 24..=hour).map(at).collect() }
     }
