@@ -92,7 +92,7 @@ use self::router::Router;
 use self::shared::Shared;
 use self::thread::INPUTS_MAX;
 use self::transport::Transport;
-use self::wire::EnvelopeCodec;
+use self::wire::MessageCodec;
 
 /// Dependencies of the arrival thread.
 pub struct ArrivalParts {
@@ -135,9 +135,8 @@ pub fn start(parts: ArrivalParts) -> Result<ArrivalHandle, ArrivalError> {
     let mut counter = [0_u8; 4];
     // Without randomness the counter starts at 0. Message ids still increase with time.
     let _ = getrandom::fill(&mut counter);
-    let envelope_codec =
-        EnvelopeCodec::new(parts.context, parts.me, (*(parts.key)()).clone(), u32::from_le_bytes(counter));
-    let transport = Transport::new(parts.me, parts.link, envelope_codec, parts.key, shared.clone());
+    let codec = MessageCodec::new(parts.context, parts.me, (*(parts.key)()).clone(), u32::from_le_bytes(counter));
+    let transport = Transport::new(parts.me, parts.link, codec, parts.key, shared.clone());
     let context = Context::new(parts.context, parts.roster, parts.view, transport, shared.clone());
     let agents = HostedAgents::new(parts.me, parts.environment);
     let (inputs, waiting) = mailbox(INPUTS_MAX);

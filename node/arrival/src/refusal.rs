@@ -21,9 +21,6 @@ pub(super) enum Refusal {
     /// The body could not be decoded.
     #[error("body is not canonical: {0}")]
     Body(#[from] CodecError),
-    /// The peer supports only other protocol versions.
-    #[error("peer supports only protocol versions {versions:?}")]
-    OldPeer { versions: Vec<u16> },
     /// The message was already received.
     #[error("duplicate message {id}")]
     Duplicate { id: MessageId },
@@ -73,7 +70,7 @@ impl Refusal {
             Self::Wire(WireError::WrongChain { .. }) => "wrong_chain",
             Self::Wire(WireError::Expired { .. }) => "expired",
             Self::Wire(WireError::BadSignature { .. } | WireError::Unsigned { .. }) => "signature",
-            Self::Wire(WireError::UnknownVersion { .. }) | Self::OldPeer { .. } => "version",
+            Self::Wire(WireError::UnknownVersion { .. } | WireError::OldPeer { .. }) => "version",
             Self::Wire(_) | Self::Body(_) => "malformed",
             Self::Duplicate { .. } => "duplicate",
             Self::UnregisteredNode { .. } => "stranger",

@@ -13,7 +13,7 @@ use super::refusal::Refusal;
 use super::shared::Shared;
 use super::view::KeySource;
 use super::view::{Link, Now};
-use super::wire::{DecodedMessage, EnvelopeCodec, Message};
+use super::wire::{DecodedMessage, Message, MessageCodec};
 
 /// Capacity of the local queue.
 const LOCAL_MAX: usize = 65_536;
@@ -21,7 +21,7 @@ const LOCAL_MAX: usize = 65_536;
 pub(super) struct Transport {
     me: NodeId,
     link: Box<dyn Link>,
-    envelope_codec: EnvelopeCodec,
+    codec: MessageCodec,
     /// Source of the key that signs envelopes.
     key: KeySource,
     local: VecDeque<Message>,
@@ -32,11 +32,11 @@ impl Transport {
     pub(super) const fn new(
         me: NodeId,
         link: Box<dyn Link>,
-        envelope_codec: EnvelopeCodec,
+        codec: MessageCodec,
         key: KeySource,
         shared: Arc<Shared>,
     ) -> Self {
-        Self { me, link, envelope_codec, key, local: VecDeque::new(), shared }
+        Self { me, link, codec, key, local: VecDeque::new(), shared }
     }
 
     pub(super) const fn me(&self) -> NodeId {
@@ -59,8 +59,8 @@ impl Transport {
             return;
         }
         let now = self.shared.clock.now();
-        self.envelope_codec.sign_with((self.key)());
-        match self.envelope_codec.seal(&now, &message) {
+        self.codec.sign_with((self.key)());
+        match self.codec.seal(&now, &message) {
             Ok(frame) => {
                 if !self.link.send(to, frame) {
                     self.shared.count("not_sent");
@@ -88,7 +88,7 @@ impl Transport {
 
     /// Decodes and validates a frame received at `arrived`.
     pub(super) fn open(&mut self, arrived: &Now, frame: &[u8]) -> Result<DecodedMessage, Refusal> {
-        self.envelope_codec.open(arrived, frame)
+        self.codec.open(arrived, frame)
     }
 
     /// Pops the next message from the local queue.

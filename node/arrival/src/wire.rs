@@ -1,4 +1,4 @@
-//! Wire format of the "event" lane: messages and their envelope codec. New enum variants may only be appended.
+//! Wire format of the "event" lane: messages and their codec. New enum variants may only be appended.
 
 use std::sync::Arc;
 
@@ -9,11 +9,9 @@ use mesh30k_arrival_core::event::{DownMessage, EventId, HostMessage, HostReply, 
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::signing::{ChainContext, Domain};
-use mesh30k_ledger::types::{AgentId, ClusterId, Hash, NodeId, Scope, SectorId};
+use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, Scope, SectorId};
 use mesh30k_membership_core::lead::Tenure;
-use mesh30k_types::wire::{
-    Envelope, Frame, HlcClock, MAX_BODY_BYTES, MessageIdSource, Seen, SeenIds, WireError, context_digest,
-};
+use mesh30k_types::wire::{EnvelopeCodec, MAX_BODY_BYTES, Seen, SeenIds, WireError};
 
 use super::refusal::Refusal;
 use super::view::Now;
@@ -107,11 +105,13 @@ impl Message {
     }
 
     fn expires_us(&self, now: &Now) -> i64 {
-        let void = now.mesh.plus_us(MESSAGE_TTL_US).0;
+        let default_us = now.mesh.plus_us(MESSAGE_TTL_US).0;
         match self {
-            Self::Down { message: DownMessage::Prepare(prepare), .. } => void.max(prepare.event.event.expires().0),
-            Self::Host { message: HostMessage::Stage(signed), .. } => void.max(signed.event.expires().0),
-            _ => void,
+            Self::Down { message: DownMessage::Prepare(prepare), .. } => {
+                default_us.max(prepare.event.event.expires().0)
+            }
+            Self::Host { message: HostMessage::Stage(signed), .. } => default_us.max(signed.event.expires().0),
+            _ => default_us,
         }
     }
 }
@@ -124,26 +124,22 @@ pub(super) struct DecodedMessage {
     pub(super) signer: Option<PublicKey>,
 }
 
-/// Envelope codec: wraps outgoing messages and validates incoming ones.
-pub(super) struct EnvelopeCodec {
+/// Adds this lane's signatures and deduplication to the [`EnvelopeCodec`].
+pub(super) struct MessageCodec {
     context: ChainContext,
-    chain: Hash,
     key: Arc<SecretKey>,
-    hlc: HlcClock,
-    ids: MessageIdSource,
+    envelopes: EnvelopeCodec,
     seen: SeenIds,
 }
 
-impl EnvelopeCodec {
+impl MessageCodec {
     /// Creates a codec for node `me` with its host key. `counter` must be random so that message ids do not repeat
     /// after a restart.
     pub(super) fn new(context: ChainContext, me: NodeId, key: SecretKey, counter: u32) -> Self {
         Self {
             context,
-            chain: context_digest(&context),
             key: Arc::new(key),
-            hlc: HlcClock::new(),
-            ids: MessageIdSource::new(me, counter),
+            envelopes: EnvelopeCodec::new(&context, me, counter),
             seen: SeenIds::new(SEEN_MAX),
         }
     }
@@ -155,10 +151,8 @@ impl EnvelopeCodec {
 
     /// Wraps a message in an envelope and encodes it.
     pub(super) fn seal(&mut self, now: &Now, message: &Message) -> Result<Bytes, WireError> {
-        let id = self.ids.next_id(u64::try_from(now.mesh.0 / 1_000).unwrap_or(0));
         let expires = mesh30k_types::time::TimeUs(message.expires_us(now));
-        let stamp = self.hlc.tick(now.mesh);
-        let envelope = Envelope::new(self.chain, id, stamp, expires, encode(message));
+        let envelope = self.envelopes.seal(now.mesh, expires, encode(message));
         let envelope =
             if message.is_aggregate() { envelope.sign(Domain::FoldedAck, &self.context, &self.key) } else { envelope };
         Ok(Bytes::from(envelope.encode()?))
@@ -167,11 +161,7 @@ impl EnvelopeCodec {
     /// Decodes and validates a frame. Checks the size, version, format, chain and expiry, verifies any required
     /// signature, and rejects duplicates.
     pub(super) fn open(&mut self, now: &Now, bytes: &[u8]) -> Result<DecodedMessage, Refusal> {
-        let envelope = match Frame::decode(bytes)? {
-            Frame::Message(envelope) => envelope,
-            Frame::VersionsKnown(versions) => return Err(Refusal::OldPeer { versions }),
-        };
-        envelope.check(self.chain, now.mesh)?;
+        let envelope = self.envelopes.open(now.mesh, bytes)?;
         let message: Message = decode(&envelope.body, MAX_BODY_BYTES)?;
         let signer =
             if message.is_aggregate() { Some(envelope.signer(Domain::FoldedAck, &self.context)?) } else { None };
@@ -179,9 +169,6 @@ impl EnvelopeCodec {
             Seen::New => {}
             Seen::Duplicate | Seen::Expired => return Err(Refusal::Duplicate { id: envelope.id }),
         }
-        // The hybrid logical clock rejects a timestamp that is too far in the future. Ignore that error, because the
-        // message itself may still be valid.
-        let _ = self.hlc.observe(now.mesh, envelope.hlc);
         Ok(DecodedMessage { message, signer })
     }
 }

@@ -16,7 +16,7 @@ use mesh30k_membership_core::lead::{Rank, Tenure};
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_types::time::TimeUs;
 
-use super::super::wire::{Bundled, ClusterLeadTimes, EnvelopeCodec, Message};
+use super::super::wire::{Bundled, ClusterLeadTimes, Message, MessageCodec};
 use super::super::*;
 use super::fixture::{AGENTS, Trio, cluster_of, context, host_key, operator, request, signed, unsigned};
 use super::until::holds_within;
@@ -193,8 +193,8 @@ async fn judged(trio: &Trio, from: u64, frames: &[Bytes], counter: &str) -> u64 
 fn sealed(context: ChainContext, node: u64, key: u64, at_us: i64, message: &Message) -> Bytes {
     // Derive the counter from the time so that different frames get different message ids.
     let counter = u32::try_from(at_us % 1_000_000_000).unwrap();
-    let mut envelope_codec = EnvelopeCodec::new(context, NodeId(node), host_key(key), counter);
-    envelope_codec.seal(&Now { wall_us: at_us, mesh: TimeUs(at_us), corrected_us: 0 }, message).unwrap()
+    let mut codec = MessageCodec::new(context, NodeId(node), host_key(key), counter);
+    codec.seal(&Now { wall_us: at_us, mesh: TimeUs(at_us), corrected_us: 0 }, message).unwrap()
 }
 
 /// Builds the summary of a cluster with no participating agents.

@@ -58,7 +58,7 @@ fn opened(body: &[u8]) {
     }
     let envelope = sound(body.to_vec());
     let bytes = envelope.encode().expect("it is not too large");
-    let mut sealer = wire::EnvelopeCodec::new(CERTIFIED.world.context, NodeId(2), key(2), 0);
+    let mut sealer = wire::MessageCodec::new(CERTIFIED.world.context, NodeId(2), key(2), 0);
     let now = view::Now { mesh: TimeUs(1_000_000) };
     let Ok(opened) = sealer.open(&now, &bytes) else { return };
     assert_eq!(encode(&opened.message), body);
