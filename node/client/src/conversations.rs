@@ -1,9 +1,10 @@
 //! Client for the streamed routes of conversations.
 
-use std::io::{BufRead as _, BufReader};
+use std::io::BufReader;
 
 use mesh30k_api::conversations::{TranscriptEntry, TurnEvent, TurnRequest};
 
+use super::event_stream::read_events;
 use super::{ApiClient, ClientError};
 
 impl ApiClient {
@@ -21,15 +22,14 @@ impl ApiClient {
         let path = format!("/v1/conversations/{name}/turns");
         let stream =
             match self.send_post(&path, |post| post.config().timeout_global(None).build().send_json(request))? {
-                Ok(answer) if answer.status().is_success() => BufReader::new(answer.into_body().into_reader()),
+                Ok(answer) if answer.status().is_success() => answer.into_body().into_reader(),
                 failure => return self.bytes(&path, failure).map(drop),
             };
-        for line in stream.lines().map_while(Result::ok) {
-            match line.strip_prefix("data: ").map(serde_json::from_str) {
-                Some(Ok(TurnEvent::Done)) => return Ok(()),
-                Some(Ok(event)) => on_event(event),
-                Some(Err(error)) => return Err(self.unexpected(&path, &error.to_string())),
-                None => {}
+        for event in read_events(stream) {
+            let event = event.map_err(|error| self.unexpected(&path, &error.to_string()))?;
+            match serde_json::from_str(&event.data).map_err(|error| self.unexpected(&path, &error.to_string()))? {
+                TurnEvent::Done => return Ok(()),
+                event => on_event(event),
             }
         }
         let reason = "the connection closed during the turn; send the same message again to resume it".to_owned();

@@ -30,6 +30,7 @@ mod clock;
 mod conversations;
 pub mod councils;
 mod credentials;
+mod event_stream;
 pub mod events;
 mod live;
 mod market;

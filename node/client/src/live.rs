@@ -1,12 +1,12 @@
 //! Client for the server-sent event stream at `GET /v1/live`.
 
-use std::io::{self, BufRead, BufReader, Read as _};
-use std::iter;
 use std::time::Duration;
 
 use mesh30k_api::live::LiveMessage;
+use mesh30k_tasks_core::sse::Event;
 
-use super::{ApiClient, BODY_BYTES_MAX, ClientError};
+use super::event_stream::read_events;
+use super::{ApiClient, ClientError};
 
 const PATH: &str = "/v1/live";
 /// Maximum lifetime of a stream. Without it, a silently dropped connection (for example through a tunnel) would block
@@ -24,8 +24,8 @@ impl ApiClient {
         self.token_if_available()?;
         let answer =
             self.send_get(PATH, |request| request.config().timeout_global(Some(STREAM_TIMEOUT)).build().call());
-        let mut stream = match answer? {
-            Ok(answer) if answer.status().is_success() => BufReader::new(answer.into_body().into_reader()),
+        let stream = match answer? {
+            Ok(answer) if answer.status().is_success() => answer.into_body().into_reader(),
             failure => {
                 return Err(self
                     .bytes(PATH, failure)
@@ -33,23 +33,16 @@ impl ApiClient {
                     .unwrap_or_else(|| self.unexpected(PATH, "the response is not an event stream")));
             }
         };
-        let messages = iter::from_fn(move || next_message(&mut stream).ok());
-        Ok(messages.map(|message| message.map_err(|error| self.unexpected(PATH, &error.to_string()))))
+        Ok(read_events(stream).map(|event| {
+            let event = event.map_err(|error| self.unexpected(PATH, &error.to_string()))?;
+            message_of(event).map_err(|error| self.unexpected(PATH, &error.to_string()))
+        }))
     }
 }
 
-/// Reads one server-sent event. Relies on the node writing each event's data on a single line.
-fn next_message(stream: &mut impl BufRead) -> io::Result<serde_json::Result<LiveMessage>> {
-    let mut name = String::new();
-    loop {
-        let mut line = String::new();
-        stream.by_ref().take(BODY_BYTES_MAX).read_line(&mut line)?;
-        match line.strip_suffix('\n').ok_or(io::ErrorKind::UnexpectedEof)?.split_once(": ") {
-            Some(("event", event)) => event.clone_into(&mut name),
-            Some(("data", data)) => return Ok(serde_json::from_str(&format!(r#"{{"event":"{name}","data":{data}}}"#))),
-            _ => {}
-        }
-    }
+fn message_of(Event { name, data }: Event) -> serde_json::Result<LiveMessage> {
+    let name = serde_json::to_string(&name)?;
+    serde_json::from_str(&format!(r#"{{"event":{name},"data":{data}}}"#))
 }
 
 #[cfg(test)]
@@ -58,10 +51,8 @@ mod tests {
 
     #[test]
     fn truncated_message_ends_stream() {
-        let mut stream =
-            ": hello\n\nevent: events\ndata: []\n\nevent: mesh\ndata: 7\n\nevent: events\ndata: [".as_bytes();
-        assert!(matches!(next_message(&mut stream), Ok(Ok(LiveMessage::Events(_)))));
-        assert!(matches!(next_message(&mut stream), Ok(Err(_))));
-        assert!(next_message(&mut stream).is_err());
+        let stream = ": hello\n\nevent: events\ndata: []\n\nevent: mesh\ndata: 7\n\nevent: events\ndata: [".as_bytes();
+        let messages: Vec<_> = read_events(stream).map(|event| message_of(event.unwrap())).collect();
+        assert!(matches!(messages[..], [Ok(LiveMessage::Events(_)), Err(_)]));
     }
 }

@@ -12,4 +12,6 @@ pub mod conversation;
 mod openai;
 mod triage;
 
-pub use openai::{Choice, Completion, Event, Gateway, OpenAiError, Reply, Request, RequestBody, Summary, ToolCall};
+pub use mesh30k_tasks_core::models::{Choice, Completion, ToolCall};
+pub use mesh30k_tasks_core::sse::Event;
+pub use openai::{Gateway, OpenAiError, Reply, Request, RequestBody, Summary};

@@ -3,8 +3,8 @@
 //! A job with an endpoint is proxied: the request reaches the server with only `model` changed, and the server's status
 //! and bytes go to the node as they arrive. Any other job is text in, text out.
 
-mod events;
 mod lookup;
+mod stream_end;
 mod text;
 mod upstream;
 

@@ -14,6 +14,7 @@ use mesh30k_plans_core::api::{CheckAnswer, PlanDetail, PlanRequest};
 use mesh30k_plans_core::catalog::Catalog;
 use mesh30k_plans_core::draft::{Brief, Drafter, GivenFile, Next, REPAIRS_MAX, quote};
 use mesh30k_plans_core::syntax::Plan;
+use mesh30k_tasks_core::models::Completion;
 use mesh30k_types::failure::{Failure, FailureCode};
 use serde_json::{Value, json};
 
@@ -174,7 +175,9 @@ fn complete(client: &ApiClient, body: &Value) -> Result<String> {
     if let Some(cost) = reply["mesh30k"]["cost_uftns"].as_u64().filter(|cost| *cost > 0) {
         note(format_args!("The model's answer cost {}.", price(Uftns(cost))));
     }
-    Ok(reply["choices"][0]["message"]["content"].as_str().unwrap_or_default().to_owned())
+    let mut completion = Completion::default();
+    completion.read(&reply.into());
+    Ok(completion.text().to_owned())
 }
 
 fn ask(question: &str) -> Result<String> {

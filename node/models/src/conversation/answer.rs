@@ -8,7 +8,7 @@ use mesh30k_api::conversations::{
 };
 use mesh30k_ledger::types::{Hash, NodeId, Uftns};
 use mesh30k_tasks_core::attached::Usage;
-use mesh30k_tasks_core::models::Endpoint;
+use mesh30k_tasks_core::models::{Endpoint, Payload};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
@@ -190,9 +190,9 @@ impl MemberTurn<'_> {
         }
         while let Some(event) = reply.next_event().await? {
             reply.summary.completion.choices.first().map_or(Ok(()), check_size)?;
-            let chunk: Value = serde_json::from_str(&event.data).unwrap_or_default();
-            *usage = serde_json::from_value(chunk["usage"].clone()).ok().or(*usage);
-            let delta = &chunk["choices"][0]["delta"];
+            let payload = Payload::of_event(&event);
+            *usage = payload.usage().or(*usage);
+            let Some(delta) = payload.choices().next().and_then(|choice| choice.delta) else { continue };
             if delta.as_object().is_some_and(|fields| !fields.is_empty()) {
                 self.send(TurnEvent::Delta { member: self.index, delta: delta.clone() }).await;
             }

@@ -3,10 +3,9 @@
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use mesh30k_tasks_core::models::{Endpoint, Refusal};
+use mesh30k_tasks_core::sse::Event;
 use mesh30k_types::failure::{Failure, FailureCode};
 use serde_json::{Value, json};
-
-use super::event::Event;
 
 /// A model server's error that is not in the OpenAI format is truncated to this many characters.
 const FOREIGN_CHARS_MAX: usize = 2_000;

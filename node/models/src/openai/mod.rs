@@ -5,9 +5,7 @@
 
 mod body;
 mod checks;
-mod completion;
 mod error;
-mod event;
 mod http;
 mod idempotency;
 mod plain;
@@ -18,9 +16,7 @@ use mesh30k_tasks::models::Models;
 use mesh30k_types::failure::{Failure, FailureCode};
 
 pub use body::RequestBody;
-pub use completion::{Choice, Completion, ToolCall};
 pub use error::OpenAiError;
-pub use event::Event;
 pub use reply::{Reply, Summary};
 pub use request::Request;
 

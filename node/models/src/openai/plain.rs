@@ -6,9 +6,9 @@ use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::clock::wall_ms;
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::models::Endpoint;
+use mesh30k_tasks_core::sse::Event;
 use serde_json::{Value, json};
 
-use super::event::Event;
 use super::request::Request;
 
 /// Wraps plain text as a chat completion or a response, whole or as events.
@@ -186,6 +186,7 @@ impl PlainText {
 
 #[cfg(test)]
 mod tests {
+    use mesh30k_tasks_core::models::Payload;
     use proptest::prelude::*;
 
     use super::*;
@@ -204,8 +205,8 @@ mod tests {
 
             let mut streamed = Completion::default();
             let mut whole = Completion::default();
-            events.iter().for_each(|event| streamed.read(&serde_json::from_str(&event.data).unwrap_or_default()));
-            whole.read(&PlainText::new(&request).whole(&bytes, Usage::default()));
+            events.iter().for_each(|event| streamed.read(&Payload::of_event(event)));
+            whole.read(&PlainText::new(&request).whole(&bytes, Usage::default()).into());
             prop_assert_eq!(whole.text(), String::from_utf8_lossy(&bytes));
             prop_assert_eq!(streamed, whole);
         }

@@ -10,15 +10,14 @@ use mesh30k_api::models::ModelBill;
 use mesh30k_tasks::models::Answer;
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::checks::Output;
-use mesh30k_tasks_core::models::{Endpoint, Format, Head};
+use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, Completion, Ending, Endpoint, Format, Head, Payload};
+use mesh30k_tasks_core::sse::{Event, EventParser};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::body::RequestBody;
 use super::checks::Tap;
-use super::completion::Completion;
 use super::error::OpenAiError;
-use super::event::{Event, EventParser};
 use super::plain::PlainText;
 use super::request::{MESH_FIELD, Request};
 
@@ -93,7 +92,7 @@ impl Reply {
                 let message = "this agent answers in plain text; use a model that serves embeddings";
                 return Err(OpenAiError::new(StatusCode::BAD_REQUEST, "unsupported_endpoint", message));
             }
-            Format::Events => reply.source = Some((answer, Decoder::Events(EventParser::default()))),
+            Format::Events => reply.source = Some((answer, Decoder::Events(EventParser::new(ANSWER_BYTES_MAX)))),
             Format::Text if request.is_stream() => {
                 let mut plain = PlainText::new(request);
                 reply.accept(plain.start());
@@ -223,7 +222,10 @@ impl Reply {
         self.summary.settle(&answer);
         let chunk = chunk?;
         self.accept(match (&mut decoder, &chunk) {
-            (Decoder::Events(parser), Some(bytes)) => parser.feed(bytes),
+            (Decoder::Events(parser), Some(bytes)) => {
+                let events: Result<Vec<_>, _> = parser.feed(bytes).into_iter().collect();
+                events.map_err(|error| OpenAiError::failed(error.to_string()))?
+            }
             (Decoder::Events(_), None) => Vec::new(),
             (Decoder::Plain(plain), Some(bytes)) => Vec::from_iter(plain.feed(bytes)),
             (Decoder::Plain(plain), None) => plain.end(answer.bill().usage),
@@ -241,17 +243,16 @@ impl Reply {
             if self.last.is_some() || self.failure.is_some() {
                 return;
             }
-            let json = serde_json::from_str::<Value>(&event.data).unwrap_or_default();
-            self.summary.completion.read(&json);
+            let payload = Payload::of_event(&event);
+            self.summary.completion.read(&payload);
             self.tap.iter().for_each(|tap| tap.feed(event.to_string().as_bytes()));
-            let kind = json["type"].as_str().unwrap_or_default();
-            if !json["error"].is_null() || matches!(kind, "error" | "response.failed") {
-                let body = json.get("response").map_or(event.data, Value::to_string);
-                self.failure = Some(OpenAiError::of_server(StatusCode::BAD_GATEWAY.as_u16(), body.as_bytes()));
-            } else if event.data == "[DONE]" || matches!(kind, "response.completed" | "response.incomplete") {
-                self.last = Some(event);
-            } else {
-                self.ready.push_back(event);
+            match payload.ending() {
+                Some(Ending::Failed) => {
+                    let body = payload.json().get("response").map_or(event.data, Value::to_string);
+                    self.failure = Some(OpenAiError::of_server(StatusCode::BAD_GATEWAY.as_u16(), body.as_bytes()));
+                }
+                Some(Ending::Done) => self.last = Some(event),
+                None => self.ready.push_back(event),
             }
         }
     }
@@ -260,7 +261,8 @@ impl Reply {
         let malformed = |error| OpenAiError::failed(format!("the model server's answer is not a JSON object: {error}"));
         let mut whole: RequestBody = serde_json::from_slice(bytes).map_err(malformed)?;
         if endpoint != Endpoint::Embeddings {
-            self.summary.completion.read(&serde_json::from_slice(bytes).map_err(malformed)?);
+            let json: Value = serde_json::from_slice(bytes).map_err(malformed)?;
+            self.summary.completion.read(&json.into());
         }
         // The model server must not be able to forge the bill.
         whole.remove(MESH_FIELD);

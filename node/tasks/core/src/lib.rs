@@ -12,6 +12,7 @@
 //!   it works, and ends it with a result. Each offer has exactly one outcome.
 //! - [`checks`]: the rules that block or flag an agent's answers, and the circuit breaker that they open.
 //! - [`models`]: routing, token counting and postpaid billing for streamed calls to language models.
+//! - [`sse`] parses server-sent events, both from model servers and from the node.
 //!
 //! Nothing here reads a clock or performs I/O. `mesh30k-tasks` drives this logic in a node.
 #![cfg_attr(
@@ -40,6 +41,7 @@ pub mod record;
 pub mod retries;
 pub mod schedule;
 pub mod spec;
+pub mod sse;
 pub mod stall;
 pub mod status;
 pub mod sybil;

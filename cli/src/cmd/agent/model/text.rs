@@ -2,14 +2,13 @@
 
 use mesh30k_api::work::FailRequest;
 use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Usage};
-use mesh30k_tasks_core::models::{Format, Head};
-use serde_json::Value;
+use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, Completion, Ending, Format, Head, Payload};
+use mesh30k_tasks_core::sse::{Event, EventParser};
 
 use super::super::attempt::permanent_failure;
-use super::events::Events;
 use super::upstream::error_message;
 
-/// What a model server has answered so far.
+/// What a model server has answered. Call [`Self::finish`] before reading the fields.
 #[derive(Default)]
 pub(super) struct Text {
     pub(super) content: String,
@@ -20,7 +19,9 @@ pub(super) struct Text {
     /// The status and the message, if the server reported an error.
     pub(super) error: Option<(u16, String)>,
     head: Option<Head>,
-    events: Events,
+    /// Set for an answer that is a stream.
+    parser: Option<EventParser>,
+    completion: Completion,
     /// An answer that is not a stream.
     body: Vec<u8>,
 }
@@ -29,13 +30,14 @@ impl Text {
     pub(super) fn feed(&mut self, head: Head, bytes: &[u8]) -> Result<(), FailRequest> {
         self.head = Some(head);
         if head.is_success() && head.format == Format::Events {
-            let mut events = std::mem::take(&mut self.events);
-            events.feed(bytes, |data| self.read(data));
-            self.events = events;
+            let parser = self.parser.get_or_insert(EventParser::new(ANSWER_BYTES_MAX));
+            for event in parser.feed(bytes) {
+                self.read_event(&event.map_err(|error| permanent_failure(error.to_string()))?);
+            }
         } else {
             self.body.extend_from_slice(bytes);
         }
-        if self.content.len().max(self.body.len()) > OUTPUT_BYTES_MAX {
+        if self.completion.text().len().max(self.body.len()) > OUTPUT_BYTES_MAX {
             return Err(permanent_failure(format!("the answer exceeds the limit of {OUTPUT_BYTES_MAX} bytes")));
         }
         Ok(())
@@ -49,23 +51,28 @@ impl Text {
             Format::Text => {
                 self.error = Some((head.status, "the answer is neither JSON nor an event stream".to_owned()))
             }
-            Format::Json | Format::Events => self.read(&body),
+            Format::Json => self.read(&Payload::parse(&body), &body),
+            Format::Events => {
+                self.parser.take().iter().flat_map(EventParser::unterminated).for_each(|event| self.read_event(&event))
+            }
         }
+        self.content = self.completion.text().to_owned();
+        self.has_reasoning = self.completion.choices.iter().any(|choice| !choice.reasoning.is_empty());
         self
     }
 
-    /// Reads one event or one whole answer.
-    fn read(&mut self, json: &[u8]) {
-        let Ok(answer) = serde_json::from_slice::<Value>(json) else { return };
-        let choice = &answer["choices"][0];
-        let message = choice.get("delta").unwrap_or(&choice["message"]);
-        self.content.push_str(message["content"].as_str().unwrap_or_default());
-        self.has_reasoning |= message["reasoning"].is_string() || message["reasoning_content"].is_string();
-        self.dimensions = answer["data"][0]["embedding"].as_array().map(Vec::len);
-        self.usage = serde_json::from_value(answer["usage"].clone()).ok().or(self.usage);
-        if !answer["error"].is_null() {
-            let status = answer["error"]["code"].as_u64().and_then(|code| code.try_into().ok());
-            self.error = Some((status.unwrap_or(500), error_message(json)));
+    fn read_event(&mut self, event: &Event) {
+        self.read(&Payload::of_event(event), event.data.as_bytes());
+    }
+
+    /// Reads one event or one whole answer, which was parsed from `bytes`.
+    fn read(&mut self, payload: &Payload, bytes: &[u8]) {
+        self.completion.read(payload);
+        self.dimensions = payload.embedding().and_then(|vector| vector.as_array()).map(Vec::len).or(self.dimensions);
+        self.usage = payload.usage().or(self.usage);
+        if payload.ending() == Some(Ending::Failed) {
+            let status = payload.json()["error"]["code"].as_u64().and_then(|code| code.try_into().ok());
+            self.error = Some((status.unwrap_or(500), error_message(bytes)));
         }
     }
 }

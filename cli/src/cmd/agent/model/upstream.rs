@@ -16,7 +16,7 @@ use ureq::http::Response;
 use ureq::{Agent, Body, RequestBuilder};
 
 use super::super::attempt::{Attempt, cancelled, permanent_failure, retryable_failure};
-use super::events::Events;
+use super::stream_end::StreamEnd;
 
 /// The environment variable that holds the model server's API key.
 pub(in crate::cmd) const API_KEY_VARIABLE: &str = "MESH30K_MODEL_API_KEY";
@@ -168,13 +168,13 @@ impl Upstream {
         }
         let mut reader = body.into_reader();
         let mut buffer = vec![0; CHUNK_BYTES_MAX];
-        let mut events = Events::default();
+        let mut stream_end = StreamEnd::new();
         let mut total = 0_usize;
         loop {
             let bytes = match reader.read(&mut buffer) {
                 Ok(0) => break,
                 Ok(count) => &buffer[..count],
-                Err(_) if events.is_complete() => break,
+                Err(_) if stream_end.is_complete() => break,
                 Err(error) => return Err(broken(&error)),
             };
             total += bytes.len();
@@ -183,13 +183,13 @@ impl Upstream {
             }
             sink(head, bytes)?;
             if head.format == Format::Events {
-                events.feed(bytes, |_| {});
+                stream_end.feed(bytes);
             }
         }
         match total {
             0 if !head.is_success() => sink(head, &[]),
             0 => Err(retryable_failure("the model server sent an empty response")),
-            _ if head.is_success() && head.format == Format::Events && !events.is_complete() => {
+            _ if head.is_success() && head.format == Format::Events && !stream_end.is_complete() => {
                 Err(retryable_failure("the model server's stream ended in mid-answer"))
             }
             _ => Ok(()),

@@ -6,17 +6,17 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use hashlink::LinkedHashMap;
 use serde_json::Value;
 
-use crate::models::{Format, Head};
+use crate::models::payload::{items, text};
+use crate::models::{Format, Head, Payload};
+use crate::sse::{Event, EventParser};
 
 /// An answer that is assembled as its bytes arrive. For an event stream, it keeps only the texts.
 #[derive(Debug)]
 pub struct Output {
     head: Head,
-    /// An incomplete line of an event stream, or all of any other answer.
+    parser: EventParser,
+    /// An answer that is not an event stream.
     unparsed: Vec<u8>,
-    /// The data of an incomplete event.
-    data: Vec<u8>,
-    is_after_cr: bool,
     choices: BTreeMap<Source, Choice>,
 }
 
@@ -51,7 +51,9 @@ impl Output {
     /// Starts an empty answer with this status and format.
     #[must_use]
     pub fn new(head: Head) -> Self {
-        Self { head, unparsed: Vec::new(), data: Vec::new(), is_after_cr: false, choices: BTreeMap::new() }
+        // No event may escape the checks by its size. The caller limits the whole answer.
+        let parser = EventParser::new(usize::MAX);
+        Self { head, parser, unparsed: Vec::new(), choices: BTreeMap::new() }
     }
 
     /// Returns a program's whole output.
@@ -77,22 +79,15 @@ impl Output {
         if self.head.format != Format::Events {
             return self.unparsed.extend_from_slice(bytes);
         }
-        for byte in bytes {
-            match (*byte, std::mem::replace(&mut self.is_after_cr, *byte == b'\r')) {
-                (b'\n', true) => {}
-                (b'\n' | b'\r', _) => self.end_line(),
-                (other, _) => self.unparsed.push(other),
-            }
-        }
+        self.parser.feed(bytes).iter().flatten().for_each(|event| self.read_event(event));
     }
 
     pub(super) fn finish(mut self) -> Vec<Choice> {
         if self.head.format == Format::Events {
-            self.end_line();
-            self.end_event();
+            self.parser.unterminated().iter().for_each(|event| self.read_event(event));
         } else {
             let body = std::mem::take(&mut self.unparsed);
-            if self.head.format == Format::Text || !self.read(&body) {
+            if self.head.format == Format::Text || !self.read(&Payload::parse(&body)) {
                 self.choice(Source::Plain).content = body;
             }
         }
@@ -104,53 +99,36 @@ impl Output {
         choices.map(|(source, choice)| Choice { is_aside: is_error || source == Source::Aside, ..choice }).collect()
     }
 
-    fn end_line(&mut self) {
-        let line = std::mem::take(&mut self.unparsed);
-        match line.strip_prefix(b"data:") {
-            Some(data) => self.data.extend(data.iter().chain(b"\n")),
-            None if line.is_empty() => self.end_event(),
-            // llama.cpp has sent errors in a field of their own.
-            None if line.starts_with(b"error:") => self.choice(Source::Aside).content.extend(line),
-            None => {}
-        }
-    }
-
-    fn end_event(&mut self) {
-        let data = std::mem::take(&mut self.data);
-        if matches!(data.trim_ascii(), b"" | b"[DONE]") || self.read(&data) {
+    fn read_event(&mut self, event: &Event) {
+        if self.read(&Payload::of_event(event)) {
             return;
         }
         // Lenient clients take each line as an event.
-        for line in data.split_inclusive(|byte| *byte == b'\n') {
-            if !self.read(line) {
-                self.choice(Source::Aside).content.extend(line);
+        for line in event.data.lines() {
+            if !self.read(&Payload::parse(line.as_bytes())) {
+                self.choice(Source::Aside).content.extend(line.bytes().chain([b'\n']));
             }
         }
     }
 
     /// Reads one event or one whole answer. Returns `false` if it is in none of the OpenAI formats.
-    fn read(&mut self, json: &[u8]) -> bool {
-        let Ok(value) = serde_json::from_slice::<Value>(json) else { return false };
-        let choices = value.get("choices").and_then(Value::as_array);
-        let kind = text_at(&value, "type");
-        for (position, choice) in (0..).zip(choices.into_iter().flatten()) {
-            let assembled = self.choice(Source::Chat(index_of(choice, position)));
-            ["delta", "message"]
-                .into_iter()
-                .filter_map(|name| choice.get(name))
-                .for_each(|it| assembled.add_message(it));
+    fn read(&mut self, payload: &Payload) -> bool {
+        let value = payload.json();
+        for update in payload.choices() {
+            let assembled = self.choice(Source::Chat(update.index));
+            update.delta.into_iter().chain(update.message).for_each(|message| assembled.add_message(message));
         }
-        let items = value.get("response").unwrap_or(&value).get("output").and_then(Value::as_array);
-        for (position, item) in (0_u64..).zip(items.into_iter().flatten()) {
+        for (position, item) in (0_u64..).zip(items(payload.response(), "output")) {
             let response = self.choice(Source::Response);
-            let kind = text_at(item, "type");
+            let kind = text(item, "type");
             response.has_tool_calls |= kind.ends_with("_call");
             match item.get("content").filter(|_| kind == "message") {
                 Some(content) => response.add(None, content),
                 None => response.add(Some(position), item),
             }
         }
-        if let Some(delta) = value.get("delta") {
+        if let Some(delta) = payload.delta() {
+            let kind = payload.kind();
             let path = ["item_id", "output_index"].map(|name| value.get(name));
             let deltas = self.choice(Source::Deltas);
             deltas.has_tool_calls |= kind.contains("_call");
@@ -160,8 +138,7 @@ impl Output {
         for aside in asides.into_iter().filter_map(|pointer| value.pointer(pointer)).filter(|it| !it.is_null()) {
             self.choice(Source::Aside).content.extend(format!("{aside}\n").bytes());
         }
-        let is_embedding = value.pointer("/data/0/embedding").is_some();
-        choices.is_some() || items.is_some() || kind.starts_with("response.") || is_embedding
+        payload.is_recognised()
     }
 
     fn choice(&mut self, source: Source) -> &mut Choice {
@@ -217,10 +194,6 @@ impl Choice {
 fn text_fields(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     let fields = value.as_object().into_iter().flatten();
     fields.filter(|(name, _)| !matches!(name.as_str(), "role" | "type" | "id" | "call_id" | "status" | "logprobs"))
-}
-
-fn text_at<'a>(value: &'a Value, name: &str) -> &'a str {
-    value.get(name).and_then(Value::as_str).unwrap_or_default()
 }
 
 fn index_of(item: &Value, position: u64) -> u64 {

@@ -86,6 +86,9 @@ fn whole_answers_and_errors_are_searched() {
         assert!(blocked(json!("secrets"), answer(Format::Json, &body.to_string(), 7)).is_some(), "{body}");
         assert!(blocked(json!("secrets"), stream([body.clone()], "\n", 7)).is_some(), "{body}");
     }
+    for unusual in [format!("error: {KEY}\n\n"), format!("data: {KEY}"), format!("data: {{}}\ndata: {KEY}\n\n")] {
+        assert!(blocked(json!("secrets"), answer(Format::Events, &unusual, 7)).is_some(), "{unusual}");
+    }
     assert!(blocked(json!("secrets"), Output::of_error(KEY)).is_some());
     for rule in [json!({ "max_bytes": 1 }), json!({ "schema": false })] {
         assert_eq!(blocked(rule, Output::of_error("no such model")), None);

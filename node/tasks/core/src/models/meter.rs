@@ -2,8 +2,9 @@
 
 use serde_json::Value;
 
-use super::{Format, Head};
+use super::{ANSWER_BYTES_MAX, Format, Head, Payload};
 use crate::attached::Usage;
+use crate::sse::EventParser;
 
 /// Assumed number of bytes per token.
 const BYTES_PER_TOKEN: usize = 4;
@@ -17,7 +18,8 @@ pub struct Meter {
     head: Head,
     request_bytes: usize,
     prompt_estimate: u32,
-    /// An incomplete line of an event stream, or all of a JSON answer.
+    parser: EventParser,
+    /// A JSON answer, until it is complete.
     unparsed: Vec<u8>,
     /// Bytes of generated text, without the JSON around it.
     text_bytes: usize,
@@ -30,8 +32,17 @@ impl Meter {
     /// Starts counting. `request_bytes` limits the prompt's tokens, and `prompt_estimate` is billed if none are reported.
     #[must_use]
     pub fn new(head: Head, request_bytes: usize, prompt_estimate: u32) -> Self {
-        let (unparsed, text_bytes, events, reported, usage) = Default::default();
-        Self { head, request_bytes, prompt_estimate, unparsed, text_bytes, events, reported, usage }
+        Self {
+            head,
+            request_bytes,
+            prompt_estimate,
+            parser: EventParser::new(ANSWER_BYTES_MAX),
+            unparsed: Vec::new(),
+            text_bytes: 0,
+            events: 0,
+            reported: None,
+            usage: Usage::default(),
+        }
     }
 
     /// Counts the next bytes, and returns the usage so far. The usage never decreases.
@@ -41,12 +52,9 @@ impl Meter {
             Format::Json => self.unparsed.extend_from_slice(bytes),
             Format::Text => self.text_bytes = self.text_bytes.saturating_add(bytes.len()),
             Format::Events => {
-                for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
-                    self.unparsed.extend_from_slice(piece);
-                    if piece.ends_with(b"\n") {
-                        let line = std::mem::take(&mut self.unparsed);
-                        line.strip_prefix(b"data:").into_iter().for_each(|data| self.read(data));
-                    }
+                // The host and the requester both end an answer before it reaches the parser's limit.
+                for event in self.parser.feed(bytes).iter().flatten() {
+                    self.read(&Payload::of_event(event));
                 }
                 self.raise(self.reported.unwrap_or(Usage { prompt_tokens: 0, completion_tokens: self.events }));
             }
@@ -62,7 +70,7 @@ impl Meter {
     pub fn finish(&mut self, claimed: Option<Usage>) -> Usage {
         if self.head.format == Format::Json {
             let body = std::mem::take(&mut self.unparsed);
-            self.read(&body);
+            self.read(&Payload::parse(&body));
         }
         let estimate = match self.head.format {
             Format::Events => {
@@ -79,8 +87,8 @@ impl Meter {
     #[must_use]
     pub fn ceiling(&self) -> Usage {
         let most = Usage { prompt_tokens: u32::MAX, completion_tokens: u32::MAX };
-        let ceiling =
-            Usage::plausible(Some(most), self.request_bytes, self.text_bytes.saturating_add(self.unparsed.len()));
+        let pending_bytes = self.unparsed.len().saturating_add(self.parser.pending_bytes());
+        let ceiling = Usage::plausible(Some(most), self.request_bytes, self.text_bytes.saturating_add(pending_bytes));
         if self.head.is_success() { ceiling } else { Usage::default() }
     }
 
@@ -89,15 +97,13 @@ impl Meter {
     }
 
     /// Reads one event or one whole answer.
-    fn read(&mut self, json: &[u8]) {
-        let Ok(value) = serde_json::from_slice::<Value>(json) else { return };
-        let field = |name| value.get(name).unwrap_or(&Value::Null);
-        let choices = field("choices").as_array().into_iter().flatten();
-        let messages = choices.filter_map(|choice| choice.get("delta").or(choice.get("message")));
-        let bytes = messages.chain([field("delta"), field("output")]).map(text_bytes).fold(0, usize::saturating_add);
+    fn read(&mut self, payload: &Payload) {
+        let messages = payload.choices().map(|choice| choice.addition());
+        let additions = messages.chain(payload.delta()).chain(payload.whole_output());
+        let bytes = additions.map(text_bytes).fold(0, usize::saturating_add);
         self.text_bytes = self.text_bytes.saturating_add(bytes);
         self.events = self.events.saturating_add((bytes > 0).into());
-        self.reported = reported(&value).or_else(|| reported(field("response"))).or(self.reported);
+        self.reported = payload.usage().or(self.reported);
     }
 }
 
@@ -125,15 +131,6 @@ fn text_bytes(value: &Value) -> usize {
         }
         _ => 0,
     }
-}
-
-/// Returns the count in `usage`, under its chat or its responses names, or else in llama.cpp's `timings`.
-fn reported(answer: &Value) -> Option<Usage> {
-    let count = |pointer| u32::try_from(answer.pointer(pointer)?.as_u64()?).ok();
-    let timed = || Some(count("/timings/prompt_n")?.saturating_add(count("/timings/cache_n").unwrap_or(0)));
-    let prompt_tokens = count("/usage/prompt_tokens").or_else(|| count("/usage/input_tokens")).or_else(timed)?;
-    let completion = ["/usage/completion_tokens", "/usage/output_tokens", "/timings/predicted_n"];
-    Some(Usage { prompt_tokens, completion_tokens: completion.into_iter().find_map(count).unwrap_or(0) })
 }
 
 #[cfg(test)]
@@ -180,6 +177,14 @@ mod tests {
         let body = inflated.to_string();
         assert_eq!(billed(Head { status: 200, format: Format::Json }, body.as_bytes()), (356, 8));
         assert_eq!(billed(Head { status: 400, format: Format::Json }, body.as_bytes()), (0, 0));
+    }
+
+    #[test]
+    fn json_that_spans_data_lines_is_counted() {
+        let token = "data: {\"choices\":\ndata: [{\"delta\":{\"content\":\"word\"}}]}\n\n";
+        let usage = "data: {\"usage\":{\"prompt_tokens\":31,\ndata: \"completion_tokens\":25}}\n\n";
+        assert_eq!(billed(EVENTS, token.repeat(10).as_bytes()), (20, 10));
+        assert_eq!(billed(EVENTS, (token.repeat(10) + usage).as_bytes()), (31, 25));
     }
 
     #[test]

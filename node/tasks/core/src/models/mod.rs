@@ -5,14 +5,17 @@
 //!
 //! - [`check_request`] decides whether a request may reach a model server.
 //! - [`Router`] chooses a server for each call, on the requester's node.
+//! - [`Payload`] reads the JSON of an answer, and [`Completion`] assembles its text.
 //! - [`Meter`] counts the tokens in an answer.
 //! - [`Outbox`] holds an answer on its host until the requester may read it.
 //! - [`Tab`] is what a requester owes a host. The requester pays it in the background, so no token waits for a block.
 
 mod call_record;
+mod completion;
 mod meter;
 mod name;
 mod outbox;
+pub(crate) mod payload;
 mod request;
 mod router;
 mod tab;
@@ -24,9 +27,11 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::attached::Endpoint;
 pub use call_record::CallRecord;
+pub use completion::{Choice, Completion, ToolCall};
 pub use meter::{Meter, estimate_prompt_tokens};
 pub use name::{MODEL_ID_BYTES_MAX, ModelAddress, Owners, agent_name_of};
 pub use outbox::{CREDIT_TOKENS, Outbox, PIECE_TOKENS_MAX};
+pub use payload::{ChoiceUpdate, Ending, Payload};
 pub use request::{Refusal, check_request};
 pub use router::{Load, Router};
 pub use tab::{Tab, token_price};

@@ -3,6 +3,8 @@
 use serde::Serialize;
 use serde_json::Value;
 
+use super::payload::{Payload, field, items, text};
+
 /// What a model has said so far, for the chat and the responses endpoints.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Completion {
@@ -41,45 +43,50 @@ impl Completion {
     }
 
     /// Returns whether every choice has ended.
-    pub(super) fn is_finished(&self) -> bool {
+    #[must_use]
+    pub fn is_finished(&self) -> bool {
         !self.choices.is_empty() && self.choices.iter().all(|choice| choice.finish_reason.is_some())
     }
 
     /// Reads a whole answer or one event.
-    pub(super) fn read(&mut self, json: &Value) {
-        for choice in items(&json["choices"]) {
-            let message = choice.get("delta").unwrap_or(&choice["message"]);
-            self.choice(choice["index"].as_u64().unwrap_or(0)).read_message(message, &choice["finish_reason"]);
+    pub fn read(&mut self, payload: &Payload) {
+        for update in payload.choices() {
+            self.update(update.index, |choice| choice.read_message(update.addition(), update.finish_reason));
         }
-        match text(&json["type"]) {
-            "response.output_text.delta" => self.choice(0).text += text(&json["delta"]),
-            "response.reasoning_text.delta" => self.choice(0).reasoning += text(&json["delta"]),
-            "response.output_item.done" => self.choice(0).read_call(&json["item"]),
-            "response.completed" | "response.incomplete" => self.choice(0).read_response(&json["response"]),
-            _ if json["output"].is_array() => self.choice(0).read_response(json),
+        let delta = payload.delta().and_then(Value::as_str).unwrap_or_default();
+        let read_response = |choice: &mut Choice| choice.read_response(payload.response());
+        match payload.kind() {
+            "response.output_text.delta" => self.update(0, |choice| choice.text.push_str(delta)),
+            "response.reasoning_text.delta" => self.update(0, |choice| choice.reasoning.push_str(delta)),
+            "response.output_item.done" => self.update(0, |choice| choice.read_call(field(payload.json(), "item"))),
+            "response.completed" | "response.incomplete" => self.update(0, read_response),
+            _ if payload.whole_output().is_some() => self.update(0, read_response),
             _ => {}
         }
     }
 
-    fn choice(&mut self, index: u64) -> &mut Choice {
+    fn update(&mut self, index: u64, change: impl FnOnce(&mut Choice)) {
         let position = self.choices.iter().position(|choice| choice.index == index).unwrap_or(usize::MAX);
-        slot(&mut self.choices, position, || Choice { index, ..Choice::default() })
+        if let Some(choice) = slot(&mut self.choices, position, || Choice { index, ..Choice::default() }) {
+            change(choice);
+        }
     }
 }
 
 impl Choice {
-    fn read_message(&mut self, message: &Value, finish_reason: &Value) {
-        self.text += text(&message["content"]);
-        self.text.extend(items(&message["content"]).map(|part| text(&part["text"])));
-        self.reasoning += message["reasoning_content"].as_str().unwrap_or(text(&message["reasoning"]));
-        for call in items(&message["tool_calls"]) {
-            let position = call["index"].as_u64().and_then(|index| index.try_into().ok()).unwrap_or(usize::MAX);
-            let known = slot(&mut self.tool_calls, position, ToolCall::default);
-            known.id += text(&call["id"]);
-            known.name += text(&call["function"]["name"]);
-            known.arguments += text(&call["function"]["arguments"]);
+    fn read_message(&mut self, message: &Value, finish_reason: Option<&str>) {
+        self.text += text(message, "content");
+        self.text.extend(items(message, "content").map(|part| text(part, "text")));
+        self.reasoning += field(message, "reasoning_content").as_str().unwrap_or(text(message, "reasoning"));
+        for call in items(message, "tool_calls") {
+            let position = field(call, "index").as_u64().and_then(|index| index.try_into().ok()).unwrap_or(usize::MAX);
+            let Some(known) = slot(&mut self.tool_calls, position, ToolCall::default) else { continue };
+            let function = field(call, "function");
+            known.id += text(call, "id");
+            known.name += text(function, "name");
+            known.arguments += text(function, "arguments");
         }
-        if let Some(reason) = finish_reason.as_str() {
+        if let Some(reason) = finish_reason {
             self.finish_reason = Some(reason.to_owned());
         }
     }
@@ -87,42 +94,37 @@ impl Choice {
     /// Reads a whole response. After a stream it repeats the deltas, so it adds only what they did not contain.
     fn read_response(&mut self, response: &Value) {
         let joined = |kind: &str| -> String {
-            let parts = items(&response["output"]).filter(|item| item["type"] == kind);
-            parts.flat_map(|item| items(&item["content"])).map(|part| text(&part["text"])).collect()
+            let parts = items(response, "output").filter(|item| text(item, "type") == kind);
+            parts.flat_map(|item| items(item, "content")).map(|part| text(part, "text")).collect()
         };
         for (known, whole) in [(&mut self.text, joined("message")), (&mut self.reasoning, joined("reasoning"))] {
             *known += whole.strip_prefix(known.as_str()).unwrap_or(&whole);
         }
-        items(&response["output"]).for_each(|item| self.read_call(item));
+        items(response, "output").for_each(|item| self.read_call(item));
         let ended = if self.tool_calls.is_empty() { "stop" } else { "tool_calls" };
-        self.finish_reason = Some(if response["status"] == "incomplete" { "length" } else { ended }.to_owned());
+        self.finish_reason = Some(if text(response, "status") == "incomplete" { "length" } else { ended }.to_owned());
     }
 
     fn read_call(&mut self, item: &Value) {
-        let [id, name, arguments] = ["call_id", "name", "arguments"].map(|field| text(&item[field]).to_owned());
+        let [id, name, arguments] = ["call_id", "name", "arguments"].map(|name| text(item, name).to_owned());
         let call = ToolCall { id, name, arguments };
-        if item["type"] == "function_call" && !self.tool_calls.contains(&call) {
-            let known = slot(&mut self.tool_calls, usize::MAX, ToolCall::default);
-            *known = ToolCall { arguments: std::mem::take(&mut known.arguments) + &call.arguments, ..call };
+        if text(item, "type") == "function_call"
+            && !self.tool_calls.contains(&call)
+            && let Some(known) = slot(&mut self.tool_calls, usize::MAX, ToolCall::default)
+        {
+            known.arguments.push_str(&call.arguments);
+            *known = ToolCall { arguments: std::mem::take(&mut known.arguments), ..call };
         }
     }
 }
 
 /// Returns the item at `position`, or else a new last item.
-fn slot<T>(list: &mut Vec<T>, position: usize, new: impl FnOnce() -> T) -> &mut T {
+fn slot<T>(list: &mut Vec<T>, position: usize, new: impl FnOnce() -> T) -> Option<&mut T> {
     if position >= list.len() && list.len() < ITEMS_MAX {
         list.push(new());
     }
-    let position = position.min(list.len() - 1);
-    &mut list[position]
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-fn items(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
+    let last = list.len().checked_sub(1)?;
+    list.get_mut(position.min(last))
 }
 
 #[cfg(test)]
@@ -133,7 +135,7 @@ mod tests {
 
     fn read(parts: &[Value]) -> Completion {
         let mut completion = Completion::default();
-        parts.iter().for_each(|part| completion.read(part));
+        parts.iter().for_each(|part| completion.read(&part.clone().into()));
         completion
     }
 

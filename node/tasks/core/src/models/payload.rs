@@ -1,0 +1,162 @@
+//! Reader for the JSON of an answer in the OpenAI formats.
+//!
+//! An answer comes from the chat or the responses endpoint, whole or as a stream. [`Payload`] finds the text, the token
+//! counts and the end in all four forms. [`Completion`](super::Completion) assembles that text, the
+//! [`Meter`](super::Meter) counts it, and the output checks search it.
+
+use serde_json::Value;
+
+use crate::attached::Usage;
+use crate::sse::Event;
+
+/// The JSON of a whole answer or of one event. It is untrusted: a field of the wrong type counts as absent.
+#[derive(Clone, Debug)]
+pub struct Payload {
+    json: Value,
+    ending: Option<Ending>,
+}
+
+/// How a model server has ended an answer on purpose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// With the terminator of a stream.
+    Done,
+    /// With an error.
+    Failed,
+}
+
+/// What one payload says about one choice of a chat completion.
+#[derive(Clone, Copy, Debug)]
+pub struct ChoiceUpdate<'a> {
+    pub index: u64,
+    /// The next piece of a streamed message.
+    pub delta: Option<&'a Value>,
+    /// The whole message.
+    pub message: Option<&'a Value>,
+    pub finish_reason: Option<&'a str>,
+}
+
+impl<'a> ChoiceUpdate<'a> {
+    /// Returns what is new. A message next to a delta only repeats the deltas.
+    pub(crate) fn addition(&self) -> &'a Value {
+        self.delta.or(self.message).unwrap_or(&Value::Null)
+    }
+}
+
+impl From<Value> for Payload {
+    fn from(json: Value) -> Self {
+        let ending = match text(&json, "type") {
+            _ if !field(&json, "error").is_null() => Some(Ending::Failed),
+            "error" | "response.failed" => Some(Ending::Failed),
+            "response.completed" | "response.incomplete" => Some(Ending::Done),
+            _ => None,
+        };
+        Self { json, ending }
+    }
+}
+
+impl Payload {
+    /// Parses a whole answer. Bytes that are not JSON give a payload without text, usage or ending.
+    #[must_use]
+    pub fn parse(bytes: &[u8]) -> Self {
+        serde_json::from_slice(bytes).unwrap_or(Value::Null).into()
+    }
+
+    /// Parses one event, like [`Self::parse`].
+    #[must_use]
+    pub fn of_event(event: &Event) -> Self {
+        let mut payload = Self::parse(event.data.as_bytes());
+        if event.name.as_deref() == Some("error") {
+            payload.ending = Some(Ending::Failed);
+        } else if event.data.trim_ascii() == "[DONE]" {
+            payload.ending = Some(Ending::Done);
+        }
+        payload
+    }
+
+    #[must_use]
+    pub const fn json(&self) -> &Value {
+        &self.json
+    }
+
+    /// Returns `None` unless this is an error or the last event of a stream.
+    #[must_use]
+    pub const fn ending(&self) -> Option<Ending> {
+        self.ending
+    }
+
+    /// Iterates over the choices of a chat completion.
+    pub fn choices(&self) -> impl Iterator<Item = ChoiceUpdate<'_>> {
+        (0..).zip(items(&self.json, "choices")).map(|(position, choice)| ChoiceUpdate {
+            index: field(choice, "index").as_u64().unwrap_or(position),
+            delta: choice.get("delta"),
+            message: choice.get("message"),
+            finish_reason: field(choice, "finish_reason").as_str(),
+        })
+    }
+
+    /// Returns the server's own token count.
+    #[must_use]
+    pub fn usage(&self) -> Option<Usage> {
+        usage_in(&self.json).or_else(|| usage_in(self.json.get("response")?))
+    }
+
+    /// Returns the first vector of an answer of the embeddings endpoint.
+    #[must_use]
+    pub fn embedding(&self) -> Option<&Value> {
+        self.json.pointer("/data/0/embedding")
+    }
+
+    /// Returns the type of an event of the responses endpoint, or an empty string.
+    pub(crate) fn kind(&self) -> &str {
+        text(&self.json, "type")
+    }
+
+    /// Returns the next piece of a streamed response. [`Self::kind`] says what it belongs to.
+    pub(crate) fn delta(&self) -> Option<&Value> {
+        self.json.get("delta")
+    }
+
+    /// Returns the items of a response that is not streamed.
+    pub(crate) fn whole_output(&self) -> Option<&Value> {
+        self.json.get("output").filter(|output| output.is_array())
+    }
+
+    /// Returns the response that an event repeats, or else the payload itself.
+    pub(crate) fn response(&self) -> &Value {
+        self.json.get("response").unwrap_or(&self.json)
+    }
+
+    /// Returns whether the payload is in one of the OpenAI formats. An error is not.
+    pub(crate) fn is_recognised(&self) -> bool {
+        field(&self.json, "choices").is_array()
+            || field(self.response(), "output").is_array()
+            || self.kind().starts_with("response.")
+            || self.embedding().is_some()
+            || self.ending == Some(Ending::Done)
+    }
+}
+
+/// Returns the count in `usage`, under its chat or its responses names, or else in llama.cpp's `timings`.
+fn usage_in(answer: &Value) -> Option<Usage> {
+    let count = |pointer| u32::try_from(answer.pointer(pointer)?.as_u64()?).ok();
+    let timed = || Some(count("/timings/prompt_n")?.saturating_add(count("/timings/cache_n").unwrap_or(0)));
+    let prompt_tokens = count("/usage/prompt_tokens").or_else(|| count("/usage/input_tokens")).or_else(timed)?;
+    let completion = ["/usage/completion_tokens", "/usage/output_tokens", "/timings/predicted_n"];
+    Some(Usage { prompt_tokens, completion_tokens: completion.into_iter().find_map(count).unwrap_or(0) })
+}
+
+/// Returns a field of an object, or null.
+pub(crate) fn field<'a>(object: &'a Value, name: &str) -> &'a Value {
+    object.get(name).unwrap_or(&Value::Null)
+}
+
+/// Returns a field that is a string, or an empty string.
+pub(crate) fn text<'a>(object: &'a Value, name: &str) -> &'a str {
+    field(object, name).as_str().unwrap_or_default()
+}
+
+/// Iterates over a field that is an array.
+pub(crate) fn items<'a>(object: &'a Value, name: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+    field(object, name).as_array().into_iter().flatten()
+}
