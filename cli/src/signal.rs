@@ -4,6 +4,7 @@ use std::sync::mpsc::SyncSender;
 use std::thread;
 
 use anyhow::Result;
+use mesh30k_platform::process::is_hangup_ignored;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Sends `message` on SIGINT, SIGTERM or SIGHUP instead of terminating the process.
@@ -12,7 +13,9 @@ pub(crate) fn on_signal<T: Send + 'static>(end: SyncSender<T>, message: T) -> Re
     let listen = |kind| runtime.block_on(async { signal(kind) });
     let mut interrupt = listen(SignalKind::interrupt())?;
     let mut terminate = listen(SignalKind::terminate())?;
-    let mut hangup = (!is_hangup_ignored()).then(|| listen(SignalKind::hangup())).transpose()?;
+    // A handler would override `nohup`, so SIGHUP is also left alone if this system cannot tell.
+    let handles_hangup = matches!(is_hangup_ignored(), Ok(false));
+    let mut hangup = handles_hangup.then(|| listen(SignalKind::hangup())).transpose()?;
     thread::spawn(move || {
         runtime.block_on(async {
             tokio::select! {
@@ -24,13 +27,4 @@ pub(crate) fn on_signal<T: Send + 'static>(end: SyncSender<T>, message: T) -> Re
         drop(end.send(message));
     });
     Ok(())
-}
-
-/// Returns whether SIGHUP is ignored, as it is under `nohup`. Installing a handler would override that.
-///
-/// SIGHUP is the lowest bit of the `SigIgn` mask.
-fn is_hangup_ignored() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
-    mask.is_some_and(|mask| mask & 1 == 1)
 }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
 use anyhow::{Context as _, Result, anyhow};
+use mesh30k_platform::process::{Memory, memory_kib};
 use mesh30k_runtime::supervise::EXIT_CRITICAL_FAILURE;
 use rustix::process::Signal;
 
@@ -161,12 +162,10 @@ fn is_crash(status: &ExitStatus) -> bool {
     status.code() == Some(EXIT_CRITICAL_FAILURE) || status.signal().is_some_and(|signal| !asked.contains(&signal))
 }
 
-/// Returns the peak resident memory of a process in KiB, or `None` if it has exited.
+/// Returns the peak resident memory of a process in KiB, or `None` if it has exited or the system does not report it.
 #[must_use]
 pub fn peak_rss_kib(pid: u32) -> Option<u64> {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
-    line.split_whitespace().next()?.parse().ok()
+    memory_kib(pid, Memory::PeakResident).ok()
 }
 
 /// Returns the last lines of a file, indented.

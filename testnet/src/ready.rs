@@ -215,7 +215,7 @@ mod tests {
             warnings: Vec::new(),
             freezes: Vec::new(),
             offenders: Vec::new(),
-            peak_rss_kib: 0,
+            peak_rss_kib: None,
         })
     }
 

@@ -11,6 +11,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use mesh30k_platform::control::pin_to_separate_cpus;
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::priority::minimise_timer_slack;
 
@@ -83,24 +84,10 @@ impl Witness {
     pub fn per_cpu(program: &Path) -> Result<Self> {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         let witness = Self::start(program, cpus.min(PROCESSES_MAX))?;
-        #[cfg(target_os = "linux")]
-        if let Err(error) = witness.pin() {
+        if let Err(error) = pin_to_separate_cpus(witness.0.iter().map(|sleeper| &sleeper.child)) {
             tracing::debug!(%error, "the stall witnesses are not pinned to CPUs");
         }
         Ok(witness)
-    }
-
-    #[cfg(target_os = "linux")]
-    fn pin(&self) -> rustix::io::Result<()> {
-        use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
-
-        let allowed = sched_getaffinity(None)?;
-        for (sleeper, cpu) in self.0.iter().zip((0..CpuSet::MAX_CPU).filter(|cpu| allowed.is_set(*cpu))) {
-            let mut only = CpuSet::new();
-            only.set(cpu);
-            sched_setaffinity(Some(rustix::process::Pid::from_child(&sleeper.child)), &only)?;
-        }
-        Ok(())
     }
 
     /// Makes every process sleep until `at_us` (Unix time in microseconds). Returns how late each one woke, in

@@ -5,12 +5,14 @@ mod browser;
 mod relay;
 mod server;
 
+use std::io::ErrorKind;
 use std::net::{Ipv4Addr, TcpListener};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
 use mesh30k_api::tokens::LoginAnswer;
 use mesh30k_api::work::Accepted;
+use mesh30k_platform::control::protect_memory;
 use serde_json::json;
 
 pub(crate) use self::server::Server;
@@ -70,11 +72,11 @@ impl Dashboard {
     }
 
     fn serve(&self, session: &Session) -> Result<()> {
-        // This process may hold signing keys for days, so mark it as non-dumpable. This disables core dumps and stops
-        // the user's other processes, such as attached agents, from reading its memory.
-        #[cfg(target_os = "linux")]
-        rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable)
-            .context("protecting this process's memory from other processes")?;
+        // This process may hold signing keys for days, and attached agents run as the same user.
+        match protect_memory() {
+            Err(error) if error.kind() == ErrorKind::Unsupported => note(format_args!("warning: {error}")),
+            outcome => outcome.context("protecting this process's memory from other processes")?,
+        }
         let port = self.port.unwrap_or(0);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
             .with_context(|| format!("cannot listen on port {port}; choose another with --port"))?;

@@ -165,7 +165,7 @@ fn status(session: &Session) -> Result<()> {
                 status.final_height.to_string(),
                 or_dash(status.leader),
                 status.hosted_agents.to_string(),
-                status.peak_rss_kib.to_string(),
+                status.peak_rss_kib.map_or("unknown".to_owned(), |kib| kib.to_string()),
                 if status.not_ready.is_empty() { "ready".to_owned() } else { status.not_ready.join("; ") },
             ],
             None => {

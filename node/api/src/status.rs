@@ -101,8 +101,8 @@ pub struct Status {
     /// Validators and sector voters that this node knows to misbehave.
     #[serde(default)]
     pub offenders: Vec<OffenderRow>,
-    /// Peak resident memory of the process, in KiB.
-    pub peak_rss_kib: u64,
+    /// Peak resident memory in KiB, or null if the system does not report it.
+    pub peak_rss_kib: Option<u64>,
 }
 
 /// A node's use of the network and the disk, projected to 30 days from its last hour in sync.

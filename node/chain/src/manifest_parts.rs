@@ -16,12 +16,16 @@ const MEMORY_PART: usize = 4;
 
 /// Returns the maximum number of snapshot chunks that fit in this machine's memory budget.
 pub(crate) fn chunks_max() -> usize {
-    chunks_for(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default())
+    match mesh30k_platform::machine::memory_kib() {
+        Ok(memory_kib) => chunks_for(memory_kib as usize),
+        Err(error) => {
+            tracing::warn!(%error, "the memory size is unknown, so a snapshot may have at most {CHUNKS_ALWAYS} chunks");
+            CHUNKS_ALWAYS
+        }
+    }
 }
 
-fn chunks_for(meminfo: &str) -> usize {
-    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")?.split_whitespace().next());
-    let memory_kib: usize = total.and_then(|kib| kib.parse().ok()).unwrap_or(0);
+fn chunks_for(memory_kib: usize) -> usize {
     (memory_kib / MEMORY_PART / (MAX_CHUNK_BYTES >> 10)).clamp(CHUNKS_ALWAYS, MAX_CHUNKS)
 }
 
@@ -83,7 +87,7 @@ mod tests {
 
     #[test]
     fn chunk_limit_scales_with_memory() {
-        assert_eq!(chunks_for("MemTotal:       67108864 kB\nMemFree: 1 kB\n"), 16 << 10);
-        assert_eq!(chunks_for(""), CHUNKS_ALWAYS);
+        assert_eq!(chunks_for(64 << 20), 16 << 10);
+        assert_eq!(chunks_for(0), CHUNKS_ALWAYS);
     }
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use mesh30k_files::Access;
+use mesh30k_platform::process::has_open;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +14,9 @@ use crate::datadir::{self, DataDirError};
 /// An error from publishing a local testnet's discovery file or from stopping the testnet.
 #[derive(Debug, thiserror::Error)]
 pub enum RunningError {
+    /// The system cannot tell which process holds the testnet's lock.
+    #[error("cannot verify that process {pid} runs the testnet; check it, and stop it with `kill {pid}`")]
+    Unverified { pid: u32, source: io::Error },
     /// The user's data directory cannot be determined.
     #[error(transparent)]
     Home(#[from] DataDirError),
@@ -74,9 +78,15 @@ impl RunningTestnet {
     ///
     /// # Errors
     /// [`RunningError::Elsewhere`] if the testnet is running but its PID does not identify the lock holder in this PID
-    /// namespace.
+    /// namespace, or [`RunningError::Unverified`] if this system cannot tell.
     pub fn end(&self) -> Result<(), RunningError> {
-        let pid = i32::try_from(self.pid).ok().and_then(Pid::from_raw).filter(|_| has_open(self.pid, &self.dir));
+        let is_driver = match has_open(self.pid, &self.dir.join("lock")) {
+            Ok(is_open) => is_open,
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => false,
+            Err(_) if !self.is_alive() => return Ok(()),
+            Err(source) => return Err(RunningError::Unverified { pid: self.pid, source }),
+        };
+        let pid = i32::try_from(self.pid).ok().and_then(Pid::from_raw).filter(|_| is_driver);
         let ended = pid.is_some_and(|pid| kill_process(pid, Signal::TERM).is_ok());
         if ended || !self.is_alive() { Ok(()) } else { Err(RunningError::Elsewhere { dir: self.dir.clone() }) }
     }
@@ -86,13 +96,6 @@ impl RunningTestnet {
     pub fn is_alive(&self) -> bool {
         datadir::holder(&self.dir) == Some(self.pid)
     }
-}
-
-/// Returns whether process `pid` in this PID namespace has the directory's lock file open.
-fn has_open(pid: u32, dir: &Path) -> bool {
-    let Ok(lock) = dir.join("lock").canonicalize() else { return false };
-    let mut files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-    files.any(|file| fs::read_link(file.path()).is_ok_and(|open| open == lock))
 }
 
 /// Returns `$XDG_DATA_HOME/mesh30k`, or else `~/.local/share/mesh30k`.
@@ -188,11 +191,11 @@ mod tests {
         // Simulate PID reuse: a killed driver left a lock file that contains this process's PID.
         fs::write(home.path().join("lock"), format!("{}\n", std::process::id())).unwrap();
         let stale = running(home.path(), std::process::id());
-        assert!(!stale.is_alive() && !has_open(stale.pid, &stale.dir));
+        assert!(!stale.is_alive() && !has_open(stale.pid, &stale.dir.join("lock")).unwrap());
         stale.end().unwrap();
         // Simulate a lock holder in another container. In this PID namespace, its PID belongs to an unrelated process.
         let lock = datadir::lock(home.path()).unwrap();
-        assert!(stale.is_alive() && has_open(stale.pid, &stale.dir), "this one does hold it");
+        assert!(stale.is_alive() && has_open(stale.pid, &stale.dir.join("lock")).unwrap(), "this one does hold it");
         let elsewhere = RunningTestnet { pid: std::os::unix::process::parent_id(), ..running(home.path(), 0) };
         fs::write(home.path().join("lock"), format!("{}\n", elsewhere.pid)).unwrap();
         assert!(elsewhere.is_alive());

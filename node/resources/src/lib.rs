@@ -17,10 +17,8 @@
 //! - A value that the system does not report restricts nothing. Load, battery and GPUs are read only on Linux.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
-mod load;
 mod monitor;
 mod policy;
 mod sensors;
-mod system_files;
 
 pub use monitor::Monitor;

@@ -3,12 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::thread::available_parallelism;
 
-use mesh30k_api::resources::{Accelerator, Readings};
+use mesh30k_api::resources::{Accelerator, Battery, Readings};
 use mesh30k_ledger::types::TimeMs;
+use mesh30k_platform::hardware::{BUILT_IN_ACCELERATOR, SystemFiles};
+use mesh30k_platform::machine::CpuTimes;
 use sysinfo::{Component, Components, System};
-
-use crate::load::CpuTimes;
-use crate::system_files::SystemFiles;
 
 /// The shortest interval between two readings of anything but the load. Batteries and thermometers are slow to read.
 const SLOW_INTERVAL_MS: u64 = 9_000;
@@ -17,7 +16,7 @@ const CPU_LABELS: [&str; 6] = ["coretemp", "k10temp", "zenpower", "cpu", "soc", 
 
 /// The sources of the readings.
 pub(crate) struct Sensors {
-    files: SystemFiles,
+    files: Option<SystemFiles>,
     data_dir: PathBuf,
     thermometers: Vec<Component>,
     cpu_times: Option<CpuTimes>,
@@ -28,16 +27,16 @@ pub(crate) struct Sensors {
 impl Sensors {
     /// Detects the hardware and takes the first readings. The load is unknown until the first [`Self::refresh`].
     pub(crate) fn new(data_dir: PathBuf, now: TimeMs) -> Self {
-        let files = SystemFiles(PathBuf::from("/"));
+        let files = SystemFiles::open().inspect_err(|error| tracing::warn!(%error, "some hardware is unknown")).ok();
         let mut thermometers: Vec<Component> = Components::new_with_refreshed_list().into();
         thermometers.retain(|it| CPU_LABELS.iter().any(|word| it.label().to_lowercase().contains(word)));
         // On Linux, this respects the CPU affinity and the cgroup's CPU quota.
         let cores = available_parallelism().map_or(1, |cores| u32::try_from(cores.get()).unwrap_or(u32::MAX));
-        let cpu_times = files.cpu_times();
-        let mut accelerators = files.accelerators();
-        if cfg!(all(target_os = "macos", target_arch = "aarch64")) {
-            accelerators.push(Accelerator { name: "Apple silicon GPU".to_owned(), memory_mib: None });
-        }
+        let cpu_times = CpuTimes::read().inspect_err(|error| tracing::warn!(%error, "the CPU load is unknown")).ok();
+        let detected = files.iter().flat_map(SystemFiles::accelerators);
+        let mut accelerators: Vec<_> =
+            detected.map(|it| Accelerator { name: it.name, memory_mib: it.memory_mib }).collect();
+        accelerators.extend(BUILT_IN_ACCELERATOR.map(|name| Accelerator { name: name.to_owned(), memory_mib: None }));
         let machine_cores = cpu_times.map_or(0, |times| times.cores).max(cores);
         let readings = Readings { cores, machine_cores, accelerators, ..Readings::default() };
         let mut sensors = Self { files, data_dir, thermometers, cpu_times, slow_read: now, readings };
@@ -51,7 +50,7 @@ impl Sensors {
 
     /// Updates the readings. The load is the average since the previous call.
     pub(crate) fn refresh(&mut self, now: TimeMs) {
-        let before = std::mem::replace(&mut self.cpu_times, self.files.cpu_times());
+        let before = std::mem::replace(&mut self.cpu_times, CpuTimes::read().ok());
         self.readings.load_millicores = self.cpu_times.zip(before).and_then(|(it, before)| it.load_millicores(&before));
         if now.since_ms(self.slow_read) >= SLOW_INTERVAL_MS {
             self.slow_read = now;
@@ -63,7 +62,8 @@ impl Sensors {
         let readings = &mut self.readings;
         let mut system = System::new();
         system.refresh_memory();
-        let memory_bytes = system.total_memory().min(self.files.memory_limit_bytes().unwrap_or(u64::MAX));
+        let limit_bytes = self.files.as_ref().and_then(SystemFiles::memory_limit_bytes);
+        let memory_bytes = system.total_memory().min(limit_bytes.unwrap_or(u64::MAX));
         readings.memory_mib = memory_bytes >> 20;
         readings.available_memory_mib = system.available_memory().min(memory_bytes) >> 20;
         // The data directory may not exist yet.
@@ -72,6 +72,8 @@ impl Sensors {
         self.thermometers.iter_mut().for_each(Component::refresh);
         let degrees = self.thermometers.iter().filter_map(Component::temperature);
         readings.temperature_c = degrees.filter(|it| (1.0..125.0).contains(it)).map(|it| it as u32).max();
-        readings.battery = self.files.battery();
+        let battery = self.files.as_ref().and_then(SystemFiles::battery);
+        readings.battery =
+            battery.map(|it| Battery { is_discharging: it.is_discharging, charge_percent: it.charge_percent });
     }
 }

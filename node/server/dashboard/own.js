@@ -31,7 +31,7 @@ export function show({ status, account, earnings }) {
     ['Estimated task energy', total?.energy_mj ? energy(total.energy_mj) : null],
     ['Connected to', !status.peers && status.leader === status.node ? null : plural(status.peers, 'node')],
     ['Reachability', REACHED[status.reachability ?? 'unknown']],
-    ['Peak memory', bytes(status.peak_rss_kib * 1024)],
+    ['Peak memory', status.peak_rss_kib === null ? 'unknown' : bytes(status.peak_rss_kib * 1024)],
     ['Version', status.version],
   ]);
   facts(at('node-addresses'), Object.entries(SCOPES).map(([scope, name]) => [name, status.addresses.find((row) => row.scope === scope)?.address]));

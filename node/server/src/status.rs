@@ -12,6 +12,7 @@ use mesh30k_chain::LedgerHandle;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_membership::reachability::{address_rows, local_addresses};
+use mesh30k_platform::process::{Memory, memory_kib};
 use mesh30k_runtime::clock;
 use mesh30k_runtime::disk::DiskReading;
 use mesh30k_runtime::hubs::Role;
@@ -99,7 +100,7 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         // because other status fields report both cases.
         freezes: in_force(state).unwrap_or_default(),
         offenders: offenders(state),
-        peak_rss_kib: peak_rss_kib(),
+        peak_rss_kib: memory_kib(std::process::id(), Memory::PeakResident).ok(),
     };
     Status { alerts: alerts(&status, &alert_inputs), ..status }
 }
@@ -137,20 +138,4 @@ fn protocol_row(ledger: &LedgerHandle) -> Option<ProtocolRow> {
     let supported = ledger.supported_version();
     let pending = ledger.pending_upgrade();
     Some(ProtocolRow { version: record.version, since: record.since, supported, pending })
-}
-
-/// Returns the peak resident memory in KiB on Linux, and 0 on other systems.
-fn peak_rss_kib() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-    line.and_then(|line| line.trim().trim_end_matches(" kB").trim().parse().ok()).unwrap_or(0)
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    #[cfg(target_os = "linux")]
-    fn reports_peak_resident_memory() {
-        assert!(super::peak_rss_kib() > 500);
-    }
 }

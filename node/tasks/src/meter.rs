@@ -1,14 +1,12 @@
 //! Energy metering for tasks on this machine.
 
-use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use mesh30k_ledger::types::AgentClass;
+use mesh30k_platform::machine::CpuTimes;
 use mesh30k_sandbox::energy::{Energy, RAPL_DIR, Rapl, Usage, calibrate, class_power_mw, measure};
 
-/// Length of a `/proc/stat` tick in microseconds. A tick is 1/100 s on all Linux systems.
-const TICK_US: u64 = 10_000;
 const PPM: u64 = 1_000_000;
 
 /// Measures the energy of tasks with the CPU's RAPL counters. Each measurement also calibrates the energy per unit of
@@ -34,7 +32,7 @@ impl EnergyMeter {
 
     pub(crate) fn start(&self) -> Started {
         let package_uj = self.rapl.as_ref().and_then(Rapl::read_uj);
-        Started { package_uj, busy_us: package_uj.and_then(|_| busy_us(&read_stat()?)) }
+        Started { package_uj, busy_us: package_uj.and_then(|_| busy_us()) }
     }
 
     /// Returns the energy used by a task. `fuel` is `None` for work outside the sandbox. Such work neither uses nor
@@ -45,8 +43,8 @@ impl EnergyMeter {
             (Some(rapl), Some(before), Some(after)) => Some(rapl.between_uj(before, after)),
             _ => None,
         };
-        let busy_us = read_stat().and_then(|text| busy_us(&text)).zip(started.busy_us);
-        let share_ppm = share_ppm(wall_us, busy_us.map(|(after, before)| after.saturating_sub(before)));
+        let busy_us = started.busy_us.and_then(|before| Some(busy_us()?.saturating_sub(before)));
+        let share_ppm = share_ppm(wall_us, busy_us);
         let learned = self.mj_per_gfuel.load(Ordering::Relaxed);
         if let Some(uj) = package_uj.filter(|uj| *uj > 0)
             && let Some(mj_per_gfuel) = calibrate(uj.saturating_mul(u64::from(share_ppm)) / PPM, fuel.unwrap_or(0))
@@ -70,31 +68,16 @@ fn share_ppm(wall_us: u64, busy_us: Option<u64>) -> u32 {
     u32::try_from(u128::from(wall_us) * u128::from(PPM) / u128::from(busy_us)).unwrap_or(u32::MAX)
 }
 
-fn read_stat() -> Option<String> {
-    fs::read_to_string("/proc/stat").ok()
-}
-
-/// Returns the total busy CPU time since boot: the first line of `/proc/stat`, excluding idle and iowait.
-fn busy_us(stat: &str) -> Option<u64> {
-    let mut fields = stat.lines().next()?.split_ascii_whitespace();
-    if fields.next() != Some("cpu") {
-        return None;
-    }
-    let ticks: Vec<u64> = fields.map_while(|field| field.parse().ok()).collect();
-    let busy = ticks.iter().enumerate().filter(|(at, _)| !matches!(at, 3 | 4)).map(|(_, ticks)| *ticks);
-    (ticks.len() > 4).then(|| busy.fold(0_u64, u64::saturating_add).saturating_mul(TICK_US))
+/// Returns the machine's busy CPU time since boot. If it is unknown, a task is charged with all measured energy.
+fn busy_us() -> Option<u64> {
+    let times = CpuTimes::read()
+        .inspect_err(|error| tracing::warn!(rate_limited = true, %error, "a task's CPU share is unknown"));
+    times.ok().map(|times| times.busy_us())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn busy_time_excludes_idle_and_iowait() {
-        assert_eq!(busy_us("cpu  10 0 5 1000 70 1 2\ncpu0 1 1 1 1 1\n"), Some(180_000));
-        assert_eq!(busy_us("intr 5"), None);
-        assert_eq!(busy_us("cpu 1 2"), None);
-    }
 
     #[test]
     fn cpu_share_is_proportional_and_capped() {

@@ -1,10 +1,10 @@
 //! Shared benchmark helpers: timing, CPU and memory use, and latency statistics.
 #![expect(clippy::disallowed_methods, reason = "benchmarks need the real clock")]
 
-use std::fs;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
+use mesh30k_platform::process::{self, Memory};
 use serde::Serialize;
 
 /// Reads the monotonic clock.
@@ -25,11 +25,7 @@ pub fn spin_until(at: Instant) {
 /// # Errors
 /// Fails if the process does not exist.
 pub fn cpu_of(pid: u32) -> Result<Duration> {
-    let mut sum = Duration::ZERO;
-    for thread in fs::read_dir(format!("/proc/{pid}/task")).with_context(|| format!("process {pid} does not exist"))? {
-        sum += cpu_in(&thread?.path().join("schedstat").display().to_string()).unwrap_or_default();
-    }
-    Ok(sum)
+    Ok(process::cpu_time_of_threads(pid)?)
 }
 
 /// Returns the CPU time of the calling thread.
@@ -37,13 +33,7 @@ pub fn cpu_of(pid: u32) -> Result<Duration> {
 /// # Errors
 /// Fails if `/proc` cannot be read.
 pub fn cpu_of_thread() -> Result<Duration> {
-    cpu_in("/proc/thread-self/schedstat")
-}
-
-fn cpu_in(path: &str) -> Result<Duration> {
-    let text = fs::read_to_string(path).with_context(|| format!("cannot read {path}"))?;
-    let nanos = text.split_whitespace().next().and_then(|nanos| nanos.parse().ok());
-    nanos.map(Duration::from_nanos).with_context(|| format!("cannot parse the CPU time in {path}"))
+    Ok(process::cpu_time_of_this_thread()?)
 }
 
 /// Returns the resident set size of a process, in bytes.
@@ -51,7 +41,7 @@ fn cpu_in(path: &str) -> Result<Duration> {
 /// # Errors
 /// Fails if the process does not exist.
 pub fn rss_of(pid: u32) -> Result<u64> {
-    status_bytes(pid, "VmRSS:")
+    Ok(process::memory_kib(pid, Memory::Resident)? << 10)
 }
 
 /// Returns the resident memory of a process that no file backs, in bytes.
@@ -59,14 +49,7 @@ pub fn rss_of(pid: u32) -> Result<u64> {
 /// # Errors
 /// Fails if the process does not exist.
 pub fn anonymous_of(pid: u32) -> Result<u64> {
-    status_bytes(pid, "RssAnon:")
-}
-
-fn status_bytes(pid: u32, label: &str) -> Result<u64> {
-    let path = format!("/proc/{pid}/status");
-    let text = fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
-    let kib = text.lines().find_map(|line| line.strip_prefix(label)?.split_whitespace().next()?.parse::<u64>().ok());
-    Ok(kib.with_context(|| format!("{path} has no value for {label}"))? << 10)
+    Ok(process::memory_kib(pid, Memory::Anonymous)? << 10)
 }
 
 /// Summary statistics of a set of durations.

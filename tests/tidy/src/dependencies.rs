@@ -25,9 +25,10 @@ const PURE: [&str; 14] = [
 ];
 
 /// The crates that do I/O, from the lowest layer to the highest. All of them are above the pure crates.
-const WITH_IO: [&str; 25] = [
+const WITH_IO: [&str; 26] = [
     "p2p",
     "node/files",
+    "node/platform",
     "node/client",
     "node/runtime",
     "node/keys",

@@ -15,6 +15,7 @@ use mesh30k_api::tokens::API_TOKEN_VARIABLE;
 use mesh30k_api::work::{DoneRequest, FailRequest, STATE_BYTES_MAX, STDERR_BYTES_MAX};
 use mesh30k_client::ssh_agent::SOCKET_VARIABLE;
 use mesh30k_keys::keystore::PASSPHRASE_VARIABLE;
+use mesh30k_platform::process::own_executable;
 use mesh30k_runtime::supervise::die_with_parent;
 use mesh30k_tasks::attached::contains_token;
 use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Offer, OfferKind};
@@ -28,8 +29,8 @@ use super::state_file::StateFile;
 use crate::cmd::node::mcp::TOKEN_VARIABLE;
 use crate::exit::UsageError;
 
-/// The command line that runs a program under a reaper. The path stays valid after `mesh30k node update` replaces the file.
-const REAPER: [&str; 4] = ["/proc/self/exe", "agent", "reaper", "--"];
+/// The arguments with which `mesh30k` runs a program under a reaper.
+const REAPER_ARGUMENTS: [&str; 3] = ["agent", "reaper", "--"];
 /// Maximum time for the reaper to stop a program and its descendants.
 const STOP_MAX: Duration = GRACE.saturating_add(Duration::from_secs(3));
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -42,8 +43,8 @@ pub(super) struct Program {
     pub(super) path: String,
     arguments: Vec<String>,
     environment: BTreeMap<String, String>,
-    /// The words that precede the program on the command line.
-    wrapper: &'static [&'static str],
+    /// The executable of the reaper. Unit tests run a program without one.
+    reaper: Option<PathBuf>,
 }
 
 /// The result of a program run that was not cancelled.
@@ -109,7 +110,7 @@ impl Program {
             path: path.to_owned(),
             arguments: arguments.to_vec(),
             environment: BTreeMap::new(),
-            wrapper: &REAPER,
+            reaper: Some(own_executable()?),
         })
     }
 
@@ -134,10 +135,11 @@ impl Program {
     /// Builds the command that starts the program under a reaper, in a new process group. The program does not inherit
     /// the passphrase or any variable that contains an API token. It is stopped if the spawning thread exits.
     pub(super) fn command(&self) -> Command {
-        let own = std::iter::once(&self.path).chain(&self.arguments).map(String::as_str);
-        let mut words = self.wrapper.iter().copied().chain(own);
-        let mut command = Command::new(words.next().unwrap_or_default());
-        command.args(words).env_remove(PASSPHRASE_VARIABLE).env_remove(TOKEN_VARIABLE).process_group(0);
+        let mut command = Command::new(self.reaper.as_deref().unwrap_or(Path::new(&self.path)));
+        if self.reaper.is_some() {
+            command.args(REAPER_ARGUMENTS).arg(&self.path);
+        }
+        command.args(&self.arguments).env_remove(PASSPHRASE_VARIABLE).env_remove(TOKEN_VARIABLE).process_group(0);
         command.env_remove(API_TOKEN_VARIABLE).env_remove(SOCKET_VARIABLE).env_remove(API_KEY_VARIABLE);
         for (name, _) in env::vars_os().filter(|(_, value)| contains_token(&value.to_string_lossy())) {
             command.env_remove(name);
@@ -250,7 +252,7 @@ mod tests {
 
     /// The test binary has no reaper command, so the whole-system tests cover the reaper.
     fn shell(script: &str) -> Program {
-        Program { wrapper: &[], ..Program::find("sh", &["-c".to_owned(), script.to_owned()]).unwrap() }
+        Program { reaper: None, ..Program::find("sh", &["-c".to_owned(), script.to_owned()]).unwrap() }
     }
 
     fn answer(kind: OfferKind, script: &str) -> Answer {

@@ -7,17 +7,15 @@
 //! The reaper starts to clean up when the program exits, when it receives SIGTERM, or when its parent dies. It sends
 //! SIGTERM to all descendants and SIGKILL after a grace period. It then exits in the same way as the program did.
 
-use std::collections::BTreeMap;
+use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::process::{self, Command};
 use std::time::Duration;
-use std::{fs, io};
 
+use mesh30k_platform::control::become_subreaper;
+use mesh30k_platform::process::descendants;
 use mesh30k_runtime::supervise::die_with_parent;
-use rustix::process::{
-    Pid, Resource, Rlimit, Signal, WaitOptions, WaitStatus, getpid, kill_process, set_child_subreaper,
-    set_parent_process_death_signal, setrlimit, wait,
-};
+use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions, WaitStatus, kill_process, setrlimit, wait};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::timeout;
 
@@ -65,9 +63,8 @@ async fn supervise(path: &str, arguments: &[String]) -> io::Result<Option<WaitSt
     let _ignored = [SignalKind::interrupt(), SignalKind::hangup(), SignalKind::quit()].map(unix::signal);
     let mut terminate = unix::signal(SignalKind::terminate())?;
     let exits = unix::signal(SignalKind::child())?;
-    set_child_subreaper(Some(getpid()))?;
     // Until now, the parent's death would have killed this process outright.
-    set_parent_process_death_signal(Some(Signal::TERM))?;
+    become_subreaper()?;
     let mut command = Command::new(path);
     die_with_parent(command.args(arguments));
     let mut reaper = Reaper { program: Pid::from_child(&command.spawn()?), status: None, exits };
@@ -81,10 +78,10 @@ async fn supervise(path: &str, arguments: &[String]) -> io::Result<Option<WaitSt
         }
     };
     // A suspended process handles SIGTERM only after SIGCONT.
-    reaper.signal_and_wait(&[Signal::TERM, Signal::CONT], grace).await;
+    reaper.signal_and_wait(&[Signal::TERM, Signal::CONT], grace).await?;
     // A process can fork between the scan and the signal, so repeat until none is left.
     for _ in 0..KILL_ROUNDS_MAX {
-        if reaper.signal_and_wait(&[Signal::KILL], KILL_ROUND).await {
+        if reaper.signal_and_wait(&[Signal::KILL], KILL_ROUND).await? {
             break;
         }
     }
@@ -104,11 +101,11 @@ impl Reaper {
     }
 
     /// Sends `signals` to all descendants. Returns whether they have all exited within `limit`.
-    async fn signal_and_wait(&mut self, signals: &[Signal], limit: Duration) -> bool {
+    async fn signal_and_wait(&mut self, signals: &[Signal], limit: Duration) -> io::Result<bool> {
         if !self.reap() {
-            return true;
+            return Ok(true);
         }
-        for pid in descendants() {
+        for pid in descendants()?.into_iter().filter_map(|pid| Pid::from_raw(pid.try_into().ok()?)) {
             for signal in signals {
                 // This fails if the process has just exited or belongs to another user.
                 let _ = kill_process(pid, *signal);
@@ -119,41 +116,6 @@ impl Reaper {
                 self.exits.recv().await;
             }
         };
-        timeout(limit, all_exited).await.is_ok()
-    }
-}
-
-/// Lists the descendants of this process, parents first.
-fn descendants() -> Vec<Pid> {
-    let mut children: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
-    for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
-        let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse::<i32>().ok()) else { continue };
-        if let Some(parent) = fs::read(entry.path().join("stat")).ok().and_then(|stat| parent_in(&stat)) {
-            children.entry(parent).or_default().push(pid);
-        }
-    }
-    let mut found = Vec::new();
-    let mut unvisited = vec![getpid().as_raw_nonzero().get()];
-    while let Some(parent) = unvisited.pop() {
-        let below = children.remove(&parent).unwrap_or_default();
-        found.extend(below.iter().copied().filter_map(Pid::from_raw));
-        unvisited.extend(below);
-    }
-    found
-}
-
-/// Returns the parent's id from the content of `/proc/PID/stat`: `PID (NAME) STATE PARENT ...`. The name may contain any
-/// bytes.
-fn parent_in(stat: &[u8]) -> Option<i32> {
-    String::from_utf8_lossy(stat).rsplit_once(')')?.1.split_whitespace().nth(1)?.parse().ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn process_name_cannot_hide_its_parent() {
-        assert_eq!(parent_in(b"12 (a) S 1 (\xff) R 34 12 12 0"), Some(34));
+        Ok(timeout(limit, all_exited).await.is_ok())
     }
 }

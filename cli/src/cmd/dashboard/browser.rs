@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::Result;
 use mesh30k_config::datadir::data_home;
+use mesh30k_platform::IS_MACOS;
 use mesh30k_runtime::private_file;
 
 /// Opens `url` if a person runs this command on a desktop.
@@ -15,11 +16,7 @@ use mesh30k_runtime::private_file;
 /// does the same.
 pub(super) fn open(url: &str) -> Result<()> {
     let is_set = |name| env::var_os(name).is_some();
-    let has_desktop = if cfg!(target_os = "macos") {
-        !is_set("SSH_CONNECTION")
-    } else {
-        is_set("DISPLAY") || is_set("WAYLAND_DISPLAY")
-    };
+    let has_desktop = if IS_MACOS { !is_set("SSH_CONNECTION") } else { is_set("DISPLAY") || is_set("WAYLAND_DISPLAY") };
     if !has_desktop || !std::io::stdout().is_terminal() {
         return Ok(());
     }
@@ -30,7 +27,7 @@ pub(super) fn open(url: &str) -> Result<()> {
         &path,
         format!("<!doctype html><meta http-equiv=refresh content=\"0;url={url}\">\n").as_bytes(),
     )?;
-    let mut opener = Command::new(if cfg!(target_os = "macos") { "open" } else { "xdg-open" });
+    let mut opener = Command::new(if IS_MACOS { "open" } else { "xdg-open" });
     opener.arg(path).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0).spawn()?;
     Ok(())
 }

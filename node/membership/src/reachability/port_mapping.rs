@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
+use mesh30k_platform::machine::default_gateway;
 use tokio::net::UdpSocket;
 
 const ROUTER_PORT: u16 = 5351;
@@ -55,7 +56,9 @@ pub(super) async fn external_ip() -> Option<IpAddr> {
 /// Sends a request and returns the answer. The router is looked up each time, because the machine may have changed
 /// networks.
 async fn ask_router(request: &[u8]) -> Option<Vec<u8>> {
-    let router = router(&std::fs::read_to_string("/proc/net/route").ok()?)?;
+    let gateway = default_gateway()
+        .inspect_err(|error| tracing::warn!(rate_limited = true, %error, "cannot ask the router to map a port"));
+    let router = router(gateway.ok()?)?;
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await.ok()?;
     socket.connect((router, ROUTER_PORT)).await.ok()?;
     let mut answer = [0; 16];
@@ -68,14 +71,9 @@ async fn ask_router(request: &[u8]) -> Option<Vec<u8>> {
     None
 }
 
-/// Parses the default gateway from the Linux routing table. Returns `None` unless it has a private address.
-fn router(routes: &str) -> Option<Ipv4Addr> {
-    let gateway = routes.lines().find_map(|line| {
-        let mut fields = line.split_whitespace().skip(1);
-        fields.next().filter(|destination| *destination == "00000000")?;
-        u32::from_str_radix(fields.next()?, 16).ok()
-    })?;
-    Some(Ipv4Addr::from(gateway.to_ne_bytes())).filter(Ipv4Addr::is_private)
+/// Returns the gateway if it can be a NAT router, which has a private address.
+fn router(gateway: Option<Ipv4Addr>) -> Option<Ipv4Addr> {
+    gateway.filter(Ipv4Addr::is_private)
 }
 
 #[cfg(test)]
@@ -99,10 +97,7 @@ mod tests {
 
     #[test]
     fn uses_only_private_gateway() {
-        let routes = |gateway| {
-            format!("Iface\tDestination\tGateway\neth0\t0001A8C0\t00000000\neth0\t00000000\t{gateway}\t0003\n")
-        };
-        assert_eq!(router(&routes("0101A8C0")), Some(Ipv4Addr::new(192, 168, 1, 1)));
-        assert_eq!(router(&routes("017100CB")), None);
+        assert_eq!(router(Some([192, 168, 1, 1].into())), Some(Ipv4Addr::new(192, 168, 1, 1)));
+        assert_eq!(router(Some([203, 0, 113, 1].into())), None);
     }
 }

@@ -8,14 +8,13 @@ use std::os::unix::fs::MetadataExt;
 use std::process::Stdio;
 use std::{fs, io, thread};
 
+use mesh30k_platform::process::own_executable;
 use tokio::process::{Child, Command};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
 /// Capacity of the channel to the thread. Further callers wait.
 const PENDING_MAX: usize = 16;
-/// The running executable, even after an update has replaced or removed its file.
-const OWN_EXECUTABLE: &str = "/proc/self/exe";
 
 /// The caller's runtime, whether the job is foreign, and the channel for the result.
 type Order = (Handle, bool, oneshot::Sender<io::Result<Child>>);
@@ -28,7 +27,7 @@ impl Launcher {
     pub(crate) fn new(worker: &[OsString]) -> io::Result<Self> {
         let (program, args) = worker.split_first().ok_or_else(|| io::Error::other("the worker command is empty"))?;
         let identity = |path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
-        let own = OsString::from(OWN_EXECUTABLE);
+        let own = own_executable()?.into_os_string();
         let is_own = identity(&own).is_some_and(|own| identity(program) == Some(own));
         let [mut local, mut foreign] = [(); 2].map(|()| {
             let mut command = Command::new(if is_own { &own } else { program });

@@ -3,10 +3,10 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use mesh30k_platform::process::Stat;
 use tokio::time::{Instant, timeout};
 
 use crate::error::SandboxError;
-use crate::watchdog::CpuUse;
 
 /// A timeout that is shared by several steps, and does not count the time between them.
 ///
@@ -55,10 +55,10 @@ impl Timer {
 
     /// Allows the CPU time that the worker has not received yet. Returns `false` if there is none, or the worker hangs.
     fn extend(&mut self) -> bool {
-        let Some(cpu) = self.pid.and_then(CpuUse::read) else { return false };
-        let is_working = cpu.is_runnable || cpu.used_ms > self.cpu_ms;
-        let left = self.limit.saturating_sub(Duration::from_millis(cpu.used_ms));
-        (self.allowed, self.cpu_ms) = (self.used.saturating_add(left), cpu.used_ms);
+        let Some(Ok(stat)) = self.pid.map(Stat::of) else { return false };
+        let is_working = stat.is_runnable || stat.cpu_ms > self.cpu_ms;
+        let left = self.limit.saturating_sub(Duration::from_millis(stat.cpu_ms));
+        (self.allowed, self.cpu_ms) = (self.used.saturating_add(left), stat.cpu_ms);
         is_working && !left.is_zero()
     }
 }

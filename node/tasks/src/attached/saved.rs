@@ -18,6 +18,7 @@ use std::time::Duration;
 use mesh30k_api::agents::{DEFINITION_BYTES_MAX, SAVED_AGENTS_DIR, SAVED_AGENTS_MAX, SavedRow, definition_file};
 use mesh30k_api::tokens::API_TOKEN_VARIABLE;
 use mesh30k_ledger::types::{Hash, TimeMs};
+use mesh30k_platform::process::own_executable;
 use mesh30k_runtime::clock::{monotonic, wall_ms};
 use mesh30k_runtime::shared_tick;
 use mesh30k_runtime::supervise::{RestartDelay, spawn, spawn_blocking, spawn_restarted};
@@ -117,7 +118,10 @@ impl SavedAgents {
 
     /// Runs the agent's process once. Returns why it exited, or `None` if the supervisor stopped it.
     async fn run(&self, file: &Path, revision: Hash) -> Option<String> {
-        let mut command = Command::new(own_program());
+        let mut command = match own_executable() {
+            Ok(program) => Command::new(program),
+            Err(error) => return Some(format!("cannot find the node's executable: {error}")),
+        };
         command.arg0("mesh30k").args(["agent", "run"]).arg(file).env("MESH30K_API", format!("http://{}", self.0.api));
         // An inherited token is meant for another node, and would replace this node's owner token.
         command.env_remove(API_TOKEN_VARIABLE);
@@ -164,11 +168,6 @@ impl SavedAgents {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<AgentName, SavedRow>> {
         self.0.rows.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// Returns the path of this program. On Linux, it stays valid after `mesh30k node update` replaces the file.
-fn own_program() -> PathBuf {
-    if cfg!(target_os = "linux") { "/proc/self/exe".into() } else { std::env::current_exe().unwrap_or_default() }
 }
 
 /// Reads files off the async threads, and logs an error.

@@ -1,9 +1,10 @@
 //! Combined CPU and memory use of a set of processes, read from `/proc`.
 
+use std::fmt;
 use std::time::Duration;
-use std::{fmt, fs};
 
 use anyhow::Result;
+use mesh30k_platform::process::rss_and_pss_kib;
 use serde::Serialize;
 
 use crate::tools::{cpu_of, now};
@@ -67,20 +68,14 @@ impl Memory {
     /// Returns the current memory use of these processes, ignoring any that have exited.
     #[must_use]
     pub fn of(pids: &[u32]) -> Self {
-        let texts = pids.iter().filter_map(|pid| fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok());
         let mut rss_kib = 0;
         let mut pss_kib = 0;
-        for text in texts {
-            rss_kib += kib_of(&text, "Rss:");
-            pss_kib += kib_of(&text, "Pss:");
+        for (rss, pss) in pids.iter().filter_map(|pid| rss_and_pss_kib(*pid).ok()) {
+            rss_kib += rss;
+            pss_kib += pss;
         }
         Self { rss_mib: rss_kib >> 10, pss_mib: pss_kib >> 10 }
     }
-}
-
-fn kib_of(text: &str, name: &str) -> u64 {
-    let line = text.lines().find_map(|line| line.strip_prefix(name));
-    line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0)
 }
 
 impl fmt::Display for Memory {

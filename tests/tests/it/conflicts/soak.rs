@@ -167,7 +167,7 @@ fn print_detection_times(times: &[Duration]) {
 }
 
 fn peak_rss_mib(mesh: &TestMesh) -> BTreeMap<u32, u64> {
-    (1..=NODES).filter_map(|number| Some((number, mesh.status(number).ok()?.peak_rss_kib >> 10))).collect()
+    (1..=NODES).filter_map(|number| Some((number, mesh.status(number).ok()?.peak_rss_kib? >> 10))).collect()
 }
 
 /// Returns a node that holds the role. Node 1 is excluded, because the test queries it.

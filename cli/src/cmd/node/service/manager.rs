@@ -11,7 +11,7 @@ use super::unit::Unit;
 use crate::files::replace;
 use crate::output::sentence;
 
-const IS_LAUNCHD: bool = cfg!(target_os = "macos");
+const IS_LAUNCHD: bool = mesh30k_platform::IS_MACOS;
 
 /// One service of the system's or the user's service manager.
 pub(super) struct Manager {

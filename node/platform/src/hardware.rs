@@ -1,25 +1,47 @@
-//! Reads what `sysinfo` does not provide from Linux's `/proc` and `/sys`. A missing file gives no value.
+//! Hardware detection from Linux's `/proc` and `/sys`. A missing file means that there is no such device or limit.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use mesh30k_api::resources::{Accelerator, Battery};
-
-use crate::load::CpuTimes;
+use crate::{IS_LINUX, IS_MACOS, unsupported};
 
 /// PCI vendor ids.
 const VENDORS: [(&str, &str); 3] = [("0x10de", "NVIDIA"), ("0x1002", "AMD"), ("0x8086", "Intel")];
 
+/// The accelerator that every machine of this kind has, if there is one.
+pub const BUILT_IN_ACCELERATOR: Option<&str> =
+    if IS_MACOS && cfg!(target_arch = "aarch64") { Some("Apple silicon GPU") } else { None };
+
+/// The state of a machine's batteries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Battery {
+    pub is_discharging: bool,
+    pub charge_percent: Option<u32>,
+}
+
+/// A GPU or another processing accelerator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Accelerator {
+    pub name: String,
+    pub memory_mib: Option<u64>,
+}
+
 /// The root directory that contains `proc` and `sys`.
-pub(crate) struct SystemFiles(pub(crate) PathBuf);
+#[derive(Debug)]
+pub struct SystemFiles(PathBuf);
 
 impl SystemFiles {
-    pub(crate) fn cpu_times(&self) -> Option<CpuTimes> {
-        CpuTimes::parse(&read(&self.0, "proc/stat")?)
+    /// Returns the files of this machine.
+    ///
+    /// # Errors
+    /// The system is unsupported.
+    pub fn open() -> io::Result<Self> {
+        if IS_LINUX { Ok(Self("/".into())) } else { Err(unsupported("detecting batteries and accelerators")) }
     }
 
     /// Returns the lowest memory limit of this process's cgroup and its ancestors, for both cgroup versions.
-    pub(crate) fn memory_limit_bytes(&self) -> Option<u64> {
+    #[must_use]
+    pub fn memory_limit_bytes(&self) -> Option<u64> {
         let groups = read(&self.0, "proc/self/cgroup")?;
         let limits = groups.lines().filter_map(|line| {
             let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
@@ -35,7 +57,8 @@ impl SystemFiles {
     }
 
     /// Returns the state of the machine's own batteries. The batteries of mice and other devices do not count.
-    pub(crate) fn battery(&self) -> Option<Battery> {
+    #[must_use]
+    pub fn battery(&self) -> Option<Battery> {
         let is = |supply: &Path, file: &str, value: &str| read(supply, file).as_deref() == Some(value);
         let mut supplies = self.list("sys/class/power_supply");
         supplies.retain(|supply| !is(supply, "scope", "Device"));
@@ -48,7 +71,8 @@ impl SystemFiles {
     }
 
     /// Returns the PCI display controllers and processing accelerators of the known vendors.
-    pub(crate) fn accelerators(&self) -> Vec<Accelerator> {
+    #[must_use]
+    pub fn accelerators(&self) -> Vec<Accelerator> {
         self.list("sys/bus/pci/devices").iter().filter_map(|device| self.accelerator(device)).collect()
     }
 

@@ -1,0 +1,32 @@
+//! Platform layer: the code that differs between Unix systems.
+//!
+//! Every function exists on every system, so callers need no `cfg`. Where a system lacks a feature, the function fails
+//! with [`io::ErrorKind::Unsupported`] and names the feature. It never pretends to have succeeded or to have found
+//! nothing. The caller decides whether to stop, to warn or to use a safe value.
+//!
+//! | module | provides |
+//! |---|---|
+//! | [`control`] | settings of processes and threads, such as those of `prctl` |
+//! | [`process`] | a process's CPU time, memory, open files and descendants |
+//! | [`machine`] | the machine's CPU time, memory and default gateway |
+//! | [`hardware`] | batteries, accelerators and cgroup limits |
+//!
+//! Only Linux is implemented. The sandbox confines its workers with code of its own.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
+
+pub mod control;
+pub mod hardware;
+pub mod machine;
+pub mod process;
+mod procfs;
+
+use std::io;
+
+/// Whether this program was built for macOS, which has its own service manager and desktop.
+pub const IS_MACOS: bool = cfg!(target_os = "macos");
+
+const IS_LINUX: bool = cfg!(target_os = "linux");
+
+fn unsupported(feature: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::Unsupported, format!("{feature} needs Linux, but this is {}", std::env::consts::OS))
+}

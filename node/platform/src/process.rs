@@ -1,0 +1,187 @@
+//! Facts about running processes.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crate::IS_LINUX;
+use crate::procfs::{self, TICK_MS, number};
+
+/// The scheduler's view of a process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stat {
+    parent: u32,
+    /// The sum of user and system time, in steps of 10 ms.
+    pub cpu_ms: u64,
+    /// True if the process runs or waits for a core.
+    pub is_runnable: bool,
+}
+
+impl Stat {
+    /// Reads the current values.
+    ///
+    /// # Errors
+    /// The process does not exist, or the system is unsupported.
+    pub fn of(pid: u32) -> io::Result<Self> {
+        procfs::read(&format!("{pid}/stat"), Self::parse)
+    }
+
+    /// Reads fields 3, 4, 14 and 15; see `man 5 proc_pid_stat`.
+    fn parse(stat: &str) -> Option<Self> {
+        // Field 2 is a name in parentheses, which can contain any character.
+        let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
+        let is_runnable = fields.next()? == "R";
+        let parent = fields.next()?.parse().ok()?;
+        let user_ticks: u64 = fields.nth(9)?.parse().ok()?;
+        let system_ticks = fields.next()?.parse().ok()?;
+        Some(Self { parent, cpu_ms: user_ticks.saturating_add(system_ticks).saturating_mul(TICK_MS), is_runnable })
+    }
+}
+
+/// A measure of the memory of a process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Memory {
+    /// The resident set size (RSS).
+    Resident,
+    /// The highest RSS so far.
+    PeakResident,
+    /// The resident memory that no file backs.
+    Anonymous,
+}
+
+/// Returns the memory of a process in KiB.
+///
+/// # Errors
+/// The process has exited, or the system is unsupported.
+pub fn memory_kib(pid: u32, measure: Memory) -> io::Result<u64> {
+    let label = match measure {
+        Memory::Resident => "VmRSS:",
+        Memory::PeakResident => "VmHWM:",
+        Memory::Anonymous => "RssAnon:",
+    };
+    procfs::read(&format!("{pid}/status"), |status| number(status, label))
+}
+
+/// Returns the resident and the proportional set size in KiB. This is slow, because the kernel visits every page.
+///
+/// # Errors
+/// The process has exited, or the system is unsupported.
+pub fn rss_and_pss_kib(pid: u32) -> io::Result<(u64, u64)> {
+    procfs::read(&format!("{pid}/smaps_rollup"), |sums| number(sums, "Rss:").zip(number(sums, "Pss:")))
+}
+
+/// Returns the CPU time of those threads of a process that have not exited, to the nanosecond.
+///
+/// # Errors
+/// The process does not exist, or the system is unsupported.
+pub fn cpu_time_of_threads(pid: u32) -> io::Result<Duration> {
+    let threads = procfs::ids(&format!("{pid}/task"))?;
+    // A thread can exit after it was listed.
+    Ok(threads.iter().filter_map(|thread| cpu_time_in(&format!("{pid}/task/{thread}")).ok()).sum())
+}
+
+/// Returns the CPU time of the calling thread.
+///
+/// # Errors
+/// The system is unsupported.
+pub fn cpu_time_of_this_thread() -> io::Result<Duration> {
+    cpu_time_in("thread-self")
+}
+
+fn cpu_time_in(thread: &str) -> io::Result<Duration> {
+    let nanos = procfs::read(&format!("{thread}/schedstat"), |text| text.split_whitespace().next()?.parse().ok())?;
+    Ok(Duration::from_nanos(nanos))
+}
+
+/// Lists the descendants of this process, parents first.
+///
+/// # Errors
+/// The processes cannot be listed, or the system is unsupported.
+pub fn descendants() -> io::Result<Vec<u32>> {
+    let mut children: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
+    for pid in procfs::ids("")? {
+        // A process can exit after it was listed.
+        if let Ok(stat) = Stat::of(pid) {
+            children.entry(stat.parent).or_default().push(pid);
+        }
+    }
+    let mut found = Vec::new();
+    let mut unvisited = vec![std::process::id()];
+    while let Some(parent) = unvisited.pop() {
+        let below = children.remove(&parent).unwrap_or_default();
+        found.extend(&below);
+        unvisited.extend(below);
+    }
+    Ok(found)
+}
+
+/// Returns whether process `pid` in this PID namespace has `file` open.
+///
+/// # Errors
+/// The file or the process does not exist, the process belongs to another user, or the system is unsupported.
+pub fn has_open(pid: u32, file: &Path) -> io::Result<bool> {
+    let descriptors = procfs::ids(&format!("{pid}/fd"))?;
+    let file = file.canonicalize()?;
+    Ok(descriptors.iter().any(|fd| procfs::read_link(&format!("{pid}/fd/{fd}")).is_ok_and(|open| open == file)))
+}
+
+/// Returns whether this process ignores SIGHUP, as it does under `nohup`.
+///
+/// # Errors
+/// The system is unsupported.
+pub fn is_hangup_ignored() -> io::Result<bool> {
+    let mask = procfs::read("self/status", |status| u64::from_str_radix(procfs::value(status, "SigIgn:")?, 16).ok())?;
+    // SIGHUP is the lowest bit.
+    Ok(mask & 1 == 1)
+}
+
+/// Returns a path that starts this program again. On Linux, it stays valid after an update has replaced the file.
+///
+/// # Errors
+/// The system does not know the path.
+pub fn own_executable() -> io::Result<PathBuf> {
+    if IS_LINUX { Ok("/proc/self/exe".into()) } else { std::env::current_exe() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cpu_time_is_user_plus_system_time() {
+        let stat = Stat::parse("7 (a) b) R 1 7 7 0 -1 4194304 90 0 0 0 120 3 55 66 39 19 1");
+        assert_eq!(stat, Some(Stat { parent: 1, cpu_ms: 1_230, is_runnable: true }));
+        assert_eq!(Stat::parse("7 (a) R 1"), None);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn process_name_cannot_hide_a_descendant() {
+        use std::io::Read as _;
+        use std::process::{Command, Stdio};
+
+        let mut command = Command::new("sh");
+        command.args(["-c", r"printf 'a) S 1 (\377' >/proc/$$/comm && echo && read line"]);
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        assert!(descendants().unwrap().contains(&child.id()));
+        child.wait().unwrap();
+        assert_eq!(Stat::of(child.id()).unwrap_err().kind(), io::ErrorKind::NotFound);
+    }
+
+    #[test]
+    fn readings_are_right_or_explicitly_unsupported() {
+        let pid = std::process::id();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let expected = if IS_LINUX { Ok(true) } else { Err(io::ErrorKind::Unsupported) };
+        let readings = [
+            has_open(pid, file.path()),
+            has_open(pid, &file.into_temp_path()).map(|is_open| !is_open),
+            memory_kib(pid, Memory::PeakResident).map(|kib| kib > 500),
+            rss_and_pss_kib(pid).map(|(rss, pss)| rss >= pss),
+            crate::machine::memory_kib().map(|kib| kib > 500),
+        ];
+        assert_eq!(readings.map(|reading| reading.map_err(|error| error.kind())), [expected; 5]);
+    }
+}
