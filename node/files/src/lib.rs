@@ -7,9 +7,10 @@
 //! Use [`replace`] or [`create`] for content that is in memory. Only a crash can leave a temporary file; its name ends
 //! in [`TEMPORARY_SUFFIX`].
 //!
-//! Use a [`journal`] for a file that grows by one record at a time.
+//! Use a [`journal`] for a file that grows by one record at a time, and a [`confined`] directory for untrusted paths.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+pub mod confined;
 pub mod journal;
 
 use std::fs::{self, File, Permissions};

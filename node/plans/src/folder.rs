@@ -2,13 +2,12 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+pub(crate) use mesh30k_files::confined::Entry;
+use mesh30k_files::confined::{ConfinedDir, ConfinedError, Rules, is_hidden};
 use mesh30k_types::blob::check_path;
 use mesh30k_types::failure::Failure;
-use rustix::fs::{self as at, Access, AtFlags, FileType, Mode, OFlags};
-use rustix::io::Errno;
 
 use crate::services::Services;
 
@@ -18,25 +17,18 @@ pub(crate) const FOLDERS_DIR: &str = "plans/folders";
 const ENTRIES_MAX: usize = 100_000;
 /// Maximum nesting of such a directory.
 const DEPTH_MAX: usize = 64;
-/// `NONBLOCK` prevents a hang if a file is replaced with a named pipe just before it is opened.
-const READ: OFlags = OFlags::RDONLY.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
+/// A run records that a file was written, so the write must survive a crash.
+const RULES: Rules = Rules { allows_hidden: false, is_durable: true };
 
-/// An open folder. All methods block, and all errors are complete messages.
+/// Receives a file and its path.
+type Visitor<'a> = dyn FnMut(&str, File) -> Result<(), Failure> + 'a;
+
+/// An open folder. All methods block.
 ///
-/// Each name of a path is opened relative to its open parent, so a concurrent rename or a new symbolic link cannot
-/// redirect an access. Absolute paths, `..`, hidden names, symbolic links, special files and the node's data directory
-/// are refused.
+/// Absolute paths, `..`, hidden names, symbolic links, special files and the node's data directory are refused.
 pub(crate) struct Folder {
-    root: File,
+    root: ConfinedDir,
     path: PathBuf,
-    /// The device and inode of the node's data directory.
-    data_dir: (u64, u64),
-}
-
-/// A file or a directory in a [`Folder`].
-pub(crate) enum Entry {
-    File(File),
-    Directory(File),
 }
 
 impl Folder {
@@ -54,186 +46,102 @@ impl Folder {
     }
 
     fn open_outside(data_dir: &Path, path: &Path) -> Result<Self, Failure> {
-        let failed = |error: io::Error| inaccessible("open", path, &error);
-        let root = File::from(at::open(path, READ | OFlags::DIRECTORY, Mode::empty()).map_err(|it| failed(it.into()))?);
-        let identity = |metadata: std::fs::Metadata| (metadata.dev(), metadata.ino());
-        if Self::resolve(path)? != path || root.metadata().map(identity).ok() != path.metadata().map(identity).ok() {
-            return Err(Failure::invalid(format!(
-                "the plan's folder {path:?} now leads through a symbolic link; submit the plan again"
-            )));
-        }
-        let data_dir = data_dir.canonicalize().map_err(failed)?;
+        let data_dir = data_dir.canonicalize().map_err(|error| inaccessible("open", path, &error))?;
         if path.starts_with(&data_dir) && path.parent() != Some(&data_dir.join(FOLDERS_DIR)) {
-            return Err(Failure::invalid(format!(
-                "{path:?} is in the node's data directory; move the plan to another folder"
-            )));
+            let detail = format!("{path:?} is in the node's data directory; move the plan to another folder");
+            return Err(Failure::invalid(detail));
         }
-        Ok(Self { root, path: path.to_owned(), data_dir: data_dir.metadata().map(identity).map_err(failed)? })
+        match ConfinedDir::open_canonical(path, RULES).and_then(|root| root.excluding(&data_dir)) {
+            Ok(root) => Ok(Self { root, path: path.to_owned() }),
+            Err(ConfinedError::Io(error)) => Err(inaccessible("open", path, &error)),
+            Err(refusal) => Err(Failure::invalid(format!("cannot use {path:?}: {refusal}; submit the plan again"))),
+        }
     }
 
     /// Fails if the node may not create files in the directory that `path` would be written to.
     pub(crate) fn check_writable(&self, path: &str) -> Result<(), Failure> {
-        let mut directory = self.root.try_clone()?;
-        for name in path.rsplit_once('/').into_iter().flat_map(|(parents, _)| parents.split('/')) {
-            check(name)?;
-            let Some(inner) = self.subdirectory(&directory, name, path)? else { break };
-            directory = inner;
-        }
-        at::accessat(&directory, ".", Access::WRITE_OK, AtFlags::empty())
-            .map_err(|error| inaccessible("write to", &self.path, &error.into()))
+        let directory = path.rsplit_once('/').map(|(directory, _)| directory);
+        directory.map_or(Ok(()), check)?;
+        self.root.check_writable(directory.unwrap_or("").as_ref()).map_err(|error| match error {
+            ConfinedError::Io(error) => inaccessible("write to", &self.path, &error),
+            refusal => failure("write", path, refusal),
+        })
     }
 
     /// Opens a file, or returns `None` if it does not exist.
     pub(crate) fn read(&self, path: &str) -> Result<Option<File>, Failure> {
-        self.entry(path)?.map(|entry| entry.into_file(path)).transpose()
+        check(path)?;
+        if_exists(path, self.root.file(path.as_ref()))
     }
 
     /// Opens a file or a directory, or returns `None` if it does not exist.
     pub(crate) fn entry(&self, path: &str) -> Result<Option<Entry>, Failure> {
-        let Some((parent, name)) = self.parent(path, false)? else { return Ok(None) };
-        self.child(&parent, name, path)
-    }
-
-    /// Calls `visit` for each file below the open directory `path`, with its path in that directory. Hidden names are
-    /// left out.
-    pub(crate) fn walk(
-        &self,
-        directory: &File,
-        path: &str,
-        visit: &mut dyn FnMut(&str, File) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
-        let mut visit = |file_path: &str, file| visit(file_path.get(path.len() + 1..).unwrap_or_default(), file);
-        self.walk_below(directory, path, &mut 0, &mut visit)
-    }
-
-    fn walk_below(
-        &self,
-        directory: &File,
-        path: &str,
-        entries: &mut usize,
-        visit: &mut dyn FnMut(&str, File) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
-        let failed = |error: Errno| Failure::internal(format!("cannot list {path:?}: {error}"));
-        for entry in at::Dir::read_from(directory).map_err(failed)? {
-            let entry = entry.map_err(failed)?;
-            if entry.file_name().to_bytes().starts_with(b".") {
-                continue;
-            }
-            let name = entry
-                .file_name()
-                .to_str()
-                .map_err(|_| Failure::invalid(format!("a name in {path:?} is not UTF-8; rename it")))?;
-            let path = format!("{path}/{name}");
-            *entries += 1;
-            if *entries > ENTRIES_MAX || path.matches('/').count() > DEPTH_MAX {
-                return Err(Failure::invalid(format!(
-                    "{path:?} exceeds a directory's limit of {ENTRIES_MAX} entries or {DEPTH_MAX} levels"
-                )));
-            }
-            match self.child(directory, name, &path)? {
-                Some(Entry::File(file)) => visit(&path, file)?,
-                Some(Entry::Directory(inner)) => self.walk_below(&inner, &path, entries, visit)?,
-                None => {}
-            }
-        }
-        Ok(())
+        check(path)?;
+        if_exists(path, self.root.entry(path.as_ref()))
     }
 
     /// Writes a file atomically and durably, and creates its directories. A replaced file keeps its permissions.
     pub(crate) fn replace(&self, path: &str, content: &mut dyn Read) -> Result<(), Failure> {
-        let (parent, name) = self
-            .parent(path, true)?
-            .ok_or_else(|| Failure::invalid(format!("the directory of {path:?} was removed")))?;
-        let old = self.child(&parent, name, path)?.map(|entry| entry.into_file(path)).transpose()?;
-        let temporary =
-            format!(".mesh30k-{:016x}.part", getrandom::u64().map_err(|error| Failure::internal(error.to_string()))?);
-        let mut write = || {
-            let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-            let mut file = File::from(at::openat(&parent, &temporary, flags, Mode::from_raw_mode(0o666))?);
-            if let Some(old) = &old {
-                file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(old.metadata()?.mode() & 0o777))?;
-            }
-            io::copy(content, &mut file)?;
-            file.sync_all()?;
-            at::renameat(&parent, &temporary, &parent, name)?;
-            parent.sync_all()
-        };
-        write().map_err(|error| {
-            at::unlinkat(&parent, &temporary, AtFlags::empty()).unwrap_or_default();
-            Failure::internal(format!("cannot write {path:?}: {error}"))
-        })
-    }
-
-    /// Returns the directory that contains `path`, and the last name of `path`.
-    fn parent<'a>(&self, path: &'a str, creates: bool) -> Result<Option<(File, &'a str)>, Failure> {
         check(path)?;
-        let mut directory = self.root.try_clone()?;
-        let mut rest = path;
-        while let Some((name, below)) = rest.split_once('/') {
-            if creates {
-                match at::mkdirat(&directory, name, Mode::from_raw_mode(0o777)) {
-                    Err(Errno::EXIST) => Ok(()),
-                    made => made.and_then(|()| at::fsync(&directory)),
-                }
-                .map_err(|error| Failure::internal(format!("cannot create the directory of {path:?}: {error}")))?;
-            }
-            let Some(inner) = self.subdirectory(&directory, name, path)? else { return Ok(None) };
-            (directory, rest) = (inner, below);
-        }
-        Ok(Some((directory, rest)))
-    }
-
-    fn subdirectory(&self, directory: &File, name: &str, path: &str) -> Result<Option<File>, Failure> {
-        match self.child(directory, name, path)? {
-            Some(Entry::File(_)) => {
-                Err(Failure::invalid(format!("cannot use {path:?}: {name:?} is a file, not a directory")))
-            }
-            Some(Entry::Directory(inner)) => Ok(Some(inner)),
-            None => Ok(None),
-        }
-    }
-
-    /// Opens one name of `path`.
-    fn child(&self, directory: &File, name: &str, path: &str) -> Result<Option<Entry>, Failure> {
-        let refused = |reason: &str| Failure::invalid(format!("cannot use {path:?}: {name:?} is {reason}"));
-        let failed = |error: io::Error| Failure::internal(format!("cannot open {path:?}: {error}"));
-        // Opening a device can have an effect, so the type is checked first, and again afterwards.
-        match at::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW).map(|it| FileType::from_raw_mode(it.st_mode)) {
-            Ok(FileType::RegularFile | FileType::Directory) => {}
-            Ok(FileType::Symlink) => return Err(refused("a symbolic link; copy its target into the plan's folder")),
-            Ok(_) => return Err(refused("not a regular file or a directory")),
-            Err(Errno::NOENT) => return Ok(None),
-            Err(error) => return Err(failed(error.into())),
-        }
-        let file = File::from(at::openat(directory, name, READ, Mode::empty()).map_err(|it| failed(it.into()))?);
-        match file.metadata().map_err(failed)? {
-            it if (it.dev(), it.ino()) == self.data_dir => Err(refused("the node's data directory")),
-            it if it.is_dir() => Ok(Some(Entry::Directory(file))),
-            it if it.is_file() => Ok(Some(Entry::File(file))),
-            _ => Err(refused("not a regular file or a directory")),
-        }
+        let written = self.root.replace(path.as_ref(), |file| io::copy(content, file).map(drop));
+        written.map_err(|error| failure("write", path, error))
     }
 }
 
-impl Entry {
-    fn into_file(self, path: &str) -> Result<File, Failure> {
-        if let Self::File(file) = self {
-            Ok(file)
-        } else {
-            Err(Failure::invalid(format!("{path:?} is a directory, not a file")))
+/// Calls `visit` for each file below the open directory `path`, with its path in that directory. Hidden names are left
+/// out.
+pub(crate) fn walk(directory: &ConfinedDir, path: &str, visit: &mut Visitor) -> Result<(), Failure> {
+    let mut visit = |file_path: &str, file| visit(file_path.get(path.len() + 1..).unwrap_or_default(), file);
+    walk_below(directory, path, &mut 0, &mut visit)
+}
+
+fn walk_below(directory: &ConfinedDir, path: &str, entries: &mut usize, visit: &mut Visitor) -> Result<(), Failure> {
+    let unlisted = |error| failure("list", path, error);
+    for name in directory.names().map_err(unlisted)? {
+        let Ok(name) = name.map_err(unlisted)?.into_string() else {
+            return Err(Failure::invalid(format!("a name in {path:?} is not UTF-8; rename it")));
+        };
+        let path = format!("{path}/{name}");
+        *entries += 1;
+        if *entries > ENTRIES_MAX || path.matches('/').count() > DEPTH_MAX {
+            let detail = format!("{path:?} exceeds a directory's limit of {ENTRIES_MAX} entries or {DEPTH_MAX} levels");
+            return Err(Failure::invalid(detail));
+        }
+        match if_exists(&path, directory.entry(name.as_ref()))? {
+            Some(Entry::File(file)) => visit(&path, file)?,
+            Some(Entry::Directory(inner)) => walk_below(&inner, &path, entries, visit)?,
+            None => {}
         }
     }
+    Ok(())
 }
 
 /// Fails unless `path` is relative and has no `..`, hidden name or control character.
 pub(crate) fn check(path: &str) -> Result<(), Failure> {
     check_path(path).map_err(|error| Failure::invalid(error.to_string()))?;
-    if path.contains(char::is_control) || path.split('/').any(|name| name.starts_with('.')) {
-        return Err(Failure::invalid(format!(
-            "invalid path {path:?}: a plan cannot use hidden names or control characters"
-        )));
+    if path.contains(char::is_control) || Path::new(path).iter().any(is_hidden) {
+        let detail = format!("invalid path {path:?}: a plan cannot use hidden names or control characters");
+        return Err(Failure::invalid(detail));
     }
     Ok(())
+}
+
+fn if_exists<T>(path: &str, opened: Result<T, ConfinedError>) -> Result<Option<T>, Failure> {
+    match opened {
+        Ok(entry) => Ok(Some(entry)),
+        Err(error) if error.is_not_found() => Ok(None),
+        Err(error) => Err(failure("open", path, error)),
+    }
+}
+
+fn failure(verb: &str, path: &str, error: ConfinedError) -> Failure {
+    let cause = match error {
+        ConfinedError::Io(error) => Failure::internal(error.to_string()),
+        ConfinedError::Excluded(name) => Failure::invalid(format!("{name:?} is the node's data directory")),
+        ConfinedError::Symlink(_) => Failure::invalid(format!("{error}; copy its target into the plan's folder")),
+        _ => Failure::invalid(error.to_string()),
+    };
+    cause.context(format_args!("cannot {verb} {path:?}"))
 }
 
 fn inaccessible(verb: &str, folder: &Path, error: &io::Error) -> Failure {
@@ -247,7 +155,7 @@ fn inaccessible(verb: &str, folder: &Path, error: &io::Error) -> Failure {
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::os::unix::fs::{PermissionsExt as _, symlink};
+    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 
     use super::*;
 
@@ -287,12 +195,13 @@ mod tests {
         fs::set_permissions(folder.path.join("a/b/c"), fs::Permissions::from_mode(0o600)).unwrap();
         folder.replace("a/b/c", &mut &b"new"[..]).unwrap();
         fs::write(folder.path.join("a/.env"), "secret").unwrap();
-        let (Some(Entry::Directory(directory)), mut found) = (folder.entry("a").unwrap(), Vec::new()) else { panic!() };
+        let Some(Entry::Directory(directory)) = folder.entry("a").unwrap() else { panic!() };
+        let mut found = Vec::new();
         let mut visit = |path: &str, file: File| {
             found.push((path.to_owned(), file.metadata().unwrap().mode() & 0o777, io::read_to_string(file).unwrap()));
             Ok(())
         };
-        folder.walk(&directory, "a", &mut visit).unwrap();
+        walk(&directory, "a", &mut visit).unwrap();
         assert_eq!(found, [("b/c".to_owned(), 0o600, "new".to_owned())]);
     }
 }

@@ -1,25 +1,24 @@
 //! The `--out` directory.
 //!
-//! The paths come from a remote program, so they are untrusted. Each component is opened relative to its parent's file
-//! descriptor without following symbolic links, which keeps every write inside the directory. A file is written under
-//! a temporary name and then renamed, so it is never visible half-written.
+//! The paths come from a remote program, so they are untrusted. A [`ConfinedDir`] keeps every write inside the
+//! directory, and never shows a half-written file.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
-use mesh30k_client::tasks::random_id;
+use mesh30k_files::confined::{ConfinedDir, Rules};
 use mesh30k_types::blob::check_path;
-use rustix::fs::{AtFlags, Mode, OFlags, mkdirat, openat, readlinkat, renameat, unlinkat};
-use rustix::io::Errno;
+
+/// A program may write hidden files. Syncing thousands of files would be slow, and they can be fetched again.
+const RULES: Rules = Rules { allows_hidden: true, is_durable: false };
 
 /// A directory that receives the output files of one task.
 pub(super) struct OutputDir {
     path: PathBuf,
-    root: OwnedFd,
+    root: ConfinedDir,
     /// The relative paths of the files saved so far.
     saved: BTreeSet<String>,
     /// Describes the first file that two parts wrote.
@@ -32,11 +31,10 @@ impl OutputDir {
         if path.is_file() {
             bail!("{} is a file, but --out needs a directory", path.display());
         }
-        let open = || -> io::Result<OwnedFd> {
+        let open = || -> Result<ConfinedDir> {
             fs::create_dir_all(path)?;
-            let root = OwnedFd::from(File::open(path)?);
-            let (name, _) = create_temporary(&root)?;
-            unlinkat(&root, name.as_str(), AtFlags::empty())?;
+            let root = ConfinedDir::open(path, RULES)?;
+            root.check_writable(Path::new(""))?;
             Ok(root)
         };
         let root = open().with_context(|| format!("cannot write to the output directory {}", path.display()))?;
@@ -57,7 +55,7 @@ impl OutputDir {
         if self.is_taken(&target) {
             bail!("several parts wrote {}; fetch them one at a time with --part", shown.display());
         }
-        self.write(&target, fill).with_context(|| format!("cannot write {}", shown.display()))?;
+        self.root.replace(target.as_ref(), fill).with_context(|| format!("cannot write {}", shown.display()))?;
         self.saved.insert(target);
         Ok(())
     }
@@ -77,44 +75,6 @@ impl OutputDir {
             || self.saved.range(prefix.clone()..).next().is_some_and(|saved| saved.starts_with(&prefix))
             || path.match_indices('/').any(|(at, _)| self.saved.contains(&path[..at]))
     }
-
-    fn write(&self, path: &str, fill: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
-        let mut parents = path.split('/');
-        let name = parents.next_back().unwrap_or(path);
-        let dir = parents.try_fold(self.root.try_clone()?, |dir, name| subdirectory(&dir, name))?;
-        refuse_symlink(&dir, name)?;
-        let (temporary, mut file) = create_temporary(&dir)?;
-        let written = fill(&mut file).and_then(|()| Ok(renameat(&dir, temporary.as_str(), &dir, name)?));
-        if written.is_err() {
-            // The first error is the useful one.
-            let _ = unlinkat(&dir, temporary.as_str(), AtFlags::empty());
-        }
-        written
-    }
-}
-
-/// Opens a subdirectory, and creates it if needed.
-fn subdirectory(parent: &OwnedFd, name: &str) -> io::Result<OwnedFd> {
-    match mkdirat(parent, name, Mode::from_raw_mode(0o777)) {
-        Ok(()) | Err(Errno::EXIST) => refuse_symlink(parent, name)?,
-        Err(error) => return Err(error.into()),
-    }
-    Ok(openat(parent, name, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?)
-}
-
-/// Gives a clear error for a symbolic link. Safety does not depend on this check, because no later call follows links.
-fn refuse_symlink(dir: &OwnedFd, name: &str) -> io::Result<()> {
-    if readlinkat(dir, name, Vec::<u8>::new()).is_ok() {
-        return Err(io::Error::other(format!("{name} is a symbolic link")));
-    }
-    Ok(())
-}
-
-fn create_temporary(dir: &OwnedFd) -> io::Result<(String, File)> {
-    let name = format!(".mesh30k-{}.tmp", random_id().short());
-    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-    let file = openat(dir, name.as_str(), flags, Mode::from_raw_mode(0o666))?;
-    Ok((name, file.into()))
 }
 
 #[cfg(test)]

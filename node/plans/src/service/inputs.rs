@@ -6,6 +6,7 @@ use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::FileExt as _;
 
 use mesh30k_blobs::Lease;
+use mesh30k_files::confined::ConfinedDir;
 use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::api::Diagnostic;
 use mesh30k_plans_core::expression::Expression;
@@ -14,7 +15,7 @@ use mesh30k_plans_core::value::Value;
 use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, Tree, TreeEntry};
 use mesh30k_types::failure::Failure;
 
-use crate::folder::{Entry, Folder};
+use crate::folder::{self, Entry, Folder};
 use crate::services::Services;
 
 const WASM_MAGIC: [u8; 4] = *b"\0asm";
@@ -67,7 +68,7 @@ impl Snapshot {
             let value = match folder.entry(path)? {
                 None => Ok(Value::Null),
                 Some(Entry::File(file)) => snapshot.file(services, file).map(Value::File),
-                Some(Entry::Directory(open)) => snapshot.directory(services, folder, &open, path).map(Value::Directory),
+                Some(Entry::Directory(open)) => snapshot.directory(services, &open, path).map(Value::Directory),
             };
             let value = value.map_err(|failure| failure.context(format_args!("cannot store the input {path:?}")))?;
             snapshot.inputs.insert(path.to_owned(), value);
@@ -75,9 +76,9 @@ impl Snapshot {
         Ok(snapshot)
     }
 
-    fn directory(&mut self, services: &Services, folder: &Folder, open: &File, path: &str) -> Result<BlobRef, Failure> {
+    fn directory(&mut self, services: &Services, open: &ConfinedDir, path: &str) -> Result<BlobRef, Failure> {
         let mut entries = BTreeMap::new();
-        folder.walk(open, path, &mut |name, file| {
+        folder::walk(open, path, &mut |name, file| {
             entries.insert(name.to_owned(), TreeEntry::File(self.file(services, file)?));
             Ok(())
         })?;

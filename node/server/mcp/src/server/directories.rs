@@ -1,25 +1,20 @@
 //! Confines file access to the directories that the user allows.
 //!
-//! A path is resolved and checked first. It is then opened one component at a time without following symbolic links, so
-//! a link that appears after the check cannot redirect the access.
+//! A path is resolved and checked first. It is then opened through a [`ConfinedDir`], so a link that appears after the
+//! check cannot redirect the access.
 
-use std::ffi::OsStr;
-use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
-use std::os::fd::OwnedFd;
-use std::path::{Component, Path, PathBuf};
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
 
 use mesh30k_api::tokens::OWNER_TOKEN_FILE;
-use rustix::fs::{AtFlags, Mode, OFlags, mkdirat, open, openat, unlinkat};
-use rustix::io::Errno;
+use mesh30k_files::confined::{ConfinedDir, ConfinedError, Rules, is_hidden};
 
 use crate::error::ToolError;
 
 /// A directory that contains one of these files is a node's data directory.
 const NODE_FILES: [&str; 2] = [OWNER_TOKEN_FILE, "keys/account.key"];
 const SECRET_EXTENSIONS: [&str; 2] = ["key", "token"];
-/// `NONBLOCK` prevents a named pipe from blocking the call.
-const FLAGS: OFlags = OFlags::NOFOLLOW.union(OFlags::CLOEXEC).union(OFlags::NONBLOCK);
+const RULES: Rules = Rules { allows_hidden: false, is_durable: false };
 
 /// The local files that tools may use.
 ///
@@ -58,7 +53,7 @@ impl Directories {
         if is_secret {
             return Err(refuse("keys, tokens and a node's data directory are never allowed"));
         }
-        if below.components().any(|part| !matches!(part, Component::Normal(name) if !is_hidden(name))) {
+        if below.iter().any(is_hidden) {
             return Err(refuse(
                 "hidden files and directories are never allowed, nor is `..` after a missing directory",
             ));
@@ -82,48 +77,29 @@ impl Confined {
     }
 
     /// Reads a regular file, but no more than `bytes_max` + 1 bytes of it.
-    pub(super) fn read(&self, bytes_max: usize) -> io::Result<Vec<u8>> {
-        let (parent, name) = self.open_parent(false)?;
-        let file = File::from(openat(parent, name, FLAGS | OFlags::RDONLY, Mode::empty())?);
-        if !file.metadata()?.is_file() {
-            return Err(io::Error::other("it is not a regular file"));
-        }
+    pub(super) fn read(&self, bytes_max: usize) -> Result<Vec<u8>, ConfinedError> {
+        let file = self.open_root()?.file(&self.below)?;
         let mut bytes = Vec::new();
         file.take(bytes_max as u64 + 1).read_to_end(&mut bytes)?;
         Ok(bytes)
     }
 
     /// Returns the visible entries of a directory, but no more than `count_max` + 1. Each must be confined before use.
-    pub(super) fn list(&self, count_max: usize) -> io::Result<Vec<PathBuf>> {
-        let names = fs::read_dir(self.path())?.map(|entry| Ok(entry?.file_name().into()));
-        let is_shown = |name: &io::Result<PathBuf>| !name.as_ref().is_ok_and(|name| is_hidden(name.as_os_str()));
-        names.filter(is_shown).take(count_max + 1).collect()
+    pub(super) fn list(&self, count_max: usize) -> Result<Vec<PathBuf>, ConfinedError> {
+        let directory = self.open_root()?.directory(&self.below)?;
+        directory.names()?.take(count_max + 1).map(|name| name.map(PathBuf::from)).collect()
     }
 
     /// Creates the file and its parent directories. Never replaces a file: if one exists, it must have this content.
-    pub(super) fn create(&self, bytes: &[u8]) -> io::Result<()> {
-        let (parent, name) = self.open_parent(true)?;
-        let flags = FLAGS | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
-        let file = match openat(&parent, name, flags, Mode::from_raw_mode(0o666)) {
-            Err(Errno::EXIST) if self.read(bytes.len()).is_ok_and(|found| found == bytes) => return Ok(()),
-            Err(Errno::EXIST) => return Err(io::Error::other("it exists, and is never overwritten")),
-            file => file?,
-        };
-        File::from(file).write_all(bytes).inspect_err(|_| _ = unlinkat(&parent, name, AtFlags::empty()))
+    pub(super) fn create(&self, bytes: &[u8]) -> Result<(), ConfinedError> {
+        match self.open_root()?.create(&self.below, bytes) {
+            Err(ConfinedError::Exists(_)) if self.read(bytes.len()).is_ok_and(|found| found == bytes) => Ok(()),
+            outcome => outcome,
+        }
     }
 
-    fn open_parent(&self, creates: bool) -> io::Result<(OwnedFd, &OsStr)> {
-        let mut names = self.below.iter();
-        let flags = FLAGS | OFlags::RDONLY | OFlags::DIRECTORY;
-        let last = names.next_back().ok_or(io::ErrorKind::IsADirectory)?;
-        let mut directory = open(&self.root, flags, Mode::empty())?;
-        for name in names {
-            match creates.then(|| mkdirat(&directory, name, Mode::from_raw_mode(0o777))) {
-                None | Some(Ok(()) | Err(Errno::EXIST)) => directory = openat(directory, name, flags, Mode::empty())?,
-                Some(Err(error)) => return Err(error.into()),
-            }
-        }
-        Ok((directory, last))
+    fn open_root(&self) -> Result<ConfinedDir, ConfinedError> {
+        ConfinedDir::open_canonical(&self.root, RULES)
     }
 }
 
@@ -134,12 +110,9 @@ fn resolve(path: &Path) -> PathBuf {
     path.ancestors().find_map(resolved).unwrap_or_else(|| path.to_owned())
 }
 
-fn is_hidden(name: &OsStr) -> bool {
-    name.as_encoded_bytes().starts_with(b".")
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::symlink;
 
     use super::*;
