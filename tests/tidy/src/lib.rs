@@ -5,6 +5,7 @@
 //!
 //! - the top-level layout, leftover markers, and the length of files and functions;
 //! - dependencies between crates, import cycles and unreachable source files;
+//! - copies of shared mechanisms;
 //! - unused parameters and settings, duplicate key prefixes and unknown metrics;
 //! - doc comments, links, citations and data licences.
 //!
@@ -18,6 +19,7 @@ mod cycles;
 mod dependencies;
 mod documents;
 mod mask;
+mod mechanisms;
 mod metrics;
 mod modules;
 mod names;
@@ -68,6 +70,12 @@ fn files_are_short() {
 #[test]
 fn bindings_are_not_packed() {
     enforce(bindings::packed);
+}
+
+#[test]
+fn shared_mechanisms_exist_once() {
+    enforce(mechanisms::copies);
+    enforce(mechanisms::unused_exemptions);
 }
 
 #[test]

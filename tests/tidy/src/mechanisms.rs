@@ -1,0 +1,204 @@
+//! Lint for a second implementation of a shared mechanism.
+//!
+//! Copies of a mechanism come to behave differently under faults. This lint looks for the code with which a copy
+//! usually starts. It skips tests and examples, because a test may need an independent oracle.
+
+use crate::tree::Tree;
+
+/// A mechanism that exists once.
+struct Mechanism {
+    /// What to use instead of a copy.
+    name: &'static str,
+    /// The start of the paths of its implementation.
+    home: &'static str,
+    /// Patterns that reveal a copy, each with a line that it must find. `…` matches any text within a line.
+    signs: &'static [(&'static str, &'static str)],
+    /// The starts of other paths that may match, each with the reason.
+    exemptions: &'static [(&'static str, &'static str)],
+}
+
+const MECHANISMS: &[Mechanism] = &[
+    Mechanism {
+        name: "mesh30k_files::journal",
+        home: "node/files/src/journal/",
+        signs: &[
+            (".append(true)", "File::options().append(true).open(path)?"),
+            ("OFlags::APPEND", "open(path, OFlags::WRONLY | OFlags::APPEND, mode)?"),
+            ("SeekFrom::End(0))?;", "file.seek(SeekFrom::End(0))?;"),
+        ],
+        exemptions: &[
+            ("cli/src/files.rs", "writes to a pipe or a terminal"),
+            ("consensus/src/finality/sign_file.rs", "stores a validator's sign-log, below the node's crates"),
+            ("node/blobs/src/handle/streams.rs", "collects an upload in a temporary file"),
+            ("testnet/src/process.rs", "redirects a node's log"),
+            ("testnet/bench/src/tasks/map.rs", "extends a task's input"),
+        ],
+    },
+    Mechanism {
+        name: "mesh30k_tasks_core::sse",
+        home: "node/tasks/core/src/sse.rs",
+        signs: &[
+            (r#""data:""#, r#"line.strip_prefix(b"data:")"#),
+            (r#""data: ""#, r#"line.starts_with("data: ")"#),
+            (r#""data" =>"#, r#""data" => self.data.push(value),"#),
+            (r#"Some(("data","#, r#"Some(("data", data)) => return Ok(data),"#),
+        ],
+        exemptions: &[("node/tasks/core/src/models/request.rs", "recognises data URLs")],
+    },
+    Mechanism {
+        name: "mesh30k_tasks_core::models::Payload",
+        home: "node/tasks/core/src/models/payload.rs",
+        signs: &[
+            (r#"["choices"]["#, r#"let choice = &answer["choices"][0];"#),
+            (r#""choices"…)."#, r#"value.get("choices").and_then(Value::as_array)"#),
+            ("\"/choices/", r#"chunk.pointer("/choices/0/delta")"#),
+            (r#"==…"[DONE]""#, r#"if last == b"[DONE]" {"#),
+        ],
+        exemptions: &[],
+    },
+    Mechanism {
+        name: "mesh30k_backoff",
+        home: "p2p/backoff/",
+        signs: &[
+            ("* 2).min(", "pause = (pause * 2).min(PAUSE_MAX);"),
+            ("(2 * …).min(", "pause = (2 * pause).min(PAUSE_MAX);"),
+            ("mul(2).min(", "pause = pause.saturating_mul(2).min(PAUSE_MAX);"),
+            ("*= 2;", "pause *= 2;"),
+            ("MAX….min(2 * ", "pause = PAUSE_MAX.min(2 * pause);"),
+            ("MAX….min(… * 2)", "pause = PAUSE_MAX.min(pause * 2);"),
+            ("(2 * …).clamp(", "pause = (2 * pause).clamp(FIRST, PAUSE_MAX);"),
+            ("mul(2).clamp(", "pause = pause.saturating_mul(2).clamp(FIRST, PAUSE_MAX);"),
+            ("* (1 << ….min(", "FIRST * (1 << failures.min(6))"),
+            ("mul(1 << ….min(", "FIRST.saturating_mul(1 << failures.min(6))"),
+            ("_MS << ", "now.plus_ms(FIRST_MS << doublings)"),
+            ("_ms << ", "now.plus_ms(first_ms << doublings)"),
+            ("shl(….min(", "FIRST_MS.checked_shl(failures.min(6))"),
+            ("2_u…pow(", "FIRST * 2_u32.saturating_pow(failures)"),
+        ],
+        exemptions: &[
+            ("node/chain/src/sponsor/rate_limit.rs", "doubles the difficulty of a proof of work"),
+            ("node/models/src/conversation/budget.rs", "takes two thirds of a context window"),
+        ],
+    },
+    Mechanism {
+        name: "mesh30k_types::wire::EnvelopeCodec",
+        home: "node/types/src/wire/",
+        signs: &[
+            ("Envelope::new(", "Envelope::new(self.chain, id, stamp, expires, body)"),
+            ("MessageIdSource", "ids: MessageIdSource,"),
+            ("Frame::Message(", "Frame::Message(envelope) => envelope,"),
+        ],
+        exemptions: &[],
+    },
+    Mechanism {
+        name: "mesh30k_files::confined",
+        home: "node/files/src/confined/",
+        signs: &[
+            ("openat", "directory = openat(directory, name, flags, Mode::empty())?;"),
+            ("NOFOLLOW", "options.custom_flags(libc::O_NOFOLLOW)"),
+            ("cap_std", "use cap_std::fs::Dir;"),
+            ("Component::Normal", "path.components().all(|part| matches!(part, Component::Normal(_)))"),
+            ("Component::ParentDir", "path.components().any(|part| part == Component::ParentDir)"),
+            ("starts_with(…root)", "if !path.canonicalize()?.starts_with(&self.root) {"),
+        ],
+        exemptions: &[
+            ("node/client/src/blobs/directory.rs", "uploads the user's own files, and follows inner links"),
+            ("cli/src/cmd/node/backup.rs", "validates a backup, which is restored only into an empty directory"),
+        ],
+    },
+    Mechanism {
+        name: "mesh30k_platform",
+        home: "node/platform/",
+        signs: &[
+            ("\"/proc", r#"fs::read_dir(format!("/proc/{pid}/fd"))"#),
+            ("\"proc/", r#"root.join("proc/stat")"#),
+            ("target_os", r#"#[cfg(target_os = "linux")]"#),
+            ("prctl", "libc::prctl(libc::PR_SET_NAME, name)"),
+            ("set_parent_process_death_signal", "set_parent_process_death_signal(Some(Signal::KILL))"),
+            ("set_child_subreaper", "set_child_subreaper(Some(getpid()))?;"),
+            ("set_dumpable_behavior", "set_dumpable_behavior(NotDumpable)?;"),
+            ("rustix::thread", "use rustix::thread::sched_setaffinity;"),
+        ],
+        exemptions: &[
+            ("node/tasks/sandbox/src/worker/", "confines a worker"),
+            ("node/tasks/sandbox/src/autogroup.rs", "confines a worker's use of the CPU"),
+            ("consensus/src/storage/rocks.rs", "is below the node's crates, and lowers the priority of compaction"),
+            ("p2p/src/transport.rs", "is below the node's crates, and sets one socket option"),
+        ],
+    },
+];
+
+impl Mechanism {
+    /// Returns the path and the number of each line outside the home that matches a sign.
+    fn suspects<'a>(&self, tree: &'a Tree) -> Vec<(&'a str, usize)> {
+        let signs: Vec<Vec<&str>> = self.signs.iter().map(|(pattern, _)| pattern.split('…').collect()).collect();
+        let mut suspects = Vec::new();
+        for (path, text) in tree.ending(".rs").filter(|(path, _)| is_product(path) && !path.starts_with(self.home)) {
+            let before_tests = text.lines().take_while(|line| !line.ends_with("mod tests {"));
+            for (number, line) in (1..).zip(before_tests) {
+                if !line.trim_start().starts_with("//") && signs.iter().any(|pieces| contains_in_order(line, pieces)) {
+                    suspects.push((path, number));
+                }
+            }
+        }
+        suspects
+    }
+}
+
+/// Finds code that looks like a copy of a mechanism.
+pub(crate) fn copies(tree: &Tree) -> Vec<String> {
+    let mut violations = Vec::new();
+    for mechanism in MECHANISMS {
+        for (path, line) in mechanism.suspects(tree) {
+            if !mechanism.exemptions.iter().any(|(exempt, _)| path.starts_with(exempt)) {
+                violations.push(format!("{path}:{line}: use {}, or add an exemption to this lint", mechanism.name));
+            }
+        }
+    }
+    violations
+}
+
+/// Finds exemptions that are no longer needed, and could hide a new copy.
+pub(crate) fn unused_exemptions(tree: &Tree) -> Vec<String> {
+    let mut violations = Vec::new();
+    for mechanism in MECHANISMS {
+        let suspects = mechanism.suspects(tree);
+        for (exempt, reason) in mechanism.exemptions {
+            if !suspects.iter().any(|(path, _)| path.starts_with(exempt)) {
+                violations.push(format!("{exempt}: remove its unused exemption ({reason})"));
+            }
+        }
+    }
+    violations
+}
+
+fn is_product(path: &str) -> bool {
+    path.contains("/src/") && !path.split('/').any(|name| matches!(name, "tests" | "tests.rs"))
+}
+
+fn contains_in_order(line: &str, pieces: &[&str]) -> bool {
+    pieces.iter().try_fold(line, |rest, piece| Some(rest.split_once(piece)?.1)).is_some()
+}
+
+#[test]
+fn each_pattern_finds_a_copy_only_in_product_code() {
+    for mechanism in MECHANISMS {
+        for (pattern, copy) in mechanism.signs {
+            assert!(contains_in_order(copy, &pattern.split('…').collect::<Vec<_>>()), "{pattern}");
+            let source = format!("#[cfg(test)]\nmod tests;\n{copy}");
+            crate::finds(copies, &[("node/src/a.rs", &source)], &format!("a.rs:3: use {}", mechanism.name));
+
+            let at_home = format!("{}/src/a.rs", mechanism.home);
+            let harmless = format!("// {copy}\n#[cfg(test)]\nmod tests {{\n{copy}\n}}");
+            crate::passes(copies, &[(&at_home, copy), ("node/src/tests.rs", copy), ("node/src/a.rs", &harmless)]);
+        }
+    }
+}
+
+#[test]
+fn exemption_covers_one_mechanism_while_it_is_needed() {
+    let path = "testnet/src/process.rs";
+    let is_unused = |text| unused_exemptions(&Tree::of(&[(path, text)])).iter().any(|it| it.starts_with(path));
+    assert!(is_unused("") && !is_unused("options.append(true)"));
+    crate::finds(copies, &[(path, "options.append(true)\npause *= 2;")], "mesh30k_backoff");
+}
