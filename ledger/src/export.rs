@@ -54,7 +54,7 @@ mod importer;
 pub use importer::Importer;
 
 /// Format name in the header line.
-const FORMAT: &str = "mesh30k node export v1";
+const FORMAT: &str = "mesh30k ledger export v1";
 /// Error text for a line that parses but is not in canonical form.
 const NOT_CANONICAL: &str = "not in canonical form";
 /// Number of entries read per scan.

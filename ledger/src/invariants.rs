@@ -23,7 +23,7 @@ pub enum InvariantViolation {
     Sum { what: &'static str, found: u128, expected: u128 },
     #[error("{what} changed by {found}, but their running total changed by {expected}")]
     Step { what: &'static str, found: i128, expected: i128 },
-    #[error("market carbon show --all are not conserved: {0:?}")]
+    #[error("carbon credits are not conserved: {0:?}")]
     Credits(CreditTotals),
     #[error("cannot read the ledger state")]
     State(#[from] StateError),

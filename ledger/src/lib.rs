@@ -1,4 +1,4 @@
-//! The mesh30k wallet: a deterministic, sans-IO state machine for accounts, paid work, membership and governance.
+//! The mesh30k ledger: a deterministic, sans-IO state machine for accounts, paid work, membership and governance.
 //!
 //! Nodes that do not trust each other must agree on balances and on who belongs to the mesh. This crate defines the
 //! rules and the proofs. Networking, consensus and storage live in the node.

@@ -85,7 +85,7 @@ operations! {
 
     escrow::open::EscrowOpen(open), "escrow open", open.mandate.as_ref().map_or(0, escrow::Mandate::weight).saturating_add(10) => EscrowOpened { escrow };
     escrow::release::EscrowRelease(_), "escrow release", 30 => PartReleased;
-    escrow::cancel::EscrowCancel(_), "task escrow cancel", 10 => EscrowCancelled;
+    escrow::cancel::EscrowCancel(_), "escrow cancel", 10 => EscrowCancelled;
     escrow::false_receipt::ProveFalseReceipt(proof), "prove false receipt", (proof.attestations.len() as u64).saturating_mul(10).saturating_add(100);
 
     market::publish::Publish(publish), "publish", publish.weight() => Published { listing };

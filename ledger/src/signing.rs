@@ -82,7 +82,7 @@ impl Domain {
             Self::TaskOrder => "mesh30k task order v1",
             Self::Mandate => "mesh30k mandate v1",
             Self::FalseReceipt => "mesh30k false receipt v1",
-            Self::Application => "mesh30k mesh member application v1",
+            Self::Application => "mesh30k member application v1",
             Self::Complaint => "mesh30k complaint v1",
             Self::RaftVote => "mesh30k raft vote v1",
         }

@@ -96,9 +96,6 @@ impl Tickets {
     }
 
     fn signing_hash(&self, owner: NodeId, grantee: NodeId, blobs: &[Hash], expires: TimeMs) -> Hash {
-        Hash::derive(
-            "mesh30k node blob ticket v1",
-            &[&encode(&self.context), &encode(&(owner, grantee, blobs, expires))],
-        )
+        Hash::derive("mesh30k blob ticket v1", &[&encode(&self.context), &encode(&(owner, grantee, blobs, expires))])
     }
 }

@@ -58,7 +58,7 @@ impl AwardTerms {
     /// Returns the award's id. It covers all terms, so one award cannot block another for the same evidence.
     #[must_use]
     pub fn id(&self) -> Hash {
-        Hash::derive("mesh30k gov award v1", &[&encode(self)])
+        Hash::derive("mesh30k award v1", &[&encode(self)])
     }
 
     /// Returns the fund that pays the award.

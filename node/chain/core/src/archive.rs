@@ -28,7 +28,7 @@ use crate::store::LedgerStore;
 use reader::Reader;
 
 /// Format identifier in the first line.
-const FORMAT: &str = "mesh30k wallet archive v2";
+const FORMAT: &str = "mesh30k ledger archive v2";
 /// Maximum length of an archive line in bytes. It fits the largest block as JSON, where one byte can take six
 /// characters.
 pub const MAX_ARCHIVE_LINE_BYTES: usize = 128 * 1_024 * 1_024;

@@ -31,7 +31,7 @@ pub enum KeystoreError {
     #[error("wrong passphrase for key {name} ({path})")]
     WrongPassphrase { name: String, path: PathBuf },
     /// The file is corrupt or has an unsupported format version.
-    #[error("key file {path} is damaged or not a mesh30k wallet key ({reason}); restore it from a backup")]
+    #[error("key file {path} is damaged or not a mesh30k key ({reason}); restore it from a backup")]
     Damaged { path: PathBuf, reason: String },
     /// Other users can read or write the file.
     #[error("key file {path} can be read by others (mode {mode:03o}); run: chmod 600 {path}")]

@@ -118,7 +118,7 @@ impl KeyFile {
 
     /// Returns the AEAD associated data. It makes any change to the KDF parameters, public key or account detectable.
     fn bound(&self) -> Vec<u8> {
-        let mut bound = b"mesh30k wallet key file".to_vec();
+        let mut bound = b"mesh30k key file".to_vec();
         for number in [self.version, self.kdf.memory_kib, self.kdf.passes, self.kdf.lanes] {
             bound.extend(number.to_le_bytes());
         }

@@ -74,7 +74,7 @@ pub struct ConflictLog {
 impl ConflictRecord {
     #[must_use]
     pub fn hash(&self) -> Hash {
-        Hash::derive("mesh30k mesh conflict record v1", &[&encode(self)])
+        Hash::derive("mesh30k conflict record v1", &[&encode(self)])
     }
 }
 

@@ -18,7 +18,7 @@ type Kind = (&'static str, &'static str, fn(&[u8]) -> bool);
 
 const SECRETS: &[Kind] = &[
     ("a private key", r"-----BEGIN [A-Z0-9 ]{0,20}PRIVATE KEY|AGE-SECRET-KEY-1[0-9A-Z]{58}", any),
-    ("a mesh30k node token", r"m30k_[0-9a-f]{32}", any),
+    ("a mesh30k token", r"m30k_[0-9a-f]{32}", any),
     ("an AWS access key", r"(?:AKIA|ASIA)[0-9A-Z]{16}\b", any),
     ("a GitHub token", r"gh[pousr]_[0-9A-Za-z]{36}|github_pat_\w{22}", any),
     ("a GitLab token", r"glpat-[\w-]{20}", any),
