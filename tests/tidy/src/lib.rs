@@ -18,6 +18,7 @@ mod bindings;
 mod cycles;
 mod dependencies;
 mod documents;
+mod labels;
 mod mask;
 mod mechanisms;
 mod metrics;
@@ -121,6 +122,11 @@ fn unit_tests_are_in_tests_modules() {
 #[test]
 fn cited_source_paths_exist() {
     enforce(documents::source_paths);
+}
+
+#[test]
+fn labels_are_pinned() {
+    enforce(labels::changed);
 }
 
 #[test]
