@@ -19,6 +19,11 @@ pub struct FileError {
 }
 
 impl FileError {
+    /// Creates the error for a failed read of `path`.
+    pub fn unreadable(path: &Path, source: io::Error) -> Self {
+        Self { path: path.to_owned(), action: "read (fix or remove it)", source }
+    }
+
     /// Creates the error for a failed write to `path`.
     pub fn unwritten(path: &Path, source: io::Error) -> Self {
         Self { path: path.to_owned(), action: "written", source }
@@ -31,7 +36,7 @@ pub fn load<T: DeserializeOwned + Default>(path: &Path) -> Result<T, FileError> 
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
         bytes => bytes.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
     };
-    read.map_err(|source| FileError { path: path.to_owned(), action: "read (fix or remove it)", source })
+    read.map_err(|source| FileError::unreadable(path, source))
 }
 
 /// Like [`load`], for a caller that starts again with an empty value after an error. An unreadable file is renamed to

@@ -67,7 +67,7 @@ pub(super) fn start_member(
     let MemberParts { config, api, me, identity, emulation, harness, metrics, grid, stop } = parts;
     let BaseServices { ledger, control, roster, .. } = base;
     let registrar = Registrar::new(ledger.clone(), control.clone(), Arc::clone(&identity), profile);
-    let checkpoints = Checkpoints::open(data.path().join(OWN_CHECKPOINT_DIR), identity.checkpoint_key());
+    let checkpoints = Checkpoints::open(data.path().join(OWN_CHECKPOINT_DIR), identity.checkpoint_key())?;
     let attach_service = AttachService::open(&data.attached(), me, ledger.clone(), registrar, checkpoints)?;
     let attached = attach_service.attached().clone();
     let reports = Arc::new(MeasuredReports::new(&attached, roster));

@@ -48,7 +48,7 @@ pub enum RepairError {
     Behind,
     #[error("agent checkpoint is lost and no replica exists; the agent continues with empty state")]
     Gone,
-    #[error("the host cannot write the agent checkpoint to disk")]
+    #[error("the host cannot read or write the agent checkpoint")]
     Disk,
 }
 
@@ -189,10 +189,8 @@ impl Replicator {
         let folder = self.replica_dir.clone();
         // Put the local backup first. `max_by_key` picks the last maximum, so a holder's replica wins if the versions
         // are equal.
-        answers.insert(
-            0,
-            (self.mesh.me(), Some(self.on_disk(move |_| Ok(EncryptedCheckpoint::read(&folder, agent))).await?)),
-        );
+        answers
+            .insert(0, (self.mesh.me(), Some(self.on_disk(move |_| EncryptedCheckpoint::read(&folder, agent)).await?)));
         let opened = answers.into_iter().filter_map(|(node, answer)| {
             let copy = answer??;
             Some((copy.version, Some(node), self.attached.checkpoints().unseal(agent, &copy)?))
@@ -249,7 +247,7 @@ impl Replicator {
     ) -> Result<T, RepairError> {
         let own = self.attached.checkpoints().clone();
         let done = spawn_blocking("checkpoint", move || work(&own)).await.map_err(|_| RepairError::Disk)?;
-        done.inspect_err(|error| tracing::error!(?error, "failed to save agent checkpoint"))
+        done.inspect_err(|error| tracing::error!(?error, "cannot access an agent checkpoint"))
             .map_err(|_| RepairError::Disk)
     }
 }

@@ -11,6 +11,7 @@ use mesh30k_api::agents::LogRow;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::types::{AgentId, Hash};
 use mesh30k_runtime::lanes;
+use mesh30k_runtime::private_file::FileError;
 use mesh30k_types::agent_name::AgentName;
 use serde::{Deserialize, Serialize};
 
@@ -45,8 +46,16 @@ impl EncryptedCheckpoint {
     }
 
     /// Reads an agent's checkpoint file from `folder`. Returns `None` if it is missing or corrupt.
-    pub(crate) fn read(folder: &Path, agent: AgentId) -> Option<Self> {
-        Self::parse(&std::fs::read(folder.join(agent.to_string())).ok()?).filter(|sealed| sealed.agent == agent)
+    ///
+    /// # Errors
+    /// The file cannot be read. It may still be the newest copy, so it does not count as lost.
+    pub(crate) fn read(folder: &Path, agent: AgentId) -> Result<Option<Self>, FileError> {
+        let path = folder.join(agent.to_string());
+        match std::fs::read(&path) {
+            Ok(bytes) => Ok(Self::parse(&bytes).filter(|sealed| sealed.agent == agent)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(FileError::unreadable(&path, error)),
+        }
     }
 
     pub(crate) fn is_intact(&self) -> bool {
@@ -63,9 +72,20 @@ impl EncryptedCheckpoint {
 }
 
 /// Lists the agents that have a file in `folder`, with each file's size in bytes.
-pub(crate) fn files(folder: &Path) -> impl Iterator<Item = (AgentId, u64)> {
-    let entries = folder.read_dir().into_iter().flatten().flatten();
-    entries.filter_map(|file| Some((file.file_name().to_str()?.parse().ok()?, file.metadata().ok()?.len())))
+pub(crate) fn files(folder: &Path) -> Result<Vec<(AgentId, u64)>, FileError> {
+    let unreadable = |error| FileError::unreadable(folder, error);
+    let entries = match folder.read_dir() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(unreadable)?,
+    };
+    let mut files = Vec::new();
+    for entry in entries {
+        let entry = entry.map_err(unreadable)?;
+        if let Ok(agent) = entry.file_name().to_string_lossy().parse() {
+            files.push((agent, entry.metadata().map_err(unreadable)?.len()));
+        }
+    }
+    Ok(files)
 }
 
 #[cfg(test)]

@@ -42,15 +42,20 @@ struct Entry {
 
 impl Checkpoints {
     /// Loads the agent checkpoints in `folder`, skipping corrupt files.
-    #[must_use]
-    pub fn open(folder: PathBuf, key: Zeroizing<[u8; 32]>) -> Self {
-        let entries = files(&folder).filter_map(|(agent, _)| {
-            let sealed = EncryptedCheckpoint::read(&folder, agent)?;
-            let content = Arc::new(sealed.open(&key, agent)?);
-            Some((agent, Entry { version: sealed.version, content, copies: Vec::new() }))
-        });
-        let entries = Mutex::new(entries.collect());
-        Self(Arc::new(Shared { folder, key, entries, writing: Mutex::default() }))
+    ///
+    /// # Errors
+    /// The folder or a file cannot be read. Skipping it would replace the checkpoint with an older replica.
+    pub fn open(folder: PathBuf, key: Zeroizing<[u8; 32]>) -> Result<Self, FileError> {
+        let mut entries = BTreeMap::new();
+        for (agent, _) in files(&folder)? {
+            if let Some(sealed) = EncryptedCheckpoint::read(&folder, agent)?
+                && let Some(content) = sealed.open(&key, agent)
+            {
+                entries
+                    .insert(agent, Entry { version: sealed.version, content: Arc::new(content), copies: Vec::new() });
+            }
+        }
+        Ok(Self(Arc::new(Shared { folder, key, entries: Mutex::new(entries), writing: Mutex::default() })))
     }
 
     /// Returns an agent's checkpoint, or `None` if it is lost.
@@ -94,7 +99,11 @@ impl Checkpoints {
     ) -> Result<Option<(EncryptedCheckpoint, bool)>, FileError> {
         let _turn = self.turn();
         let Some(entry) = self.entry(agent) else { return Ok(None) };
-        let file = EncryptedCheckpoint::read(&self.0.folder, agent).filter(|file| file.version == entry.version);
+        let file = match EncryptedCheckpoint::read(&self.0.folder, agent) {
+            Ok(Some(file)) if file.version == entry.version => Some(file),
+            // The newest version is in memory, so rewriting an unreadable file loses nothing.
+            Ok(_) | Err(_) => None,
+        };
         let is_damaged = file.is_none();
         let sealed = if log.is_empty() || log == entry.content.log {
             file.map_or_else(|| self.write(agent, entry.version, entry.content), Ok)?
@@ -170,10 +179,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn unreadable_checkpoint_does_not_count_as_lost() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir(folder.path().join("7")).unwrap();
+        assert!(Checkpoints::open(folder.path().to_owned(), Zeroizing::new([1; 32])).is_err());
+        assert!(Checkpoints::open(folder.path().join("missing"), Zeroizing::new([1; 32])).is_ok());
+    }
+
+    #[test]
     fn only_acknowledged_state_survives_restart() {
         let folder = tempfile::tempdir().unwrap();
         let agent = AgentId(7);
-        let open = || Checkpoints::open(folder.path().to_owned(), Zeroizing::new([1; 32]));
+        let open = || Checkpoints::open(folder.path().to_owned(), Zeroizing::new([1; 32])).unwrap();
         let own = open();
         assert!(!own.set_state(agent, "while lost".to_owned(), || true).unwrap());
         own.reset(agent, "poet".parse().unwrap()).unwrap();

@@ -35,8 +35,14 @@ enum Refusal {
     Full,
     #[error("this node has a newer replica")]
     Stale,
-    #[error("this node cannot write the replica to disk")]
+    #[error("this node cannot read or write the replica")]
     Disk,
+}
+
+/// Logs the error, because the refusal must not show a local path to the peer.
+fn disk_failure(error: private_file::FileError) -> Refusal {
+    tracing::warn!(?error, "cannot access an agent checkpoint replica");
+    Refusal::Disk
 }
 
 /// Stores and serves the encrypted agent checkpoints that this node holds for other nodes.
@@ -76,7 +82,7 @@ impl ReplicaStore {
         let roster = self.roster.load();
         let host = host_of(&roster, agent).filter(|host| roster.node_of(&inbound.peer) == Some(*host));
         let host = host.ok_or(Refusal::NotHost(agent))?;
-        let copy = EncryptedCheckpoint::read(&self.folder, agent);
+        let copy = EncryptedCheckpoint::read(&self.folder, agent).map_err(disk_failure)?;
         match request {
             Request::Verify(_) => Ok(encode(&copy.map(|copy| copy.version))),
             Request::Get(_) => Ok(encode(&copy)),
@@ -94,17 +100,17 @@ impl ReplicaStore {
         if self.disk.is_read_only() {
             return Err(Refusal::Disk);
         }
-        let others = files(&self.folder).filter(|(other, _)| *other != agent);
+        let stored = files(&self.folder).map_err(disk_failure)?;
+        let others = stored.iter().copied().filter(|(other, _)| *other != agent);
         if !has_capacity(others.map(|(other, bytes)| (host_of(roster, other) == Some(host), bytes)), bytes.len() as u64)
         {
             // Delete replicas for which this node is no longer a holder. This may free enough space for the host's next
             // attempt.
-            let unwanted =
-                files(&self.folder).filter(|(it, _)| !is_holder(*it) && host_of(roster, *it) != Some(self.me));
+            let unwanted = stored.iter().filter(|(it, _)| !is_holder(*it) && host_of(roster, *it) != Some(self.me));
             unwanted.for_each(|(other, _)| drop(std::fs::remove_file(self.folder.join(other.to_string()))));
             return Err(Refusal::Full);
         }
-        private_file::replace(&self.folder.join(agent.to_string()), bytes).map_err(|_| Refusal::Disk)
+        private_file::replace(&self.folder.join(agent.to_string()), bytes).map_err(disk_failure)
     }
 }
 
