@@ -52,6 +52,15 @@ pub enum Step {
     Short,
 }
 
+/// What to do with an escrow that has opened unnoticed, after a restart or a timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LateOpening {
+    /// Record it as open, and use its slots.
+    Adopt(EscrowId),
+    /// It has been replaced and exceeds the task's limit. A later opening may need its money.
+    Cancel(EscrowId),
+}
+
 /// The escrows of one task.
 #[derive(Clone, Debug, Default)]
 pub struct Funds {
@@ -139,15 +148,15 @@ impl Funds {
         self.escrows.iter().map(|(id, escrow)| (*id, escrow.signed)).collect()
     }
 
-    /// Returns an escrow that has opened unnoticed, after a restart or a timeout. An escrow that locks more than `room` has
-    /// been replaced in the meantime, so the task must not use it.
+    /// Finds an escrow that has opened unnoticed. `room` is the amount that may still be locked.
     ///
     /// # Errors
     /// Fails if the ledger cannot be read.
-    pub fn opened_late(&self, room: Uftns, ledger: &dyn LedgerView) -> Result<Option<EscrowId>, StateError> {
+    pub fn opened_late(&self, room: Uftns, ledger: &dyn LedgerView) -> Result<Option<LateOpening>, StateError> {
         for (id, Escrow { size, is_open, .. }) in &self.escrows {
-            if !is_open && size.locks(size.slots) <= room && ledger.status(id)? == Some(EscrowStatus::Open) {
-                return Ok(Some(*id));
+            if !is_open && ledger.status(id)? == Some(EscrowStatus::Open) {
+                let fits = size.locks(size.slots) <= room;
+                return Ok(Some(if fits { LateOpening::Adopt(*id) } else { LateOpening::Cancel(*id) }));
             }
         }
         Ok(None)

@@ -9,7 +9,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks_core::funds::{ESCROW_MS, EscrowSize, Need, Step};
+use mesh30k_tasks_core::funds::{ESCROW_MS, EscrowSize, LateOpening, Need, Step};
 use mesh30k_tasks_core::order::Slot;
 use mesh30k_tasks_core::payer::Payer;
 use mesh30k_tasks_core::record::Event;
@@ -109,8 +109,11 @@ impl Funding {
             let record = self.task.record();
             record.funds.opened_late(record.room(), &*self.context.services)?
         };
-        if let Some(id) = opened_late {
-            self.task.log(Event::EscrowOpened { id });
+        if let Some(opening) = opened_late {
+            match opening {
+                LateOpening::Adopt(id) => self.task.log(Event::EscrowOpened { id }),
+                LateOpening::Cancel(id) => self.drive(Payer::try_cancel(id, now())).await?,
+            }
             return Ok(None);
         }
         let balance = self.balance()?;

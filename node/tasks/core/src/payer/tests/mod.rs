@@ -11,6 +11,7 @@ use mesh30k_ledger::types::{Hash, Scope, Uftns};
 use self::chain::Chain;
 use self::node::{Node, PARTS, PRICE, opening};
 use super::*;
+use crate::funds::{Funds, LateOpening};
 use crate::record::Submission;
 use crate::record::tests::{receipt, submission};
 
@@ -81,4 +82,19 @@ fn failed_purchase_keeps_the_code_of_its_cause() {
         };
         assert_eq!(result.unwrap_err().code, code);
     }
+}
+
+#[test]
+fn late_opening_is_adopted_within_the_limit_and_cancelled_above_it() {
+    let mut chain = Chain::new(0);
+    chain.dice.severity = 0;
+    let id = Hash::ZERO;
+    let size = EscrowSize { amount: PRICE, reserve: Uftns::ZERO, slots: 1 };
+    let mut funds = Funds::default();
+    funds.on_signed(id, size, chain.now);
+    chain.send(id, &Operation::EscrowOpen(opening(size)));
+    assert_eq!(funds.opened_late(PRICE, &chain).unwrap(), None);
+    chain.advance(1);
+    assert_eq!(funds.opened_late(PRICE, &chain).unwrap(), Some(LateOpening::Adopt(id)));
+    assert_eq!(funds.opened_late(Uftns(PRICE.0 - 1), &chain).unwrap(), Some(LateOpening::Cancel(id)));
 }

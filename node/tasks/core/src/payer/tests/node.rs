@@ -10,7 +10,7 @@ use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 
 use super::chain::{Chain, VALIDITY_MS};
-use crate::funds::{EscrowSize, Need, Step};
+use crate::funds::{EscrowSize, LateOpening, Need, Step};
 use crate::payer::{Action, Answer, Payer};
 use crate::record::{Accepted, Event, PartState, Submission, TaskRecord};
 use crate::status::TaskState;
@@ -167,8 +167,13 @@ impl Node {
             return;
         }
         let room = self.record.room();
-        if let Ok(Some(id)) = self.record.funds.opened_late(room, &self.chain) {
-            return self.log(Event::EscrowOpened { id });
+        match self.record.funds.opened_late(room, &self.chain) {
+            Ok(Some(LateOpening::Adopt(id))) => return self.log(Event::EscrowOpened { id }),
+            Ok(Some(LateOpening::Cancel(id))) => {
+                return self.start(Role::Funding, Payer::try_cancel(id, self.chain.now));
+            }
+            Ok(None) => {}
+            Err(_) => return,
         }
         let need = Need { least: PRICE, wanted: PRICE };
         let slots = 1 + self.chain.dice.below(PARTS) as u32;
