@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_ledger::types::TimeMs;
-use mesh30k_types::failure::Failure;
+use mesh30k_types::failure::{Failure, FailureCode, Retry};
 
 use crate::recent_failures::RecentFailures;
 use crate::schedule::{CandidateId, Placement, Scheduler};
@@ -25,6 +25,18 @@ pub enum Penalty {
     Failed,
     /// The candidate will not do this task's work, or must not.
     Declined,
+}
+
+impl Penalty {
+    /// Returns the penalty after this node could not lock the money for an attempt.
+    #[must_use]
+    pub const fn of_funding(code: FailureCode) -> Self {
+        match (code, code.retry()) {
+            (FailureCode::Internal | FailureCode::Frozen, _) | (_, Retry::Later) => Self::Transient,
+            // Another host may be cheaper, or this one may have asked for more than the job needs.
+            _ => Self::Declined,
+        }
+    }
 }
 
 /// The failed attempts of a task since it started or was last retried.
@@ -141,6 +153,16 @@ mod tests {
     use mesh30k_ledger::types::NodeId;
 
     use super::*;
+
+    #[test]
+    fn host_is_declined_for_its_price_but_not_for_a_local_error() {
+        for code in [FailureCode::Internal, FailureCode::Frozen, FailureCode::Unavailable] {
+            assert_eq!(Penalty::of_funding(code), Penalty::Transient);
+        }
+        for code in [FailureCode::Budget, FailureCode::LimitReached] {
+            assert_eq!(Penalty::of_funding(code), Penalty::Declined);
+        }
+    }
 
     #[test]
     fn only_failed_runs_use_up_a_parts_attempts() {

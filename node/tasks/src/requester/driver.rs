@@ -234,10 +234,7 @@ impl Driver {
         let has_not_started = error.has_not_started();
         let (penalty, failure) = match error {
             AttemptError::Fatal(failure) => return Err(failure),
-            AttemptError::Funding(failure) if failure.code.retry() == Retry::Later => (Penalty::Transient, failure),
-            // Another host may be cheaper, or this one may have asked for more than the job needs.
-            AttemptError::Funding(failure) if failure.code != FailureCode::Frozen => (Penalty::Declined, failure),
-            AttemptError::Funding(failure) => (Penalty::Transient, failure),
+            AttemptError::Funding(failure) => (Penalty::of_funding(failure.code), failure),
             AttemptError::Lie => {
                 (Penalty::Declined, Failure::failed(format!("node {} signed a false receipt", on.host)))
             }
