@@ -195,7 +195,7 @@ impl Debts {
         let tokens_max = payment.tokens_max;
         let release = match payment.release {
             Some(release) => release,
-            None => match self.link.send(host, Request::Bill { terms, tokens_max }, REQUEST_TIMEOUT).await? {
+            None => match self.ask(host, Request::Bill { terms, tokens_max }).await? {
                 Response::Receipt(Some(receipt)) if self.is_payable(server, &receipt, tokens_max) => {
                     let purchase = Payer::purchase(self.escrow_for(server, &receipt)?, &receipt);
                     payment.has_used_ledger = true;
@@ -206,8 +206,15 @@ impl Debts {
             },
         };
         payment.release = Some(release);
-        self.link.send(host, Request::Paid { terms, release }, REQUEST_TIMEOUT).await?;
+        self.ask(host, Request::Paid { terms, release }).await?;
         Ok(())
+    }
+
+    /// Sends a request about a payment. A refusal says nothing about the call that waits for the payment, so the host's
+    /// code is dropped. Otherwise, the host could prevent both the failover and its own penalty.
+    async fn ask(&self, host: NodeId, request: Request) -> Result<Response, Failure> {
+        let response = self.link.send(host, request, REQUEST_TIMEOUT).await;
+        response.map_err(|error| Failure::unavailable(Failure::from(error).to_string()))
     }
 
     fn is_payable(&self, server: Server, receipt: &TaskReceipt, tokens_max: u64) -> bool {
