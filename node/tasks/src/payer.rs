@@ -46,7 +46,7 @@ pub(crate) async fn drive(mut payer: Payer, services: &Services, owner: &dyn Own
             Action::Record(event) => owner.on_event(*event),
             Action::Submit(operation) => Box::pin(submit(&mut payer, *operation, &services.ledger, owner)).await,
             Action::Wait { delay_ms, cause } => {
-                tracing::debug!(%cause, delay_ms, "a payment waits for the ledger");
+                tracing::debug!(%cause, delay_ms, "a payment backs off");
                 owner.on_wait(cause);
                 sleep(Duration::from_millis(delay_ms)).await;
             }

@@ -7,6 +7,7 @@ use mesh30k_blobs::Lease;
 use mesh30k_files::journal::JournalError;
 use mesh30k_ledger::types::Hash;
 use mesh30k_tasks_core::attached::CallChain;
+use mesh30k_tasks_core::payer::waiting_reason;
 use mesh30k_tasks_core::record::{Event, Submission, TaskRecord};
 use mesh30k_tasks_core::status::{Stage, TaskStatus};
 use mesh30k_types::failure::Failure;
@@ -187,7 +188,7 @@ impl Owner for StoredTask {
 
     fn on_wait(&self, cause: Failure) {
         if self.record().ended().is_none() {
-            self.set_reason(Some(format!("waiting for the ledger: {cause}")));
+            self.set_reason(Some(waiting_reason(&cause)));
         }
     }
 

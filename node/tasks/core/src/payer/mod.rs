@@ -58,6 +58,13 @@ pub enum Action {
     Finish(Result<TxId, Failure>),
 }
 
+/// Describes the cause of an [`Action::Wait`], as text that follows "the task is".
+#[must_use]
+pub fn waiting_reason(cause: &Failure) -> String {
+    let awaited = if cause.code == FailureCode::Internal { "this node's disk" } else { "the ledger" };
+    format!("waiting for {awaited}: {cause}")
+}
+
 /// The wallet's answer to [`Action::Submit`].
 #[derive(Clone, Debug)]
 pub enum Answer {

@@ -98,3 +98,9 @@ fn late_opening_is_adopted_within_the_limit_and_cancelled_above_it() {
     assert_eq!(funds.opened_late(PRICE, &chain).unwrap(), Some(LateOpening::Adopt(id)));
     assert_eq!(funds.opened_late(Uftns(PRICE.0 - 1), &chain).unwrap(), Some(LateOpening::Cancel(id)));
 }
+
+#[test]
+fn storage_error_is_not_blamed_on_the_ledger() {
+    assert_eq!(waiting_reason(&Failure::internal("no space")), "waiting for this node's disk: no space");
+    assert_eq!(waiting_reason(&Failure::unavailable("no block")), "waiting for the ledger: no block");
+}
