@@ -219,6 +219,10 @@ pub(super) fn incomplete(task: &TaskStatus, part: u32) -> String {
 
 /// Describes a task after a request to cancel it.
 pub(super) fn cancelled(task: &TaskStatus) -> String {
+    // The bill omits an escrow that is still opening.
+    if let (TaskState::Cancelled | TaskState::Done, false, Some(reason)) = (task.state, task.is_settled, &task.reason) {
+        return format!("{}; the refund continues in the background and is {reason}", summary(task, ""));
+    }
     if is_free(&task.bill) && task.bill.locked_uftns.is_zero() {
         return summary(task, "");
     }

@@ -29,7 +29,7 @@ pub struct TaskStatus {
     pub parts_done: u32,
     /// The first non-zero exit code among the parts, or 0. Set only for a task whose state is `done`.
     pub exit_code: Option<u8>,
-    /// Why the task failed and what to do, or why a running task is waiting, as text for people.
+    /// Why the task failed and what to do, or why the task or its refund is waiting, as text for people.
     pub reason: Option<String>,
     /// Why the task failed. Set only if the state is `failed` or `damaged`.
     pub failure: Option<Failure>,

@@ -22,6 +22,8 @@ use crate::services::{blocking, now};
 
 /// Interval at which a part that waits for a slot checks the balance again.
 const BALANCE_CHECK: Duration = Duration::from_millis(250);
+/// Clients are told why a refund waits once it has taken this long.
+const REFUND_QUIET: Duration = Duration::from_secs(5);
 /// Part of the balance that is not locked, so that the node can pay the fee of each release.
 const FEE_PER_PART: u64 = 100;
 
@@ -66,10 +68,13 @@ impl Funding {
 
     /// Closes all escrows of a task that has ended, and refunds its spending token. Returns only when that is done.
     pub(super) async fn settle(&self) {
-        let turn = self.task.funding.lock().await;
-        let escrows = self.task.record().funds.to_close();
-        join_all(escrows.into_iter().map(|(id, signed_at)| self.drive(Payer::cancel(id, signed_at)))).await;
-        drop(turn);
+        let mut closing = Box::pin(self.close_escrows());
+        if tokio::time::timeout(REFUND_QUIET, &mut closing).await.is_err() {
+            // A payer gives no reason while its transaction is in the wallet.
+            let pending = "waiting for the ledger: an escrow transaction is not final yet".to_owned();
+            self.task.change(|record| _ = record.reason.get_or_insert(pending));
+            closing.await;
+        }
         // A release that the task has given up may have overtaken the cancellation, and then belongs on the bill.
         for (part, _) in (0..).zip(&self.task.submission.spec.parts) {
             if let Err(error) = self.release(part).await {
@@ -98,6 +103,13 @@ impl Funding {
         // The timeline says why the ledger has refused the receipt.
         let is_dropped = self.task.record().waiting().contains(&part);
         if is_dropped { Ok(()) } else { released }
+    }
+
+    /// Waits for an opening that is in progress, and then cancels every escrow.
+    async fn close_escrows(&self) {
+        let _turn = self.task.funding.lock().await;
+        let escrows = self.task.record().funds.to_close();
+        join_all(escrows.into_iter().map(|(id, signed_at)| self.drive(Payer::cancel(id, signed_at)))).await;
     }
 
     /// Takes one step towards a slot. Returns `None` if another step is needed.

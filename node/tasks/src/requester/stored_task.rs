@@ -187,9 +187,7 @@ impl Owner for StoredTask {
     }
 
     fn on_wait(&self, cause: Failure) {
-        if self.record().ended().is_none() {
-            self.set_reason(Some(waiting_reason(&cause)));
-        }
+        self.set_reason(Some(waiting_reason(&cause)));
     }
 
     fn is_cancelling(&self) -> bool {

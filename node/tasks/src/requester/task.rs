@@ -104,6 +104,7 @@ impl Task {
     }
 
     /// Stops the task and waits until its money is refunded. Results that were already delivered are kept and paid.
+    /// The wait lasts as long as the ledger stalls. A caller may stop waiting, and the refund continues.
     pub async fn cancel(&self) -> TaskStatus {
         if self.status().state == TaskState::Running {
             self.0.task.log(Event::Cancelling);

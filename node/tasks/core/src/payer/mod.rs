@@ -285,7 +285,10 @@ impl Payer {
             Some(EscrowStatus::Open) => {
                 return Ok(Progress::Missing(Box::new(Operation::EscrowCancel(EscrowCancel { escrow }))));
             }
-            None if !is_decided => return Err(Failure::unavailable(format!("escrow {escrow} may still open"))),
+            None if !is_decided => {
+                let detail = format!("escrow {escrow} may still open, until a block shows that its opening expired");
+                return Err(Failure::unavailable(detail));
+            }
             None | Some(EscrowStatus::Settled | EscrowStatus::Refunded) => {}
         }
         let progress = match &self.purchase {

@@ -63,7 +63,7 @@ pub struct FalseReceipt {
 #[derive(Clone, Debug)]
 pub struct TaskRecord {
     pub funds: Funds,
-    /// What a running task is doing instead of making progress, as text that follows "the task is". It is not stored.
+    /// What delays the task or its refund, as text that follows "the task is". It is not stored.
     pub reason: Option<String>,
     failure: Option<Failure>,
     id: Hash,
@@ -175,7 +175,10 @@ impl TaskRecord {
             }
             Event::Cancelling => self.is_cancelling = true,
             Event::Ended { state, failure } => self.on_ended(at, state, failure),
-            Event::Settled => self.is_settled = true,
+            Event::Settled => {
+                self.is_settled = true;
+                self.reason = None;
+            }
             Event::Read => self.is_read = true,
             Event::Retried { max_cost, mandate } => {
                 (self.state, self.started, self.ended, self.is_deferred) = (TaskState::Running, at, None, false);

@@ -178,3 +178,14 @@ fn deferral_must_be_longer_than_the_timeout() {
         assert_eq!(spec.check().is_ok(), is_valid);
     }
 }
+
+#[test]
+fn cancelled_task_shows_why_its_refund_waits_until_it_is_settled() {
+    let submission = submission();
+    let mut record = TaskRecord::new(&submission);
+    record.apply(AT, Event::Ended { state: TaskState::Cancelled, failure: None });
+    record.reason = Some("waiting".to_owned());
+    assert_eq!(record.status(&submission, 0).reason.as_deref(), Some("waiting"));
+    record.apply(AT, Event::Settled);
+    assert_eq!(record.status(&submission, 0).reason, None);
+}
