@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use mesh30k_backoff::Backoff;
 use mesh30k_ledger::operation::EscrowOpen;
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
@@ -17,13 +18,16 @@ use mesh30k_types::failure::Failure;
 
 use super::context::Context;
 use super::stored_task::StoredTask;
-use crate::payer::drive;
+use crate::attached::{TokenError, TokenId};
+use crate::payer::{Owner as _, drive};
 use crate::services::{blocking, now};
 
 /// Interval at which a part that waits for a slot checks the balance again.
 const BALANCE_CHECK: Duration = Duration::from_millis(250);
 /// Clients are told why a refund waits once it has taken this long.
 const REFUND_QUIET: Duration = Duration::from_secs(5);
+/// Delay before a token's refund is written again.
+const DISK_RETRY: Backoff = Backoff::from_millis(250, 30_000);
 /// Part of the balance that is not locked, so that the node can pay the fee of each release.
 const FEE_PER_PART: u64 = 100;
 
@@ -83,14 +87,8 @@ impl Funding {
         }
         if let Some((token, charged)) = self.task.submission.token {
             let bill = self.task.record().bill();
-            let tokens = self.context.services.tokens.clone();
             let unspent = Uftns(charged.0.saturating_sub(bill.cost_uftns.0).saturating_sub(bill.fees_uftns.0));
-            // The journal comes first, so that a crash cannot cause a second refund.
-            if let Err(error) = self.task.journal.append(now(), &Event::Settled) {
-                tracing::warn!(%error, %unspent, "cannot write a task's journal; its token is not refunded");
-            } else if let Err(error) = blocking(move || tokens.refund(token, unspent)).await {
-                tracing::warn!(%error, %unspent, "cannot refund a spending token");
-            }
+            self.refund_token(token, unspent).await;
         }
         self.task.log(Event::Settled);
     }
@@ -110,6 +108,29 @@ impl Funding {
         let _turn = self.task.funding.lock().await;
         let escrows = self.task.record().funds.to_close();
         join_all(escrows.into_iter().map(|(id, signed_at)| self.drive(Payer::cancel(id, signed_at)))).await;
+    }
+
+    /// Refunds a spending token, and retries while the disk cannot be written.
+    async fn refund_token(&self, token: TokenId, unspent: Uftns) {
+        // The journal comes first, so that a crash cannot cause a second refund.
+        for retries in 0.. {
+            let Err(error) = self.task.journal.append(now(), &Event::Settled) else { break };
+            self.wait_for_disk(Failure::internal(error.to_string()), retries).await;
+        }
+        for retries in 0.. {
+            let tokens = self.context.services.tokens.clone();
+            match blocking(move || tokens.refund(token, unspent)).await {
+                // An unknown token has been revoked.
+                Ok(()) | Err(TokenError::Unknown) => break,
+                Err(error) => self.wait_for_disk(Failure::internal(error.to_string()), retries).await,
+            }
+        }
+    }
+
+    async fn wait_for_disk(&self, cause: Failure, retries: u32) {
+        tracing::warn!(%cause, "cannot refund a spending token yet");
+        self.task.on_wait(cause);
+        tokio::time::sleep(DISK_RETRY.delay(retries)).await;
     }
 
     /// Takes one step towards a slot. Returns `None` if another step is needed.
