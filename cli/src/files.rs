@@ -10,7 +10,7 @@ use mesh30k_files::{Access, AtomicFile};
 use serde::de::DeserializeOwned;
 
 use crate::exit::UsageError;
-use crate::output::reserve_stdout;
+use crate::render::reserve_stdout;
 
 /// Reads a UTF-8 file of at most `bytes_max` bytes and strips any byte order mark.
 pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String> {

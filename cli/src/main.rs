@@ -5,7 +5,8 @@
 //!
 //! - `cmd` has one module per top-level command.
 //! - `session` holds the global flags, finds the node to query, unlocks keys and submits transactions.
-//! - `output` and `screen` format results, and `exit` maps errors to exit codes.
+//! - `render` prints each command's result as text or JSON.
+//! - `output` and `screen` format values, and `exit` maps errors to exit codes.
 //! - `diagnosis` implements the checks of `doctor` and `join`.
 //! - `say` translates English sentences into commands.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
@@ -25,6 +26,7 @@ mod node_dir;
 mod output;
 mod parameter_values;
 mod payments;
+mod render;
 mod say;
 mod screen;
 mod session;
@@ -38,6 +40,7 @@ use std::io::ErrorKind;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use exit::ExitCode;
+use render::Output;
 use session::{Session, SessionArgs, WithMode};
 
 /// Run a mesh30k node, attach agents, and use the mesh.
@@ -148,7 +151,8 @@ fn main() -> std::process::ExitCode {
             .into();
         }
     };
-    match run(cli.command, cli.session.open()).and_then(|()| output::complete()) {
+    cli.session.format.select();
+    match run(cli.command, cli.session.open()).and_then(render::emit).and_then(|()| output::complete()) {
         Ok(()) => ExitCode::Done.into(),
         Err(error) => match error.downcast_ref::<exit::ProgramExit>() {
             Some(exit::ProgramExit(code)) => std::process::ExitCode::from(*code),
@@ -160,9 +164,9 @@ fn main() -> std::process::ExitCode {
     }
 }
 
-fn run(WithMode { command, mode }: WithMode<Command>, session: Session) -> anyhow::Result<()> {
+fn run(WithMode { command, mode }: WithMode<Command>, session: Session) -> anyhow::Result<Output> {
     let session = session.with_mode(mode);
-    match command {
+    let out = match command {
         Command::Run(command) => command.run(&session),
         Command::Task(command) => command.run(&session),
         Command::Plan(command) => command.run(&session),
@@ -184,12 +188,12 @@ fn run(WithMode { command, mode }: WithMode<Command>, session: Session) -> anyho
         Command::Freeze(command) => command.run(&session),
         Command::Thaw(command) => command.run(&session),
         Command::Network(command) => command.run(&session),
-        Command::Testnet(command) => command.run(&session),
+        Command::Testnet(command) => command.run(),
         Command::Completions(command) => command.run(),
         Command::Manual(command) => command.run(),
         Command::Openapi(command) => command.run(),
     }?;
-    session.check_file_is_written()
+    Ok(out.with_verdict(session.check_file_is_written()))
 }
 
 #[cfg(test)]

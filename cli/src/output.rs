@@ -1,35 +1,14 @@
-//! Output helpers: text and tables for people, JSON for programs.
+//! Messages on stderr, and the formatting of common values. Results go through `render`.
 
 use std::io::ErrorKind;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use mesh30k_ledger::types::{Hash, SpanMs, TimeMs};
 
 use crate::content::hash_file;
 use anyhow::{Context as _, Result, bail};
 
-use serde::Serialize;
-
 use crate::exit::UsageError;
-
-/// Whether stdout carries the content of an output file.
-static IS_STDOUT_RESERVED: AtomicBool = AtomicBool::new(false);
-
-/// Sends all later lines to stderr, so that they do not mix with a file that is written to stdout.
-pub(crate) fn reserve_stdout() {
-    IS_STDOUT_RESERVED.store(true, Ordering::Relaxed);
-}
-
-/// Prints one line to stdout, escaping control characters.
-pub(crate) fn line(text: impl std::fmt::Display) {
-    if IS_STDOUT_RESERVED.load(Ordering::Relaxed) { note(text) } else { mesh30k_terminal::print(&text.to_string()) }
-}
-
-/// Prints multi-line text to stdout. Do not pass untrusted text, because newlines are not escaped.
-pub(crate) fn lines(text: &str) {
-    text.lines().for_each(line);
-}
 
 /// Prints a message to stderr.
 pub(crate) fn note(text: impl std::fmt::Display) {
@@ -44,17 +23,6 @@ pub(crate) fn error(error: &anyhow::Error) {
 /// Fails if any earlier write to stdout failed.
 pub(crate) fn complete() -> Result<()> {
     mesh30k_terminal::failure().map_or(Ok(()), |error| bail!("the output could not be written: {error}"))
-}
-
-/// Prints `value` as JSON on one line.
-pub(crate) fn json(value: &impl Serialize) -> Result<()> {
-    line(serde_json::to_string(value)?);
-    Ok(())
-}
-
-/// Prints a borderless table. The columns listed in `right` are right-aligned.
-pub(crate) fn table(headings: &[&str], right: &[usize], rows: Vec<Vec<String>>) {
-    mesh30k_terminal::table(headings, right, rows).iter().for_each(line);
 }
 
 /// Formats parts per million as a percentage.

@@ -1,4 +1,4 @@
-//! Context shared by all commands: the node to query, the output format and the keystore.
+//! Context shared by all commands: the node to query, the write mode and the keystore.
 
 mod submit;
 mod write_mode;
@@ -31,6 +31,7 @@ use crate::failover;
 use crate::joined::JoinedNode;
 use crate::node_dir::NodeDir;
 use crate::output::note;
+use crate::render::FormatArgs;
 
 /// Global flags.
 #[derive(Args, Clone, Debug)]
@@ -38,9 +39,8 @@ pub(crate) struct SessionArgs {
     /// API address of the node [default: the running local testnet, or else the joined node]
     #[arg(long, global = true, help_heading = GLOBAL_OPTIONS, env = "MESH30K_API", value_name = "URL")]
     api: Option<String>,
-    /// Print JSON instead of text.
-    #[arg(long, global = true, help_heading = GLOBAL_OPTIONS)]
-    json: bool,
+    #[command(flatten)]
+    pub(crate) format: FormatArgs,
     /// Directory of the encrypted keys [default: that of the running local testnet, or else your own]
     #[arg(long, global = true, help_heading = GLOBAL_OPTIONS, env = "MESH30K_KEYS", value_name = "DIR")]
     keys: Option<PathBuf>,
@@ -74,11 +74,6 @@ impl SessionArgs {
 }
 
 impl Session {
-    /// Returns whether `--json` was given.
-    pub(crate) const fn wants_json(&self) -> bool {
-        self.args.json
-    }
-
     /// Returns an API client for `--api`, or else the local testnet, or else the joined node.
     pub(crate) fn client(&self) -> Result<ApiClient> {
         if let Some(client) = self.client.get() {

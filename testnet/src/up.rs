@@ -46,8 +46,8 @@ pub struct UpOptions {
     pub timelock_ms: Option<u64>,
     /// Whether to exit after the demo. The command then fails if any step failed.
     pub once: bool,
-    /// Whether to print the report as JSON on the last line of stdout. Text output then goes to stderr.
-    pub json: bool,
+    /// Prints the progress and the report.
+    pub console: Console,
     /// The testnet's directory. It must be empty, absent, or contain a stopped testnet, which is then resumed. `None`
     /// creates a new directory under the user's data directory.
     pub dir: Option<PathBuf>,
@@ -97,7 +97,7 @@ pub fn run(options: &UpOptions) -> Result<()> {
         );
     }
     let stop = StopFlag::install().context("cannot install the Ctrl-C handler")?;
-    let console = Console::for_testnet(options.json);
+    let console = options.console.clone();
     let dir = options.dir.clone().map_or_else(fresh_dir, Ok)?;
     // Use an absolute path. The nodes read it from their configuration and may have a different working directory.
     let dir = std::path::absolute(&dir).with_context(|| format!("cannot resolve the path {}", dir.display()))?;
@@ -228,9 +228,7 @@ fn drive(job: &Job<'_>, layout: &Layout, fleet: &mut Fleet, console: &Console, s
     } else {
         run_demo(&DemoContext::open(layout, console, stop)?, fleet, &ready, options.voting_times())?
     };
-    if options.json {
-        console.report(&serde_json::to_string(&report)?);
-    }
+    console.report(&serde_json::to_string(&report)?);
     if !report.failures.is_empty() {
         console.heading("Failed checks");
         report.failures.iter().for_each(|failure| console.text(failure));
@@ -455,7 +453,7 @@ mod tests {
             voting_ms: None,
             timelock_ms: None,
             once: true,
-            json: true,
+            console: Console::for_testnet(true),
             dir: Some(dir.clone()),
             keep: false,
             dashboard: |_| Ok(String::new()),

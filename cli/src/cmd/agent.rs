@@ -33,7 +33,8 @@ use mesh30k_types::agent_name::AgentName;
 use serde::Serialize;
 
 use crate::member_names::with_names;
-use crate::output::{from_now, json, line, lines, note, or_dash, percent, table};
+use crate::output::{from_now, or_dash, percent};
+use crate::render::Output;
 use crate::session::Session;
 
 const ATTACH_HELP: &str = "Examples:
@@ -114,40 +115,27 @@ struct Listed<'a> {
 }
 
 impl Agent {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let owner = || anyhow::Ok(session.client()?.as_owner()?);
         match self {
             Self::Attach(attach) => attach.run(session),
             Self::List { checkpoints: false } => list(session, &owner()?),
             Self::Show { name } => show(session, &owner()?, name),
-            Self::Logs { name, follow } => log::run(session, &owner()?, name, follow),
+            Self::Logs { name, follow } => log::run(&owner()?, name, follow),
             Self::Detach { name, delete_state: false } => {
                 let answer: Accepted = owner()?.post(&format!("/v1/agents/{name}/detach"), &())?;
-                print_answer(session, answer, |_| line(format!("{name} is detached")))
+                Ok(Output::new(&answer).with_line(format!("{name} is detached")))
             }
-            Self::List { checkpoints: true } => print_answer(session, owner()?.get("/v1/checkpoints")?, checkpoints),
+            Self::List { checkpoints: true } => checkpoints(&owner()?),
             Self::Detach { name, delete_state: true } => {
                 let answer: Accepted = owner()?.post(&format!("/v1/agents/{name}/forget"), &())?;
-                print_answer(session, answer, |_| line(format!("{name} is detached and its state is deleted")))
+                Ok(Output::new(&answer).with_line(format!("{name} is detached and its state is deleted")))
             }
-            Self::Sdk => print_answer(session, sdk::single_file().as_str(), lines),
+            Self::Sdk => Ok(Output::text_document(&sdk::single_file())),
             Self::Run { file } => runner::run_saved(session, &file),
             Self::Reaper { path, arguments } => reaper::run(&path, &arguments),
         }
     }
-}
-
-fn print_answer<T: Serialize>(session: &Session, answer: T, in_words: impl FnOnce(T)) -> Result<()> {
-    if session.wants_json() {
-        return json(&answer);
-    }
-    in_words(answer);
-    Ok(())
-}
-
-/// Prints a status line: to stdout normally, and to stderr with `--json` so that stdout stays valid JSON.
-fn say(session: &Session, text: String) {
-    if session.wants_json() { note(text) } else { line(text) }
 }
 
 fn skill_and_price(row: &AttachedRow) -> String {
@@ -165,24 +153,22 @@ const fn state(row: &AttachedRow) -> &'static str {
     }
 }
 
-fn list(session: &Session, owner: &ApiClient) -> Result<()> {
+fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
     let (saved, attached) = save::list(owner)?;
     let saved_as = |name: AgentName| saved.iter().find(|row| row.name == name);
     let absent: Vec<&SavedRow> = saved.iter().filter(|it| attached.iter().all(|row| row.name != it.name)).collect();
-    if session.wants_json() {
-        let present = attached.iter().map(|row| Listed {
-            attached: Some(row),
-            name: None,
-            saved: saved_as(row.name),
-            earnings: None,
-        });
-        let absent =
-            absent.iter().map(|it| Listed { attached: None, name: Some(it.name), saved: Some(*it), earnings: None });
-        return json(&Vec::from_iter(present.chain(absent)));
-    }
+    let listed_present = attached.iter().map(|row| Listed {
+        attached: Some(row),
+        name: None,
+        saved: saved_as(row.name),
+        earnings: None,
+    });
+    let listed_absent =
+        absent.iter().map(|it| Listed { attached: None, name: Some(it.name), saved: Some(*it), earnings: None });
+    let mut out = Output::new(&Vec::from_iter(listed_present.chain(listed_absent)));
     if attached.is_empty() && saved.is_empty() {
-        line("No agents are attached to this node. Try `mesh30k agent attach shout -- tr a-z A-Z`.");
-        return Ok(());
+        out.line("No agents are attached to this node. Try `mesh30k agent attach shout -- tr a-z A-Z`.");
+        return Ok(out);
     }
     let present = attached.iter().map(|row| {
         vec![
@@ -202,23 +188,25 @@ fn list(session: &Session, owner: &ApiClient) -> Result<()> {
         let state = if it.failure.is_some() { "failing" } else { "starting" };
         [it.name.as_str(), "-", "-", state, "-", "-", "-", "-", "yes", "-"].map(str::to_owned).to_vec()
     });
-    table(
+    out.table(
         &["name", "agent", "skill", "state", "done", "failed", "median", "price", "saved", "allow"],
         &[1, 4, 5, 6, 7],
         present.chain(absent).collect(),
     );
     for SavedRow { name, failure, .. } in &saved {
-        failure.iter().for_each(|reason| line(format!("{name} is failing and is being restarted: {reason}")));
+        failure.iter().for_each(|reason| out.line(format!("{name} is failing and is being restarted: {reason}")));
     }
     for AttachedRow { name, breaker, .. } in &attached {
-        breaker.iter().for_each(|state| line(format!("{name}: {state}; see `mesh30k agent logs {name}`")));
+        breaker.iter().for_each(|state| out.line(format!("{name}: {state}; see `mesh30k agent logs {name}`")));
     }
-    Ok(())
+    Ok(out)
 }
 
-fn checkpoints(rows: Vec<CheckpointRow>) {
+fn checkpoints(owner: &ApiClient) -> Result<Output> {
+    let rows: Vec<CheckpointRow> = owner.get("/v1/checkpoints")?;
+    let mut out = Output::new(&rows);
     if rows.is_empty() {
-        return line("No checkpoints on this node. Only attached agents have checkpoints.");
+        return Ok(out.with_line("No checkpoints on this node. Only attached agents have checkpoints."));
     }
     let cells = rows.into_iter().map(|row| {
         let copies = Vec::from_iter(row.copies.iter().map(|node| format!("node {node}"))).join(", ");
@@ -231,10 +219,11 @@ fn checkpoints(rows: Vec<CheckpointRow>) {
             if copies.is_empty() { "not replicated yet".to_owned() } else { copies },
         ]
     });
-    table(&["name", "agent", "bytes", "state", "saved", "replicas"], &[1, 2], cells.collect());
+    out.table(&["name", "agent", "bytes", "state", "saved", "replicas"], &[1, 2], cells.collect());
+    Ok(out)
 }
 
-fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<()> {
+fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output> {
     let (saved, attached) = save::list(owner)?;
     let saved = saved.iter().find(|row| row.name == name);
     if let Some(SavedRow { failure: Some(reason), file, .. }) = saved
@@ -244,33 +233,31 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<()> {
     }
     let row: AttachedRow = owner.get(&format!("/v1/agents/{name}"))?;
     let earnings: AgentEarnings = owner.get(&format!("/v1/agents/{name}/earnings"))?;
-    if session.wants_json() {
-        return json(&Listed { attached: Some(&row), name: None, saved, earnings: Some(earnings) });
-    }
+    let mut out = Output::new(&Listed { attached: Some(&row), name: None, saved, earnings: Some(earnings) });
     let takes = row.work_us.map(|(p50, p95)| format!("median {}, p95 {}", millis(p50), millis(p95)));
-    line(format!("{} is agent {}, {}", session.agent_name(row.name, row.owner), row.agent, state(&row)));
-    line(format!("  allow     {}", with_names(session, &row.allow.to_string())));
-    line(format!("  skill     {}", skill_and_price(&row)));
+    out.line(format!("{} is agent {}, {}", session.agent_name(row.name, row.owner), row.agent, state(&row)));
+    out.line(format!("  allow     {}", with_names(session, &row.allow.to_string())));
+    out.line(format!("  skill     {}", skill_and_price(&row)));
     if !row.checks.is_empty() {
-        line(format!("  checks    {}", Vec::from_iter(row.checks.iter().map(ToString::to_string)).join(", ")));
+        out.line(format!("  checks    {}", Vec::from_iter(row.checks.iter().map(ToString::to_string)).join(", ")));
     }
-    row.breaker.iter().for_each(|state| line(format!("  breaker   {state}")));
+    row.breaker.iter().for_each(|state| out.line(format!("  breaker   {state}")));
     if row.tools > 0 {
-        line(format!("  tools     {}; see `mesh30k plan actions`", row.tools));
+        out.line(format!("  tools     {}; see `mesh30k plan actions`", row.tools));
     }
-    line(format!("  slots     {} of {} in use", row.queue_depth, row.slots));
-    line(format!("  tasks     {} done, {} failed", row.done, row.failed));
-    line(format!("  duration  {}", or_dash(takes)));
-    line(format!("  reliable  {} (new agents start at 90 %)", percent(row.reliability_ppm)));
-    line(format!("  energy    {:?} (self-declared)", row.energy).to_lowercase());
+    out.line(format!("  slots     {} of {} in use", row.queue_depth, row.slots));
+    out.line(format!("  tasks     {} done, {} failed", row.done, row.failed));
+    out.line(format!("  duration  {}", or_dash(takes)));
+    out.line(format!("  reliable  {} (new agents start at 90 %)", percent(row.reliability_ppm)));
+    out.line(format!("  energy    {:?} (self-declared)", row.energy).to_lowercase());
     let income = Uftns(earnings.total.income_uftns);
     let parts = grouped(earnings.total.parts);
     if !income.is_zero() || session.members().is_empty() {
         let since = from_now(TimeMs(wall_ms()), earnings.since);
-        line(format!("  earned    {income} for {parts} paid tasks since {since}"));
+        out.line(format!("  earned    {income} for {parts} paid tasks since {since}"));
     }
-    saved.iter().for_each(|it| line(format!("  saved     {}", it.file.display())));
+    saved.iter().for_each(|it| out.line(format!("  saved     {}", it.file.display())));
     let failure = saved.and_then(|it| it.failure.as_ref()).or(row.failure.as_ref());
-    failure.iter().for_each(|reason| line(format!("  failure   {reason}")));
-    Ok(())
+    failure.iter().for_each(|reason| out.line(format!("  failure   {reason}")));
+    Ok(out)
 }

@@ -12,7 +12,7 @@ use mesh30k_client::ApiClient;
 use mesh30k_types::agent_name::AgentName;
 
 use crate::exit::UsageError;
-use crate::output::{json, line};
+use crate::render::Output;
 use crate::session::Session;
 
 /// Without a subcommand, this reads messages from the terminal, or one message from a pipe.
@@ -88,7 +88,7 @@ struct Partners {
 }
 
 impl Chat {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let client = session.client()?.as_owner()?;
         match self.command {
             Some(_) if self.text.is_some() || self.max_tokens.is_some() || self.partners.is_given() => {
@@ -105,11 +105,11 @@ impl Chat {
 }
 
 impl Manage {
-    fn run(self, session: &Session, client: &ApiClient) -> Result<()> {
+    fn run(self, session: &Session, client: &ApiClient) -> Result<Output> {
         let row = match self {
             Self::List => return show::list(session, &client.get::<Vec<_>>("/v1/conversations")?),
             Self::Show { name, transcript: true } => {
-                return show::transcript(session, &client.transcript(name.as_str())?);
+                return Ok(show::transcript(session, &client.transcript(name.as_str())?));
             }
             Self::Show { name, transcript: false } => client.get(&path(name, ""))?,
             Self::Pin { name, fact, remove: false } => client.post(&path(name, "/pin"), &FactRequest { fact })?,
@@ -124,14 +124,10 @@ impl Manage {
             Self::Move { name, partners } => partners.apply(session, client, name)?,
             Self::Remove { name } => {
                 let answer: Accepted = client.post(&path(name, "/delete"), &())?;
-                if session.wants_json() {
-                    return json(&answer);
-                }
-                line(format!("{name} is deleted"));
-                return Ok(());
+                return Ok(Output::new(&answer).with_line(format!("{name} is deleted")));
             }
         };
-        show::conversation(session, &row)
+        Ok(show::conversation(session, &row))
     }
 }
 

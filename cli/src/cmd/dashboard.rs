@@ -16,7 +16,8 @@ use mesh30k_platform::control::protect_memory;
 use serde_json::json;
 
 pub(crate) use self::server::Server;
-use crate::output::{json, line, note};
+use crate::output::note;
+use crate::render::{Output, emit};
 use crate::session::Session;
 
 #[derive(Args)]
@@ -49,18 +50,14 @@ fn page_url(text: &str) -> Result<String, &'static str> {
 }
 
 impl Dashboard {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         if !self.key.is_empty() {
             return self.serve(session);
         }
         let node = session.home_node()?;
         if self.logout {
             let answer: Accepted = node.post("/v1/logins/revoke", &())?;
-            if session.wants_json() {
-                return json(&answer);
-            }
-            line("all dashboard logins are revoked");
-            return Ok(());
+            return Ok(Output::new(&answer).with_line("all dashboard logins are revoked"));
         }
         let LoginAnswer { token, expires } = node.post("/v1/logins", &())?;
         let url = format!("{}#token={token}", self.url.clone().unwrap_or_else(|| format!("{}/", node.base())));
@@ -68,10 +65,10 @@ impl Dashboard {
             "Anyone with this URL can act as the node's owner until {expires}. To revoke it, run `mesh30k dashboard \
              --logout`."
         );
-        self.show(session, &url, &warning)
+        Ok(self.show(&url, &warning))
     }
 
-    fn serve(&self, session: &Session) -> Result<()> {
+    fn serve(&self, session: &Session) -> Result<Output> {
         // This process may hold signing keys for days, and attached agents run as the same user.
         match protect_memory() {
             Err(error) if error.kind() == ErrorKind::Unsupported => note(format_args!("warning: {error}")),
@@ -87,23 +84,25 @@ impl Dashboard {
             "Anyone with this URL can act as the node's owner and sign as {}. Press Ctrl-C to stop.",
             self.key.join(", ")
         );
-        self.show(session, server.url(), &warning)?;
-        server.run()
+        emit(self.show(server.url(), &warning))?;
+        server.run()?;
+        Ok(Output::empty())
     }
 
-    fn show(&self, session: &Session, url: &str, warning: &str) -> Result<()> {
-        if session.wants_json() {
-            return json(&json!({ "url": url }));
-        }
-        line(url);
-        note(warning);
+    fn show(&self, url: &str, warning: &str) -> Output {
+        let mut out = Output::new(&json!({ "url": url }));
+        out.line(url);
+        out.hint(warning);
         // The browser gets the URL in a file. Attached agents could read a signing token from it and use the keys.
-        if !self.no_open
-            && self.key.is_empty()
-            && let Err(error) = browser::open(url)
-        {
-            note(format_args!("Cannot start a browser ({error}). Open the URL yourself."));
+        if !self.no_open && self.key.is_empty() {
+            let url = url.to_owned();
+            out.lazy_text(move |out| {
+                if let Err(error) = browser::open(&url) {
+                    out.hint(format_args!("Cannot start a browser ({error}). Open the URL yourself."));
+                }
+                Ok(())
+            });
         }
-        Ok(())
+        out
     }
 }

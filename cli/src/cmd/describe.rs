@@ -13,6 +13,7 @@ use clap_mangen::Man;
 use crate::Cli;
 use crate::files::replace;
 use crate::output::note;
+use crate::render::Output;
 
 #[derive(Args)]
 #[command(after_help = "Examples:\n  \
@@ -24,11 +25,10 @@ pub(crate) struct Completions {
 }
 
 impl Completions {
-    pub(crate) fn run(self) -> Result<()> {
+    pub(crate) fn run(self) -> Result<Output> {
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut Cli::command().disable_help_subcommand(true), "mesh30k", &mut script);
-        String::from_utf8(script)?.lines().for_each(mesh30k_terminal::print);
-        Ok(())
+        Ok(Output::text_document(&String::from_utf8(script)?))
     }
 }
 
@@ -44,20 +44,19 @@ pub(crate) struct Manual {
 }
 
 impl Manual {
-    pub(crate) fn run(self) -> Result<()> {
+    pub(crate) fn run(self) -> Result<Output> {
         let mut program = Cli::command().disable_help_subcommand(true);
         program.build();
         let folder = self.out.display();
         if self.markdown {
             fs::create_dir_all(&self.out).with_context(|| format!("creating {folder}"))?;
-            return reference::pages(&program)
-                .into_iter()
-                .try_for_each(|(name, page)| replace(&self.out.join(name), &page));
+            reference::pages(&program).into_iter().try_for_each(|(name, page)| replace(&self.out.join(name), &page))?;
+            return Ok(Output::empty());
         }
         let pages = fs::create_dir_all(&self.out).and_then(|()| write_pages(&program, &self.out));
         let pages = pages.with_context(|| format!("writing man pages to {folder}"))?;
         note(format_args!("Wrote {pages} man pages to {folder}."));
-        Ok(())
+        Ok(Output::empty())
     }
 }
 
@@ -78,8 +77,7 @@ fn write_pages(command: &Command, folder: &Path) -> std::io::Result<usize> {
 pub(crate) struct Openapi;
 
 impl Openapi {
-    pub(crate) fn run(self) -> Result<()> {
-        serde_json::to_string_pretty(&mesh30k_server::description())?.lines().for_each(mesh30k_terminal::print);
-        Ok(())
+    pub(crate) fn run(self) -> Result<Output> {
+        Ok(Output::json_document(&serde_json::to_string_pretty(&mesh30k_server::description())?))
     }
 }

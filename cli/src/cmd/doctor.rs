@@ -4,7 +4,7 @@
 mod explain;
 mod fix;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow};
 use clap::Args;
 use mesh30k_config::datadir::CONFIG_FILE;
 use mesh30k_ledger::types::{Scope, TimeMs};
@@ -15,7 +15,7 @@ use crate::diagnosis::facts::Facts;
 use crate::diagnosis::{Finding, State, checks};
 use crate::joined::{JoinedNode, NodePlace};
 use crate::node_dir::NodeDir;
-use crate::output::{json, line};
+use crate::render::Output;
 use crate::session::{OPERATOR_KEY, Session};
 
 const HELP: &str = "Examples:
@@ -55,7 +55,7 @@ pub(crate) struct Doctor {
 }
 
 impl Doctor {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match (self.topic, self.fix) {
             (Some(topic), _) => topic.explain(session, self.subject.as_deref(), self.account.as_deref()),
             (None, Some(target)) => fix::Repair { target, dry_run: self.dry_run, key: self.key }.run(session),
@@ -63,7 +63,7 @@ impl Doctor {
         }
     }
 
-    fn check(&self, session: &Session) -> Result<()> {
+    fn check(&self, session: &Session) -> Result<Output> {
         let (title, findings) = match self.folder(session)? {
             Some(folder) => examine(&folder)?,
             None => {
@@ -73,18 +73,13 @@ impl Doctor {
                 (status.chain, findings)
             }
         };
-        if !session.wants_json() {
-            line(title);
+        let mut out = Output::new(&findings);
+        out.line(title);
+        out.lines(findings.iter().flat_map(Finding::lines));
+        if let Some(first) = findings.iter().find(|finding| finding.state >= State::Wait) {
+            out.fail(anyhow!("the node is not working yet; start with the `{}` check", first.check));
         }
-        if session.wants_json() {
-            json(&findings)?;
-        } else {
-            findings.iter().flat_map(Finding::lines).for_each(line);
-        }
-        match findings.iter().find(|finding| finding.state >= State::Wait) {
-            Some(first) => bail!("the node is not working yet; start with the `{}` check", first.check),
-            None => Ok(()),
-        }
+        Ok(out)
     }
 
     /// Returns the directory of the node to examine, or `None` if only its API is known.

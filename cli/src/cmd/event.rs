@@ -26,7 +26,8 @@ use serde::Serialize;
 
 use crate::exit::UsageError;
 use crate::files::read_json;
-use crate::output::{json, line, note, percent, sentence, table};
+use crate::output::{percent, sentence};
+use crate::render::{Output, emit_line};
 use crate::session::{OPERATOR_KEY, Session, TESTNET_NODE_TIMEOUT};
 use crate::when::{HOUR_MS, SECOND_MS, Span};
 
@@ -191,10 +192,10 @@ impl From<StrategyName> for Strategy {
 
 /// The `--json` output.
 #[derive(Serialize)]
-struct Output {
+struct EventJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     plan: Option<PlanAnswer>,
-    report: EventReport,
+    report: &'a EventReport,
     /// The level of agreement among the answers. `None` if the event asked no question.
     #[serde(skip_serializing_if = "Option::is_none")]
     agreement: Option<Agreement>,
@@ -204,7 +205,7 @@ struct Output {
 }
 
 impl Event {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
             Self::Cascade { options, dry_run: true, .. } => dry_run::run(session, &options),
             Self::Cascade { options, mode: Some(mode), effects, .. } => {
@@ -227,14 +228,15 @@ impl Event {
             Self::Session { holder, duration, key } => {
                 let holder = session.public_or_member(&holder)?;
                 let lasts = Duration::from_millis(duration.ms);
-                json(&events::open_session(&session.operator_wallet(&key)?, holder, lasts)?)
+                let opened = events::open_session(&session.operator_wallet(&key)?, holder, lasts)?;
+                Ok(Output::json_document(&serde_json::to_string(&opened)?))
             }
             Self::Council(council) => council.run(session),
             Self::Verify { file } => council::verify(session, &file),
             Self::List => list::run(session),
             Self::Show { id } => {
                 let report = events::show(&session.client()?, id)?;
-                print(session, &session.testnet_nodes(), None, report, None)
+                outcome(&session.testnet_nodes(), None, report, None)
             }
         }
     }
@@ -298,7 +300,7 @@ impl EventOptions {
     }
 }
 
-fn start(session: &Session, options: &EventOptions, order: EventRequest, until: Until) -> Result<()> {
+fn start(session: &Session, options: &EventOptions, order: EventRequest, until: Until) -> Result<Output> {
     let order = council::with_time_for_programs(&session.client()?, order);
     let wallet = options.wallet(session)?;
     let started = events::start(&wallet, &order)?;
@@ -310,9 +312,9 @@ fn start(session: &Session, options: &EventOptions, order: EventRequest, until: 
         (events::wait_until(wallet.client(), &started, until, SUMMARY_TIMEOUT), probed.join().unwrap_or_default())
     });
     let report = report?;
-    if !session.wants_json() && !report.at_once {
+    if !report.at_once {
         let plan = &started.plan;
-        line(format!(
+        emit_line(format!(
             "event {}: {} agents, lead time {} ms, predicted within the window {}",
             started.id,
             plan.enrolled,
@@ -322,8 +324,7 @@ fn start(session: &Session, options: &EventOptions, order: EventRequest, until: 
     }
     let payload_hash = (order.kind == EventKind::Broadcast).then(|| Hash::of(&order.payload));
     let judged = check_conflicts(&report);
-    print(session, &nodes, Some(started.plan), report, payload_hash)?;
-    judged
+    Ok(outcome(&nodes, Some(started.plan), report, payload_hash)?.with_verdict(judged))
 }
 
 fn responsive_nodes(nodes: Vec<ApiClient>) -> Vec<ApiClient> {
@@ -331,58 +332,55 @@ fn responsive_nodes(nodes: Vec<ApiClient>) -> Vec<ApiClient> {
     nodes.into_iter().zip(probes).filter(|(_, probe)| *probe == Liveness::Up).map(|(node, _)| node).collect()
 }
 
-/// Prints an event's report. For a broadcast, `payload_hash` is the payload hash that acknowledgements must match.
-fn print(
-    session: &Session,
+/// Returns an event's report. For a broadcast, `payload_hash` is the payload hash that acknowledgements must match.
+fn outcome(
     testnet_nodes: &[ApiClient],
     plan: Option<PlanAnswer>,
     report: EventReport,
     payload_hash: Option<Hash>,
-) -> Result<()> {
+) -> Result<Output> {
     let truth = events::truth(testnet_nodes, report.event)?;
-    if session.wants_json() {
-        let true_errors_us = truth.map(|rows| rows.iter().map(|row| row.error_us).collect());
-        let agreement = agreement_of(&report);
-        return json(&Output { plan, report, agreement, true_errors_us });
-    }
+    let true_errors_us = truth.as_ref().map(|rows| rows.iter().map(|row| row.error_us).collect());
+    let agreement = agreement_of(&report);
+    let mut out = Output::new(&EventJson { plan, report: &report, agreement, true_errors_us });
     if report.state == "decided" {
-        note(format_args!(
+        out.hint(format_args!(
             "The quorum is decided; {} of {} agents have not answered yet. For the final counts, run `mesh30k event show {}`.",
             report.transit, report.enrolled, report.event
         ));
     }
     if report.at_once {
-        line(format!("event {}: {} of {} agents answered", report.event, report.ready, report.enrolled));
-        print_answers(&report, payload_hash);
-        return Ok(());
+        out.line(format!("event {}: {} of {} agents answered", report.event, report.ready, report.enrolled));
+        write_answers(&mut out, &report, payload_hash);
+        return Ok(out);
     }
-    print_report(&report);
-    print_answers(&report, payload_hash);
+    write_report(&mut out, &report);
+    write_answers(&mut out, &report, payload_hash);
     if let Some(rows) = truth {
-        print_truth(&report, &rows);
+        write_truth(&mut out, &report, &rows);
     }
-    Ok(())
+    Ok(out)
 }
 
-/// Prints an event's report. Its timings are estimated by the mesh.
-pub(super) fn print_report(report: &EventReport) {
-    line(format!(
+/// Adds an event's report. Its timings are estimated by the mesh.
+pub(super) fn write_report(out: &mut Output, report: &EventReport) {
+    out.line(format!(
         "state {}, quorum {}{}",
         report.state,
         report.quorum,
         if report.corrected { ", corrected by late answers" } else { "" }
     ));
-    line(format!(
+    out.line(format!(
         "enrolled {}  ready {}  conflict {}  transit {}  (standbys sent {}, released twice {})",
         report.enrolled, report.ready, report.conflict, report.transit, report.hedged, report.duplicates
     ));
     if report.unattended > 0 {
-        line(format!(
+        out.line(format!(
             "{} of the agents in transit were not contacted: they are offline, frozen or unmeasured",
             report.unattended
         ));
     }
-    line(format!(
+    out.line(format!(
         "by the mesh's own estimate: {} within ±5 ms, {} within ±10 ms, {} within ±50 ms of T",
         report.estimated_within_5ms, report.estimated_within_10ms, report.estimated_within_50ms
     ));
@@ -397,7 +395,7 @@ pub(super) fn print_report(report: &EventReport) {
         ]
         .to_vec()
     });
-    table(&["class", "enrolled", "ready", "late", "conflict", "transit"], &[1, 2, 3, 4, 5], rows.collect());
+    out.table(&["class", "enrolled", "ready", "late", "conflict", "transit"], &[1, 2, 3, 4, 5], rows.collect());
 }
 
 /// Fails if conflicting answers prevented a quorum, and names the first conflict.
@@ -415,21 +413,21 @@ fn agreement_of(report: &EventReport) -> Option<Agreement> {
 
 /// Prints each answer with its count, then the level of agreement. For a broadcast, prints acknowledgement counts
 /// instead.
-pub(super) fn print_answers(report: &EventReport, payload_hash: Option<Hash>) {
+pub(super) fn write_answers(out: &mut Output, report: &EventReport, payload_hash: Option<Hash>) {
     let Some(agreement) = agreement_of(report) else { return };
     if let Some(payload_hash) = payload_hash.map(|hash| hash.to_string()) {
         let acked = report.answers.iter().find(|(answer, _)| *answer == payload_hash).map_or(0, |(_, count)| *count);
         let other = agreement.agreeing.saturating_add(agreement.differing).saturating_sub(acked);
-        line(format!(
+        out.line(format!(
             "acknowledged: {acked} of {} confirmed the message, {other} a different one, {} did not answer",
             report.enrolled, agreement.silent
         ));
         return;
     }
     for (answer, count) in &report.answers {
-        line(format!("{count:>7}  {answer}"));
+        out.line(format!("{count:>7}  {answer}"));
     }
-    line(format!(
+    out.line(format!(
         "agreement: {} agree, {} differ ({} of those that answered), {} did not answer",
         agreement.agreeing,
         agreement.differing,
@@ -440,19 +438,17 @@ pub(super) fn print_answers(report: &EventReport, payload_hash: Option<Hash>) {
 
 /// Prints the actual release times, as measured by the local testnet. The output notes that network delays are replayed
 /// from recordings.
-fn print_truth(report: &EventReport, rows: &[ReleaseRow]) {
+fn write_truth(out: &mut Output, report: &EventReport, rows: &[ReleaseRow]) {
     let errors_us: Vec<i64> = rows.iter().map(|row| row.error_us).collect();
     let within = |us: u64| errors_us.iter().filter(|error| error.unsigned_abs() <= us).count();
-    line(format!(
+    out.line(format!(
         "by the harness (true time, replayed delays): {} within ±5 ms, {} within ±10 ms, {} within ±50 ms",
         within(5_000),
         within(10_000),
         within(50_000)
     ));
     let missing = report.enrolled.saturating_sub(errors_us.len() as u64);
-    for text in histogram(&errors_us, missing) {
-        line(text);
-    }
+    out.lines(histogram(&errors_us, missing));
 }
 
 #[cfg(test)]

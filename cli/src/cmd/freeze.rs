@@ -7,7 +7,8 @@ use mesh30k_ledger::operation::{Freeze as FreezeOperation, Operation, Thaw as Th
 use mesh30k_ledger::types::{Scope, SpanMs};
 
 use crate::exit::RefusedError;
-use crate::output::{json, line, or_dash};
+use crate::output::or_dash;
+use crate::render::Output;
 use crate::session::{OPERATOR_KEY, Session};
 use crate::when::{HOUR_MS, MINUTE_MS, Span};
 
@@ -50,7 +51,7 @@ impl Freeze {
         SpanMs(self.duration.ms)
     }
 
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let FreezeArgs { scope, reason, key } = self.order;
         let until = session.now()?.plus_ms(self.duration.ms);
         submit(session, &key, Operation::Freeze(FreezeOperation { scope, reason, until }))
@@ -58,13 +59,13 @@ impl Freeze {
 }
 
 impl Thaw {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let FreezeArgs { scope, reason, key } = self.order;
         submit(session, &key, Operation::Thaw(ThawOperation { scope, reason }))
     }
 }
 
-fn submit(session: &Session, key: &str, op: Operation) -> Result<()> {
+fn submit(session: &Session, key: &str, op: Operation) -> Result<Output> {
     let name = op.name();
     let key = session.operator_key(key, "")?;
     // Submit immediately, because this is an emergency stop. Look up the operators only if submission fails.
@@ -84,10 +85,8 @@ fn submit(session: &Session, key: &str, op: Operation) -> Result<()> {
             _ => error,
         }
     });
-    let Some(row) = submitted? else { return Ok(()) };
-    if session.wants_json() {
-        return json(&row);
-    }
-    line(format!("{}; recorded in block {} as {}", row.outcome.unwrap_or_default(), or_dash(row.height), row.id));
-    Ok(())
+    let Some(row) = submitted? else { return Ok(Output::empty()) };
+    let mut out = Output::new(&row);
+    out.line(format!("{}; recorded in block {} as {}", row.outcome.unwrap_or_default(), or_dash(row.height), row.id));
+    Ok(out)
 }

@@ -22,6 +22,7 @@ use mesh30k_ledger::operation::{AttachFinding, CancelProposal, EnactProposal, Op
 use mesh30k_ledger::types::ProposalId;
 
 use self::voting::{GuardianAction, OnProposal, Signer};
+use crate::render::Output;
 use crate::session::Session;
 
 /// Create governance proposals and vote on them.
@@ -113,7 +114,7 @@ pub(crate) enum Gov {
 }
 
 impl Gov {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
             Self::List(args) => args.run(session),
             Self::Show(args) => args.run(session),

@@ -11,6 +11,7 @@ use mesh30k_runtime::clock::wall_ms;
 use super::join::Launch;
 use super::node::NodeArgs;
 use crate::node_dir::NodeDir;
+use crate::render::Output;
 use crate::session::Session;
 
 const HELP: &str = "Examples:
@@ -34,7 +35,7 @@ pub(crate) struct Init {
 }
 
 impl Init {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let launch = Launch::new(session, &self.node, self.name.clone(), false)?;
         let folder = NodeDir::of(self.node.dir.as_deref(), self.mesh)?;
         let genesis = match folder.genesis()? {

@@ -14,7 +14,7 @@ use mesh30k_terminal::count;
 
 use super::mesh::member::{list_of, must_make_blocks};
 use crate::exit::UsageError;
-use crate::output::{json, line, note};
+use crate::render::Output;
 use crate::session::{OPERATOR_KEY, Session};
 use crate::when::Span;
 
@@ -44,7 +44,7 @@ pub(crate) struct Invite {
 }
 
 impl Invite {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         if self.expires.ms > MAX_INVITATION_MS {
             bail!(UsageError(format!("--expires is {}, but must be at most 30 days", SpanMs(self.expires.ms))));
         }
@@ -71,16 +71,14 @@ impl Invite {
         let expires = token.expires;
         let create = CreateInvitation { key, expires, uses: self.uses, is_admin: self.admin };
         if session.submit(operator, Operation::CreateInvitation(create))?.is_none() {
-            return Ok(());
+            return Ok(Output::empty());
         }
-        if session.wants_json() {
-            return json(&serde_json::json!({ "token": token.to_string(), "id": key, "expires": expires }));
-        }
-        line(&token);
+        let mut out = Output::new(&serde_json::json!({ "token": token.to_string(), "id": key, "expires": expires }));
+        out.line(&token);
         let machines = count(self.uses as usize, "machine");
         let role = if self.admin { " as an operator" } else { "" };
-        note(format_args!("This token admits {machines}{role} until {expires}. Run `mesh30k join TOKEN` there."));
-        Ok(())
+        out.hint(format_args!("This token admits {machines}{role} until {expires}. Run `mesh30k join TOKEN` there."));
+        Ok(out)
     }
 }
 

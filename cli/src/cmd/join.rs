@@ -24,6 +24,7 @@ use crate::diagnosis::{State, checks};
 use crate::exit::UsageError;
 use crate::joined::JoinedNode;
 use crate::node_dir::NodeDir;
+use crate::render::Output;
 use crate::session::Session;
 
 const HELP: &str = "Examples:
@@ -53,7 +54,7 @@ pub(crate) struct Join {
 }
 
 impl Join {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let launch = Launch::new(session, &self.node, self.name.clone(), self.bootstrap_node)?;
         let (folder, network) = match self.network.as_deref() {
             // The name of a network file may start like a token.

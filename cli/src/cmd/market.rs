@@ -11,8 +11,9 @@ use mesh30k_api::transactions::TransactionRow;
 use mesh30k_ledger::operation::{Operation, Rate, Unlist};
 use mesh30k_ledger::types::Hash;
 
-pub(crate) use self::show::print_page;
-use crate::output::{json, line, note, or_dash};
+pub(crate) use self::show::write_page;
+use crate::output::or_dash;
+use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 
 /// Buy and sell models, data, programs, compute and carbon credits.
@@ -61,7 +62,7 @@ pub(crate) enum Market {
 }
 
 impl Market {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let id = |text: &str| -> Result<Hash> { Ok(session.client()?.listing(text, None)?.id) };
         match self {
             Self::Carbon(command) => command.run(session),
@@ -70,23 +71,21 @@ impl Market {
             Self::Offer(offer) => offer.run(session),
             Self::Buy(args) => args.run(session),
             Self::Rate { listing, stars, key } => {
-                session.execute_and_print(&key, Operation::Rate(Rate { listing: id(&listing)?, stars }))
+                session.execute(&key, Operation::Rate(Rate { listing: id(&listing)?, stars }))
             }
             Self::Withdraw { listing, key } => {
-                session.execute_and_print(&key, Operation::Unlist(Unlist { listing: id(&listing)? }))
+                session.execute(&key, Operation::Unlist(Unlist { listing: id(&listing)? }))
             }
         }
     }
 }
 
-/// Prints a transaction's result. Only the id of what it created goes to stdout, so that a script can capture it.
-pub(crate) fn print_created(session: &Session, row: &TransactionRow, id: Option<Hash>) -> Result<()> {
-    if session.wants_json() {
-        return json(row);
-    }
-    note(outcome(row));
-    id.into_iter().for_each(line);
-    Ok(())
+/// Returns a transaction's result. Only the id of what it created goes to stdout, so that a script can capture it.
+pub(crate) fn created(row: &TransactionRow, id: Option<Hash>) -> Output {
+    let mut out = Output::new(row);
+    out.hint(outcome(row));
+    out.lines(id);
+    out
 }
 
 fn outcome(row: &TransactionRow) -> String {

@@ -15,7 +15,8 @@ use mesh30k_api::mesh::MeshTree;
 use mesh30k_ledger::types::{Scope, SectorId, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
 
-use crate::output::{from_now, json, line, or_dash};
+use crate::output::{from_now, or_dash};
+use crate::render::Output;
 use crate::session::Session;
 
 /// List nodes and agents, remove members, and review SLOs and faults.
@@ -49,7 +50,7 @@ pub(crate) enum Mesh {
 }
 
 impl Mesh {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
             Self::Nodes => nodes::run(session),
             Self::Tree { sector } => tree(session, sector),
@@ -77,20 +78,18 @@ fn mark(tree: &MeshTree, scope: Scope) -> String {
     frozen.map(|freeze| format!(", FROZEN until {}", freeze.until)).unwrap_or_default()
 }
 
-fn tree(session: &Session, only: Option<SectorId>) -> Result<()> {
+fn tree(session: &Session, only: Option<SectorId>) -> Result<Output> {
     let mut tree = session.client()?.mesh_tree()?;
     if let Some(sector) = only {
         tree.sectors.retain(|row| row.sector == sector);
         anyhow::ensure!(!tree.sectors.is_empty(), "there is no sector {sector}; `mesh30k mesh tree` shows all");
     }
-    if session.wants_json() {
-        return json(&tree);
-    }
+    let mut out = Output::new(&tree);
     let elsewhere = |freeze: &&FreezeRow| matches!(freeze.scope, Scope::Global | Scope::Agent(_));
-    tree.freezes.iter().filter(elsewhere).for_each(|freeze| line(frozen_line(freeze)));
+    tree.freezes.iter().filter(elsewhere).for_each(|freeze| out.line(frozen_line(freeze)));
     for sector in &tree.sectors {
         let voters: Vec<String> = sector.voters.iter().map(ToString::to_string).collect();
-        line(format!(
+        out.line(format!(
             "sector {}  coordinator node {} (term {}), voters {}, {} of {} agents active{}",
             sector.sector,
             or_dash(sector.coordinator),
@@ -102,7 +101,7 @@ fn tree(session: &Session, only: Option<SectorId>) -> Result<()> {
         ));
         for (index, cluster) in sector.clusters.iter().enumerate() {
             let branch = if index + 1 == sector.clusters.len() { "└" } else { "├" };
-            line(format!(
+            out.line(format!(
                 "  {branch} cluster {:<6} lead node {:<4} deputy {:<4} {:>3} agents{}",
                 cluster.cluster.to_string(),
                 or_dash(cluster.lead),
@@ -112,7 +111,7 @@ fn tree(session: &Session, only: Option<SectorId>) -> Result<()> {
             ));
         }
     }
-    Ok(())
+    Ok(out)
 }
 
 #[cfg(test)]

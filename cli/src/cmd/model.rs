@@ -15,6 +15,7 @@ mod stored;
 use anyhow::Result;
 use clap::Subcommand;
 
+use crate::render::Output;
 use crate::session::Session;
 
 const ADD_HELP: &str = "Examples:
@@ -47,7 +48,7 @@ pub(crate) enum Model {
 }
 
 impl Model {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
             Self::Add(args) => args.run(session),
             Self::List { words } => list::run(session, &words),

@@ -23,8 +23,9 @@ use mesh30k_runtime::clock::wall_ms;
 use self::introduction::{Introduce, Introduction};
 use crate::exit::{RefusedError, UsageError};
 use crate::files::{create, replace};
-use crate::output::{line, note};
+use crate::output::note;
 use crate::parameter_values;
+use crate::render::Output;
 use crate::session::{OPERATOR_KEY, Session};
 use crate::when::When;
 
@@ -143,33 +144,33 @@ struct EditionArgs {
 }
 
 impl Network {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let now = TimeMs(wall_ms());
         match self {
             Self::Introduce(introduce) => introduce.run(session),
             Self::Page(page) => page.run(session),
-            Self::Init(init) => init.run(session, now),
-            Self::Add { file, introductions } => edit(session, &file, |network| {
+            Self::Init(init) => init.run(now),
+            Self::Add { file, introductions } => edit(&file, |network| {
                 introductions.iter().try_for_each(|path| {
                     let added = founding::add(network, &Introduction::read(path)?);
                     added.with_context(|| format!("cannot add {}", path.display()))
                 })
             }),
             Self::Sign { file, key, offline } => sign(session, &file, &key, offline),
-            Self::Check { file, has, after } => check(session, &file, &has, after.as_deref(), now),
-            Self::Show { file } => show::whole(session, &NetworkFile::read(&file)?),
-            Self::Renew(renew) => edit(session, &renew.file, |network| renew.apply(session, network, now)),
+            Self::Check { file, has, after } => check(&file, &has, after.as_deref(), now),
+            Self::Show { file } => Ok(show::whole(&NetworkFile::read(&file)?)),
+            Self::Renew(renew) => edit(&renew.file, |network| renew.apply(session, network, now)),
         }
     }
 }
 
 impl Init {
-    fn run(self, session: &Session, now: TimeMs) -> Result<()> {
+    fn run(self, now: TimeMs) -> Result<Output> {
         let mut network = founding::begin(self.chain, now, self.threshold, &self.parameters, &self.limits)?;
         self.terms.apply(&mut network, now)?;
         let file = NetworkFile::new(network)?;
         create(&self.out, &file.to_json())?;
-        show::progress(session, &file, &self.out)
+        Ok(show::progress(&file, &self.out))
     }
 }
 
@@ -211,7 +212,7 @@ impl EditionArgs {
 
 /// Edits a network file and discards its signatures. If the file was fully signed, increments its edition number,
 /// because it may already be published.
-fn edit(session: &Session, path: &Path, change: impl FnOnce(&mut NetworkDescription) -> Result<()>) -> Result<()> {
+fn edit(path: &Path, change: impl FnOnce(&mut NetworkDescription) -> Result<()>) -> Result<Output> {
     let before = NetworkFile::read(path)?;
     let mut network = before.description().clone();
     if is_signed(&before)? {
@@ -220,7 +221,7 @@ fn edit(session: &Session, path: &Path, change: impl FnOnce(&mut NetworkDescript
     change(&mut network)?;
     let file = NetworkFile::new(network)?;
     replace(path, &file.to_json())?;
-    show::progress(session, &file, path)
+    Ok(show::progress(&file, path))
 }
 
 /// Returns whether the file has enough signatures. Fails if the file was modified after signing.
@@ -231,7 +232,7 @@ fn is_signed(file: &NetworkFile) -> Result<bool, NetworkFileError> {
     }
 }
 
-fn sign(session: &Session, path: &Path, key: &str, offline: bool) -> Result<()> {
+fn sign(session: &Session, path: &Path, key: &str, offline: bool) -> Result<Output> {
     let mut file = NetworkFile::read(path)?;
     is_signed(&file)?;
     check_genesis(&file)?;
@@ -241,10 +242,10 @@ fn sign(session: &Session, path: &Path, key: &str, offline: bool) -> Result<()> 
     }
     file.add_signature(session.unlock(key)?.sign(&file.signing_hash())?)?;
     replace(path, &file.to_json())?;
-    show::progress(session, &file, path)
+    Ok(show::progress(&file, path))
 }
 
-fn check(session: &Session, path: &Path, has: &[PathBuf], after: Option<&Path>, now: TimeMs) -> Result<()> {
+fn check(path: &Path, has: &[PathBuf], after: Option<&Path>, now: TimeMs) -> Result<Output> {
     let file = NetworkFile::read(path)?;
     check_genesis(&file)?;
     for own in has {
@@ -260,11 +261,9 @@ fn check(session: &Session, path: &Path, has: &[PathBuf], after: Option<&Path>, 
     if let Some(known) = after {
         file.check_successor_of(&NetworkFile::read(known)?)?;
     }
-    show::progress(session, &file, path)?;
-    if !session.wants_json() {
-        line("No single founder can freeze the network, pass a vote or stop the chain.");
-    }
-    Ok(())
+    let mut out = show::progress(&file, path);
+    out.line("No single founder can freeze the network, pass a vote or stop the chain.");
+    Ok(out)
 }
 
 fn check_genesis(file: &NetworkFile) -> Result<()> {

@@ -25,16 +25,18 @@ use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::AccountId;
 use mesh30k_node::{Node as RunningNode, Progress};
-use mesh30k_runtime::output::{Lines, flush_log};
+use mesh30k_runtime::output::flush_log;
 use mesh30k_runtime::{priority, telemetry};
 use serde::Serialize;
+use serde_json::json;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use self::recover::Recover;
 use crate::exit::UsageError;
 use crate::joined::{JoinedNode, NodePlace};
 use crate::node_dir::NodeDir;
-use crate::output::{json, line, lines, note, sentence};
+use crate::output::{note, sentence};
+use crate::render::{Feed, Output};
 use crate::session::Session;
 
 /// Create, run and configure a node.
@@ -158,53 +160,43 @@ pub(crate) struct NodeArgs {
 }
 
 impl Node {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
-            Self::Init(args) => {
-                let made = args.init()?;
-                line(format!("created {}", made.display()));
-                line(format!("run it: mesh30k node run --config {}", made.display()));
-                Ok(())
-            }
+            Self::Init(args) => args.init(),
             Self::Run { place, settings } => run_configured(&place.config_file()?, &settings),
-            Self::Identity { place } => identity(session, &layers(Some(&place.config_file()?), &[])?.finish()?),
+            Self::Identity { place } => identity(&layers(Some(&place.config_file()?), &[])?.finish()?),
             Self::Rotate { place } => {
                 let config = layers(Some(&place.config_file()?), &[])?.finish()?;
-                rotate::rotate(session, &config, &keys_of(&config)?)
+                rotate::rotate(&config, &keys_of(&config)?)
             }
-            Self::Backup { place, out } => backup::backup(session, &place.config_file()?, &out),
-            Self::Restore { backup, dir } => backup::restore(session, &backup, dir.as_deref()),
+            Self::Backup { place, out } => backup::backup(&place.config_file()?, &out),
+            Self::Restore { backup, dir } => backup::restore(&backup, dir.as_deref()),
             Self::Resources { place } => {
                 resources::show(session, place.is_given().then(|| place.config_file()).transpose()?.as_deref())
             }
-            Self::Service(command) => command.run(session),
+            Self::Service(command) => command.run(),
             Self::Logs(command) => command.run(session),
-            Self::Update(command) => command.run(session),
+            Self::Update(command) => command.run(),
             Self::Blob(command) => command.run(session),
             Self::Token(command) => command.run(session),
             Self::Mcp(command) => command.run(session),
             Self::Recover(command) => command.run(session),
             Self::Export(command) => command.run(),
             Self::Import(command) => command.run(),
-            Self::Config { explain: true, .. } => {
-                lines(explain().trim_end());
-                Ok(())
-            }
+            Self::Config { explain: true, .. } => Ok(Output::text_document(explain().trim_end())),
             Self::Config { place, .. } => {
                 let file = if place.is_given() { Some(place.config_file()?) } else { place.config_file().ok() };
                 let config = layers(file.as_deref(), &[])?.finish()?;
-                if session.wants_json() {
-                    return json(&config);
-                }
-                lines(toml::to_string(&config)?.trim_end());
-                Ok(())
+                let mut out = Output::new(&config);
+                out.lines(toml::to_string(&config)?.trim_end().lines());
+                Ok(out)
             }
         }
     }
 }
 
 /// Runs `mesh30k node run`, and makes the node the default of other commands.
-fn run_configured(file: &Path, settings: &[String]) -> Result<()> {
+fn run_configured(file: &Path, settings: &[String]) -> Result<Output> {
     let config = layers(Some(file), settings)?.finish()?;
     let joined = JoinedNode { folder: NodeDir::with_config(&config.node.data_dir, file)?, api: config.api.listen };
     // A local testnet announces its nodes itself.
@@ -212,9 +204,14 @@ fn run_configured(file: &Path, settings: &[String]) -> Result<()> {
     if is_new_default && let Err(error) = joined.announce() {
         note(format_args!("Other commands cannot discover this node ({}); pass --api to them.", sentence(&error)));
     }
-    // The node must keep running even if stdout is blocked or closed.
-    let out = Lines::to(std::io::stdout())?;
-    run(&config, Arc::new(move |text: &str| out.line(text)))
+    let feed = Feed::open()?;
+    let report = move |text: &str| {
+        let mut out = Output::new(&json!({ "message": text }));
+        out.lines(text.lines());
+        feed.emit(out);
+    };
+    run(&config, Arc::new(report))?;
+    Ok(Output::empty())
 }
 
 /// A node's public identity. It can be read while the node runs.
@@ -235,7 +232,7 @@ fn keys_of(config: &Config) -> Result<PathBuf> {
     Ok(keys)
 }
 
-fn identity(session: &Session, config: &Config) -> Result<()> {
+fn identity(config: &Config) -> Result<Output> {
     let identity = NodeIdentity::load_or_create(&keys_of(config)?)?;
     let row = IdentityRow {
         peer: identity.transport()?.public().to_peer_id().to_string(),
@@ -243,19 +240,17 @@ fn identity(session: &Session, config: &Config) -> Result<()> {
         host_key: identity.host_keys().newest().host().public(),
         validator_key: identity.validator().public(),
     };
-    if session.wants_json() {
-        return json(&row);
-    }
-    line(format!("peer           {}", row.peer));
-    line(format!("account        {}", row.account));
-    line(format!("host key       {}", row.host_key));
-    line(format!("validator key  {}", row.validator_key));
-    Ok(())
+    let mut out = Output::new(&row);
+    out.line(format!("peer           {}", row.peer));
+    out.line(format!("account        {}", row.account));
+    out.line(format!("host key       {}", row.host_key));
+    out.line(format!("validator key  {}", row.validator_key));
+    Ok(out)
 }
 
 impl InitArgs {
     /// Creates the node's data directory. Never overwrites an existing configuration.
-    fn init(&self) -> Result<PathBuf> {
+    fn init(&self) -> Result<Output> {
         let network = NetworkFile::read(&self.network)?;
         // Skip the validity period check, because founders create their nodes before the network starts.
         network.verify_signatures()?;
@@ -265,9 +260,15 @@ impl InitArgs {
             bail!("{} already exists; run the node with `mesh30k node run --config {0}`", config.display());
         }
         let identity = folder.write(&network, &self.node.settings(&folder, &network)?)?;
-        line(format!("account {}", KeyPolicy::single(identity.account().public()).account()));
-        line(format!("peer id {}", identity.transport()?.public().to_peer_id()));
-        Ok(config)
+        let account = KeyPolicy::single(identity.account().public()).account();
+        let peer = identity.transport()?.public().to_peer_id().to_string();
+        let config = config.to_string_lossy();
+        let mut out = Output::new(&json!({ "account": account, "peer": peer, "config": config }));
+        out.line(format!("account {account}"));
+        out.line(format!("peer id {peer}"));
+        out.line(format!("created {config}"));
+        out.line(format!("run it: mesh30k node run --config {config}"));
+        Ok(out)
     }
 }
 

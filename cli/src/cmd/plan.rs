@@ -30,6 +30,7 @@ use self::approval::{Approve, Simulate, Start};
 use self::draft::Draft;
 use self::plan_file::{Format, PlanFile};
 use self::questions::Answer;
+use crate::render::Output;
 use crate::session::Session;
 
 const RUN_HELP: &str = "Examples:
@@ -157,11 +158,11 @@ pub(crate) struct NamedRun {
 }
 
 impl Plan {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
             Self::Draft(draft) => draft.run(session),
             Self::Check { file } => PlanFile::read(&file)?.check(session),
-            Self::Fmt(format) => format.run(session),
+            Self::Fmt(format) => format.run(),
             Self::Simulate(simulate) => simulate.run(session),
             Self::Run(start) => start.run(session),
             Self::Approve(approve) => approve.run(session),
@@ -178,7 +179,7 @@ impl Plan {
             }
             Self::Cancel { run } => runs::cancel(session, &run),
             Self::Actions { name } => actions::run(session, name.as_deref()),
-            Self::Examples { name, out } => examples::run(session, name.as_deref(), out),
+            Self::Examples { name, out } => examples::run(name.as_deref(), out),
         }
     }
 }

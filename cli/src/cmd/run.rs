@@ -10,6 +10,7 @@ use super::task::report::Extra;
 use super::task::request::Request;
 use super::task::run::{like_program, run};
 use crate::output::{note, percent};
+use crate::render::Output;
 use crate::session::Session;
 
 const HELP: &str = "Examples:
@@ -34,7 +35,7 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         like_program(|| {
             let mut task = self.request.prepare(session)?;
             let mut extra = Extra::new();

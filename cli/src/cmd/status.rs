@@ -18,7 +18,7 @@ use mesh30k_ledger::types::AccountId;
 use mesh30k_terminal::{Line, Tone, count};
 use serde::Serialize;
 
-use crate::output::json;
+use crate::render::Output;
 use crate::screen::{self, AgentCounts, Summary, governance};
 use crate::session::Session;
 use crate::voters::Voters;
@@ -50,43 +50,54 @@ struct StatusJson {
 }
 
 impl Status {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         if self.watch {
             return watch::run(session);
         }
         let client = session.client()?;
-        if session.wants_json() {
+        let mut out = Output::lazy(move || {
             let status = client.status()?;
             // A node that is still starting has no live state.
             let hub = client.get::<LiveState>("/v1/live/state").ok().and_then(|state| state.hub);
-            return json(&StatusJson { status, hub });
-        }
-        let mut state: LiveState = client.get("/v1/live/state")?;
-        let columns = screen::columns();
-        screen::headline(&state.status).fold(columns).iter().for_each(Line::print);
-        screen::alerts(&state.status.alerts, columns).iter().for_each(Line::print);
-        // A node that has not joined yet refuses both of these requests. Ignore the errors, because the alerts printed
-        // above explain the cause.
-        let client = client.with_new_timeout(AGENT_COUNTS_TIMEOUT);
-        let counts: Vec<StatisticsRow> = client.get("/v1/mesh/statistics").unwrap_or_default();
-        let events: Vec<EventReport> = client.get("/v1/events?limit=10").unwrap_or_default();
-        let is_private = state.status.kind.is_private();
-        let members = if is_private { session.members() } else { &[] };
-        let agent_counts = counts.first().map(AgentCounts::from);
-        let attention = governance_lines(session, &client, &mut state, columns);
-        let summary = Summary { state: &state, agent_counts, events: &events, members };
-        Line::default().print();
-        summary.lines(columns).iter().for_each(Line::print);
-        attention.iter().for_each(Line::print);
-        // Only the node's owner may list the reviews.
-        let reviews: Vec<ReviewRow> =
-            if is_private { client.get("/v1/reviews").unwrap_or_default() } else { Vec::new() };
-        if !reviews.is_empty() {
-            let text = format!("{} waiting for your answer; open `mesh30k dashboard`", count(reviews.len(), "request"));
-            screen::label(Tone::Warn, "reviews").paragraph(Tone::Plain, &text, columns).iter().for_each(Line::print);
-        }
-        Ok(())
+            Ok(StatusJson { status, hub })
+        });
+        let session = session.clone();
+        out.lazy_text(move |out| write_status(out, session));
+        Ok(out)
     }
+}
+
+/// Adds the headline and the alerts. They are printed before the slower requests of the summary start.
+fn write_status(out: &mut Output, session: Session) -> Result<()> {
+    let state: LiveState = session.client()?.get("/v1/live/state")?;
+    let columns = screen::columns();
+    out.styled(screen::headline(&state.status).fold(columns));
+    out.styled(screen::alerts(&state.status.alerts, columns));
+    out.lazy_text(move |out| write_summary(out, &session, state, columns));
+    Ok(())
+}
+
+fn write_summary(out: &mut Output, session: &Session, mut state: LiveState, columns: usize) -> Result<()> {
+    // A node that has not joined yet refuses both of these requests. Ignore the errors, because the alerts printed
+    // above explain the cause.
+    let client = session.client()?.with_new_timeout(AGENT_COUNTS_TIMEOUT);
+    let counts: Vec<StatisticsRow> = client.get("/v1/mesh/statistics").unwrap_or_default();
+    let events: Vec<EventReport> = client.get("/v1/events?limit=10").unwrap_or_default();
+    let is_private = state.status.kind.is_private();
+    let members = if is_private { session.members() } else { &[] };
+    let agent_counts = counts.first().map(AgentCounts::from);
+    let attention = governance_lines(session, &client, &mut state, columns);
+    let summary = Summary { state: &state, agent_counts, events: &events, members };
+    out.line("");
+    out.styled(summary.lines(columns));
+    out.styled(attention);
+    // Only the node's owner may list the reviews.
+    let reviews: Vec<ReviewRow> = if is_private { client.get("/v1/reviews").unwrap_or_default() } else { Vec::new() };
+    if !reviews.is_empty() {
+        let text = format!("{} waiting for your answer; open `mesh30k dashboard`", count(reviews.len(), "request"));
+        out.styled(screen::label(Tone::Warn, "reviews").paragraph(Tone::Plain, &text, columns));
+    }
+    Ok(())
 }
 
 /// Renders the votes, seats and suggestions that need attention. Removes those proposals from `state`, so that each appears once.

@@ -24,7 +24,7 @@ mod tree;
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use mesh30k_api::tasks::{MAX_COST_DEFAULT, RetryRequest, TaskState, TaskStatus};
 use mesh30k_client::ApiClient;
@@ -33,7 +33,8 @@ use mesh30k_ledger::types::Uftns;
 use self::delivery::Delivery;
 use self::report::Extra;
 use self::run::like_program;
-use crate::output::{json, line, note, or_dash, table};
+use crate::output::{note, or_dash};
+use crate::render::Output;
 use crate::session::Session;
 
 /// List, inspect, cancel and retry tasks.
@@ -115,13 +116,13 @@ pub(crate) struct Retry {
 }
 
 impl Task {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
             Self::Escrow(command) => command.run(session),
             Self::Quote => quote::run(session),
             Self::List => report::list(session),
-            Self::Show(task) => task.find(session).and_then(|(client, task)| report::show(session, &client, &task)),
-            Self::Logs(task) => task.find(session).and_then(|(client, task)| report::logs(session, &client, &task)),
+            Self::Show(task) => task.find(session).map(|(client, task)| report::show(session, client, task)),
+            Self::Logs(task) => task.find(session).map(|(client, task)| report::logs(client, task)),
             Self::Result { fetch, part } => like_program(|| fetch.result(session, part)),
             Self::Wait(fetch) => like_program(|| fetch.delivery(session)?.follow()?.finish(Extra::new())),
             Self::Cancel(task) => cancel(session, &task),
@@ -173,40 +174,36 @@ impl Retry {
         }
         let task = client.retry_task(&task.id, &request)?;
         if self.detach {
-            return report::detached(session, &task, Extra::new());
+            return report::detached(&task, Extra::new());
         }
         Delivery::new(client, task, self.fetch.output.as_deref(), session)?.follow()?.finish(Extra::new())
     }
 }
 
-fn cancel(session: &Session, task: &TaskId) -> Result<()> {
+fn cancel(session: &Session, task: &TaskId) -> Result<Output> {
     let (client, task) = task.find(session)?;
     let task = run::cancel(&client, &task.id)?;
-    if session.wants_json() {
-        return json(&task);
-    }
-    line(report::cancelled(&task));
-    Ok(())
+    Ok(Output::new(&task).with_line(report::cancelled(&task)))
 }
 
-fn prove(session: &Session, task: &TaskId) -> Result<()> {
+fn prove(session: &Session, task: &TaskId) -> Result<Output> {
     let (client, task) = task.find(session)?;
     if task.state == TaskState::Running {
         note("The task is still running; this proves only the false results found so far.");
     }
     let proofs = client.prove_task(&task.id).context("the proof did not finish")?;
-    if session.wants_json() {
-        json(&proofs)?;
-    } else if proofs.is_empty() {
-        line(format!("task {} has no false results to prove", task.id.short()));
+    let mut out = Output::new(&proofs);
+    if proofs.is_empty() {
+        out.line(format!("task {} has no false results to prove", task.id.short()));
     } else {
         let rows = proofs.iter().map(|proof| {
             vec![proof.host.to_string(), proof.part.to_string(), proof.outcome.clone(), or_dash(proof.transaction)]
         });
-        table(&["node", "part", "outcome", "transaction"], &[0, 1], rows.collect());
+        out.table(&["node", "part", "outcome", "transaction"], &[0, 1], rows.collect());
     }
-    match proofs.iter().filter(|proof| proof.transaction.is_none()).count() {
-        0 => Ok(()),
-        failed => bail!("{failed} of {} proofs failed", proofs.len()),
+    let failed = proofs.iter().filter(|proof| proof.transaction.is_none()).count();
+    if failed > 0 {
+        out.fail(anyhow!("{failed} of {} proofs failed", proofs.len()));
     }
+    Ok(out)
 }

@@ -16,11 +16,12 @@ use mesh30k_ledger::parameters::Parameter;
 use mesh30k_testnet::layout::{Layout, OPERATOR, USERS};
 use mesh30k_testnet::up::{self, UpOptions};
 use serde::Serialize;
+use serde_json::json;
 
 use super::dashboard::Server;
-use crate::output::{json, line, note, or_dash, sentence, table};
+use crate::output::{note, or_dash, sentence};
 use crate::parameter_values::duration;
-use crate::session::Session;
+use crate::render::Output;
 use crate::when::Span;
 
 /// Timeout for the driver (the `testnet up` process) to stop its nodes and exit.
@@ -90,7 +91,7 @@ struct NodeRow {
 }
 
 impl Testnet {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self) -> Result<Output> {
         match self {
             Self::Up(args) => up::run(&UpOptions {
                 nodes: args.nodes,
@@ -99,14 +100,15 @@ impl Testnet {
                 voting_ms: args.voting.map(|span| span.ms),
                 timelock_ms: args.timelock.map(|span| span.ms),
                 once: args.once,
-                json: session.wants_json(),
+                console: crate::render::console(),
                 dir: args.dir,
                 keep: args.keep,
                 dashboard,
-            }),
+            })
+            .map(|()| Output::empty()),
             Self::Down => down(),
-            Self::Status => status(session),
-            Self::Witness => mesh30k_testnet::witness::serve(),
+            Self::Status => Ok(status()),
+            Self::Witness => mesh30k_testnet::witness::serve().map(|()| Output::empty()),
         }
     }
 }
@@ -124,10 +126,9 @@ fn dashboard(layout: &Layout) -> Result<String> {
     Ok(url)
 }
 
-fn down() -> Result<()> {
+fn down() -> Result<Output> {
     let Some(running) = running::find() else {
-        line("no local testnet is running");
-        return Ok(());
+        return Ok(Output::new(&json!({ "stopped": null })).with_line("no local testnet is running"));
     };
     running.end()?;
     let mut waited = Duration::ZERO;
@@ -138,23 +139,20 @@ fn down() -> Result<()> {
         thread::sleep(DOWN_POLL);
         waited += DOWN_POLL;
     }
-    line(format!("stopped the testnet in {}", running.dir.display()));
-    Ok(())
+    let mut out = Output::new(&json!({ "stopped": running.dir.to_string_lossy() }));
+    out.line(format!("stopped the testnet in {}", running.dir.display()));
+    Ok(out)
 }
 
-fn status(session: &Session) -> Result<()> {
+fn status() -> Output {
     let Some(running) = running::find() else {
-        if session.wants_json() {
-            return json(&Vec::<NodeRow>::new());
-        }
-        line("no local testnet is running; start one with `mesh30k testnet up`");
-        return Ok(());
+        let mut out = Output::new(&Vec::<NodeRow>::new());
+        out.line("no local testnet is running; start one with `mesh30k testnet up`");
+        return out;
     };
     let rows = rows(&running);
-    if session.wants_json() {
-        return json(&rows);
-    }
-    line(format!("testnet in {}, driver pid {}", running.dir.display(), running.pid));
+    let mut out = Output::new(&rows);
+    out.line(format!("testnet in {}, driver pid {}", running.dir.display(), running.pid));
     let rows = rows
         .into_iter()
         .map(|row| match row.status {
@@ -174,8 +172,8 @@ fn status(session: &Session) -> Result<()> {
             }
         })
         .collect();
-    table(&["node", "api", "role", "block", "leader", "agents", "peak KiB", "state"], &[3, 4, 5, 6], rows);
-    Ok(())
+    out.table(&["node", "api", "role", "block", "leader", "agents", "peak KiB", "state"], &[3, 4, 5, 6], rows);
+    out
 }
 
 fn rows(running: &RunningTestnet) -> Vec<NodeRow> {

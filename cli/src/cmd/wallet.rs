@@ -20,7 +20,8 @@ use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::types::{AccountId, SpanMs, TxId, Uftns};
 
 use crate::exit::UsageError;
-use crate::output::{json, line, note, or_dash, table};
+use crate::output::{note, or_dash};
+use crate::render::Output;
 use crate::session::{NODE_KEY, Names, Session};
 
 /// Check your balance, pay, get free FTNS, and manage keys and stake.
@@ -132,13 +133,16 @@ pub(crate) struct SendArgs {
 }
 
 impl Wallet {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
             Self::Balance(args) => args.run(session),
             Self::Send(args) => args.run(session),
             Self::History { account, limit } => history(session, &account, limit),
             Self::Show { id, receipt: false } => show(session, id),
-            Self::Show { id, receipt: true } => json(&session.client()?.receipt(&id)?),
+            Self::Show { id, receipt: true } => {
+                let receipt = session.client()?.receipt(&id)?;
+                Ok(Output::json_document(&serde_json::to_string(&receipt)?))
+            }
             Self::Faucet(command) => command.run(session),
             Self::Key(command) => command.run(session),
             Self::Schedule(command) => command.run(session),
@@ -146,13 +150,13 @@ impl Wallet {
             Self::Prepaid(command) => command.run(session),
             Self::Tx(command) => command.run(session),
             Self::Timestamp(args) => timestamp::anchor(session, &args),
-            Self::Verify { file, genesis } => proof::verify(session, &file, &genesis),
+            Self::Verify { file, genesis } => proof::verify(&file, &genesis),
         }
     }
 }
 
 impl BalanceArgs {
-    fn run(self, session: &Session) -> Result<()> {
+    fn run(self, session: &Session) -> Result<Output> {
         let Self { account, rewards, out, state_key, .. } = self;
         match out {
             Some(out) => proof::ProofRequest { account, state_key, out }.run(session),
@@ -163,7 +167,7 @@ impl BalanceArgs {
 }
 
 impl SendArgs {
-    fn run(self, session: &Session) -> Result<()> {
+    fn run(self, session: &Session) -> Result<Output> {
         let Self { amount, to, batch, key, memo, timing } = self;
         if let Some(file) = batch {
             return batch::pay(session, &file, &key);
@@ -179,31 +183,29 @@ impl SendArgs {
     }
 }
 
-fn balance(session: &Session, account: &str) -> Result<()> {
+fn balance(session: &Session, account: &str) -> Result<Output> {
     let account = session.account(account)?;
     let row = session.client()?.account(&account)?;
-    if session.wants_json() {
-        return json(&row);
-    }
-    line(format!("{}  {}  (final, block {})", row.account, row.balance_uftns, row.height));
+    let mut out = Output::new(&row);
+    out.line(format!("{}  {}  (final, block {})", row.account, row.balance_uftns, row.height));
     if !row.grant_uftns.is_zero() {
-        line(format!("and a starter grant of {}, for fees only", row.grant_uftns));
+        out.line(format!("and a starter grant of {}, for fees only", row.grant_uftns));
     }
-    Ok(())
+    Ok(out)
 }
 
-fn send(session: &Session, order: schedule::PaymentSpec<'_>) -> Result<()> {
+fn send(session: &Session, order: schedule::PaymentSpec<'_>) -> Result<Output> {
     let schedule::PaymentSpec { from, to, amount, memo } = order;
-    let Some(row) = session.submit(from, Operation::Transfer(Transfer { to, amount, memo }))? else { return Ok(()) };
-    if session.wants_json() {
-        return json(&row);
-    }
+    let Some(row) = session.submit(from, Operation::Transfer(Transfer { to, amount, memo }))? else {
+        return Ok(Output::empty());
+    };
+    let mut out = Output::new(&row);
     let to = session.names().of(&to);
-    line(format!("sent {amount} to {to}: final in block {}, id {}", or_dash(row.height), row.id));
-    Ok(())
+    out.line(format!("sent {amount} to {to}: final in block {}, id {}", or_dash(row.height), row.id));
+    Ok(out)
 }
 
-fn history(session: &Session, account: &str, limit: usize) -> Result<()> {
+fn history(session: &Session, account: &str, limit: usize) -> Result<Output> {
     let account = session.account(account)?;
     let client = session.client()?;
     let rows: Vec<HistoryRow> = client.get(&format!("/v1/accounts/{account}/history?limit={limit}"))?;
@@ -217,9 +219,7 @@ fn history(session: &Session, account: &str, limit: usize) -> Result<()> {
             SpanMs(retention_ms)
         ));
     }
-    if session.wants_json() {
-        return json(&rows);
-    }
+    let mut out = Output::new(&rows);
     let names = session.names();
     let cells = rows.into_iter().map(|row| {
         let what = describe_transaction(&row, &account, &names);
@@ -232,8 +232,8 @@ fn history(session: &Session, account: &str, limit: usize) -> Result<()> {
             id.to_string(),
         ]
     });
-    table(&["block", "what", "memo", "fee", "transaction"], &[0, 3], cells.collect());
-    Ok(())
+    out.table(&["block", "what", "memo", "fee", "transaction"], &[0, 3], cells.collect());
+    Ok(out)
 }
 
 /// Describes a transaction from the point of view of `account`.
@@ -250,11 +250,15 @@ fn describe_transaction(row: &HistoryRow, account: &AccountId, names: &Names) ->
     }
 }
 
-fn show(session: &Session, id: TxId) -> Result<()> {
+fn show(session: &Session, id: TxId) -> Result<Output> {
     let row = session.client()?.transaction(&id)?;
-    if session.wants_json() {
-        return json(&row);
-    }
-    line(format!("{}: {} in block {}, {}", row.id, row.status, or_dash(row.height), row.outcome.unwrap_or_default()));
-    Ok(())
+    let mut out = Output::new(&row);
+    out.line(format!(
+        "{}: {} in block {}, {}",
+        row.id,
+        row.status,
+        or_dash(row.height),
+        row.outcome.unwrap_or_default()
+    ));
+    Ok(out)
 }

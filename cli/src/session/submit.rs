@@ -11,7 +11,8 @@ use serde_json::json;
 use super::{FINAL_TIMEOUT, Session, WriteMode};
 use crate::exit::{RefusedError, UsageError};
 use crate::files::{check_new, create};
-use crate::output::{json, line, note, or_dash};
+use crate::output::{note, or_dash};
+use crate::render::{Output, emit};
 
 impl Session {
     /// Returns this session with the write mode of the command that is about to run.
@@ -38,7 +39,7 @@ impl Session {
 
     /// Executes an operation signed by `key`, and waits until it is final.
     ///
-    /// Returns `None` after a dry run or after writing the file of `--offline`. The result is then already printed.
+    /// Returns `None` after a dry run or after writing the file of `--offline`. The result is then already emitted.
     pub(crate) fn submit(&self, key: &str, op: Operation) -> Result<Option<TransactionRow>> {
         match &self.mode {
             WriteMode::Send => {
@@ -47,32 +48,28 @@ impl Session {
             }
             WriteMode::DryRun => {
                 self.warn_of_open_files(key)?;
-                self.dry_run(&self.trial(key, op)?)?;
+                emit(self.dry_run(&self.trial(key, op)?)?)?;
             }
-            WriteMode::Offline { path, options } => self.write_file(key, op, path, *options)?,
+            WriteMode::Offline { path, options } => emit(self.write_file(key, op, path, *options)?)?,
         }
         Ok(None)
     }
 
-    /// Like [`Self::submit`], but prints `what`, the IDs of any created records, and the block height.
-    pub(crate) fn done(&self, key: &str, op: Operation, what: &str) -> Result<()> {
-        let Some(row) = self.submit(key, op)? else { return Ok(()) };
-        if self.wants_json() {
-            return json(&row);
-        }
+    /// Like [`Self::submit`], but reports `what`, the IDs of any created records, and the block height.
+    pub(crate) fn done(&self, key: &str, op: Operation, what: &str) -> Result<Output> {
+        let Some(row) = self.submit(key, op)? else { return Ok(Output::empty()) };
+        let mut out = Output::new(&row);
         let made = row.created.iter().map(|id| format!(" {id}")).collect::<String>();
-        line(format!("{what}{made}: final in block {}", or_dash(row.height)));
-        Ok(())
+        out.line(format!("{what}{made}: final in block {}", or_dash(row.height)));
+        Ok(out)
     }
 
-    /// Like [`Self::submit`], but prints the ledger's description of the result.
-    pub(crate) fn execute_and_print(&self, key: &str, op: Operation) -> Result<()> {
-        let Some(row) = self.submit(key, op)? else { return Ok(()) };
-        if self.wants_json() {
-            return json(&row);
-        }
-        line(format!("{}: final in block {}", row.outcome.unwrap_or_default(), or_dash(row.height)));
-        Ok(())
+    /// Like [`Self::submit`], but reports the ledger's description of the result.
+    pub(crate) fn execute(&self, key: &str, op: Operation) -> Result<Output> {
+        let Some(row) = self.submit(key, op)? else { return Ok(Output::empty()) };
+        let mut out = Output::new(&row);
+        out.line(format!("{}: final in block {}", row.outcome.unwrap_or_default(), or_dash(row.height)));
+        Ok(out)
     }
 
     /// Fails if `op` is about to be sent and the ledger would reject it, so that it costs no fee.
@@ -93,30 +90,28 @@ impl Session {
         Ok(TransactionFile::draft(&client, account, &policy, op, options)?)
     }
 
-    /// Simulates a transaction and prints its effect and fee. Fails if the ledger would reject it.
-    pub(crate) fn dry_run(&self, file: &TransactionFile) -> Result<()> {
+    /// Simulates a transaction and reports its effect and fee. Fails if the ledger would reject it.
+    pub(crate) fn dry_run(&self, file: &TransactionFile) -> Result<Output> {
         let row = file.simulate(&self.client()?)?;
-        if self.wants_json() {
-            json(&row)?;
-        } else if row.succeeded {
-            line(format!("Dry run at block {}; nothing was changed.", row.height));
-            line(format!("  effect  {}", row.outcome));
-            line(format!("  fee     {}", row.fee_uftns));
-        }
-        ensure!(
-            row.succeeded,
-            RefusedError(format!(
+        let mut out = Output::new(&row);
+        if !row.succeeded {
+            out.fail(RefusedError(format!(
                 "dry run: the transaction would be rejected, for a fee of {}: {}",
                 row.fee_uftns, row.outcome
-            ))
-        );
-        if let missing @ 2.. = file.missing() {
-            note(format_args!("The dry run assumed {missing} signatures. Collect them with --offline FILE."));
+            )));
+            return Ok(out);
         }
-        Ok(())
+        out.line(format!("Dry run at block {}; nothing was changed.", row.height));
+        out.line(format!("  effect  {}", row.outcome));
+        out.line(format!("  fee     {}", row.fee_uftns));
+
+        if let missing @ 2.. = file.missing() {
+            out.note(format_args!("The dry run assumed {missing} signatures. Collect them with --offline FILE."));
+        }
+        Ok(out)
     }
 
-    fn write_file(&self, key: &str, op: Operation, path: &Path, options: DraftOptions) -> Result<()> {
+    fn write_file(&self, key: &str, op: Operation, path: &Path, options: DraftOptions) -> Result<Output> {
         check_new(path)?;
         let client = self.client()?;
         let (account, policy) = self.sender(key)?;
@@ -131,19 +126,18 @@ impl Session {
         create(path, &file.text())?;
         self.written.get_or_init(|| ());
         self.remember_file(&file, path);
-        if self.wants_json() {
-            let id = tx.id();
-            let missing = file.missing();
-            let nonce = tx.nonce;
-            let until = tx.valid_until;
-            return json(&json!({"id": id, "missing_signatures": missing, "nonce": nonce, "valid_until": until}));
-        }
-        line(format!("unsigned transaction ({}) written to {shown}", tx.op.name()));
-        note(file.progress());
-        note(format_args!(
+        let id = tx.id();
+        let missing = file.missing();
+        let nonce = tx.nonce;
+        let until = tx.valid_until;
+        let mut out =
+            Output::new(&json!({"id": id, "missing_signatures": missing, "nonce": nonce, "valid_until": until}));
+        out.line(format!("unsigned transaction ({}) written to {shown}", tx.op.name()));
+        out.hint(file.progress());
+        out.hint(format_args!(
             "Run `mesh30k wallet tx sign {shown}` for each key, then `mesh30k wallet tx submit {shown}`."
         ));
-        Ok(())
+        Ok(out)
     }
 
     /// Returns the record of the transaction files that were created or signed with this keystore.

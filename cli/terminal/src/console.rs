@@ -10,7 +10,7 @@ use super::text::wrap;
 use super::{Tone, columns, table};
 
 /// Prints human-readable output to stdout, or to stderr if stdout is reserved for JSON.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Console {
     to_stderr: bool,
     is_terminal: bool,
@@ -37,9 +37,11 @@ impl Console {
         self.put(&visible(text));
     }
 
-    /// Prints a JSON report to stdout.
+    /// Prints a JSON report, if stdout is reserved for it.
     pub fn report(&self, json: &str) {
-        output::put(&visible(json), self.on_broken_pipe);
+        if self.to_stderr {
+            output::put(&visible(json), self.on_broken_pipe);
+        }
     }
 
     /// Prints a section heading.

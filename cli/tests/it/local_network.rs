@@ -27,6 +27,8 @@ fn testnet_down_ignores_reused_pid() {
     unrelated.kill().unwrap();
     unrelated.wait().unwrap();
     assert!(code == Some(0) && shown.contains("no local testnet is running") && is_alive, "{shown}");
+    let (_, shown, _) = exit_and_output(&mesh30k(home.path(), &["testnet", "down", "--json"]).output().unwrap());
+    assert_eq!(shown.trim_end(), r#"{"stopped":null}"#);
 }
 
 fn network(dir: &Path) -> String {
@@ -41,9 +43,12 @@ fn init_finds_free_ports_and_rejects_other_network() {
     let second = network(&home.path().join("second"));
     // Occupy the default ports, unless another process already has.
     let _held = ["127.0.0.1:7400", "0.0.0.0:7430"].map(TcpListener::bind);
-    let made = mesh30k(home.path(), &["node", "init", "--network", &first, "--dir", "guest"]).output().unwrap();
-    let (code, _, errors) = exit_and_output(&made);
+    let made =
+        mesh30k(home.path(), &["node", "init", "--network", &first, "--dir", "guest", "--json"]).output().unwrap();
+    let (code, shown, errors) = exit_and_output(&made);
     assert_eq!(code, Some(0), "{errors}");
+    let made: serde_json::Value = serde_json::from_str(&shown).unwrap();
+    assert!(made["config"].as_str().unwrap().ends_with("guest/node.toml"), "{shown}");
     let config = fs::read_to_string(home.path().join("guest/node.toml")).unwrap();
     assert!(
         config.contains("listen = \"127.0.0.1:74") && !config.contains(":7400") && !config.contains("/7430"),

@@ -16,9 +16,9 @@ use super::definition::{Definition, TIMEOUT_S, TIMEOUT_S_MAX};
 use super::program::Program;
 use super::runner::{self, Parent};
 use super::tools::ToolServer;
-use super::{checks, print_answer, save, trial};
+use super::{checks, save, trial};
 use crate::exit::UsageError;
-use crate::output::line;
+use crate::render::Output;
 use crate::session::Session;
 use crate::when::{SECOND_MS, Span};
 
@@ -111,7 +111,7 @@ fn energy_source(word: &str) -> Result<EnergySource, serde_json::Error> {
 }
 
 impl Attach {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         let definition = self.definition(session)?;
         let name = match definition.program()?.filter(|_| self.mcp && self.name.is_none()) {
             Some(program) => name_of_server(session, &program)?,
@@ -178,7 +178,7 @@ fn name_of_server(session: &Session, program: &Program) -> Result<AgentName> {
 }
 
 /// Attaches an agent without a backend, and prints its token.
-fn attach_manual(session: &Session, name: AgentName, definition: &Definition) -> Result<()> {
+fn attach_manual(session: &Session, name: AgentName, definition: &Definition) -> Result<Output> {
     let owner = runner::patient_owner(session, definition)?;
     let declared = definition.declaration(name, owner.status()?.kind, None)?;
     let declared = Declaration { lease_ms: MANUAL_LEASE_MS, timeout_ms: None, ..declared };
@@ -186,5 +186,5 @@ fn attach_manual(session: &Session, name: AgentName, definition: &Definition) ->
     let row: AttachedRow = owner.get(&format!("/v1/agents/{name}"))?;
     trial::wait_listed(&owner, &row)?;
     let exports = format!("export MESH30K_API={} TOKEN={}", owner.base(), attached.token);
-    print_answer(session, attached, |_| line(exports))
+    Ok(Output::new(&attached).with_line(exports))
 }

@@ -8,31 +8,25 @@ use mesh30k_api::agents::LogRow;
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_types::agent_name::AgentName;
 
-use crate::output::{complete, json, line};
-use crate::session::Session;
+use crate::output::complete;
+use crate::render::{Output, emit};
 use crate::units;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Prints the log. With `--follow` and `--json`, it prints one object per line instead of one array.
-pub(super) fn run(session: &Session, owner: &ApiClient, name: AgentName, follows: bool) -> Result<()> {
+pub(super) fn run(owner: &ApiClient, name: AgentName, follows: bool) -> Result<Output> {
     let fetch = || owner.get::<Vec<LogRow>>(&format!("/v1/agents/{name}/log"));
     let mut shown = Vec::new();
     let mut rows = fetch()?;
-    if session.wants_json() && !follows {
-        return json(&rows);
+    if !follows {
+        let mut out = Output::new(&rows);
+        out.lines(rows.iter().map(timestamped));
+        return Ok(out);
     }
     loop {
         for row in unseen(shown, &rows) {
-            let LogRow { at, text } = row;
-            if session.wants_json() {
-                json(row)?;
-            } else {
-                line(format!("{}:{:02}:{:02}Z  {text}", units::hour(*at), at.0 / 60_000 % 60, at.0 / 1_000 % 60));
-            }
-        }
-        if !follows {
-            return Ok(());
+            emit(Output::new(row).with_line(timestamped(row)))?;
         }
         complete()?;
         thread::sleep(POLL_INTERVAL);
@@ -44,6 +38,10 @@ pub(super) fn run(session: &Session, owner: &ApiClient, name: AgentName, follows
             fetched => fetched?,
         };
     }
+}
+
+fn timestamped(LogRow { at, text }: &LogRow) -> String {
+    format!("{}:{:02}:{:02}Z  {text}", units::hour(*at), at.0 / 60_000 % 60, at.0 / 1_000 % 60)
 }
 
 /// Returns the rows that are not in `shown`. Equal rows are counted, because a program may repeat a line.

@@ -21,8 +21,8 @@ use super::person::Person;
 use super::resident::Resident;
 use super::serve::Server;
 use super::tools::ToolServer;
-use super::{print_answer, say, trial};
-use crate::output::line;
+use super::trial;
+use crate::render::{Output, announce, emit};
 use crate::session::Session;
 
 /// Timeout for registering an agent on the ledger.
@@ -49,7 +49,7 @@ pub(super) fn patient_owner(session: &Session, definition: &Definition) -> Resul
 }
 
 /// Runs the saved agent that `file` defines.
-pub(super) fn run_saved(session: &Session, file: &Path) -> Result<()> {
+pub(super) fn run_saved(session: &Session, file: &Path) -> Result<Output> {
     let name: AgentName = file.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default().parse()?;
     let definition = Definition::read(file)?;
     let directory = definition.directory.clone().or_else(std::env::home_dir).unwrap_or_else(|| "/".into());
@@ -61,7 +61,7 @@ pub(super) fn run_saved(session: &Session, file: &Path) -> Result<()> {
 }
 
 /// Serves until a signal arrives, the agent is detached, or the node that started this process stops.
-pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, parent: Parent) -> Result<()> {
+pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, parent: Parent) -> Result<Output> {
     let client = session.client()?;
     let owner = patient_owner(session, definition)?;
     let kind = owner.status()?.kind;
@@ -69,7 +69,7 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, p
     let mut declared = definition.declaration(name, kind, found.as_ref())?;
     let tools = start_tools(name, definition, &owner)?;
     declared.tools = tools.as_deref().map(ToolServer::tools).unwrap_or_default();
-    let backend = backend(session, definition, found, tools.clone(), &parent)?;
+    let backend = backend(definition, found, tools.clone(), &parent)?;
     let resident = definition.program()?.filter(|_| definition.resident);
     // Only the first stop reason is kept.
     let (end, ends) = sync_channel(1);
@@ -109,9 +109,9 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, p
     // Print only after the child processes have exited. Writing to a closed stdout terminates this process, which
     // would skip their cleanup.
     if is_detached {
-        say(session, format!("{name} is detached"));
+        announce(format!("{name} is detached"));
     }
-    if let End::Failed(error) = why { Err(error) } else { Ok(()) }
+    if let End::Failed(error) = why { Err(error) } else { Ok(Output::empty()) }
 }
 
 /// Introduces the agent to a user, or waits for the node to close stdin, on another thread.
@@ -145,7 +145,6 @@ fn start_tools(name: AgentName, definition: &Definition, owner: &ApiClient) -> R
 }
 
 fn backend(
-    session: &Session,
     definition: &Definition,
     found: Option<Found>,
     tools: Option<Arc<ToolServer>>,
@@ -155,7 +154,7 @@ fn backend(
         return Ok(Box::new(tools));
     }
     if let Some(found) = found {
-        say(session, found.summary());
+        announce(found.summary());
         return Ok(Box::new(Model::new(found)));
     }
     Ok(match (definition.program()?, parent) {
@@ -174,8 +173,8 @@ fn introduce(
 ) -> Result<()> {
     let row: AttachedRow = owner.get(&format!("/v1/agents/{name}"))?;
     trial::introduce(session, owner, &row, definition, input)?;
-    print_answer(session, row, |_| {
-        line(format!("{name} is ready until Ctrl-C. In another terminal:"));
-        line(format!("  {}", definition.example_call(name)));
-    })
+    let mut out = Output::new(&row);
+    out.line(format!("{name} is ready until Ctrl-C. In another terminal:"));
+    out.line(format!("  {}", definition.example_call(name)));
+    emit(out)
 }

@@ -16,17 +16,18 @@ use mesh30k_types::agent_name::AgentName;
 
 use super::definition::Definition;
 use super::runner::{REGISTER_TIMEOUT, patient_owner};
-use super::{print_answer, say, trial};
+use super::trial;
 use crate::exit::RefusedError;
 use crate::files::read_if_present;
-use crate::output::{line, note};
+use crate::output::note;
+use crate::render::{Output, announce};
 use crate::session::Session;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Saves the agent and waits until the node runs it. If it cannot start or its trial fails, the previous definition is
 /// restored.
-pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, input: Option<&str>) -> Result<()> {
+pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, input: Option<&str>) -> Result<Output> {
     let text = definition.to_file_text()?;
     let owner = patient_owner(session, definition)?;
     // Through a tunnel, the directory that the node names is on another machine.
@@ -37,7 +38,7 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, i
         ));
     }
     if let Some(found) = definition.find_model()? {
-        say(session, found.summary());
+        announce(found.summary());
     }
     let (saved, attached) = list(&owner)?;
     if saved.iter().all(|row| row.name != name) {
@@ -59,10 +60,10 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, i
         .and_then(|row| trial::introduce(session, &owner, &row, definition, input))
         .and_then(|()| wait_until_attached(&owner, name, revision));
     let row = started.inspect_err(|_| undo(&owner, name, &file, previous.as_deref()))?;
-    print_answer(session, row, |_| {
-        line(format!("{name} is ready and starts with the node. It is saved in {}.", file.display()));
-        line(format!("  {}", definition.example_call(name)));
-    })
+    let mut out = Output::new(&row);
+    out.line(format!("{name} is ready and starts with the node. It is saved in {}.", file.display()));
+    out.line(format!("  {}", definition.example_call(name)));
+    Ok(out)
 }
 
 /// Returns the node's saved agents and its attached agents.

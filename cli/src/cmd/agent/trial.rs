@@ -14,9 +14,10 @@ use mesh30k_plans_core::catalog::Catalog;
 use mesh30k_terminal::millis;
 
 use super::definition::Definition;
-use super::{say, skill_and_price};
+use super::skill_and_price;
 use crate::member_names::with_names;
 use crate::output::note;
+use crate::render::announce;
 use crate::session::Session;
 
 /// Maximum number of times to poll the agent registry. The total wait equals four heartbeat intervals.
@@ -34,38 +35,38 @@ pub(super) fn introduce(
     definition: &Definition,
     input: Option<&str>,
 ) -> Result<()> {
-    say(session, format!("{} is agent {}", session.agent_name(row.name, row.owner), row.agent));
-    say(session, format!("  skill    {}", skill_and_price(row)));
-    say(session, format!("  allow    {}", with_names(session, &row.allow.to_string())));
+    announce(format!("{} is agent {}", session.agent_name(row.name, row.owner), row.agent));
+    announce(format!("  skill    {}", skill_and_price(row)));
+    announce(format!("  allow    {}", with_names(session, &row.allow.to_string())));
     if definition.resident && definition.price.is_none() && row.price_uftns.is_zero() {
-        say(session, "  note     --price and --allow apply, not the values in the program's @agent(...)".to_owned());
+        announce("  note     --price and --allow apply, not the values in the program's @agent(...)".to_owned());
     }
     if definition.person {
-        say(session, "  answers  questions also appear in `mesh30k dashboard`".to_owned());
+        announce("  answers  questions also appear in `mesh30k dashboard`".to_owned());
     }
     if definition.mcp {
         // Plans find the tools of their own node without the registry.
-        return show_actions(session, owner, row);
+        return show_actions(owner, row);
     }
     wait_listed(owner, row)?;
     let Some(input) = input else { return Ok(()) };
-    run(session, owner, row, input)?;
+    run(owner, row, input)?;
     // A resident program would treat the trial event as real and could cause side effects. A person is asked once.
     // A model may think for minutes, or serve only embeddings.
     if !definition.resident && !definition.person && definition.model.is_none() {
-        run_trial_event(session, owner, row, input);
+        run_trial_event(owner, row, input);
     }
     Ok(())
 }
 
 /// Prints the actions that an MCP server has added. `?` marks an optional parameter.
-fn show_actions(session: &Session, owner: &ApiClient, row: &AttachedRow) -> Result<()> {
+fn show_actions(owner: &ApiClient, row: &AttachedRow) -> Result<()> {
     let Catalog { mut actions, .. } = owner.get("/v1/plans/catalog")?;
     actions.retain(|action| action.tool.as_ref().is_some_and(|tool| tool.agent == row.name.as_str()));
     for Action { name, parameters, hazard, .. } in &actions {
         let names = parameters.iter().map(|it| format!("{}{}", it.name, if it.is_required { "" } else { "?" }));
         let mark = if *hazard == Hazard::High { "" } else { "  read-only" };
-        say(session, format!("  action   {name}({}){mark}", Vec::from_iter(names).join(", ")));
+        announce(format!("  action   {name}({}){mark}", Vec::from_iter(names).join(", ")));
     }
     if let missing @ 1.. = row.tools.saturating_sub(actions.len()) {
         note(format_args!("{missing} tools are left out, because their actions would have the names of other tools."));
@@ -88,8 +89,8 @@ pub(super) fn wait_listed(client: &ApiClient, row: &AttachedRow) -> Result<()> {
 }
 
 /// Runs one trial task, free of charge. The node discards any state that it saves.
-fn run(session: &Session, owner: &ApiClient, row: &AttachedRow, input: &str) -> Result<()> {
-    say(session, format!("  trial    {}", shown(input)));
+fn run(owner: &ApiClient, row: &AttachedRow, input: &str) -> Result<()> {
+    announce(format!("  trial    {}", shown(input)));
     let request = TrialRequest { input: input.as_bytes().to_vec() };
     let answer: TrialAnswer = owner.post(&format!("/v1/agents/{}/trial", row.name), &request).context(FAILED)?;
     let output = match std::str::from_utf8(&answer.output) {
@@ -97,17 +98,17 @@ fn run(session: &Session, owner: &ApiClient, row: &AttachedRow, input: &str) -> 
         Ok(text) => shown(text),
         Err(_) => format!("({} bytes of binary data)", answer.output.len()),
     };
-    say(session, format!("  answer   {output}"));
+    announce(format!("  answer   {output}"));
     let cost =
         if answer.price_uftns.is_zero() { String::new() } else { format!("; {} not charged", answer.price_uftns) };
-    say(session, format!("  took     {}{cost}", millis(answer.wall_us)));
+    announce(format!("  took     {}{cost}", millis(answer.wall_us)));
     Ok(())
 }
 
 /// Runs one trial event. Errors are printed but not returned, because the trial task has already shown that the agent
 /// works.
-fn run_trial_event(session: &Session, owner: &ApiClient, row: &AttachedRow, input: &str) {
-    say(session, format!("  event    {}", event(owner, row, input).unwrap_or_else(|error| error.to_string())));
+fn run_trial_event(owner: &ApiClient, row: &AttachedRow, input: &str) {
+    announce(format!("  event    {}", event(owner, row, input).unwrap_or_else(|error| error.to_string())));
 }
 
 /// Runs the trial event, which is a council (commit-reveal poll) with this agent as its only member.

@@ -5,16 +5,15 @@ use mesh30k_api::conversations::{Change, ConversationMember, ConversationRow, Ha
 use mesh30k_terminal::count;
 use serde_json::Value;
 
-use crate::output::{from_now, json, line, note, or_dash, table};
+use crate::output::{from_now, or_dash};
+use crate::render::Output;
 use crate::session::Session;
 
-pub(super) fn list(session: &Session, rows: &[ConversationRow]) -> Result<()> {
-    if session.wants_json() {
-        return json(&rows);
-    }
+pub(super) fn list(session: &Session, rows: &[ConversationRow]) -> Result<Output> {
+    let mut out = Output::new(&rows);
     if rows.is_empty() {
-        note("There are no conversations. Start one with `mesh30k chat NAME --model MODEL`.");
-        return Ok(());
+        out.hint("There are no conversations. Start one with `mesh30k chat NAME --model MODEL`.");
+        return Ok(out);
     }
     let now = session.now()?;
     let cells = |row: &ConversationRow| {
@@ -25,54 +24,54 @@ pub(super) fn list(session: &Session, rows: &[ConversationRow]) -> Result<()> {
         let with = labels(session, row.members.iter().map(|member| &member.partner));
         vec![name, with, row.turns.to_string(), row.cost_uftns.to_string(), from_now(now.max(row.updated), row.updated)]
     };
-    table(&["conversation", "with", "turns", "cost", "last used"], &[2, 3], rows.iter().map(cells).collect());
-    Ok(())
+    out.table(&["conversation", "with", "turns", "cost", "last used"], &[2, 3], rows.iter().map(cells).collect());
+    Ok(out)
 }
 
-pub(super) fn conversation(session: &Session, row: &ConversationRow) -> Result<()> {
-    if session.wants_json() {
-        return json(row);
-    }
-    line(format!("{}: {}, {}", row.name, count(row.turns as usize, "turn"), row.cost_uftns));
+pub(super) fn conversation(session: &Session, row: &ConversationRow) -> Output {
+    let mut out = Output::new(row);
+    out.line(format!("{}: {}, {}", row.name, count(row.turns as usize, "turn"), row.cost_uftns));
     let cells = |member: &ConversationMember| {
         let counts = [member.used_tokens, member.context_tokens, member.turns_left, Some(member.handovers)];
         [label(session, &member.partner)].into_iter().chain(counts.map(or_dash)).collect()
     };
     let headings = ["member", "tokens used", "context", "turns until full", "handovers"];
-    table(&headings, &[1, 2, 3, 4], row.members.iter().map(cells).collect());
-    row.facts.iter().zip(1..).for_each(|(fact, number)| line(format!("pinned fact {number}: {fact}")));
-    Ok(())
+    out.table(&headings, &[1, 2, 3, 4], row.members.iter().map(cells).collect());
+    row.facts.iter().zip(1..).for_each(|(fact, number)| out.line(format!("pinned fact {number}: {fact}")));
+    out
 }
 
-pub(super) fn transcript(session: &Session, entries: &[TranscriptEntry]) -> Result<()> {
-    if session.wants_json() {
-        return json(&entries);
-    }
+pub(super) fn transcript(session: &Session, entries: &[TranscriptEntry]) -> Output {
+    let mut out = Output::new(&entries);
     let mut current: &[Partner] = &[];
     for TranscriptEntry { change, .. } in entries {
         let speaker = |member: usize| or_dash(current.get(member));
         match change {
             Change::Created { partners, .. } | Change::Moved { partners } => {
-                line(format!("[with {}]", labels(session, partners)));
+                out.line(format!("[with {}]", labels(session, partners)));
                 current = partners;
             }
-            Change::Instructed { text } => paragraph("system", text),
-            Change::Pinned { fact } => line(format!("[pinned: {fact}]")),
-            Change::Unpinned { fact } => line(format!("[unpinned: {fact}]")),
+            Change::Instructed { text } => paragraph(&mut out, "system", text),
+            Change::Pinned { fact } => out.line(format!("[pinned: {fact}]")),
+            Change::Unpinned { fact } => out.line(format!("[unpinned: {fact}]")),
             Change::Asked { messages } => {
-                messages.iter().for_each(|one| paragraph(one["role"].as_str().unwrap_or_default(), &text_of(one)));
+                messages
+                    .iter()
+                    .for_each(|one| paragraph(&mut out, one["role"].as_str().unwrap_or_default(), &text_of(one)));
             }
-            Change::Handover(one) => paragraph(&format!("[{}]", handover(&speaker(one.member), one)), &one.summary),
+            Change::Handover(one) => {
+                paragraph(&mut out, &format!("[{}]", handover(&speaker(one.member), one)), &one.summary)
+            }
             Change::Answered(answer) => {
                 let is_whole = matches!(answer.finish_reason.as_str(), "stop" | "tool_calls");
                 let end = if is_whole { String::new() } else { format!(" [cut off: {}]", answer.finish_reason) };
-                paragraph(&speaker(answer.member), &(text_of(&answer.message) + &end));
+                paragraph(&mut out, &speaker(answer.member), &(text_of(&answer.message) + &end));
             }
-            Change::Failed(failure) => line(format!("[{} failed: {}]", speaker(failure.member), failure.reason)),
+            Change::Failed(failure) => out.line(format!("[{} failed: {}]", speaker(failure.member), failure.reason)),
             Change::Delivered => {}
         }
     }
-    Ok(())
+    out
 }
 
 pub(super) fn handover(speaker: &str, handover: &Handover) -> String {
@@ -92,10 +91,10 @@ fn label(session: &Session, partner: &Partner) -> String {
 }
 
 /// Continuation lines are indented, so that a message cannot pose as another speaker's.
-fn paragraph(speaker: &str, text: &str) {
+fn paragraph(out: &mut Output, speaker: &str, text: &str) {
     let mut lines = text.trim_end().lines();
-    line(format!("{speaker}: {}", lines.next().unwrap_or_default()));
-    lines.for_each(|text| line(format!("  {text}")));
+    out.line(format!("{speaker}: {}", lines.next().unwrap_or_default()));
+    lines.for_each(|text| out.line(format!("  {text}")));
 }
 
 fn text_of(message: &Value) -> String {

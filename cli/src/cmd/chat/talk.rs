@@ -6,14 +6,14 @@ use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use anyhow::{Context as _, Result, bail};
 use mesh30k_api::conversations::{ConversationRow, Partner, TurnEvent, TurnRequest};
 use mesh30k_client::ApiClient;
-use mesh30k_terminal::print_part;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use serde_json::json;
 
 use super::show;
 use crate::exit::UsageError;
-use crate::output::{self, line, note};
+use crate::output::{self, note};
+use crate::render::{Output, emit};
 use crate::session::Session;
 
 /// A message from a pipe is read up to this size, which is more than any context holds.
@@ -37,9 +37,10 @@ struct Printer {
 }
 
 impl Talk<'_> {
-    pub(super) fn run(&self, row: &ConversationRow, text: Option<String>) -> Result<()> {
+    pub(super) fn run(&self, row: &ConversationRow, text: Option<String>) -> Result<Output> {
         if let Some(text) = text {
-            return self.turn(&text);
+            self.turn(&text)?;
+            return Ok(Output::empty());
         }
         if !io::stdin().is_terminal() {
             let mut text = String::new();
@@ -47,7 +48,8 @@ impl Talk<'_> {
             if bytes as u64 > MESSAGE_BYTES_MAX {
                 bail!(UsageError(format!("the message exceeds the limit of {MESSAGE_BYTES_MAX} bytes; shorten it")));
             }
-            return self.turn(text.trim_end());
+            self.turn(text.trim_end())?;
+            return Ok(Output::empty());
         }
         let with = show::labels(self.session, row.members.iter().map(|member| &member.partner));
         note(format_args!("Conversation {} with {with}, {} turns so far. Press Ctrl-D to leave.", row.name, row.turns));
@@ -56,7 +58,7 @@ impl Talk<'_> {
             let _ = write!(io::stderr(), "> ");
             if io::stdin().read_line(&mut text).context("reading stdin")? == 0 {
                 note("");
-                return Ok(());
+                return Ok(Output::empty());
             }
             if !text.trim().is_empty() {
                 self.turn(text.trim()).unwrap_or_else(|error| output::error(&error));
@@ -73,19 +75,26 @@ impl Talk<'_> {
         let mut printer = Printer::default();
         let mut failures = Vec::new();
         let mut first_code = None;
+        let mut emitted = Ok(());
         let outcome = self.client.turn(self.name.as_str(), &request, |event| {
             if let TurnEvent::Failed(failure) = &event {
                 first_code.get_or_insert(failure.failure_code);
                 let speaker = printer.partners.get(failure.member).filter(|_| printer.partners.len() > 1);
                 failures.push(speaker.map_or_else(String::new, |speaker| format!("{speaker}: ")) + &failure.reason);
             }
-            match event {
-                _ if !self.session.wants_json() => printer.accept(event),
-                TurnEvent::Delta { .. } => {}
-                event => line(json!(event)),
+            let mut out = match event {
+                TurnEvent::Delta { .. } => Output::empty(),
+                _ => Output::new(&json!(event)),
+            };
+            printer.accept(&mut out, event);
+            if emitted.is_ok() {
+                emitted = emit(out);
             }
         });
-        printer.end_line();
+        let mut out = Output::empty();
+        printer.end_line(&mut out);
+        emit(out)?;
+        emitted?;
         outcome?;
         if let Some(code) = first_code {
             bail!(Failure::new(code, failures.join("; ")));
@@ -95,7 +104,7 @@ impl Talk<'_> {
 }
 
 impl Printer {
-    fn accept(&mut self, event: TurnEvent) {
+    fn accept(&mut self, out: &mut Output, event: TurnEvent) {
         let member = match &event {
             TurnEvent::Started { partners, .. } => {
                 (self.partners, self.waiting) = (partners.clone(), vec![VecDeque::new(); partners.len()]);
@@ -111,42 +120,42 @@ impl Printer {
             waiting.push_back(event);
         }
         while let Some(event) = self.waiting.get_mut(self.current).and_then(VecDeque::pop_front) {
-            self.print(event);
+            self.write(out, event);
         }
     }
 
-    fn print(&mut self, event: TurnEvent) {
+    fn write(&mut self, out: &mut Output, event: TurnEvent) {
         let speaker = output::or_dash(self.partners.get(self.current));
         if self.partners.len() > 1 && !std::mem::replace(&mut self.has_heading, true) {
-            line(format!("[{speaker}]"));
+            out.line(format!("[{speaker}]"));
         }
         match event {
-            TurnEvent::Handover(handover) => note(show::handover(&speaker, &handover)),
+            TurnEvent::Handover(handover) => out.hint(show::handover(&speaker, &handover)),
             TurnEvent::Delta { delta, .. } => {
                 if let Some(text) = delta["content"].as_str().filter(|text| !text.is_empty()) {
-                    print_part(text);
+                    out.fragment(text);
                     self.is_in_line = !text.ends_with('\n');
                 }
             }
             end => {
-                self.end_line();
+                self.end_line(out);
                 if let TurnEvent::Answered(answer) = end {
                     if answer.finish_reason == "length" {
-                        note(
+                        out.hint(
                             "The answer was cut off at the token limit; --max-tokens allows up to half of the context.",
                         );
                     }
                     let flags = answer.notes["flags"].as_array().into_iter().flatten();
-                    flags.for_each(|flag| note(format_args!("An output check flagged this answer: {flag}")));
+                    flags.for_each(|flag| out.hint(format_args!("An output check flagged this answer: {flag}")));
                 }
                 (self.current, self.has_heading) = (self.current + 1, false);
             }
         }
     }
 
-    fn end_line(&mut self) {
+    fn end_line(&mut self, out: &mut Output) {
         if std::mem::take(&mut self.is_in_line) {
-            line("");
+            out.line("");
         }
     }
 }

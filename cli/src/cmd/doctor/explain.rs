@@ -8,7 +8,7 @@ use mesh30k_ledger::types::{ProposalId, TxId};
 use mesh30k_terminal::{Line, Tone};
 
 use crate::exit::UsageError;
-use crate::output::json;
+use crate::render::Output;
 use crate::screen;
 use crate::session::{NODE_KEY, Session};
 
@@ -31,8 +31,8 @@ pub(super) enum Topic {
 }
 
 impl Topic {
-    /// Prints the node's explanation. Fails with a usage error if `subject` or `voter` does not fit the topic.
-    pub(super) fn explain(self, session: &Session, subject: Option<&str>, voter: Option<&str>) -> Result<()> {
+    /// Returns the node's explanation. Fails with a usage error if `subject` or `voter` does not fit the topic.
+    pub(super) fn explain(self, session: &Session, subject: Option<&str>, voter: Option<&str>) -> Result<Output> {
         ensure!(voter.is_none() || self == Self::Vote, UsageError("--account applies only to the topic `vote`".into()));
         let question = match (self, subject) {
             (Self::NotReady, None) => "not-ready".to_owned(),
@@ -59,11 +59,9 @@ impl Topic {
             }
         };
         let why: Explanation = session.client()?.get(&format!("/v1/why/{question}"))?;
-        if session.wants_json() {
-            return json(&why);
-        }
-        lines(&why, screen::columns()).iter().for_each(Line::print);
-        Ok(())
+        let mut out = Output::new(&why);
+        out.styled(lines(&why, screen::columns()));
+        Ok(out)
     }
 }
 

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, anyhow};
 use mesh30k_api::heal::{HealAction, HealCommand, HealOutcome, HealReport, HealStep, is_within};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Scope;
 use mesh30k_membership_core::health::BreakerCommand;
 use mesh30k_terminal::wrap;
 
-use crate::output::{json, line};
+use crate::render::Output;
 use crate::session::Session;
 
 /// Request timeout. It is longer than the node's timeouts for all repair steps combined.
@@ -27,7 +27,7 @@ pub(super) struct Repair {
 }
 
 impl Repair {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         let client = session.client()?.with_new_timeout(TIMEOUT);
         let mut report: HealReport = if self.dry_run {
             client.get(&format!("/v1/heal/{}", self.target))?
@@ -35,17 +35,12 @@ impl Repair {
             self.order(session, &client)?
         };
         report.steps.sort_by_key(|step| step.action);
-        if session.wants_json() {
-            json(&report)?;
-        } else {
-            self.show(&report);
+        let mut out = Output::new(&report);
+        self.show(&mut out, &report);
+        if !self.dry_run && report.count(HealOutcome::Failed) > 0 {
+            out.fail(anyhow!("{} was not fully repaired; see the failed steps", self.target));
         }
-        ensure!(
-            self.dry_run || report.count(HealOutcome::Failed) == 0,
-            "{} was not fully repaired; see the failed steps",
-            self.target
-        );
-        Ok(())
+        Ok(out)
     }
 
     fn order(&self, session: &Session, client: &ApiClient) -> Result<HealReport> {
@@ -69,24 +64,24 @@ impl Repair {
         Ok(report)
     }
 
-    /// Prints the report, collapsing the healthy steps of each action into one line.
-    fn show(&self, report: &HealReport) {
+    /// Adds the report, collapsing the healthy steps of each action into one line.
+    fn show(&self, out: &mut Output, report: &HealReport) {
         for steps in report.steps.chunk_by(|one, other| one.action == other.action) {
             let (well, others): (Vec<_>, Vec<_>) = steps.iter().partition(|step| step.outcome == HealOutcome::Healthy);
             match well[..] {
                 [] => {}
-                [only] => row(only),
+                [only] => row(out, only),
                 [first, ..] => {
                     let (subjects, detail) = healthy_summary(first.action);
-                    row(&HealStep::new(first.action, format!("{} {subjects}", well.len()), first.outcome, detail));
+                    row(out, &HealStep::new(first.action, format!("{} {subjects}", well.len()), first.outcome, detail));
                 }
             }
-            others.into_iter().for_each(row);
+            others.into_iter().for_each(|step| row(out, step));
         }
-        line("");
-        line(format!("{}: {report}.{}", self.target, if self.dry_run { " Nothing was changed." } else { "" }));
+        out.line("");
+        out.line(format!("{}: {report}.{}", self.target, if self.dry_run { " Nothing was changed." } else { "" }));
         if report.unchecked > 0 {
-            line(format!("{} hosts or agents were not checked; give --fix a smaller scope.", report.unchecked));
+            out.line(format!("{} hosts or agents were not checked; give --fix a smaller scope.", report.unchecked));
         }
     }
 }
@@ -103,10 +98,10 @@ const fn healthy_summary(action: HealAction) -> (&'static str, &'static str) {
     }
 }
 
-fn row(HealStep { action, subject, outcome, detail }: &HealStep) {
+fn row(out: &mut Output, HealStep { action, subject, outcome, detail }: &HealStep) {
     let [outcome, action] = [format!("{outcome:?}"), format!("{action:?}")].map(|word| word.to_lowercase());
     let mut head = format!("{outcome:<7} {action:<10} {subject} ");
     for part in wrap(detail, "", COLUMNS - DETAIL_COLUMN) {
-        line(format!("{:<DETAIL_COLUMN$}{part}", std::mem::take(&mut head)));
+        out.line(format!("{:<DETAIL_COLUMN$}{part}", std::mem::take(&mut head)));
     }
 }

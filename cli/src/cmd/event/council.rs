@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow};
 use clap::Args;
 use mesh30k_api::councils::{CouncilReport, CouncilRequest, MemberRow};
 use mesh30k_arrival_core::council::MAX_MEMBERS;
@@ -15,7 +15,8 @@ use mesh30k_types::time::MeshTimeUs;
 
 use crate::files::{check_new, create, read_json};
 use crate::member_names::{node_name, with_names};
-use crate::output::{json, line, or_dash, table};
+use crate::output::or_dash;
+use crate::render::{Output, emit};
 use crate::session::{OPERATOR_KEY, Session};
 use crate::when::{HOUR_MS, SECOND_MS, Span};
 
@@ -55,7 +56,7 @@ pub(crate) struct Council {
 }
 
 impl Council {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         if let Some(out) = &self.out {
             check_new(out)?;
         }
@@ -68,23 +69,24 @@ impl Council {
         } else {
             councils::convene(&session.event_wallet(&self.key, self.session.is_some())?, self.session, &request)?
         };
-        print_question(session, &begun);
+        emit(introduction(&begun))?;
         let report = councils::wait(&client, begun.council)?;
-        print_answers(session, &report)?;
-        ensure!(
-            !report.groups.is_empty(),
-            "no agent answered; allow more time with --in, or check `mesh30k agent logs`"
-        );
-        self.out.map_or(Ok(()), |out| create(&out, &serde_json::to_string_pretty(&report.transcript)?))
+        let mut out = answers(session, &report);
+        if report.groups.is_empty() {
+            out.fail(anyhow!("no agent answered; allow more time with --in, or check `mesh30k agent logs`"));
+        } else if let Some(path) = &self.out {
+            out = out.with_verdict(create(path, &serde_json::to_string_pretty(&report.transcript)?));
+        }
+        Ok(out)
     }
 }
 
 /// Runs `mesh30k event verify`.
-pub(super) fn verify(session: &Session, file: &Path) -> Result<()> {
+pub(super) fn verify(session: &Session, file: &Path) -> Result<Output> {
     let transcript = read_json(file, TRANSCRIPT_BYTES_MAX, "a transcript written by `mesh30k event council --out`")?;
     let report = councils::verify(&session.client()?, &transcript)?;
-    print_question(session, &report);
-    print_answers(session, &report)
+    emit(introduction(&report))?;
+    Ok(answers(session, &report))
 }
 
 /// Postpones the target time T so that attached programs can finish their work. Affects only cascades and broadcasts
@@ -104,31 +106,29 @@ pub(super) fn with_time_for_programs(client: &ApiClient, order: EventRequest) ->
     EventRequest { when: When::In { us: plan.lead_us, if_near: IfTooSoon::Best }, ..order }
 }
 
-fn print_question(session: &Session, report: &CouncilReport) {
-    if !session.wants_json() {
-        wrap(&report.question, "", COLUMNS).iter().for_each(line);
-        line(format!("Council of {}; answers are hidden until T = {}", report.members.len(), MeshTimeUs(report.at_us)));
-    }
+fn introduction(report: &CouncilReport) -> Output {
+    let mut out = Output::empty();
+    out.lines(wrap(&report.question, "", COLUMNS));
+    out.line(format!("Council of {}; answers are hidden until T = {}", report.members.len(), MeshTimeUs(report.at_us)));
+    out
 }
 
-fn print_answers(session: &Session, report: &CouncilReport) -> Result<()> {
-    if session.wants_json() {
-        return json(report);
-    }
+fn answers(session: &Session, report: &CouncilReport) -> Output {
+    let mut out = Output::new(report);
     for (number, group) in (1..).zip(&report.groups) {
-        line("");
-        line(format!("Answer {number}, by {} of {}", group.agents.len(), report.members.len()));
-        group.answer.lines().flat_map(|text| wrap(text, "  │ ", COLUMNS)).for_each(line);
+        out.line("");
+        out.line(format!("Answer {number}, by {} of {}", group.agents.len(), report.members.len()));
+        out.lines(group.answer.lines().flat_map(|text| wrap(text, "  │ ", COLUMNS)));
     }
-    line("");
+    out.line("");
     let rows = report.members.iter().map(|member| row(session, report, member)).collect();
-    table(&["agent", "name", "node", "answer", "ready", "revealed"], &[0, 2, 4, 5], rows);
+    out.table(&["agent", "name", "node", "answer", "ready", "revealed"], &[0, 2, 4, 5], rows);
     if !report.groups.is_empty() {
-        line("");
-        line("Verified: each answer matches its commitment and is signed by its host, and all");
-        line("were committed before any was revealed. Times are self-reported by the hosts.");
+        out.line("");
+        out.line("Verified: each answer matches its commitment and is signed by its host, and all");
+        out.line("were committed before any was revealed. Times are self-reported by the hosts.");
     }
-    Ok(())
+    out
 }
 
 fn row(session: &Session, report: &CouncilReport, member: &MemberRow) -> Vec<String> {

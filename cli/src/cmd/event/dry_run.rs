@@ -8,22 +8,21 @@ use mesh30k_terminal::{bar, grouped};
 
 use super::EventOptions;
 use super::gather::fixed;
-use crate::output::{json, line, percent};
+use crate::output::percent;
+use crate::render::Output;
 use crate::session::Session;
 
 const BAR_COLUMNS: usize = 48;
 /// Minimum increase in the predicted share between two plotted points.
 const STEP_PPM: u32 = 1_000;
 
-pub(super) fn run(session: &Session, options: &EventOptions) -> Result<()> {
+pub(super) fn run(session: &Session, options: &EventOptions) -> Result<Output> {
     let plan = events::plan(&session.client()?, &options.order(EventKind::Cascade, Vec::new()))?;
-    if session.wants_json() {
-        return json(&plan);
-    }
-    line(format!("Share of {} agents predicted to act within ±10 ms of T, by lead time:", grouped(plan.enrolled)));
-    line("");
-    draw(&plan).into_iter().for_each(line);
-    Ok(())
+    let mut out = Output::new(&plan);
+    out.line(format!("Share of {} agents predicted to act within ±10 ms of T, by lead time:", grouped(plan.enrolled)));
+    out.line("");
+    out.lines(draw(&plan));
+    Ok(out)
 }
 
 /// Draws the rising part of the curve and marks the planned T.

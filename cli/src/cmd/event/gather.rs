@@ -10,8 +10,9 @@ use mesh30k_client::events::EventRequest;
 use mesh30k_client::operations::{self, GatherSpec};
 use serde::Serialize;
 
-use super::{EventOptions, parse_question, print_answers, print_report};
-use crate::output::{json, line, percent};
+use super::{EventOptions, parse_question, write_answers, write_report};
+use crate::output::percent;
+use crate::render::Output;
 use crate::session::Session;
 use crate::when::{MINUTE_MS, Span, duration_us};
 
@@ -54,13 +55,13 @@ impl GatherCriteria {
 
 /// The `--json` output.
 #[derive(Serialize)]
-struct Output {
+struct GatherJson<'a> {
     plan: PlanAnswer,
-    gather: GatherAnswer,
+    gather: &'a GatherAnswer,
 }
 
 impl Gather {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         let payload = match &self.question {
             Some(question) => format!("{question}\n{}", self.input),
             None => String::new(),
@@ -68,15 +69,13 @@ impl Gather {
         let wallet = self.options.wallet(session)?;
         let order = self.criteria.order(self.options.order(EventKind::Gather, payload.into_bytes()));
         let (started, judged) = operations::gather(&wallet, &order)?;
-        if session.wants_json() {
-            return json(&Output { plan: started.plan, gather: judged });
-        }
-        line(format!("event {}: {} agents", started.id, judged.report.enrolled));
-        line(verdict(&judged));
-        judged.advice.iter().for_each(|advice| line(format!("  {}", sentence(advice))));
-        print_report(&judged.report);
-        print_answers(&judged.report, None);
-        Ok(())
+        let mut out = Output::new(&GatherJson { plan: started.plan, gather: &judged });
+        out.line(format!("event {}: {} agents", started.id, judged.report.enrolled));
+        out.line(verdict(&judged));
+        judged.advice.iter().for_each(|advice| out.line(format!("  {}", sentence(advice))));
+        write_report(&mut out, &judged.report);
+        write_answers(&mut out, &judged.report, None);
+        Ok(out)
     }
 }
 

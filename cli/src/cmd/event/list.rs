@@ -4,14 +4,13 @@ use anyhow::Result;
 use mesh30k_api::events::EventReport;
 use mesh30k_ledger::types::TimeMs;
 
-use crate::output::{from_now, json, or_dash, table};
+use crate::output::{from_now, or_dash};
+use crate::render::Output;
 use crate::session::Session;
 
-pub(super) fn run(session: &Session) -> Result<()> {
+pub(super) fn run(session: &Session) -> Result<Output> {
     let events: Vec<EventReport> = session.client()?.get("/v1/events?limit=256")?;
-    if session.wants_json() {
-        return json(&events);
-    }
+    let mut out = Output::new(&events);
     let now = session.now()?;
     let row = |event: &EventReport| {
         let at = TimeMs(u64::try_from(event.at_us / 1_000).unwrap_or_default());
@@ -20,6 +19,6 @@ pub(super) fn run(session: &Session) -> Result<()> {
         vec![event.event.to_string(), from_now(now, at), event.state.clone(), agents, within]
     };
     let rows = events.iter().map(row).collect();
-    table(&["event", "T", "state", "agents", "within 10 ms"], &[3, 4], rows);
-    Ok(())
+    out.table(&["event", "T", "state", "agents", "within 10 ms"], &[3, 4], rows);
+    Ok(out)
 }

@@ -6,8 +6,9 @@ use mesh30k_arrival_core::event::CascadeForm;
 use mesh30k_client::events::EventRequest;
 use mesh30k_client::operations::{self, StepRow};
 
-use super::print_report;
-use crate::output::{json, line, percent};
+use super::write_report;
+use crate::output::percent;
+use crate::render::{Output, emit_line};
 use crate::session::Session;
 
 /// The order in which a cascade reaches agents.
@@ -31,25 +32,18 @@ impl From<Mode> for CascadeForm {
     }
 }
 
-pub(super) fn run(session: &Session, key: &str, mode: Mode, order: &EventRequest) -> Result<()> {
-    let quiet = session.wants_json();
-    let on_step = |step: &StepRow| {
-        if !quiet {
-            line(sentence(step));
-        }
-    };
+pub(super) fn run(session: &Session, key: &str, mode: Mode, order: &EventRequest) -> Result<Output> {
+    let on_step = |step: &StepRow| emit_line(sentence(step));
     let result =
         operations::cascade(&session.event_wallet(key, order.session.is_some())?, mode.into(), order, &on_step)?;
-    if quiet {
-        return json(&result);
-    }
+    let mut out = Output::new(&result);
     let missed = result.steps.iter().filter(|step| !step.reached).count();
     let noted = if missed == 0 { String::new() } else { format!(", {missed} below the threshold") };
-    line(format!("{}: {} steps{noted}", result.state, result.steps.len()));
+    out.line(format!("{}: {} steps{noted}", result.state, result.steps.len()));
     if let Some(report) = &result.report {
-        print_report(report);
+        write_report(&mut out, report);
     }
-    Ok(())
+    Ok(out)
 }
 
 /// Formats a step as one line.

@@ -7,7 +7,8 @@ use mesh30k_ledger::features::awards::{AwardStatus, AwardTerms};
 use mesh30k_ledger::operation::{CancelAward, EndorseAward, Operation};
 use mesh30k_ledger::types::{Contribution, Hash, Uftns};
 
-use crate::output::{hash_of, json, line, note, table};
+use crate::output::{hash_of, note};
+use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 use crate::units::{price, utc};
 
@@ -61,9 +62,8 @@ pub(crate) enum Award {
 }
 
 impl Award {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
-        let send =
-            |key: &str, op| session.refuse_if_rejected(key, &op).and_then(|()| session.execute_and_print(key, op));
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
+        let send = |key: &str, op| session.refuse_if_rejected(key, &op).and_then(|()| session.execute(key, op));
         match self {
             Self::Propose { to, amount, kind, evidence, key } => {
                 let terms = AwardTerms { to: session.account(&to)?, amount, kind, evidence: hash_of(&evidence)? };
@@ -82,16 +82,14 @@ impl Award {
     }
 }
 
-fn propose(session: &Session, key: &str, terms: AwardTerms) -> Result<()> {
+fn propose(session: &Session, key: &str, terms: AwardTerms) -> Result<Output> {
     let op = Operation::EndorseAward(EndorseAward(terms));
     session.refuse_if_rejected(key, &op)?;
-    let Some(row) = session.submit(key, op)? else { return Ok(()) };
-    if session.wants_json() {
-        return json(&row);
-    }
-    note(row.outcome.unwrap_or_default());
-    line(terms.id());
-    Ok(())
+    let Some(row) = session.submit(key, op)? else { return Ok(Output::empty()) };
+    let mut out = Output::new(&row);
+    out.hint(row.outcome.unwrap_or_default());
+    out.line(terms.id());
+    Ok(out)
 }
 
 /// Returns the only award whose id starts with `prefix`.
@@ -106,7 +104,7 @@ fn find(session: &Session, prefix: &str) -> Result<AwardRow> {
     }
 }
 
-fn list(session: &Session, account: Option<&str>) -> Result<()> {
+fn list(session: &Session, account: Option<&str>) -> Result<Output> {
     let client = session.client()?;
     let to = account.map(|text| session.account(text)).transpose()?;
     let mut rows = Vec::new();
@@ -118,12 +116,10 @@ fn list(session: &Session, account: Option<&str>) -> Result<()> {
         from = page.next;
     }
     rows.sort_by_key(|row| (row.status, row.deadline));
-    if session.wants_json() {
-        return json(&rows);
-    }
+    let mut out = Output::new(&rows);
     if rows.is_empty() {
-        line("No awards have been proposed.");
-        return Ok(());
+        out.line("No awards have been proposed.");
+        return Ok(out);
     }
     let names = session.names();
     let cells = rows.iter().map(|AwardRow { id, terms, status, reviewers, deadline }| {
@@ -133,6 +129,6 @@ fn list(session: &Session, account: Option<&str>) -> Result<()> {
         let endorsed = reviewers.len().to_string();
         vec![id.short(), names.of(&terms.to), price(terms.amount), kind, terms.evidence.short(), endorsed, status]
     });
-    table(&["award", "to", "amount", "kind", "evidence", "reviewers", "status"], &[2, 5], cells.collect());
-    Ok(())
+    out.table(&["award", "to", "amount", "kind", "evidence", "reviewers", "status"], &[2, 5], cells.collect());
+    Ok(out)
 }

@@ -9,7 +9,8 @@ use mesh30k_ledger::types::{Disaster, Region, Zone, decimal};
 
 use crate::cmd::market::carbon::declare::{AttestArgs, attest};
 use crate::exit::UsageError;
-use crate::output::{from_now, json, line};
+use crate::output::from_now;
+use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 use crate::units;
 use crate::when::{MINUTE_MS, Span};
@@ -33,7 +34,7 @@ pub(crate) enum Carbon {
 }
 
 impl Carbon {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         match self {
             Self::Attest(args) => attest(session, &args),
             Self::Signal(args) => signal(session, &args),
@@ -54,7 +55,7 @@ pub(crate) struct ReportIntensityArgs {
     key: String,
 }
 
-fn report_intensity(session: &Session, args: &ReportIntensityArgs) -> Result<()> {
+fn report_intensity(session: &Session, args: &ReportIntensityArgs) -> Result<Output> {
     let mg_per_kwh =
         decimal(&args.g_per_kwh, 3).ok().filter(|mg| *mg <= MAX_INTENSITY_MG_PER_KWH).ok_or_else(|| {
             let most = MAX_INTENSITY_MG_PER_KWH / 1_000;
@@ -63,7 +64,7 @@ fn report_intensity(session: &Session, args: &ReportIntensityArgs) -> Result<()>
                 args.g_per_kwh
             ))
         })?;
-    session.execute_and_print(&args.key, Operation::ReportIntensity(ReportIntensity { zone: args.zone, mg_per_kwh }))
+    session.execute(&args.key, Operation::ReportIntensity(ReportIntensity { zone: args.zone, mg_per_kwh }))
 }
 
 /// Arguments of `mesh30k gov carbon signal`.
@@ -84,34 +85,32 @@ pub(crate) struct SignalArgs {
     key: String,
 }
 
-fn signal(session: &Session, args: &SignalArgs) -> Result<()> {
+fn signal(session: &Session, args: &SignalArgs) -> Result<Output> {
     let now = session.client()?.status()?.final_time;
     let until = (!args.lift).then(|| now.plus_ms(args.duration.ms));
     let op = SignalEmergency { region: args.region, kind: args.kind, until };
-    session.execute_and_print(&args.key, Operation::SignalEmergency(op))
+    session.execute(&args.key, Operation::SignalEmergency(op))
 }
 
-/// Prints the active emergencies, and all unexpired signals.
-pub(super) fn emergencies(session: &Session) -> Result<()> {
+/// Returns the active emergencies, and all unexpired signals.
+pub(super) fn emergencies(session: &Session) -> Result<Output> {
     let client = session.client()?;
     let rows = client.emergencies()?;
-    if session.wants_json() {
-        return json(&rows);
-    }
+    let mut out = Output::new(&rows);
     let now = client.status()?.final_time;
     let names = session.names();
     if rows.iter().all(|row| row.until.is_none()) {
-        line("No emergency is in force.");
+        out.line("No emergency is in force.");
     }
     for row in rows {
         let state = row.until.map_or_else(
             || format!("not in force; {} of {} signals", row.signals.len(), row.needed),
             |until| format!("in force until {} ({})", units::utc(until), from_now(now, until)),
         );
-        line(format!("{}: {} {state}", row.region, row.kind));
+        out.line(format!("{}: {} {state}", row.region, row.kind));
         for (account, until) in &row.signals {
-            line(format!("  {} signalled it until {}", names.of(account), units::utc(*until)));
+            out.line(format!("  {} signalled it until {}", names.of(account), units::utc(*until)));
         }
     }
-    Ok(())
+    Ok(out)
 }

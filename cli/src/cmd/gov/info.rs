@@ -5,6 +5,7 @@ use clap::{Args, ValueEnum};
 
 use super::{carbon, lists, seats, voting};
 use crate::exit::UsageError;
+use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 
 #[derive(Args)]
@@ -38,7 +39,7 @@ enum Topic {
 }
 
 impl Info {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         match (self.topic, self.name.as_deref()) {
             (Topic::Parameters, name) => {
                 lists::parameters(session, name.map(|name| UsageError::parse("parameter", name)).transpose()?)

@@ -12,8 +12,9 @@ use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::ProposalId;
 use mesh30k_terminal::{Line, grouped, percent};
 
-use crate::output::{json, line, note, or_dash, table};
+use crate::output::{note, or_dash};
 use crate::parameter_values;
+use crate::render::Output;
 use crate::screen::field;
 use crate::session::Session;
 use crate::units::{ftns, utc};
@@ -44,7 +45,7 @@ pub(crate) struct ListArgs {
 }
 
 impl ListArgs {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         let Self { unsettled, needs_vote, account, before, offset, limit } = self;
         let voters = needs_vote.then(|| Voters::named_or_own(session, &account)).transpose()?;
         let voters = voters.map(|voters| voter_list(&voters.accounts()));
@@ -52,24 +53,22 @@ impl ListArgs {
         let limit = Some(limit);
         let page =
             session.client()?.proposals(&ProposalsQuery { before, limit, unsettled, offset, voters, needs_vote })?;
-        if session.wants_json() {
-            return json(&page);
-        }
+        let mut out = Output::new(&page);
         let Some(last) = page.proposals.last() else {
-            line(if needs_vote { "No proposal needs your vote." } else { "No proposals." });
-            return Ok(());
+            out.line(if needs_vote { "No proposal needs your vote." } else { "No proposals." });
+            return Ok(out);
         };
         let headings = ["proposal", "status", "turnout", "until", "title", "changes"];
-        table(&headings, &[0, 2], page.proposals.iter().map(proposal_cells).collect());
+        out.table(&headings, &[0, 2], page.proposals.iter().map(proposal_cells).collect());
         if page.more > 0 {
             let next = if unsettled || needs_vote {
                 format!("--offset {}", offset + page.proposals.len())
             } else {
                 format!("--before {}", last.proposal)
             };
-            note(format_args!("{} more; add {next} for the next page.", grouped(page.more)));
+            out.hint(format_args!("{} more; add {next} for the next page.", grouped(page.more)));
         }
-        Ok(())
+        Ok(out)
     }
 }
 
@@ -84,7 +83,7 @@ fn proposal_cells(row: &ProposalRow) -> Vec<String> {
     vec![row.proposal.to_string(), row.status.to_string(), turnout, until, row.title.clone(), row.changes.join(", ")]
 }
 
-pub(super) fn votes(session: &Session, proposal: ProposalId, choices: &[Choice]) -> Result<()> {
+pub(super) fn votes(session: &Session, proposal: ProposalId, choices: &[Choice]) -> Result<Output> {
     let client = session.client()?;
     let mut votes = client.votes(proposal)?;
     let cast = votes.len();
@@ -93,49 +92,43 @@ pub(super) fn votes(session: &Session, proposal: ProposalId, choices: &[Choice])
     }
     votes.retain(|vote| choices.is_empty() || choices.contains(&vote.choice));
     votes.sort_by_key(|vote| Reverse(vote.power));
-    if session.wants_json() {
-        return json(&votes);
-    }
+    let mut out = Output::new(&votes);
     let row = client.proposal(proposal)?.row;
     let names = session.names();
-    line(if row.has_equal_votes {
+    out.line(if row.has_equal_votes {
         format!("proposal {proposal}: {cast} of {} members voted", row.total_power)
     } else {
         format!("proposal {proposal}: {} of {cast} votes", votes.len())
     });
     if votes.is_empty() {
-        return Ok(());
+        return Ok(out);
     }
     let votes = votes.into_iter().map(|vote| (vote.choice.to_string(), names.of(&vote.account), vote));
     if row.has_equal_votes {
         let rows = votes.map(|(choice, name, vote)| vec![choice, name, vote.reason]);
-        table(&["vote", "member", "reason"], &[], rows.collect());
+        out.table(&["vote", "member", "reason"], &[], rows.collect());
     } else {
         let rows = votes.map(|(choice, name, vote)| vec![choice, or_dash(vote.power.map(ftns)), name, vote.reason]);
-        table(&["vote", "own FTNS", "account", "reason"], &[1], rows.collect());
+        out.table(&["vote", "own FTNS", "account", "reason"], &[1], rows.collect());
     }
-    Ok(())
+    Ok(out)
 }
 
-pub(super) fn parameters(session: &Session, name: Option<Parameter>) -> Result<()> {
+pub(super) fn parameters(session: &Session, name: Option<Parameter>) -> Result<Output> {
     let rows = session.client()?.parameters()?;
     if let Some(parameter) = name {
         let row = rows.iter().find(|row| row.name == parameter.name());
         let row = row.with_context(|| format!("the node does not know the parameter {parameter}; update the node"))?;
-        if session.wants_json() {
-            return json(row);
-        }
-        line(parameter);
-        explain(parameter, row, mesh30k_terminal::columns()).iter().for_each(Line::print);
-        return Ok(());
+        let mut out = Output::new(row);
+        out.line(parameter);
+        out.styled(explain(parameter, row, mesh30k_terminal::columns()));
+        return Ok(out);
     }
-    if session.wants_json() {
-        return json(&rows);
-    }
+    let mut out = Output::new(&rows);
     let cells = rows.into_iter().map(|row| vec![row.name, row.readable, row.track.to_string(), row.description]);
-    table(&["parameter", "value", "track", "description"], &[1], cells.collect());
-    note("For a parameter's range, run: mesh30k gov info parameters NAME");
-    Ok(())
+    out.table(&["parameter", "value", "track", "description"], &[1], cells.collect());
+    out.hint("For a parameter's range, run: mesh30k gov info parameters NAME");
+    Ok(out)
 }
 
 fn explain(parameter: Parameter, row: &ParameterRow, columns: usize) -> Vec<Line> {
@@ -153,24 +146,20 @@ fn explain(parameter: Parameter, row: &ParameterRow, columns: usize) -> Vec<Line
     fields.into_iter().flat_map(|(name, text)| field(name, &text.unwrap_or_default(), columns)).collect()
 }
 
-pub(super) fn constitution(session: &Session) -> Result<()> {
+pub(super) fn constitution(session: &Session) -> Result<Output> {
     let answer = session.client()?.constitution()?;
-    if session.wants_json() {
-        return json(&answer);
-    }
-    table(&["fixed limit", "value"], &[1], parameter_values::limits(&answer.constitution));
-    line(format!("The ordinary track may still pay {}; more needs two thirds.", answer.treasury_allowance_uftns));
-    Ok(())
+    let mut out = Output::new(&answer);
+    out.table(&["fixed limit", "value"], &[1], parameter_values::limits(&answer.constitution));
+    out.line(format!("The ordinary track may still pay {}; more needs two thirds.", answer.treasury_allowance_uftns));
+    Ok(out)
 }
 
-pub(super) fn roles(session: &Session) -> Result<()> {
+pub(super) fn roles(session: &Session) -> Result<Output> {
     let rows = session.client()?.roles()?;
-    if session.wants_json() {
-        return json(&rows);
-    }
+    let mut out = Output::new(&rows);
     if rows.is_empty() {
-        line("No account holds a role.");
-        return Ok(());
+        out.line("No account holds a role.");
+        return Ok(out);
     }
     let names = session.names();
     let cells = rows.into_iter().map(|row| {
@@ -178,23 +167,21 @@ pub(super) fn roles(session: &Session) -> Result<()> {
         let until = or_dash(row.until.map(utc));
         vec![row.role.to_string(), names.of(&row.account), or_dash(row.node), term, until]
     });
-    table(&["role", "account", "node", "term", "until"], &[2, 3], cells.collect());
-    Ok(())
+    out.table(&["role", "account", "node", "term", "until"], &[2, 3], cells.collect());
+    Ok(out)
 }
 
-pub(super) fn policy(session: &Session) -> Result<()> {
+pub(super) fn policy(session: &Session) -> Result<Output> {
     let denials: Vec<Denial> = session.client()?.get("/v1/policy")?;
-    if session.wants_json() {
-        return json(&denials);
-    }
+    let mut out = Output::new(&denials);
     if denials.is_empty() {
-        line("Nothing is denied.");
-        return Ok(());
+        out.line("Nothing is denied.");
+        return Ok(out);
     }
     let cells = denials.iter().map(|denial| {
         let by = if denial.is_provisional { "guardians, until the vote ends" } else { "vote" };
         vec![denial.target.to_string(), denial.proposal.to_string(), utc(denial.since), by.to_owned()]
     });
-    table(&["denied", "proposal", "since", "by"], &[1], cells.collect());
-    Ok(())
+    out.table(&["denied", "proposal", "since", "by"], &[1], cells.collect());
+    Ok(out)
 }

@@ -18,6 +18,7 @@ use super::proposing::{self, Details, Proposer};
 use super::seats;
 use crate::exit::UsageError;
 use crate::parameter_values;
+use crate::render::Output;
 use crate::session::Session;
 use crate::when::{SECOND_MS, Span};
 
@@ -100,10 +101,10 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         match self {
             Self::Parameters(args) => args.run(session),
-            Self::Text { title, details } => details.open(session, title, ProposalKind::Text).map(drop),
+            Self::Text { title, details } => details.open(session, title, ProposalKind::Text),
             Self::Pay(args) => args.run(session),
             Self::StopStream { proposal, by } => {
                 let summary = format!("stop the stream of proposal {proposal}");
@@ -147,7 +148,7 @@ pub(crate) struct ParameterArgs {
 }
 
 impl ParameterArgs {
-    fn run(self, session: &Session) -> Result<()> {
+    fn run(self, session: &Session) -> Result<Output> {
         let Self { title, changes, canary, metric, bound, duration, details } = self;
         // If the user omits the title, the first change takes its place and would be missing from the proposal.
         ensure!(
@@ -164,7 +165,7 @@ impl ParameterArgs {
             }),
             None => ProposalKind::Parameter(changes),
         };
-        details.open(session, title, kind).map(drop)
+        details.open(session, title, kind)
     }
 }
 
@@ -186,7 +187,7 @@ pub(crate) struct PayArgs {
 }
 
 impl PayArgs {
-    fn run(self, session: &Session) -> Result<()> {
+    fn run(self, session: &Session) -> Result<Output> {
         let Self { amount, to: named, payments, every, by } = self;
         let stream = payments.zip(every).map(|(payments, every)| Stream { payments, every_ms: every.ms });
         let payment = TreasuryPayment { to: session.account(&named)?, amount, stream };
@@ -209,7 +210,7 @@ pub(crate) struct RoleArgs {
 }
 
 impl RoleArgs {
-    fn run(self, session: &Session) -> Result<()> {
+    fn run(self, session: &Session) -> Result<Output> {
         let Self { role, account: named, remove, by } = self;
         let appointed = !remove;
         let change = RoleChange { role, account: session.account(&named)?, appointed };
@@ -227,7 +228,7 @@ struct Urgency {
 }
 
 impl Urgency {
-    fn propose(&self, session: &Session, by: Proposer, summary: String, kind: ProposalKind) -> Result<()> {
+    fn propose(&self, session: &Session, by: Proposer, summary: String, kind: ProposalKind) -> Result<Output> {
         if self.emergency { by.propose_and_enact(session, summary, kind) } else { by.propose(session, summary, kind) }
     }
 }
@@ -243,7 +244,7 @@ pub(crate) struct ThawArgs {
 }
 
 impl ThawArgs {
-    fn run(self, session: &Session) -> Result<()> {
+    fn run(self, session: &Session) -> Result<Output> {
         self.by.propose(session, format!("thaw {}", self.scope), ProposalKind::Thaw(self.scope))
     }
 }
@@ -262,7 +263,7 @@ pub(crate) struct FreezeArgs {
 }
 
 impl FreezeArgs {
-    fn run(self, session: &Session) -> Result<()> {
+    fn run(self, session: &Session) -> Result<Output> {
         let Self { duration, urgency, target: ThawArgs { scope, by } } = self;
         let kind = ProposalKind::Freeze(FreezeChange { scope, duration_ms: duration.ms });
         urgency.propose(session, by, format!("freeze {scope} for {duration}"), kind)
@@ -284,7 +285,7 @@ pub(crate) struct DenyArgs {
 }
 
 impl DenyArgs {
-    fn run(self, session: &Session) -> Result<()> {
+    fn run(self, session: &Session) -> Result<Output> {
         let Self { target, lift, urgency, by } = self;
         let summary = format!("{} {target}", if lift { "allow" } else { "deny" });
         urgency.propose(session, by, summary, ProposalKind::Policy(PolicyChange { target, denied: !lift }))
@@ -312,7 +313,7 @@ pub(crate) struct CarbonTableArgs {
 }
 
 impl CarbonTableArgs {
-    fn run(self, session: &Session) -> Result<()> {
+    fn run(self, session: &Session) -> Result<Output> {
         let change = CarbonTableChange {
             source: self.source,
             intensities: BTreeMap::from_iter(self.intensity),
@@ -374,7 +375,7 @@ pub(crate) struct ImportArgs {
 }
 
 impl ImportArgs {
-    fn run(self, session: &Session) -> Result<()> {
+    fn run(self, session: &Session) -> Result<Output> {
         let Self { amount, to: named, source, by } = self;
         let import = CreditImport { to: session.account(&named)?, amount_ug: amount.0, source };
         by.propose(

@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use mesh30k_api::proposals::{ProposalEffects, ProposalSimulation, threshold};
+use mesh30k_api::transactions::TransactionRow;
 use mesh30k_ledger::features::governance::{
     ElectedRole, MAX_DESCRIPTION_BYTES, MAX_TITLE_BYTES, ProposalKind, ProposalStatus, Rules,
 };
@@ -14,8 +15,9 @@ use mesh30k_ledger::types::{ProposalId, SpanMs, TimeMs, visible};
 
 use crate::exit::{RefusedError, UsageError};
 use crate::files::read_text;
-use crate::output::{json, line, note, or_dash};
+use crate::output::{note, or_dash};
 use crate::parameter_values;
+use crate::render::{Output, emit};
 use crate::session::{NODE_KEY, Session};
 use crate::when::When;
 
@@ -52,8 +54,14 @@ impl Details {
         Self { description: Some(description), description_file: None, not_before: None, key }
     }
 
-    /// Simulates a proposal and submits it. Returns its ID, or `None` if the transaction was not sent.
-    pub(super) fn open(&self, session: &Session, title: String, kind: ProposalKind) -> Result<Option<ProposalId>> {
+    /// Simulates a proposal and submits it.
+    pub(super) fn open(&self, session: &Session, title: String, kind: ProposalKind) -> Result<Output> {
+        let row = self.submit(session, title, kind)?;
+        Ok(row.map_or_else(Output::empty, |row| self.opened(&row)))
+    }
+
+    /// Previews and submits the proposal. Returns `None` if nothing was sent; see [`Session::submit`].
+    fn submit(&self, session: &Session, title: String, kind: ProposalKind) -> Result<Option<TransactionRow>> {
         let description = match &self.description_file {
             Some(path) => read_text(path, MAX_DESCRIPTION_BYTES as u64)?.replace("\r\n", "\n"),
             None => self.description.clone().unwrap_or_default(),
@@ -66,36 +74,38 @@ impl Details {
         preview(&effects).iter().for_each(|text| note(visible(text)));
         let propose = Operation::Propose(Propose { title, description, kind, not_before });
         session.refuse_if_rejected(&self.key, &propose)?;
-        let Some(row) = session.submit(&self.key, propose)? else { return Ok(None) };
+        session.submit(&self.key, propose)
+    }
+
+    fn opened(&self, row: &TransactionRow) -> Output {
         let id = row.created.join(", ");
-        if session.wants_json() {
-            json(&row)?;
-        } else {
-            line(format!("proposed {id}: final in block {}; voting is open", or_dash(row.height)));
-            note(format_args!("Proposing is not voting. To vote, run: mesh30k gov vote {id} yes --key {}", self.key));
-        }
-        Ok(id.parse().ok())
+        let mut out = Output::new(row);
+        out.line(format!("proposed {id}: final in block {}; voting is open", or_dash(row.height)));
+        out.hint(format_args!("Proposing is not voting. To vote, run: mesh30k gov vote {id} yes --key {}", self.key));
+        out
     }
 }
 
 impl Proposer {
     /// Opens a proposal. It has the title `summary` unless the user gave one.
-    pub(super) fn propose(self, session: &Session, summary: String, kind: ProposalKind) -> Result<()> {
-        self.details.open(session, self.title.unwrap_or(summary), kind).map(drop)
+    pub(super) fn propose(self, session: &Session, summary: String, kind: ProposalKind) -> Result<Output> {
+        self.details.open(session, self.title.unwrap_or(summary), kind)
     }
 
     /// Like [`Self::propose`], and then sends the proposer's signal, as a guardian, to enact the proposal.
-    pub(super) fn propose_and_enact(self, session: &Session, summary: String, kind: ProposalKind) -> Result<()> {
+    pub(super) fn propose_and_enact(self, session: &Session, summary: String, kind: ProposalKind) -> Result<Output> {
         let key = &self.details.key;
         let account = session.account(&self.details.key)?;
         ensure!(
             session.client()?.roles()?.iter().any(|row| row.role == ElectedRole::Guardian && row.account == account),
             RefusedError(format!("key {key} is not a guardian; omit --emergency, or see `mesh30k gov info roles`"))
         );
-        let Some(proposal) = self.details.open(session, self.title.unwrap_or(summary), kind)? else {
+        let Some(row) = self.details.submit(session, self.title.unwrap_or(summary), kind)? else {
             note("Once the proposal is open, each guardian runs `mesh30k gov signal enact` with its ID.");
-            return Ok(());
+            return Ok(Output::empty());
         };
+        emit(self.details.opened(&row))?;
+        let proposal: ProposalId = row.created.concat().parse().context("the node did not name the new proposal")?;
         let signalled = session.submit(key, Operation::EnactProposal(EnactProposal { proposal }));
         if signalled.is_err() {
             note(format_args!("Proposal {proposal} stays open, but sending your signal to enact it failed."));
@@ -106,7 +116,7 @@ impl Proposer {
                 "The other guardians add their signals with: mesh30k gov signal enact {proposal} --key KEY"
             ));
         }
-        Ok(())
+        Ok(Output::empty())
     }
 }
 
@@ -158,7 +168,7 @@ fn preview(effects: &ProposalEffects) -> Vec<String> {
     lines
 }
 
-pub(super) fn simulate(session: &Session, subject: &[String]) -> Result<()> {
+pub(super) fn simulate(session: &Session, subject: &[String]) -> Result<Output> {
     let client = session.client()?;
     let existing = match subject {
         [only] => only.parse::<ProposalId>().ok(),
@@ -182,18 +192,17 @@ pub(super) fn simulate(session: &Session, subject: &[String]) -> Result<()> {
     if let ProposalSimulation::Succeeds(effects) = &mut simulation {
         effects.conflicts.retain(|id| Some(ProposalId(*id)) != existing);
     }
-    if session.wants_json() {
-        json(&simulation)?;
-    }
-    let effects = effects(simulation)?;
-    if !session.wants_json() {
+    let mut out = Output::new(&simulation);
+    match effects(simulation) {
         // An existing proposal keeps the rules under which it opened.
-        if existing.is_some() { consequences(&effects) } else { preview(&effects) }.iter().for_each(line);
+        Ok(effects) if existing.is_some() => out.lines(consequences(&effects)),
+        Ok(effects) => out.lines(preview(&effects)),
+        Err(error) => out.fail(error),
     }
-    Ok(())
+    Ok(out)
 }
 
-pub(super) fn revert(session: &Session, proposal: ProposalId, by: Proposer) -> Result<()> {
+pub(super) fn revert(session: &Session, proposal: ProposalId, by: Proposer) -> Result<Output> {
     let detail = session.client()?.proposal(proposal)?;
     let undo = detail.undo.ok_or_else(|| {
         RefusedError(match detail.row.status {

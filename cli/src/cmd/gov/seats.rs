@@ -8,7 +8,8 @@ use mesh30k_ledger::keys::PublicKey;
 
 use super::proposing::Proposer;
 use crate::exit::UsageError;
-use crate::output::{json, line, or_dash, table};
+use crate::output::or_dash;
+use crate::render::Output;
 use crate::session::Session;
 use crate::units::utc;
 
@@ -28,7 +29,7 @@ pub(crate) struct SeatArgs {
 }
 
 impl SeatArgs {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         let node = session.node(&self.node)?;
         let kind = ProposalKind::Seat(SeatChange { node, key: self.validator_key });
         let verb = if self.remove { "remove" } else { "add" };
@@ -54,7 +55,7 @@ pub(crate) struct OperatorArgs {
 }
 
 impl OperatorArgs {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         let mut operators = session.client()?.operators()?;
         let public = |name: &str| name.parse::<PublicKey>().or_else(|_| session.public_or_member(name));
         for name in &self.remove {
@@ -73,39 +74,35 @@ impl OperatorArgs {
     }
 }
 
-pub(super) fn operators(session: &Session) -> Result<()> {
+pub(super) fn operators(session: &Session) -> Result<Output> {
     let operators = session.client()?.operators()?;
-    if session.wants_json() {
-        return json(&operators);
-    }
-    line(format!("{} of {} operators must sign", operators.threshold, operators.keys.len()));
+    let mut out = Output::new(&operators);
+    out.line(format!("{} of {} operators must sign", operators.threshold, operators.keys.len()));
     let names = session.names();
     let cells = |key: &PublicKey| vec![names.of(&KeyPolicy::single(*key).account()), key.to_string()];
-    table(&["operator", "public key"], &[], operators.keys.iter().map(cells).collect());
-    Ok(())
+    out.table(&["operator", "public key"], &[], operators.keys.iter().map(cells).collect());
+    Ok(out)
 }
 
-pub(super) fn validators(session: &Session) -> Result<()> {
+pub(super) fn validators(session: &Session) -> Result<Output> {
     let answer = session.client()?.validators()?;
-    if session.wants_json() {
-        return json(&answer);
-    }
-    line(format!("epoch {}  {} validators, quorum {}", answer.epoch, answer.validators.len(), answer.quorum));
+    let mut out = Output::new(&answer);
+    out.line(format!("epoch {}  {} validators, quorum {}", answer.epoch, answer.validators.len(), answer.quorum));
     if session.members().is_empty() {
         let cells = answer.validators.iter().map(|row| {
             let bonded = row.bonded_uftns.to_string();
             let key = row.validator_key.to_string();
             vec![row.node.to_string(), row.account.to_string(), bonded, or_dash(row.term_ends.map(utc)), key]
         });
-        table(&["node", "account", "bonded", "term ends", "validator key"], &[0, 2], cells.collect());
+        out.table(&["node", "account", "bonded", "term ends", "validator key"], &[0, 2], cells.collect());
     } else {
         let cells =
             answer.validators.iter().map(|row| vec![session.node_label(row.node), row.validator_key.to_string()]);
-        table(&["member", "validator key"], &[], cells.collect());
+        out.table(&["member", "validator key"], &[], cells.collect());
     }
     if let Some(next) = answer.next {
         let nodes: Vec<String> = next.iter().map(|node| session.node_label(*node)).collect();
-        line(format!("validators from the block after next: nodes {}", nodes.join(", ")));
+        out.line(format!("validators from the block after next: nodes {}", nodes.join(", ")));
     }
-    Ok(())
+    Ok(out)
 }

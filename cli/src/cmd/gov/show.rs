@@ -13,7 +13,8 @@ use mesh30k_ledger::types::{AccountId, ProposalId, TimeMs};
 use mesh30k_terminal::{Line, Tone, count, percent};
 
 use super::{canary, lists};
-use crate::output::{from_now, json};
+use crate::output::from_now;
+use crate::render::Output;
 use crate::screen::{field, field_label};
 use crate::session::Session;
 use crate::voters::Voters;
@@ -35,16 +36,14 @@ pub(crate) struct ShowArgs {
 }
 
 impl ShowArgs {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         if self.votes {
             return lists::votes(session, self.proposal, &self.choice);
         }
         let client = session.client()?;
         let voters = Voters::named_or_own(session, &self.account)?;
         let detail = client.proposal_for(self.proposal, &voters.accounts())?;
-        if session.wants_json() {
-            return json(&detail);
-        }
+        let mut out = Output::new(&detail);
         let names = session.names();
         let name = |account: &AccountId| voters.name(account).map_or_else(|| names.of(account), str::to_owned);
         let has_started = matches!(
@@ -54,8 +53,8 @@ impl ShowArgs {
         let canary: Option<CanaryRow> =
             has_started.then(|| client.get(&format!("/v1/canaries/{}", self.proposal))).transpose()?;
         let view = View { detail: &detail, canary: canary.as_ref(), now: session.now()?, name: &name };
-        view.lines(mesh30k_terminal::columns()).iter().for_each(Line::print);
-        Ok(())
+        out.styled(view.lines(mesh30k_terminal::columns()));
+        Ok(out)
     }
 }
 

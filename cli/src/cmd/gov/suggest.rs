@@ -8,7 +8,8 @@ use mesh30k_terminal::count;
 
 use super::proposing::Details;
 use crate::exit::RefusedError;
-use crate::output::{json, line, note, or_dash, table};
+use crate::output::or_dash;
+use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 
 /// Number of days in the table of evidence: the longest regression, and a week before it.
@@ -26,49 +27,47 @@ pub(crate) struct SuggestArgs {
 }
 
 impl SuggestArgs {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         let suggestions: Suggestions = session.client()?.get("/v1/suggestions")?;
         if self.submit {
             return submit(session, suggestions.draft, self.key);
         }
-        if session.wants_json() {
-            return json(&suggestions);
-        }
+        let mut out = Output::new(&suggestions);
         let rows = suggestions.metrics.iter().map(|watched| metric_row(watched, suggestions.days_needed));
-        table(&["metric", "last day", "state"], &[1], rows.collect());
-        line("");
+        out.table(&["metric", "last day", "state"], &[1], rows.collect());
+        out.line("");
         let Some(draft) = &suggestions.draft else {
             let has_worsened = suggestions.metrics.iter().any(|watched| watched.regression.is_some());
-            line(format!(
+            out.line(format!(
                 "no suggestion{}",
                 if has_worsened { ": the tunable parameters are at their limits" } else { "" }
             ));
-            return Ok(());
+            return Ok(out);
         };
-        suggestions.metrics.iter().filter(|watched| watched.metric == draft.metric).for_each(print_days);
-        line("");
-        line(&draft.description);
-        line(format!("Suggestion: {}", draft.title));
-        if let Some(id) = draft.proposed_as {
-            line(format!("Proposal {id} already tries this; see `mesh30k gov show {id}`."));
-            return Ok(());
+        for watched in suggestions.metrics.iter().filter(|watched| watched.metric == draft.metric) {
+            write_days(&mut out, watched);
         }
-        line("");
-        command(draft, &self.key).into_iter().for_each(line);
-        note("To submit this draft unchanged, add --submit. First check `mesh30k status` for failed hosts.");
-        Ok(())
+        out.line("");
+        out.line(&draft.description);
+        out.line(format!("Suggestion: {}", draft.title));
+        if let Some(id) = draft.proposed_as {
+            out.line(format!("Proposal {id} already tries this; see `mesh30k gov show {id}`."));
+            return Ok(out);
+        }
+        out.line("");
+        out.lines(command(draft, &self.key));
+        out.hint("To submit this draft unchanged, add --submit. First check `mesh30k status` for failed hosts.");
+        Ok(out)
     }
 }
 
-fn submit(session: &Session, draft: Option<Draft>, key: String) -> Result<()> {
+fn submit(session: &Session, draft: Option<Draft>, key: String) -> Result<Output> {
     match draft {
         None => bail!(RefusedError("the node has no suggestion; run `mesh30k gov suggest` to see its metrics".into())),
         Some(Draft { proposed_as: Some(id), .. }) => {
             bail!(RefusedError(format!("proposal {id} already tries this change; see `mesh30k gov show {id}`")))
         }
-        Some(Draft { title, description, kind, .. }) => {
-            Details::described(description, key).open(session, title, kind).map(drop)
-        }
+        Some(Draft { title, description, kind, .. }) => Details::described(description, key).open(session, title, kind),
     }
 }
 
@@ -83,14 +82,14 @@ fn metric_row(WatchedMetric { metric, days, regression }: &WatchedMetric, days_n
     vec![metric.to_string(), or_dash(days.last().map(|day| metric.format_value(day.measurement.value))), state]
 }
 
-fn print_days(WatchedMetric { metric, days, regression }: &WatchedMetric) {
+fn write_days(out: &mut Output, WatchedMetric { metric, days, regression }: &WatchedMetric) {
     let first_worse = days.len().saturating_sub(regression.as_ref().map_or(0, |worse| worse.recent_days));
     let row = |(at, DayRow { start, measurement }): (usize, &DayRow)| {
         let window = if at < first_worse { "baseline" } else { "worse" };
         vec![start.date(), metric.format_value(measurement.value), measurement.samples.to_string(), window.to_owned()]
     };
     let rows = days.iter().enumerate().skip(days.len().saturating_sub(DAYS_SHOWN)).map(row);
-    table(&["day", metric.name(), "samples", "window"], &[1, 2], rows.collect());
+    out.table(&["day", metric.name(), "samples", "window"], &[1, 2], rows.collect());
 }
 
 /// Returns the `gov propose` command for a draft, or `None` if the draft changes no parameter.

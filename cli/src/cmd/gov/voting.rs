@@ -7,7 +7,8 @@ use mesh30k_ledger::features::governance::{ProposalStatus, Topic, Track};
 use mesh30k_ledger::operation::{DelegateVotes, Operation};
 use mesh30k_ledger::types::ProposalId;
 
-use crate::output::{json, note, or_dash, table};
+use crate::output::or_dash;
+use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 
 /// The key of a command that opens no proposal.
@@ -37,25 +38,25 @@ pub(crate) struct OnProposal {
 }
 
 /// Sends a guardian's signal to cancel or enact a proposal, and says whether the guardians' act has taken effect.
-pub(super) fn signal(session: &Session, proposal: ProposalId, by: &Signer, op: Operation) -> Result<()> {
-    session.execute_and_print(&by.key, op)?;
-    if session.is_dry_run() || session.is_offline() || session.wants_json() {
-        return Ok(());
+pub(super) fn signal(session: &Session, proposal: ProposalId, by: &Signer, op: Operation) -> Result<Output> {
+    let mut out = session.execute(&by.key, op)?;
+    if session.is_dry_run() || session.is_offline() {
+        return Ok(out);
     }
     // The signal is final, so a failed lookup must not fail the command.
-    let Ok(detail) = session.client()?.proposal(proposal) else { return Ok(()) };
+    let Ok(detail) = session.client()?.proposal(proposal) else { return Ok(out) };
     match detail.row.status {
-        ProposalStatus::Canceled => note(format_args!("Proposal {proposal} is canceled.")),
+        ProposalStatus::Canceled => out.hint(format_args!("Proposal {proposal} is canceled.")),
         ProposalStatus::Active if detail.row.track == Track::Emergency => {
-            note(format_args!("Proposal {proposal} is in force now. It lapses unless the vote passes."));
+            out.hint(format_args!("Proposal {proposal} is in force now. It lapses unless the vote passes."));
         }
         _ => {}
     }
-    Ok(())
+    Ok(out)
 }
 
 /// Delegates to the account called `delegate`, or revokes the delegation if it is `None`.
-pub(super) fn delegate(session: &Session, delegate: Option<&str>, topic: Option<Topic>, by: &Signer) -> Result<()> {
+pub(super) fn delegate(session: &Session, delegate: Option<&str>, topic: Option<Topic>, by: &Signer) -> Result<Output> {
     let to = delegate.map(|name| session.account(name)).transpose()?;
     let topics = topic.map_or_else(|| "all topics".to_owned(), |topic| format!("the topic {topic}"));
     let said = match delegate {
@@ -65,17 +66,15 @@ pub(super) fn delegate(session: &Session, delegate: Option<&str>, topic: Option<
     session.done(&by.key, Operation::DelegateVotes(DelegateVotes { to, topic }), &said)
 }
 
-pub(super) fn delegations(session: &Session, account: &str) -> Result<()> {
+pub(super) fn delegations(session: &Session, account: &str) -> Result<Output> {
     let answer = session.client()?.delegations(&session.account(account)?)?;
-    if session.wants_json() {
-        return json(&answer);
-    }
+    let mut out = Output::new(&answer);
     let names = session.names();
     let cells = |row: &DelegationRow| {
         let more = if row.has_more_delegators { " and more" } else { "" };
         let delegators = (!row.delegators.is_empty()).then(|| names.of_all(&row.delegators) + more);
         vec![row.topic.to_string(), or_dash(row.delegate.map(|delegate| names.of(&delegate))), or_dash(delegators)]
     };
-    table(&["topic", "delegate", "delegators"], &[], answer.topics.iter().map(cells).collect());
-    Ok(())
+    out.table(&["topic", "delegate", "delegators"], &[], answer.topics.iter().map(cells).collect());
+    Ok(out)
 }

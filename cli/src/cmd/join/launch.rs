@@ -22,6 +22,7 @@ use crate::exit::UsageError;
 use crate::joined::JoinedNode;
 use crate::node_dir::NodeDir;
 use crate::output::sentence;
+use crate::render::Output;
 use crate::session::Session;
 
 /// Cap on the default number of built-in agents. A new node may host eight agents in total, so the rest are left for
@@ -58,7 +59,7 @@ impl<'a> Launch<'a> {
     ) -> Result<Self> {
         let host = || MemberName::from_hostname(&rustix::system::uname().nodename().to_string_lossy());
         let name = name.unwrap_or_else(host);
-        let screen = Screen::open(session.wants_json())?;
+        let screen = Screen::open()?;
         Ok(Self { session, node, name, is_bootstrap_node, screen })
     }
 
@@ -80,7 +81,7 @@ impl<'a> Launch<'a> {
     }
 
     /// Saves the settings, and runs the node until Ctrl-C. Does nothing if the node is already running.
-    pub(crate) fn run(&self, folder: NodeDir, network: &NetworkFile) -> Result<()> {
+    pub(crate) fn run(&self, folder: NodeDir, network: &NetworkFile) -> Result<Output> {
         let screen = &self.screen;
         if let Some(pid) = folder.holder() {
             let (state, outcome) = if self.changes_settings(&folder, network)? {
@@ -89,7 +90,7 @@ impl<'a> Launch<'a> {
                 (State::Ok, "nothing was changed")
             };
             screen.finding(&state.of("node", format!("already running as pid {pid}; {outcome}")));
-            return Ok(());
+            return Ok(Output::empty());
         }
         let settings = self.settings(&folder, network)?;
         let config = self.config(&folder, settings.clone())?;
@@ -118,7 +119,7 @@ impl<'a> Launch<'a> {
         thread::Builder::new().name("reporter".into()).spawn(move || reporter.run()).context("starting a thread")?;
         node::run(&config, Arc::new(|_| {}))?;
         screen.text("\nStopped. Run `mesh30k join` to resume.");
-        Ok(())
+        Ok(Output::empty())
     }
 
     /// Returns whether the flags differ from the saved settings.

@@ -2,26 +2,24 @@
 
 use std::io;
 
-use mesh30k_ledger::types::visible;
-use mesh30k_runtime::output::Lines;
-
 use crate::diagnosis::{Finding, State};
+use crate::render::{Feed, Output};
 
 /// Writes text to stdout, or one JSON object per finding with `--json`. Clones share the same output.
 #[derive(Clone)]
 pub(crate) struct Screen {
-    out: Lines,
-    is_json: bool,
+    out: Feed,
 }
 
 impl Screen {
-    pub(super) fn open(is_json: bool) -> io::Result<Self> {
-        Ok(Self { out: Lines::to(io::stdout())?, is_json })
+    pub(super) fn open() -> io::Result<Self> {
+        Ok(Self { out: Feed::open()? })
     }
 
     pub(super) fn finding(&self, finding: &Finding) {
-        let lines = if self.is_json { vec![serde_json::json!(finding).to_string()] } else { finding.lines() };
-        lines.iter().for_each(|line| self.out.line(line));
+        let mut out = Output::new(&serde_json::json!(finding));
+        out.lines(finding.lines());
+        self.out.emit(out);
     }
 
     /// Prints a finding, or returns it as an error if it is a failure.
@@ -33,9 +31,9 @@ impl Screen {
 
     /// Prints human-readable text. Does nothing with `--json`.
     pub(crate) fn text(&self, text: &str) {
-        if !self.is_json {
-            text.lines().for_each(|line| self.out.line(&visible(line)));
-        }
+        let mut out = Output::empty();
+        out.lines(text.lines());
+        self.out.emit(out);
     }
 
     pub(super) fn flush(&self) {

@@ -15,11 +15,12 @@ use mesh30k_ledger::types::{AccountId, CarbonMass, NodeId, Uftns};
 use serde_json::json;
 
 use super::show::{call, quantity};
-use super::{outcome, print_created};
+use super::{created, outcome};
 use crate::cmd::node::blob::save;
 use crate::exit::{RefusedError, UsageError};
 use crate::files::check_new;
-use crate::output::{json, line, note};
+use crate::output::note;
+use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 use crate::units::size;
 
@@ -42,7 +43,7 @@ pub(crate) struct BuyArgs {
 }
 
 impl BuyArgs {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         let buyer = session.sender(&self.key)?.0;
         let row = session.client()?.listing(&self.listing, Some(buyer))?;
         let item = &row.record.item;
@@ -51,8 +52,8 @@ impl BuyArgs {
             return self.buy_blob(session, &row, buyer);
         }
         ensure!(self.out.is_none(), UsageError(format!("a {} listing has no file; remove --out", item.kind())));
-        let Some(paid) = self.pay(session, &row, quantity, None)? else { return Ok(()) };
-        print_created(session, &paid, (*item != Item::Credits).then_some(paid.id))
+        let Some(paid) = self.pay(session, &row, quantity, None)? else { return Ok(Output::empty()) };
+        Ok(created(&paid, (*item != Item::Credits).then_some(paid.id)))
     }
 
     /// Returns the quantity in the ledger's unit for the item.
@@ -83,7 +84,7 @@ impl BuyArgs {
     }
 
     /// Pays only after the seller's node has confirmed that it can deliver, and never pays twice.
-    fn buy_blob(&self, session: &Session, row: &ListingRow, buyer: AccountId) -> Result<()> {
+    fn buy_blob(&self, session: &Session, row: &ListingRow, buyer: AccountId) -> Result<Output> {
         self.out.as_deref().map_or(Ok(()), check_new)?;
         let dir = self.out.as_deref().and_then(Path::parent).filter(|dir| !dir.as_os_str().is_empty());
         if let Some(dir) = dir.filter(|dir| !dir.is_dir()) {
@@ -95,7 +96,7 @@ impl BuyArgs {
         if delivery_node(row) != Some(here) || session.is_dry_run() || session.is_offline() {
             let total_bytes = node.check_listing(&row.id).context("nothing was paid")?.total_bytes;
             paid = self.pay(session, row, 1, Some(here))?;
-            let Some(paid) = &paid else { return Ok(()) };
+            let Some(paid) = &paid else { return Ok(Output::empty()) };
             note(format_args!("{}; downloading {}", outcome(paid), size(total_bytes)));
         } else {
             note("already bought; downloading without another payment");
@@ -113,13 +114,11 @@ impl BuyArgs {
             Ok(blob.blob)
         };
         let blob = deliver().context("the download failed; repeat the command to resume it without paying again")?;
-        if session.wants_json() {
-            return json(&json!({"transaction": paid, "blob": blob}));
-        }
+        let mut out = Output::new(&json!({"transaction": paid, "blob": blob}));
         if self.out.is_none() {
-            line(blob.hash);
+            out.line(blob.hash);
         }
-        Ok(())
+        Ok(out)
     }
 
     /// Submits the purchase at the price in `row`. The ledger rejects it if the seller has raised the price since.

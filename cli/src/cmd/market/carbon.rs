@@ -4,14 +4,14 @@ pub(crate) mod declare;
 mod intensity;
 mod report;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use mesh30k_client::carbon_totals::CarbonTotals;
 use mesh30k_ledger::operation::{Operation, RetireCredits, TransferCredits};
 use mesh30k_ledger::types::{CarbonMass, TimeMs};
 
 use self::report::Grouping;
-use crate::output::{json, line, table};
+use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 use crate::units;
 use crate::when::{HOUR_MS, MINUTE_MS, Span};
@@ -94,17 +94,17 @@ pub(crate) struct ReportArgs {
 }
 
 impl Carbon {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
             Self::Report(args) => report(session, &args),
             Self::Intensity(args) => intensity::intensity(session, &args),
             Self::Retire { amount, key } => {
                 let op = RetireCredits { amount_ug: amount.0 };
-                session.execute_and_print(&key, Operation::RetireCredits(op))
+                session.execute(&key, Operation::RetireCredits(op))
             }
             Self::Give { amount, to, key } => {
                 let op = TransferCredits { to: session.account(&to)?, amount_ug: amount.0 };
-                session.execute_and_print(&key, Operation::TransferCredits(op))
+                session.execute(&key, Operation::TransferCredits(op))
             }
             Self::Declare(args) => declare::declare(session, &args),
             Self::Show { account, all: false } => declare::show(session, &account),
@@ -135,7 +135,7 @@ fn load(session: &Session, args: &ReportArgs) -> Result<CarbonTotals> {
     })
 }
 
-fn report(session: &Session, args: &ReportArgs) -> Result<()> {
+fn report(session: &Session, args: &ReportArgs) -> Result<Output> {
     let whole = load(session, args)?;
     // Reconcile the fund balances against the full report, before rows are filtered.
     let failures = whole.failures();
@@ -148,32 +148,31 @@ fn report(session: &Session, args: &ReportArgs) -> Result<()> {
             && (args.task.is_none() || key.task.is_some())
     });
     let shown = CarbonTotals { uses: wanted.rows().collect(), ..whole };
-    if session.wants_json() {
-        json(&shown)?;
-    } else if args.csv {
-        csv(&shown)?;
+    let mut out = Output::new(&shown);
+    if args.csv {
+        csv(&mut out, &shown)?;
     } else if let Some(by) = args.by {
-        report::table_by(&shown, by, usize::MAX).iter().for_each(line);
-        mesh30k_terminal::wrap(report::TABLE_NOTE, "", mesh30k_terminal::columns()).iter().for_each(line);
+        out.lines(report::table_by(&shown, by, usize::MAX));
+        out.lines(mesh30k_terminal::wrap(report::TABLE_NOTE, "", mesh30k_terminal::columns()));
     } else if is_part {
-        report::part_lines(&shown).iter().for_each(line);
+        out.lines(report::part_lines(&shown));
     } else {
-        report::lines(&shown).iter().for_each(line);
+        out.lines(report::lines(&shown));
     }
     if !failures.is_empty() {
-        bail!("the report does not balance: {}", failures.join("; "));
+        out.fail(anyhow!("the report does not balance: {}", failures.join("; ")));
     }
-    Ok(())
+    Ok(out)
 }
 
-fn csv(accounting: &CarbonTotals) -> Result<()> {
+fn csv(out: &mut Output, accounting: &CarbonTotals) -> Result<()> {
     let mut titles: Option<Vec<String>> = None;
     for row in &accounting.uses {
         let value = serde_json::to_value(row)?;
         let Some(fields) = value.as_object() else { continue };
         if titles.is_none() {
             let names: Vec<String> = fields.keys().cloned().collect();
-            line(names.join(","));
+            out.line(names.join(","));
             titles = Some(names);
         }
         let plain = |value: &serde_json::Value| match value {
@@ -181,20 +180,18 @@ fn csv(accounting: &CarbonTotals) -> Result<()> {
             serde_json::Value::Null => String::new(),
             other => other.to_string(),
         };
-        line(fields.values().map(plain).collect::<Vec<_>>().join(","));
+        out.line(fields.values().map(plain).collect::<Vec<_>>().join(","));
     }
     Ok(())
 }
 
-fn credits(session: &Session) -> Result<()> {
+fn credits(session: &Session) -> Result<Output> {
     let client = session.client()?;
     let answer = client.credits()?;
-    if session.wants_json() {
-        return json(&answer);
-    }
+    let mut out = Output::new(&answer);
     let totals = answer.totals;
     let sign = if totals.is_conserved() { "=" } else { "IS NOT" };
-    line(format!(
+    out.line(format!(
         "Credits issued {} {sign} held {} + retired {}",
         units::carbon(totals.issued_ug),
         units::carbon(totals.held_ug),
@@ -205,10 +202,10 @@ fn credits(session: &Session) -> Result<()> {
         .map(|row| vec![row.account.to_string(), units::carbon(row.held_ug), units::carbon(row.retired_ug)])
         .collect();
     if !rows.is_empty() {
-        table(&["account", "held", "retired"], &[1, 2], rows);
+        out.table(&["account", "held", "retired"], &[1, 2], rows);
     }
     if answer.is_truncated {
-        line("The list is truncated; more accounts exist.");
+        out.line("The list is truncated; more accounts exist.");
     }
-    Ok(())
+    Ok(out)
 }

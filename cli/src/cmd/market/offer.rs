@@ -12,9 +12,10 @@ use mesh30k_ledger::operation::{Operation, Parent, Publish};
 use mesh30k_ledger::types::{CarbonMass, Hash, NodeId, Uftns, decimal};
 use mesh30k_types::agent_name::AgentName;
 
-use super::print_created;
+use super::created;
 use crate::cmd::node::blob::add_once;
 use crate::exit::UsageError;
+use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 
 const HELP: &str = "Examples:
@@ -99,7 +100,7 @@ struct Changes {
 }
 
 impl Offer {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         self.check_arguments()?;
         let price = self.price;
         let stock = self.up_to.map(|amount| amount.0);
@@ -159,7 +160,7 @@ impl Offer {
         self.item.as_deref().ok_or_else(|| UsageError(format!("give {what} after the kind of listing")))
     }
 
-    fn offer_content(self, session: &Session, item: fn(Content) -> Item) -> Result<()> {
+    fn offer_content(self, session: &Session, item: fn(Content) -> Item) -> Result<Output> {
         let path = PathBuf::from(self.item("the file or directory")?);
         let Self { price, royalty: royalty_ppm, derived_from, common, .. } = self;
         let node = session.home_node()?;
@@ -226,8 +227,8 @@ impl CommonArgs {
         Ok((id, op))
     }
 
-    fn submit(&self, session: &Session, id: Hash, op: Operation) -> Result<()> {
-        session.submit(&self.key, op)?.map_or(Ok(()), |row| print_created(session, &row, Some(id)))
+    fn submit(&self, session: &Session, id: Hash, op: Operation) -> Result<Output> {
+        Ok(session.submit(&self.key, op)?.map_or_else(Output::empty, |row| created(&row, Some(id))))
     }
 }
 

@@ -9,7 +9,8 @@ use mesh30k_ledger::types::{CarbonMass, Uftns};
 use mesh30k_terminal::{count, grouped};
 use mesh30k_types::agent_name::AgentName;
 
-use crate::output::{json, line, note, percent, table};
+use crate::output::percent;
+use crate::render::Output;
 use crate::session::Session;
 use crate::units::{self, utc};
 
@@ -36,14 +37,12 @@ pub(crate) struct ListArgs {
 }
 
 impl ListArgs {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         let Self { words, kind, seller, all, limit, offset } = self;
         let seller = seller.map(|seller| session.account(&seller)).transpose()?;
         let query = ListingsQuery { words: words.join(" "), kind, seller, all, offset, limit: Some(limit) };
         let page = session.client()?.listings(&query)?;
-        if session.wants_json() {
-            return json(&page);
-        }
+        let mut out = Output::new(&page);
         let names = session.names();
         let cells = |row: &ListingRow| {
             let Listing { seller, item, terms, rating, .. } = &row.record;
@@ -53,13 +52,15 @@ impl ListArgs {
             vec![id, kind, terms.title.clone(), price(row), availability(row), stars, names.of(seller)]
         };
         let headings = ["id", "kind", "title", "price", "available", "rating", "seller"];
-        print_page(&page, offset, &headings, cells, "No listing matches. Create one with `mesh30k market offer`.");
-        Ok(())
+        let advice = "No listing matches. Create one with `mesh30k market offer`.";
+        write_page(&mut out, &page, offset, &headings, cells, advice);
+        Ok(out)
     }
 }
 
-/// Prints a page that starts at `offset` as a table, and says what it leaves out.
-pub(crate) fn print_page<T>(
+/// Adds a page that starts at `offset` as a table, and says what it leaves out.
+pub(crate) fn write_page<T>(
+    out: &mut Output,
     page: &Page<T>,
     offset: usize,
     headings: &[&str],
@@ -67,30 +68,28 @@ pub(crate) fn print_page<T>(
     if_empty: &str,
 ) {
     if page.matches == 0 {
-        note(if_empty);
+        out.hint(if_empty);
     } else {
-        table(headings, &[], page.rows.iter().map(cells).collect());
+        out.table(headings, &[], page.rows.iter().map(cells).collect());
     }
     let end = offset.saturating_add(page.rows.len());
     if end < page.matches {
-        note(format_args!("Showing {} of {}; continue with --offset {end}.", page.rows.len(), page.matches));
+        out.hint(format_args!("Showing {} of {}; continue with --offset {end}.", page.rows.len(), page.matches));
     }
     if page.is_truncated {
-        note(format_args!("Only the first {} records on the ledger were searched.", grouped(SEARCHED_MAX as u64)));
+        out.hint(format_args!("Only the first {} records on the ledger were searched.", grouped(SEARCHED_MAX as u64)));
     }
 }
 
-/// Prints a listing. [`line`] escapes the seller's text, including its line breaks.
-pub(super) fn show(session: &Session, id: &str) -> Result<()> {
+/// Returns a listing. [`Output::line`] escapes the seller's text, including its line breaks.
+pub(super) fn show(session: &Session, id: &str) -> Result<Output> {
     let client = session.client()?;
     let row = client.listing(id, None)?;
-    if session.wants_json() {
-        return json(&row);
-    }
+    let mut out = Output::new(&row);
     let names = session.names();
     let Listing { seller, item, terms, payees, rating, impact, published_at, .. } = &row.record;
-    let field = |name: &str, value: String| line(format!("  {name:<10} {value}"));
-    line(format!("{} listing {}", item.kind(), row.id));
+    out.line(format!("{} listing {}", item.kind(), row.id));
+    let mut field = |name: &str, value: String| out.line(format!("  {name:<10} {value}"));
     field("title", terms.title.clone());
     terms.about.lines().for_each(|text| field("about", text.to_owned()));
     field("seller", format!("{}, since {}", names.of(seller), utc(*published_at)));
@@ -122,7 +121,7 @@ pub(super) fn show(session: &Session, id: &str) -> Result<()> {
         let account = names.of(&payee.account);
         field("pays", format!("{share} to {account}, for listing {}", payee.listing.short()));
     }
-    Ok(())
+    Ok(out)
 }
 
 /// Returns the command that calls a listed agent. A name that no agent can have is left out, because users paste this.

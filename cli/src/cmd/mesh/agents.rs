@@ -12,7 +12,8 @@ use mesh30k_runtime::clock::wall_ms;
 use mesh30k_terminal::millis;
 
 use crate::exit::UsageError;
-use crate::output::{json, line, or_dash, table};
+use crate::output::or_dash;
+use crate::render::Output;
 use crate::session::Session;
 use crate::units::price;
 
@@ -132,7 +133,7 @@ impl AgentFilter {
 }
 
 impl Agents {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         let sector = self.filter.sector;
         let ranked_rows = self.limit.unwrap_or(RANKED_ROWS);
         if self.best {
@@ -166,11 +167,9 @@ impl Agents {
     }
 }
 
-fn list(session: &Session, query: &str) -> Result<()> {
+fn list(session: &Session, query: &str) -> Result<Output> {
     let rows: Vec<AgentRow> = session.client()?.get(&format!("/v1/mesh/agents?{query}"))?;
-    if session.wants_json() {
-        return json(&rows);
-    }
+    let mut out = Output::new(&rows);
     let rows = rows
         .iter()
         .map(|row| {
@@ -186,15 +185,13 @@ fn list(session: &Session, query: &str) -> Result<()> {
             ]
         })
         .collect();
-    table(&["agent", "class", "cluster", "node", "state", "score", "one-way", "work"], &[0, 5, 6, 7], rows);
-    Ok(())
+    out.table(&["agent", "class", "cluster", "node", "state", "score", "one-way", "work"], &[0, 5, 6, 7], rows);
+    Ok(out)
 }
 
-fn find(session: &Session, order: &FindRequest) -> Result<()> {
+fn find(session: &Session, order: &FindRequest) -> Result<Output> {
     let rows = operations::find(&session.client()?, order)?;
-    if session.wants_json() {
-        return json(&rows);
-    }
+    let mut out = Output::new(&rows);
     let rows = rows.iter().map(|row| {
         vec![
             row.agent.to_string(),
@@ -213,20 +210,18 @@ fn find(session: &Session, order: &FindRequest) -> Result<()> {
         ]
     });
     let headings = ["agent", "class", "cluster", "node", "score", "Z", "reliable ‰", "price", "region", "capabilities"];
-    table(&headings, &[0, 3, 4, 5, 6, 7], rows.collect());
-    Ok(())
+    out.table(&headings, &[0, 3, 4, 5, 6, 7], rows.collect());
+    Ok(out)
 }
 
-fn statistics(session: &Session, by: By) -> Result<()> {
+fn statistics(session: &Session, by: By) -> Result<Output> {
     let by = match by {
         By::Mesh => "mesh",
         By::Sector => "sector",
         By::Cluster => "cluster",
     };
     let rows: Vec<StatisticsRow> = session.client()?.get(&format!("/v1/mesh/statistics?by={by}"))?;
-    if session.wants_json() {
-        return json(&rows);
-    }
+    let mut out = Output::new(&rows);
     let who = |extreme: Option<Extreme>| or_dash(extreme.map(|extreme| extreme.agent));
     let rows = rows.iter().map(|row| {
         vec![
@@ -260,11 +255,11 @@ fn statistics(session: &Session, by: By) -> Result<()> {
         "most reliable",
         "least reliable",
     ];
-    table(&headings, &[1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12], rows.collect());
-    Ok(())
+    out.table(&headings, &[1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12], rows.collect());
+    Ok(out)
 }
 
-fn history(session: &Session, agent: Option<AgentId>, sector: Option<SectorId>, over: Span) -> Result<()> {
+fn history(session: &Session, agent: Option<AgentId>, sector: Option<SectorId>, over: Span) -> Result<Output> {
     let of = match (agent, sector) {
         (Some(agent), _) => format!("agent={}", agent.0),
         (None, sector) => format!("sector={}", or_dash(sector.map(|sector| sector.0))),
@@ -276,10 +271,8 @@ fn history(session: &Session, agent: Option<AgentId>, sector: Option<SectorId>, 
     };
     let path = format!("/v1/mesh/history?{of}&resolution={resolution}");
     let history: HistoryAnswer = session.client()?.get(&path)?;
-    if session.wants_json() {
-        return json(&history);
-    }
-    line(format!(
+    let mut out = Output::new(&history);
+    out.line(format!(
         "impedance: now {}, last hour {}, last day {}, last week {}; change from the last day {}",
         delay(history.now_us),
         delay(history.hour_us),
@@ -292,8 +285,8 @@ fn history(session: &Session, agent: Option<AgentId>, sector: Option<SectorId>, 
         let ago_min = now_ms.saturating_sub(period.at_ms) / 60_000;
         vec![ago_min.to_string(), millis(period.mean_us), millis(period.worst_us)]
     });
-    table(&["minutes ago", "mean", "worst"], &[0, 1, 2], rows.collect());
-    Ok(())
+    out.table(&["minutes ago", "mean", "worst"], &[0, 1, 2], rows.collect());
+    Ok(out)
 }
 
 fn delay(us: Option<u64>) -> String {

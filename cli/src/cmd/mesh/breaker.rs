@@ -8,7 +8,8 @@ use mesh30k_api::health::{BreakerRow, HealthReport};
 use mesh30k_ledger::types::{Scope, TimeMs};
 use mesh30k_membership_core::health::{BreakerCommand, MAX_OPEN_MS};
 
-use crate::output::{from_now, json, line, table};
+use crate::output::from_now;
+use crate::render::Output;
 use crate::session::{OPERATOR_KEY, Session};
 use crate::when::{SECOND_MS, Span};
 
@@ -48,17 +49,16 @@ pub(crate) struct BreakerArgs {
 }
 
 impl Breaker {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let report = match self {
             Self::List => session.client()?.health()?,
             Self::Open { order, duration } => order.give(session, duration.ms)?,
             Self::Close(order) => order.give(session, 0)?,
         };
-        if session.wants_json() {
-            return json(&report);
-        }
-        print(&report, session.now()?);
-        Ok(())
+        let mut out = Output::new(&report);
+        let session = session.clone();
+        out.lazy_text(move |out| session.now().map(|now| write_health(out, &report, now)));
+        Ok(out)
     }
 }
 
@@ -70,19 +70,19 @@ impl BreakerArgs {
     }
 }
 
-fn print(report: &HealthReport, now: TimeMs) {
+fn write_health(out: &mut Output, report: &HealthReport, now: TimeMs) {
     match report.mode {
         Some(mode) => {
-            line(format!("mode            {mode}: {} of {} agents are active", report.active, report.counted));
-            line(format!("                {}", mode.restriction()));
+            out.line(format!("mode            {mode}: {} of {} agents are active", report.active, report.counted));
+            out.line(format!("                {}", mode.restriction()));
         }
-        None => line("mode            none yet: the mesh is forming"),
+        None => out.line("mode            none yet: the mesh is forming"),
     }
-    name("silent sectors", &report.unresponsive);
-    name("nodes down", &report.down);
-    name("slow agents", &report.slow);
+    name(out, "silent sectors", &report.unresponsive);
+    name(out, "nodes down", &report.down);
+    name(out, "slow agents", &report.slow);
     if report.breakers.is_empty() {
-        return line("breakers        all closed");
+        return out.line("breakers        all closed");
     }
     let row = |breaker: &BreakerRow| {
         let ends = breaker
@@ -92,13 +92,13 @@ fn print(report: &HealthReport, now: TimeMs) {
         let why = format!("{}{ends}", breaker.reason);
         vec![breaker.scope.to_string(), breaker.state.to_string(), from_now(now, breaker.since), why]
     };
-    line("");
-    table(&["breaker", "state", "since", "reason"], &[], report.breakers.iter().map(row).collect());
+    out.line("");
+    out.table(&["breaker", "state", "since", "reason"], &[], report.breakers.iter().map(row).collect());
 }
 
-fn name(label: &str, ids: &[impl Display]) {
+fn name(out: &mut Output, label: &str, ids: &[impl Display]) {
     let named: Vec<String> = ids.iter().take(NAMED_MAX).map(ToString::to_string).collect();
     if !named.is_empty() {
-        line(format!("{label:<16}{}{}", named.join(", "), if ids.len() > NAMED_MAX { " and more" } else { "" }));
+        out.line(format!("{label:<16}{}{}", named.join(", "), if ids.len() > NAMED_MAX { " and more" } else { "" }));
     }
 }

@@ -1,6 +1,6 @@
 //! `mesh30k mesh conflict`: inspects and resolves conflicts, and verifies a sector's conflict log.
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use clap::{Subcommand, ValueEnum};
 use mesh30k_api::conflicts::{ConflictChain, ConflictList, ConflictRow};
 use mesh30k_ledger::types::Hash;
@@ -9,7 +9,8 @@ use mesh30k_membership_core::conflict::{
     verify_chain,
 };
 
-use crate::output::{from_now, json, line, table};
+use crate::output::from_now;
+use crate::render::Output;
 use crate::session::{OPERATOR_KEY, Session};
 use crate::units::utc;
 
@@ -71,7 +72,7 @@ pub(crate) enum Decision {
 }
 
 impl Conflict {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
             Self::List { all, sector, agent, limit } => {
                 let if_none = match (sector.is_some() || agent.is_some(), all) {
@@ -84,7 +85,7 @@ impl Conflict {
                 let path = format!("/v1/conflicts?all={all}&limit={limit}{sector}{agent}");
                 list(session, &session.client()?.get(&path)?, if_none)
             }
-            Self::Show { id } => show(session, &session.client()?.get(&format!("/v1/conflicts/{id}"))?),
+            Self::Show { id } => Ok(show(&session.client()?.get(&format!("/v1/conflicts/{id}"))?)),
             Self::Resolve { id, decision, reason, key } => {
                 let verdict = match decision {
                     Decision::Uphold => ConflictDecision::Upheld,
@@ -93,17 +94,16 @@ impl Conflict {
                 };
                 let wallet = session.operator_wallet(&key)?;
                 let order = wallet.order(ResolveCommand { conflict: id, verdict, reason })?;
-                show(session, &wallet.client().post("/v1/conflicts/resolutions", &order)?)
+                Ok(show(&wallet.client().post("/v1/conflicts/resolutions", &order)?))
             }
             Self::Verify { sector } => verify(session, sector),
         }
     }
 }
 
-fn list(session: &Session, list: &ConflictList, if_none: &str) -> Result<()> {
-    if session.wants_json() {
-        json(list)?;
-    } else if !list.conflicts.is_empty() {
+fn list(session: &Session, list: &ConflictList, if_none: &str) -> Result<Output> {
+    let mut out = Output::new(list);
+    if !list.conflicts.is_empty() {
         let now = session.now()?;
         let cells = |row: &ConflictRow| {
             let conflict = &row.case.conflict;
@@ -116,22 +116,26 @@ fn list(session: &Session, list: &ConflictList, if_none: &str) -> Result<()> {
                 from_now(now, conflict.at.min(now)),
             ]
         };
-        table(&["id", "priority", "agent", "what", "state", "when"], &[2], list.conflicts.iter().map(cells).collect());
+        let headings = ["id", "priority", "agent", "what", "state", "when"];
+        out.table(&headings, &[2], list.conflicts.iter().map(cells).collect());
         if list.matching > list.conflicts.len() as u64 {
-            line(format!(
+            out.line(format!(
                 "showing the first {} of {}; see --limit, --sector, --agent",
                 list.conflicts.len(),
                 list.matching
             ));
         }
     } else if list.unanswered.is_empty() {
-        line(if_none);
+        out.line(if_none);
     }
     if !list.unanswered.is_empty() {
         let sectors: Vec<String> = list.unanswered.iter().map(ToString::to_string).collect();
-        bail!("the list is incomplete: no coordinator answered for sector {}; try again", sectors.join(", "));
+        out.fail(anyhow!(
+            "the list is incomplete: no coordinator answered for sector {}; try again",
+            sectors.join(", ")
+        ));
     }
-    Ok(())
+    Ok(out)
 }
 
 fn priority(observation: &Observation) -> String {
@@ -141,15 +145,13 @@ fn priority(observation: &Observation) -> String {
     }
 }
 
-fn show(session: &Session, row: &ConflictRow) -> Result<()> {
-    if session.wants_json() {
-        return json(row);
-    }
+fn show(row: &ConflictRow) -> Output {
+    let mut out = Output::new(row);
     let id = row.id();
     let case = &row.case;
     let conflict = &row.case.conflict;
-    let fact = |name: &str, value: String| line(format!("  {name:<9} {value}"));
-    line(format!("conflict {id}, agent {}: {}", conflict.agent, conflict.observation));
+    out.line(format!("conflict {id}, agent {}: {}", conflict.agent, conflict.observation));
+    let mut fact = |name: &str, value: String| out.line(format!("  {name:<9} {value}"));
     fact("priority", priority(&conflict.observation));
     fact("reported", format!("by node {}, {}", conflict.reporter, utc(conflict.at)));
     evidence(&conflict.observation).into_iter().for_each(|(name, value)| fact(name, value));
@@ -167,7 +169,7 @@ fn show(session: &Session, row: &ConflictRow) -> Result<()> {
         let decisions = if case.is_open() { "uphold|dismiss" } else { "release" };
         fact("next", format!("mesh30k mesh conflict resolve {id} {decisions} --reason TEXT"));
     }
-    Ok(())
+    out
 }
 
 /// Explains why the conflict was not resolved automatically.
@@ -219,7 +221,7 @@ fn finding(finding: &Finding, observation: &Observation) -> String {
     words.to_owned()
 }
 
-fn verify(session: &Session, sector: u32) -> Result<()> {
+fn verify(session: &Session, sector: u32) -> Result<Output> {
     let client = session.client()?;
     let page = |after: u64| client.get::<ConflictChain>(&format!("/v1/conflicts/log?sector={sector}&after={after}"));
     let mut chain = page(0)?;
@@ -236,18 +238,19 @@ fn verify(session: &Session, sector: u32) -> Result<()> {
     check_whole(chain.records.first().map_or(1, |first| first.number), chain.records.len() as u64)?;
     let head = verify_chain(&chain.records)?;
     let anchor = anchor(&chain.records, chain.attested_head)?;
-    if session.wants_json() {
-        return json(&chain);
-    }
+    let mut out = Output::new(&chain);
     match chain.records.first().zip(chain.records.last()) {
         Some((first, last)) => {
-            line(format!("sector {sector}: the hash chain is valid from record {} to {}", first.number, last.number));
-            line(format!("head {head}"));
-            line(anchor);
+            out.line(format!(
+                "sector {sector}: the hash chain is valid from record {} to {}",
+                first.number, last.number
+            ));
+            out.line(format!("head {head}"));
+            out.line(anchor);
         }
-        None => line(format!("sector {sector}: no conflict is logged")),
+        None => out.line(format!("sector {sector}: no conflict is logged")),
     }
-    Ok(())
+    Ok(out)
 }
 
 /// Checks that the coordinator did not omit the oldest records. Verifying hashes cannot detect this, because any suffix

@@ -13,7 +13,8 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_terminal::grouped;
 
 use crate::exit::{RefusedError, UsageError};
-use crate::output::{from_now, json, line, note, table};
+use crate::output::from_now;
+use crate::render::Output;
 use crate::session::{NODE_KEY, OPERATOR_KEY, Session};
 use crate::units::carbon;
 
@@ -39,14 +40,10 @@ pub(crate) enum Member {
 }
 
 impl Member {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let (status, list) = list_of(session)?;
         match self {
-            Self::List if session.wants_json() => json(&list),
-            Self::List => {
-                print(&status, &list);
-                Ok(())
-            }
+            Self::List => Ok(listing(&status, &list)),
             Self::Remove { member } => remove(session, &list.members, &member),
         }
     }
@@ -71,7 +68,9 @@ pub(crate) fn must_make_blocks(members: &[MemberRow]) -> Result<(), RefusedError
     ledger_outage(members).map_or(Ok(()), |outage| Err(RefusedError(outage)))
 }
 
-fn print(status: &Status, MemberList { members, invitations }: &MemberList) {
+fn listing(status: &Status, list: &MemberList) -> Output {
+    let MemberList { members, invitations } = list;
+    let mut out = Output::new(list);
     let row = |member: &MemberRow| {
         let state = match (member.is_self, member.is_online, member.is_reachable) {
             (true, ..) => "this machine",
@@ -99,7 +98,7 @@ fn print(status: &Status, MemberList { members, invitations }: &MemberList) {
             carbon(asked.carbon_ug),
         ]
     };
-    table(
+    out.table(
         &["node", "name", "state", "roles", "ran", "asked", "CO2e caused"],
         &[0, 4, 5, 6],
         members.iter().map(row).collect(),
@@ -110,12 +109,13 @@ fn print(status: &Status, MemberList { members, invitations }: &MemberList) {
             let role = if it.is_admin { "operator" } else { "member" };
             vec![id, role.to_owned(), it.uses_left.to_string(), from_now(status.clock, it.expires)]
         });
-        line("");
-        table(&["invitation", "joins as", "uses left", "expires"], &[2], rows.collect());
+        out.line("");
+        out.table(&["invitation", "joins as", "uses left", "expires"], &[2], rows.collect());
     }
+    out
 }
 
-fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<()> {
+fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output> {
     let node = session.node(text)?;
     let Some(member) = members.iter().find(|member| member.node == node) else {
         bail!(UsageError(format!("`{text}` is not a member; see `mesh30k mesh member list`")));
@@ -128,7 +128,7 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<()> {
     let began = monotonic();
     let executed = session.submit(key, Operation::RemoveMember(RemoveMember { node }));
     if matches!(executed, Ok(None)) {
-        return Ok(());
+        return Ok(Output::empty());
     }
     // A node that removes itself is disconnected and stops, possibly before it can confirm the transaction.
     let is_gone = || match client.get::<MemberList>("/v1/members") {
@@ -146,10 +146,8 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<()> {
         }
         thread::sleep(POLL_INTERVAL);
     }
-    if session.wants_json() {
-        return json(&serde_json::json!({ "node": node, "name": name }));
-    }
-    line(format!("removed {name}"));
-    note("The machine keeps what it has already received. It needs a new invitation to join again.");
-    Ok(())
+    let mut out = Output::new(&serde_json::json!({ "node": node, "name": name }));
+    out.line(format!("removed {name}"));
+    out.hint("The machine keeps what it has already received. It needs a new invitation to join again.");
+    Ok(out)
 }

@@ -2,14 +2,13 @@
 
 use anyhow::Result;
 
-use crate::output::{json, or_dash, table};
+use crate::output::or_dash;
+use crate::render::Output;
 use crate::session::Session;
 
-pub(super) fn run(session: &Session) -> Result<()> {
+pub(super) fn run(session: &Session) -> Result<Output> {
     let nodes = session.client()?.nodes()?;
-    if session.wants_json() {
-        return json(&nodes);
-    }
+    let mut out = Output::new(&nodes);
     let rows = nodes.iter().map(|row| {
         vec![
             session.node_label(row.node),
@@ -21,6 +20,6 @@ pub(super) fn run(session: &Session) -> Result<()> {
         ]
     });
     let right: &[usize] = if session.members().is_empty() { &[0, 4, 5] } else { &[4, 5] };
-    table(&["node", "reached", "version", "region", "sector", "agents"], right, rows.collect());
-    Ok(())
+    out.table(&["node", "reached", "version", "region", "sector", "agents"], right, rows.collect());
+    Ok(out)
 }

@@ -7,7 +7,7 @@ use mesh30k_ledger::types::SectorId;
 use mesh30k_membership_core::sli::Sli;
 use mesh30k_terminal::grouped;
 
-use crate::output::{json, line, table};
+use crate::render::Output;
 use crate::session::Session;
 use crate::units::hour;
 
@@ -29,7 +29,7 @@ enum By {
 }
 
 impl Report {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let (by, span) = match self.by {
             By::Hour => ("hour", "24 hours"),
             By::Day => ("day", "30 days"),
@@ -37,26 +37,24 @@ impl Report {
         let mut path = format!("/v1/report?by={by}");
         path.extend(self.sector.map(|sector| format!("&sector={sector}")));
         let report: SliReport = session.client()?.get(&path)?;
-        if session.wants_json() {
-            return json(&report);
-        }
+        let mut out = Output::new(&report);
         let scope = self.sector.map_or_else(|| "The mesh".to_owned(), |sector| format!("Sector {sector}"));
-        line(format!("{scope} in the last {span}"));
+        out.line(format!("{scope} in the last {span}"));
         if !report.total.unresponsive.is_empty() {
             let nodes: Vec<String> = report.total.unresponsive.iter().map(ToString::to_string).collect();
-            line(format!("Incomplete: no response from node {}; its data is missing.", nodes.join(", ")));
+            out.line(format!("Incomplete: no response from node {}; its data is missing.", nodes.join(", ")));
         }
-        line("");
-        table(&["SLI", "value", "SLO", "result", "samples"], &[1], report.total.rows.iter().map(judged).collect());
+        out.line("");
+        out.table(&["SLI", "value", "SLO", "result", "samples"], &[1], report.total.rows.iter().map(judged).collect());
         if !report.periods.is_empty() {
-            line("");
+            out.line("");
             let headings = ["UTC", "quorum", "arrival", "predicted", "conflict", "avail.", "cascade", "host", "sector"];
             let rows = report.periods.iter().map(|period| self.period(period));
-            table(&headings, &[1, 2, 3, 4, 5, 6, 7, 8], rows.collect());
-            line("");
-            line("Shares in %; host, sector: recovery time; ! SLO missed; - no data.");
+            out.table(&headings, &[1, 2, 3, 4, 5, 6, 7, 8], rows.collect());
+            out.line("");
+            out.line("Shares in %; host, sector: recovery time; ! SLO missed; - no data.");
         }
-        Ok(())
+        Ok(out)
     }
 
     fn period(&self, period: &SliPeriod) -> Vec<String> {

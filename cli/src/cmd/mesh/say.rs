@@ -6,7 +6,8 @@ use clap::{Args, CommandFactory as _, Parser as _};
 use crate::Cli;
 use crate::confirm::is_confirmed;
 use crate::exit::UsageError;
-use crate::output::{json, line, note};
+use crate::output::note;
+use crate::render::Output;
 use crate::say::{Grammar, Translation};
 use crate::session::{NODE_KEY, Session};
 
@@ -33,7 +34,7 @@ pub(crate) struct Say {
 }
 
 impl Say {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let grammar = Grammar::new();
         let sentence = self.words.join(" ");
         let bytes = sentence.len();
@@ -45,11 +46,9 @@ impl Say {
             grammar.understand(&sentence, self.key.as_deref()).ok_or_else(|| not_understood(&grammar, &sentence))?;
         let command = parse(&meaning)?.command;
         if self.dry_run {
-            if session.wants_json() {
-                return json(&serde_json::json!({ "arguments": meaning.arguments, "writes": meaning.writes }));
-            }
-            line(&meaning);
-            return Ok(());
+            let mut out = Output::new(&serde_json::json!({ "arguments": meaning.arguments, "writes": meaning.writes }));
+            out.line(&meaning);
+            return Ok(out);
         }
         note(format_args!("$ {meaning}"));
         let needs_own_key = meaning.arguments.iter().skip(1).any(|word| word == NODE_KEY);

@@ -20,7 +20,8 @@ use super::hub::{Hub, HubFile};
 use super::stored::{StoredModel, description, valid_name};
 use crate::cmd::node::blob::add_once;
 use crate::exit::{RefusedError, UsageError};
-use crate::output::{json, line, note};
+use crate::output::note;
+use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 use crate::units::size;
 
@@ -51,7 +52,7 @@ struct Added {
 }
 
 impl AddArgs {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         let node = session.home_node()?;
         let mut added = match self.source.strip_prefix("hf:") {
             Some(address) => self.download(session, &node, address)?,
@@ -59,16 +60,14 @@ impl AddArgs {
         };
         added.header.licence = self.licence.clone().or(added.header.licence);
         let model = self.publish(session, &node, &added)?;
-        if session.wants_json() {
-            return json(&model);
-        }
+        let mut out = Output::new(&model);
         let StoredModel { name, blob, licence, listing, .. } = &model;
         let bytes = size(blob.size);
         let licence = licence.as_deref().unwrap_or("unknown (set it with --licence)");
-        note(format_args!("Added {name} as listing {}: {bytes}, licence {licence}.", listing.short()));
-        note(format_args!("Serve it with `mesh30k model serve {name}`."));
-        line(name);
-        Ok(())
+        out.hint(format_args!("Added {name} as listing {}: {bytes}, licence {licence}.", listing.short()));
+        out.hint(format_args!("Serve it with `mesh30k model serve {name}`."));
+        out.line(name);
+        Ok(out)
     }
 
     fn name_of(&self, source: &str) -> Result<String, UsageError> {

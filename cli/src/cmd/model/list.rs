@@ -8,7 +8,8 @@ use mesh30k_ledger::types::Uftns;
 use serde::Serialize;
 
 use super::stored::StoredModel;
-use crate::output::{json, note, or_dash, table};
+use crate::output::or_dash;
+use crate::render::Output;
 use crate::session::Session;
 use crate::units::{price, size};
 
@@ -20,7 +21,7 @@ struct Entry {
     servers: Vec<ModelRow>,
 }
 
-pub(super) fn run(session: &Session, words: &[String]) -> Result<()> {
+pub(super) fn run(session: &Session, words: &[String]) -> Result<Output> {
     let node = session.client()?;
     let words = words.join(" ").to_lowercase();
     let mut entries = BTreeMap::<String, Entry>::new();
@@ -34,19 +35,17 @@ pub(super) fn run(session: &Session, words: &[String]) -> Result<()> {
         }
     }
     let entries: Vec<_> = entries.into_iter().map(|(name, entry)| Entry { name, ..entry }).collect();
-    if session.wants_json() {
-        return json(&entries);
-    }
+    let mut out = Output::new(&entries);
     if entries.is_empty() {
         let found = if words.is_empty() { "The mesh has no models" } else { "No model matches" };
-        note(format_args!(
+        out.hint(format_args!(
             "{found}. Add one with `mesh30k model add`, or attach one with `mesh30k agent attach --model`."
         ));
-        return Ok(());
+        return Ok(out);
     }
     let headings = ["name", "servers", "tokens/s", "per 1,000 tokens", "listing", "size", "licence", "source"];
-    table(&headings, &[1, 2, 5], entries.iter().flat_map(Entry::rows).collect());
-    Ok(())
+    out.table(&headings, &[1, 2, 5], entries.iter().flat_map(Entry::rows).collect());
+    Ok(out)
 }
 
 impl Entry {

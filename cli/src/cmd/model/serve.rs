@@ -19,6 +19,7 @@ use crate::content::hash_file;
 use crate::exit::UsageError;
 use crate::files::create_with;
 use crate::output::{note, or_dash};
+use crate::render::Output;
 use crate::session::Session;
 
 const SUGGESTED_LISTINGS_MAX: usize = 5;
@@ -53,7 +54,7 @@ struct AgentCommand {
 }
 
 impl ServeArgs {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         let program = LlamaServer::find(&self.arguments)?;
         let node = session.home_node()?;
         let model = self.fetch(session, &node)?;

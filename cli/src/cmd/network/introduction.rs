@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::exit::UsageError;
 use crate::files::{create, read_json};
-use crate::output::{json, line};
+use crate::render::Output;
 use crate::session::{OPERATOR_KEY, Session};
 
 /// Maximum size of an introduction file.
@@ -86,7 +86,7 @@ struct Machine {
 }
 
 impl Introduce {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         let machine = self.dir.map(|dir| Machine { dir, addresses: self.addresses });
         let usage = |text: &str| Err(UsageError(text.to_owned()).into());
         let role = match (self.role, machine, self.region) {
@@ -99,13 +99,14 @@ impl Introduce {
         };
         let introduction = Introduction { name: self.name.to_string(), role };
         introduction.bootstrap_node()?;
-        let out = self.out.unwrap_or_else(|| format!("{}.json", self.name).into());
-        create(&out, &format!("{:#}\n", serde_json::to_value(&introduction)?))?;
-        if session.wants_json() {
-            return json(&introduction);
-        }
-        line(format!("Send {} to the founder who assembles the network file. It contains no secrets.", out.display()));
-        Ok(())
+        let path = self.out.unwrap_or_else(|| format!("{}.json", self.name).into());
+        create(&path, &format!("{:#}\n", serde_json::to_value(&introduction)?))?;
+        let mut out = Output::new(&introduction);
+        out.line(format!(
+            "Send {} to the founder who assembles the network file. It contains no secrets.",
+            path.display()
+        ));
+        Ok(out)
     }
 }
 

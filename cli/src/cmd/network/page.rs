@@ -17,7 +17,7 @@ use self::snapshot::Snapshot;
 use crate::exit::UsageError;
 use crate::files::{read_if_present, replace};
 use crate::joined::JoinedNode;
-use crate::output::{json, line};
+use crate::render::Output;
 use crate::session::Session;
 
 /// The dashboard's style sheet. Its first rule defines the colours and font.
@@ -38,7 +38,7 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         let index = self.out.join("index.html");
         let is_foreign = read_if_present(&index)?.is_some_and(|bytes| !String::from_utf8_lossy(&bytes).contains(MARK));
         ensure!(
@@ -67,11 +67,9 @@ impl Page {
             replace(&self.out.join(name), text)?;
         }
         replace(&index, &snapshot.render())?;
-        if session.wants_json() {
-            return json(&serde_json::json!({ "page": index }));
-        }
-        line(format!("wrote {}; regenerate it every few minutes to keep it current", index.display()));
-        Ok(())
+        let mut out = Output::new(&serde_json::json!({ "page": index.to_string_lossy() }));
+        out.line(format!("wrote {}; regenerate it every few minutes to keep it current", index.display()));
+        Ok(out)
     }
 
     fn description(&self, genesis: Hash) -> Result<Option<NetworkDescription>> {

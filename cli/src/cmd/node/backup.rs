@@ -30,8 +30,8 @@ use crate::diagnosis::facts::client;
 use crate::exit::{RefusedError, UsageError};
 use crate::files::{create_bytes, read_if_present};
 use crate::node_dir::{NETWORK_FILE, NodeDir};
-use crate::output::{json, line, note};
-use crate::session::Session;
+use crate::output::note;
+use crate::render::Output;
 
 /// First line of a backup, identifying the file format. The BLAKE3 hash of the body follows, then the body itself. The
 /// body maps file names to contents.
@@ -55,7 +55,7 @@ const NO_LEDGER: &str = "A backup does not contain the ledger; a restored node f
 type Files = BTreeMap<String, Vec<u8>>;
 
 /// Writes a backup. This is safe while the node runs, because the node replaces each file atomically.
-pub(super) fn backup(session: &Session, config_file: &Path, out: &Path) -> Result<()> {
+pub(super) fn backup(config_file: &Path, path: &Path) -> Result<Output> {
     let config = layers(Some(config_file), &[])?.finish()?;
     let is_private = config.genesis()?.kind().is_private();
     let members = if is_private { members(&config) } else { Vec::new() };
@@ -65,16 +65,14 @@ pub(super) fn backup(session: &Session, config_file: &Path, out: &Path) -> Resul
     files.insert(SOURCE.to_owned(), config.node.data_dir.as_os_str().as_bytes().to_vec());
     let bytes = pack(&files);
     ensure!(unpack(&bytes).is_some(), "the backup has {} bytes, but the limit is {BYTES_MAX}", bytes.len());
-    create_bytes(out, &bytes, Access::Owner)?;
+    create_bytes(path, &bytes, Access::Owner)?;
     if is_private && members.len() < 2 {
         note(NO_LEDGER);
     }
-    if session.wants_json() {
-        return json(&json!({ "backup": out, "files": names }));
-    }
-    line(format!("Backed up {} files to {}.", names.len(), out.display()));
-    line("The backup contains unencrypted keys: anyone who has it can act as this node and spend its funds.");
-    Ok(())
+    let mut out = Output::new(&json!({ "backup": path.to_string_lossy(), "files": names }));
+    out.line(format!("Backed up {} files to {}.", names.len(), path.display()));
+    out.line("The backup contains unencrypted keys: anyone who has it can act as this node and spend its funds.");
+    Ok(out)
 }
 
 /// Reads all files of a backup except the configuration.
@@ -124,7 +122,7 @@ fn portable(settings: Layers, members: &[MemberRow]) -> Result<String> {
     Ok(settings.to_text()?)
 }
 
-pub(super) fn restore(session: &Session, backup: &Path, dir: Option<&Path>) -> Result<()> {
+pub(super) fn restore(backup: &Path, dir: Option<&Path>) -> Result<Output> {
     let mut files = read(backup)?;
     let source = files.remove(SOURCE).unwrap_or_default();
     let source = Path::new(OsStr::from_bytes(&source));
@@ -140,18 +138,17 @@ pub(super) fn restore(session: &Session, backup: &Path, dir: Option<&Path>) -> R
     if genesis.kind().is_private() {
         note(NO_LEDGER);
     }
-    if session.wants_json() {
-        return json(&json!({ "config": folder.config_file(), "start": folder.start_command() }));
-    }
-    line("Verified and restored. The node will sync the ledger and newer agent checkpoints.");
-    line(if genesis.kind().is_private() {
+    let mut out =
+        Output::new(&json!({ "config": folder.config_file().to_string_lossy(), "start": folder.start_command() }));
+    out.line("Verified and restored. The node will sync the ledger and newer agent checkpoints.");
+    out.line(if genesis.kind().is_private() {
         "It needs no invitation. It gets a new validator key, and votes again once the mesh has seated it."
     } else {
         "Validator keys are not restored; a validator needs a governance vote to get its seat back."
     });
-    line("Once the old node is permanently stopped, run:");
-    line(format!("  {}", folder.start_command()));
-    Ok(())
+    out.line("Once the old node is permanently stopped, run:");
+    out.line(format!("  {}", folder.start_command()));
+    Ok(out)
 }
 
 /// Writes the files to a new or empty directory. A failure leaves the directory empty.

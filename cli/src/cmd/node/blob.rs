@@ -13,7 +13,8 @@ use mesh30k_types::blob::BlobRef;
 
 use crate::exit::UsageError;
 use crate::files::{create_with, is_stdout};
-use crate::output::{json, line, note, table};
+use crate::output::note;
+use crate::render::{Output, require_text};
 use crate::session::Session;
 use crate::units::size;
 
@@ -100,22 +101,22 @@ pub(crate) struct PinArgs {
 }
 
 impl Blob {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let node = session.client()?.as_owner()?;
         match self {
             Self::Put { path, pin } => put(session, &node, path.filter(|path| path != Path::new("-")).as_deref(), pin),
             Self::Get { hash, out, from } => {
-                get(session, &node, &hash, out.as_deref(), from.map(|from| session.node(&from)).transpose()?)
+                get(&node, &hash, out.as_deref(), from.map(|from| session.node(&from)).transpose()?)
             }
-            Self::List { all } => list(session, &node, all),
+            Self::List { all } => list(&node, all),
             Self::Pin { hash, remove: true, .. } => {
                 note_if_sold(&node, &hash);
-                report(session, node.unpin_blob(&hash)?, "is no longer pinned")
+                Ok(report(node.unpin_blob(&hash)?, "is no longer pinned"))
             }
             Self::Pin { hash, pin, .. } => pin.apply(session, &node, &node.fetch_blob(&hash, None)?, None),
             Self::Remove { hash } => {
                 note_if_sold(&node, &hash);
-                report(session, node.remove_blob(&hash)?, "is deleted")
+                Ok(report(node.remove_blob(&hash)?, "is deleted"))
             }
         }
     }
@@ -123,7 +124,7 @@ impl Blob {
 
 impl PinArgs {
     /// Pins a blob with these changes to its settings, and prints its hash.
-    fn apply(self, session: &Session, node: &ApiClient, row: &BlobRow, file_name: Option<String>) -> Result<()> {
+    fn apply(self, session: &Session, node: &ApiClient, row: &BlobRow, file_name: Option<String>) -> Result<Output> {
         let mut pin =
             row.pin.clone().unwrap_or_else(|| BlobPin { name: file_name.unwrap_or_default(), ..BlobPin::default() });
         if self.private {
@@ -139,14 +140,12 @@ impl PinArgs {
             }
         }
         let row = node.pin_blob(&row.blob.hash.to_string(), &pin)?;
-        if session.wants_json() {
-            return json(&row);
-        }
+        let mut out = Output::new(&row);
         if row.replicas.len() < usize::from(pin.copies) {
-            note("Nodes that accept replicas now fetch the blob. `mesh30k node blob list` shows how many have it.");
+            out.hint("Nodes that accept replicas now fetch the blob. `mesh30k node blob list` shows how many have it.");
         }
-        line(row.blob.hash);
-        Ok(())
+        out.line(row.blob.hash);
+        Ok(out)
     }
 }
 
@@ -167,7 +166,7 @@ pub(crate) fn add_once<T: PartialEq>(list: &mut Vec<T>, item: T) {
     }
 }
 
-fn put(session: &Session, node: &ApiClient, path: Option<&Path>, pin: PinArgs) -> Result<()> {
+fn put(session: &Session, node: &ApiClient, path: Option<&Path>, pin: PinArgs) -> Result<Output> {
     let blob = match path {
         Some(path) if path.is_dir() => node.put_blob_directory(path)?,
         Some(path) => node.put_blob_file(path)?,
@@ -177,19 +176,21 @@ fn put(session: &Session, node: &ApiClient, path: Option<&Path>, pin: PinArgs) -
     pin.apply(session, node, &node.blob(&blob.hash.to_string())?, file_name)
 }
 
-fn get(session: &Session, node: &ApiClient, hash: &str, output: Option<&Path>, from: Option<NodeId>) -> Result<()> {
+fn get(node: &ApiClient, hash: &str, output: Option<&Path>, from: Option<NodeId>) -> Result<Output> {
     let output = output.filter(|path| !is_stdout(path));
-    ensure!(output.is_some() || !session.wants_json(), UsageError("--json needs --out".to_owned()));
+    if output.is_none() {
+        require_text("--json needs --out")?;
+    }
     let row = node.fetch_blob(hash, from)?;
     ensure!(row.blob.hash.to_string().starts_with(hash), "the node returned blob {} for {hash}", row.blob.hash);
     if let Some(output) = output {
         save(node, &row, output)?;
-        return if session.wants_json() { json(&row) } else { Ok(()) };
+        return Ok(Output::new(&row));
     }
     ensure!(!row.is_directory, UsageError(format!("blob {hash} is a directory; name a new directory with --out")));
     match node.read_blob(row.blob, &mut io::stdout().lock())? {
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
-        written => written.context("the output could not be written"),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(Output::empty()),
+        written => written.map(|()| Output::empty()).context("the output could not be written"),
     }
 }
 
@@ -203,14 +204,12 @@ pub(crate) fn save(node: &ApiClient, row: &BlobRow, output: &Path) -> Result<()>
     create_with(output, Access::Shared, |out| node.read_blob(row.blob, out)?.with_context(writing))
 }
 
-fn list(session: &Session, node: &ApiClient, all: bool) -> Result<()> {
+fn list(node: &ApiClient, all: bool) -> Result<Output> {
     let list = node.blobs(all)?;
-    if session.wants_json() {
-        return json(&list);
-    }
-    table(&["hash", "size", "state", "replicas", "readers", "name"], &[1], list.blobs.iter().map(cells).collect());
-    note(format_args!("{} of the {} quota are used.", size(list.used_bytes), size(list.quota_bytes)));
-    Ok(())
+    let mut out = Output::new(&list);
+    out.table(&["hash", "size", "state", "replicas", "readers", "name"], &[1], list.blobs.iter().map(cells).collect());
+    out.hint(format_args!("{} of the {} quota are used.", size(list.used_bytes), size(list.quota_bytes)));
+    Ok(out)
 }
 
 fn cells(row: &BlobRow) -> Vec<String> {
@@ -237,12 +236,8 @@ fn cells(row: &BlobRow) -> Vec<String> {
     ]
 }
 
-fn report(session: &Session, blob: BlobRef, what: &str) -> Result<()> {
-    if session.wants_json() {
-        return json(&blob);
-    }
-    line(format!("{} {what}", blob.hash.short()));
-    Ok(())
+fn report(blob: BlobRef, what: &str) -> Output {
+    Output::new(&blob).with_line(format!("{} {what}", blob.hash.short()))
 }
 
 fn hash_prefix(text: &str) -> Result<String, &'static str> {

@@ -1,17 +1,18 @@
 //! `mesh30k node export` and `mesh30k node import`: a stopped node's ledger as a file.
 
 use std::fs::File;
-use std::io::{BufReader, BufWriter};
-use std::path::{Path, PathBuf};
+use std::io::BufReader;
+use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
 use mesh30k_chain::archive::{self, Archived, History};
 use mesh30k_files::Access;
+use serde_json::json;
 
 use super::recover::NodeArgs;
 use crate::files::create_with;
-use crate::output::line;
+use crate::render::Output;
 
 #[derive(Args)]
 #[command(after_help = "Examples:\n  mesh30k node export ledger.jsonl --config node.toml\n  \
@@ -31,14 +32,19 @@ pub(crate) struct Export {
 }
 
 impl Export {
-    pub(super) fn run(self) -> Result<()> {
-        write_new(&self.file, |out| {
+    pub(super) fn run(self) -> Result<Output> {
+        let file = self.file.to_string_lossy();
+        create_with(&self.file, Access::Shared, |writer| {
             let config = self.node.read()?;
-            if self.journal {
-                return Ok(format!("transfers up to block {}", archive::journal(&config, out)?));
-            }
-            let history = if self.state_only { History::StateOnly } else { History::Kept };
-            Ok(held(archive::export(&config, history, out)?))
+            let (what, last) = if self.journal {
+                let last = archive::journal(&config, writer)?;
+                (format!("transfers up to block {last}"), last)
+            } else {
+                let history = if self.state_only { History::StateOnly } else { History::Kept };
+                let archived = archive::export(&config, history, writer)?;
+                (held(archived), archived.last)
+            };
+            Ok(Output::new(&json!({ "file": file, "height": last })).with_line(format!("{what} written to {file}")))
         })
     }
 }
@@ -54,11 +60,12 @@ pub(crate) struct Import {
 }
 
 impl Import {
-    pub(super) fn run(self) -> Result<()> {
+    pub(super) fn run(self) -> Result<Output> {
         let lines = File::open(&self.file).with_context(|| format!("cannot read {}", self.file.display()))?;
         let height = archive::import(&self.node.read()?, BufReader::new(lines))?;
-        line(format!("imported the ledger up to block {height}; start the node to continue from there"));
-        Ok(())
+        let mut out = Output::new(&json!({ "height": height }));
+        out.line(format!("imported the ledger up to block {height}; start the node to continue from there"));
+        Ok(out)
     }
 }
 
@@ -69,11 +76,4 @@ fn held(archived: Archived) -> String {
         Some(first) => format!("blocks {first} to {last} and the state after them"),
         None => format!("the state after block {last}, without blocks,"),
     }
-}
-
-/// Writes a new output file with `fill`, and prints the summary that `fill` returns.
-fn write_new(path: &Path, fill: impl FnOnce(&mut BufWriter<&File>) -> Result<String>) -> Result<()> {
-    let what = create_with(path, Access::Shared, fill)?;
-    line(format!("{what} written to {}", path.display()));
-    Ok(())
 }

@@ -4,7 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use mesh30k_api::event_log::Change;
 
-use crate::output::{from_now, json, line, table};
+use crate::output::from_now;
+use crate::render::Output;
 use crate::session::Session;
 
 /// Show the node's event log of recent state changes.
@@ -17,19 +18,17 @@ pub(crate) struct Logs {
 }
 
 impl Logs {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let mut changes = session.client()?.event_log()?;
         changes.truncate(self.limit.into());
-        if session.wants_json() {
-            return json(&changes);
-        }
+        let mut out = Output::new(&changes);
         let now = session.now()?;
         let row = |change: Change| vec![from_now(now, change.at), change.subject, change.state, change.reason];
         if changes.is_empty() {
-            line("nothing has changed since this node started");
+            out.line("nothing has changed since this node started");
         } else {
-            table(&["when", "subject", "state", "reason"], &[], changes.into_iter().map(row).collect());
+            out.table(&["when", "subject", "state", "reason"], &[], changes.into_iter().map(row).collect());
         }
-        Ok(())
+        Ok(out)
     }
 }

@@ -10,6 +10,7 @@ use mesh30k_mcp::{Directories, Machine};
 
 use crate::files::read_text;
 use crate::output::note;
+use crate::render::Output;
 use crate::session::Session;
 
 pub(crate) const TOKEN_VARIABLE: &str = "MESH30K_TOKEN";
@@ -37,14 +38,15 @@ struct Lookup {
 }
 
 impl Mcp {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         if io::stdin().is_terminal() {
             note("This is an MCP server on stdio, meant to be started by an AI assistant. Press Ctrl-D to exit.");
         }
         let token_file = self.token_file.map(absolute).transpose()?;
         let allow_dir = self.allow_dir.into_iter().map(absolute).collect::<Result<_>>()?;
         let lookup = Lookup { options: Self { token: self.token, token_file, allow_dir }, session: session.clone() };
-        mesh30k_mcp::serve_stdio(lookup).context("serving MCP on stdio")
+        mesh30k_mcp::serve_stdio(lookup).context("serving MCP on stdio")?;
+        Ok(Output::empty())
     }
 }
 

@@ -12,12 +12,13 @@ use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
 use serde::de::DeserializeOwned;
+use serde_json::json;
 
 use crate::cmd::node::layers;
 use crate::exit::UsageError;
 use crate::files::{check_new, create, read_json, replace};
 use crate::joined::NodePlace;
-use crate::output::{json, line};
+use crate::render::{Output, announce};
 use crate::session::{OPERATOR_KEY, Session};
 use crate::when::{HOUR_MS, MINUTE_MS, Span};
 
@@ -40,10 +41,10 @@ pub(crate) struct Recover {
 }
 
 impl Recover {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self.step {
             Some(step) => step.run(session),
-            None => self.takeover.run(session),
+            None => self.takeover.run(),
         }
     }
 }
@@ -120,14 +121,15 @@ pub(crate) struct OrderArgs {
 }
 
 impl Step {
-    fn run(self, session: &Session) -> Result<()> {
+    fn run(self, session: &Session) -> Result<Output> {
         match self {
-            Self::State { node, out } => {
-                check_new(&out)?;
+            Self::State { node, out: path } => {
+                check_new(&path)?;
                 let statement = recovery::state(&node.read()?)?;
-                create(&out, &serde_json::to_string_pretty(&statement)?)?;
+                create(&path, &serde_json::to_string_pretty(&statement)?)?;
                 let said = &statement.statement;
-                line(format!(
+                let mut out = Output::new(&statement);
+                out.line(format!(
                     "node {} is at final block {}, with {} blocks ordered after it; it will not vote in round \
                      {} again",
                     said.node,
@@ -135,23 +137,25 @@ impl Step {
                     said.tail.len(),
                     said.round
                 ));
-                line(format!("written to {}; next: mesh30k node recover order", out.display()));
-                Ok(())
+                out.line(format!("written to {}; next: mesh30k node recover order", path.display()));
+                Ok(out)
             }
-            Self::Order(args) => args.run(session),
+            Self::Order(args) => args.run(),
             Self::Sign { file, key } => sign(session, &file, &key),
             Self::Apply { file, node } => {
                 let signed: SignedRestart = read(&file)?;
                 let tip = recovery::apply(&node.read()?, &signed)?;
-                line(format!(
+                let Restart { epoch, round, .. } = &signed.command;
+                let mut out = Output::new(&json!({ "height": tip.height, "epoch": epoch, "round": round }));
+                out.line(format!(
                     "this node will resume after block {} in epoch {}, round {}; start it: mesh30k node run \
                      --config {}",
                     tip.height,
-                    signed.command.epoch,
-                    signed.command.round,
+                    epoch,
+                    round,
                     node.place.config_file()?.display()
                 ));
-                Ok(())
+                Ok(out)
             }
         }
     }
@@ -164,7 +168,7 @@ impl NodeArgs {
 }
 
 impl OrderArgs {
-    fn run(self, session: &Session) -> Result<()> {
+    fn run(self) -> Result<Output> {
         check_new(&self.out)?;
         let statements = self.statements.iter().map(|path| read(path)).collect::<Result<Vec<SignedStatement>>>()?;
         let add = self.add.iter().map(|text| seat(text)).collect::<Result<_>>()?;
@@ -173,7 +177,7 @@ impl OrderArgs {
         let unsigned = recovery::order(&self.node.read()?, statements, &seats, until)?;
         let order = &unsigned.command;
         if order.validators.len() < 4 {
-            line(format!(
+            announce(format!(
                 "note: {} validators tolerate no Byzantine fault and {} crash; add validators with --add, or \
                  later through governance",
                 order.validators.len(),
@@ -181,9 +185,10 @@ impl OrderArgs {
             ));
         }
         create(&self.out, &serde_json::to_string_pretty(&unsigned)?)?;
-        describe(session, &unsigned)?;
-        line(format!("written to {}; next: mesh30k node recover sign {0}", self.out.display()));
-        Ok(())
+        let mut out = Output::new(&unsigned);
+        out.lines(describe(order));
+        out.line(format!("written to {}; next: mesh30k node recover sign {0}", self.out.display()));
+        Ok(out)
     }
 }
 
@@ -194,37 +199,32 @@ fn seat(text: &str) -> Result<(NodeId, PublicKey)> {
     Ok((NodeId(node), key))
 }
 
-fn sign(session: &Session, file: &Path, key: &str) -> Result<()> {
+fn sign(session: &Session, file: &Path, key: &str) -> Result<Output> {
     let mut signed: SignedRestart = read(file)?;
-    describe(session, &signed)?;
+    describe(&signed.command).into_iter().for_each(announce);
     let secret = session.unlock(key)?;
     if signed.signatures.iter().any(|one| one.key == secret.public()) {
         bail!("{} is already signed by {key}", file.display());
     }
     signed.signatures.push(secret.sign(&signed.command.signing_hash())?);
     replace(file, &serde_json::to_string_pretty(&signed)?)?;
-    line(format!(
+    let mut out = Output::new(&signed);
+    out.line(format!(
         "{} signatures; once there are enough, run on every node: mesh30k node recover apply {}",
         signed.signatures.len(),
         file.display()
     ));
-    Ok(())
+    Ok(out)
 }
 
-fn describe(session: &Session, signed: &SignedRestart) -> Result<()> {
-    let order: &Restart = &signed.command;
-    if session.wants_json() {
-        return json(signed);
-    }
+fn describe(order: &Restart) -> [String; 3] {
     let seats: Vec<String> = order.validators.0.iter().map(|seat| seat.node.to_string()).collect();
-    line(format!(
-        "chain {} resumes after final block {} ({})",
-        order.context.chain, order.base.height, order.base.block
-    ));
-    line(format!("in epoch {}, round {}, with validators {}", order.epoch, order.round, seats.join(", ")));
     let said: Vec<String> = order.statements.iter().map(|one| one.statement.node.to_string()).collect();
-    line(format!("based on statements from validators {}; expires {}", said.join(", "), order.valid_until));
-    Ok(())
+    [
+        format!("chain {} resumes after final block {} ({})", order.context.chain, order.base.height, order.base.block),
+        format!("in epoch {}, round {}, with validators {}", order.epoch, order.round, seats.join(", ")),
+        format!("based on statements from validators {}; expires {}", said.join(", "), order.valid_until),
+    ]
 }
 
 fn read<T: DeserializeOwned>(path: &Path) -> Result<T> {

@@ -10,14 +10,15 @@ use mesh30k_runtime::clock::monotonic;
 
 use super::layers;
 use crate::joined::JoinedNode;
-use crate::output::{json, line, note};
+use crate::output::note;
+use crate::render::Output;
 use crate::session::Session;
 
 /// How long the load is measured if no node is asked.
 const LOAD_WINDOW: Duration = Duration::from_millis(300);
 
 /// Asks the running node. Reads this machine directly if none runs, or if `config` is given.
-pub(super) fn show(session: &Session, config: Option<&Path>) -> Result<()> {
+pub(super) fn show(session: &Session, config: Option<&Path>) -> Result<Output> {
     let resources: Resources = match config.is_none().then(|| session.client()) {
         Some(Ok(client)) => client.get("/v1/resources")?,
         Some(Err(error)) if session.uses_other_node() => return Err(error),
@@ -27,18 +28,20 @@ pub(super) fn show(session: &Session, config: Option<&Path>) -> Result<()> {
         }
         None => measure(config)?,
     };
-    if session.wants_json() {
-        return json(&resources);
-    }
+    let mut out = Output::new(&resources);
     let Resources { readings, limits, offer } = resources;
-    section("This machine", machine(&readings));
-    line("");
-    section("The owner's limits for other nodes' jobs", allowed(&limits));
-    line("");
+    section(&mut out, "This machine", machine(&readings));
+    out.line("");
+    section(&mut out, "The owner's limits for other nodes' jobs", allowed(&limits));
+    out.line("");
     let state = format!("{}: {}", offer.state, offer.reason);
     let slots = offer.slots.to_string();
-    section("Offered now", vec![("state", state), ("jobs at once", slots), ("memory", size(offer.memory_mib))]);
-    Ok(())
+    section(
+        &mut out,
+        "Offered now",
+        vec![("state", state), ("jobs at once", slots), ("memory", size(offer.memory_mib))],
+    );
+    Ok(out)
 }
 
 fn measure(config: Option<&Path>) -> Result<Resources> {
@@ -83,9 +86,9 @@ fn allowed(limits: &OwnerLimits) -> Vec<(&'static str, String)> {
     vec![("cores", limits.cores.to_string()), ("memory", size(limits.memory_mib)), ("backs off", when)]
 }
 
-fn section(title: &str, rows: Vec<(&str, String)>) {
-    line(title);
-    rows.into_iter().for_each(|(name, value)| line(format!("  {name:<13} {value}")));
+fn section(out: &mut Output, title: &str, rows: Vec<(&str, String)>) {
+    out.line(title);
+    rows.into_iter().for_each(|(name, value)| out.line(format!("  {name:<13} {value}")));
 }
 
 fn size(mib: u64) -> String {

@@ -15,8 +15,7 @@ use mesh30k_ledger::keys::PublicKey;
 use serde::Serialize;
 
 use crate::exit::RefusedError;
-use crate::output::{json, line};
-use crate::session::Session;
+use crate::render::Output;
 
 /// Maximum number of status polls, about five minutes in total. The node continues the rotation even if this command
 /// times out.
@@ -31,7 +30,7 @@ struct Rotated {
     is_in_force: bool,
 }
 
-pub(super) fn rotate(session: &Session, config: &Config, keys: &Path) -> Result<()> {
+pub(super) fn rotate(config: &Config, keys: &Path) -> Result<Output> {
     let identity = NodeIdentity::load_or_create(keys)?;
     let node = LocalNode::find(config, &identity)?;
     let newest = identity.host_keys().newest();
@@ -44,17 +43,15 @@ pub(super) fn rotate(session: &Session, config: &Config, keys: &Path) -> Result<
     }
     let host_key = generation.host().public();
     let rotated = Rotated { generation: generation.number(), host_key, is_in_force: node.is_some() };
-    if session.wants_json() {
-        return json(&rotated);
-    }
-    line(if rotated.is_in_force {
+    let mut out = Output::new(&rotated);
+    out.line(if rotated.is_in_force {
         "the new host and agent keys are on the ledger; the old keys are revoked"
     } else {
         "created new keys; the node is not running and will submit them to the ledger when it starts"
     });
-    line(format!("  host key    {host_key}"));
-    line(format!("  back up {}", keys.join(format!("host-{}.key", rotated.generation)).display()));
-    Ok(())
+    out.line(format!("  host key    {host_key}"));
+    out.line(format!("  back up {}", keys.join(format!("host-{}.key", rotated.generation)).display()));
+    Ok(out)
 }
 
 fn is_done(row: &BackgroundJobRow, generation: u32) -> bool {

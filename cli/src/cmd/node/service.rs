@@ -22,8 +22,8 @@ use crate::exit::UsageError;
 use crate::files::{read_if_present, replace};
 use crate::joined::JoinedNode;
 use crate::node_dir::{NETWORK_FILE, NodeDir};
-use crate::output::{json, line, lines, note, sentence};
-use crate::session::Session;
+use crate::output::{note, sentence};
+use crate::render::Output;
 
 /// Time for a node to stop, or for the service's node to answer.
 const WAIT_MS: u64 = 60_000;
@@ -60,7 +60,7 @@ enum Action {
 }
 
 impl Service {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self) -> Result<Output> {
         ensure!(!self.print || self.action == Action::Install, UsageError("--print applies only to `install`".into()));
         let advice = "no node has joined from this machine; run `mesh30k init` or `mesh30k join` first, or pass --dir";
         let folder = JoinedNode::folder_or(self.dir.as_deref())?.ok_or_else(|| UsageError(advice.into()))?;
@@ -68,15 +68,12 @@ impl Service {
         let folder = NodeDir::at(&folder.path().canonicalize().unwrap_or_else(|_| folder.path().to_owned()))?;
         let manager = Manager::new(unit::name_of(folder.path()), geteuid().is_root() && !self.user)?;
         match self.action {
-            Action::Install if self.print => {
-                lines(&manager.render(&describe(&folder)?));
-                return Ok(());
-            }
+            Action::Install if self.print => return Ok(Output::text_document(&manager.render(&describe(&folder)?))),
             Action::Install => install(&manager, &folder)?,
             Action::Uninstall => manager.remove()?,
             Action::Status => {}
         }
-        report(session, &manager, &folder)
+        Ok(report(&manager, &folder))
     }
 }
 
@@ -151,27 +148,26 @@ fn wait_until(is_done: impl Fn() -> bool) -> bool {
     true
 }
 
-fn report(session: &Session, manager: &Manager, folder: &NodeDir) -> Result<()> {
+fn report(manager: &Manager, folder: &NodeDir) -> Output {
     let name = manager.name();
     let file = manager.file();
     let is_installed = manager.file().exists();
     let pid = if is_installed { manager.pid() } else { None };
-    if session.wants_json() {
-        return json(&json!({ "name": name, "file": file, "is_installed": is_installed, "pid": pid }));
-    }
+    let mut out =
+        Output::new(&json!({ "name": name, "file": file.to_string_lossy(), "is_installed": is_installed, "pid": pid }));
     if !is_installed {
-        line(format!("No service is installed for the node in {}.", folder.path().display()));
-        return Ok(());
+        out.line(format!("No service is installed for the node in {}.", folder.path().display()));
+        return out;
     }
-    line(match (pid, folder.holder()) {
+    out.line(match (pid, folder.holder()) {
         (Some(pid), _) => format!("The service {name} is running as pid {pid}."),
         (None, Some(pid)) => format!("The service {name} is stopped; the node runs outside it as pid {pid}."),
         (None, None) => {
             format!("The service {name} is stopped. Check its log, then run `mesh30k node service install`.")
         }
     });
-    line(format!("  node  {}", folder.path().display()));
-    line(format!("  file  {}", file.display()));
-    line(format!("  log   {}", manager.log_command()));
-    Ok(())
+    out.line(format!("  node  {}", folder.path().display()));
+    out.line(format!("  file  {}", file.display()));
+    out.line(format!("  log   {}", manager.log_command()));
+    out
 }

@@ -7,7 +7,7 @@ use mesh30k_api::work::Accepted;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_types::agent_name::AgentName;
 
-use crate::output::{json, line, note, table};
+use crate::render::Output;
 use crate::session::Session;
 
 /// Manage API tokens: spending tokens and the owner token.
@@ -34,42 +34,38 @@ pub(crate) enum Token {
 }
 
 impl Token {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let owner = session.client()?.as_owner()?;
         match self {
             Self::Add { name, spend } => {
                 let answer: TokenAnswer = owner.post("/v1/tokens", &TokenRequest { name, limit_uftns: spend })?;
-                if session.wants_json() {
-                    return json(&answer);
-                }
+                let mut out = Output::new(&answer);
                 let purpose = if spend.is_zero() && !session.members().is_empty() {
                     "use the mesh's free agents".to_owned()
                 } else {
                     format!("spend up to {spend} from this node's account")
                 };
-                note(format_args!("This token can {purpose}. It is shown only once."));
-                line(answer.token);
+                out.hint(format_args!("This token can {purpose}. It is shown only once."));
+                out.line(answer.token);
+                Ok(out)
             }
             Self::List => {
                 let rows: Vec<TokenRow> = owner.get("/v1/tokens")?;
-                if session.wants_json() {
-                    return json(&rows);
-                }
+                let mut out = Output::new(&rows);
                 let cells = |row: &TokenRow| {
                     vec![row.name.to_string(), row.spent_uftns.to_string(), row.limit_uftns.to_string()]
                 };
-                table(&["token", "spent", "limit"], &[1, 2], rows.iter().map(cells).collect());
+                out.table(&["token", "spent", "limit"], &[1, 2], rows.iter().map(cells).collect());
+                Ok(out)
             }
             Self::Revoke { name } => {
                 let answer: Accepted = owner.post(&format!("/v1/tokens/{name}/revoke"), &())?;
-                if session.wants_json() {
-                    return json(&answer);
-                }
-                line(format!("{name} is revoked"));
+                Ok(Output::new(&answer).with_line(format!("{name} is revoked")))
             }
-            Self::Owner if session.wants_json() => return json(&TokenAnswer { token: owner.token()? }),
-            Self::Owner => line(owner.token()?),
+            Self::Owner => {
+                let answer = TokenAnswer { token: owner.token()? };
+                Ok(Output::new(&answer).with_line(answer.token))
+            }
         }
-        Ok(())
     }
 }

@@ -22,8 +22,8 @@ use self::release::{ARCHIVE, PACKAGE, Release};
 use self::swap::Swap;
 use crate::exit::UsageError;
 use crate::fetch::{fetch, fetch_text};
-use crate::output::{json, lines, note};
-use crate::session::Session;
+use crate::output::note;
+use crate::render::Output;
 
 /// URL of the latest release, set at build time.
 const BUILT_IN_URL: Option<&str> = option_env!("MESH30K_RELEASE_URL");
@@ -68,7 +68,7 @@ enum Outcome {
 }
 
 impl Update {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self) -> Result<Output> {
         let url = self.url()?;
         let keys = self.keys()?;
         let list = fetch_text(&format!("{url}/SHA256SUMS"), LIST_BYTES_MAX)?;
@@ -83,12 +83,14 @@ impl Update {
             Ordering::Greater if self.check => Outcome::Available,
             Ordering::Greater => install(url, &release)?,
         };
-        if session.wants_json() {
+        let text = outcome.text(newest);
+        let newest = newest.to_string();
+        let mut out = Output::lazy(move || {
             let outcome = serde_json::to_value(&outcome)?;
-            return json(&serde_json::json!({ "version": VERSION, "newest": newest.to_string(), "outcome": outcome }));
-        }
-        lines(&outcome.text(newest));
-        Ok(())
+            Ok(serde_json::json!({ "version": VERSION, "newest": newest, "outcome": outcome }))
+        });
+        out.lines(text.lines());
+        Ok(out)
     }
 
     fn url(&self) -> Result<&str, UsageError> {

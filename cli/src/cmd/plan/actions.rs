@@ -6,10 +6,11 @@ use mesh30k_plans_core::catalog::Catalog;
 
 use super::page::Page;
 use crate::exit::UsageError;
-use crate::output::{json, note, table};
+use crate::output::note;
+use crate::render::Output;
 use crate::session::Session;
 
-pub(super) fn run(session: &Session, name: Option<&str>) -> Result<()> {
+pub(super) fn run(session: &Session, name: Option<&str>) -> Result<Output> {
     let catalog = match session.home_client() {
         Ok(client) => client.get("/v1/plans/catalog")?,
         Err(_) => {
@@ -17,27 +18,23 @@ pub(super) fn run(session: &Session, name: Option<&str>) -> Result<()> {
             Catalog::offline()
         }
     };
-    let Some(name) = name else { return list(session, &catalog) };
+    let Some(name) = name else { return Ok(list(&catalog)) };
     let unknown = || UsageError(format!("there is no action `{name}`; see `mesh30k plan actions`"));
     let action = catalog.action(name).ok_or_else(unknown)?;
-    if session.wants_json() {
-        return json(action);
-    }
-    describe(action, &catalog).print();
-    Ok(())
+    let mut out = Output::new(action);
+    out.lines(describe(action, &catalog).lines());
+    Ok(out)
 }
 
-fn list(session: &Session, catalog: &Catalog) -> Result<()> {
-    if session.wants_json() {
-        return json(catalog);
-    }
+fn list(catalog: &Catalog) -> Output {
+    let mut out = Output::new(catalog);
     let rows = catalog.actions.iter().map(|action| {
         let hazard = catalog.denial(action).map_or_else(|| action.hazard.to_string(), |_| "denied".to_owned());
         vec![action.name.clone(), hazard, format!("{:.120}", action.summary.lines().next().unwrap_or_default())]
     });
-    table(&["action", "hazard", "summary"], &[], rows.collect());
-    note("`mesh30k plan actions NAME` shows an action's parameters.");
-    Ok(())
+    out.table(&["action", "hazard", "summary"], &[], rows.collect());
+    out.hint("`mesh30k plan actions NAME` shows an action's parameters.");
+    out
 }
 
 fn describe(action: &Action, catalog: &Catalog) -> Page {

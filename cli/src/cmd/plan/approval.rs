@@ -11,13 +11,13 @@ use mesh30k_plans_core::api::{ApproveRequest, PlanDetail, PlanRow, StartAnswer};
 use mesh30k_plans_core::schedule;
 
 use super::follower::Follower;
-use super::page::Page;
 use super::plan_file::{PlanFile, SNAPSHOT_TIMEOUT};
 use super::report::{self, Purpose};
 use super::select::{Selection, abbreviated};
 use crate::confirm::is_confirmed;
 use crate::exit::{RefusedError, UsageError};
-use crate::output::{json, line, note};
+use crate::output::note;
+use crate::render::{Output, emit};
 use crate::session::Session;
 use crate::units::utc;
 use crate::when::Span;
@@ -75,39 +75,35 @@ fn cron(text: &str) -> Result<String, &'static str> {
 }
 
 impl Simulate {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         let detail = PlanFile::read(&self.file)?.store(session, self.schedule.every, false)?;
-        if session.wants_json() {
-            return json(&detail);
-        }
-        report::render(&detail, None, Purpose::Preview).print();
-        note("");
-        note(format_args!(
+        let mut out = Output::new(&detail);
+        out.lines(report::render(&detail, None, Purpose::Preview).lines());
+        out.hint("");
+        out.hint(format_args!(
             "Nothing has been changed or paid. Next: mesh30k plan run {}",
             abbreviated(&detail.plan.hash)
         ));
-        Ok(())
+        Ok(out)
     }
 }
 
 impl Approve {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         let client = session.home_node()?;
         let detail = self.load(session, false)?;
-        let plan = self.approve(session, &client, &detail, "Approve")?;
-        if session.wants_json() {
-            return json(&plan);
-        }
+        let plan = self.approve(&client, &detail, "Approve")?;
+        let mut out = Output::new(&plan);
         let hash = abbreviated(&plan.hash);
         if let Some(approval) = &plan.approval {
-            line(format!(
+            out.line(format!(
                 "plan {hash} is approved for {} per run, until {}",
                 approval.budget_uftns,
                 utc(approval.expires)
             ));
         }
-        note(format_args!("Next: mesh30k plan run {hash}"));
-        Ok(())
+        out.hint(format_args!("Next: mesh30k plan run {hash}"));
+        Ok(out)
     }
 
     /// Stores a file, or finds a stored plan. A name is not enough, because a token can propose a plan of any name.
@@ -130,18 +126,19 @@ impl Approve {
     }
 
     /// Shows the report, and approves the plan if the owner agrees or has passed `--yes`. `verbs` starts the question.
-    fn approve(&self, session: &Session, client: &ApiClient, detail: &PlanDetail, verbs: &str) -> Result<PlanRow> {
+    fn approve(&self, client: &ApiClient, detail: &PlanDetail, verbs: &str) -> Result<PlanRow> {
         let plan = &detail.plan;
-        if !(self.yes && session.wants_json()) {
-            report::render(detail, self.budget, Purpose::Approval).note();
-            if let Some(changes) = changes(client, detail) {
-                let mut page = Page::new();
-                page.entry("  changed   ", &changes);
-                page.note();
-            }
-            note("");
+        let mut page = report::render(detail, self.budget, Purpose::Approval);
+        if let Some(changes) = changes(client, detail) {
+            page.entry("  changed   ", &changes);
         }
-        if !self.yes {
+        let review = page.lines().iter().map(String::as_str).chain([""]);
+        if self.yes {
+            let mut out = Output::empty();
+            review.for_each(|text| out.hint(text));
+            emit(out)?;
+        } else {
+            review.for_each(note);
             ensure!(io::stdin().is_terminal(), self.refusal(plan));
             if !is_confirmed(&format!("{verbs} this plan?"))? {
                 // Revoking deletes only a proposal. The owner's own plan would stay in the list.
@@ -196,50 +193,53 @@ fn changes(client: &ApiClient, new: &PlanDetail) -> Option<String> {
 }
 
 impl Start {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         let terms = &self.approve;
         let detail = terms.load(session, terms.budget.is_none() && terms.expires.is_none())?;
         let client = session.home_node()?;
         let plan = &detail.plan;
         if !terms.is_granted(plan) {
             let verbs = if plan.schedule.is_some() { "Approve and schedule" } else { "Approve and run" };
-            terms.approve(session, &client, &detail, verbs)?;
+            terms.approve(&client, &detail, verbs)?;
         }
         let path = format!("/v1/plans/{}/run", plan.hash);
         let started: StartAnswer = client.with_new_timeout(SNAPSHOT_TIMEOUT).post(&path, &serde_json::json!({}))?;
+        let mut out = Output::new(&started);
         match &started.run {
-            Some(run) if !self.detach => return Follower::new(session, client, run).follow(),
-            _ if session.wants_json() => return json(&started),
+            Some(run) if !self.detach => return Follower::new(client, run).follow(),
             Some(run) => {
-                line(run.id.short());
-                note(format_args!("The node runs the plan. Follow it with `mesh30k plan wait {}`.", run.id.short()));
+                out.line(run.id.short());
+                out.hint(format_args!(
+                    "The node runs the plan. Follow it with `mesh30k plan wait {}`.",
+                    run.id.short()
+                ));
             }
             None => {
                 let hash = abbreviated(&plan.hash);
                 let next = started.plan.next_run.map(utc);
-                line(format!("plan {hash} is scheduled; next run: {}", next.as_deref().unwrap_or("none")));
-                note(format_args!("The node starts each run. Stop the schedule with `mesh30k plan cancel {hash}`."));
+                out.line(format!("plan {hash} is scheduled; next run: {}", next.as_deref().unwrap_or("none")));
+                out.hint(format_args!(
+                    "The node starts each run. Stop the schedule with `mesh30k plan cancel {hash}`."
+                ));
             }
         }
-        Ok(())
+        Ok(out)
     }
 }
 
-pub(super) fn revoke(session: &Session, target: &str) -> Result<()> {
+pub(super) fn revoke(session: &Session, target: &str) -> Result<Output> {
     let client = session.home_node()?;
     let plans = Selection::find(&client, Some(target))?.plans;
     let revoked = revoke_all(&client, plans.iter().filter(|it| it.approval.is_some() || it.proposed_by.is_some()))?;
-    if session.wants_json() {
-        return json(&revoked);
-    }
+    let mut out = Output::new(&revoked);
     if revoked.is_empty() {
-        line(format!("{target} has no approval and no schedule"));
+        out.line(format!("{target} has no approval and no schedule"));
     }
     for plan in &revoked {
         let policy = if plan.may_run { ", but the node's policy lets it run" } else { "" };
-        line(format!("plan {} is revoked{policy}", abbreviated(&plan.hash)));
+        out.line(format!("plan {} is revoked{policy}", abbreviated(&plan.hash)));
     }
-    Ok(())
+    Ok(out)
 }
 
 /// Withdraws the approvals of plans, and stops their schedules.

@@ -20,7 +20,8 @@ use serde_json::{Value, json};
 
 use super::plan_file::SNAPSHOT_TIMEOUT;
 use crate::exit::UsageError;
-use crate::output::{self, lines, note};
+use crate::output::note;
+use crate::render::Output;
 use crate::session::Session;
 use crate::units::price;
 
@@ -55,7 +56,7 @@ struct Checker {
 }
 
 impl Draft {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         let request = bounded("the request", &self.request)?;
         if self.with.len() > FILES_MAX {
             bail!(UsageError(format!("there are {} files, but the limit is {FILES_MAX}", self.with.len())));
@@ -76,7 +77,7 @@ impl Draft {
                 Next::Check(source) => {
                     let source = Plan::parse(&source).map_or(source, |plan| plan.to_text());
                     match node.try_out(&source)? {
-                        Ok(detail) => return print(session, &detail),
+                        Ok(detail) => return present(&detail),
                         Err(errors) => next = drafter.on_errors(&errors),
                     }
                     continue;
@@ -200,20 +201,17 @@ fn bounded(what: &str, text: &str) -> Result<String> {
 }
 
 /// Prints a valid plan, unless it would exceed its budget.
-fn print(session: &Session, PlanDetail { plan, source, simulation, .. }: &PlanDetail) -> Result<()> {
+fn present(PlanDetail { plan, source, simulation, .. }: &PlanDetail) -> Result<Output> {
     let simulation = simulation.clone().unwrap_or_default();
     let cost = simulation.total.cost_uftns;
     let budget = plan.budget_uftns;
     if cost > budget {
         bail!("this cannot be done within the budget of {budget}: the draft would cost about {cost}; raise --max-cost");
     }
-    if session.wants_json() {
-        output::json(&json!({ "source": source, "simulation": simulation }))?
-    } else {
-        lines(source)
-    }
-    simulation.warnings.iter().for_each(|warning| note(format_args!("Warning: {warning}")));
-    note("The draft is valid, but it may not do what you meant. Read it, and save it in this directory.");
-    note("Nothing is approved. Next: mesh30k plan simulate FILE");
-    Ok(())
+    let mut out = Output::new(&json!({ "source": source, "simulation": simulation }));
+    out.lines(source.lines());
+    simulation.warnings.iter().for_each(|warning| out.note(format_args!("Warning: {warning}")));
+    out.note("The draft is valid, but it may not do what you meant. Read it, and save it in this directory.");
+    out.note("Nothing is approved. Next: mesh30k plan simulate FILE");
+    Ok(out)
 }

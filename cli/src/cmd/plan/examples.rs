@@ -8,8 +8,7 @@ use serde_json::json;
 
 use crate::exit::UsageError;
 use crate::files;
-use crate::output::{json, line, note, table};
-use crate::session::Session;
+use crate::render::Output;
 
 /// An ordinary plan with its inputs.
 struct Example {
@@ -43,8 +42,8 @@ impl Example {
     }
 }
 
-pub(super) fn run(session: &Session, name: Option<&str>, out: Option<PathBuf>) -> Result<()> {
-    let Some(name) = name else { return list(session) };
+pub(super) fn run(name: Option<&str>, out: Option<PathBuf>) -> Result<Output> {
+    let Some(name) = name else { return Ok(list()) };
     let unknown = || UsageError(format!("there is no example `{name}`; see `mesh30k plan examples`"));
     let example = EXAMPLES.iter().find(|example| example.name == name).ok_or_else(unknown)?;
     let folder = out.unwrap_or_else(|| name.into());
@@ -52,22 +51,18 @@ pub(super) fn run(session: &Session, name: Option<&str>, out: Option<PathBuf>) -
     paths.iter().try_for_each(|path| files::check_new(path))?;
     fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
     paths.iter().zip(example.files).try_for_each(|(path, (_, text))| files::create(path, text))?;
-    if session.wants_json() {
-        return json(&paths);
-    }
-    paths.iter().for_each(|path| line(path.display()));
-    note(format_args!("Next: mesh30k plan run {}", folder.join(format!("{name}.plan")).display()));
-    Ok(())
+    let mut out = Output::new(&paths);
+    paths.iter().for_each(|path| out.line(path.display()));
+    out.hint(format_args!("Next: mesh30k plan run {}", folder.join(format!("{name}.plan")).display()));
+    Ok(out)
 }
 
-fn list(session: &Session) -> Result<()> {
-    if session.wants_json() {
-        return json(&EXAMPLES.map(|it| json!({"name": it.name, "needs": it.needs, "summary": it.summary()})));
-    }
+fn list() -> Output {
+    let mut out = Output::new(&EXAMPLES.map(|it| json!({"name": it.name, "needs": it.needs, "summary": it.summary()})));
     let rows = EXAMPLES.map(|it| [it.name, it.needs, it.summary()].map(str::to_owned).to_vec());
-    table(&["example", "needs", "summary"], &[], rows.to_vec());
-    note("`mesh30k plan examples NAME` copies an example into a new directory.");
-    Ok(())
+    out.table(&["example", "needs", "summary"], &[], rows.to_vec());
+    out.hint("`mesh30k plan examples NAME` copies an example into a new directory.");
+    out
 }
 
 #[cfg(test)]

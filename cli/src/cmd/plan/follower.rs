@@ -13,18 +13,17 @@ use mesh30k_terminal::{Tone, columns, count};
 use signal_hook::consts::SIGINT;
 use signal_hook::iterator::Signals;
 
-use super::page::{Page, print_bytes};
+use super::page::{Page, copy_bytes};
 use super::questions::{self, Prompter};
 use super::select::next_change;
 use crate::cmd::task::reconnect::retrying;
 use crate::exit::{ExitCode, ProgramExit};
-use crate::output::{json, note};
-use crate::session::Session;
+use crate::output::note;
+use crate::render::Output;
 use crate::units::{carbon, price};
 
 /// The state of the terminal while a run is followed.
-pub(super) struct Follower<'a> {
-    session: &'a Session,
+pub(super) struct Follower {
     client: ApiClient,
     id: Hash,
     prompter: Prompter,
@@ -34,15 +33,15 @@ pub(super) struct Follower<'a> {
     is_drawn: bool,
 }
 
-impl<'a> Follower<'a> {
-    pub(super) fn new(session: &'a Session, client: ApiClient, run: &RunRow) -> Self {
+impl Follower {
+    pub(super) fn new(client: ApiClient, run: &RunRow) -> Self {
         let prompter = Prompter::new();
         let shown = BTreeSet::new();
-        Self { session, client, id: run.id, prompter, shown, reason: None, is_drawn: false }
+        Self { client, id: run.id, prompter, shown, reason: None, is_drawn: false }
     }
 
     /// Returns once the run is done. Fails if it has failed, is paused or was cancelled.
-    pub(super) fn follow(mut self) -> Result<()> {
+    pub(super) fn follow(mut self) -> Result<Output> {
         let path = format!("/v1/runs/{}", self.id);
         let short = self.id.short();
         let mut detail: RunDetail = retrying(|| self.client.get(&path))?;
@@ -62,7 +61,7 @@ impl<'a> Follower<'a> {
         self.clear();
         if detail.questions.is_empty() && self.reason != detail.run.reason {
             self.reason.clone_from(&detail.run.reason);
-            explain(&detail.run);
+            explanation(&detail.run).note();
         }
         self.shown.retain(|id| detail.questions.iter().any(|question| question.id == *id));
         for question in &detail.questions {
@@ -88,40 +87,48 @@ impl<'a> Follower<'a> {
         }
     }
 
-    fn finish(&self, detail: &RunDetail) -> Result<()> {
+    fn finish(&self, detail: &RunDetail) -> Result<Output> {
         let run = &detail.run;
         let short = self.id.short();
         let plan = self.client.get::<PlanDetail>(&format!("/v1/plans/{}", run.plan)).ok();
         let has_result = run.state == RunState::Done && plan.as_ref().is_none_or(|plan| has_result(plan, detail));
-        if self.session.wants_json() {
-            let mut report = serde_json::to_value(detail)?;
-            // A result that is binary or huge is left to `plan result`.
-            let result = has_result.then(|| self.client.text(&format!("/v1/runs/{}/output", self.id)).ok());
-            report["result"] = result.flatten().into();
-            json(&report)?;
-        } else {
-            if has_result {
-                print_result(&self.client, run, None)?;
-            }
-            let mut page = Page::new();
-            let folder = plan.map(|it| it.plan.folder).unwrap_or_default();
-            detail.written.iter().for_each(|path| page.entry("wrote ", &located(&folder, path)));
-            page.note();
-            note(bill(run));
-            explain(run);
+        let mut out = self.report(detail, has_result)?;
+        if has_result {
+            write_result(&mut out, &self.client, output_path(run, None));
         }
-        let (advice, code) = match run.state {
+        let mut page = Page::new();
+        let folder = plan.map(|it| it.plan.folder).unwrap_or_default();
+        detail.written.iter().for_each(|path| page.entry("wrote ", &located(&folder, path)));
+        page.lines().iter().for_each(|text| out.hint(text));
+        out.hint(bill(run));
+        explanation(run).lines().iter().for_each(|text| out.hint(text));
+        let code = match run.state {
             RunState::Failed => {
-                note("If the plan is wrong, edit it and run it again.");
-                let code = run.failure.as_ref().map_or(ExitCode::Failed, |failure| ExitCode::of_failure(failure.code));
-                ("To try the failed steps again", code)
+                out.note("If the plan is wrong, edit it and run it again.");
+                out.note(format_args!("To try the failed steps again: mesh30k plan resume {short}"));
+                run.failure.as_ref().map_or(ExitCode::Failed, |failure| ExitCode::of_failure(failure.code))
             }
-            RunState::Paused => ("To continue", ExitCode::Paused),
-            RunState::Cancelled => return Err(ProgramExit(ExitCode::Failed as u8).into()),
-            RunState::Done | RunState::Running | RunState::Waiting => return Ok(()),
+            RunState::Paused => {
+                out.note(format_args!("To continue: mesh30k plan resume {short}"));
+                ExitCode::Paused
+            }
+            RunState::Cancelled => ExitCode::Failed,
+            RunState::Done | RunState::Running | RunState::Waiting => return Ok(out),
         };
-        note(format_args!("{advice}: mesh30k plan resume {short}"));
-        Err(ProgramExit(code as u8).into())
+        out.fail(ProgramExit(code as u8));
+        Ok(out)
+    }
+
+    /// Returns an output whose JSON is the run with its result.
+    fn report(&self, detail: &RunDetail, has_result: bool) -> Result<Output> {
+        let mut report = serde_json::to_value(detail)?;
+        let client = self.client.clone();
+        let path = format!("/v1/runs/{}/output", self.id);
+        Ok(Output::lazy(move || {
+            // A result that is binary or huge is left to `plan result`.
+            report["result"] = has_result.then(|| client.text(&path).ok()).flatten().into();
+            Ok(report)
+        }))
     }
 }
 
@@ -144,11 +151,11 @@ const fn is_active(run: &RunRow) -> bool {
     matches!(run.state, RunState::Running | RunState::Waiting)
 }
 
-/// Prints why a run has failed, is paused or is waiting.
-pub(super) fn explain(run: &RunRow) {
+/// Returns why a run has failed, is paused or is waiting.
+pub(super) fn explanation(run: &RunRow) -> Page {
     let mut page = Page::new();
     run.reason.iter().for_each(|reason| page.entry("  ", reason));
-    page.note();
+    page
 }
 
 /// Returns the state and the cost of a run as one line.
@@ -183,9 +190,9 @@ pub(super) fn output_path(run: &RunRow, step: Option<&str>) -> String {
 }
 
 /// Streams a step's result to stdout.
-pub(super) fn print_result(client: &ApiClient, run: &RunRow, step: Option<&str>) -> Result<()> {
-    let path = output_path(run, step);
-    retrying(|| client.get_stream(&path))?.map_or(Ok(()), print_bytes)
+pub(super) fn write_result(out: &mut Output, client: &ApiClient, path: String) {
+    let client = client.clone();
+    out.lazy_text(move |out| retrying(|| client.get_stream(&path))?.map_or(Ok(()), |body| copy_bytes(out, body)));
 }
 
 /// Makes Ctrl-C say that the run continues.

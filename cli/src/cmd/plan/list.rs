@@ -10,7 +10,8 @@ use super::follower::{bill, located};
 use super::page::Page;
 use super::select::{Selection, abbreviated, is_scheduled};
 use super::{questions, report};
-use crate::output::{json, note, or_dash};
+use crate::output::or_dash;
+use crate::render::Output;
 use crate::session::Session;
 use crate::units::{price, utc};
 
@@ -19,13 +20,11 @@ const FINISHED_RUNS_MAX: usize = 10;
 /// Maximum length of a listed reason or problem, in characters.
 const REMARK_CHARS_MAX: usize = 400;
 
-pub(super) fn list(session: &Session, is_all: bool) -> Result<()> {
+pub(super) fn list(session: &Session, is_all: bool) -> Result<Output> {
     let Selection { plans, runs } = Selection::find(&session.home_node()?, None)?;
-    if session.wants_json() {
-        return json(&json!({"plans": plans, "runs": runs}));
-    }
+    let mut out = Output::new(&json!({"plans": plans, "runs": runs}));
     if plans.is_empty() && runs.is_empty() {
-        note("This node has no plans. Start with `mesh30k plan examples`.");
+        out.hint("This node has no plans. Start with `mesh30k plan examples`.");
     }
     let mut page = Page::new();
     let mut seen = BTreeSet::new();
@@ -60,8 +59,8 @@ pub(super) fn list(session: &Session, is_all: bool) -> Result<()> {
     let rows = listed.iter().copied().map(run_row).collect();
     section(&mut page, "Runs", &["run", "name", "state", "started", "calls", "cost"], rows);
     listed.iter().for_each(|run| remark(&mut page, &run.id.short(), run.reason.as_deref()));
-    page.print();
-    Ok(())
+    out.lines(page.lines());
+    Ok(out)
 }
 
 fn section(page: &mut Page, title: &str, headings: &[&str], rows: Vec<Vec<String>>) {
@@ -96,7 +95,7 @@ fn run_row(run: &RunRow) -> Vec<String> {
     vec![run.id.short(), run.name.clone(), run.state.to_string(), utc(run.started), calls, price(run.cost_uftns)]
 }
 
-pub(super) fn show(session: &Session, target: Option<&str>) -> Result<()> {
+pub(super) fn show(session: &Session, target: Option<&str>) -> Result<Output> {
     let client = session.home_node()?;
     let Selection { plans, runs } = Selection::find(&client, target)?;
     let hash = plans.first().map(|plan| plan.hash).or(runs.first().map(|run| run.plan));
@@ -104,15 +103,13 @@ pub(super) fn show(session: &Session, target: Option<&str>) -> Result<()> {
     let plan: PlanDetail = client.get(&format!("/v1/plans/{hash}"))?;
     let run = runs.iter().find(|run| run.plan == hash);
     let run: Option<RunDetail> = run.map(|run| client.get(&format!("/v1/runs/{}", run.id))).transpose()?;
-    if session.wants_json() {
-        let mut shown = serde_json::to_value(plan)?;
-        shown["run"] = serde_json::to_value(run)?;
-        return json(&shown);
-    }
+    let mut shown = serde_json::to_value(&plan)?;
+    shown["run"] = serde_json::to_value(&run)?;
+    let mut out = Output::new(&shown);
     let mut page = report::render(&plan, None, report::Purpose::Inspection);
     let Some(run) = run else {
-        page.print();
-        return Ok(());
+        out.lines(page.lines());
+        return Ok(out);
     };
     page.heading(&bill(&run.run));
     run.run.reason.iter().for_each(|reason| page.entry("  ", reason));
@@ -125,10 +122,10 @@ pub(super) fn show(session: &Session, target: Option<&str>) -> Result<()> {
     });
     page.table(&["step", "started", "done", "skipped", "failed"], &[1, 2, 3, 4], rows.collect());
     run.written.iter().for_each(|path| page.entry("  wrote ", &located(&plan.plan.folder, path)));
-    page.print();
+    out.lines(page.lines());
     for question in &run.questions {
-        questions::page(question).print();
-        note(questions::advice(&run.run, question));
+        out.lines(questions::page(question).lines());
+        out.hint(questions::advice(&run.run, question));
     }
-    Ok(())
+    Ok(out)
 }

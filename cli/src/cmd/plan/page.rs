@@ -6,10 +6,11 @@
 use std::io::{self, IsTerminal as _, Read};
 
 use anyhow::{Context as _, Result};
-use mesh30k_terminal::{COLUMNS, Tone, print_part};
+use mesh30k_terminal::{COLUMNS, Tone};
 use rustix::termios::tcgetwinsize;
 
-use crate::output::{line, note};
+use crate::output::note;
+use crate::render::Output;
 
 /// Maximum size of a result that is shown on a terminal, in bytes.
 const SHOWN_BYTES_MAX: u64 = 1 << 20;
@@ -66,17 +67,11 @@ impl Page {
         self.lines.extend(pieces.iter().map(|piece| format!("{margin}{piece}")));
     }
 
-    /// Prints the page to stdout.
-    pub(super) fn print(&self) {
-        self.lines.iter().for_each(line);
-    }
-
     /// Prints the page to stderr.
     pub(super) fn note(&self) {
         self.lines.iter().for_each(note);
     }
 
-    #[cfg(test)]
     pub(super) fn lines(&self) -> &[String] {
         &self.lines
     }
@@ -88,7 +83,8 @@ impl Page {
 }
 
 /// Copies bytes to stdout unchanged. On a terminal, it escapes control characters and stops after 1 MiB.
-pub(super) fn print_bytes(mut content: impl Read) -> Result<()> {
+/// Call it from [`Output::lazy_text`].
+pub(super) fn copy_bytes(out: &mut Output, mut content: impl Read) -> Result<()> {
     if !io::stdout().is_terminal() {
         let mut stdout = io::stdout();
         return match io::copy(&mut content, &mut stdout).and_then(|_| io::Write::flush(&mut stdout)) {
@@ -98,12 +94,12 @@ pub(super) fn print_bytes(mut content: impl Read) -> Result<()> {
     }
     let mut bytes = Vec::new();
     content.take(SHOWN_BYTES_MAX).read_to_end(&mut bytes).context("cannot read the result")?;
-    print_part(&String::from_utf8_lossy(&bytes));
+    out.fragment(&String::from_utf8_lossy(&bytes));
     if bytes.last().is_some_and(|last| *last != b'\n') {
-        line("");
+        out.line("");
     }
     if bytes.len() as u64 == SHOWN_BYTES_MAX {
-        note("A terminal shows only the first MiB. Redirect `mesh30k plan result` to a file to get the rest.");
+        out.hint("A terminal shows only the first MiB. Redirect `mesh30k plan result` to a file to get the rest.");
     }
     Ok(())
 }

@@ -12,10 +12,10 @@ use mesh30k_plans_core::program::SOURCE_BYTES_MAX;
 use mesh30k_plans_core::{compile, syntax};
 use mesh30k_terminal::count;
 
-use super::page::{Page, print_bytes};
-use crate::exit::{ExitCode, ProgramExit};
+use super::page::{Page, copy_bytes};
 use crate::files;
-use crate::output::{json, note};
+use crate::output::note;
+use crate::render::{Output, emit};
 use crate::session::Session;
 
 /// Timeout of a request that copies a plan's inputs into the blob store or simulates it.
@@ -65,7 +65,7 @@ impl PlanFile {
         own().unwrap_or_else(|| self.path.file_stem().unwrap_or_default().to_string_lossy().into_owned())
     }
 
-    pub(super) fn check(&self, session: &Session) -> Result<()> {
+    pub(super) fn check(&self, session: &Session) -> Result<Output> {
         let answer = match session.home_client() {
             Ok(client) => client.post("/v1/plans/check", &self.request())?,
             Err(_) => {
@@ -77,26 +77,24 @@ impl PlanFile {
             }
         };
         if !answer.errors.is_empty() {
-            return Err(self.rejection(session, answer.errors));
+            return Err(self.rejection(answer.errors));
         }
-        if session.wants_json() {
-            return json(&answer);
-        }
+        let mut out = Output::new(&answer);
         let mut page = Page::new();
         for step in &answer.steps {
             let indent = "  ".repeat(step.path.matches('/').count().min(8));
             let mark = if step.is_implied { '+' } else { ' ' };
             page.entry(&format!("{:>4} {mark} {indent}", step.line), &step.text);
         }
-        page.print();
+        out.lines(page.lines());
         let implied = match answer.steps.iter().filter(|step| step.is_implied).count() {
             0 => String::new(),
             implied => format!(", {implied} implied (+)"),
         };
         let file = self.path.display();
         let steps = count(answer.steps.len(), "step");
-        note(format_args!("{file} is valid: {steps}{implied}. Next: mesh30k plan simulate {file}"));
-        Ok(())
+        out.hint(format_args!("{file} is valid: {steps}{implied}. Next: mesh30k plan simulate {file}"));
+        Ok(out)
     }
 
     /// Stores the plan on the node. The node simulates it, unless it is approved and `is_approval_enough`.
@@ -111,7 +109,7 @@ impl PlanFile {
         client.post("/v1/plans", &request).map_err(|error| {
             // A refusal is one sentence, but a check returns every error with its position.
             match client.post::<_, CheckAnswer>("/v1/plans/check", &request) {
-                Ok(answer) if !answer.errors.is_empty() => self.rejection(session, answer.errors),
+                Ok(answer) if !answer.errors.is_empty() => self.rejection(answer.errors),
                 _ => error.into(),
             }
         })
@@ -124,26 +122,31 @@ impl PlanFile {
     }
 
     /// Prints the errors, and returns the error that ends the command.
-    fn rejection(&self, session: &Session, errors: Vec<Diagnostic>) -> anyhow::Error {
-        if session.wants_json() {
-            let printed = json(&CheckAnswer { errors, steps: Vec::new() });
-            return printed.err().unwrap_or_else(|| ProgramExit(ExitCode::Failed as u8).into());
-        }
+    fn rejection(&self, errors: Vec<Diagnostic>) -> anyhow::Error {
         let file = self.path.display().to_string();
-        for error in &errors {
-            error.render(&file, &self.source).lines().chain([""]).for_each(note);
+        let answer = CheckAnswer { errors, steps: Vec::new() };
+        let mut out = Output::new(&answer);
+        for error in &answer.errors {
+            error.render(&file, &self.source).lines().chain([""]).for_each(|text| out.hint(text));
         }
-        anyhow!("{file} has {}", count(errors.len(), "error"))
+        emit(out).err().unwrap_or_else(|| anyhow!("{file} has {}", count(answer.errors.len(), "error")))
     }
 }
 
 impl Format {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self) -> Result<Output> {
         let file = PlanFile::read(&self.file)?;
-        let plan = syntax::Plan::parse(&file.source).map_err(|error| file.rejection(session, vec![error]))?;
-        let is_json_usual = file.source.trim_start().starts_with('{') || (session.wants_json() && !self.write);
-        let is_json = self.to.map_or(is_json_usual, |form| form == Form::Json);
+        let plan = syntax::Plan::parse(&file.source).map_err(|error| file.rejection(vec![error]))?;
+        let was_json = file.source.trim_start().starts_with('{');
+        let is_json = self.to.map_or(was_json, |form| form == Form::Json);
         let text = format!("{}\n", if is_json { plan.to_json() } else { plan.to_text() }.trim_end());
-        if self.write { files::replace(&self.file, &text) } else { print_bytes(text.as_bytes()) }
+        if self.write {
+            files::replace(&self.file, &text)?;
+            return Ok(Output::empty());
+        }
+        let mut out =
+            if self.to.is_some() && !is_json { Output::new(&text) } else { Output::serialised(plan.to_json()) };
+        out.lazy_text(move |out| copy_bytes(out, text.as_bytes()));
+        Ok(out)
     }
 }

@@ -17,7 +17,8 @@ use super::page::Page;
 use super::select::{latest_run, next_change};
 use crate::cmd::task::reconnect::retrying;
 use crate::exit::UsageError;
-use crate::output::{json, line, note};
+use crate::output::note;
+use crate::render::Output;
 use crate::session::Session;
 
 /// How often a prompt checks whether its question was answered elsewhere.
@@ -43,11 +44,11 @@ pub(super) struct Prompter {
 }
 
 impl Answer {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         let client = session.home_node()?;
         let id = latest_run(&client, Some(&self.run.run))?.id;
         let detail: RunDetail = client.get(&format!("/v1/runs/{id}"))?;
-        let Some(answer) = self.answer else { return ask_all(session, &client, detail) };
+        let Some(answer) = self.answer else { return ask_all(&client, detail) };
         let question = match (self.question, &detail.questions[..]) {
             (Some(question), _) => question,
             (None, [only]) => only.id.clone(),
@@ -58,38 +59,38 @@ impl Answer {
             }
         };
         let run = send(&client, &id, question, answer)?;
-        if session.wants_json() {
-            return json(&run);
-        }
-        line(format!("run {} has your answer", id.short()));
-        note(format_args!("Follow it with `mesh30k plan wait {}`.", id.short()));
-        Ok(())
+        let mut out = Output::new(&run);
+        out.line(format!("run {} has your answer", id.short()));
+        out.hint(format_args!("Follow it with `mesh30k plan wait {}`.", id.short()));
+        Ok(out)
     }
 }
 
-fn ask_all(session: &Session, client: &ApiClient, mut detail: RunDetail) -> Result<()> {
+fn ask_all(client: &ApiClient, mut detail: RunDetail) -> Result<Output> {
     if detail.questions.is_empty() && detail.run.state == RunState::Running {
         note(format_args!("Waiting for a question of run {}.", detail.run.id.short()));
     }
     while detail.questions.is_empty() && detail.run.state == RunState::Running {
         detail = next_change(client, &detail.run)?;
     }
-    if session.wants_json() {
-        return json(&detail.questions);
-    }
+    let mut out = Output::new(&detail.questions);
     if detail.questions.is_empty() {
-        note(format_args!("run {} is {} and has no open question", detail.run.id.short(), detail.run.state));
+        out.hint(format_args!("run {} is {} and has no open question", detail.run.id.short(), detail.run.state));
     }
-    let mut prompter = Prompter::new();
-    for question in &detail.questions {
-        if prompter.is_available() {
-            prompter.ask(client, &detail.run.id, question)?;
-        } else {
-            page(question).print();
-            note(advice(&detail.run, question));
+    let client = client.clone();
+    out.lazy_text(move |out| {
+        let mut prompter = Prompter::new();
+        for question in &detail.questions {
+            if prompter.is_available() {
+                prompter.ask(&client, &detail.run.id, question)?;
+            } else {
+                out.lines(page(question).lines());
+                out.hint(advice(&detail.run, question));
+            }
         }
-    }
-    Ok(())
+        Ok(())
+    });
+    Ok(out)
 }
 
 impl Prompter {

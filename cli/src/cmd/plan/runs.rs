@@ -7,19 +7,20 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::approval::revoke_all;
-use super::follower::{Follower, bill, explain, output_path, print_result};
+use super::follower::{Follower, bill, explanation, output_path, write_result};
 use super::select::{Selection, abbreviated, is_scheduled, latest_run};
-use crate::output::{json, line, note};
+use crate::output::note;
+use crate::render::{Output, emit};
 use crate::session::Session;
 
-pub(super) fn wait(session: &Session, target: Option<&str>) -> Result<()> {
+pub(super) fn wait(session: &Session, target: Option<&str>) -> Result<Output> {
     let client = session.home_node()?;
     let run = latest_run(&client, target)?;
-    Follower::new(session, client, &run).follow()
+    Follower::new(client, &run).follow()
 }
 
 /// Prints the audit log, with `--json` as one object per line. Stops at the first entry that breaks the chain.
-pub(super) fn logs(session: &Session, target: Option<&str>) -> Result<()> {
+pub(super) fn logs(session: &Session, target: Option<&str>) -> Result<Output> {
     let client = session.home_node()?;
     let id = latest_run(&client, target)?.id;
     let mut last = (0, id);
@@ -27,16 +28,12 @@ pub(super) fn logs(session: &Session, target: Option<&str>) -> Result<()> {
         let entries: Vec<AuditEntry> = client.get(&format!("/v1/runs/{id}/log?after={}", last.0))?;
         if entries.is_empty() {
             note(format_args!("The hash chain of run {} is intact up to entry {}: {}", id.short(), last.0, last.1));
-            return Ok(());
+            return Ok(Output::empty());
         }
         for entry in &entries {
             last = verified(entry, last)?;
-            if session.wants_json() {
-                json(entry)?;
-            } else {
-                let at = jiff::Timestamp::from_millisecond(entry.at.0.try_into()?)?;
-                line(format!("{:>4}  {at:.3}  {}", entry.number, entry.text));
-            }
+            let at = jiff::Timestamp::from_millisecond(entry.at.0.try_into()?)?;
+            emit(Output::new(entry).with_line(format!("{:>4}  {at:.3}  {}", entry.number, entry.text)))?;
         }
     }
 }
@@ -48,31 +45,33 @@ fn verified(entry: &AuditEntry, (number, hash): (u64, Hash)) -> Result<(u64, Has
     Ok((entry.number, entry.hash))
 }
 
-pub(super) fn result(session: &Session, target: Option<&str>, step: Option<&str>) -> Result<()> {
+pub(super) fn result(session: &Session, target: Option<&str>, step: Option<&str>) -> Result<Output> {
     let client = session.home_node()?;
     let run = latest_run(&client, target)?;
-    if session.wants_json() {
-        return json(&json!({"run": run.id, "result": client.text(&output_path(&run, step))?}));
-    }
-    print_result(&client, &run, step)
+    let path = output_path(&run, step);
+    let mut out = Output::lazy({
+        let client = client.clone();
+        let path = path.clone();
+        move || Ok(json!({"run": run.id, "result": client.text(&path)?}))
+    });
+    write_result(&mut out, &client, path);
+    Ok(out)
 }
 
 /// Pauses or resumes a run.
-pub(super) fn change(session: &Session, target: &str, verb: &str, request: &impl Serialize) -> Result<()> {
+pub(super) fn change(session: &Session, target: &str, verb: &str, request: &impl Serialize) -> Result<Output> {
     let client = session.home_node()?;
     let id = latest_run(&client, Some(target))?.id;
     let run: RunRow = client.post(&format!("/v1/runs/{id}/{verb}"), request)?;
-    if session.wants_json() {
-        return json(&run);
-    }
-    line(bill(&run));
-    explain(&run);
+    let mut out = Output::new(&run);
+    out.line(bill(&run));
+    explanation(&run).lines().iter().for_each(|text| out.hint(text));
     let next = if run.state == RunState::Paused { "resume" } else { "watch" };
-    note(format_args!("Next: mesh30k plan {next} {}", id.short()));
-    Ok(())
+    out.hint(format_args!("Next: mesh30k plan {next} {}", id.short()));
+    Ok(out)
 }
 
-pub(super) fn cancel(session: &Session, target: &str) -> Result<()> {
+pub(super) fn cancel(session: &Session, target: &str) -> Result<Output> {
     let client = session.home_node()?;
     // The schedules stop first, and the runs are listed afterwards, so that none starts in between.
     let plans = Selection::find(&client, Some(target))?.plans;
@@ -83,15 +82,13 @@ pub(super) fn cancel(session: &Session, target: &str) -> Result<()> {
             cancelled.push(client.post(&format!("/v1/runs/{}/cancel", run.id), &json!({}))?);
         }
     }
-    if session.wants_json() {
-        return json(&json!({"schedules": stopped, "runs": cancelled}));
-    }
-    stopped.iter().for_each(|plan| line(format!("plan {} is no longer scheduled", abbreviated(&plan.hash))));
-    cancelled.iter().map(bill).for_each(line);
+    let mut out = Output::new(&json!({"schedules": stopped, "runs": cancelled}));
+    stopped.iter().for_each(|plan| out.line(format!("plan {} is no longer scheduled", abbreviated(&plan.hash))));
+    out.lines(cancelled.iter().map(bill));
     if stopped.is_empty() && cancelled.is_empty() {
-        line(format!("{target} has no unfinished run and no schedule"));
+        out.line(format!("{target} has no unfinished run and no schedule"));
     }
-    Ok(())
+    Ok(out)
 }
 
 #[cfg(test)]

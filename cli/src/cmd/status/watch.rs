@@ -14,7 +14,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 use std::{iter, thread};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use mesh30k_api::live::LiveMessage;
 use mesh30k_api::mesh::MeshLayout;
 use mesh30k_client::{ApiClient, ClientError, Liveness};
@@ -27,6 +27,7 @@ use ratatui::text::{self, Span, Text};
 
 use self::app::{App, Input};
 use crate::exit::UsageError;
+use crate::render::{Output, require_text};
 use crate::session::Session;
 use crate::signal::on_signal;
 
@@ -36,10 +37,10 @@ const INPUTS_MAX: usize = 16;
 /// Interval for redrawing while idle, and for reconnecting to the node.
 const TICK: Duration = Duration::from_secs(1);
 
-pub(super) fn run(session: &Session) -> Result<()> {
-    if session.wants_json() || !io::stdout().is_terminal() {
-        return Err(UsageError("--watch requires a terminal; for text or JSON use `mesh30k status`".into()).into());
-    }
+pub(super) fn run(session: &Session) -> Result<Output> {
+    let refusal = "--watch requires a terminal; for text or JSON use `mesh30k status`";
+    require_text(refusal)?;
+    ensure!(io::stdout().is_terminal(), UsageError(refusal.into()));
     let client = session.client()?;
     let session = session.clone();
     let (news, inputs) = sync_channel(INPUTS_MAX);
@@ -50,7 +51,8 @@ pub(super) fn run(session: &Session) -> Result<()> {
     thread::spawn(move || read_keys(&keys));
     thread::spawn(move || follow(&session, client, &news));
     let shown = show(&mut terminal, &inputs);
-    shown.and(ratatui::try_restore()).context("drawing on the terminal")
+    shown.and(ratatui::try_restore()).context("drawing on the terminal")?;
+    Ok(Output::empty())
 }
 
 fn show(terminal: &mut DefaultTerminal, inputs: &Receiver<Input>) -> io::Result<()> {

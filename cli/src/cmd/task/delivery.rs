@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal as _, Read as _};
-use std::os::fd::AsFd as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow, bail};
@@ -20,6 +19,7 @@ use super::reconnect::retrying;
 use super::report::{self, Extra};
 use crate::member_names::with_names;
 use crate::output::{note, sentence};
+use crate::render::{Output, emit, raw_stdout};
 use crate::session::Session;
 
 /// The reader of stdout has exited, as `head` does.
@@ -32,8 +32,10 @@ pub(super) struct Delivery {
     session: Session,
     client: ApiClient,
     task: TaskStatus,
-    /// An unbuffered handle to stdout. `None` with `--json`, which prints a report instead.
-    stdout: Option<File>,
+    /// Receives the program's stdout.
+    stdout: File,
+    /// Whether the command has followed the task to its end.
+    has_followed: bool,
     dir: Option<OutputDir>,
     progress: Progress,
     /// The parts whose exit code is not zero.
@@ -49,10 +51,9 @@ pub(super) struct Delivery {
 impl Delivery {
     /// Prepares to write files to `output`, or else to the directory that the task records.
     pub(super) fn new(client: ApiClient, task: TaskStatus, output: Option<&Path>, session: &Session) -> Result<Self> {
-        let is_json = session.wants_json();
         let dir = output.or(task.output_dir.as_deref().map(Path::new)).map(OutputDir::open).transpose();
         let dir = dir.map_err(|error| with_advice(&task, error))?;
-        let stdout = if is_json { None } else { Some(File::from(io::stdout().as_fd().try_clone_to_owned()?)) };
+        let stdout = raw_stdout()?;
         let progress = Progress::default();
         let failures = Vec::new();
         Ok(Self {
@@ -60,6 +61,7 @@ impl Delivery {
             client,
             task,
             stdout,
+            has_followed: false,
             dir,
             progress,
             failures,
@@ -69,8 +71,9 @@ impl Delivery {
         })
     }
 
-    /// Delivers each part as soon as it has a result, until the task ends. With `--json`, also waits for the refund.
+    /// Delivers each part as soon as it has a result, until the task ends.
     pub(super) fn follow(mut self) -> Result<Self> {
+        self.has_followed = true;
         let result = self.deliver_all();
         self.conclude(result)
     }
@@ -87,11 +90,7 @@ impl Delivery {
     /// Prints the bill and everything that went wrong, and returns the program's exit code.
     pub(super) fn finish(self, extra: Extra) -> Result<u8> {
         let id = self.task.id.short();
-        if self.stdout.is_none() {
-            report::print_json(&self.client, &self.task, extra)?;
-        } else {
-            note(report::summary(&self.task, &report::hosts(&self.session, &self.client, &self.task)));
-        }
+        emit(self.report(extra))?;
         report::liars(&self.task).iter().for_each(note);
         if let Some((part, exit)) = self.failures.first() {
             note(self.describe_failure(*part, exit));
@@ -110,6 +109,22 @@ impl Delivery {
         Ok(self.failures.first().map_or(0, |(_, exit)| exit.code()))
     }
 
+    /// Returns the bill. The JSON report of a followed task also waits for the refund, so that its amounts are final.
+    fn report(&self, extra: Extra) -> Output {
+        let client = self.client.clone();
+        let mut task = self.task.clone();
+        let has_followed = self.has_followed;
+        let mut out = Output::lazy(move || {
+            while has_followed && !task.is_settled {
+                let polled = retrying(|| client.poll_task(&task.id, task.version));
+                task = polled.map_err(|error| with_advice(&task, error.into()))?;
+            }
+            report::whole(&client, &task, extra)
+        });
+        out.hint(report::summary(&self.task, &report::hosts(&self.session, &self.client, &self.task)));
+        out
+    }
+
     fn conclude(mut self, result: Result<()>) -> Result<Self> {
         self.progress.end_line();
         result.map_err(|error| with_advice(&self.task, error))?;
@@ -126,7 +141,7 @@ impl Delivery {
             self.deliver(part, archive)?;
             self.progress.draw(&self.task, self.task.parts_done.max(part + 1));
         }
-        while self.task.state == TaskState::Running || (self.stdout.is_none() && !self.task.is_settled) {
+        while self.task.state == TaskState::Running {
             self.task = retrying(|| client.poll_task(&self.task.id, self.task.version))?;
         }
         Ok(())
@@ -202,7 +217,7 @@ impl Delivery {
     }
 
     fn copy_stdout(&mut self, archive: &mut Archive<'_>, bytes: u64) -> Result<()> {
-        let Some(stdout) = &mut self.stdout else { return Ok(archive.copy_to(bytes, &mut io::sink())?) };
+        let stdout = &mut self.stdout;
         match archive.copy_to(bytes, stdout) {
             Err(error) if error.kind() == ErrorKind::BrokenPipe => return Err(ClosedStdout.into()),
             copied => copied.context("the output could not be written")?,

@@ -5,7 +5,7 @@ use clap::Subcommand;
 use mesh30k_ledger::operation::{EscrowCancel, Operation};
 use mesh30k_ledger::types::EscrowId;
 
-use crate::output::{json, line};
+use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 use crate::units::utc;
 
@@ -32,30 +32,26 @@ pub(crate) enum Escrow {
 }
 
 impl Escrow {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
             Self::Show { escrow } => show(session, &escrow),
-            Self::Cancel { escrow, key } => {
-                session.execute_and_print(&key, Operation::EscrowCancel(EscrowCancel { escrow }))
-            }
+            Self::Cancel { escrow, key } => session.execute(&key, Operation::EscrowCancel(EscrowCancel { escrow })),
         }
     }
 }
 
-fn show(session: &Session, id: &EscrowId) -> Result<()> {
+fn show(session: &Session, id: &EscrowId) -> Result<Output> {
     let answer = session.client()?.escrow(id)?;
-    if session.wants_json() {
-        return json(&answer);
-    }
+    let mut out = Output::new(&answer);
     let escrow = &answer.escrow;
     let names = session.names();
     let status = format!("{:?}", escrow.status).to_lowercase();
-    line(format!(
+    out.line(format!(
         "escrow {id}: {status}, {} of {} parts paid, {} locked",
         escrow.released_parts, escrow.parts, escrow.locked
     ));
-    line(format!("  opened by {}, managed by {}", names.of(&escrow.opener), names.of(&escrow.manager)));
-    line(format!("  pays at most {} per part for module {}", escrow.amount_per_part, escrow.module));
-    line(format!("  deadline {}", utc(answer.deadline)));
-    Ok(())
+    out.line(format!("  opened by {}, managed by {}", names.of(&escrow.opener), names.of(&escrow.manager)));
+    out.line(format!("  pays at most {} per part for module {}", escrow.amount_per_part, escrow.module));
+    out.line(format!("  deadline {}", utc(answer.deadline)));
+    Ok(out)
 }

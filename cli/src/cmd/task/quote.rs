@@ -5,15 +5,14 @@ use mesh30k_api::tasks::QuoteRow;
 
 use super::report::source;
 use crate::member_names::{node_name, with_names};
-use crate::output::{json, note, percent, table};
+use crate::output::percent;
+use crate::render::Output;
 use crate::session::Session;
 use crate::units;
 
-pub(super) fn run(session: &Session) -> Result<()> {
+pub(super) fn run(session: &Session) -> Result<Output> {
     let answer = session.home_node()?.quotes()?;
-    if session.wants_json() {
-        return json(&answer);
-    }
+    let mut out = Output::new(&answer);
     let row = |quote: &QuoteRow| {
         let claimed = if quote.location.is_attested { "" } else { " (claimed)" };
         vec![
@@ -30,15 +29,15 @@ pub(super) fn run(session: &Session) -> Result<()> {
     };
     if !answer.quotes.is_empty() {
         let headings = ["node", "rate", "jobs", "slots", "bond", "zone", "g/kWh", "source", "renewable"];
-        table(&headings, &[1, 2, 3, 4, 6, 8], answer.quotes.iter().map(row).collect());
+        out.table(&headings, &[1, 2, 3, 4, 6, 8], answer.quotes.iter().map(row).collect());
     }
-    answer.unavailable.iter().for_each(|reason| note(format_args!("No quote: {}", with_names(session, reason))));
+    answer.unavailable.iter().for_each(|reason| out.hint(format_args!("No quote: {}", with_names(session, reason))));
     if !answer.reference_rate_uftns.is_zero() {
-        note(format_args!(
+        out.hint(format_args!(
             "A rate is the price of one billion fuel. The reference rate is {}. A busy host asks up to twice its idle \
              rate.",
             answer.reference_rate_uftns
         ));
     }
-    Ok(())
+    Ok(out)
 }

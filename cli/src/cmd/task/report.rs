@@ -17,7 +17,8 @@ use serde_json::{Value, json};
 
 use super::archive::Archive;
 use crate::member_names::{node_name, with_names};
-use crate::output::{self, from_now, line, note, or_dash, table};
+use crate::output::{from_now, or_dash};
+use crate::render::{Output, emit, emit_line};
 use crate::session::Session;
 use crate::units;
 
@@ -109,16 +110,16 @@ const fn is_free(bill: &Bill) -> bool {
     bill.cost_uftns.0 == 0 && bill.fees_uftns.0 == 0
 }
 
-/// Prints a table, without its `cost` column if everything in it was free.
-fn cost_table(headings: &[&str], right: &[usize], mut rows: Vec<Vec<String>>, is_free: bool) {
+/// Adds a table, without its `cost` column if everything in it was free.
+fn cost_table(out: &mut Output, headings: &[&str], right: &[usize], mut rows: Vec<Vec<String>>, is_free: bool) {
     let Some(cost) = headings.iter().position(|heading| *heading == "cost").filter(|_| is_free) else {
-        return table(headings, right, rows);
+        return out.table(headings, right, rows);
     };
     let mut headings = headings.to_vec();
     let right: Vec<_> = right.iter().copied().filter(|at| *at < cost).collect();
     headings.remove(cost);
     rows.iter_mut().for_each(|row| drop(row.remove(cost)));
-    table(&headings, &right, rows);
+    out.table(&headings, &right, rows);
 }
 
 fn cost(bill: &Bill) -> String {
@@ -235,23 +236,21 @@ pub(super) fn cancelled(task: &TaskStatus) -> String {
 }
 
 /// Prints the id of a task that continues in the background. Returns the exit code.
-pub(super) fn detached(session: &Session, task: &TaskStatus, mut extra: Extra) -> Result<u8> {
-    if session.wants_json() {
-        extra.insert("task".to_owned(), serde_json::to_value(task)?);
-        output::json(&extra)?;
-    } else {
-        line(task.id);
-        let files = task.output_dir.as_ref().map(|dir| format!(" Its files will appear in {dir}.")).unwrap_or_default();
-        note(format_args!(
-            "The task runs in the background.{files} Wait for it and get its output with `mesh30k task wait {}`.",
-            task.id.short()
-        ));
-    }
+pub(super) fn detached(task: &TaskStatus, mut extra: Extra) -> Result<u8> {
+    extra.insert("task".to_owned(), serde_json::to_value(task)?);
+    let mut out = Output::new(&extra);
+    out.line(task.id);
+    let files = task.output_dir.as_ref().map(|dir| format!(" Its files will appear in {dir}.")).unwrap_or_default();
+    out.hint(format_args!(
+        "The task runs in the background.{files} Wait for it and get its output with `mesh30k task wait {}`.",
+        task.id.short()
+    ));
+    emit(out)?;
     Ok(0)
 }
 
-/// Prints the task, its parts and its timeline. A part's `stdout` is null if the node has no result for it.
-pub(super) fn print_json(client: &ApiClient, task: &TaskStatus, mut report: Extra) -> Result<()> {
+/// Returns the task, its parts and its timeline. A part's `stdout` is null if the node has no result for it.
+pub(super) fn whole(client: &ApiClient, task: &TaskStatus, mut report: Extra) -> Result<Extra> {
     let mut parts = Vec::new();
     for row in client.task_parts(&task.id)? {
         let stdout = match row.result.as_ref().map(|_| client.part_stdout(&task.id, row.part)) {
@@ -263,17 +262,15 @@ pub(super) fn print_json(client: &ApiClient, task: &TaskStatus, mut report: Extr
     report.insert("task".to_owned(), serde_json::to_value(task)?);
     report.insert("parts".to_owned(), parts.into());
     report.insert("timeline".to_owned(), serde_json::to_value(client.task_timeline(&task.id)?)?);
-    output::json(&report)
+    Ok(report)
 }
 
-pub(super) fn list(session: &Session) -> Result<()> {
+pub(super) fn list(session: &Session) -> Result<Output> {
     let tasks = session.home_node()?.tasks()?;
-    if session.wants_json() {
-        return output::json(&tasks);
-    }
+    let mut out = Output::new(&tasks);
     if tasks.is_empty() {
-        note("This node has no tasks; start one with `mesh30k run`.");
-        return Ok(());
+        out.hint("This node has no tasks; start one with `mesh30k run`.");
+        return Ok(out);
     }
     let now = TimeMs(wall_ms());
     let rows = tasks.iter().map(|task| {
@@ -288,14 +285,22 @@ pub(super) fn list(session: &Session) -> Result<()> {
         ]
     });
     let headings = ["task", "program", "state", "parts", "exit", "cost", "created"];
-    cost_table(&headings, &[3, 4, 5], rows.collect(), tasks.iter().all(|task| is_free(&task.bill)));
-    Ok(())
+    cost_table(&mut out, &headings, &[3, 4, 5], rows.collect(), tasks.iter().all(|task| is_free(&task.bill)));
+    Ok(out)
 }
 
-pub(super) fn show(session: &Session, client: &ApiClient, task: &TaskStatus) -> Result<()> {
-    if session.wants_json() {
-        return print_json(client, task, Extra::new());
-    }
+pub(super) fn show(session: &Session, client: ApiClient, task: TaskStatus) -> Output {
+    let mut out = Output::lazy({
+        let client = client.clone();
+        let task = task.clone();
+        move || whole(&client, &task, Extra::new())
+    });
+    let session = session.clone();
+    out.lazy_text(move |out| show_task(out, &session, &client, &task));
+    out
+}
+
+fn show_task(out: &mut Output, session: &Session, client: &ApiClient, task: &TaskStatus) -> Result<()> {
     let exit = task.exit_code.map(|code| format!(", exit code {code}")).unwrap_or_default();
     let locked = task.bill.locked_uftns;
     let fields = [
@@ -313,18 +318,18 @@ pub(super) fn show(session: &Session, client: &ApiClient, task: &TaskStatus) -> 
         ("warning", liars(task)),
     ];
     for (name, value) in fields.into_iter().chain(carbon_fields(&task.bill)) {
-        value.iter().for_each(|value| line(format!("{name:<8} {}", with_names(session, value))));
+        value.iter().for_each(|value| out.line(format!("{name:<8} {}", with_names(session, value))));
     }
     if task.parts == 0 {
         return Ok(());
     }
-    show_parts(session, client.task_parts(&task.id)?, is_free(&task.bill));
-    show_timeline(session, task.created, &client.task_timeline(&task.id)?);
+    show_parts(out, session, client.task_parts(&task.id)?, is_free(&task.bill));
+    show_timeline(out, session, task.created, &client.task_timeline(&task.id)?);
     Ok(())
 }
 
 /// Lists the parts. In a large task, failed and unfinished parts take precedence.
-fn show_parts(session: &Session, mut parts: Vec<PartRow>, is_free: bool) {
+fn show_parts(out: &mut Output, session: &Session, mut parts: Vec<PartRow>, is_free: bool) {
     let hidden = parts.len().saturating_sub(PARTS_SHOWN_MAX);
     parts.sort_by_key(|row| row.result.as_ref().map_or(1, |result| if result.exit == Exit::Code(0) { 2 } else { 0 }));
     parts.truncate(PARTS_SHOWN_MAX);
@@ -348,14 +353,15 @@ fn show_parts(session: &Session, mut parts: Vec<PartRow>, is_free: bool) {
             or_dash(run.map(|run| run.cost_uftns)),
         ]
     });
-    line("");
-    cost_table(&["part", "result", "exit", "node", "took", "fuel", "cost"], &[2, 3, 4, 5, 6], rows.collect(), is_free);
+    out.line("");
+    let headings = ["part", "result", "exit", "node", "took", "fuel", "cost"];
+    cost_table(out, &headings, &[2, 3, 4, 5, 6], rows.collect(), is_free);
     if hidden > 0 {
-        line(format!(" ... and {} more; --json lists all parts", grouped(hidden as u64)));
+        out.line(format!(" ... and {} more; --json lists all parts", grouped(hidden as u64)));
     }
 }
 
-fn show_timeline(session: &Session, start: TimeMs, entries: &[TimelineEntry]) {
+fn show_timeline(out: &mut Output, session: &Session, start: TimeMs, entries: &[TimelineEntry]) {
     let row = |entry: &TimelineEntry| {
         let ms = entry.at.since_ms(start);
         let time = format!("+{}.{:03} s", ms / 1_000, ms % 1_000);
@@ -367,38 +373,61 @@ fn show_timeline(session: &Session, start: TimeMs, entries: &[TimelineEntry]) {
         let gap = format!("{} more entries; --json lists all", grouped(hidden.len() as u64));
         rows.splice(hidden, [vec!["...".to_owned(), String::new(), String::new(), gap]]);
     }
-    line("");
-    table(&["time", "part", "stage", "detail"], &[0, 1], rows);
+    out.line("");
+    out.table(&["time", "part", "stage", "detail"], &[0, 1], rows);
 }
 
-/// Prints the stderr of each finished part. Like `tail`, it adds headings if there are several parts.
-pub(super) fn logs(session: &Session, client: &ApiClient, task: &TaskStatus) -> Result<()> {
+/// Returns the stderr of each finished part. Like `tail`, it adds headings if there are several parts.
+pub(super) fn logs(client: ApiClient, task: TaskStatus) -> Output {
+    let mut out = Output::lazy({
+        let client = client.clone();
+        let task = task.clone();
+        move || collect_logs(&client, &task)
+    });
+    out.lazy_text(move |_| copy_logs(&client, &task));
+    out
+}
+
+/// Opens a part's archive at the start of its stderr, and returns that length in bytes. Returns `None` if it is empty.
+fn open_stderr<'a>(client: &'a ApiClient, task: &TaskStatus, row: &PartRow) -> Result<Option<(Archive<'a>, u64)>> {
+    if row.result.is_none() {
+        return Ok(None);
+    }
+    let Some(mut archive) = Archive::open(client, task.id, row.part)? else { return Ok(None) };
+    let index = OutputIndex::read(&mut archive)?;
+    if index.stderr_bytes == 0 {
+        return Ok(None);
+    }
+    archive.copy_to(index.stdout_bytes, &mut io::sink())?;
+    Ok(Some((archive, index.stderr_bytes)))
+}
+
+fn collect_logs(client: &ApiClient, task: &TaskStatus) -> Result<Vec<serde_json::Value>> {
     let mut logs = Vec::new();
-    for row in client.task_parts(&task.id)?.iter().filter(|row| row.result.is_some()) {
-        let Some(mut archive) = Archive::open(client, task.id, row.part)? else { continue };
-        let index = OutputIndex::read(&mut archive)?;
-        if index.stderr_bytes == 0 {
-            continue;
-        }
-        archive.copy_to(index.stdout_bytes, &mut io::sink())?;
-        if session.wants_json() {
-            let mut stderr = Vec::new();
-            archive.copy_to(index.stderr_bytes, &mut stderr)?;
-            logs.push(json!({ "part": row.part, "name": row.name, "stderr": String::from_utf8_lossy(&stderr) }));
-            continue;
-        }
+    for row in client.task_parts(&task.id)? {
+        let Some((mut archive, bytes)) = open_stderr(client, task, &row)? else { continue };
+        let mut stderr = Vec::new();
+        archive.copy_to(bytes, &mut stderr)?;
+        logs.push(json!({ "part": row.part, "name": row.name, "stderr": String::from_utf8_lossy(&stderr) }));
+    }
+    Ok(logs)
+}
+
+fn copy_logs(client: &ApiClient, task: &TaskStatus) -> Result<()> {
+    for row in client.task_parts(&task.id)? {
+        let Some((mut archive, bytes)) = open_stderr(client, task, &row)? else { continue };
         if task.parts > 1 {
-            line(format!("==> {} <==", format!("part {} {}", row.part, row.name).trim_end()));
+            emit_line(format!("==> {} <==", format!("part {} {}", row.part, row.name).trim_end()));
         }
-        match archive.copy_to(index.stderr_bytes, &mut io::stdout()) {
+        match archive.copy_to(bytes, &mut io::stdout()) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
             copied => copied.context("the output could not be written")?,
         }
         if task.parts > 1 && !archive.is_after_newline() {
-            line("");
+            emit_line("");
         }
     }
-    if session.wants_json() { output::json(&logs) } else { Ok(()) }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use super::request::Prepared;
 use crate::exit::{ExitCode, ProgramExit};
 use crate::member_names::with_names;
 use crate::output::{self, note};
+use crate::render::Output;
 use crate::session::Session;
 
 /// What the main thread waits for. The delivery has its own thread, because a full pipe can block it indefinitely.
@@ -28,9 +29,9 @@ enum Event {
 
 /// Runs a command that exits with the code of a task's program. Every failure of the command itself gets one code, so
 /// that a script can tell the two apart.
-pub(crate) fn like_program(command: impl FnOnce() -> Result<u8>) -> Result<()> {
+pub(crate) fn like_program(command: impl FnOnce() -> Result<u8>) -> Result<Output> {
     let code = match command().and_then(|code| output::complete().map(|()| code)) {
-        Ok(0) => return Ok(()),
+        Ok(0) => return Ok(Output::empty()),
         Ok(code) => code,
         Err(error) if error.is::<ClosedStdout>() => ExitCode::ClosedStdout as u8,
         Err(error) => {
@@ -56,7 +57,7 @@ pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8>
         if task.output_dir.is_some() {
             save_in_background(&client, &task.id)?;
         }
-        return report::detached(session, &task, extra);
+        return report::detached(&task, extra);
     }
     let refund = if session.members().is_empty() { " for the refund" } else { "" };
     // Each of the two threads sends one event.

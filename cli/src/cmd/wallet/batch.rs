@@ -9,21 +9,22 @@ use mesh30k_ledger::types::Uftns;
 
 use crate::exit::UsageError;
 use crate::files::read_text;
-use crate::output::{json, line, or_dash, table};
+use crate::output::or_dash;
 use crate::payments::{self, BadLines, Payment};
+use crate::render::{Output, emit};
 use crate::session::Session;
 
 /// Maximum file size: at least four times the size of a file with 1,000 payments.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-pub(super) fn pay(session: &Session, path: &Path, key: &str) -> Result<()> {
+pub(super) fn pay(session: &Session, path: &Path, key: &str) -> Result<Output> {
     let wrong = |bad_lines: BadLines| UsageError(format!("{}: {bad_lines}", path.display()));
     let payments = payments::read(&read_text(path, FILE_BYTES_MAX)?).map_err(wrong)?;
     let transfers = resolve(session, &payments).map_err(wrong)?;
     let total = transfers.iter().try_fold(Uftns::ZERO, |sum, item| sum.checked_add(item.amount));
     let total = total.ok_or_else(|| UsageError(format!("{}: the total exceeds the maximum amount", path.display())))?;
-    if session.is_dry_run() && !session.wants_json() {
-        print_plan(&payments, &transfers, total);
+    if session.is_dry_run() {
+        emit(preview(&payments, &transfers, total))?;
     }
     let count = transfers.len();
     let submitted = session.submit(key, Operation::BatchTransfer(BatchTransfer { transfers }));
@@ -31,12 +32,14 @@ pub(super) fn pay(session: &Session, path: &Path, key: &str) -> Result<()> {
         let is_rejected = matches!(error.downcast_ref(), Some(WalletError::Rejected { .. }));
         if is_rejected { error.context("no payment was made") } else { error }
     });
-    let Some(row) = submitted? else { return Ok(()) };
-    if session.wants_json() {
-        return json(&row);
-    }
-    line(format!("paid {total} in a batch of {count} payments: final in block {}, id {}", or_dash(row.height), row.id));
-    Ok(())
+    let Some(row) = submitted? else { return Ok(Output::empty()) };
+    let mut out = Output::new(&row);
+    out.line(format!(
+        "paid {total} in a batch of {count} payments: final in block {}, id {}",
+        or_dash(row.height),
+        row.id
+    ));
+    Ok(out)
 }
 
 /// Resolves each recipient to an account.
@@ -52,10 +55,12 @@ fn resolve(session: &Session, payments: &[Payment]) -> Result<Vec<TransferItem>,
     if bad_lines.is_empty() { Ok(transfers) } else { Err(bad_lines) }
 }
 
-fn print_plan(payments: &[Payment], transfers: &[TransferItem], total: Uftns) {
+fn preview(payments: &[Payment], transfers: &[TransferItem], total: Uftns) -> Output {
     let rows = payments.iter().zip(transfers);
     let cells =
         rows.map(|(payment, item)| vec![payment.line.to_string(), item.to.to_string(), item.amount.to_string()]);
-    table(&["line", "to", "amount"], &[0, 2], cells.collect());
-    line(format!("{total} in {} payments; nothing was paid.", transfers.len()));
+    let mut out = Output::empty();
+    out.table(&["line", "to", "amount"], &[0, 2], cells.collect());
+    out.line(format!("{total} in {} payments; nothing was paid.", transfers.len()));
+    out
 }

@@ -4,7 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use mesh30k_ledger::operation::{ClaimFaucet, Operation};
 
-use crate::output::{json, line, note, or_dash};
+use crate::output::{note, or_dash};
+use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 
 /// Get free FTNS for your first tasks, once a day.
@@ -17,16 +18,16 @@ pub(crate) struct Faucet {
 }
 
 impl Faucet {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         if !session.members().is_empty() {
             note("Tasks are free in a private mesh. You need FTNS only for agents that have a price.");
         }
-        let Some(row) = session.submit(&self.key, Operation::ClaimFaucet(ClaimFaucet {}))? else { return Ok(()) };
-        if session.wants_json() {
-            return json(&row);
-        }
+        let Some(row) = session.submit(&self.key, Operation::ClaimFaucet(ClaimFaucet {}))? else {
+            return Ok(Output::empty());
+        };
+        let mut out = Output::new(&row);
         let recipient = session.names().of(&session.sender(&self.key)?.0);
-        line(format!("{recipient} {}: final in block {}", row.outcome.unwrap_or_default(), or_dash(row.height)));
-        Ok(())
+        out.line(format!("{recipient} {}: final in block {}", row.outcome.unwrap_or_default(), or_dash(row.height)));
+        Ok(out)
     }
 }

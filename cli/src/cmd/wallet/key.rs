@@ -10,7 +10,8 @@ use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
 use serde::Serialize;
 
-use crate::output::{json, line, or_dash, table};
+use crate::output::or_dash;
+use crate::render::Output;
 use crate::session::Session;
 
 /// Create, add, list and rotate signing keys.
@@ -52,21 +53,19 @@ struct KeyRow {
 }
 
 impl Key {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let keystore = session.keystore()?;
         match self {
-            Self::Add(args) => show(session, &args.run(session)?),
+            Self::Add(args) => Ok(show(&args.run(session)?)),
             Self::List => {
                 let rows: Vec<KeyRow> = keystore.list()?.iter().map(row).collect();
-                if session.wants_json() {
-                    return json(&rows);
-                }
+                let mut out = Output::new(&rows);
                 let cells = |row: KeyRow| vec![row.name, row.account, row.kind.to_string(), or_dash(row.public_key)];
-                table(&["name", "account", "kind", "public key"], &[], rows.into_iter().map(cells).collect());
-                Ok(())
+                out.table(&["name", "account", "kind", "public key"], &[], rows.into_iter().map(cells).collect());
+                Ok(out)
             }
             Self::Rotate { name } => rotate::rotate(session, &keystore, &name.parse()?),
-            Self::Show { name } => show(session, &keystore.show(&name.parse()?)?),
+            Self::Show { name } => Ok(show(&keystore.show(&name.parse()?)?)),
         }
     }
 }
@@ -81,18 +80,16 @@ fn row(entry: &KeyEntry) -> KeyRow {
     }
 }
 
-fn show(session: &Session, entry: &KeyEntry) -> Result<()> {
+fn show(entry: &KeyEntry) -> Output {
     let row = row(entry);
-    if session.wants_json() {
-        return json(&row);
-    }
-    line(row.name);
-    line(format!("  account     {}", row.account));
-    entry.policy.keys.iter().for_each(|key| line(format!("  public key  {key}")));
+    let mut out = Output::new(&row);
+    out.line(row.name);
+    out.line(format!("  account     {}", row.account));
+    entry.policy.keys.iter().for_each(|key| out.line(format!("  public key  {key}")));
     match entry.kind {
         KeyKind::Encrypted => {}
-        KeyKind::Multisig => line(format!("  kind        multisig, {} must sign", entry.policy.threshold)),
-        kind => line(format!("  kind        {kind}")),
+        KeyKind::Multisig => out.line(format!("  kind        multisig, {} must sign", entry.policy.threshold)),
+        kind => out.line(format!("  kind        {kind}")),
     }
-    Ok(())
+    out
 }

@@ -6,8 +6,8 @@ use mesh30k_api::market::PrepaidRow;
 use mesh30k_ledger::operation::{ClosePrepaid, LendPrepaid, Operation};
 use mesh30k_ledger::types::Uftns;
 
-use crate::cmd::market::{print_created, print_page};
-use crate::output::json;
+use crate::cmd::market::{created, write_page};
+use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 use crate::units::utc;
 use crate::when::Span;
@@ -53,7 +53,7 @@ pub(crate) enum Prepaid {
 }
 
 impl Prepaid {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let client = session.client()?;
         match self {
             Self::List { account, offset } => list(session, &account, offset),
@@ -63,22 +63,20 @@ impl Prepaid {
                 let until = duration.map_or(row.ends, |span| now.plus_ms(span.ms));
                 let loan = LendPrepaid { prepaid: row.id, to: session.account(&to)?, amount, until };
                 let lent = session.submit(&key, Operation::LendPrepaid(loan))?;
-                lent.map_or(Ok(()), |lent| print_created(session, &lent, Some(lent.id)))
+                Ok(lent.map_or_else(Output::empty, |lent| created(&lent, Some(lent.id))))
             }
             Self::Close { prepaid, key } => {
                 let prepaid = client.prepaid(&prepaid)?.id;
-                session.execute_and_print(&key, Operation::ClosePrepaid(ClosePrepaid { prepaid }))
+                session.execute(&key, Operation::ClosePrepaid(ClosePrepaid { prepaid }))
             }
         }
     }
 }
 
-fn list(session: &Session, account: &str, offset: usize) -> Result<()> {
+fn list(session: &Session, account: &str, offset: usize) -> Result<Output> {
     let account = session.account(account)?;
     let page = session.client()?.prepaid_of(&account, offset)?;
-    if session.wants_json() {
-        return json(&page);
-    }
+    let mut out = Output::new(&page);
     let names = session.names();
     let cells = |PrepaidRow { id, record, ends }: &PrepaidRow| {
         let loan = match (record.owner == account, record.holder == account) {
@@ -90,6 +88,6 @@ fn list(session: &Session, account: &str, offset: usize) -> Result<()> {
         vec![id.short(), host, record.rate.to_string(), record.left.to_string(), utc(*ends), loan]
     };
     let advice = "The account has no prepaid capacity. Find some with `mesh30k market list --kind compute`.";
-    print_page(&page, offset, &["id", "host", "per 10^9 fuel", "left", "ends", "loan"], cells, advice);
-    Ok(())
+    write_page(&mut out, &page, offset, &["id", "host", "per 10^9 fuel", "left", "ends", "loan"], cells, advice);
+    Ok(out)
 }

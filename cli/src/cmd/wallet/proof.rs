@@ -18,7 +18,7 @@ use serde_json::Value;
 
 use crate::exit::UsageError;
 use crate::files::{create, read_text};
-use crate::output::{json, line};
+use crate::render::Output;
 use crate::session::Session;
 
 /// Maximum file size: four times the largest possible receipt.
@@ -69,7 +69,7 @@ struct ProvenKey {
 }
 
 impl ProofRequest {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
         let (path, key) = match (&self.account, &self.state_key) {
             (_, Some(hex)) => {
                 let key =
@@ -91,12 +91,10 @@ impl ProofRequest {
         let receipt: StateReceipt = session.client()?.get(&path)?;
         ensure!(receipt.key == key, "the node returned a proof for a different key than requested");
         create(&self.out, &serde_json::to_string_pretty(&receipt)?)?;
-        if session.wants_json() {
-            return json(&receipt);
-        }
-        line(format!("proof of the state after block {} written to {}", height(&receipt), self.out.display()));
-        line(format!("verify it with: mesh30k wallet verify {} --genesis genesis.json", self.out.display()));
-        Ok(())
+        let mut out = Output::new(&receipt);
+        out.line(format!("proof of the state after block {} written to {}", height(&receipt), self.out.display()));
+        out.line(format!("verify it with: mesh30k wallet verify {} --genesis genesis.json", self.out.display()));
+        Ok(out)
     }
 }
 
@@ -105,14 +103,14 @@ const fn height(receipt: &StateReceipt) -> Height {
 }
 
 /// Verifies a file that holds either a receipt or a state proof.
-pub(crate) fn verify(session: &Session, file: &Path, genesis: &Path) -> Result<()> {
+pub(crate) fn verify(file: &Path, genesis: &Path) -> Result<Output> {
     let genesis: Genesis = read_json(genesis)?;
     let text = read_text(file, FILE_BYTES_MAX)?;
     let value: Value = parse(file, &text)?;
     let has = |field: &str| value.get(field).is_some();
     match (has("transaction"), has("state_proof")) {
-        (true, false) => verify_receipt(session, &parse(file, &text)?, &genesis),
-        (false, true) => verify_state(session, &parse(file, &text)?, &genesis),
+        (true, false) => verify_receipt(&parse(file, &text)?, &genesis),
+        (false, true) => verify_state(&parse(file, &text)?, &genesis),
         _ => bail!(
             "{} is neither a receipt (`mesh30k wallet show --receipt`) nor a state proof (`mesh30k wallet balance --proof`)",
             file.display()
@@ -120,7 +118,7 @@ pub(crate) fn verify(session: &Session, file: &Path, genesis: &Path) -> Result<(
     }
 }
 
-fn verify_receipt(session: &Session, receipt: &Receipt, genesis: &Genesis) -> Result<()> {
+fn verify_receipt(receipt: &Receipt, genesis: &Genesis) -> Result<Output> {
     receipt.verify(genesis).context("the receipt is invalid")?;
     let proven = ProvenTransaction {
         id: receipt.id(),
@@ -128,21 +126,19 @@ fn verify_receipt(session: &Session, receipt: &Receipt, genesis: &Genesis) -> Re
         rejection: receipt.outcome.rejection().map(ToString::to_string),
         block: ProvenBlock::of(&receipt.finality, genesis)?,
     };
-    if session.wants_json() {
-        return json(&proven);
-    }
-    line(format!(
+    let mut out = Output::new(&proven);
+    out.line(format!(
         "valid: transaction {} is final in block {} of chain {} and was {}",
         proven.id,
         proven.block.height,
         proven.block.chain,
         proven.rejection.as_ref().map_or_else(|| "executed".to_owned(), |why| format!("rejected: {why}"))
     ));
-    proven.block.print();
-    Ok(())
+    proven.block.write(&mut out);
+    Ok(out)
 }
 
-fn verify_state(session: &Session, receipt: &StateReceipt, genesis: &Genesis) -> Result<()> {
+fn verify_state(receipt: &StateReceipt, genesis: &Genesis) -> Result<Output> {
     let nothing = "the state proof is invalid";
     let value = receipt.verify(genesis).context(nothing)?;
     let account = receipt.account_id();
@@ -160,24 +156,22 @@ fn verify_state(session: &Session, receipt: &StateReceipt, genesis: &Genesis) ->
         record,
         block: ProvenBlock::of(&receipt.finality, genesis)?,
     };
-    if session.wants_json() {
-        return json(&proven);
-    }
+    let mut out = Output::new(&proven);
     let height = proven.block.height;
     let chain = proven.block.chain;
     let after = format!("after block {height} of chain {chain}");
     match (proven.account, proven.balance_uftns, value) {
-        (Some(account), Some(balance), _) => line(format!("valid: account {account} holds {balance} {after}")),
-        (Some(account), None, _) => line(format!("valid: account {account} does not exist {after}")),
-        (None, _, None) => line(format!("valid: key {} has no value {after}", proven.key)),
+        (Some(account), Some(balance), _) => out.line(format!("valid: account {account} holds {balance} {after}")),
+        (Some(account), None, _) => out.line(format!("valid: account {account} does not exist {after}")),
+        (None, _, None) => out.line(format!("valid: key {} has no value {after}", proven.key)),
         (None, _, Some(value)) => {
             let kind = proven.kind.unwrap_or("record");
-            line(format!("valid: key {} holds a {kind} of {} bytes {after}", proven.key, value.len()));
-            line(proven.record.as_ref().map_or_else(|| hex::encode(value), ToString::to_string));
+            out.line(format!("valid: key {} holds a {kind} of {} bytes {after}", proven.key, value.len()));
+            out.line(proven.record.as_ref().map_or_else(|| hex::encode(value), ToString::to_string));
         }
     }
-    proven.block.print();
-    Ok(())
+    proven.block.write(&mut out);
+    Ok(out)
 }
 
 impl ProvenBlock {
@@ -198,11 +192,11 @@ impl ProvenBlock {
         })
     }
 
-    fn print(&self) {
+    fn write(&self, out: &mut Output) {
         let names = |nodes: &[NodeId]| nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        line(format!("block time {}", self.time));
+        out.line(format!("block time {}", self.time));
         if self.kept_by_operators {
-            line(format!(
+            out.line(format!(
                 "signed by nodes {} of the old validators, fewer than a quorum; retained by the operators' \
                  recovery command",
                 names(&self.certified_by)
@@ -210,12 +204,12 @@ impl ProvenBlock {
         } else {
             let signed = names(&self.certified_by);
             let all = names(&self.validators);
-            line(format!("certified by nodes {signed} of validators {all} (epoch {})", self.epoch));
+            out.line(format!("certified by nodes {signed} of validators {all} (epoch {})", self.epoch));
         }
         if self.validator_set_changes > 0 {
             let times =
                 if self.validator_set_changes == 1 { "once" } else { &format!("{} times", self.validator_set_changes) };
-            line(format!("validators changed {times} since the genesis, through governance or operator recovery"));
+            out.line(format!("validators changed {times} since the genesis, through governance or operator recovery"));
         }
     }
 }

@@ -3,20 +3,18 @@
 use anyhow::Result;
 use mesh30k_api::rewards::RewardsAnswer;
 
-use crate::output::{json, line};
+use crate::render::Output;
 use crate::session::Session;
 use crate::units::utc;
 
-pub(super) fn show(session: &Session, account: &str) -> Result<()> {
+pub(super) fn show(session: &Session, account: &str) -> Result<Output> {
     let account = session.account(account)?;
     let answer: RewardsAnswer = session.client()?.get(&format!("/v1/accounts/{account}/rewards"))?;
-    if session.wants_json() {
-        return json(&answer);
-    }
+    let mut out = Output::new(&answer);
     let RewardsAnswer { validator, hub_pay, dividends } = answer;
-    line(format!("dividends due:     {}, paid with the account's next transaction", dividends.due));
-    line(format!("next dividend:     about {} at {}", dividends.estimate, utc(dividends.quarter_ends)));
-    line(format!("validator rewards: {} paid, {} pending", validator.paid, validator.pending));
-    line(format!("hub pay:           {hub_pay} paid"));
-    Ok(())
+    out.line(format!("dividends due:     {}, paid with the account's next transaction", dividends.due));
+    out.line(format!("next dividend:     about {} at {}", dividends.estimate, utc(dividends.quarter_ends)));
+    out.line(format!("validator rewards: {} paid, {} pending", validator.paid, validator.pending));
+    out.line(format!("hub pay:           {hub_pay} paid"));
+    Ok(out)
 }

@@ -5,7 +5,8 @@ use mesh30k_ledger::operation::{MAX_SCHEDULED, Operation, Schedule as ScheduleOp
 use mesh30k_ledger::types::{AccountId, Hash, Uftns};
 
 use crate::exit::UsageError;
-use crate::output::{json, line, or_dash, table};
+use crate::output::or_dash;
+use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 use crate::units::utc;
 use crate::when::{Span, When};
@@ -66,7 +67,7 @@ impl Timing {
 }
 
 /// Schedules the payments and reserves their funds.
-pub(super) fn set(session: &Session, order: PaymentSpec<'_>, at: When, timing: &Timing) -> Result<()> {
+pub(super) fn set(session: &Session, order: PaymentSpec<'_>, at: When, timing: &Timing) -> Result<Output> {
     let PaymentSpec { from, to, amount, memo } = order;
     let times = timing.times.unwrap_or(1);
     let every_ms = timing.every.map_or(0, |span| span.ms);
@@ -78,22 +79,20 @@ pub(super) fn set(session: &Session, order: PaymentSpec<'_>, at: When, timing: &
         return Err(UsageError(format!("{} is in the past; the ledger's time is {}", utc(first_at), utc(now))).into());
     }
     let op = ScheduleOperation { to, amount, times, first_at, every_ms, memo };
-    let Some(row) = session.submit(from, Operation::Schedule(op))? else { return Ok(()) };
-    if session.wants_json() {
-        return json(&row);
-    }
+    let Some(row) = session.submit(from, Operation::Schedule(op))? else { return Ok(Output::empty()) };
+    let mut out = Output::new(&row);
     let how_often = match timing.every {
         Some(every) => format!("{times} times {amount}, every {every}, the first"),
         None => amount.to_string(),
     };
-    line(format!("{how_often} to {to} at {}", utc(first_at)));
+    out.line(format!("{how_often} to {to} at {}", utc(first_at)));
     let named = row.created.join(" ");
-    line(format!("  {total} reserved as {named}: final in block {}", or_dash(row.height)));
-    Ok(())
+    out.line(format!("  {total} reserved as {named}: final in block {}", or_dash(row.height)));
+    Ok(out)
 }
 
 impl Schedule {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
             Self::List { account } => list(session, account.as_deref()),
             Self::Cancel { schedule, key } => {
@@ -103,7 +102,7 @@ impl Schedule {
     }
 }
 
-fn list(session: &Session, account: Option<&str>) -> Result<()> {
+fn list(session: &Session, account: Option<&str>) -> Result<Output> {
     let account = account.map(|text| session.account(text)).transpose()?;
     let client = session.client()?;
     let only = account.map_or_else(String::new, |account| format!("&account={account}"));
@@ -116,19 +115,17 @@ fn list(session: &Session, account: Option<&str>) -> Result<()> {
         from = page.next;
     }
     rows.sort_by_key(|row| row.record.next_at);
-    if session.wants_json() {
-        return json(&rows);
-    }
+    let mut out = Output::new(&rows);
     if rows.is_empty() {
-        line("No payments are scheduled.");
+        out.line("No payments are scheduled.");
     } else {
         let headings = ["next at", "amount", "left", "every", "from", "to", "memo", "schedule"];
-        table(&headings, &[1, 2], rows.into_iter().map(cells).collect());
+        out.table(&headings, &[1, 2], rows.into_iter().map(cells).collect());
     }
     if from.is_some() {
-        line("The list is truncated; more scheduled payments exist.");
+        out.line("The list is truncated; more scheduled payments exist.");
     }
-    Ok(())
+    Ok(out)
 }
 
 fn cells(row: ScheduleRow) -> Vec<String> {

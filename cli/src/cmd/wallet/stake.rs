@@ -8,7 +8,8 @@ use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::operation::{Bond, Operation, Unbond};
 use mesh30k_ledger::types::{AccountId, TimeMs, Uftns};
 
-use crate::output::{json, line, or_dash, table};
+use crate::output::or_dash;
+use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 use crate::units::utc;
 use crate::when::Span;
@@ -69,7 +70,7 @@ pub(crate) struct StakeArgs {
 }
 
 impl Stake {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
             Self::Show { owner, all: false } => show(session, &owner),
             Self::Show { all: true, .. } => list(session),
@@ -81,35 +82,43 @@ impl Stake {
     }
 }
 
-fn add(session: &Session, args: &StakeArgs) -> Result<()> {
-    let StakeArgs { amount, role, key } = args;
-    let Some(row) = session.submit(key, Operation::Bond(Bond { role: *role, amount: *amount }))? else { return Ok(()) };
-    if session.wants_json() {
-        return json(&row);
-    }
-    let answer = fetch(session, &session.sender(key)?.0.to_string())?;
-    let bonded = answer.stake.record.bonded.get(role).copied().unwrap_or_default();
-    line(format!("{amount} bonded, {bonded} as {role} in total: final in block {}", or_dash(row.height)));
-    Ok(())
+fn add(session: &Session, args: &StakeArgs) -> Result<Output> {
+    let StakeArgs { amount, role, ref key } = *args;
+    let Some(row) = session.submit(key, Operation::Bond(Bond { role, amount }))? else {
+        return Ok(Output::empty());
+    };
+    let mut out = Output::new(&row);
+    let account = session.sender(key)?.0.to_string();
+    let session = session.clone();
+    out.lazy_text(move |out| {
+        let answer = fetch(&session, &account)?;
+        let bonded = answer.stake.record.bonded.get(&role).copied().unwrap_or_default();
+        out.line(format!("{amount} bonded, {bonded} as {role} in total: final in block {}", or_dash(row.height)));
+        Ok(())
+    });
+    Ok(out)
 }
 
-fn withdraw(session: &Session, args: &StakeArgs) -> Result<()> {
-    let StakeArgs { amount, role, key } = args;
-    let Some(row) = session.submit(key, Operation::Unbond(Unbond { role: *role, amount: *amount }))? else {
-        return Ok(());
+fn withdraw(session: &Session, args: &StakeArgs) -> Result<Output> {
+    let StakeArgs { amount, role, ref key } = *args;
+    let Some(row) = session.submit(key, Operation::Unbond(Unbond { role, amount }))? else {
+        return Ok(Output::empty());
     };
-    if session.wants_json() {
-        return json(&row);
-    }
-    let answer = fetch(session, &session.sender(key)?.0.to_string())?;
-    // The newest unbonding entry is the one that ends last.
-    let until = answer.stake.record.unbonding.iter().map(|part| part.until.planned).max();
-    line(format!("{amount} unbonding: final in block {}", or_dash(row.height)));
-    match until {
-        Some(until) => line(format!("  slashable as {role} until {}", ahead(until, answer.time))),
-        None => line("  the funds are already available"),
-    }
-    Ok(())
+    let mut out = Output::new(&row);
+    let account = session.sender(key)?.0.to_string();
+    let session = session.clone();
+    out.lazy_text(move |out| {
+        let answer = fetch(&session, &account)?;
+        // The newest unbonding entry is the one that ends last.
+        let until = answer.stake.record.unbonding.iter().map(|part| part.until.planned).max();
+        out.line(format!("{amount} unbonding: final in block {}", or_dash(row.height)));
+        match until {
+            Some(until) => out.line(format!("  slashable as {role} until {}", ahead(until, answer.time))),
+            None => out.line("  the funds are already available"),
+        }
+        Ok(())
+    });
+    Ok(out)
 }
 
 fn fetch(session: &Session, owner: &str) -> Result<StakeAnswer> {
@@ -121,16 +130,14 @@ fn ahead(until: TimeMs, now: TimeMs) -> String {
     format!("{}, in {}", utc(until), Span::of_ms(until.0.saturating_sub(now.0)))
 }
 
-fn show(session: &Session, owner: &str) -> Result<()> {
+fn show(session: &Session, owner: &str) -> Result<Output> {
     let answer = fetch(session, &session.account(owner)?.to_string())?;
-    if session.wants_json() {
-        return json(&answer);
-    }
+    let mut out = Output::new(&answer);
     let StakeRow { account, node, record } = &answer.stake;
     let node = node.map_or_else(String::new, |node| format!(", node {node}"));
-    line(format!("account {account}{node}, {} available", answer.free_uftns));
+    out.line(format!("account {account}{node}, {} available", answer.free_uftns));
     if record.bonded.is_empty() && record.unbonding.is_empty() {
-        line("  no stake");
+        out.line("  no stake");
     } else {
         let bonded = record.bonded.iter().map(|(role, amount)| (*role, *amount, "bonded".to_owned()));
         let leaving = record.unbonding.iter();
@@ -140,16 +147,19 @@ fn show(session: &Session, owner: &str) -> Result<()> {
         let mut rows: Vec<(StakeRole, Uftns, String)> = bonded.chain(leaving).collect();
         rows.sort_by_key(|(role, ..)| *role);
         let cells = rows.into_iter().map(|(role, amount, state)| vec![role.to_string(), amount.to_string(), state]);
-        table(&["role", "amount", ""], &[1], cells.collect());
+        out.table(&["role", "amount", ""], &[1], cells.collect());
     }
     if !record.slashed.is_zero() {
-        line(format!("  {} slashed so far", record.slashed));
+        out.line(format!("  {} slashed so far", record.slashed));
     }
-    line(format!("The unbonding period is {}; stake can be slashed until it ends.", Span::of_ms(answer.unbonding_ms)));
-    Ok(())
+    out.line(format!(
+        "The unbonding period is {}; stake can be slashed until it ends.",
+        Span::of_ms(answer.unbonding_ms)
+    ));
+    Ok(out)
 }
 
-fn list(session: &Session) -> Result<()> {
+fn list(session: &Session) -> Result<Output> {
     let client = session.client()?;
     let mut rows: Vec<StakeRow> = Vec::new();
     let mut is_truncated = true;
@@ -164,9 +174,7 @@ fn list(session: &Session) -> Result<()> {
         }
         rows.extend(more);
     }
-    if session.wants_json() {
-        return json(&rows);
-    }
+    let mut out = Output::new(&rows);
     let mut cells = Vec::new();
     for StakeRow { account, node, record } in &rows {
         for role in [StakeRole::Validator, StakeRole::Host, StakeRole::Reviewer] {
@@ -180,12 +188,12 @@ fn list(session: &Session) -> Result<()> {
         }
     }
     if cells.is_empty() {
-        line("No account has stake.");
-        return Ok(());
+        out.line("No account has stake.");
+        return Ok(out);
     }
-    table(&["account", "node", "role", "stake", "of which unbonding"], &[1, 3, 4], cells);
+    out.table(&["account", "node", "role", "stake", "of which unbonding"], &[1, 3, 4], cells);
     if is_truncated {
-        line("The list is truncated; more accounts exist.");
+        out.line("The list is truncated; more accounts exist.");
     }
-    Ok(())
+    Ok(out)
 }

@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::content::hash_file;
+use crate::render::Output;
 use crate::units::utc;
 use anyhow::{Context as _, Result};
 use clap::Args;
@@ -16,7 +17,7 @@ use serde::Serialize;
 use super::proof;
 use crate::exit::{RefusedError, UsageError};
 use crate::files::create;
-use crate::output::{json, line, note};
+use crate::output::note;
 use crate::session::{NODE_KEY, Session};
 
 /// Prefix of the hash in the transaction's memo.
@@ -55,7 +56,7 @@ struct FileTimestamp {
     proof: PathBuf,
 }
 
-pub(super) fn anchor(session: &Session, args: &TimestampArgs) -> Result<()> {
+pub(super) fn anchor(session: &Session, args: &TimestampArgs) -> Result<Output> {
     let file = &args.file;
     let proof = args.proof.clone().unwrap_or_else(|| {
         let mut name = file.clone().into_os_string();
@@ -73,7 +74,7 @@ fn memo(hash: &Hash) -> String {
     format!("{MEMO_PREFIX}{hash}")
 }
 
-fn write(session: &Session, file: &Path, hash: Hash, key: &str, proof: PathBuf) -> Result<()> {
+fn write(session: &Session, file: &Path, hash: Hash, key: &str, proof: PathBuf) -> Result<Output> {
     if proof.exists() {
         return Err(UsageError(format!(
             "{} already exists; verify it with --check, or choose another file with --proof",
@@ -87,20 +88,18 @@ fn write(session: &Session, file: &Path, hash: Hash, key: &str, proof: PathBuf) 
         if session.is_offline() {
             note(format_args!("Afterwards, save the proof: mesh30k wallet show --receipt ID > {}", proof.display()));
         }
-        return Ok(());
+        return Ok(Output::empty());
     };
     let again =
         || format!("the hash is on the ledger; fetch the proof with `mesh30k wallet show --receipt {}`", row.id);
     let receipt: Receipt = session.client()?.receipt(&row.id).with_context(again)?;
     create(&proof, &(serde_json::to_string(&receipt)? + "\n")).with_context(again)?;
     let done = anchored(file, hash, &receipt, proof);
-    if session.wants_json() {
-        return json(&done);
-    }
-    line(format!("{} is timestamped: final in block {}, {}", file.display(), done.height, utc(done.time)));
-    line(format!("  hash   {hash}"));
-    line(format!("  proof  {}; keep it with the file", done.proof.display()));
-    Ok(())
+    let mut out = Output::new(&done);
+    out.line(format!("{} is timestamped: final in block {}, {}", file.display(), done.height, utc(done.time)));
+    out.line(format!("  hash   {hash}"));
+    out.line(format!("  proof  {}; keep it with the file", done.proof.display()));
+    Ok(out)
 }
 
 fn anchored(file: &Path, hash: Hash, receipt: &Receipt, proof: PathBuf) -> FileTimestamp {
@@ -132,7 +131,7 @@ fn fault(receipt: &Receipt, genesis: &Genesis, hash: &Hash) -> Option<String> {
     }
 }
 
-fn check(session: &Session, file: &Path, hash: Hash, genesis: Option<&Path>, proof: PathBuf) -> Result<()> {
+fn check(session: &Session, file: &Path, hash: Hash, genesis: Option<&Path>, proof: PathBuf) -> Result<Output> {
     let receipt: Receipt = proof::read_json(&proof)?;
     let genesis = match genesis {
         Some(path) => proof::read_json(path)?,
@@ -142,11 +141,9 @@ fn check(session: &Session, file: &Path, hash: Hash, genesis: Option<&Path>, pro
         return Err(RefusedError(format!("{} is not proven by {}: {fault}", file.display(), proof.display())).into());
     }
     let done = anchored(file, hash, &receipt, proof);
-    if session.wants_json() {
-        return json(&done);
-    }
-    line(format!("{} is unchanged since {}", file.display(), utc(done.time)));
-    line(format!("  timestamped by {} in block {} of chain {}", done.account, done.height, genesis.chain));
-    line(format!("  hash {hash}, transaction {}", done.id));
-    Ok(())
+    let mut out = Output::new(&done);
+    out.line(format!("{} is unchanged since {}", file.display(), utc(done.time)));
+    out.line(format!("  timestamped by {} in block {} of chain {}", done.account, done.height, genesis.chain));
+    out.line(format!("  hash {hash}, transaction {}", done.id));
+    Ok(out)
 }

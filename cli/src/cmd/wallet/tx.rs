@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 use crate::confirm::is_confirmed;
 use crate::exit::{RefusedError, UsageError};
 use crate::files::{read_text, replace};
-use crate::output::{json, line, note, or_dash, sentence};
+use crate::output::{note, or_dash, sentence};
+use crate::render::Output;
 use crate::session::{FINAL_TIMEOUT, NODE_KEY, Session};
 
 /// Show, sign and submit transaction files.
@@ -55,7 +56,7 @@ pub(crate) struct SignArgs {
 }
 
 impl Tx {
-    pub(crate) fn run(self, session: &Session) -> Result<()> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
             Self::Show { file } => show(session, &file),
             Self::Sign(args) => sign(session, &args),
@@ -117,19 +118,17 @@ fn summary(file: &TransactionFile, fate: Option<&Fate>) -> Value {
     })
 }
 
-fn show(session: &Session, path: &Path) -> Result<()> {
+fn show(session: &Session, path: &Path) -> Result<Output> {
     let mut file = read(path)?;
     let fate = ask_any_node(session, &mut file);
-    if session.wants_json() {
-        return json(&summary(&file, fate.as_ref()));
-    }
-    description(session, &file).iter().for_each(line);
-    line(format!("signatures   {} missing", file.missing()));
-    fate.iter().for_each(|fate| line(format!("state        {fate}")));
-    Ok(())
+    let mut out = Output::new(&summary(&file, fate.as_ref()));
+    out.lines(description(session, &file));
+    out.line(format!("signatures   {} missing", file.missing()));
+    fate.iter().for_each(|fate| out.line(format!("state        {fate}")));
+    Ok(out)
 }
 
-fn sign(session: &Session, args: &SignArgs) -> Result<()> {
+fn sign(session: &Session, args: &SignArgs) -> Result<Output> {
     let path = &args.file;
     let mut file = read(&args.file)?;
     let fate = ask_any_node(session, &mut file);
@@ -144,13 +143,11 @@ fn sign(session: &Session, args: &SignArgs) -> Result<()> {
     file.sign(&session.unlock(&name)?)?;
     replace(path, &file.text())?;
     session.remember_file(&file, path);
-    if session.wants_json() {
-        return json(&summary(&file, fate.as_ref()));
-    }
-    line(file.progress());
+    let mut out = Output::new(&summary(&file, fate.as_ref()));
+    out.line(file.progress());
     let next = if file.missing() == 0 { "submit" } else { "sign" };
-    note(format_args!("Next: mesh30k wallet tx {next} {}", path.display()));
-    Ok(())
+    out.hint(format_args!("Next: mesh30k wallet tx {next} {}", path.display()));
+    Ok(out)
 }
 
 /// Returns the name of the only stored key that can add a signature. Prefers keys that have not signed yet.
@@ -167,7 +164,7 @@ fn needed_key(session: &Session, file: &TransactionFile) -> Result<String> {
     }
 }
 
-fn submit(session: &Session, path: &Path) -> Result<()> {
+fn submit(session: &Session, path: &Path) -> Result<Output> {
     let mut file = read(path)?;
     let fate = ask_node(session, &mut file)?;
     ensure!(matches!(fate, Fate::Open | Fate::Pending), FileError::Closed(fate));
@@ -185,9 +182,7 @@ fn submit(session: &Session, path: &Path) -> Result<()> {
         client.submit(file.signed())?;
     }
     let row = client.wait_final(file.transaction().id(), FINAL_TIMEOUT)?;
-    if session.wants_json() {
-        return json(&row);
-    }
-    line(format!("{}: final in block {}, id {}", row.outcome.unwrap_or_default(), or_dash(row.height), row.id));
-    Ok(())
+    let mut out = Output::new(&row);
+    out.line(format!("{}: final in block {}, id {}", row.outcome.unwrap_or_default(), or_dash(row.height), row.id));
+    Ok(out)
 }

@@ -7,7 +7,8 @@ use mesh30k_ledger::operation::{Attest, Declare, Operation};
 use mesh30k_ledger::types::{CarbonMass, Declaration, Hardware, Hash, Purpose, decimal};
 
 use crate::exit::UsageError;
-use crate::output::{hash_of, json, line, percent};
+use crate::output::{hash_of, percent};
+use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 use crate::units;
 use crate::when::{HOUR_MS, Span};
@@ -85,25 +86,23 @@ fn parse(kind: Kind, value: &str, machine: Option<(u32, u32)>) -> Result<Declara
     parsed().map_err(|error| UsageError(error.to_string()))
 }
 
-pub(super) fn declare(session: &Session, args: &DeclareArgs) -> Result<()> {
+pub(super) fn declare(session: &Session, args: &DeclareArgs) -> Result<Output> {
     let lifespan_h = args.lifetime.map(|span| u32::try_from(span.ms / HOUR_MS)).transpose()?;
     let what = parse(args.kind, &args.value, lifespan_h.map(|hours| (hours, args.slots.unwrap_or(1))))?;
     let evidence = args.evidence.as_deref().map_or(Ok(Hash::ZERO), hash_of)?;
-    session.execute_and_print(&args.key, Operation::Declare(Declare { what, evidence }))
+    session.execute(&args.key, Operation::Declare(Declare { what, evidence }))
 }
 
-pub(crate) fn attest(session: &Session, args: &AttestArgs) -> Result<()> {
+pub(crate) fn attest(session: &Session, args: &AttestArgs) -> Result<Output> {
     let what = parse(args.kind, &args.value, None)?;
-    session.execute_and_print(&args.key, Operation::Attest(Attest { account: session.account(&args.account)?, what }))
+    session.execute(&args.key, Operation::Attest(Attest { account: session.account(&args.account)?, what }))
 }
 
-pub(super) fn show(session: &Session, account: &str) -> Result<()> {
+pub(super) fn show(session: &Session, account: &str) -> Result<Output> {
     let answer = session.client()?.carbon_account(&session.account(account)?)?;
-    if session.wants_json() {
-        return json(&answer);
-    }
-    lines(&answer).iter().for_each(|(name, value)| line(format!("{name:<10} {value}")));
-    Ok(())
+    let mut out = Output::new(&answer);
+    lines(&answer).iter().for_each(|(name, value)| out.line(format!("{name:<10} {value}")));
+    Ok(out)
 }
 
 fn lines(account: &CarbonAccount) -> Vec<(&'static str, String)> {

@@ -7,7 +7,8 @@ use mesh30k_ledger::features::carbon::IntensitySource;
 use mesh30k_ledger::types::{TimeMs, Zone};
 use mesh30k_terminal::bar;
 
-use crate::output::{from_now, json, line, table};
+use crate::output::from_now;
+use crate::render::Output;
 use crate::session::Session;
 use crate::units;
 
@@ -24,8 +25,8 @@ pub(crate) struct IntensityArgs {
     all: bool,
 }
 
-/// Prints the ledger's intensities with their sources, and the state of the node's feeds.
-pub(super) fn intensity(session: &Session, args: &IntensityArgs) -> Result<()> {
+/// Returns the ledger's intensities with their sources, and the state of the node's feeds.
+pub(super) fn intensity(session: &Session, args: &IntensityArgs) -> Result<Output> {
     let query = args.zone.map(|zone| format!("?zone={zone}")).unwrap_or_default();
     let mut answer: IntensityAnswer = session.client()?.get(&format!("/v1/carbon/intensity{query}"))?;
     if args.zone.is_none() && !args.all {
@@ -35,26 +36,24 @@ pub(super) fn intensity(session: &Session, args: &IntensityArgs) -> Result<()> {
             is_followed || is_reported || answer.hosts.contains(&row.zone)
         });
     }
-    if session.wants_json() {
-        return json(&answer);
-    }
+    let mut out = Output::new(&answer);
     if args.hourly {
-        answer.zones.iter().for_each(print_history);
-        return Ok(());
+        answer.zones.iter().for_each(|zone| write_history(&mut out, zone));
+        return Ok(out);
     }
     let row = |row: &ZoneIntensity| {
         let [applied, table] = [row.mg_per_kwh, row.table_mg_per_kwh].map(units::intensity);
         let reports: Vec<String> = row.reports_mg_per_kwh.iter().copied().map(units::intensity).collect();
         vec![row.zone.to_string(), applied, table, source(row, answer.time), reports.join(" ")]
     };
-    line(format!("The ledger's values at {}:", units::utc(answer.time)));
-    table(&["zone", "g/kWh", "table", "source", "reports"], &[1, 2], answer.zones.iter().map(row).collect());
-    line(format!("Table: {}.", answer.table_source));
+    out.line(format!("The ledger's values at {}:", units::utc(answer.time)));
+    out.table(&["zone", "g/kWh", "table", "source", "reports"], &[1, 2], answer.zones.iter().map(row).collect());
+    out.line(format!("Table: {}.", answer.table_source));
     if answer.feeds.is_empty() {
-        line("This node has no live feed. To add one, set carbon.zone and carbon.key_file.");
+        out.line("This node has no live feed. To add one, set carbon.zone and carbon.key_file.");
     }
-    answer.feeds.iter().for_each(print_feed);
-    Ok(())
+    answer.feeds.iter().for_each(|feed| write_feed(&mut out, feed));
+    Ok(out)
 }
 
 fn source(row: &ZoneIntensity, now: TimeMs) -> String {
@@ -67,9 +66,9 @@ fn source(row: &ZoneIntensity, now: TimeMs) -> String {
     format!("{source}{}", stale.unwrap_or_default())
 }
 
-fn print_feed(feed: &IntensityFeed) {
-    line(format!("This node's feed for {} ({}):", feed.zone, feed.source));
-    line(feed.reading.map_or_else(
+fn write_feed(out: &mut Output, feed: &IntensityFeed) {
+    out.line(format!("This node's feed for {} ({}):", feed.zone, feed.source));
+    out.line(feed.reading.map_or_else(
         || "  FALLBACK to the ledger's value".to_owned(),
         |reading| {
             let method = if reading.is_estimated { "estimated" } else { "measured" };
@@ -77,18 +76,18 @@ fn print_feed(feed: &IntensityFeed) {
         },
     ));
     if let Some(error) = &feed.error {
-        line(format!("  WARNING: {error} (failed polls: {})", feed.failures));
+        out.line(format!("  WARNING: {error} (failed polls: {})", feed.failures));
     }
 }
 
-fn print_history(row: &ZoneIntensity) {
+fn write_history(out: &mut Output, row: &ZoneIntensity) {
     let Some(most) = row.history.iter().map(|hour| hour.mg_per_kwh).max() else {
-        return line(format!("{} has no hourly values, because too few oracles have reported on it.", row.zone));
+        return out.line(format!("{} has no hourly values, because too few oracles have reported on it.", row.zone));
     };
-    line(format!("{}: the oracles' median for each hour, in g/kWh", row.zone));
+    out.line(format!("{}: the oracles' median for each hour, in g/kWh", row.zone));
     for hour in &row.history {
         let bar = bar(hour.mg_per_kwh, most, 30);
         let grams = units::intensity(hour.mg_per_kwh);
-        line(format!(" {} │{bar:<30}│ {grams:>6}", units::utc(hour.hour)));
+        out.line(format!(" {} │{bar:<30}│ {grams:>6}", units::utc(hour.hour)));
     }
 }

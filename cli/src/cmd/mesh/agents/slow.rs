@@ -5,26 +5,24 @@ use mesh30k_api::mesh::SlowRow;
 use mesh30k_membership_core::impedance::Bottleneck;
 use mesh30k_terminal::millis;
 
-use crate::output::{json, line, table};
+use crate::render::Output;
 use crate::session::Session;
 
-pub(super) fn run(session: &Session, query: &str) -> Result<()> {
+pub(super) fn run(session: &Session, query: &str) -> Result<Output> {
     let agents: Vec<SlowRow> = session.client()?.get(&format!("/v1/mesh/slow?{query}"))?;
-    if session.wants_json() {
-        return json(&agents);
-    }
+    let mut out = Output::new(&agents);
     if agents.is_empty() {
-        line("No working machine agents match; `mesh30k mesh agents` lists agents in any state.");
-        return Ok(());
+        out.line("No working machine agents match; `mesh30k mesh agents` lists agents in any state.");
+        return Ok(out);
     }
     let headings = ["agent", "cluster", "node", "impedance", "bottleneck", "cause", "tasks"];
-    table(&headings, &[0, 2, 3, 4], agents.iter().map(cells).collect());
-    line(if agents.iter().any(|row| row.is_routed_around) {
+    out.table(&headings, &[0, 2, 3, 4], agents.iter().map(cells).collect());
+    out.line(if agents.iter().any(|row| row.is_routed_around) {
         "Tasks are automatically routed around slow agents until they recover."
     } else {
         "No agent is too slow for tasks. Slow agents are routed around automatically."
     });
-    Ok(())
+    Ok(out)
 }
 
 fn cells(row: &SlowRow) -> Vec<String> {

@@ -14,8 +14,8 @@ use crate::confirm::is_confirmed;
 use crate::exit::{RefusedError, UsageError};
 use crate::joined::NodePlace;
 use crate::node_dir::NodeDir;
-use crate::output::{json, line, note};
-use crate::session::Session;
+use crate::output::note;
+use crate::render::Output;
 
 #[derive(Args)]
 pub(super) struct Takeover {
@@ -27,7 +27,7 @@ pub(super) struct Takeover {
 }
 
 impl Takeover {
-    pub(super) fn run(self, session: &Session) -> Result<()> {
+    pub(super) fn run(self) -> Result<Output> {
         let folder = self.place.folder()?;
         let config = layers(Some(&self.place.config_file()?), &[])?.finish()?;
         ensure!(
@@ -42,18 +42,15 @@ impl Takeover {
         } else {
             with_node(config, |is_running| self.recover(&folder, is_running))?
         };
-        if session.wants_json() {
-            json(&plan)?;
-        } else {
-            line(format!("recovered: {} is the only validator; removed {}", plan.survivor, list(&plan.removed)));
-        }
+        let mut out = Output::new(&plan);
+        out.line(format!("recovered: {} is the only validator; removed {}", plan.survivor, list(&plan.removed)));
         if !was_running {
-            note(format_args!("Start the node with `{}`.", folder.start_command()));
+            out.note(format_args!("Start the node with `{}`.", folder.start_command()));
         }
         if plan.followers.len() < 2 {
-            note("Add machines with `mesh30k invite`. With three members, the mesh survives the loss of any one.");
+            out.note("Add machines with `mesh30k invite`. With three members, the mesh survives the loss of any one.");
         }
-        Ok(())
+        Ok(out)
     }
 
     fn recover(&self, folder: &NodeDir, is_running: &dyn Fn() -> bool) -> Result<RecoveryPlan> {

@@ -11,7 +11,7 @@ use mesh30k_ledger::types::{AccountId, Height};
 use serde::Serialize;
 
 use crate::exit::RefusedError;
-use crate::output::{json, line};
+use crate::render::Output;
 use crate::session::{FINAL_TIMEOUT, Session};
 
 /// The next step of a rotation, determined by the account's key policy on the ledger.
@@ -46,7 +46,7 @@ struct Rotated {
     height: Option<Height>,
 }
 
-pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> Result<()> {
+pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> Result<Output> {
     let entry = keystore.show(name)?;
     ensure!(entry.kind == KeyKind::Encrypted, entry.no_secret());
     let client = session.client()?;
@@ -73,7 +73,7 @@ pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> 
         // A dry run must not create the new key. The effect and the fee are the same for any other key.
         let placeholder = SecretKey::from_seed(old.0).public();
         let op = Operation::RotateKey(RotateKey::Account(KeyPolicy::single(placeholder)));
-        return session.submit(name.as_str(), op).map(drop);
+        return session.execute(name.as_str(), op);
     }
     session.warn_of_open_files(name.as_str())?;
     let passphrase = session.passphrase(&format!("Passphrase for key {name}: "))?;
@@ -100,15 +100,13 @@ pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> 
         old_key: old_name.to_string(),
         height,
     };
-    if session.wants_json() {
-        return json(&rotated);
-    }
+    let mut out = Output::new(&rotated);
     let told = height.map_or_else(|| "already on the ledger".to_owned(), |height| format!("final in block {height}"));
-    line(format!("rotated key {name}, the account is unchanged: {told}"));
-    line(format!("  account     {}", rotated.account));
-    line(format!("  public key  {}", rotated.public_key));
-    line(format!("  old key     revoked and kept as {old_name}; back up both keys"));
-    Ok(())
+    out.line(format!("rotated key {name}, the account is unchanged: {told}"));
+    out.line(format!("  account     {}", rotated.account));
+    out.line(format!("  public key  {}", rotated.public_key));
+    out.line(format!("  old key     revoked and kept as {old_name}; back up both keys"));
+    Ok(out)
 }
 
 #[cfg(test)]

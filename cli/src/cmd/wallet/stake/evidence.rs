@@ -3,17 +3,16 @@
 use anyhow::Result;
 use mesh30k_chain::{EvidenceKind, EvidenceRow, EvidenceState};
 
-use crate::output::{json, line, or_dash, table};
+use crate::output::or_dash;
+use crate::render::Output;
 use crate::session::Session;
 
-pub(super) fn show(session: &Session, hex: bool) -> Result<()> {
+pub(super) fn show(session: &Session, hex: bool) -> Result<Output> {
     let rows: Vec<EvidenceRow> = session.client()?.get("/v1/evidence")?;
-    if session.wants_json() {
-        return json(&rows);
-    }
+    let mut out = Output::new(&rows);
     if rows.is_empty() {
-        line("This node has no evidence against any validator.");
-        return Ok(());
+        out.line("This node has no evidence against any validator.");
+        return Ok(out);
     }
     let cells = rows.iter().map(|row| {
         vec![
@@ -24,13 +23,13 @@ pub(super) fn show(session: &Session, hex: bool) -> Result<()> {
             row.tries.to_string(),
         ]
     });
-    table(&["height", "validator", "what", "state", "tries"], &[0, 1, 4], cells.collect());
+    out.table(&["height", "validator", "what", "state", "tries"], &[0, 1, 4], cells.collect());
     if hex {
         for row in &rows {
-            line(format!("{} {}", row.height, row.evidence_hex));
+            out.line(format!("{} {}", row.height, row.evidence_hex));
         }
     }
-    Ok(())
+    Ok(out)
 }
 
 const fn sort(sort: EvidenceKind) -> &'static str {

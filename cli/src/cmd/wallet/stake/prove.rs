@@ -11,7 +11,8 @@ use mesh30k_ledger::operation::{Operation, ProveEquivocation};
 
 use crate::exit::UsageError;
 use crate::files::read_text;
-use crate::output::{json, line, note, or_dash, sentence};
+use crate::output::{note, or_dash, sentence};
+use crate::render::{Output, emit_line};
 use crate::session::{NODE_KEY, Session};
 
 /// Maximum file size, enough for a halt report with all its evidence.
@@ -27,7 +28,7 @@ pub(crate) struct ProveArgs {
     key: String,
 }
 
-pub(super) fn prove(session: &Session, args: &ProveArgs) -> Result<()> {
+pub(super) fn prove(session: &Session, args: &ProveArgs) -> Result<Output> {
     let found = offences(read_text(&args.file, FILE_BYTES_MAX)?.as_bytes());
     let found = found.map_err(|error| UsageError(format!("{}: {}", args.file.display(), sentence(&error.into()))))?;
     ensure!(
@@ -42,10 +43,8 @@ pub(super) fn prove(session: &Session, args: &ProveArgs) -> Result<()> {
         match session.submit(&args.key, Operation::ProveEquivocation(ProveEquivocation(Box::new(offence)))) {
             Ok(None) => {}
             Ok(Some(row)) => {
-                if !session.wants_json() {
-                    let outcome = row.outcome.clone().unwrap_or_default();
-                    line(format!("{said}: {outcome}; final in block {}", or_dash(row.height)));
-                }
+                let outcome = row.outcome.clone().unwrap_or_default();
+                emit_line(format!("{said}: {outcome}; final in block {}", or_dash(row.height)));
                 rows.push(row);
             }
             // Continue after an error. One offence may already have been slashed, and the others should still be
@@ -57,7 +56,7 @@ pub(super) fn prove(session: &Session, args: &ProveArgs) -> Result<()> {
         return Err(failures.swap_remove(0));
     }
     failures.iter().for_each(|failure| note(sentence(failure)));
-    if session.wants_json() && !rows.is_empty() { json(&rows) } else { Ok(()) }
+    Ok(if rows.is_empty() { Output::empty() } else { Output::new(&rows) })
 }
 
 fn describe_offence(place: &SigningSlot) -> String {
