@@ -18,6 +18,7 @@ mod bindings;
 mod cycles;
 mod dependencies;
 mod documents;
+mod errors;
 mod labels;
 mod mask;
 mod mechanisms;
@@ -152,6 +153,16 @@ fn binary_does_not_contain_simulator() {
 #[test]
 fn only_testnet_command_uses_testnet_crate() {
     enforce(dependencies::testnet_from_cli);
+}
+
+#[test]
+fn errors_are_typed() {
+    enforce(errors::strings);
+}
+
+#[test]
+fn no_decision_depends_on_wording() {
+    enforce(errors::wording);
 }
 
 #[test]
