@@ -7,7 +7,8 @@
 mod tests;
 mod writer;
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use mesh30k_ledger::types::{Hash, TimeMs};
@@ -17,7 +18,7 @@ use tokio::sync::watch;
 pub(crate) use self::writer::Writer;
 use crate::attached::TokenId;
 
-/// Maximum number of calls in the log. The oldest call that has ended is forgotten first.
+/// Maximum number of calls in the log.
 const CALLS_MAX: usize = 1_000;
 
 /// A call's sequence number and its record.
@@ -30,6 +31,8 @@ pub(crate) struct CallLog(watch::Sender<Calls>);
 struct Calls {
     /// The records by sequence number.
     records: BTreeMap<u64, CallRecord>,
+    /// The sequence numbers of each token's records. No set is empty.
+    by_token: BTreeMap<Option<TokenId>, BTreeSet<u64>>,
     /// The version of the latest change to any record.
     version: u64,
 }
@@ -45,8 +48,10 @@ impl CallLog {
     fn restore(stored: Vec<Numbered>, now: TimeMs) -> Self {
         // Starting from the time makes the version increase across restarts, too.
         let version = now.0.saturating_mul(1_000);
-        let mut calls = Calls { records: BTreeMap::new(), version };
-        calls.records.extend(stored);
+        let mut calls = Calls { records: BTreeMap::new(), by_token: BTreeMap::new(), version };
+        for (number, record) in stored {
+            calls.insert(number, record);
+        }
         calls.shrink_to(CALLS_MAX);
         for record in calls.records.values_mut() {
             record.interrupt();
@@ -65,7 +70,7 @@ impl CallLog {
             calls.version += 1;
             record.version = calls.version;
             calls.shrink_to(CALLS_MAX - 1);
-            calls.records.insert(number, record);
+            calls.insert(number, record);
         });
         LoggedCall { log: self.clone(), number }
     }
@@ -91,13 +96,27 @@ impl CallLog {
 }
 
 impl Calls {
+    fn insert(&mut self, number: u64, record: CallRecord) {
+        self.by_token.entry(record.token).or_default().insert(number);
+        self.records.insert(number, record);
+    }
+
     fn shrink_to(&mut self, count: usize) {
-        while self.records.len() > count {
-            match self.records.iter().find(|(_, record)| !record.is_running()) {
-                Some((&oldest_ended, _)) => drop(self.records.remove(&oldest_ended)),
-                None => drop(self.records.pop_first()),
-            }
+        while self.records.len() > count && self.evict().is_some() {}
+    }
+
+    /// Removes a call of the token that has the most, so that one token cannot evict the history of the others. Its
+    /// oldest call that has ended goes first.
+    fn evict(&mut self) -> Option<CallRecord> {
+        let tokens = self.by_token.iter_mut();
+        let (&token, numbers) = tokens.max_by_key(|(_, numbers)| (numbers.len(), Reverse(numbers.first().copied())))?;
+        let has_ended = |number: &u64| self.records.get(number).is_some_and(|record| !record.is_running());
+        let number = numbers.iter().copied().find(has_ended).or(numbers.first().copied())?;
+        numbers.remove(&number);
+        if numbers.is_empty() {
+            self.by_token.remove(&token);
         }
+        self.records.remove(&number)
     }
 }
 

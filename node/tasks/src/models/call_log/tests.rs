@@ -79,6 +79,18 @@ fn flood_of_calls_is_bounded_and_does_not_evict_a_running_call() {
 }
 
 #[test]
+fn flood_by_one_token_evicts_only_its_own_calls() {
+    let log = CallLog::restore(Vec::new(), NOW);
+    complete(&log, "owner");
+    drop(log.begin(Some(Hash::of(b"ana")), "quiet", NOW));
+    for _ in 0..CALLS_MAX {
+        drop(log.begin(Some(Hash::of(b"ben")), "flood", NOW));
+    }
+    let labels: Vec<_> = listed(&log).into_iter().map(|call| call.label).collect();
+    assert_eq!(labels[CALLS_MAX - 3..], ["flood", "quiet", "owner"]);
+}
+
+#[test]
 fn calls_continue_without_a_disk_and_are_written_when_it_returns() {
     let dir = tempfile::tempdir().unwrap();
     let (mut writer, log) = Writer::open(dir.path(), NOW).unwrap();
