@@ -20,7 +20,7 @@ pub struct CallRecord {
     pub served: ModelCallStatus,
     /// The price of the billed tokens.
     pub cost: Uftns,
-    /// Set once the host has ended its answer.
+    /// The footprint of the billed tokens. Set when the answer ends or is cut off.
     pub footprint: Option<Footprint>,
     /// See [`TaskStatus::version`].
     #[serde(skip)]

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use mesh30k_api::models::ModelBill;
+use mesh30k_ledger::features::carbon::Footprint;
 use mesh30k_ledger::types::{AgentId, TimeMs};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
@@ -193,6 +194,10 @@ impl Session {
             unpaid_since: None,
         };
         let outcome = attempt.run().await;
+        if attempt.usage.tokens() > 0 {
+            let footprint = attempt.footprint();
+            self.logged.update(|record| record.footprint = footprint);
+        }
         shared.router().on_ended(agent);
         let has_failed = match &outcome {
             Ok(_) => false,
@@ -342,7 +347,7 @@ impl Attempt<'_> {
 
     /// Counts a batch and sends it to the caller.
     async fn pass_on(&mut self, head: Head, batch: &Batch) -> Result<(), AttemptError> {
-        let Session { shared, call, prompt, updates, logged } = self.session;
+        let Session { shared, call, prompt, updates, .. } = self.session;
         self.bytes += batch.bytes.len();
         if !matches!(head.status, 200 | 400..=599) || self.bytes > ANSWER_BYTES_MAX {
             return Err(LinkError::malformed().into());
@@ -362,10 +367,7 @@ impl Attempt<'_> {
         self.accept(usage);
         let mut bill = self.session.bill(self.server, self.usage);
         if batch.end.is_some() {
-            let services = &shared.context.services;
-            let footprint = services.footprint((0, self.usage.tokens()), (self.server.host, None), &services.account());
-            bill.carbon_ug = footprint.map_or(0, |footprint| footprint.carbon_ug);
-            logged.update(|record| record.footprint = footprint);
+            bill.carbon_ug = self.footprint().map_or(0, |footprint| footprint.carbon_ug);
         }
         updates
             .send(Update::Part { head, bytes: batch.bytes.clone(), bill })
@@ -379,6 +381,12 @@ impl Attempt<'_> {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Estimates the energy and the emissions of the billed tokens.
+    fn footprint(&self) -> Option<Footprint> {
+        let services = &self.session.shared.context.services;
+        services.footprint((0, self.usage.tokens()), (self.server.host, None), &services.account())
     }
 
     /// Raises the bill to `usage`, as far as the reservation covers it.
