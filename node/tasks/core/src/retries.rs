@@ -81,6 +81,17 @@ impl Retries {
         }
     }
 
+    /// Tells `recent` that `on` has delivered a part, and which other agents have failed it. Those failures count only
+    /// now, because until a part has a result, its input may be their cause.
+    pub fn report_result(&self, part: u32, on: CandidateId, recent: &mut RecentFailures, now: TimeMs) {
+        let tried = self.parts.get(&part).into_iter().flat_map(|failures| &failures.tried);
+        let failed = tried.filter(|(_, runs)| **runs > 0).filter_map(|(candidate, _)| candidate.agent);
+        failed.for_each(|agent| recent.on_failure(agent, now));
+        if let Some(agent) = on.agent {
+            recent.on_result(agent);
+        }
+    }
+
     /// Chooses a candidate like [`Scheduler::choose`], but avoids those on which the part has failed. An agent
     /// that has just failed other work gets the part only if it would otherwise wait.
     #[must_use]
@@ -150,7 +161,7 @@ impl Retries {
 
 #[cfg(test)]
 mod tests {
-    use mesh30k_ledger::types::NodeId;
+    use mesh30k_ledger::types::{AgentId, NodeId};
 
     use super::*;
 
@@ -162,6 +173,21 @@ mod tests {
         for code in [FailureCode::Budget, FailureCode::LimitReached] {
             assert_eq!(Penalty::of_funding(code), Penalty::Declined);
         }
+    }
+
+    #[test]
+    fn agent_is_blamed_only_for_a_part_that_another_delivers() {
+        let mut retries = Retries::default();
+        let on = |agent| CandidateId { host: NodeId(1), agent: Some(AgentId(agent)) };
+        let attempts =
+            [(0, 1, Penalty::Failed), (0, 2, Penalty::Transient), (0, 3, Penalty::Failed), (1, 4, Penalty::Failed)];
+        for (part, agent, penalty) in attempts {
+            retries.on_failure(part, on(agent), penalty, Failure::failed("crashed")).unwrap();
+        }
+        let mut recent = RecentFailures::default();
+        retries.report_result(0, on(3), &mut recent, TimeMs(0));
+        let avoided = [1, 2, 3, 4].map(|agent| recent.is_last_resort(AgentId(agent), TimeMs(0)));
+        assert_eq!(avoided, [true, false, false, false]);
     }
 
     #[test]

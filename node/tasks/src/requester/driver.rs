@@ -220,9 +220,7 @@ impl Driver {
         };
         let total_ms = monotonic().since_ms(started);
         self.stalls.on_result(on);
-        if let Some(agent) = on.agent {
-            self.funding.context.recent_failures().on_result(agent);
-        }
+        self.retries.report_result(part, on, &mut self.funding.context.recent_failures(), monotonic());
         self.scheduler.on_result(on, (wall_us / 1_000).min(total_ms), total_ms);
         (self.fuel_seen, self.progressed) = (self.fuel_seen.max(fuel), monotonic());
         let losers = self.attempts.iter().filter(|((of, _), running)| *of == part && !running.is_verifying());
@@ -275,9 +273,6 @@ impl Driver {
             code if code.retry() == Retry::Later => Penalty::Transient,
             _ => Penalty::Failed,
         };
-        if let (Penalty::Failed, Some(agent)) = (penalty, on.agent) {
-            self.funding.context.recent_failures().on_failure(agent, monotonic());
-        }
         let may_stall = is_believed || self.funding.context.services.is_private();
         if penalty == Penalty::Transient && !may_stall && self.stalls.on_refused(on, monotonic()) {
             return Ok((Penalty::Declined, failure));
