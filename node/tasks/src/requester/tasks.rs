@@ -51,6 +51,8 @@ pub(crate) struct Tasks {
     damaged: BTreeMap<Hash, DamagedTask>,
     /// Submissions whose ids start with the same byte take turns, so that a repeated submission is charged only once.
     turns: [tokio::sync::Mutex<()>; 256],
+    /// Held from counting a token's programs until its new one is listed, so that no two get the last free place.
+    program_admission: tokio::sync::Mutex<()>,
 }
 
 impl Tasks {
@@ -88,6 +90,7 @@ impl Tasks {
             tasks: Mutex::new(tasks),
             damaged,
             turns: std::array::from_fn(|_| Default::default()),
+            program_admission: tokio::sync::Mutex::default(),
         })
     }
 
@@ -124,6 +127,15 @@ impl Tasks {
             self.check_balance(&submission)?;
             submission.token = Some((token, self.token_charge(&submission.spec)));
         }
+        // Other submissions may have been admitted since the first check.
+        let _admission = match (token, &submission.spec.program) {
+            (Some(token), Program::Wasm(_)) => {
+                let admission = self.program_admission.lock().await;
+                self.check_token(token, &submission.spec)?;
+                Some(admission)
+            }
+            _ => None,
+        };
         let dir = self.dir.clone();
         let tokens = self.context.services.tokens.clone();
         let stored = blocking(move || {
