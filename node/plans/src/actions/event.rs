@@ -15,7 +15,7 @@ use mesh30k_arrival_core::event::{
 use mesh30k_ledger::types::{AgentClass, Capabilities, Scope, SectorId};
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::Value;
-use mesh30k_runtime::private_file::{self, FileError};
+use mesh30k_runtime::private_file;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::time::MeshTimeUs;
 use tokio_util::sync::CancellationToken;
@@ -131,7 +131,7 @@ async fn send(
         event.set_timeout(microseconds(arguments.number("timeout")).unwrap_or(GATHER_TIMEOUT_US));
     }
     let deadline = event.deadline;
-    let signed = sign(services, event).await.map_err(|error| Failure::internal(error.to_string()))?;
+    let signed = sign(services, event).await?;
     let id = services.arrival.start(signed, Admission::InTime).await?;
     let report = async {
         let mut report = pin!(services.arrival.wait_report(id, until_report(services, deadline.0)));
@@ -179,9 +179,10 @@ fn plan_request(services: &Services, call: &Call) -> Result<PlanRequest, Failure
 }
 
 /// Signs with the node's key, under the session in [`SESSION_FILE`] if that file exists.
-async fn sign(services: &Services, event: Event) -> Result<SignedEvent, FileError> {
+async fn sign(services: &Services, event: Event) -> Result<SignedEvent, Failure> {
     let path = services.data_dir.join(SESSION_FILE);
-    let session: Option<Session> = blocking(move || private_file::load(&path)).await?;
+    let loaded = blocking(move || private_file::load(&path)).await;
+    let session: Option<Session> = loaded.map_err(|error| Failure::internal(error.to_string()))?;
     let context = services.ledger.context();
     let key = services.identity.account();
     Ok(match session {
@@ -190,7 +191,7 @@ async fn sign(services: &Services, event: Event) -> Result<SignedEvent, FileErro
     })
 }
 
-/// Holds a council and returns its answers. A node whose key is not an operator's can ask only its own agents.
+/// Holds a council and returns its answers. Without an operator's key or session, a node can ask only its own agents.
 pub(crate) async fn council(services: &Arc<Services>, call: &Call) -> Result<Value, RequestError> {
     let request = CouncilRequest {
         question: text(services, call, "question").await?,
@@ -199,8 +200,8 @@ pub(crate) async fn council(services: &Arc<Services>, call: &Call) -> Result<Val
         ..CouncilRequest::default()
     };
     let plan = services.arrival.plan_council(&request).await?;
-    let signed =
-        plan.event(&request.question, &nonce()?).sign(&services.ledger.context(), &services.identity.account());
+    let event = plan.event(&request.question, &nonce()?);
+    let signed = sign(services, event).await?;
     let convened = match services.arrival.convene(signed).await {
         Err(EventError::Event(InvalidEvent::NotAnOperator(_))) => services.arrival.convene_own(&request).await,
         convened => convened,
