@@ -131,14 +131,15 @@ async fn send(
         event.set_timeout(microseconds(arguments.number("timeout")).unwrap_or(GATHER_TIMEOUT_US));
     }
     let deadline = event.deadline;
+    let has_effects = event.effects;
     let signed = sign(services, event).await?;
     let id = services.arrival.start(signed, Admission::InTime).await?;
     let report = async {
         let mut report = pin!(services.arrival.wait_report(id, until_report(services, deadline.0)));
-        // The agents that a freeze does not cover still act at T.
+        // The agents that a freeze does not cover still act at T. A gather is judged by its report alone.
         tokio::select! {
             biased;
-            () = is_frozen => {
+            () = is_frozen, if has_effects => {
                 report.await;
                 Err("a freeze began before its report")
             }
