@@ -87,7 +87,10 @@ pub(crate) async fn gather(
     let on_time = judged.in_window;
     if judged.ready_ppm < wanted_ppm {
         let advice = format!("widen `window` or lower `min_ready`, and see `mesh30k event show {id}`");
-        return Err(Failure::failed(format!("only {on_time} of {agents} agents were on time; {advice}")).into());
+        let counted_ms = judged.window_us as f64 / 1e3;
+        let rounded = if judged.window_us < window_us { ", to which `window` was rounded down" } else { "" };
+        let outcome = format!("only {on_time} of {agents} agents were on time (within {counted_ms} ms{rounded})");
+        return Err(Failure::failed(format!("{outcome}; {advice}")).into());
     }
     let answers = judged.report.answers.iter().map(|(answer, count)| {
         Value::record([("answer", Value::text(answer)), ("count", Value::Number(*count as f64))])
