@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::{ANSWER_BYTES_MAX, Format, Head, Payload};
 use crate::attached::Usage;
-use crate::sse::EventParser;
+use crate::sse::{Event, EventParser};
 
 /// Assumed number of bytes per token.
 const BYTES_PER_TOKEN: usize = 4;
@@ -54,7 +54,7 @@ impl Meter {
             Format::Events => {
                 // The host and the requester both end an answer before it reaches the parser's limit.
                 for event in self.parser.feed(bytes).iter().flatten() {
-                    self.read(&Payload::of_event(event));
+                    self.read_event(event);
                 }
                 self.raise(self.reported.unwrap_or(Usage { prompt_tokens: 0, completion_tokens: self.events }));
             }
@@ -72,6 +72,9 @@ impl Meter {
             let body = std::mem::take(&mut self.unparsed);
             self.read(&Payload::parse(&body));
         }
+        // The parser is emptied, so that the ceiling does not count the last event twice.
+        let parser = std::mem::replace(&mut self.parser, EventParser::new(ANSWER_BYTES_MAX));
+        parser.unterminated().iter().for_each(|event| self.read_event(event));
         let estimate = match self.head.format {
             Format::Events => {
                 Usage { prompt_tokens: 0, completion_tokens: self.events }.cut_short(self.prompt_estimate)
@@ -94,6 +97,12 @@ impl Meter {
 
     fn raise(&mut self, usage: Usage) {
         self.usage = self.usage.at_least(usage.at_most(self.ceiling()));
+    }
+
+    fn read_event(&mut self, event: &Event) {
+        let payload = Payload::of_event(event);
+        self.read(&payload);
+        payload.separate_lines(event).iter().for_each(|(_, line)| self.read(line));
     }
 
     /// Reads one event or one whole answer.
@@ -185,6 +194,15 @@ mod tests {
         let usage = "data: {\"usage\":{\"prompt_tokens\":31,\ndata: \"completion_tokens\":25}}\n\n";
         assert_eq!(billed(EVENTS, token.repeat(10).as_bytes()), (20, 10));
         assert_eq!(billed(EVENTS, (token.repeat(10) + usage).as_bytes()), (31, 25));
+    }
+
+    #[test]
+    fn events_without_blank_lines_are_counted() {
+        let tokens = "data: {\"choices\":[{\"delta\":{\"content\":\"word\"}}]}\n".repeat(10);
+        let usage = "\ndata: {\"usage\":{\"prompt_tokens\":31,\"completion_tokens\":25}}";
+        for (end, expected) in [("\n", (20, 10)), ("", (20, 10)), (usage, (31, 25))] {
+            assert_eq!(billed(EVENTS, format!("{tokens}{end}").as_bytes()), expected, "{end:?}");
+        }
     }
 
     #[test]

@@ -74,6 +74,15 @@ impl Payload {
         payload
     }
 
+    /// Returns each data line of this payload's `event` with its own payload, if there are several and they are not one
+    /// JSON value. A standard client ignores such an event, but a lenient client takes each line as an event.
+    pub(crate) fn separate_lines<'a>(&self, event: &'a Event) -> Vec<(&'a str, Self)> {
+        if !self.json.is_null() || !event.data.contains('\n') {
+            return Vec::new();
+        }
+        event.data.lines().map(|line| (line, Self::parse(line.as_bytes()))).collect()
+    }
+
     #[must_use]
     pub const fn json(&self) -> &Value {
         &self.json
