@@ -7,7 +7,7 @@ use hashlink::LinkedHashMap;
 use serde_json::Value;
 
 use crate::models::payload::{items, text};
-use crate::models::{Format, Head, Payload};
+use crate::models::{Ending, Format, Head, Payload};
 use crate::sse::{Event, EventParser};
 
 /// An answer that is assembled as its bytes arrive. For an event stream, it keeps only the texts.
@@ -17,14 +17,26 @@ pub struct Output {
     parser: EventParser,
     /// An answer that is not an event stream.
     unparsed: Vec<u8>,
-    choices: BTreeMap<Source, Choice>,
+    /// What a client reads that follows the SSE standard.
+    standard: View,
+    /// What a lenient client reads, once that differs. See [`Payload::separate_lines`].
+    lenient: Option<View>,
 }
+
+/// The texts that one kind of client assembles. Text that it ignores must stay out of them, or a host could use that
+/// text to split a secret.
+#[derive(Clone, Debug, Default)]
+struct View(BTreeMap<Source, Choice>);
 
 /// The place of a text in the OpenAI formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
     /// A choice of a chat completion, by its index.
     Chat(u64),
+    /// Only the deltas of that choice, because many clients ignore a message in a stream.
+    ChatDeltas(u64),
+    /// The messages of that choice that are next to a delta.
+    ChatRepeated(u64),
     /// The delta events of a response.
     Deltas,
     /// A whole response. In a stream, it repeats the deltas.
@@ -36,7 +48,7 @@ enum Source {
 }
 
 /// One alternative of an answer.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Choice {
     /// The text of the answer itself.
     pub(super) content: Vec<u8>,
@@ -53,7 +65,7 @@ impl Output {
     pub fn new(head: Head) -> Self {
         // No event may escape the checks by its size. The caller limits the whole answer.
         let parser = EventParser::new(usize::MAX);
-        Self { head, parser, unparsed: Vec::new(), choices: BTreeMap::new() }
+        Self { head, parser, unparsed: Vec::new(), standard: View::default(), lenient: None }
     }
 
     /// Returns a program's whole output.
@@ -87,27 +99,46 @@ impl Output {
             self.parser.unterminated().iter().for_each(|event| self.read_event(event));
         } else {
             let body = std::mem::take(&mut self.unparsed);
-            if self.head.format == Format::Text || !self.read(&Payload::parse(&body)) {
-                self.choice(Source::Plain).content = body;
+            let payload = (self.head.format == Format::Json).then(|| Payload::parse(&body));
+            let has_failed = !self.is_success() || payload.as_ref().and_then(Payload::ending) == Some(Ending::Failed);
+            let is_recognised = payload.is_some_and(|payload| self.standard.read(&payload));
+            if !is_recognised {
+                self.standard.choice(Source::Plain).content = body;
+            } else if has_failed {
+                self.standard.add_aside(&body);
             }
         }
-        if self.choices.keys().all(|source| *source == Source::Aside) && self.head.format == Format::Events {
-            self.choice(Source::Plain);
+        if self.standard.0.keys().all(|source| *source == Source::Aside) && self.head.format == Format::Events {
+            self.standard.choice(Source::Plain);
         }
         let is_error = !self.head.is_success();
-        let choices = self.choices.into_iter();
-        choices.map(|(source, choice)| Choice { is_aside: is_error || source == Source::Aside, ..choice }).collect()
+        let is_aside = |source: Source| is_error || matches!(source, Source::Aside | Source::ChatDeltas(_));
+        let choices = [self.standard].into_iter().chain(self.lenient).flat_map(|view| view.0);
+        choices
+            .filter(|(source, choice)| !matches!(source, Source::ChatRepeated(_)) || choice.texts().next().is_some())
+            .map(|(source, choice)| Choice { is_aside: is_aside(source), ..choice })
+            .collect()
     }
 
     fn read_event(&mut self, event: &Event) {
-        if self.read(&Payload::of_event(event)) {
-            return;
+        let payload = Payload::of_event(event);
+        let lines = payload.separate_lines(event);
+        if lines.is_empty() || payload.ending() == Some(Ending::Failed) {
+            self.standard.read_data(&event.data, &payload);
+            self.lenient.iter_mut().for_each(|lenient| lenient.read_data(&event.data, &payload));
         }
-        // Lenient clients take each line as an event.
-        for line in event.data.lines() {
-            if !self.read(&Payload::parse(line.as_bytes())) {
-                self.choice(Source::Aside).content.extend(line.bytes().chain([b'\n']));
-            }
+        for (line, payload) in lines {
+            self.lenient.get_or_insert_with(|| self.standard.clone()).read_data(line, &payload);
+        }
+    }
+}
+
+impl View {
+    /// Reads the data of an event. A client may show all of an error or of an unknown format.
+    fn read_data(&mut self, data: &str, payload: &Payload) {
+        let is_recognised = self.read(payload);
+        if !is_recognised || payload.ending() == Some(Ending::Failed) {
+            self.add_aside(data.as_bytes());
         }
     }
 
@@ -115,8 +146,12 @@ impl Output {
     fn read(&mut self, payload: &Payload) -> bool {
         let value = payload.json();
         for update in payload.choices() {
-            let assembled = self.choice(Source::Chat(update.index));
-            update.delta.into_iter().chain(update.message).for_each(|message| assembled.add_message(message));
+            self.choice(Source::Chat(update.index)).add_message(update.addition());
+            let Some(delta) = update.delta else { continue };
+            self.choice(Source::ChatDeltas(update.index)).add_message(delta);
+            if let Some(message) = update.message {
+                self.choice(Source::ChatRepeated(update.index)).add_message(message);
+            }
         }
         for (position, item) in (0_u64..).zip(items(payload.response(), "output")) {
             let response = self.choice(Source::Response);
@@ -136,13 +171,17 @@ impl Output {
         }
         let asides = ["/error", "/response/error", "/message", "/text", "/arguments", "/part", "/item"];
         for aside in asides.into_iter().filter_map(|pointer| value.pointer(pointer)).filter(|it| !it.is_null()) {
-            self.choice(Source::Aside).content.extend(format!("{aside}\n").bytes());
+            self.add_aside(aside.to_string().as_bytes());
         }
         payload.is_recognised()
     }
 
+    fn add_aside(&mut self, text: &[u8]) {
+        self.choice(Source::Aside).content.extend(text.iter().chain(b"\n"));
+    }
+
     fn choice(&mut self, source: Source) -> &mut Choice {
-        self.choices.entry(source).or_default()
+        self.0.entry(source).or_default()
     }
 }
 

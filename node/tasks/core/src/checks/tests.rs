@@ -74,6 +74,23 @@ proptest! {
 }
 
 #[test]
+fn text_that_a_client_ignores_does_not_split_a_secret() {
+    let (start, end) = KEY.split_at(8);
+    let [start, end, space] = [start, end, " "].map(|piece| event(0, 0, piece));
+    let beside_delta = json!({ "choices": [{ "delta": {}, "message": { "content": " " } }] });
+    let without_delta = json!({ "choices": [{ "message": { "content": " " } }] });
+    for rest in [
+        format!("{space}\ndata: x\n\ndata: {end}"),
+        format!("{beside_delta}\n\ndata: {end}"),
+        format!("{without_delta}\n\ndata: {end}"),
+        format!("{end}\ndata: x"),
+    ] {
+        let body = format!("data: {start}\n\ndata: {rest}\n\n");
+        assert!(blocked(json!("secrets"), answer(Format::Events, &body, 7)).is_some(), "{body}");
+    }
+}
+
+#[test]
 fn whole_answers_and_errors_are_searched() {
     let call = json!({ "function": { "arguments": json!({ "key": KEY }).to_string() } });
     for body in [
@@ -81,6 +98,9 @@ fn whole_answers_and_errors_are_searched() {
         json!({ "output": [{ "type": "reasoning", "summary": [{ "text": KEY }] }] }),
         json!({ "output": [{ "type": "message", "content": [{ "type": "output_text", "text": KEY }] }] }),
         json!({ "error": { "message": KEY } }),
+        json!({ "choices": [], "error": {}, "detail": KEY }),
+        json!({ "type": "response.failed", "response": { "detail": KEY } }),
+        json!({ "choices": [{ "delta": {}, "message": { "content": KEY } }] }),
         json!({ "unknown": KEY }),
     ] {
         assert!(blocked(json!("secrets"), answer(Format::Json, &body.to_string(), 7)).is_some(), "{body}");
