@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
 use mesh30k_api::models::ModelBill;
-use mesh30k_tasks::models::Answer;
+use mesh30k_tasks::models::{Answer, CallEntry};
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::checks::Output;
 use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, Completion, Ending, Endpoint, Format, Head, Payload};
@@ -73,6 +73,8 @@ pub struct Reply {
     failure: Option<OpenAiError>,
     hooks: VecDeque<Hook>,
     tap: Option<Tap>,
+    /// The call in the history, which fails if the reply does. `None` if the reply did not come from a single call.
+    entry: Option<CallEntry>,
 }
 
 enum Decoder {
@@ -82,7 +84,13 @@ enum Decoder {
 
 impl Reply {
     /// Reads a whole answer, or the head of a stream.
-    pub(super) async fn of_answer(request: &Request, mut answer: Answer) -> Result<Self, OpenAiError> {
+    pub(super) async fn of_answer(request: &Request, answer: Answer) -> Result<Self, OpenAiError> {
+        let entry = answer.entry();
+        let reply = Self::decode(request, answer).await.inspect_err(|error| entry.reject(&error.clone().into()))?;
+        Ok(Self { entry: Some(entry), ..reply })
+    }
+
+    async fn decode(request: &Request, mut answer: Answer) -> Result<Self, OpenAiError> {
         let head = answer.head();
         let mut reply = Self::default();
         reply.summary.settle(&answer);
@@ -214,6 +222,9 @@ impl Reply {
         };
         // Tokens have been paid for, so a retry would pay again.
         self.failure = self.failure.take().or(step.err()).map(|failure| failure.retryable(false));
+        if let (Some(entry), Some(failure)) = (&self.entry, &self.failure) {
+            entry.reject(&failure.clone().into());
+        }
         Ok(true)
     }
 

@@ -36,6 +36,7 @@ mod wire;
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::models::{Head, Meter, estimate_prompt_tokens};
 
+pub use call_log::CallEntry;
 pub use client::{Answer, ModelCall, Models};
 pub(crate) use host::ModelHost;
 

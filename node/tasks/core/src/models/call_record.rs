@@ -60,15 +60,30 @@ impl CallRecord {
         self.state == TaskState::Running
     }
 
-    /// Ends the call as done or cancelled.
+    /// Ends the call as done or cancelled, or as failed if its answer was rejected.
     pub const fn end(&mut self, state: TaskState, now: TimeMs) {
-        self.state = state;
+        self.state = if self.failure_code.is_some() { TaskState::Failed } else { state };
         self.ended = Some(now);
     }
 
     /// Ends the call as failed.
     pub fn fail(&mut self, failure: &Failure, now: TimeMs) {
         self.end(TaskState::Failed, now);
+        self.set_failure(failure);
+    }
+
+    /// Records that the caller could not use the answer, unless the call has already failed. A running call fails only
+    /// when it ends, because its bill can still grow.
+    pub fn reject(&mut self, failure: &Failure) {
+        if self.failure_code.is_none() {
+            self.set_failure(failure);
+        }
+        if !self.is_running() {
+            self.state = TaskState::Failed;
+        }
+    }
+
+    fn set_failure(&mut self, failure: &Failure) {
         self.failure_code = Some(failure.code);
         self.detail = Some(shortened(&failure.to_string(), DETAIL_BYTES_MAX));
     }
@@ -84,8 +99,8 @@ impl CallRecord {
     /// Returns the summary for clients. `payer` is the node's account.
     #[must_use]
     pub fn status(&self, payer: AccountId) -> TaskStatus {
-        let failure =
-            self.failure_code.map(|code| Failure::new(code, self.detail.as_deref().unwrap_or(code.meaning())));
+        let code = self.failure_code.filter(|_| !self.is_running());
+        let failure = code.map(|code| Failure::new(code, self.detail.as_deref().unwrap_or(code.meaning())));
         let mut bill = Bill { cost_uftns: self.cost, ..Bill::default() };
         if let Some(footprint) = self.footprint {
             bill.add_footprint(footprint);

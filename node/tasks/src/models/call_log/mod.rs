@@ -13,6 +13,7 @@ use std::ops::RangeInclusive;
 
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_tasks_core::models::CallRecord;
+use mesh30k_types::failure::Failure;
 use tokio::sync::watch;
 
 pub(crate) use self::writer::Writer;
@@ -25,9 +26,10 @@ const CALLS_MAX: usize = 1_000;
 type Numbered = (u64, CallRecord);
 
 /// The recent model calls. Clones share the same state.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(crate) struct CallLog(watch::Sender<Calls>);
 
+#[derive(Debug)]
 struct Calls {
     /// The records by sequence number.
     records: BTreeMap<u64, CallRecord>,
@@ -38,7 +40,11 @@ struct Calls {
 }
 
 /// One running call's access to its record. Dropping it before the call has ended marks the call as incomplete.
-pub(super) struct LoggedCall {
+pub(super) struct LoggedCall(CallEntry);
+
+/// A model call's entry in the node's history. It can outlive the call.
+#[derive(Clone, Debug)]
+pub struct CallEntry {
     log: CallLog,
     number: u64,
 }
@@ -72,7 +78,7 @@ impl CallLog {
             calls.shrink_to(CALLS_MAX - 1);
             calls.insert(number, record);
         });
-        LoggedCall { log: self.clone(), number }
+        LoggedCall(CallEntry { log: self.clone(), number })
     }
 
     /// Returns the calls with these ids, newest first.
@@ -121,10 +127,25 @@ impl Calls {
 }
 
 impl LoggedCall {
-    /// Changes the record, unless the call has ended. So the first outcome is final.
+    /// Changes the record, unless the call has ended.
     pub(super) fn update(&self, change: impl FnOnce(&mut CallRecord)) {
+        self.0.update_if(CallRecord::is_running, change);
+    }
+
+    pub(super) fn entry(&self) -> CallEntry {
+        self.0.clone()
+    }
+}
+
+impl CallEntry {
+    /// Lists the call as failed because of what its answer contains, such as an error event or blocked text.
+    pub fn reject(&self, failure: &Failure) {
+        self.update_if(|_| true, |record| record.reject(failure));
+    }
+
+    fn update_if(&self, applies: fn(&CallRecord) -> bool, change: impl FnOnce(&mut CallRecord)) {
         self.log.0.send_if_modified(|calls| {
-            let Some(record) = calls.records.get_mut(&self.number).filter(|it| it.is_running()) else { return false };
+            let Some(record) = calls.records.get_mut(&self.number).filter(|it| applies(it)) else { return false };
             change(record);
             calls.version += 1;
             record.version = calls.version;

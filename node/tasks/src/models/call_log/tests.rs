@@ -50,6 +50,24 @@ fn restart_fails_a_running_call_and_keeps_its_token_host_and_cost() {
 }
 
 #[test]
+fn rejected_answer_fails_its_call_before_or_after_the_end() {
+    let log = CallLog::restore(Vec::new(), NOW);
+    let failure = Failure::failed("unusable");
+    let [early, late] = ["early", "late"].map(|model| log.begin(None, model, NOW));
+    early.entry().reject(&failure);
+    for (logged, state) in [(&early, TaskState::Cancelled), (&late, TaskState::Done)] {
+        logged.update(|call| call.cost = Uftns(70));
+        logged.update(|call| call.end(state, NOW));
+    }
+    late.entry().reject(&failure);
+    late.entry().reject(&Failure::invalid("a later failure"));
+    for call in listed(&log) {
+        assert_eq!((call.state, call.bill.cost_uftns), (TaskState::Failed, Uftns(70)));
+        assert_eq!(call.failure.as_ref(), Some(&failure));
+    }
+}
+
+#[test]
 fn error_that_quotes_the_prompt_is_not_stored() {
     let dir = tempfile::tempdir().unwrap();
     let (mut writer, log) = Writer::open(dir.path(), NOW).unwrap();

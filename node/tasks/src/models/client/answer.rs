@@ -5,6 +5,8 @@ use mesh30k_tasks_core::models::Head;
 use mesh30k_types::failure::Failure;
 use tokio::sync::mpsc::Receiver;
 
+use crate::models::CallEntry;
+
 /// What a call's task tells its [`Answer`].
 #[derive(Debug)]
 pub(super) enum Update {
@@ -25,13 +27,16 @@ pub struct Answer {
     first: Option<Vec<u8>>,
     end: Option<Result<Vec<String>, Failure>>,
     updates: Receiver<Update>,
+    entry: CallEntry,
 }
 
 impl Answer {
     /// Waits for the first part.
-    pub(super) async fn first(mut updates: Receiver<Update>) -> Result<Self, Failure> {
+    pub(super) async fn first(mut updates: Receiver<Update>, entry: CallEntry) -> Result<Self, Failure> {
         match updates.recv().await {
-            Some(Update::Part { head, bytes, bill }) => Ok(Self { head, bill, first: Some(bytes), end: None, updates }),
+            Some(Update::Part { head, bytes, bill }) => {
+                Ok(Self { head, bill, first: Some(bytes), end: None, updates, entry })
+            }
             Some(Update::End(Err(error))) => Err(error),
             _ => Err(Failure::unavailable("the node is shutting down")),
         }
@@ -61,6 +66,12 @@ impl Answer {
                 None => self.end = Some(Err(Failure::incomplete("the node is shutting down"))),
             }
         }
+    }
+
+    /// Returns the call's entry in the history, through which the reader reports an answer that it cannot use.
+    #[must_use]
+    pub fn entry(&self) -> CallEntry {
+        self.entry.clone()
     }
 
     /// Returns the bill so far. It is final once [`Self::next`] has returned `None`.

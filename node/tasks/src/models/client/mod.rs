@@ -144,8 +144,10 @@ impl Models {
         }
         // A separate task closes the call and settles its bill even if the caller loses interest.
         let (updates, receiver) = mpsc::channel(1);
-        spawn("model-client", Box::pin(Session::new(Arc::clone(&self.0), call, updates).run(address)));
-        Answer::first(receiver).await
+        let session = Session::new(Arc::clone(&self.0), call, updates);
+        let entry = session.logged.entry();
+        spawn("model-client", Box::pin(session.run(address)));
+        Answer::first(receiver, entry).await
     }
 
     /// Parses a model's address. In a private mesh, a member's name can stand for its account.

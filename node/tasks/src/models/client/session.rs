@@ -59,7 +59,7 @@ pub(super) struct Session {
     call: ModelCall,
     prompt: Prompt,
     updates: Sender<Update>,
-    logged: LoggedCall,
+    pub(super) logged: LoggedCall,
 }
 
 /// The call on one server.
