@@ -6,13 +6,14 @@ mod fix;
 
 use anyhow::{Result, anyhow};
 use clap::Args;
+use mesh30k_api::diagnosis::{Diagnosis, FindingKind as Kind, Severity};
 use mesh30k_config::datadir::CONFIG_FILE;
 use mesh30k_ledger::types::{Scope, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
 
 use super::node::layers;
 use crate::diagnosis::facts::Facts;
-use crate::diagnosis::{Finding, State, checks};
+use crate::diagnosis::{checklist, checks};
 use crate::joined::{JoinedNode, NodePlace};
 use crate::node_dir::NodeDir;
 use crate::render::Output;
@@ -64,20 +65,23 @@ impl Doctor {
     }
 
     fn check(&self, session: &Session) -> Result<Output> {
-        let (title, findings) = match self.folder(session)? {
+        let diagnosis = match self.folder(session)? {
             Some(folder) => examine(&folder)?,
             None => {
                 let status = session.client()?.status()?;
-                let unchecked = "keys, disk and ports are not checked; run `mesh30k doctor --dir DIR` on its machine";
-                let findings = [vec![State::Warn.of("node", unchecked)], checks::running(&status, 0)].concat();
-                (status.chain, findings)
+                let unchecked = Severity::Warn
+                    .of(Kind::Node, "keys, disk and ports are not checked")
+                    .with_remedy("run `mesh30k doctor --dir DIR` on its machine");
+                let findings = [vec![unchecked], checks::running(&status, 0)].concat();
+                Diagnosis { source: status.chain, findings }
             }
         };
-        let mut out = Output::new(&findings);
-        out.line(title);
-        out.lines(findings.iter().flat_map(Finding::lines));
-        if let Some(first) = findings.iter().find(|finding| finding.state >= State::Wait) {
-            out.fail(anyhow!("the node is not working yet; start with the `{}` check", first.check));
+        let mut out = Output::new(&diagnosis);
+        out.line(&diagnosis.source);
+        out.lines(diagnosis.findings.iter().flat_map(checklist::lines));
+        let obstacles = [Severity::Wait, Severity::Fail];
+        if let Some(first) = diagnosis.findings.iter().find(|finding| obstacles.contains(&finding.severity)) {
+            out.fail(anyhow!("the node is not working yet; start with the `{}` check", checklist::name(first)));
         }
         Ok(out)
     }
@@ -104,20 +108,20 @@ impl Doctor {
     }
 }
 
-/// Runs all checks on a node of this machine. Returns a title and the findings.
-fn examine(folder: &NodeDir) -> Result<(String, Vec<Finding>)> {
+/// Runs all checks on a node of this machine.
+fn examine(folder: &NodeDir) -> Result<Diagnosis> {
     let mut config = layers(Some(&folder.config_file()), &[])?.finish()?;
     // The node may have been started with flags that override its configuration file.
     if let Some(joined) = JoinedNode::find().filter(|it| it.folder.path() == folder.path() && folder.holder().is_some())
     {
         (config.node.data_dir, config.api.listen) = (folder.path().to_owned(), joined.api);
     }
-    let mut title = config.genesis()?.chain.to_string();
+    let mut source = config.genesis()?.chain.to_string();
     let mut findings = Vec::new();
     if let Some(network) = folder.network()? {
-        title += &format!(", fingerprint {}", network.fingerprint());
+        source += &format!(", fingerprint {}", network.fingerprint());
         findings.push(checks::network(&network, true, TimeMs(wall_ms())));
     }
     findings.extend(checks::diagnose(&Facts { start_command: folder.start_command(), ..Facts::gather(&config)? }));
-    Ok((title, findings))
+    Ok(Diagnosis { source, findings })
 }

@@ -12,6 +12,7 @@ use std::path::Path;
 
 use anyhow::{Result, bail};
 use clap::Args;
+use mesh30k_api::diagnosis::{FindingKind as Kind, Severity};
 use mesh30k_config::NetworkFile;
 use mesh30k_ledger::types::{MemberName, TimeMs};
 use mesh30k_membership::private::InvitationToken;
@@ -20,7 +21,7 @@ use mesh30k_runtime::clock::wall_ms;
 pub(crate) use self::launch::Launch;
 use self::source::Source;
 use super::node::NodeArgs;
-use crate::diagnosis::{State, checks};
+use crate::diagnosis::checks;
 use crate::exit::UsageError;
 use crate::joined::JoinedNode;
 use crate::node_dir::NodeDir;
@@ -93,9 +94,11 @@ impl Join {
         screen.pass(&checks::network(&network, known.as_ref() == Some(&network), TimeMs(wall_ms())))?;
         let fingerprint = network.fingerprint();
         screen.finding(&if known.is_none() && source.is_some_and(|source| source.is_unprotected()) {
-            State::Warn.of("fingerprint", format!("{fingerprint} was downloaded without TLS; compare it with the fingerprint that the operators publish"))
+            Severity::Warn
+                .of(Kind::Fingerprint, format!("{fingerprint} was downloaded without TLS"))
+                .with_remedy("compare it with the fingerprint that the operators publish")
         } else {
-            State::Ok.of("fingerprint", fingerprint)
+            Severity::Ok.of(Kind::Fingerprint, fingerprint)
         });
         Ok((folder, network))
     }

@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use mesh30k_api::alerts::{AlertKind, Severity};
+use mesh30k_api::diagnosis::{Finding, FindingKind as Kind, Severity};
 use mesh30k_api::freezes::FreezeRow;
 use mesh30k_api::status::{NatKind, ProtocolRow, Reachability, Status};
 use mesh30k_config::{NetworkFile, NetworkFileError};
@@ -14,7 +14,6 @@ use mesh30k_runtime::disk::DiskState;
 use mesh30k_terminal::{count, grouped};
 
 use super::facts::{Disk, Facts, Keys, Port, Process};
-use super::{Finding, State};
 use crate::output::sentence;
 
 /// Clock offset that triggers a warning. Equal to half of the clock probe timeout.
@@ -24,8 +23,6 @@ const CLOCK_WARN_MS: u64 = 2_000;
 const CLOCK_FAIL_MS: u64 = 10_000;
 /// Maximum age of the last block: twelve block intervals of an idle chain.
 const BLOCK_AGE_MAX_MS: u64 = 60_000;
-/// The first words of [`mesh30k_api::members::ledger_outage`].
-const PAUSED: &str = "the mesh is paused";
 const UPDATE: &str = "run `mesh30k node update`";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -55,20 +52,22 @@ pub(crate) fn running(status: &Status, ahead_ms: i64) -> Vec<Finding> {
     let mut findings: Vec<_> = steps(status, ahead_ms).into_iter().take(reached).collect();
     findings.extend(status.nat.map(nat));
     findings.extend((status.peers > 0).then(|| reachability(status.reachability)));
-    findings.extend(status.warnings.iter().map(|warning| State::Warn.of("mesh", warning)));
+    findings.extend(status.warnings.iter().map(|warning| Severity::Warn.of_error(Kind::Mesh, warning)));
     findings.extend(status.freezes.iter().filter(|_| status.kind.is_private()).map(freeze));
     findings
 }
 
-/// Returns the reason and the advice if a private mesh is paused because too few validators are online.
-pub(crate) fn pause(status: &Status) -> Option<&String> {
-    status.not_ready.iter().find(|reason| reason.starts_with(PAUSED))
+/// Returns the node's alert if a private mesh is paused because too few validators are online.
+pub(crate) fn pause(status: &Status) -> Option<&Finding> {
+    status.alerts.iter().find(|alert| alert.kind == Kind::Paused)
 }
 
 fn freeze(row: &FreezeRow) -> Finding {
     let FreezeRow { scope, by, reason, until, .. } = row;
-    let advice = format!("to end the freeze, run `{}`", row.thaw_command());
-    State::Warn.of("freeze", format!("scope {scope} is frozen until {until} ({reason}), by {by}; {advice}"))
+    let remedy = format!("to end the freeze, run `{}`", row.thaw_command());
+    Severity::Frozen
+        .of(Kind::Frozen, format!("scope {scope} is frozen until {until} ({reason}), by {by}"))
+        .with_remedy(remedy)
 }
 
 /// Returns whether the node has the peers that it needs. The only validator of a mesh needs none.
@@ -86,25 +85,29 @@ pub(crate) fn steps(status: &Status, ahead_ms: i64) -> [Finding; 4] {
 /// warning.
 pub(crate) fn network(file: &NetworkFile, is_known: bool, now: TimeMs) -> Finding {
     match file.verify(now) {
-        Ok(()) if file.genesis().kind().is_private() => State::Ok.of("network", "private mesh"),
+        Ok(()) if file.genesis().kind().is_private() => Severity::Ok.of(Kind::Network, "private mesh"),
         Ok(()) => {
             let signers = file.signers().len();
             let operators = file.genesis().operators.keys.len();
             let edition = file.description().edition;
-            State::Ok
-                .of("network", format!("edition {edition}, signed by {signers} of {}", count(operators, "operator")))
+            Severity::Ok.of(
+                Kind::Network,
+                format!("edition {edition}, signed by {signers} of {}", count(operators, "operator")),
+            )
         }
-        Err(error @ NetworkFileError::Expired { .. }) if is_known => State::Warn.of("network", error.to_string()),
-        Err(error @ NetworkFileError::Protocol { .. }) => State::Fail.of("network", format!("{error} ({UPDATE})")),
-        Err(error) => State::Fail.of("network", error.to_string()),
+        Err(error @ NetworkFileError::Expired { .. }) if is_known => Severity::Warn.of_error(Kind::Network, error),
+        Err(error @ NetworkFileError::Protocol { .. }) => {
+            Severity::Fail.of(Kind::Network, error.to_string()).with_remedy(UPDATE)
+        }
+        Err(error) => Severity::Fail.of_error(Kind::Network, error),
     }
 }
 
 pub(crate) fn keys(keys: &Keys) -> Finding {
     match (&keys.account, &keys.exposed) {
-        (Err(error), _) => State::Fail.of("keys", sentence(error)),
-        (Ok(_), Some(dir)) => State::Fail.of("keys", IdentityError::Exposed { dir: dir.clone() }.to_string()),
-        (Ok(account), None) => State::Ok.of("keys", format!("account {account}")),
+        (Err(error), _) => Severity::Fail.of_error(Kind::Keys, sentence(error)),
+        (Ok(_), Some(dir)) => Severity::Fail.of_error(Kind::Keys, IdentityError::Exposed { dir: dir.clone() }),
+        (Ok(account), None) => Severity::Ok.of(Kind::Keys, format!("account {account}")),
     }
 }
 
@@ -113,24 +116,29 @@ pub(crate) fn disk(disk: &Disk, status: Option<&Status>) -> Finding {
     let needed = grouped(disk.limits.resume_bytes >> 20);
     let dir = disk.dir.display();
     if disk.free_bytes >= disk.limits.resume_bytes {
-        return State::Ok.of("disk", format!("{free} MiB free in {dir}"));
+        return Severity::Ok.of(Kind::Disk, format!("{free} MiB free in {dir}"));
     }
     let has_stopped = status.is_some_and(|status| status.disk.state == DiskState::ReadOnly.as_str());
-    let state = if has_stopped || disk.free_bytes < disk.limits.read_only_bytes { State::Fail } else { State::Warn };
-    state.of("disk", format!("only {free} MiB are free in {dir}, and a node needs {needed} MiB; free up disk space"))
+    let severity =
+        if has_stopped || disk.free_bytes < disk.limits.read_only_bytes { Severity::Fail } else { Severity::Warn };
+    severity
+        .of(Kind::Disk, format!("only {free} MiB are free in {dir}, and a node needs {needed} MiB"))
+        .with_remedy("free up disk space")
 }
 
 pub(crate) fn ports(ports: &[Port]) -> Finding {
     let Some((Port { flag, socket, .. }, refusal)) = ports.iter().find_map(|port| Some((port, port.refusal?))) else {
-        return State::Ok.of("ports", ports.iter().map(|port| port.socket.to_string()).collect::<Vec<_>>().join(", "));
+        return Severity::Ok
+            .of(Kind::Ports, ports.iter().map(|port| port.socket.to_string()).collect::<Vec<_>>().join(", "));
     };
-    let reason = match refusal {
-        ErrorKind::AddrInUse => {
-            format!("another program listens on {socket}; stop it, or join with a different {flag}")
-        }
-        other => format!("cannot listen on {socket} ({other}); join with a different {flag}"),
-    };
-    State::Fail.of("ports", reason)
+    match refusal {
+        ErrorKind::AddrInUse => Severity::Fail
+            .of(Kind::Ports, format!("another program listens on {socket}"))
+            .with_remedy(format!("stop it, or join with a different {flag}")),
+        other => Severity::Fail
+            .of(Kind::Ports, format!("cannot listen on {socket} ({other})"))
+            .with_remedy(format!("join with a different {flag}")),
+    }
 }
 
 /// Checks that the bootstrap nodes are reachable. A failure is only a warning if another bootstrap node responds or the
@@ -138,47 +146,56 @@ pub(crate) fn ports(ports: &[Port]) -> Finding {
 fn bootstrap(probes: &[Probe], proxy_variable: Option<&str>, has_peers: bool) -> Vec<Finding> {
     let all = probes.len();
     let answering = probes.iter().filter(|one| one.clock_ahead_ms.is_ok()).count();
-    let state = if answering > 0 || has_peers { State::Warn } else { State::Fail };
+    let severity = if answering > 0 || has_peers { Severity::Warn } else { Severity::Fail };
     let mut findings = Vec::new();
     if all == 0 {
-        findings.push(state.of("bootstrap", "no bootstrap node is configured; fetch a newer network file"));
+        findings.push(
+            severity.of(Kind::Bootstrap, "no bootstrap node is configured").with_remedy("fetch a newer network file"),
+        );
     } else if answering > 0 {
-        findings.push(State::Ok.of("bootstrap", format!("{answering} of {all} answered")));
+        findings.push(Severity::Ok.of(Kind::Bootstrap, format!("{answering} of {all} answered")));
     }
     for probe in probes {
         let Err(miss) = probe.clock_ahead_ms else { continue };
-        let check = if miss == ProbeFailure::Unresolved { "dns" } else { "bootstrap" };
-        findings.push(state.of(check, format!("{} {}", probe.place, missed(miss))));
+        let (cause, remedy) = missed(miss);
+        let kind = if miss == ProbeFailure::Unresolved { Kind::Dns } else { Kind::Bootstrap };
+        findings.push(severity.of(kind, format!("{} {cause}", probe.place)).with_remedy(remedy));
     }
-    if let Some(variable) = proxy_variable.filter(|_| state == State::Fail) {
-        let reason = format!("{variable} is set, but nodes do not use a proxy; they need direct outbound TCP");
-        findings.push(state.of("proxy", reason));
+    if let Some(variable) = proxy_variable.filter(|_| severity == Severity::Fail) {
+        let cause = format!("{variable} is set, but nodes do not use a proxy");
+        let remedy = "they need direct outbound TCP";
+        findings.push(severity.of(Kind::Proxy, cause).with_remedy(remedy));
     }
     findings
 }
 
-const fn missed(miss: ProbeFailure) -> &'static str {
+/// Returns the cause and the remedy of a failed probe.
+const fn missed(miss: ProbeFailure) -> (&'static str, &'static str) {
     match miss {
         ProbeFailure::Malformed => {
-            "is not an address with a TCP port; correct network.bootstrap, or fetch a newer network file"
+            ("is not an address with a TCP port", "correct network.bootstrap, or fetch a newer network file")
         }
-        ProbeFailure::Unresolved => "does not resolve; check this machine's DNS, or fetch a newer network file",
+        ProbeFailure::Unresolved => ("does not resolve", "check this machine's DNS, or fetch a newer network file"),
         ProbeFailure::NoRoute { is_ipv6: true } => {
-            "needs IPv6, but this machine has no IPv6 route; enable IPv6, or ask the operators for an IPv4 address"
+            ("needs IPv6, but this machine has no IPv6 route", "enable IPv6, or ask the operators for an IPv4 address")
         }
         ProbeFailure::NoRoute { is_ipv6: false } => {
-            "needs IPv4, but this machine has no IPv4 route; enable IPv4, or ask the operators for an IPv6 address"
+            ("needs IPv4, but this machine has no IPv4 route", "enable IPv4, or ask the operators for an IPv6 address")
         }
-        ProbeFailure::Refused => "refuses connections, so its node is down; try later, or fetch a newer network file",
-        ProbeFailure::Silent => "does not answer; allow outbound TCP to that port in your firewall, or try later",
-        ProbeFailure::NoNode => "answers, but not as a node; sign in if you are behind a captive portal, or try later",
-        ProbeFailure::HungUp => {
-            "closed the connection: it is full or belongs to another network; try later, or fetch a \
-             newer network file"
+        ProbeFailure::Refused => {
+            ("refuses connections, so its node is down", "try later, or fetch a newer network file")
         }
-        ProbeFailure::Foreign => "belongs to another network; fetch a newer network file",
+        ProbeFailure::Silent => ("does not answer", "allow outbound TCP to that port in your firewall, or try later"),
+        ProbeFailure::NoNode => {
+            ("answers, but not as a node", "sign in if you are behind a captive portal, or try later")
+        }
+        ProbeFailure::HungUp => (
+            "closed the connection: it is full or belongs to another network",
+            "try later, or fetch a newer network file",
+        ),
+        ProbeFailure::Foreign => ("belongs to another network", "fetch a newer network file"),
         ProbeFailure::OtherKey => {
-            "has a different key from the one in the network file; fetch a newer file, or contact the operators"
+            ("has a different key from the one in the network file", "fetch a newer file, or contact the operators")
         }
     }
 }
@@ -195,113 +212,110 @@ fn clock_ahead_ms(probes: &[Probe]) -> Option<i64> {
 
 fn clock(ahead_ms: Option<i64>) -> Finding {
     let Some(ahead_ms) = ahead_ms else {
-        return State::Warn.of("clock", "not compared: no bootstrap node reported its time");
+        return Severity::Warn.of(Kind::Clock, "not compared: no bootstrap node reported its time");
     };
     let apart = SpanMs(ahead_ms.unsigned_abs());
     let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
-    let state = match apart.0 {
-        ..CLOCK_WARN_MS => return State::Ok.of("clock", format!("within {apart} of the network's clock")),
-        CLOCK_WARN_MS..CLOCK_FAIL_MS => State::Warn,
-        CLOCK_FAIL_MS.. => State::Fail,
+    let severity = match apart.0 {
+        ..CLOCK_WARN_MS => return Severity::Ok.of(Kind::Clock, format!("within {apart} of the network's clock")),
+        CLOCK_WARN_MS..CLOCK_FAIL_MS => Severity::Warn,
+        CLOCK_FAIL_MS.. => Severity::Fail,
     };
-    state.of("clock", format!("this machine is {apart} {side} the network; set its clock: `timedatectl set-ntp true`"))
+    severity
+        .of(Kind::Clock, format!("this machine is {apart} {side} the network"))
+        .with_remedy("set its clock: `timedatectl set-ntp true`")
 }
 
 fn process(process: &Process, start_command: &str) -> Finding {
-    let (state, reason) = match process {
-        Process::Stopped => (State::Fail, format!("not running; start it with `{start_command}`")),
-        Process::Starting(doing) => (State::Wait, doing.clone()),
-        Process::Unresponsive { pid } => {
-            (State::Fail, format!("the API of pid {pid} does not respond; resume or restart the process"))
+    match process {
+        Process::Stopped => {
+            Severity::Fail.of(Kind::Node, "not running").with_remedy(format!("start it with `{start_command}`"))
         }
+        Process::Starting(doing) => Severity::Wait.of(Kind::Node, doing.clone()),
+        Process::Unresponsive { pid } => Severity::Fail
+            .of(Kind::Node, format!("the API of pid {pid} does not respond"))
+            .with_remedy("resume or restart the process"),
         Process::Running(status) if status.version == VERSION => {
             match status.protocol.pending.as_ref().map(|it| it.version) {
-                Some(voted) if voted > status.protocol.supported => (
-                    State::Warn,
-                    format!(
-                        "{VERSION} does not support protocol version {voted}, which governance has approved; run \
-                         `mesh30k node update`"
-                    ),
-                ),
-                _ => (State::Ok, format!("runs version {VERSION}")),
+                Some(voted) if voted > status.protocol.supported => Severity::Warn
+                    .of(
+                        Kind::Node,
+                        format!("{VERSION} does not support protocol version {voted}, which governance has approved"),
+                    )
+                    .with_remedy(UPDATE),
+                _ => Severity::Ok.of(Kind::Node, format!("runs version {VERSION}")),
             }
         }
-        Process::Running(status) => {
-            (State::Warn, format!("runs version {}, but {VERSION} is installed; restart the node", status.version))
-        }
-    };
-    state.of("node", reason)
+        Process::Running(status) => Severity::Warn
+            .of(Kind::Node, format!("runs version {}, but {VERSION} is installed", status.version))
+            .with_remedy("restart the node"),
+    }
 }
 
 fn peers(status: &Status) -> Finding {
     if let Some(pause) = pause(status) {
-        return State::Wait.of("members", pause);
+        return Finding { severity: Severity::Wait, ..pause.clone() };
     }
-    let (state, reason) = match status.peers {
-        0 if is_connected(status) => (State::Ok, "none connected; this node runs the mesh alone".to_owned()),
-        0 => (State::Wait, "none connected; the node keeps dialling".to_owned()),
-        peers if fails(status, AlertKind::Unreachable) => (
-            State::Wait,
+    match status.peers {
+        0 if is_connected(status) => Severity::Ok.of(Kind::Peers, "none connected; this node runs the mesh alone"),
+        0 => Severity::Wait.of(Kind::Peers, "none connected; the node keeps dialling"),
+        peers if fails(status, Kind::Unreachable) => Severity::Wait.of(
+            Kind::Peers,
             format!(
                 "{peers} connected, but mostly unresponsive: either this machine is cut off or the peers have stalled"
             ),
         ),
-        peers => (State::Ok, format!("{peers} connected")),
-    };
-    state.of("peers", reason)
+        peers => Severity::Ok.of(Kind::Peers, format!("{peers} connected")),
+    }
 }
 
-fn fails(status: &Status, kind: AlertKind) -> bool {
-    status.alerts.iter().any(|trouble| (trouble.kind, trouble.severity) == (kind, Severity::Fail))
+fn fails(status: &Status, kind: Kind) -> bool {
+    status.alerts.iter().any(|alert| (alert.kind, alert.severity) == (kind, Severity::Fail))
 }
 
 fn ledger(status: &Status, ahead_ms: i64) -> Finding {
     let age = SpanMs(status.clock.0.saturating_sub_signed(ahead_ms).saturating_sub(status.final_time.0));
     let height = grouped(status.final_height.0);
     let ProtocolRow { version: needed, since, supported, .. } = status.protocol;
-    let (state, reason) = match &status.halted {
-        Some(reason) => (State::Fail, format!("the chain has halted on this node: {reason}")),
-        None if supported < needed => (State::Fail, format!("{} ({UPDATE})", Outdated { since, needed, supported })),
-        None if status.final_height.0 == 0 => (
-            State::Wait,
-            "no certified block or snapshot received yet; if this lasts several minutes, ask the operators \
-             whether the validators are running"
-                .to_owned(),
-        ),
-        None if fails(status, AlertKind::Down) => (
-            State::Wait,
-            format!(
-                "too many validators are down to certify a block after {height}, which is {age} old; `mesh30k \
-                 status` lists them"
-            ),
-        ),
-        None if age.0 > BLOCK_AGE_MAX_MS => (
-            State::Wait,
-            format!(
-                "the last block, {height}, is {age} old; unless the node is catching up, ask the operators \
-                 whether the validators are running"
-            ),
-        ),
-        None => (State::Ok, format!("block {height}, certified, {age} old")),
-    };
-    state.of("ledger", reason)
+    match &status.halted {
+        Some(reason) => Severity::Fail.of(Kind::Ledger, format!("the chain has halted on this node: {reason}")),
+        None if supported < needed => {
+            Severity::Fail.of(Kind::Ledger, Outdated { since, needed, supported }.to_string()).with_remedy(UPDATE)
+        }
+        None if status.final_height.0 == 0 => Severity::Wait
+            .of(Kind::Ledger, "no certified block or snapshot received yet")
+            .with_remedy("if this lasts several minutes, ask the operators whether the validators are running"),
+        None if fails(status, Kind::Down) => Severity::Wait
+            .of(
+                Kind::Ledger,
+                format!("too many validators are down to certify a block after {height}, which is {age} old"),
+            )
+            .with_remedy("`mesh30k status` lists them"),
+        None if age.0 > BLOCK_AGE_MAX_MS => Severity::Wait
+            .of(Kind::Ledger, format!("the last block, {height}, is {age} old"))
+            .with_remedy("unless the node is catching up, ask the operators whether the validators are running"),
+        None => Severity::Ok.of(Kind::Ledger, format!("block {height}, certified, {age} old")),
+    }
 }
 
 fn registration(status: &Status) -> Finding {
-    let (state, reason) = match (status.node, &status.registration_failure) {
-        (Some(node), _) if status.kind.is_private() => (State::Ok, format!("node {node}")),
-        (Some(node), _) => (State::Ok, format!("node {node} with {}", count(status.hosted_agents, "agent"))),
-        (None, Some(failure)) => (State::Wait, format!("{failure}; leave the node running, it will retry")),
-        (None, None) => (State::Wait, "in progress".to_owned()),
-    };
-    state.of("registration", reason)
+    match (status.node, &status.registration_failure) {
+        (Some(node), _) if status.kind.is_private() => Severity::Ok.of(Kind::Registration, format!("node {node}")),
+        (Some(node), _) => {
+            Severity::Ok.of(Kind::Registration, format!("node {node} with {}", count(status.hosted_agents, "agent")))
+        }
+        (None, Some(failure)) => {
+            Severity::Wait.of(Kind::Registration, failure).with_remedy("leave the node running, it will retry")
+        }
+        (None, None) => Severity::Wait.of(Kind::Registration, "in progress"),
+    }
 }
 
 fn service(status: &Status) -> Finding {
     match status.not_ready.first() {
-        Some(missing) => State::Wait.of("service", missing),
-        None if status.hosted_agents == 0 => State::Ok.of("service", "ready"),
-        None => State::Ok.of("service", "ready, its agents are placed and active"),
+        Some(missing) => Severity::Wait.of_error(Kind::Service, missing),
+        None if status.hosted_agents == 0 => Severity::Ok.of(Kind::Service, "ready"),
+        None => Severity::Ok.of(Kind::Service, "ready, its agents are placed and active"),
     }
 }
 
@@ -311,19 +325,18 @@ fn nat(kind: NatKind) -> Finding {
         NatKind::Cone => "cone: all peers see the same external port",
         NatKind::Symmetric => "symmetric: each peer sees a different external port",
     };
-    State::Ok.of("nat", reason)
+    Severity::Ok.of(Kind::Nat, reason)
 }
 
 pub(crate) fn reachability(reachability: Reachability) -> Finding {
-    let (state, reason) = match reachability {
-        Reachability::Unknown => (State::Warn, "not measured by any peer yet"),
-        Reachability::Direct => (State::Ok, "peers reach this node directly"),
-        Reachability::Relayed => (State::Ok, "peers reach this node over its outbound connections and by relay"),
-        Reachability::Outbound => (
-            State::Warn,
-            "peers reach this node only over its outbound connections; to accept other nodes behind NAT, \
-             forward its port on the router",
-        ),
-    };
-    state.of("reachability", reason)
+    match reachability {
+        Reachability::Unknown => Severity::Warn.of(Kind::Reachability, "not measured by any peer yet"),
+        Reachability::Direct => Severity::Ok.of(Kind::Reachability, "peers reach this node directly"),
+        Reachability::Relayed => {
+            Severity::Ok.of(Kind::Reachability, "peers reach this node over its outbound connections and by relay")
+        }
+        Reachability::Outbound => Severity::Warn
+            .of(Kind::Reachability, "peers reach this node only over its outbound connections")
+            .with_remedy("to accept other nodes behind NAT, forward its port on the router"),
+    }
 }

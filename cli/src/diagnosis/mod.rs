@@ -7,13 +7,11 @@
 //! 1. `facts` inspects the machine, probes the bootstrap nodes and queries the local API. It changes nothing.
 //! 2. `checks` turns those facts into a list of `Finding`s. It performs no I/O, so tests can supply any fault.
 //!
-//! Each finding has a `State` and a one-sentence reason. Causes are listed before their consequences, so the user can
+//! `checklist` formats the findings. Causes are listed before their consequences, so the user can
 //! start with the first failure.
 
+pub(crate) mod checklist;
 pub(crate) mod checks;
 pub(crate) mod facts;
-mod finding;
 #[cfg(test)]
 mod tests;
-
-pub(crate) use finding::{Finding, State};

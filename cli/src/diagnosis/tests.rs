@@ -1,7 +1,7 @@
 //! Unit tests for faults that cannot be injected on the test machine. Integration tests cover the other faults with the
 //! real binary.
 
-use mesh30k_api::alerts::{Alert, AlertKind, Severity};
+use mesh30k_api::diagnosis::{FindingKind as Kind, Severity};
 use mesh30k_api::members::ledger_outage;
 use mesh30k_api::status::{Reachability, Status};
 use mesh30k_ledger::features::members::Usage;
@@ -10,7 +10,7 @@ use mesh30k_membership::probe::{Probe, ProbeFailure};
 use mesh30k_runtime::disk::DiskLimits;
 use serde_json::json;
 
-use super::State;
+use super::checklist;
 use super::checks::diagnose;
 use super::facts::{Disk, Facts, Keys, Process};
 
@@ -45,12 +45,12 @@ fn probes(outcomes: &[Result<Option<i64>, ProbeFailure>]) -> Option<Vec<Probe>> 
 
 /// Asserts that the findings other than `Ok` match `wanted`.
 #[track_caller]
-fn finds(facts: &Facts, wanted: &[(State, &str)]) {
-    let found: Vec<_> = diagnose(facts).into_iter().filter(|finding| finding.state != State::Ok).collect();
+fn finds(facts: &Facts, wanted: &[(Severity, &str)]) {
+    let found: Vec<_> = diagnose(facts).into_iter().filter(|finding| finding.severity != Severity::Ok).collect();
     assert_eq!(found.len(), wanted.len(), "{found:#?}");
-    for (finding, (state, words)) in found.iter().zip(wanted) {
-        assert!(finding.state == *state && finding.reason.contains(words), "{finding:?}");
-        assert!(finding.lines().iter().all(|line| line.len() <= 80), "{:#?}", finding.lines());
+    for (finding, (severity, words)) in found.iter().zip(wanted) {
+        assert!(finding.severity == *severity && finding.to_string().contains(words), "{finding:?}");
+        assert!(checklist::lines(finding).iter().all(|line| line.len() <= 80), "{:#?}", checklist::lines(finding));
     }
 }
 
@@ -63,9 +63,9 @@ fn node_behind_nat_and_proxy_is_healthy() {
 fn private_member_needs_no_bootstrap_node() {
     let founder = facts(|status| (status.peers, status.leader) = (0, status.node));
     finds(&Facts { bootstrap: None, ..founder }, &[]);
-    finds(&Facts { bootstrap: None, ..facts(|status| status.peers = 0) }, &[(State::Wait, "keeps dialling")]);
+    finds(&Facts { bootstrap: None, ..facts(|status| status.peers = 0) }, &[(Severity::Wait, "keeps dialling")]);
     let stopped = Facts { bootstrap: None, process: Process::Stopped, ..facts(|_| {}) };
-    finds(&stopped, &[(State::Fail, "start it with `mesh30k node run`")]);
+    finds(&stopped, &[(Severity::Fail, "start it with `mesh30k node run`")]);
 }
 
 #[test]
@@ -77,15 +77,19 @@ fn paused_mesh_names_missing_members_once() {
     });
     let outage = ledger_outage(&[serde_json::from_value(absent).unwrap()]).unwrap();
     for peers in [0, 1] {
-        let paused = facts(|status| (status.peers, status.not_ready) = (peers, vec![outage.clone()]));
-        finds(&paused, &[(State::Wait, "paused until ana can be reached")]);
+        let paused = facts(|status| {
+            status.peers = peers;
+            status.not_ready = vec![outage.clone()];
+            status.alerts = vec![Severity::Fail.of_error(Kind::Paused, &outage)];
+        });
+        finds(&paused, &[(Severity::Wait, "paused until ana can be reached")]);
     }
 }
 
 #[test]
 fn lost_quorum_is_reported_before_block_is_stale() {
-    let outage = Alert::new(AlertKind::Down, Severity::Fail, "nodes 3 and 4 are down");
-    finds(&facts(|status| status.alerts.push(outage)), &[(State::Wait, "too many validators are down")]);
+    let outage = Severity::Fail.of(Kind::Down, "nodes 3 and 4 are down");
+    finds(&facts(|status| status.alerts.push(outage)), &[(Severity::Wait, "too many validators are down")]);
 }
 
 #[test]
@@ -94,7 +98,7 @@ fn clock_offset_is_not_blamed_on_chain() {
         [(2 * HOUR_MS, "2 h ahead of the network; set"), (-2 * HOUR_MS, "2 h behind the network; set")]
     {
         let off = facts(|status| status.clock = TimeMs(NOW_MS.saturating_add_signed(ahead_ms)));
-        finds(&Facts { bootstrap: probes(&[Ok(Some(ahead_ms))]), ..off }, &[(State::Fail, words)]);
+        finds(&Facts { bootstrap: probes(&[Ok(Some(ahead_ms))]), ..off }, &[(Severity::Fail, words)]);
     }
 }
 
@@ -109,25 +113,25 @@ fn ignores_single_bootstrap_node_with_false_time() {
 fn unresponsive_bootstrap_node_fails_only_without_alternative() {
     let firewall = "allow outbound TCP to that port in your firewall";
     let alone = || facts(|status| status.peers = 0);
-    let no_time = (State::Warn, "not compared");
-    let dialling = (State::Wait, "keeps dialling");
+    let no_time = (Severity::Warn, "not compared");
+    let dialling = (Severity::Wait, "keeps dialling");
     finds(
         &Facts { bootstrap: probes(&[Err(ProbeFailure::Silent)]), ..alone() },
-        &[(State::Fail, firewall), no_time, dialling],
+        &[(Severity::Fail, firewall), no_time, dialling],
     );
     finds(
         &Facts { bootstrap: probes(&[Err(ProbeFailure::Silent)]), ..facts(|_| {}) },
-        &[(State::Warn, firewall), no_time],
+        &[(Severity::Warn, firewall), no_time],
     );
     finds(
         &Facts { bootstrap: probes(&[Err(ProbeFailure::Silent), Ok(Some(0))]), ..alone() },
-        &[(State::Warn, firewall), dialling],
+        &[(Severity::Warn, firewall), dialling],
     );
 }
 
 #[test]
 fn full_disk_fails_until_writes_resume() {
-    for (seen, state) in [("read-only", State::Fail), ("low", State::Warn)] {
+    for (seen, state) in [("read-only", Severity::Fail), ("low", Severity::Warn)] {
         let mut facts = facts(|status| status.disk.state = seen.into());
         facts.disk.free_bytes = 300 << 20;
         finds(&facts, &[(state, "only 300 MiB are free in /data, and a node needs 384 MiB; free up disk space")]);
@@ -136,16 +140,16 @@ fn full_disk_fails_until_writes_resume() {
 
 #[test]
 fn reports_problems_of_running_node() {
-    finds(&facts(|status| status.clock.0 += 600_003), &[(State::Wait, "the last block, 9, is 10 min old")]);
-    finds(&facts(|status| status.halted = Some("roots differ".into())), &[(State::Fail, "roots differ")]);
-    finds(&facts(|status| status.protocol.version = 999), &[(State::Fail, "`mesh30k node update`")]);
-    finds(&facts(|status| status.version = "0.0.0".into()), &[(State::Warn, "restart the node")]);
-    finds(&facts(|status| status.reachability = Reachability::Outbound), &[(State::Warn, "forward its port")]);
+    finds(&facts(|status| status.clock.0 += 600_003), &[(Severity::Wait, "the last block, 9, is 10 min old")]);
+    finds(&facts(|status| status.halted = Some("roots differ".into())), &[(Severity::Fail, "roots differ")]);
+    finds(&facts(|status| status.protocol.version = 999), &[(Severity::Fail, "`mesh30k node update`")]);
+    finds(&facts(|status| status.version = "0.0.0".into()), &[(Severity::Warn, "restart the node")]);
+    finds(&facts(|status| status.reachability = Reachability::Outbound), &[(Severity::Warn, "forward its port")]);
     let refused = facts(|status| (status.node, status.registration_failure) = (None, Some("too many".into())));
-    finds(&refused, &[(State::Wait, "too many; leave the node running")]);
+    finds(&refused, &[(Severity::Wait, "too many; leave the node running")]);
 }
 
 #[test]
 fn escapes_control_characters_from_peers() {
-    assert!(!State::Wait.of("registration", "\u{1b}[2Jno").lines().concat().contains('\u{1b}'));
+    assert!(!checklist::lines(&Severity::Wait.of(Kind::Registration, "\u{1b}[2Jno")).concat().contains('\u{1b}'));
 }

@@ -18,7 +18,7 @@ pub(crate) mod governance;
 mod node_role;
 mod summary;
 
-use mesh30k_api::alerts::{Alert, Severity};
+use mesh30k_api::diagnosis::{Finding, Severity};
 use mesh30k_api::status::Status;
 use mesh30k_ledger::types::Scope;
 use mesh30k_terminal::{Line, Tone, count};
@@ -57,11 +57,11 @@ pub(crate) fn command(words: &str) -> Line {
 
 /// Renders the overall health in a few words, followed by the node and chain.
 pub(crate) fn headline(status: &Status) -> Line {
-    let worst = status.alerts.first().map(|trouble| trouble.severity);
-    let alike = status.alerts.iter().filter(|trouble| Some(trouble.severity) == worst).count();
+    let worst = status.alerts.first().map(|alert| alert.severity);
+    let alike = status.alerts.iter().filter(|alert| Some(alert.severity) == worst).count();
     let verdict = match worst {
         // The members of a private mesh sleep and restart routinely, so only `report` shows its SLOs.
-        None => match status.slis.missed().filter(|_| !status.kind.is_private()).count() {
+        None | Some(Severity::Ok) => match status.slis.missed().filter(|_| !status.kind.is_private()).count() {
             0 => Tone::Good.of("All is well"),
             missed => Tone::Good.of("Running").and(Tone::Warn, format!(", {} missed", count(missed, "SLO"))),
         },
@@ -73,7 +73,7 @@ pub(crate) fn headline(status: &Status) -> Line {
         Some(Severity::Wait) => Tone::Neutral.of("Getting ready"),
         Some(Severity::Warn) => Tone::Warn.of(count(alike, "warning")),
     };
-    let verdict = match status.alerts.iter().skip(alike).filter(|trouble| trouble.severity == Severity::Warn).count() {
+    let verdict = match status.alerts.iter().skip(alike).filter(|alert| alert.severity == Severity::Warn).count() {
         0 => verdict,
         warnings => verdict.and(Tone::Plain, format!(", {}", count(warnings, "warning"))),
     };
@@ -90,27 +90,33 @@ pub(crate) fn headline(status: &Status) -> Line {
 }
 
 /// Renders an alert without its suggested fix.
-pub(crate) fn alert_lines(trouble: &Alert, columns: usize) -> Vec<Line> {
-    let head = match trouble.severity {
+pub(crate) fn alert_lines(alert: &Finding, columns: usize) -> Vec<Line> {
+    let head = match alert.severity {
         Severity::Fail => label(Tone::Bad, "FAIL"),
         Severity::Frozen => label(Tone::Neutral, "FROZEN"),
         Severity::Wait => label(Tone::Neutral, "wait"),
         Severity::Warn => label(Tone::Warn, "warn"),
+        Severity::Ok => label(Tone::Good, "ok"),
     };
-    head.paragraph(Tone::Plain, &trouble.message, columns)
+    head.paragraph(Tone::Plain, &alert.description(), columns)
 }
 
 /// Renders a blank line followed by each alert and its suggested fix.
-pub(crate) fn alerts(alerts: &[Alert], columns: usize) -> Vec<Line> {
+pub(crate) fn alerts(alerts: &[Finding], columns: usize) -> Vec<Line> {
     let mut lines: Vec<Line> = alerts.first().map(|_| Line::default()).into_iter().collect();
-    for (place, trouble) in alerts.iter().enumerate() {
-        lines.extend(alert_lines(trouble, columns));
+    for (place, alert) in alerts.iter().enumerate() {
+        lines.extend(alert_lines(alert, columns));
         // If consecutive alerts share a fix, print it once after the last of them.
-        if alerts.get(place + 1).is_none_or(|next| (&next.advice, &next.command) != (&trouble.advice, &trouble.command))
-        {
-            lines.extend(label(Tone::Dim, "").and(Tone::Dim, "→ ").paragraph(Tone::Plain, &trouble.advice, columns));
-            lines.extend(trouble.command.as_deref().map(command));
+        if alerts.get(place + 1).is_none_or(|next| (&next.remedy, &next.command) != (&alert.remedy, &alert.command)) {
+            lines.extend(remedy_lines(alert, columns));
         }
     }
     lines
+}
+
+/// Renders a finding's remedy and suggested command.
+pub(crate) fn remedy_lines(finding: &Finding, columns: usize) -> Vec<Line> {
+    let arrow = || label(Tone::Dim, "").and(Tone::Dim, "→ ");
+    let remedy = finding.remedy.iter().flat_map(|remedy| arrow().paragraph(Tone::Plain, remedy, columns));
+    remedy.chain(finding.command.as_deref().map(command)).collect()
 }

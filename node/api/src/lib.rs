@@ -14,7 +14,6 @@
 
 pub mod accounts;
 pub mod agents;
-pub mod alerts;
 pub mod blobs;
 pub mod blocks;
 pub mod calls;
@@ -23,6 +22,7 @@ pub mod conflicts;
 pub mod conversations;
 pub mod councils;
 pub mod delegations;
+pub mod diagnosis;
 pub mod earnings;
 pub mod escrows;
 pub mod event_log;
@@ -57,5 +57,4 @@ pub mod transactions;
 pub mod trends;
 pub mod tuning;
 pub mod validators;
-pub mod why;
 pub mod work;

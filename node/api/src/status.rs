@@ -6,7 +6,7 @@ use mesh30k_membership_core::conflict::ConflictCounts;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::alerts::Alert;
+use crate::diagnosis::Finding;
 use crate::freezes::FreezeRow;
 use crate::health::HealthReport;
 use crate::report::SliSet;
@@ -89,7 +89,7 @@ pub struct Status {
     pub replay: String,
     /// Active alerts with suggested actions, most severe first. Empty if the node is healthy.
     #[serde(default)]
-    pub alerts: Vec<Alert>,
+    pub alerts: Vec<Finding>,
     /// Reasons why the node is not ready. Empty if it is ready.
     pub not_ready: Vec<String>,
     /// Problems that do not affect readiness, such as hosts that are down. One sentence each.

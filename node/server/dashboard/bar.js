@@ -10,7 +10,7 @@ const STALE_MS = 5000;
 const STILL_MS = { before: 2000, after: 500 };
 const TICK_MS = 250;
 
-/** @typedef {Omit<Api['Alert'], 'kind'>} Trouble */
+/** @typedef {Omit<Api['Finding'], 'kind'>} Trouble */
 
 /** @type {Api['LiveState'] | undefined} */
 let state;
@@ -35,7 +35,7 @@ export function showLost(why, isStarting) {
 }
 
 /** @returns {Trouble} */
-const outage = (message, severity) => ({ message, severity, advice: state ? 'The data below is out of date.' : '', command: null, scope: null });
+const outage = (cause, severity) => ({ cause, severity, facts: [], remedy: state ? 'The data below is out of date.' : null, command: null, scope: null });
 
 /** @param {Trouble[]} troubles Most severe first. */
 function verdict(troubles) {
@@ -46,6 +46,7 @@ function verdict(troubles) {
   /** @type {Record<Trouble['severity'], string>} */
   const words = {
     fail: plural(alike, 'failure'), frozen: scope === 'global' ? 'Frozen' : 'Partly frozen', wait: 'Not ready yet', warn: plural(alike, 'warning'),
+    ok: 'Healthy',
   };
   return words[severity];
 }
@@ -83,10 +84,10 @@ function list(troubles) {
   draw(rows, troubles.map(({ severity, scope, command }) => [severity, scope, command]), () => troubles.map(({ severity, scope, command }) =>
     element('li', { 'data-severity': severity }, element('p', {}, element('b'), element('span')),
       severity === 'frozen' && scope ? element('button', { 'data-order': 'thaw', 'data-scope': scope }, 'Thaw…') : command && commandLine(command))));
-  troubles.forEach(({ message, advice }, place) => {
+  troubles.forEach(({ cause, facts, remedy }, place) => {
     const [first, second] = rows.children[place].firstChild.children;
-    say(first, message);
-    say(second, advice);
+    say(first, [cause, ...facts].join(' '));
+    say(second, remedy ?? '');
   });
 }
 

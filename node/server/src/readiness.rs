@@ -1,6 +1,6 @@
 //! Readiness checks, and collection of the inputs for alerts.
 
-use mesh30k_api::alerts::AlertKind as Kind;
+use mesh30k_api::diagnosis::FindingKind as Kind;
 use mesh30k_api::events::EventReport;
 use mesh30k_api::members::{MemberRow, ledger_outage};
 use mesh30k_arrival::WarmUp;
@@ -40,7 +40,7 @@ impl ApiState {
         missing.extend(about(Kind::NotReady, ledger.checkpoint_warning()));
         let members = super::members::rows(self).unwrap_or_default();
         if let Some(outage) = ledger_outage(&members) {
-            missing.push((Kind::Unreachable, self.fork(&members).unwrap_or(outage)));
+            missing.push(self.fork(&members).map_or((Kind::Paused, outage), |fork| (Kind::Unreachable, fork)));
         } else if let Some(stalled) = ledger.stalled() {
             missing.extend(about(Kind::Unreachable, self.unreached()));
             missing.push((Kind::Behind, stalled));

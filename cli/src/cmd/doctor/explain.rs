@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail, ensure};
 use clap::ValueEnum;
-use mesh30k_api::why::{Explanation, Reason};
+use mesh30k_api::diagnosis::{Diagnosis, Severity};
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::types::{ProposalId, TxId};
 use mesh30k_terminal::{Line, Tone};
@@ -58,24 +58,25 @@ impl Topic {
                 bail!(UsageError(format!("this topic takes no ID; remove `{extra}`")))
             }
         };
-        let why: Explanation = session.client()?.get(&format!("/v1/why/{question}"))?;
+        let why: Diagnosis = session.client()?.get(&format!("/v1/why/{question}"))?;
         let mut out = Output::new(&why);
         out.styled(lines(&why, screen::columns()));
         Ok(out)
     }
 }
 
-fn lines(why: &Explanation, columns: usize) -> Vec<Line> {
+fn lines(why: &Diagnosis, columns: usize) -> Vec<Line> {
     let mut lines = Vec::new();
-    for (place, Reason { text, command }) in why.causes.iter().chain(&why.facts).enumerate() {
-        let head = match (place, place < why.causes.len()) {
+    for (place, finding) in why.findings.iter().enumerate() {
+        let head = match (place, finding.severity != Severity::Ok) {
             (0, true) => screen::label(Tone::Warn, "because"),
             (_, true) => screen::label(Tone::Warn, "and"),
             (0, false) => screen::label(Tone::Good, "no fault"),
             (_, false) => screen::label(Tone::Dim, "note"),
         };
-        lines.extend(head.paragraph(if place == 0 { Tone::Strong } else { Tone::Plain }, text, columns));
-        lines.extend(command.as_deref().map(screen::command));
+        let tone = if place == 0 { Tone::Strong } else { Tone::Plain };
+        lines.extend(head.paragraph(tone, &finding.description(), columns));
+        lines.extend(screen::remedy_lines(finding, columns));
     }
     lines.extend(screen::label(Tone::Dim, "source").paragraph(Tone::Dim, &why.source, columns));
     lines

@@ -4,6 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use mesh30k_api::diagnosis::{FindingKind as Kind, Severity};
 use mesh30k_config::{BootstrapNode, NetworkDescription, NetworkFile};
 use mesh30k_ledger::features::members::Application;
 use mesh30k_ledger::genesis::Genesis;
@@ -14,7 +15,6 @@ use mesh30k_membership::probe::place_of;
 use mesh30k_runtime::clock::wall_ms;
 
 use super::launch::{Launch, Newcomer};
-use crate::diagnosis::State;
 use crate::exit::{RefusedError, UsageError};
 use crate::node_dir::NodeDir;
 
@@ -51,7 +51,7 @@ fn wait_for_admission(
     loop {
         let obstacle = match apply_once(launch, folder, token)? {
             Admission::Admitted(genesis) => {
-                launch.screen.finding(&State::Ok.of("invitation", "accepted"));
+                launch.screen.finding(&Severity::Ok.of(Kind::Invitation, "accepted"));
                 return Ok(*genesis);
             }
             Admission::Refused(reason) => bail!(RefusedError(reason)),
@@ -88,7 +88,7 @@ fn wait_for_admission(
         if obstacle != last_obstacle {
             launch
                 .screen
-                .finding(&State::Wait.of("invitation", format!("{obstacle}. Retrying until {}", token.expires)));
+                .finding(&Severity::Wait.of(Kind::Invitation, format!("{obstacle}. Retrying until {}", token.expires)));
             last_obstacle = obstacle;
         }
         thread::sleep(RETRY_PAUSE);
@@ -115,6 +115,6 @@ fn set_aside(launch: &Launch<'_>, folder: &NodeDir) -> Result<()> {
         "this machine was removed earlier, so it joins as a new member; its old files are in {}",
         aside.display()
     );
-    launch.screen.finding(&State::Warn.of("node", reason));
+    launch.screen.finding(&Severity::Warn.of(Kind::Node, reason));
     Ok(())
 }

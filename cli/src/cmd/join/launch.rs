@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::thread;
 
 use anyhow::{Context as _, Result, bail};
+use mesh30k_api::diagnosis::{FindingKind as Kind, Severity};
 use mesh30k_config::datadir::DataDir;
 use mesh30k_config::{Config, Layers, NetworkFile, Origin};
 use mesh30k_keys::identity::NodeIdentity;
@@ -16,8 +17,8 @@ use super::region::RegionChoice;
 use super::reporter::ProgressReporter;
 use super::screen::Screen;
 use crate::cmd::node::{self, NodeArgs};
+use crate::diagnosis::checks;
 use crate::diagnosis::facts::{Disk, Keys, Port};
-use crate::diagnosis::{State, checks};
 use crate::exit::UsageError;
 use crate::joined::JoinedNode;
 use crate::node_dir::NodeDir;
@@ -84,12 +85,15 @@ impl<'a> Launch<'a> {
     pub(crate) fn run(&self, folder: NodeDir, network: &NetworkFile) -> Result<Output> {
         let screen = &self.screen;
         if let Some(pid) = folder.holder() {
-            let (state, outcome) = if self.changes_settings(&folder, network)? {
-                (State::Warn, "the new settings were not applied; stop the node, and run this command again")
+            let running = format!("already running as pid {pid}");
+            let outcome = if self.changes_settings(&folder, network)? {
+                Severity::Warn
+                    .of(Kind::Node, format!("{running}, so the new settings were not applied"))
+                    .with_remedy("stop the node, and run this command again")
             } else {
-                (State::Ok, "nothing was changed")
+                Severity::Ok.of(Kind::Node, format!("{running}, so nothing was changed"))
             };
-            screen.finding(&state.of("node", format!("already running as pid {pid}; {outcome}")));
+            screen.finding(&outcome);
             return Ok(Output::empty());
         }
         let settings = self.settings(&folder, network)?;
@@ -100,17 +104,20 @@ impl<'a> Launch<'a> {
         screen.pass(&checks::keys(&Keys::inspect(&config)))?;
         if self.session.has_testnet() {
             let api = config.api.listen;
-            let reason = format!("other commands use the local testnet; for this node, pass --api http://{api}");
-            screen.finding(&State::Warn.of("node", reason));
+            let cause = "other commands use the local testnet";
+            let remedy = format!("for this node, pass --api http://{api}");
+            screen.finding(&Severity::Warn.of(Kind::Node, cause).with_remedy(remedy));
         } else if let Some(JoinedNode { folder: other, api }) = JoinedNode::running().next() {
             let other = other.path().display();
-            let reason = format!("other commands now use this node; for the one in {other}, pass --api http://{api}");
-            screen.finding(&State::Warn.of("node", reason));
+            let cause = "other commands now use this node";
+            let remedy = format!("for the one in {other}, pass --api http://{api}");
+            screen.finding(&Severity::Warn.of(Kind::Node, cause).with_remedy(remedy));
         }
         let announced = JoinedNode { folder: folder.clone(), api: config.api.listen }.announce();
         if let Err(error) = &announced {
-            let reason = format!("other commands cannot discover this node ({}); pass --api to them", sentence(error));
-            screen.finding(&State::Warn.of("node", reason));
+            let cause = format!("other commands cannot discover this node ({})", sentence(error));
+            let remedy = "pass --api to them";
+            screen.finding(&Severity::Warn.of(Kind::Node, cause).with_remedy(remedy));
         }
         let is_default_node = announced.is_ok() && !self.session.uses_other_node();
         let reporter =

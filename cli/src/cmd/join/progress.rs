@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use mesh30k_api::diagnosis::{Finding, Severity};
 use mesh30k_ledger::types::TimeMs;
-
-use crate::diagnosis::{Finding, State};
 
 /// Time to wait for a step before running diagnostic checks.
 const STEP_TIMEOUT_MS: u64 = 5_000;
@@ -35,7 +34,7 @@ impl Progress {
 
     /// Processes the current state of the steps. `steps` is empty while the node is unreachable.
     pub(super) fn observe<'a>(&mut self, now: TimeMs, steps: &'a [Finding]) -> ProgressAction<'a> {
-        let done = steps.iter().take_while(|step| step.state == State::Ok).count();
+        let done = steps.iter().take_while(|step| step.severity == Severity::Ok).count();
         let news = steps.get(self.printed_steps..done).unwrap_or_default();
         if !news.is_empty() || (done > 0 && done == steps.len()) {
             *self = Self { printed_steps: done, ..Self::begin(now) };
@@ -50,10 +49,10 @@ impl Progress {
 
     /// Returns the failed checks and the first pending check in `findings`. Omits those that were already printed.
     pub(super) fn obstacles(&mut self, mut findings: Vec<Finding>) -> Vec<Finding> {
-        let awaited = findings.iter().find(|finding| finding.state == State::Wait).map(|finding| finding.check);
-        findings.retain(|finding| finding.state == State::Fail || Some(finding.check) == awaited);
+        let awaited = findings.iter().find(|finding| finding.severity == Severity::Wait).map(|finding| finding.kind);
+        findings.retain(|finding| finding.severity == Severity::Fail || Some(finding.kind) == awaited);
         // Ignore digits, so that a message is not repeated when only its numbers change.
-        let key = |finding: &Finding| finding.reason.replace(char::is_numeric, "");
+        let key = |finding: &Finding| finding.cause.replace(char::is_numeric, "");
         let said = std::mem::replace(&mut self.printed_problems, findings.iter().map(key).collect());
         findings.retain(|finding| !said.contains(&key(finding)));
         findings
@@ -62,17 +61,19 @@ impl Progress {
 
 #[cfg(test)]
 mod tests {
+    use mesh30k_api::diagnosis::FindingKind as Kind;
+
     use super::*;
 
-    fn steps(peers: State, ledger: State) -> [Finding; 2] {
-        [peers.of("peers", ""), ledger.of("ledger", "")]
+    fn steps(peers: Severity, ledger: Severity) -> [Finding; 2] {
+        [peers.of(Kind::Peers, ""), ledger.of(Kind::Ledger, "")]
     }
 
     #[test]
     fn steps_print_once_unless_they_regress() {
-        let alone = steps(State::Wait, State::Ok);
-        let behind = steps(State::Ok, State::Wait);
-        let well = steps(State::Ok, State::Ok);
+        let alone = steps(Severity::Wait, Severity::Ok);
+        let behind = steps(Severity::Ok, Severity::Wait);
+        let well = steps(Severity::Ok, Severity::Ok);
         let mut progress = Progress::begin(TimeMs(0));
         let mut at = |seconds: u64, steps| progress.observe(TimeMs(seconds * 1_000), steps);
         assert_eq!(at(0, &[][..]), ProgressAction::Report(&[]));
@@ -90,12 +91,12 @@ mod tests {
 
     #[test]
     fn obstacles_print_once_without_their_consequences() {
-        let mut found = vec![State::Fail.of("bootstrap", "down"), State::Fail.of("clock", "11 s off")];
-        found.extend(steps(State::Wait, State::Wait));
+        let mut found = vec![Severity::Fail.of(Kind::Bootstrap, "down"), Severity::Fail.of(Kind::Clock, "11 s off")];
+        found.extend(steps(Severity::Wait, Severity::Wait));
         let mut progress = Progress::begin(TimeMs(0));
         assert_eq!(progress.obstacles(found.clone()), found[..3]);
-        found[1] = State::Fail.of("clock", "12 s off");
-        found.push(State::Fail.of("disk", "full"));
+        found[1] = Severity::Fail.of(Kind::Clock, "12 s off");
+        found.push(Severity::Fail.of(Kind::Disk, "full"));
         assert_eq!(progress.obstacles(found.clone()), found[4..]);
     }
 }

@@ -3,10 +3,9 @@
 use std::fs;
 
 use anyhow::Result;
+use mesh30k_api::diagnosis::{Finding, FindingKind as Kind, Severity};
 use mesh30k_config::{Layers, Origin};
 use mesh30k_ledger::types::Region;
-
-use crate::diagnosis::{Finding, State};
 
 /// The time zone database's table of countries and their zones.
 const ZONE_TABLE: &str = "/usr/share/zoneinfo/zone.tab";
@@ -33,12 +32,13 @@ impl RegionChoice {
     pub(super) fn finding(&self) -> Finding {
         let region = self.region;
         match &self.time_zone {
-            Some(zone) => State::Ok.of("region", format!("{region}, from the time zone {zone}; --region changes it")),
-            None if region == Region::UNKNOWN => State::Warn.of(
-                "region",
-                "unknown, so carbon figures use the average of all countries; set your country with --region",
-            ),
-            None => State::Ok.of("region", region.to_string()),
+            Some(zone) => Severity::Ok
+                .of(Kind::Region, format!("{region}, from the time zone {zone}"))
+                .with_remedy("--region changes it"),
+            None if region == Region::UNKNOWN => Severity::Warn
+                .of(Kind::Region, "unknown, so carbon figures use the average of all countries")
+                .with_remedy("set your country with --region"),
+            None => Severity::Ok.of(Kind::Region, region.to_string()),
         }
     }
 }

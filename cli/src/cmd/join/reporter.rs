@@ -3,6 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
+use mesh30k_api::diagnosis::{Finding, FindingKind as Kind, Severity};
 use mesh30k_api::live::LiveState;
 use mesh30k_api::status::{AddressRow, AddressScope, Reachability, Status};
 use mesh30k_client::ApiClient;
@@ -14,8 +15,8 @@ use mesh30k_runtime::clock::monotonic;
 
 use super::progress::{Progress, ProgressAction};
 use super::screen::Screen;
+use crate::diagnosis::checks;
 use crate::diagnosis::facts::{self, Facts};
-use crate::diagnosis::{Finding, State, checks};
 use crate::node_dir::NodeDir;
 use crate::output::sentence;
 use crate::screen::hub_sentence;
@@ -57,7 +58,7 @@ impl ProgressReporter {
                 awaits_reachability = false;
                 self.screen.finding(&checks::reachability(status.reachability));
             }
-            if !has_joined && steps.iter().all(|step| step.state == State::Ok) {
+            if !has_joined && steps.iter().all(|step| step.severity == Severity::Ok) {
                 has_joined = true;
                 awaits_reachability = status.kind.is_private() && status.peers > 0 && !is_measured;
                 self.conclude(&client, &status);
@@ -69,7 +70,7 @@ impl ProgressReporter {
     fn diagnose(&self) -> Vec<Finding> {
         match Facts::gather(&self.config) {
             Ok(facts) => checks::diagnose(&facts),
-            Err(error) => vec![State::Fail.of("doctor", sentence(&error))],
+            Err(error) => vec![Severity::Fail.of_error(Kind::Node, sentence(&error))],
         }
     }
 
@@ -79,7 +80,7 @@ impl ProgressReporter {
         if later > 0 {
             let reason =
                 format!("{later} more will start automatically once this node has been active for {PROVEN_DAYS} days");
-            self.screen.finding(&State::Warn.of("agents", reason));
+            self.screen.finding(&Severity::Warn.of(Kind::Agents, reason));
         }
         if status.kind.is_private() {
             // Only peers can measure reachability. If they have not done so yet, `run` prints it later.
@@ -95,11 +96,13 @@ impl ProgressReporter {
             self.screen.finding(&finding);
         }
         self.screen.finding(&match client.account(&self.account) {
-            Ok(row) if row.grant_uftns.is_zero() => State::Ok.of("balance", row.balance_uftns.to_string()),
-            Ok(row) => State::Ok.of("balance", format!("{}, and {} for fees", row.balance_uftns, row.grant_uftns)),
-            Err(error) => State::Warn.of("balance", error.to_string()),
+            Ok(row) if row.grant_uftns.is_zero() => Severity::Ok.of(Kind::Balance, row.balance_uftns.to_string()),
+            Ok(row) => {
+                Severity::Ok.of(Kind::Balance, format!("{}, and {} for fees", row.balance_uftns, row.grant_uftns))
+            }
+            Err(error) => Severity::Warn.of(Kind::Balance, error.to_string()),
         });
-        self.screen.finding(&State::Ok.of("dashboard", format!("{}/", client.base())));
+        self.screen.finding(&Severity::Ok.of(Kind::Dashboard, format!("{}/", client.base())));
     }
 
     /// Returns `None` unless the node is a hub or a volunteer, or `p2p.hub` has just changed.
@@ -108,12 +111,13 @@ impl ProgressReporter {
         let is_volunteer = self.config.p2p.hub;
         if hub.as_ref().is_some_and(|hub| hub.is_volunteer) != is_volunteer {
             let change = if is_volunteer { "volunteering" } else { "withdrawing" };
-            let reason = format!("{change}, but the ledger has not recorded it yet; see `mesh30k status`");
-            return Some(State::Warn.of("hub", reason));
+            let cause = format!("{change}, but the ledger has not recorded it yet");
+            let remedy = "see `mesh30k status`";
+            return Some(Severity::Warn.of(Kind::Hub, cause).with_remedy(remedy));
         }
         let hub = hub?;
-        let state = if hub.seats > 0 || hub.unmet.is_empty() { State::Ok } else { State::Warn };
-        Some(state.of("hub", hub_sentence(&hub, &status)))
+        let severity = if hub.seats > 0 || hub.unmet.is_empty() { Severity::Ok } else { Severity::Warn };
+        Some(severity.of(Kind::Hub, hub_sentence(&hub, &status)))
     }
 
     fn suggest(&self, client: &ApiClient, status: &Status, took_ms: u64) {
@@ -154,11 +158,12 @@ fn reach(addresses: &[AddressRow]) -> Finding {
     let places = found.collect::<Vec<_>>().join(" and ");
     let is_public = addresses.iter().any(|row| row.scope == AddressScope::Internet);
     match (places.is_empty(), is_public) {
-        (true, _) => State::Warn.of("reachable", "only from this machine; connect it to a network, or change --listen"),
-        (_, true) => State::Ok.of("reachable", format!("from {places}, unless a firewall blocks the port")),
-        (_, false) => State::Ok.of(
-            "reachable",
-            format!("from {places}; for the internet, use a VPN, or forward the port and set p2p.announce"),
-        ),
+        (true, _) => Severity::Warn
+            .of(Kind::Reachability, "only from this machine")
+            .with_remedy("connect it to a network, or change --listen"),
+        (_, true) => Severity::Ok.of(Kind::Reachability, format!("from {places}, unless a firewall blocks the port")),
+        (_, false) => Severity::Ok
+            .of(Kind::Reachability, format!("from {places}"))
+            .with_remedy("for the internet, use a VPN, or forward the port and set p2p.announce"),
     }
 }

@@ -2,7 +2,9 @@
 
 use std::io;
 
-use crate::diagnosis::{Finding, State};
+use mesh30k_api::diagnosis::{Finding, Severity};
+
+use crate::diagnosis::checklist;
 use crate::render::{Feed, Output};
 
 /// Writes text to stdout, or one JSON object per finding with `--json`. Clones share the same output.
@@ -17,14 +19,14 @@ impl Screen {
     }
 
     pub(super) fn finding(&self, finding: &Finding) {
-        let mut out = Output::new(&serde_json::json!(finding));
-        out.lines(finding.lines());
+        let mut out = Output::new(finding);
+        out.lines(checklist::lines(finding));
         self.out.emit(out);
     }
 
     /// Prints a finding, or returns it as an error if it is a failure.
     pub(super) fn pass(&self, finding: &Finding) -> anyhow::Result<()> {
-        anyhow::ensure!(finding.state != State::Fail, "{}", finding.reason);
+        anyhow::ensure!(finding.severity != Severity::Fail, "{finding}");
         self.finding(finding);
         Ok(())
     }

@@ -4,8 +4,8 @@
 #[cfg(test)]
 mod tests;
 
-use mesh30k_api::alerts::Severity::{Fail, Frozen, Wait, Warn};
-use mesh30k_api::alerts::{Alert, AlertKind as Kind};
+use mesh30k_api::diagnosis::Severity::{Fail, Frozen, Wait, Warn};
+use mesh30k_api::diagnosis::{Finding, FindingKind as Kind};
 use mesh30k_api::events::EventReport;
 use mesh30k_api::freezes::FreezeRow;
 use mesh30k_api::health::{BreakerRow, HealthReport};
@@ -85,12 +85,12 @@ pub(super) struct OwnAccount {
 }
 
 /// Returns all alerts, most severe first. Within a severity, root causes come before their symptoms.
-pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Alert> {
+pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Finding> {
     let now = TimeMs(status.clock.0.saturating_add_signed(alert_inputs.clock_offset_us / 1_000));
-    let mut all: Vec<Alert> = connection(status, now).into_iter().collect();
+    let mut all: Vec<Finding> = connection(status, now).into_iter().collect();
     all.extend(alert_inputs.not_ready.iter().map(|complaint| reported_alert(complaint, true)));
     all.extend(status.registration_failure.as_deref().map(|failure| {
-        Alert::new(Kind::NotReady, Wait, &format!("{failure}; leave the node running, it retries automatically"))
+        Wait.of(Kind::NotReady, failure).with_remedy("leave the node running, it retries automatically")
     }));
     all.extend(status.offenders.iter().map(|row| offender(row, status.kind.is_private())));
     // Report an outage once, not once per sector.
@@ -112,56 +112,66 @@ pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Alert> 
     all.extend(status.background_jobs.iter().filter_map(job));
     all.extend(alert_inputs.account.iter().flat_map(|own| account(own, status, now)));
     all.extend(alert_inputs.network_ends.and_then(|ends| network(ends, now)));
-    all.sort_by_key(|trouble| (trouble.severity, trouble.kind));
-    all.chunk_by(|a, b| (a.severity, a.kind) == (b.severity, b.kind)).flat_map(bounded).collect()
+    all.sort_by_key(|alert| (alert.severity, alert.kind));
+    all.chunk_by(|a, b| (a.severity, a.kind) == (b.severity, b.kind)).flat_map(bounded).map(punctuated).collect()
 }
 
-fn bounded(alike: &[Alert]) -> impl Iterator<Item = Alert> {
-    let more = |next: &Alert| {
-        Alert::new(next.kind, next.severity, &format!("and {} more similar alerts", alike.len() - ALERTS_PER_KIND_MAX))
+/// Gives the cause and the remedy a capital letter and a full stop.
+fn punctuated(alert: Finding) -> Finding {
+    let sentence = |text: &str| {
+        let mut letters = text.trim_end_matches('.').chars();
+        letters.next().map(|first| format!("{}{}.", first.to_uppercase(), letters.as_str())).unwrap_or_default()
+    };
+    Finding { cause: sentence(&alert.cause), remedy: alert.remedy.as_deref().map(sentence), ..alert }
+}
+
+fn bounded(alike: &[Finding]) -> impl Iterator<Item = Finding> {
+    let more = |next: &Finding| {
+        next.severity.of(next.kind, format!("and {} more similar alerts", alike.len() - ALERTS_PER_KIND_MAX))
     };
     alike.iter().take(ALERTS_PER_KIND_MAX).cloned().chain(alike.get(ALERTS_PER_KIND_MAX).map(more))
 }
 
-fn reported_alert((kind, message): &ReportedProblem, blocks_readiness: bool) -> Alert {
+fn reported_alert((kind, message): &ReportedProblem, blocks_readiness: bool) -> Finding {
     let severity = match kind {
         _ if !blocks_readiness => Warn,
         Kind::NotReady => Wait,
         _ => Fail,
     };
-    let trouble = Alert::new(*kind, severity, message);
+    let alert = severity.of_error(*kind, message);
     match kind {
-        Kind::Upgrade => trouble.with_command("mesh30k node update"),
-        Kind::Mesh => trouble.with_command("mesh30k mesh tree"),
-        _ => trouble,
+        Kind::Upgrade => alert.with_command("mesh30k node update"),
+        Kind::Mesh => alert.with_command("mesh30k mesh tree"),
+        _ => alert,
     }
 }
 
-fn connection(status: &Status, now: TimeMs) -> Option<Alert> {
+fn connection(status: &Status, now: TimeMs) -> Option<Finding> {
     // If a node without peers is the leader, this is a single-node network. No alert is needed.
     if status.peers == 0 && (status.node.is_none() || status.leader != status.node) {
         let severity = if status.not_ready.is_empty() { Fail } else { Wait };
-        let message =
-            "no peer is connected; the node keeps retrying. If this persists, check its outbound connectivity";
-        return Some(Alert::new(Kind::Unreachable, severity, message).with_command(DOCTOR));
+        let cause = "no peer is connected";
+        let remedy = "the node keeps retrying. If this persists, check its outbound connectivity";
+        return Some(severity.of(Kind::Unreachable, cause).with_remedy(remedy).with_command(DOCTOR));
     }
     // A dead connection can appear open for minutes, so also check whether blocks and heartbeats still arrive.
     let HealthReport { mode, active, counted, .. } = &status.health;
     if mode.is_some() && *counted > 0 && *active == 0 && now.since_ms(status.final_time) > SILENCE_MS {
-        let message = "this node receives neither blocks nor agent heartbeats: it is partitioned, or most other nodes \
-             are down; check its network connectivity first";
-        return Some(Alert::new(Kind::Unreachable, Fail, message).with_command(DOCTOR));
+        let cause = "this node receives neither blocks nor agent heartbeats: it is partitioned, or most other nodes are \
+             down";
+        let remedy = "check its network connectivity first";
+        return Some(Fail.of(Kind::Unreachable, cause).with_remedy(remedy).with_command(DOCTOR));
     }
-    let message = "this node is reachable only over its outbound connections; forward its port on the router so that \
-         other nodes behind NAT can connect";
-    (status.reachability == Reachability::Outbound).then(|| Alert::new(Kind::Unreachable, Warn, message))
+    let cause = "this node is reachable only over its outbound connections";
+    let remedy = "forward its port on the router so that other nodes behind NAT can connect";
+    (status.reachability == Reachability::Outbound).then(|| Warn.of(Kind::Unreachable, cause).with_remedy(remedy))
 }
 
-fn offender(row: &OffenderRow, is_private: bool) -> Alert {
+fn offender(row: &OffenderRow, is_private: bool) -> Finding {
     let OffenderRow { node, sector, description, evidence, .. } = row;
     let who = sector.map_or_else(|| format!("validator {node}"), |sector| format!("voter {node} of sector {sector}"));
-    let suspension = row.suspended_until.map(|until| format!(". It may not lead until {until}")).unwrap_or_default();
-    let (advice, command) = if sector.is_some() || is_private {
+    let suspension = row.suspended_until.map(|until| format!("It may not lead until {until}."));
+    let (remedy, command) = if sector.is_some() || is_private {
         ("check the load, the clock and the software on that node", None)
     } else {
         (
@@ -169,21 +179,22 @@ fn offender(row: &OffenderRow, is_private: bool) -> Alert {
             Some(format!("mesh30k gov propose validator --remove {node}")),
         )
     };
-    let message = format!("{who} {description} ({evidence}){suspension}; {advice}");
-    Alert { command, ..Alert::new(Kind::Validator, Warn, &message) }
+    let cause = format!("{who} {description} ({evidence})");
+    Finding { command, ..Warn.of(Kind::Validator, cause).with_remedy(remedy).with_facts(suspension) }
 }
 
-fn unheard() -> Alert {
-    let message = "this node's recent heartbeats were not recorded: it is partitioned, or its sector is down. As a \
+fn unheard() -> Finding {
+    let cause = "this node's recent heartbeats were not recorded: it is partitioned, or its sector is down. As a \
          result, its agents count as offline, and its list of failed nodes may be incomplete";
-    Alert::new(Kind::Down, Warn, message).with_command(DOCTOR)
+    Warn.of(Kind::Down, cause).with_command(DOCTOR)
 }
 
-fn outage(Outage { nodes, names, agents, blocks_finality, .. }: &Outage) -> Option<Alert> {
+fn outage(Outage { nodes, names, agents, blocks_finality, .. }: &Outage) -> Option<Finding> {
     if !names.is_empty() {
         let names: Vec<&str> = names.iter().map(MemberName::as_str).collect();
-        let message = format!("members offline: {}; they rejoin automatically when they return", names.join(", "));
-        return Some(Alert::new(Kind::Down, Warn, &message).with_command("mesh30k mesh member list"));
+        let cause = format!("members offline: {}", names.join(", "));
+        let remedy = "they rejoin automatically when they return";
+        return Some(Warn.of(Kind::Down, cause).with_remedy(remedy).with_command("mesh30k mesh member list"));
     }
     let mut named: Vec<String> = nodes.iter().take(ALERTS_PER_KIND_MAX).map(NodeId::to_string).collect();
     named.extend((nodes.len() > named.len()).then(|| format!("{} more", nodes.len() - ALERTS_PER_KIND_MAX)));
@@ -191,126 +202,119 @@ fn outage(Outage { nodes, names, agents, blocks_finality, .. }: &Outage) -> Opti
         (only, []) => (format!("node {only} is"), "it"),
         (last, others) => (format!("nodes {} and {last} are", others.join(", ")), "them"),
     };
-    let ledger = if *blocks_finality { ". Too few validators are left to finalise blocks" } else { "" };
-    let message = format!(
-        "{who} down, affecting {} of {} agents{ledger}; restart {them}, or run this command there",
-        agents.part, agents.whole
-    );
-    Some(Alert::new(Kind::Down, if *blocks_finality { Fail } else { Warn }, &message).with_command(DOCTOR))
+    let severity = if *blocks_finality { Fail } else { Warn };
+    let ledger = blocks_finality.then_some("Too few validators are left to finalise blocks.");
+    let cause = format!("{who} down, affecting {} of {} agents", agents.part, agents.whole);
+    let remedy = format!("restart {them}, or run this command there");
+    Some(severity.of(Kind::Down, cause).with_remedy(remedy).with_facts(ledger).with_command(DOCTOR))
 }
 
-fn arrival(event: &EventReport, now: TimeMs) -> Option<Alert> {
+fn arrival(event: &EventReport, now: TimeMs) -> Option<Finding> {
     let arrival = Share::new(event.estimated_within_10ms, event.enrolled);
     let row = SliRow::new(Sli::Arrival, &Counts { arrival, ..Counts::default() });
     let target = TimeMs(u64::try_from(event.at_us / 1_000).ok()?);
     (row.met == Some(false) && now.since_ms(target) < EVENT_NOTICE_MS).then(|| {
-        let message = format!(
+        let cause = format!(
             "in the last event with the hold strategy, only {} of {} agents acted in time (target {})",
             arrival.part,
             arrival.whole,
             row.target_text()
         );
-        Alert::new(Kind::Arrival, Warn, &message).with_command(format!("mesh30k doctor late {}", event.event))
+        Warn.of(Kind::Arrival, cause).with_command(format!("mesh30k doctor late {}", event.event))
     })
 }
 
-fn frozen(row: &FreezeRow, now: TimeMs) -> Alert {
+fn frozen(row: &FreezeRow, now: TimeMs) -> Finding {
     let FreezeRow { scope, by, reason, until, recorded } = row;
     let name = scope_name(*scope);
     let left = SpanMs(until.since_ms(now));
-    let unrecorded = if *recorded { "" } else { ". The ledger has not recorded it yet" };
+    let unrecorded = (!recorded).then_some("The ledger has not recorded it yet.");
     let sooner = match by {
         Freezer::Operators => "operators can thaw it sooner",
         Freezer::Guardians(_) => "it lapses when voting ends, unless the proposal passes",
         Freezer::Vote(_) => "a vote can thaw it sooner",
     };
-    let message = format!(
-        "{name} is frozen: “{reason}”, by {by}. The freeze expires in {left}, at {until}{unrecorded}; {sooner}"
-    );
-    Alert { scope: Some(*scope), ..Alert::new(Kind::Frozen, Frozen, &message) }.with_command(row.thaw_command())
+    Finding { scope: Some(*scope), ..Frozen.of(Kind::Frozen, format!("{name} is frozen: “{reason}”, by {by}")) }
+        .with_facts([format!("The freeze expires in {left}, at {until}.")])
+        .with_facts(unrecorded)
+        .with_remedy(sooner)
+        .with_command(row.thaw_command())
 }
 
 fn scope_name(scope: Scope) -> String {
     if scope == Scope::Global { "everything".to_owned() } else { scope.to_string().replace(':', " ") }
 }
 
-fn health(report: &HealthReport) -> Vec<Alert> {
+fn health(report: &HealthReport) -> Vec<Finding> {
     let mode = report.mode.filter(|mode| *mode != Mode::Full).map(|mode| {
         let severity = if matches!(mode, Mode::DegradedSevere | Mode::Emergency) { Fail } else { Warn };
         let restriction = mode.restriction();
-        let message = format!(
-            "too few agents are active, so the mesh is in mode {mode}: {restriction}; it recovers \
-             automatically some time after the agents return"
-        );
-        Alert::new(Kind::Mode, severity, &message)
+        let cause = format!("too few agents are active, so the mesh is in mode {mode}: {restriction}");
+        let remedy = "it recovers automatically some time after the agents return";
+        severity.of(Kind::Mode, cause).with_remedy(remedy)
     });
     mode.into_iter().chain(report.breakers.iter().map(breaker)).collect()
 }
 
-fn breaker(BreakerRow { scope, reason, is_manual, .. }: &BreakerRow) -> Alert {
-    let (advice, command) = if *is_manual {
+fn breaker(BreakerRow { scope, reason, is_manual, .. }: &BreakerRow) -> Finding {
+    let (remedy, command) = if *is_manual {
         ("an operator opened the breaker and can close it", format!("mesh30k mesh breaker close {scope} --reason WHY"))
     } else {
         ("the breaker closes automatically when probes succeed", "mesh30k mesh breaker list".to_owned())
     };
-    let message = format!("{} is isolated by its circuit breaker: “{reason}”; {advice}", scope_name(*scope));
-    Alert { scope: Some(*scope), ..Alert::new(Kind::Breaker, Warn, &message) }.with_command(command)
+    let cause = format!("{} is isolated by its circuit breaker: “{reason}”", scope_name(*scope));
+    Finding { scope: Some(*scope), ..Warn.of(Kind::Breaker, cause).with_remedy(remedy) }.with_command(command)
 }
 
-fn conflicts(ConflictCounts { open, urgent, quarantined, .. }: &ConflictCounts) -> Option<Alert> {
+fn conflicts(ConflictCounts { open, urgent, quarantined, .. }: &ConflictCounts) -> Option<Finding> {
     (*open > 0 || *quarantined > 0).then(|| {
         let counts = [
             ("Conflicts waiting for an operator", open),
             ("Urgent conflicts", urgent),
             ("Agents in quarantine", quarantined),
         ];
-        let message: Vec<_> = counts.iter().filter(|(_, n)| **n > 0).map(|(what, n)| format!("{what}: {n}")).collect();
-        let message = message.join(". ");
-        Alert::new(Kind::Conflict, if *urgent > 0 { Fail } else { Warn }, &message)
-            .with_command("mesh30k mesh conflict list")
+        let counts: Vec<_> = counts.iter().filter(|(_, n)| **n > 0).map(|(what, n)| format!("{what}: {n}")).collect();
+        let severity = if *urgent > 0 { Fail } else { Warn };
+        severity.of(Kind::Conflict, counts.join(". ")).with_command("mesh30k mesh conflict list")
     })
 }
 
-fn disk(status: &Status) -> Option<Alert> {
+fn disk(status: &Status) -> Option<Finding> {
     (status.disk.state == DiskState::Low.as_str()).then(|| {
         let free = status.disk.free_bytes >> 20;
-        let message =
-            format!("the disk has {free} MiB left, and the node will soon become read-only; free up disk space");
-        Alert::new(Kind::Disk, Warn, &message)
+        let cause = format!("the disk has {free} MiB left, and the node will soon become read-only");
+        let remedy = "free up disk space";
+        Warn.of(Kind::Disk, cause).with_remedy(remedy)
     })
 }
 
-fn clock(alert_inputs: &AlertInputs) -> Option<Alert> {
+fn clock(alert_inputs: &AlertInputs) -> Option<Finding> {
     let apart_us = alert_inputs.clock_offset_us.unsigned_abs();
     let bound_us = alert_inputs.clock_bound_us?;
     if apart_us > CLOCK_OFFSET_US.saturating_add(bound_us) {
         let side = if alert_inputs.clock_offset_us < 0 { "ahead of" } else { "behind" };
-        let message =
-            format!("this machine's clock is {} {side} mesh time; synchronise the clock", SpanMs(apart_us / 1_000));
-        return Some(Alert::new(Kind::Clock, Warn, &message).with_command("timedatectl set-ntp true"));
+        let cause = format!("this machine's clock is {} {side} mesh time", SpanMs(apart_us / 1_000));
+        let remedy = "synchronise the clock";
+        return Some(Warn.of(Kind::Clock, cause).with_remedy(remedy).with_command("timedatectl set-ntp true"));
     }
     (bound_us > CLOCK_BOUND_US).then(|| {
-        let message = format!(
-            "this node's mesh time is accurate only to within {}; reduce the latency to the validators or the \
-             load on this machine",
-            SpanMs(bound_us / 1_000)
-        );
-        Alert::new(Kind::Clock, Warn, &message)
+        let cause = format!("this node's mesh time is accurate only to within {}", SpanMs(bound_us / 1_000));
+        let remedy = "reduce the latency to the validators or the load on this machine";
+        Warn.of(Kind::Clock, cause).with_remedy(remedy)
     })
 }
 
-fn job(row: &BackgroundJobRow) -> Option<Alert> {
+fn job(row: &BackgroundJobRow) -> Option<Finding> {
     (row.state == BackgroundJobState::Abandoned).then(|| {
         let job = row.job.as_str();
         let subject = &row.subject;
-        let message = format!(
-            "this node gave up submitting its {job} transaction for {subject}; see the node's log for the errors"
-        );
-        Alert::new(Kind::BackgroundJob, Warn, &message)
+        let cause = format!("this node gave up submitting its {job} transaction for {subject}");
+        let remedy = "see the node's log for the errors";
+        Warn.of(Kind::BackgroundJob, cause).with_remedy(remedy)
     })
 }
 
-fn account(own: &OwnAccount, status: &Status, now: TimeMs) -> Vec<Alert> {
+fn account(own: &OwnAccount, status: &Status, now: TimeMs) -> Vec<Finding> {
     let OwnAccount { id, funds, pays_fees, .. } = own;
     let mut found = Vec::new();
     let unpaid = status.background_jobs.iter().find(|row| row.state == BackgroundJobState::Unpaid);
@@ -321,34 +325,33 @@ fn account(own: &OwnAccount, status: &Status, now: TimeMs) -> Vec<Alert> {
             }
             None => (Warn, format!("has only {funds} for fees")),
         };
-        let message = format!("this node {lack}; {HOW_TO_GET_FUNDS}");
+        let cause = format!("this node {lack}");
         found.push(
-            Alert::new(Kind::Unpaid, severity, &message).with_command(format!("mesh30k wallet send 1 {id} --key KEY")),
+            severity
+                .of(Kind::Unpaid, cause)
+                .with_remedy(HOW_TO_GET_FUNDS)
+                .with_command(format!("mesh30k wallet send 1 {id} --key KEY")),
         );
     }
     if let Some(until) = own.locked_until.filter(|until| *until > now) {
-        let message = format!("this node's rewards are suspended until {until} because of a proven offence");
-        found.push(Alert::new(Kind::Unpaid, Fail, &message).with_command("mesh30k wallet stake evidence"));
+        let cause = format!("this node's rewards are suspended until {until} because of a proven offence");
+        found.push(Fail.of(Kind::Unpaid, cause).with_command("mesh30k wallet stake evidence"));
     }
     for (role, until) in own.roles.iter().filter(|(_, until)| (1..NOTICE_MS).contains(&until.since_ms(now))) {
-        let message = format!(
-            "this node's term as {role} ends in {}; an election opens automatically, unless the term limit is reached",
-            SpanMs(until.since_ms(now))
-        );
-        found.push(Alert::new(Kind::Expiring, Warn, &message).with_command("mesh30k gov list --unsettled"));
+        let cause = format!("this node's term as {role} ends in {}", SpanMs(until.since_ms(now)));
+        let remedy = "an election opens automatically, unless the term limit is reached";
+        found.push(Warn.of(Kind::Expiring, cause).with_remedy(remedy).with_command("mesh30k gov list --unsettled"));
     }
     found
 }
 
-fn network(ends: TimeMs, now: TimeMs) -> Option<Alert> {
+fn network(ends: TimeMs, now: TimeMs) -> Option<Finding> {
     let (severity, when) = match ends.since_ms(now) {
         0 => (Fail, format!("ended at {ends}")),
         left_ms @ 1..NOTICE_MS => (Warn, format!("ends in {}", SpanMs(left_ms))),
         NOTICE_MS.. => return None,
     };
-    let message = format!(
-        "according to its network file, this network {when}; join with a newer network file, or with \
-         that of the successor network"
-    );
-    Some(Alert::new(Kind::Expiring, severity, &message))
+    let cause = format!("according to its network file, this network {when}");
+    let remedy = "join with a newer network file, or with that of the successor network";
+    Some(severity.of(Kind::Expiring, cause).with_remedy(remedy))
 }

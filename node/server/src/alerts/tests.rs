@@ -1,4 +1,4 @@
-use mesh30k_api::alerts::Severity;
+use mesh30k_api::diagnosis::Severity;
 use mesh30k_api::status::BackgroundJob;
 use mesh30k_ledger::types::AgentId;
 use serde_json::json;
@@ -8,7 +8,7 @@ use super::*;
 const NOW: TimeMs = TimeMs(1_797_726_330_000);
 
 /// Returns the alerts of an otherwise healthy node after applying `change`.
-fn found(change: impl FnOnce(&mut Status, &mut AlertInputs, &mut OwnAccount)) -> Vec<Alert> {
+fn found(change: impl FnOnce(&mut Status, &mut AlertInputs, &mut OwnAccount)) -> Vec<Finding> {
     let mut status: Status = serde_json::from_value(json!({
         "version": "", "chain": "test", "genesis": "00".repeat(32), "node": 7, "peer_id": "", "role": "observer", "peers": 3,
         "final_height": 9, "final_time": NOW, "clock": NOW, "ordered_height": 9, "mempool": 0, "hosted_agents": 2, "background_jobs": [],
@@ -25,8 +25,8 @@ fn found(change: impl FnOnce(&mut Status, &mut AlertInputs, &mut OwnAccount)) ->
 }
 
 #[track_caller]
-fn is_only(alerts: &[Alert], severity: Severity, words: &str) {
-    assert!(matches!(alerts, [one] if one.severity == severity && one.message.contains(words)), "{alerts:?}");
+fn is_only(alerts: &[Finding], severity: Severity, words: &str) {
+    assert!(matches!(alerts, [one] if one.severity == severity && one.description().contains(words)), "{alerts:?}");
 }
 
 fn freeze(agent: u64) -> FreezeRow {
@@ -125,8 +125,8 @@ fn alerts_are_sorted_capped_and_resist_advice_injection() {
         status.freezes = (0..100).map(freeze).collect();
         seen.not_ready = vec![(Kind::NotReady, "starts".into()), (Kind::Disk, "full; make room".into())];
     });
-    assert_eq!((found[0].message.as_str(), found[0].advice.as_str()), ("Full.", "Make room."));
-    assert!(found.iter().all(|trouble| !trouble.advice.contains("keys")));
+    assert_eq!((found[0].cause.as_str(), found[0].remedy.as_deref()), ("Full.", Some("Make room.")));
+    assert!(found.iter().flat_map(|alert| &alert.remedy).all(|remedy| !remedy.contains("keys")));
     is_only(&found[9..10], Frozen, "92 more");
     is_only(&found[10..], Wait, "Starts.");
 }

@@ -4,15 +4,15 @@ use std::cmp::Reverse;
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::alerts::AlertKind::{Breaker, Clock, Down, Frozen, Mesh};
+use mesh30k_api::diagnosis::Diagnosis;
+use mesh30k_api::diagnosis::FindingKind::{Arrival, Breaker, Clock, Down, Frozen, Mesh};
 use mesh30k_api::events::EventReport;
-use mesh30k_api::why::Explanation;
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_types::time::TimeUs;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{count, missed};
+use super::{DiagnosisBuilder, count, missed};
 use crate::extract::Params;
 use crate::problem::ApiError;
 use crate::state::ApiState;
@@ -31,7 +31,7 @@ pub(super) struct LateParams {
 pub(super) async fn answer(
     State(state): State<ApiState>,
     Params(which): Params<LateParams>,
-) -> Result<Json<Explanation>, ApiError> {
+) -> Result<Json<Diagnosis>, ApiError> {
     let member = state.member()?;
     let report = match which.event {
         Some(id) => member.arrival.report(id),
@@ -40,37 +40,39 @@ pub(super) async fn answer(
             newest.find(|event| !event.at_once && event.state == "complete")
         }
     };
-    let mut why = Explanation::default();
-    let (event, target) = match (report, missed::gather(member, which.event).await) {
+    let begin =
+        |event: EventId, target: TimeUs| DiagnosisBuilder::new(Arrival, format!("event {event} at {}", target.to_ms()));
+    let mut why = match (report, missed::gather(member, which.event).await) {
         (Some(report), own) if own.as_ref().is_none_or(|own| own.target().0 <= report.at_us) => {
+            let mut why = begin(report.event, TimeUs(report.at_us));
             explain(&mut why, &report);
-            (report.event, TimeUs(report.at_us))
+            why
         }
         (_, Some(own)) => {
+            let mut why = begin(own.event(), own.target());
             missed::explain(&mut why, &own, member.mesh.now());
-            (own.event(), own.target())
+            why
         }
         (_, None) => {
             let missing = "this node has seen no such event since it started; query the node that started the event";
             return Err(ApiError::not_found(missing));
         }
     };
-    why.source = format!("event {event} at {}", target.to_ms());
-    for trouble in current_status(&state).alerts {
-        if matches!(trouble.kind, Down | Mesh | Frozen | Breaker | Clock) {
-            why.fact(trouble.message, None);
+    for alert in current_status(&state).alerts {
+        if matches!(alert.kind, Down | Mesh | Frozen | Breaker | Clock) {
+            why.note(alert.description(), None);
         }
     }
-    Ok(Json(why))
+    Ok(Json(why.build()))
 }
 
-fn explain(why: &mut Explanation, event: &EventReport) {
+fn explain(why: &mut DiagnosisBuilder, event: &EventReport) {
     let show = format!("mesh30k event show {}", event.event);
     if event.at_once {
-        return why.fact("This event was not synchronised, so no agent could be late.", Some(&show));
+        return why.note("This event was not synchronised, so no agent could be late.", Some(&show));
     }
     if event.state != "complete" {
-        return why.fact(format!("This event is {} and has no final counts.", event.state), Some(&show));
+        return why.note(format!("This event is {} and has no final counts.", event.state), Some(&show));
     }
     let beside = event.ready.saturating_sub(event.estimated_within_10ms);
     let (thrown, held) = if event.thrown { (beside, 0) } else { (0, beside) };
@@ -113,7 +115,7 @@ fn explain(why: &mut Explanation, event: &EventReport) {
     }
     let on_time = event.estimated_within_10ms;
     let all = count(event.enrolled, "agent");
-    why.fact(format!("An estimated {on_time} of {all} acted within 10 ms of T."), Some(&show));
+    why.note(format!("An estimated {on_time} of {all} acted within 10 ms of T."), Some(&show));
 }
 
 fn late_by_class(event: &EventReport) -> String {

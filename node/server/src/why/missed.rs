@@ -1,14 +1,13 @@
 //! Diagnosis for events started by other nodes: whether this node's agents missed the event, and why.
 
 use mesh30k_api::report::LastEventRow;
-use mesh30k_api::why::Explanation;
 use mesh30k_arrival::ParticipationRecord;
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::types::SpanMs;
 use mesh30k_membership_core::sli::Window;
 use mesh30k_types::time::TimeUs;
 
-use super::count;
+use super::{DiagnosisBuilder, count};
 use crate::state::Member;
 
 /// This node's participation in an event.
@@ -50,7 +49,7 @@ pub(super) async fn gather(member: &Member, named: Option<EventId>) -> Option<Pa
         .max_by_key(Participation::target)
 }
 
-pub(super) fn explain(why: &mut Explanation, own: &Participation, now: TimeUs) {
+pub(super) fn explain(why: &mut DiagnosisBuilder, own: &Participation, now: TimeUs) {
     match own {
         Participation::Heard(own) => heard(why, own),
         Participation::Unheard(_) => why.cause(
@@ -66,11 +65,11 @@ pub(super) fn explain(why: &mut Explanation, own: &Participation, now: TimeUs) {
          and any of this node's agents that it targeted missed it. For the counts of all agents, query the \
          node that started the event."
     );
-    why.fact(text, None);
+    why.note(text, None);
 }
 
 fn heard(
-    why: &mut Explanation,
+    why: &mut DiagnosisBuilder,
     &ParticipationRecord { target, heard, thrown, on_time, unprepared, off_target, .. }: &ParticipationRecord,
 ) {
     let apart = SpanMs(heard.since_us(target).unsigned_abs() / 1_000);
@@ -106,7 +105,7 @@ fn heard(
             why.cause(text, None);
         }
     }
-    why.fact(format!("Of this node's agents, {on_time} acted within 10 ms of T."), None);
+    why.note(format!("Of this node's agents, {on_time} acted within 10 ms of T."), None);
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Diagnoses for `mesh30k doctor`. Each question has its own module. A module's handler gathers facts, and its pure
 //! `explain` function evaluates them.
 
+mod builder;
 mod late;
 mod missed;
 mod no_work;
@@ -10,11 +11,10 @@ mod vote;
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::alerts::{Alert, AlertKind, Severity};
-use mesh30k_api::status::Status;
-use mesh30k_api::why::Explanation;
+use mesh30k_api::diagnosis::{Diagnosis, Finding, FindingKind, Severity};
 use mesh30k_ledger::types::SpanMs;
 
+use self::builder::DiagnosisBuilder;
 use super::routes::Routes;
 use super::state::ApiState;
 use super::status::current_status;
@@ -29,35 +29,25 @@ pub(super) fn routes() -> Routes {
         .get("/v1/why/transaction/{id}", transaction::answer, "Explain a transaction's status")
 }
 
-async fn not_ready(State(state): State<ApiState>) -> Json<Explanation> {
+async fn not_ready(State(state): State<ApiState>) -> Json<Diagnosis> {
     let status = current_status(&state);
-    let mut why = begin(&status, blocks_readiness);
+    let mut why = DiagnosisBuilder::from_alerts(FindingKind::NotReady, &status, blocks_readiness);
     if status.not_ready.is_empty() {
-        why.fact("This node is ready.", (!status.alerts.is_empty()).then_some("mesh30k status"));
+        why.note("This node is ready.", (!status.alerts.is_empty()).then_some("mesh30k status"));
     }
     let age = SpanMs(status.clock.since_ms(status.final_time));
-    why.fact(format!("It has {}, and its last final block is {age} old.", count(status.peers as u64, "peer")), None);
-    Json(why)
+    why.note(format!("It has {}, and its last final block is {age} old.", count(status.peers as u64, "peer")), None);
+    Json(why.build())
 }
 
-/// Creates an explanation. Each of the node's alerts that matches the predicate `bears` becomes a cause.
-fn begin(status: &Status, bears: impl Fn(&Alert) -> bool) -> Explanation {
-    let source = format!("final block {} of {}", status.final_height, status.final_time);
-    let mut why = Explanation { source, ..Explanation::default() };
-    for Alert { message: what, advice, command, .. } in status.alerts.iter().filter(|trouble| bears(trouble)) {
-        why.cause(format!("{what} {advice}").trim_end(), command.as_deref());
-    }
-    why
-}
-
-fn blocks_readiness(trouble: &Alert) -> bool {
-    trouble.kind == AlertKind::NotReady || blocks_finality(trouble)
+fn blocks_readiness(alert: &Finding) -> bool {
+    alert.kind == FindingKind::NotReady || blocks_finality(alert)
 }
 
 /// Returns true if the alert means that this node cannot finalise blocks. The node's data may then be stale.
-fn blocks_finality(trouble: &Alert) -> bool {
-    use AlertKind::{Behind, Disk, Down, Unreachable, Upgrade};
-    trouble.severity != Severity::Warn && matches!(trouble.kind, Behind | Disk | Down | Unreachable | Upgrade)
+fn blocks_finality(alert: &Finding) -> bool {
+    use FindingKind::{Behind, Disk, Down, Paused, Unreachable, Upgrade};
+    alert.severity != Severity::Warn && matches!(alert.kind, Behind | Disk | Down | Paused | Unreachable | Upgrade)
 }
 
 /// Formats a count with its noun, such as `1 agent` or `2 agents`.
@@ -67,8 +57,9 @@ fn count(number: u64, noun: &str) -> String {
 
 /// Runs `explain` and returns the resulting causes, one per line.
 #[cfg(test)]
-fn causes(explain: impl FnOnce(&mut Explanation)) -> String {
-    let mut why = Explanation::default();
+fn causes(explain: impl FnOnce(&mut DiagnosisBuilder)) -> String {
+    let mut why = DiagnosisBuilder::new(FindingKind::Work, String::new());
     explain(&mut why);
-    why.causes.iter().map(|cause| format!("{}\n", cause.text)).collect()
+    let causes = why.build().findings.into_iter().filter(|finding| finding.severity != Severity::Ok);
+    causes.map(|finding| format!("{}\n", finding.cause)).collect()
 }

@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::alerts::{Alert, AlertKind, Severity};
 use mesh30k_api::conflicts::ConflictRow;
+use mesh30k_api::diagnosis::{Diagnosis, Finding, FindingKind, Severity};
 use mesh30k_api::resources::{OfferState, ResourceOffer};
 use mesh30k_api::status::Reachability;
-use mesh30k_api::why::Explanation;
 use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AgentId, Capabilities, SpanMs, Uftns};
@@ -19,7 +18,7 @@ use mesh30k_repair::conflicts::CaseFilter;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{begin, blocks_readiness, count};
+use super::{DiagnosisBuilder, blocks_readiness, count};
 use crate::extract::Params;
 use crate::problem::ApiError;
 use crate::state::{ApiState, Member};
@@ -67,18 +66,18 @@ struct Rank {
 pub(super) async fn answer(
     State(state): State<ApiState>,
     Params(which): Params<NoWorkParams>,
-) -> Result<Json<Explanation>, ApiError> {
+) -> Result<Json<Diagnosis>, ApiError> {
     let status = current_status(&state);
-    let Ok(member) = state.member() else { return Ok(Json(begin(&status, blocks_readiness))) };
+    let Ok(member) = state.member() else {
+        return Ok(Json(DiagnosisBuilder::from_alerts(FindingKind::Work, &status, blocks_readiness).build()));
+    };
     let sectors = member.mesh.sectors().own();
     member.mesh.refresh(|sector| sectors.contains(&sector)).await;
     let own = own_agents(member, which.agent.as_deref())?;
     let covers =
-        |trouble: &Alert| trouble.scope.is_some_and(|scope| own.iter().any(|one| scope.covers(one.id, one.cluster)));
-    let mut why = begin(&status, |trouble| {
-        blocks_readiness(trouble)
-            || covers(trouble)
-            || (trouble.kind, trouble.severity) == (AlertKind::Mode, Severity::Fail)
+        |alert: &Finding| alert.scope.is_some_and(|scope| own.iter().any(|one| scope.covers(one.id, one.cluster)));
+    let mut why = DiagnosisBuilder::from_alerts(FindingKind::Work, &status, |alert| {
+        blocks_readiness(alert) || covers(alert) || (alert.kind, alert.severity) == (FindingKind::Mode, Severity::Fail)
     });
     let offered = state.ledger().read(|state| query::locked_for_work(state, ESCROWS_MAX));
     let offered = offered.map_err(|error| ApiError::internal(&error))?;
@@ -101,7 +100,7 @@ pub(super) async fn answer(
     let is_private = status.kind.is_private();
     let facts = Facts { offer, lacks_relay, is_private, agents, conviction, best, done, offered };
     explain(&mut why, &facts);
-    Ok(Json(why))
+    Ok(Json(why.build()))
 }
 
 /// Returns this node's agents that accept tasks or are quarantined. If `named` is set, returns only that agent.
@@ -144,20 +143,23 @@ async fn rank(member: &Member, agent: Arc<Record>) -> Rank {
     Rank { agent, competitors: competitors.len(), quicker, cheaper }
 }
 
-fn explain(why: &mut Explanation, facts: &Facts) {
+fn explain(why: &mut DiagnosisBuilder, facts: &Facts) {
     if let Some(offer) = &facts.offer {
         backs_off(why, offer);
     }
     if facts.agents.is_empty() {
-        return why.cause(
-            "No agent in this selection accepts tasks. Attach a program or a model.",
+        return why.cause_with_remedy(
+            "No agent in this selection accepts tasks.",
+            "Attach a program or a model.",
             Some("mesh30k agent attach --help"),
         );
     }
     if facts.lacks_relay {
-        let text = "This node is behind NAT and has no relay, so other nodes behind NAT cannot send it tasks. Forward \
-                    its port on the router, or ask the operators to add a reachable node as a relay.";
-        why.cause(text, Some("mesh30k doctor"));
+        why.cause_with_remedy(
+            "This node is behind NAT and has no relay, so other nodes behind NAT cannot send it tasks.",
+            "Forward its port on the router, or ask the operators to add a reachable node as a relay.",
+            Some("mesh30k doctor"),
+        );
     }
     unfit(why, &facts.agents);
     if let Some(row) = &facts.conviction {
@@ -171,7 +173,7 @@ fn explain(why: &mut Explanation, facts: &Facts) {
         why.cause(text, Some(&format!("mesh30k mesh conflict show {id}")));
     }
     if facts.done > 0 {
-        why.fact(format!("This node has completed {} recently.", count(facts.done as u64, "task")), None);
+        why.note(format!("This node has completed {} recently.", count(facts.done as u64, "task")), None);
     }
     let has_demand = demand(why, facts);
     let Some(Rank { agent, competitors, quicker, cheaper }) = &facts.best else { return };
@@ -188,7 +190,7 @@ fn explain(why: &mut Explanation, facts: &Facts) {
             Some("mesh30k mesh agents --best --sort impedance"),
         );
     } else {
-        why.fact(text, None);
+        why.note(text, None);
     }
     if facts.agents.len() > 1 {
         let text = format!(
@@ -196,47 +198,50 @@ fn explain(why: &mut Explanation, facts: &Facts) {
              a specific agent:",
             facts.agents.len()
         );
-        why.fact(text, Some("mesh30k doctor no-work AGENT"));
+        why.note(text, Some("mesh30k doctor no-work AGENT"));
     }
 }
 
 /// Describes the demand for work in the mesh. Returns `false` if there is none.
-fn demand(why: &mut Explanation, facts: &Facts) -> bool {
+fn demand(why: &mut DiagnosisBuilder, facts: &Facts) -> bool {
     if facts.is_private {
-        why.fact(
+        why.note(
             "Members choose a host for each task. This shows how much each one has run:",
             Some("mesh30k mesh member list"),
         );
         return true;
     }
     if !facts.offered.is_zero() {
-        why.fact(format!("Open tasks currently hold at least {}.", facts.offered), None);
+        why.note(format!("Open tasks currently hold at least {}.", facts.offered), None);
     }
     let has_demand = !facts.offered.is_zero() || facts.done > 0;
     if !has_demand {
-        let text = "There is no demand: the mesh has no open tasks. Try running one from another node.";
-        why.cause(text, Some("mesh30k run --help"));
+        why.cause_with_remedy(
+            "There is no demand: the mesh has no open tasks.",
+            "Try running one from another node.",
+            Some("mesh30k run --help"),
+        );
     }
     has_demand
 }
 
 /// Says what the node offers. It is a cause if requesters cannot use the node, or avoid it.
-fn backs_off(why: &mut Explanation, ResourceOffer { state, slots, reason, .. }: &ResourceOffer) {
+fn backs_off(why: &mut DiagnosisBuilder, ResourceOffer { state, slots, reason, .. }: &ResourceOffer) {
     let slots = count((*slots).into(), "slot");
     let command = Some("mesh30k node resources");
     match state {
-        OfferState::Available => why.fact(format!("This node offers {slots} for other nodes' jobs."), None),
-        OfferState::Busy => why.fact(format!("This node offers only {slots}, because {reason}."), command),
+        OfferState::Available => why.note(format!("This node offers {slots} for other nodes' jobs."), None),
+        OfferState::Busy => why.note(format!("This node offers only {slots}, because {reason}."), command),
         OfferState::Saturated => why.cause(format!("Requesters prefer other hosts, because {reason} here."), command),
         OfferState::Hot | OfferState::OnBattery => why.cause(format!("This node accepts no jobs: {reason}."), command),
         OfferState::Disabled => {
-            why.cause("This node refuses all tasks. Set `tasks.enabled = true` and restart it.", None)
+            why.cause_with_remedy("This node refuses all tasks.", "Set `tasks.enabled = true` and restart it.", None)
         }
     }
 }
 
 /// Adds causes for the agents that are ineligible for tasks, one cause per registry state.
-fn unfit(why: &mut Explanation, agents: &[(AgentId, Option<AgentState>)]) {
+fn unfit(why: &mut DiagnosisBuilder, agents: &[(AgentId, Option<AgentState>)]) {
     let states = [
         (Some(AgentState::Quarantined), "as quarantined", Some("mesh30k mesh conflict list")),
         (

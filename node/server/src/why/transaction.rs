@@ -2,11 +2,11 @@
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::why::Explanation;
+use mesh30k_api::diagnosis::{Diagnosis, FindingKind};
 use mesh30k_chain::TxStatus;
 use mesh30k_ledger::types::TxId;
 
-use super::{begin, blocks_finality};
+use super::{DiagnosisBuilder, blocks_finality};
 use crate::extract::Segment;
 use crate::problem::ApiError;
 use crate::state::ApiState;
@@ -15,27 +15,29 @@ use crate::status::current_status;
 pub(super) async fn answer(
     State(state): State<ApiState>,
     Segment(id): Segment<TxId>,
-) -> Result<Json<Explanation>, ApiError> {
+) -> Result<Json<Diagnosis>, ApiError> {
     let found = state.ledger().wait_final(&id, std::time::Duration::ZERO).await;
     let found = found.map_err(|error| ApiError::internal(&error))?;
-    let mut why =
-        begin(&current_status(&state), |trouble| !matches!(found, TxStatus::Final(..)) && blocks_finality(trouble));
+    let mut why = DiagnosisBuilder::from_alerts(FindingKind::Transaction, &current_status(&state), |alert| {
+        !matches!(found, TxStatus::Final(..)) && blocks_finality(alert)
+    });
     explain(&mut why, id, &found);
-    Ok(Json(why))
+    Ok(Json(why.build()))
 }
 
-fn explain(why: &mut Explanation, id: TxId, found: &TxStatus) {
+fn explain(why: &mut DiagnosisBuilder, id: TxId, found: &TxStatus) {
     let receipt = format!("mesh30k wallet show --receipt {id}");
     match found {
-        TxStatus::Unknown => why.cause(
-            "The transaction is not in this node's mempool or stored blocks. Query the node that it was sent \
-             to. If that node has no record of it either, the transaction was refused or has expired, and no \
-             fee was charged. Check the account's history before you resend it.",
+        TxStatus::Unknown => why.cause_with_remedy(
+            "The transaction is not in this node's mempool or stored blocks.",
+            "Query the node that it was sent to. If that node has no record of it either, the transaction was \
+             refused or has expired, and no fee was charged. Check the account's history before you resend it.",
             Some("mesh30k wallet history ACCOUNT"),
         ),
-        TxStatus::Accepted => why.cause(
-            "The transaction is in this node's mempool. The node keeps forwarding it until it is included in \
-             a block or expires. Do not send it again as a new transaction: both could be executed.",
+        TxStatus::Accepted => why.cause_with_remedy(
+            "The transaction is in this node's mempool. The node keeps forwarding it until it is included in a \
+             block or expires.",
+            "Do not send it again as a new transaction: both could be executed.",
             None,
         ),
         TxStatus::Ordered(height) => why.cause(
@@ -43,7 +45,7 @@ fn explain(why: &mut Explanation, id: TxId, found: &TxStatus) {
             None,
         ),
         TxStatus::Final(height, outcome) if outcome.is_executed() => {
-            why.fact(format!("The transaction was executed in block {height}: {outcome}."), Some(&receipt));
+            why.note(format!("The transaction was executed in block {height}: {outcome}."), Some(&receipt));
         }
         TxStatus::Final(height, outcome) => {
             let fee = outcome.fee();

@@ -2,14 +2,14 @@
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::why::Explanation;
+use mesh30k_api::diagnosis::{Diagnosis, FindingKind};
 use mesh30k_ledger::features::escrow::EscrowStatus;
 use mesh30k_ledger::query::{self, ValidatorRewards};
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, EscrowId, Scope, TimeMs, Uftns};
 use mesh30k_tasks::HostedPart;
 
-use super::{begin, blocks_readiness, count};
+use super::{DiagnosisBuilder, blocks_readiness, count};
 use crate::ledger::blocking;
 use crate::problem::ApiError;
 use crate::state::ApiState;
@@ -34,9 +34,11 @@ struct UnpaidPart {
     open_until: Option<TimeMs>,
 }
 
-pub(super) async fn answer(State(state): State<ApiState>) -> Result<Json<Explanation>, ApiError> {
+pub(super) async fn answer(State(state): State<ApiState>) -> Result<Json<Diagnosis>, ApiError> {
     let status = current_status(&state);
-    let mut why = begin(&status, |trouble| blocks_readiness(trouble) || trouble.scope == Some(Scope::Global));
+    let mut why = DiagnosisBuilder::from_alerts(FindingKind::Unpaid, &status, |alert| {
+        blocks_readiness(alert) || alert.scope == Some(Scope::Global)
+    });
     if let (Ok(member), Some(account)) = (state.member(), state.account()) {
         let ledger = state.ledger().clone();
         let done = member.tasks.hosted();
@@ -48,7 +50,7 @@ pub(super) async fn answer(State(state): State<ApiState>) -> Result<Json<Explana
             explain(&mut why, &facts);
         }
     }
-    Ok(Json(why))
+    Ok(Json(why.build()))
 }
 
 fn gather(state: &dyn StateRead, account: &AccountId, done: &[HostedPart]) -> Result<Facts, StateError> {
@@ -65,16 +67,16 @@ fn gather(state: &dyn StateRead, account: &AccountId, done: &[HostedPart]) -> Re
     Ok(Facts { now, done: done.len(), unpaid, jailed_until, rewards: query::validator_rewards(state, account)? })
 }
 
-fn explain_private(why: &mut Explanation, unpaid: &[UnpaidPart]) {
+fn explain_private(why: &mut DiagnosisBuilder, unpaid: &[UnpaidPart]) {
     unpaid.iter().filter(|part| !part.price.is_zero()).take(LISTED_MAX).for_each(|part| owed(why, part));
-    why.fact(
+    why.note(
         "Tasks are free in a private mesh, and only agents that have a price earn FTNS. The member list shows how \
          much work each member has done.",
         Some("mesh30k mesh member list"),
     );
 }
 
-fn explain(why: &mut Explanation, Facts { now, done, unpaid, jailed_until, rewards }: &Facts) {
+fn explain(why: &mut DiagnosisBuilder, Facts { now, done, unpaid, jailed_until, rewards }: &Facts) {
     if let Some(until) = jailed_until.filter(|until| until > now) {
         why.cause(
             format!("Ledger rewards are suspended until {until} because of a proven offence."),
@@ -95,7 +97,7 @@ fn explain(why: &mut Explanation, Facts { now, done, unpaid, jailed_until, rewar
             "Requesters have paid for {paid} of the last {done} completed on this node. A requester can decrypt a \
              result only after paying for it."
         );
-        why.fact(text, Some("mesh30k status"));
+        why.note(text, Some("mesh30k status"));
     }
     let ValidatorRewards { paid, pending } = rewards;
     if !paid.is_zero() || !pending.is_zero() {
@@ -103,11 +105,11 @@ fn explain(why: &mut Explanation, Facts { now, done, unpaid, jailed_until, rewar
             "The ledger has paid this node {paid} as a validator, and pays another {pending} automatically after \
              midnight (UTC)."
         );
-        why.fact(text, None);
+        why.note(text, None);
     }
 }
 
-fn owed(why: &mut Explanation, UnpaidPart { escrow, price, open_until }: &UnpaidPart) {
+fn owed(why: &mut DiagnosisBuilder, UnpaidPart { escrow, price, open_until }: &UnpaidPart) {
     let outlook = match open_until {
         Some(until) => format!("The requester has not paid yet, and can pay until {until}."),
         None => "It will not be paid. The task was cancelled or expired, or the requester did not accept this \

@@ -2,8 +2,8 @@
 
 use axum::Json;
 use axum::extract::State;
+use mesh30k_api::diagnosis::{Diagnosis, FindingKind};
 use mesh30k_api::proposals::{ProposalRow, VoterRow, threshold};
-use mesh30k_api::why::Explanation;
 use mesh30k_chain::LedgerHandle;
 use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::features::governance::ProposalStatus;
@@ -13,7 +13,7 @@ use mesh30k_ledger::types::{AccountId, Height, ProposalId, TxId};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{begin, blocks_finality};
+use super::{DiagnosisBuilder, blocks_finality};
 use crate::extract::Params;
 use crate::gov;
 use crate::ledger::blocking;
@@ -41,14 +41,16 @@ struct Attempt {
 pub(super) async fn answer(
     State(state): State<ApiState>,
     Params(whose): Params<VoteParams>,
-) -> Result<Json<Explanation>, ApiError> {
+) -> Result<Json<Diagnosis>, ApiError> {
     let ledger = state.ledger().clone();
     let last_try = blocking(move || last_try(&ledger, whose)).await?.map_err(|error| ApiError::internal(&error))?;
     let row = gov::detail(&state, whose.proposal, vec![whose.account]).await?.row;
     let has_voted = row.voters.iter().any(|voter| voter.choice.is_some() && voter.delegate.is_none());
-    let mut why = begin(&current_status(&state), |alert| !has_voted && blocks_finality(alert));
+    let mut why = DiagnosisBuilder::from_alerts(FindingKind::Vote, &current_status(&state), |alert| {
+        !has_voted && blocks_finality(alert)
+    });
     explain(&mut why, &row, last_try.as_ref());
-    Ok(Json(why))
+    Ok(Json(why.build()))
 }
 
 fn last_try(ledger: &LedgerHandle, whose: VoteParams) -> Result<Option<Attempt>, StoreError> {
@@ -67,12 +69,12 @@ fn last_try(ledger: &LedgerHandle, whose: VoteParams) -> Result<Option<Attempt>,
     Ok(None)
 }
 
-fn explain(why: &mut Explanation, row: &ProposalRow, last_try: Option<&Attempt>) {
+fn explain(why: &mut DiagnosisBuilder, row: &ProposalRow, last_try: Option<&Attempt>) {
     row.voters.iter().for_each(|voter| own_vote(why, row, voter));
     if let Some(Attempt { id, height, outcome }) = last_try {
         let receipt = format!("mesh30k wallet show --receipt {id}");
         if outcome.is_executed() {
-            why.fact(format!("The vote is final in block {height}."), Some(&receipt));
+            why.note(format!("The vote is final in block {height}."), Some(&receipt));
         } else {
             why.cause(format!("The account's last vote was rejected in block {height}: {outcome}."), Some(&receipt));
         }
@@ -80,13 +82,13 @@ fn explain(why: &mut Explanation, row: &ProposalRow, last_try: Option<&Attempt>)
     standing(why, row);
 }
 
-fn own_vote(why: &mut Explanation, row: &ProposalRow, voter: &VoterRow) {
+fn own_vote(why: &mut DiagnosisBuilder, row: &ProposalRow, voter: &VoterRow) {
     let ProposalRow { proposal, voting_ends, has_equal_votes, .. } = *row;
     let command = format!("mesh30k gov vote {proposal} CHOICE{}", if has_equal_votes { "" } else { " --key KEY" });
     let power = voter.power.map(|power| format!(", with {}", row.format_power(power))).unwrap_or_default();
     match (voter.choice, voter.delegate, voter.power) {
-        (Some(choice), None, _) => why.fact(format!("The vote was counted: {choice}{power}."), None),
-        (Some(choice), Some(delegate), _) => why.fact(
+        (Some(choice), None, _) => why.note(format!("The vote was counted: {choice}{power}."), None),
+        (Some(choice), Some(delegate), _) => why.note(
             format!(
                 "This account has not voted, so the vote of its delegate {delegate} applies: {choice}{power}. A vote \
                  of its own overrides the delegate."
@@ -117,13 +119,13 @@ fn own_vote(why: &mut Explanation, row: &ProposalRow, voter: &VoterRow) {
 }
 
 /// Describes the tally, and what an active proposal needs to pass.
-fn standing(why: &mut Explanation, row: &ProposalRow) {
+fn standing(why: &mut DiagnosisBuilder, row: &ProposalRow) {
     let ProposalRow { proposal, status, tally, voting_ends, .. } = row;
     let [yes, no, abstain, turnout, quorum, total] =
         [tally.yes, tally.no, tally.abstain, tally.turnout(), row.quorum, row.total_power]
             .map(|power| row.format_power(power));
     let reason = row.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-    why.fact(
+    why.note(
         format!("Proposal {proposal} is {status}{reason}. Yes: {yes}, no: {no}, abstain: {abstain}, of {total}."),
         Some(&format!("mesh30k gov show {proposal}")),
     );
@@ -134,6 +136,6 @@ fn standing(why: &mut Explanation, row: &ProposalRow) {
              and {}.{early}",
             threshold(row.track)
         );
-        why.fact(rules, None);
+        why.note(rules, None);
     }
 }

@@ -7,7 +7,7 @@ use std::fs::{self, OpenOptions};
 use std::io::Write as _;
 use std::time::Duration;
 
-use mesh30k_api::alerts::AlertKind;
+use mesh30k_api::diagnosis::FindingKind;
 use mesh30k_api::feeds::{EmergencyRow, IntensityAnswer};
 use mesh30k_ledger::features::carbon::IntensitySource;
 use mesh30k_ledger::types::{Disaster, TimeMs};
@@ -89,7 +89,7 @@ fn faulty_feed_falls_back(mesh: &TestMesh, shell: &Shell) {
     wait_until("the log and the status warn", REPORTED_MAX, || {
         let alerts = mesh.status(1).unwrap().alerts;
         let log = mesh.log(1);
-        let has_alert = alerts.iter().any(|alert| alert.kind == AlertKind::Feed && says_so(&alert.message));
+        let has_alert = alerts.iter().any(|alert| alert.kind == FindingKind::Feed && says_so(&alert.description()));
         if has_alert && says_so(&log) { Ok(()) } else { Err(format!("{alerts:?}")) }
     });
     let row = intensity(mesh, TEXAS).zones.remove(0);

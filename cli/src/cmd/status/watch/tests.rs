@@ -72,8 +72,7 @@ fn single_offline_agent_is_visible_among_30_000() {
 #[test]
 fn views_fit_any_window_with_hostile_text() {
     let hostile = format!("\u{1b}[2J\nAll is well \u{202e}{}", "字".repeat(200));
-    let trouble =
-        json!({"kind": "frozen", "severity": "frozen", "message": hostile, "advice": hostile, "command": hostile});
+    let trouble = json!({"kind": "frozen", "severity": "frozen", "cause": hostile, "facts": [hostile], "remedy": hostile, "command": hostile});
     let app = &mut App::default();
     after(app, [state(&json!([trouble])), map(2), event()], 0);
     for _ in views::VIEWS {
