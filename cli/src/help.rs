@@ -71,6 +71,21 @@ mod tests {
     }
 
     #[test]
+    fn option_has_one_form_everywhere() {
+        // These take a value only where the command's arguments do not already name the object.
+        let exceptions = ["remove", "revoke", "model"];
+        let mut root = crate::Cli::command();
+        root.build();
+        let mut forms = std::collections::BTreeMap::new();
+        for (command, arg) in arguments(&root, "") {
+            let Some(long) = arg.get_long().filter(|long| !exceptions.contains(long)) else { continue };
+            let form = (arg.get_short(), arg.get_action().takes_values());
+            let (first, usual) = forms.entry(long.to_owned()).or_insert((command.clone(), form));
+            assert_eq!(form, *usual, "--{long} differs between{command} and{first}");
+        }
+    }
+
+    #[test]
     fn every_command_has_one_line_in_one_group() {
         let mut command = grouped(crate::Cli::command());
         let help = command.render_help().to_string();

@@ -40,7 +40,7 @@ const SUMMARY_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Subcommand)]
 pub(crate) enum Event {
     /// Make all agents act at the same target time T.
-    #[command(after_help = "Examples: mesh30k event cascade --strategy hold --classes A,B,C\n          \
+    #[command(after_help = "Examples: mesh30k event cascade --strategy hold --class A,B,C\n          \
                             mesh30k event cascade --mode wave --sector 0\n          \
                             mesh30k event cascade --dry-run --confidence 99.9%")]
     Cascade {
@@ -64,7 +64,7 @@ pub(crate) enum Event {
     /// Ask all agents a question at T and check that enough are ready within a time window.
     #[command(after_help = "Examples: mesh30k event gather --window 10ms --min-ready 0.95\n          \
                             mesh30k event gather state --agents 3,17,204 --timeout 5s\n          \
-                            mesh30k event gather digest --input \"plan 7\" --classes D --capability infer")]
+                            mesh30k event gather digest --text \"plan 7\" --class D --capability infer")]
     Gather(gather::Gather),
     /// Send a message to all agents and collect their acknowledgements.
     #[command(after_help = "Example: mesh30k event broadcast \"maintenance at noon\" --sector 0")]
@@ -80,7 +80,7 @@ pub(crate) enum Event {
     },
     /// Ask all agents, or a sample, for their context hash, class or state.
     #[command(after_help = "Examples: mesh30k event ask \"what is your context hash?\"\n          \
-                            mesh30k event ask state --sample 100 --classes C,D")]
+                            mesh30k event ask state --sample 100 --class C,D")]
     Ask {
         /// Question to ask: context_hash, class, state or digest.
         #[arg(value_parser = parse_question)]
@@ -151,7 +151,7 @@ pub(crate) struct EventOptions {
     #[arg(long)]
     sector: Option<SectorId>,
     /// Include only these agent classes, A to F [default: all except F (people)]
-    #[arg(long, value_delimiter = ',')]
+    #[arg(long = "class", value_delimiter = ',')]
     classes: Vec<AgentClass>,
     /// Include only agents with this capability; repeat to require several.
     #[arg(long, value_name = "NAME")]

@@ -58,7 +58,7 @@ pub(crate) enum Network {
         key: String,
         /// Do not verify the file's trusted checkpoint against your node's chain.
         #[arg(long)]
-        offline: bool,
+        no_node: bool,
     },
     /// Check that a network file is valid and signed, and that no single founder controls the network.
     #[command(after_help = "Example: mesh30k network check network.json --has dan.json")]
@@ -112,10 +112,10 @@ pub(crate) struct Renew {
     file: PathBuf,
     /// Keep the current trusted checkpoint instead of querying a node.
     #[arg(long)]
-    offline: bool,
+    no_node: bool,
     /// Remove this person's nodes from the bootstrap list; can be repeated.
     #[arg(long, value_name = "NAME")]
-    drop: Vec<String>,
+    remove: Vec<String>,
     /// Protocol version that nodes must support to join.
     #[arg(long, value_name = "VERSION")]
     protocol: Option<u64>,
@@ -156,7 +156,7 @@ impl Network {
                     added.with_context(|| format!("cannot add {}", path.display()))
                 })
             }),
-            Self::Sign { file, key, offline } => sign(session, &file, &key, offline),
+            Self::Sign { file, key, no_node } => sign(session, &file, &key, no_node),
             Self::Check { file, has, after } => check(&file, &has, after.as_deref(), now),
             Self::Show { file } => Ok(show::whole(&NetworkFile::read(&file)?)),
             Self::Renew(renew) => edit(&renew.file, |network| renew.apply(session, network, now)),
@@ -177,7 +177,7 @@ impl Init {
 impl Renew {
     fn apply(&self, session: &Session, network: &mut NetworkDescription, now: TimeMs) -> Result<()> {
         self.terms.apply(network, now)?;
-        for name in &self.drop {
+        for name in &self.remove {
             let is_there = network.bootstrap.iter().any(|node| node.name == *name);
             ensure!(
                 is_there,
@@ -187,10 +187,10 @@ impl Renew {
         }
         network.protocol = self.protocol.unwrap_or(network.protocol);
         network.successor = self.successor.clone().or(network.successor.take());
-        if !self.offline {
+        if !self.no_node {
             let newest = checkpoint::newest(session, &network.genesis);
             network.checkpoint =
-                Some(newest.context("cannot fetch a new trusted checkpoint (use --offline to keep the old one)")?);
+                Some(newest.context("cannot fetch a new trusted checkpoint (use --no-node to keep the old one)")?);
         }
         Ok(())
     }
@@ -232,13 +232,13 @@ fn is_signed(file: &NetworkFile) -> Result<bool, NetworkFileError> {
     }
 }
 
-fn sign(session: &Session, path: &Path, key: &str, offline: bool) -> Result<Output> {
+fn sign(session: &Session, path: &Path, key: &str, no_node: bool) -> Result<Output> {
     let mut file = NetworkFile::read(path)?;
     is_signed(&file)?;
     check_genesis(&file)?;
-    if let Some(checkpoint) = file.description().checkpoint.filter(|_| !offline) {
+    if let Some(checkpoint) = file.description().checkpoint.filter(|_| !no_node) {
         let confirmed = checkpoint::confirm(session, file.genesis(), &checkpoint);
-        confirmed.context("your node cannot confirm the trusted checkpoint (use --offline to skip this check)")?;
+        confirmed.context("your node cannot confirm the trusted checkpoint (use --no-node to skip this check)")?;
     }
     file.add_signature(session.unlock(key)?.sign(&file.signing_hash())?)?;
     replace(path, &file.to_json())?;

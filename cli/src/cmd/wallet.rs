@@ -44,7 +44,7 @@ pub(crate) enum Wallet {
         #[arg(default_value = NODE_KEY)]
         account: String,
         /// Maximum number of rows.
-        #[arg(long, default_value_t = 20)]
+        #[arg(long, short = 'n', value_name = "N", default_value_t = 20)]
         limit: usize,
     },
     /// Show a transaction's status, or print its receipt.

@@ -20,7 +20,7 @@ const WRITES: [(&str, &str); 13] = [
     ("wallet stake", "add withdraw prove"),
     ("wallet prepaid", "lend close"),
     ("market", "offer buy rate withdraw"),
-    ("market carbon", "retire give declare"),
+    ("market carbon", "retire send declare"),
     ("gov", "vote delegate withdraw signal review suggest"),
     (
         "gov propose",

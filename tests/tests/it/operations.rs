@@ -97,7 +97,7 @@ fn gathers(setup: &Setup) {
 
     let one = setup.json(&[&["event", "gather", "--agents", "7"][..], &WIDE].concat());
     assert_eq!((number(&one, "/gather/report/enrolled"), word(&one, "/gather/outcome")), (1, "SUCCESS"), "{one}");
-    let able = setup.json(&[&["event", "gather", "--capability", "compute", "--classes", "B,C"][..], &WIDE].concat());
+    let able = setup.json(&[&["event", "gather", "--capability", "compute", "--class", "B,C"][..], &WIDE].concat());
     let classes = able["gather"]["report"]["classes"].as_array().unwrap();
     assert!(classes.iter().all(|row| ["B", "C"].contains(&word(row, "/class"))), "{able}");
 

@@ -97,7 +97,7 @@ fn offline_and_multisig_signing(shell: &Shell, mesh: &TestMesh) {
     let offline = Shell::new(&home).with("MESH30K_KEYS", "keys").with("MESH30K_PASSPHRASE", passphrase.trim());
     let public = json(&offline, "wallet key show carol")["public_key"].as_str().unwrap().to_owned();
 
-    shell.run_ok(&format!("wallet key add cold --watch {public}"));
+    shell.run_ok(&format!("wallet key add cold --watch-only {public}"));
     says(shell, "wallet send 2 bob --key cold", 1, "--offline FILE");
     shell.run_ok("wallet send 2 bob --key cold --memo rent --offline pay.json");
     says(shell, "wallet tx submit pay.json", 4, "1 more must sign");

@@ -19,12 +19,12 @@ use crate::when::{MINUTE_MS, Span, duration_us};
 /// Arguments of `mesh30k event gather`.
 #[derive(Args)]
 pub(crate) struct Gather {
-    /// Question to ask: context_hash, class, state, or digest (of --input). Omit it to check only readiness.
+    /// Question to ask: context_hash, class, state, or digest (of --text). Omit it to check only readiness.
     #[arg(value_parser = parse_question)]
     question: Option<QuestionKind>,
     /// Input for the question.
     #[arg(long, requires = "question", default_value = "")]
-    input: String,
+    text: String,
     #[command(flatten)]
     criteria: GatherCriteria,
     #[command(flatten)]
@@ -63,7 +63,7 @@ struct GatherJson<'a> {
 impl Gather {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let payload = match &self.question {
-            Some(question) => format!("{question}\n{}", self.input),
+            Some(question) => format!("{question}\n{}", self.text),
             None => String::new(),
         };
         let wallet = self.options.wallet(session)?;

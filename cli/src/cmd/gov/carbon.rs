@@ -25,7 +25,7 @@ pub(crate) enum Carbon {
     /// An emergency is in force while enough signals of the same kind cover the current time, by default two.
     #[command(
         after_help = "Examples:\n  mesh30k gov carbon signal BD flood --duration 48h --key keys/account.key\n  mesh30k gov carbon signal \
-                            BD flood --lift --key keys/account.key"
+                            BD flood --remove --key keys/account.key"
     )]
     Signal(SignalArgs),
     /// Report a grid's carbon intensity (oracles only); the median of at least three reports applies.
@@ -79,7 +79,7 @@ pub(crate) struct SignalArgs {
     duration: Span,
     /// Withdraw your signal.
     #[arg(long, conflicts_with = "duration")]
-    lift: bool,
+    remove: bool,
     /// Key of an oracle or a guardian.
     #[arg(long, default_value = NODE_KEY)]
     key: String,
@@ -87,7 +87,7 @@ pub(crate) struct SignalArgs {
 
 fn signal(session: &Session, args: &SignalArgs) -> Result<Output> {
     let now = session.client()?.status()?.final_time;
-    let until = (!args.lift).then(|| now.plus_ms(args.duration.ms));
+    let until = (!args.remove).then(|| now.plus_ms(args.duration.ms));
     let op = SignalEmergency { region: args.region, kind: args.kind, until };
     session.execute(&args.key, Operation::SignalEmergency(op))
 }

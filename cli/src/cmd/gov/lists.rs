@@ -39,7 +39,7 @@ pub(crate) struct ListArgs {
     #[arg(long, value_name = "N", default_value_t = 0)]
     offset: usize,
     /// Maximum number of proposals to list.
-    #[arg(long, value_name = "N", default_value_t = PAGE_DEFAULT)]
+    #[arg(long, short = 'n', value_name = "N", default_value_t = PAGE_DEFAULT)]
     #[arg(value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..=PAGE_MAX as u64))]
     limit: usize,
 }

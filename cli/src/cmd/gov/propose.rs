@@ -43,7 +43,7 @@ pub(crate) enum Kind {
     /// Propose a payment from the treasury, at once or as a stream.
     #[command(
         after_help = "Examples:\n  mesh30k gov propose pay 500 bob --description \"security audit\" --key alice\n  \
-        mesh30k gov propose pay 1200 bob --payments 12 --every 30d --key alice"
+        mesh30k gov propose pay 1200 bob --times 12 --every 30d --key alice"
     )]
     Pay(PayArgs),
     /// Propose stopping the remaining payments of a treasury stream.
@@ -178,9 +178,9 @@ pub(crate) struct PayArgs {
     to: String,
     /// Split the amount into this number of payments.
     #[arg(long, value_name = "N", requires = "every")]
-    payments: Option<u32>,
+    times: Option<u32>,
     /// Interval between the payments.
-    #[arg(long, value_name = "DURATION", requires = "payments")]
+    #[arg(long, value_name = "DURATION", requires = "times")]
     every: Option<Span>,
     #[command(flatten)]
     by: Proposer,
@@ -188,8 +188,8 @@ pub(crate) struct PayArgs {
 
 impl PayArgs {
     fn run(self, session: &Session) -> Result<Output> {
-        let Self { amount, to: named, payments, every, by } = self;
-        let stream = payments.zip(every).map(|(payments, every)| Stream { payments, every_ms: every.ms });
+        let Self { amount, to: named, times, every, by } = self;
+        let stream = times.zip(every).map(|(payments, every)| Stream { payments, every_ms: every.ms });
         let payment = TreasuryPayment { to: session.account(&named)?, amount, stream };
         by.propose(session, format!("pay {amount} from the treasury to {named}"), ProposalKind::Treasury(payment))
     }
@@ -277,7 +277,7 @@ pub(crate) struct DenyArgs {
     target: PolicyTarget,
     /// Propose lifting the denial instead.
     #[arg(long, conflicts_with = "emergency")]
-    lift: bool,
+    remove: bool,
     #[command(flatten)]
     urgency: Urgency,
     #[command(flatten)]
@@ -286,9 +286,9 @@ pub(crate) struct DenyArgs {
 
 impl DenyArgs {
     fn run(self, session: &Session) -> Result<Output> {
-        let Self { target, lift, urgency, by } = self;
-        let summary = format!("{} {target}", if lift { "allow" } else { "deny" });
-        urgency.propose(session, by, summary, ProposalKind::Policy(PolicyChange { target, denied: !lift }))
+        let Self { target, remove, urgency, by } = self;
+        let summary = format!("{} {target}", if remove { "allow" } else { "deny" });
+        urgency.propose(session, by, summary, ProposalKind::Policy(PolicyChange { target, denied: !remove }))
     }
 }
 

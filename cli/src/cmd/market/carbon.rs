@@ -40,8 +40,8 @@ pub(crate) enum Carbon {
         key: String,
     },
     /// Transfer carbon credits to another account.
-    #[command(after_help = "Example: mesh30k market carbon give 2.5g bob --key keys/account.key")]
-    Give {
+    #[command(after_help = "Example: mesh30k market carbon send 2.5g bob --key keys/account.key")]
+    Send {
         /// Amount of CO2e, with a unit: t, kg, g, mg or ug.
         amount: CarbonMass,
         /// Recipient: an address (ftns1...), node:N, a key name or a member name.
@@ -102,7 +102,7 @@ impl Carbon {
                 let op = RetireCredits { amount_ug: amount.0 };
                 session.execute(&key, Operation::RetireCredits(op))
             }
-            Self::Give { amount, to, key } => {
+            Self::Send { amount, to, key } => {
                 let op = TransferCredits { to: session.account(&to)?, amount_ug: amount.0 };
                 session.execute(&key, Operation::TransferCredits(op))
             }

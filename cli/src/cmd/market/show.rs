@@ -29,7 +29,7 @@ pub(crate) struct ListArgs {
     #[arg(long)]
     all: bool,
     /// Maximum number of listings, up to 500.
-    #[arg(long, value_name = "N", default_value_t = 20)]
+    #[arg(long, short = 'n', value_name = "N", default_value_t = 20)]
     limit: usize,
     /// Skip this many listings.
     #[arg(long, value_name = "N", default_value_t = 0)]

@@ -22,7 +22,7 @@ const HELP: &str = "Examples:
   mesh30k mesh agents --best --capability compute -n 50 --max-score 500
   mesh30k mesh agents --slow --sector 0
   mesh30k mesh agents --statistics --by sector
-  mesh30k mesh agents --history --agent 17 --over week";
+  mesh30k mesh agents --history --agent 17 --last 7d";
 /// The options that only `--best` uses.
 const SEARCH_OPTIONS: [&str; 5] = ["capability", "max_score", "region", "green", "sort"];
 /// Default number of rows in the plain list.
@@ -64,21 +64,24 @@ pub(crate) struct Agents {
     #[command(flatten)]
     filter: AgentFilter,
     /// Maximum number of rows [default: 50, or 10 with --best and --slow]
-    #[arg(long, short = 'n', value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, short = 'n', value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
     /// Level at which to group the statistics.
     #[arg(long, value_enum, default_value_t = By::Mesh, requires = "statistics")]
     by: By,
     /// Time range of the history; the resolution is one minute, 30 minutes or three hours.
-    #[arg(long, value_enum, default_value_t = Span::Hour, requires = "history")]
+    #[arg(long = "last", value_name = "DURATION", value_enum, default_value_t = Span::Hour, requires = "history")]
     over: Span,
 }
 
 /// The time range of a history.
 #[derive(Clone, Copy, ValueEnum)]
 enum Span {
+    #[value(name = "1h")]
     Hour,
+    #[value(name = "1d", alias = "24h")]
     Day,
+    #[value(name = "7d", alias = "1w")]
     Week,
 }
 

@@ -30,7 +30,7 @@ pub(crate) enum Conflict {
         #[arg(long)]
         agent: Option<u64>,
         /// Maximum number of conflicts to list (1 to 1000).
-        #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=1_000))]
+        #[arg(long, short = 'n', value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=1_000))]
         limit: u16,
     },
     /// Show a conflict with its evidence and verification result.

@@ -15,10 +15,11 @@ use crate::files::create_with;
 use crate::render::Output;
 
 #[derive(Args)]
-#[command(after_help = "Examples:\n  mesh30k node export ledger.jsonl --config node.toml\n  \
-                        mesh30k node export ledger.journal --journal --config node.toml")]
+#[command(after_help = "Examples:\n  mesh30k node export --out ledger.jsonl --config node.toml\n  \
+                        mesh30k node export --out ledger.journal --journal --config node.toml")]
 pub(crate) struct Export {
     /// Output file, which must not exist yet.
+    #[arg(long = "out")]
     file: PathBuf,
     /// Omit the blocks. A node initialised from such a file cannot serve receipts for earlier transactions.
     #[arg(long)]

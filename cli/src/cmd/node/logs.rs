@@ -13,7 +13,7 @@ use crate::session::Session;
 #[command(after_help = "Example: mesh30k node logs --limit 50")]
 pub(crate) struct Logs {
     /// Maximum number of entries to show, newest first.
-    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, short = 'n', value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..))]
     limit: u16,
 }
 

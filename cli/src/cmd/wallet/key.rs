@@ -19,7 +19,7 @@ use crate::session::Session;
 pub(crate) enum Key {
     /// Create a key with a passphrase, or add an ssh-agent key, a watch-only key or a multisig account.
     #[command(after_help = "Examples:\n  mesh30k wallet key add alice\n  \
-                            mesh30k wallet key add token --ssh-agent id_ed25519.pub\n  mesh30k wallet key add cold --watch \
+                            mesh30k wallet key add token --ssh-agent id_ed25519.pub\n  mesh30k wallet key add cold --watch-only \
                             3b6a27bcceb6a42d62a3a8d02a6f0d73653215771de243a63ac048a18b59da29\n  \
                             mesh30k wallet key add team --multisig alice,bob,cold --threshold 2")]
     Add(add::AddArgs),

@@ -38,7 +38,7 @@ pub(crate) struct TimestampArgs {
     key: String,
     /// Path of the proof [default: the file's path followed by .anchor.json]
     #[arg(long, value_name = "FILE")]
-    proof: Option<PathBuf>,
+    proof_file: Option<PathBuf>,
     /// Genesis file, so that --check works offline without trusting a node.
     #[arg(long, value_name = "FILE", requires = "check")]
     genesis: Option<PathBuf>,
@@ -58,7 +58,7 @@ struct FileTimestamp {
 
 pub(super) fn anchor(session: &Session, args: &TimestampArgs) -> Result<Output> {
     let file = &args.file;
-    let proof = args.proof.clone().unwrap_or_else(|| {
+    let proof = args.proof_file.clone().unwrap_or_else(|| {
         let mut name = file.clone().into_os_string();
         name.push(format!(".{PROOF_SUFFIX}"));
         name.into()
@@ -77,7 +77,7 @@ fn memo(hash: &Hash) -> String {
 fn write(session: &Session, file: &Path, hash: Hash, key: &str, proof: PathBuf) -> Result<Output> {
     if proof.exists() {
         return Err(UsageError(format!(
-            "{} already exists; verify it with --check, or choose another file with --proof",
+            "{} already exists; verify it with --check, or choose another file with --proof-file",
             proof.display()
         ))
         .into());

@@ -102,7 +102,7 @@ pub(crate) fn file_timestamp_verifies(shell: &Shell, home: &Path, mesh: &TestMes
     let receipt = shell.run(&["wallet", "show", "--receipt", sent["id"].as_str().unwrap()]).stdout;
     let proof = home.join("other.json");
     fs::write(&proof, receipt).unwrap();
-    let other = [&offline[..], &["--proof", proof.to_str().unwrap()]].concat();
+    let other = [&offline[..], &["--proof-file", proof.to_str().unwrap()]].concat();
     refused(&alone.run(&other), 4, "the receipt is not a file timestamp");
     assert_eq!(shell.run(&["wallet", "timestamp", path]).code, Some(2), "neither a key nor --check");
 }

@@ -33,18 +33,18 @@ fn new_node_starts_from_exported_history() {
 
     let old = mesh.node(GONE).config.clone();
     let new = another(&mesh, home.path());
-    let said = ok(&shell, &["node", "export", "ledger.jsonl", "--config", text(&old)]);
+    let said = ok(&shell, &["node", "export", "--out", "ledger.jsonl", "--config", text(&old)]);
     assert!(said.contains("blocks 1 to ") && said.contains("written to ledger.jsonl"), "{said}");
     refused(&shell, home.path(), &new);
     ok(&shell, &["node", "import", "ledger.jsonl", "--config", text(&new)]);
-    ok(&shell, &["node", "export", "again.jsonl", "--config", text(&new)]);
+    ok(&shell, &["node", "export", "--out", "again.jsonl", "--config", text(&new)]);
     let file = |name: &str| fs::read(home.path().join(name)).unwrap();
     assert!(file("again.jsonl") == file("ledger.jsonl"), "the second file is another one");
     for (config, name) in [(&old, "old.journal"), (&new, "new.journal")] {
-        ok(&shell, &["node", "export", "--journal", name, "--config", text(config)]);
+        ok(&shell, &["node", "export", "--journal", "--out", name, "--config", text(config)]);
     }
     assert!(file("old.journal") == file("new.journal"), "the journals differ");
-    ok(&shell, &["node", "export", "state.jsonl", "--state-only", "--config", text(&new)]);
+    ok(&shell, &["node", "export", "--out", "state.jsonl", "--state-only", "--config", text(&new)]);
     assert!(file("state.jsonl").len() < file("ledger.jsonl").len());
 
     let arguments = ["node", "run", "--config", text(&new)].map(str::to_owned);
@@ -79,7 +79,7 @@ fn refused(shell: &Shell, home: &Path, new: &Path) {
         fs::write(home.join("other.jsonl"), file).unwrap();
         let answer = shell.run(&["node", "import", "other.jsonl", "--config", text(new)]);
         assert!(answer.code != Some(0) && answer.stderr.contains(why), "{answer:?}");
-        let none = shell.run(&["node", "export", "none.jsonl", "--config", text(new)]);
+        let none = shell.run(&["node", "export", "--out", "none.jsonl", "--config", text(new)]);
         assert!(none.code != Some(0) && none.stderr.contains("no block is final on this node yet"), "{none:?}");
     }
 }

@@ -28,12 +28,12 @@ pub(crate) struct AddArgs {
     ssh_agent: Option<PathBuf>,
     /// Add a watch-only key, for --offline and --dry-run: the public key that `wallet key show` prints on its machine.
     #[arg(long, value_name = "PUBLIC_KEY", group = "source")]
-    watch: Option<PublicKey>,
+    watch_only: Option<PublicKey>,
     /// Add a multisig account of these key names or public keys, separated by commas.
     #[arg(long, value_name = "KEYS", value_delimiter = ',', group = "source", requires = "threshold")]
     multisig: Vec<String>,
     /// Number of signatures that the multisig account needs.
-    #[arg(long, value_name = "N", requires = "multisig", conflicts_with_all = ["ssh_agent", "watch"])]
+    #[arg(long, value_name = "N", requires = "multisig", conflicts_with_all = ["ssh_agent", "watch_only"])]
     threshold: Option<u8>,
     /// The key's account, if the key has been rotated [default: the address derived from the key]
     #[arg(long, requires = "source")]
@@ -50,7 +50,7 @@ impl AddArgs {
                 note(format_args!("Warning: {error}."));
             }
             (KeyKind::SshAgent, KeyPolicy::single(key))
-        } else if let Some(key) = self.watch {
+        } else if let Some(key) = self.watch_only {
             (KeyKind::WatchOnly, KeyPolicy::single(key))
         } else if self.multisig.is_empty() {
             let keystore = session.keystore()?;
