@@ -1,7 +1,21 @@
-//! Groups the commands in `mesh30k --help` by topic. This needs a custom template, because clap supports only one
-//! heading for subcommands.
+//! Parses the command line, and helps the user to find the right command.
+//!
+//! - This module groups the commands in `mesh30k --help` by topic.
+//! - `hint` suggests a replacement for an old, misplaced or mistyped name, using the tables in `names`.
+//! - `private` removes money from the help in a private mesh.
 
-use clap::Command;
+mod hint;
+mod names;
+mod private;
+#[cfg(test)]
+mod tests;
+
+use std::ffi::OsString;
+
+use clap::error::ErrorKind;
+use clap::{Command, CommandFactory as _, FromArgMatches as _};
+
+use crate::Cli;
 
 const GROUPS: [(&str, &[&str]); 3] = [
     ("Run work", &["run", "task", "plan", "model", "chat", "agent", "event"]),
@@ -9,8 +23,41 @@ const GROUPS: [(&str, &[&str]); 3] = [
     ("Public networks and governance", &["wallet", "market", "gov", "freeze", "thaw", "network", "testnet"]),
 ];
 
-/// Returns `command` with a help template that lists its subcommands in groups.
-pub(crate) fn grouped(command: Command) -> Command {
+/// Parses the program's arguments, including its name. As in clap, a request for help is returned as an error.
+pub(crate) fn parse(arguments: &[OsString]) -> Result<Cli, clap::Error> {
+    let error = match grouped(Cli::command()).try_get_matches_from(arguments) {
+        Ok(matches) => return Cli::from_arg_matches(&matches),
+        Err(error) => error,
+    };
+    let words: Vec<&str> = arguments.iter().skip(1).map_while(|word| word.to_str()).collect();
+    match error.kind() {
+        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand if private::applies(&words) => {
+            let shorter = grouped(private::without_money(Cli::command())).try_get_matches_from(arguments);
+            Err(shorter.err().unwrap_or(error))
+        }
+        _ => Err(hint::added(error, &Cli::command(), &words)),
+    }
+}
+
+/// Returns the commands below `parent` that the help shows, each with its name relative to `parent`.
+fn visible_commands(parent: &Command) -> Vec<(String, &Command)> {
+    let mut found = Vec::new();
+    for child in parent.get_subcommands().filter(|child| !child.is_hide_set()) {
+        let name = child.get_name();
+        found.push((name.to_owned(), child));
+        found.extend(visible_commands(child).into_iter().map(|(below, command)| (format!("{name} {below}"), command)));
+    }
+    found
+}
+
+/// Finds the option of `command` that a word such as `--key` or `--key=alice` names.
+fn find_option<'a>(command: &'a Command, word: &str) -> Option<&'a clap::Arg> {
+    let long = word.strip_prefix("--")?.split('=').next()?;
+    command.get_arguments().find(|arg| arg.get_long() == Some(long))
+}
+
+/// Lists the subcommands in groups. This needs a custom template, because clap supports only one heading for them.
+fn grouped(command: Command) -> Command {
     let header = command.get_styles().get_header();
     let literal = command.get_styles().get_literal();
     let mut list = String::new();
@@ -26,73 +73,4 @@ pub(crate) fn grouped(command: Command) -> Command {
         "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{list}{header}Options:{header:#}\n{{options}}{{after-help}}"
     );
     command.help_template(template)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::any::TypeId;
-
-    use clap::CommandFactory as _;
-    use mesh30k_ledger::types::{AccountId, NodeId};
-
-    use super::*;
-    use crate::session::GLOBAL_OPTIONS;
-    use crate::when::Span;
-
-    /// Returns the full name of every command, together with each of its arguments.
-    fn arguments(command: &Command, path: &str) -> Vec<(String, clap::Arg)> {
-        let name = format!("{path} {}", command.get_name());
-        let below = command.get_subcommands().flat_map(|below| arguments(below, &name));
-        command.get_arguments().map(|arg| (name.clone(), arg.clone())).chain(below).collect()
-    }
-
-    #[test]
-    fn options_are_consistent_across_commands() {
-        let mut root = crate::Cli::command();
-        root.build();
-        let synonyms = ["output", "data-dir", "directory", "force-yes", "no-confirm", "dry", "of", "signer", "payer"];
-        for (command, arg) in arguments(&root, "") {
-            let long = arg.get_long().unwrap_or_default();
-            let place = format!("{command}: {}", arg.get_id());
-            let value = arg.get_value_names().filter(|_| arg.get_action().takes_values()).and_then(<[_]>::first);
-            let value = value.map(ToString::to_string).unwrap_or_default();
-            assert_eq!(arg.is_global_set(), arg.get_help_heading() == Some(GLOBAL_OPTIONS), "{place}");
-            assert!(!synonyms.contains(&long), "{place} has a usual name");
-            assert!(long != "from" || value == "NODE" || value == "URL", "{place}: the signer is --key");
-            assert!(!(["key", "config"].contains(&long) && arg.is_required_set()), "{place} needs a default");
-            let units = ["ms", "seconds", "minutes", "hours", "days"];
-            let names_unit = |name: &str| units.contains(&name.rsplit('-').next().unwrap_or_default());
-            assert!(!names_unit(long) && !names_unit(&value.to_lowercase()), "{place} must take a DURATION");
-            let parsed = arg.get_value_parser().type_id();
-            assert!(parsed != TypeId::of::<Span>() || value == "DURATION", "{place}");
-            assert!(parsed != TypeId::of::<AccountId>(), "{place} must use Session::account");
-            assert!(parsed != TypeId::of::<NodeId>(), "{place} must use Session::node");
-        }
-    }
-
-    #[test]
-    fn option_has_one_form_everywhere() {
-        // These take a value only where the command's arguments do not already name the object.
-        let exceptions = ["remove", "revoke", "model"];
-        let mut root = crate::Cli::command();
-        root.build();
-        let mut forms = std::collections::BTreeMap::new();
-        for (command, arg) in arguments(&root, "") {
-            let Some(long) = arg.get_long().filter(|long| !exceptions.contains(long)) else { continue };
-            let form = (arg.get_short(), arg.get_action().takes_values());
-            let (first, usual) = forms.entry(long.to_owned()).or_insert((command.clone(), form));
-            assert_eq!(form, *usual, "--{long} differs between{command} and{first}");
-        }
-    }
-
-    #[test]
-    fn every_command_has_one_line_in_one_group() {
-        let mut command = grouped(crate::Cli::command());
-        let help = command.render_help().to_string();
-        for one in command.get_subcommands().filter(|one| !one.is_hide_set() && one.get_name() != "help") {
-            let name = format!("  {} ", one.get_name());
-            let lines: Vec<&str> = help.lines().filter(|line| line.starts_with(&name)).collect();
-            assert!(matches!(lines[..], [line] if line.len() <= 80), "{name}: {lines:?}");
-        }
-    }
 }

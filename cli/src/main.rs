@@ -38,7 +38,7 @@ mod when;
 
 use std::io::ErrorKind;
 
-use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 use exit::ExitCode;
 use render::Output;
 use session::{Session, SessionArgs, WithMode};
@@ -136,8 +136,8 @@ fn main() -> std::process::ExitCode {
     if std::env::args_os().nth(1).is_some_and(|word| word == "sandbox-worker") {
         mesh30k_sandbox::worker::main();
     }
-    let matches = help::grouped(Cli::command()).try_get_matches();
-    let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
+    let arguments: Vec<_> = std::env::args_os().collect();
+    let cli = match help::parse(&arguments) {
         Ok(cli) => cli,
         Err(error) => {
             return match error.print() {
@@ -198,6 +198,8 @@ fn run(WithMode { command, mode }: WithMode<Command>, session: Session) -> anyho
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory as _;
+
     use super::*;
 
     /// Collects the full name and `after_help` text of every leaf command.

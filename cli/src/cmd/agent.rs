@@ -43,7 +43,7 @@ const ATTACH_HELP: &str = "Examples:
   mesh30k agent attach tally --resident -- python3 tally.py
   mesh30k agent attach diary --allow owner -- ./diary
   mesh30k agent attach --model qwen3:8b
-  mesh30k agent attach --person anna --price 0.5
+  mesh30k agent attach --person anna
   mesh30k agent attach browser --mcp -- npx @playwright/mcp
 
 The program runs once per task. It reads the input from stdin and writes the
@@ -63,7 +63,7 @@ pub(crate) enum Agent {
         #[arg(long)]
         checkpoints: bool,
     },
-    /// Show an agent's price, load, reliability and earnings.
+    /// Show an agent's settings, load, reliability and finished work.
     #[command(after_help = "Example: mesh30k agent show poet")]
     Show { name: AgentName },
     /// Show an agent's recent activity and its program's log output.

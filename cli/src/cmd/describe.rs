@@ -36,7 +36,7 @@ impl Completions {
 #[command(after_help = "Example: mesh30k manual --out ~/.local/share/man/man1")]
 pub(crate) struct Manual {
     /// Output directory, created if missing.
-    #[arg(long, value_name = "DIR", value_parser = crate::files::directory)]
+    #[arg(long, short, value_name = "DIR", value_parser = crate::files::directory)]
     out: PathBuf,
     /// Write the reference of commands, configuration, ledger parameters and errors as Markdown instead.
     #[arg(long)]

@@ -22,7 +22,8 @@ const ADD_HELP: &str = "Examples:
   mesh30k model add qwen3-8b-q4.gguf
   mesh30k model add hf:Qwen/Qwen3-8B-GGUF:Q4_K_M --name qwen3-8b
 
-Every node of the mesh can download a model that has no --price.
+Every node of the mesh can download the model.
+With --price it must buy the model first.
 HF_TOKEN gives access to gated repositories, and HF_ENDPOINT selects a mirror.";
 
 const SERVE_HELP: &str = "Examples:
@@ -35,7 +36,7 @@ pub(crate) enum Model {
     /// Store a GGUF file on this node, list it for the mesh, and print its name.
     #[command(after_help = ADD_HELP)]
     Add(add::AddArgs),
-    /// List the mesh's models, with their servers, measured speed and price.
+    /// List the mesh's models, with their servers and measured speed.
     #[command(visible_alias = "search")]
     #[command(after_help = "Examples:\n  mesh30k model list\n  mesh30k model list qwen apache")]
     List {

@@ -98,7 +98,7 @@ pub(crate) struct Init {
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parameter_values::change)]
     parameters: Vec<ParameterChange>,
     /// Output file.
-    #[arg(long, value_name = "FILE", default_value = "network.json")]
+    #[arg(long, short, value_name = "FILE", default_value = "network.json")]
     out: PathBuf,
     #[command(flatten)]
     terms: EditionArgs,

@@ -88,7 +88,7 @@ pub(crate) enum Node {
         #[command(flatten)]
         place: NodePlace,
         /// Output file, which must not exist yet, or - for stdout.
-        #[arg(long, value_name = "FILE")]
+        #[arg(long, short, value_name = "FILE")]
         out: PathBuf,
     },
     /// Verify a backup and restore a node's data directory from it.

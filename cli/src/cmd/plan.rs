@@ -35,7 +35,7 @@ use crate::session::Session;
 
 const RUN_HELP: &str = "Examples:
   mesh30k plan run delays.plan
-  mesh30k plan run delays.plan --every \"0 3 * * *\" --max-cost 2
+  mesh30k plan run delays.plan --every \"0 3 * * *\"
   mesh30k plan run 5f0c9a1e --detach
 
 Exit codes: 0 the run is done, 1 the plan is invalid or the run failed or was
@@ -47,7 +47,7 @@ cancelled, 4 the plan is not approved or a step was refused or is invalid,
 pub(crate) enum Plan {
     /// Run a plan or start its schedule. Shows the simulation and asks first, unless the plan is approved.
     ///
-    /// The last step's result goes to stdout, unless that step writes a file. Progress, questions and the bill go to
+    /// The last step's result goes to stdout, unless that step writes a file. Progress, questions and the summary go to
     /// stderr. Ctrl-C only stops watching: the node continues the run until you cancel it.
     #[command(after_help = RUN_HELP)]
     Run(Start),
@@ -85,12 +85,15 @@ pub(crate) enum Plan {
         run: String,
     },
     /// Retry the failed steps of a run, or resume a paused run.
-    #[command(visible_alias = "resume", after_help = "Example: mesh30k plan retry delays --max-cost 20")]
+    #[command(
+        visible_alias = "resume",
+        after_help = "Examples:\n  mesh30k plan retry delays\n  mesh30k plan retry delays --max-cost 20"
+    )]
     Retry {
         #[command(flatten)]
         run: NamedRun,
         /// New spending limit for the whole run, in FTNS.
-        #[arg(long = "max-cost", value_name = "FTNS")]
+        #[arg(long = "max-cost", value_name = "FTNS", help_heading = "Payment")]
         budget: Option<Uftns>,
     },
     /// Ask a model to draft a plan, and print it if it is valid. Never approves or runs it.
@@ -108,11 +111,13 @@ pub(crate) enum Plan {
         after_help = "Examples:\n  mesh30k plan fmt delays.plan --write\n  mesh30k plan fmt delays.plan --to json > delays.json"
     )]
     Fmt(Format),
-    /// Show what a run would cost, change and disclose, without any effect.
+    /// Show what a run would use, change and disclose, without any effect.
     #[command(after_help = "Example: mesh30k plan simulate delays.plan")]
     Simulate(Simulate),
-    /// Approve exactly this plan with these inputs, up to a budget and until an expiry. Shows the simulation and asks first.
-    #[command(after_help = "Example: mesh30k plan approve 5f0c9a1e --max-cost 2 --expires 7d")]
+    /// Approve exactly this plan with these inputs, for a limited time. Shows the simulation and asks first.
+    #[command(
+        after_help = "Examples:\n  mesh30k plan approve 5f0c9a1e --expires 7d\n  mesh30k plan approve 5f0c9a1e --max-cost 2"
+    )]
     Approve(Approve),
     /// Withdraw a plan's approval and stop its schedule, or reject a proposal. Runs that have started continue.
     #[command(after_help = "Example: mesh30k plan revoke delays")]
@@ -138,7 +143,7 @@ pub(crate) enum Plan {
         /// The example to copy.
         name: Option<String>,
         /// Write the files to this directory. Existing files are never replaced [default: the example's name]
-        #[arg(long, value_name = "DIR", requires = "name", value_parser = crate::files::directory)]
+        #[arg(long, short, value_name = "DIR", requires = "name", value_parser = crate::files::directory)]
         out: Option<PathBuf>,
     },
 }

@@ -43,7 +43,7 @@ pub(crate) enum Task {
     /// List this node's tasks and model calls, newest first.
     #[command(after_help = "Example: mesh30k task list")]
     List,
-    /// Show a task's state, bill, parts and timeline.
+    /// Show a task's state, usage, parts and timeline.
     #[command(after_help = "Example: mesh30k task show 5f0c9a1e")]
     Show(TaskId),
     /// Print the stderr of a task's finished parts.
@@ -62,11 +62,11 @@ pub(crate) enum Task {
     /// Wait for a task and print its output. Ctrl-C leaves the task running.
     #[command(after_help = "Example: mesh30k task wait 5f0c9a1e")]
     Wait(Fetch),
-    /// Cancel a task and refund its unspent money. Finished parts keep their results.
+    /// Cancel a task, and release what it has reserved. Finished parts keep their results.
     #[command(after_help = "Example: mesh30k task cancel 5f0c9a1e")]
     Cancel(TaskId),
     /// Run the unfinished parts of a failed or cancelled task, and print the whole output.
-    #[command(after_help = "Example: mesh30k task retry 5f0c9a1e --max-cost 25")]
+    #[command(after_help = "Examples:\n  mesh30k task retry 5f0c9a1e\n  mesh30k task retry 5f0c9a1e --max-cost 25")]
     Retry(Retry),
     /// Ask the hosts for quotes, and list their rates, load, bonds and carbon intensity.
     #[command(after_help = "Example: mesh30k task quote")]
@@ -95,7 +95,7 @@ pub(crate) struct Fetch {
     #[command(flatten)]
     task: TaskId,
     /// Save the files that the program wrote to /out in this directory [default: the one given to `mesh30k run`]
-    #[arg(long = "out", value_name = "DIR", value_parser = crate::files::directory)]
+    #[arg(long = "out", short = 'o', value_name = "DIR", value_parser = crate::files::directory)]
     output: Option<PathBuf>,
 }
 
@@ -105,10 +105,10 @@ pub(crate) struct Retry {
     #[command(flatten)]
     fetch: Fetch,
     /// New spending limit for the whole task, in FTNS.
-    #[arg(long, value_name = "FTNS")]
+    #[arg(long, value_name = "FTNS", help_heading = "Payment")]
     max_cost: Option<Uftns>,
     /// Key that pays; needed if the task was started with --key and you raise the limit.
-    #[arg(long)]
+    #[arg(long, help_heading = "Payment")]
     key: Option<String>,
     /// Print the task's id and return at once.
     #[arg(long, conflicts_with = "output")]

@@ -103,7 +103,7 @@ pub(crate) struct BalanceArgs {
     #[arg(long, requires = "out")]
     proof: bool,
     /// Output file for the proof, which must not exist yet.
-    #[arg(long, value_name = "FILE", requires = "proof")]
+    #[arg(long, short, value_name = "FILE", requires = "proof")]
     out: Option<PathBuf>,
     /// Prove the value of a raw state key instead. Give it in hexadecimal, as written by `node export`.
     #[arg(long, value_name = "HEX", requires = "proof", conflicts_with = "account")]

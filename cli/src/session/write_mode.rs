@@ -90,7 +90,7 @@ fn add_options(parent: Command, path: &str) -> Command {
         Arg::new(id).long(long).help(help).help_heading(HEADING)
     };
     let dry_run = || {
-        option("dry_run", "dry-run", "Show the effect and the fee, but change nothing; no secret key is needed")
+        option("dry_run", "dry-run", "Show all effects, but change nothing; no secret key is needed")
             .action(ArgAction::SetTrue)
     };
     parent.mut_subcommands(|command| {

@@ -52,8 +52,11 @@ impl Repair {
         // The node suggests which circuit breakers to close, but is not trusted. Sign commands only for breakers within
         // the requested scope.
         for scope in std::mem::take(&mut report.closable).into_iter().filter(|scope| is_within(*scope, self.target)) {
-            let order =
-                BreakerCommand { scope, reason: "closed by heal: its hosts are responding".to_owned(), open_for_ms: 0 };
+            let order = BreakerCommand {
+                scope,
+                reason: "closed by `doctor --fix`: its hosts are responding".to_owned(),
+                open_for_ms: 0,
+            };
             let step = match client.send_breaker_command(&wallet.order(order)?) {
                 Ok(_) => HealStep::new(HealAction::Reset, scope, HealOutcome::Repaired, "most hosts respond; closed"),
                 Err(error) => HealStep::new(HealAction::Reset, scope, HealOutcome::Failed, error.to_string()),

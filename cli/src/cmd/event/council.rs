@@ -42,7 +42,7 @@ pub(crate) struct Council {
     #[arg(long = "in", value_name = "DURATION", value_parser = Span::within(SECOND_MS, HOUR_MS))]
     lead: Option<Span>,
     /// Save the transcript, which `mesh30k event verify` can check on any node.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, short, value_name = "FILE")]
     out: Option<PathBuf>,
     /// Ask only agents attached to your own node; no key is needed.
     #[arg(long, conflicts_with_all = ["key", "session"])]

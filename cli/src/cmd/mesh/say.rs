@@ -26,7 +26,7 @@ pub(crate) struct Say {
     #[arg(long)]
     dry_run: bool,
     /// Do not ask for confirmation before running a command that makes changes.
-    #[arg(long, conflicts_with = "dry_run")]
+    #[arg(long, short, conflicts_with = "dry_run")]
     yes: bool,
     /// Key to sign with; "I" and "my" in the sentence refer to its account.
     #[arg(long)]

@@ -38,7 +38,7 @@ pub(crate) struct AddArgs {
     #[arg(long, alias = "license")]
     licence: Option<String>,
     /// Price per copy of the file, for `market buy` [default: 0, or the price of your listing]
-    #[arg(long, value_name = "FTNS")]
+    #[arg(long, value_name = "FTNS", help_heading = "Payment")]
     price: Option<Uftns>,
 }
 

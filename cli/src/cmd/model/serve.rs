@@ -33,7 +33,7 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "WHO")]
     allow: Vec<String>,
     /// Price per 1,000 tokens [default: 0.01, or 0 in a private mesh]
-    #[arg(long, value_name = "FTNS")]
+    #[arg(long, value_name = "FTNS", help_heading = "Payment")]
     price: Option<Uftns>,
     /// Maximum number of concurrent requests [default: as llama-server chooses]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]

@@ -54,7 +54,7 @@ pub(crate) struct Introduce {
     /// Your name; use the same one in all your introductions.
     name: KeyName,
     /// Output file [default: NAME.json]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, short, value_name = "FILE")]
     out: Option<PathBuf>,
     /// The operator's key, created with `wallet key add`.
     #[arg(long, default_value = OPERATOR_KEY, conflicts_with_all = ["dir", "addresses", "region"])]

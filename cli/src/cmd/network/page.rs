@@ -30,7 +30,7 @@ const MARK: &str = "content=\"mesh30k network page\"";
 #[derive(Args)]
 pub(crate) struct Page {
     /// Output directory; a previously generated page is replaced.
-    #[arg(long, value_name = "DIR", value_parser = crate::files::directory)]
+    #[arg(long, short, value_name = "DIR", value_parser = crate::files::directory)]
     out: PathBuf,
     /// Network file to read the end date from [default: that of the joined node]
     #[arg(long, value_name = "FILE")]

@@ -19,7 +19,7 @@ use crate::render::Output;
                         mesh30k node export --out ledger.journal --journal --config node.toml")]
 pub(crate) struct Export {
     /// Output file, which must not exist yet.
-    #[arg(long = "out")]
+    #[arg(long = "out", short = 'o')]
     file: PathBuf,
     /// Omit the blocks. A node initialised from such a file cannot serve receipts for earlier transactions.
     #[arg(long)]

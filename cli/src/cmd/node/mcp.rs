@@ -19,11 +19,11 @@ const TOKEN_FILE_BYTES_MAX: u64 = 4_096;
 #[derive(Args)]
 #[command(after_help = "Example: mesh30k node mcp --token-file ~/assistant.token --allow-dir ~/project")]
 pub(crate) struct Mcp {
-    /// Spending token from `node token add`, required to run tasks. Prefer the environment variable or --token-file, because
+    /// Token from `node token add`, required to run tasks. Prefer the environment variable or --token-file, because
     /// other users can see command-line arguments.
     #[arg(long, env = TOKEN_VARIABLE, hide_env_values = true)]
     token: Option<String>,
-    /// Read the spending token from this file instead. You can create or replace the file while the server runs.
+    /// Read the token from this file instead. You can create or replace the file while the server runs.
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// Let the assistant send files from this directory to the mesh, and create files in it. Can be repeated.

@@ -60,7 +60,7 @@ enum Step {
         #[command(flatten)]
         node: NodeArgs,
         /// Output file, which must not exist yet.
-        #[arg(long, value_name = "FILE")]
+        #[arg(long, short, value_name = "FILE")]
         out: PathBuf,
     },
     /// Step 2: build the recovery command from the validators' statements.
@@ -116,7 +116,7 @@ pub(crate) struct OrderArgs {
     #[arg(long, default_value = "24h", value_parser = Span::within(MINUTE_MS, 168 * HOUR_MS))]
     duration: Span,
     /// Output file, which must not exist yet.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, short, value_name = "FILE")]
     out: PathBuf,
 }
 

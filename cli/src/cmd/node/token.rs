@@ -13,16 +13,16 @@ use crate::session::Session;
 /// Manage API tokens: spending tokens and the owner token.
 #[derive(Subcommand)]
 pub(crate) enum Token {
-    /// Create a spending token and print it; it cannot be shown again.
-    #[command(after_help = "Example: mesh30k node token add editor --spend 5")]
+    /// Create a token (API key) that can run tasks and call models, and print it; it cannot be shown again.
+    #[command(after_help = "Examples:\n  mesh30k node token add editor\n  mesh30k node token add editor --spend 5")]
     Add {
         /// Name of the token.
         name: AgentName,
         /// Total spending limit; 0 is enough for the free agents of a private mesh.
-        #[arg(long, value_name = "FTNS", default_value = "0")]
+        #[arg(long, value_name = "FTNS", default_value = "0", help_heading = "Payment")]
         spend: Uftns,
     },
-    /// List tokens and how much each has spent.
+    /// List tokens and their usage.
     #[command(after_help = "Example: mesh30k node token list")]
     List,
     /// Revoke a token.

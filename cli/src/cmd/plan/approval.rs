@@ -40,13 +40,13 @@ pub(crate) struct Approve {
     #[command(flatten)]
     schedule: Schedule,
     /// Spending limit of each run, in FTNS [default: the plan's own budget]
-    #[arg(long = "max-cost", value_name = "FTNS")]
+    #[arg(long = "max-cost", value_name = "FTNS", help_heading = "Payment")]
     budget: Option<Uftns>,
     /// No run starts after this time [default: 1d, or 90d for a schedule]
     #[arg(long, value_name = "DURATION")]
     expires: Option<Span>,
     /// Approve the plan without asking.
-    #[arg(long)]
+    #[arg(long, short)]
     yes: bool,
 }
 

@@ -45,7 +45,7 @@ pub(crate) struct Draft {
     #[arg(long, value_name = "NAME")]
     model: Option<String>,
     /// Spending limit for each run of the plan, in FTNS [default: 10]
-    #[arg(long = "max-cost", value_name = "FTNS")]
+    #[arg(long = "max-cost", value_name = "FTNS", help_heading = "Payment")]
     budget: Option<Uftns>,
 }
 

@@ -30,7 +30,7 @@ pub(crate) struct Request {
     #[arg(last = true)]
     args: Vec<String>,
     /// Save the files that the program writes to /out in this directory.
-    #[arg(long = "out", value_name = "DIR", value_parser = crate::files::directory)]
+    #[arg(long = "out", short = 'o', value_name = "DIR", value_parser = crate::files::directory)]
     output: Option<PathBuf>,
     /// Print the task's id and return at once; continue with `task wait`.
     #[arg(long)]
@@ -66,7 +66,7 @@ struct SandboxArgs {
 
 #[derive(Args)]
 struct Placement {
-    /// Run only on this node, free of charge.
+    /// Run only on this node.
     #[arg(long, conflicts_with_all = ["host", "remote"], help_heading = "Placement")]
     local: bool,
     /// Run only on other nodes.
@@ -75,7 +75,7 @@ struct Placement {
     /// Run only on this node, given by ID or member name; can be repeated.
     #[arg(long, value_name = "NODE", help_heading = "Placement")]
     host: Vec<String>,
-    /// Choose hosts by finish time, price or carbon intensity.
+    /// Choose hosts by this goal; `green` means the lowest carbon intensity.
     #[arg(long, default_value = "fast", value_parser = one_of::<Prefer>(["fast", "cheap", "green"]))]
     #[arg(help_heading = "Placement")]
     prefer: Prefer,
@@ -102,16 +102,16 @@ struct Payment {
     max_cost: Option<Uftns>,
     /// Choose which parts this node runs again to check them [default: never in a private mesh, else sampled]
     #[arg(long, value_parser = one_of::<Verify>(["always", "sampled", "never"]))]
-    #[arg(help_heading = "Payment")]
+    #[arg(help_heading = "Placement")]
     verify: Option<Verify>,
     /// Pay from this prepaid capacity, and run only on its host, at its rate; see `mesh30k wallet prepaid list`.
     #[arg(long, value_name = "ID", conflicts_with_all = ["local", "remote", "host"], help_heading = "Payment")]
     prepaid: Option<String>,
     /// Purpose of the task, which sets its priority on a busy host [default: general-research]
     ///
-    /// On a public network, a purpose ranks above the default only after reviewers have attested it for the payer.
+    /// On a public network, a purpose ranks above the default only after reviewers have attested it for the account.
     /// `mesh30k market carbon declare --help` lists the values.
-    #[arg(long, help_heading = "Payment")]
+    #[arg(long, help_heading = "Placement")]
     purpose: Option<Purpose>,
 }
 

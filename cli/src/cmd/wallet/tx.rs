@@ -48,7 +48,7 @@ pub(crate) struct SignArgs {
     #[arg(long)]
     key: Option<String>,
     /// Do not ask for confirmation.
-    #[arg(long)]
+    #[arg(long, short)]
     yes: bool,
     /// Pay the fee of a freeze or thaw that you created on another machine.
     #[arg(long)]

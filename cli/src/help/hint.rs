@@ -1,0 +1,149 @@
+//! Hints for old, misplaced and mistyped names. Clap compares a word only with its siblings; this searches the tree.
+
+use clap::Command;
+use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
+
+use super::names::{ADVICE, MOVED, OPTIONS, SYNONYMS};
+use super::{find_option, visible_commands};
+
+/// Maximum number of commands in one hint.
+const SUGGESTIONS_MAX: usize = 4;
+
+/// Replaces clap's suggestions in `error` with a hint, if there is one for the command line `words`.
+pub(super) fn added(mut error: Error, root: &Command, words: &[&str]) -> Error {
+    if let Some(hint) = hint(&error, root, &command_words(root, words)) {
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.remove(ContextKind::SuggestedArg);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![hint.into()]));
+    }
+    error
+}
+
+fn hint(error: &Error, root: &Command, words: &[&str]) -> Option<String> {
+    if !matches!(error.kind(), ErrorKind::InvalidSubcommand | ErrorKind::UnknownArgument | ErrorKind::ArgumentConflict)
+    {
+        return None;
+    }
+    if let Some((advice, _)) = look_up(ADVICE, words) {
+        return Some(advice.to_owned());
+    }
+    let (command, depth) = descend(root, words);
+    if !command.has_subcommands() || depth == words.len() {
+        let given =
+            error.get(ContextKind::InvalidArg).filter(|_| error.kind() == ErrorKind::UnknownArgument)?.to_string();
+        let (_, option) = OPTIONS.iter().find(|(old, new)| *old == given && find_option(command, new).is_some())?;
+        return Some(format!("did you mean `{option}`?"));
+    }
+    let mut found = suggestions(root, words);
+    if error.kind() != ErrorKind::InvalidSubcommand {
+        // The command also takes an argument, so the word may be a name that the user chose.
+        found.retain(|name| name.starts_with(command.get_name()));
+    } else if found.is_empty() && depth > 0 {
+        let visible = command.get_subcommands().filter(|child| !child.is_hide_set());
+        let names: Vec<_> = visible.map(Command::get_name).collect();
+        return Some(format!("choose one of {}", names.join(", ")));
+    }
+    let quoted: Vec<_> = found.iter().take(SUGGESTIONS_MAX).map(|name| format!("`mesh30k {name}`")).collect();
+    (!quoted.is_empty()).then(|| format!("did you mean {}?", quoted.join(" or ")))
+}
+
+/// Returns the words before the first option of a subcommand, without the global options and `help`.
+fn command_words<'a>(root: &Command, words: &[&'a str]) -> Vec<&'a str> {
+    let mut kept = Vec::new();
+    let mut words = words.iter().copied();
+    while let Some(word) = words.next() {
+        match find_option(root, word) {
+            Some(global) if global.get_action().takes_values() && !word.contains('=') => _ = words.next(),
+            None if word.starts_with('-') => break,
+            None if word != "help" => kept.push(word),
+            _ => {}
+        }
+    }
+    kept
+}
+
+/// Returns the command that the first words name, and the number of those words.
+fn descend<'a>(root: &'a Command, words: &[&str]) -> (&'a Command, usize) {
+    let mut command = root;
+    let mut depth = 0;
+    while let Some(child) = words.get(depth).and_then(|word| command.find_subcommand(word)) {
+        command = child;
+        depth += 1;
+    }
+    (command, depth)
+}
+
+/// Finds the longest key that `words` start with. Returns its value and the remaining words.
+fn look_up<'a>(table: &[(&str, &'static str)], words: &'a [&'a str]) -> Option<(&'static str, &'a [&'a str])> {
+    let entries = table.iter().filter_map(|(key, value)| {
+        let key: Vec<_> = key.split(' ').collect();
+        words.starts_with(&key).then(|| (*value, &words[key.len()..]))
+    });
+    entries.min_by_key(|(_, rest)| rest.len())
+}
+
+/// Returns the full names of the commands that `words` most likely mean.
+fn suggestions(root: &Command, words: &[&str]) -> Vec<String> {
+    if let Some((new, rest)) = look_up(MOVED, words) {
+        let moved: Vec<_> = new.split(' ').chain(rest.iter().copied()).collect();
+        let longer = if new.contains("--") { Vec::new() } else { suggestions(root, &moved) };
+        return if longer.is_empty() { vec![new.to_owned()] } else { longer };
+    }
+    let (command, depth) = descend(root, words);
+    let (known, rest) = words.split_at(depth);
+    let group = known.join(" ");
+    let Some(word) = rest.first() else { return vec![group] };
+    if !command.has_subcommands() {
+        let is_choice = choices(command).iter().any(|choice| choice == word);
+        return vec![if is_choice { format!("{group} {word}") } else { group }];
+    }
+    let ranked: Vec<_> =
+        all_names(root).into_iter().filter_map(|name| Some((rank(&name, known, rest)?, name))).collect();
+    let best = ranked.iter().map(|(rank, _)| *rank).min();
+    ranked.into_iter().filter(|(rank, _)| Some(*rank) == best).map(|(_, name)| name).collect()
+}
+
+/// Returns the fixed values of a command's first argument. Users take them for subcommands.
+fn choices(command: &Command) -> Vec<String> {
+    let values = command.get_positionals().take(1).flat_map(clap::Arg::get_possible_values);
+    values.map(|value| value.get_name().to_owned()).collect()
+}
+
+fn all_names(root: &Command) -> Vec<String> {
+    let mut names = Vec::new();
+    for (name, command) in visible_commands(root) {
+        names.extend(choices(command).iter().map(|choice| format!("{name} {choice}")));
+        names.push(name);
+    }
+    names
+}
+
+/// How well a command fits what the user typed. Lower is better, and earlier fields weigh more.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_in_other_group: bool,
+    /// Twice the number of typing errors, or 1 for a synonym.
+    distance: usize,
+    /// Breaks ties for swapped words, as in "list tasks".
+    lacks_next_word: bool,
+    depth: usize,
+}
+
+/// Compares the last word of `name` with the first of the `unknown` words, which follow the command `group`.
+fn rank(name: &str, group: &[&str], unknown: &[&str]) -> Option<Rank> {
+    let path: Vec<_> = name.split(' ').collect();
+    let (last, parents) = path.split_last()?;
+    let word = unknown.first()?;
+    let distance = if SYNONYMS.contains(&(word, last)) { 1 } else { 2 * typing_errors(word, last)? };
+    let is_in_other_group = !parents.starts_with(group);
+    let is_next_word = |parent: &&str| unknown.get(1).is_some_and(|next| typing_errors(next, parent).is_some());
+    let rank =
+        Rank { is_in_other_group, distance, lacks_next_word: !parents.iter().any(is_next_word), depth: path.len() };
+    (!is_in_other_group || distance == 0).then_some(rank)
+}
+
+/// Returns the edit distance, unless it is too large for a typing error.
+fn typing_errors(word: &str, name: &str) -> Option<usize> {
+    let errors = strsim::damerau_levenshtein(word, name);
+    (errors <= (name.len() / 4).max(1)).then_some(errors)
+}
