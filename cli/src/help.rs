@@ -20,7 +20,7 @@ use crate::Cli;
 const GROUPS: [(&str, &[&str]); 3] = [
     ("Run work", &["run", "task", "plan", "model", "chat", "agent", "event"]),
     ("Set up and operate", &["init", "invite", "join", "status", "dashboard", "doctor", "node", "mesh"]),
-    ("Public networks and governance", &["wallet", "market", "gov", "freeze", "thaw", "network", "testnet"]),
+    ("Accounts, governance and networks", &["wallet", "market", "gov", "freeze", "thaw", "network", "testnet"]),
 ];
 
 /// Parses the program's arguments, including its name. As in clap, a request for help is returned as an error.

@@ -61,13 +61,15 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run a program or an agent on the mesh, and print its output.
+    /// Run a WebAssembly program or an agent, and print its output.
     ///
     /// The program's stdout goes to stdout, with the parts in order. Its stderr and the progress go to stderr. Ctrl-C
     /// cancels the task. A host sees the input of the parts that it runs.
+    ///
+    /// To run a native program or a script, first attach it with `mesh30k agent attach`.
     Run(Box<cmd::run::Run>),
-    /// List, inspect, cancel and retry tasks; fetch results and logs.
-    #[command(subcommand)]
+    /// List, inspect, cancel and retry tasks (jobs); fetch their output.
+    #[command(subcommand, after_help = "For the carbon emissions of tasks, run `mesh30k market carbon report`.")]
     Task(cmd::task::Task),
     /// Write, approve, run and schedule workflows of several steps.
     #[command(subcommand)]
@@ -77,7 +79,7 @@ enum Command {
     Model(cmd::model::Model),
     /// Talk to models or stateful agents in named conversations.
     Chat(cmd::chat::Chat),
-    /// Attach and manage your agents: programs, models or people.
+    /// Let others call your script, model or a person as an agent.
     #[command(subcommand)]
     Agent(cmd::agent::Agent),
     /// Broadcast to all agents, ask them, or make them act at one time.
@@ -101,7 +103,7 @@ enum Command {
     /// List nodes and agents, remove members, and review SLOs and faults.
     #[command(subcommand)]
     Mesh(cmd::mesh::Mesh),
-    /// Check your balance, pay, get free FTNS, and manage keys and stake.
+    /// Get, check and send FTNS (the currency); manage keys and stake.
     #[command(subcommand)]
     Wallet(cmd::wallet::Wallet),
     /// Buy and sell models, data and compute; report carbon emissions.
@@ -111,6 +113,8 @@ enum Command {
     #[command(subcommand)]
     Gov(cmd::gov::Gov),
     /// Pause all activity in a scope immediately (emergency stop).
+    ///
+    /// This works in a private mesh and on a public network. To resume, run `mesh30k thaw`.
     Freeze(cmd::freeze::Freeze),
     /// End a freeze early.
     Thaw(cmd::freeze::Thaw),

@@ -54,7 +54,7 @@ input from any user of the mesh unless you restrict it with --allow.";
 #[derive(Subcommand)]
 pub(crate) enum Agent {
     /// Attach an agent, run a trial task, and serve tasks until Ctrl-C or save the agent.
-    #[command(after_help = ATTACH_HELP)]
+    #[command(after_help = ATTACH_HELP, override_usage = "mesh30k agent attach [OPTIONS] [NAME] [-- PROGRAM...]")]
     Attach(Box<attach::Attach>),
     /// List this node's attached and saved agents, or their checkpoints.
     #[command(after_help = "Examples:\n  mesh30k agent list\n  mesh30k agent list --checkpoints")]

@@ -48,8 +48,8 @@ pub(crate) struct Doctor {
     /// Show the planned repairs without making them; no key is needed.
     #[arg(long, requires = "fix")]
     dry_run: bool,
-    /// Operator key that signs the repairs; in a private mesh, the default is the key `node`.
-    #[arg(long, default_value = OPERATOR_KEY, requires = "fix")]
+    /// Operator key that signs the repairs [default: node in a private mesh, else operator]
+    #[arg(long, default_value = OPERATOR_KEY, hide_default_value = true, requires = "fix")]
     key: String,
     #[command(flatten)]
     place: NodePlace,

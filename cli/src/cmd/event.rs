@@ -111,8 +111,8 @@ pub(crate) enum Event {
         /// Lifetime of the session, at most one week.
         #[arg(long, default_value = "1h", value_parser = Span::within(SECOND_MS, 168 * HOUR_MS))]
         duration: Span,
-        /// Operator key that grants the session; in a private mesh, the default is the key `node`.
-        #[arg(long, default_value = OPERATOR_KEY)]
+        /// Operator key that grants the session [default: node in a private mesh, else operator]
+        #[arg(long, default_value = OPERATOR_KEY, hide_default_value = true)]
         key: String,
     },
     /// List the events started on this node, newest first.
@@ -162,8 +162,8 @@ pub(crate) struct EventOptions {
     /// Priority from 0 (background) to 3 (urgent); a degraded mesh refuses low priorities.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=3))]
     priority: u8,
-    /// Key to sign with: an operator key or a session key; in a private mesh, the default is the key `node`.
-    #[arg(long, default_value = OPERATOR_KEY)]
+    /// Key to sign with: an operator key or a session key [default: node in a private mesh, else operator]
+    #[arg(long, default_value = OPERATOR_KEY, hide_default_value = true)]
     key: String,
     /// Session file that authorises the key, from `mesh30k event session`.
     #[arg(long, value_name = "FILE", value_parser = read_session)]

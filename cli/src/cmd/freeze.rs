@@ -41,8 +41,8 @@ struct FreezeArgs {
     /// Reason, recorded permanently on the ledger.
     #[arg(long)]
     reason: String,
-    /// Operator key to sign with; in a private mesh, the default is the key `node`.
-    #[arg(long, default_value = OPERATOR_KEY)]
+    /// Operator key to sign with [default: node in a private mesh, else operator]
+    #[arg(long, default_value = OPERATOR_KEY, hide_default_value = true)]
     key: String,
 }
 

@@ -19,7 +19,7 @@ const HELP: &str = "Examples:
   mesh30k init lab --name server --set p2p.announce=/dns4/lab.example.org/tcp/7430
 
 Runs until Ctrl-C. You become the operator, and can add machines with the
-`invite` command. If the mesh already exists here, it is resumed unchanged.";
+`invite` command. If the mesh already exists here, its node starts again.";
 
 /// Create a private mesh and run its first node.
 #[derive(Args)]

@@ -23,7 +23,8 @@ const HELP: &str = "Examples:
   mesh30k invite --uses 10 --expires 7d
   mesh30k invite --revoke 5e1f03c2
 
-Prints the token on stdout. Anyone who has it can join, so send it privately.";
+Prints the token on stdout. Anyone who has it can join, so send it privately.
+On the other machine, pass it to the `join` command.";
 
 /// Print a token with which another machine can join this private mesh.
 #[derive(Args)]

@@ -22,7 +22,7 @@ use crate::session::Session;
 /// List nodes and agents, remove members, and review SLOs and faults.
 #[derive(Subcommand)]
 pub(crate) enum Mesh {
-    /// List the machines (nodes) with their reachability and version.
+    /// List the machines (nodes) with their version, and whether they are online and reachable.
     #[command(after_help = "Example: mesh30k mesh nodes")]
     Nodes,
     /// List and remove the members of a private mesh.

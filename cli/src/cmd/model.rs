@@ -33,7 +33,7 @@ const SERVE_HELP: &str = "Examples:
 /// Share, find and serve language models.
 #[derive(Subcommand)]
 pub(crate) enum Model {
-    /// Store a GGUF file on this node, list it for the mesh, and print its name.
+    /// Download a model from Hugging Face or add a GGUF file, share it, and print its name.
     #[command(after_help = ADD_HELP)]
     Add(add::AddArgs),
     /// List the mesh's models, with their servers and measured speed.

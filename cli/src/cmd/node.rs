@@ -39,6 +39,17 @@ use crate::output::{note, sentence};
 use crate::render::{Feed, Output};
 use crate::session::Session;
 
+const CONFIG_HELP: &str = "Example: mesh30k node config --explain
+
+To change a setting, edit node.toml in the node's directory and restart the
+node. Or stop the node, and start it with `join --set KEY=VALUE`.";
+
+const RESOURCES_HELP: &str = "Example: mesh30k node resources
+
+To change a limit, stop the node and start it with the new value, for example
+`join --set resources.cores=2`. The node saves the value in its node.toml.
+`node config --explain` lists all limits.";
+
 /// Create, run and configure a node.
 #[derive(Subcommand)]
 pub(crate) enum Node {
@@ -60,13 +71,13 @@ pub(crate) enum Node {
     /// Store, share and replicate files and directories.
     #[command(subcommand)]
     Blob(blob::Blob),
-    /// Manage the tokens with which other programs use the node's API.
+    /// Manage the tokens (API keys) with which other programs use the node's API.
     #[command(subcommand)]
     Token(token::Token),
     /// Run a Model Context Protocol (MCP) server for AI assistants.
     Mcp(mcp::Mcp),
-    /// Show the effective configuration, or document all configuration keys.
-    #[command(after_help = "Example: mesh30k node config --explain")]
+    /// Show the effective configuration, or document all keys and how to set them.
+    #[command(after_help = CONFIG_HELP)]
     Config {
         /// List every key with its meaning, range, unit and default.
         #[arg(long, conflicts_with_all = ["dir", "config"])]
@@ -74,10 +85,10 @@ pub(crate) enum Node {
         #[command(flatten)]
         place: NodePlace,
     },
-    /// Show the machine's resources, the owner's limits, and what the node offers to other nodes.
+    /// Show the limits on CPU cores and memory, and what the node offers to other nodes.
     ///
     /// Asks the running node. With --dir or --config, reads this machine directly instead.
-    #[command(after_help = "Example: mesh30k node resources")]
+    #[command(after_help = RESOURCES_HELP)]
     Resources {
         #[command(flatten)]
         place: NodePlace,

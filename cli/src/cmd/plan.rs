@@ -35,8 +35,10 @@ use crate::session::Session;
 
 const RUN_HELP: &str = "Examples:
   mesh30k plan run delays.plan
-  mesh30k plan run delays.plan --every \"0 3 * * *\"
+  mesh30k plan run delays.plan --cron \"0 3 * * *\"
   mesh30k plan run 5f0c9a1e --detach
+
+A schedule stops after 90 days, unless you set --expires.
 
 Exit codes: 0 the run is done, 1 the plan is invalid or the run failed or was
 cancelled, 4 the plan is not approved or a step was refused or is invalid,

@@ -111,6 +111,7 @@ pub(super) const OPTIONS: &[(&str, &str)] = &[
     ("--drop", "--remove"),
     ("--classes", "--class"),
     ("--payments", "--times"),
+    ("--every", "--cron"),
     ("--over", "--last"),
     ("--offline", "--no-node"),
     ("--input", "--text"),

@@ -47,8 +47,8 @@ pub(crate) struct Council {
     /// Ask only agents attached to your own node; no key is needed.
     #[arg(long, conflicts_with_all = ["key", "session"])]
     own: bool,
-    /// Key to sign with: an operator key or a session key; in a private mesh, the default is the key `node`.
-    #[arg(long, default_value = OPERATOR_KEY)]
+    /// Key to sign with: an operator key or a session key [default: node in a private mesh, else operator]
+    #[arg(long, default_value = OPERATOR_KEY, hide_default_value = true)]
     key: String,
     /// Session file that authorises the key, from `mesh30k event session`.
     #[arg(long, value_name = "FILE", value_parser = super::read_session)]

@@ -49,8 +49,8 @@ pub(crate) enum Conflict {
         /// Reason for the decision, logged with your signature.
         #[arg(long)]
         reason: String,
-        /// Operator key to sign with; in a private mesh, the default is the key `node`.
-        #[arg(long, default_value = OPERATOR_KEY)]
+        /// Operator key to sign with [default: node in a private mesh, else operator]
+        #[arg(long, default_value = OPERATOR_KEY, hide_default_value = true)]
         key: String,
     },
     /// Verify a sector's conflict log against the ledger; add --json to export the log.

@@ -13,7 +13,10 @@ use crate::session::Session;
 /// Manage API tokens: spending tokens and the owner token.
 #[derive(Subcommand)]
 pub(crate) enum Token {
-    /// Create a token (API key) that can run tasks and call models, and print it; it cannot be shown again.
+    /// Create a token (API key) that can run tasks and call models, and print it once.
+    ///
+    /// In an editor or another OpenAI client, the base URL is the node's API address followed by /openai/v1, by default
+    /// `http://127.0.0.1:7400/openai/v1`.
     #[command(after_help = "Examples:\n  mesh30k node token add editor\n  mesh30k node token add editor --spend 5")]
     Add {
         /// Name of the token.

@@ -63,7 +63,7 @@ pub(crate) struct Start {
 #[derive(Args)]
 struct Schedule {
     /// Run on a schedule: a cron expression with five fields, in UTC.
-    #[arg(long, value_name = "CRON", value_parser = cron)]
+    #[arg(long = "cron", value_name = "CRON", value_parser = cron)]
     every: Option<String>,
 }
 
@@ -121,7 +121,7 @@ impl Approve {
             ensure!(Path::new(target).exists() && !Path::new(target).is_dir(), UsageError(advice));
             return PlanFile::read(Path::new(target))?.store(session, every, is_approval_enough);
         }
-        ensure!(every.is_none(), UsageError("a hash already includes the schedule; use --every with a file".into()));
+        ensure!(every.is_none(), UsageError("a hash already includes the schedule; use --cron with a file".into()));
         Ok(session.home_node()?.get(&format!("/v1/plans/{}", target.to_ascii_lowercase()))?)
     }
 

@@ -72,7 +72,7 @@ struct Placement {
     /// Run only on other nodes.
     #[arg(long, conflicts_with = "host", help_heading = "Placement")]
     remote: bool,
-    /// Run only on this node, given by ID or member name; can be repeated.
+    /// Run only on the node with this ID or member name; can be repeated.
     #[arg(long, value_name = "NODE", help_heading = "Placement")]
     host: Vec<String>,
     /// Choose hosts by this goal; `green` means the lowest carbon intensity.

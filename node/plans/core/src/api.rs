@@ -245,7 +245,7 @@ pub struct FileWrite {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Disclosure {
     pub step: String,
-    /// Who can see it, such as `any host` or `agent shout`.
+    /// Who can see it, such as "any host" or "agent shout".
     pub to: String,
     /// The files, answers and tool results that decide what is sent, and whether it is sent.
     pub sources: Vec<String>,

@@ -88,7 +88,7 @@ impl Shared {
     fn refresh(&self, record: &Record) -> Result<Prepared, Failure> {
         let stored = &record.definition;
         let current = actions(&self.services);
-        let every = stored.schedule.as_ref().map(|cron| format!(" --every {cron:?}")).unwrap_or_default();
+        let every = stored.schedule.as_ref().map(|cron| format!(" --cron {cron:?}")).unwrap_or_default();
         let again = format!("simulate and approve the plan again with `mesh30k plan run FILE{every}`");
         for action in &stored.actions {
             let name = &action.name;
