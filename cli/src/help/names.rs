@@ -14,6 +14,8 @@ pub(super) const MOVED: &[(&str, &str)] = &[
     ("agent forget", "agent detach --delete-state"),
     ("chat transcript", "chat show --transcript"),
     ("chat unpin", "chat pin --remove"),
+    ("event dispatch", "run --best"),
+    ("event pipeline", "plan run"),
     ("event plan", "event cascade --dry-run"),
     ("service", "node service"),
     ("update", "node update"),
