@@ -22,6 +22,7 @@ mod files;
 mod help;
 mod joined;
 mod member_names;
+mod money_columns;
 mod node_dir;
 mod output;
 mod parameter_values;

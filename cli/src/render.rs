@@ -153,9 +153,9 @@ impl Output {
         self.text.extend(lines.into_iter().map(Piece::Styled).map(Text::Ready));
     }
 
-    /// Adds a borderless table. The columns listed in `right` are right-aligned.
+    /// Adds a borderless table. The columns listed in `right` are right-aligned. Unused money columns are omitted.
     pub(crate) fn table(&mut self, headings: &[&str], right: &[usize], rows: Vec<Vec<String>>) {
-        self.lines(mesh30k_terminal::table(headings, right, rows));
+        self.lines(crate::money_columns::table(headings, right, rows));
     }
 
     /// Adds text that keeps its line breaks and tabs, and does not end the line.

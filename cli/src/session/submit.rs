@@ -103,7 +103,9 @@ impl Session {
         }
         out.line(format!("Dry run at block {}; nothing was changed.", row.height));
         out.line(format!("  effect  {}", row.outcome));
-        out.line(format!("  fee     {}", row.fee_uftns));
+        if !row.fee_uftns.is_zero() {
+            out.line(format!("  fee     {}", row.fee_uftns));
+        }
 
         if let missing @ 2.. = file.missing() {
             out.note(format_args!("The dry run assumed {missing} signatures. Collect them with --offline FILE."));

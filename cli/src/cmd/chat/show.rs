@@ -30,7 +30,7 @@ pub(super) fn list(session: &Session, rows: &[ConversationRow]) -> Result<Output
 
 pub(super) fn conversation(session: &Session, row: &ConversationRow) -> Output {
     let mut out = Output::new(row);
-    out.line(format!("{}: {}, {}", row.name, count(row.turns as usize, "turn"), row.cost_uftns));
+    out.line(format!("{}: {}, {}", row.name, count(row.turns as usize, "turn"), crate::units::price(row.cost_uftns)));
     let cells = |member: &ConversationMember| {
         let counts = [member.used_tokens, member.context_tokens, member.turns_left, Some(member.handovers)];
         [label(session, &member.partner)].into_iter().chain(counts.map(or_dash)).collect()

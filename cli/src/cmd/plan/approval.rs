@@ -80,10 +80,7 @@ impl Simulate {
         let mut out = Output::new(&detail);
         out.lines(report::render(&detail, None, Purpose::Preview).lines());
         out.hint("");
-        out.hint(format_args!(
-            "Nothing has been changed or paid. Next: mesh30k plan run {}",
-            abbreviated(&detail.plan.hash)
-        ));
+        out.hint(format_args!("Nothing has been changed. Next: mesh30k plan run {}", abbreviated(&detail.plan.hash)));
         Ok(out)
     }
 }

@@ -59,7 +59,7 @@ impl Page {
 
     /// Adds a table. The columns listed in `right` are right-aligned.
     pub(super) fn table(&mut self, headings: &[&str], right: &[usize], rows: Vec<Vec<String>>) {
-        mesh30k_terminal::table(headings, right, rows).iter().for_each(|row| self.folded(" ", row));
+        crate::money_columns::table(headings, right, rows).iter().for_each(|row| self.folded(" ", row));
     }
 
     fn folded(&mut self, margin: &str, text: &str) {

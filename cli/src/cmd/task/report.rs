@@ -110,18 +110,6 @@ const fn is_free(bill: &Bill) -> bool {
     bill.cost_uftns.0 == 0 && bill.fees_uftns.0 == 0
 }
 
-/// Adds a table, without its `cost` column if everything in it was free.
-fn cost_table(out: &mut Output, headings: &[&str], right: &[usize], mut rows: Vec<Vec<String>>, is_free: bool) {
-    let Some(cost) = headings.iter().position(|heading| *heading == "cost").filter(|_| is_free) else {
-        return out.table(headings, right, rows);
-    };
-    let mut headings = headings.to_vec();
-    let right: Vec<_> = right.iter().copied().filter(|at| *at < cost).collect();
-    headings.remove(cost);
-    rows.iter_mut().for_each(|row| drop(row.remove(cost)));
-    out.table(&headings, &right, rows);
-}
-
 fn cost(bill: &Bill) -> String {
     if is_free(bill) {
         return "free".to_owned();
@@ -285,7 +273,7 @@ pub(super) fn list(session: &Session) -> Result<Output> {
         ]
     });
     let headings = ["task", "program", "state", "parts", "exit", "cost", "created"];
-    cost_table(&mut out, &headings, &[3, 4, 5], rows.collect(), tasks.iter().all(|task| is_free(&task.bill)));
+    out.table(&headings, &[3, 4, 5], rows.collect());
     Ok(out)
 }
 
@@ -323,13 +311,13 @@ fn show_task(out: &mut Output, session: &Session, client: &ApiClient, task: &Tas
     if task.parts == 0 {
         return Ok(());
     }
-    show_parts(out, session, client.task_parts(&task.id)?, is_free(&task.bill));
+    show_parts(out, session, client.task_parts(&task.id)?);
     show_timeline(out, session, task.created, &client.task_timeline(&task.id)?);
     Ok(())
 }
 
 /// Lists the parts. In a large task, failed and unfinished parts take precedence.
-fn show_parts(out: &mut Output, session: &Session, mut parts: Vec<PartRow>, is_free: bool) {
+fn show_parts(out: &mut Output, session: &Session, mut parts: Vec<PartRow>) {
     let hidden = parts.len().saturating_sub(PARTS_SHOWN_MAX);
     parts.sort_by_key(|row| row.result.as_ref().map_or(1, |result| if result.exit == Exit::Code(0) { 2 } else { 0 }));
     parts.truncate(PARTS_SHOWN_MAX);
@@ -355,7 +343,7 @@ fn show_parts(out: &mut Output, session: &Session, mut parts: Vec<PartRow>, is_f
     });
     out.line("");
     let headings = ["part", "result", "exit", "node", "took", "fuel", "cost"];
-    cost_table(out, &headings, &[2, 3, 4, 5, 6], rows.collect(), is_free);
+    out.table(&headings, &[2, 3, 4, 5, 6], rows.collect());
     if hidden > 0 {
         out.line(format!(" ... and {} more; --json lists all parts", grouped(hidden as u64)));
     }

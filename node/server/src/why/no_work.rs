@@ -177,9 +177,10 @@ fn explain(why: &mut DiagnosisBuilder, facts: &Facts) {
     }
     let has_demand = demand(why, facts);
     let Some(Rank { agent, competitors, quicker, cheaper }) = &facts.best else { return };
+    let undercutting = if *cheaper == 0 { String::new() } else { format!(", {cheaper} cheaper") };
     let text = format!(
         "The mesh lists agent {} as active, with a latency of {} and a reliability of {} %. Other agents with \
-         the same capabilities: {competitors} ({quicker} faster, {cheaper} cheaper).",
+         the same capabilities: {competitors} ({quicker} faster{undercutting}).",
         agent.agent,
         SpanMs(agent.z_us.div_ceil(1_000)),
         agent.reliability_ppm / 10_000
