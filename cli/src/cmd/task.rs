@@ -122,7 +122,7 @@ impl Task {
             Self::Quote => quote::run(session),
             Self::List => report::list(session),
             Self::Show(task) => task.find(session).map(|(client, task)| report::show(session, client, task)),
-            Self::Logs(task) => task.find(session).map(|(client, task)| report::logs(client, task)),
+            Self::Logs(task) => task.find_with_output(session).map(|(client, task)| report::logs(client, task)),
             Self::Result { fetch, part } => like_program(|| fetch.result(session, part)),
             Self::Wait(fetch) => like_program(|| fetch.delivery(session)?.follow()?.finish(Extra::new())),
             Self::Cancel(task) => cancel(session, &task),
@@ -144,11 +144,10 @@ impl TaskId {
         let task = client.find_task(&self.id)?;
         Ok((client, task))
     }
-}
 
-impl Fetch {
-    fn delivery(&self, session: &Session) -> Result<Delivery> {
-        let (client, task) = self.task.find(session)?;
+    /// Like [`Self::find`], but refuses a model call and a damaged task, whose output cannot be read.
+    fn find_with_output(&self, session: &Session) -> Result<(ApiClient, TaskStatus)> {
+        let (client, task) = self.find(session)?;
         if task.model_call.is_some() {
             let id = task.id.short();
             bail!("{id} is a model call, so its answer is not stored; see `mesh30k task show {id}`");
@@ -156,6 +155,13 @@ impl Fetch {
         if let (TaskState::Damaged, Some(failure)) = (task.state, &task.failure) {
             bail!(failure.clone());
         }
+        Ok((client, task))
+    }
+}
+
+impl Fetch {
+    fn delivery(&self, session: &Session) -> Result<Delivery> {
+        let (client, task) = self.task.find_with_output(session)?;
         Delivery::new(client, task, self.output.as_deref(), session)
     }
 

@@ -99,10 +99,11 @@ impl ApiClient {
         self.get(&format!("/v1/tasks/{id}?after={after}&wait_ms={}", POLL.as_millis()))
     }
 
-    /// Waits until a task has ended and its unspent money is refunded. A failed task is not an error.
+    /// Waits until a task has ended and its unspent money is refunded. A failed task is not an error. A damaged task
+    /// never settles, so it is returned at once.
     pub fn wait_task(&self, id: &Hash) -> Result<TaskStatus, ClientError> {
         let mut status = self.task(id)?;
-        while status.state == TaskState::Running || !status.is_settled {
+        while status.state == TaskState::Running || (!status.is_settled && status.state != TaskState::Damaged) {
             status = self.poll_task(id, status.version)?;
         }
         Ok(status)
