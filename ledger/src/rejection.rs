@@ -259,7 +259,7 @@ rejections! {
             => "listing {listing} offers neither module {module} nor an agent; name another listing or none";
         /// An agent is paid per task, so its listing cannot be bought.
         153 "agent_not_for_sale" AgentNotForSale(listing: Hash)
-            => "listing {listing} offers an agent, which is paid per call; use it with `mesh30k run --agent`";
+            => "listing {listing} offers an agent, which is paid per call; use it with `mesh30k run NAME`";
         /// The listed price is higher than the buyer accepts.
         154 "price_raised" PriceRaised { price: Uftns, limit: Uftns }
             => "the listed price is {price}, but the limit is {limit}; check the listing and raise the limit";
