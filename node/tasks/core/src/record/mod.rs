@@ -122,7 +122,9 @@ impl TaskRecord {
         match event {
             Event::Note { part, stage, detail } => self.note(at, part, stage, detail),
             Event::Started { detail } => {
-                (self.started, self.is_deferred, self.reason) = (at, false, None);
+                self.started = at;
+                self.is_deferred = false;
+                self.reason = None;
                 self.note(at, None, Stage::Started, detail);
             }
             Event::Placed { part, on, detail } => {
@@ -180,14 +182,7 @@ impl TaskRecord {
                 self.reason = None;
             }
             Event::Read => self.is_read = true,
-            Event::Retried { max_cost, mandate } => {
-                (self.state, self.started, self.ended, self.is_deferred) = (TaskState::Running, at, None, false);
-                (self.is_cancelling, self.is_settled, self.is_read, self.reason) = (false, false, false, None);
-                self.failure = None;
-                self.max_cost = max_cost.unwrap_or(self.max_cost);
-                self.mandate = mandate.or_else(|| self.mandate.take());
-                self.note(at, None, Stage::Queued, "retry".to_owned());
-            }
+            Event::Retried { max_cost, mandate } => self.on_retried(at, max_cost, mandate),
         }
     }
 
@@ -384,6 +379,21 @@ impl TaskRecord {
             self.set(part, PartState::Waiting { placed: None });
             self.note(at, Some(part), Stage::Retried, format!("node {} lied about another part", run.host));
         }
+    }
+
+    fn on_retried(&mut self, at: TimeMs, max_cost: Option<Uftns>, mandate: Option<Mandate>) {
+        self.state = TaskState::Running;
+        self.started = at;
+        self.ended = None;
+        self.is_deferred = false;
+        self.is_cancelling = false;
+        self.is_settled = false;
+        self.is_read = false;
+        self.reason = None;
+        self.failure = None;
+        self.max_cost = max_cost.unwrap_or(self.max_cost);
+        self.mandate = mandate.or_else(|| self.mandate.take());
+        self.note(at, None, Stage::Queued, "retry".to_owned());
     }
 
     fn on_ended(&mut self, at: TimeMs, state: TaskState, failure: Option<Failure>) {
