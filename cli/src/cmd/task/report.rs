@@ -157,11 +157,11 @@ fn carbon_fields(bill: &Bill) -> [(&'static str, Option<String>); 5] {
             EnergyMethod::Rapl => "measured by the hosts' CPU counters",
             EnergyMethod::Fuel | EnergyMethod::ClassDefault => "estimated by the hosts",
         };
-        format!("{}, {how}; it moves no money", units::energy(bill.reported_energy_mj))
+        format!("{}, {how} and not verified", units::energy(bill.reported_energy_mj))
     };
     let baseline = units::carbon(bill.baseline_ug);
     let baseline =
-        format!("an estimated {baseline} CO2e, in the payer's attested country or else at the world average");
+        format!("an estimated {baseline} CO2e, in the account's attested country or else at the world average");
     [
         ("carbon", metered.map(|_| emissions(bill)).or_else(unmetered)),
         ("baseline", metered.map(|_| baseline)),

@@ -111,7 +111,8 @@ impl Driver {
                     Some(Batch { intent: Intent::Task, .. }) => format!("task {}", id.short()),
                     batch => batch.and_then(|batch| batch.calls.first().cloned()).unwrap_or_default(),
                 };
-                self.log(&format!("{what} cost {cost}"), Event::Closed { id, cost, carbon_ug });
+                let text = if cost.is_zero() { format!("{what} ended") } else { format!("{what} cost {cost}") };
+                self.log(&text, Event::Closed { id, cost, carbon_ug });
             }
             Some(bill) => _ = self.open.bills.insert(bill.batch, bill),
             None => {}
