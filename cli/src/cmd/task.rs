@@ -188,6 +188,9 @@ impl Retry {
 
 fn cancel(session: &Session, task: &TaskId) -> Result<Output> {
     let (client, task) = task.find(session)?;
+    if task.is_settled {
+        note("The task has already ended, so there is nothing to cancel.");
+    }
     let task = run::cancel(&client, &task.id)?;
     Ok(Output::new(&task).with_line(report::cancelled(&task)))
 }
