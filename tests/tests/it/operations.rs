@@ -189,7 +189,7 @@ fn pipelines(setup: &Setup) {
     let result: Value = serde_json::from_slice(&fs::read(setup.home.join("stages.json")).unwrap()).unwrap();
     assert_eq!(number(&result, "/first/agents"), setup.machines);
     assert!(result["first"]["answers"].as_array().unwrap().len() > 1, "{result}");
-    let selected = setup.json(&["event", "cascade", "--dry-run", "--classes", "C,D"]);
+    let selected = setup.json(&["event", "cascade", "--dry-run", "--class", "C,D"]);
     assert_eq!(number(&result, "/second/agents"), number(&selected, "/enrolled"));
     assert_eq!(result["second"]["answers"].as_array().unwrap().len(), 1, "{result}");
     let digest = Hash::of(result["first"]["answers"].to_string().as_bytes());
