@@ -1,4 +1,4 @@
-//! Mistakes in a model's reply. Their messages go back to the model, so that it can correct them.
+//! Errors in a model's reply. Their messages go back to the model, so that it can correct them.
 
 use super::{REPLY_BYTES_MAX, STEPS_MAX};
 use crate::types::Type;
