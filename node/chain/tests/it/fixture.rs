@@ -249,7 +249,7 @@ async fn start(
     metrics: Metrics,
     kv: Arc<dyn KvStore>,
 ) -> BaseServices {
-    BaseServices::start(BaseServicesParts {
+    let mut node = BaseServices::start(BaseServicesParts {
         genesis: genesis.clone(),
         checkpoint,
         kv,
@@ -270,7 +270,12 @@ async fn start(
         disk: DiskHandle::new(dir.to_owned(), DiskLimits { read_only_bytes: 1, resume_bytes: 2 }),
     })
     .await
-    .unwrap()
+    .unwrap();
+    // The network task publishes its address some time after it starts.
+    while node.control.listen_addresses().is_empty() {
+        node.events.as_mut().unwrap().recv().await.unwrap();
+    }
+    node
 }
 
 fn store_id(index: usize) -> Hash {
