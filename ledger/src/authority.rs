@@ -135,7 +135,8 @@ impl Authority {
     fn enter(&mut self, handover: &ValidatorSetChange, (epoch, round): (Epoch, Round)) {
         let order = handover.restart_terms().cloned();
         let before = std::mem::replace(&mut self.validators, handover.validators().clone());
-        (self.epoch, self.round) = (epoch, round);
+        self.epoch = epoch;
+        self.round = round;
         self.last = Some(Last { block: handover.last(), before, order });
     }
 

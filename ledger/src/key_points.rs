@@ -163,50 +163,53 @@ mod tests {
         let mut minus_one = [0xff; 32];
         let mut beyond = [0xff; 32];
         one[0] = 1;
-        (minus_one[0], minus_one[31]) = (0xec, 0x7f);
-        (beyond[0], beyond[31]) = (0xee, 0x7f);
+        minus_one[0] = 0xec;
+        minus_one[31] = 0x7f;
+        beyond[0] = 0xee;
+        beyond[31] = 0x7f;
         [one, [0; 32], minus_one, beyond]
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(64))]
+            #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// Reuses one cache across several batches, some of which contain invalid signatures.
-        #[test]
-        fn agrees_with_single_verification_and_zebra(
-            batches in proptest::collection::vec(
-                proptest::collection::vec((0_u64..6, any::<[u8; 4]>(), 0_u8..24, 0_usize..4, 0_usize..96), 0..8),
-                1..6,
-            ),
-        ) {
-            let remembered = KeyPointCache::default();
-            for batch in batches {
-                let items: Vec<_> = batch.iter().map(|(n, message, what, odd, at)| {
-                    let mut public = key(*n).public();
-                    let mut signature = key(*n).sign(message);
-                    match what {
-                        0 if *at < 64 => signature.0[*at] ^= 1,
-                        0 => public.0[*at - 64] ^= 1,
-                        1 => (public, signature) = (PublicKey(odd_points()[*odd]), Signature([0; 64])),
-                        2 => {
-                            signature = Signature([0; 64]);
-                            signature.0[..32].copy_from_slice(&odd_points()[*odd]);
-                            public = PublicKey(odd_points()[*at % 4]);
+            /// Reuses one cache across several batches, some of which contain invalid signatures.
+            #[test]
+            fn agrees_with_single_verification_and_zebra(
+                batches in proptest::collection::vec(
+                    proptest::collection::vec((0_u64..6, any::<[u8; 4]>(), 0_u8..24, 0_usize..4, 0_usize..96), 0..8),
+                    1..6,
+                ),
+            ) {
+                let remembered = KeyPointCache::default();
+                for batch in batches {
+                    let items: Vec<_> = batch.iter().map(|(n, message, what, odd, at)| {
+                        let mut public = key(*n).public();
+                        let mut signature = key(*n).sign(message);
+                        match what {
+                            0 if *at < 64 => signature.0[*at] ^= 1,
+                            0 => public.0[*at - 64] ^= 1,
+                            1 => {public = PublicKey(odd_points()[*odd]);
+    signature = Signature([0; 64]);}
+                            2 => {
+                                signature = Signature([0; 64]);
+                                signature.0[..32].copy_from_slice(&odd_points()[*odd]);
+                                public = PublicKey(odd_points()[*at % 4]);
+                            }
+                            _ => {}
                         }
-                        _ => {}
+                        (public, message.as_slice(), signature)
+                    }).collect();
+                    let each = items.iter().all(|(key, message, signature)| verify(key, message, signature));
+                    let mut zebra = Verifier::new();
+                    for (key, message, signature) in &items {
+                        zebra.queue((VerificationKeyBytes::from(key.0), ZebraSignature::from(signature.0), *message));
                     }
-                    (public, message.as_slice(), signature)
-                }).collect();
-                let each = items.iter().all(|(key, message, signature)| verify(key, message, signature));
-                let mut zebra = Verifier::new();
-                for (key, message, signature) in &items {
-                    zebra.queue((VerificationKeyBytes::from(key.0), ZebraSignature::from(signature.0), *message));
+                    prop_assert_eq!(zebra.verify(Numbers(7)).is_ok(), each);
+                    prop_assert_eq!(remembered.verify_batch(&items), each);
                 }
-                prop_assert_eq!(zebra.verify(Numbers(7)).is_ok(), each);
-                prop_assert_eq!(remembered.verify_batch(&items), each);
             }
         }
-    }
 
     /// A deterministic RNG for zebra's batch verifier. The test needs no secret randomness.
     struct Numbers(u64);

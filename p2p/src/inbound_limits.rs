@@ -198,7 +198,8 @@ impl Behaviour {
         let mut connections_max = size(config.limits.connections_max);
         if config.is_private {
             // The members must not use up the guests' connections, which have their own limit.
-            (inbound_slots.shares, connections_max) = (PRIVATE_SHARES, usize::MAX);
+            inbound_slots.shares = PRIVATE_SHARES;
+            connections_max = usize::MAX;
         }
         Self {
             inbound_slots,

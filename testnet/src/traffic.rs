@@ -96,7 +96,8 @@ impl TrafficMeter {
         for pid in self.api_ports.keys() {
             self.connections.entry(*pid).or_default().push(open.keys().filter(|(owner, ..)| owner == pid).count());
         }
-        (self.open, self.sampled_us) = (open, now_us);
+        self.open = open;
+        self.sampled_us = now_us;
     }
 }
 

@@ -54,7 +54,8 @@ pub fn paid_cat(payer: &Wallet, hosts: &[NodeId], input: &[u8]) -> Result<PartRu
     let run = || -> Result<Result<PartRun, TaskStatus>, ClientError> {
         let owner = payer.client().as_owner()?;
         let mut spec = toolbox_task(&owner, &["cat"], &[input])?;
-        (spec.options.hosts, spec.options.no_cache) = (hosts.to_vec(), true);
+        spec.options.hosts = hosts.to_vec();
+        spec.options.no_cache = true;
         spec.options.timeout_ms = Some(CAT_TIMEOUT_MS);
         let status = owner.wait_task(&submit(payer, spec)?)?;
         if status.state != TaskState::Done {

@@ -114,7 +114,8 @@ fn examine(folder: &NodeDir) -> Result<Diagnosis> {
     // The node may have been started with flags that override its configuration file.
     if let Some(joined) = JoinedNode::find().filter(|it| it.folder.path() == folder.path() && folder.holder().is_some())
     {
-        (config.node.data_dir, config.api.listen) = (folder.path().to_owned(), joined.api);
+        config.node.data_dir = folder.path().to_owned();
+        config.api.listen = joined.api;
     }
     let mut source = config.genesis()?.chain.to_string();
     let mut findings = Vec::new();

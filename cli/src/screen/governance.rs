@@ -135,7 +135,8 @@ mod tests {
         let mut roles = [RoleHolderRow { role, account: BOB, node: None, since, until: distant, consecutive_terms: 1 }];
         let mut validators = [1, 2, 3, 4].map(validator);
         assert!(seats(&validators, &roles, NOW, 200).is_empty());
-        (validators[1].term_ends, roles[0].until) = (Some(NOW), Some(NOW.plus_ms(3_600_000)));
+        validators[1].term_ends = Some(NOW);
+        roles[0].until = Some(NOW.plus_ms(3_600_000));
         let shown = text(&seats(&validators[..3], &roles, NOW, 200));
         for part in ["only 3 validators", "are seated: node 2\n", "1 role term ending soon, the first in 1 h"] {
             assert!(shown.contains(part), "{part}: {shown}");

@@ -161,7 +161,9 @@ impl Conduct {
         let record = self.members.entry(offence.member).or_default();
         let until = now.saturating_add(offence.remaining);
         if until >= record.suspended_until {
-            (record.suspended_until, record.excepted_term, record.offence) = (until, None, Some(offence));
+            record.suspended_until = until;
+            record.excepted_term = None;
+            record.offence = Some(offence);
         }
     }
 

@@ -220,7 +220,8 @@ impl Elections {
             }
             let (latest, grants) = state.received.entry(stage).or_default();
             if *latest < term {
-                (*latest, *grants) = (term, BTreeMap::new());
+                *latest = term;
+                *grants = BTreeMap::new();
             }
             if *latest == term {
                 grants.insert(from, grant);

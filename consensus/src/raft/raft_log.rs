@@ -186,12 +186,15 @@ impl RaftLog {
             } else if stop == head.next() {
                 // No entries remain, so restart the hash chain at the snapshot's position.
                 head.before_first = self.chain(&[0; blake3::OUT_LEN], upto.index, &upto.term.to_be_bytes());
-                (head.purged, head.first, head.last) = (Some(upto), past, None);
+                head.purged = Some(upto);
+                head.first = past;
+                head.last = None;
                 head.last_hash = head.before_first;
             } else {
                 let last_gone = position(&self.read_one(&held, stop.saturating_sub(1))?.log_id);
                 head.before_first = self.hash_before(&held, stop)?;
-                (head.purged, head.first) = (Some(last_gone), stop);
+                head.purged = Some(last_gone);
+                head.first = stop;
             }
             for index in held.first..stop {
                 batch.delete(Table::RaftLog, self.entry_key(index));

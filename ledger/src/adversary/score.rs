@@ -107,7 +107,8 @@ impl Books {
             if *is_honest {
                 holdings.push((held, name));
             } else {
-                (wealth, credits) = (wealth + held, credits + value);
+                wealth = wealth + held;
+                credits = credits + value;
             }
         }
         let mut locked = Vec::new();

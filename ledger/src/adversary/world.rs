@@ -154,16 +154,19 @@ impl World {
                 let report = &mut receipt.report;
                 let agent = query::agent(state, report.agent).unwrap()?;
                 if is_fitted {
-                    (report.task, report.module, report.host) = (escrow.task, escrow.module, agent.node);
-                    (report.part, report.price) =
-                        (report.part % escrow.parts, report.price.min(escrow.amount_per_part));
+                    report.task = escrow.task;
+                    report.module = escrow.module;
+                    report.host = agent.node;
+                    report.part = report.part % escrow.parts;
+                    report.price = report.price.min(escrow.amount_per_part);
                 }
                 let host_key = query::node(state, agent.node).unwrap()?.host_key;
                 *receipt = report.sign(context, secret(sender, &host_key)?, secret(sender, &agent.key)?);
             }
             Operation::EscrowOpen(EscrowOpen { mandate: Some(mandate), task, .. }) => {
                 if is_fitted {
-                    (mandate.terms.spender, mandate.terms.task) = (sender.account, *task);
+                    mandate.terms.spender = sender.account;
+                    mandate.terms.task = *task;
                 }
                 *mandate = mandate.terms.sign(context, &self.keys(sender, &mandate.terms.payer));
             }

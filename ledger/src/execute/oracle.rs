@@ -55,7 +55,8 @@ fn first_bad<T>(items: &[T], hold: impl Fn(&[T]) -> bool) -> Option<usize> {
     while rest.len() > 1 {
         let (left, right) = rest.split_at_checked(rest.len() >> 1)?;
         if hold(left) {
-            (before, rest) = (before.saturating_add(left.len()), right);
+            before = before.saturating_add(left.len());
+            rest = right;
         } else {
             rest = left;
         }

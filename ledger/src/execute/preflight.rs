@@ -266,7 +266,8 @@ pub fn select(
                         selection.left.push(signed);
                         continue;
                     }
-                    (room, weight_room) = (room.saturating_sub(bytes), weight_room.saturating_sub(weight));
+                    room = room.saturating_sub(bytes);
+                    weight_room = weight_room.saturating_sub(weight);
                     // Execute the transaction, so that later candidates see the same nonces, balances and accounts as
                     // in the block.
                     envelope::run(&mut working, &signed, id)?;

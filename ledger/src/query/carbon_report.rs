@@ -166,7 +166,9 @@ impl Use {
         let mut footprint = released.footprint;
         // Work whose charge went almost entirely unpaid costs nothing to invent, so it counts as unmetered.
         if price.uncovered.0 > price.carbon.0.saturating_mul(1_000) {
-            (footprint.energy_mj, footprint.carbon_ug, footprint.baseline_ug) = (0, 0, 0);
+            footprint.energy_mj = 0;
+            footprint.carbon_ug = 0;
+            footprint.baseline_ug = 0;
         }
         Self {
             units: task_units(report.fuel),

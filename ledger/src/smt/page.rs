@@ -73,8 +73,14 @@ impl Page {
         for slot in &self.0 {
             match slot {
                 Slot::Empty => {}
-                Slot::Inner(_) => (inner, bytes) = (inner | bit, bytes.saturating_add(32)),
-                Slot::Bucket { .. } => (buckets, bytes) = (buckets | bit, bytes.saturating_add(33)),
+                Slot::Inner(_) => {
+                    inner = inner | bit;
+                    bytes = bytes.saturating_add(32);
+                }
+                Slot::Bucket { .. } => {
+                    buckets = buckets | bit;
+                    bytes = bytes.saturating_add(33);
+                }
             }
             bit = bit.wrapping_shl(1);
         }
@@ -111,7 +117,8 @@ impl Page {
             } else if buckets & bit != 0 {
                 let hash = take(&mut rest)?;
                 let (leaves, after) = rest.split_first()?;
-                (*slot, rest) = (Slot::Bucket { hash, leaves: *leaves }, after);
+                *slot = Slot::Bucket { hash, leaves: *leaves };
+                rest = after;
             }
             bit = bit.wrapping_shl(1);
         }

@@ -65,7 +65,8 @@ pub fn prove(state: &dyn StateRead, key: &[u8]) -> Result<StateProof, StateError
             }
             Slot::Inner(hash) => {
                 if position >= BOTTOM {
-                    (page, position) = (load_page(state, domain, depth, &path, &hash)?, TOP);
+                    page = load_page(state, domain, depth, &path, &hash)?;
+                    position = TOP;
                 }
                 let (own, other) = if turns_right(&path, depth) {
                     (right(position), left(position))

@@ -124,7 +124,8 @@ pub(crate) fn merged_scan(
         let known = merged.into_iter().take_while(|(key, _)| horizon.as_ref().is_none_or(|last| key <= last));
         entries.extend(known.filter_map(|(key, value)| Some((key, value?))));
         let Some(last) = horizon else { break };
-        (start, page) = ([last.as_slice(), &[0]].concat(), page.saturating_mul(2));
+        start = [last.as_slice(), &[0]].concat();
+        page = page.saturating_mul(2);
     }
     entries.truncate(limit);
     Ok(entries)

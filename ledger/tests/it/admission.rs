@@ -39,7 +39,8 @@ fn sponsored_registration_rejects_future_nonce() {
     let world = World::new();
     let registration = |nonce| {
         let mut tx = world.tx(&key(20), register(None, Vec::new()));
-        (tx.nonce, tx.sponsor) = (nonce, Some(id_of(&key(1))));
+        tx.nonce = nonce;
+        tx.sponsor = Some(id_of(&key(1)));
         let mut signed = tx.sign(&[&key(20)]);
         signed.add_sponsor_signature(&key(1));
         assessed(&world, signed)

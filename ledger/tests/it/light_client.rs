@@ -325,7 +325,8 @@ fn validator_set_is_valid_only_in_its_epoch() {
     assert_eq!(lost, Err(CertificateError::UnknownSigner(NodeId(4)).into()));
     // The old validators continue in their round with a quorum. Their certificate is rejected.
     let mut old = block.clone();
-    (old.header.epoch, old.header.round) = (Epoch(0), Round(0));
+    old.header.epoch = Epoch(0);
+    old.header.round = Round(0);
     let lonely = check(&world.certify_by(&[1, 2, 3, 4], &old, &execution));
     assert!(matches!(lonely, Err(AuthorityError::OtherEpoch { .. })));
     // The new validators certify a height from before the change.

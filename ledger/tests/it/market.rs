@@ -179,7 +179,8 @@ proptest! {
             let revenue = exact[child];
             for parent in 0..child {
                 let share = revenue * f64::from(ppm(child, parent)) / 1e6;
-                (exact[parent], exact[child]) = (exact[parent] + share, exact[child] - share);
+                exact[parent] += share;
+exact[child] -= share;
             }
         }
         let paid = gains(&mut world, sellers, |world| _ = world.must(&alice(), buy(ids[4], 1)));

@@ -86,7 +86,8 @@ fn verification_error_names_cause() {
     assert_eq!(certificate(&|c| c.signatures[2].node = NodeId(9)), CertificateError::UnknownSigner(NodeId(9)));
     let later = check(&|r| {
         let FinalityProof { header, certificate, .. } = &mut r.finality;
-        (header.epoch, certificate.epoch) = (Epoch(1), Epoch(1));
+        header.epoch = Epoch(1);
+        certificate.epoch = Epoch(1);
         certificate.block = header.id();
     });
     assert!(matches!(

@@ -54,7 +54,8 @@ proptest! {
                 assert!(matches!(void(&world, pay(&world, few)), Rejection::BelowThreshold { .. }));
             }
             prop_assert!(world.run(1, vec![pay(&world, &enough)]).1.outcomes[0].is_executed());
-            (present, needed) = (next, usize::from(threshold));
+            present = next;
+needed = usize::from(threshold);
         }
         let account = query::account(&world.state, &id_of(&alice())).unwrap().unwrap();
         prop_assert_eq!(account.policy.unwrap().keys.len(), present.len());

@@ -275,7 +275,8 @@ impl Lead {
                     context.transport.send(host, Message::Host { cluster, tenure, message });
                 }
                 LeadAction::ToParent(UpMessage::LeadTimes(report)) => {
-                    (led.agents, led.warm) = (report.machines_up(), report.warm);
+                    led.agents = report.machines_up();
+                    led.warm = report.warm;
                     match context.view.coordinator(cluster.sector) {
                         Some(coordinator) => {
                             self.reports.entry(coordinator).or_default().push(ClusterLeadTimes { tenure, report });

@@ -327,7 +327,9 @@ impl Orchestrator {
     fn publish(&self, context: &Context, counts: AggregatedAck, is_provisional: bool) {
         let answers = self.answers.sum(counts.event, Scope::Global).ranked();
         context.shared.update_report(counts.event, |entry| {
-            (entry.answers, entry.aggregate, entry.is_provisional) = (answers, Some(counts), is_provisional);
+            entry.answers = answers;
+            entry.aggregate = Some(counts);
+            entry.is_provisional = is_provisional;
         });
     }
 

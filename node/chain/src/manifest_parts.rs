@@ -70,7 +70,8 @@ mod tests {
         while let Some(SyncRequest::ManifestFrom { offset, .. }) =
             join(&mut came, cut(Height(7), &manifest, from), chunks_max)?
         {
-            (from, answers) = (offset as usize, answers + 1);
+            from = offset as usize;
+            answers = answers + 1;
         }
         assert!(came == manifest, "other bytes came");
         Ok(answers)

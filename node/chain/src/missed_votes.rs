@@ -37,7 +37,8 @@ impl MissedVoteTracker {
     pub(crate) fn on_final(&mut self, now: TimeMs, others: impl IntoIterator<Item = NodeId>) {
         for node in others {
             let gap = self.0.entry(node).or_insert(Gap { blocks: 0, first: now, last: now });
-            (gap.blocks, gap.last) = (gap.blocks.saturating_add(1), now);
+            gap.blocks = gap.blocks.saturating_add(1);
+            gap.last = now;
         }
     }
 

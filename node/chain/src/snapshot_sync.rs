@@ -447,7 +447,8 @@ async fn follow_set_changes(
         if followed.as_ref().is_none_or(|known| known.place() < authority.place()) {
             *followed = Some(authority);
         }
-        (authority, last) = (next, shown.validator_set_changes);
+        authority = next;
+        last = shown.validator_set_changes;
     }
     Ok((authority, last))
 }

@@ -33,7 +33,8 @@ impl<T> Feed<T> {
                 if self.last.as_ref().is_none_or(|(known, _)| *known <= at) {
                     self.last = Some((at, document));
                 }
-                (self.error, self.consecutive_failures) = (None, 0);
+                self.error = None;
+                self.consecutive_failures = 0;
             }
             Err(error) => {
                 self.error = Some(error);

@@ -109,7 +109,8 @@ impl Hubs {
     pub fn set(&self, is_ordinary: bool, connected: Vec<Hub>) {
         self.0.send_if_modified(|state| {
             let is_changed = (state.is_ordinary, &state.connected) != (is_ordinary, &connected);
-            (state.is_ordinary, state.connected) = (is_ordinary, connected);
+            state.is_ordinary = is_ordinary;
+            state.connected = connected;
             is_changed
         });
     }

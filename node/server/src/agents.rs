@@ -174,7 +174,8 @@ fn saved_rows(state: &ApiState) -> Result<Vec<SavedRow>, ApiError> {
     let mut rows = state.member()?.saved.rows();
     for row in rows.iter_mut().filter(|row| row.is_running) {
         if let Some(it) = attached.iter().find(|it| it.name == row.name && (it.is_present || it.failure.is_some())) {
-            (row.failure, row.failed_at) = (it.failure.clone(), None);
+            row.failure = it.failure.clone();
+            row.failed_at = None;
         }
     }
     Ok(rows)

@@ -129,7 +129,8 @@ impl Quotes {
         let start = std::mem::replace(&mut self.scanned_bytes, text.len());
         for at in memchr_iter(b'"', &text[start..]).map(|at| start + at) {
             if self.is_open {
-                (self.is_open, self.closed_at) = (false, Some(at + 1));
+                self.is_open = false;
+                self.closed_at = Some(at + 1);
             } else {
                 // A quote inside an unquoted field, as in `5" disk`, is an ordinary character. The text may start with
                 // a byte order mark.

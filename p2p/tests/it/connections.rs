@@ -158,7 +158,8 @@ async fn slots_are_reserved_for_members_and_validators() {
     let member_id = member.id();
     let validator_id = validator.id();
     let mut small = config(1, TransportKind::Memory);
-    (small.limits.inbound_max, small.limits.connections_max) = (4, 4);
+    small.limits.inbound_max = 4;
+    small.limits.connections_max = 4;
     small.classifier = PeerClassifier::new(move |peer| match peer {
         peer if *peer == member_id => PeerClass::Member,
         peer if *peer == validator_id => PeerClass::Validator,

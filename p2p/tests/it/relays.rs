@@ -23,7 +23,8 @@ async fn relay() -> Node {
 /// Starts a node without listen addresses, as if it were behind NAT.
 async fn behind_nat(n: u8, relay: &Node) -> (Control, Events) {
     let mut config = config(n, TransportKind::Net);
-    (config.listen, config.bootstrap) = (Vec::new(), vec![relay.full_address()]);
+    config.listen = Vec::new();
+    config.bootstrap = vec![relay.full_address()];
     let (control, events) = spawn(config).unwrap();
     control.listen_at_relays(true).unwrap();
     eventually("the relay is connected", || control.is_connected(&relay.id())).await;

@@ -3,14 +3,18 @@
 use crate::mask::mask;
 use crate::tree::Tree;
 
-/// Finds `let` statements that destructure a tuple expression. Patterns that can fail (`if let`, `let ... else`) are
-/// allowed, because they test all values at once.
+/// Finds `let` statements and assignments that destructure a tuple expression. Patterns that can fail (`if let`,
+/// `let ... else`) are allowed, because they test all values at once.
 pub(crate) fn packed(tree: &Tree) -> Vec<String> {
     let mut violations = Vec::new();
     for (path, text) in tree.ending(".rs") {
         let masked = mask(text);
-        for (at, _) in masked.match_indices("let (") {
-            if is_packed(&masked[at + "let ".len()..]) {
+        for (at, _) in masked.match_indices(" (") {
+            let before = masked[..at].trim_end();
+            let pattern = &masked[at + 1..];
+            let is_assignment = before.ends_with([';', '{', '}'])
+                && after_parentheses(pattern).is_some_and(|rest| rest.starts_with(" =") && !rest.starts_with(" =>"));
+            if (before.ends_with("let") || is_assignment) && is_packed(pattern) {
                 let line = masked[..at].matches('\n').count() + 1;
                 violations.push(format!("{path}:{line}: write one binding per line"));
             }
@@ -42,7 +46,7 @@ fn after_parentheses(text: &str) -> Option<&str> {
 
 #[test]
 fn finds_packed_bindings() {
-    for statement in ["let (a, b) = (f(1), 2);", "let (a, b): (u8, u8) =\n    (1, 2);"] {
+    for statement in ["let (a, b) = (f(1), 2);", "let (a, b): (u8, u8) =\n    (1, 2);", "{ (a, b) = (1, 2); }"] {
         crate::finds(packed, &[("a.rs", &format!("\n{statement}"))], "a.rs:2");
     }
     for statement in [

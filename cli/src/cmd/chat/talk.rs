@@ -107,7 +107,8 @@ impl Printer {
     fn accept(&mut self, out: &mut Output, event: TurnEvent) {
         let member = match &event {
             TurnEvent::Started { partners, .. } => {
-                (self.partners, self.waiting) = (partners.clone(), vec![VecDeque::new(); partners.len()]);
+                self.partners = partners.clone();
+                self.waiting = vec![VecDeque::new(); partners.len()];
                 return;
             }
             TurnEvent::Handover(handover) => handover.member,
@@ -148,7 +149,8 @@ impl Printer {
                     let flags = answer.notes["flags"].as_array().into_iter().flatten();
                     flags.for_each(|flag| out.hint(format_args!("An output check flagged this answer: {flag}")));
                 }
-                (self.current, self.has_heading) = (self.current + 1, false);
+                self.current = self.current + 1;
+                self.has_heading = false;
             }
         }
     }

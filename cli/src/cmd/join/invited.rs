@@ -60,7 +60,8 @@ fn wait_for_admission(
             }
             Admission::Removed => {
                 set_aside(launch, folder)?;
-                (known, has_new_keys) = (None, true);
+                known = None;
+                has_new_keys = true;
                 continue;
             }
             Admission::OtherMesh if known.is_none() => bail!(RefusedError(

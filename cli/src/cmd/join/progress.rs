@@ -41,7 +41,8 @@ impl Progress {
         } else if now >= self.diagnosis_at {
             // A completed step can regress, for example while a laptop sleeps. Rewind the count so that the step is
             // printed again on completion.
-            (self.printed_steps, self.diagnosis_at) = (done, now.plus_ms(DIAGNOSIS_PAUSE_MS));
+            self.printed_steps = done;
+            self.diagnosis_at = now.plus_ms(DIAGNOSIS_PAUSE_MS);
             return ProgressAction::Diagnose;
         }
         ProgressAction::Report(news)

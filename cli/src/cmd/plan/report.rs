@@ -258,7 +258,8 @@ mod tests {
         let mut detail = plan_with("a/*", folder.path());
         let simulation = detail.simulation.as_mut().unwrap();
         simulation.disclosures = vec![Disclosure { bytes: Some(1), ..simulation.disclosures[0].clone() }; 100];
-        (simulation.writes[0].diff, detail.plan.proposed_by) = (None, None);
+        simulation.writes[0].diff = None;
+        detail.plan.proposed_by = None;
         let text = |purpose| render(&detail, None, purpose).lines().join("\n");
         let shown = text(Purpose::Approval);
         assert!(shown.starts_with("Source\n  | a/*\n") && !text(Purpose::Preview).contains("Source"), "{shown}");

@@ -100,7 +100,8 @@ impl Network {
     /// no messages are in flight. `loss` is the message loss probability. `crashes` is the crash probability per
     /// validator and millisecond.
     pub(crate) fn run(&mut self, ms: u64, loss: f64, crashes: f64) {
-        (self.loss, self.crashes) = (loss, crashes);
+        self.loss = loss;
+        self.crashes = crashes;
         for _ in 0..ms {
             self.now += 1;
             self.step();
@@ -158,7 +159,9 @@ impl Network {
         let key = self.fixture.key(self.nodes[index].id).public();
         let node = &mut self.nodes[index];
         if crash && node.tracker.is_some() && node.tracker.as_ref().unwrap().halted().is_none() {
-            (node.tracker, node.log, node.restart_at) = (None, None, Some(back));
+            node.tracker = None;
+            node.log = None;
+            node.restart_at = Some(back);
             node.file.lose_unsynced();
         }
         if node.restart_at.is_some_and(|at| at <= self.now) {

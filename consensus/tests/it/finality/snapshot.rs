@@ -188,7 +188,8 @@ fn forged(made: &Made, lists: &[Vec<Pair>]) -> (Assembler, Vec<Vec<u8>>) {
     let mut manifest = made.manifest.clone();
     let info = |bytes: &Vec<u8>| {
         let mut info = made.chunks[0].info.clone();
-        (info.hash, info.bytes) = (Hash::of(bytes), u32::try_from(bytes.len()).unwrap());
+        info.hash = Hash::of(bytes);
+        info.bytes = u32::try_from(bytes.len()).unwrap();
         info
     };
     manifest.chunks = bytes.iter().map(info).collect();

@@ -118,7 +118,8 @@ fn claim_region(working: &mut WorkingState<'_>, id: &AccountId, region: Region) 
     if account.attested_region() == Some(region) {
         return Err(Rejection::AlreadyDone(Done::RegionAttested(region)).into());
     }
-    (account.region, account.region_attested) = (Some(region), false);
+    account.region = Some(region);
+    account.region_attested = false;
     working.reindex_volunteer(id)?;
     if working.read::<NodeId>(&index::node_of_account(id))?.is_some() {
         let node = working.own_node(id)?;
@@ -134,7 +135,8 @@ fn take_effect(working: &mut WorkingState<'_>, id: &AccountId, what: Declaration
     match what {
         Declaration::Region(region) => {
             let account = working.account_mut(id)?;
-            (account.region, account.region_attested) = (Some(region), true);
+            account.region = Some(region);
+            account.region_attested = true;
             working.reindex_volunteer(id)?;
         }
         Declaration::Zone(zone) => working.write(index::zone(working.own_node(id)?.id), &zone),

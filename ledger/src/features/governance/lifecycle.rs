@@ -194,7 +194,8 @@ pub(super) fn settle(
     reason: Option<FailureReason>,
     events: &mut Vec<DueEvent>,
 ) -> Result<(), ExecError> {
-    (proposal.status, proposal.reason) = (status, reason);
+    proposal.status = status;
+    proposal.reason = reason;
     unschedule(working, proposal);
     working.store_proposal(proposal);
     working.remove(Proposal::unsettled_key(proposal.id));

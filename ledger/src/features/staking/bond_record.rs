@@ -57,10 +57,12 @@ impl BondRecord {
         let mut wanted = amount.0;
         let bonded = self.bonded.entry(role).or_default();
         let own = bonded.0.min(wanted);
-        (bonded.0, wanted) = (bonded.0.saturating_sub(own), wanted.saturating_sub(own));
+        bonded.0 = bonded.0.saturating_sub(own);
+        wanted = wanted.saturating_sub(own);
         for part in self.unbonding.iter_mut().filter(|part| part.role == role) {
             let own = part.amount.0.min(wanted);
-            (part.amount.0, wanted) = (part.amount.0.saturating_sub(own), wanted.saturating_sub(own));
+            part.amount.0 = part.amount.0.saturating_sub(own);
+            wanted = wanted.saturating_sub(own);
         }
         self.bonded.retain(|_, amount| !amount.is_zero());
         self.unbonding.retain(|part| !part.amount.is_zero());

@@ -191,7 +191,8 @@ pub(super) fn reseat(
         node.service.is_reachable &= working.chain.validators.get(*id).is_some();
         working.write_node(&node)?;
     }
-    (sector.generation, sector.replaced) = (sector.generation.saturating_add(1), 0);
+    sector.generation = sector.generation.saturating_add(1);
+    sector.replaced = 0;
     working.write(SectorRecord::key(sector.id), &sector);
     Ok(())
 }

@@ -75,7 +75,8 @@ impl Oracle {
         // A sector opens only if each other sector is full, either of recently online hosts or of registered ones.
         let full = recent_hosts(network, DETECTION_DAYS) / self.sector_capacity
             + recent_hosts(network, kept_days) / MAX_SECTOR_NODES;
-        (self.sectors, self.sectors_limit) = (sectors.len() as u64, self.sectors_limit.max(full + 1));
+        self.sectors = sectors.len() as u64;
+        self.sectors_limit = self.sectors_limit.max(full + 1);
         assert!(self.sectors <= self.sectors_limit, "hour {hour}: {self}");
 
         self.validator_seats = seats.range(..=NodeId(VALIDATORS.into())).map(|(_, count)| *count).sum();

@@ -60,7 +60,9 @@ fn minority_cannot_win_by_splitting_accounts() {
 fn genesis_floors_bind_every_vote() {
     let mut genesis = genesis();
     let floors = &mut genesis.constitution;
-    (floors.min_quorum_ppm, floors.min_voting_ms, floors.min_timelock_ms) = (100_000, 4_000, 1_000);
+    floors.min_quorum_ppm = 100_000;
+    floors.min_voting_ms = 4_000;
+    floors.min_timelock_ms = 1_000;
     let mut world = World::of(genesis.clone());
     for (parameter, floor) in
         [(Parameter::QuorumPpm, 100_000), (Parameter::VotingMs, 4_000), (Parameter::TimelockMs, 1_000)]

@@ -73,7 +73,8 @@ impl Model {
         let ends_epoch = self.next.is_some();
         let results = transactions.iter().map(|(from, action)| self.act(*from, action).is_some()).collect();
         if ends_epoch {
-            (self.validators, self.epoch_begins) = (self.next.take().unwrap(), true);
+            self.validators = self.next.take().unwrap();
+            self.epoch_begins = true;
         }
         results
     }

@@ -136,7 +136,8 @@ impl HostedReplicas {
             table.remove(&key);
         } else if now_ms >= entry.next_refresh_ms {
             let cancel = self.stop.child_token();
-            (entry.next_refresh_ms, entry.refresh) = (u64::MAX, Some(cancel.clone().drop_guard()));
+            entry.next_refresh_ms = u64::MAX;
+            entry.refresh = Some(cancel.clone().drop_guard());
             let refresh = Arc::clone(self).refresh(ticket, blob, entry.replica.quota_bytes);
             supervise::spawn("blob-replica", cancel.run_until_cancelled_owned(refresh));
         }
@@ -177,7 +178,10 @@ impl HostedReplicas {
         let Some(entry) = table.get_mut(&key) else { return };
         entry.next_refresh_ms = clock::monotonic().0 + self.refresh_interval.as_millis() as u64 / 2;
         match result {
-            Ok(leases) => (entry.status, entry.leases) = (Response::Stored, leases),
+            Ok(leases) => {
+                entry.status = Response::Stored;
+                entry.leases = leases;
+            }
             Err(error) => {
                 tracing::info!(owner = %ticket.owner, %error, "cannot store a replica");
                 entry.status = Response::Denied;

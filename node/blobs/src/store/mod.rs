@@ -189,7 +189,8 @@ impl Store {
         if result.is_err() && now_ms < self.startup_ends_ms {
             quota_bytes += quota_bytes / 4;
             if let (fewer, Ok(())) = select(quota_bytes) {
-                (victims, result) = (fewer, Ok(()));
+                victims = fewer;
+                result = Ok(());
             }
         }
         if bytes > 0 {

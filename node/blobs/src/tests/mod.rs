@@ -82,7 +82,8 @@ impl Mesh {
     async fn connect(&mut self, number: u8, change: impl FnOnce(&mut Config)) -> Control {
         self.kill(number).await;
         let mut config = Config::new("test", keypair_from_seed([number; 32]).unwrap(), number.into());
-        (config.wanted_peers, config.classifier) = (0, self.roster.classifier());
+        config.wanted_peers = 0;
+        config.classifier = self.roster.classifier();
         config.listen = vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()];
         change(&mut config);
         let is_listening = !config.listen.is_empty();

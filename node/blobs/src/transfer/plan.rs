@@ -151,7 +151,9 @@ impl Plan {
         let whole_blocks = |bytes: u64| if bytes >= self.size { self.size } else { bytes / BLOCK_BYTES * BLOCK_BYTES };
         let reason = match outcome {
             Outcome::Written { available } => {
-                (holder.available, holder.failures, holder.waiting_since_ms) = (whole_blocks(available), 0, None);
+                holder.available = whole_blocks(available);
+                holder.failures = 0;
+                holder.waiting_since_ms = None;
                 if node == self.origin {
                     self.origin_bytes_per_ms.get_or_insert(bytes / (now_ms - sent_ms).max(1));
                 }
@@ -159,7 +161,8 @@ impl Plan {
             }
             Outcome::Rejected(reason) => return self.drop_holder(node, reason.to_owned()),
             Outcome::Pending { available } => {
-                (holder.available, holder.failures) = (whole_blocks(available), 0);
+                holder.available = whole_blocks(available);
+                holder.failures = 0;
                 holder.paused_until_ms = now_ms + POLL_MS;
                 "its own download makes no progress".to_owned()
             }

@@ -361,7 +361,9 @@ fn main() {
                 restart.as_secs_f64() * 1e3,
                 start.elapsed().as_secs_f64() / 60.0,
             );
-            (times, writes, used) = (Vec::new(), Vec::new(), processor());
+            times = Vec::new();
+            writes = Vec::new();
+            used = processor();
         }
         if over {
             break;

@@ -41,7 +41,9 @@ impl CatchUp {
     /// otherwise keep leading the old Raft group after the other validators have moved to the next epoch.
     pub fn due(&mut self, now: TimeMs, tip: Height) -> Option<BlockRequest> {
         if tip != self.height || now < self.since {
-            (self.height, self.since, self.attempt) = (tip, now, 0);
+            self.height = tip;
+            self.since = now;
+            self.attempt = 0;
             return None;
         }
         if now < self.since.plus_ms(NO_PROGRESS_MS) {

@@ -153,7 +153,8 @@ impl CensorshipDetector {
         if self.tenure.leader == Some(node) {
             self.tenure = Tenure::default();
         }
-        (self.suspensions, self.suspended_at_ms) = (self.suspensions.saturating_add(1), self.passed_ms);
+        self.suspensions = self.suspensions.saturating_add(1);
+        self.suspended_at_ms = self.passed_ms;
     }
 
     /// Runs a censorship check. Returns the leader and its offence if it has exceeded the censorship timeout.
@@ -176,7 +177,8 @@ impl CensorshipDetector {
         // If the leader produced no block, assume that it had capacity. It should have produced a block for the pending
         // transactions.
         let had_room = self.saw_room || !self.saw_none;
-        (self.saw_room, self.saw_none) = (false, false);
+        self.saw_room = false;
+        self.saw_none = false;
         let is_current = !std::mem::take(&mut self.is_catching_up) && passed_ms < LATE_MS;
         let led_ms = if is_current && is_same_leader && is_heard { passed_ms } else { 0 };
         let counted_ms = if had_room && view.is_free { led_ms } else { 0 };

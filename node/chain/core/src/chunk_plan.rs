@@ -135,7 +135,8 @@ impl Source {
     }
 
     fn on_kept(&mut self, was_late: bool) {
-        (self.failures_in_a_row, self.busy_in_a_row) = (0, 0);
+        self.failures_in_a_row = 0;
+        self.busy_in_a_row = 0;
         if !was_late {
             self.late_in_a_row = 0;
             self.is_proven = true;

@@ -114,7 +114,8 @@ impl HubPoller {
         let others = hubs.get(1..)?;
         let hub = *others.get(self.turn.checked_rem(others.len())?)?;
         self.turn = self.turn.wrapping_add(1);
-        (self.probed, self.probed_at) = ((tip, probes.saturating_add(1)), Some(now));
+        self.probed = (tip, probes.saturating_add(1));
+        self.probed_at = Some(now);
         Some(hub)
     }
 
@@ -179,7 +180,8 @@ mod tests {
                     _ => (ms >= since + POLL_HOLD_MS).then_some(PollOutcome::NoNews),
                 };
                 if let Some(outcome) = outcome {
-                    (tip, open) = (tip.max(height_at(hub)), None);
+                    tip = tip.max(height_at(hub));
+                    open = None;
                     deprioritised = poller.on_polled(now, outcome, Height(tip as u64));
                 }
             }

@@ -179,7 +179,8 @@ impl Mempool {
                 if !is_full(count, total) || own.priority(*nonce, last.urgency, last.bid_uftns) >= priority {
                     break;
                 }
-                (count, total) = (count.saturating_sub(1), total.saturating_sub(last.bytes));
+                count = count.saturating_sub(1);
+                total = total.saturating_sub(last.bytes);
                 evicted.push((*other, *nonce));
             }
         }

@@ -159,7 +159,8 @@ impl<P: Copy + Ord> Offers<P> {
     /// Records that `peer` is overloaded. It is asked again, like a failed peer but with more retries.
     pub fn on_busy(&mut self, now: TimeMs, peer: P) {
         if let Some(one) = self.asked.get_mut(&peer).filter(|one| one.busy < BUSY_MAX) {
-            (one.busy, one.tries) = (one.busy.saturating_add(1), one.tries.saturating_sub(1));
+            one.busy = one.busy.saturating_add(1);
+            one.tries = one.tries.saturating_sub(1);
         }
         self.on_failed(now, peer);
     }
@@ -176,7 +177,8 @@ impl<P: Copy + Ord> Offers<P> {
         }
         let sequence = self.asked.values().map(|one| one.last_stall).max().unwrap_or(0).saturating_add(1);
         for (_, one) in self.asked.iter_mut().filter(|(peer, _)| sources.contains(peer)) {
-            (one.stalls, one.last_stall) = (one.stalls.saturating_add(1), sequence);
+            one.stalls = one.stalls.saturating_add(1);
+            one.last_stall = sequence;
         }
         true
     }

@@ -191,7 +191,8 @@ impl Records {
         self.bytes += RECORD_BYTES + key.len() + value.as_ref().map_or(0, Vec::len);
         self.young.insert(key, value);
         if self.bytes > self.bytes_max / 2 {
-            (self.old, self.bytes) = (std::mem::take(&mut self.young), 0);
+            self.old = std::mem::take(&mut self.young);
+            self.bytes = 0;
         }
     }
 

@@ -40,7 +40,8 @@ pub(super) async fn follow(sectors: &SectorHandle) {
             continue;
         };
         if !poll(sectors, *hub, others, &mut last).await || since.elapsed() >= TURN {
-            (turn, since) = (turn.wrapping_add(1), Instant::now());
+            turn = turn.wrapping_add(1);
+            since = Instant::now();
         }
         sleep(POLL_GAP).await;
     }

@@ -148,19 +148,22 @@ impl<'a> Service<'a> {
 
     /// Discards the state of the previous role. A former hub keeps its view until its own hubs correct it.
     fn on_role_change(&mut self) {
-        (self.rules, self.bonds) = (None, BondCache::default());
+        self.rules = None;
+        self.bonds = BondCache::default();
         let health = self.sectors.health();
         let followed = HealthBulletin::of(&health.view());
         health.0.bulletins.send_replace(None);
         let mut state = health.state();
-        (state.mesh, state.followed) = (MeshMonitor::default(), followed);
+        state.mesh = MeshMonitor::default();
+        state.followed = followed;
     }
 
     fn publish_bulletin(&mut self, now: TimeUs, view: &HealthView, book: &BreakerOverrides) {
         let sectors = self.sectors;
         let roster = self.sectors.roster();
         let mut new = HealthBulletin::of(view);
-        (new.conflicts, new.orders) = (sectors.conflict_counts(), book.digest());
+        new.conflicts = sectors.conflict_counts();
+        new.orders = book.digest();
         if roster.sectors.len() <= TERMS_MAX {
             let term_of = |sector: &SectorId| Some((*sector, sectors.coordinator_of(*sector)?.term));
             new.terms = roster.sectors.keys().filter_map(term_of).collect();

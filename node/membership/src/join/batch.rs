@@ -37,7 +37,8 @@ impl AgentBatch {
                     class,
                     capabilities,
                 };
-            (self.registered, self.agents) = (hosted, rest.map(registration).collect());
+            self.registered = hosted;
+            self.agents = rest.map(registration).collect();
         }
         self.agents.clone()
     }

@@ -165,7 +165,8 @@ impl FreezeHandle {
         let thaw = order.until.is_none().then(|| order.clone());
         let merged = orders.active.on_freeze_command(order, now);
         if merged == Merged::New {
-            (orders.last_command, orders.last_thaw) = (Some((id, now)), thaw);
+            orders.last_command = Some((id, now));
+            orders.last_thaw = thaw;
             self.0.post.metrics().freezes.inc();
             self.publish(&mut orders, now);
         }

@@ -55,7 +55,8 @@ impl Applicant<'_> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let admission = runtime.block_on(async {
             let mut config = mesh30k_p2p::Config::new(network_name(&self.token.context), self.transport.clone(), 0);
-            (config.is_private, config.wanted_peers) = (true, 0);
+            config.is_private = true;
+            config.wanted_peers = 0;
             let (control, _events) = mesh30k_p2p::spawn(config).map_err(io::Error::other)?;
             let admission = self.ask_all(&control).await;
             // Close the connections, or the members would take the node's first ones for duplicates.

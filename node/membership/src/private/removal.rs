@@ -53,7 +53,8 @@ impl RemovalWatch {
                 heard_at = now;
             }
             if now.since_ms(heard_at) >= SILENCE_MS || asked_at.is_none_or(|at| now.since_ms(at) >= ASK_EVERY_MS) {
-                (heard_at, asked_at) = (now, Some(now));
+                heard_at = now;
+                asked_at = Some(now);
                 if self.ask_members(ledger, control).await {
                     break;
                 }

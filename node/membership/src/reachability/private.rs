@@ -43,11 +43,13 @@ impl DialBackClient {
                 let local = local_addresses(&listening);
                 if let Some(finding) = self.check(&witnesses, &local, forwarded.as_ref()).await {
                     let is_news = self.publish(finding);
-                    (checked, due) = (situation, Instant::now() + if is_news { ASK_AGAIN } else { ASK_EVERY });
+                    checked = situation;
+                    due = Instant::now() + if is_news { ASK_AGAIN } else { ASK_EVERY };
                     // The router may take a while, so it is asked only after the result has been published.
                     let renewed = self.forward(&witnesses, &local, forwarded.as_ref()).await;
                     if renewed != forwarded {
-                        (forwarded, checked) = (renewed, None);
+                        forwarded = renewed;
+                        checked = None;
                         continue;
                     }
                 }

@@ -171,7 +171,8 @@ impl SectorHandle {
                 && let Some((page, more)) = self.page_from(node, sector, delta.to).await
             {
                 paging::append(&mut delta, page);
-                (has_more, pages) = (more, pages + 1);
+                has_more = more;
+                pages = pages + 1;
             }
         };
         tokio::time::timeout(ASK_TIMEOUT, rest).await.ok();

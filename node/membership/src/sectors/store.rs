@@ -70,7 +70,8 @@ impl SliStore {
 
     pub(super) fn show(&self, figures: SliSet) {
         let mut state = self.lock();
-        (state.shown, state.is_watched) = (figures, false);
+        state.shown = figures;
+        state.is_watched = false;
     }
 
     /// Returns the most recently collected daily counts of this node's own sectors.

@@ -133,7 +133,8 @@ impl MemberTurn<'_> {
             let handover = Handover { member: self.index, messages, summary, is_fallback, cost_uftns };
             self.locked.record(Change::Handover(handover.clone())).await?;
             self.send(TurnEvent::Handover(handover)).await;
-            (count, summaries) = (count.saturating_sub(messages), summaries + 1);
+            count = count.saturating_sub(messages);
+            summaries = summaries + 1;
         }
         Ok(())
     }

@@ -120,7 +120,8 @@ impl TurnReader {
 
     fn object(&self, choices: Value, usage: Value) -> Value {
         let mut object = self.head.clone();
-        (object["choices"], object["usage"]) = (choices, usage);
+        object["choices"] = choices;
+        object["usage"] = usage;
         object
     }
 

@@ -172,13 +172,15 @@ impl PlainText {
 
     fn part_event(&mut self, kind: &str, mut fields: Value) -> Event {
         fields["item_id"] = format!("msg_{}", self.id).into();
-        (fields["output_index"], fields["content_index"]) = (0.into(), 0.into());
+        fields["output_index"] = 0.into();
+        fields["content_index"] = 0.into();
         self.event(kind, fields)
     }
 
     fn event(&mut self, kind: &str, mut fields: Value) -> Event {
         let name = format!("response.{kind}");
-        (fields["type"], fields["sequence_number"]) = (name.as_str().into(), self.sequence_number.into());
+        fields["type"] = name.as_str().into();
+        fields["sequence_number"] = self.sequence_number.into();
         self.sequence_number += 1;
         Event { name: Some(name), data: fields.to_string() }
     }

@@ -72,7 +72,10 @@ impl Gateway {
                 break;
             }
             match self.call(&with_model(&request, model)).await {
-                Ok(answered) => (reply, attempts.models) = (Some(answered), vec![model.clone()]),
+                Ok(answered) => {
+                    reply = Some(answered);
+                    attempts.models = vec![model.clone()];
+                }
                 Err(error) => attempts.failed(model, error)?,
             }
         }

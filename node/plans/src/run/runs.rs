@@ -164,7 +164,8 @@ impl Runs {
                 let reason = format!("the run cannot be restored: {failure}; check its effects, and cancel it");
                 record.apply(now(), Event::Changed(Status::stopped(RunState::Failed, failure).because(reason)));
                 let mut view = View::new(id, (hash, &name), &record, now());
-                (view.detail.run.open_questions, view.detail.questions) = (0, Vec::new());
+                view.detail.run.open_questions = 0;
+                view.detail.questions = Vec::new();
                 self.add_ended(view);
             }
         }

@@ -49,7 +49,8 @@ impl Worker {
             let Some((id, limit)) = self.open(&calls, Intent::Task, demand).await else {
                 return self.report(Report::of(calls, &Verdict::Again, None)).await;
             };
-            (spec.id, spec.options.max_cost_uftns) = (id, Some(limit));
+            spec.id = id;
+            spec.options.max_cost_uftns = Some(limit);
             let is_freeze = self.freeze_test();
             let followed = Followed { id, limit, calls: (0..).zip(calls).collect(), is_restored: false };
             match self.submit(spec).await {

@@ -88,7 +88,8 @@ impl Plans {
         let mut detail =
             work.await.map_err(|_| PlanError::Unavailable("the plan was not stored; try again".into()))??;
         if !is_owner {
-            (detail.plan.folder, detail.plan.problem) = (PathBuf::new(), None);
+            detail.plan.folder = PathBuf::new();
+            detail.plan.problem = None;
         }
         Ok(detail)
     }

@@ -109,7 +109,9 @@ pub(crate) async fn simulate(services: &Arc<Services>, plan: &Prepared) -> Simul
                     result_bytes_left,
                 };
                 simulator.run();
-                (report, writes, busy_ms) = (simulator.report, simulator.writes, simulator.market.busy_ms as u64);
+                report = simulator.report;
+                writes = simulator.writes;
+                busy_ms = simulator.market.busy_ms as u64;
             }
             Err(error) => report.warn_of_plan(format!("there is no estimate: {error}")),
         }

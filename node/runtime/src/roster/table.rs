@@ -76,7 +76,8 @@ impl<K: Ord + Copy, V: Clone> Table<K, V> {
         let at = self.chunk_of(&key);
         let chunks = self.chunks.len();
         let Some(chunk) = self.chunks.get_mut(at) else {
-            (self.chunks, self.len) = (vec![Arc::new(vec![(key, value)])], 1);
+            self.chunks = vec![Arc::new(vec![(key, value)])];
+            self.len = 1;
             return None;
         };
         let entries = Arc::make_mut(chunk);

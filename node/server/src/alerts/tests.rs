@@ -101,7 +101,8 @@ fn offender_is_named_and_only_a_validator_can_be_voted_out() {
 fn partition_alert_precedes_mode_alert() {
     let after = |silence_ms| {
         found(|status, _, _| {
-            (status.health.mode, status.health.counted) = (Some(Mode::Emergency), 100);
+            status.health.mode = Some(Mode::Emergency);
+            status.health.counted = 100;
             status.final_time = TimeMs(NOW.0 - silence_ms);
         })
     };
@@ -112,7 +113,8 @@ fn partition_alert_precedes_mode_alert() {
 #[test]
 fn clock_skew_alerts_without_distorting_countdown() {
     let found = found(|status, seen, _| {
-        (status.clock, seen.clock_offset_us) = (NOW.plus_ms(3_600_000), -3_600_000_000);
+        status.clock = NOW.plus_ms(3_600_000);
+        seen.clock_offset_us = -3_600_000_000;
         status.freezes.push(freeze(1));
     });
     is_only(&found[..1], Frozen, "in 1 min, at 2026-12-20 00:26:30 UTC");

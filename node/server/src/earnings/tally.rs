@@ -57,14 +57,16 @@ impl Tally {
                 *self = empty();
                 break;
             };
-            (self.heights.end, self.until) = (self.heights.end + 1, block.time);
+            self.heights.end = self.heights.end + 1;
+            self.until = block.time;
             budget = budget.saturating_sub(self.count(&block));
         }
         while budget > 0 && !self.has_beginning {
             let before = self.heights.start.saturating_sub(1);
             match read(Height(before))?.filter(|block| before > 0 && block.time >= horizon) {
                 Some(block) => {
-                    (self.heights.start, self.since) = (before, block.time);
+                    self.heights.start = before;
+                    self.since = block.time;
                     budget = budget.saturating_sub(self.count(&block));
                 }
                 None => self.has_beginning = true,

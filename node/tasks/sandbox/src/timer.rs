@@ -58,7 +58,8 @@ impl Timer {
         let Some(Ok(stat)) = self.pid.map(Stat::of) else { return false };
         let is_working = stat.is_runnable || stat.cpu_ms > self.cpu_ms;
         let left = self.limit.saturating_sub(Duration::from_millis(stat.cpu_ms));
-        (self.allowed, self.cpu_ms) = (self.used.saturating_add(left), stat.cpu_ms);
+        self.allowed = self.used.saturating_add(left);
+        self.cpu_ms = stat.cpu_ms;
         is_working && !left.is_zero()
     }
 }

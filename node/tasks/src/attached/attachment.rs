@@ -252,7 +252,9 @@ impl Attachment {
         report.impedance.queue_depth = row.queue_depth;
         report.reliability_ppm = row.reliability_ppm;
         report.drift_ppm = self.worker.record().drift_ppm();
-        (report.name, report.price_uftns, report.energy) = (Some(row.name), row.price_uftns.0, row.energy);
+        report.name = Some(row.name);
+        report.price_uftns = row.price_uftns.0;
+        report.energy = row.energy;
         if !row.is_present {
             report.state = AgentState::Offline;
         }

@@ -105,7 +105,8 @@ impl SavedAgents {
             let Some(reason) = self.run(&file, revision).await else { continue };
             if now.failure.as_ref() != Some(&reason) {
                 tracing::warn!(agent = %name, reason = reason.as_str(), "saved agent stopped");
-                (now.failure, now.failed_at) = (Some(reason), Some(TimeMs(wall_ms())));
+                now.failure = Some(reason);
+                now.failed_at = Some(TimeMs(wall_ms()));
             }
             self.lock().insert(name, SavedRow { is_running: false, ..now.clone() });
             row = Some(now);

@@ -44,11 +44,14 @@ impl Supervision {
 
     /// Records that the program polled for work.
     pub(super) const fn on_poll(&mut self) {
-        (self.has_started, self.is_restart_requested, self.absent_since_us) = (true, false, None);
+        self.has_started = true;
+        self.is_restart_requested = false;
+        self.absent_since_us = None;
     }
 
     pub(super) const fn on_ended(&mut self) {
-        (self.has_started, self.absent_since_us) = (false, None);
+        self.has_started = false;
+        self.absent_since_us = None;
     }
 
     pub(super) const fn request_restart(&mut self) {

@@ -222,7 +222,8 @@ impl Driver {
         self.stalls.on_result(on);
         self.retries.report_result(part, on, &mut self.funding.context.recent_failures(), monotonic());
         self.scheduler.on_result(on, (wall_us / 1_000).min(total_ms), total_ms);
-        (self.fuel_seen, self.progressed) = (self.fuel_seen.max(fuel), monotonic());
+        self.fuel_seen = self.fuel_seen.max(fuel);
+        self.progressed = monotonic();
         let losers = self.attempts.iter().filter(|((of, _), running)| *of == part && !running.is_verifying());
         losers.for_each(|(_, running)| running.stop.abort());
         self.complete(part, Some((on, obtained)));

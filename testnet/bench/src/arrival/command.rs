@@ -121,7 +121,8 @@ impl ProgressPrinter {
     fn see(&mut self, console: &Console, progress: Progress<'_>) {
         match progress {
             Progress::Begins { events, runs } => {
-                (self.events, self.runs) = (events, runs);
+                self.events = events;
+                self.runs = runs;
                 self.bar = console.progress(events);
             }
             Progress::Event(job) => {

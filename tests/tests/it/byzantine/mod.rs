@@ -68,7 +68,8 @@ fn assert_payments_resume(mesh: &TestMesh, attack: &str, lasts: Duration) {
         let paid = alice.execute(Operation::Transfer(transfer), 2 * RECOVERY_MAX);
         assert!(paid.is_ok(), "{attack}: payment {} after {:?}: {paid:?}", latencies.len() + 1, began.elapsed());
         if latencies.is_empty() || payment.elapsed() > OUTAGE {
-            (resumed, latencies) = (began.elapsed(), Vec::new());
+            resumed = began.elapsed();
+            latencies = Vec::new();
         }
         latencies.push(payment.elapsed());
     }

@@ -42,7 +42,8 @@ struct Arrivals {
 impl Arrivals {
     /// Runs one cascade and records the result.
     fn add(&mut self, mesh: &TestMesh, flapper: u32, honest: &BTreeSet<AgentId>) {
-        (self.events, self.wanted) = (self.events + 1, self.wanted + honest.len());
+        self.events = self.events + 1;
+        self.wanted = self.wanted + honest.len();
         let ran = events::run(&mesh.wallet(OPERATOR, 1), &EventRequest::cascade(Strategy::Hold), MINUTE);
         let Ok((started, _)) = ran.inspect_err(|error| eprintln!("no event: {error}")) else { return };
         let nodes: Vec<_> = mesh.others(flapper).into_iter().map(|number| mesh.api(number)).collect();
@@ -106,7 +107,8 @@ fn honest_agents_arrive_despite_flapping_and_lying() {
                 mesh.restart(last);
                 mesh.wait_caught_up(last, 1);
             }
-            (flapper, is_up) = (holder(&mesh, office).unwrap_or(last), true);
+            flapper = holder(&mesh, office).unwrap_or(last);
+            is_up = true;
         }
         let steady = all_but(&[last, flapper]);
         let spread = steady.iter().cycle().skip(round).step_by(steady.len() / count);
@@ -122,7 +124,8 @@ fn honest_agents_arrive_despite_flapping_and_lying() {
                 } else {
                     mesh.restart(flapper)
                 }
-                (flapped, is_up) = (Stopwatch::start(), !is_up);
+                flapped = Stopwatch::start();
+                is_up = !is_up;
             }
             during.add(&mesh, flapper, &honest);
             if caught.len() < count {

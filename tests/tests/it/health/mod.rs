@@ -45,7 +45,8 @@ impl GrownMesh {
             layout.nodes.iter_mut().zip(shares).for_each(|(node, agents)| node.agents = agents);
             layout.genesis.parameters.0.extend(parameters.iter().copied());
             layout.write().unwrap();
-            (layout.size, later) = (size, layout.nodes.split_off(3));
+            layout.size = size;
+            later = layout.nodes.split_off(3);
         });
         let mut grown = Self { running: Vec::new(), hosts: later, mesh };
         for count in 1..=hosts.len() {

@@ -52,7 +52,8 @@ impl Buyer {
 
     /// Sends a chat request with one message. HTTP/1.0 keeps the response free of chunk headers.
     pub(super) fn begin(&self, model: &str, text: &str, mut options: Value) -> Call {
-        (options["model"], options["messages"]) = (json!(model), json!([{ "role": "user", "content": text }]));
+        options["model"] = json!(model);
+        options["messages"] = json!([{ "role": "user", "content": text }]);
         let body = options.to_string();
         let address = self.node.base().trim_start_matches("http://");
         let mut stream = TcpStream::connect(address).unwrap();

@@ -181,7 +181,10 @@ fn prompts_fit_and_contain_every_fact(node: &ApiClient, servers: &[StandIn]) {
     let mut calls = 0;
     for change in changes(node, "long") {
         match change {
-            Change::Asked { messages } => (bytes, calls) = (bytes + text(&messages).len(), calls + 1),
+            Change::Asked { messages } => {
+                bytes = bytes + text(&messages).len();
+                calls = calls + 1;
+            }
             Change::Answered(answer) => {
                 assert_eq!(answer.finish_reason, "stop");
                 bytes += text(&[answer.message]).len();

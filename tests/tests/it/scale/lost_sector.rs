@@ -40,7 +40,8 @@ fn sector_gets_new_voters_after_all_its_hubs_are_killed() {
         let parameters = [(Parameter::SectorCapacity, AGENTS.into()), (Parameter::SectorLostAfterMs, 3_000)];
         layout.genesis.parameters.0.extend(parameters);
         layout.set_hubs(&HUBS).unwrap();
-        (layout.size, later) = (Size::new(4, 1, 4).unwrap(), layout.nodes.pop());
+        layout.size = Size::new(4, 1, 4).unwrap();
+        later = layout.nodes.pop();
     });
     let node = later.unwrap();
     let arguments = ["node", "run", "--config", node.config.to_str().unwrap()].map(str::to_owned);

@@ -20,8 +20,8 @@ fn no_honest_host_is_accused_in_10000_parts() {
     let audit = Audit::begin(&mesh, 1, "alice");
     let inputs: Vec<String> = (0..PARTS_MAX).map(|part| format!("part {part}")).collect();
     let mut spec = toolbox_task(&api, &["upper"], &inputs).unwrap();
-    (spec.options.hosts, spec.options.verify) =
-        ([2, 3, 4].map(|number| mesh.id(number)).to_vec(), Some(Verify::Always));
+    spec.options.hosts = [2, 3, 4].map(|number| mesh.id(number)).to_vec();
+    spec.options.verify = Some(Verify::Always);
     let status = api.wait_task(&submit(&mesh.wallet("alice", 1), spec).unwrap()).unwrap();
     assert!(status.state == TaskState::Done && status.liars.is_empty(), "{status:?}");
     assert_eq!((status.bill.verified_parts as usize, audit.finish().payments.len()), (PARTS_MAX, PARTS_MAX));

@@ -199,7 +199,8 @@ impl Upstream {
 
 impl Progress {
     fn on_sink_returned(&mut self, entered: TimeMs, now: TimeMs) {
-        (self.is_in_sink, self.resumed) = (false, Some(now));
+        self.is_in_sink = false;
+        self.resumed = Some(now);
         self.sink_ms = self.sink_ms.saturating_add(now.since_ms(entered).saturating_sub(SINK_MS_USUAL));
     }
 

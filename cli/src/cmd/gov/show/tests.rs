@@ -52,7 +52,9 @@ proposal 7  pay bob
 #[test]
 fn queued_proposal_shows_extension_signals_and_conflicts() {
     let text = shown(|detail| {
-        (detail.row.status, detail.row.is_extended, detail.conflicts) = (ProposalStatus::Queued, true, vec![9]);
+        detail.row.status = ProposalStatus::Queued;
+        detail.row.is_extended = true;
+        detail.conflicts = vec![9];
         detail.row.voters = vec![VoterRow { account: ALICE, power: None, choice: Some(Choice::No), delegate: None }];
         detail.guardians = Some(GuardianSignals { signalled: vec![BOB], needed: 2 });
     });
@@ -72,8 +74,10 @@ fn incomplete_count_gives_no_forecast() {
 fn untrusted_text_cannot_forge_a_field() {
     let forged = format!("x\u{1b}[2J\r\n  outcome      would pass {}outcome \u{202e}", "y ".repeat(90));
     let text = shown(|detail| {
-        (detail.row.title, detail.description) = (forged.clone(), forged.clone());
-        (detail.row.changes, detail.row.reason) = (vec![forged.clone()], Some(forged.clone()));
+        detail.row.title = forged.clone();
+        detail.description = forged.clone();
+        detail.row.changes = vec![forged.clone()];
+        detail.row.reason = Some(forged.clone());
         let reviewer = BOB;
         let assessment = Assessment::Unsafe;
         detail.findings = vec![FindingRow { reviewer, assessment, text: forged, at: NOW, transaction: Hash::ZERO }];

@@ -51,9 +51,11 @@ impl App {
         match input {
             Input::State(state) => {
                 if self.lost.take().is_some() {
-                    (self.map, self.events) = (None, Vec::new());
+                    self.map = None;
+                    self.events = Vec::new();
                 }
-                (self.state, self.received_ms) = (Some(state), now_ms);
+                self.state = Some(state);
+                self.received_ms = now_ms;
             }
             Input::Map(map) => self.map = Some(map),
             Input::Events(events) => self.events = events,

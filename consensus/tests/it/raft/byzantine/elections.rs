@@ -174,7 +174,8 @@ fn candidate_that_begins_term_after_term_is_rate_limited() {
             let grants = grants.chain([(attacker, mesh.sign(Stage::PreVote, term, attacker, attacker))]).collect();
             let proof = Proof { stage: Stage::PreVote, term, candidate: attacker, grants, resignation: None };
             if proof.grants.len() > mesh.voters.len() / 2 {
-                (held, begun) = (Some(proof), begun + 1);
+                held = Some(proof);
+                begun = begun + 1;
             }
             if let Some(proof) = &held {
                 mesh.send(attacker, &Request::Vote(ask(proof.term)), Some(proof)).await;

@@ -157,15 +157,18 @@ impl TimeSources {
     pub fn on_exchange(&mut self, now: TimeMs, node: NodeId, exchange: Option<Exchange>) {
         let Some(source) = self.sources.get_mut(&node) else { return };
         if source.is_expired(now) {
-            (source.link, source.exchanges) = (ClockLink::new(), 0);
+            source.link = ClockLink::new();
+            source.exchanges = 0;
         }
         if exchange.is_some_and(|exchange| source.link.record(exchange).is_ok()) {
             source.exchanges = source.exchanges.saturating_add(1);
-            (source.answered_at, source.failing_since) = (now, None);
+            source.answered_at = now;
+            source.failing_since = None;
         } else {
             source.failing_since.get_or_insert(now);
         }
-        (source.due_at, source.is_in_flight) = (now.plus_ms(source.gap_ms(now)), false);
+        source.due_at = now.plus_ms(source.gap_ms(now));
+        source.is_in_flight = false;
     }
 
     /// Returns mesh time at the local time `at`, or `None` if the caller should keep its last estimate (holdover).

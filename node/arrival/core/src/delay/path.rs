@@ -90,7 +90,8 @@ impl PathRing {
         } else {
             (self.sorted_len..by_delay.len()).for_each(|new| insert_sorted(by_delay, new, delay_at));
         }
-        (self.sorted_len, self.skew_ppm) = (by_delay.len(), clock.skew_ppm);
+        self.sorted_len = by_delay.len();
+        self.skew_ppm = clock.skew_ppm;
         let from = by_delay.partition_point(|place| delay_at(*place) <= -MAX_SAMPLE_US);
         let to = by_delay.partition_point(|place| delay_at(*place) < MAX_SAMPLE_US);
         let sound = by_delay.get(from..to)?;

@@ -49,7 +49,8 @@ impl ProgressLimiter {
     pub(super) fn admit(&mut self, now: MeshTimeUs, counts: TrinaryCounts) -> bool {
         let is_due = self.due(&counts).is_some_and(|due| due <= now);
         if is_due {
-            (self.next, self.sent) = (now.plus_us(MIN_INTERVAL_US), counts);
+            self.next = now.plus_us(MIN_INTERVAL_US);
+            self.sent = counts;
         }
         is_due
     }

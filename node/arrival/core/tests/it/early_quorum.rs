@@ -244,7 +244,9 @@ fn throw_is_planned_for_the_wanted_share() {
     // 997 agents need up to 400 ms, and three need 1.4 s.
     let mut report = LeadTimeReport::empty(Scope::Global, at(0));
     let class = &mut report.classes[1];
-    (class.agents, class.hold_us, class.throw_us) = (1_000, 3_000_000, 1_400_000);
+    class.agents = 1_000;
+    class.hold_us = 3_000_000;
+    class.throw_us = 1_400_000;
     class.hits_milli = HIT_GRID_MS.map(|ms| if ms < 1_400 { ms.min(400) * 997_000 / 400 } else { 1_000_000 });
     let needs_ms = |confidence_ppm| {
         let classes = ClassSet::MACHINES;

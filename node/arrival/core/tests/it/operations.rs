@@ -12,7 +12,8 @@ fn tally(class: AgentClass, errors: &[i64], conflict: u32, transit: u32) -> Tall
     let mut tally = Tally::default();
     let counts = &mut tally.classes[class_index(class)];
     counts.released = errors.len() as u32;
-    (counts.conflict, counts.transit) = (conflict, transit);
+    counts.conflict = conflict;
+    counts.transit = transit;
     counts.enrolled = counts.released + conflict + transit;
     errors.iter().for_each(|e| tally.errors.record(*e));
     tally

@@ -100,7 +100,8 @@ impl HistoryVerifier {
         self.follow(certificate)?;
         check(&self.authority, header, commitment, certificate)?;
         self.check_proposer(block)?;
-        (self.next, self.parent) = (self.next.next(), Some(block.id()));
+        self.next = self.next.next();
+        self.parent = Some(block.id());
         Ok(ids)
     }
 

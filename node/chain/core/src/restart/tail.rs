@@ -41,7 +41,8 @@ pub(super) fn kept(
         let Some(((id, _), own)) = possible.next() else { return Ok(kept) };
         let block = find_block(statements, height, id).filter(|_| possible.next().is_none()).ok_or(height)?;
         kept.push((block.clone(), Certificate::assemble(&own).map_err(|_| height)?));
-        (height, parent) = (height.next(), id);
+        height = height.next();
+        parent = id;
     }
 }
 

@@ -121,7 +121,8 @@ impl Breaker {
             }
         };
         if let Some(cause) = cause {
-            (self.status, self.evaluated_at) = (Some(BreakerStatus { cause, since: now }), now);
+            self.status = Some(BreakerStatus { cause, since: now });
+            self.evaluated_at = now;
         }
     }
 

@@ -91,8 +91,11 @@ impl HostMonitor {
         if heartbeat.left {
             self.count_flap(now);
         }
-        (self.heartbeat, self.was_live, self.is_down) = (heartbeat, true, false);
-        (self.probed, self.outcome) = (None, None);
+        self.heartbeat = heartbeat;
+        self.was_live = true;
+        self.is_down = false;
+        self.probed = None;
+        self.outcome = None;
     }
 
     /// Returns `true` if a probe is due, and records that it has started.
@@ -111,7 +114,8 @@ impl HostMonitor {
     pub(super) fn on_probe(&mut self, now: TimeUs, outcome: ProbeOutcome) -> bool {
         // Only a direct response clears the down state, because a single witness could be dishonest.
         if self.is_down && outcome == ProbeOutcome::Answers {
-            (self.detector, self.is_down) = (AccrualDetector::new(now), false);
+            self.detector = AccrualDetector::new(now);
+            self.is_down = false;
         }
         let is_changed = self.probed.is_some() && !self.is_down && self.outcome.replace(outcome) != Some(outcome);
         if is_changed && outcome == ProbeOutcome::Down {

@@ -155,7 +155,9 @@ impl SectorFeed {
         generation: u32,
         is_in_sector: impl Fn(ClusterId) -> bool,
     ) {
-        (self.generation, self.committed, self.heard) = (news.generation.min(generation), news.committed, now);
+        self.generation = news.generation.min(generation);
+        self.committed = news.committed;
+        self.heard = now;
         for lease in news.leases {
             self.received = self.received.max(lease.fencing);
             // If the local ledger is only behind, the lease arrives again with its next renewal.

@@ -40,12 +40,14 @@ impl OfflineLog {
             return;
         }
         let version = self.version.saturating_add(1);
-        (self.version, self.updated) = (version, Some(now));
+        self.version = version;
+        self.updated = Some(now);
         let mut gone: BTreeMap<NodeId, GoneHost> = gone().into_iter().take(GONE_MAX).map(|it| (it.host, it)).collect();
         self.hosts.retain(|host, (changed, state)| {
             let current = gone.remove(host);
             if current != *state {
-                (*changed, *state) = (version, current);
+                *changed = version;
+                *state = current;
             }
             state.is_some() || version.saturating_sub(*changed) < RETURNS_KEPT
         });

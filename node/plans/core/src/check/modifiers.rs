@@ -33,7 +33,8 @@ impl Checker<'_> {
             }
             self.define("item", if let Kind::List(item) = list.kind { *item } else { Kind::Any });
             self.define("index", Kind::Number);
-            (step.each, self.nesting.effect_refusal) = (Some(list.expression), Some(RUNS_ONCE));
+            step.each = Some(list.expression);
+            self.nesting.effect_refusal = Some(RUNS_ONCE);
         }
         if let Some(when) = find("when") {
             step.when = Some(self.condition(&when.value, "`when`"));

@@ -37,7 +37,8 @@ impl Checker<'_> {
         if !self.implied_reads.contains_key(path) {
             let Some(action) = self.action("file.read", span) else { return Typed::invalid() };
             let mut step = self.new_step(name.clone(), span);
-            (step.path, step.is_implied) = (name.clone(), true);
+            step.path = name.clone();
+            step.is_implied = true;
             step.text = format!("file.read(path={})", quote(path));
             step.body =
                 Body::Call { action, arguments: BTreeMap::from([("path".to_owned(), argument.expression.clone())]) };

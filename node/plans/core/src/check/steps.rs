@@ -56,7 +56,8 @@ impl<'a> Checker<'a> {
         let name = self.fresh_name(&action.text);
         let step = Step { is_implied: true, ..self.new_step(name, action.span) };
         let typed = self.call(step, action, fields);
-        (self.nesting, self.frame.needs) = (nesting, needs);
+        self.nesting = nesting;
+        self.frame.needs = needs;
         self.frame.needs.insert(self.frame.steps.len() - 1);
         typed
     }

@@ -110,7 +110,8 @@ impl Drafter {
     /// Takes the errors of the plan in [`Next::Check`]. Returns [`Next::Retry`] or [`Next::GiveUp`].
     pub fn on_errors(&mut self, errors: &[String]) -> Next {
         let error = errors.iter().take(3).map(|error| format!("{error:.500}")).collect::<Vec<_>>().join("\n");
-        (self.error, self.repairs) = (Some(error.clone()), self.repairs.saturating_add(1));
+        self.error = Some(error.clone());
+        self.repairs = self.repairs.saturating_add(1);
         if self.repairs > REPAIRS_MAX { Next::GiveUp(error) } else { Next::Retry(error) }
     }
 

@@ -64,7 +64,8 @@ impl<'a> Writer<'a> {
             }
             "confirm" => {
                 self.call(name, "human.confirm", &format!("question={}, show={from}", quote(text("question"))));
-                (self.condition, result) = (Some(name.to_owned()), from);
+                self.condition = Some(name.to_owned());
+                result = from;
             }
             "save" => self.call(name, "file.write", &format!("from={from}, path={}", quote(text("path")))),
             action => {

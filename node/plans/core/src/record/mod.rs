@@ -107,7 +107,10 @@ impl RunRecord {
     /// Applies an event that happened at `at`.
     pub fn apply(&mut self, at: TimeMs, event: Event) {
         match event {
-            Event::Started { budget, .. } => (self.started, self.budget.total) = (at, budget),
+            Event::Started { budget, .. } => {
+                self.started = at;
+                self.budget.total = budget;
+            }
             Event::Opened { id, batch } => {
                 self.budget.reserved = self.budget.reserved.saturating_add(batch.limit);
                 self.running.extend(batch.calls.iter().map(|call| (call.clone(), id)));
@@ -137,7 +140,8 @@ impl RunRecord {
             Event::Answered { question, answer } => self.on_answered(question, &answer),
             Event::Paused => self.is_paused = true,
             Event::Resumed { budget, retried } => {
-                (self.is_paused, self.budget.total) = (false, budget);
+                self.is_paused = false;
+                self.budget.total = budget;
                 retried.into_iter().for_each(|failure| self.on_retry(failure));
             }
             Event::Changed(_) if self.is_final() => {}

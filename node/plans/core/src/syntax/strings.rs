@@ -11,7 +11,9 @@ impl Cursor<'_> {
         if self.is_json {
             let (content, origins) = self.decode()?;
             let mut inner = Cursor::new("", false);
-            (inner.source, inner.origins, inner.nesting) = (&content.text, Some(&origins[..]), self.nesting);
+            inner.source = &content.text;
+            inner.origins = Some(&origins[..]);
+            inner.nesting = self.nesting;
             return join(inner.json_template()?, content.span);
         }
         let quotes = if self.rest().starts_with("\"\"\"") { "\"\"\"" } else { "\"" };

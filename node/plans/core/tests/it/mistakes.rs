@@ -87,7 +87,9 @@ fn rendering_is_short_and_has_no_control_characters() {
     assert!(diagnostic.render("a.plan", &source).contains("a.plan:1:70015"));
     // A client renders what a node sends, so the range may not fit the source.
     for (start, end) in [(diagnostic.start, diagnostic.end), (7, 3), (usize::MAX, 0), (0, usize::MAX)] {
-        (diagnostic.start, diagnostic.end, diagnostic.help) = (start, end, Some(long.clone()));
+        diagnostic.start = start;
+        diagnostic.end = end;
+        diagnostic.help = Some(long.clone());
         let rendered = diagnostic.render("\u{1b}]0;a", &source);
         assert!(rendered.chars().count() < 1_500, "{rendered}");
         assert!(!rendered.contains(['\u{1b}', '\u{202e}', '\r']), "{rendered:?}");

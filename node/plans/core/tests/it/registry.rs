@@ -80,7 +80,8 @@ fn incompatible_changes_are_refused_even_if_they_are_appended_to_the_history() {
     };
     let add_parameter = |actions: &mut Vec<Action>, is_required| {
         let mut parameter = actions[0].parameters[0].clone();
-        (parameter.name, parameter.is_required) = ("new".to_owned(), is_required);
+        parameter.name = "new".to_owned();
+        parameter.is_required = is_required;
         actions[0].parameters.push(parameter);
     };
     assert_eq!(after(&|all| add_parameter(all, false)), "");

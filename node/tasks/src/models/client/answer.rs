@@ -61,7 +61,10 @@ impl Answer {
                 _ => {}
             }
             match self.updates.recv().await {
-                Some(Update::Part { bytes, bill, .. }) => (self.first, self.bill) = (Some(bytes), bill),
+                Some(Update::Part { bytes, bill, .. }) => {
+                    self.first = Some(bytes);
+                    self.bill = bill;
+                }
                 Some(Update::End(end)) => self.end = Some(end),
                 None => self.end = Some(Err(Failure::incomplete("the node is shutting down"))),
             }

@@ -36,7 +36,8 @@ pub(super) fn budget_pauses_and_results_are_reused(scene: &Scene) {
         let row = scene.detail(run).run;
         assert!(row.cost_uftns <= row.budget_uftns && row.state != RunState::Failed, "{row:?}");
         if row.state == RunState::Paused {
-            (budget, pauses) = (3 * budget + 2, pauses + u32::from(row.calls_done > 2));
+            budget = 3 * budget + 2;
+            pauses = pauses + u32::from(row.calls_done > 2);
             scene.command(run, "resume", &json!({ "budget_uftns": Uftns(budget) })).unwrap();
         }
         if row.state == RunState::Done { Ok(row) } else { Err(format!("{row:?}")) }

@@ -51,7 +51,8 @@ impl Auditor {
         let terms = op.terms.clone();
         if let Some(offer) = self.offers.get_mut(&id) {
             assert!(terms.royalty_ppm <= offer.terms.royalty_ppm, "audit: a royalty rose");
-            (offer.terms, offer.is_open) = (terms, true);
+            offer.terms = terms;
+            offer.is_open = true;
             return self.reach("listing changed");
         }
         self.debit(seller, LISTING_PRICE.into());
@@ -106,7 +107,8 @@ impl Auditor {
         };
         let fee = div_up(price, 100);
         let known = offer.buyers.entry(buyer).or_default();
-        (known.has_copy, known.fees) = (has_copy, known.fees + fee);
+        known.has_copy = has_copy;
+        known.fees = known.fees + fee;
         self.reach(label);
         self.debit(buyer, price + fee);
         self.treasury += fee;

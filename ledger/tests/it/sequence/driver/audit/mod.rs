@@ -195,7 +195,9 @@ impl Auditor {
 
     pub fn begin(&mut self, now: TimeMs) {
         let last = self.now;
-        (self.now, self.weight, self.share) = (now, 0, 0);
+        self.now = now;
+        self.weight = 0;
+        self.share = 0;
         self.clock.running_ms += if self.clock.is_frozen { 0 } else { now.0 - last.0 };
         self.keep_opening();
         self.pay_validators(last);

@@ -56,7 +56,8 @@ impl LeadMachine {
         if is_false {
             LeadCounters::bump(&mut self.counters.false_reports);
             let (count, last) = self.lock.reports.entry(agent).or_insert((0, now));
-            (*count, *last) = (count.saturating_add(1), now);
+            *count = count.saturating_add(1);
+            *last = now;
             self.update_lock(now);
         }
         is_false

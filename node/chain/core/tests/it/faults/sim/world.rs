@@ -216,7 +216,8 @@ impl World {
                 if !host.decayed && truth.honest_disks {
                     truth.breach(format!("a healthy node starts: {me} failed with {reason}"));
                 }
-                (host.refuses, host.decayed) = (true, true);
+                host.refuses = true;
+                host.decayed = true;
             }
         }
     }

@@ -128,7 +128,8 @@ struct Known {
 impl Known {
     fn learn(&mut self, ballots: &[Ballot]) {
         for ballot in ballots {
-            (self.term, self.log) = (self.term.max(ballot.term), self.log.max(ballot.log));
+            self.term = self.term.max(ballot.term);
+            self.log = self.log.max(ballot.log);
         }
     }
 }
