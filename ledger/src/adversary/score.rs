@@ -107,8 +107,8 @@ impl Books {
             if *is_honest {
                 holdings.push((held, name));
             } else {
-                wealth = wealth + held;
-                credits = credits + value;
+                wealth += held;
+                credits += value;
             }
         }
         let mut locked = Vec::new();

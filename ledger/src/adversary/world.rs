@@ -157,7 +157,7 @@ impl World {
                     report.task = escrow.task;
                     report.module = escrow.module;
                     report.host = agent.node;
-                    report.part = report.part % escrow.parts;
+                    report.part %= escrow.parts;
                     report.price = report.price.min(escrow.amount_per_part);
                 }
                 let host_key = query::node(state, agent.node).unwrap()?.host_key;

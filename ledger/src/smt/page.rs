@@ -74,11 +74,11 @@ impl Page {
             match slot {
                 Slot::Empty => {}
                 Slot::Inner(_) => {
-                    inner = inner | bit;
+                    inner |= bit;
                     bytes = bytes.saturating_add(32);
                 }
                 Slot::Bucket { .. } => {
-                    buckets = buckets | bit;
+                    buckets |= bit;
                     bytes = bytes.saturating_add(33);
                 }
             }

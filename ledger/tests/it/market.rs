@@ -180,7 +180,7 @@ proptest! {
             for parent in 0..child {
                 let share = revenue * f64::from(ppm(child, parent)) / 1e6;
                 exact[parent] += share;
-exact[child] -= share;
+                exact[child] -= share;
             }
         }
         let paid = gains(&mut world, sellers, |world| _ = world.must(&alice(), buy(ids[4], 1)));

@@ -55,7 +55,7 @@ proptest! {
             }
             prop_assert!(world.run(1, vec![pay(&world, &enough)]).1.outcomes[0].is_executed());
             present = next;
-needed = usize::from(threshold);
+            needed = usize::from(threshold);
         }
         let account = query::account(&world.state, &id_of(&alice())).unwrap().unwrap();
         prop_assert_eq!(account.policy.unwrap().keys.len(), present.len());

@@ -71,7 +71,7 @@ mod tests {
             join(&mut came, cut(Height(7), &manifest, from), chunks_max)?
         {
             from = offset as usize;
-            answers = answers + 1;
+            answers += 1;
         }
         assert!(came == manifest, "other bytes came");
         Ok(answers)

@@ -183,8 +183,10 @@ proptest! {
                     view.tip_height = view.tip_height.next();
                     proposer.on_block(now, true, view.term - 1, view.tip_height);
                 }
-                (Turn::Elected, _) => {view.term = view.term + 1;
-view.applied.0 = view.applied.0 + 1;}
+                (Turn::Elected, _) => {
+                    view.term += 1;
+                    view.applied.0 += 1;
+                }
                 (Turn::Silence | Turn::Ordered, _) => {}
             }
         }

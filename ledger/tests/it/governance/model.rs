@@ -255,12 +255,12 @@ impl Model {
             let bonus = if voter == n && has_role && !ballot.is_constitutional { power / 4 } else { 0 };
             match choice {
                 Choice::Yes => {
-                    tally.yes = tally.yes + power;
-                    tally.yes_bonus = tally.yes_bonus + bonus;
+                    tally.yes += power;
+                    tally.yes_bonus += bonus;
                 }
                 Choice::No => {
-                    tally.no = tally.no + power;
-                    tally.no_bonus = tally.no_bonus + bonus;
+                    tally.no += power;
+                    tally.no_bonus += bonus;
                 }
                 Choice::Abstain => tally.abstain += power,
             }

@@ -97,7 +97,7 @@ mod tests {
                 in_flight.push_back((now_us, free_at_us + rtt_us, bytes));
                 if now_us >= HALF_US {
                     wait_us = wait_us.max(free_at_us - now_us);
-                    busy_us = busy_us + send_us;
+                    busy_us += send_us;
                 }
             }
             let (sent_us, arrival_us, bytes) = in_flight.pop_front().unwrap();

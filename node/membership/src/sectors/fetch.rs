@@ -172,7 +172,7 @@ impl SectorHandle {
             {
                 paging::append(&mut delta, page);
                 has_more = more;
-                pages = pages + 1;
+                pages += 1;
             }
         };
         tokio::time::timeout(ASK_TIMEOUT, rest).await.ok();

@@ -134,7 +134,7 @@ impl MemberTurn<'_> {
             self.locked.record(Change::Handover(handover.clone())).await?;
             self.send(TurnEvent::Handover(handover)).await;
             count = count.saturating_sub(messages);
-            summaries = summaries + 1;
+            summaries += 1;
         }
         Ok(())
     }

@@ -133,7 +133,7 @@ impl Run {
             // The run cannot be resumed, so it has no driver.
             RunState::Failed => {
                 view.detail.run.state = RunState::Cancelled;
-                view.detail.run.version = view.detail.run.version + 1;
+                view.detail.run.version += 1;
                 let saved = blocking(move || view.save(&dir)).await;
                 self.view.send_replace(saved.map_err(|error| PlanError::Unavailable(error.to_string()))?);
                 Ok(self.row())

@@ -116,8 +116,8 @@ impl Market {
                 let percent = if now_ms == 0 { 100 } else { BUSY_RATE_PERCENT };
                 let rate = Uftns(chosen.rate.0.saturating_mul(percent) / 100);
                 total = add(total, self.bill(&chosen, job_price(rate, part.fuel), part.fuel, 0));
-                self.busy_ms = self.busy_ms + run_ms as f64 / slots as f64;
-                placed = placed + 1;
+                self.busy_ms += run_ms as f64 / slots as f64;
+                placed += 1;
             }
             let Some(Reverse(Attempt { end_ms, host, start_ms, run_ms })) = running.pop() else { return total };
             scheduler.on_ended(hosts[host].quoted.id);

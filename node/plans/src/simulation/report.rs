@@ -62,7 +62,7 @@ impl<'a> Report<'a> {
     pub(super) fn on_calls(&mut self, index: usize, calls: &[Call]) {
         let tally = &mut self.tallies[index];
         for call in calls {
-            tally.calls = tally.calls + 1;
+            tally.calls += 1;
             tally.is_one_of_many = tally.is_one_of_many || call.is_one_of_many;
             for (name, value) in &call.arguments {
                 let is_setting = name != "program" && call.action.parameter(name).is_some_and(|it| it.is_constant);

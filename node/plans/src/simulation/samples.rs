@@ -56,9 +56,9 @@ impl Samples {
     pub(super) fn add(&mut self, Sample { input_bytes, fuel, output }: Sample) {
         let ([fuel_sum, bytes_sum], count) = self.sums.entry(input_bytes).or_default();
         let bytes = bytes_of(&output);
-        *fuel_sum = *fuel_sum + u128::from(fuel);
-        *bytes_sum = *bytes_sum + u128::from(bytes);
-        *count = *count + 1;
+        *fuel_sum += u128::from(fuel);
+        *bytes_sum += u128::from(bytes);
+        *count += 1;
         if output.is_known() {
             self.outputs.entry(bytes).or_insert(output);
         }

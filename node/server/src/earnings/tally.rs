@@ -57,7 +57,7 @@ impl Tally {
                 *self = empty();
                 break;
             };
-            self.heights.end = self.heights.end + 1;
+            self.heights.end += 1;
             self.until = block.time;
             budget = budget.saturating_sub(self.count(&block));
         }

@@ -40,7 +40,7 @@ impl Ring {
     pub(super) fn record(&mut self, steps: Steps, now: TimeMs, value: f64) {
         let current = now.0 / steps.step_ms;
         let (sum, samples) = self.0.entry(current).or_default();
-        *sum = *sum + value;
+        *sum += value;
         *samples = samples.saturating_add(1);
         while self.0.len() as u64 > steps.count
             && let Some(farthest) = self.0.keys().copied().max_by_key(|step| step.abs_diff(current))

@@ -11,7 +11,7 @@ use mesh30k_api::conflicts::ConflictRow;
 use mesh30k_api::harness::Fault;
 use mesh30k_arrival_core::event::Strategy;
 use mesh30k_client::events::{self, EventRequest};
-use mesh30k_ledger::types::AgentId;
+use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_membership_core::conflict::{ConflictDecision, ResolveCommand};
 use mesh30k_testnet::layout::OPERATOR;
 use mesh30k_tests::mesh::TestMesh;
@@ -42,8 +42,8 @@ struct Arrivals {
 impl Arrivals {
     /// Runs one cascade and records the result.
     fn add(&mut self, mesh: &TestMesh, flapper: u32, honest: &BTreeSet<AgentId>) {
-        self.events = self.events + 1;
-        self.wanted = self.wanted + honest.len();
+        self.events += 1;
+        self.wanted += honest.len();
         let ran = events::run(&mesh.wallet(OPERATOR, 1), &EventRequest::cascade(Strategy::Hold), MINUTE);
         let Ok((started, _)) = ran.inspect_err(|error| eprintln!("no event: {error}")) else { return };
         let nodes: Vec<_> = mesh.others(flapper).into_iter().map(|number| mesh.api(number)).collect();
@@ -84,8 +84,7 @@ fn honest_agents_arrive_despite_flapping_and_lying() {
     let length = MINUTE * std::env::var("SOAK_MINUTES").map_or(60, |minutes| minutes.parse().unwrap());
     let mut mesh = TestMesh::start(NODES as usize, 4, AGENTS);
     let agents = machines(&mesh);
-    let nodes: BTreeMap<_, _> =
-        (1..=NODES).map(|number| (mesh.status(number).unwrap().node.unwrap(), number)).collect();
+    let nodes = node_numbers(&mesh);
     let all_but = |numbers: &[u32]| -> BTreeSet<AgentId> {
         agents.iter().filter(|row| !numbers.contains(&nodes[&row.host])).map(|row| row.agent).collect()
     };
@@ -200,4 +199,9 @@ fn release(mesh: &TestMesh, flapper: u32, liars: &[AgentId]) {
         let told = mesh.status(1).unwrap().conflicts;
         if found.is_empty() && told.quarantined == 0 { Ok(()) } else { Err(format!("{found:?}, {told:?}")) }
     });
+}
+
+/// Returns the number that each node has in the test mesh.
+fn node_numbers(mesh: &TestMesh) -> BTreeMap<NodeId, u32> {
+    (1..=NODES).map(|number| (mesh.status(number).unwrap().node.unwrap(), number)).collect()
 }

@@ -182,8 +182,8 @@ fn prompts_fit_and_contain_every_fact(node: &ApiClient, servers: &[StandIn]) {
     for change in changes(node, "long") {
         match change {
             Change::Asked { messages } => {
-                bytes = bytes + text(&messages).len();
-                calls = calls + 1;
+                bytes += text(&messages).len();
+                calls += 1;
             }
             Change::Answered(answer) => {
                 assert_eq!(answer.finish_reason, "stop");

@@ -175,7 +175,7 @@ fn candidate_that_begins_term_after_term_is_rate_limited() {
             let proof = Proof { stage: Stage::PreVote, term, candidate: attacker, grants, resignation: None };
             if proof.grants.len() > mesh.voters.len() / 2 {
                 held = Some(proof);
-                begun = begun + 1;
+                begun += 1;
             }
             if let Some(proof) = &held {
                 mesh.send(attacker, &Request::Vote(ask(proof.term)), Some(proof)).await;

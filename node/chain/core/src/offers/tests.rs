@@ -140,7 +140,7 @@ fn busy_peer_is_asked_again_a_limited_number_of_times() {
         assert_eq!(offers.next_step(now), NextStep::Wait);
         offers.on_busy(now, 'a');
         now = now.plus_ms(RETRY_MS);
-        asked = asked + 1;
+        asked += 1;
     }
     assert_eq!((asked, offers.next_step(now)), (TRIES_MAX + BUSY_MAX, NextStep::NoOffers));
 }

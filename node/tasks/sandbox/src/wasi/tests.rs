@@ -148,11 +148,11 @@ proptest! {
             if is_path_valid && function.name.starts_with("path_") {
                 let at = if function.name.contains("open") || function.name.contains("filestat") { 2 } else { 1 };
                 args[0] = 3;
-args[at] = FIRST;
-args[at + 1] = length;
+                args[at] = FIRST;
+                args[at + 1] = length;
                 if function.name == "path_rename" {
                     args[3] = 3;
-args[4] = SECOND;
+                    args[4] = SECOND;
                 }
             }
             let before = program.fuel_left;

@@ -37,7 +37,7 @@ pub(super) fn budget_pauses_and_results_are_reused(scene: &Scene) {
         assert!(row.cost_uftns <= row.budget_uftns && row.state != RunState::Failed, "{row:?}");
         if row.state == RunState::Paused {
             budget = 3 * budget + 2;
-            pauses = pauses + u32::from(row.calls_done > 2);
+            pauses += u32::from(row.calls_done > 2);
             scene.command(run, "resume", &json!({ "budget_uftns": Uftns(budget) })).unwrap();
         }
         if row.state == RunState::Done { Ok(row) } else { Err(format!("{row:?}")) }

@@ -108,7 +108,7 @@ impl Auditor {
         let fee = div_up(price, 100);
         let known = offer.buyers.entry(buyer).or_default();
         known.has_copy = has_copy;
-        known.fees = known.fees + fee;
+        known.fees += fee;
         self.reach(label);
         self.debit(buyer, price + fee);
         self.treasury += fee;
