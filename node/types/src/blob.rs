@@ -51,6 +51,25 @@ pub enum TreeEntry {
     File(BlobRef),
     /// A directory. Only empty directories need an entry, because a path implies its parents.
     Directory,
+    /// A file with the executable bit.
+    Executable(BlobRef),
+}
+
+impl TreeEntry {
+    /// Returns the entry of a file.
+    #[must_use]
+    pub const fn of_file(content: BlobRef, is_executable: bool) -> Self {
+        if is_executable { Self::Executable(content) } else { Self::File(content) }
+    }
+
+    /// Returns the content of a file, or `None` for a directory.
+    #[must_use]
+    pub const fn content(self) -> Option<BlobRef> {
+        match self {
+            Self::File(blob) | Self::Executable(blob) => Some(blob),
+            Self::Directory => None,
+        }
+    }
 }
 
 /// A directory with all its descendants. Its encoding is stored as an ordinary blob, whose hash names the directory.
@@ -92,7 +111,9 @@ impl Tree {
         for path in entries.keys() {
             check_path(path)?;
             let mut parents = path.match_indices('/').filter_map(|(at, _)| path.get(..at));
-            if let Some(file) = parents.find(|parent| matches!(entries.get(*parent), Some(TreeEntry::File(_)))) {
+            if let Some(file) =
+                parents.find(|parent| entries.get(*parent).is_some_and(|entry| entry.content().is_some()))
+            {
                 return Err(TreeError::FileIsDirectory(file.to_owned()));
             }
         }
@@ -106,10 +127,7 @@ impl Tree {
 
     /// Returns the files, sorted by path.
     pub fn files(&self) -> impl Iterator<Item = (&str, BlobRef)> {
-        self.entries().filter_map(|(path, entry)| match entry {
-            TreeEntry::File(blob) => Some((path, blob)),
-            TreeEntry::Directory => None,
-        })
+        self.entries().filter_map(|(path, entry)| Some((path, entry.content()?)))
     }
 
     /// Returns the canonical encoding.

@@ -9,10 +9,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::blob::{BlobRef, check_path};
+use crate::native::ENVIRONMENT_BYTES_MAX;
 
 /// Version of the sandbox's behaviour. Increase it with any change that can alter a job's output or fuel, such as a new
 /// wasmtime release series. Nodes run and verify only jobs of their own version.
-pub const ENGINE_VERSION: u32 = 1;
+pub const ENGINE_VERSION: u32 = 2;
 /// Maximum size of a WebAssembly module, in bytes.
 pub const MODULE_BYTES_MAX: u64 = 128 << 20;
 /// Maximum size of an encoded job, in bytes. Nearly all of it is arguments and environment.
@@ -85,6 +86,14 @@ pub enum JobError {
     Mounts(usize),
     #[error("cannot mount at {0:?}: use an absolute path without `.` or `..`, outside {OUTPUT_DIR} and {TEMP_DIR}")]
     MountPath(String),
+    #[error("the command is empty; name a program after `--`")]
+    NoCommand,
+    #[error("--{0} is 0; give a larger value, or omit the option")]
+    ZeroResource(&'static str),
+    #[error("the environment's lock file has {0} bytes, but the limit is {ENVIRONMENT_BYTES_MAX}; use fewer packages")]
+    LockTooLarge(u64),
+    #[error("the name of the environment's platform is too long; use a name such as linux-64")]
+    Platform,
 }
 
 impl Job {
@@ -110,19 +119,28 @@ impl Job {
         if self.module.size > MODULE_BYTES_MAX {
             return Err(JobError::ModuleTooLarge(self.module.size));
         }
-        if self.mounts.len() > MOUNTS_MAX {
-            return Err(JobError::Mounts(self.mounts.len()));
-        }
-        let bytes = encode(self).len();
-        if bytes > JOB_BYTES_MAX {
-            return Err(JobError::TooLarge(bytes));
-        }
-        let has_nul = self.args.iter().chain(self.env.values()).any(|text| text.contains('\0'));
-        if has_nul || self.env.keys().any(|name| name.is_empty() || name.contains(['=', '\0'])) {
-            return Err(JobError::Text);
-        }
-        self.mounts.iter().try_for_each(Mount::check)
+        check_invocation(encode(self).len(), &self.args, &self.env, &self.mounts)
     }
+}
+
+/// Checks what WASI jobs and native jobs have in common. `job_bytes` is the size of the encoded job.
+pub(crate) fn check_invocation(
+    job_bytes: usize,
+    args: &[String],
+    env: &BTreeMap<String, String>,
+    mounts: &[Mount],
+) -> Result<(), JobError> {
+    if mounts.len() > MOUNTS_MAX {
+        return Err(JobError::Mounts(mounts.len()));
+    }
+    if job_bytes > JOB_BYTES_MAX {
+        return Err(JobError::TooLarge(job_bytes));
+    }
+    let has_nul = args.iter().chain(env.values()).any(|text| text.contains('\0'));
+    if has_nul || env.keys().any(|name| name.is_empty() || name.contains(['=', '\0'])) {
+        return Err(JobError::Text);
+    }
+    mounts.iter().try_for_each(Mount::check)
 }
 
 impl Mount {

@@ -8,6 +8,7 @@
 //! - [`failure`]: why work has no result, as a code that programs can match on.
 //! - [`agent_name`]: how an attached agent is addressed.
 //! - [`blob`], [`job`] and [`output`]: content-addressed files, a sandboxed run over them, and its result.
+//! - [`native`]: a run of an ordinary program, with its resources and its environment.
 //!
 //! A type belongs here only if two of those crates need it and neither owns it.
 #![cfg_attr(
@@ -27,6 +28,7 @@ pub mod blob;
 pub mod command;
 pub mod failure;
 pub mod job;
+pub mod native;
 pub mod output;
 #[doc(hidden)]
 pub mod test_support;

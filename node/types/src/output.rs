@@ -3,7 +3,7 @@
 //! An archive is a 4-byte little-endian length, an [`OutputIndex`] of that length, and then the contents of stdout,
 //! stderr and each file, in this order and without padding. It can be written and read as a stream.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -15,6 +15,8 @@ use crate::blob::check_path;
 
 /// Maximum size of an encoded [`OutputIndex`], in bytes.
 pub const INDEX_BYTES_MAX: usize = 16 << 20;
+/// Maximum length of the text in an [`Exit`], in bytes. It is stored and shown on terminals, so it has no control characters.
+pub const EXIT_TEXT_BYTES_MAX: usize = 2_048;
 
 /// How a program ended. For a sandboxed job, this is the same on every host.
 #[derive(
@@ -32,11 +34,41 @@ pub enum Exit {
     OutOfFuel,
     #[error("reached its output limit; split the input, or raise --max-output")]
     OutputLimit,
+    /// A native program was ended by this signal, in Linux's numbering.
+    #[error("was killed by {}", signal_name(*.0))]
+    Signal(u8),
+    /// The host killed a native program that exceeded its memory.
+    #[error("ran out of memory at its limit of {} MiB; raise --memory", .limit_bytes >> 20)]
+    OutOfMemory { limit_bytes: u64 },
+    #[error("reached its time limit; raise --time")]
+    TimeLimit,
+    #[error("started more than {limit} processes and threads; look for an endless recursion, or raise --cpus")]
+    ProcessLimit { limit: u32 },
+    /// A native program succeeded, but an output cannot be returned. The text names the file and the reason.
+    #[error("left an output that cannot be returned: {0}")]
+    InvalidOutput(String),
+}
+
+/// One of a program's two output streams.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum LogStream {
+    Stdout,
+    Stderr,
+}
+
+fn signal_name(signal: u8) -> String {
+    const NAMES: [&str; 15] = [
+        "HUP", "INT", "QUIT", "ILL", "TRAP", "ABRT", "BUS", "FPE", "KILL", "USR1", "SEGV", "USR2", "PIPE", "ALRM",
+        "TERM",
+    ];
+    let name = usize::from(signal).checked_sub(1).and_then(|index| NAMES.get(index));
+    name.map_or_else(|| format!("signal {signal}"), |name| format!("SIG{name}"))
 }
 
 impl Exit {
-    /// Returns the exit code that a shell would report for a native program: 128 plus SIGABRT, SIGXCPU or SIGXFSZ if
-    /// the program did not exit by itself.
+    /// Returns the exit code that a shell would report: 128 plus the number of the fitting signal if the program did
+    /// not exit by itself, 124 at a time limit as with `timeout`, and 74 (`EX_IOERR`) for an invalid output.
     #[must_use]
     pub const fn code(&self) -> u8 {
         match self {
@@ -44,6 +76,10 @@ impl Exit {
             Self::Trap(_) => 134,
             Self::OutOfFuel => 152,
             Self::OutputLimit => 153,
+            Self::Signal(signal) => signal.saturating_add(128),
+            Self::OutOfMemory { .. } | Self::ProcessLimit { .. } => 137,
+            Self::TimeLimit => 124,
+            Self::InvalidOutput(_) => 74,
         }
     }
 }
@@ -56,6 +92,8 @@ pub struct OutputIndex {
     pub stderr_bytes: u64,
     /// The size in bytes of each file in `/out`, by relative path. The contents follow in this order.
     pub files: BTreeMap<String, u64>,
+    /// The paths in `files` that have the executable bit.
+    pub executables: BTreeSet<String>,
 }
 
 impl OutputIndex {
@@ -78,6 +116,11 @@ impl OutputIndex {
         reader.take(u64::from(length).min(INDEX_BYTES_MAX as u64)).read_to_end(&mut bytes)?;
         let index: Self = decode(&bytes, INDEX_BYTES_MAX).map_err(|error| invalid(&error))?;
         index.files.keys().try_for_each(|path| check_path(path)).map_err(|error| invalid(&error))?;
+        if let Exit::Trap(text) | Exit::InvalidOutput(text) = &index.exit
+            && (text.len() > EXIT_TEXT_BYTES_MAX || text.contains(char::is_control))
+        {
+            return Err(invalid(&"the description of the exit is too long or not printable"));
+        }
         Ok(index)
     }
 }
@@ -87,7 +130,8 @@ impl OutputIndex {
 pub fn archive(exit: Exit, stdout: &[u8], stderr: &[u8]) -> Vec<u8> {
     let stdout_bytes = stdout.len() as u64;
     let stderr_bytes = stderr.len() as u64;
-    [&OutputIndex { exit, stdout_bytes, stderr_bytes, files: BTreeMap::new() }.to_bytes(), stdout, stderr].concat()
+    let index = OutputIndex { exit, stdout_bytes, stderr_bytes, files: BTreeMap::new(), executables: BTreeSet::new() };
+    [&index.to_bytes(), stdout, stderr].concat()
 }
 
 #[cfg(test)]
@@ -106,7 +150,13 @@ mod tests {
     fn index_rejects_escaping_paths() {
         for path in ["../x", "/etc/passwd", "a/../../x"] {
             let files = BTreeMap::from([(path.to_owned(), 0)]);
-            let index = OutputIndex { exit: Exit::Code(0), stdout_bytes: 0, stderr_bytes: 0, files };
+            let index = OutputIndex {
+                exit: Exit::Code(0),
+                stdout_bytes: 0,
+                stderr_bytes: 0,
+                files,
+                executables: BTreeSet::new(),
+            };
             assert!(OutputIndex::read(&mut index.to_bytes().as_slice()).is_err(), "{path}");
         }
     }

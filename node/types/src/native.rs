@@ -1,0 +1,213 @@
+//! Native jobs: ordinary programs that a host runs in confinement, with its owner's consent.
+//!
+//! Unlike a WASI [`Job`](crate::job::Job), a native job is not deterministic. It is never verified and never paid.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::types::Hash;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::blob::BlobRef;
+use crate::job::{JobError, Mount, check_invocation};
+
+/// Maximum size of an environment file, and of the lock file that it resolves to, in bytes.
+pub const ENVIRONMENT_BYTES_MAX: u64 = 4 << 20;
+/// Maximum length of a platform's name, in bytes.
+const PLATFORM_BYTES_MAX: usize = 32;
+
+/// One run of a native program in a fresh working directory. The files that it leaves in `out/` are its output.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct NativeJob {
+    /// The command line. A command without a slash is looked up in the environment, and then on the host.
+    pub args: Vec<String>,
+    pub env: BTreeMap<String, String>,
+    pub stdin: BlobRef,
+    /// The input files. The path `/` is the working directory, so the program finds the mount `/data` at `data`.
+    pub mounts: Vec<Mount>,
+    pub environment: Option<Environment>,
+    pub resources: ResourceRequest,
+    /// Whether the program may use the network. The host's owner must allow it too.
+    pub needs_network: bool,
+}
+
+/// What each part of a native task reserves on its host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ResourceRequest {
+    /// Number of cores, at least 1.
+    pub cpus: u32,
+    /// Memory of all the part's processes together, in bytes. The default is the host's memory per core, times `cpus`.
+    pub memory_bytes: Option<u64>,
+    pub gpus: u32,
+    /// Limit on wall time, in milliseconds. Time spent queued or suspended does not count. The default is no limit.
+    pub time_ms: Option<u64>,
+    /// Limit on stdout, stderr and all files that the part writes, in bytes. The default is the host's limit.
+    pub output_bytes: Option<u64>,
+}
+
+/// An amount of cores, memory and GPUs: what a host has, or what a part holds.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
+pub struct Capacity {
+    pub cpus: u32,
+    pub memory_bytes: u64,
+    pub gpus: u32,
+}
+
+/// A resolved set of packages. Every host builds it from the same lock file.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Environment {
+    pub kind: EnvironmentKind,
+    /// The platform for which it was resolved, as conda names it, such as `linux-64`.
+    pub platform: String,
+    /// The lock file, with the exact version of each package.
+    pub lock: BlobRef,
+}
+
+/// The format of an environment file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum EnvironmentKind {
+    /// A conda `environment.yml`.
+    Conda,
+    /// A Python `requirements.txt`.
+    Python,
+}
+
+/// What a host must have in order to run the parts of a native task.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Requirements {
+    /// The first word of the command line.
+    pub command: String,
+    pub environment: Option<Environment>,
+    pub resources: ResourceRequest,
+    pub needs_network: bool,
+}
+
+impl NativeJob {
+    /// Returns the hash that names this job in orders and in the result cache.
+    #[must_use]
+    pub fn hash(&self) -> Hash {
+        Hash::derive("mesh30k native job v1", &[&encode(self)])
+    }
+
+    /// Returns the files that the job needs outside its mounts: stdin and the lock file.
+    #[must_use]
+    pub fn files(&self) -> Vec<BlobRef> {
+        let lock = self.environment.as_ref().map(|environment| environment.lock);
+        [self.stdin].into_iter().chain(lock).collect()
+    }
+
+    /// Returns what a host must have in order to run this job.
+    #[must_use]
+    pub fn requirements(&self) -> Requirements {
+        Requirements {
+            command: self.args.first().cloned().unwrap_or_default(),
+            environment: self.environment.clone(),
+            resources: self.resources,
+            needs_network: self.needs_network,
+        }
+    }
+
+    /// Checks everything that can be checked without reading the job's files.
+    ///
+    /// # Errors
+    /// Returns the first [`JobError`] found.
+    pub fn check(&self) -> Result<(), JobError> {
+        self.requirements().check()?;
+        check_invocation(encode(self).len(), &self.args, &self.env, &self.mounts)
+    }
+}
+
+impl Requirements {
+    /// Checks that the requirements are well formed.
+    ///
+    /// # Errors
+    /// Returns the first [`JobError`] found.
+    pub fn check(&self) -> Result<(), JobError> {
+        if self.command.is_empty() {
+            return Err(JobError::NoCommand);
+        }
+        let amounts = [
+            ("cpus", Some(u64::from(self.resources.cpus))),
+            ("memory", self.resources.memory_bytes),
+            ("time", self.resources.time_ms),
+        ];
+        if let Some((option, _)) = amounts.into_iter().find(|(_, amount)| *amount == Some(0)) {
+            return Err(JobError::ZeroResource(option));
+        }
+        match &self.environment {
+            Some(Environment { lock, .. }) if lock.size > ENVIRONMENT_BYTES_MAX => {
+                Err(JobError::LockTooLarge(lock.size))
+            }
+            Some(Environment { platform, .. }) if platform.len() > PLATFORM_BYTES_MAX => Err(JobError::Platform),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Default for ResourceRequest {
+    fn default() -> Self {
+        Self { cpus: 1, memory_bytes: None, gpus: 0, time_ms: None, output_bytes: None }
+    }
+}
+
+impl ResourceRequest {
+    /// Returns what one part holds on a host that offers `host` in total.
+    #[must_use]
+    pub fn on(&self, host: Capacity) -> Capacity {
+        let bytes_per_core = host.memory_bytes.checked_div(host.cpus.into()).unwrap_or(0);
+        let memory_bytes = self.memory_bytes.unwrap_or_else(|| bytes_per_core.saturating_mul(self.cpus.into()));
+        Capacity { cpus: self.cpus, memory_bytes, gpus: self.gpus }
+    }
+}
+
+impl Capacity {
+    /// Returns how many times `part` fits into this capacity.
+    #[must_use]
+    pub fn slots_for(self, part: Self) -> u32 {
+        let by_memory = self.memory_bytes.checked_div(part.memory_bytes).and_then(|count| u32::try_from(count).ok());
+        let counts = [self.cpus.checked_div(part.cpus), by_memory, self.gpus.checked_div(part.gpus)];
+        counts.into_iter().flatten().min().unwrap_or(u32::MAX)
+    }
+
+    /// Returns whether `part` fits into this capacity.
+    #[must_use]
+    pub fn contains(self, part: Self) -> bool {
+        self.slots_for(part) > 0
+    }
+
+    /// Adds each resource.
+    #[must_use]
+    pub const fn saturating_add(self, other: Self) -> Self {
+        Self {
+            cpus: self.cpus.saturating_add(other.cpus),
+            memory_bytes: self.memory_bytes.saturating_add(other.memory_bytes),
+            gpus: self.gpus.saturating_add(other.gpus),
+        }
+    }
+
+    /// Subtracts each resource, down to zero.
+    #[must_use]
+    pub const fn saturating_sub(self, other: Self) -> Self {
+        Self {
+            cpus: self.cpus.saturating_sub(other.cpus),
+            memory_bytes: self.memory_bytes.saturating_sub(other.memory_bytes),
+            gpus: self.gpus.saturating_sub(other.gpus),
+        }
+    }
+}
+
+impl fmt::Display for Capacity {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let cores = if self.cpus == 1 { "core" } else { "cores" };
+        let gpus = if self.gpus == 1 { "GPU" } else { "GPUs" };
+        write!(formatter, "{} {cores}, {} MiB and {} {gpus}", self.cpus, self.memory_bytes >> 20, self.gpus)
+    }
+}
