@@ -15,6 +15,7 @@
 
 mod addresses;
 pub mod datadir;
+mod edit;
 mod error;
 mod explain;
 mod invalid_text;
@@ -27,6 +28,7 @@ pub mod running;
 mod schema;
 mod settings;
 
+pub use edit::with_setting;
 pub use error::{ConfigError, Origin};
 pub use explain::{compose, explain};
 pub use layers::Layers;
@@ -37,7 +39,7 @@ pub use pools::INITIAL_POOLS;
 pub use schema::Value;
 pub use settings::{
     AgentSettings, ApiSettings, BlobSettings, CarbonSettings, ClassShares, Config, HarnessSettings, LedgerSettings,
-    NetworkSettings, NodeSettings, P2pSettings, ResourceSettings, SharesError, TaskSettings,
+    NativeSettings, NetworkSettings, NodeSettings, P2pSettings, ResourceSettings, SharesError, TaskSettings,
 };
 
 #[cfg(test)]

@@ -3,13 +3,13 @@
 mod keys;
 
 use mesh30k_ledger::checkpoint::Checkpoint;
-use mesh30k_ledger::types::{Region, Zone};
+use mesh30k_ledger::types::{AccountId, MemberName, Region, Zone};
 
 pub(super) use self::keys::{KEYS, SECTIONS};
 use super::addresses::{check_address, check_host, check_loopback, check_origin};
 use super::error::{ConfigError, Origin};
 use super::invalid_text::InvalidText;
-use super::settings::ClassShares;
+use super::settings::{ClassShares, NativeSettings};
 
 /// Maximum length of a string value, in bytes.
 const MAX_TEXT_BYTES: usize = 4_096;
@@ -57,6 +57,20 @@ pub(super) enum Kind {
     Zones,
     /// A trusted checkpoint in the network file's format. Empty means "not set".
     Checkpoint,
+    /// A list of `all`, member names and accounts.
+    Requesters,
+    /// A list of absolute paths.
+    Paths,
+}
+
+impl Kind {
+    const fn is_list(self) -> bool {
+        matches!(self, Self::Addresses | Self::Hosts | Self::Origins | Self::Zones | Self::Requesters | Self::Paths)
+    }
+}
+
+fn is_requester(text: &str) -> bool {
+    text != NativeSettings::NONE && (text.parse::<MemberName>().is_ok() || text.parse::<AccountId>().is_ok())
 }
 
 #[derive(Debug)]
@@ -104,6 +118,8 @@ impl Key {
             Kind::Checkpoint => "HEIGHT:BLOCK:EPOCH:VALIDATORS".to_owned(),
             Kind::Source => "a path or an https:// or http:// URL".to_owned(),
             Kind::Zone => "an Electricity Maps zone like US-CAL-CISO".to_owned(),
+            Kind::Requesters => "a list of member names or accounts, or of the word all".to_owned(),
+            Kind::Paths => "a list of absolute paths".to_owned(),
             Kind::Zones => "a list of zones like US-CAL-CISO".to_owned(),
         }
     }
@@ -129,7 +145,8 @@ impl Key {
         let taken = match self.kind {
             Kind::Bool => Value::Bool(text.parse().map_err(|_| self.wrong_type(origin, &given()))?),
             Kind::Integer(..) => Value::Integer(text.parse().map_err(|_| self.wrong_type(origin, &given()))?),
-            Kind::Addresses | Kind::Hosts | Kind::Origins | Kind::Zones => {
+            Kind::Requesters if text == NativeSettings::NONE => Value::List(Vec::new()),
+            kind if kind.is_list() => {
                 Value::List(text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect())
             }
             _ => Value::Text(text.to_owned()),
@@ -155,7 +172,7 @@ impl Key {
                     });
                 }
             }
-            (Kind::Addresses | Kind::Hosts | Kind::Origins | Kind::Zones, Value::List(items)) => {
+            (kind, Value::List(items)) if kind.is_list() => {
                 if items.len() > MAX_LIST {
                     let reason = format!("a list can have at most {MAX_LIST} entries");
                     return Err(self.refused(origin, &items.len().to_string(), reason));
@@ -164,7 +181,7 @@ impl Key {
                     self.check_text(item).map_err(|reason| self.refused(origin, item, reason.to_string()))?;
                 }
             }
-            (Kind::Bool | Kind::Integer(..) | Kind::Addresses | Kind::Hosts | Kind::Origins | Kind::Zones, found) => {
+            (kind, found) if kind.is_list() || matches!(kind, Kind::Bool | Kind::Integer(..)) => {
                 return Err(self.wrong_type(origin, found.describe()));
             }
             (_, Value::Text(text)) => {
@@ -180,6 +197,7 @@ impl Key {
         if text.len() > MAX_TEXT_BYTES {
             return Err(InvalidText::TooLong { limit: MAX_TEXT_BYTES });
         }
+        let unexpected = || InvalidText::Unexpected { expected: self.expects(), nearest: None };
         match self.kind {
             Kind::Choice(choices) if !choices.contains(&text) => {
                 let nearest = super::nearest(text, choices.iter().copied());
@@ -188,8 +206,10 @@ impl Key {
             Kind::Region => text.parse::<Region>().map(drop).map_err(InvalidText::from),
             Kind::Loopback => check_loopback(text),
             Kind::Source if text.split_once("://").is_some_and(|(scheme, _)| !matches!(scheme, "https" | "http")) => {
-                Err(InvalidText::Unexpected { expected: self.expects(), nearest: None })
+                Err(unexpected())
             }
+            Kind::Requesters if !is_requester(text) => Err(unexpected()),
+            Kind::Paths if !text.starts_with('/') => Err(unexpected()),
             Kind::Zone if text.is_empty() => Ok(()),
             Kind::Zone | Kind::Zones => text.parse::<Zone>().map(drop).map_err(InvalidText::from),
             Kind::Checkpoint if !text.is_empty() => text.parse::<Checkpoint>().map(drop).map_err(InvalidText::from),

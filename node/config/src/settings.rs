@@ -8,7 +8,7 @@ use std::str::FromStr;
 use mesh30k_consensus::storage::RocksMemory;
 use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::features::upgrades::NEWEST_VERSION;
-use mesh30k_ledger::types::{AgentClass, TimeMs, Zone};
+use mesh30k_ledger::types::{AccountId, AgentClass, MemberName, TimeMs, Zone};
 use mesh30k_runtime::disk::DiskLimits;
 use mesh30k_runtime::telemetry::LogSettings;
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,8 @@ pub struct Config {
     pub tasks: TaskSettings,
     /// The share of this machine that other nodes may use.
     pub resources: ResourceSettings,
+    /// Native jobs on this machine.
+    pub native: NativeSettings,
     /// Storage for files.
     pub blobs: BlobSettings,
     /// Carbon intensity and earthquake feeds.
@@ -187,6 +189,40 @@ pub struct ResourceSettings {
     pub back_off_on_battery: bool,
     /// The CPU temperature that counts as hot, in degrees Celsius.
     pub temperature_c: u32,
+}
+
+/// The `native` section: who may run ordinary programs on this machine, and what those may use.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct NativeSettings {
+    /// Who may run native jobs besides this node: [`Self::ALL`], member names or accounts.
+    pub allow: Vec<String>,
+    /// Whether a job that asks for the network gets it.
+    pub network: bool,
+    /// Whether to run jobs even if this machine cannot confine them.
+    pub unconfined: bool,
+    /// Disk space for the working directory of one part, in MiB. 0 means what the disk allows.
+    pub scratch_mib: u64,
+    /// Disk space for all cached environments, in MiB.
+    pub environments_mib: u64,
+    /// Absolute paths of further directories that jobs may read.
+    pub paths: Vec<String>,
+}
+
+impl NativeSettings {
+    /// The entry of `allow` that stands for every member of a private mesh. On a public network it matches nobody.
+    pub const ALL: &'static str = "all";
+    /// How a flag or a variable spells an empty `allow`.
+    pub const NONE: &'static str = "none";
+
+    /// Returns whether `allow` covers another node's account. `member` is that node's name in a private mesh.
+    #[must_use]
+    pub fn allows(&self, account: &AccountId, member: Option<&MemberName>) -> bool {
+        self.allow.iter().any(|entry| match entry.parse::<AccountId>() {
+            Ok(allowed) => allowed == *account,
+            Err(_) => member.is_some_and(|name| entry == Self::ALL || entry == name.as_str()),
+        })
+    }
 }
 
 /// The `carbon` section: the carbon intensity feeds and the earthquake feed. It never holds the API key.

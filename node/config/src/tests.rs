@@ -194,3 +194,16 @@ fn reads_files_with_bom_and_crlf() {
     fs::write(&config, "\u{feff}[agents]\r\ncount = 7\r\n").unwrap();
     assert_eq!(Layers::new().file(&config).unwrap().finish().unwrap().agents.count, 7);
 }
+
+#[test]
+fn native_consent_by_name_applies_only_to_members() {
+    let account = mesh30k_ledger::types::AccountId([1; 20]);
+    let name = "ana".parse().unwrap();
+    let allows = |list: &str| {
+        let native = Layers::new().flag("--native-jobs", "native.allow", list).unwrap().finish().unwrap().native;
+        [Some(&name), None].map(|member| native.allows(&account, member))
+    };
+    assert_eq!(["none", "bo"].map(allows), [[false, false]; 2]);
+    assert_eq!(["all", "bo,ana"].map(allows), [[true, false]; 2]);
+    assert_eq!(allows(&account.to_string()), [true, true]);
+}

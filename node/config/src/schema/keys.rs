@@ -7,7 +7,7 @@ const fn key(name: &'static str, kind: Kind, default: &'static str, unit: &'stat
 }
 
 /// All sections with their descriptions.
-pub(crate) const SECTIONS: [(&str, &str); 12] = [
+pub(crate) const SECTIONS: [(&str, &str); 13] = [
     ("network", "The network to join; usually set by `mesh30k join`."),
     ("node", "Storage and location of this node."),
     ("p2p", "Peer-to-peer networking."),
@@ -15,6 +15,7 @@ pub(crate) const SECTIONS: [(&str, &str); 12] = [
     ("agents", "Agents hosted by this node. They are WebAssembly workers unless agents.replay is set."),
     ("tasks", "Resource limits for tasks."),
     ("resources", "How much of this machine other nodes' jobs may use. The owner's own tasks are not restricted."),
+    ("native", "Native jobs: ordinary programs that run on this machine, confined by the operating system."),
     ("blobs", "Storage for files: programs, inputs, results and replicas."),
     ("carbon", "Live carbon intensity and earthquake feeds. Without a working feed, the ledger's value is used."),
     ("ledger", "The ledger's database. Validators are set by the genesis and by governance, not here."),
@@ -185,7 +186,7 @@ pub(crate) const KEYS: &[Key] = &[
         "%",
         "Price of this node's fuel, relative to the ledger's task_unit_price. It rises to twice this under load.",
     ),
-    key("resources.cores", Kind::Integer(0, 1_024), "0", "cores", "Cores for other nodes' jobs, one each; 0 for all."),
+    key("resources.cores", Kind::Integer(0, 1_024), "0", "cores", "Cores for other nodes' jobs; 0 for all."),
     key(
         "resources.memory_mib",
         Kind::Integer(0, 1 << 30),
@@ -197,6 +198,30 @@ pub(crate) const KEYS: &[Key] = &[
     key("resources.back_off_when_hot", Kind::Bool, "true", "", "Accept no new jobs while the CPU is hot."),
     key("resources.back_off_on_battery", Kind::Bool, "true", "", "Accept no new jobs while running on battery."),
     key("resources.temperature_c", Kind::Integer(40, 120), "90", "°C", "CPU temperature that counts as hot."),
+    key(
+        "native.allow",
+        Kind::Requesters,
+        "[]",
+        "",
+        "Who may run native jobs here besides this node. On a public network, only accounts count.",
+    ),
+    key("native.network", Kind::Bool, "false", "", "Give network access to jobs that ask for it."),
+    key(
+        "native.unconfined",
+        Kind::Bool,
+        "false",
+        "",
+        "Run jobs even if this machine cannot confine them. They can then read your files and the node's keys.",
+    ),
+    key(
+        "native.scratch_mib",
+        Kind::Integer(0, 1 << 30),
+        "0",
+        "MiB",
+        "Disk space for the working directory of one part; 0 for what the disk allows.",
+    ),
+    key("native.environments_mib", Kind::Integer(1, 1 << 30), "20480", "MiB", "Disk space for cached environments."),
+    key("native.paths", Kind::Paths, "[]", "", "Directories that jobs may read besides the system's."),
     key("blobs.quota_mib", Kind::Integer(1, 1 << 30), "10240", "MiB", "Disk space for all blobs, including replicas."),
     key(
         "blobs.replica_mib",
