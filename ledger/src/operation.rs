@@ -129,7 +129,7 @@ operations! {
     members::admit::AdmitMember(_), "admit member", 100 => MemberAdmitted { node };
     members::remove::RemoveMember(_), "remove member", 150 => MemberRemoved;
     members::seat::SeatValidators(_), "seat validators", 20 => ValidatorsSeated;
-    members::own_work::RecordOwnWork(_), "record own work", 10 => OwnWorkRecorded;
+    members::free_work::RecordFreeWork(_), "record free work", 10 => FreeWorkRecorded;
 
     topology::volunteers::Volunteer(_), "volunteer", 10 => Volunteered;
     topology::lost_sector::ReportLostSector(_), "report lost sector", 30 => LostSectorReported;

@@ -1,7 +1,7 @@
 //! Carbon report: energy use, emissions and fund payments, summed over final blocks and their outcomes.
 //!
 //! Reports are additive: the reports of consecutive block ranges sum to the report of the whole range. All energy and
-//! emission figures are estimates from fuel and tokens, except for the energy that the hosts reported.
+//! emission figures are estimates from fuel, tokens or CPU time, except for the energy that the hosts reported.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use crate::block::Block;
 use crate::features::carbon::{Footprint, IntensitySource, Location};
 use crate::features::escrow::{EnergyMethod, TaskReport, task_units};
 use crate::genesis::GenesisPools;
-use crate::operation::{Effect, EndorseAward, Operation, PartReleased, RecordOwnWork};
+use crate::operation::{Effect, EndorseAward, Operation, PartReleased, RecordFreeWork};
 use crate::outcome::Outcome;
 use crate::query;
 use crate::records::Totals;
@@ -61,7 +61,7 @@ pub struct Use {
     pub units: u64,
     /// Wall time, microseconds.
     pub wall_us: u64,
-    /// Energy estimated from fuel and tokens, in millijoules. All emissions are computed from it.
+    /// Energy estimated from fuel, tokens or CPU time, in millijoules. All emissions are computed from it.
     pub energy_mj: u64,
     /// The part of `energy_mj` from attested on-site or contracted renewables. It excludes the grid's own mix.
     pub renewable_mj: u64,
@@ -186,9 +186,9 @@ impl Use {
         }
     }
 
-    fn of_own_work(own: &RecordOwnWork, footprint: &Footprint, hardware: Option<&Hardware>) -> Self {
-        let work = Self::of_work(own.parts, footprint, (own.energy_mj, own.method), own.wall_us, hardware);
-        Self { units: task_units(own.fuel).max(own.parts), ..work }
+    fn of_free_work(free: &RecordFreeWork, footprint: &Footprint, hardware: Option<&Hardware>) -> Self {
+        let work = Self::of_work(free.parts, footprint, (free.energy_mj, free.method), free.wall_us, hardware);
+        Self { units: task_units(free.fuel).max(free.parts), ..work }
     }
 
     fn of_work(
@@ -309,11 +309,11 @@ impl CarbonReport {
                 (Operation::EscrowRelease(release), Effect::PartReleased(released)) => {
                     self.add_part(state, time, &release.receipt.report, released)?;
                 }
-                (Operation::RecordOwnWork(own), Effect::OwnWorkRecorded(recorded)) => {
-                    let worker = (recorded.node, own.agent);
+                (Operation::RecordFreeWork(free), Effect::FreeWorkRecorded(recorded)) => {
+                    let worker = (recorded.host, free.agent);
                     let footprint = &recorded.footprint;
-                    let key = use_key(state, time, signed.tx.account, worker, (own.purpose, own.method), footprint)?;
-                    let figures = Use::of_own_work(own, footprint, query::hardware(state, recorded.node)?.as_ref());
+                    let key = use_key(state, time, signed.tx.account, worker, (free.purpose, free.method), footprint)?;
+                    let figures = Use::of_free_work(free, footprint, query::hardware(state, recorded.host)?.as_ref());
                     self.add_row(&UseRow { key, figures });
                 }
                 (Operation::EndorseAward(EndorseAward(terms)), Effect::AwardEndorsed(endorsed))

@@ -53,6 +53,8 @@ tagged_enum! {
         51 ParentShares => "the sum of the parents' shares";
         52 Ancestors => "the number of listings from which the item is derived";
         53 AgentName => "the length of the agent's name in bytes";
+        54 Batch => "the number of the batch";
+        55 CpuTime => "the CPU time in microseconds";
         70 MetricValue => "the value of the metric";
         71 CanaryDuration => "the duration of the canary in ms";
         72 CanarySectors => "the number of sectors in the canary";

@@ -16,11 +16,14 @@ pub const MJ_PER_GFUEL: u64 = 3_000;
 /// Assumed energy per token, in millijoules. It is an average over prompt tokens and generated tokens. Samsi et al.,
 /// "From Words to Watts" (2023), measured 3 to 4 J per generated token for a model with 65 billion parameters.
 pub const MJ_PER_TOKEN: u64 = 300;
+/// Assumed energy per millisecond of CPU time, in millijoules: the same 10 W core as in [`MJ_PER_GFUEL`]. The calculator
+/// of Lannelongue et al., "Green Algorithms" (2021), assumes 12 W for a core of an unknown model.
+pub const MJ_PER_CPU_MS: u64 = 10;
 
 /// The estimated emissions of one part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Footprint {
-    /// Energy in millijoules, estimated from the fuel and the tokens. 0 for work that has neither.
+    /// Energy in millijoules, estimated from fuel, tokens or CPU time. 0 for work that has none of these.
     pub energy_mj: u64,
     pub location: Location,
     pub intensity: Intensity,
@@ -76,6 +79,16 @@ impl Footprint {
 pub fn estimated_energy_mj(fuel: u64, tokens: u64) -> u64 {
     let compute = u128::from(fuel).saturating_mul(MJ_PER_GFUEL.into()).div_ceil(1_000_000_000);
     u64::try_from(compute).unwrap_or(u64::MAX).saturating_add(tokens.saturating_mul(MJ_PER_TOKEN))
+}
+
+/// Returns the energy that the ledger assumes for free work, in millijoules, rounded up. CPU time counts only without
+/// fuel and tokens, because they describe the same work.
+#[must_use]
+pub fn free_work_energy_mj(fuel: u64, tokens: u64, cpu_us: u64) -> u64 {
+    match estimated_energy_mj(fuel, tokens) {
+        0 => cpu_us.saturating_mul(MJ_PER_CPU_MS).div_ceil(1_000),
+        metered_mj => metered_mj,
+    }
 }
 
 /// Returns emissions in micrograms, rounded up and saturating.

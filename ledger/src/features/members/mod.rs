@@ -13,11 +13,11 @@
 //! A public network rejects all operations of this module.
 
 pub(crate) mod admit;
+pub(crate) mod free_work;
 mod invitation_record;
 pub(crate) mod invite;
 mod lookup;
 mod operators;
-pub(crate) mod own_work;
 mod record;
 pub(crate) mod remove;
 pub(crate) mod seat;

@@ -20,6 +20,8 @@ pub struct Usage {
     pub hosted: WorkTotals,
     /// The parts of this member's tasks.
     pub requested: WorkTotals,
+    /// The number of the last batch of free work that this member recorded, or 0.
+    pub last_batch: u64,
 }
 
 /// Totals over task parts. Sums saturate instead of overflowing.
@@ -29,7 +31,9 @@ pub struct Usage {
 pub struct WorkTotals {
     pub parts: u64,
     pub fuel: u64,
-    /// Energy in millijoules, estimated from fuel and tokens.
+    /// CPU time of free parts in microseconds, where the host measured it.
+    pub cpu_us: u64,
+    /// Energy in millijoules, estimated from fuel, tokens or CPU time.
     pub energy_mj: u64,
     /// Footprint in micrograms of CO2e.
     pub carbon_ug: u64,
@@ -46,13 +50,14 @@ impl Usage {
 
 impl WorkTotals {
     pub(crate) const fn of_part(report: &TaskReport, footprint: &Footprint) -> Self {
-        Self { parts: 1, fuel: report.fuel, energy_mj: footprint.energy_mj, carbon_ug: footprint.carbon_ug }
+        Self { parts: 1, fuel: report.fuel, cpu_us: 0, energy_mj: footprint.energy_mj, carbon_ug: footprint.carbon_ug }
     }
 
     /// Adds `other` to these totals.
     pub const fn add(&mut self, other: &Self) {
         self.parts = self.parts.saturating_add(other.parts);
         self.fuel = self.fuel.saturating_add(other.fuel);
+        self.cpu_us = self.cpu_us.saturating_add(other.cpu_us);
         self.energy_mj = self.energy_mj.saturating_add(other.energy_mj);
         self.carbon_ug = self.carbon_ug.saturating_add(other.carbon_ug);
     }

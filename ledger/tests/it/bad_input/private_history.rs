@@ -1,7 +1,7 @@
 //! The part of the pinned history that needs a private mesh or a faucet.
 
 use super::history::History;
-use crate::common::mesh::{admit, application, claim, genesis, invite, own_work, remove, seat};
+use crate::common::mesh::{admit, application, claim, free_work, genesis, invite, remove, seat};
 use crate::common::{World, key};
 use mesh30k_ledger::features::governance::{ProposalKind, SeatChange};
 use mesh30k_ledger::keys::Signature;
@@ -12,7 +12,7 @@ use mesh30k_ledger::types::{NodeId, PERIOD_MS, Uftns};
 /// Leaves the public network, and continues in a private mesh whose treasury covers one faucet claim.
 pub(super) fn members(h: &mut History) {
     h.reject("private_only", &key(1), remove(2));
-    h.reject("private_only", &key(1), own_work());
+    h.reject("private_only", &key(1), free_work());
     h.reject("no_faucet", &key(1), claim());
     let mut genesis = genesis();
     genesis.pools.treasury = Uftns(7);

@@ -72,18 +72,25 @@ pub fn claim() -> Operation {
     Operation::ClaimFaucet(ClaimFaucet {})
 }
 
-pub const fn own_work() -> Operation {
-    Operation::RecordOwnWork(RecordOwnWork {
+pub const fn free_work() -> Operation {
+    Operation::RecordFreeWork(free_batch())
+}
+
+pub const fn free_batch() -> RecordFreeWork {
+    RecordFreeWork {
+        batch: 1,
+        host: NodeId(2),
         agent: AgentId(1),
         purpose: Purpose::Education,
         method: EnergyMethod::Fuel,
         parts: 2,
         fuel: 3,
         tokens: 4,
+        cpu_us: 7,
         wall_us: 5,
         energy_mj: 6,
         intensity_mg_per_kwh: Some(360_000),
-    })
+    }
 }
 
 /// Returns the node ids of the members.
@@ -94,5 +101,5 @@ pub fn members(world: &World) -> Vec<u64> {
 /// Returns a valid example of each operation that the public test scene cannot execute. The founder of `mesh(3)` may
 /// send any one of them after creating invitation 9.
 pub fn examples(world: &World) -> Vec<Operation> {
-    vec![invite(world, 10, 2, true), revoke(9), admit(world, 4, 9), remove(2), seat(&[1, 2, 3]), claim(), own_work()]
+    vec![invite(world, 10, 2, true), revoke(9), admit(world, 4, 9), remove(2), seat(&[1, 2, 3]), claim(), free_work()]
 }

@@ -149,7 +149,7 @@ const fn of_effect(effect: &Effect) -> &'static str {
         Effect::HostRegistered(_) => "host registered",
         Effect::InvitationCreated(_) | Effect::InvitationRevoked(_) | Effect::MemberAdmitted(_) => private_only(),
         Effect::MemberRemoved(_) | Effect::ValidatorsSeated(_) | Effect::ValidatorKeyRotated(_) => private_only(),
-        Effect::OwnWorkRecorded(_) | Effect::FaucetClaimed(_) => private_only(),
+        Effect::FreeWorkRecorded(_) | Effect::FaucetClaimed(_) => private_only(),
         Effect::CanaryReported(_) => panic!("the driver runs no canary; see `governance::canary`"),
         Effect::Volunteered(_) | Effect::LostSectorReported(_) => panic!("the driver changes no hubs; see `hubs`"),
         Effect::Proposed(_) => "proposed",

@@ -27,7 +27,7 @@ pub(super) fn weight(op: &Operation) -> i128 {
         Operation::WithdrawProposal(_) | Operation::CancelProposal(_) | Operation::EnactProposal(_) => 20,
         Operation::ReportCanary(_) | Operation::Volunteer(_) => 10,
         Operation::ReportLostSector(_) => 30,
-        Operation::RevokeInvitation(_) | Operation::ClaimFaucet(_) | Operation::RecordOwnWork(_) => 10,
+        Operation::RevokeInvitation(_) | Operation::ClaimFaucet(_) | Operation::RecordFreeWork(_) => 10,
         Operation::CreateInvitation(_) | Operation::SeatValidators(_) => 20,
         Operation::AdmitMember(_) => 100,
         Operation::RemoveMember(_) => 150,
