@@ -1,0 +1,139 @@
+//! GPU detection and allocation. A part can open only the device files of its own GPUs.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use mesh30k_types::failure::Failure;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+const AMD_PCI_VENDOR: &str = "0x1002";
+
+/// The maker of a GPU.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GpuVendor {
+    Nvidia,
+    Amd,
+}
+
+/// A GPU whose compute driver is loaded.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gpu {
+    pub vendor: GpuVendor,
+    pub name: String,
+    /// The name by which CUDA or ROCm selects it. Unlike an index, it does not depend on which GPUs a process can open.
+    pub uuid: Option<String>,
+    /// Its own device file, followed by those that all GPUs of the driver share.
+    pub devices: Vec<PathBuf>,
+}
+
+/// The GPUs of a machine, each of which belongs to at most one part.
+pub(crate) struct GpuPool {
+    pub(crate) all: Vec<Gpu>,
+    locks: Vec<Arc<Mutex<Gpu>>>,
+}
+
+/// The GPUs of one part. Dropping it frees them.
+pub(crate) struct GpuLease(Vec<OwnedMutexGuard<Gpu>>);
+
+impl GpuPool {
+    /// Finds the GPUs in the file system at `root`.
+    pub(crate) fn detect(root: &Path) -> Self {
+        let mut all = Vec::new();
+        all.extend(list(&root.join("proc/driver/nvidia/gpus")).filter_map(|dir| nvidia(root, &dir)));
+        all.extend(list(&root.join("sys/class/drm")).filter_map(|dir| amd(root, &dir)));
+        all.sort_by(|left, right| left.devices.cmp(&right.devices));
+        let locks = all.iter().map(|gpu| Arc::new(Mutex::new(gpu.clone()))).collect();
+        Self { all, locks }
+    }
+
+    pub(crate) fn lease(&self, count: u32) -> Result<GpuLease, Failure> {
+        let free = self.locks.iter().filter_map(|gpu| Arc::clone(gpu).try_lock_owned().ok());
+        let taken: Vec<_> = free.take(count as usize).collect();
+        if taken.len() < count as usize {
+            return Err(Failure::busy(format!("the part needs {count} GPUs, but {} are free", taken.len())));
+        }
+        Ok(GpuLease(taken))
+    }
+}
+
+impl GpuLease {
+    pub(crate) fn devices(&self) -> impl Iterator<Item = &PathBuf> {
+        self.0.iter().flat_map(|gpu| &gpu.devices).filter(|device| device.exists())
+    }
+
+    /// Returns the variables that select these GPUs. An unconfined job has nothing else to go by.
+    pub(crate) fn variables(&self) -> BTreeMap<String, String> {
+        let names = [(GpuVendor::Nvidia, "CUDA_VISIBLE_DEVICES"), (GpuVendor::Amd, "ROCR_VISIBLE_DEVICES")];
+        let variable = |(vendor, name): (GpuVendor, &str)| {
+            let own = self.0.iter().filter(|gpu| gpu.vendor == vendor);
+            let uuids: Vec<_> = own.map(|gpu| gpu.uuid.as_deref()).collect::<Option<_>>()?;
+            // ROCm also obeys CUDA's variable, so an empty one would hide an AMD GPU.
+            (self.0.is_empty() || !uuids.is_empty()).then(|| (name.to_owned(), uuids.join(",")))
+        };
+        names.into_iter().filter_map(variable).collect()
+    }
+}
+
+/// Lists a driver's directory, which is missing on a machine without that driver.
+fn list(dir: &Path) -> impl Iterator<Item = PathBuf> {
+    fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+fn nvidia(root: &Path, dir: &Path) -> Option<Gpu> {
+    let information = fs::read_to_string(dir.join("information")).ok()?;
+    let field = |label| information.lines().find_map(|line| line.strip_prefix(label)).map(str::trim);
+    let own = format!("nvidia{}", field("Device Minor:")?);
+    let devices = [&own, "nvidiactl", "nvidia-uvm", "nvidia-uvm-tools"].map(|name| root.join("dev").join(name));
+    let name = field("Model:")?.to_owned();
+    let uuid = field("GPU UUID:").filter(|uuid| !uuid.contains('?')).map(str::to_owned);
+    devices[0].exists().then(|| Gpu { vendor: GpuVendor::Nvidia, name, uuid, devices: devices.to_vec() })
+}
+
+fn amd(root: &Path, dir: &Path) -> Option<Gpu> {
+    let own = dir.file_name()?.to_str().filter(|name| name.starts_with("renderD"))?;
+    let field = |name| Some(fs::read_to_string(dir.join("device").join(name)).ok()?.trim().to_owned());
+    let devices = vec![root.join("dev/dri").join(own), root.join("dev/kfd")];
+    let is_usable = field("vendor")? == AMD_PCI_VENDOR && devices.iter().all(|device| device.exists());
+    let name = field("product_name").unwrap_or_else(|| "AMD GPU".to_owned());
+    let uuid = field("unique_id").map(|id| format!("GPU-{id}"));
+    is_usable.then_some(Gpu { vendor: GpuVendor::Amd, name, uuid, devices })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_usable_gpu_is_leased_to_one_part() {
+        let root = tempfile::tempdir().unwrap();
+        let information = [
+            ("proc/driver/nvidia/gpus/a/information", "Model: \t RTX 4090\nGPU UUID: \t GPU-a\nDevice Minor: \t 1\n"),
+            ("proc/driver/nvidia/gpus/b/information", "Model: \t Outside the container\nDevice Minor: \t 0\n"),
+            ("sys/class/drm/renderD128/device/vendor", "0x8086\n"),
+            ("sys/class/drm/renderD129/device/vendor", "0x1002\n"),
+            ("sys/class/drm/card1/device/vendor", "0x1002\n"),
+        ];
+        let devices = ["dev/dri/renderD129", "dev/kfd", "dev/nvidia1", "dev/nvidiactl", "dev/dri/renderD128"];
+        for (path, text) in information.into_iter().chain(devices.map(|path| (path, ""))) {
+            let path = root.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+        let devices = devices.map(|path| root.path().join(path));
+        let pool = GpuPool::detect(root.path());
+        assert!(pool.all.iter().map(|gpu| &gpu.name).eq(["AMD GPU", "RTX 4090"]));
+
+        let amd = pool.lease(1).unwrap();
+        assert!(pool.lease(2).is_err());
+        let nvidia = pool.lease(1).unwrap();
+        assert!(amd.devices().eq(&devices[..2]));
+        assert!(nvidia.devices().eq(&devices[2..4]));
+        assert!(amd.variables().is_empty());
+        assert_eq!(nvidia.variables()["CUDA_VISIBLE_DEVICES"], "GPU-a");
+        assert_eq!(pool.lease(0).unwrap().variables()["CUDA_VISIBLE_DEVICES"], "");
+        drop([amd, nvidia]);
+        assert!(pool.lease(2).is_ok());
+    }
+}

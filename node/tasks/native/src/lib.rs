@@ -1,0 +1,76 @@
+//! The native executor: runs ordinary programs in confinement, without root.
+//!
+//! A [`Runner`] keeps a pool of helper processes, one for each running part, and reuses them. A helper fills a fresh
+//! directory, starts the program, enforces its limits, writes the output archive and removes the directory. The node
+//! itself never forks, and never walks a directory in which a job is running.
+//!
+//! ```text
+//! node (Runner) --pipes--> helper --> bwrap --> program      Confinement::Bubblewrap
+//! node (Runner) --pipes--> helper --> program                Confinement::Landlock
+//! ```
+//!
+//! # Invariants
+//! - No process survives its part. The helper adopts every orphan, and kills them all when the program ends or when
+//!   its pipe closes. So cancelling a part and killing the node take the same path. If the helper itself is killed, its
+//!   parent, a guard process, does the same.
+//! - The helper reads the outputs only after the last process has died, so a job cannot swap a file for a link.
+//! - A job never holds a writable path or a descriptor that leads to a file in the blob store.
+//! - What the program did is an [`Exit`](mesh30k_types::output::Exit). What went wrong on the host is a
+//!   [`Failure`](mesh30k_types::failure::Failure), and the part can run elsewhere.
+//!
+//! [`Environments`] builds conda and Python environments, with package managers that run in the same confinement.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
+#![cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only Linux has a helper"))]
+
+mod enforcement;
+pub mod environment;
+mod gpu;
+#[cfg(target_os = "linux")]
+mod linux;
+mod logs;
+mod part_dir;
+mod pool;
+mod protocol;
+mod runner;
+mod view;
+
+pub use enforcement::{Confinement, Enforcement};
+pub use environment::{Environments, Prefix, Resolved};
+pub use gpu::{Gpu, GpuVendor};
+pub use logs::Logs;
+pub use protocol::NativeExecution;
+pub use runner::{NativeRun, Runner, RunnerSettings};
+
+/// The hidden first argument with which the `mesh30k` binary calls [`helper_main`].
+pub const HELPER_ARGUMENT: &str = "native-helper";
+
+/// Returns the command line that starts this binary as a helper, even after an update has replaced its file.
+///
+/// # Errors
+/// Fails if the system does not know the binary's path.
+pub fn own_helper() -> std::io::Result<Vec<std::ffi::OsString>> {
+    Ok(vec![mesh30k_platform::process::own_executable()?.into(), HELPER_ARGUMENT.into()])
+}
+
+/// Overwrites secret arguments of this process, so that jobs cannot read them. `is_secret` gets each one in order.
+///
+/// Call it after copying the arguments, and before the process starts a thread or protects its memory.
+///
+/// # Errors
+/// Fails if the process cannot write its own memory.
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux runs native jobs"))]
+pub fn hide_arguments(is_secret: impl FnMut(&std::ffi::OsStr) -> bool) -> std::io::Result<()> {
+    #[cfg(target_os = "linux")]
+    linux::command_line::hide(is_secret)?;
+    Ok(())
+}
+
+/// Serves a [`Runner`] on stdin and stdout, and then exits. Call it before the process opens a file or starts a thread.
+pub fn helper_main() -> ! {
+    #[cfg(target_os = "linux")]
+    match linux::serve() {
+        Ok(()) => std::process::exit(0),
+        Err(error) => linux::warn(format_args!("the helper for native jobs failed: {error}")),
+    }
+    std::process::exit(1)
+}

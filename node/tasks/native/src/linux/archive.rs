@@ -1,0 +1,139 @@
+//! Writes the output archive of a part. All its processes have died, so its files no longer change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File, Metadata};
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use mesh30k_types::blob::check_path;
+use mesh30k_types::failure::Failure;
+use mesh30k_types::output::{EXIT_TEXT_BYTES_MAX, Exit, INDEX_BYTES_MAX, LogStream, OutputIndex};
+use rustix::fs::SeekFrom;
+
+use super::disk;
+use crate::part_dir::{PartDir, grant_access};
+use crate::protocol::Launch;
+
+/// The holes of sparse files become zeros in the archive, up to this many.
+const HOLE_BYTES_MAX: u64 = 1 << 30;
+/// What the index stores for a file besides its name, at most.
+const ENTRY_BYTES: usize = 16;
+const SHOWN_NAME_CHARS_MAX: usize = 150;
+
+/// Writes the archive and returns the exit in it. If a successful program's file is left out, the exit says why.
+pub(super) fn write(launch: &Launch, dir: &PartDir, exit: Exit) -> Result<Exit, Failure> {
+    let stdout = dir.log(LogStream::Stdout);
+    let stderr = dir.log(LogStream::Stderr);
+    let stdout_bytes = metadata(&stdout)?.map_or(0, |log| log.len());
+    let stderr_bytes = metadata(&stderr)?.map_or(0, |log| log.len());
+    let mut selection = Selection {
+        out: dir.out(),
+        index: OutputIndex { exit, stdout_bytes, stderr_bytes, files: BTreeMap::new(), executables: BTreeSet::new() },
+        bytes_left: launch.limits.written_bytes.unwrap_or(u64::MAX).saturating_sub(stdout_bytes + stderr_bytes),
+        hole_bytes_left: HOLE_BYTES_MAX,
+        index_bytes_left: INDEX_BYTES_MAX - 2 * EXIT_TEXT_BYTES_MAX,
+    };
+    grant_access(&dir.work())?;
+    selection.walk()?;
+    let index = selection.index;
+
+    let mut contents = vec![(stdout, stdout_bytes), (stderr, stderr_bytes)];
+    contents.extend(index.files.iter().map(|(name, size)| (dir.out().join(name), *size)));
+    disk::check_last_room(&launch.output, contents.iter().map(|(_, size)| size).sum())?;
+    let mut archive = File::options().write(true).open(&*launch.output)?;
+    archive.write_all(&index.to_bytes())?;
+    for (path, size) in contents.into_iter().filter(|(_, size)| *size > 0) {
+        if io::copy(&mut File::open(path)?.take(size), &mut archive)? < size {
+            return Err(io::Error::from(ErrorKind::UnexpectedEof).into());
+        }
+    }
+    Ok(index.exit)
+}
+
+fn metadata(path: &Path) -> io::Result<Option<Metadata>> {
+    match path.symlink_metadata() {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        metadata => metadata.map(Some),
+    }
+}
+
+/// The files that go into the archive, and the room that remains.
+struct Selection {
+    out: PathBuf,
+    index: OutputIndex,
+    bytes_left: u64,
+    hole_bytes_left: u64,
+    index_bytes_left: usize,
+}
+
+impl Selection {
+    fn walk(&mut self) -> io::Result<()> {
+        let mut pending = Vec::new();
+        match metadata(&self.out)? {
+            Some(out) if out.is_dir() => pending.push(PathBuf::new()),
+            Some(_) => self.reject(Path::new(""), "is no longer a directory"),
+            None => {}
+        }
+        while let Some(parent) = pending.pop() {
+            let dir = self.out.join(&parent);
+            grant_access(&dir)?;
+            for entry in fs::read_dir(dir)? {
+                let entry = entry?;
+                let path = parent.join(entry.file_name());
+                let metadata = entry.metadata()?;
+                match path.to_str().filter(|name| check_path(name).is_ok()) {
+                    None => self.reject(&path, "has a name that is too long, has a backslash or is not UTF-8"),
+                    Some(name) if metadata.is_file() => self.add(name, &metadata)?,
+                    Some(_) if metadata.is_dir() => pending.push(path),
+                    Some(_) if metadata.is_symlink() => self.reject(&path, "is a symbolic link; copy the file instead"),
+                    Some(_) => self.reject(&path, "is a device, a FIFO or a socket"),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, name: &str, metadata: &Metadata) -> io::Result<()> {
+        let path = self.out.join(name);
+        if metadata.mode() & libc::S_IRUSR == 0 {
+            grant_access(&path)?;
+        }
+        let is_executable = metadata.mode() & libc::S_IXUSR != 0;
+        let index_bytes = ENTRY_BYTES + name.len() * (1 + usize::from(is_executable));
+        let hole_bytes = hole_bytes(&path, metadata)?;
+        if hole_bytes > self.hole_bytes_left {
+            self.reject(Path::new(name), &format!("is sparse, with {} MiB of holes; compress it", hole_bytes >> 20));
+        } else if index_bytes > self.index_bytes_left {
+            self.reject(Path::new(""), &format!("has over {} files; pack them with tar", self.index.files.len()));
+        } else if metadata.len() > self.bytes_left {
+            self.fail(Exit::OutputLimit);
+        } else {
+            self.hole_bytes_left -= hole_bytes;
+            self.index_bytes_left -= index_bytes;
+            self.bytes_left -= metadata.len();
+            self.index.files.insert(name.to_owned(), metadata.len());
+            self.index.executables.extend(is_executable.then(|| name.to_owned()));
+        }
+        Ok(())
+    }
+
+    fn reject(&mut self, path: &Path, reason: &str) {
+        let name: String = path.to_string_lossy().chars().take(SHOWN_NAME_CHARS_MAX).collect();
+        self.fail(Exit::InvalidOutput(format!("out/{} {reason}", name.escape_debug())));
+    }
+
+    /// Records the first thing that went wrong.
+    fn fail(&mut self, exit: Exit) {
+        if self.index.exit == Exit::Code(0) {
+            self.index.exit = exit;
+        }
+    }
+}
+
+fn hole_bytes(path: &Path, metadata: &Metadata) -> io::Result<u64> {
+    let missing_bytes = metadata.len() - disk::stored_bytes(metadata);
+    // A file also has fewer blocks if the file system compresses it.
+    let is_sparse = missing_bytes > 0 && rustix::fs::seek(File::open(path)?, SeekFrom::Hole(0))? < metadata.len();
+    Ok(if is_sparse { missing_bytes } else { 0 })
+}

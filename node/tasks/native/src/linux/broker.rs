@@ -1,0 +1,240 @@
+//! The system call broker: decides the calls that depend on a path or an address, which a filter cannot read.
+//!
+//! Another thread of the job could change an argument after the broker has checked it. So the broker copies the
+//! argument and makes the call itself. It lets a call continue only if Landlock still checks that call, or if the
+//! decision rests on registers alone.
+//!
+//! It also gives a job without namespaces a private `/dev/shm`, which Python's `multiprocessing` needs.
+#![expect(clippy::disallowed_methods, reason = "the helper has no supervisor, and a panic affects only its part")]
+
+use std::ffi::OsStr;
+use std::net::IpAddr;
+use std::os::fd::{OwnedFd, RawFd};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io, thread};
+
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, Timespec, Timestamps};
+use rustix::io::{Errno, retry_on_intr};
+
+use super::caller::Caller;
+use super::seccomp::{Filter, SIGNAL_CALLS, SYS_FCHMODAT2};
+use super::sys::{self, Listener};
+use super::{network, processes};
+use crate::protocol::Access;
+
+/// Each blocking `connect` gets a thread, up to this many. Further calls wait.
+const THREADS_MAX: usize = 64;
+
+pub(super) struct Broker {
+    pub(super) listener: Listener,
+    /// The job's own directories, by the names that it uses.
+    pub(super) own_dirs: Vec<PathBuf>,
+    /// The directory that stands in for `/dev/shm`. Only the broker can create entries there.
+    pub(super) shared_memory: PathBuf,
+    pub(super) access: Access,
+}
+
+enum Verdict {
+    Done,
+    Opened(OwnedFd),
+    Continue,
+    /// Another thread will answer.
+    Deferred,
+}
+
+/// Returns whether this kernel, and the container if there is one, let a broker connect a job's sockets.
+pub(super) fn can_connect() -> bool {
+    // A filter applies to one thread, so a temporary thread can try it.
+    let trial = thread::Builder::new().spawn(|| {
+        sys::install_filter(&Filter::for_shared_network()?.0)?;
+        Caller { thread: std::process::id() }.duplicate(libc::STDIN_FILENO)
+    });
+    trial.is_ok_and(|trial| matches!(trial.join(), Ok(Ok(_))))
+}
+
+impl Broker {
+    /// Answers calls on a new thread until the job's last process is gone. Without that thread, the calls fail.
+    pub(super) fn start(self) -> io::Result<()> {
+        thread::Builder::new().spawn(move || Arc::new(self).serve()).map(drop)
+    }
+
+    fn serve(self: Arc<Self>) -> io::Result<()> {
+        loop {
+            let mut events = [PollFd::new(&self.listener.0, PollFlags::IN)];
+            retry_on_intr(|| poll(&mut events, None))?;
+            if events[0].revents().contains(PollFlags::HUP) {
+                return Ok(());
+            }
+            // This fails if a signal has interrupted the caller meanwhile.
+            if let Ok(call) = self.listener.receive() {
+                self.answer(call.id, self.decide(&call));
+            }
+        }
+    }
+
+    fn answer(&self, id: u64, verdict: io::Result<Verdict>) {
+        let answered = verdict.and_then(|verdict| match verdict {
+            Verdict::Done => self.listener.respond(id, 0, 0),
+            Verdict::Opened(file) => self.listener.respond_with(id, &file),
+            Verdict::Continue => self.listener.respond(id, 0, libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32),
+            Verdict::Deferred => Ok(()),
+        });
+        if let Err(error) = answered {
+            // This fails only if the caller has died.
+            drop(self.listener.respond(id, error.raw_os_error().unwrap_or(libc::EFAULT), 0));
+        }
+    }
+
+    fn decide(self: &Arc<Self>, call: &libc::seccomp_notif) -> io::Result<Verdict> {
+        let caller = &Caller { thread: call.pid };
+        let [first, second, third, fourth, ..] = call.data.args;
+        let descriptor = first as RawFd;
+        let own = |base, pointer, flags: u64| {
+            let path = if pointer == 0 { PathBuf::new() } else { caller.read_path(pointer)? };
+            let follows = flags & libc::AT_SYMLINK_NOFOLLOW as u64 == 0;
+            self.check_own(caller.resolve(base, &path, if follows { OFlags::empty() } else { OFlags::NOFOLLOW })?)
+        };
+        let shared = |pointer| {
+            let path = caller.read_path(pointer).ok().filter(|path| path.parent() == Some(Path::new("/dev/shm")))?;
+            Some(self.shared_memory.join(path.file_name()?))
+        };
+        match libc::c_long::from(call.data.nr) {
+            libc::SYS_connect => self.connect(call.id, caller, descriptor, second, third as u32),
+            libc::SYS_fchmod => change_mode(&own(descriptor, 0, 0)?, second),
+            libc::SYS_fchmodat => change_mode(&own(descriptor, second, 0)?, third),
+            SYS_FCHMODAT2 => change_mode(&own(descriptor, second, fourth)?, third),
+            libc::SYS_utimensat => change_times(&own(descriptor, second, fourth)?, caller, third),
+            libc::SYS_openat => open_shared(shared(second), third),
+            libc::SYS_linkat => link_shared(shared(second).zip(shared(fourth))),
+            libc::SYS_unlinkat => unlink_shared(shared(second)),
+            #[cfg(target_arch = "x86_64")]
+            libc::SYS_chmod => change_mode(&own(libc::AT_FDCWD, first, 0)?, second),
+            #[cfg(target_arch = "x86_64")]
+            libc::SYS_link => link_shared(shared(first).zip(shared(second))),
+            #[cfg(target_arch = "x86_64")]
+            libc::SYS_unlink => unlink_shared(shared(first)),
+            number if SIGNAL_CALLS.contains(&number) => check_signal(first as i32),
+            _ => Err(Errno::NOSYS.into()),
+        }
+    }
+
+    fn check_own(&self, file: OwnedFd) -> io::Result<OwnedFd> {
+        let path = fs::read_link(sys::path_of(&file))?;
+        if self.own_dirs.iter().any(|dir| path.starts_with(dir)) { Ok(file) } else { Err(Errno::ACCESS.into()) }
+    }
+
+    fn connect(
+        self: &Arc<Self>,
+        id: u64,
+        caller: &Caller,
+        descriptor: RawFd,
+        pointer: u64,
+        length: u32,
+    ) -> io::Result<Verdict> {
+        let mut address = vec![0; size_of::<libc::sockaddr_storage>().min(length as usize)];
+        caller.read(pointer, &mut address)?;
+        let socket = caller.duplicate(descriptor)?;
+        let socket_file = self.check_address(caller, &socket, &address)?;
+        // If the caller has died, its ID may belong to another process by now.
+        if !self.listener.is_waiting(id) {
+            return Err(Errno::SRCH.into());
+        }
+        let may_block = !rustix::fs::fcntl_getfl(&socket)?.contains(OFlags::NONBLOCK);
+        let connect = move || {
+            if let Some(file) = &socket_file {
+                address.splice(size_of::<libc::sa_family_t>().., sys::path_of(file).into_bytes());
+            }
+            sys::connect(&socket, &address).map(|()| Verdict::Done)
+        };
+        self.finish(id, may_block, connect)
+    }
+
+    fn finish(
+        self: &Arc<Self>,
+        id: u64,
+        may_block: bool,
+        call: impl FnOnce() -> io::Result<Verdict> + Send + 'static,
+    ) -> io::Result<Verdict> {
+        if !may_block || Arc::strong_count(self) > THREADS_MAX {
+            return call();
+        }
+        let broker = Arc::clone(self);
+        thread::Builder::new().spawn(move || broker.answer(id, call()))?;
+        Ok(Verdict::Deferred)
+    }
+
+    /// Fails if the job may not connect to an encoded `sockaddr`. Returns the file of a Unix socket.
+    fn check_address(&self, caller: &Caller, socket: &OwnedFd, address: &[u8]) -> io::Result<Option<OwnedFd>> {
+        let host = match i32::from(u16::from_ne_bytes(bytes_at(address, 0)?)) {
+            libc::AF_UNSPEC => return Ok(None),
+            libc::AF_INET => IpAddr::from(bytes_at::<4>(address, 4)?),
+            libc::AF_INET6 => IpAddr::from(bytes_at::<16>(address, 8)?).to_canonical(),
+            libc::AF_UNIX => {
+                let name = address.get(2..).and_then(|name| name.split(|byte| *byte == 0).next());
+                // An abstract address starts with NUL.
+                let path = OsStr::from_bytes(name.filter(|name| !name.is_empty()).ok_or(Errno::ACCESS)?);
+                return self.check_own(caller.resolve(libc::AT_FDCWD, Path::new(path), OFlags::empty())?).map(Some);
+            }
+            _ => return Err(Errno::AFNOSUPPORT.into()),
+        };
+        let port = u16::from_be_bytes(bytes_at(address, 2)?);
+        // Programs connect UDP sockets to find routes. Denying that would gain nothing, because `sendto` is open.
+        if sys::socket_type(socket)? != libc::SOCK_DGRAM {
+            network::check_destination(&self.access, host, port)?;
+        }
+        Ok(None)
+    }
+}
+
+fn bytes_at<const N: usize>(bytes: &[u8], offset: usize) -> Result<[u8; N], Errno> {
+    bytes.get(offset..).and_then(<[u8]>::first_chunk).copied().ok_or(Errno::INVAL)
+}
+
+fn change_mode(file: &OwnedFd, mode: u64) -> io::Result<Verdict> {
+    rustix::fs::chmod(sys::path_of(file), Mode::from_raw_mode(mode as u32) - Mode::SUID - Mode::SGID)?;
+    Ok(Verdict::Done)
+}
+
+fn change_times(file: &OwnedFd, caller: &Caller, pointer: u64) -> io::Result<Verdict> {
+    let time = |offset| -> io::Result<Timespec> {
+        if pointer == 0 {
+            return Ok(Timespec { tv_sec: 0, tv_nsec: rustix::fs::UTIME_NOW });
+        }
+        let mut fields = [[0; 8]; 2];
+        caller.read(pointer.saturating_add(offset), fields.as_flattened_mut())?;
+        let [tv_sec, tv_nsec] = fields.map(i64::from_ne_bytes);
+        Ok(Timespec { tv_sec, tv_nsec })
+    };
+    let times = Timestamps { last_access: time(0)?, last_modification: time(size_of::<Timespec>() as u64)? };
+    rustix::fs::utimensat(CWD, sys::path_of(file), &times, AtFlags::empty())?;
+    Ok(Verdict::Done)
+}
+
+fn open_shared(path: Option<PathBuf>, flags: u64) -> io::Result<Verdict> {
+    let Some(path) = path else { return Ok(Verdict::Continue) };
+    let creation = OFlags::from_bits_retain(flags as u32) & (OFlags::CREATE | OFlags::EXCL | OFlags::TRUNC);
+    let flags = creation | OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    Ok(Verdict::Opened(rustix::fs::open(path, flags, Mode::RUSR | Mode::WUSR)?))
+}
+
+fn link_shared(paths: Option<(PathBuf, PathBuf)>) -> io::Result<Verdict> {
+    paths.map_or(Ok(Verdict::Continue), |(old, new)| fs::hard_link(old, new).map(|()| Verdict::Done))
+}
+
+fn unlink_shared(path: Option<PathBuf>) -> io::Result<Verdict> {
+    path.map_or(Ok(Verdict::Continue), |path| fs::remove_file(path).map(|()| Verdict::Done))
+}
+
+/// Allows a signal to the job's own processes and groups. `target` is the first argument of `kill`.
+fn check_signal(target: i32) -> io::Result<Verdict> {
+    let is_own = match target {
+        // The filter keeps the job out of the helper's group.
+        0 => true,
+        1.. => processes::is_descendant(target),
+        _ => processes::list().iter().any(|process| -process.group == target),
+    };
+    if is_own { Ok(Verdict::Continue) } else { Err(Errno::SRCH.into()) }
+}

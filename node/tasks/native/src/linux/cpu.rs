@@ -1,0 +1,64 @@
+//! The cores and the priority of a part.
+
+use std::fs::{self, File};
+use std::io;
+
+use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu};
+
+use super::{processes, sys};
+
+/// The cores of one part. Dropping it frees them.
+pub(super) struct Cores {
+    pub(super) set: CpuSet,
+    _locks: Vec<File>,
+}
+
+impl Cores {
+    /// Picks `count` cores, and shares one with another part only if too few are free.
+    ///
+    /// A part locks each core's directory in sysfs, so that several nodes on one machine also avoid each other.
+    pub(super) fn claim(count: u32) -> io::Result<Self> {
+        let allowed = sched_getaffinity(None)?;
+        // The scheduler has just woken this process, probably on an idle core.
+        let current = sched_getcpu();
+        let candidates = (current..CpuSet::MAX_CPU).chain(0..current).filter(|core| allowed.is_set(*core));
+        let mut set = CpuSet::new();
+        let mut locks = Vec::new();
+        let mut busy = Vec::new();
+        let wanted = count.max(1) as usize;
+        for core in candidates.take(allowed.count() as usize) {
+            match File::open(format!("/sys/devices/system/cpu/cpu{core}")) {
+                Ok(lock) if lock.try_lock().is_ok() => {
+                    set.set(core);
+                    locks.push(lock);
+                }
+                _ => busy.push(core),
+            }
+            if locks.len() == wanted {
+                break;
+            }
+        }
+        busy.into_iter().take(wanted - locks.len()).for_each(|core| set.set(core));
+        Ok(Self { set, _locks: locks })
+    }
+}
+
+/// Makes the calling process yield CPU and memory to its helper and to the node. Runs in the child.
+pub(super) fn lower_priority(is_foreign: bool) -> io::Result<()> {
+    // Some container runtimes refuse these two settings. The job is still confined without them.
+    drop(fs::write("/proc/self/oom_score_adj", "1000"));
+    if is_foreign {
+        drop(sys::schedule_when_idle());
+    }
+    Ok(rustix::process::setpriority_process(None, 19)?)
+}
+
+/// Gives a session the lowest priority. With autogroups, a process's niceness counts only within its session.
+///
+/// The kernel limits the rate of these changes, so the caller tries again with each sample.
+pub(super) fn lower_session(member: i32) {
+    let path = format!("/proc/{member}/autogroup");
+    if processes::read(&path).is_some_and(|group| !group.trim_end().ends_with("nice 19")) {
+        drop(fs::write(path, "19"));
+    }
+}

@@ -1,0 +1,69 @@
+//! Creates a part's directory and fills it with the inputs.
+//!
+//! Inputs are copies, which a job may change, and which cost nothing on a file system with reflinks. Hard links would
+//! let it change the blob store. With bubblewrap, large files are mounted read-only instead.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::Path;
+
+use mesh30k_types::failure::Failure;
+
+use super::{disk, user};
+use crate::enforcement::Confinement;
+use crate::part_dir::PartDir;
+use crate::protocol::{Input, Launch};
+
+const SHARED_BYTES_MIN: u64 = 16 << 20;
+/// The time that bubblewrap needs is quadratic in the number of mounts.
+const SHARED_FILES_MAX: usize = 256;
+
+/// A blob to mount over an empty file in the working directory.
+pub(super) struct SharedFile<'a> {
+    pub(super) source: &'a Path,
+    pub(super) name: &'a str,
+}
+
+pub(super) fn prepare<'a>(launch: &'a Launch, dir: &PartDir) -> Result<Vec<SharedFile<'a>>, Failure> {
+    [dir.0.clone(), dir.work(), dir.out(), dir.temp(), dir.shared_memory()].iter().try_for_each(fs::create_dir)?;
+    disk::check_room(&dir.0, 0)?;
+    if let Some(stdin) = &launch.stdin {
+        copy(stdin, File::create_new(dir.stdin())?, dir)?;
+    }
+    let mut shared = Vec::new();
+    for (name, input) in &launch.inputs {
+        let path = dir.work().join(name);
+        let explain = |error: io::Error| match error.kind() {
+            ErrorKind::InvalidFilename => Failure::invalid(format!("cannot create the input {name:?}: {error}")),
+            _ => error.into(),
+        };
+        let Input::File { source, is_executable } = input else {
+            fs::create_dir_all(path).map_err(explain)?;
+            continue;
+        };
+        path.parent().map_or(Ok(()), fs::create_dir_all).map_err(explain)?;
+        let mode = if *is_executable { 0o755 } else { 0o644 };
+        let file = File::options().write(true).create_new(true).mode(mode).open(path).map_err(explain)?;
+        if !is_executable && shared.len() < SHARED_FILES_MAX && can_share(launch, source)? {
+            shared.push(SharedFile { source, name });
+        } else {
+            copy(source, file, dir)?;
+        }
+    }
+    Ok(shared)
+}
+
+fn can_share(launch: &Launch, source: &Path) -> io::Result<bool> {
+    let metadata = source.metadata()?;
+    Ok(launch.confinement == Confinement::Bubblewrap
+        && metadata.len() >= SHARED_BYTES_MIN
+        && (metadata.mode() & libc::S_IROTH != 0 || user::separate_id(launch).is_none()))
+}
+
+fn copy(source: &Path, mut target: File, dir: &PartDir) -> Result<(), Failure> {
+    let mut source = File::open(source)?;
+    disk::check_room(&dir.0, source.metadata()?.len())?;
+    io::copy(&mut source, &mut target)?;
+    Ok(())
+}

@@ -1,0 +1,96 @@
+//! Confinement with Landlock, for machines that block user namespaces.
+//!
+//! Landlock guards the contents of files, and other processes' memory. The seccomp filter and the broker guard the
+//! rest: file attributes, sockets, and signals on older kernels.
+
+use std::path::Path;
+use std::{fs, io};
+
+use landlock::{
+    ABI, Access as _, AccessFs, BitFlags, PathBeneath, Ruleset, RulesetAttr as _, RulesetCreated,
+    RulesetCreatedAttr as _, RulesetError, RulesetStatus, Scope,
+};
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
+use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabilities};
+
+use super::exposure::{Exposure, Rule};
+use super::sys;
+use crate::part_dir::PartDir;
+use crate::protocol::Launch;
+
+/// We use the features of this version as far as the kernel has them.
+const VERSION: ABI = ABI::V6;
+/// Older versions let a job truncate any file of the owner.
+const VERSION_MIN: ABI = ABI::V3;
+/// Landlock cannot hide that these exist, and libraries such as joblib fail if they then cannot read them.
+const KERNEL_DIRS: [&str; 3] = ["/proc", "/sys/fs/cgroup", "/sys/kernel/mm/transparent_hugepage"];
+const DEVICES: [&str; 5] = ["/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom"];
+
+pub(super) fn can_scope_signals() -> io::Result<bool> {
+    Ok(sys::landlock_version()? >= ABI::V6 as libc::c_long)
+}
+
+pub(super) fn ruleset(launch: &Launch, dir: &PartDir, exposure: &Exposure) -> io::Result<RulesetCreated> {
+    if !sys::landlock_version().is_ok_and(|version| version >= VERSION_MIN as libc::c_long) {
+        return Err(io::Error::new(io::ErrorKind::Unsupported, "it needs Linux 6.2 with Landlock enabled"));
+    }
+    let read = AccessFs::from_read(VERSION);
+    let write = AccessFs::from_all(VERSION) & !(AccessFs::MakeBlock | AccessFs::MakeChar);
+    let hidden: Vec<_> = exposure.paths(Rule::Hide).collect();
+    let mut ruleset = deny_all().map_err(io::Error::other)?;
+    for path in exposure.paths(Rule::Read).chain(KERNEL_DIRS.map(Path::new)).chain([&*dir.stdin()]) {
+        allow_except(&mut ruleset, path, read, &hidden)?;
+    }
+    for path in exposure.paths(Rule::Write).chain([&*dir.work(), &*dir.temp()]) {
+        allow_except(&mut ruleset, path, write, &hidden)?;
+    }
+    for device in launch.access.devices.iter().map(|device| &**device).chain(DEVICES.map(Path::new)) {
+        allow(&mut ruleset, device, AccessFs::from_file(VERSION))?;
+    }
+    Ok(ruleset)
+}
+
+/// Runs in the child. It also sets `no_new_privs`, so root does not get its capabilities back from `exec`.
+pub(super) fn enter(ruleset: RulesetCreated) -> io::Result<()> {
+    if ruleset.restrict_self().map_err(io::Error::other)?.ruleset == RulesetStatus::NotEnforced {
+        return Err(Errno::NOSYS.into());
+    }
+    // A hardened systemd unit may forbid `capset`.
+    if capabilities(None)?.permitted.is_empty() {
+        return Ok(());
+    }
+    let none = CapabilitySet::empty();
+    Ok(set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?)
+}
+
+fn deny_all() -> Result<RulesetCreated, RulesetError> {
+    Ruleset::default().handle_access(AccessFs::from_all(VERSION))?.scope(Scope::from_all(VERSION))?.create()
+}
+
+/// Landlock has no rules that deny. So a directory with hidden descendants gets a rule for each of its other entries.
+fn allow_except(
+    ruleset: &mut RulesetCreated,
+    path: &Path,
+    access: BitFlags<AccessFs>,
+    hidden: &[&Path],
+) -> io::Result<()> {
+    let below: Vec<_> = hidden.iter().copied().filter(|hidden| hidden.starts_with(path)).collect();
+    if below.is_empty() {
+        return allow(ruleset, path, access);
+    }
+    if below.contains(&path) {
+        return Ok(());
+    }
+    if !below.iter().any(|hidden| hidden.is_dir()) {
+        allow(ruleset, path, AccessFs::ReadDir.into())?;
+    }
+    fs::read_dir(path)?.try_for_each(|entry| allow_except(ruleset, &entry?.path(), access, &below))
+}
+
+fn allow(ruleset: &mut RulesetCreated, path: &Path, access: BitFlags<AccessFs>) -> io::Result<()> {
+    match rustix::fs::open(path, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty()) {
+        Err(Errno::NOENT) => Ok(()),
+        file => ruleset.add_rule(PathBeneath::new(file?, access)).map(drop).map_err(io::Error::other),
+    }
+}

@@ -1,0 +1,82 @@
+//! Measures the memory of a part by polling `/proc`. The page cache does not count, because the kernel can reclaim it.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+
+use super::disk;
+use super::processes::{self, Process};
+
+/// The memory that processes have mapped.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Mapped {
+    pub(super) anonymous_bytes: u64,
+    pub(super) shared_bytes: u64,
+}
+
+impl Mapped {
+    /// Returns an upper bound, which counts a page once for each process that shares it after a fork.
+    pub(super) fn resident(processes: &[Process]) -> Self {
+        Self::sum(processes.iter().filter_map(Self::resident_of))
+    }
+
+    /// Counts each page once (PSS). This is slow, because the kernel visits every page.
+    pub(super) fn proportional(processes: &[Process]) -> Self {
+        let measure = |process| {
+            // A process that is not dumpable hides its mappings.
+            Self::read(process, "smaps_rollup", ["Pss_Anon:", "SwapPss:", "Pss_Shmem:"])
+                .or_else(|| Self::resident_of(process))
+        };
+        Self::sum(processes.iter().filter_map(measure))
+    }
+
+    fn resident_of(process: &Process) -> Option<Self> {
+        Self::read(process, "status", ["RssAnon:", "VmSwap:", "RssShmem:"])
+    }
+
+    fn read(process: &Process, file: &str, labels: [&str; 3]) -> Option<Self> {
+        let text = processes::read(process.entry(file))?;
+        let [anonymous_kib, swapped_kib, shared_kib] = labels.map(|label| processes::field(&text, label));
+        Some(Self { anonymous_bytes: (anonymous_kib? + swapped_kib?) << 10, shared_bytes: shared_kib? << 10 })
+    }
+
+    fn sum(parts: impl Iterator<Item = Self>) -> Self {
+        parts.fold(Self::default(), |sum, part| Self {
+            anonymous_bytes: sum.anonymous_bytes + part.anonymous_bytes,
+            shared_bytes: sum.shared_bytes + part.shared_bytes,
+        })
+    }
+
+    /// Adds the files that live in memory. They may be what the shared mappings show, so only the larger sum counts.
+    pub(super) fn total_bytes(self, file_bytes: u64) -> u64 {
+        self.anonymous_bytes + self.shared_bytes.max(file_bytes)
+    }
+}
+
+/// The open files that no directory lists: memfds and deleted files.
+#[derive(Default)]
+pub(super) struct Unnamed {
+    pub(super) memory_bytes: u64,
+    pub(super) disk_bytes: u64,
+}
+
+impl Unnamed {
+    pub(super) fn of(processes: &[Process]) -> Self {
+        let mut sizes = Self::default();
+        let mut seen = BTreeSet::new();
+        let listings = processes.iter().filter_map(|process| fs::read_dir(process.entry("fd")).ok());
+        for link in listings.flatten().flatten().map(|entry| entry.path()) {
+            let Ok(file) = link.metadata() else { continue };
+            if !file.is_file() || file.nlink() > 0 || !seen.insert((file.dev(), file.ino())) {
+                continue;
+            }
+            let Ok(name) = link.read_link() else { continue };
+            if name.to_string_lossy().starts_with("/memfd:") || name.parent().is_some_and(|dir| dir.ends_with("shm")) {
+                sizes.memory_bytes += disk::stored_bytes(&file);
+            } else {
+                sizes.disk_bytes += disk::stored_bytes(&file);
+            }
+        }
+        sizes
+    }
+}

@@ -1,0 +1,82 @@
+//! The temporary directory of one part. A job can write to its subdirectories, but not to the directory itself.
+
+use std::fs::{self, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use mesh30k_types::output::LogStream;
+
+#[derive(Clone, Debug)]
+pub(crate) struct PartDir(pub(crate) PathBuf);
+
+impl PartDir {
+    pub(crate) fn work(&self) -> PathBuf {
+        self.0.join("job")
+    }
+
+    pub(crate) fn out(&self) -> PathBuf {
+        self.0.join("job/out")
+    }
+
+    /// The job's `$TMPDIR` and `$HOME`.
+    pub(crate) fn temp(&self) -> PathBuf {
+        self.0.join("tmp")
+    }
+
+    /// The job's `/dev/shm`.
+    pub(crate) fn shared_memory(&self) -> PathBuf {
+        self.0.join("shm")
+    }
+
+    pub(crate) fn stdin(&self) -> PathBuf {
+        self.0.join("stdin")
+    }
+
+    /// The file of a stream. It exists once the job has written to that stream.
+    pub(crate) fn log(&self, stream: LogStream) -> PathBuf {
+        self.0.join(match stream {
+            LogStream::Stdout => "stdout",
+            LogStream::Stderr => "stderr",
+        })
+    }
+
+    /// Removes the directory, whatever the permissions and the depth of its contents.
+    ///
+    /// Each subdirectory moves to the top before it is listed. This needs no recursion and no long paths, and a job
+    /// cannot replace it with a link there.
+    pub(crate) fn remove(&self) -> io::Result<()> {
+        let mut pending = fs::read_dir(&self.0)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+        while let Some(path) = pending.pop() {
+            if remove_leaf(&path, path.symlink_metadata()?.is_dir())? {
+                continue;
+            }
+            grant_access(&path)?;
+            for entry in fs::read_dir(&path)? {
+                let entry = entry?;
+                let child = entry.path();
+                if !remove_leaf(&child, entry.file_type()?.is_dir())? {
+                    let moved = self.0.join(std::os::unix::fs::DirEntryExt::ino(&entry).to_string());
+                    // Moving a directory rewrites its `..` entry, which needs write access.
+                    fs::rename(&child, &moved).or_else(|_| grant_access(&child).and(fs::rename(&child, &moved)))?;
+                    pending.push(moved);
+                }
+            }
+            fs::remove_dir(&path)?;
+        }
+        fs::remove_dir(&self.0)
+    }
+}
+
+/// Gives the owner back the permissions that a job may have removed.
+pub(crate) fn grant_access(path: &Path) -> io::Result<()> {
+    fs::set_permissions(path, Permissions::from_mode(0o700))
+}
+
+/// Removes a file or an empty directory. Returns `false` for a directory that is not empty.
+fn remove_leaf(path: &Path, is_dir: bool) -> io::Result<bool> {
+    match if is_dir { fs::remove_dir(path) } else { fs::remove_file(path) } {
+        Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => Ok(false),
+        removed => removed.map(|()| true),
+    }
+}

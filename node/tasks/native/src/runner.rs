@@ -1,0 +1,457 @@
+//! The runner: turns a job into a launch, and gives it to a helper process.
+#![expect(clippy::disallowed_methods, reason = "a panic reaches the caller as a failure, or only delays a cleanup")]
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Read as _, Seek as _};
+use std::net::Ipv6Addr;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::path::{self, Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use mesh30k_ledger::types::Hash;
+use mesh30k_types::blob::{Tree, TreeEntry};
+use mesh30k_types::failure::{Failure, FailureCode};
+use mesh30k_types::native::{Capacity, NativeJob};
+use mesh30k_types::output::{Exit, OutputIndex};
+use tokio::net::TcpSocket;
+use tokio::sync::{OnceCell, watch};
+
+use crate::enforcement::{Confinement, Enforcement};
+use crate::gpu::{Gpu, GpuPool};
+use crate::logs::Logs;
+use crate::part_dir::PartDir;
+use crate::pool::HelperPool;
+use crate::protocol::{Access, Features, HostPath, Input, Launch, Limits, NativeExecution, Server};
+use crate::view;
+
+/// The variables from which numerical libraries take their number of threads.
+const THREAD_VARIABLES: [&str; 7] = [
+    "OMP_NUM_THREADS",
+    "OPENBLAS_NUM_THREADS",
+    "MKL_NUM_THREADS",
+    "BLIS_NUM_THREADS",
+    "NUMEXPR_NUM_THREADS",
+    "NUMBA_NUM_THREADS",
+    "JULIA_NUM_THREADS",
+];
+/// Only this much of the end of a tool's stdout, and of its stderr, is returned.
+const TOOL_LOG_BYTES_MAX: u64 = 32 << 20;
+const FINGERPRINTS_MAX: usize = 1_024;
+const TRIAL_TIMEOUT_MS: u64 = 60_000;
+const TRIAL_MEMORY_BYTES: u64 = 256 << 20;
+/// Runs conda's activation scripts, and then its arguments. The scripts get neither those, nor stdin and stdout.
+const ACTIVATION: &str = r#"_mesh30k_activate() {
+    for _script in "$CONDA_PREFIX"/etc/conda/activate.d/*.sh; do [ -f "$_script" ] && . "$_script"; done
+}
+_mesh30k_activate </dev/null >&2
+exec "$@"
+"#;
+
+/// The configuration of a [`Runner`].
+#[derive(Clone, Debug)]
+pub struct RunnerSettings {
+    /// The directory for running parts. No other runner may use it.
+    pub dir: PathBuf,
+    /// Directories that jobs must not read, even below `/opt` or `/usr`. `dir` and `$HOME` are always private.
+    pub private_dirs: Vec<PathBuf>,
+    /// More directories that jobs may read.
+    pub extra_paths: Vec<PathBuf>,
+    /// Whether jobs run even if this machine cannot confine them.
+    pub allows_unconfined: bool,
+    /// The command line of a process that calls [`helper_main`](crate::helper_main).
+    pub helper: Vec<OsString>,
+}
+
+/// One part to run.
+pub struct NativeRun {
+    pub job: NativeJob,
+    pub stdin: PathBuf,
+    /// The tree of each of the job's mounts.
+    pub mounts: Vec<Tree>,
+    /// Where the content of each file in `mounts` is stored.
+    pub files: BTreeMap<Hash, PathBuf>,
+    /// The prefix of the job's environment.
+    pub environment: Option<PathBuf>,
+    pub grant: Capacity,
+    /// The host's limit on what the part writes.
+    pub scratch_bytes: Option<u64>,
+    /// The file that receives the output archive.
+    pub output: PathBuf,
+    pub logs: Logs,
+    /// Whether the job is another node's, and therefore gets the lowest priority.
+    pub is_foreign: bool,
+    /// The part's processes are stopped while this is `true`.
+    pub suspended: watch::Receiver<bool>,
+}
+
+/// A package manager to run in confinement, with the network. Its paths are the same inside and outside.
+pub(crate) struct Tool {
+    pub(crate) program: PathBuf,
+    pub(crate) args: Vec<String>,
+    pub(crate) env: BTreeMap<String, String>,
+    pub(crate) work_dir: PathBuf,
+    pub(crate) writable: Vec<PathBuf>,
+    pub(crate) readable: Vec<PathBuf>,
+    pub(crate) timeout: Duration,
+    /// Limit on the logs and on the growth of the writable directories.
+    pub(crate) bytes_max: u64,
+    pub(crate) needs_network: bool,
+    /// The servers that it may reach even if they are on this machine.
+    pub(crate) servers: Vec<Server>,
+}
+
+pub(crate) struct ToolOutput {
+    pub(crate) exit: Exit,
+    pub(crate) stdout: Vec<u8>,
+    pub(crate) stderr: Vec<u8>,
+}
+
+/// Runs native jobs. It does not queue: the caller decides how many run at once.
+#[derive(Clone)]
+pub struct Runner(Arc<Shared>);
+
+struct Shared {
+    parts_dir: PathBuf,
+    next_part: AtomicU64,
+    access: watch::Sender<Access>,
+    /// Sockets that occupy the blocked ports at `[::1]`, without listening.
+    reservations: Mutex<Vec<TcpSocket>>,
+    candidates: Vec<Confinement>,
+    machine: OnceCell<Machine>,
+    helpers: HelperPool,
+    gpus: GpuPool,
+    /// The hashes of commands, by path and by the seconds and nanoseconds of the file's last change.
+    fingerprints: Mutex<BTreeMap<(PathBuf, i64, i64), Hash>>,
+}
+
+/// The result of probing the machine.
+struct Machine {
+    confinement: Confinement,
+    features: Features,
+    search_path: String,
+    obstacles: Vec<String>,
+}
+
+impl Machine {
+    fn supports_network(&self) -> bool {
+        self.features.can_broker_connections || self.confinement == Confinement::Unconfined
+    }
+}
+
+impl Runner {
+    /// Creates a runner, and removes in the background what an earlier one left. It probes the machine on first use.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be created or listed.
+    pub fn new(settings: RunnerSettings) -> io::Result<Self> {
+        Self::with_candidates(settings, &[Confinement::Bubblewrap, Confinement::Landlock])
+    }
+
+    /// Like [`Self::new`], but tries only the given kinds of confinement, in this order.
+    ///
+    /// # Errors
+    /// As for [`Self::new`].
+    pub fn with_candidates(settings: RunnerSettings, candidates: &[Confinement]) -> io::Result<Self> {
+        DirBuilder::new().recursive(true).mode(0o700).create(settings.dir.join("parts"))?;
+        let parts_dir = settings.dir.join("parts").canonicalize()?;
+        let first_part = remove_stale_parts(&parts_dir)?;
+        let private = settings.private_dirs.into_iter().chain([settings.dir]).chain(std::env::home_dir());
+        let access = Access {
+            // A directory that does not exist yet has no canonical name.
+            private: host_paths(private.map(|dir| dir.canonicalize().unwrap_or(dir)))?,
+            readable: host_paths(settings.extra_paths)?,
+            ..Access::default()
+        };
+        let last_resort = settings.allows_unconfined.then_some(Confinement::Unconfined);
+        Ok(Self(Arc::new(Shared {
+            parts_dir,
+            next_part: AtomicU64::new(first_part),
+            access: watch::Sender::new(access),
+            reservations: Mutex::default(),
+            candidates: candidates.iter().copied().chain(last_resort).collect(),
+            machine: OnceCell::new(),
+            helpers: HelperPool::new(settings.helper),
+            gpus: GpuPool::detect(Path::new("/")),
+            fingerprints: Mutex::default(),
+        })))
+    }
+
+    /// Keeps jobs that start from now on away from a TCP port of this machine, even if they have the network.
+    pub fn block_port(&self, port: u16) {
+        self.0.access.send_modify(|access| access.blocked_ports.push(port));
+        // Clients try `[::1]` first for `localhost`, so a job that listened there would receive their tokens.
+        let reserve = |socket: TcpSocket| socket.bind((Ipv6Addr::LOCALHOST, port).into()).map(|()| socket);
+        match TcpSocket::new_v6().and_then(reserve) {
+            Ok(socket) => self.0.reservations.lock().unwrap_or_else(PoisonError::into_inner).push(socket),
+            // The server itself listens there, or the machine has no IPv6.
+            Err(error) => tracing::debug!(port, %error, "cannot reserve the port at [::1]"),
+        }
+    }
+
+    /// Returns what this machine enforces.
+    pub async fn enforcement(&self) -> Enforcement {
+        match self.0.machine.get_or_try_init(|| self.probe()).await {
+            Ok(machine) => Enforcement {
+                confinement: Some(machine.confinement),
+                has_cgroup: machine.features.cgroup.is_some(),
+                supports_network: machine.supports_network(),
+                obstacles: machine.obstacles.clone(),
+            },
+            Err(failure) => Enforcement { obstacles: vec![failure.detail], ..Enforcement::default() },
+        }
+    }
+
+    /// Returns the GPUs of this machine.
+    #[must_use]
+    pub fn gpus(&self) -> &[Gpu] {
+        &self.0.gpus.all
+    }
+
+    /// Checks that this machine can run `command`. Returns the hash of its file, unless the job brings that file.
+    ///
+    /// # Errors
+    /// Returns `Declined` if the machine cannot confine jobs, or if they would not find the command.
+    pub async fn check(&self, command: &str, has_environment: bool) -> Result<Option<Hash>, Failure> {
+        let machine = self.machine().await?;
+        if !command.starts_with('/') && (has_environment || command.contains('/')) {
+            return Ok(None);
+        }
+        let access = self.0.access.borrow().clone();
+        let resolve = |path: PathBuf| view::resolve(machine.confinement, &access, &path);
+        let file = view::executables(command, &machine.search_path).find_map(resolve).ok_or_else(|| {
+            Failure::declined(format!(
+                "the command {command:?} is not installed where jobs can read it; use --environment, or install it \
+                 on the host, or add its directory to native.paths there"
+            ))
+        })?;
+        let runner = self.clone();
+        Ok(Some(tokio::task::spawn_blocking(move || runner.fingerprint(file)).await.map_err(io::Error::from)??))
+    }
+
+    /// Runs one part and writes its output archive. Dropping the future kills all of the part's processes.
+    ///
+    /// # Errors
+    /// Fails if the job is invalid, or if the host cannot run it, for example because its disk is full.
+    pub async fn run(&self, run: NativeRun) -> Result<NativeExecution, Failure> {
+        run.job.check().map_err(|error| Failure::invalid(error.to_string()))?;
+        let machine = self.machine().await?;
+        let gpus = self.0.gpus.lease(run.grant.gpus)?;
+        let mut launch = self.launch(machine, run.job.needs_network)?;
+        launch.inputs = inputs(&run)?;
+        launch.args = run.job.args;
+        launch.env.extend(THREAD_VARIABLES.map(|name| (name.to_owned(), run.grant.cpus.to_string())));
+        // Python buffers a pipe, which would delay live logs and lose them at a limit.
+        launch.env.insert("PYTHONUNBUFFERED".to_owned(), "1".to_owned());
+        launch.env.extend(run.job.env);
+        launch.env.extend(gpus.variables());
+        if let Some(prefix) = run.environment {
+            let prefix = path::absolute(prefix)?;
+            activate(&prefix, &machine.search_path, &mut launch);
+            launch.access.readable.push(HostPath(prefix));
+        }
+        launch.access.devices = host_paths(gpus.devices().cloned())?;
+        launch.stdin = (run.job.stdin.size > 0).then_some(HostPath(run.stdin));
+        launch.output = HostPath(run.output);
+        launch.is_foreign = run.is_foreign;
+        launch.limits = Limits {
+            cpus: Some(run.grant.cpus),
+            memory_bytes: Some(run.grant.memory_bytes),
+            time_ms: run.job.resources.time_ms,
+            written_bytes: run.job.resources.output_bytes.into_iter().chain(run.scratch_bytes).min(),
+        };
+        run.logs.attach(PartDir(launch.dir.to_path_buf()));
+        self.0.helpers.run(launch, run.suspended).await
+    }
+
+    pub(crate) async fn run_tool(&self, tool: Tool) -> Result<ToolOutput, Failure> {
+        let mut launch = self.launch(self.machine().await?, tool.needs_network)?;
+        launch.args = [tool.program.to_string_lossy().into_owned()].into_iter().chain(tool.args).collect();
+        launch.env.extend(tool.env);
+        launch.access.servers = tool.servers;
+        launch.work_dir = Some(HostPath(path::absolute(&tool.work_dir)?));
+        launch.access.readable.extend(host_paths(tool.readable.into_iter().chain([tool.program]))?);
+        launch.access.writable = host_paths(tool.writable.into_iter().chain([tool.work_dir]))?;
+        launch.limits.time_ms = u64::try_from(tool.timeout.as_millis()).ok();
+        launch.limits.written_bytes = Some(tool.bytes_max);
+        self.capture(launch).await
+    }
+
+    /// Returns a launch without a command, with a new directory and a temporary output.
+    fn launch(&self, machine: &Machine, has_network: bool) -> Result<Launch, Failure> {
+        if has_network && !machine.supports_network() {
+            return Err(Failure::declined(
+                "this host cannot give a job the network without exposing the node's API; it needs Linux 5.19 and \
+                 the system call pidfd_getfd, which Docker allows with --cap-add SYS_PTRACE",
+            ));
+        }
+        let dir = self.0.parts_dir.join(self.0.next_part.fetch_add(1, Ordering::Relaxed).to_string());
+        let env = [("PATH", &*machine.search_path), ("LANG", "C.UTF-8"), ("USER", "mesh30k"), ("LOGNAME", "mesh30k")];
+        Ok(Launch {
+            confinement: machine.confinement,
+            cgroup: machine.features.cgroup.clone(),
+            output: HostPath(dir.with_extension("output")),
+            dir: HostPath(dir),
+            work_dir: None,
+            args: Vec::new(),
+            env: env.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+            stdin: None,
+            inputs: BTreeMap::new(),
+            access: Access { has_network, ..self.0.access.borrow().clone() },
+            limits: Limits::default(),
+            is_foreign: false,
+        })
+    }
+
+    async fn capture(&self, launch: Launch) -> Result<ToolOutput, Failure> {
+        let archive = TempArchive(launch.output.to_path_buf());
+        self.0.helpers.run(launch, watch::channel(false).1).await?;
+        Ok(tokio::task::spawn_blocking(move || archive.read()).await.map_err(io::Error::from)??)
+    }
+
+    async fn machine(&self) -> Result<&Machine, Failure> {
+        let probed = self.0.machine.get_or_try_init(|| self.probe()).await;
+        probed.map_err(|failure| failure.context("this host cannot run native jobs"))
+    }
+
+    /// Finds the first confinement in which a trial job succeeds.
+    async fn probe(&self) -> Result<Machine, Failure> {
+        if std::env::consts::OS != "linux" {
+            return Err(Failure::declined("native jobs need a Linux host"));
+        }
+        let inspected = self.0.helpers.inspect().await;
+        let features = inspected.map_err(|error| Failure::failed(format!("cannot start a helper process: {error}")))?;
+        let mut obstacles = Vec::new();
+        for &confinement in &self.0.candidates {
+            let search_path = view::search_path(confinement, &self.0.access.borrow());
+            let machine = Machine { confinement, features: features.clone(), search_path, obstacles: Vec::new() };
+            match self.run_trial(&machine, None).await {
+                Ok(Exit::Code(0)) => return Ok(self.verify_cgroup(Machine { obstacles, ..machine }).await),
+                Ok(exit) => obstacles.push(format!("with {confinement}, `true` {exit}")),
+                Err(failure) if failure.code == FailureCode::Declined => obstacles.push(failure.detail),
+                // A passing fault, such as a full disk, must not select a weaker confinement.
+                Err(failure) => return Err(failure),
+            }
+        }
+        obstacles.push("install bubblewrap and allow user namespaces, or set native.unconfined".to_owned());
+        Err(Failure::declined(obstacles.join("; ")))
+    }
+
+    /// Falls back to polling unless a trial job succeeds in a cgroup.
+    async fn verify_cgroup(&self, mut machine: Machine) -> Machine {
+        if machine.features.cgroup.is_none() {
+            return machine;
+        }
+        let cause = match self.run_trial(&machine, Some(TRIAL_MEMORY_BYTES)).await {
+            Ok(Exit::Code(0)) => return machine,
+            Ok(exit) => format!("`true` {exit}"),
+            Err(failure) => failure.detail,
+        };
+        machine.obstacles.push(format!("cannot use the delegated cgroup: {cause}"));
+        machine.features.cgroup = None;
+        machine
+    }
+
+    /// Only a trial with a memory limit gets a cgroup.
+    async fn run_trial(&self, machine: &Machine, memory_bytes: Option<u64>) -> Result<Exit, Failure> {
+        let mut trial = self.launch(machine, false)?;
+        trial.args = vec!["true".to_owned()];
+        trial.limits = Limits { memory_bytes, time_ms: Some(TRIAL_TIMEOUT_MS), ..Limits::default() };
+        Ok(Box::pin(self.capture(trial)).await?.exit)
+    }
+
+    fn fingerprint(&self, path: PathBuf) -> io::Result<Hash> {
+        let file = File::open(&path)?;
+        let metadata = file.metadata()?;
+        let version = (path, metadata.ctime(), metadata.ctime_nsec());
+        let mut known = self.0.fingerprints.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(hash) = known.get(&version) {
+            return Ok(*hash);
+        }
+        if known.len() >= FINGERPRINTS_MAX {
+            known.clear();
+        }
+        let hash = Hash(blake3::Hasher::new().update_reader(file)?.finalize().into());
+        known.insert(version, hash);
+        Ok(hash)
+    }
+}
+
+/// The output archive of a tool. Dropping it removes the file.
+struct TempArchive(PathBuf);
+
+impl TempArchive {
+    fn read(&self) -> io::Result<ToolOutput> {
+        let mut file = File::open(&self.0)?;
+        let index = OutputIndex::read(&mut file)?;
+        let mut tail = |size: u64| {
+            let kept = size.min(TOOL_LOG_BYTES_MAX);
+            let mut bytes = vec![0; kept as usize];
+            file.seek_relative((size - kept).cast_signed())?;
+            file.read_exact(&mut bytes).map(|()| bytes)
+        };
+        Ok(ToolOutput { exit: index.exit, stdout: tail(index.stdout_bytes)?, stderr: tail(index.stderr_bytes)? })
+    }
+}
+
+impl Drop for TempArchive {
+    fn drop(&mut self) {
+        // If this fails, the node tries again when it starts.
+        drop(fs::remove_file(&self.0));
+    }
+}
+
+/// Starts to remove everything in `dir`, and returns a part number above all that it holds.
+fn remove_stale_parts(dir: &Path) -> io::Result<u64> {
+    let stale = fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    let numbers = stale.iter().filter_map(|path| path.file_stem()?.to_str()?.parse::<u64>().ok());
+    let Some(highest) = numbers.max() else { return Ok(0) };
+    std::thread::Builder::new().name("native-cleanup".to_owned()).spawn(move || {
+        for path in stale {
+            // The previous node's helper may be removing the same directory. The next start removes what remains.
+            drop(fs::remove_file(&path).or_else(|_| PartDir(path).remove()));
+        }
+    })?;
+    Ok(highest.saturating_add(1))
+}
+
+fn host_paths(paths: impl IntoIterator<Item = PathBuf>) -> io::Result<Vec<HostPath>> {
+    paths.into_iter().map(|path| path::absolute(path).map(HostPath)).collect()
+}
+
+/// Activates a conda environment or a Python virtual environment. Its scripts run as a part of the confined job.
+fn activate(prefix: &Path, search_path: &str, launch: &mut Launch) {
+    // Following a package's link would reveal whether its target exists.
+    let has_dir = |name: &str| prefix.join(name).symlink_metadata().is_ok_and(|metadata| metadata.is_dir());
+    let name = if has_dir("conda-meta") { "CONDA_PREFIX" } else { "VIRTUAL_ENV" };
+    launch.env.insert(name.to_owned(), prefix.display().to_string());
+    launch.env.entry("PATH".to_owned()).or_default().insert_str(0, &format!("{}/bin:", prefix.display()));
+    if ["conda-meta", "etc", "etc/conda", "etc/conda/activate.d"].into_iter().all(has_dir) {
+        // Some scripts, such as those of the compilers, need bash.
+        let bash = view::executables("bash", search_path).next();
+        let shell = bash.map_or_else(|| "/bin/sh".to_owned(), |path| path.display().to_string());
+        launch.args.splice(..0, [shell.as_str(), "-c", ACTIVATION, "mesh30k"].map(str::to_owned));
+    }
+}
+
+/// Merges the mounts into the contents of the working directory. A later mount wins, and `out/` stays empty.
+fn inputs(run: &NativeRun) -> Result<BTreeMap<String, Input>, Failure> {
+    let mut entries = BTreeMap::new();
+    for (mount, tree) in run.job.mounts.iter().zip(&run.mounts) {
+        for (path, entry) in [("", TreeEntry::Directory)].into_iter().chain(tree.entries()) {
+            entries.insert(format!("{}/{path}", mount.path).trim_matches('/').to_owned(), entry);
+        }
+    }
+    entries.retain(|path, _| !path.is_empty() && !Path::new(path).starts_with("out"));
+    let merged = Tree::new(entries).map_err(|error| Failure::invalid(format!("cannot merge the mounts: {error}")))?;
+    let input = |path: &str, entry: TreeEntry| -> Result<Input, Failure> {
+        let Some(blob) = entry.content() else { return Ok(Input::Directory) };
+        let source = run.files.get(&blob.hash).ok_or_else(|| Failure::internal(format!("{path:?} was not fetched")))?;
+        let is_executable = matches!(entry, TreeEntry::Executable(_));
+        Ok(Input::File { source: HostPath(path::absolute(source)?), is_executable })
+    };
+    merged.entries().map(|(path, entry)| Ok((path.to_owned(), input(path, entry)?))).collect()
+}
