@@ -1,0 +1,38 @@
+//! The route that resolves the environment of a native job.
+
+use axum::Json;
+use axum::extract::State;
+use mesh30k_api::environments::{Environment, EnvironmentRequest};
+use mesh30k_types::failure::{Failure, FailureCode};
+use mesh30k_types::native::ENVIRONMENT_BYTES_MAX;
+
+use super::bearer::Owner;
+use super::extract::Body;
+use super::problem::ApiError;
+use super::routes::Routes;
+use super::state::ApiState;
+
+/// Leaves room for JSON's escapes.
+const REQUEST_BYTES_MAX: usize = 2 * ENVIRONMENT_BYTES_MAX as usize;
+
+pub(super) fn routes() -> Routes {
+    Routes::new().post("/v1/environments", resolve, "Resolve a conda or Python environment to exact versions")
+}
+
+async fn resolve(
+    State(state): State<ApiState>,
+    _: Owner,
+    Body(request): Body<EnvironmentRequest, REQUEST_BYTES_MAX>,
+) -> Result<Json<Environment>, ApiError> {
+    let EnvironmentRequest { kind, text, python } = request;
+    state.member()?.tasks.resolve_environment(kind, &text, python.as_deref()).await.map(Json).map_err(problem)
+}
+
+fn problem(Failure { code, detail, .. }: Failure) -> ApiError {
+    let problem = match code {
+        FailureCode::Invalid => ApiError::bad_request(detail),
+        FailureCode::Declined => ApiError::conflict(detail),
+        _ => ApiError::unavailable(detail),
+    };
+    problem.with_code(code)
+}

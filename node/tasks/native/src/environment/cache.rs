@@ -1,0 +1,294 @@
+//! An LRU cache of built environments, with one build at a time for each lock hash.
+//!
+//! An environment contains its own absolute path, so it cannot be built elsewhere and renamed. It is built in
+//! `HASH/prefix`, and counts only once the marker `HASH.ready` exists. The marker holds the size in bytes, and its
+//! modification time is that of the last use.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use mesh30k_ledger::types::Hash;
+use mesh30k_types::failure::Failure;
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, utimensat};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::spawn_blocking;
+
+use crate::part_dir::{PartDir, grant_access};
+
+/// The subdirectory of a build that is kept.
+pub(super) const PREFIX: &str = "prefix";
+/// Maximum number of concurrent builds. Further ones wait.
+const BUILDS_MAX: usize = 2;
+/// Maximum number of builds that run, wait or have recently failed.
+const PENDING_MAX: usize = 64;
+/// For this long after a build has failed, parts get its failure instead of another build.
+const FAILURE_TTL: Duration = Duration::from_secs(60);
+/// Each file and directory counts with at least this size, in bytes.
+const BLOCK_BYTES: u64 = 4_096;
+
+/// The directory of a built environment. It is not evicted while a clone of this value exists.
+#[derive(Clone, Debug)]
+pub struct Prefix(Arc<PathBuf>);
+
+impl Prefix {
+    /// Returns the absolute path. A job must see the directory at this same path.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+}
+
+/// An environment, or a subscription to its build.
+#[derive(Clone)]
+pub(super) enum Lookup {
+    Ready(Prefix),
+    Pending(watch::Receiver<Option<Result<Prefix, Failure>>>),
+}
+
+impl Lookup {
+    pub(super) async fn wait(self) -> Result<Prefix, Failure> {
+        match self {
+            Self::Ready(prefix) => Ok(prefix),
+            Self::Pending(mut build) => {
+                let outcome = build.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
+                outcome.ok_or_else(|| Failure::unavailable("the build of the environment was interrupted"))?
+            }
+        }
+    }
+}
+
+pub(super) struct Cache {
+    dir: PathBuf,
+    quota_bytes: u64,
+    state: Mutex<State>,
+    builds: Semaphore,
+    temporaries: AtomicU64,
+}
+
+struct State {
+    /// The least recently used comes first.
+    ready: Vec<Entry>,
+    pending: BTreeMap<Hash, Lookup>,
+}
+
+struct Entry {
+    key: Hash,
+    prefix: Prefix,
+    bytes: u64,
+}
+
+impl State {
+    /// Returns the unused entries to evict so that at most `kept_bytes_max` remain, or `None` if they are too few.
+    fn victims(&self, kept_bytes_max: u64) -> Option<Vec<Hash>> {
+        let mut kept_bytes = self.ready.iter().map(|entry| entry.bytes).fold(0, u64::saturating_add);
+        let mut unused = self.ready.iter().filter(|entry| Arc::strong_count(&entry.prefix.0) == 1);
+        let mut victims = Vec::new();
+        while kept_bytes > kept_bytes_max {
+            let victim = unused.next()?;
+            kept_bytes = kept_bytes.saturating_sub(victim.bytes);
+            victims.push(victim.key);
+        }
+        Some(victims)
+    }
+}
+
+impl Cache {
+    /// Loads the complete environments that fit the quota, and deletes everything else. Blocks.
+    pub(super) fn open(dir: &Path, quota_bytes: u64) -> io::Result<Self> {
+        fs::create_dir_all(dir)?;
+        let dir = dir.canonicalize()?;
+        let paths = fs::read_dir(&dir)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+        let key_of = |path: &Path| path.file_stem()?.to_str()?.parse::<Hash>().ok();
+        let mut by_last_use = BTreeMap::new();
+        for marker in paths.iter().filter(|path| path.extension().is_some_and(|extension| extension == "ready")) {
+            let prefix = marker.with_extension("").join(PREFIX);
+            // A marker of another length was interrupted by a crash.
+            let bytes = fs::read(marker)?.try_into().map(u64::from_le_bytes);
+            if let (Some(key), Ok(bytes), true) = (key_of(marker), bytes, prefix.is_dir()) {
+                let entry = Entry { key, prefix: Prefix(Arc::new(prefix)), bytes };
+                by_last_use.insert((marker.metadata()?.modified()?, key), entry);
+            }
+        }
+        let mut state = State { ready: by_last_use.into_values().collect(), pending: BTreeMap::new() };
+        for victim in state.victims(quota_bytes).into_iter().flatten() {
+            fs::remove_file(marker_path(&dir, victim))?;
+            state.ready.retain(|entry| entry.key != victim);
+        }
+        let kept: BTreeSet<_> = state.ready.iter().map(|entry| entry.key).collect();
+        paths.iter().filter(|path| key_of(path).is_none_or(|key| !kept.contains(&key))).for_each(|path| discard(path));
+        let builds = Semaphore::new(BUILDS_MAX);
+        Ok(Self { dir, quota_bytes, state: Mutex::new(state), builds, temporaries: AtomicU64::new(0) })
+    }
+
+    pub(super) const fn quota_bytes(&self) -> u64 {
+        self.quota_bytes
+    }
+
+    /// Returns an unused path, which is deleted at the next start.
+    pub(super) fn temporary_path(&self) -> PathBuf {
+        self.dir.join(format!("temporary-{}", self.temporaries.fetch_add(1, Ordering::Relaxed)))
+    }
+
+    pub(super) fn contains(&self, key: Hash) -> bool {
+        self.state().ready.iter().any(|entry| entry.key == key)
+    }
+
+    pub(super) fn get(&self, key: Hash) -> Option<Lookup> {
+        self.look_up(&mut self.state(), key)
+    }
+
+    /// Starts `build` unless the key is known. It gets a directory, in which it must create [`PREFIX`].
+    pub(super) fn get_or_build<F>(
+        self: &Arc<Self>,
+        key: Hash,
+        build: impl FnOnce(PathBuf) -> F,
+    ) -> Result<Lookup, Failure>
+    where
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
+        let mut state = self.state();
+        if let Some(known) = self.look_up(&mut state, key) {
+            return Ok(known);
+        }
+        if state.pending.len() >= PENDING_MAX {
+            return Err(Failure::busy(format!("{PENDING_MAX} environments are being built or have just failed")));
+        }
+        let (sender, receiver) = watch::channel(None);
+        state.pending.insert(key, Lookup::Pending(receiver.clone()));
+        let cache = Arc::clone(self);
+        let build = Box::pin(build(self.entry_dir(key)));
+        tokio::spawn(async move {
+            let outcome = cache.fill(key, build).await;
+            let has_failed = outcome.is_err();
+            sender.send_replace(Some(outcome.map_err(|failure| failure.context("cannot build the environment"))));
+            if has_failed {
+                tokio::time::sleep(FAILURE_TTL).await;
+            }
+            cache.state().pending.remove(&key);
+        });
+        Ok(Lookup::Pending(receiver))
+    }
+
+    fn look_up(&self, state: &mut State, key: Hash) -> Option<Lookup> {
+        let Some(position) = state.ready.iter().position(|entry| entry.key == key) else {
+            return state.pending.get(&key).cloned();
+        };
+        let entry = state.ready.remove(position);
+        let prefix = entry.prefix.clone();
+        state.ready.push(entry);
+        let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
+        let times = Timestamps { last_access: now, last_modification: now };
+        if let Err(error) = utimensat(CWD, marker_path(&self.dir, key), &times, AtFlags::empty()) {
+            tracing::debug!(%key, %error, "cannot record the use of an environment");
+        }
+        Some(Lookup::Ready(prefix))
+    }
+
+    async fn fill(
+        self: &Arc<Self>,
+        key: Hash,
+        build: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<Prefix, Failure> {
+        let _permit = self.builds.acquire().await.map_err(io::Error::other)?;
+        let dir = self.entry_dir(key);
+        remove(dir.clone()).await?;
+        let built = build.await;
+        let cache = Arc::clone(self);
+        let finish = move || built.and_then(|()| cache.commit(key, seal(&dir)?)).inspect_err(|_| discard(&dir));
+        spawn_blocking(finish).await.map_err(io::Error::other)?
+    }
+
+    /// Makes room for a finished build, and adds it. Blocks.
+    fn commit(&self, key: Hash, bytes: u64) -> Result<Prefix, Failure> {
+        let needed_mib = bytes.div_ceil(1 << 20);
+        let sizes = format!("it needs {needed_mib} MiB, and native.environments_mib is {}", self.quota_bytes >> 20);
+        let Some(others_bytes_max) = self.quota_bytes.checked_sub(bytes) else {
+            return Err(Failure::declined(format!("{sizes}; use fewer packages, or raise that setting on the host")));
+        };
+        let mut state = self.state();
+        let victims = state.victims(others_bytes_max);
+        let victims = victims.ok_or_else(|| Failure::busy(format!("{sizes}, but other environments are in use")))?;
+        let mut evicted = Vec::new();
+        for victim in victims {
+            fs::remove_file(marker_path(&self.dir, victim))?;
+            state.ready.retain(|entry| entry.key != victim);
+            // The rename frees the path for a new build, so the slow deletion needs no lock.
+            let path = self.temporary_path();
+            fs::rename(self.entry_dir(victim), &path)?;
+            evicted.push(path);
+        }
+        fs::write(marker_path(&self.dir, key), bytes.to_le_bytes())?;
+        let prefix = Prefix(Arc::new(self.entry_dir(key).join(PREFIX)));
+        state.ready.push(Entry { key, prefix: prefix.clone(), bytes });
+        drop(state);
+        evicted.iter().for_each(|path| discard(path));
+        Ok(prefix)
+    }
+
+    fn entry_dir(&self, key: Hash) -> PathBuf {
+        self.dir.join(key.to_string())
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn marker_path(dir: &Path, key: Hash) -> PathBuf {
+    dir.join(format!("{key}.ready"))
+}
+
+/// Deletes all of a build but its prefix, flushes that to disk, and returns its size in bytes. Blocks.
+fn seal(dir: &Path) -> Result<u64, Failure> {
+    let prefix = dir.join(PREFIX);
+    // Jobs can read whatever this path leads to.
+    if !prefix.symlink_metadata()?.is_dir() {
+        return Err(Failure::invalid("a package has replaced the environment's directory"));
+    }
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path != prefix {
+            remove_blocking(&path)?;
+        }
+    }
+    let mut bytes = 0_u64;
+    let mut unvisited = vec![prefix];
+    while let Some(path) = unvisited.pop() {
+        let metadata = path.symlink_metadata()?;
+        bytes = bytes.saturating_add(metadata.blocks().saturating_mul(512).max(BLOCK_BYTES));
+        if metadata.is_dir() {
+            fs::read_dir(&path)?.try_for_each(|entry| entry.map(|entry| unvisited.push(entry.path())))?;
+        }
+        if metadata.is_dir() || metadata.is_file() {
+            File::open(&path)?.sync_all()?;
+        }
+    }
+    Ok(bytes)
+}
+
+/// Deletes a file or a directory, if it exists. It follows no symbolic link.
+pub(super) async fn remove(path: PathBuf) -> io::Result<()> {
+    spawn_blocking(move || remove_blocking(&path)).await?
+}
+
+fn remove_blocking(path: &Path) -> io::Result<()> {
+    match path.symlink_metadata() {
+        Ok(metadata) if metadata.is_dir() => grant_access(path).and_then(|()| PartDir(path.to_owned()).remove()),
+        Ok(_) => fs::remove_file(path),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Deletes what nothing depends on. After an error, the next start tries again.
+fn discard(path: &Path) {
+    if let Err(error) = remove_blocking(path) {
+        tracing::warn!(path = %path.display(), %error, "cannot delete an unused environment");
+    }
+}

@@ -1,0 +1,82 @@
+//! The servers that the owner's configuration names. Tools may reach them, and a peer's lock may refer to them.
+
+use std::{fs, io};
+
+use mesh30k_types::failure::Failure;
+
+use super::lock::Lock;
+use super::owner::Configuration;
+use crate::protocol::Server;
+
+const STANDARD_CHANNELS: &str =
+    "https://conda.anaconda.org https://repo.anaconda.com https://prefix.dev https://repo.prefix.dev";
+/// The variables that name a file with addresses.
+const FILE_VARIABLES: [&str; 3] = ["CONDARC", "MAMBARC", "UV_CONFIG_FILE"];
+
+/// Returns the servers in the variables whose upper-case names are wanted, and in the files that those name.
+pub(super) fn configured(configuration: &Configuration, is_wanted: fn(&str) -> bool) -> io::Result<Vec<Server>> {
+    let mut servers = Vec::new();
+    for (name, value) in &configuration.env {
+        match name.to_ascii_uppercase().as_str() {
+            name if !is_wanted(name) => {}
+            name if FILE_VARIABLES.contains(&name) && fs::metadata(value)?.is_file() => {
+                servers.extend(in_text(&String::from_utf8_lossy(&fs::read(value)?)));
+            }
+            "HTTP_PROXY" | "HTTPS_PROXY" | "ALL_PROXY" if !value.contains("://") => {
+                servers.extend(of_url(&format!("http://{value}")));
+            }
+            _ => servers.extend(in_text(value)),
+        }
+    }
+    Ok(servers)
+}
+
+/// Declines a lock that would make this host send requests to a server of the peer's choice.
+pub(super) fn check_channels(lock: &Lock, configuration: &Configuration) -> Result<(), Failure> {
+    let mut allowed = configured(configuration, |name| name.starts_with("CONDA") || name.starts_with("MAMBA"))?;
+    allowed.extend(in_text(STANDARD_CHANNELS));
+    match lock.conda.iter().find(|package| of_url(&package.url).is_none_or(|server| !allowed.contains(&server))) {
+        Some(package) => Err(Failure::declined(format!(
+            "this host does not download from the server of {:.300}; use a channel at conda.anaconda.org, or add \
+             the channel to the host's .condarc",
+            package.url
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Finds the URLs in a list, or in YAML or TOML, except in comments.
+fn in_text(text: &str) -> Vec<Server> {
+    let words = text.lines().flat_map(|line| line.split_whitespace().take_while(|word| !word.starts_with('#')));
+    words.flat_map(|word| word.split([',', '"', '\''])).filter_map(of_url).collect()
+}
+
+fn of_url(url: &str) -> Option<Server> {
+    let (scheme, rest) = url.split_once("://")?;
+    let authority = rest.split(['/', '?']).next()?.rsplit('@').next()?;
+    let (host, port) = match authority.rsplit_once(':') {
+        Some((host, port)) if host.starts_with('[') == host.ends_with(']') => {
+            (host, port.trim_end_matches([']', '}']).parse::<u16>().ok()?)
+        }
+        _ if scheme.ends_with("https") => (authority, 443),
+        _ if scheme.starts_with("socks") => (authority, 1_080),
+        _ => (authority, 80),
+    };
+    Some(Server { host: host.trim_matches(['[', ']', '}']).to_ascii_lowercase(), port })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn servers_are_found_in_files_and_variables() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "channels: [https://me:pw@A.org/x, 'http://[::1]', http://b:81] # http://old").unwrap();
+        let variables = [("CONDARC", file.path().to_str().unwrap()), ("https_proxy", "[::1]:3128"), ("no_proxy", "c")];
+        let env = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let servers = configured(&Configuration { env, files: Vec::new() }, |_| true).unwrap();
+        let found: Vec<_> = servers.iter().map(|server| (server.host.as_str(), server.port)).collect();
+        assert_eq!(found, [("a.org", 443), ("::1", 80), ("b", 81), ("::1", 3_128)]);
+    }
+}

@@ -1,0 +1,222 @@
+//! Environments, with a shell script in place of micromamba. The soak tests use the real tools.
+
+use std::collections::BTreeMap;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use mesh30k_native::{Confinement, Environments, Prefix, Resolved, Runner, RunnerSettings};
+use mesh30k_types::blob::BlobRef;
+use mesh30k_types::failure::{Failure, FailureCode};
+use mesh30k_types::native::Environment;
+use mesh30k_types::native::EnvironmentKind::{self, Conda, Python};
+use tempfile::TempDir;
+
+/// The name of the only package selects the behaviour. Each build leaves a random `id`, and takes 100 KiB.
+const MICROMAMBA: &str = r#"#!/bin/sh
+id=$(od -An -N8 -tx8 /dev/urandom)
+case "$* $(cat explicit.txt 2>/dev/null)" in
+*--dry-run*unsolvable*) echo '{"solver_problems":["x"],"log_history":[{"message":"no such package"}]}'; exit 1;;
+*--dry-run*unreachable* | *--download-only*broken*) echo "cannot reach $HTTPS_PROXY $id" >&2; exit 1;;
+*--dry-run*) printf '{"actions":{"LINK":[{"name":"a","version":"1","sha256":"%064d",' 0
+    echo "\"url\":\"https://me:hunter2@a.org/t/hunter2/$8.conda\"}]}}";;
+*--download-only*) echo "$HTTPS_PROXY" > "$HOME/cached";;
+*swap*) rm -r prefix; ln -s /etc prefix;;
+*) echo "$id" > prefix/id; (env; cat "$HOME/cached") > prefix/seen; head -c 102400 /dev/urandom > prefix/data
+    case "$(cat explicit.txt)" in *slow*) until [ -e prefix/go ]; do sleep 0.01; done;; esac;;
+esac
+"#;
+/// Room for two environments of the fake tool.
+const QUOTA_BYTES: u64 = 300 << 10;
+
+struct Host {
+    dir: TempDir,
+    environments: Environments,
+}
+
+impl Host {
+    fn open(dir: TempDir, quota_bytes: u64, confinements: &[Confinement]) -> Self {
+        let settings = RunnerSettings {
+            dir: dir.path().join("runner"),
+            private_dirs: vec![dir.path().to_owned()],
+            extra_paths: Vec::new(),
+            allows_unconfined: false,
+            helper: vec![env!("CARGO_BIN_EXE_native-helper").into()],
+        };
+        let runner = Runner::with_candidates(settings, confinements).unwrap();
+        Self { environments: Environments::new(runner, dir.path().join("cache"), quota_bytes).unwrap(), dir }
+    }
+
+    fn fake_in(dir: TempDir, quota_bytes: u64) -> Self {
+        let tool = dir.path().join("micromamba");
+        fs::write(&tool, MICROMAMBA).unwrap();
+        fs::set_permissions(&tool, Permissions::from_mode(0o755)).unwrap();
+        let variables = BTreeMap::from([
+            ("PATH".to_owned(), dir.path().display().to_string()),
+            ("CONDA_CHANNEL_ALIAS".to_owned(), "https://a.org".to_owned()),
+            ("HTTPS_PROXY".to_owned(), "http://me:hunter2@proxy".to_owned()),
+        ]);
+        let host = Self::open(dir, quota_bytes, &[Confinement::Bubblewrap, Confinement::Landlock]);
+        Self { environments: host.environments.with_variables(variables), dir: host.dir }
+    }
+
+    fn fake() -> Self {
+        Self::fake_in(TempDir::new().unwrap(), QUOTA_BYTES)
+    }
+
+    async fn resolve(&self, package: &str) -> Result<Resolved, Failure> {
+        self.environments.resolve(Conda, &format!("dependencies: [{package}]"), None).await
+    }
+
+    async fn prepare(&self, kind: EnvironmentKind, resolved: &Resolved) -> Result<Prefix, Failure> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, &resolved.lock).unwrap();
+        let environment = Environment { kind, platform: resolved.platform.clone(), lock: BlobRef::of(&resolved.lock) };
+        self.environments.prepare(&environment, file.path()).await
+    }
+
+    async fn build(&self, package: &str) -> Result<Prefix, Failure> {
+        self.prepare(Conda, &self.resolve(package).await?).await
+    }
+
+    fn cached(&self) -> Vec<PathBuf> {
+        fs::read_dir(self.dir.path().join("cache")).unwrap().map(|entry| entry.unwrap().path()).collect()
+    }
+}
+
+fn read(prefix: &Prefix, name: &str) -> String {
+    fs::read_to_string(prefix.path().join(name)).unwrap()
+}
+
+#[tokio::test]
+async fn build_is_shared_and_survives_a_cancelled_part() {
+    let host = Host::fake();
+    let resolved = host.resolve("slow").await.unwrap();
+    let started = async {
+        while !host.cached().iter().any(|dir| dir.join("prefix/data").exists()) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::select! {
+        early = host.prepare(Conda, &resolved) => panic!("{early:?}"),
+        () = started => {}
+    }
+    let id = fs::read_to_string(host.cached()[0].join("prefix/id")).unwrap();
+    fs::write(host.cached()[0].join("prefix/go"), "").unwrap();
+    let (first, second) = tokio::join!(host.prepare(Conda, &resolved), host.prepare(Conda, &resolved));
+    assert_eq!(read(&first.unwrap(), "id"), id);
+    assert_eq!(read(&second.unwrap(), "id"), id);
+}
+
+#[tokio::test]
+async fn least_recently_used_is_evicted_unless_it_is_in_use() {
+    let host = Host::fake();
+    let recent = host.build("a").await.unwrap().path().to_owned();
+    let stale = host.build("b").await.unwrap().path().to_owned();
+    host.build("a").await.unwrap();
+    let _third = host.build("c").await.unwrap();
+    assert!(recent.exists() && !stale.exists());
+    let _first = host.build("a").await.unwrap();
+    assert_eq!(host.build("d").await.unwrap_err().code, FailureCode::Busy);
+    assert_eq!(host.cached().len(), 4);
+}
+
+#[tokio::test]
+async fn restart_keeps_only_complete_environments_within_the_quota() {
+    let host = Host::fake();
+    let id = read(&host.build("a").await.unwrap(), "id");
+    let torn = host.build("b").await.unwrap();
+    fs::write(torn.path().parent().unwrap().with_extension("ready"), "").unwrap();
+    let host = Host::fake_in(host.dir, QUOTA_BYTES);
+    assert!(!torn.path().exists());
+    assert_eq!(read(&host.build("a").await.unwrap(), "id"), id);
+    let host = Host::fake_in(host.dir, 100 << 10);
+    assert_eq!(host.build("a").await.unwrap_err().code, FailureCode::Declined);
+    assert!(host.cached().is_empty());
+}
+
+#[tokio::test]
+async fn failures_are_typed_and_a_failed_build_is_not_repeated() {
+    let host = Host::fake();
+    let elsewhere = Resolved { platform: "win-64".to_owned(), lock: Vec::new() };
+    let broken = host.build("broken").await.unwrap_err();
+    assert_eq!(host.build("broken").await.unwrap_err(), broken);
+    for (failure, code, text) in [
+        (broken, FailureCode::Failed, "cannot reach http://proxy"),
+        (host.resolve("unsolvable").await.unwrap_err(), FailureCode::Invalid, "no such package"),
+        (host.resolve("unreachable").await.unwrap_err(), FailureCode::Unavailable, "cannot reach http://proxy"),
+        (host.environments.resolve(Python, "six", None).await.unwrap_err(), FailureCode::Declined, "needs uv"),
+        (host.prepare(Conda, &elsewhere).await.unwrap_err(), FailureCode::Declined, "win-64"),
+        (host.build("swap").await.unwrap_err(), FailureCode::Invalid, "replaced"),
+    ] {
+        assert!(failure.code == code && failure.detail.contains(text), "{failure:?}");
+    }
+    assert!(host.cached().is_empty());
+}
+
+#[tokio::test]
+async fn credentials_reach_neither_the_lock_nor_install_scripts() {
+    let host = Host::fake();
+    let lock = String::from_utf8(host.resolve("a").await.unwrap().lock).unwrap();
+    assert!(lock.contains("https://a.org/a.conda"), "{lock}");
+    let seen = read(&host.build("a").await.unwrap(), "seen");
+    assert!(seen.contains("HOME=") && !seen.contains("hunter2"), "{seen}");
+}
+
+#[tokio::test]
+async fn lock_names_only_standard_and_configured_servers() {
+    let host = Host::fake();
+    let resolved = host.resolve("a").await.unwrap();
+    let text = String::from_utf8_lossy(&resolved.lock);
+    let at = |server: &str| Resolved { lock: text.replace("https://a.org", server).into_bytes(), ..resolved.clone() };
+    for server in ["http://10.0.0.1", "http://proxy", "https://a.org:8443", "https://conda.anaconda.org.b.org"] {
+        assert_eq!(host.prepare(Conda, &at(server)).await.unwrap_err().code, FailureCode::Declined, "{server}");
+    }
+    host.prepare(Conda, &at("https://conda.anaconda.org")).await.unwrap();
+}
+
+#[tokio::test]
+async fn tool_reaches_a_local_server_only_if_the_owner_has_configured_it() {
+    let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = server.local_addr().unwrap().port();
+    let mut host = Host::fake();
+    let script = format!("#!/bin/bash\ntrue 3<>/dev/tcp/127.0.0.1/{port} || exit 1\n{MICROMAMBA}");
+    fs::write(host.dir.path().join("micromamba"), script).unwrap();
+    host.resolve("a").await.unwrap_err();
+    host.environments = host.environments.with_variables(BTreeMap::from([
+        ("PATH".to_owned(), host.dir.path().display().to_string()),
+        ("HTTPS_PROXY".to_owned(), format!("http://localhost:{port}")),
+    ]));
+    host.resolve("a").await.unwrap();
+}
+
+/// Builds a real environment in each confinement, and runs a shell command in its `bin`.
+async fn assert_runs(kind: EnvironmentKind, text: &str, python: Option<&str>, command: &str) {
+    for confinement in [Confinement::Bubblewrap, Confinement::Landlock] {
+        let host = Host::open(TempDir::new().unwrap(), 4 << 30, &[confinement]);
+        let resolved = host.environments.resolve(kind, text, python).await.unwrap();
+        let prefix = host.prepare(kind, &resolved).await.unwrap();
+        let output = Command::new("sh").args(["-c", command]).current_dir(prefix.path().join("bin")).output().unwrap();
+        assert!(output.status.success(), "{confinement}: {output:?}");
+        let conflict = if kind == Conda { "- numpy==99" } else { "numpy==99" };
+        let unsolvable = host.environments.resolve(kind, &format!("{text}\n{conflict}"), python).await;
+        assert_eq!(unsolvable.unwrap_err().code, FailureCode::Invalid);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs uv, micromamba and package servers: make soak"]
+async fn numpy_from_a_requirements_file() {
+    assert_runs(Python, "numpy", None, "ls ../lib/*/site-packages/numpy/__pycache__ && ./numpy-config --version").await;
+    assert_runs(Python, "", None, "./python -V").await;
+    assert_runs(Python, "numpy", Some("3.12"), "./python -V | grep 3.12 && ./python -c 'import numpy, ssl'").await;
+}
+
+#[tokio::test]
+#[ignore = "needs uv, micromamba and package servers: make soak"]
+async fn numpy_from_conda_with_a_pip_section() {
+    let text = "dependencies:\n- python=3.12\n- numpy\n- pip:\n  - tifffile\n";
+    assert_runs(Conda, text, None, "./python -c 'import numpy, tifffile' && ./tifffile --version").await;
+}
