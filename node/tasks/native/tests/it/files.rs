@@ -1,0 +1,80 @@
+//! Inputs and outputs.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+
+use mesh30k_native::Confinement;
+use mesh30k_types::failure::FailureCode;
+use mesh30k_types::output::Exit;
+
+use crate::host::Host;
+
+#[tokio::test]
+async fn files_and_executable_bits_return_even_after_a_failure() {
+    let script = b"#!/bin/sh\ncat /dev/stdin; echo a >&2; echo b >/dev/stderr
+                   cp -r data/. run out; chmod 0 out/-* out .; exit 3";
+    for host in Host::each_mode_and_user() {
+        let mut run = host.command(&["./run"]);
+        host.mount(&mut run, "/", "run", script);
+        host.mount(&mut run, "/", "out/stale", b"from an earlier run");
+        host.mount(&mut run, "/", "data/-a b\nc", b"first");
+        host.mount(&mut run, "/data", "-a b\nc", b"second");
+        let outcome = host.run(run).await;
+        assert_eq!([outcome.stdout, outcome.stderr], ["input", "a\nb\n"]);
+        assert_eq!(outcome.index.exit, Exit::Code(3));
+        assert!(outcome.index.files.keys().eq(["-a b\nc", "run"]));
+        assert!(outcome.index.executables.iter().eq(["run"]));
+        assert_eq!(outcome.files[0], "second");
+        assert!(host.is_clean());
+    }
+}
+
+#[tokio::test]
+async fn job_cannot_change_the_blob_store() {
+    let large = vec![1; 16 << 20];
+    for host in Host::each_mode_and_user() {
+        let mut run =
+            host.shell("set +e; stat -c %i large; for f in small large /dev/stdin; do chmod 777 $f; echo >$f; done");
+        let small_blob = host.mount(&mut run, "/", "small", b"small");
+        let large_blob = host.mount(&mut run, "/", "large", &large);
+        let blobs = [small_blob, large_blob, run.stdin.clone()];
+        let state =
+            || blobs.each_ref().map(|blob| fs::metadata(blob).map(|it| (it.len(), it.mode(), it.uid())).unwrap());
+        let before = state();
+        let inode: u64 = host.run(run).await.stdout.trim().parse().unwrap();
+        assert_eq!(state(), before);
+        assert_eq!(inode == blobs[1].metadata().unwrap().ino(), host.confinement == Confinement::Bubblewrap);
+    }
+}
+
+#[tokio::test]
+async fn invalid_outputs_are_named_and_good_ones_return() {
+    let cases = [
+        ("ln -s /etc/passwd bad", "out/bad is a symbolic link"),
+        ("ln -s /etc bad", "out/bad is a symbolic link"),
+        ("mkfifo 'b\nd'", r"out/b\nd is a device, a FIFO"),
+        (r"touch 'a\b'", "backslash"),
+        (r"touch $(printf '\377')", "UTF-8"),
+        ("truncate -s 100G bad", "out/bad is sparse"),
+        ("perl -e 'for (1..100) { mkdir 1 x 99; chdir 1 x 99; chmod 0, q(..) }'", "too long"),
+    ];
+    for host in Host::each_mode_and_user() {
+        for (script, expected) in cases {
+            let outcome = host.run(host.shell(&format!("cd out; echo good >good; {script}"))).await;
+            assert!(matches!(&outcome.index.exit, Exit::InvalidOutput(text) if text.contains(expected)), "{outcome:?}");
+            assert_eq!(outcome.files, ["good\n"]);
+        }
+        let replaced = host.run(host.shell("rmdir out; ln -s /etc out")).await;
+        assert!(matches!(replaced.index.exit, Exit::InvalidOutput(_)) && replaced.files.is_empty());
+        assert!(host.is_clean());
+    }
+}
+
+#[tokio::test]
+async fn mount_below_a_file_is_invalid() {
+    let host = Host::new(Confinement::Bubblewrap, None);
+    let mut run = host.shell("true");
+    host.mount(&mut run, "/", "data/a", b"");
+    host.mount(&mut run, "/", "data", b"");
+    assert_eq!(host.runner.run(run).await.unwrap_err().code, FailureCode::Invalid);
+}

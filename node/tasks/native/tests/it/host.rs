@@ -1,0 +1,197 @@
+//! A runner in a temporary directory, for each kind of confinement and user.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Permissions};
+use std::io::Read as _;
+use std::os::unix::fs::{PermissionsExt as _, chown};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use mesh30k_native::{Confinement, Logs, NativeExecution, NativeRun, Runner, RunnerSettings};
+use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
+use mesh30k_types::job::Mount;
+use mesh30k_types::native::{Capacity, NativeJob, ResourceRequest};
+use mesh30k_types::output::{Exit, LogStream, OutputIndex};
+use tempfile::TempDir;
+use tokio::sync::watch;
+
+pub(crate) const HELPER: &str = env!("CARGO_BIN_EXE_native-helper");
+const MODES: [Confinement; 2] = [Confinement::Bubblewrap, Confinement::Landlock];
+const NOBODY: u32 = 65_534;
+/// A library that reports Landlock's version 3, as Linux 6.2 does.
+const OLD_LANDLOCK: &str = r#"
+#define _GNU_SOURCE
+#include <dlfcn.h>
+long syscall(long number, long a, long b, long c, long d, long e, long f) {
+    long (*real)(long, ...) = dlsym(RTLD_NEXT, "syscall");
+    return number == 444 && (int) c == 1 ? 3 : real(number, a, b, c, d, e, f);
+}
+"#;
+
+pub(crate) struct Host {
+    pub(crate) runner: Runner,
+    pub(crate) settings: RunnerSettings,
+    pub(crate) confinement: Confinement,
+    /// The node's user, if it is not that of the test.
+    pub(crate) user: Option<u32>,
+    dir: TempDir,
+    runs: AtomicU32,
+}
+
+#[derive(Debug)]
+pub(crate) struct Outcome {
+    pub(crate) execution: NativeExecution,
+    pub(crate) index: OutputIndex,
+    pub(crate) stdout: String,
+    pub(crate) stderr: String,
+    pub(crate) files: Vec<String>,
+}
+
+pub(crate) fn is_root() -> bool {
+    rustix::process::geteuid().is_root()
+}
+
+impl Host {
+    /// Returns a host for each kind of confinement.
+    pub(crate) fn each_mode() -> impl Iterator<Item = Self> {
+        MODES.into_iter().map(|mode| Self::new(mode, None))
+    }
+
+    /// If the test runs as root, this also returns the hosts of an ordinary user.
+    pub(crate) fn each_mode_and_user() -> impl Iterator<Item = Self> {
+        Self::each_mode().chain(MODES.into_iter().filter(|_| is_root()).map(|mode| Self::new(mode, Some(NOBODY))))
+    }
+
+    /// Returns a host that uses only the oldest version of Landlock that we accept.
+    pub(crate) fn with_old_landlock() -> Self {
+        let mut host = Self::new(Confinement::Landlock, None);
+        let library = host.path("old.so").display().to_string();
+        let mut compiler = std::process::Command::new("cc");
+        compiler.args(["-shared", "-fPIC", "-o", &library]).arg(host.write("old.c", OLD_LANDLOCK.as_bytes()));
+        assert!(compiler.status().unwrap().success());
+        host.settings.helper = ["env", &format!("LD_PRELOAD={library}"), HELPER].map(Into::into).into();
+        host.runner = Runner::with_candidates(host.settings.clone(), &[host.confinement]).unwrap();
+        host
+    }
+
+    /// Jobs can read `opt/`, except for the node's directory in it.
+    pub(crate) fn new(confinement: Confinement, user: Option<u32>) -> Self {
+        println!("{confinement}, user {user:?}");
+        let dir = tempfile::Builder::new().permissions(Permissions::from_mode(0o755)).tempdir().unwrap();
+        for name in ["home", "opt", "opt/node", "opt/node/jobs", "opt/node/jobs/parts"] {
+            fs::create_dir(dir.path().join(name)).unwrap();
+            chown(dir.path().join(name), user, user).unwrap();
+        }
+        let switch = user.map(|id| format!("setpriv --reuid {id} --regid {id} --clear-groups"));
+        let settings = RunnerSettings {
+            dir: dir.path().join("opt/node/jobs"),
+            private_dirs: vec![dir.path().join("opt/node")],
+            extra_paths: vec![dir.path().join("opt")],
+            allows_unconfined: false,
+            helper: switch.iter().flat_map(|line| line.split(' ')).chain([HELPER]).map(Into::into).collect(),
+        };
+        let runner = Runner::with_candidates(settings.clone(), &[confinement]).unwrap();
+        // The helper must be able to write the files that this process creates for it.
+        if user.is_some() {
+            let_everyone_write_new_files(&settings.dir.join("parts"));
+        }
+        Self { runner, settings, confinement, user, dir, runs: AtomicU32::new(0) }
+    }
+
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// Creates a file of the node's user.
+    pub(crate) fn write(&self, name: &str, content: &[u8]) -> PathBuf {
+        fs::write(self.path(name), content).unwrap();
+        chown(self.path(name), self.user, self.user).unwrap();
+        self.path(name)
+    }
+
+    pub(crate) fn command(&self, args: &[&str]) -> NativeRun {
+        let job = NativeJob {
+            args: args.iter().copied().map(Into::into).collect(),
+            env: BTreeMap::new(),
+            stdin: BlobRef::of(b"input"),
+            mounts: Vec::new(),
+            environment: None,
+            resources: ResourceRequest { time_ms: Some(120_000), ..ResourceRequest::default() },
+            needs_network: false,
+        };
+        let number = self.runs.fetch_add(1, Ordering::Relaxed);
+        NativeRun {
+            job,
+            stdin: self.write(&format!("opt/node/stdin-{number}"), b"input"),
+            mounts: Vec::new(),
+            files: BTreeMap::new(),
+            environment: None,
+            grant: Capacity { cpus: 1, memory_bytes: 512 << 20, gpus: 0 },
+            scratch_bytes: Some(256 << 20),
+            output: self.write(&format!("opt/node/output-{number}"), b""),
+            logs: Logs::default(),
+            is_foreign: false,
+            suspended: watch::channel(false).1,
+        }
+    }
+
+    pub(crate) fn shell(&self, script: &str) -> NativeRun {
+        self.command(&["sh", "-ec", script])
+    }
+
+    /// Mounts one file, which is executable if it starts with `#!`. Returns the path of its blob.
+    pub(crate) fn mount(&self, run: &mut NativeRun, dir: &str, name: &str, content: &[u8]) -> PathBuf {
+        let blob = BlobRef::of(content);
+        let tree = Tree::new([(name.to_owned(), TreeEntry::of_file(blob, content.starts_with(b"#!")))].into()).unwrap();
+        let path = self.write(&format!("opt/node/{}", blob.hash), content);
+        run.job.mounts.push(Mount { path: dir.to_owned(), tree: BlobRef::of(&tree.to_bytes()) });
+        run.mounts.push(tree);
+        run.files.insert(blob.hash, path.clone());
+        path
+    }
+
+    pub(crate) async fn run(&self, run: NativeRun) -> Outcome {
+        let mut archive = File::open(&run.output).unwrap();
+        let execution = self.runner.run(run).await.unwrap();
+        let index = OutputIndex::read(&mut archive).unwrap();
+        assert_eq!(index.exit, execution.exit);
+        let mut next = |size| std::io::read_to_string((&mut archive).take(size)).unwrap();
+        let stdout = next(index.stdout_bytes);
+        let stderr = next(index.stderr_bytes);
+        let files = index.files.values().copied().map(next).collect();
+        Outcome { execution, index, stdout, stderr, files }
+    }
+
+    /// Runs a job that must succeed.
+    pub(crate) async fn succeed(&self, run: NativeRun) -> Outcome {
+        let args = run.job.args.clone();
+        let outcome = self.run(run).await;
+        assert_eq!(outcome.index.exit, Exit::Code(0), "{args:?}: {}", outcome.stderr);
+        outcome
+    }
+
+    pub(crate) fn is_clean(&self) -> bool {
+        fs::read_dir(self.settings.dir.join("parts")).unwrap().next().is_none()
+    }
+}
+
+/// Sets a default ACL: its version, and `rwx` for the user, the group and others.
+fn let_everyone_write_new_files(dir: &Path) {
+    let acl = [2, 0x7_0001, u32::MAX, 0x7_0004, u32::MAX, 0x7_0020, u32::MAX].map(u32::to_le_bytes).concat();
+    rustix::fs::setxattr(dir, "system.posix_acl_default", &acl, rustix::fs::XattrFlags::empty()).unwrap();
+}
+
+pub(crate) fn stdout(logs: &Logs) -> Vec<u8> {
+    logs.read(LogStream::Stdout, 0, 1 << 16).unwrap()
+}
+
+pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
+    for _ in 0..6_000 {
+        if condition() {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    panic!("timed out waiting until {what}");
+}

@@ -1,0 +1,170 @@
+//! Limits and measurements. Every hostile job here also limits itself.
+
+use std::time::Duration;
+
+use mesh30k_native::{Confinement, Runner};
+use mesh30k_types::failure::FailureCode;
+use mesh30k_types::output::Exit;
+use tokio::sync::watch;
+
+use crate::host::{HELPER, Host, stdout};
+
+const MEMORY_BYTES: u64 = 32 << 20;
+
+#[tokio::test]
+async fn every_kind_of_memory_counts() {
+    let scripts = [
+        "data = b'x' * (40 << 20)",
+        "os.fork(); os.fork(); data = b'x' * (10 << 20)",
+        "fd = os.memfd_create('x'); [os.write(fd, bytes(1 << 20)) for _ in range(40)]",
+        "fd = _posixshmem.shm_open('/x', os.O_CREAT | os.O_RDWR); [os.write(fd, bytes(1 << 20)) for _ in range(40)]",
+        "data = mmap.mmap(-1, 40 << 20); [data.write(bytes(1 << 20)) for _ in range(40)]",
+    ];
+    for host in Host::each_mode() {
+        for script in scripts {
+            let script = format!("import os, mmap, time, _posixshmem; {script}; time.sleep(30)");
+            let mut run = host.command(&["python3", "-c", &script]);
+            run.grant.memory_bytes = MEMORY_BYTES;
+            let outcome = host.run(run).await;
+            assert_eq!(outcome.index.exit, Exit::OutOfMemory { limit_bytes: MEMORY_BYTES }, "{script}: {outcome:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn pages_shared_after_a_fork_count_once() {
+    for host in Host::each_mode_and_user() {
+        let mut run = host.shell("perl -e 'vec($x, 16 << 20, 8) = 1; fork; fork; fork; select $a, $a, $a, 0.5'");
+        run.grant.memory_bytes = MEMORY_BYTES;
+        let peak_bytes = host.succeed(run).await.execution.peak_memory_bytes;
+        assert!((16 << 20..MEMORY_BYTES).contains(&peak_bytes), "{peak_bytes}");
+    }
+}
+
+#[tokio::test]
+async fn fork_bomb_is_ended() {
+    for host in Host::each_mode() {
+        let outcome = host.run(host.shell("perl -e 'for (1..1100) { fork or last } sleep 60'")).await;
+        assert_eq!(outcome.index.exit, Exit::ProcessLimit { limit: 1_024 });
+    }
+}
+
+#[tokio::test]
+async fn every_kind_of_output_counts() {
+    let scripts = [
+        "yes",
+        "yes >&2",
+        "head -c 2M /dev/zero >out/large",
+        "head -c 2M /dev/zero >$TMPDIR/large; sleep 30",
+        "exec >deleted; rm deleted; head -c 2M /dev/zero; sleep 30",
+    ];
+    for host in Host::each_mode() {
+        for script in scripts {
+            let mut run = host.shell(script);
+            run.job.resources.output_bytes = Some(1 << 20);
+            let index = host.run(run).await.index;
+            assert_eq!(index.exit, Exit::OutputLimit, "{script}");
+            assert!(index.stdout_bytes + index.stderr_bytes + index.files.values().sum::<u64>() <= 1 << 20);
+        }
+        let mut run = host.shell("printf 1234; sleep 0.2");
+        host.mount(&mut run, "/", "input", b"does not count");
+        run.scratch_bytes = Some(4);
+        host.succeed(run).await;
+    }
+}
+
+#[tokio::test]
+async fn full_disk_is_the_failure_of_the_host() {
+    let mut host = Host::new(Confinement::Landlock, None);
+    // In the helper's namespace, the parts are on a small disk. The trial job's output must still reach the runner.
+    let script = "cd $0; mkdir real; mount --bind parts real; mount -t tmpfs -o size=8m tmpfs parts
+                  ln -s ../real/0.output parts; exec $1";
+    let helper = ["unshare", "-rm", "sh", "-ec", script, host.settings.dir.to_str().unwrap(), HELPER];
+    host.settings.helper = helper.map(Into::into).into();
+    host.runner = Runner::with_candidates(host.settings.clone(), &[host.confinement]).unwrap();
+    for script in ["head -c 9M /dev/zero >large", "head -c 7900K /dev/zero >large; sleep 30"] {
+        let failure = host.runner.run(host.shell(script)).await.unwrap_err();
+        assert_eq!(failure.code, FailureCode::Failed);
+        assert!(failure.detail.contains("disk is full"), "{failure}");
+    }
+    host.succeed(host.shell("true")).await;
+}
+
+#[tokio::test]
+async fn time_limit_excludes_waiting_for_the_owners_programs() {
+    for host in Host::each_mode().take(1) {
+        let busy_loop =
+            || tokio::process::Command::new("timeout").args(["3", "sh", "-c", "while :; do :; done"]).spawn();
+        let _owners_programs: Vec<_> =
+            (0..std::thread::available_parallelism().unwrap().get()).map(|_| busy_loop().unwrap()).collect();
+        let mut run = host.shell("i=0; while [ $i -lt 100000 ]; do i=$((i + 1)); done");
+        run.is_foreign = true;
+        run.job.resources.time_ms = Some(2_000);
+        assert_eq!(host.run(run).await.index.exit, Exit::Code(0));
+    }
+}
+
+#[tokio::test]
+async fn time_limit_excludes_suspension() {
+    for host in Host::each_mode() {
+        let mut run = host.shell("setsid sh -c 'while :; do echo; sleep 0.02; done' & wait");
+        let (suspend, suspended) = watch::channel(true);
+        let logs = run.logs.clone();
+        run.suspended = suspended;
+        run.job.resources.time_ms = Some(1_000);
+        let control = async {
+            tokio::time::sleep(Duration::from_millis(1_200)).await;
+            let before = stdout(&logs).len();
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            assert_eq!(stdout(&logs).len(), before);
+            suspend.send(false).unwrap();
+            before
+        };
+        let (outcome, bytes_while_suspended) = tokio::join!(host.run(run), control);
+        assert_eq!(outcome.index.exit, Exit::TimeLimit);
+        assert!(outcome.stdout.len() > bytes_while_suspended);
+        assert!((1_000_000..2_000_000).contains(&outcome.execution.wall_us), "{outcome:?}");
+    }
+}
+
+#[tokio::test]
+async fn cpu_time_includes_orphans() {
+    let burn = "perl -e '1 until (times)[0] + (times)[1] >= 0.2'";
+    for host in Host::each_mode() {
+        let cpu_us = host.succeed(host.shell(burn)).await.execution.cpu_us;
+        assert!((190_000..390_000).contains(&cpu_us), "{cpu_us}");
+        let orphan = host.succeed(host.shell(&format!("({burn} &) | cat; sleep 0.6"))).await.execution;
+        assert!(orphan.cpu_us >= 180_000, "{orphan:?}");
+    }
+}
+
+#[tokio::test]
+async fn closed_directories_count() {
+    for host in Host::each_mode_and_user() {
+        let mut run =
+            host.shell("mkdir -p a/b; exec >a/b/f; chmod 400 a/b; chmod 0 a .; head -c 2M /dev/zero; sleep 30");
+        run.scratch_bytes = Some(1 << 20);
+        assert_eq!(host.run(run).await.index.exit, Exit::OutputLimit);
+    }
+}
+
+#[tokio::test]
+async fn broken_cgroup_falls_back_to_polling() {
+    let mut host = Host::new(Confinement::Landlock, None);
+    // The script answers the first request, and reports the cgroup `/none`.
+    let script = r"head -c 5 >/dev/null; printf '\14\0\0\0\0\1\5\0\0\0/none\1'; exec $0";
+    host.settings.helper = ["sh", "-ec", script, HELPER].map(Into::into).into();
+    host.runner = Runner::with_candidates(host.settings.clone(), &[host.confinement]).unwrap();
+    let enforcement = host.runner.enforcement().await;
+    assert!(!enforcement.has_cgroup && enforcement.obstacles.concat().contains("cgroup"), "{enforcement:?}");
+    host.succeed(host.shell("true")).await;
+}
+
+#[tokio::test]
+async fn foreign_job_keeps_its_cores_and_the_lowest_priority() {
+    for host in Host::each_mode() {
+        let mut run = host.shell("echo $OMP_NUM_THREADS; env -i taskset ff nproc; cut -d ' ' -f 19,41 /proc/self/stat");
+        run.is_foreign = true;
+        assert_eq!(host.succeed(run).await.stdout, format!("1\n1\n19 {}\n", libc::SCHED_IDLE));
+    }
+}

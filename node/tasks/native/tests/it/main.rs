@@ -1,0 +1,11 @@
+//! Tests of native jobs with real, confined processes. They need bubblewrap, Landlock, Perl, Python and a C compiler.
+#![cfg(target_os = "linux")]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod environments;
+mod escapes;
+mod files;
+mod host;
+mod lifecycle;
+mod limits;
+mod programs;
