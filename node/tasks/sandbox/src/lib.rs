@@ -6,13 +6,13 @@
 //! [`Sandbox::run`] does the following:
 //!
 //! 1. If the module is not in the cache, a compiler process translates it to machine code with wasmtime.
-//! 2. The run waits for a slot in a priority queue.
+//! 2. The run waits for a core in a [`Pool`].
 //! 3. A new [`worker`] process opens the job's files, confines itself and runs the program. It pauses when the
 //!    [`FuelMeter`] has no more fuel to give.
 //! 4. The worker sends the output archive through a pipe. The sandbox checks it and writes it to a file.
 //!
-//! A *foreign* job is one that another node has sent. Foreign jobs have their own slots and a memory allowance, and they
-//! yield the CPU to every other program. The node's own jobs never wait for their slots.
+//! A *foreign* job is one that another node has sent. Foreign jobs share one pool with all native jobs, within the
+//! owner's limits, and they yield the CPU to every other program. The node's own WASI jobs have a pool of their own.
 //!
 //! **Isolation** has two layers. WebAssembly confines the program to its memory and a virtual file system. If it
 //! escapes through a bug in the compiler, it controls a process that cannot open a file, a socket or another process.
@@ -30,25 +30,27 @@ mod cache;
 mod compiler;
 pub mod energy;
 mod error;
+mod gate;
 mod header;
 mod launcher;
 mod meter;
 mod output;
+mod pool;
 mod process;
 pub mod programs;
 mod protocol;
-mod queue;
 mod run;
 mod sandbox;
-mod slots;
 mod timer;
 mod wasi;
 mod watchdog;
 pub mod worker;
 
 pub use error::SandboxError;
+pub use gate::StartGate;
 pub use header::check_module_header;
 pub use meter::{FUEL_SLICE, FuelMeter};
 pub use output::archive_bytes_max;
+pub use pool::{Grant, Pool};
 pub use run::{Execution, Run};
 pub use sandbox::{Load, Sandbox, SandboxSettings};

@@ -35,5 +35,9 @@ pub(crate) async fn receive(
     if matches!(&index.exit, Exit::Trap(text) if *text != printable(text)) {
         return Err(violation("the name of the trap is not printable"));
     }
+    let is_wasi_exit = matches!(index.exit, Exit::Code(_) | Exit::Trap(_) | Exit::OutOfFuel | Exit::OutputLimit);
+    if !is_wasi_exit || !index.executables.is_empty() {
+        return Err(violation("only a native program can have this output"));
+    }
     Ok((index.exit, process.save(head, content_bytes, path).await?))
 }

@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use mesh30k_ledger::features::priority::SchedulingPriority;
 use mesh30k_ledger::types::Hash;
+use mesh30k_tasks_core::queue::Tenant;
 use mesh30k_types::blob::{BlobRef, Tree};
 use mesh30k_types::job::Job;
 use mesh30k_types::output::Exit;
 
+use crate::gate::StartGate;
 use crate::meter::FuelMeter;
 
 /// A job and the location of its files on this host. The files must match the job's hashes and must not change.
@@ -24,12 +26,14 @@ pub struct Run {
     pub files: BTreeMap<Hash, PathBuf>,
     /// The file to create for the output archive. After an error it may be incomplete, and the caller removes it.
     pub output: PathBuf,
+    pub tenant: Tenant,
     pub priority: SchedulingPriority,
     /// True if another node has sent the job.
     pub is_foreign: bool,
     /// Limit on wall time. Time spent compiling, queued, paused or waiting for a core does not count.
     pub timeout: Duration,
     pub meter: FuelMeter,
+    pub gate: StartGate,
 }
 
 /// The result of a job. `exit`, `fuel` and `output` are the same on every host.

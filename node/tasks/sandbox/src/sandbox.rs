@@ -8,8 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mesh30k_ledger::types::Hash;
+use mesh30k_tasks_core::queue::Claim;
 use mesh30k_types::blob::Tree;
 use mesh30k_types::job::JobError;
+use mesh30k_types::native::Capacity;
 use tokio::sync::Semaphore;
 
 use crate::cache::Code;
@@ -17,10 +19,10 @@ use crate::compiler::Compiler;
 use crate::error::{SandboxError, printable};
 use crate::launcher::Launcher;
 use crate::output;
+use crate::pool::{Grant, Pool};
 use crate::process::{Priority, Process, violation};
 use crate::protocol::{ExecuteRequest, HostPath, ProcessLimits, Reply, Request};
 use crate::run::{Execution, Run};
-use crate::slots::{Slot, Slots};
 use crate::timer::Timer;
 use crate::watchdog::Watchdog;
 
@@ -40,6 +42,8 @@ pub struct SandboxSettings {
     pub cache_dir: PathBuf,
     /// How many of the node's own jobs run at once. 0 is treated as 1.
     pub parallel: usize,
+    /// What foreign jobs and native jobs may hold together.
+    pub machine: Capacity,
     /// The memory of all foreign jobs together, in bytes. A job counts with its limits on memory and output.
     pub foreign_memory_bytes: u64,
 }
@@ -58,8 +62,8 @@ pub struct Load {
 pub struct Sandbox {
     launcher: Launcher,
     compiler: Compiler,
-    own: Arc<Slots>,
-    foreign: Arc<Slots>,
+    own: Arc<Pool>,
+    shared: Arc<Pool>,
     /// True while other programs need the machine's cores.
     is_machine_busy: AtomicBool,
     parked: Semaphore,
@@ -72,11 +76,15 @@ impl Sandbox {
     /// Fails if the worker command is empty, or the cache directory cannot be created or read.
     pub fn new(settings: SandboxSettings) -> io::Result<Self> {
         let parallel = settings.parallel.clamp(1, usize::from(u16::MAX));
+        let own = Capacity { cpus: u32::try_from(parallel).unwrap_or(u32::MAX), ..Capacity::default() };
+        let machine = settings.machine;
+        let memory_bytes = settings.foreign_memory_bytes.min(machine.memory_bytes);
+        let offered = Capacity { cpus: 1, memory_bytes, ..machine };
         Ok(Self {
             launcher: Launcher::new(&settings.worker)?,
             compiler: Compiler::new(&settings.cache_dir, parallel * WAITING_PER_SLOT)?,
-            own: Slots::new(parallel, parallel * WAITING_PER_SLOT, u64::MAX),
-            foreign: Slots::new(1, parallel * WAITING_PER_SLOT, settings.foreign_memory_bytes),
+            own: Pool::new(own, Capacity::default(), parallel * WAITING_PER_SLOT),
+            shared: Pool::new(machine, offered, machine.cpus as usize * WAITING_PER_SLOT),
             is_machine_busy: AtomicBool::new(false),
             parked: Semaphore::new(parallel * PARKED_PER_SLOT),
         })
@@ -97,28 +105,34 @@ impl Sandbox {
     /// Returns the current load of the node's own jobs.
     #[must_use]
     pub fn load(&self) -> Load {
-        self.load_of(&self.own)
+        self.load_of(&self.own, false)
     }
 
-    /// Returns the current load of foreign jobs.
+    /// Returns the slots for foreign jobs, and the load of the pool that they share with native jobs.
     #[must_use]
     pub fn foreign_load(&self) -> Load {
-        self.load_of(&self.foreign)
+        self.load_of(&self.shared, true)
     }
 
-    /// Sets how many foreign jobs run at once, which is at least 1. Surplus jobs are suspended until a slot is free.
+    /// Returns the pool that foreign jobs share with native jobs.
+    #[must_use]
+    pub const fn pool(&self) -> &Arc<Pool> {
+        &self.shared
+    }
+
+    /// Sets how many cores foreign jobs may use, which is at least 1. Surplus jobs are suspended until cores are free.
     pub fn offer(&self, slots: u32, is_machine_busy: bool) {
         self.is_machine_busy.store(is_machine_busy, Ordering::Relaxed);
-        self.foreign.set_parallel(slots.max(1) as usize);
+        self.shared.offer(slots.max(1));
     }
 
-    fn load_of(&self, slots: &Slots) -> Load {
-        let (running, queued) = slots.counts();
-        let count = |value: usize| u32::try_from(value).unwrap_or(u32::MAX);
+    fn load_of(&self, pool: &Pool, is_foreign: bool) -> Load {
+        let demand = pool.demand();
+        let compiling = u32::try_from(self.compiler.waiting()).unwrap_or(u32::MAX);
         Load {
-            slots: count(slots.parallel()),
-            running: count(running),
-            waiting: count(queued + self.compiler.waiting()),
+            slots: pool.capacity(is_foreign).cpus,
+            running: demand.running,
+            waiting: demand.waiting.saturating_add(compiling),
         }
     }
 
@@ -156,11 +170,9 @@ impl Sandbox {
 
     /// Runs compiled code. The inner error is the reason why the worker cannot load it.
     async fn execute(&self, run: &Run, code: &Code) -> Result<Result<Execution, String>, SandboxError> {
-        let slots = if run.is_foreign { &self.foreign } else { &self.own };
         let limits = run.job.limits;
-        // Own jobs have no allowance.
-        let memory_bytes = if run.is_foreign { limits.memory_bytes.saturating_add(limits.output_bytes) } else { 0 };
-        let (mut slot, _memory) = slots.acquire(run.priority, memory_bytes).await?;
+        let grant = self.acquire(run).await?;
+        run.gate.start()?;
         let too_slow = format!(
             "the program ran longer than this host's limit of {:?}; split the input, or raise the host's `tasks.wall_ms`",
             run.timeout
@@ -180,16 +192,15 @@ impl Sandbox {
                 Reply::Progress(used) if used <= limits.fuel => {
                     run.meter.record(used);
                     // Even at the lowest priority, one worker per core takes a noticeable share of a large machine.
-                    if slot.is_surplus() {
+                    if run.is_foreign && grant.park_if_surplus() {
                         process.set_suspended(true);
-                        drop(slot);
-                        slot = slots.resume().await?;
+                        grant.resume().await;
                         process.set_suspended(false);
                     }
                 }
                 Reply::Paused(used) if used <= limits.fuel => {
                     run.meter.record(used);
-                    slot = self.pause(run, slots, slot).await?;
+                    self.pause(run, &grant).await;
                     timer.limit(process.send(&run.meter.granted())).await?;
                 }
                 Reply::Finished { fuel, peak_memory_bytes } if fuel <= limits.fuel => {
@@ -205,6 +216,15 @@ impl Sandbox {
         }
     }
 
+    /// Waits for a core and for memory. A run that wants more memory than its pool has gets all of it.
+    async fn acquire(&self, run: &Run) -> Result<Grant, SandboxError> {
+        let Run { tenant, priority, is_foreign, .. } = *run;
+        let pool = if is_foreign { &self.shared } else { &self.own };
+        let wanted_bytes = run.job.limits.memory_bytes.saturating_add(run.job.limits.output_bytes);
+        let memory_bytes = wanted_bytes.min(pool.capacity(is_foreign).memory_bytes);
+        pool.acquire(Claim { tenant, priority, needs: Capacity { cpus: 1, memory_bytes, gpus: 0 }, is_foreign }).await
+    }
+
     fn priority(&self, run: &Run) -> Priority {
         match (run.is_foreign, self.is_machine_busy.load(Ordering::Relaxed)) {
             (false, _) => Priority::Own,
@@ -215,17 +235,17 @@ impl Sandbox {
     }
 
     /// Waits for more fuel. Meanwhile another run may use the slot.
-    async fn pause(&self, run: &Run, slots: &Arc<Slots>, slot: Slot) -> Result<Slot, SandboxError> {
-        let mut granted = std::pin::pin!(run.meter.wait_for_grant());
+    async fn pause(&self, run: &Run, grant: &Grant) {
+        let mut refuelled = std::pin::pin!(run.meter.wait_for_grant());
         let _parked = tokio::select! {
             biased;
-            () = &mut granted => return Ok(slot),
+            () = &mut refuelled => return,
             parked = self.parked.acquire() => parked,
         };
-        drop(slot);
-        granted.await;
+        grant.park();
+        refuelled.await;
         // The run is parked until it has a slot, which bounds the number of resumed runs in the queue.
-        slots.resume().await
+        grant.resume().await;
     }
 }
 

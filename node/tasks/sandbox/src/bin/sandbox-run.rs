@@ -9,11 +9,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use mesh30k_ledger::features::priority::SchedulingPriority;
-use mesh30k_ledger::types::Hash;
-use mesh30k_ledger::types::Purpose;
-use mesh30k_sandbox::{FuelMeter, Run, Sandbox, SandboxSettings};
+use mesh30k_ledger::types::{Hash, NodeId, Purpose};
+use mesh30k_sandbox::{FuelMeter, Run, Sandbox, SandboxSettings, StartGate};
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use mesh30k_types::job::{ENGINE_VERSION, Job, Limits, Mount};
+use mesh30k_types::native::Capacity;
 use mesh30k_types::output::OutputIndex;
 
 const USAGE: &str = "usage: sandbox-run WORK_DIR [--mount DIR:/GUEST] [--env NAME=VALUE] [--repeat N] MODULE [ARGS]
@@ -35,7 +35,9 @@ fn main() -> ExitCode {
 fn run(args: &[String]) -> Result<u8> {
     let (dir, mut args) = args.split_first().map(|(dir, rest)| (Path::new(dir), rest)).ok_or(USAGE)?;
     let worker = vec![std::env::current_exe()?.into(), "sandbox-worker".into()];
-    let settings = SandboxSettings { worker, cache_dir: dir.join("cache"), parallel: 1, foreign_memory_bytes: 0 };
+    let machine = Capacity::default();
+    let settings =
+        SandboxSettings { worker, cache_dir: dir.join("cache"), parallel: 1, machine, foreign_memory_bytes: 0 };
     let sandbox = Sandbox::new(settings)?;
     let mut env = BTreeMap::new();
     let mut mounts = Vec::new();
@@ -96,7 +98,9 @@ fn new_run(dir: &Path, args: &[String], env: BTreeMap<String, String>) -> Result
     let meter = FuelMeter::unlimited();
     let mounts = Vec::new();
     let files = BTreeMap::new();
-    Ok(Run { job, module, stdin, mounts, files, output, priority, is_foreign: false, timeout, meter })
+    let tenant = NodeId(0).into();
+    let gate = StartGate::default();
+    Ok(Run { job, module, stdin, mounts, files, output, tenant, priority, is_foreign: false, timeout, meter, gate })
 }
 
 fn hash_file(path: &Path) -> Result<BlobRef> {

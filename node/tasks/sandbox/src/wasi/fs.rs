@@ -92,8 +92,8 @@ impl FileSystem {
                 return Err(SandboxError::BadModule(text).into());
             }
             let existing = self.entries(dir)?.get(name).copied().filter(|ino| self.entries(*ino).is_ok());
-            dir = match (entry, names.peek(), existing) {
-                (TreeEntry::File(blob), None, _) => self.add(name, Node::new(Content::Blob(blob), Some(dir), false))?,
+            dir = match (entry.content(), names.peek(), existing) {
+                (Some(blob), None, _) => self.add(name, Node::new(Content::Blob(blob), Some(dir), false))?,
                 (_, _, Some(existing)) => existing,
                 _ => self.add(name, Node::new(Content::Directory(BTreeMap::new()), Some(dir), false))?,
             };

@@ -8,11 +8,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use mesh30k_ledger::features::priority::SchedulingPriority;
-use mesh30k_ledger::types::Purpose;
+use mesh30k_ledger::types::{NodeId, Purpose};
 use mesh30k_sandbox::programs::TOOLBOX;
-use mesh30k_sandbox::{Execution, FuelMeter, Run, Sandbox, SandboxError, SandboxSettings};
+use mesh30k_sandbox::{Execution, FuelMeter, Run, Sandbox, SandboxError, SandboxSettings, StartGate};
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use mesh30k_types::job::{ENGINE_VERSION, Job, Limits, Mount};
+use mesh30k_types::native::Capacity;
 use mesh30k_types::output::{Exit, OutputIndex};
 use tempfile::TempDir;
 
@@ -49,7 +50,9 @@ impl Host {
     pub(crate) fn start(dir: TempDir, worker: &[&str]) -> Self {
         let worker = worker.iter().map(OsString::from).collect();
         let cache_dir = dir.path().join("cache");
-        let sandbox = Sandbox::new(SandboxSettings { worker, cache_dir, parallel: 1, foreign_memory_bytes: 4 << 30 });
+        let machine = Capacity { cpus: 2, memory_bytes: 4 << 30, gpus: 0 };
+        let sandbox =
+            Sandbox::new(SandboxSettings { worker, cache_dir, parallel: 1, machine, foreign_memory_bytes: 4 << 30 });
         Self { sandbox: sandbox.unwrap(), dir, runs: AtomicU32::new(0) }
     }
 
@@ -84,6 +87,8 @@ impl Host {
                 renewable_ppm: 0,
                 waited_ms: 0,
             },
+            tenant: NodeId(0).into(),
+            gate: StartGate::default(),
             is_foreign: false,
             timeout: Duration::from_secs(600),
             meter: FuelMeter::unlimited(),

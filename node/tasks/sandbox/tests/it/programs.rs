@@ -64,7 +64,7 @@ async fn results_are_fixed_for_this_engine_version() {
         let execution = host.run(run).await.execution;
         results.push(format!("{} {}", execution.fuel, execution.output.hash.short()));
     }
-    assert_eq!(results, ["60958 7bd82e19", "50655 331c9584", "100036497 66f21395", "47035 b011f806"]);
+    assert_eq!(results, ["60958 eafe15eb", "50655 fb56b2b5", "100036497 9354cd8d", "47035 9789144e"]);
 }
 
 #[tokio::test]

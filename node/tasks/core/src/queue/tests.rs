@@ -1,0 +1,208 @@
+//! Tests of the queue in virtual time.
+
+use std::iter::from_fn;
+
+use mesh30k_ledger::types::{NodeId, Purpose};
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use super::*;
+
+const MACHINE: Capacity = Capacity { cpus: 8, memory_bytes: 16, gpus: 1 };
+
+fn claim(tenant: u32, cpus: u32) -> Claim {
+    let purpose = Purpose::GeneralResearch;
+    let priority = SchedulingPriority {
+        purpose,
+        access: false,
+        vulnerable: false,
+        emergency: false,
+        renewable_ppm: 0,
+        waited_ms: 0,
+    };
+    let needs = Capacity { cpus, memory_bytes: 1, gpus: 0 };
+    Claim { tenant: NodeId(tenant.into()).into(), priority, needs, is_foreign: true }
+}
+
+fn whole_machine(purpose: Purpose) -> Claim {
+    let mut claim = claim(1, MACHINE.cpus);
+    claim.priority.purpose = purpose;
+    claim
+}
+
+fn queue(waiting_max: usize) -> Queue {
+    Queue::new(MACHINE, MACHINE, waiting_max)
+}
+
+fn admitted(queue: &mut Queue, now_ms: u64) -> Vec<Ticket> {
+    from_fn(|| queue.admit(now_ms)).collect()
+}
+
+fn run_next(queue: &mut Queue, now_ms: u64) -> Option<Ticket> {
+    queue.admit(now_ms).inspect(|ticket| queue.leave(*ticket, now_ms))
+}
+
+/// Runs an endless backlog of each claim, whose jobs take about the given time. Returns each backlog's start times.
+fn simulate(backlogs: &[(Claim, u64)], until_ms: u64) -> Vec<Vec<u64>> {
+    let mut queue = queue(64);
+    let mut waiting: BTreeMap<_, _> = (0..backlogs.len()).map(|at| (queue.enter(backlogs[at].0, 0), at)).collect();
+    let mut starts = vec![Vec::new(); backlogs.len()];
+    let mut ends = BTreeSet::new();
+    let mut now_ms = 0;
+    while now_ms < until_ms {
+        while let Some(ticket) = queue.admit(now_ms) {
+            let at = waiting.remove(&ticket).unwrap();
+            let (claim, duration_ms) = backlogs[at];
+            starts[at].push(now_ms);
+            ends.insert((now_ms + duration_ms - ticket.0 % 7, ticket));
+            waiting.insert(queue.enter(claim, now_ms), at);
+        }
+        let (end_ms, ticket) = ends.pop_first().unwrap();
+        now_ms = end_ms;
+        queue.leave(ticket, now_ms);
+    }
+    starts
+}
+
+#[test]
+fn highest_priority_runs_first_then_fifo() {
+    let mut queue = queue(8);
+    let purposes = [Purpose::Luxury, Purpose::GeneralResearch, Purpose::GeneralResearch, Purpose::ClimateAdaptation];
+    let [luxury, first, second, adaptation] = purposes.map(|purpose| queue.enter(whole_machine(purpose), 0));
+    assert_eq!(from_fn(|| run_next(&mut queue, 10)).collect::<Vec<_>>(), [adaptation, first, second, luxury]);
+}
+
+#[test]
+fn lowest_priority_runs_within_an_hour() {
+    let backlogs = [Purpose::ProofOfWork, Purpose::ClimateAdaptation].map(|purpose| (whole_machine(purpose), 1_000));
+    assert!(!simulate(&backlogs, 3_600_000)[0].is_empty());
+}
+
+#[test]
+fn full_queue_evicts_the_lowest_priority_of_the_largest_tenant() {
+    let mut queue = queue(2);
+    let [oldest, later, newest] = [(); 3].map(|()| queue.enter(whole_machine(Purpose::Luxury), 0));
+    assert_eq!([queue.evict(0), queue.evict(0)], [Some(newest), None]);
+    queue.enter(whole_machine(Purpose::Education), 0);
+    assert_eq!(queue.evict(0), Some(later));
+    queue.enter(Claim { tenant: NodeId(2).into(), ..whole_machine(Purpose::ProofOfWork) }, 0);
+    assert_eq!(queue.evict(0), Some(oldest));
+}
+
+#[test]
+fn parked_job_keeps_its_memory_and_resumes_first() {
+    let mut queue = queue(1);
+    let parked = queue.enter(claim(1, 8), 0);
+    assert_eq!(admitted(&mut queue, 0), [parked]);
+    queue.park(parked, 0);
+    let large = queue.enter(Claim { needs: MACHINE, ..claim(2, 8) }, 0);
+    assert_eq!(queue.admit(0), None);
+    queue.leave(large, 0);
+    let urgent = queue.enter(whole_machine(Purpose::ClimateAdaptation), 0);
+    queue.resume(parked, 0);
+    assert_eq!(queue.evict(0), None);
+    assert_eq!([run_next(&mut queue, 0), run_next(&mut queue, 0)], [Some(parked), Some(urgent)]);
+}
+
+#[test]
+fn small_jobs_fill_gaps_until_the_first_blocker_ends() {
+    let mut queue = queue(8);
+    let [blocker, large, small] = [1, 8, 1].map(|cpus| queue.enter(claim(1, cpus), 0));
+    assert_eq!(admitted(&mut queue, 0), [blocker, small]);
+    queue.leave(blocker, 1);
+    queue.enter(claim(1, 1), 1);
+    assert_eq!(queue.admit(1), None);
+    queue.leave(small, 2);
+    assert_eq!(admitted(&mut queue, 2), [large]);
+}
+
+#[test]
+fn job_beyond_the_offer_blocks_nobody() {
+    let mut queue = queue(8);
+    let large = queue.enter(claim(1, 4), 0);
+    assert_eq!(admitted(&mut queue, 0), [large]);
+    queue.offer(1);
+    assert!(queue.park_if_surplus(large, 0));
+    queue.resume(large, 0);
+    let small = queue.enter(claim(1, 1), 0);
+    let own = queue.enter(Claim { is_foreign: false, ..claim(0, 3) }, 0);
+    assert_eq!(admitted(&mut queue, 0), [own, small]);
+    queue.offer(8);
+    assert_eq!(admitted(&mut queue, 0), [large]);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    #[test]
+    fn backlogs_get_equal_shares(durations_ms in vec(2_000..10_000_u64, 3)) {
+        let backlogs: Vec<_> = (0..).zip(&durations_ms).map(|(tenant, ms)| (claim(tenant, 1), *ms)).collect();
+        let starts = simulate(&backlogs, 1_200_000);
+        let used_ms: Vec<_> = starts.iter().zip(&durations_ms).map(|(starts, ms)| starts.len() as u64 * ms).collect();
+        prop_assert!(used_ms.iter().max().unwrap() * 10 <= used_ms.iter().min().unwrap() * 11, "{used_ms:?}");
+    }
+
+    #[test]
+    fn whole_machine_job_never_starves(small in vec((0..3_u32, 1..4_u32, 2_000..10_000_u64), 1..5)) {
+        let mut backlogs: Vec<_> = small.iter().map(|&(tenant, cpus, ms)| (claim(tenant, cpus), ms)).collect();
+        backlogs.push((claim(0, 8), 5_000));
+        let starts = simulate(&backlogs, 600_000).pop().unwrap();
+        let times_ms = [vec![0], starts, vec![600_000]].concat();
+        prop_assert!(times_ms.windows(2).all(|pair| pair[1] - pair[0] <= 180_000), "{times_ms:?}");
+    }
+
+    #[test]
+    fn load_counts_equal_jobs_exactly(cpus in 1..=8_u32, jobs in 0..20_u32) {
+        let mut queue = queue(64);
+        for _ in 0..jobs {
+            queue.enter(claim(1, cpus), 0);
+        }
+        prop_assert_eq!(queue.demand().in_units_of(claim(1, cpus).needs, MACHINE), jobs);
+    }
+
+    #[test]
+    fn host_is_never_oversubscribed_and_always_drains(
+        steps in vec((0..4_u8, 0..3_u32, 1..=8_u32, 0..=16_u64, 0..=1_u32), 0..200),
+    ) {
+        let mut queue = queue(5);
+        let mut claims = BTreeMap::new();
+        let mut started = BTreeSet::new();
+        let mut running = BTreeSet::new();
+        for (now_ms, (step, tenant, cpus, memory_bytes, gpus)) in (0..).zip(steps) {
+            match step {
+                0 => queue.offer(cpus),
+                1 => if let Some(&ticket) = claims.keys().nth(tenant as usize) {
+                    queue.leave(ticket, now_ms);
+                    claims.remove(&ticket);
+                    started.remove(&ticket);
+                    running.remove(&ticket);
+                },
+                _ => {
+                    let needs = Capacity { cpus, memory_bytes, gpus };
+                    let claim = Claim { needs, is_foreign: tenant > 0, ..claim(tenant, cpus) };
+                    claims.insert(queue.enter(claim, now_ms), claim);
+                }
+            }
+            for ticket in running.clone() {
+                if queue.park_if_surplus(ticket, now_ms) {
+                    running.remove(&ticket);
+                    queue.resume(ticket, now_ms);
+                }
+            }
+            running.extend(admitted(&mut queue, now_ms));
+            started.extend(running.iter().copied());
+            while let Some(ticket) = queue.evict(now_ms) {
+                claims.remove(&ticket);
+            }
+            let held = started.iter().map(|it| claims[it].needs).fold(Capacity::default(), Capacity::saturating_add);
+            let cpus = running.iter().map(|it| claims[it].needs.cpus).sum();
+            let foreign = running.iter().map(|it| claims[it]).filter(|it| it.is_foreign);
+            let in_use = Capacity { cpus, ..held };
+            prop_assert!(MACHINE.contains(in_use) && claims.len() - started.len() <= 5);
+            prop_assert!(foreign.map(|it| it.needs.cpus).sum::<u32>() <= queue.capacity(true).cpus);
+        }
+        queue.offer(8);
+        running.iter().for_each(|ticket| queue.leave(*ticket, 200));
+        prop_assert_eq!(from_fn(|| run_next(&mut queue, 200)).count(), claims.len() - running.len());
+    }
+}
