@@ -80,6 +80,8 @@ pub enum NodeError {
     Blobs(#[from] mesh30k_blobs::BlobError),
     #[error("cannot prepare the sandbox")]
     Sandbox(#[source] std::io::Error),
+    #[error("cannot prepare the directories of native jobs")]
+    Native(#[source] std::io::Error),
     #[error("cannot open the directory `plans` in the data directory")]
     Plans(#[source] std::io::Error),
     #[error(transparent)]

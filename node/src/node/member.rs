@@ -23,6 +23,7 @@ use mesh30k_membership::sectors::{LeftBehind, SliStore};
 use mesh30k_membership_core::heartbeat::AgentReport;
 use mesh30k_models::Gateway;
 use mesh30k_models::conversation::ConversationStore;
+use mesh30k_native::{Environments, Runner, RunnerSettings};
 use mesh30k_p2p::AcceptError;
 use mesh30k_plans::Plans;
 use mesh30k_resources::Monitor;
@@ -37,12 +38,17 @@ use mesh30k_server::{ApiAccess, Member};
 use mesh30k_tasks::attached::{AttachService, Attached, SavedAgents};
 use mesh30k_tasks::checkpoints::{Checkpoints, OWN_CHECKPOINT_DIR};
 use mesh30k_tasks::{RunningParts, TaskHandle};
+use mesh30k_types::native::Capacity;
 use tokio_util::sync::CancellationToken;
 
 use super::NodeError;
 
 /// The directory of the conversations' transcripts, in the data directory.
 const CONVERSATIONS_DIR: &str = "conversations";
+/// The working directories of native jobs, in the data directory.
+const JOBS_DIR: &str = "jobs";
+/// The cached environments of native jobs, in the data directory.
+const ENVIRONMENTS_DIR: &str = "environments";
 
 pub(super) struct MemberParts<'a> {
     pub(super) config: &'a Config,
@@ -81,17 +87,20 @@ pub(super) fn start_member(
     attached.join_events(&arrival);
     mesh.freezes().set_sink(Arc::new(arrival.clone()));
     serve_events(base, &arrival, stop)?;
-    let reported_grid = grid.clone().filter(|_| config.carbon.report);
-    let duties = start_duties(ledger, &mesh, &identity, reported_grid, &metrics, stop);
+    let duties = start_duties(ledger, &mesh, &identity, grid.clone().filter(|_| config.carbon.report), &metrics, stop);
     let blobs = start_blobs(base, config, data, me, host_key.clone(), &metrics, stop)?;
     let resources = Monitor::new(config, monotonic());
+    let (native, environments) = open_native(config, data, api.address.port()).map_err(NodeError::Native)?;
     let services = mesh30k_tasks::Services {
         ledger: ledger.clone(),
         control: control.clone(),
         mesh: mesh.clone(),
         arrival: arrival.clone(),
         blobs: blobs.clone(),
-        sandbox: open_sandbox(config, data, &resources).map_err(NodeError::Sandbox)?,
+        sandbox: open_sandbox(config, data, &resources, &native).map_err(NodeError::Sandbox)?,
+        native,
+        environments,
+        native_settings: config.native.clone(),
         resources,
         attached: attached.clone(),
         tokens: api.tokens,
@@ -106,19 +115,17 @@ pub(super) fn start_member(
     let (tasks, gateway, plans) = start_work(services, data)?;
     let conflicts = mesh30k_repair::conflicts::start(ledger, groups, &mesh, &arrival, &tasks, stop)?;
     mesh30k_membership::ledger_log::start(ledger, mesh.journal(), stop);
-    let saved = SavedAgents::start(data.path(), api.address, stop);
-    let conversations = ConversationStore::new(data.path().join(CONVERSATIONS_DIR));
     let member = Member {
         mesh,
         arrival,
         blobs,
         tasks,
         gateway,
-        conversations,
+        conversations: ConversationStore::new(data.path().join(CONVERSATIONS_DIR)),
         plans,
         conflicts,
         attached,
-        saved,
+        saved: SavedAgents::start(data.path(), api.address, stop),
         healer,
         attach_service,
         duties,
@@ -194,14 +201,35 @@ fn start_duties(
     })
 }
 
-fn open_sandbox(config: &Config, data: &DataDir, resources: &Monitor) -> std::io::Result<Sandbox> {
+fn open_native(config: &Config, data: &DataDir, api_port: u16) -> std::io::Result<(Runner, Environments)> {
+    // A job has another working directory than the node, so these paths must be absolute.
+    let data_dir = data.path().canonicalize()?;
+    let runner = Runner::new(RunnerSettings {
+        dir: data_dir.join(JOBS_DIR),
+        private_dirs: vec![data_dir.clone()],
+        extra_paths: config.native.paths.iter().map(Into::into).collect(),
+        allows_unconfined: config.native.unconfined,
+        helper: mesh30k_native::own_helper()?,
+    })?;
+    runner.block_port(api_port);
+    let quota_bytes = config.native.environments_mib << 20;
+    let environments = Environments::new(runner.clone(), data_dir.join(ENVIRONMENTS_DIR), quota_bytes)?;
+    Ok((runner, environments))
+}
+
+fn open_sandbox(config: &Config, data: &DataDir, resources: &Monitor, native: &Runner) -> std::io::Result<Sandbox> {
+    let readings = resources.latest().readings;
     let worker = vec![std::env::current_exe()?.into(), "sandbox-worker".into()];
     let parallel = match config.tasks.parallel {
-        0 => resources.latest().readings.cores as usize,
+        0 => readings.cores as usize,
         parallel => parallel,
     };
     let foreign_memory_bytes = resources.limits().memory_mib << 20;
-    Sandbox::new(SandboxSettings { worker, cache_dir: data.compiled(), parallel, foreign_memory_bytes })
+    let gpus = u32::try_from(native.gpus().len()).unwrap_or(u32::MAX);
+    // The owner may allow more memory than the machine reports, for example because it has swap.
+    let memory_bytes = foreign_memory_bytes.max(readings.memory_mib << 20);
+    let machine = Capacity { cpus: readings.cores, memory_bytes, gpus };
+    Sandbox::new(SandboxSettings { worker, cache_dir: data.compiled(), parallel, machine, foreign_memory_bytes })
 }
 
 fn start_blobs(

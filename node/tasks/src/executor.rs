@@ -1,37 +1,42 @@
-//! Runs work on this machine, for a paying requester, for this node itself, or to check a receipt.
+//! Runs work on this machine, for another node, for this node itself, or to check a receipt.
+
+mod calls;
+mod live_logs;
+mod native;
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
 use mesh30k_blobs::{BlobError, Lease, Ticket};
-use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::features::priority::SchedulingPriority;
-use mesh30k_ledger::types::{AgentClass, AgentId, Hash, NodeId, Purpose, Skill};
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::{AccountId, AgentClass, Hash, NodeId, Purpose};
+use mesh30k_native::Logs;
 use mesh30k_runtime::telemetry::TaskOutcome;
 use mesh30k_sandbox::energy::Energy;
-use mesh30k_sandbox::{FuelMeter, Run};
-use mesh30k_tasks_core::attached::{CALL_DEPTH_MAX, CallChain, Offer, OfferKind, Usage, WorkError};
-use mesh30k_tasks_core::order::{AgentCall, RunId, Work};
-use mesh30k_tasks_core::placement::PlacementError;
+use mesh30k_sandbox::{FuelMeter, Run, StartGate};
+use mesh30k_tasks_core::attached::{CallChain, Usage};
+use mesh30k_tasks_core::order::{RunId, Work};
 use mesh30k_types::blob::{TREE_BYTES_MAX, Tree};
 use mesh30k_types::failure::{Failure, FailureCode, Retry};
-use mesh30k_types::job::Job;
-use mesh30k_types::output::{Exit, archive};
+use mesh30k_types::job::{Job, Mount};
+use mesh30k_types::output::{Exit, LogStream};
 
-use crate::attached;
+use self::calls::WaitingCalls;
+use self::live_logs::LiveLogs;
+pub(crate) use self::native::NativeOffer;
+use crate::kill_switch::KillSwitch;
 use crate::meter::EnergyMeter;
-use crate::services::{Services, blocking, now};
-
-/// Interval at which running work is checked for a freeze that began without a notification.
-const FREEZE_CHECK: Duration = Duration::from_secs(1);
+use crate::services::{Services, blocking};
+use crate::wire::{LOG_BYTES_MAX, RunKey};
 
 /// Delay before a check tries again to enter a full sandbox queue.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
 
-/// The scheduling priority of work that has no escrow.
+/// The scheduling priority of checks, and of this node's own WASI jobs.
 pub(crate) const DEFAULT_PRIORITY: SchedulingPriority = SchedulingPriority {
     purpose: Purpose::GeneralResearch,
     access: false,
@@ -47,6 +52,19 @@ pub(crate) enum Origin {
     Own,
     /// Another node, with the job's priority in the queue.
     Foreign(SchedulingPriority),
+}
+
+/// How a run is executed.
+#[derive(Clone, Debug)]
+pub(crate) struct RunOptions {
+    /// Applies only to a WASI job.
+    pub(crate) meter: FuelMeter,
+    pub(crate) origin: Origin,
+    /// Applies only to a call.
+    pub(crate) chain: CallChain,
+    pub(crate) gate: StartGate,
+    /// True if the requester can move the run elsewhere while it is queued.
+    pub(crate) is_withdrawable: bool,
 }
 
 /// The files of a piece of work. They stay in the blob store while this value exists.
@@ -69,15 +87,20 @@ pub(crate) struct Finished {
     /// The billed token counts. Set only for language models.
     pub(crate) usage: Option<Usage>,
     pub(crate) wall_us: u64,
+    /// Measured only for native jobs, and otherwise 0.
+    pub(crate) cpu_us: u64,
     pub(crate) compile_us: u64,
     pub(crate) peak_memory_bytes: u64,
     pub(crate) energy: Energy,
 }
 
-/// Runs jobs in the sandbox and calls attached agents.
+/// Runs WASI jobs and native jobs, and calls attached agents.
 pub(crate) struct Executor {
     services: Arc<Services>,
+    pub(crate) kill_switch: Arc<KillSwitch>,
     energy: EnergyMeter,
+    live: LiveLogs,
+    calls: WaitingCalls,
 }
 
 impl Inputs {
@@ -85,14 +108,25 @@ impl Inputs {
         self.leases.values()
     }
 
-    fn path(&self, hash: &Hash) -> Result<std::path::PathBuf, Failure> {
+    fn paths(&self) -> BTreeMap<Hash, PathBuf> {
+        self.leases.iter().map(|(hash, lease)| (*hash, lease.path().to_owned())).collect()
+    }
+
+    fn path(&self, hash: &Hash) -> Result<PathBuf, Failure> {
         Ok(self.leases.get(hash).ok_or(BlobError::Missing(*hash))?.path().to_owned())
     }
 }
 
 impl Executor {
     pub(crate) fn new(services: Arc<Services>) -> Self {
-        Self { services, energy: EnergyMeter::new() }
+        let kill_switch = Arc::new(KillSwitch::new(services.mesh.clone()));
+        Self {
+            services,
+            kill_switch,
+            energy: EnergyMeter::new(),
+            live: LiveLogs::default(),
+            calls: WaitingCalls::default(),
+        }
     }
 
     /// Fetches the work's blobs from the ticket's owner and other holders.
@@ -126,21 +160,24 @@ impl Executor {
         .await
     }
 
-    /// Runs the work. `meter` and `origin` apply only to a job, and `chain` only to a call. Dropping the future stops
-    /// the run.
+    /// Runs the work. Dropping the future stops the run.
     pub(crate) async fn run(
         &self,
         id: RunId,
         work: &Work,
         inputs: &Inputs,
-        meter: FuelMeter,
-        origin: Origin,
-        chain: CallChain,
+        options: RunOptions,
     ) -> Result<Finished, Failure> {
-        let finished = match work {
-            Work::Job(job) => self.unless_denied(work.module(), self.run_job(job, inputs, meter, origin)).await,
-            Work::Call(call) => self.unless_denied(work.module(), self.call_agent(id, call, inputs, chain)).await,
-        };
+        let registration = self.live.register((inputs.requester, id));
+        let logs = Logs::clone(&registration.logs);
+        let run = Box::pin(async {
+            match work {
+                Work::Job(job) => self.run_job(job, inputs, options.meter, options.origin, options.gate).await,
+                Work::Native(job) => self.run_native(job, inputs, &options, logs).await,
+                Work::Call(call) => self.call_agent(id, call, inputs, &options).await,
+            }
+        });
+        let finished = self.kill_switch.unless_denied(work.module(), run).await;
         let (outcome, wall_us, energy_mj) = match &finished {
             Ok(Finished { exit: Exit::Code(0), wall_us, energy, .. }) => {
                 (TaskOutcome::Completed, *wall_us, energy.energy_mj)
@@ -154,6 +191,19 @@ impl Executor {
         finished
     }
 
+    /// Reads the live log of a native run. Before the run starts and after it ends, there is nothing new to read.
+    pub(crate) async fn log(&self, key: RunKey, stream: LogStream, offset: u64) -> Result<Vec<u8>, Failure> {
+        let Some(logs) = self.live.get(&key) else { return Ok(Vec::new()) };
+        Ok(blocking(move || logs.read(stream, offset, LOG_BYTES_MAX)).await?)
+    }
+
+    /// Returns the priority that an account's jobs have on this host.
+    pub(crate) fn priority(&self, account: &AccountId, purpose: Purpose) -> Result<SchedulingPriority, Failure> {
+        let services = &self.services;
+        let me = services.node(services.me()).ok_or_else(|| Failure::failed("the host is not registered"))?;
+        Ok(services.ledger.read(|state| query::scheduling_priority(state, account, purpose, &me))?)
+    }
+
     /// Runs a job again to check a receipt. Returns `None` if the job is still running after about `fuel_max`.
     pub(crate) async fn rerun(
         &self,
@@ -164,8 +214,9 @@ impl Executor {
     ) -> Result<Option<Finished>, Failure> {
         loop {
             let meter = FuelMeter::new(fuel_max);
+            let run = self.run_job(job, inputs, meter.clone(), origin, StartGate::default());
             tokio::select! {
-                finished = self.unless_denied(job.module.hash, self.run_job(job, inputs, meter.clone(), origin)) => {
+                finished = self.kill_switch.unless_denied(job.module.hash, run) => {
                     if !matches!(finished, Err(Failure { code: FailureCode::Busy, .. })) {
                         return finished.map(Some);
                     }
@@ -179,13 +230,7 @@ impl Executor {
     /// Checks that a job from another node is within the limits that this node's owner has set.
     pub(crate) fn check_limits(&self, job: &Job) -> Result<(), Failure> {
         job.check().map_err(|error| Failure::declined(error.to_string()))?;
-        let listing_bytes = job.mounts.iter().fold(0, |sum: u64, mount| sum.saturating_add(mount.tree.size));
-        if listing_bytes > TREE_BYTES_MAX as u64 {
-            let reason = format!(
-                "the listings of the mounts have {listing_bytes} bytes, but the limit is {TREE_BYTES_MAX}; mount fewer files"
-            );
-            return Err(Failure::declined(reason));
-        }
+        check_listings(&job.mounts)?;
         let settings = &self.services.settings;
         let limits = [
             ("memory", job.limits.memory_bytes, self.services.resources.limits().memory_mib),
@@ -201,69 +246,18 @@ impl Executor {
         Ok(())
     }
 
-    /// Returns the freeze or the denial that stops an agent from working, if any.
-    pub(crate) fn check_agent(&self, agent: AgentId) -> Result<(), PlacementError> {
-        let mesh = &self.services.mesh;
-        let roster = mesh.roster();
-        let view = mesh.freezes().view();
-        let Some(record) = roster.agents.get(&agent) else { return Ok(()) };
-        let denied = view.policy().of_agent(agent, record.capabilities).map(PlacementError::Denied);
-        let frozen = || view.active().why(agent, record.cluster, mesh.now()).map(PlacementError::Frozen);
-        denied.or_else(frozen).map_or(Ok(()), Err)
-    }
-
-    /// Returns whether this node knows of a freeze that covers an agent, which may be on any host.
-    pub(crate) fn is_frozen(&self, agent: AgentId) -> bool {
-        matches!(self.check_agent(agent), Err(PlacementError::Frozen(_)))
-    }
-
-    /// Returns the denial of a module, or of the skill that the hash stands for, if any.
-    pub(crate) fn check_module(&self, module: Hash) -> Result<(), PlacementError> {
-        let denial = self.services.mesh.freezes().view().policy().of_module(module);
-        denial.map_or(Ok(()), |denial| Err(PlacementError::Denied(denial)))
-    }
-
-    /// The kill switch for an agent: returns once it is frozen or denied.
-    pub(crate) async fn stopped(&self, agent: AgentId) -> Failure {
-        self.first_refusal(|| self.check_agent(agent)).await
-    }
-
-    /// The kill switch for a module: returns once it is denied.
-    pub(crate) async fn denied(&self, module: Hash) -> Failure {
-        self.first_refusal(|| self.check_module(module)).await
-    }
-
     pub(crate) const fn energy(&self) -> &EnergyMeter {
         &self.energy
     }
 
-    /// Drives `run`, unless the module is or becomes denied.
-    async fn unless_denied<T>(
+    async fn run_job(
         &self,
-        module: Hash,
-        run: impl Future<Output = Result<T, Failure>>,
-    ) -> Result<T, Failure> {
-        tokio::select! {
-            biased;
-            refusal = self.denied(module) => Err(refusal),
-            finished = run => finished,
-        }
-    }
-
-    /// Repeats `check` whenever the freezes or the policy change, until it fails.
-    async fn first_refusal(&self, check: impl Fn() -> Result<(), PlacementError>) -> Failure {
-        let mut changes = self.services.mesh.freezes().watch();
-        loop {
-            if let Err(obstacle) = check() {
-                return obstacle.into();
-            }
-            if let Ok(Err(_)) = tokio::time::timeout(FREEZE_CHECK, changes.changed()).await {
-                return Failure::unavailable("the node is shutting down");
-            }
-        }
-    }
-
-    async fn run_job(&self, job: &Job, inputs: &Inputs, meter: FuelMeter, origin: Origin) -> Result<Finished, Failure> {
+        job: &Job,
+        inputs: &Inputs,
+        meter: FuelMeter,
+        origin: Origin,
+        gate: StartGate,
+    ) -> Result<Finished, Failure> {
         let services = &self.services;
         let output = self.services.blobs.temp_file();
         let run = Run {
@@ -271,12 +265,14 @@ impl Executor {
             module: inputs.path(&job.module.hash)?,
             stdin: inputs.path(&job.stdin.hash)?,
             mounts: inputs.trees.clone(),
-            files: inputs.leases.iter().map(|(hash, lease)| (*hash, lease.path().to_owned())).collect(),
+            files: inputs.paths(),
             output: output.path().to_owned(),
+            tenant: inputs.requester.into(),
             priority: if let Origin::Foreign(priority) = origin { priority } else { DEFAULT_PRIORITY },
             is_foreign: matches!(origin, Origin::Foreign(_)),
             timeout: Duration::from_millis(services.settings.wall_ms),
             meter,
+            gate,
         };
         let started = self.energy.start();
         let execution = services.sandbox.run(run).await?;
@@ -289,65 +285,21 @@ impl Executor {
             fuel: execution.fuel,
             usage: None,
             wall_us: execution.wall_us,
+            cpu_us: 0,
             compile_us: execution.compile_us,
             peak_memory_bytes: execution.peak_memory_bytes,
             energy,
         })
     }
+}
 
-    async fn call_agent(
-        &self,
-        id: RunId,
-        call: &AgentCall,
-        inputs: &Inputs,
-        chain: CallChain,
-    ) -> Result<Finished, Failure> {
-        let deadline = chain.deadline(now());
-        let depth = chain.callers.len();
-        if depth > CALL_DEPTH_MAX {
-            return Err(Failure::declined(format!("the call has depth {depth}; the limit is {CALL_DEPTH_MAX}")));
-        }
-        let services = &self.services;
-        let path = inputs.path(&call.input.hash)?;
-        let input = blocking(move || fs::read(path)).await?;
-        let key = Hash::derive("mesh30k work key v1", &[id.task.as_bytes(), &id.part.to_le_bytes()]);
-        let input_bytes = input.len();
-        let started = self.energy.start();
-        let refusal = |error: WorkError| error.into_failure(call.agent);
-        let origin = attached::Origin::of(services.node(inputs.requester).map(|node| node.account));
-        let CallChain { callers, at_most_once, .. } = chain;
-        let offer = Offer { deadline, callers, at_most_once, ..Offer::new(OfferKind::Task, key, input) };
-        let mut pending = services.attached.offer(call.agent, offer, origin).map_err(|error| match error {
-            // Two jobs may each hold the slot that the other needs. A requester waits for a busy agent without limit,
-            // but gives up on an unavailable one.
-            WorkError::Busy if depth > 0 && services.attached.is_blocked(call.agent) => Failure::unavailable(format!(
-                "all slots of agent {} wait for other calls, which may be a deadlock; give it more slots",
-                call.name
-            )),
-            error => refusal(error),
-        })?;
-        let done = pending.outcome().await.map_err(refusal)?;
-        let usage = (call.skill == Skill::Infer).then(|| Usage::plausible(done.usage, input_bytes, done.output.len()));
-        // The machine does no work for the task while a person thinks.
-        let energy = if call.skill == Skill::Review {
-            Energy { energy_mj: 0, method: EnergyMethod::ClassDefault }
-        } else {
-            self.energy.finish(started, None, done.wall_us, call.skill.class())
-        };
-        let blobs = services.blobs.clone();
-        let me = services.me();
-        let exit = Exit::Code(0);
-        let bytes = archive(exit.clone(), &done.output, b"");
-        let output = blocking(move || blobs.put(me, &bytes)).await?;
-        Ok(Finished {
-            output,
-            exit,
-            fuel: 0,
-            usage,
-            wall_us: done.wall_us,
-            compile_us: 0,
-            peak_memory_bytes: 0,
-            energy,
-        })
+/// Limits the memory that the listings of another node's mounts take.
+fn check_listings(mounts: &[Mount]) -> Result<(), Failure> {
+    let listing_bytes = mounts.iter().fold(0, |sum: u64, mount| sum.saturating_add(mount.tree.size));
+    if listing_bytes > TREE_BYTES_MAX as u64 {
+        return Err(Failure::declined(format!(
+            "the listings of the mounts have {listing_bytes} bytes, but the limit is {TREE_BYTES_MAX}; mount fewer files"
+        )));
     }
+    Ok(())
 }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use mesh30k_arrival::ArrivalHandle;
 use mesh30k_blobs::Blobs;
 use mesh30k_chain::LedgerHandle;
-use mesh30k_config::TaskSettings;
+use mesh30k_config::{NativeSettings, TaskSettings};
 use mesh30k_grid::GridHandle;
 use mesh30k_keys::host_keys::ActiveHostKey;
 use mesh30k_keys::identity::NodeIdentity;
-use mesh30k_ledger::features::carbon::{Footprint, Intensity, IntensitySource, Location, estimated_energy_mj};
+use mesh30k_ledger::features::carbon::{Footprint, Intensity, IntensitySource, Location, free_work_energy_mj};
 use mesh30k_ledger::features::escrow::TaskReceipt;
 use mesh30k_ledger::features::topology::NodeRecord;
 use mesh30k_ledger::parameters::Parameter;
@@ -17,6 +17,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AccountId, NodeId, TimeMs, Uftns};
 use mesh30k_membership::mesh::MeshHandle;
+use mesh30k_native::{Environments, Runner};
 use mesh30k_p2p::Control;
 use mesh30k_resources::Monitor;
 use mesh30k_runtime::clock;
@@ -43,6 +44,12 @@ pub struct Services {
     pub arrival: ArrivalHandle,
     pub blobs: Blobs,
     pub sandbox: Sandbox,
+    /// Runs native jobs in confinement.
+    pub native: Runner,
+    /// Builds and caches the environments of native jobs.
+    pub environments: Environments,
+    /// Whose native jobs the owner allows, and what they may do.
+    pub native_settings: NativeSettings,
     /// Decides how much of this machine other nodes' jobs may use.
     pub resources: Monitor,
     pub attached: Attached,
@@ -122,14 +129,14 @@ impl Services {
     /// Estimates a part's footprint as the ledger would. Returns `None` if the host is unknown or the state is unreadable.
     pub(crate) fn footprint(
         &self,
-        (fuel, tokens): (u64, u64),
+        (fuel, tokens, cpu_us): (u64, u64, u64),
         (host, reading): (NodeId, Option<u64>),
         payer: &AccountId,
     ) -> Option<Footprint> {
         let power = self.power(&self.node(host)?, reading).ok()?;
         self.ledger.read(|state| {
             let region = query::account(state, payer).ok()?.and_then(|account| account.attested_region());
-            Some(Footprint::new(estimated_energy_mj(fuel, tokens), power, region, &query::regions(state).ok()?))
+            Some(Footprint::new(free_work_energy_mj(fuel, tokens, cpu_us), power, region, &query::regions(state).ok()?))
         })
     }
 }

@@ -3,32 +3,51 @@
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_blobs::Ticket;
 use mesh30k_ledger::features::escrow::{Attestation, TaskReceipt};
-use mesh30k_ledger::types::{Hash, NodeId, TxId, Uftns};
+use mesh30k_ledger::types::{AgentId, Hash, NodeId, Purpose, TxId, Uftns};
 use mesh30k_runtime::lanes;
 use mesh30k_tasks_core::attached::{CallChain, Usage};
 use mesh30k_tasks_core::order::{Order, Quote, RunId, Signed, Work};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
+use mesh30k_types::native::Requirements;
+use mesh30k_types::output::LogStream;
 
 /// Maximum size of a request or response on the task lane, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = lanes::TASK.max_body_bytes();
 /// Inputs and outputs of up to this many bytes travel inside the message, which saves a blob transfer.
 pub(crate) const INLINE_BYTES_MAX: u64 = 64 << 10;
+/// Maximum size of a [`TaskAnswer::Log`], in bytes.
+pub(crate) const LOG_BYTES_MAX: usize = 64 << 10;
 
 /// A request to a host or a validator.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum TaskCall {
-    /// Asks for the price and the expected delay of jobs that use this module and these mounts.
-    Offer { module: BlobRef, mounts: Vec<BlobRef> },
+    /// Asks for the price and the expected delay of parts that use this program and these mounts.
+    Offer { program: OfferFor, mounts: Vec<BlobRef> },
     /// Starts a run and waits briefly for its result. The requester repeats the request to keep waiting.
     Run(Box<RunRequest>),
-    /// Stops a run, which is then not paid.
+    /// Stops a run, which is then not paid. For a free run that has ended, it acknowledges the result.
     Cancel(RunId),
     /// Asks for the key of the output that the transaction `release` paid for.
     Key { release: TxId },
     /// Asks a validator to run a job and to confirm that the receipt for it is false.
     Attest { receipt: Box<TaskReceipt>, job: Box<Job>, ticket: Box<Ticket> },
+    /// Cancels a free run unless it has started. After the answer `Cancelled`, the run never starts. Otherwise the
+    /// answer is `Running`.
+    Withdraw(RunId),
+    /// Reads what a native run has written to a stream so far, from the byte `offset`.
+    Log { run: RunId, stream: LogStream, offset: u64 },
+}
+
+/// The program that an offer is for.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum OfferFor {
+    /// A WASI module.
+    Wasm(BlobRef),
+    Native(Requirements),
+    /// An agent that is attached to the host.
+    Agent(AgentId),
 }
 
 /// An order with everything that a host needs to carry it out.
@@ -36,7 +55,7 @@ pub enum TaskCall {
 pub struct RunRequest {
     pub order: Signed<Order>,
     pub work: Work,
-    /// The host's own quote. Required for a job, unless the escrow is prepaid.
+    /// The host's own quote. Required for a paid job, unless the escrow is prepaid.
     pub quote: Option<Signed<Quote>>,
     /// Permission to fetch the work's blobs.
     pub ticket: Ticket,
@@ -44,6 +63,8 @@ pub struct RunRequest {
     pub stdin: Option<Vec<u8>>,
     /// For an attached agent: who waits for the result, and for how long.
     pub chain: CallChain,
+    /// Determines the priority of a free order. A paid order has the purpose of its escrow.
+    pub purpose: Purpose,
 }
 
 /// A response to a [`TaskCall`].
@@ -61,45 +82,53 @@ pub enum TaskAnswer {
     Key(Hash),
     Attestation(Attestation),
     Refused(Failure),
+    /// The free run is accepted, but has not started. It waits for its inputs, its environment or resources.
+    Queued,
+    /// A piece of a log. It is empty if there is nothing new.
+    Log(Vec<u8>),
 }
 
 /// A host's price and current load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct HostOffer {
     pub quote: Signed<Quote>,
-    /// Number of jobs that the host runs at the same time.
+    /// Number of such parts that the host runs at the same time.
     pub slots: u32,
-    /// Number of jobs that are running or waiting.
+    /// The work that is running or waiting, in the unit of `slots`.
     pub queued: u32,
     /// Bytes of the module and the mounts that the host does not have from this requester.
     pub missing_bytes: u64,
     pub is_compiled: bool,
     /// The host's live reading of its grid in mg of CO2e per kWh. Only a private mesh believes it.
     pub intensity_mg_per_kwh: Option<u64>,
+    /// Identifies the version of the native command, or of the agent's program, if the host knows it.
+    pub fingerprint: Option<Hash>,
 }
 
-/// A finished run: its receipt and its encrypted output.
+/// A finished run: its receipt and its output.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Delivery {
     pub receipt: TaskReceipt,
     /// The billed token counts. Set only for language models.
     pub usage: Option<Usage>,
-    pub output: SealedOutput,
+    pub output: DeliveredOutput,
     /// Time spent fetching the inputs, in microseconds.
     pub fetch_us: u64,
     /// Time spent compiling the module, in microseconds.
     pub compile_us: u64,
+    /// The measured CPU time of a native run, in microseconds. It is 0 for other work.
+    pub cpu_us: u64,
 }
 
-/// An encrypted output archive.
+/// An output archive. It is encrypted unless the order is free.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub enum SealedOutput {
+pub enum DeliveredOutput {
     Inline(Vec<u8>),
     /// A blob that the requester fetches from the host.
     Blob(BlobRef, Ticket),
 }
 
-impl SealedOutput {
+impl DeliveredOutput {
     /// Returns the size in bytes, which is also the size of the decrypted archive.
     #[must_use]
     pub const fn size(&self) -> u64 {

@@ -9,6 +9,7 @@ use mesh30k_ledger::types::{AgentId, Capabilities, EscrowId, Hash, TimeMs, Uftns
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::job::{Job, Mount};
+use mesh30k_types::native::NativeJob;
 use serde::{Deserialize, Serialize};
 
 use crate::attached::Usage;
@@ -26,6 +27,8 @@ pub enum Work {
     Job(Job),
     /// Pass an input to an attached agent.
     Call(AgentCall),
+    /// Run an ordinary program in confinement. This is always free.
+    Native(NativeJob),
 }
 
 /// A call to an attached agent. The host checks the name and skill, because agent ids are reused.
@@ -48,6 +51,11 @@ pub struct Quote {
     pub expires: TimeMs,
 }
 
+impl Quote {
+    /// The quote in an offer for other work than WASI jobs. A valid quote at rate 0 would buy such jobs for nothing.
+    pub const EXPIRED: Self = Self { rate: Uftns(0), expires: TimeMs(0) };
+}
+
 /// One part of an escrow. It can be released once, so it pays for at most one execution.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
@@ -58,15 +66,18 @@ pub struct Slot {
 }
 
 /// Identifies one run among a requester's runs on a host. Orders with the same id refer to the same run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
 pub struct RunId {
     pub task: Hash,
     pub part: u32,
+    /// Differs for each placement of the part, so that a new run gets neither an old result nor a late cancellation. A
+    /// host refuses the id of a free run that was recently cancelled or withdrawn.
+    pub attempt: u32,
     /// The result of [`Work::hash`].
     pub work: Hash,
 }
 
-/// A requester's promise to pay for one run. A later order for the same run replaces the slot and the limit.
+/// A request for one run, with a promise to pay for it. A later order for the same run replaces the slot and the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Order {
     pub run: RunId,
@@ -76,7 +87,16 @@ pub struct Order {
     pub rate: Uftns,
     /// The highest price that the requester pays. The host pauses a job that reaches it.
     pub limit: Uftns,
-    pub slot: Slot,
+    /// `None` for a free order, which needs no transaction. Its rate and limit are 0.
+    pub slot: Option<Slot>,
+}
+
+impl Order {
+    /// Returns the index that the receipt carries: that of the slot, or that of the part if the order is free.
+    #[must_use]
+    pub fn receipt_part(&self) -> u32 {
+        self.slot.map_or(self.run.part, |slot| slot.index)
+    }
 }
 
 /// A message with its own signature domain.
@@ -121,6 +141,7 @@ impl Work {
     pub fn hash(&self) -> Hash {
         match self {
             Self::Job(job) => job.hash(),
+            Self::Native(job) => job.hash(),
             Self::Call(call) => Hash::derive("mesh30k agent call v1", &[&encode(call)]),
         }
     }
@@ -130,6 +151,7 @@ impl Work {
     pub fn module(&self) -> Hash {
         match self {
             Self::Job(job) => job.module.hash,
+            Self::Native(_) => native_module(),
             Self::Call(call) => call.skill.module(),
         }
     }
@@ -138,7 +160,7 @@ impl Work {
     #[must_use]
     pub const fn capability(&self) -> Capabilities {
         match self {
-            Self::Job(_) => Capabilities::COMPUTE,
+            Self::Job(_) | Self::Native(_) => Capabilities::COMPUTE,
             Self::Call(call) => call.skill.capability(),
         }
     }
@@ -148,6 +170,7 @@ impl Work {
     pub const fn stdin(&self) -> BlobRef {
         match self {
             Self::Job(job) => job.stdin,
+            Self::Native(job) => job.stdin,
             Self::Call(call) => call.input,
         }
     }
@@ -157,13 +180,18 @@ impl Work {
     pub fn files(&self) -> Vec<BlobRef> {
         match self {
             Self::Job(job) => vec![job.module, job.stdin],
+            Self::Native(job) => job.files(),
             Self::Call(call) => vec![call.input],
         }
     }
 
     #[must_use]
     pub fn mounts(&self) -> &[Mount] {
-        if let Self::Job(job) = self { &job.mounts } else { &[] }
+        match self {
+            Self::Job(job) => &job.mounts,
+            Self::Native(job) => &job.mounts,
+            Self::Call(_) => &[],
+        }
     }
 
     /// Returns the price of a run that used `fuel`, or `usage` if the agent is a language model.
@@ -171,9 +199,16 @@ impl Work {
     pub fn price(&self, rate: Uftns, fuel: u64, usage: Option<Usage>) -> Uftns {
         match self {
             Self::Job(_) => job_price(rate, fuel),
+            Self::Native(_) => Uftns(0),
             Self::Call(call) => call_price(call.skill, rate, usage),
         }
     }
+}
+
+/// Returns the module hash of every native job. A safety policy that denies it stops all native jobs.
+#[must_use]
+pub fn native_module() -> Hash {
+    Hash::derive("mesh30k native module v1", &[])
 }
 
 /// Returns the price of a job that used `fuel`, rounded up.

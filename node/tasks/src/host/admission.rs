@@ -4,7 +4,7 @@ use mesh30k_ledger::features::escrow::{Escrow, EscrowStatus};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, EscrowId, NodeId, TimeMs};
-use mesh30k_tasks_core::order::{Order, Work};
+use mesh30k_tasks_core::order::{Order, Slot, Work};
 use mesh30k_types::failure::Failure;
 
 /// An escrow as of the host's last final block.
@@ -29,7 +29,7 @@ impl Backing {
     /// Checks that the account `requester` can pay the node `host` for this order.
     pub(super) fn covers(&self, order: &Order, work: &Work, requester: AccountId, host: NodeId) -> Result<(), Failure> {
         let escrow = &self.escrow;
-        let index = order.slot.index;
+        let Slot { escrow: id, index } = slot_of(order)?;
         let problem = if escrow.status != EscrowStatus::Open || self.deadline <= self.now {
             "is closed".to_owned()
         } else if ![escrow.manager, escrow.opener].contains(&requester) {
@@ -45,8 +45,13 @@ impl Backing {
         } else {
             return Ok(());
         };
-        Err(Failure::declined(format!("escrow {} {problem}", order.slot.escrow)))
+        Err(Failure::declined(format!("escrow {id} {problem}")))
     }
+}
+
+/// Returns the slot that pays for an order.
+pub(super) fn slot_of(order: &Order) -> Result<Slot, Failure> {
+    order.slot.ok_or_else(|| Failure::declined("the order names no escrow"))
 }
 
 #[cfg(test)]
@@ -55,7 +60,7 @@ mod tests {
     use mesh30k_ledger::features::pricing::ChargeTerms;
     use mesh30k_ledger::records::Deadline;
     use mesh30k_ledger::types::{AgentId, Hash, Purpose, Skill, Uftns};
-    use mesh30k_tasks_core::order::{AgentCall, RunId, Slot};
+    use mesh30k_tasks_core::order::{AgentCall, RunId};
     use mesh30k_types::blob::BlobRef;
 
     use super::*;
@@ -92,8 +97,8 @@ mod tests {
             status: EscrowStatus::Open,
         };
         let mut backing = Backing { escrow, deadline: TimeMs(2_000), now: TimeMs(1_000) };
-        let run = RunId { task: Hash::ZERO, part: 0, work: work.hash() };
-        let slot = Slot { escrow: Hash::ZERO, index: 3 };
+        let run = RunId { task: Hash::ZERO, part: 0, attempt: 0, work: work.hash() };
+        let slot = Some(Slot { escrow: Hash::ZERO, index: 3 });
         let mut order = Order { run, agent, rate: Uftns(10), limit: Uftns(10), slot };
         change(&mut backing, &mut order);
         backing.covers(&order, &work, REQUESTER, HOST)
@@ -108,7 +113,7 @@ mod tests {
             (|backing, _| backing.escrow.status = EscrowStatus::Refunded, "closed"),
             (|backing, _| backing.now = backing.deadline, "closed"),
             (|backing, _| (backing.escrow.opener, backing.escrow.manager) = (OTHER, OTHER), "not managed"),
-            (|_, order| order.slot.index = 8, "no unpaid part"),
+            (|_, order| order.slot.as_mut().unwrap().index = 8, "no unpaid part"),
             (|backing, _| backing.escrow.released = vec![0b1000], "no unpaid part"),
             (|backing, _| backing.escrow.module = Hash::ZERO, "another program"),
             (|_, order| order.limit = Uftns(11), "pays at most"),

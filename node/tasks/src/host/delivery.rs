@@ -1,6 +1,6 @@
-//! Signs the receipt of a finished run and encrypts its output.
+//! Signs the receipt of a finished run, and encrypts its output unless the run is free.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,17 +10,19 @@ use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport};
 use mesh30k_ledger::types::NodeId;
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::order::Work;
+use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::{Exit, archive};
 
+use super::admission::slot_of;
 use super::agent_keys::AgentKeys;
 use super::run::{Run, Terms};
 use crate::executor::Finished;
 use crate::seal::{apply_keystream, apply_to_blob, output_key};
 use crate::services::{Services, blocking};
-use crate::wire::{Delivery, INLINE_BYTES_MAX, SealedOutput};
+use crate::wire::{DeliveredOutput, Delivery, INLINE_BYTES_MAX};
 
-/// How long a requester may fetch an encrypted output.
+/// How long a requester may fetch an output.
 const TICKET_VALID: Duration = Duration::from_secs(6 * 3_600);
 
 /// Builds the [`Delivery`] of a finished run.
@@ -34,7 +36,7 @@ impl DeliveryBuilder {
         Self { agent_keys: AgentKeys::new(Arc::clone(&services.identity)), services }
     }
 
-    /// Returns the delivery of a run under `terms`, and the lease of the encrypted output if that is a blob.
+    /// Returns the delivery of a paid run under `terms`, and the lease of the encrypted output if that is a blob.
     pub(super) async fn deliver(
         &self,
         run: &Run,
@@ -42,10 +44,33 @@ impl DeliveryBuilder {
         finished: &Finished,
         fetch_us: u64,
     ) -> Result<(Delivery, Option<Lease>), Failure> {
-        let (signed, sent) = self.outputs(run, finished)?;
-        let receipt = self.sign(self.report(run, terms, finished, &signed))?;
+        let (report, sent) = self.report(run, terms, finished)?;
+        let receipt = self.sign(report)?;
         let (output, lease) = self.seal(run.key.0, terms, &receipt, sent).await?;
-        Ok((Delivery { receipt, usage: finished.usage, output, fetch_us, compile_us: finished.compile_us }, lease))
+        let Finished { usage, compile_us, cpu_us, .. } = *finished;
+        Ok((Delivery { receipt, usage, output, fetch_us, compile_us, cpu_us }, lease))
+    }
+
+    /// Returns the output of a free run, with a fresh ticket if it is a blob, and its lease.
+    pub(super) async fn plain_output(
+        &self,
+        requester: NodeId,
+        blob: BlobRef,
+    ) -> Result<(DeliveredOutput, Lease), Failure> {
+        let blobs = self.services.blobs.clone();
+        let me = self.services.me();
+        blocking(move || {
+            let evicted =
+                || Failure::unavailable("the host no longer has the output; its owner can raise `blobs.quota_mib`");
+            let lease = blobs.get(me, &blob).ok_or_else(evicted)?;
+            let output = if blob.size <= INLINE_BYTES_MAX {
+                DeliveredOutput::Inline(fs::read(lease.path())?)
+            } else {
+                DeliveredOutput::Blob(blob, blobs.ticket(requester, &[blob], &[], TICKET_VALID))
+            };
+            Ok((output, lease))
+        })
+        .await
     }
 
     /// Returns the output to sign and the output to send. They are the true output unless the test harness has injected
@@ -61,13 +86,15 @@ impl DeliveryBuilder {
         Ok((if has(Fault::WrongOutput) { lie.clone() } else { truth }, lie))
     }
 
-    fn report(&self, run: &Run, terms: &Terms, finished: &Finished, output: &Lease) -> TaskReport {
-        TaskReport {
+    /// Returns the unsigned report of a run, and the output to send.
+    pub(super) fn report(&self, run: &Run, terms: &Terms, finished: &Finished) -> Result<(TaskReport, Lease), Failure> {
+        let (signed, sent) = self.outputs(run, finished)?;
+        let report = TaskReport {
             task: terms.task,
-            part: terms.order.slot.index,
+            part: terms.order.receipt_part(),
             module: run.work.module(),
             input: terms.order.run.work,
-            output: output.blob().hash,
+            output: signed.blob().hash,
             exit_code: finished.exit.code().into(),
             fuel: finished.fuel,
             tokens: finished.usage.map_or(0, Usage::tokens),
@@ -79,7 +106,8 @@ impl DeliveryBuilder {
             intensity_mg_per_kwh: self.services.live_mg_per_kwh(),
             host: self.services.me(),
             agent: terms.order.agent,
-        }
+        };
+        Ok((report, sent))
     }
 
     /// Signs a report with the keys that are on the ledger now. The ledger would not pay for a receipt that was signed
@@ -99,19 +127,19 @@ impl DeliveryBuilder {
         terms: &Terms,
         receipt: &TaskReceipt,
         output: Lease,
-    ) -> Result<(SealedOutput, Option<Lease>), Failure> {
-        let key = output_key(&self.services.identity.transport_key(), &terms.order.slot.escrow, &receipt.report);
+    ) -> Result<(DeliveredOutput, Option<Lease>), Failure> {
+        let key = output_key(&self.services.identity.transport_key(), &slot_of(&terms.order)?.escrow, &receipt.report);
         let blobs = self.services.blobs.clone();
         let me = self.services.me();
         blocking(move || {
             if output.blob().size <= INLINE_BYTES_MAX {
                 let mut sealed = Vec::new();
                 apply_keystream(&key, File::open(output.path())?, &mut sealed)?;
-                return Ok((SealedOutput::Inline(sealed), None));
+                return Ok((DeliveredOutput::Inline(sealed), None));
             }
             let sealed = apply_to_blob(&key, &blobs, me, &output)?;
             let ticket = blobs.ticket(requester, &[sealed.blob()], &[], TICKET_VALID);
-            Ok((SealedOutput::Blob(sealed.blob(), ticket), Some(sealed)))
+            Ok((DeliveredOutput::Blob(sealed.blob(), ticket), Some(sealed)))
         })
         .await
     }

@@ -2,10 +2,14 @@
 //!
 //! A run outlives the request that started it. The requester repeats the request until it gets the result, so a lost
 //! message or a restart of the requester costs nothing. A host keeps no run across its own restart.
+//!
+//! This module serves paid orders, and has the steps that they share with [`free`] orders.
 
 mod admission;
 mod agent_keys;
 mod delivery;
+mod free;
+mod offer;
 mod run;
 mod runs;
 
@@ -14,31 +18,31 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mesh30k_api::resources::OfferState;
+use mesh30k_blobs::Lease;
 use mesh30k_ledger::features::escrow::{Escrow, TaskReceipt, TaskReport};
 use mesh30k_ledger::features::topology::NodeRecord;
 use mesh30k_ledger::operation::{EscrowRelease, Operation};
 use mesh30k_ledger::outcome::Outcome as TxOutcome;
-use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, EscrowId, Hash, NodeId, TxId, Uftns};
 use mesh30k_membership_core::conflict::{Observation, Suspicion};
 use mesh30k_runtime::clock::{monotonic, monotonic_us};
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks_core::attached::INPUT_BYTES_MAX;
-use mesh30k_tasks_core::order::{Quote, RunId, Signed, Slot, Work, fuel_for, job_price, rate_under_load};
-use mesh30k_types::blob::BlobRef;
+use mesh30k_tasks_core::attached::{CallChain, INPUT_BYTES_MAX};
+use mesh30k_tasks_core::free_runs::FreeRuns;
+use mesh30k_tasks_core::order::{AgentCall, Order, RunId, Slot, Work, fuel_for, job_price};
 use mesh30k_types::failure::{Failure, FailureCode};
-use mesh30k_types::job::MOUNTS_MAX;
 use tokio::time::{sleep, timeout};
 
-use self::admission::Backing;
+use self::admission::{Backing, slot_of};
 use self::delivery::DeliveryBuilder;
+use self::free::FreeEntry;
 use self::run::{Outcome, Run, Terms};
 pub use self::runs::HostedPart;
 use self::runs::Runs;
-use crate::executor::{Executor, Origin};
+use crate::executor::{Executor, Finished, Inputs, Origin, RunOptions};
 use crate::seal::output_key;
 use crate::services::{Services, blocking, now};
-use crate::wire::{HostOffer, INLINE_BYTES_MAX, RunRequest, TaskAnswer};
+use crate::wire::{INLINE_BYTES_MAX, RunRequest, TaskAnswer};
 
 /// Time to wait for an escrow or a payment to become final on this node.
 const LEDGER_WAIT: Duration = Duration::from_secs(3);
@@ -46,7 +50,6 @@ const LEDGER_WAIT: Duration = Duration::from_secs(3);
 const HOLD: Duration = Duration::from_secs(1);
 /// Interval at which a run is checked for a closed escrow or a silent requester.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-const QUOTE_VALID_MS: u64 = 120_000;
 /// A job is stopped if its requester is silent for this long. A call to an attached agent may have effects, so it
 /// continues until its escrow closes.
 const SILENCE_MAX_MS: u64 = 60_000;
@@ -54,8 +57,6 @@ const SILENCE_MAX_MS: u64 = 60_000;
 const KEEP: Duration = Duration::from_secs(3_600);
 /// Maximum number of deliveries of one result. Each new order encrypts the output again.
 const DELIVERIES_MAX: u32 = 4;
-/// A saturated host reports this many more queued jobs, because a job there waits for the owner's programs.
-const SATURATED_QUEUE: u32 = 16;
 
 /// Serves other nodes' orders.
 pub(crate) struct Host {
@@ -63,44 +64,28 @@ pub(crate) struct Host {
     executor: Arc<Executor>,
     builder: DeliveryBuilder,
     runs: Mutex<Runs>,
+    free_runs: Mutex<FreeRuns<FreeEntry>>,
 }
 
 impl Host {
     pub(crate) fn new(services: Arc<Services>, executor: Arc<Executor>) -> Self {
-        Self { builder: DeliveryBuilder::new(Arc::clone(&services)), services, executor, runs: Mutex::default() }
-    }
-
-    /// Returns this host's price and load, and how much of a task's shared files it lacks.
-    pub(crate) async fn offer(
-        &self,
-        from: NodeId,
-        module: BlobRef,
-        mut blobs: Vec<BlobRef>,
-    ) -> Result<HostOffer, Failure> {
-        self.check_accepting()?;
-        let state = self.check_offering()?;
-        blobs.truncate(MOUNTS_MAX);
-        blobs.push(module);
-        let services = &self.services;
-        let store = self.services.blobs.clone();
-        // Whether a module is compiled must not tell a requester what others run here.
-        let (missing_bytes, has_module) =
-            blocking(move || (store.missing_bytes(from, &blobs), store.missing_bytes(from, &[module]) == 0)).await;
-        let load = services.sandbox.foreign_load();
-        let queued = load.running.saturating_add(load.waiting);
-        let rate = rate_under_load(self.base_rate()?, queued, load.slots);
-        let quote = Quote { rate, expires: now().plus_ms(QUOTE_VALID_MS) };
-        let quote = Signed::new(quote, &services.ledger.context(), &services.host_key.get());
-        let is_compiled = has_module && services.sandbox.is_compiled(&module.hash);
-        let queued = queued.saturating_add(if state == OfferState::Saturated { SATURATED_QUEUE } else { 0 });
-        let intensity_mg_per_kwh = services.live_mg_per_kwh();
-        Ok(HostOffer { quote, slots: load.slots, queued, missing_bytes, is_compiled, intensity_mg_per_kwh })
+        Self {
+            builder: DeliveryBuilder::new(Arc::clone(&services)),
+            services,
+            executor,
+            runs: Mutex::default(),
+            free_runs: Mutex::default(),
+        }
     }
 
     /// Starts or continues a run, and waits briefly for its result.
     pub(crate) async fn run(self: &Arc<Self>, from: &NodeRecord, request: RunRequest) -> Result<TaskAnswer, Failure> {
         let order = request.order.message;
-        let backing = self.admit(from, &request).await?;
+        let Some(slot) = order.slot else { return self.run_free(from, request).await };
+        self.check_accepting()?;
+        self.check_order(from, &request)?;
+        let backing = self.backing(&slot.escrow).await?;
+        backing.covers(&order, &request.work, from.account, self.services.me())?;
         let Escrow { task, opener: payer, purpose, prepaid, .. } = backing.escrow;
         let terms = Terms { order, task, payer, purpose, prepaid_rate: prepaid.map(|it| it.rate), heard: monotonic() };
         let run = self.start_or_continue(from, request, terms)?;
@@ -122,9 +107,10 @@ impl Host {
     }
 
     pub(crate) fn cancel(&self, from: NodeId, id: RunId) {
-        let mut runs = self.runs();
-        if let Some(run) = runs.get(&(from, id)) {
-            runs.remove_unpaid(&run);
+        let paid = self.runs().get(&(from, id));
+        match paid {
+            Some(run) => self.runs().remove_unpaid(&run),
+            None => self.cancel_free(from, id),
         }
     }
 
@@ -161,12 +147,11 @@ impl Host {
         self.runs().deliveries()
     }
 
-    /// Checks what must hold for every order of a run, and returns the order's escrow.
-    async fn admit(&self, from: &NodeRecord, request: &RunRequest) -> Result<Backing, Failure> {
+    /// Checks what must hold for paid and free orders alike.
+    fn check_order(&self, from: &NodeRecord, request: &RunRequest) -> Result<(), Failure> {
         let services = &self.services;
         let order = &request.order.message;
         let work = &request.work;
-        self.check_accepting()?;
         if !request.order.is_signed_by(&from.host_key, &services.ledger.context()) {
             return Err(Failure::unavailable("the order is not signed with the requester's current key"));
         }
@@ -185,11 +170,9 @@ impl Host {
         if services.mesh.sectors().quarantined().contains(&order.agent) {
             return Err(Failure::unavailable(format!("agent {} is quarantined", order.agent)));
         }
-        self.executor.check_agent(order.agent)?;
-        self.executor.check_module(work.module())?;
-        let backing = self.backing(&order.slot.escrow).await?;
-        backing.covers(order, work, from.account, services.me())?;
-        Ok(backing)
+        self.executor.kill_switch.check_agent(order.agent)?;
+        self.executor.kill_switch.check_module(work.module())?;
+        Ok(())
     }
 
     fn start_or_continue(
@@ -237,41 +220,58 @@ impl Host {
                 let agreed = terms.prepaid_rate.or(quoted).filter(|rate| *rate == offered);
                 agreed.ok_or_else(|| Failure::unavailable("the order has no valid quote"))
             }
-            Work::Call(call) => {
-                // The requester's registry may be a few seconds old, and another program may now have this agent id.
-                let row = services.attached.row(call.agent);
-                let row =
-                    row.filter(|row| (row.name, row.skill) == (call.name, call.skill) && row.price_uftns <= offered);
-                let absent = || Failure::absent(format!("{} is no longer attached at this price", call.name));
-                let rate = row.ok_or_else(absent)?.price_uftns;
-                let caller = terms.payer;
-                if !services.attached.allows(call.agent, &caller) {
-                    return Err(Failure::declined(format!(
-                        "the owner of {} does not allow calls from account {caller}",
-                        call.name
-                    )));
-                }
-                if call.input.size > INPUT_BYTES_MAX as u64 {
-                    return Err(Failure::invalid(format!("the input is larger than {INPUT_BYTES_MAX} bytes")));
-                }
-                Ok(rate)
-            }
+            Work::Call(call) => self.agree_on_call(call, offered, terms.payer),
+            Work::Native(_) => Err(Failure::declined("native jobs are free, but the order names an escrow")),
+        }
+    }
+
+    /// Checks that an attached agent takes a call at the rate `offered`. Returns the rate that it charges.
+    fn agree_on_call(&self, call: &AgentCall, offered: Uftns, caller: AccountId) -> Result<Uftns, Failure> {
+        let services = &self.services;
+        // The requester's registry may be a few seconds old, and another program may now have this agent id.
+        let row = services.attached.row(call.agent);
+        let row = row.filter(|row| (row.name, row.skill) == (call.name, call.skill) && row.price_uftns <= offered);
+        let absent = || Failure::absent(format!("{} is no longer attached at this price", call.name));
+        let rate = row.ok_or_else(absent)?.price_uftns;
+        if !services.attached.allows(call.agent, &caller) {
+            return Err(Failure::declined(format!(
+                "the owner of {} does not allow calls from account {caller}",
+                call.name
+            )));
+        }
+        if call.input.size > INPUT_BYTES_MAX as u64 {
+            return Err(Failure::invalid(format!("the input is larger than {INPUT_BYTES_MAX} bytes")));
+        }
+        Ok(rate)
+    }
+
+    /// Drives `work` until the run is cancelled or its agent is frozen. Returns `None` if the node stops.
+    async fn unless_stopped<T>(
+        &self,
+        run: &Run,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Option<Result<T, Failure>> {
+        let agent = run.terms().order.agent;
+        let _running = self.services.running.enter(agent);
+        tokio::select! {
+            biased;
+            () = run.forgotten.cancelled() => Some(Err(Failure::unavailable("the run was cancelled"))),
+            () = self.services.shutdown.cancelled() => None,
+            refusal = self.executor.kill_switch.stopped(agent) => Some(Err(refusal)),
+            outcome = work => Some(outcome),
         }
     }
 
     /// Carries out a run, and keeps its result until it is paid or abandoned.
     async fn supervise(self: Arc<Self>, run: Arc<Run>, request: RunRequest) {
-        let agent = request.order.message.agent;
-        let running = self.services.running.enter(agent);
-        let outcome = tokio::select! {
-            biased;
-            () = run.forgotten.cancelled() => Err(Failure::unavailable("the run was cancelled")),
-            () = self.services.shutdown.cancelled() => return,
-            refusal = self.executor.stopped(agent) => Err(refusal),
-            refusal = self.abandoned(&run) => Err(refusal),
-            outcome = self.perform(&run, request) => outcome,
+        let while_funded = async {
+            tokio::select! {
+                biased;
+                refusal = self.abandoned(&run) => Err(refusal),
+                outcome = self.perform(&run, request) => outcome,
+            }
         };
-        drop(running);
+        let Some(outcome) = self.unless_stopped(&run, while_funded).await else { return };
         run.ended.get_or_init(monotonic);
         run.outcome.send_replace(Some(outcome));
         tokio::select! {
@@ -282,34 +282,44 @@ impl Host {
         self.runs().remove_unpaid(&run);
     }
 
-    async fn perform(&self, run: &Run, RunRequest { order, ticket, stdin, chain, .. }: RunRequest) -> Outcome {
-        let services = &self.services;
-        let order = order.message;
+    async fn perform(&self, run: &Run, request: RunRequest) -> Outcome {
         let started_us = monotonic_us();
-        let blobs = services.blobs.clone();
-        let requester = run.key.0;
-        let _stdin = match stdin.filter(|bytes| bytes.len() as u64 <= INLINE_BYTES_MAX) {
-            Some(bytes) => Some(blocking(move || blobs.put(requester, &bytes)).await?),
-            None => None,
-        };
-        let inputs = self.executor.fetch(&run.work, &ticket).await?;
+        let _stdin = self.store_stdin(run, request.stdin).await?;
+        let inputs = self.executor.fetch(&run.work, &request.ticket).await?;
         let fetch_us = monotonic_us().saturating_sub(started_us);
-        let me = services.node(services.me()).ok_or_else(|| Failure::failed("the host is not registered"))?;
-        let Terms { payer, purpose, .. } = run.terms();
-        let priority = services.ledger.read(|state| query::scheduling_priority(state, &payer, purpose, &me))?;
-        let finished =
-            self.executor.run(order.run, &run.work, &inputs, run.meter.clone(), Origin::Foreign(priority), chain).await;
+        Ok((self.execute(run, &inputs, request.chain).await?, fetch_us))
+    }
+
+    /// Stores an input that came with the order, so that it need not be fetched.
+    async fn store_stdin(&self, run: &Run, stdin: Option<Vec<u8>>) -> Result<Option<Lease>, Failure> {
+        let Some(bytes) = stdin.filter(|bytes| bytes.len() as u64 <= INLINE_BYTES_MAX) else { return Ok(None) };
+        let blobs = self.services.blobs.clone();
+        let requester = run.key.0;
+        Ok(Some(blocking(move || blobs.put(requester, &bytes)).await?))
+    }
+
+    async fn execute(&self, run: &Run, inputs: &Inputs, chain: CallChain) -> Result<Finished, Failure> {
+        let services = &self.services;
+        let Terms { order, payer, purpose, .. } = run.terms();
+        let options = RunOptions {
+            meter: run.meter.clone(),
+            origin: Origin::Foreign(self.executor.priority(&payer, purpose)?),
+            chain,
+            gate: run.gate.clone(),
+            is_withdrawable: order.slot.is_none(),
+        };
+        let finished = self.executor.run(order.run, &run.work, inputs, options).await;
         // Any requester can send a job that fails, or an input that a program refuses. Neither counts against the agent.
         match (&finished, &run.work) {
             (Ok(_), Work::Job(_)) => services.arrival.note_outcome(order.agent, true),
             (Err(Failure { code: FailureCode::Failed, .. }), Work::Call(_)) => {
-                services
-                    .arrival
-                    .suspect(Suspicion::new(order.agent, Observation::Failure { escrow: order.slot.escrow }));
+                // A free order has no escrow, so its task identifies the failure.
+                let escrow = order.slot.map_or(order.run.task, |slot| slot.escrow);
+                services.arrival.suspect(Suspicion::new(order.agent, Observation::Failure { escrow }));
             }
             _ => {}
         }
-        Ok((finished?, fetch_us))
+        finished
     }
 
     /// Returns once the run will not be paid.
@@ -322,10 +332,9 @@ impl Host {
                 run.starved_ms.fetch_add(CHECK_EVERY.as_millis() as u64, Ordering::Relaxed);
             }
             let order = run.terms().order;
-            let backing = self.services.ledger.read(|state| Backing::read(state, &order.slot.escrow));
-            let covered = match backing {
+            let covered = match self.current_backing(run.key.0, &order) {
                 Ok(backing) => backing.map(|it| it.covers(&order, &run.work, run.account, self.services.me())),
-                Err(error) => return error.into(),
+                Err(failure) => return failure,
             };
             // The requester of a paused job may close the escrow in order to open a larger one.
             if !run.meter.is_paused() {
@@ -339,6 +348,15 @@ impl Host {
                 return Failure::unavailable("the host stopped the job while it waited for the requester");
             }
         }
+    }
+
+    /// Reads the escrow of an order. Fails if the requester was removed, because it can no longer pay.
+    fn current_backing(&self, requester: NodeId, order: &Order) -> Result<Option<Backing>, Failure> {
+        if self.is_removed(requester)? {
+            return Err(Failure::declined("the requester was removed from the mesh"));
+        }
+        let escrow = slot_of(order)?.escrow;
+        Ok(self.services.ledger.read(|state| Backing::read(state, &escrow))?)
     }
 
     /// Answers the requester of a run that has ended.
@@ -359,7 +377,7 @@ impl Host {
         };
         let (delivery, lease) = delivered.inspect_err(|_| self.runs().remove_unpaid(run))?;
         *latest = Some((terms.order, delivery.clone(), lease));
-        self.runs().on_delivered(terms.order.slot, price);
+        self.runs().on_delivered(&terms.order, price);
         Ok(TaskAnswer::Done(Box::new(delivery)))
     }
 
@@ -379,9 +397,13 @@ impl Host {
         found.await.unwrap_or(Ok(None))?.ok_or_else(missing)
     }
 
-    pub(crate) fn check_accepting(&self) -> Result<(), Failure> {
+    fn check_enabled(&self) -> Result<(), Failure> {
         let disabled = || Failure::declined("the host does not accept tasks (`tasks.enabled` is false)");
-        self.services.settings.enabled.then_some(()).ok_or_else(disabled)?;
+        self.services.settings.enabled.then_some(()).ok_or_else(disabled)
+    }
+
+    pub(crate) fn check_accepting(&self) -> Result<(), Failure> {
+        self.check_enabled()?;
         self.services.ledger.disk().refusal().map_or(Ok(()), |full| Err(Failure::declined(full)))
     }
 

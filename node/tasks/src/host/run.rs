@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use mesh30k_blobs::Lease;
 use mesh30k_ledger::types::{AccountId, Hash, Purpose, TimeMs, Uftns};
 use mesh30k_runtime::clock::monotonic;
-use mesh30k_sandbox::FuelMeter;
+use mesh30k_sandbox::{FuelMeter, StartGate};
 use mesh30k_tasks_core::order::{Order, Work, fuel_for};
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::sync::watch;
@@ -22,7 +22,7 @@ pub(super) type Outcome = Result<(Finished, u64), Failure>;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Terms {
     pub(super) order: Order,
-    /// The task id in the order's escrow.
+    /// The task id in the order's escrow, or in the order if it is free.
     pub(super) task: Hash,
     /// The account that funds the escrow, and the purpose that it declared. They determine a job's priority.
     pub(super) payer: AccountId,
@@ -42,6 +42,7 @@ pub(super) struct Run {
     /// The rate is fixed by the first order.
     pub(super) rate: Uftns,
     pub(super) meter: FuelMeter,
+    pub(super) gate: StartGate,
     pub(super) outcome: watch::Sender<Option<Outcome>>,
     /// The delivery for the latest order, with the lease of its encrypted output.
     pub(super) delivery: tokio::sync::Mutex<Option<(Order, Delivery, Option<Lease>)>>,
@@ -64,6 +65,7 @@ impl Run {
             work,
             rate,
             meter: FuelMeter::new(0),
+            gate: StartGate::default(),
             outcome: watch::Sender::new(None),
             delivery: tokio::sync::Mutex::default(),
             deliveries: AtomicU32::new(0),
@@ -103,7 +105,7 @@ impl Run {
     pub(super) fn occupied_ms(&self) -> u64 {
         match (&self.work, &*self.outcome.borrow()) {
             (Work::Call(_), _) | (_, Some(Err(Failure { code: FailureCode::Busy, .. }))) => 0,
-            (Work::Job(_), _) => {
+            (Work::Job(_) | Work::Native(_), _) => {
                 let wall_ms = self.ended.get().copied().unwrap_or_else(monotonic).since_ms(self.started);
                 wall_ms.saturating_sub(self.starved_ms.load(Ordering::Relaxed)).max(1)
             }

@@ -1,4 +1,4 @@
-//! The table of a host's runs, and the accounting of paid and unpaid work.
+//! The table of a host's runs that have an escrow, and the accounting of paid and unpaid work.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mesh30k_ledger::types::{EscrowId, Hash, SpanMs, Uftns};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::credit::Credit;
-use mesh30k_tasks_core::order::{Slot, Work};
+use mesh30k_tasks_core::order::{Order, Slot, Work};
 use mesh30k_types::failure::Failure;
 
 use super::run::Run;
@@ -27,8 +27,9 @@ const UNPAID_BYTES_MAX: u64 = 1 << 30;
 /// A part that this host has delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HostedPart {
-    pub escrow: EscrowId,
-    /// The index of the part in the escrow.
+    /// `None` if the part was free.
+    pub escrow: Option<EscrowId>,
+    /// The index of the part in its receipt.
     pub part: u32,
     pub price: Uftns,
     /// True once the requester has shown the payment to this host.
@@ -84,18 +85,24 @@ impl Runs {
         run.forgotten.cancel();
     }
 
-    pub(super) fn on_delivered(&mut self, slot: Slot, price: Uftns) {
+    pub(super) fn on_delivered(&mut self, order: &Order, price: Uftns) {
+        let escrow = order.slot.map(|slot| slot.escrow);
         self.deliveries.truncate(DELIVERIES_MAX - 1);
-        self.deliveries.push_front(HostedPart { escrow: slot.escrow, part: slot.index, price, is_paid: false });
+        self.deliveries.push_front(HostedPart { escrow, part: order.receipt_part(), price, is_paid: false });
     }
 
     /// Forgets the run of `work` that was paid from `slot`.
     pub(super) fn on_paid(&mut self, slot: Slot, work: Hash) {
-        if let Some(part) = self.deliveries.iter_mut().find(|it| (it.escrow, it.part) == (slot.escrow, slot.index)) {
+        if let Some(part) =
+            self.deliveries.iter_mut().find(|it| (it.escrow, it.part) == (Some(slot.escrow), slot.index))
+        {
             part.is_paid = true;
         }
-        let key =
-            self.runs.values().find(|run| run.key.1.work == work && run.terms().order.slot == slot).map(|run| run.key);
+        let key = self
+            .runs
+            .values()
+            .find(|run| run.key.1.work == work && run.terms().order.slot == Some(slot))
+            .map(|run| run.key);
         if let Some(run) = key.and_then(|key| self.runs.remove(&key)) {
             self.credit.on_paid(&run.account, run.occupied_ms());
             run.forgotten.cancel();

@@ -1,0 +1,146 @@
+//! Passes a task's call to an attached agent. A call that finds all slots in use waits for one, in the order of arrival.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use mesh30k_ledger::features::escrow::EnergyMethod;
+use mesh30k_ledger::types::{AgentId, Hash, Skill, TimeMs};
+use mesh30k_sandbox::energy::Energy;
+use mesh30k_tasks_core::attached::{CALL_DEPTH_MAX, CallChain, Offer, OfferKind, Usage, WorkError};
+use mesh30k_tasks_core::order::{AgentCall, RunId};
+use mesh30k_types::failure::Failure;
+use mesh30k_types::output::{Exit, archive};
+use tokio::time::{sleep, timeout};
+
+use super::{Executor, Finished, Inputs, RunOptions};
+use crate::attached::{self, Pending};
+use crate::running::RunningParts;
+use crate::services::{blocking, now};
+
+/// Maximum number of calls that wait for one agent.
+const WAITING_MAX: u32 = 1_024;
+/// Interval at which a waiting call checks whether it should give up. It is shorter than the host's long poll, so the
+/// requester of a call that may not queue learns from the first answer that the call has not started.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+
+/// The calls that wait for a slot of an attached agent.
+#[derive(Default)]
+pub(super) struct WaitingCalls {
+    counts: RunningParts,
+    /// The oldest call holds its agent's lock, which is fair. The others are not woken, and have not read their input.
+    turns: Mutex<BTreeMap<AgentId, Arc<tokio::sync::Mutex<()>>>>,
+}
+
+impl WaitingCalls {
+    fn turn(&self, agent: AgentId) -> Arc<tokio::sync::Mutex<()>> {
+        Arc::clone(self.turns.lock().unwrap_or_else(PoisonError::into_inner).entry(agent).or_default())
+    }
+}
+
+impl Executor {
+    /// Returns the number of calls that wait for a slot of an agent.
+    pub(crate) fn waiting_calls(&self, agent: AgentId) -> u32 {
+        self.calls.counts.queue_depth(agent)
+    }
+
+    pub(super) async fn call_agent(
+        &self,
+        id: RunId,
+        call: &AgentCall,
+        inputs: &Inputs,
+        options: &RunOptions,
+    ) -> Result<Finished, Failure> {
+        let deadline = options.chain.deadline(now());
+        let depth = options.chain.callers.len();
+        if depth > CALL_DEPTH_MAX {
+            return Err(Failure::declined(format!("the call has depth {depth}; the limit is {CALL_DEPTH_MAX}")));
+        }
+        let key = Hash::derive("mesh30k work key v1", &[id.task.as_bytes(), &id.part.to_le_bytes()]);
+        let CallChain { callers, at_most_once, .. } = options.chain.clone();
+        let offer = Offer { deadline, callers, at_most_once, ..Offer::new(OfferKind::Task, key, Vec::new()) };
+        let mut pending = tokio::select! {
+            biased;
+            pending = self.take_slot(call, offer, inputs, options) => pending?,
+            refusal = self.wait_is_futile(call, options, deadline) => return Err(refusal),
+        };
+        let started = self.energy.start();
+        let done = pending.outcome().await.map_err(|error| error.into_failure(call.agent))?;
+        drop(pending);
+        let input_bytes = call.input.size as usize;
+        let usage = (call.skill == Skill::Infer).then(|| Usage::plausible(done.usage, input_bytes, done.output.len()));
+        // The machine does no work for the task while a person thinks.
+        let energy = if call.skill == Skill::Review {
+            Energy { energy_mj: 0, method: EnergyMethod::ClassDefault }
+        } else {
+            self.energy.finish(started, None, done.wall_us, call.skill.class())
+        };
+        let blobs = self.services.blobs.clone();
+        let me = self.services.me();
+        let exit = Exit::Code(0);
+        let bytes = archive(exit.clone(), &done.output, b"");
+        Ok(Finished {
+            output: blocking(move || blobs.put(me, &bytes)).await?,
+            exit,
+            fuel: 0,
+            usage,
+            wall_us: done.wall_us,
+            cpu_us: 0,
+            compile_us: 0,
+            peak_memory_bytes: 0,
+            energy,
+        })
+    }
+
+    /// Waits for a free slot, and gives the agent `offer` with the call's input.
+    async fn take_slot(
+        &self,
+        call: &AgentCall,
+        mut offer: Offer,
+        inputs: &Inputs,
+        options: &RunOptions,
+    ) -> Result<Pending, Failure> {
+        let attached = &self.services.attached;
+        if self.waiting_calls(call.agent) >= WAITING_MAX {
+            return Err(Failure::busy(format!("{WAITING_MAX} calls already wait for agent {}", call.name)));
+        }
+        let _waiting = self.calls.counts.enter(call.agent);
+        let _turn = self.calls.turn(call.agent).lock_owned().await;
+        let path = inputs.path(&call.input.hash)?;
+        offer.input = blocking(move || fs::read(path)).await?;
+        let origin = attached::Origin::of(self.services.node(inputs.requester).map(|node| node.account));
+        let mut changes = attached.changes().subscribe();
+        loop {
+            // Another program may have taken the agent's id during the wait.
+            if attached.row(call.agent).is_none_or(|row| row.name != call.name) {
+                return Err(WorkError::Absent.into_failure(call.agent));
+            }
+            match options.gate.start_with(|| attached.offer(call.agent, offer.clone(), origin))? {
+                Err(WorkError::Busy) => drop(timeout(CHECK_EVERY, changes.changed()).await),
+                offered => return offered.map_err(|error| error.into_failure(call.agent)),
+            }
+        }
+    }
+
+    /// Returns once a call should stop waiting for a slot.
+    async fn wait_is_futile(&self, call: &AgentCall, options: &RunOptions, deadline: Option<TimeMs>) -> Failure {
+        let is_nested = !options.chain.callers.is_empty();
+        // Once a host has accepted an at-most-once call, the requester must assume that it has run.
+        let may_queue = options.is_withdrawable && !options.chain.at_most_once;
+        loop {
+            sleep(CHECK_EVERY).await;
+            // Two jobs may each hold the slot that the other needs. A requester waits for a busy agent without limit,
+            // but gives up on an unavailable one.
+            if is_nested && self.services.attached.is_blocked(call.agent) {
+                return Failure::unavailable(format!(
+                    "all slots of agent {} wait for other calls, which may be a deadlock; give it more slots",
+                    call.name
+                ));
+            }
+            if !may_queue || deadline.is_some_and(|deadline| deadline <= now()) {
+                return WorkError::Busy.into_failure(call.agent);
+            }
+        }
+    }
+}

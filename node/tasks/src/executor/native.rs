@@ -1,0 +1,193 @@
+//! Admits native jobs, and runs them with resources from the host's pool.
+
+use std::convert::Infallible;
+
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::{AgentClass, Hash, NodeId, Purpose};
+use mesh30k_native::{Logs, NativeRun};
+use mesh30k_sandbox::Grant;
+use mesh30k_tasks_core::consent;
+use mesh30k_tasks_core::order::native_module;
+use mesh30k_tasks_core::queue::Claim;
+use mesh30k_types::failure::Failure;
+use mesh30k_types::native::{Capacity, NativeJob, Requirements, ResourceRequest};
+use tokio::sync::watch;
+
+use super::{Executor, Finished, Inputs, Origin, RunOptions, check_listings};
+use crate::services::blocking;
+
+/// This host's room for the parts of a native task.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NativeOffer {
+    /// Number of such parts that run at the same time, at least 1.
+    pub(crate) slots: u32,
+    /// The work that is running or waiting, in the unit of `slots`.
+    pub(crate) queued: u32,
+    /// The hash of the command's file, if it is one of the host's programs.
+    pub(crate) fingerprint: Option<Hash>,
+}
+
+impl Executor {
+    /// Returns this host's room for such parts from `requester`, which may be this node.
+    ///
+    /// The refusal is `Declined` if the host can never run them, and `Unavailable` if it cannot now.
+    pub(crate) async fn native_offer(&self, wanted: &Requirements, requester: NodeId) -> Result<NativeOffer, Failure> {
+        let services = &self.services;
+        let is_foreign = requester != services.me();
+        wanted.check().map_err(|error| Failure::invalid(error.to_string()))?;
+        // Consent comes first, because the other refusals describe the machine.
+        if is_foreign {
+            self.check_consent(requester)?;
+            if wanted.needs_network && !services.native_settings.network {
+                return Err(Failure::declined(
+                    "the host does not let jobs use the network; its owner can set `native.network` to true",
+                ));
+            }
+        }
+        self.kill_switch.check_module(native_module())?;
+        let needs = self.needs(&wanted.resources, is_foreign)?;
+        let fingerprint = services.native.check(&wanted.command, wanted.environment.is_some()).await?;
+        if let Some(environment) = &wanted.environment {
+            services.environments.check(environment).await?;
+        }
+        if let Some(disk_full) = services.ledger.disk().refusal() {
+            return Err(Failure::unavailable(disk_full));
+        }
+        let pool = services.sandbox.pool();
+        let offered = pool.capacity(is_foreign);
+        let slots = offered.slots_for(needs);
+        if slots == 0 {
+            let reason = services.resources.latest().offer.reason;
+            return Err(Failure::unavailable(format!(
+                "a part needs {needs}, but the host now offers {offered}: {reason}"
+            )));
+        }
+        Ok(NativeOffer { slots, queued: pool.demand().in_units_of(needs, offered), fingerprint })
+    }
+
+    /// Checks that this host runs a native job from another node now.
+    pub(crate) async fn check_native(&self, job: &NativeJob, requester: NodeId) -> Result<(), Failure> {
+        job.check().map_err(|error| Failure::invalid(error.to_string()))?;
+        check_listings(&job.mounts)?;
+        self.native_offer(&job.requirements(), requester).await.map(drop)
+    }
+
+    /// Checks that this node's owner has agreed to run native jobs from another node.
+    pub(crate) fn check_consent(&self, requester: NodeId) -> Result<(), Failure> {
+        let services = &self.services;
+        let node = services.node(requester).ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
+        let member = services.ledger.read(|state| query::member(state, requester))?;
+        let name = member.filter(|_| services.is_private()).map(|member| member.name);
+        consent::check(&services.native_settings.allow, &services.account(), &node.account, name.as_ref())
+    }
+
+    pub(super) async fn run_native(
+        &self,
+        job: &NativeJob,
+        inputs: &Inputs,
+        options: &RunOptions,
+        logs: Logs,
+    ) -> Result<Finished, Failure> {
+        let services = &self.services;
+        let is_foreign = matches!(options.origin, Origin::Foreign(_));
+        let needs = self.needs(&job.resources, is_foreign)?;
+        let priority = match options.origin {
+            Origin::Foreign(priority) => priority,
+            Origin::Own => self.priority(&services.account(), Purpose::default())?,
+        };
+        // Building an environment can take minutes, during which the job must not hold cores.
+        let prefix = match &job.environment {
+            Some(wanted) => Some(services.environments.prepare(wanted, &inputs.path(&wanted.lock.hash)?).await?),
+            None => None,
+        };
+        let claim = Claim { tenant: inputs.requester.into(), priority, needs, is_foreign };
+        let grant = services.sandbox.pool().acquire(claim).await?;
+        options.gate.start()?;
+        let output = services.blobs.temp_file();
+        let (suspend, suspended) = watch::channel(false);
+        let run = NativeRun {
+            job: job.clone(),
+            stdin: inputs.path(&job.stdin.hash)?,
+            mounts: inputs.trees.clone(),
+            files: inputs.paths(),
+            environment: prefix.as_ref().map(|prefix| prefix.path().to_owned()),
+            grant: needs,
+            scratch_bytes: self.scratch_bytes(),
+            output: output.path().to_owned(),
+            logs,
+            is_foreign,
+            suspended,
+        };
+        let started = self.energy.start();
+        let execution = tokio::select! {
+            execution = services.native.run(run) => execution?,
+            never = suspend_while_surplus(&grant, &suspend) => match never {},
+        };
+        drop(grant);
+        let energy = self.energy.finish(started, None, execution.cpu_us, AgentClass::C);
+        let blobs = services.blobs.clone();
+        let me = services.me();
+        Ok(Finished {
+            output: blocking(move || blobs.import(me, output.path())).await?,
+            exit: execution.exit,
+            fuel: 0,
+            usage: None,
+            wall_us: execution.wall_us,
+            cpu_us: execution.cpu_us,
+            compile_us: 0,
+            peak_memory_bytes: execution.peak_memory_bytes,
+            energy,
+        })
+    }
+
+    /// Returns what one part holds on this host. Fails if the idle host would have no room for it.
+    fn needs(&self, request: &ResourceRequest, is_foreign: bool) -> Result<Capacity, Failure> {
+        if let Some((wanted_bytes, limit_bytes)) = request.output_bytes.zip(self.scratch_bytes())
+            && wanted_bytes > limit_bytes
+        {
+            return Err(Failure::declined(format!(
+                "--max-output is {} MiB, but the host allows {} MiB; its owner can raise `native.scratch_mib`",
+                wanted_bytes.div_ceil(1 << 20),
+                limit_bytes >> 20
+            )));
+        }
+        let pool = self.services.sandbox.pool();
+        let machine = pool.capacity(false);
+        let foreign_limit = Capacity { cpus: self.services.resources.limits().cores, ..pool.capacity(true) };
+        let limit = if is_foreign { foreign_limit } else { machine };
+        let needs = request.on(limit);
+        let options = as_options(request);
+        if limit.contains(needs) {
+            Ok(needs)
+        } else if machine.contains(request.on(machine)) {
+            Err(Failure::declined(format!(
+                "a part needs {options}, but the host offers {limit}; its owner can raise `resources.cores` or \
+                 `resources.memory_mib`"
+            )))
+        } else {
+            Err(Failure::declined(format!("a part needs {options}, but the host has {machine}")))
+        }
+    }
+
+    fn scratch_bytes(&self) -> Option<u64> {
+        let scratch_mib = self.services.native_settings.scratch_mib;
+        (scratch_mib > 0).then(|| scratch_mib.saturating_mul(1 << 20))
+    }
+}
+
+/// Describes a request as its user typed it, without the memory that a host adds by default.
+fn as_options(request: &ResourceRequest) -> String {
+    let memory = request.memory_bytes.map(|bytes| format!(" --memory {}MiB", bytes.div_ceil(1 << 20)));
+    let gpus = (request.gpus > 0).then(|| format!(" --gpus {}", request.gpus));
+    [format!("--cpus {}", request.cpus)].into_iter().chain(memory).chain(gpus).collect()
+}
+
+/// Suspends a job whenever the owner takes its cores back, until the pool has cores for it again.
+async fn suspend_while_surplus(grant: &Grant, suspend: &watch::Sender<bool>) -> Infallible {
+    loop {
+        grant.preempted().await;
+        suspend.send_replace(true);
+        grant.resume().await;
+        suspend.send_replace(false);
+    }
+}

@@ -1,0 +1,318 @@
+//! Free orders. They need no transaction, and their runs and results outlive an absent requester.
+//!
+//! Only the first order of a run is checked. A repeated order is a poll: the transport has authenticated its sender,
+//! and a host that takes no new work must still hand out its results.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use mesh30k_blobs::{Lease, Ticket};
+use mesh30k_ledger::features::escrow::TaskReport;
+use mesh30k_ledger::features::topology::NodeRecord;
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::{NodeId, Uftns};
+use mesh30k_runtime::clock::{monotonic, monotonic_us};
+use mesh30k_runtime::shared_tick;
+use mesh30k_runtime::supervise::spawn;
+use mesh30k_tasks_core::attached::Usage;
+use mesh30k_tasks_core::free_runs::FreeRuns;
+use mesh30k_tasks_core::order::{RunId, Work};
+use mesh30k_types::blob::BlobRef;
+use mesh30k_types::failure::Failure;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tokio_util::sync::DropGuard;
+
+use super::run::{Run, Terms};
+use super::{HOLD, Host};
+use crate::executor::Inputs;
+use crate::services::blocking;
+use crate::wire::{Delivery, RunRequest, TaskAnswer};
+
+/// Long-poll timeout of a first order. It is short, so that the requester soon knows whether the part has started.
+const FIRST_HOLD: Duration = Duration::from_millis(200);
+const SWEEP_EVERY: Duration = Duration::from_secs(2);
+/// Interval at which unpinned outputs are marked as used.
+const REFRESH_EVERY_MS: u64 = 10_000;
+/// A run fails after this many failed fetches from a requester that was present.
+const FETCH_FAILURES_MAX: u32 = 2;
+/// A requester that has sent no poll for this long counts as absent.
+const ABSENT_AFTER_MS: u64 = 3_000;
+
+/// A run with what the host keeps for an absent requester.
+pub(super) struct FreeRun {
+    run: Run,
+    /// The ticket of the latest poll.
+    ticket: watch::Sender<Ticket>,
+    result: watch::Sender<Option<Result<KeptResult, Failure>>>,
+    /// Keeps the output from being evicted.
+    pin: Mutex<Option<Lease>>,
+}
+
+/// An entry of the host's table. Dropping it stops the run.
+pub(super) struct FreeEntry {
+    free: Arc<FreeRun>,
+    _stop: DropGuard,
+}
+
+/// A result without its signatures and its ticket, which may be out of date when the requester returns.
+#[derive(Clone)]
+struct KeptResult {
+    report: TaskReport,
+    output: BlobRef,
+    usage: Option<Usage>,
+    fetch_us: u64,
+    compile_us: u64,
+    cpu_us: u64,
+}
+
+impl FreeRun {
+    fn output(&self) -> Option<BlobRef> {
+        if let Some(Ok(kept)) = &*self.result.borrow() { Some(kept.output) } else { None }
+    }
+
+    fn pin(&self) -> MutexGuard<'_, Option<Lease>> {
+        self.pin.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Host {
+    /// Starts or polls a free run, and waits briefly for its result.
+    pub(super) async fn run_free(
+        self: &Arc<Self>,
+        from: &NodeRecord,
+        request: RunRequest,
+    ) -> Result<TaskAnswer, Failure> {
+        let id = request.order.message.run;
+        let known = self.free_runs().poll(from.id, &id, monotonic()).map(|entry| Arc::clone(&entry.free));
+        let hold = if known.is_some() || request.chain.at_most_once { HOLD } else { FIRST_HOLD };
+        let free = match known {
+            Some(_) if request.ticket.owner != from.id => {
+                return Err(Failure::declined("the ticket is not the requester's"));
+            }
+            Some(free) => {
+                free.run.set_terms(Terms { heard: monotonic(), ..free.run.terms() });
+                free.ticket.send_replace(request.ticket);
+                free
+            }
+            None => {
+                self.admit_free(from, &request).await?;
+                self.start_free(from, request)?
+            }
+        };
+        drop(timeout(hold, free.result.subscribe().wait_for(Option::is_some)).await);
+        let result = free.result.borrow().clone();
+        match result {
+            Some(result) => self.conclude_free(&free, result).await,
+            None if free.run.gate.has_started() => Ok(TaskAnswer::Running { fuel: free.run.meter.used() }),
+            None => Ok(TaskAnswer::Queued),
+        }
+    }
+
+    pub(super) fn cancel_free(&self, from: NodeId, id: RunId) {
+        // Strangers must not displace the tombstones of those who can have free runs.
+        if self.services.is_private() || self.executor.check_consent(from).is_ok() {
+            self.free_runs().cancel(from, id, monotonic());
+        }
+    }
+
+    /// Cancels a free run unless it has started.
+    pub(crate) fn withdraw(&self, from: NodeId, id: RunId) -> Result<TaskAnswer, Failure> {
+        if let Some(paid) = self.runs().get(&(from, id)) {
+            return Ok(TaskAnswer::Running { fuel: paid.meter.used() });
+        }
+        if !self.services.is_private() {
+            self.executor.check_consent(from)?;
+        }
+        // One lock covers both steps, so that an order cannot start the run in between.
+        let mut runs = self.free_runs();
+        if let Some(FreeEntry { free, .. }) = runs.get(from, &id)
+            && !free.run.gate.withdraw()
+        {
+            return Ok(TaskAnswer::Running { fuel: free.run.meter.used() });
+        }
+        runs.cancel(from, id, monotonic());
+        Ok(TaskAnswer::Cancelled)
+    }
+
+    /// Applies the retention policy and stops the runs of removed members, until the node stops.
+    pub(crate) async fn sweep(&self) {
+        let mut refreshed = monotonic();
+        let mut timer = shared_tick::interval(SWEEP_EVERY);
+        while self.services.shutdown.run_until_cancelled(timer.tick()).await.is_some() {
+            let requesters = self.free_runs().requesters();
+            for requester in requesters {
+                match self.is_removed(requester) {
+                    Ok(true) => self.free_runs().remove_requester(requester),
+                    Ok(false) => {}
+                    Err(error) => tracing::warn!(rate_limited = true, %error, "cannot check a requester's membership"),
+                }
+            }
+            self.free_runs().sweep(monotonic(), |entry| *entry.free.pin() = None);
+            if monotonic().since_ms(refreshed) >= REFRESH_EVERY_MS {
+                refreshed = monotonic();
+                self.refresh_unpinned().await;
+            }
+        }
+    }
+
+    /// Marks uncollected outputs as used, so that a full blob store evicts its idle cached blobs first.
+    async fn refresh_unpinned(&self) {
+        let outputs: Vec<_> = self.free_runs().unpinned().filter_map(|entry| entry.free.output()).collect();
+        if outputs.is_empty() {
+            return;
+        }
+        let blobs = self.services.blobs.clone();
+        let me = self.services.me();
+        blocking(move || outputs.iter().for_each(|output| drop(blobs.get(me, output)))).await;
+    }
+
+    async fn admit_free(&self, from: &NodeRecord, request: &RunRequest) -> Result<(), Failure> {
+        let order = &request.order.message;
+        let is_native = matches!(request.work, Work::Native(_));
+        if !order.rate.is_zero() || !(is_native || self.services.is_private()) {
+            return Err(Failure::declined("this work is not free, but the order names no escrow"));
+        }
+        if self.is_removed(from.id)? {
+            return Err(Failure::declined("the requester was removed from the mesh"));
+        }
+        self.check_enabled()?;
+        self.check_order(from, request)?;
+        match &request.work {
+            Work::Native(job) => {
+                self.executor.check_native(job, from.id).await?;
+                self.check_offering().map(drop)
+            }
+            Work::Job(job) => {
+                self.check_accepting()?;
+                self.executor.check_limits(job)?;
+                self.check_offering()?;
+                match self.base_rate()? {
+                    Uftns(0) => Ok(()),
+                    rate => Err(Failure::unavailable(format!("the order is free, but the host's rate is {rate}"))),
+                }
+            }
+            Work::Call(call) => {
+                self.check_accepting()?;
+                self.agree_on_call(call, order.rate, from.account).map(drop)
+            }
+        }
+    }
+
+    fn start_free(self: &Arc<Self>, from: &NodeRecord, request: RunRequest) -> Result<Arc<FreeRun>, Failure> {
+        let order = request.order.message;
+        let mut runs = self.free_runs();
+        // A repeated order may have passed admission at the same time.
+        if let Some(entry) = runs.get(from.id, &order.run) {
+            return Ok(Arc::clone(&entry.free));
+        }
+        let terms = Terms {
+            order,
+            task: order.run.task,
+            payer: from.account,
+            purpose: request.purpose,
+            prepaid_rate: None,
+            heard: monotonic(),
+        };
+        let free = Arc::new(FreeRun {
+            run: Run::new((from.id, order.run), from.account, request.work.clone(), order.rate, terms),
+            ticket: watch::Sender::new(request.ticket.clone()),
+            result: watch::Sender::new(None),
+            pin: Mutex::default(),
+        });
+        let entry = FreeEntry { free: Arc::clone(&free), _stop: free.run.forgotten.clone().drop_guard() };
+        runs.insert(from.id, order.run, entry, terms.heard)?;
+        spawn("task-run", Arc::clone(self).supervise_free(Arc::clone(&free), request));
+        Ok(free)
+    }
+
+    async fn supervise_free(self: Arc<Self>, free: Arc<FreeRun>, request: RunRequest) {
+        let (requester, id) = free.run.key;
+        let Some(result) = self.unless_stopped(&free.run, self.perform_free(&free, request)).await else { return };
+        let mut runs = self.free_runs();
+        if !free.run.forgotten.is_cancelled() {
+            runs.on_ended(requester, &id, result.as_ref().map_or(0, |kept| kept.output.size));
+        }
+        free.result.send_replace(Some(result));
+    }
+
+    async fn perform_free(&self, free: &FreeRun, request: RunRequest) -> Result<KeptResult, Failure> {
+        let run = &free.run;
+        let started_us = monotonic_us();
+        let _stdin = self.store_stdin(run, request.stdin).await?;
+        let inputs = self.fetch_when_present(free).await?;
+        let fetch_us = monotonic_us().saturating_sub(started_us);
+        let finished = self.execute(run, &inputs, request.chain).await?;
+        let (report, lease) = self.builder.report(run, &run.terms(), &finished)?;
+        let output = lease.blob();
+        *free.pin() = Some(lease);
+        Ok(KeptResult {
+            report,
+            output,
+            usage: finished.usage,
+            fetch_us,
+            compile_us: finished.compile_us,
+            cpu_us: finished.cpu_us,
+        })
+    }
+
+    /// Fetches the inputs. After a failure, waits for the requester's next poll, and continues with its ticket.
+    async fn fetch_when_present(&self, free: &FreeRun) -> Result<Inputs, Failure> {
+        let mut tickets = free.ticket.subscribe();
+        let mut failures = 0;
+        loop {
+            let ticket = tickets.borrow().clone();
+            let failure = match self.executor.fetch(&free.run.work, &ticket).await {
+                Ok(inputs) => return Ok(inputs),
+                Err(failure) => failure,
+            };
+            failures += u32::from(free.run.silent_ms() < ABSENT_AFTER_MS);
+            tickets.mark_unchanged();
+            if failures >= FETCH_FAILURES_MAX || tickets.changed().await.is_err() {
+                return Err(failure);
+            }
+        }
+    }
+
+    /// Answers the requester of a run that has ended. The result stays, because the answer may be lost.
+    async fn conclude_free(&self, free: &FreeRun, result: Result<KeptResult, Failure>) -> Result<TaskAnswer, Failure> {
+        let (requester, id) = free.run.key;
+        let KeptResult { report, output, usage, fetch_us, compile_us, cpu_us } =
+            result.inspect_err(|failure| self.on_failure_delivered(&free.run, failure))?;
+        let (output, lease) = self.builder.plain_output(requester, output).await?;
+        let receipt = self.builder.sign(report)?;
+        let mut runs = self.free_runs();
+        *free.pin() = Some(lease);
+        let is_first = runs.on_delivered(requester, &id, output.size());
+        drop(runs);
+        if is_first {
+            self.runs().on_delivered(&free.run.terms().order, Uftns(0));
+        }
+        Ok(TaskAnswer::Done(Box::new(Delivery { receipt, usage, output, fetch_us, compile_us, cpu_us })))
+    }
+
+    fn on_failure_delivered(&self, run: &Run, failure: &Failure) {
+        let (requester, id) = run.key;
+        let mut runs = self.free_runs();
+        if run.forgotten.is_cancelled() {
+            return;
+        }
+        // Only work that had no effect may start again when the order is repeated.
+        if failure.code.has_not_started() {
+            runs.remove(requester, &id);
+        } else {
+            runs.on_delivered(requester, &id, 0);
+        }
+    }
+
+    fn free_runs(&self) -> MutexGuard<'_, FreeRuns<FreeEntry>> {
+        self.free_runs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether a node was removed. It may still be registered, until others have replaced it as a validator.
+    pub(super) fn is_removed(&self, node: NodeId) -> Result<bool, Failure> {
+        let ledger = &self.services.ledger;
+        let member = ledger.read(|state| query::member(state, node))?;
+        Ok(ledger.roster().is_removed(node) || member.is_some_and(|member| member.is_leaving))
+    }
+}

@@ -1,0 +1,90 @@
+//! Tells a requester this host's price and load for a program.
+
+use mesh30k_api::resources::OfferState;
+use mesh30k_ledger::types::{AgentId, Hash, NodeId, Uftns};
+use mesh30k_tasks_core::order::{Quote, Signed, rate_under_load};
+use mesh30k_types::blob::BlobRef;
+use mesh30k_types::failure::Failure;
+use mesh30k_types::job::MOUNTS_MAX;
+use mesh30k_types::native::Requirements;
+
+use super::Host;
+use crate::executor::NativeOffer;
+use crate::services::{blocking, now};
+use crate::wire::{HostOffer, OfferFor};
+
+const QUOTE_VALID_MS: u64 = 120_000;
+/// A saturated host reports this many more queued jobs, because a job there waits for the owner's programs.
+const SATURATED_QUEUE: u32 = 16;
+
+/// The part of an offer that depends on the kind of program.
+struct Availability {
+    slots: u32,
+    queued: u32,
+    fingerprint: Option<Hash>,
+    /// Set only for WASI jobs. Native jobs are free, and the price of an agent is in the host's heartbeats.
+    rate: Option<Uftns>,
+}
+
+impl Host {
+    /// Returns this host's price and load, and how much of a task's shared files it lacks.
+    pub(crate) async fn offer(
+        &self,
+        from: NodeId,
+        program: OfferFor,
+        mut blobs: Vec<BlobRef>,
+    ) -> Result<HostOffer, Failure> {
+        let services = &self.services;
+        let Availability { slots, queued, fingerprint, rate } = match &program {
+            OfferFor::Wasm(_) => self.wasm_availability()?,
+            OfferFor::Native(requirements) => self.native_availability(requirements, from).await?,
+            OfferFor::Agent(agent) => self.agent_availability(*agent)?,
+        };
+        let module = if let OfferFor::Wasm(module) = program { Some(module) } else { None };
+        blobs.truncate(MOUNTS_MAX);
+        blobs.extend(module);
+        let store = services.blobs.clone();
+        // Whether a module is compiled must not tell a requester what others run here.
+        let (missing_bytes, has_module) =
+            blocking(move || (store.missing_bytes(from, &blobs), store.missing_bytes(from, module.as_slice()) == 0))
+                .await;
+        let is_compiled = module.is_none_or(|module| has_module && services.sandbox.is_compiled(&module.hash));
+        let quote = match rate {
+            Some(rate) => Quote { rate, expires: now().plus_ms(QUOTE_VALID_MS) },
+            None => Quote::EXPIRED,
+        };
+        let quote = Signed::new(quote, &services.ledger.context(), &services.host_key.get());
+        let intensity_mg_per_kwh = services.live_mg_per_kwh();
+        Ok(HostOffer { quote, slots, queued, missing_bytes, is_compiled, intensity_mg_per_kwh, fingerprint })
+    }
+
+    fn wasm_availability(&self) -> Result<Availability, Failure> {
+        self.check_accepting()?;
+        let penalty = saturation_penalty(self.check_offering()?);
+        let load = self.services.sandbox.foreign_load();
+        let jobs = load.running.saturating_add(load.waiting);
+        // A native job may hold several cores.
+        let queued = jobs.max(self.services.sandbox.pool().demand().needs.cpus);
+        let rate = Some(rate_under_load(self.base_rate()?, queued, load.slots));
+        Ok(Availability { slots: load.slots, queued: queued.saturating_add(penalty), fingerprint: None, rate })
+    }
+
+    async fn native_availability(&self, requirements: &Requirements, from: NodeId) -> Result<Availability, Failure> {
+        self.check_enabled()?;
+        let NativeOffer { slots, queued, fingerprint } = self.executor.native_offer(requirements, from).await?;
+        let penalty = saturation_penalty(self.check_offering()?);
+        Ok(Availability { slots, queued: queued.saturating_add(penalty), fingerprint, rate: None })
+    }
+
+    fn agent_availability(&self, agent: AgentId) -> Result<Availability, Failure> {
+        self.check_accepting()?;
+        let row = self.services.attached.row(agent);
+        let row = row.ok_or_else(|| Failure::absent(format!("agent {agent} is not attached")))?;
+        let queued = row.queue_depth.saturating_add(self.executor.waiting_calls(agent));
+        Ok(Availability { slots: row.slots.into(), queued, fingerprint: row.fingerprint, rate: None })
+    }
+}
+
+fn saturation_penalty(state: OfferState) -> u32 {
+    if state == OfferState::Saturated { SATURATED_QUEUE } else { 0 }
+}
