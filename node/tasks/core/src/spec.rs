@@ -10,13 +10,14 @@ use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, SpanMs, Uftns};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::job::{ENGINE_VERSION, Job, JobError, Limits, Mount};
+use mesh30k_types::native::{Environment, NativeJob, Requirements, ResourceRequest};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::attached::INPUT_BYTES_MAX;
 
 /// Maximum number of parts in a task.
-pub const PARTS_MAX: usize = 10_000;
+pub const PARTS_MAX: usize = 100_000;
 /// The spending limit of a task that sets none.
 pub const MAX_COST_DEFAULT: Uftns = Uftns::ftns(10);
 /// The longest time for which a task may be deferred: the range of the forecast.
@@ -44,6 +45,8 @@ pub struct TaskSpec {
 pub enum Program {
     /// A WASI preview 1 command in the sandbox.
     Wasm(WasmProgram),
+    /// An ordinary program, on hosts whose owners allow it. It is free and is never verified.
+    Native(NativeProgram),
     /// An attached program, model or person. Its results cannot be verified and are not cached.
     Agent(AgentQuery),
 }
@@ -61,6 +64,28 @@ pub struct WasmProgram {
     pub mounts: Vec<Mount>,
     #[serde(default)]
     pub limits: Limits,
+}
+
+/// A native command and the settings that all its parts share.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NativeProgram {
+    /// The start of every part's command line. It holds at least the command.
+    pub args: Vec<String>,
+    #[serde(default)]
+    pub env: BTreeMap<String, String>,
+    #[serde(default)]
+    pub mounts: Vec<Mount>,
+    /// The packages that the command needs. Without it, the command is one of the host's programs.
+    #[serde(default)]
+    pub environment: Option<Environment>,
+    #[serde(default)]
+    pub resources: ResourceRequest,
+    #[serde(default)]
+    pub needs_network: bool,
+    /// Allows a slow part to run on two hosts at once, and a successful result to be cached.
+    #[serde(default)]
+    pub is_idempotent: bool,
 }
 
 /// Selects attached agents. A name without an owner is pinned to an owner when this node first uses it.
@@ -167,6 +192,10 @@ pub enum SpecError {
     Mandate,
     #[error("prepaid capacity pays only for sandboxed programs, but this task calls an agent; remove --prepaid")]
     PrepaidAgent,
+    #[error("a native job is free; remove --prepaid")]
+    PrepaidNative,
+    #[error("a native job is not deterministic, so it cannot be verified; remove --verify always")]
+    VerifiedNative,
 }
 
 impl TaskSpec {
@@ -195,12 +224,61 @@ impl TaskSpec {
         }
         self.parts.iter().try_for_each(|part| match &self.program {
             Program::Wasm(program) => Ok(program.job(part).check()?),
+            Program::Native(_) if self.options.prepaid.is_some() => Err(SpecError::PrepaidNative),
+            Program::Native(_) if self.options.verify == Some(Verify::Always) => Err(SpecError::VerifiedNative),
+            Program::Native(program) if program.args.is_empty() => Err(JobError::NoCommand.into()),
+            Program::Native(program) => Ok(program.job(part).check()?),
             Program::Agent(_) if !part.args.is_empty() || !part.mounts.is_empty() => Err(SpecError::AgentArguments),
             Program::Agent(_) if part.stdin.size > INPUT_BYTES_MAX as u64 => {
                 Err(SpecError::AgentInput(part.stdin.size))
             }
             Program::Agent(_) => Ok(()),
         })
+    }
+}
+
+impl Program {
+    /// Returns the mounts that all parts share.
+    #[must_use]
+    pub fn mounts(&self) -> &[Mount] {
+        match self {
+            Self::Wasm(program) => &program.mounts,
+            Self::Native(program) => &program.mounts,
+            Self::Agent(_) => &[],
+        }
+    }
+
+    /// Returns whether it is safe to hedge a part and to cache its result.
+    #[must_use]
+    pub const fn is_idempotent(&self) -> bool {
+        match self {
+            Self::Wasm(_) => true,
+            Self::Native(program) => program.is_idempotent,
+            Self::Agent(_) => false,
+        }
+    }
+}
+
+impl NativeProgram {
+    /// Returns what a host must have in order to run the parts.
+    #[must_use]
+    pub fn requirements(&self) -> Requirements {
+        let part = PartSpec { name: String::new(), stdin: BlobRef::of(b""), args: Vec::new(), mounts: Vec::new() };
+        self.job(&part).requirements()
+    }
+
+    /// Returns the job that runs this program on one part.
+    #[must_use]
+    pub fn job(&self, part: &PartSpec) -> NativeJob {
+        NativeJob {
+            args: [self.args.as_slice(), &part.args].concat(),
+            env: self.env.clone(),
+            stdin: part.stdin,
+            mounts: [self.mounts.as_slice(), &part.mounts].concat(),
+            environment: self.environment.clone(),
+            resources: self.resources,
+            needs_network: self.needs_network,
+        }
     }
 }
 

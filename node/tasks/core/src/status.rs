@@ -27,12 +27,16 @@ pub struct TaskStatus {
     pub parts: u32,
     /// Number of parts that have a result.
     pub parts_done: u32,
+    /// Number of parts that have a non-zero exit code, or have ended without a result.
+    pub parts_failed: u32,
     /// The first non-zero exit code among the parts, or 0. Set only for a task whose state is `done`.
     pub exit_code: Option<u8>,
     /// Why the task failed and what to do, or why the task or its refund is waiting, as text for people.
     pub reason: Option<String>,
     /// Why the task failed. Set only if the state is `failed` or `damaged`.
     pub failure: Option<Failure>,
+    /// What the user should know about the results, as text for people.
+    pub warnings: Vec<String>,
     /// The account that pays.
     pub payer: AccountId,
     pub bill: Bill,
@@ -87,7 +91,7 @@ pub struct Bill {
     /// The amount that is currently locked in escrows.
     pub locked_uftns: Uftns,
     pub fuel: u64,
-    /// Energy in millijoules, estimated from fuel and tokens by the ledger's formula.
+    /// Energy in millijoules, estimated from fuel, tokens or CPU time by the ledger's formula.
     pub energy_mj: u64,
     /// The part of `energy_mj` that the hosts' attested renewable shares cover.
     pub renewable_mj: u64,
@@ -105,7 +109,7 @@ pub struct Bill {
     pub energy_method: Option<EnergyMethod>,
     /// Number of parts that ran on other nodes and were paid.
     pub paid_parts: u32,
-    /// Number of paid parts that this node ran again before paying.
+    /// Number of remote parts that this node ran again before it accepted their results.
     pub verified_parts: u32,
     /// Number of parts that ran on this node, free of charge.
     pub local_parts: u32,
@@ -131,6 +135,10 @@ pub struct PartRun {
     pub agent: Option<AgentId>,
     pub fuel: u64,
     pub wall_us: u64,
+    /// The CPU time of a native job, in microseconds.
+    pub cpu_us: u64,
+    /// The most memory that the run used, or 0 if the host did not measure it.
+    pub peak_memory_bytes: u64,
     /// Energy in millijoules, as the host reported it. It moves no money.
     pub reported_energy_mj: u64,
     pub energy_method: EnergyMethod,
@@ -194,6 +202,8 @@ impl TaskStatus {
             ended: None,
             parts: 0,
             parts_done: 0,
+            parts_failed: 0,
+            warnings: Vec::new(),
             exit_code: None,
             reason: None,
             failure: None,

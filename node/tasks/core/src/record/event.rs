@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::attached::Usage;
 use crate::funds::EscrowSize;
-use crate::order::Slot;
+use crate::order::{Slot, native_module};
+use crate::record::FreeOrder;
 use crate::schedule::CandidateId;
 use crate::spec::{AgentQuery, Program, TaskSpec, Verify};
 use crate::status::{PartResult, Stage, TaskState};
@@ -42,11 +43,34 @@ impl Submission {
         self.spec.options.verify.unwrap_or_default()
     }
 
-    /// Returns the job of a part. Returns `None` if the part does not exist or the task is for an agent.
+    /// Returns the job of a part. Returns `None` if the part does not exist or the program is not WASI.
     #[must_use]
     pub fn job(&self, part: u32) -> Option<Job> {
         let Program::Wasm(program) = &self.spec.program else { return None };
         Some(program.job(self.spec.parts.get(part as usize)?))
+    }
+
+    /// Returns the key of a part in the result cache, or `None` if its results are not cached.
+    #[must_use]
+    pub fn cache_key(&self, part: u32) -> Option<Hash> {
+        let part = self.spec.parts.get(part as usize)?;
+        match &self.spec.program {
+            Program::Wasm(program) => Some(program.job(part).hash()),
+            Program::Native(program) => program.is_idempotent.then(|| program.job(part).hash()),
+            Program::Agent(_) => None,
+        }
+    }
+
+    /// Returns whether the task runs a native program.
+    #[must_use]
+    pub const fn is_native(&self) -> bool {
+        matches!(self.spec.program, Program::Native(_))
+    }
+
+    /// Returns whether the task is batch work, and not a call whose caller expects an answer soon.
+    #[must_use]
+    pub const fn is_batch(&self) -> bool {
+        self.spec.options.callers.is_empty() && (self.is_native() || self.spec.parts.len() > 1)
     }
 
     /// Returns the module hash and the capability that the task's escrows carry.
@@ -55,6 +79,7 @@ impl Submission {
         let skill = self.agents.and_then(|agents| agents.skill).unwrap_or_default();
         match &self.spec.program {
             Program::Wasm(program) => (program.module.hash, Capabilities::COMPUTE),
+            Program::Native(_) => (native_module(), Capabilities::COMPUTE),
             Program::Agent(_) => (skill.module(), skill.capability()),
         }
     }
@@ -98,7 +123,36 @@ pub enum Event {
     Placed {
         part: u32,
         on: CandidateId,
+        /// The hash of the work that was ordered.
+        work: Hash,
+        /// The attempt number in the run's id.
+        attempt: u32,
+        /// `None` for a paid run.
+        free: Option<FreeOrder>,
+        /// Empty for a repeated placement, which the timeline omits.
         detail: String,
+    },
+    /// A part's run was withdrawn or has failed. The next run gets a new id, so that a late cancellation cannot hit it.
+    Abandoned {
+        part: u32,
+    },
+    /// A part has ended without a result. The other parts go on.
+    PartFailed {
+        part: u32,
+        failure: Failure,
+    },
+    /// A client has read an output, so the blob store may evict it.
+    OutputRead {
+        part: u32,
+    },
+    /// An unread output was missing after a restart. The part returns to its host, which may still have the result.
+    OutputLost {
+        part: u32,
+    },
+    /// A host has delivered its first result with this version of the program. `member` is its name.
+    Fingerprint {
+        member: String,
+        fingerprint: Hash,
     },
     /// A part of an at-most-once task is about to be sent. From now on, it may have had its effect.
     Sending {
@@ -162,5 +216,7 @@ pub enum Event {
     Retried {
         max_cost: Option<Uftns>,
         mandate: Option<Mandate>,
+        /// Whether the parts with a non-zero exit code run again too.
+        failed: bool,
     },
 }

@@ -7,13 +7,16 @@
 //! Waiting --Accepted--> Accepted --Paid--> Paid --Finished--> Done
 //!    |  ^                  |                 |                  ^
 //!    |  +-----Dropped------+-----------------+                  |
-//!    +------------Finished (cached, or run on this node)--------+
+//!    +------------Finished (cached or free)---------------------+
+//!
+//! Waiting --PartFailed--> Failed --Retried--> Waiting
 //! ```
 //!
 //! A part has at most one accepted execution at a time, and each accepted execution has its own escrow slot. The ledger
 //! releases a slot only once, so no execution is paid twice, however often the node repeats the payment.
 
 mod event;
+mod parts;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,33 +25,15 @@ use mesh30k_ledger::types::{Hash, NodeId, TimeMs, TxId, Uftns};
 use mesh30k_types::failure::{Failure, FailureCode};
 
 pub use self::event::{Accepted, Event, Settlement, Submission};
+use self::parts::PartHistory;
+pub use self::parts::{FreeOrder, PartState};
 use crate::funds::Funds;
-use crate::schedule::CandidateId;
+use crate::order::RunId;
 use crate::status::{Bill, PartResult, Stage, TaskState, TaskStatus, TimelineEntry};
 
-/// Maximum number of timeline entries. After that, only refutations and the end of the task are recorded.
+/// Maximum number of timeline entries, except for refutations and the end of the task. Failed attempts may add as many
+/// again.
 const TIMELINE_MAX: usize = 2_000;
-
-/// The state of one part.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PartState {
-    /// The part has no accepted execution. It may be running; `placed` is where it was last sent.
-    Waiting {
-        placed: Option<CandidateId>,
-    },
-    /// The output is stored. Any of `releases` may have paid for it.
-    Accepted {
-        execution: Box<Accepted>,
-        releases: Vec<TxId>,
-    },
-    /// The execution is paid, but the output may still be encrypted.
-    Paid {
-        execution: Box<Accepted>,
-        tx: TxId,
-        settlement: Settlement,
-    },
-    Done(Box<PartResult>),
-}
 
 /// A receipt that the requester's own run contradicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +56,14 @@ pub struct TaskRecord {
     parts: Vec<PartState>,
     waiting: BTreeSet<u32>,
     parts_done: u32,
+    /// The latest order of each part, if it was free.
+    free_orders: BTreeMap<u32, FreeOrder>,
+    histories: Vec<PartHistory>,
+    /// The parts with a non-zero exit code or a failure.
+    failed: BTreeSet<u32>,
+    end_order: Vec<u32>,
+    /// The names of the hosts that have delivered results, by the fingerprint of their program.
+    versions: BTreeMap<Hash, BTreeSet<String>>,
     state: TaskState,
     started: TimeMs,
     ended: Option<TimeMs>,
@@ -101,6 +94,11 @@ impl TaskRecord {
             parts: vec![PartState::Waiting { placed: None }; spec.parts.len()],
             waiting: (0..).take(spec.parts.len()).collect(),
             parts_done: 0,
+            free_orders: BTreeMap::new(),
+            histories: vec![PartHistory::default(); spec.parts.len()],
+            failed: BTreeSet::new(),
+            end_order: Vec::new(),
+            versions: BTreeMap::new(),
             state: TaskState::Running,
             started: at,
             ended: None,
@@ -121,18 +119,15 @@ impl TaskRecord {
         let locked = self.funds.locked();
         match event {
             Event::Note { part, stage, detail } => self.note(at, part, stage, detail),
-            Event::Started { detail } => {
-                self.started = at;
-                self.is_deferred = false;
-                self.reason = None;
-                self.note(at, None, Stage::Started, detail);
+            Event::Started { detail } => self.on_started(at, detail),
+            Event::Placed { part, on, work, attempt, free, detail } => {
+                self.on_placed(at, on, RunId { task: self.id, part, work, attempt }, free, detail);
             }
-            Event::Placed { part, on, detail } => {
-                if let Some(PartState::Waiting { placed }) = self.parts.get_mut(part as usize) {
-                    *placed = Some(on);
-                }
-                self.note(at, Some(part), Stage::Placed, detail);
-            }
+            Event::Abandoned { part } if self.waiting.contains(&part) => self.run_again(part),
+            Event::PartFailed { part, failure } => self.on_part_failed(at, part, failure),
+            Event::OutputRead { part } => self.on_output_read(part),
+            Event::OutputLost { part } => self.on_output_lost(at, part),
+            Event::Fingerprint { member, fingerprint } => self.on_fingerprint(member, fingerprint),
             Event::Sending { part } => self.note(at, Some(part), Stage::Placed, "sending the call".to_owned()),
             Event::NotStarted { part, failure } => {
                 self.note(at, Some(part), Stage::Retried, format!("not started: {failure}"))
@@ -157,7 +152,7 @@ impl TaskRecord {
                 self.funds.on_promised(&execution.slot);
                 self.set(part, PartState::Accepted { execution, releases: Vec::new() });
             }
-            Event::Accepted { .. } => {}
+            Event::Accepted { .. } | Event::Abandoned { .. } => {}
             Event::ReleaseSigned { part, tx } => {
                 if let Some(PartState::Accepted { releases, .. }) = self.parts.get_mut(part as usize) {
                     releases.push(tx);
@@ -168,7 +163,7 @@ impl TaskRecord {
                 if let Some(PartState::Accepted { execution, .. }) = self.parts.get(part as usize) {
                     self.funds.on_payment_ended(&execution.slot, false);
                 }
-                self.set(part, PartState::Waiting { placed: None });
+                self.run_again(part);
                 self.note(at, Some(part), Stage::Retried, reason);
             }
             Event::Finished { part, result } => self.on_finished(at, part, result),
@@ -182,14 +177,14 @@ impl TaskRecord {
                 self.reason = None;
             }
             Event::Read => self.is_read = true,
-            Event::Retried { max_cost, mandate } => self.on_retried(at, max_cost, mandate),
+            Event::Retried { max_cost, mandate, failed } => self.on_retried(at, max_cost, mandate, failed),
         }
     }
 
     /// Returns the summary for clients. `submission` must be the one that created this record.
     #[must_use]
     pub fn status(&self, submission: &Submission, version: u64) -> TaskStatus {
-        let first_failure = || self.results().map(|(_, result)| result.exit.code()).find(|code| *code != 0);
+        let first_failure = || Some(self.parts.get(*self.failed.first()? as usize)?.result()?.exit.code());
         TaskStatus {
             id: self.id,
             label: submission.spec.label.clone(),
@@ -199,6 +194,8 @@ impl TaskRecord {
             ended: self.ended,
             parts: self.parts_done.saturating_add(self.parts_left()),
             parts_done: self.parts_done,
+            parts_failed: self.parts_failed(),
+            warnings: self.version_warning().into_iter().collect(),
             exit_code: (self.state == TaskState::Done).then(|| first_failure().unwrap_or(0)),
             reason: self
                 .failure
@@ -213,29 +210,6 @@ impl TaskRecord {
             is_settled: self.is_settled,
             version,
         }
-    }
-
-    /// Returns the state of each part, in order.
-    #[must_use]
-    pub fn parts(&self) -> &[PartState] {
-        &self.parts
-    }
-
-    /// Returns the results so far, each with its part's index.
-    pub fn results(&self) -> impl Iterator<Item = (u32, &PartResult)> {
-        (0..).zip(&self.parts).filter_map(|(part, state)| Some((part, state.result()?)))
-    }
-
-    /// Returns the indices of the parts in the state [`PartState::Waiting`].
-    #[must_use]
-    pub const fn waiting(&self) -> &BTreeSet<u32> {
-        &self.waiting
-    }
-
-    /// Returns the number of parts without a result.
-    #[must_use]
-    pub fn parts_left(&self) -> u32 {
-        u32::try_from(self.parts.len()).unwrap_or(u32::MAX).saturating_sub(self.parts_done)
     }
 
     /// Returns the amount that the task may still lock.
@@ -308,10 +282,41 @@ impl TaskRecord {
         &self.timeline
     }
 
-    /// Returns whether further [`Event::Note`]s would be ignored.
+    /// Returns whether the timeline has no room for routine entries.
     #[must_use]
     pub const fn is_timeline_full(&self) -> bool {
         self.timeline.len() >= TIMELINE_MAX
+    }
+
+    /// Returns whether an [`Event::Note`] of this stage would enter the timeline.
+    #[must_use]
+    pub const fn has_room_for(&self, stage: Stage) -> bool {
+        match stage {
+            Stage::Retried | Stage::Failed => self.timeline.len() < 2 * TIMELINE_MAX,
+            _ => !self.is_timeline_full(),
+        }
+    }
+
+    fn on_started(&mut self, at: TimeMs, detail: String) {
+        self.started = at;
+        self.is_deferred = false;
+        self.reason = None;
+        self.note(at, None, Stage::Started, detail);
+    }
+
+    fn on_fingerprint(&mut self, member: String, fingerprint: Hash) {
+        self.versions.entry(fingerprint).or_default().insert(member);
+    }
+
+    fn version_warning(&self) -> Option<String> {
+        let describe = |(fingerprint, members): (&Hash, &BTreeSet<String>)| {
+            let members: Vec<_> = members.iter().map(String::as_str).collect();
+            format!("{} on {}", fingerprint.short(), members.join(", "))
+        };
+        let versions: Vec<_> = self.versions.iter().map(describe).collect();
+        (versions.len() > 1).then(|| {
+            format!("the hosts have different versions of the program, so results may differ: {}", versions.join("; "))
+        })
     }
 
     /// Describes a failure. If the task lacks money, adds the command that continues it.
@@ -342,7 +347,7 @@ impl TaskRecord {
         self.bill.verified_parts = self.bill.verified_parts.saturating_add(execution.is_verified.into());
         let what = if cost.is_zero() { "free; receipt of".to_owned() } else { format!("{cost} for") };
         let detail = format!("{what} node {} in transaction {tx}", execution.receipt.report.host);
-        self.set(part, PartState::Paid { execution, tx, settlement });
+        self.set(part, PartState::Paid { execution, tx, settlement: Box::new(settlement) });
         self.note(at, Some(part), Stage::Paid, detail);
     }
 
@@ -350,12 +355,11 @@ impl TaskRecord {
         match result.run {
             Some(run) => {
                 self.bill.add_run(&run);
-                self.bill.local_parts = self.bill.local_parts.saturating_add((run.host == self.requester).into());
+                // A paid part was counted with its payment.
+                let is_newly_verified = run.is_verified && run.payment.is_none();
+                self.bill.verified_parts = self.bill.verified_parts.saturating_add(is_newly_verified.into());
             }
-            None => {
-                self.bill.cached_parts = self.bill.cached_parts.saturating_add(1);
-                self.note(at, Some(part), Stage::Cached, "the same job has run before".to_owned());
-            }
+            None => self.note(at, Some(part), Stage::Cached, "the same job has run before".to_owned()),
         }
         self.set(part, PartState::Done(Box::new(result)));
         self.discard_if_doubtful(at, part);
@@ -376,12 +380,13 @@ impl TaskRecord {
     fn discard_if_doubtful(&mut self, at: TimeMs, part: u32) {
         let run = self.parts.get(part as usize).and_then(|state| state.result()?.run);
         if let Some(run) = run.filter(|run| !run.is_verified && self.liars.contains_key(&run.host)) {
-            self.set(part, PartState::Waiting { placed: None });
+            self.run_again(part);
             self.note(at, Some(part), Stage::Retried, format!("node {} lied about another part", run.host));
         }
     }
 
-    fn on_retried(&mut self, at: TimeMs, max_cost: Option<Uftns>, mandate: Option<Mandate>) {
+    fn on_retried(&mut self, at: TimeMs, max_cost: Option<Uftns>, mandate: Option<Mandate>, failed: bool) {
+        self.reopen_parts(failed);
         self.state = TaskState::Running;
         self.started = at;
         self.ended = None;
@@ -411,30 +416,10 @@ impl TaskRecord {
         self.failure = failure;
     }
 
-    fn set(&mut self, part: u32, state: PartState) {
-        let Some(old) = self.parts.get_mut(part as usize) else { return };
-        let is_done = |state: &PartState| u32::from(state.result().is_some());
-        self.parts_done = self.parts_done.saturating_add(is_done(&state)).saturating_sub(is_done(old));
-        if matches!(state, PartState::Waiting { .. }) {
-            self.waiting.insert(part);
-        } else {
-            self.waiting.remove(&part);
-        }
-        *old = state;
-    }
-
     fn note(&mut self, at: TimeMs, part: Option<u32>, stage: Stage, detail: String) {
-        if !self.is_timeline_full() {
+        if self.has_room_for(stage) {
             self.timeline.push(TimelineEntry { at, part, stage, detail });
         }
-    }
-}
-
-impl PartState {
-    /// Returns the part's result if it is done.
-    #[must_use]
-    pub fn result(&self) -> Option<&PartResult> {
-        if let Self::Done(result) = self { Some(result) } else { None }
     }
 }
 

@@ -10,6 +10,7 @@ use mesh30k_types::test_support::{context, key};
 use super::*;
 use crate::funds::{EscrowSize, Need, Step};
 use crate::order::Slot;
+use crate::schedule::CandidateId;
 use crate::spec::{AgentQuery, PartSpec, Program, TaskOptions, TaskSpec};
 use crate::status::PartRun;
 
@@ -84,6 +85,8 @@ fn paid_part(part: u32, is_verified: bool) -> [Event; 4] {
         agent: None,
         fuel: 1,
         wall_us: 1,
+        cpu_us: 0,
+        peak_memory_bytes: 0,
         reported_energy_mj: 1,
         energy_method,
         footprint,
@@ -165,7 +168,7 @@ fn deferral_and_its_cancellation_survive_a_restart() {
     };
     assert!(after(Event::Cancelling).is_cancelling());
     assert!(!after(Event::Started { detail: String::new() }).is_deferred());
-    assert!(!after(Event::Retried { max_cost: None, mandate: None }).is_deferred());
+    assert!(!after(Event::Retried { max_cost: None, mandate: None, failed: false }).is_deferred());
 }
 
 #[test]
@@ -188,4 +191,40 @@ fn cancelled_task_shows_why_its_refund_waits_until_it_is_settled() {
     assert_eq!(record.status(&submission, 0).reason.as_deref(), Some("waiting"));
     record.apply(AT, Event::Settled);
     assert_eq!(record.status(&submission, 0).reason, None);
+}
+
+fn exited(part: u32, code: u8) -> Event {
+    Event::Finished { part, result: PartResult { output: BlobRef::of(b""), exit: Exit::Code(code), run: None } }
+}
+
+#[test]
+fn run_id_changes_only_when_a_run_is_given_up() {
+    let on = CandidateId { host: HOST, agent: None };
+    let placed = Event::Placed { part: 0, on, work: Hash::ZERO, attempt: 0, free: None, detail: String::new() };
+    let attempt = |events: &[Event]| replay(events.to_vec()).current_run(0).map(|(_, run)| run.attempt);
+    assert_eq!(attempt(&[placed.clone(), exited(0, 0), Event::OutputLost { part: 0 }]), Some(0));
+    for end in [Event::Abandoned { part: 0 }, Event::Retried { max_cost: None, mandate: None, failed: false }] {
+        assert_eq!(attempt(&[placed.clone(), end.clone()]), None);
+        assert_eq!(replay([placed.clone(), end]).run_id(0, Hash::ZERO).attempt, 1);
+    }
+}
+
+#[test]
+fn retry_removes_the_parts_that_run_again_from_the_end_order() {
+    for (failed, kept) in [(false, vec![2, 1]), (true, vec![1])] {
+        let refused = Event::PartFailed { part: 0, failure: Failure::invalid("too deep") };
+        let mut record = replay([exited(2, 7), refused, exited(1, 0)]);
+        assert_eq!(record.ended_parts(1).collect::<Vec<_>>(), [0, 1]);
+        assert_eq!(record.parts_failed(), 2);
+        assert_eq!(record.failure_of_parts().unwrap().code, FailureCode::Invalid);
+        record.apply(AT, Event::Retried { max_cost: None, mandate: None, failed });
+        assert_eq!(record.ended_parts(0).collect::<Vec<_>>(), kept);
+    }
+}
+
+#[test]
+fn different_fingerprints_cause_a_warning() {
+    let version = |member: &str, byte| Event::Fingerprint { member: member.to_owned(), fingerprint: Hash([byte; 32]) };
+    let warnings = |byte| replay([version("a", 1), version("b", byte)]).status(&submission(), 0).warnings.len();
+    assert_eq!([1, 2].map(warnings), [0, 1]);
 }
