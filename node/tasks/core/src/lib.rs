@@ -5,7 +5,11 @@
 //! - [`placement`] ranks the agents in the registry, [`sybil`] chooses the ones to survey, and [`schedule`] assigns
 //!   parts to them. [`retries`] limits how often a part is tried, and [`recent_failures`] steers tasks and model calls
 //!   away from an agent that has just failed.
+//! - [`dispatch`] combines these into the next action of a running task. [`silence`] tells when a host is gone.
 //! - [`order`]: quotes, orders and prices. [`funds`] decides which escrows a task opens.
+//! - [`queue`] packs a host's jobs and shares the host fairly. [`consent`] decides whose native jobs it runs, and
+//!   [`free_runs`] how long it keeps free runs and their results.
+//! - [`free_work`] sums the parts that had no escrow into batches for the ledger.
 //! - [`payer`] opens, releases and cancels the escrows of tasks and model calls.
 //! - [`trust`] decides which parts a requester runs again, and [`credit`] limits a host's unpaid work.
 //! - [`attached`] is the work queue of an attached agent. A program takes an offer under a lease, renews the lease while
@@ -29,17 +33,24 @@
 
 pub mod attached;
 pub mod checks;
+pub mod consent;
 pub mod credit;
 pub mod deferral;
+pub mod dispatch;
+pub mod free_runs;
+pub mod free_work;
 pub mod funds;
 pub mod models;
 pub mod order;
 pub mod payer;
 pub mod placement;
+mod probation;
+pub mod queue;
 pub mod recent_failures;
 pub mod record;
 pub mod retries;
 pub mod schedule;
+pub mod silence;
 pub mod spec;
 pub mod sse;
 pub mod stall;

@@ -15,6 +15,8 @@ const RUNS_PER_CANDIDATE_MAX: u32 = 3;
 /// After this many candidates have not delivered a part, it prefers established hosts. Otherwise, a crowd of Sybil hosts
 /// with low quotes could delay it again and again, or use up its runs.
 const CANDIDATES_TRIED_MAX: usize = 2;
+/// A candidate that declines this many parts without delivering one has declined the task.
+const PARTS_DECLINED_MAX: u32 = 16;
 
 /// What a failed attempt means for its candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +27,10 @@ pub enum Penalty {
     Failed,
     /// The candidate will not do this task's work, or must not.
     Declined,
+    /// The candidate will not run this part, but may run others.
+    PartDeclined,
+    /// The part would fail on every candidate.
+    BadInput,
 }
 
 impl Penalty {
@@ -43,6 +49,9 @@ impl Penalty {
 #[derive(Clone, Debug, Default)]
 pub struct Retries {
     declined: BTreeSet<CandidateId>,
+    /// The number of parts that each candidate has declined.
+    parts_declined: BTreeMap<CandidateId, u32>,
+    delivered: BTreeSet<CandidateId>,
     parts: BTreeMap<u32, PartFailures>,
     last: Option<Failure>,
 }
@@ -50,6 +59,8 @@ pub struct Retries {
 #[derive(Clone, Debug, Default)]
 struct PartFailures {
     runs: u32,
+    /// The latest failure that the part itself may have caused.
+    last: Option<Failure>,
     /// The number of failed runs on each candidate that the part has tried.
     tried: BTreeMap<CandidateId, u32>,
 }
@@ -58,7 +69,7 @@ impl Retries {
     /// Records a failed attempt.
     ///
     /// # Errors
-    /// Returns the reason why the task fails if the part has failed too often.
+    /// Returns the reason why the part ends without a result, if it must not be tried again.
     pub fn on_failure(
         &mut self,
         part: u32,
@@ -66,9 +77,21 @@ impl Retries {
         penalty: Penalty,
         failure: Failure,
     ) -> Result<(), Failure> {
-        let runs = self.parts.entry(part).or_default().tried.entry(on).or_default();
-        self.last = Some(failure);
+        let failures = self.parts.entry(part).or_default();
+        let runs = failures.tried.entry(on).or_default();
+        self.last = Some(failure.clone());
         match penalty {
+            Penalty::BadInput => Err(failure),
+            Penalty::PartDeclined => {
+                *runs = RUNS_PER_CANDIDATE_MAX;
+                failures.last = Some(failure);
+                let count = self.parts_declined.entry(on).or_default();
+                *count = count.saturating_add(1);
+                if *count >= PARTS_DECLINED_MAX && !self.delivered.contains(&on) {
+                    self.declined.insert(on);
+                }
+                Ok(())
+            }
             Penalty::Transient => Ok(()),
             Penalty::Declined => {
                 self.declined.insert(on);
@@ -76,6 +99,7 @@ impl Retries {
             }
             Penalty::Failed => {
                 *runs = runs.saturating_add(1);
+                failures.last = Some(failure);
                 self.count_run(part)
             }
         }
@@ -83,7 +107,8 @@ impl Retries {
 
     /// Tells `recent` that `on` has delivered a part, and which other agents have failed it. Those failures count only
     /// now, because until a part has a result, its input may be their cause.
-    pub fn report_result(&self, part: u32, on: CandidateId, recent: &mut RecentFailures, now: TimeMs) {
+    pub fn report_result(&mut self, part: u32, on: CandidateId, recent: &mut RecentFailures, now: TimeMs) {
+        self.delivered.insert(on);
         let tried = self.parts.get(&part).into_iter().flat_map(|failures| &failures.tried);
         let failed = tried.filter(|(_, runs)| **runs > 0).filter_map(|(candidate, _)| candidate.agent);
         failed.for_each(|agent| recent.on_failure(agent, now));
@@ -131,10 +156,14 @@ impl Retries {
         self.runs(part, on) == Some(0)
     }
 
-    /// Returns whether any attempt of a part has failed.
-    #[must_use]
-    pub fn has_failed(&self, part: u32) -> bool {
-        self.parts.contains_key(&part)
+    /// Returns whether a part may run on a candidate, and has not failed there.
+    pub(crate) fn is_untried(&self, part: u32, on: CandidateId) -> bool {
+        !self.declined.contains(&on) && self.runs(part, on).unwrap_or(0) == 0
+    }
+
+    /// Returns the latest failure that a part itself may have caused.
+    pub(crate) fn failure_of(&self, part: u32) -> Option<&Failure> {
+        self.parts.get(&part)?.last.as_ref()
     }
 
     /// Returns the reason for the latest failure.

@@ -10,6 +10,7 @@ use std::fmt;
 use mesh30k_ledger::types::{AgentId, NodeId, SpanMs, TimeMs, Uftns};
 use serde::{Deserialize, Serialize};
 
+use crate::free_runs::IN_PROGRESS_MAX;
 use crate::spec::Prefer;
 
 /// The assumed run time of a part until one has finished.
@@ -25,6 +26,11 @@ const STRAGGLER_MS_MIN: u64 = 2_000;
 
 /// A candidate that is busy or unreachable gets no part for this long.
 const PAUSE_MS: u64 = 250;
+/// The pause grows to this share of the time for which the candidate has refused, up to a maximum.
+const PAUSE_DIVISOR: u64 = 40;
+const PAUSE_MS_MAX: u64 = 5_000;
+/// After this wait, a queued part moves to an idle candidate even if that one seems slower.
+const QUEUE_WAIT_MS: u64 = 1_000;
 /// A task waits this long for a preferred candidate that only refuses, and then also uses the next best.
 const PREFERENCE_WAIT_MS: u64 = 10_000;
 
@@ -145,7 +151,8 @@ impl Scheduler {
         let rounds = (backlog as u64).checked_div(best.candidate.slots.into()).unwrap_or(0);
         let useful_ms = nearly(best.finish_ms).saturating_add(self.part_ms(&best.candidate).saturating_mul(rounds));
         // Each slot gets a second part, whose input is fetched while the first one runs.
-        let has_room = |candidate: &&Candidate| self.load(candidate).running < candidate.slots.saturating_mul(2);
+        let room = |it: &Candidate| it.slots.saturating_mul(2).min(it.slots.max(IN_PROGRESS_MAX as u32));
+        let has_room = |candidate: &&Candidate| self.load(candidate).running < room(candidate);
         let free = || ready().filter(has_room).map(place).filter(|placement| placement.finish_ms <= useful_ms);
         let earliest_ms = free().map(|placement| placement.finish_ms).min()?;
         let order = |it: &Candidate| (it.rate, !it.is_attested, it.mg_per_kwh, !it.is_local);
@@ -175,8 +182,8 @@ impl Scheduler {
     /// Records that a candidate was busy or unreachable. It gets no part for a moment.
     pub fn on_refused(&mut self, id: CandidateId, now: TimeMs) {
         let load = self.loads.entry(id).or_default();
-        load.paused_until = now.plus_ms(PAUSE_MS);
-        load.refusing_since.get_or_insert(now);
+        let refusing_ms = now.since_ms(*load.refusing_since.get_or_insert(now));
+        load.paused_until = now.plus_ms((refusing_ms / PAUSE_DIVISOR).clamp(PAUSE_MS, PAUSE_MS_MAX));
     }
 
     /// Returns whether a part that has taken `elapsed_ms` so far should also be started on a second candidate.
@@ -189,6 +196,60 @@ impl Scheduler {
     #[must_use]
     pub fn is_working(&self, candidate: &Candidate, now: TimeMs) -> bool {
         self.load(candidate).refusing_since.is_none_or(|since| now.since_ms(since) < PREFERENCE_WAIT_MS)
+    }
+
+    /// Returns the number of this task's parts on a candidate.
+    pub(crate) fn placed(&self, id: CandidateId) -> u32 {
+        self.loads.get(&id).map_or(0, |load| load.running)
+    }
+
+    pub(crate) fn has_delivered(&self, id: CandidateId) -> bool {
+        self.loads.get(&id).is_some_and(|load| load.part_ms.is_some())
+    }
+
+    pub(crate) fn free_slots(&self, id: CandidateId) -> u32 {
+        self.find(id).map_or(0, |it| it.slots.saturating_sub(it.queued).saturating_sub(self.placed(id)))
+    }
+
+    /// Returns how many parts wait for a slot on a host. One that no longer makes offers has no slots.
+    pub(crate) fn excess(&self, id: CandidateId) -> u32 {
+        let placed = self.placed(id);
+        self.find(id).map_or(placed, |it| it.queued.saturating_add(placed).saturating_sub(it.slots))
+    }
+
+    /// Returns the preferred candidates that are not paused.
+    pub(crate) fn ready(&self, now: TimeMs) -> Vec<CandidateId> {
+        let preferred = self.preferred(|_| true, now).into_iter();
+        preferred.filter(|it| self.load(it).paused_until <= now).map(|it| it.id).collect()
+    }
+
+    /// Returns the placement on one candidate, whether or not it has room.
+    pub(crate) fn placement_on(&self, id: CandidateId, input_bytes: u64, now: TimeMs) -> Option<Placement> {
+        let candidate = self.find(id)?;
+        Some(Placement { candidate: *candidate, finish_ms: self.finish_ms(candidate, input_bytes, now), compared: 1 })
+    }
+
+    /// Returns whether a part that has been queued on `from` for `waited_ms` should take a free slot on `to`.
+    pub(crate) fn is_worth_moving(&self, from: CandidateId, to: CandidateId, input_bytes: u64, waited_ms: u64) -> bool {
+        let Some(to) = self.find(to) else { return false };
+        let setup_ms = self.setup_ms(to, input_bytes);
+        let staying_ms = self.find(from).map_or(u64::MAX, |from| self.part_ms(from).saturating_mul(2));
+        // Parts may differ widely in length, so a real wait outweighs the prediction.
+        setup_ms.saturating_add(self.part_ms(to)) < staying_ms || waited_ms > setup_ms.saturating_add(QUEUE_WAIT_MS)
+    }
+
+    fn find(&self, id: CandidateId) -> Option<&Candidate> {
+        self.candidates.iter().find(|candidate| candidate.id == id)
+    }
+
+    /// Returns the predicted time for fetching and compiling.
+    fn setup_ms(&self, candidate: &Candidate, input_bytes: u64) -> u64 {
+        let load = self.load(candidate);
+        let (fetch_bytes, compile_bytes) =
+            if load.part_ms.is_some() { (0, 0) } else { (candidate.fetch_bytes, candidate.compile_bytes) };
+        let fetch_ms =
+            if candidate.is_local { 0 } else { fetch_bytes.saturating_add(input_bytes) / FETCH_BYTES_PER_MS };
+        fetch_ms.saturating_add(compile_bytes / COMPILE_BYTES_PER_MS)
     }
 
     /// Returns the allowed candidates that are within a quarter of the best on the preferred criterion. Any host can
@@ -215,15 +276,11 @@ impl Scheduler {
 
     fn finish_ms(&self, candidate: &Candidate, input_bytes: u64, now: TimeMs) -> u64 {
         let load = self.load(candidate);
-        let (fetch_bytes, compile_bytes) =
-            if load.part_ms.is_some() { (0, 0) } else { (candidate.fetch_bytes, candidate.compile_bytes) };
-        let fetch_ms =
-            if candidate.is_local { 0 } else { fetch_bytes.saturating_add(input_bytes) / FETCH_BYTES_PER_MS };
         let ahead = candidate.queued.saturating_add(load.running).checked_div(candidate.slots).unwrap_or(0);
         let run_ms = self.part_ms(candidate).saturating_mul(u64::from(ahead).saturating_add(1));
         // A candidate that has refused for some time is expected to refuse for as long again.
         let refusing_ms = load.refusing_since.map_or(0, |since| now.since_ms(since));
-        [candidate.latency_ms, refusing_ms, fetch_ms, compile_bytes / COMPILE_BYTES_PER_MS]
+        [candidate.latency_ms, refusing_ms, self.setup_ms(candidate, input_bytes)]
             .into_iter()
             .fold(run_ms, u64::saturating_add)
     }
@@ -262,4 +319,4 @@ const fn nearly(finish_ms: u64) -> u64 {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -5,7 +5,7 @@ use crate::recent_failures::RecentFailures;
 use crate::retries::{Penalty, Retries};
 use mesh30k_types::failure::Failure;
 
-fn host(node: u64) -> Candidate {
+pub(crate) fn host(node: u64) -> Candidate {
     Candidate {
         id: CandidateId { host: NodeId(node), agent: None },
         is_local: false,

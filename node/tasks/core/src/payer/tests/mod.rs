@@ -15,7 +15,7 @@ use crate::funds::{Funds, LateOpening};
 use crate::record::Submission;
 use crate::record::tests::{receipt, submission};
 
-const RETRIED: Event = Event::Retried { max_cost: None, mandate: None };
+const RETRIED: Event = Event::Retried { max_cost: None, mandate: None, failed: false };
 
 #[test]
 fn nothing_is_paid_twice_or_stays_locked_in_10_000_fault_schedules() {

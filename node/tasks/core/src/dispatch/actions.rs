@@ -1,0 +1,229 @@
+//! Chooses the next action: places waiting parts, moves queued ones, and hedges stragglers.
+
+use mesh30k_ledger::types::{TimeMs, Uftns};
+
+use super::{Action, Attempt, Dispatcher, Phase};
+use crate::recent_failures::RecentFailures;
+use crate::record::TaskRecord;
+use crate::schedule::{Candidate, CandidateId, Placement};
+
+/// Maximum number of parts that are placed or being paid, on a public network and in a private mesh.
+const ACTIVE_MAX: usize = 256;
+const PRIVATE_ACTIVE_MAX: usize = 8_192;
+/// Maximum number of waiting parts that are considered when the first ones cannot be placed.
+const LOOKAHEAD: usize = 16;
+/// After a restart, a part waits this long for its host. It waits longer if a second run may do harm.
+const RETURN_MS: u64 = 5_000;
+const UNREPEATABLE_RETURN_MS: u64 = 60_000;
+/// A part is not moved before it has waited for this long, because the move itself takes time.
+const MOVE_AFTER_MS: u64 = 50;
+/// A part that waits although its host seems to have a free slot is moved after this time.
+const SETUP_WAIT_MS: u64 = 5_000;
+
+impl Dispatcher<'_> {
+    /// Returns a part and what to do for it now. The caller must do that before it calls this function again.
+    pub fn next_action(&mut self, record: &TaskRecord, recent: &RecentFailures, now: TimeMs) -> Option<(u32, Action)> {
+        let (part, action) = self
+            .resume_free_run(record)
+            .or_else(|| self.return_to_host(recent, now))
+            .or_else(|| self.finish_move(record, now))
+            .or_else(|| self.place(record, recent, now))
+            .or_else(|| self.leave_silent_host(recent, now))
+            .or_else(|| self.withdraw(now))
+            .or_else(|| self.hedge(record, recent, now))?;
+        self.returning.remove(&part);
+        match &action {
+            Action::Start(placement) | Action::Hedge(placement) => self.on_started(part, &placement.candidate, now),
+            Action::Resume(candidate, _) => self.on_started(part, candidate, now),
+            Action::Accept | Action::Fail(_) => self.on_part_ended(part),
+            Action::Withdraw(_) | Action::Stop(_) | Action::Abandon => {}
+        }
+        Some((part, action))
+    }
+
+    fn on_started(&mut self, part: u32, candidate: &Candidate, now: TimeMs) {
+        let on = candidate.id;
+        let is_free = self.is_free(candidate);
+        let was_moved = self.moving.remove(&part).is_some();
+        let attempt = Attempt { started: now, phase: Phase::Sent, phase_since: now, is_free, was_moved };
+        self.attempts.insert((part, on), attempt);
+        self.scheduler.on_started(on);
+        let peak = self.peaks.entry(on).or_default();
+        *peak = self.scheduler.placed(on).max(*peak);
+    }
+
+    /// A host that takes no new work still answers polls, so a free run needs no offer. The first survey only tells
+    /// whether there are other hosts.
+    fn resume_free_run(&self, record: &TaskRecord) -> Option<(u32, Action)> {
+        self.coverage.as_ref()?;
+        let (part, id, order) =
+            self.returning.iter().find_map(|(part, on)| Some((*part, *on, record.free_order(*part)?)))?;
+        let candidate = Candidate {
+            id,
+            is_local: false,
+            rate: Uftns::ZERO,
+            mg_per_kwh: u64::MAX,
+            is_attested: false,
+            is_established: false,
+            slots: 0,
+            queued: 0,
+            fetch_bytes: 0,
+            compile_bytes: 0,
+            latency_ms: 0,
+        };
+        Some((part, Action::Resume(candidate, order)))
+    }
+
+    /// Any other part goes back to its host once that makes an offer. The host may have finished it in the meantime.
+    fn return_to_host(&self, recent: &RecentFailures, now: TimeMs) -> Option<(u32, Action)> {
+        let wait_ms = if self.submission.spec.program.is_idempotent() { RETURN_MS } else { UNREPEATABLE_RETURN_MS };
+        let is_late = !self.is_survey_partial() && now.since_ms(self.started) > wait_ms;
+        self.returning.iter().find_map(|(part, on)| match self.placement_on(*part, *on, now) {
+            Some(placement) => Some((*part, Action::Start(placement))),
+            None if is_late => self.choose(*part, 0, |_| true, recent, now).map(|_| (*part, Action::Abandon)),
+            None => None,
+        })
+    }
+
+    fn finish_move(&self, record: &TaskRecord, now: TimeMs) -> Option<(u32, Action)> {
+        let is_ready = |part: u32| self.attempt_count(part) == 0 && record.waiting().contains(&part);
+        let mut ready = self.moving.iter().filter(|(part, _)| is_ready(**part));
+        ready.find_map(|(part, to)| Some((*part, Action::Start(self.placement_on(*part, *to, now)?))))
+    }
+
+    fn place(&self, record: &TaskRecord, recent: &RecentFailures, now: TimeMs) -> Option<(u32, Action)> {
+        let active_max = if self.is_private { PRIVATE_ACTIVE_MAX } else { ACTIVE_MAX };
+        if self.attempts.len().saturating_add(self.paying.len()) >= active_max {
+            return None;
+        }
+        let backlog = record.waiting().len().saturating_sub(self.attempts.len()).saturating_sub(1);
+        let parts = self.unplaced(record).filter(|part| !self.returning.contains_key(part));
+        parts.take(LOOKAHEAD).find_map(|part| {
+            let action = match self.retries.failure_of(part) {
+                _ if self.doubted.contains(&part) && !self.may_get_review(part) => Action::Accept,
+                Some(failure) if self.is_exhausted(part) => Action::Fail(failure.clone()),
+                _ => Action::Start(self.choose(part, backlog, |_| true, recent, now)?),
+            };
+            Some((part, action))
+        })
+    }
+
+    /// Gives up a run on a silent host, but only for a free slot elsewhere. Until then the host may come back.
+    fn leave_silent_host(&mut self, recent: &RecentFailures, now: TimeMs) -> Option<(u32, Action)> {
+        let silent = self.movable().filter(|(.., attempt)| attempt.phase == Phase::Silent);
+        let (part, from, placement) = silent.take(LOOKAHEAD).find_map(|(part, from, _)| {
+            // A host that is full of other members' parts still gives this task its share.
+            let is_unused = |on| self.scheduler.placed(on) == 0 && self.arriving(on) == 0;
+            let is_wanted = |on| on != from && (self.free_slots(on) > 0 || is_unused(on));
+            Some((part, from, self.choose(part, 0, is_wanted, recent, now)?))
+        })?;
+        self.moving.insert(part, placement.candidate.id);
+        Some((part, Action::Stop(from)))
+    }
+
+    fn withdraw(&mut self, now: TimeMs) -> Option<(u32, Action)> {
+        let ready = self.scheduler.ready(now);
+        let mut idle = ready.into_iter().filter(|on| self.free_slots(*on) > 0);
+        let (part, from, to) = idle.find_map(|to| {
+            let queued =
+                self.movable().filter(|(part, from, attempt)| self.should_move(*part, attempt, (*from, to), now));
+            // The part that was sent last is the least likely to have started.
+            let (part, from, _) = queued.max_by_key(|(.., attempt)| attempt.started)?;
+            Some((part, from, to))
+        })?;
+        self.moving.insert(part, to);
+        Some((part, Action::Withdraw(from)))
+    }
+
+    fn should_move(&self, part: u32, attempt: &Attempt, (from, to): (CandidateId, CandidateId), now: TimeMs) -> bool {
+        let waited_ms = now.since_ms(attempt.started);
+        if from == to || waited_ms < MOVE_AFTER_MS || !matches!(attempt.phase, Phase::Sent | Phase::Queued) {
+            return false;
+        }
+        let leaving = self.moving.keys().filter(|part| self.attempts.contains_key(&(**part, from))).count();
+        let is_behind_others = self.scheduler.excess(from) as usize > leaving;
+        // A host that is still building the environment looks idle, so a part may have been moved there in vain.
+        let may_move = !attempt.was_moved || !self.scheduler.has_delivered(from);
+        let is_held_up = may_move && waited_ms >= SETUP_WAIT_MS && self.scheduler.has_delivered(to);
+        (is_behind_others || is_held_up)
+            && self.scheduler.is_worth_moving(from, to, self.input_bytes(part), waited_ms)
+            && self.retries.is_untried(part, to)
+            && self.admits(part, to)
+    }
+
+    /// Starts a second attempt for a straggler once every part has been placed.
+    fn hedge(&self, record: &TaskRecord, recent: &RecentFailures, now: TimeMs) -> Option<(u32, Action)> {
+        let spec = &self.submission.spec;
+        if !spec.program.is_idempotent() || spec.options.at_most_once || self.unplaced(record).next().is_some() {
+            return None;
+        }
+        let mut stragglers = self.attempts.iter().filter(|((part, _), attempt)| {
+            self.scheduler.is_straggler(now.since_ms(attempt.started))
+                && !matches!(attempt.phase, Phase::Collecting | Phase::Verifying)
+                && self.has_single_attempt(*part)
+                && record.waiting().contains(part)
+        });
+        let is_idle = |on| self.scheduler.placed(on) == 0;
+        stragglers.find_map(|((part, _), _)| Some((*part, Action::Hedge(self.choose(*part, 0, is_idle, recent, now)?))))
+    }
+
+    fn movable(&self) -> impl Iterator<Item = (u32, CandidateId, &Attempt)> {
+        let may_repeat = !self.submission.spec.options.at_most_once;
+        let attempts = self.attempts.iter().map(|((part, on), attempt)| (*part, *on, attempt));
+        attempts.filter(move |(part, _, attempt)| may_repeat && attempt.is_free && self.has_single_attempt(*part))
+    }
+
+    fn has_single_attempt(&self, part: u32) -> bool {
+        self.attempt_count(part) == 1 && !self.moving.contains_key(&part) && !self.paying.contains(&part)
+    }
+
+    fn choose(
+        &self,
+        part: u32,
+        backlog: usize,
+        is_wanted: impl Fn(CandidateId) -> bool,
+        recent: &RecentFailures,
+        now: TimeMs,
+    ) -> Option<Placement> {
+        let is_allowed = |on| is_wanted(on) && self.admits(part, on);
+        self.retries.choose(&self.scheduler, recent, part, (self.input_bytes(part), backlog), is_allowed, now)
+    }
+
+    /// Returns whether probation lets a candidate take a part.
+    fn admits(&self, part: u32, on: CandidateId) -> bool {
+        if self.probation.is_broken(on) {
+            return false;
+        }
+        if self.doubted.contains(&part) {
+            let best = self.reviewers(part).map(|reviewer| self.probation.credibility(reviewer)).max();
+            return self.probation.can_review(part, on) && best == Some(self.probation.credibility(on));
+        }
+        let placed = self.scheduler.placed(on).saturating_add(self.arriving(on));
+        let is_alone = || !self.is_survey_partial() && self.is_last_host(part, on);
+        !self.has_probation() || self.probation.admits(part, on, placed) || is_alone()
+    }
+
+    fn reviewers(&self, part: u32) -> impl Iterator<Item = CandidateId> {
+        self.usable(part).filter(move |on| self.probation.can_review(part, *on))
+    }
+
+    pub(super) fn may_get_review(&self, part: u32) -> bool {
+        self.is_survey_partial() || self.reviewers(part).next().is_some()
+    }
+
+    fn free_slots(&self, on: CandidateId) -> u32 {
+        self.scheduler.free_slots(on).saturating_sub(self.arriving(on))
+    }
+
+    fn arriving(&self, on: CandidateId) -> u32 {
+        self.moving.values().map(|to| u32::from(*to == on)).sum()
+    }
+
+    fn placement_on(&self, part: u32, on: CandidateId, now: TimeMs) -> Option<Placement> {
+        self.scheduler.placement_on(on, self.input_bytes(part), now)
+    }
+
+    fn input_bytes(&self, part: u32) -> u64 {
+        self.submission.spec.parts.get(part as usize).map_or(0, |part| part.stdin.size)
+    }
+}

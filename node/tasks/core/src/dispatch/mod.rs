@@ -1,0 +1,240 @@
+//! Dispatch: decides what a running task does next.
+//!
+//! The node's driver tells the [`Dispatcher`] what it observes, and carries out the [`Action`]s that it gets back. The
+//! dispatcher asks the task's [`Scheduler`] where a part should go, within the limits of [`Retries`] and of the hosts'
+//! probation. Nothing here is stored: after a restart, the dispatcher starts again from the [`TaskRecord`].
+//!
+//! A host gets more parts than it has slots, so that it never waits for the network. A part that has not started is
+//! withdrawn when another host has a free slot (late binding). Only an idempotent part has two attempts at once.
+
+mod actions;
+mod outcomes;
+mod progress;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesh30k_ledger::types::{NodeId, TimeMs};
+use mesh30k_types::failure::Failure;
+
+pub use self::outcomes::Verdict;
+pub use self::progress::Progress;
+use crate::probation::Probation;
+use crate::record::{FreeOrder, Submission, TaskRecord};
+use crate::retries::Retries;
+use crate::schedule::{Candidate, CandidateId, Placement, Scheduler};
+use crate::spec::Program;
+use crate::stall::Stalls;
+
+/// How far an attempt has got.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Phase {
+    /// The host has not answered yet.
+    #[default]
+    Sent,
+    Queued,
+    Running,
+    /// The host has missed the latest poll.
+    Unanswered,
+    /// The host has not answered for so long that the part may move.
+    Silent,
+    /// The run has ended, and this node fetches its output.
+    Collecting,
+    /// This node checks the receipt. The attempt runs to its end, so that a hedge does not hide a lie.
+    Verifying,
+}
+
+/// What the driver must do for a part.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Start an attempt.
+    Start(Placement),
+    /// Poll the free run that was placed before a restart.
+    Resume(Candidate, FreeOrder),
+    /// Start a second attempt for a straggler.
+    Hedge(Placement),
+    /// End an attempt unless its program has started.
+    Withdraw(CandidateId),
+    /// End an attempt whose host is silent.
+    Stop(CandidateId),
+    /// Cancel the run that was placed before a restart, because its host has not come back.
+    Abandon,
+    /// End the part with the result that was held back, because no other host can review it.
+    Accept,
+    /// End the part without a result.
+    Fail(Failure),
+}
+
+/// What a survey has found out besides its candidates.
+#[derive(Clone, Debug, Default)]
+pub struct Coverage {
+    /// Why a node was left out.
+    pub obstacle: Option<Failure>,
+    /// True if the obstacle is a decision, so that waiting will not help.
+    pub is_forbidden: bool,
+    /// True if some hosts had not answered when the survey ended.
+    pub is_partial: bool,
+    /// True if a wider search may find further hosts.
+    pub can_widen: bool,
+    /// True if a host that may be suitable is offline or busy.
+    pub has_absent_host: bool,
+}
+
+/// Makes the decisions for one task.
+#[derive(Debug)]
+pub struct Dispatcher<'a> {
+    submission: &'a Submission,
+    is_private: bool,
+    scheduler: Scheduler,
+    retries: Retries,
+    stalls: Stalls,
+    probation: Probation,
+    /// `None` until the first survey.
+    coverage: Option<Coverage>,
+    is_first_survey: bool,
+    attempts: BTreeMap<(u32, CandidateId), Attempt>,
+    /// The most parts that each candidate has had since the last survey.
+    peaks: BTreeMap<CandidateId, u32>,
+    paying: BTreeSet<u32>,
+    /// The parts whose failed result is held back for a second opinion.
+    doubted: BTreeSet<u32>,
+    /// The parts that were placed before a restart, and their hosts.
+    returning: BTreeMap<u32, CandidateId>,
+    /// The parts that are being moved, and the candidates that are reserved for them.
+    moving: BTreeMap<u32, CandidateId>,
+    started: TimeMs,
+    /// When a candidate last worked on a part or was merely busy.
+    progressed: TimeMs,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Attempt {
+    started: TimeMs,
+    phase: Phase,
+    phase_since: TimeMs,
+    is_free: bool,
+    was_moved: bool,
+}
+
+impl<'a> Dispatcher<'a> {
+    /// Creates the dispatcher of a task that is new, retried or resumed.
+    #[must_use]
+    pub fn new(submission: &'a Submission, record: &TaskRecord, is_private: bool, now: TimeMs) -> Self {
+        let options = &submission.spec.options;
+        let placed = record.waiting().iter().filter_map(|part| Some((*part, record.current_run(*part)?.0)));
+        Self {
+            submission,
+            is_private,
+            scheduler: Scheduler::new(options.prefer).with_deadline(options.within_ms.is_some()),
+            retries: Retries::default(),
+            stalls: Stalls::default(),
+            probation: Probation::default(),
+            coverage: None,
+            is_first_survey: true,
+            attempts: BTreeMap::new(),
+            peaks: BTreeMap::new(),
+            paying: BTreeSet::new(),
+            doubted: BTreeSet::new(),
+            returning: placed.filter(|(_, on)| on.host != submission.requester).collect(),
+            moving: BTreeMap::new(),
+            started: now,
+            progressed: now,
+        }
+    }
+
+    /// Replaces the candidates.
+    pub fn on_survey(&mut self, mut candidates: Vec<Candidate>, coverage: Coverage) {
+        let peaks = std::mem::take(&mut self.peaks);
+        for candidate in &mut candidates {
+            // An offer may count parts of this task that have ended since. They must not make an idle host look busy.
+            let placed = self.scheduler.placed(candidate.id);
+            let ended = peaks.get(&candidate.id).map_or(0, |peak| peak.saturating_sub(placed));
+            candidate.queued = candidate.queued.saturating_sub(ended);
+            self.peaks.insert(candidate.id, placed);
+        }
+        self.scheduler.set_candidates(candidates);
+        self.is_first_survey = self.coverage.replace(coverage).is_none();
+    }
+
+    /// Records the current phase of an attempt. The driver repeats this regularly.
+    pub fn on_phase(&mut self, part: u32, on: CandidateId, phase: Phase, now: TimeMs) {
+        let Some(attempt) = self.attempts.get_mut(&(part, on)) else { return };
+        if attempt.phase != phase {
+            attempt.phase = phase;
+            attempt.phase_since = now;
+            if phase != Phase::Queued {
+                self.moving.remove(&part);
+            }
+        }
+        if phase == Phase::Running {
+            self.probation.on_running(on, now.since_ms(attempt.phase_since));
+        }
+    }
+
+    /// Records that a part is being paid, so that it is not placed again.
+    pub fn on_paying(&mut self, part: u32) {
+        self.paying.insert(part);
+    }
+
+    /// Records that a part's payment has ended, with or without a result.
+    pub fn on_payment_ended(&mut self, part: u32) {
+        self.paying.remove(&part);
+    }
+
+    /// Returns the parts that are being paid.
+    #[must_use]
+    pub const fn paying(&self) -> &BTreeSet<u32> {
+        &self.paying
+    }
+
+    /// Returns whether a run on this candidate needs no escrow.
+    #[must_use]
+    pub fn is_free(&self, candidate: &Candidate) -> bool {
+        candidate.is_local || self.submission.is_native() || self.is_private && candidate.rate.is_zero()
+    }
+
+    /// Returns whether no other candidate can run a part.
+    #[must_use]
+    pub fn is_last_host(&self, part: u32, on: CandidateId) -> bool {
+        self.usable(part).all(|other| other == on)
+    }
+
+    /// Returns the task's failed attempts.
+    #[must_use]
+    pub const fn retries(&self) -> &Retries {
+        &self.retries
+    }
+
+    /// Returns the candidates that a part may still try.
+    fn usable(&self, part: u32) -> impl Iterator<Item = CandidateId> {
+        let candidates = self.scheduler.candidates().iter().map(|candidate| candidate.id);
+        candidates.filter(move |on| self.retries.allows(part, *on) && !self.probation.is_broken(*on))
+    }
+
+    fn unplaced(&self, record: &TaskRecord) -> impl Iterator<Item = u32> {
+        record.waiting().iter().copied().filter(|part| self.attempt_count(*part) == 0 && !self.paying.contains(part))
+    }
+
+    fn attempt_count(&self, part: u32) -> usize {
+        let first = (part, CandidateId { host: NodeId(0), agent: None });
+        self.attempts.range(first..).take_while(|((of, _), _)| *of == part).count()
+    }
+
+    /// A WASI program fails in the same way on every host, and a single part gives no evidence about a host.
+    const fn has_probation(&self) -> bool {
+        let spec = &self.submission.spec;
+        spec.parts.len() > 1 && !spec.options.at_most_once && !matches!(spec.program, Program::Wasm(_))
+    }
+
+    fn is_survey_partial(&self) -> bool {
+        self.coverage.as_ref().is_none_or(|coverage| coverage.is_partial)
+    }
+
+    /// Returns whether a part has tried all the hosts that there are.
+    fn is_exhausted(&self, part: u32) -> bool {
+        let is_complete = self.coverage.as_ref().is_some_and(|coverage| !coverage.is_partial && !coverage.can_widen);
+        is_complete && !self.scheduler.candidates().is_empty() && self.usable(part).next().is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests;

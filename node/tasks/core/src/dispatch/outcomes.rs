@@ -1,0 +1,125 @@
+//! Judges the outcome of an attempt: what it means for its part and for its host.
+
+use mesh30k_ledger::types::TimeMs;
+use mesh30k_types::failure::{Failure, FailureCode, Retry};
+use mesh30k_types::output::Exit;
+
+use super::Dispatcher;
+use crate::probation::Credibility;
+use crate::recent_failures::RecentFailures;
+use crate::retries::Penalty;
+use crate::schedule::CandidateId;
+use crate::spec::Program;
+
+/// What becomes of a result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// It is the part's result.
+    Final,
+    /// The host may be at fault. The driver holds back the part's first such result, and the part runs elsewhere.
+    Doubted,
+}
+
+impl Dispatcher<'_> {
+    /// Records that an attempt has ended, whatever its outcome. Returns its duration in milliseconds.
+    pub fn on_attempt_ended(&mut self, part: u32, on: CandidateId, now: TimeMs) -> u64 {
+        self.scheduler.on_ended(on);
+        self.attempts.remove(&(part, on)).map_or(0, |attempt| now.since_ms(attempt.started))
+    }
+
+    /// Judges a result. `exit` is `None` while the output is encrypted. The times are those of
+    /// [`crate::schedule::Scheduler::on_result`].
+    pub fn on_result(
+        &mut self,
+        (part, on): (u32, CandidateId),
+        exit: Option<&Exit>,
+        (run_ms, total_ms): (u64, u64),
+        recent: &mut RecentFailures,
+        now: TimeMs,
+    ) -> Verdict {
+        self.progressed = now;
+        self.stalls.on_result(on);
+        self.moving.remove(&part);
+        if self.has_probation() && exit.is_some_and(|exit| self.may_be_fault_of_host(exit)) {
+            self.probation.on_failure(part, on, if run_ms == 0 { total_ms } else { run_ms });
+            let is_final = if self.doubted.contains(&part) {
+                self.probation.credibility(on) == Credibility::Proven
+            } else {
+                self.probation.is_trusted(on) || !self.may_get_review(part)
+            };
+            if !is_final {
+                self.doubted.insert(part);
+                return Verdict::Doubted;
+            }
+        } else {
+            self.probation.on_success(part, on);
+            self.retries.report_result(part, on, recent, now);
+            self.scheduler.on_result(on, run_ms.min(total_ms), total_ms);
+        }
+        self.on_part_ended(part);
+        Verdict::Final
+    }
+
+    /// Returns what a refusal with this code costs a candidate.
+    pub fn penalty(&mut self, on: CandidateId, code: FailureCode, now: TimeMs) -> Penalty {
+        // Any host could claim anything about a job. An attached agent is the only source of its own answers.
+        let is_believed = on.host == self.submission.requester || on.agent.is_some();
+        let is_trusted = is_believed || self.is_private;
+        let has_other_parts = self.submission.spec.parts.len() > 1;
+        let penalty = match code {
+            FailureCode::Invalid | FailureCode::Blocked if is_believed => Penalty::BadInput,
+            FailureCode::Declined | FailureCode::Exited if is_trusted && has_other_parts => Penalty::PartDeclined,
+            FailureCode::Declined | FailureCode::Exited => Penalty::Declined,
+            // The next survey leaves the candidate out if this node sees the same freeze or denial.
+            FailureCode::Frozen | FailureCode::Forbidden => Penalty::Transient,
+            code if code.retry() == Retry::Later => Penalty::Transient,
+            _ => Penalty::Failed,
+        };
+        if penalty == Penalty::Transient && !is_trusted && self.stalls.on_refused(on, now) {
+            return Penalty::Declined;
+        }
+        if code == FailureCode::Busy {
+            self.progressed = now;
+        }
+        penalty
+    }
+
+    /// Records an attempt that has ended without a result after `total_ms`.
+    ///
+    /// # Errors
+    /// Returns the part's failure if it must not be tried again.
+    pub fn on_failure(
+        &mut self,
+        (part, on): (u32, CandidateId),
+        (penalty, failure): (Penalty, Failure),
+        total_ms: u64,
+        now: TimeMs,
+    ) -> Result<(), Failure> {
+        self.moving.remove(&part);
+        if penalty == Penalty::Transient {
+            self.scheduler.on_refused(on, now);
+        } else {
+            self.progressed = now;
+        }
+        if self.has_probation() && matches!(penalty, Penalty::Failed | Penalty::PartDeclined) {
+            self.probation.on_failure(part, on, total_ms);
+        }
+        self.retries.on_failure(part, on, penalty, failure).inspect_err(|_| self.on_part_ended(part))
+    }
+
+    /// A limit that the task has set would end the part on any host, but the default limits differ between hosts.
+    const fn may_be_fault_of_host(&self, exit: &Exit) -> bool {
+        match (exit, &self.submission.spec.program) {
+            (Exit::Code(1..) | Exit::Signal(_), _) => true,
+            (Exit::OutOfMemory { .. }, Program::Native(program)) => program.resources.memory_bytes.is_none(),
+            (Exit::OutputLimit, Program::Native(program)) => program.resources.output_bytes.is_none(),
+            _ => false,
+        }
+    }
+
+    pub(super) fn on_part_ended(&mut self, part: u32) {
+        self.doubted.remove(&part);
+        self.moving.remove(&part);
+        self.probation.on_bad_input(part);
+    }
+}

@@ -1,0 +1,286 @@
+use mesh30k_ledger::types::{Hash, Uftns};
+use mesh30k_types::blob::BlobRef;
+use mesh30k_types::output::Exit;
+use proptest::prelude::*;
+
+use super::*;
+use crate::recent_failures::RecentFailures;
+use crate::record::tests::submission;
+use crate::record::{Event, FreeOrder};
+use crate::retries::Penalty;
+use crate::spec::NativeProgram;
+use crate::status::PartResult;
+
+const STEP_MS: u64 = 50;
+const HOUR_MS: u64 = 3_600_000;
+
+fn task(parts: usize) -> Submission {
+    let mut task = submission();
+    task.requester = NodeId(99);
+    task.spec.program = Program::Native(NativeProgram::default());
+    task.spec.parts = vec![task.spec.parts[0].clone(); parts];
+    task
+}
+
+fn host(node: u64, slots: u32) -> Candidate {
+    Candidate { slots, rate: Uftns::ZERO, ..crate::schedule::tests::host(node) }
+}
+
+/// Hosts with FIFO queues, in virtual time.
+struct Pool<'a> {
+    dispatcher: Dispatcher<'a>,
+    record: TaskRecord,
+    hosts: Vec<Candidate>,
+    /// Each host's parts, with the start times of those that run.
+    queues: Vec<Vec<(u32, Option<u64>)>>,
+    runs: Vec<u32>,
+    now_ms: u64,
+}
+
+impl<'a> Pool<'a> {
+    fn new(task: &'a Submission, slots: &[u32]) -> Self {
+        let record = TaskRecord::new(task);
+        let hosts: Vec<_> = (0..).zip(slots).map(|(node, slots)| host(node, *slots)).collect();
+        let mut dispatcher = Dispatcher::new(task, &record, true, TimeMs(0));
+        dispatcher.on_survey(hosts.clone(), Coverage::default());
+        Self { dispatcher, record, hosts, queues: vec![Vec::new(); slots.len()], runs: vec![0; slots.len()], now_ms: 0 }
+    }
+
+    /// Runs the task to its end. `program` gives the duration and the exit code for a host and a part.
+    fn run(mut self, program: impl Fn(usize, u32) -> (u64, u8)) -> Self {
+        while !self.record.waiting().is_empty() {
+            assert!(self.now_ms < HOUR_MS, "the task hangs");
+            self.dispatch();
+            self.now_ms += STEP_MS;
+            for host in 0..self.hosts.len() {
+                for (part, started_ms) in self.queues[host].clone() {
+                    let (run_ms, code) = program(host, part);
+                    if started_ms.is_some_and(|started_ms| started_ms + run_ms <= self.now_ms) {
+                        self.deliver(host, part, run_ms, code);
+                    }
+                }
+            }
+        }
+        self
+    }
+
+    fn action(&mut self) -> Option<(u32, Action)> {
+        self.dispatcher.next_action(&self.record, &RecentFailures::default(), TimeMs(self.now_ms))
+    }
+
+    fn dispatch(&mut self) {
+        self.start_parts();
+        while let Some((part, action)) = self.action() {
+            match action {
+                Action::Start(placement) => self.queues[placement.candidate.id.host.0 as usize].push((part, None)),
+                Action::Withdraw(on) => _ = self.remove(on.host.0 as usize, part),
+                Action::Accept => self.finish(part, 1),
+                action => panic!("unexpected {action:?}"),
+            }
+        }
+        self.start_parts();
+    }
+
+    fn start_parts(&mut self) {
+        for ((host, queue), runs) in self.hosts.iter().zip(&mut self.queues).zip(&mut self.runs) {
+            for (position, (part, started_ms)) in (0..).zip(queue) {
+                if position < host.slots && started_ms.is_none() {
+                    *started_ms = Some(self.now_ms);
+                    *runs += 1;
+                }
+                let phase = if started_ms.is_some() { Phase::Running } else { Phase::Queued };
+                self.dispatcher.on_phase(*part, host.id, phase, TimeMs(self.now_ms));
+            }
+        }
+    }
+
+    fn remove(&mut self, host: usize, part: u32) -> u64 {
+        self.queues[host].retain(|(queued, _)| *queued != part);
+        self.dispatcher.on_attempt_ended(part, self.hosts[host].id, TimeMs(self.now_ms))
+    }
+
+    fn deliver(&mut self, host: usize, part: u32, run_ms: u64, code: u8) {
+        let times_ms = (run_ms, self.remove(host, part));
+        let attempt = (part, self.hosts[host].id);
+        let mut recent = RecentFailures::default();
+        let exit = Exit::Code(code);
+        if self.dispatcher.on_result(attempt, Some(&exit), times_ms, &mut recent, TimeMs(self.now_ms)) == Verdict::Final
+        {
+            self.finish(part, code);
+        }
+    }
+
+    fn finish(&mut self, part: u32, code: u8) {
+        let result = PartResult { output: BlobRef::of(b""), exit: Exit::Code(code), run: None };
+        self.record.apply(TimeMs(self.now_ms), Event::Finished { part, result });
+    }
+}
+
+#[test]
+fn equal_parts_finish_within_five_percent_of_the_ideal() {
+    let task = task(200);
+    for slots in [[2, 2, 2], [1, 3, 4], [1, 1, 2]] {
+        let pool = Pool::new(&task, &slots).run(|_, _| (1_000, 0));
+        assert!(pool.now_ms <= 210_000 / u64::from(slots.iter().sum::<u32>()), "{slots:?}: {}", pool.now_ms);
+        assert_eq!(pool.runs.iter().sum::<u32>(), 200);
+    }
+}
+
+#[test]
+fn long_part_does_not_wait_behind_another_while_a_host_idles() {
+    let task = task(4);
+    for other in 1..4 {
+        let pool = Pool::new(&task, &[1, 1]).run(|_, part| (if part == 0 || part == other { 60_000 } else { 100 }, 0));
+        assert!(pool.now_ms < 61_000, "{other}: {}", pool.now_ms);
+    }
+}
+
+#[test]
+fn large_host_is_filled_before_its_first_result_despite_a_bad_input() {
+    let task = task(128);
+    let pool = Pool::new(&task, &[64, 64]).run(|_, part| if part == 0 { (100, 1) } else { (20_000, 0) });
+    assert!(pool.now_ms < 24_000, "{}", pool.now_ms);
+}
+
+#[test]
+fn most_bad_inputs_run_only_once() {
+    let task = task(300);
+    for one_in in [1, 10] {
+        let pool = Pool::new(&task, &[2, 2, 2]).run(|_, part| (100, u8::from(part % one_in == 0)));
+        assert_eq!(pool.record.parts_failed(), 300 / one_in);
+        assert!(pool.runs.iter().sum::<u32>() <= 320, "{:?}", pool.runs);
+    }
+}
+
+#[test]
+fn at_most_once_part_gets_no_second_opinion() {
+    let mut task = task(20);
+    task.spec.options.at_most_once = true;
+    let pool = Pool::new(&task, &[2, 2]).run(|host, _| (100, u8::from(host == 0)));
+    assert_eq!(pool.runs.iter().sum::<u32>(), 20);
+}
+
+#[test]
+fn only_a_default_memory_limit_gets_a_second_opinion() {
+    for (memory_bytes, expected) in [(None, Verdict::Doubted), (Some(1), Verdict::Final)] {
+        let mut task = task(2);
+        let Program::Native(program) = &mut task.spec.program else { panic!("the task is native") };
+        program.resources.memory_bytes = memory_bytes;
+        let mut pool = Pool::new(&task, &[1, 1]);
+        let mut recent = RecentFailures::default();
+        let exit = Exit::OutOfMemory { limit_bytes: 1 };
+        let verdict = pool.dispatcher.on_result((0, host(0, 1).id), Some(&exit), (1, 1), &mut recent, TimeMs(1));
+        assert_eq!(verdict, expected);
+    }
+}
+
+#[test]
+fn part_that_was_moved_to_a_host_in_setup_moves_back() {
+    let task = task(3);
+    let mut pool = Pool::new(&task, &[1]);
+    let ready = host(0, 1);
+    let building = host(1, 1);
+    pool.dispatch();
+    pool.deliver(0, 0, 0, 0);
+    pool.dispatch();
+    pool.now_ms = 2_000;
+    pool.dispatcher.on_survey(vec![ready, building], Coverage::default());
+    assert_eq!(pool.action(), Some((2, Action::Withdraw(ready.id))));
+    pool.remove(0, 2);
+    assert!(matches!(pool.action(), Some((2, Action::Start(placement))) if placement.candidate.id == building.id));
+    pool.deliver(0, 1, 2_000, 0);
+    pool.now_ms = 8_000;
+    assert_eq!(pool.action(), Some((2, Action::Withdraw(building.id))));
+}
+
+#[test]
+fn declined_part_fails_alone() {
+    let task = task(2);
+    let mut pool = Pool::new(&task, &[1]);
+    pool.dispatch();
+    pool.remove(0, 0);
+    let failure = Failure::declined("too large");
+    pool.dispatcher.on_failure((0, host(0, 1).id), (Penalty::PartDeclined, failure.clone()), 0, TimeMs(0)).unwrap();
+    assert_eq!(pool.action(), Some((0, Action::Fail(failure))));
+    assert!(pool.dispatcher.usable(1).next().is_some());
+}
+
+#[test]
+fn part_leaves_a_silent_host_only_for_another_host() {
+    let task = task(1);
+    let mut pool = Pool::new(&task, &[1]);
+    let on = host(0, 1).id;
+    pool.dispatch();
+    pool.now_ms = HOUR_MS;
+    pool.dispatcher.on_phase(0, on, Phase::Silent, TimeMs(HOUR_MS));
+    assert_eq!(pool.action(), None);
+    assert_eq!(pool.dispatcher.progress(&pool.record, TimeMs(HOUR_MS)), Progress::Silent([on.host].into()));
+    pool.dispatcher.on_survey(vec![host(1, 1)], Coverage::default());
+    assert_eq!(pool.action(), Some((0, Action::Stop(on))));
+}
+
+#[test]
+fn resumed_part_waits_for_a_host_that_the_first_survey_misses() {
+    let task = task(1);
+    let mut pool = Pool::new(&task, &[]);
+    let earlier = Candidate { queued: 50, ..host(1, 1) };
+    pool.record.apply(
+        TimeMs(0),
+        Event::Placed { part: 0, on: earlier.id, work: Hash::ZERO, attempt: 0, free: None, detail: String::new() },
+    );
+    pool.dispatcher = Dispatcher::new(&task, &pool.record, true, TimeMs(0));
+    pool.dispatcher.on_survey(vec![host(0, 1)], Coverage::default());
+    assert_eq!(pool.action(), None);
+    pool.dispatcher.on_survey(vec![host(0, 1), earlier], Coverage::default());
+    assert!(matches!(pool.action(), Some((0, Action::Start(placement))) if placement.candidate == earlier));
+}
+
+#[test]
+fn free_run_is_resumed_on_a_host_that_makes_no_offer() {
+    let task = task(1);
+    let mut pool = Pool::new(&task, &[]);
+    let on = host(1, 1).id;
+    let free = Some(FreeOrder::default());
+    let placed = Event::Placed { part: 0, on, work: Hash::ZERO, attempt: 77, free, detail: String::new() };
+    pool.record.apply(TimeMs(0), placed);
+    assert_eq!(pool.record.run_id(0, Hash::ZERO).attempt, 77);
+    pool.dispatcher = Dispatcher::new(&task, &pool.record, true, TimeMs(0));
+    pool.dispatcher.on_survey(vec![host(0, 1)], Coverage::default());
+    assert!(matches!(pool.action(), Some((0, Action::Resume(candidate, _))) if candidate.id == on));
+    for (phase, expected) in [(Phase::Running, None), (Phase::Queued, Some((0, Action::Withdraw(on))))] {
+        pool.dispatcher.on_phase(0, on, phase, TimeMs(pool.now_ms));
+        pool.now_ms += HOUR_MS;
+        assert_eq!(pool.action(), expected);
+    }
+}
+
+#[test]
+fn only_a_private_mesh_waits_for_an_absent_host_without_limit() {
+    let task = task(1);
+    let record = TaskRecord::new(&task);
+    let is_stuck = |is_private, has_absent_host: bool, at_ms| {
+        let mut dispatcher = Dispatcher::new(&task, &record, is_private, TimeMs(0));
+        let coverage = Coverage { has_absent_host, is_forbidden: !has_absent_host, ..Coverage::default() };
+        dispatcher.on_survey(Vec::new(), coverage);
+        matches!(dispatcher.progress(&record, TimeMs(at_ms)), Progress::Stuck(_))
+    };
+    assert!(!is_stuck(true, true, HOUR_MS));
+    assert!(is_stuck(false, true, HOUR_MS));
+    assert!(is_stuck(true, false, 0));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(16))]
+
+    #[test]
+    fn broken_hosts_get_few_parts_and_fail_none(
+        slots in prop::collection::vec(1..64_u32, 2..4),
+        failure_ms in 1..2_500_u64,
+        success_ms in 1..500_u64,
+    ) {
+        let task = task(300);
+        let pool = Pool::new(&task, &slots).run(|host, _| if host == 0 { (failure_ms, 127) } else { (success_ms, 0) });
+        prop_assert_eq!(pool.record.parts_failed(), 0);
+        prop_assert!(pool.runs[0] <= 5);
+    }
+}
