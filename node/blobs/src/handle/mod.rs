@@ -138,6 +138,14 @@ impl Blobs {
         self.store.sync(std::slice::from_ref(lease))
     }
 
+    /// Like [`Self::sync`], but faster than one call for each blob.
+    ///
+    /// # Errors
+    /// Fails if the disk does.
+    pub fn sync_all(&self, leases: &[Lease]) -> Result<(), BlobError> {
+        self.store.sync(leases)
+    }
+
     /// Hashes a blob again, and drops it if it is damaged. Blocks.
     ///
     /// Also returns `false` if the blob was found damaged earlier in this lease, even if it has been fetched again since.

@@ -1,26 +1,45 @@
 //! What all tasks of a requester share.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use mesh30k_backoff::Backoff;
 use mesh30k_blobs::Ticket;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::types::{AccountId, NodeId};
 use mesh30k_runtime::lanes;
-use mesh30k_tasks_core::order::Work;
+use mesh30k_runtime::supervise::spawn;
+use mesh30k_tasks_core::free_runs::IN_PROGRESS_MAX;
+use mesh30k_tasks_core::order::{RunId, Work};
 use mesh30k_tasks_core::recent_failures::RecentFailures;
 use mesh30k_tasks_core::spec::AgentQuery;
 use mesh30k_types::failure::Failure;
+use tokio::sync::Semaphore;
 
 use super::error::TaskError;
+use super::free_work::FreeWork;
 use super::memory::Memory;
-use super::own_work::OwnWork;
-use super::submission::find_agents;
+use super::submission::{AgentSearch, find_agents};
 use crate::executor::Executor;
 use crate::services::{Services, blocking};
 use crate::verifier::Verifier;
 use crate::wire::{MESSAGE_BYTES_MAX, TaskAnswer, TaskCall};
+
+/// Maximum numbers of polls and of cancellations in flight to one host. They leave room for offers and logs.
+const POLLS_MAX: usize = IN_PROGRESS_MAX;
+const CANCELS_MAX: usize = 16;
+/// A cancellation is repeated at these intervals, for this long.
+const CANCEL_RETRY: Backoff = Backoff::from_millis(500, 30_000);
+const CANCEL_PATIENCE: Duration = Duration::from_secs(3_600);
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Makes the requests to one host take turns, so that all tasks together do not overflow its lane.
+pub(super) struct HostPermits {
+    polls: Semaphore,
+    cancels: Semaphore,
+}
 
 /// The services and the memory that all tasks share.
 pub(crate) struct Context {
@@ -29,7 +48,8 @@ pub(crate) struct Context {
     pub(super) verifier: Arc<Verifier>,
     pub(super) memory: Memory,
     pub(super) recent_failures: Mutex<RecentFailures>,
-    pub(crate) own_work: Arc<OwnWork>,
+    pub(super) permits: Mutex<BTreeMap<NodeId, Weak<HostPermits>>>,
+    pub(crate) free_work: Arc<FreeWork>,
 }
 
 /// The reason why a call to another node has no useful answer.
@@ -54,12 +74,55 @@ impl Context {
         let bytes = bytes.map_err(|error| CallError::Unreachable(error.to_string()))?;
         match decode(&bytes, MESSAGE_BYTES_MAX) {
             Ok(TaskAnswer::Refused(failure)) => {
-                let is_frozen = matches!(call, TaskCall::Run(run) if self.executor.is_frozen(run.order.message.agent));
+                let is_frozen =
+                    matches!(call, TaskCall::Run(run) if self.executor.kill_switch.is_frozen(run.order.message.agent));
                 Err(failure.claimed_by_peer(is_frozen).into())
             }
             Ok(answer) => Ok(answer),
             Err(error) => Err(Failure::declined(format!("malformed answer: {error}")).into()),
         }
+    }
+
+    /// Like [`Self::call`], for a request about a free run. The wait for its turn counts towards the timeout.
+    pub(super) async fn poll(&self, node: NodeId, call: &TaskCall, timeout: Duration) -> Result<TaskAnswer, CallError> {
+        let permits = self.permits_of(node);
+        let answer = tokio::time::timeout(timeout, async {
+            let _turn = permits.polls.acquire().await;
+            self.call(node, call, timeout).await
+        });
+        answer.await.unwrap_or_else(|_| Err(CallError::Unreachable("the request timed out".to_owned())))
+    }
+
+    /// Cancels or acknowledges a run in the background. Its id must not be used again.
+    pub(super) fn cancel(self: &Arc<Self>, host: NodeId, run: RunId) {
+        if host == self.services.me() {
+            return;
+        }
+        let context = Arc::clone(self);
+        let permits = self.permits_of(host);
+        let cancel = async move {
+            // The turn is kept between retries, so that a sleeping host causes little traffic.
+            let _turn = permits.cancels.acquire().await;
+            for retries in 0.. {
+                if context.call(host, &TaskCall::Cancel(run), CANCEL_TIMEOUT).await.is_ok() {
+                    return;
+                }
+                tokio::time::sleep(CANCEL_RETRY.delay(retries)).await;
+            }
+        };
+        let shutdown = self.services.shutdown.clone();
+        spawn("task-cancel", shutdown.run_until_cancelled_owned(tokio::time::timeout(CANCEL_PATIENCE, cancel)));
+    }
+
+    fn permits_of(&self, host: NodeId) -> Arc<HostPermits> {
+        let mut hosts = self.permits.lock().unwrap_or_else(PoisonError::into_inner);
+        hosts.get(&host).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let permits =
+                Arc::new(HostPermits { polls: Semaphore::new(POLLS_MAX), cancels: Semaphore::new(CANCELS_MAX) });
+            hosts.retain(|_, permits| permits.strong_count() > 0);
+            hosts.insert(host, Arc::downgrade(&permits));
+            permits
+        })
     }
 
     /// Lets another node fetch the files of `work`.
@@ -73,7 +136,7 @@ impl Context {
         if let Some(owner) = query.name.and_then(|name| self.memory.pinned(name)) {
             return Ok(Some(owner));
         }
-        let (agents, _) = find_agents(self, query, &[], 0).await?;
+        let (agents, _) = find_agents(self, query, AgentSearch::default()).await?;
         self.pin(agents).await;
         Ok(agents.owner)
     }
@@ -91,14 +154,19 @@ impl Context {
     }
 }
 
+impl From<CallError> for Failure {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Unreachable(_) => Self::unavailable(error.to_string()),
+            CallError::Refused(failure) => failure,
+        }
+    }
+}
+
 impl CallError {
     /// Returns the failure of a call to `node`.
     pub(super) fn into_failure(self, node: NodeId) -> Failure {
-        let failure = match self {
-            Self::Unreachable(_) => Failure::unavailable(self.to_string()),
-            Self::Refused(failure) => failure,
-        };
-        failure.context(format_args!("node {node}"))
+        Failure::from(self).context(format_args!("node {node}"))
     }
 
     pub(super) fn unexpected_answer() -> Self {

@@ -1,48 +1,41 @@
-//! The loop that runs a task: it places parts, hedges stragglers, and ends and settles the task.
+//! The loop that runs a task: it carries out the [`Dispatcher`]'s actions, and ends and settles the task.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::{AbortHandle, Abortable, BoxFuture, FutureExt as _};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use mesh30k_blobs::Lease;
-use mesh30k_ledger::types::{NodeId, SpanMs, TimeMs};
-use mesh30k_membership_core::registry::{Breadth, Shortage};
+use mesh30k_ledger::types::{Hash, NodeId, SpanMs};
+use mesh30k_membership_core::registry::Breadth;
 use mesh30k_runtime::clock::monotonic;
-use mesh30k_tasks_core::order::{AgentCall, Work};
-use mesh30k_tasks_core::record::{Event, PartState};
-use mesh30k_tasks_core::retries::{Penalty, Retries};
-use mesh30k_tasks_core::schedule::{CandidateId, Placement, Scheduler};
-use mesh30k_tasks_core::stall::Stalls;
+use mesh30k_tasks_core::dispatch::{Action, Dispatcher, Phase, Progress, Verdict};
+use mesh30k_tasks_core::record::{Event, FreeOrder, PartState};
+use mesh30k_tasks_core::retries::Penalty;
+use mesh30k_tasks_core::schedule::{CandidateId, Placement};
+use mesh30k_tasks_core::spec::Program;
 use mesh30k_tasks_core::status::{Stage, TaskState};
-use mesh30k_tasks_core::sybil::CANDIDATES_MAX;
-use mesh30k_types::failure::{Failure, FailureCode, Retry};
-use tokio::time::sleep;
+use mesh30k_types::failure::{Failure, FailureCode};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use super::attempt::{Attempt, Obtained};
+use super::attempt::{Attempt, FreeResult, Obtained, Payable};
+use super::attempt_state::AttemptState;
 use super::context::CallError;
 use super::deferral::wait_for_clean_power;
 use super::funding::Funding;
 use super::payment::Payment;
 use super::remote_run::AttemptError;
+use super::resume::take_cached_results;
+use super::stored_task::StoredTask;
 use super::survey::{Survey, Surveyor, Target};
-use crate::services::now;
+use super::unsynced::UnsyncedResults;
+use crate::services::{blocking, now};
 
-/// Interval at which pauses, stragglers and timeouts are checked.
+/// Interval at which pauses, stragglers and timeouts are checked, and results are synced.
 const TICK: Duration = Duration::from_millis(100);
-/// Time between two surveys while there are candidates, and while there are none.
-const SURVEY_EVERY: Duration = Duration::from_secs(2);
-const SURVEY_AGAIN: Duration = Duration::from_millis(250);
-/// A task fails if no candidate has been available for this long.
-const PATIENCE_MS: u64 = 30_000;
-/// Clients are told why a task waits once it has waited for this long.
-const QUIET_MS: u64 = 1_000;
-/// Maximum number of parts that are running or being paid.
-const ACTIVE_MAX: usize = 256;
-/// Maximum number of waiting parts that are considered when the first ones cannot be placed.
-const LOOKAHEAD: usize = 16;
+/// A tick that is this late means that the process was suspended.
+const SUSPENSION_MIN: Duration = Duration::from_secs(10);
 
 /// Something that the driver was waiting for.
 enum Step {
@@ -50,405 +43,404 @@ enum Step {
     /// An attempt ended. The result is `None` if the driver stopped it.
     Attempted(u32, CandidateId, Option<Result<Obtained, AttemptError>>),
     /// A part's payment ended. The candidate is unknown after a restart. The error is the reason why the task fails.
-    Completed(u32, Option<CandidateId>, Result<(), Failure>),
+    Paid(u32, Option<CandidateId>, Result<(), Failure>),
+    Synced,
 }
 
 struct Running {
-    started: TimeMs,
     stop: AbortHandle,
-    /// True once the attempt verifies a receipt. It then runs to its end, so that a hedge does not hide a lie.
-    is_verifying: Arc<AtomicBool>,
+    state: Arc<AttemptState>,
+    fingerprint: Option<Hash>,
+    is_free: bool,
+    /// The placement of a repeated free order, until its host accepts it. Refusals thus do not grow the journal.
+    unlogged: Option<Event>,
 }
 
-impl Running {
-    fn is_verifying(&self) -> bool {
-        self.is_verifying.load(Ordering::Relaxed)
-    }
-}
-
-/// Runs one task.
-pub(super) struct Driver {
-    funding: Funding,
-    /// Keeps the task's inputs in the blob store.
-    _inputs: Vec<Lease>,
+struct Driver<'a> {
+    funding: &'a Funding,
+    task: &'a StoredTask,
+    dispatcher: Dispatcher<'a>,
     steps: FuturesUnordered<BoxFuture<'static, Step>>,
-    scheduler: Scheduler,
-    survey: Option<Survey>,
-    retries: Retries,
-    stalls: Stalls,
+    /// `None` until the first survey.
+    targets: Option<Vec<Target>>,
     attempts: BTreeMap<(u32, CandidateId), Running>,
-    completing: BTreeSet<u32>,
+    /// The failed results that wait for a second opinion.
+    held: BTreeMap<u32, FreeResult>,
+    unsynced: UnsyncedResults,
+    is_syncing: bool,
+    logged_fingerprints: BTreeSet<(NodeId, Hash)>,
     /// The most fuel that a part has used so far.
     fuel_seen: u64,
-    /// When a candidate last worked on a part or was merely busy.
-    progressed: TimeMs,
 }
 
-impl Driver {
-    pub(super) fn new(funding: Funding, inputs: Vec<Lease>) -> Self {
-        let options = &funding.task.submission.spec.options;
+/// Runs a task until it has ended and is settled. The leases keep its inputs in the blob store.
+pub(super) async fn drive(funding: Funding, inputs: Vec<Lease>) {
+    if funding.task.record().state() == TaskState::Running {
+        let cached = funding.clone();
+        blocking(move || take_cached_results(&cached)).await;
+        let mut driver = Driver::new(&funding);
+        let (state, failure) = match driver.work().await {
+            Ok(state) => (state, None),
+            Err(failure) => (TaskState::Failed, Some(failure)),
+        };
+        driver.wind_down().await;
+        tracing::info!(%state, reason = failure.as_ref().map(tracing::field::display), "task ended");
+        funding.task.log(Event::Ended { state, failure });
+    }
+    drop(inputs);
+    funding.settle().await;
+}
+
+impl<'a> Driver<'a> {
+    fn new(funding: &'a Funding) -> Self {
+        let task = &*funding.task;
+        let is_private = funding.context.services.is_private();
         Self {
-            scheduler: Scheduler::new(options.prefer).with_deadline(options.within_ms.is_some()),
             funding,
-            _inputs: inputs,
+            task,
+            dispatcher: Dispatcher::new(&task.submission, &task.record(), is_private, monotonic()),
             steps: FuturesUnordered::new(),
-            survey: None,
-            retries: Retries::default(),
-            stalls: Stalls::default(),
+            targets: None,
             attempts: BTreeMap::new(),
-            completing: BTreeSet::new(),
+            held: BTreeMap::new(),
+            unsynced: UnsyncedResults::default(),
+            is_syncing: false,
+            logged_fingerprints: BTreeSet::new(),
             fuel_seen: 0,
-            progressed: monotonic(),
         }
     }
 
-    /// Runs the task until it has ended and is settled.
-    pub(super) async fn run(mut self) {
-        let funding = self.funding.clone();
-        if funding.task.record().state() == TaskState::Running {
-            let (state, failure) = self.work().await;
-            self.attempts.values().for_each(|running| running.stop.abort());
-            // An accepted execution is paid even if the task is cancelled, because its host has delivered.
-            while !self.completing.is_empty() || !self.attempts.is_empty() {
-                match self.steps.next().await {
-                    Some(Step::Completed(part, ..)) => _ = self.completing.remove(&part),
-                    Some(Step::Attempted(part, on, _)) => _ = self.attempts.remove(&(part, on)),
-                    Some(Step::Surveyed(_)) => {}
-                    None => break,
-                }
+    async fn work(&mut self) -> Result<TaskState, Failure> {
+        let task = self.task;
+        for (part, state) in (0..).zip(task.record().parts()) {
+            if matches!(state, PartState::Accepted { .. } | PartState::Paid { .. }) {
+                self.pay(part, None);
             }
-            tracing::info!(%state, reason = failure.as_ref().map(tracing::field::display), "task ended");
-            funding.task.log(Event::Ended { state, failure });
         }
-        drop(self);
-        funding.settle().await;
-    }
-
-    async fn work(&mut self) -> (TaskState, Option<Failure>) {
-        let task = Arc::clone(&self.funding.task);
-        self.resume();
         tokio::select! {
             biased;
-            () = task.cancelled() => return (TaskState::Cancelled, None),
-            () = wait_for_clean_power(&self.funding) => self.progressed = monotonic(),
+            () = task.cancelled() => return Ok(TaskState::Cancelled),
+            () = wait_for_clean_power(self.funding) => self.dispatcher.on_wake(monotonic()),
         }
         self.start_survey(None, Breadth::Narrow);
-        while task.record().parts_left() > 0
-            || !self.completing.is_empty()
-            || self.attempts.values().any(Running::is_verifying)
+        let mut ticks = interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while !task.record().waiting().is_empty()
+            || !self.dispatcher.paying().is_empty()
+            || self.attempts.values().any(|running| running.state.phase() == Phase::Verifying)
         {
-            self.place_waiting_parts();
-            self.hedge();
-            let outcome = tokio::select! {
+            self.check_progress()?;
+            tokio::select! {
                 biased;
-                () = task.cancelled() => return (TaskState::Cancelled, None),
-                Some(step) = self.steps.next() => self.on_step(step),
-                () = sleep(TICK) => Ok(()),
-            };
-            if let Err(failure) = outcome.and_then(|()| self.check_progress()) {
-                return (TaskState::Failed, Some(failure));
+                () = task.cancelled() => return Ok(TaskState::Cancelled),
+                due = ticks.tick() => {
+                    self.on_tick(due.elapsed());
+                    self.act()?;
+                    // Otherwise, ticks that take longer than their interval would starve the steps.
+                    ticks.reset();
+                }
+                Some(step) = self.steps.next() => {
+                    self.on_step(step)?;
+                    self.act()?;
+                }
             }
         }
-        (TaskState::Done, None)
+        task.record().failure_of_parts().map_or(Ok(TaskState::Done), Err)
     }
 
-    /// Continues the payments that a restart interrupted, and takes unchanged parts from the cache.
-    fn resume(&mut self) {
-        let context = Arc::clone(&self.funding.context);
-        let task = Arc::clone(&self.funding.task);
-        let states = task.record().parts().to_vec();
-        let options = &task.submission.spec.options;
-        for (part, state) in (0..).zip(states) {
-            match state {
-                PartState::Accepted { .. } | PartState::Paid { .. } => self.complete(part, None),
-                PartState::Waiting { .. } if !options.no_cache => {
-                    let verify = task.submission.verify();
-                    let cached = task.submission.job(part).and_then(|job| context.memory.recall(&job.hash(), verify));
-                    let stored = cached.and_then(|result| {
-                        Some((context.services.blobs.get(context.services.me(), &result.output)?, result))
-                    });
-                    if let Some((output, result)) = stored {
-                        task.outputs().insert(part, output);
-                        task.log(Event::Finished { part, result });
-                    }
+    /// Stops all runs. An accepted execution is paid even if the task is cancelled, because its host has delivered.
+    async fn wind_down(mut self) {
+        self.attempts.values().for_each(|running| running.stop.abort());
+        // This also reaches the runs that were placed before a restart.
+        let waiting = self.task.record().waiting().clone();
+        waiting.into_iter().for_each(|part| self.cancel_unfollowed_run(part));
+        while !self.dispatcher.paying().is_empty() || !self.attempts.is_empty() || self.is_syncing {
+            match self.steps.next().await {
+                Some(Step::Paid(part, ..)) => self.dispatcher.on_payment_ended(part),
+                Some(Step::Attempted(part, on, _)) => _ = self.attempts.remove(&(part, on)),
+                Some(Step::Synced) => self.is_syncing = false,
+                Some(Step::Surveyed(_)) => {}
+                None => break,
+            }
+        }
+        self.unsynced.commit(self.funding.clone()).await;
+    }
+
+    fn on_tick(&mut self, delay: Duration) {
+        let at = monotonic();
+        if delay > SUSPENSION_MIN {
+            self.dispatcher.on_wake(at);
+        }
+        for ((part, on), running) in &mut self.attempts {
+            let phase = running.state.phase();
+            self.dispatcher.on_phase(*part, *on, phase, at);
+            if let Some(placed) = running.unlogged.take_if(|_| phase != Phase::Sent) {
+                self.task.log(placed);
+            }
+        }
+        if !self.is_syncing && !self.unsynced.is_empty() {
+            self.is_syncing = true;
+            let commit = std::mem::take(&mut self.unsynced).commit(self.funding.clone());
+            self.steps.push(commit.map(|()| Step::Synced).boxed());
+        }
+    }
+
+    fn act(&mut self) -> Result<(), Failure> {
+        loop {
+            let context = &self.funding.context;
+            let next = self.dispatcher.next_action(&self.task.record(), &context.recent_failures(), monotonic());
+            let Some((part, action)) = next else { return Ok(()) };
+            let running = |on| self.attempts.get(&(part, on)).into_iter();
+            match action {
+                Action::Start(placement) => self.place(part, placement, "")?,
+                Action::Hedge(placement) => self.place(part, placement, "second attempt for a straggler; ")?,
+                Action::Resume(candidate, FreeOrder { agent, name, fingerprint }) => {
+                    let target = Target { candidate, agent, name, quote: None, fingerprint };
+                    self.start_attempt(part, &target, format!("on node {}, as before the restart", candidate.id.host))?;
                 }
-                PartState::Waiting { .. } | PartState::Done(_) => {}
+                Action::Withdraw(on) => running(on).for_each(|running| running.state.withdrawal.notify_one()),
+                Action::Stop(on) => {
+                    running(on).for_each(|running| running.stop.abort());
+                    self.task.note(part, Stage::Retried, format!("node {} has stopped answering", on.host));
+                }
+                Action::Abandon => {
+                    self.cancel_unfollowed_run(part);
+                    self.task.log(Event::Abandoned { part });
+                }
+                Action::Accept => self.held.remove(&part).into_iter().for_each(|held| self.finish(part, held)),
+                Action::Fail(failure) => self.fail(part, failure),
             }
         }
     }
 
     fn on_step(&mut self, step: Step) -> Result<(), Failure> {
         match step {
-            Step::Surveyed(survey) => {
-                self.scheduler.set_candidates(survey.targets.iter().map(|target| target.candidate).collect());
-                let is_first = self.survey.is_none();
-                let delay = if survey.targets.is_empty() || is_first { SURVEY_AGAIN } else { SURVEY_EVERY };
-                self.start_survey(Some(delay), self.next_breadth(&survey));
-                self.survey = Some(survey);
-            }
+            Step::Surveyed(survey) => self.on_survey(survey),
+            Step::Synced => self.is_syncing = false,
             Step::Attempted(part, on, outcome) => {
-                self.scheduler.on_ended(on);
-                let started = self.attempts.remove(&(part, on)).map_or_else(monotonic, |running| running.started);
-                match outcome.filter(|_| {
-                    !self.completing.contains(&part) && self.funding.task.record().waiting().contains(&part)
-                }) {
-                    Some(Ok(obtained)) => self.on_obtained(part, on, obtained, started),
-                    Some(Err(error)) => return self.on_failed(part, on, error),
+                let total_ms = self.dispatcher.on_attempt_ended(part, on, monotonic());
+                let Some(mut running) = self.attempts.remove(&(part, on)).filter(|_| self.is_open(part)) else {
+                    return Ok(());
+                };
+                if let Some(placed) = running.unlogged.take_if(|_| matches!(outcome, Some(Ok(_)))) {
+                    self.task.log(placed);
+                }
+                match outcome {
+                    Some(Ok(obtained)) => self.on_obtained((part, on), obtained, running.fingerprint, total_ms),
+                    Some(Err(error)) => self.on_failed((part, on), error, total_ms)?,
                     None => {}
                 }
+                if running.is_free && running.unlogged.is_none() && self.is_open(part) {
+                    self.task.log(Event::Abandoned { part });
+                }
             }
-            Step::Completed(part, on, outcome) => {
-                self.completing.remove(&part);
+            Step::Paid(part, on, outcome) => {
+                self.dispatcher.on_payment_ended(part);
                 outcome?;
-                if let Some(on) = on.filter(|_| self.funding.task.record().waiting().contains(&part)) {
-                    let failure =
-                        Failure::failed(format!("node {} delivered a result that could not be used", on.host));
-                    if self.funding.task.is_at_most_once() {
-                        return Err(failure);
-                    }
-                    return self.retries.on_failure(part, on, Penalty::Failed, failure);
+                if let Some(on) = on.filter(|_| self.is_open(part)) {
+                    let failure = Failure::failed("delivered a result that could not be used");
+                    self.on_failed((part, on), failure.into(), 0)?;
                 }
             }
         }
         Ok(())
     }
 
-    fn on_obtained(&mut self, part: u32, on: CandidateId, obtained: Obtained, started: TimeMs) {
-        let (fuel, wall_us) = match &obtained {
-            Obtained::Free(result, _) => result.run.map_or((0, 0), |run| (run.fuel, run.wall_us)),
-            Obtained::Payable { execution, .. } => (execution.receipt.report.fuel, execution.receipt.report.wall_us),
+    fn on_survey(&mut self, survey: Survey) {
+        let at = monotonic();
+        self.dispatcher.on_survey(survey.targets.iter().map(|target| target.candidate).collect(), survey.coverage());
+        let breadth = match survey.breadth {
+            None => Breadth::Narrow,
+            Some(searched) if self.targets.is_none() => searched,
+            Some(searched) => self.dispatcher.next_breadth(searched, &self.task.record(), at),
         };
-        let total_ms = monotonic().since_ms(started);
-        self.stalls.on_result(on);
-        self.retries.report_result(part, on, &mut self.funding.context.recent_failures(), monotonic());
-        self.scheduler.on_result(on, (wall_us / 1_000).min(total_ms), total_ms);
-        self.fuel_seen = self.fuel_seen.max(fuel);
-        self.progressed = monotonic();
-        let losers = self.attempts.iter().filter(|((of, _), running)| *of == part && !running.is_verifying());
-        losers.for_each(|(_, running)| running.stop.abort());
-        self.complete(part, Some((on, obtained)));
+        self.start_survey(Some(Duration::from_millis(self.dispatcher.survey_delay_ms(at))), breadth);
+        self.targets = Some(survey.targets);
     }
 
-    fn on_failed(&mut self, part: u32, on: CandidateId, error: AttemptError) -> Result<(), Failure> {
+    fn on_obtained(
+        &mut self,
+        (part, on): (u32, CandidateId),
+        obtained: Obtained,
+        fingerprint: Option<Hash>,
+        total_ms: u64,
+    ) {
+        let context = &self.funding.context;
+        let (fuel, wall_us) = obtained.fuel_and_wall_us();
+        self.fuel_seen = self.fuel_seen.max(fuel);
+        let times_ms = (wall_us / 1_000, total_ms);
+        let verdict = self.dispatcher.on_result(
+            (part, on),
+            obtained.exit(),
+            times_ms,
+            &mut context.recent_failures(),
+            monotonic(),
+        );
+        if let Some(fingerprint) = fingerprint
+            && verdict == Verdict::Final
+            && self.logged_fingerprints.insert((on.host, fingerprint))
+        {
+            self.task.log(Event::Fingerprint { member: context.name_of(on.host), fingerprint });
+        }
+        match obtained {
+            Obtained::Free(free) if verdict == Verdict::Doubted => _ = self.held.entry(part).or_insert(free),
+            Obtained::Free(free) => self.finish(part, free),
+            Obtained::Payable(payable) => {
+                self.stop_attempts(part);
+                self.pay(part, Some((on, payable)));
+            }
+        }
+    }
+
+    /// Handles an attempt without a result. The error is the reason why the whole task fails.
+    fn on_failed(&mut self, (part, on): (u32, CandidateId), error: AttemptError, total_ms: u64) -> Result<(), Failure> {
         let has_not_started = error.has_not_started();
+        let is_own = on.host == self.task.submission.requester;
         let (penalty, failure) = match error {
+            AttemptError::Withdrawn => return Ok(()),
             AttemptError::Fatal(failure) => return Err(failure),
             AttemptError::Funding(failure) => (Penalty::of_funding(failure.code), failure),
             AttemptError::Lie => {
                 (Penalty::Declined, Failure::failed(format!("node {} signed a false receipt", on.host)))
             }
-            AttemptError::Call(error) => self.judge(on, error)?,
-        };
-        match self.funding.task.is_at_most_once() {
-            true if has_not_started => self.funding.task.mark_refused(part, &failure),
-            true => return Err(failure),
-            false if self.retries.last() == Some(&failure) => {}
-            false => self.funding.task.note(part, Stage::Retried, failure.to_string()),
-        }
-        if penalty == Penalty::Transient {
-            self.scheduler.on_refused(on, monotonic());
-        } else {
-            self.progressed = monotonic();
-        }
-        self.retries.on_failure(part, on, penalty, failure)
-    }
-
-    /// Decides what a candidate's refusal costs it. The error is the reason why the whole task fails.
-    fn judge(&mut self, on: CandidateId, error: CallError) -> Result<(Penalty, Failure), Failure> {
-        let is_own = on.host == self.funding.task.submission.requester;
-        // Any host could claim anything about a job. An attached agent is the only source of its own answers.
-        let is_believed = is_own || on.agent.is_some();
-        let failure = match error {
-            CallError::Refused(failure)
+            AttemptError::Call(CallError::Refused(failure))
                 if is_own && matches!(failure.code, FailureCode::Invalid | FailureCode::Blocked) =>
             {
-                return Err(failure);
+                (Penalty::BadInput, failure)
             }
-            error => error.into_failure(on.host),
+            AttemptError::Call(error) => {
+                let failure = error.into_failure(on.host);
+                (self.dispatcher.penalty(on, failure.code, monotonic()), failure)
+            }
         };
-        let penalty = match failure.code {
-            FailureCode::Invalid | FailureCode::Blocked if is_believed => return Err(failure),
-            FailureCode::Declined | FailureCode::Exited => Penalty::Declined,
-            // The next survey leaves the candidate out if this node sees the same freeze or denial.
-            FailureCode::Frozen | FailureCode::Forbidden => Penalty::Transient,
-            code if code.retry() == Retry::Later => Penalty::Transient,
-            _ => Penalty::Failed,
-        };
-        let may_stall = is_believed || self.funding.context.services.is_private();
-        if penalty == Penalty::Transient && !may_stall && self.stalls.on_refused(on, monotonic()) {
-            return Ok((Penalty::Declined, failure));
+        let is_repeated = penalty == Penalty::Transient && self.dispatcher.retries().last() == Some(&failure);
+        match self.task.is_at_most_once() {
+            true if has_not_started => self.task.mark_refused(part, &failure),
+            true => return Err(failure),
+            false if is_repeated || penalty == Penalty::BadInput => {}
+            false => self.task.note(part, Stage::Retried, failure.to_string()),
         }
-        if failure.code == FailureCode::Busy {
-            self.progressed = monotonic();
-        }
-        Ok((penalty, failure))
-    }
-
-    /// Fails if the task has timed out or cannot continue. Otherwise tells clients what it is waiting for.
-    fn check_progress(&mut self) -> Result<(), Failure> {
-        let task = &self.funding.task;
-        let (elapsed_ms, next) = {
-            let record = task.record();
-            (now().since_ms(record.started()), record.waiting().first().copied())
-        };
-        if let Some(timeout_ms) = task.submission.spec.options.timeout_ms.filter(|timeout_ms| elapsed_ms > *timeout_ms)
-        {
-            return Err(Failure::timed_out(format!(
-                "the task did not finish within its timeout of {}",
-                SpanMs(timeout_ms)
-            )));
-        }
-        let (Some(survey), Some(part)) = (&self.survey, next) else { return Ok(()) };
-        let at = monotonic();
-        if self.attempts.values().any(|running| at.since_ms(running.started) > QUIET_MS) || !self.completing.is_empty()
-        {
-            self.progressed = at;
-        }
-        let obstacle = survey.obstacle.as_ref().filter(|_| survey.targets.is_empty());
-        let reason = || {
-            obstacle
-                .or(self.retries.last())
-                .cloned()
-                .unwrap_or_else(|| Failure::unavailable("no node that the task may use can run it"))
-        };
-        let is_idle = self.attempts.is_empty() && self.completing.is_empty();
-        let is_exhausted = match survey.targets.as_slice() {
-            [] => survey.is_forbidden,
-            _ => !survey.is_partial && survey.wider().is_none() && self.have_all_failed(survey, part),
-        };
-        let waited_ms = at.since_ms(self.progressed);
-        if is_idle && (is_exhausted || waited_ms > PATIENCE_MS) {
-            return Err(reason());
-        }
-        if self.completing.is_empty() {
-            task.set_reason(
-                (waited_ms > QUIET_MS)
-                    .then(|| format!("waiting for a host: {}", reason()))
-                    .or_else(|| self.compiling(at)),
-            );
+        if let Err(failure) = self.dispatcher.on_failure((part, on), (penalty, failure), total_ms, monotonic()) {
+            self.fail(part, failure);
         }
         Ok(())
     }
 
-    fn have_all_failed(&self, survey: &Survey, part: u32) -> bool {
-        survey.targets.iter().all(|target| !self.retries.allows(part, target.candidate.id))
+    fn finish(&mut self, part: u32, FreeResult { result, output, run }: FreeResult) {
+        self.stop_attempts(part);
+        self.funding.finish(part, *result, output.clone());
+        self.unsynced.add(output, run);
     }
 
-    /// Returns the breadth of the survey after `survey`. It is wider if a part has no host and more candidates may help.
-    fn next_breadth(&self, survey: &Survey) -> Breadth {
-        let Some(breadth) = survey.breadth else { return Breadth::Narrow };
-        let unplaced = self.funding.task.record().waiting().iter().copied().find(|part| !self.is_active(*part));
-        let is_short = self.attempts.is_empty() || survey.targets.len() < CANDIDATES_MAX;
-        let is_late = monotonic().since_ms(self.progressed) > PATIENCE_MS / 2;
-        breadth.after(match unplaced {
-            _ if self.survey.is_none() => return breadth,
-            _ if survey.targets.is_empty() && !is_late => Shortage::Capacity,
-            None => Shortage::None,
-            Some(part) if self.have_all_failed(survey, part) => Shortage::Hosts,
-            Some(_) if is_short => Shortage::Capacity,
-            Some(_) => return breadth,
-        })
+    fn fail(&mut self, part: u32, failure: Failure) {
+        if let Some(held) = self.held.remove(&part) {
+            return self.finish(part, held);
+        }
+        self.stop_attempts(part);
+        self.task.log(Event::PartFailed { part, failure });
     }
 
-    /// Explains the delay if the task's first parts wait for a host that has not compiled the module yet.
-    fn compiling(&self, at: TimeMs) -> Option<String> {
-        let cold = self.scheduler.candidates().iter().filter(|candidate| candidate.compile_bytes > 0);
-        let mut waiting = self.attempts.iter().filter(|(_, running)| at.since_ms(running.started) > QUIET_MS);
-        let is_compiling = waiting.any(|((_, on), _)| cold.clone().any(|candidate| candidate.id == *on));
-        (is_compiling && self.fuel_seen == 0).then(|| "compiling the module; each host does this only once".to_owned())
+    fn stop_attempts(&mut self, part: u32) {
+        self.held.remove(&part);
+        let losers = self.attempts.iter().filter(|((of, _), it)| *of == part && it.state.phase() != Phase::Verifying);
+        losers.for_each(|(_, running)| running.stop.abort());
     }
 
-    fn place_waiting_parts(&mut self) {
-        while self.attempts.len() + self.completing.len() < ACTIVE_MAX {
-            let (backlog, parts) = {
-                let record = self.funding.task.record();
-                let unplaced = record.waiting().iter().copied().filter(|part| !self.is_active(*part));
-                let placed = |part: u32| match record.parts().get(part as usize) {
-                    Some(PartState::Waiting { placed }) => *placed,
-                    _ => None,
-                };
-                let parts: Vec<_> = unplaced.take(LOOKAHEAD).map(|part| (part, placed(part))).collect();
-                (record.waiting().len().saturating_sub(self.attempts.len() + 1), parts)
-            };
-            let next = parts.into_iter().find_map(|(part, placed)| {
-                // After a restart, a part goes back to its host, which may have finished it in the meantime.
-                let earlier = placed.filter(|_| !self.retries.has_failed(part));
-                let earlier =
-                    earlier.filter(|on| self.scheduler.candidates().iter().any(|candidate| candidate.id == *on));
-                Some((part, self.choose(part, backlog, |on| earlier.is_none_or(|earlier| earlier == on))?))
-            });
-            let Some((part, placement)) = next else { return };
-            if !self.start_attempt(part, placement, "") {
-                return;
-            }
+    fn cancel_unfollowed_run(&self, part: u32) {
+        let run = self.task.record().current_run(part);
+        if let Some((on, run)) = run.filter(|(on, _)| !self.attempts.contains_key(&(part, *on))) {
+            self.funding.context.cancel(on.host, run);
         }
     }
 
-    /// Starts a second attempt for a straggler once every part has been placed. Only jobs are hedged, because a call to an
-    /// agent may have effects.
-    fn hedge(&mut self) {
-        let task = &self.funding.task;
-        if task.submission.agents.is_some() || task.record().waiting().iter().any(|part| !self.is_active(*part)) {
-            return;
+    /// Fails if the task has timed out or cannot continue. Otherwise tells clients what it is waiting for.
+    fn check_progress(&mut self) -> Result<(), Failure> {
+        let elapsed_ms = now().since_ms(self.task.record().started());
+        if let Some(timeout_ms) = self.task.submission.spec.options.timeout_ms.filter(|ms| elapsed_ms > *ms) {
+            let timeout = SpanMs(timeout_ms);
+            return Err(Failure::timed_out(format!("the task did not finish within its timeout of {timeout}")));
         }
-        let at = monotonic();
-        let stragglers =
-            self.attempts.iter().filter(|(_, running)| self.scheduler.is_straggler(at.since_ms(running.started)));
-        let is_only_attempt = |part: u32| self.attempts.keys().filter(|(of, _)| *of == part).count() == 1;
-        let is_idle = |on: CandidateId| self.attempts.keys().all(|(_, busy)| *busy != on);
-        let hedge = stragglers
-            .filter(|((part, _), running)| {
-                !running.is_verifying() && is_only_attempt(*part) && !self.completing.contains(part)
-            })
-            .find_map(|((part, _), _)| Some((*part, self.choose(*part, 0, is_idle)?)));
-        if let Some((part, placement)) = hedge {
-            self.start_attempt(part, placement, "second attempt for a straggler; ");
-        }
-    }
-
-    fn choose(&self, part: u32, backlog: usize, is_wanted: impl Fn(CandidateId) -> bool) -> Option<Placement> {
-        let input_bytes = self.funding.task.submission.spec.parts.get(part as usize)?.stdin.size;
-        let recent = self.funding.context.recent_failures();
-        self.retries.choose(&self.scheduler, &recent, part, (input_bytes, backlog), is_wanted, monotonic())
-    }
-
-    /// Starts an attempt. Returns `false` if the candidate cannot take the part after all.
-    fn start_attempt(&mut self, part: u32, placement: Placement, why: &str) -> bool {
-        let on = placement.candidate.id;
-        let target = self.survey.iter().flat_map(|survey| &survey.targets).find(|target| target.candidate.id == on);
-        let Some((target, work)) = target.and_then(|target| Some((*target, self.work_for(part, target)?))) else {
-            return false;
+        let names = |hosts: BTreeSet<NodeId>| {
+            hosts.into_iter().map(|host| self.funding.context.name_of(host)).collect::<Vec<_>>().join(", ")
         };
-        if !self.retries.is_repeating(part, on) {
-            self.funding.task.log(Event::Placed { part, on, detail: format!("{why}{placement}") });
+        let program = &self.task.submission.spec.program;
+        let has_environment = matches!(program, Program::Native(native) if native.environment.is_some());
+        let progress = self.dispatcher.progress(&self.task.record(), monotonic());
+        let reason = match progress {
+            Progress::Stuck(failure) => return Err(failure),
+            Progress::Waiting(failure) => Some(format!("waiting for a host: {failure}")),
+            Progress::Compiling => Some("compiling the module; each host does this only once".to_owned()),
+            Progress::Queued(hosts) if has_environment => Some(format!(
+                "waiting for {} to start it; each host builds the environment once, which can take minutes",
+                names(hosts)
+            )),
+            Progress::Queued(hosts) => Some(format!("waiting for {} to start it", names(hosts))),
+            Progress::Silent(hosts) => Some(format!("waiting for {} to answer again", names(hosts))),
+            Progress::Working => {
+                let obstacle = self.attempts.values().find_map(|running| running.state.obstacle());
+                obstacle.map(|obstacle| format!("waiting to collect a result: {obstacle}"))
+            }
+        };
+        // A payment gives its own reason.
+        if self.dispatcher.paying().is_empty() {
+            self.task.set_reason(reason);
         }
-        let funding = self.funding.clone();
-        let is_verifying = Arc::default();
-        let is_last_host =
-            !self.scheduler.candidates().iter().any(|it| it.id != on && self.retries.allows(part, it.id));
-        let fuel_seen = self.fuel_seen;
-        let attempt =
-            Attempt { funding, part, work, target, fuel_seen, is_last_host, is_verifying: Arc::clone(&is_verifying) };
+        Ok(())
+    }
+
+    fn place(&mut self, part: u32, placement: Placement, why: &str) -> Result<(), Failure> {
+        let target = self.targets.iter().flatten().find(|target| target.candidate.id == placement.candidate.id);
+        let target = *target.ok_or_else(|| Failure::internal(format!("cannot order part {part} {placement}")))?;
+        self.start_attempt(part, &target, format!("{why}{placement}"))
+    }
+
+    fn start_attempt(&mut self, part: u32, target: &Target, detail: String) -> Result<(), Failure> {
+        let on = target.candidate.id;
+        let work = target.work(&self.task.submission, part);
+        let work = work.ok_or_else(|| Failure::internal(format!("cannot order part {part} {detail}")))?;
+        let mut id = self.task.record().run_id(part, work.hash());
+        let is_free = self.dispatcher.is_free(&target.candidate);
+        let is_repeating = self.dispatcher.retries().is_repeating(part, on);
+        if is_free && is_repeating {
+            // The host refuses a cancelled id, and a count that is not in the journal would repeat after a restart.
+            id.attempt = now().0 as u32;
+        }
+        let is_resumed = self.task.record().current_run(part) == Some((on, id));
+        let is_shown = !is_repeating && !self.task.record().is_timeline_full();
+        let detail = if is_shown { detail } else { String::new() };
+        let free =
+            is_free.then_some(FreeOrder { agent: target.agent, name: target.name, fingerprint: target.fingerprint });
+        let placed = Event::Placed { part, on, work: id.work, attempt: id.attempt, free, detail };
+        let unlogged = if is_repeating {
+            is_free.then_some(placed)
+        } else {
+            self.task.log(placed);
+            None
+        };
+        let state = Arc::default();
+        let attempt = Attempt {
+            funding: self.funding.clone(),
+            id,
+            work,
+            target: *target,
+            fuel_seen: self.fuel_seen,
+            is_last_host: self.dispatcher.is_last_host(part, on),
+            is_free,
+            is_resumed,
+            state: Arc::clone(&state),
+        };
         let (stop, registration) = AbortHandle::new_pair();
         let attempt = Abortable::new(attempt.run(), registration);
         self.steps.push(attempt.map(move |outcome| Step::Attempted(part, on, outcome.ok())).boxed());
-        self.attempts.insert((part, on), Running { started: monotonic(), stop, is_verifying });
-        self.scheduler.on_started(on);
-        true
+        self.attempts.insert((part, on), Running { stop, state, fingerprint: target.fingerprint, is_free, unlogged });
+        Ok(())
     }
 
-    fn work_for(&self, part: u32, target: &Target) -> Option<Work> {
-        let submission = &self.funding.task.submission;
-        let Some(agents) = submission.agents else { return submission.job(part).map(Work::Job) };
-        let input = submission.spec.parts.get(part as usize)?.stdin;
-        Some(Work::Call(AgentCall { agent: target.agent?, name: target.name?, skill: agents.skill?, input }))
-    }
-
-    fn complete(&mut self, part: u32, obtained: Option<(CandidateId, Obtained)>) {
-        let (on, obtained) = obtained.unzip();
+    fn pay(&mut self, part: u32, payable: Option<(CandidateId, Payable)>) {
+        let (on, payable) = payable.unzip();
         let payment = Payment { funding: self.funding.clone(), part };
-        self.completing.insert(part);
-        self.steps.push(async move { Step::Completed(part, on, payment.complete(obtained).await) }.boxed());
+        self.dispatcher.on_paying(part);
+        self.steps.push(async move { Step::Paid(part, on, payment.complete(payable).await) }.boxed());
     }
 
     /// Starts a survey after `delay`. The first survey has no delay and does not wait for slow hosts.
@@ -463,8 +455,8 @@ impl Driver {
         }));
     }
 
-    fn is_active(&self, part: u32) -> bool {
-        let first = (part, CandidateId { host: NodeId(0), agent: None });
-        self.completing.contains(&part) || self.attempts.range(first..).next().is_some_and(|((of, _), _)| *of == part)
+    /// Returns whether a part still needs a result.
+    fn is_open(&self, part: u32) -> bool {
+        !self.dispatcher.paying().contains(&part) && self.task.record().waiting().contains(&part)
     }
 }

@@ -88,7 +88,9 @@ impl Funding {
         if let Some((token, charged)) = self.task.submission.token {
             let bill = self.task.record().bill();
             let unspent = Uftns(charged.0.saturating_sub(bill.cost_uftns.0).saturating_sub(bill.fees_uftns.0));
-            self.refund_token(token, unspent).await;
+            if !unspent.is_zero() {
+                return self.settle_with_refund(token, unspent).await;
+            }
         }
         self.task.log(Event::Settled);
     }
@@ -110,27 +112,31 @@ impl Funding {
         join_all(escrows.into_iter().map(|(id, signed_at)| self.drive(Payer::cancel(id, signed_at)))).await;
     }
 
-    /// Refunds a spending token, and retries while the disk cannot be written.
-    async fn refund_token(&self, token: TokenId, unspent: Uftns) {
-        // The journal comes first, so that a crash cannot cause a second refund.
+    /// Refunds a spending token and settles the task. Retries while the disk cannot be written.
+    async fn settle_with_refund(&self, token: TokenId, unspent: Uftns) {
         for retries in 0.. {
-            let Err(error) = self.task.journal.append(now(), &Event::Settled) else { break };
-            self.wait_for_disk(Failure::internal(error.to_string()), retries).await;
-        }
-        for retries in 0.. {
-            let tokens = self.context.services.tokens.clone();
-            match blocking(move || tokens.refund(token, unspent)).await {
-                // An unknown token has been revoked.
-                Ok(()) | Err(TokenError::Unknown) => break,
-                Err(error) => self.wait_for_disk(Failure::internal(error.to_string()), retries).await,
-            }
+            let Err(cause) = self.try_refund(token, unspent).await else { break };
+            tracing::warn!(%cause, "cannot refund a spending token yet");
+            self.task.on_wait(cause);
+            tokio::time::sleep(DISK_RETRY.delay(retries)).await;
         }
     }
 
-    async fn wait_for_disk(&self, cause: Failure, retries: u32) {
-        tracing::warn!(%cause, "cannot refund a spending token yet");
-        self.task.on_wait(cause);
-        tokio::time::sleep(DISK_RETRY.delay(retries)).await;
+    /// May be repeated after an error or a crash at any step.
+    async fn try_refund(&self, token: TokenId, unspent: Uftns) -> Result<(), Failure> {
+        // The task's end is on disk first, so that it cannot continue with money that it has returned.
+        let task = Arc::clone(&self.task);
+        blocking(move || task.journal.sync().map_err(|error| Failure::internal(error.to_string()))).await?;
+        let charge = (self.task.id(), self.task.submission.at);
+        let tokens = self.context.services.tokens.clone();
+        match blocking(move || tokens.refund_once(token, charge, unspent)).await {
+            // An unknown token has been revoked.
+            Ok(()) | Err(TokenError::Unknown) => {}
+            Err(error) => return Err(Failure::internal(error.to_string())),
+        }
+        self.task.log_durably(Event::Settled).await.map_err(|error| Failure::internal(error.to_string()))?;
+        self.context.services.tokens.forget_refund(token, charge);
+        Ok(())
     }
 
     /// Takes one step towards a slot. Returns `None` if another step is needed.

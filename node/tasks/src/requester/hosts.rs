@@ -9,7 +9,7 @@ use mesh30k_api::tasks::{QuoteRow, QuotesAnswer};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AccountId, Capabilities, NodeId, PolicyTarget, Scope};
-use mesh30k_membership_core::registry::{Breadth, Record, RegistryView};
+use mesh30k_membership_core::registry::{Breadth, Record, RegistryView, Search};
 use mesh30k_tasks_core::placement::{MeshView, PlacementError, PlacementRequest, rank};
 use mesh30k_tasks_core::schedule::net_mg_per_kwh;
 use mesh30k_tasks_core::spec::Prefer;
@@ -18,9 +18,11 @@ use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 
 use super::context::{CallError, Context};
-use crate::wire::{HostOffer, TaskAnswer, TaskCall};
+use crate::wire::{HostOffer, OfferFor, TaskAnswer, TaskCall};
 
 pub(super) const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a private mesh waits for a fresh registry.
+const REGISTRY_WAIT: Duration = Duration::from_secs(2);
 
 /// The agents to survey, each with its host's standing.
 pub(super) type Shortlist = Vec<(Arc<Record>, Standing)>;
@@ -35,7 +37,6 @@ impl Context {
         prefer: Prefer,
         breadth: &mut Breadth,
     ) -> Result<Result<Shortlist, PlacementError>, StateError> {
-        let mesh = &self.services.mesh;
         let sample = getrandom::u64().unwrap_or(0);
         let suffices = |registry: &RegistryView| match self.shortlist_of(registry, request, prefer, sample) {
             // No other sector can help during a freeze of the whole mesh, or if the requested skill is denied.
@@ -46,8 +47,31 @@ impl Context {
             Ok(Err(_)) => false,
             Ok(Ok(_)) | Err(_) => true,
         };
-        let registry = mesh.search(&request.search(), breadth, suffices).await;
+        let registry = self.search(&request.search(), breadth, suffices).await;
         self.shortlist_of(&registry, request, prefer, sample)
+    }
+
+    /// Searches the registry. A private mesh uses its last copy while the sector has no quorum.
+    pub(super) async fn search(
+        &self,
+        search: &Search,
+        breadth: &mut Breadth,
+        suffices: impl Fn(&RegistryView) -> bool,
+    ) -> Arc<RegistryView> {
+        let mesh = &self.services.mesh;
+        let fresh = mesh.search(search, breadth, suffices);
+        if !self.services.is_private() {
+            return fresh.await;
+        }
+        tokio::time::timeout(REGISTRY_WAIT, fresh).await.unwrap_or_else(|_| mesh.registry())
+    }
+
+    /// Returns a host's name for messages: its member name if that is known, and else its id.
+    pub(super) fn name_of(&self, host: NodeId) -> String {
+        match self.services.ledger.read(|state| query::member(state, host)) {
+            Ok(Some(member)) => member.name.to_string(),
+            Ok(None) | Err(_) => format!("node {host}"),
+        }
     }
 
     /// Returns the nodes of `owner`, or `None` if any owner is allowed. An account has at most one node.
@@ -90,18 +114,18 @@ impl Context {
         Ok(if agents.is_empty() { Err(obstacle) } else { Ok(chosen.collect()) })
     }
 
-    /// Asks one host for an offer for jobs with this module and these mounts.
+    /// Asks one host for an offer for parts with this program and these mounts.
     pub(super) async fn offer(
         &self,
         host: NodeId,
-        module: BlobRef,
+        program: OfferFor,
         mounts: Vec<BlobRef>,
     ) -> Result<HostOffer, Failure> {
-        let offer = match self.call(host, &TaskCall::Offer { module, mounts }, OFFER_TIMEOUT).await {
+        let offer = match self.call(host, &TaskCall::Offer { program, mounts }, OFFER_TIMEOUT).await {
             Ok(TaskAnswer::Offer(offer)) => Ok(offer),
             answer => Err(answer.err().unwrap_or_else(CallError::unexpected_answer)),
         };
-        offer.map_err(|error| error.into_failure(host))
+        offer.map_err(Failure::from)
     }
 
     /// Asks the hosts that a task would survey for their quotes. `own` is this node's offer.
@@ -115,9 +139,9 @@ impl Context {
         let bonds: BTreeMap<_, _> = agents.iter().flatten().map(|(_, it)| (it.host, it.bond)).collect();
         let offers = bonds.keys().copied().map(|host| async move {
             if host == services.me() {
-                return own.clone().map_err(|failure| failure.context(format_args!("node {host}")));
+                return own.clone();
             }
-            self.offer(host, BlobRef::of(b""), Vec::new()).await
+            self.offer(host, OfferFor::Wasm(BlobRef::of(b"")), Vec::new()).await
         });
         let offers = join_all(offers).await;
         for ((host, bond_uftns), offer) in bonds.into_iter().zip(offers) {
@@ -129,7 +153,7 @@ impl Context {
                         QuoteRow { host, rate_uftns, slots, queued, bond_uftns, location, intensity, renewable_ppm };
                     quotes.push(row);
                 }
-                (offer, _) => unavailable.extend(offer.err().map(|failure| failure.to_string())),
+                (offer, _) => unavailable.extend(offer.err().map(|failure| format!("node {host}: {failure}"))),
             }
         }
         quotes.sort_by_key(|row| row.rate_uftns);
@@ -137,7 +161,7 @@ impl Context {
     }
 
     /// Returns a host's standing, or `None` if it is jailed or has left. Only [`Prefer::Green`] needs the intensity.
-    fn standing(&self, host: NodeId, prefer: Prefer) -> Result<Option<Standing>, StateError> {
+    pub(super) fn standing(&self, host: NodeId, prefer: Prefer) -> Result<Option<Standing>, StateError> {
         let services = &self.services;
         let Some(node) = services.node(host) else { return Ok(None) };
         if services.ledger.read(|state| query::is_jailed(state, &node.account))? {

@@ -7,11 +7,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use mesh30k_files::journal::{Damage, Format, Journal, JournalError, Position, Reader, Unsynced};
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_tasks_core::record::{Event, Submission};
+use mesh30k_tasks_core::spec::PartSpec;
 use serde::{Deserialize, Serialize};
 
 /// The file name extension of journals. The rest of the name is the task's id.
 pub(super) const EXTENSION: &str = "journal";
 const FORMAT: Format = Format { name: "task", version: 1 };
+/// Maximum number of parts in one record, so that a large task stays below the size limit of a record.
+const PARTS_PER_RECORD: usize = 128;
 
 /// An event and its time.
 pub(super) type Entry = (TimeMs, Event);
@@ -20,6 +23,8 @@ pub(super) type Entry = (TimeMs, Event);
 #[serde(rename_all = "snake_case")]
 enum Record {
     Submission(Box<Submission>),
+    /// Further parts of the submission. They precede all events.
+    Parts(Vec<PartSpec>),
     Event(Box<Entry>),
 }
 
@@ -47,21 +52,45 @@ impl Writer {
 
 impl TaskJournal {
     /// Creates a journal in `dir`. It is durable when this function returns, and never replaces another.
-    pub(super) fn create(dir: &Path, submission: &Submission) -> Result<Self, JournalError> {
+    pub(super) fn create(dir: &Path, mut submission: Submission) -> Result<(Self, Submission), JournalError> {
         let path = dir.join(format!("{}.{EXTENSION}", submission.spec.id));
-        let first = Record::Submission(Box::new(submission.clone()));
-        Ok(Self::new(Journal::create(path, FORMAT, &[first])?))
+        // The parts are moved into the records and back, because a copy could take tens of megabytes.
+        let parts = &mut submission.spec.parts;
+        let mut further = parts.split_off(PARTS_PER_RECORD.min(parts.len())).into_iter();
+        let mut records = vec![Record::Submission(Box::new(submission.clone()))];
+        while further.len() > 0 {
+            records.push(Record::Parts(further.by_ref().take(PARTS_PER_RECORD).collect()));
+        }
+        drop(further);
+        let journal = Journal::create(path, FORMAT, &records)?;
+        for record in records {
+            if let Record::Parts(parts) = record {
+                submission.spec.parts.extend(parts);
+            }
+        }
+        Ok((Self::new(journal), submission))
     }
 
-    pub(super) fn read(path: PathBuf) -> Result<(Self, Submission, Vec<Entry>), JournalError> {
+    /// Reads a journal, and folds its events into the state that `start` returns.
+    pub(super) fn replay<S>(
+        path: PathBuf,
+        start: impl FnOnce(&Submission) -> S,
+        apply: impl Fn(&mut S, Entry),
+    ) -> Result<(Self, Submission, S), JournalError> {
         let mut reader = Reader::open(path, FORMAT, Position::default())?;
-        let submission = next_submission(&mut reader)?;
-        let mut events = Vec::new();
-        while let Some(record) = reader.next_record()? {
-            let Record::Event(entry) = record else { return Err(reader.damaged(Damage::Misplaced)) };
-            events.push(*entry);
+        let mut submission = next_submission(&mut reader)?;
+        let mut next = reader.next_record()?;
+        while let Some(Record::Parts(parts)) = next {
+            submission.spec.parts.extend(parts);
+            next = reader.next_record()?;
         }
-        Ok((Self::new(reader.into_journal()?), submission, events))
+        let mut state = start(&submission);
+        while let Some(record) = next {
+            let Record::Event(entry) = record else { return Err(reader.damaged(Damage::Misplaced)) };
+            apply(&mut state, *entry);
+            next = reader.next_record()?;
+        }
+        Ok((Self::new(reader.into_journal()?), submission, state))
     }
 
     /// Reads only the first record, which may be intact in a damaged journal.
@@ -81,6 +110,15 @@ impl TaskJournal {
         let mut writer = self.lock();
         writer.backlog.push_back(Record::Event(Box::new((at, event.clone()))));
         writer.flush()
+    }
+
+    /// Returns when all events so far are on disk. This function blocks, but does not hold up appends.
+    pub(super) fn sync(&self) -> Result<(), JournalError> {
+        let mut writer = self.lock();
+        writer.flush()?;
+        let written = writer.journal.append(&[])?;
+        drop(writer);
+        written.sync()
     }
 
     pub(super) fn remove(&self) {
@@ -138,11 +176,28 @@ mod tests {
         Event::FeePaid(Uftns(amount))
     }
 
+    fn load(path: PathBuf) -> Result<(TaskJournal, Submission, Vec<Entry>), JournalError> {
+        TaskJournal::replay(path, |_| Vec::new(), Vec::push)
+    }
+
+    #[test]
+    fn large_task_keeps_the_order_of_its_parts() {
+        let dir = tempfile::tempdir().unwrap();
+        let stdin = mesh30k_types::blob::BlobRef::of(b"");
+        let part = |index: usize| PartSpec { name: index.to_string(), stdin, args: Vec::new(), mounts: Vec::new() };
+        let mut submission = submission();
+        submission.spec.parts = (0..=2 * PARTS_PER_RECORD).map(part).collect();
+        let (journal, returned) = TaskJournal::create(dir.path(), submission.clone()).unwrap();
+        journal.sync().unwrap();
+        assert_eq!(returned, submission);
+        assert_eq!(load(dir.path().join(format!("{}.{EXTENSION}", Hash::ZERO))).unwrap().1, submission);
+    }
+
     #[test]
     fn failed_write_leaves_no_gap() {
         let dir = tempfile::tempdir().unwrap();
         let at = TimeMs(1);
-        let journal = TaskJournal::create(dir.path(), &submission()).unwrap();
+        let journal = TaskJournal::create(dir.path(), submission()).unwrap().0;
         let path = dir.path().join(format!("{}.{EXTENSION}", Hash::ZERO));
         let away = dir.path().join("away");
         std::fs::rename(&path, &away).unwrap();
@@ -150,7 +205,7 @@ mod tests {
         journal.append(at, &fee(2)).unwrap_err();
         std::fs::rename(&away, &path).unwrap();
         journal.append(at, &fee(3)).unwrap();
-        assert_eq!(TaskJournal::read(path).unwrap().2, [(at, fee(1)), (at, fee(3))]);
+        assert_eq!(load(path).unwrap().2, [(at, fee(1)), (at, fee(3))]);
     }
 
     #[test]
@@ -158,26 +213,26 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let submission = submission();
         let at = submission.at;
-        let journal = TaskJournal::create(dir.path(), &submission).unwrap();
+        let journal = TaskJournal::create(dir.path(), submission.clone()).unwrap().0;
         journal.append(at, &fee(1)).unwrap();
         journal.append(at, &fee(2)).unwrap();
         let path = dir.path().join(format!("{}.{EXTENSION}", Hash::ZERO));
         let text = std::fs::read_to_string(&path).unwrap();
 
         std::fs::write(&path, &text[..text.len() - 2]).unwrap();
-        TaskJournal::read(path.clone()).unwrap().0.append(at, &fee(3)).unwrap();
-        let (_, read, events) = TaskJournal::read(path.clone()).unwrap();
+        load(path.clone()).unwrap().0.append(at, &fee(3)).unwrap();
+        let (_, read, events) = load(path.clone()).unwrap();
         assert_eq!(read, submission);
         assert_eq!(events, [(at, fee(1)), (at, fee(3))]);
 
         let damaged = text.replacen("fee_paid", "fee_pain", 1);
         std::fs::write(&path, &damaged).unwrap();
-        assert!(matches!(TaskJournal::read(path.clone()), Err(JournalError::Damaged { record: 2, .. })));
-        TaskJournal::create(dir.path(), &submission).unwrap_err();
+        assert!(matches!(load(path.clone()), Err(JournalError::Damaged { record: 2, .. })));
+        TaskJournal::create(dir.path(), submission.clone()).unwrap_err();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), damaged);
 
         let listed = || {
-            let error = TaskJournal::read(path.clone()).unwrap_err();
+            let error = load(path.clone()).unwrap_err();
             let task = DamagedTask::new(&path, &error, submission.payer, TimeMs(9)).unwrap();
             (task.status.created, task.token)
         };

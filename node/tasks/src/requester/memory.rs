@@ -100,7 +100,7 @@ impl Memory {
     /// Adds the result of a job that finished at `at`, in a task that used `verify`.
     pub(super) fn remember(&self, job: Hash, result: &PartResult, verify: Verify, at: TimeMs) {
         let Some(run) = result.run else { return };
-        let verify = if run.is_verified || run.payment.is_none() { Verify::Always } else { verify };
+        let verify = if run.is_verified { Verify::Always } else { verify };
         self.results().insert(job, Cached { result: result.clone(), verify, at });
     }
 
@@ -153,6 +153,8 @@ mod tests {
                 agent: None,
                 fuel: 1,
                 wall_us: 1,
+                cpu_us: 0,
+                peak_memory_bytes: 0,
                 reported_energy_mj: 1,
                 energy_method: EnergyMethod::Fuel,
                 footprint: None,

@@ -1,38 +1,46 @@
 //! The requester's side of a task.
 //!
 //! Each task has a journal and one driver. The driver surveys candidates and starts an attempt for each waiting part. An
-//! attempt takes a slot, follows the run and verifies its receipt. The first attempt that succeeds goes on to payment.
+//! attempt follows the run and checks its receipt. A paid run needs an escrow slot, and goes on to payment. A free run
+//! needs no ledger: its result is stored, and then acknowledged to its host.
 //! When the task ends, the driver closes its escrows. Clients only read the task and send it commands, so they may come
 //! and go at any time.
 
 mod attempt;
+mod attempt_state;
 mod context;
 mod damaged_task;
 mod deferral;
 mod driver;
 mod error;
+mod free_run;
+mod free_work;
 mod funding;
 mod hosts;
 mod journal;
+mod logs;
 mod memory;
 mod new_task;
+mod offers;
 mod outlook;
-mod own_work;
 mod payment;
 mod proof;
 mod remote_run;
+mod resume;
+mod stored_outbox;
 mod stored_task;
 mod submission;
 mod survey;
 mod task;
 mod tasks;
+mod unsynced;
 
 pub(crate) use context::Context;
 pub(crate) use damaged_task::DamagedTask;
 pub use error::TaskError;
+pub(crate) use free_work::FreeWork;
 pub use new_task::NewTask;
 pub use outlook::Outlook;
-pub(crate) use own_work::OwnWork;
 pub(crate) use submission::AGENT_RATE_FACTOR;
 pub use task::Task;
 pub(crate) use tasks::Tasks;

@@ -11,13 +11,13 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::order::Work;
 use mesh30k_tasks_core::record::{Accepted, Event, PartState, Settlement};
-use mesh30k_tasks_core::spec::Program;
+use mesh30k_tasks_core::spec::{Program, Verify};
 use mesh30k_tasks_core::status::{PartResult, PartRun, Stage};
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::output::OutputIndex;
 use tokio::time::sleep;
 
-use super::attempt::Obtained;
+use super::attempt::Payable;
 use super::context::CallError;
 use super::funding::Funding;
 use crate::executor::Origin;
@@ -44,14 +44,10 @@ pub(super) struct Payment {
 
 impl Payment {
     /// Stores what an attempt obtained and pays for it. Without `obtained`, continues from the part's stored state.
-    pub(super) async fn complete(&self, obtained: Option<Obtained>) -> Result<(), Failure> {
+    pub(super) async fn complete(&self, obtained: Option<Payable>) -> Result<(), Failure> {
         let _output = match obtained {
             None => None,
-            Some(Obtained::Free(result, output)) => {
-                self.finish(*result, output);
-                return Ok(());
-            }
-            Some(Obtained::Payable { execution, output, slot, run }) => {
+            Some(Payable { execution, output, slot, run }) => {
                 let unstored = |error: &dyn ToString| {
                     Failure::internal(format!("cannot store a result, so it was not paid: {}", error.to_string()))
                 };
@@ -67,7 +63,9 @@ impl Payment {
             let state = self.funding.task.record().parts().get(self.part as usize).cloned();
             match state {
                 Some(PartState::Accepted { .. }) => self.pay().await?,
-                Some(PartState::Paid { execution, tx, settlement }) => self.collect(&execution, tx, settlement).await?,
+                Some(PartState::Paid { execution, tx, settlement }) => {
+                    self.collect(&execution, tx, *settlement).await?
+                }
                 _ => return Ok(()),
             }
         }
@@ -103,11 +101,11 @@ impl Payment {
         let output = match (decrypted, &self.funding.task.submission.spec.program) {
             (Ok(output), _) => output,
             (Err(error), Program::Wasm(_)) => self.recompute(execution, &error).await?,
-            (Err(Failure { code: FailureCode::Declined, detail: reason, .. }), Program::Agent(_)) => {
+            (Err(Failure { code: FailureCode::Declined, detail: reason, .. }), _) => {
                 self.funding.task.log(Event::Dropped { part: self.part, reason: reason.clone() });
                 return Err(Failure::incomplete(format!("node {} was paid {cost}, but {reason}", report.host)));
             }
-            (Err(error), Program::Agent(_)) => return Err(error.context("an answer is paid but still encrypted")),
+            (Err(error), _) => return Err(error.context("an answer is paid but still encrypted")),
         };
         let path = output.path().to_owned();
         let index = blocking(move || OutputIndex::read(&mut File::open(path)?)).await;
@@ -125,12 +123,14 @@ impl Payment {
         self.sync(&output).await.map_err(|error| error.context("cannot store a result"))?;
         let payer = &self.funding.task.submission.payer;
         let estimate =
-            || services.footprint((report.fuel, report.tokens), (report.host, report.intensity_mg_per_kwh), payer);
+            || services.footprint((report.fuel, report.tokens, 0), (report.host, report.intensity_mg_per_kwh), payer);
         let run = PartRun {
             host: report.host,
             agent: Some(report.agent),
             fuel: report.fuel,
             wall_us: report.wall_us,
+            cpu_us: 0,
+            peak_memory_bytes: report.peak_memory_bytes,
             reported_energy_mj: report.energy_mj,
             energy_method: report.energy_method,
             footprint: settlement.footprint.or_else(estimate),
@@ -139,7 +139,7 @@ impl Payment {
             payment: Some(tx),
             is_verified,
         };
-        self.finish(PartResult { output: output.blob(), exit, run: Some(run) }, output);
+        self.funding.finish(self.part, PartResult { output: output.blob(), exit, run: Some(run) }, output);
         Ok(())
     }
 
@@ -214,14 +214,29 @@ impl Payment {
         let output = output.clone();
         Ok(blocking(move || blobs.sync(&output)).await?)
     }
+}
 
-    fn finish(&self, result: PartResult, output: Lease) {
-        let task = &self.funding.task;
-        let submission = &self.funding.task.submission;
-        if let Some(job) = submission.job(self.part) {
-            self.funding.context.memory.remember(job.hash(), &result, submission.verify(), submission.at);
+impl Funding {
+    /// Gives a part its result.
+    pub(super) fn finish(&self, part: u32, result: PartResult, output: Lease) {
+        self.remember(part, &result);
+        self.task.outputs().insert(part, output);
+        let free_run = result.run.filter(|run| run.payment.is_none());
+        self.task.log(Event::Finished { part, result });
+        if let Some(run) = free_run {
+            self.context.free_work.add_part(&run, self.task.submission.spec.options.purpose.unwrap_or_default());
         }
-        task.outputs().insert(self.part, output);
-        task.log(Event::Finished { part: self.part, result });
+    }
+
+    /// Adds a result to the cache, if the program allows that. A native failure may be the fault of its host.
+    pub(super) fn remember(&self, part: u32, result: &PartResult) {
+        let submission = &self.task.submission;
+        let Some(key) = submission.cache_key(part) else { return };
+        if submission.is_native() && result.exit.code() != 0 {
+            return;
+        }
+        let is_own = result.run.is_some_and(|run| run.host == submission.requester);
+        let verify = if is_own { Verify::Always } else { submission.verify() };
+        self.context.memory.remember(key, result, verify, submission.at);
     }
 }

@@ -12,7 +12,7 @@ use mesh30k_runtime::supervise::spawn;
 use mesh30k_sandbox::archive_bytes_max;
 use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Usage};
 use mesh30k_tasks_core::funds::Need;
-use mesh30k_tasks_core::order::{Order, RunId, Signed, Work, fuel_for};
+use mesh30k_tasks_core::order::{Order, RunId, Signed, Slot, Work, fuel_for};
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::sleep;
 
@@ -22,20 +22,22 @@ use super::survey::Target;
 use crate::wire::{Delivery, RunRequest, TaskAnswer, TaskCall};
 
 /// Timeout of one request. It covers the host's wait for the escrow and its long poll.
-const CALL_TIMEOUT: Duration = Duration::from_secs(8);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// Timeout of a poll for a running job in a private mesh, whose machines often vanish without closing their connections.
 /// The host answers each poll after a second.
-const PRIVATE_POLL_TIMEOUT: Duration = Duration::from_secs(4);
+pub(super) const PRIVATE_POLL_TIMEOUT: Duration = Duration::from_secs(4);
 /// An order with at most this much input takes no longer to send than a poll.
 const SMALL_STDIN_BYTES: usize = 64 << 10;
 /// The shortest interval between two polls.
-const POLL_PAUSE: Duration = Duration::from_millis(50);
+pub(super) const POLL_PAUSE: Duration = Duration::from_millis(50);
 /// How long a host may fetch the inputs.
 const TICKET_VALID: Duration = Duration::from_secs(6 * 3_600);
 /// A job moves to another host after its host has been unreachable for this long.
 const JOB_SILENCE_MS: u64 = 3_000;
 /// The same for a call to an attached agent. This is twice the usual lease, so the agent's program has stopped by then.
 const CALL_SILENCE_MS: u64 = 30_000;
+/// The same for a native job, which may have hours of work to lose.
+const NATIVE_SILENCE_MS: u64 = 60_000;
 /// The time that a host gets for queueing and compiling a job.
 const SETUP_MS: u64 = 600_000;
 /// The slowest progress that is accepted from a host: 100 kB of input and 10^8 fuel per second.
@@ -58,6 +60,8 @@ pub(super) enum AttemptError {
     Funding(Failure),
     /// The receipt was false.
     Lie,
+    /// The run had not started, and never will.
+    Withdrawn,
     /// The task cannot continue on any host.
     Fatal(Failure),
 }
@@ -79,26 +83,27 @@ impl<E: Into<CallError>> From<E> for AttemptError {
     }
 }
 
-/// A run on another node. Dropping it cancels the run, unless it was handed over for payment.
+/// A run on another node. Dropping it cancels the run or acknowledges its result, unless it is kept.
 pub(super) struct RemoteRun {
     funding: Funding,
     target: Target,
     id: RunId,
     work: Work,
+    is_free: bool,
     is_wanted: bool,
 }
 
 impl RemoteRun {
-    pub(super) const fn new(funding: Funding, target: Target, id: RunId, work: Work) -> Self {
-        Self { funding, target, id, work, is_wanted: false }
+    pub(super) const fn new(funding: Funding, target: Target, id: RunId, work: Work, is_free: bool) -> Self {
+        Self { funding, target, id, work, is_free, is_wanted: false }
     }
 
-    /// Leaves the run on its host, because it is about to be paid.
+    /// Leaves the run on its host, because it is about to be paid or its result is not on disk.
     pub(super) fn keep(mut self) {
         self.is_wanted = true;
     }
 
-    /// Orders the run and raises its limit as needed, until the host delivers. `fuel_seen` is the most fuel that a part of
+    /// Orders a paid run and raises its limit until the host delivers. `fuel_seen` is the most fuel that a part of
     /// this task has used so far. In a private mesh, the last host that can run the part may take any time, because its
     /// owner's programs come first. A host on a public network is not trusted that far.
     pub(super) async fn follow(
@@ -108,26 +113,14 @@ impl RemoteRun {
         is_last_host: bool,
     ) -> Result<(Delivery, HeldSlot), AttemptError> {
         let services = &self.funding.context.services;
-        let ticket = self.funding.context.ticket(self.host(), &self.work, TICKET_VALID);
         let mut need = self.first_need(fuel_seen);
         let is_private = services.is_private();
         let started = monotonic();
         let mut heard = None;
         loop {
             let held = self.acquire(need, heard.is_some()).await?;
-            let order =
-                Order { run: self.id, agent: self.agent(), rate: self.rate(), limit: held.limit, slot: held.slot };
-            let signed = Signed::new(order, &services.ledger.context(), &services.host_key.get());
-            let work = self.work.clone();
-            let quote = self.target.quote;
-            let call = TaskCall::Run(Box::new(RunRequest {
-                order: signed,
-                work,
-                quote,
-                ticket: ticket.clone(),
-                stdin: stdin.clone(),
-                chain: self.funding.task.chain(),
-            }));
+            let order = self.order(Some(held.slot), held.limit);
+            let call = self.request(order, stdin.clone());
             let is_small = stdin.as_ref().is_none_or(|stdin| stdin.len() <= SMALL_STDIN_BYTES);
             let mut timeout = if is_private && is_small && !is_last_host { PRIVATE_POLL_TIMEOUT } else { CALL_TIMEOUT };
             let least = loop {
@@ -158,6 +151,24 @@ impl RemoteRun {
             heard = Some(monotonic());
             need = self.raised_need(held.limit, least)?;
         }
+    }
+
+    pub(super) fn order(&self, slot: Option<Slot>, limit: Uftns) -> Order {
+        Order { run: self.id, agent: self.agent(), rate: self.rate(), limit, slot }
+    }
+
+    /// Returns the request that starts or polls the run.
+    pub(super) fn request(&self, order: Order, stdin: Option<Vec<u8>>) -> TaskCall {
+        let context = &self.funding.context;
+        TaskCall::Run(Box::new(RunRequest {
+            order: Signed::new(order, &context.services.ledger.context(), &context.services.host_key.get()),
+            work: self.work.clone(),
+            quote: self.target.quote,
+            ticket: context.ticket(self.host(), &self.work, TICKET_VALID),
+            stdin,
+            chain: self.funding.task.chain(),
+            purpose: self.funding.task.submission.spec.options.purpose.unwrap_or_default(),
+        }))
     }
 
     /// Returns the slot for the next order. `is_accepted` says whether the host has accepted an earlier one.
@@ -196,7 +207,7 @@ impl RemoteRun {
         }
         let wanted = match self.work {
             Work::Job(_) => Uftns(limit.0.saturating_mul(RAISE_FACTOR)).clamp(least, self.price_max()),
-            Work::Call(_) => least,
+            Work::Call(_) | Work::Native(_) => least,
         };
         Ok(Need { least, wanted })
     }
@@ -213,7 +224,7 @@ impl RemoteRun {
     }
 
     /// Fails if a job has taken too long for its reported progress. An attached agent may take any time.
-    fn check_progress(&self, fuel: u64, elapsed_ms: u64) -> Result<(), Failure> {
+    pub(super) fn check_progress(&self, fuel: u64, elapsed_ms: u64) -> Result<(), Failure> {
         let Work::Job(job) = &self.work else { return Ok(()) };
         let bytes = job.blobs().fold(0, |sum: u64, blob| sum.saturating_add(blob.size));
         let allowed_ms = SETUP_MS + bytes / BYTES_PER_MS_MIN + fuel.min(job.limits.fuel) / FUEL_PER_MS_MIN;
@@ -221,14 +232,22 @@ impl RemoteRun {
     }
 
     /// Checks everything about a delivery that does not need the job to run again.
-    fn check(&self, order: &Order, delivery: Delivery) -> Result<Delivery, Failure> {
+    pub(super) fn check(&self, order: &Order, delivery: Delivery) -> Result<Delivery, Failure> {
         let services = &self.funding.context.services;
         let receipt = &delivery.receipt;
         let TaskReport { task, part, module, input, fuel, tokens, price, host, agent, .. } = receipt.report;
         let size = delivery.output.size();
-        let escrow = services.ledger.read(|state| query::escrow(state, &order.slot.escrow))?;
+        let ordered = match order.slot {
+            Some(slot) => services
+                .ledger
+                .read(|state| query::escrow(state, &slot.escrow))?
+                .map(|escrow| (escrow.task, slot.index)),
+            None => Some((self.id.task, self.id.part)),
+        };
         let (is_plausible, size_max) = match &self.work {
             Work::Job(job) => (fuel <= job.limits.fuel && delivery.usage.is_none(), archive_bytes_max(&job.limits)),
+            // The quota of the blob store bounds a native output.
+            Work::Native(_) => (fuel == 0 && delivery.usage.is_none(), u64::MAX),
             Work::Call(call) => {
                 let most = self.usage_max(size);
                 // Fuel and tokens determine the carbon charge, and only a language model is billed for either.
@@ -242,7 +261,7 @@ impl RemoteRun {
             }
         };
         let checks = [
-            ("task", escrow.is_some_and(|escrow| escrow.task == task) && part == order.slot.index),
+            ("task", ordered == Some((task, part))),
             ("job", (module, input) == (self.work.module(), self.id.work)),
             ("signer", (host, agent) == (self.host(), order.agent)),
             ("use of resources", is_plausible),
@@ -257,11 +276,15 @@ impl RemoteRun {
         }
     }
 
-    const fn silence_max_ms(&self) -> u64 {
-        if matches!(self.work, Work::Job(_)) { JOB_SILENCE_MS } else { CALL_SILENCE_MS }
+    pub(super) const fn silence_max_ms(&self) -> u64 {
+        match self.work {
+            Work::Job(_) => JOB_SILENCE_MS,
+            Work::Call(_) => CALL_SILENCE_MS,
+            Work::Native(_) => NATIVE_SILENCE_MS,
+        }
     }
 
-    const fn host(&self) -> NodeId {
+    pub(super) const fn host(&self) -> NodeId {
         self.target.candidate.id.host
     }
 
@@ -277,7 +300,13 @@ impl RemoteRun {
 impl Drop for RemoteRun {
     fn drop(&mut self) {
         // After a restart, this node asks for the same run again.
-        if !self.is_wanted && !self.funding.context.services.shutdown.is_cancelled() {
+        if self.is_wanted || self.funding.context.services.shutdown.is_cancelled() {
+            return;
+        }
+        if self.is_free {
+            self.funding.context.cancel(self.host(), self.id);
+        } else {
+            // One try is enough, because a paid run also ends with its escrow.
             let context = Arc::clone(&self.funding.context);
             let host = self.host();
             let call = TaskCall::Cancel(self.id);
@@ -288,7 +317,7 @@ impl Drop for RemoteRun {
 
 /// Returns `Ok` if a poll may be repeated after an error. `is_recent` says whether the host has answered recently, and is
 /// `None` if it has not accepted an order.
-fn tolerate(
+pub(super) fn tolerate(
     error: CallError,
     host: NodeId,
     is_at_most_once: bool,

@@ -1,6 +1,7 @@
 //! A task's record together with its journal and its files.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use mesh30k_blobs::Lease;
@@ -13,7 +14,7 @@ use mesh30k_tasks_core::status::{Stage, TaskStatus};
 use mesh30k_types::failure::Failure;
 use tokio::sync::watch;
 
-use super::journal::{Entry, TaskJournal};
+use super::journal::TaskJournal;
 use crate::payer::Owner;
 use crate::services::{blocking, now};
 
@@ -32,17 +33,27 @@ pub(super) struct StoredTask {
 }
 
 impl StoredTask {
-    pub(super) fn new(journal: TaskJournal, submission: Submission, events: Vec<Entry>) -> Self {
-        let mut record = TaskRecord::new(&submission);
-        let mut sent = BTreeSet::new();
-        for (at, event) in events {
+    /// Stores a new task in `dir`.
+    pub(super) fn create(dir: &Path, submission: Submission) -> Result<Self, JournalError> {
+        let (journal, submission) = TaskJournal::create(dir, submission)?;
+        let record = TaskRecord::new(&submission);
+        Ok(Self::new(journal, submission, record, BTreeSet::new()))
+    }
+
+    pub(super) fn read(path: PathBuf) -> Result<Self, JournalError> {
+        let start = |submission: &Submission| (TaskRecord::new(submission), BTreeSet::new());
+        let (journal, submission, (record, sent)) = TaskJournal::replay(path, start, |(record, sent), (at, event)| {
             match &event {
                 Event::Sending { part } => _ = sent.insert(*part),
                 Event::NotStarted { part, .. } => _ = sent.remove(part),
                 _ => {}
             }
             record.apply(at, event);
-        }
+        })?;
+        Ok(Self::new(journal, submission, record, sent))
+    }
+
+    fn new(journal: TaskJournal, submission: Submission, record: TaskRecord, sent: BTreeSet<u32>) -> Self {
         Self {
             submission,
             journal,
@@ -152,7 +163,7 @@ impl StoredTask {
     /// Adds a timeline entry for a part.
     pub(super) fn note(&self, part: u32, stage: Stage, detail: String) {
         tracing::debug!(part, %stage, %detail);
-        if !self.record().is_timeline_full() {
+        if self.record().has_room_for(stage) {
             self.log(Event::Note { part: Some(part), stage, detail });
         }
     }

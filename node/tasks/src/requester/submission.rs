@@ -5,6 +5,7 @@ use std::io::Read as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use mesh30k_blobs::{BlobError, Blobs, Lease};
 use mesh30k_ledger::features::market::Item;
 use mesh30k_ledger::features::prepaid::Prepaid;
@@ -20,10 +21,12 @@ use mesh30k_tasks_core::placement::PlacementError;
 use mesh30k_tasks_core::record::Submission;
 use mesh30k_tasks_core::spec::{AgentQuery, MAX_COST_DEFAULT, Prefer, Program, TaskSpec, Verify};
 use mesh30k_tasks_core::sybil::median_price;
+use mesh30k_types::blob::BlobRef;
 
 use super::context::Context;
 use super::error::TaskError;
 use crate::services::{blocking, now};
+use crate::wire::OfferFor;
 
 /// A host may ask at most this many times the reference price for a job.
 pub(super) const JOB_RATE_FACTOR: u64 = 8;
@@ -32,6 +35,17 @@ pub(crate) const AGENT_RATE_FACTOR: u64 = 2;
 /// How long to wait for a newly attached agent to appear in the registry.
 const AGENT_WAIT_MS: u64 = 6_000;
 const AGENT_POLL: Duration = Duration::from_millis(200);
+
+/// How [`find_agents`] searches.
+#[derive(Clone, Copy, Default)]
+pub(super) struct AgentSearch<'a> {
+    /// The nodes that the task may use. If empty, it may use any.
+    hosts: &'a [NodeId],
+    /// How long to wait for an agent to appear.
+    wait_ms: u64,
+    /// Whether all members with the agent share the task, including those that are offline now.
+    is_pooled: bool,
+}
 
 /// An attached agent that matches a query.
 #[derive(Clone, Copy)]
@@ -47,6 +61,13 @@ pub(super) async fn prepare(
     mut spec: TaskSpec,
     is_owner: bool,
 ) -> Result<Submission, TaskError> {
+    if matches!(spec.program, Program::Native(_)) {
+        spec.options.verify = Some(Verify::Never);
+        // Any stranger could accept a native job, read its inputs and forge its results.
+        if spec.options.hosts.is_empty() && !context.services.is_private() {
+            spec.options.hosts = vec![context.services.me()];
+        }
+    }
     spec.options.verify.get_or_insert(if context.services.is_private() { Verify::Never } else { Verify::Sampled });
     if spec.options.within_ms.is_some() {
         spec.options.prefer = Prefer::Green;
@@ -64,8 +85,11 @@ pub(super) async fn prepare(
     let (agents, rate_max) = match (&spec.program, prepaid) {
         (Program::Wasm(_), Some(prepaid)) => (None, prepaid.rate.0),
         (Program::Wasm(_), None) => (None, services.reference_rate()?.0.saturating_mul(JOB_RATE_FACTOR)),
+        (Program::Native(_), _) => (None, 0),
         (Program::Agent(query), _) => {
-            let (agents, median) = find_agents(context, *query, &options.hosts, AGENT_WAIT_MS).await?;
+            let is_pooled = services.is_private() && spec.parts.len() > 1 && !options.at_most_once;
+            let search = AgentSearch { hosts: &options.hosts, wait_ms: AGENT_WAIT_MS, is_pooled };
+            let (agents, median) = find_agents(context, *query, search).await?;
             // A spending token must not choose what a short name means for the node's owner.
             let may_pin = !services.is_private() && (is_owner || query.owner.is_none());
             if may_pin {
@@ -90,7 +114,11 @@ pub(super) async fn prepare(
         max_cost,
         token: None,
     };
-    context.executor.check_module(submission.program().0).map_err(|denied| TaskError::Conflict(denied.to_string()))?;
+    context
+        .executor
+        .kill_switch
+        .check_module(submission.program().0)
+        .map_err(|denied| TaskError::Conflict(denied.to_string()))?;
     Ok(submission)
 }
 
@@ -141,24 +169,57 @@ pub(super) async fn store_inputs(context: &Context, inputs: Arc<[Vec<u8>]>) -> R
 pub(super) async fn lease_inputs(context: &Context, spec: &TaskSpec) -> Result<Vec<Lease>, TaskError> {
     let blobs = context.services.blobs.clone();
     let me = context.services.me();
-    let spec = spec.clone();
-    blocking(move || lease_inputs_now(&blobs, me, &spec)).await
+    let (module, files, trees) = inputs_of(spec);
+    blocking(move || lease_inputs_now(&blobs, me, module, files, trees)).await
 }
 
-fn lease_inputs_now(blobs: &Blobs, me: NodeId, spec: &TaskSpec) -> Result<Vec<Lease>, TaskError> {
+/// Leases the inputs that are still stored after a restart. A lost one does not leave the others unprotected.
+pub(super) async fn lease_remaining_inputs(context: &Context, spec: &TaskSpec) -> Vec<Lease> {
+    let blobs = context.services.blobs.clone();
+    let me = context.services.me();
+    let (module, files, trees) = inputs_of(spec);
+    blocking(move || {
+        let mut leases: Vec<Lease> = files.into_iter().chain(module).filter_map(|blob| blobs.get(me, &blob)).collect();
+        for tree in trees {
+            match blobs.tree(me, &tree) {
+                Ok(found) => leases.extend(found.1),
+                Err(error) => tracing::warn!(rate_limited = true, %error, "cannot lease a resumed task's mount"),
+            }
+        }
+        leases
+    })
+    .await
+}
+
+/// Returns a task's module, files and trees.
+fn inputs_of(spec: &TaskSpec) -> (Option<BlobRef>, BTreeSet<BlobRef>, BTreeSet<BlobRef>) {
+    let mounts = spec.parts.iter().flat_map(|part| &part.mounts).chain(spec.program.mounts());
+    let trees = mounts.map(|mount| mount.tree).collect();
+    let mut files: BTreeSet<_> = spec.parts.iter().map(|part| part.stdin).collect();
+    if let Program::Native(program) = &spec.program {
+        files.extend(program.environment.as_ref().map(|environment| environment.lock));
+    }
+    let module = if let Program::Wasm(program) = &spec.program { Some(program.module) } else { None };
+    (module, files, trees)
+}
+
+fn lease_inputs_now(
+    blobs: &Blobs,
+    me: NodeId,
+    module: Option<BlobRef>,
+    files: BTreeSet<BlobRef>,
+    trees: BTreeSet<BlobRef>,
+) -> Result<Vec<Lease>, TaskError> {
     let missing = |error: BlobError| TaskError::NotFound(format!("an input of the task is not on this node: {error}"));
     let get = |blob| blobs.get(me, &blob).ok_or(BlobError::Missing(blob.hash)).map_err(missing);
-    let mut trees: BTreeSet<_> = spec.parts.iter().flat_map(|part| &part.mounts).map(|mount| mount.tree).collect();
-    let stdins: BTreeSet<_> = spec.parts.iter().map(|part| part.stdin).collect();
-    let mut leases = stdins.into_iter().map(get).collect::<Result<Vec<_>, _>>()?;
-    if let Program::Wasm(program) = &spec.program {
-        let module = get(program.module)?;
+    let mut leases = files.into_iter().map(get).collect::<Result<Vec<_>, _>>()?;
+    if let Some(module) = module {
+        let module = get(module)?;
         let mut header = Vec::new();
         let read = std::fs::File::open(module.path()).and_then(|file| file.take(64).read_to_end(&mut header));
         read.map_err(|error| TaskError::Unavailable(format!("cannot read the module: {error}")))?;
         check_module_header(&header).map_err(|error| TaskError::Invalid(error.to_string()))?;
         leases.push(module);
-        trees.extend(program.mounts.iter().map(|mount| mount.tree));
     }
     for tree in trees {
         leases.extend(blobs.tree(me, &tree).map_err(missing)?.1);
@@ -166,30 +227,31 @@ fn lease_inputs_now(blobs: &Blobs, me: NodeId, spec: &TaskSpec) -> Result<Vec<Le
     Ok(leases)
 }
 
-/// Fills in the skill and the owner of a query, and returns it with the median price of the matching agents. Waits
-/// up to `wait_ms` for an agent to appear.
+/// Fills in the skill and the owner of a query, and returns it with the median price of the matching agents.
 ///
 /// A name that is used for the first time is pinned to its owner (trust on first use), so that another account cannot
 /// take over its tasks by attaching an agent with the same name. In a private mesh, all agents with that name form a pool
-/// instead. An agent on this node wins in both cases, except in a private mesh if `hosts` leaves this node out.
+/// instead. An agent on this node wins in both cases, except in a private mesh if `hosts` leaves this node out or
+/// the task is pooled.
 pub(super) async fn find_agents(
     context: &Context,
     mut query: AgentQuery,
-    hosts: &[NodeId],
-    wait_ms: u64,
+    AgentSearch { hosts, wait_ms, is_pooled }: AgentSearch<'_>,
 ) -> Result<(AgentQuery, Uftns), TaskError> {
     let is_private = context.services.is_private();
     query.owner = query.owner.or_else(|| context.memory.pinned(query.name?));
     let started = monotonic();
-    let mut sellers = find_sellers(context, &query).await?;
+    let mut sellers = find_sellers(context, &query, is_pooled).await?;
     while sellers.is_empty() && monotonic().since_ms(started) < wait_ms {
         tokio::time::sleep(AGENT_POLL).await;
-        sellers = find_sellers(context, &query).await?;
+        sellers = find_sellers(context, &query, is_pooled).await?;
     }
     let own = context.services.account();
     let may_run_here = hosts.is_empty() || hosts.contains(&context.services.me());
     let mut owners: BTreeSet<_> = sellers.iter().map(|seller| seller.owner).collect();
-    if is_private && !may_run_here && owners.len() > 1 {
+    // A tool acts on its own machine, so another member's agent of the same name is no substitute.
+    let has_tools = context.services.attached.rows().iter().any(|row| row.tools > 0 && Some(row.name) == query.name);
+    if is_private && (!may_run_here || is_pooled && !has_tools) && owners.len() > 1 {
         owners.remove(&own);
     }
     if let Some(name) = query.name.filter(|_| !is_private || owners.contains(&own)) {
@@ -221,16 +283,29 @@ fn median_of(state: &dyn StateRead, sellers: &[Seller]) -> Result<Option<Uftns>,
     Ok(median_price(weighted))
 }
 
-async fn find_sellers(context: &Context, query: &AgentQuery) -> Result<Vec<Seller>, StateError> {
+async fn find_sellers(context: &Context, query: &AgentQuery, is_pooled: bool) -> Result<Vec<Seller>, StateError> {
     let services = &context.services;
     let own = services.attached.rows().into_iter().filter(|row| row.is_present && query.matches(row.name, row.skill));
     let mut sellers: Vec<_> =
         own.map(|row| Seller { owner: services.account(), skill: row.skill, price: row.price_uftns }).collect();
     let (registry, records) = find_records(context, query).await?;
-    sellers.extend(records.iter().filter_map(|record| {
+    let is_offline = |record: &&Arc<Record>| {
+        record.host != services.me() && registry.state(record.agent, services.mesh.now()) == Some(AgentState::Offline)
+    };
+    let mut available: Vec<_> = records.iter().filter(|record| is_seller(context, &registry, record)).collect();
+    let offline: Vec<_> = records.iter().filter(is_offline).collect();
+    if is_pooled {
+        available.extend(offline);
+    } else if services.is_private() && available.is_empty() && sellers.is_empty() {
+        // Without a quorum, the registry takes every agent for offline.
+        let offers =
+            join_all(offline.iter().map(|it| context.offer(it.host, OfferFor::Agent(it.agent), Vec::new()))).await;
+        available.extend(offline.into_iter().zip(offers).filter_map(|(record, offer)| offer.is_ok().then_some(record)));
+    }
+    sellers.extend(available.into_iter().filter_map(|record| {
         let skill = Skill::of(record.capabilities)?;
         let owner = services.node(record.host)?.account;
-        is_seller(context, &registry, record).then_some(Seller { owner, skill, price: Uftns(record.price_uftns) })
+        Some(Seller { owner, skill, price: Uftns(record.price_uftns) })
     }));
     sellers.retain(|seller| query.owner.is_none_or(|owner| owner == seller.owner));
     Ok(sellers)
@@ -262,7 +337,7 @@ async fn find_records(
     // A name starts wider, in order to notice a second owner.
     let mut breadth = if query.name.is_some() { Breadth::Medium } else { Breadth::Narrow };
     let suffices = |registry: &RegistryView| matching(registry).iter().any(|it| is_seller(context, registry, it));
-    let registry = mesh.search(&search, &mut breadth, suffices).await;
+    let registry = context.search(&search, &mut breadth, suffices).await;
     let records = matching(&registry);
     Ok((registry, records))
 }

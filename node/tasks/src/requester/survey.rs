@@ -1,33 +1,26 @@
 //! Finds the candidates for a task: ranks the registry, and asks the best hosts for offers.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeSet;
 
-use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{AgentId, Capabilities, NodeId, Scope, Uftns};
+use mesh30k_ledger::types::{AgentId, Capabilities, Hash, NodeId, Scope, Uftns};
 use mesh30k_membership_core::health::Demand;
 use mesh30k_membership_core::registry::{Breadth, Shortage};
-use mesh30k_runtime::clock::monotonic;
-use mesh30k_tasks_core::order::{Quote, Signed};
+use mesh30k_tasks_core::dispatch::Coverage;
+use mesh30k_tasks_core::order::{AgentCall, Quote, Signed, Work};
 use mesh30k_tasks_core::placement::{PlacementError, PlacementRequest};
 use mesh30k_tasks_core::record::Submission;
 use mesh30k_tasks_core::schedule::{Candidate, CandidateId, net_mg_per_kwh};
-use mesh30k_tasks_core::spec::{AgentQuery, Program, WasmProgram};
-use mesh30k_tasks_core::sybil::Standing;
+use mesh30k_tasks_core::spec::{AgentQuery, Program};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
-use tokio::time::{Instant, timeout_at};
 
 use super::context::Context;
-use super::hosts::{OFFER_TIMEOUT, Shortlist};
+use super::hosts::Shortlist;
 
-/// A quick survey stops this long after it has found its first candidate.
-const QUICK_WAIT: Duration = Duration::from_millis(200);
-/// Maximum number of slots that a host is believed to have.
+/// Maximum number of slots that a host on a public network is believed to have.
 pub(super) const SLOTS_MAX: u32 = 64;
-/// The registry does not say how many slots an attached agent has. An agent refuses the parts that it has no room for.
+/// The slots that a single call assumes for an attached agent. It saves the round trip for an offer.
 const AGENT_SLOTS: u32 = 4;
 /// The ranking weight at which a doubled price counts as much as a doubled response time.
 const EQUAL_WEIGHT_PPM: u32 = 1_000_000;
@@ -41,6 +34,8 @@ pub(super) struct Target {
     /// The name of an attached agent.
     pub(super) name: Option<AgentName>,
     pub(super) quote: Option<Signed<Quote>>,
+    /// The version of the native command or of the agent's program.
+    pub(super) fingerprint: Option<Hash>,
 }
 
 /// The result of a survey.
@@ -53,6 +48,10 @@ pub(super) struct Survey {
     pub(super) is_forbidden: bool,
     /// True if some hosts had not answered when the survey ended.
     pub(super) is_partial: bool,
+    /// The answers of the hosts that made no offer.
+    pub(super) refusals: Vec<(NodeId, Failure)>,
+    /// True if one of them is only offline or busy.
+    pub(super) has_absent_host: bool,
     /// How much of the mesh was searched. `None` if no other node may run the task, or none was found.
     pub(super) breadth: Option<Breadth>,
 }
@@ -81,39 +80,64 @@ impl Surveyor<'_> {
         }
     }
 
-    async fn fill(&self, survey: &mut Survey, is_quick: bool, mut breadth: Breadth) -> Result<(), StateError> {
+    async fn fill(&self, survey: &mut Survey, is_quick: bool, breadth: Breadth) -> Result<(), StateError> {
         let mesh = &self.context.services.mesh;
         let spec = &self.submission.spec;
-        if let Err(restricted) = mesh.health().view().admit(&Demand::of_work(spec.parts.len() as u64)) {
+        if !self.context.services.is_private()
+            && let Err(restricted) = mesh.health().view().admit(&Demand::of_work(spec.parts.len() as u64))
+        {
             survey.exclude(&restricted.into());
             return Ok(());
         }
-        if let Err(denied) = self.context.executor.check_module(self.submission.program().0) {
+        if let Err(denied) = self.context.executor.kill_switch.check_module(self.submission.program().0) {
             survey.exclude(&denied);
             return Ok(());
         }
         let (request, is_local_allowed) = self.allowed_hosts(survey)?;
-        let mut ranked = Vec::new();
-        if let Some(request) = request {
-            let shortlist = self.context.shortlist(&request, spec.options.prefer, &mut breadth).await?;
-            survey.breadth = shortlist.is_ok().then_some(breadth);
-            ranked = shortlist.inspect_err(|error| survey.exclude(error)).unwrap_or_default();
+        match self.submission.agents {
+            _ if !is_local_allowed => {}
+            Some(agents) => self.add_own_agents(survey, &agents)?,
+            None => self.add_own_machine(survey).await?,
         }
-        match (&spec.program, self.submission.agents) {
-            (Program::Wasm(program), _) => {
-                if is_local_allowed {
-                    self.add_own_sandbox(survey, program)?;
+        match &request {
+            Some(request) => self.add_others(survey, request, is_quick, breadth).await?,
+            None if !survey.refusals.is_empty() => survey.breadth = Some(Breadth::Exhaustive),
+            None => {}
+        }
+        self.explain_refusals(survey);
+        Ok(())
+    }
+
+    async fn add_others(
+        &self,
+        survey: &mut Survey,
+        request: &PlacementRequest,
+        is_quick: bool,
+        mut breadth: Breadth,
+    ) -> Result<(), StateError> {
+        let is_private = self.context.services.is_private();
+        let is_call = self.submission.agents.is_some() && !self.submission.is_batch();
+        if is_private && !is_call {
+            let members = self.members(survey, request).await?;
+            self.add_offers(survey, members, is_quick).await;
+            return Ok(());
+        }
+        let shortlist = self.context.shortlist(request, self.submission.spec.options.prefer, &mut breadth).await?;
+        survey.breadth = shortlist.is_ok().then_some(breadth);
+        match shortlist {
+            Ok(ranked) if is_call => self.add_agents(survey, &ranked)?,
+            Ok(ranked) => self.add_offers(survey, self.shortlisted(ranked), is_quick).await,
+            Err(error) => {
+                survey.exclude(&error);
+                // Without a quorum, the registry takes every agent for offline.
+                if is_private && survey.targets.is_empty() {
+                    let members = self.members(survey, request).await?;
+                    self.add_offers(survey, members, is_quick).await;
+                    survey.refusals.clear();
                 }
-                self.add_offers(survey, program, ranked, is_quick).await;
-                Ok(())
-            }
-            (Program::Agent(_), agents) => {
-                if let Some(agents) = agents.filter(|_| is_local_allowed) {
-                    self.add_own_agents(survey, &agents)?;
-                }
-                self.add_agents(survey, &ranked)
             }
         }
+        Ok(())
     }
 
     /// Applies the task's options and this requester's experience. Returns the request for other nodes, if any is
@@ -161,7 +185,8 @@ impl Surveyor<'_> {
         }
     }
 
-    fn add_own_sandbox(&self, survey: &mut Survey, program: &WasmProgram) -> Result<(), StateError> {
+    /// Returns the agent under which this node runs its own programs, if it hosts any.
+    fn own_agent(&self) -> Result<Option<AgentId>, PlacementError> {
         let services = &self.context.services;
         let roster = services.ledger.roster();
         let freezes = services.mesh.freezes().view();
@@ -170,65 +195,36 @@ impl Surveyor<'_> {
             roster.hosted_by(services.me()).filter(|agent| agent.capabilities.contains(Capabilities::COMPUTE));
         let mut obstacle = freezes.active().scope(Scope::Global, at).map(PlacementError::Frozen);
         let agent = agents.find(|agent| {
-            obstacle = self.context.executor.check_agent(agent.id).err();
+            obstacle = self.context.executor.kill_switch.check_agent(agent.id).err();
             obstacle.is_none()
         });
-        if let Some(obstacle) = obstacle {
-            survey.exclude(&obstacle);
-            return Ok(());
-        }
-        let load = services.sandbox.load();
-        let module = program.module;
-        let candidate = Candidate {
-            slots: load.slots,
-            queued: load.running.saturating_add(load.waiting),
-            compile_bytes: if services.sandbox.is_compiled(&module.hash) { 0 } else { module.size },
-            ..self.own_candidate(None)?
-        };
-        survey.targets.push(Target { candidate, agent: agent.map(|agent| agent.id), name: None, quote: None });
-        Ok(())
+        obstacle.map_or(Ok(agent.map(|agent| agent.id)), Err)
     }
 
-    async fn add_offers(&self, survey: &mut Survey, program: &WasmProgram, ranked: Shortlist, is_quick: bool) {
-        let best: BTreeMap<_, _> = ranked.iter().rev().map(|(record, it)| (it.host, (record.agent, *it))).collect();
-        let mut offers: FuturesUnordered<_> =
-            best.into_values().map(|(agent, standing)| self.ask(program, agent, standing)).collect();
-        let mut deadline = Instant::now() + 2 * OFFER_TIMEOUT;
-        loop {
-            if is_quick && !survey.targets.is_empty() {
-                deadline = deadline.min(Instant::now() + QUICK_WAIT);
+    async fn add_own_machine(&self, survey: &mut Survey) -> Result<(), StateError> {
+        let services = &self.context.services;
+        let me = services.me();
+        let Ok(agent) = self.own_agent().inspect_err(|obstacle| survey.exclude(obstacle)) else { return Ok(()) };
+        let idle = self.own_candidate(None)?;
+        let target = |candidate, fingerprint| Target { candidate, agent, name: None, quote: None, fingerprint };
+        match &self.submission.spec.program {
+            Program::Wasm(program) => {
+                let load = services.sandbox.load();
+                let queued = load.running.saturating_add(load.waiting);
+                let module = program.module;
+                let compile_bytes = if services.sandbox.is_compiled(&module.hash) { 0 } else { module.size };
+                survey.targets.push(target(Candidate { slots: load.slots, queued, compile_bytes, ..idle }, None));
             }
-            match timeout_at(deadline, offers.next()).await {
-                Ok(Some(Ok(target))) => self.add(survey, target),
-                Ok(Some(Err(obstacle))) => survey.obstacle = Some(obstacle),
-                Ok(None) | Err(_) => {
-                    survey.is_partial = !offers.is_empty();
-                    return;
+            Program::Native(program) => match self.context.executor.native_offer(&program.requirements(), me).await {
+                Ok(offer) => {
+                    let candidate = Candidate { slots: offer.slots.max(1), queued: offer.queued, ..idle };
+                    survey.targets.push(target(candidate, offer.fingerprint));
                 }
-            }
+                Err(refusal) => survey.refusals.push((me, refusal)),
+            },
+            Program::Agent(_) => {}
         }
-    }
-
-    /// Asks one host for an offer.
-    async fn ask(&self, program: &WasmProgram, agent: AgentId, standing: Standing) -> Result<Target, Failure> {
-        let submission = self.submission;
-        let module = program.module;
-        let started = monotonic();
-        let mounts = program.mounts.iter().map(|mount| mount.tree).collect();
-        let offer = self.context.offer(standing.host, module, mounts).await?;
-        let rate =
-            if submission.spec.options.prepaid.is_some() { submission.rate_max } else { offer.quote.message.rate };
-        let idle = self.candidate(standing.host, offer.intensity_mg_per_kwh, standing.is_established());
-        let candidate = Candidate {
-            rate,
-            slots: offer.slots.clamp(1, SLOTS_MAX),
-            queued: offer.queued,
-            fetch_bytes: offer.missing_bytes,
-            compile_bytes: if offer.is_compiled { 0 } else { module.size },
-            latency_ms: monotonic().since_ms(started),
-            ..idle?
-        };
-        Ok(Target { candidate, agent: Some(agent), name: None, quote: Some(offer.quote) })
+        Ok(())
     }
 
     fn add_own_agents(&self, survey: &mut Survey, agents: &AgentQuery) -> Result<(), StateError> {
@@ -248,14 +244,20 @@ impl Surveyor<'_> {
                 survey.is_forbidden = true;
                 continue;
             }
-            if let Err(obstacle) = self.context.executor.check_agent(row.agent) {
+            if let Err(obstacle) = self.context.executor.kill_switch.check_agent(row.agent) {
                 survey.obstacle = Some(obstacle.into());
                 survey.is_forbidden = true;
                 continue;
             }
             let candidate = self.own_candidate(Some(row.agent))?;
             let candidate = Candidate { slots: row.slots.into(), queued: row.queue_depth, ..candidate };
-            survey.targets.push(Target { candidate, agent: Some(row.agent), name: Some(row.name), quote: None });
+            survey.targets.push(Target {
+                candidate,
+                agent: Some(row.agent),
+                name: Some(row.name),
+                quote: None,
+                fingerprint: row.fingerprint,
+            });
         }
         Ok(())
     }
@@ -273,13 +275,16 @@ impl Surveyor<'_> {
                 latency_ms: record.z_us / 1_000,
                 ..self.candidate(record.host, None, standing.is_established())?
             };
-            self.add(survey, Target { candidate, agent: Some(record.agent), name: record.name, quote: None });
+            self.add(
+                survey,
+                Target { candidate, agent: Some(record.agent), name: record.name, quote: None, fingerprint: None },
+            );
         }
         Ok(())
     }
 
     /// Returns whether `agent` itself waits for this task. If so, records that as the obstacle.
-    fn closes_cycle(&self, survey: &mut Survey, agent: AgentId) -> bool {
+    pub(super) fn closes_cycle(&self, survey: &mut Survey, agent: AgentId) -> bool {
         let callers = &self.submission.spec.options.callers;
         let Some(start) = callers.iter().position(|caller| *caller == agent) else { return false };
         let cycle: Vec<_> = callers.iter().skip(start).chain([&agent]).map(AgentId::to_string).collect();
@@ -291,7 +296,7 @@ impl Surveyor<'_> {
         true
     }
 
-    fn add(&self, survey: &mut Survey, target: Target) {
+    pub(super) fn add(&self, survey: &mut Survey, target: Target) {
         let Candidate { id, rate, .. } = target.candidate;
         let limit = self.submission.rate_max;
         if rate <= limit {
@@ -309,7 +314,12 @@ impl Surveyor<'_> {
     }
 
     /// Returns a host's sandbox, idle and free. Only a private mesh believes a host's `reading` and its claimed country.
-    fn candidate(&self, host: NodeId, reading: Option<u64>, is_established: bool) -> Result<Candidate, StateError> {
+    pub(super) fn candidate(
+        &self,
+        host: NodeId,
+        reading: Option<u64>,
+        is_established: bool,
+    ) -> Result<Candidate, StateError> {
         let services = &self.context.services;
         let power = services.node(host).map(|node| services.power(&node, reading)).transpose()?;
         Ok(Candidate {
@@ -329,13 +339,33 @@ impl Surveyor<'_> {
     }
 }
 
+impl Target {
+    /// Returns what this target is asked to do for a part.
+    pub(super) fn work(&self, submission: &Submission, part: u32) -> Option<Work> {
+        let part = submission.spec.parts.get(part as usize)?;
+        Some(match &submission.spec.program {
+            Program::Wasm(program) => Work::Job(program.job(part)),
+            Program::Native(program) => Work::Native(program.job(part)),
+            Program::Agent(_) => {
+                let skill = submission.agents?.skill?;
+                Work::Call(AgentCall { agent: self.agent?, name: self.name?, skill, input: part.stdin })
+            }
+        })
+    }
+}
+
 impl Survey {
-    /// Returns the breadth at which a survey may find further candidates.
-    pub(super) fn wider(&self) -> Option<Breadth> {
-        self.breadth?.wider()
+    pub(super) fn coverage(&self) -> Coverage {
+        Coverage {
+            obstacle: self.obstacle.clone(),
+            is_forbidden: self.is_forbidden,
+            is_partial: self.is_partial,
+            can_widen: self.breadth.and_then(Breadth::wider).is_some(),
+            has_absent_host: self.has_absent_host,
+        }
     }
 
-    fn exclude(&mut self, error: &PlacementError) {
+    pub(super) fn exclude(&mut self, error: &PlacementError) {
         if !self.is_forbidden {
             self.obstacle = Some(error.clone().into());
             self.is_forbidden = !error.is_transient();

@@ -1,22 +1,27 @@
 //! A client's handle to one task.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mesh30k_api::tasks::{PartRow, ProofRow, RetryRequest};
 use mesh30k_blobs::Lease;
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks_core::record::Event;
+use mesh30k_tasks_core::record::{Event, PartState, TaskRecord};
+use mesh30k_tasks_core::spec::Program;
 use mesh30k_tasks_core::status::{TaskState, TaskStatus, TimelineEntry};
 use tracing::Instrument as _;
 
 use super::context::Context;
-use super::driver::Driver;
+use super::driver::drive;
 use super::error::TaskError;
 use super::funding::Funding;
 use super::proof::Proof;
 use super::stored_task::StoredTask;
 use super::submission::lease_inputs;
 use crate::attached::TokenId;
+
+/// How long a retry waits for the refund of the earlier run. It is shorter than the client's default timeout.
+const REFUND_WAIT: Duration = Duration::from_secs(20);
 
 /// A task that this node runs for a client. Clones refer to the same task, and dropping them does not affect it.
 #[derive(Clone)]
@@ -40,20 +45,40 @@ impl Task {
         self.0.task.sent().contains(&part)
     }
 
-    /// Returns whether the task runs a program in the sandbox, and not an attached agent.
+    /// Returns whether the task runs a WASI program.
     #[must_use]
     pub fn is_sandboxed(&self) -> bool {
-        self.0.task.submission.agents.is_none()
+        matches!(self.0.task.submission.spec.program, Program::Wasm(_))
     }
 
+    /// Returns up to `limit` parts, from the index `from`.
     #[must_use]
-    pub fn parts(&self) -> Vec<PartRow> {
+    pub fn parts(&self, from: u32, limit: usize) -> Vec<PartRow> {
         let record = self.0.task.record();
-        let specs = &self.0.task.submission.spec.parts;
-        let parts = (0..).zip(specs.iter().zip(record.parts()));
-        parts
-            .map(|(part, (spec, state))| PartRow { part, name: spec.name.clone(), result: state.result().cloned() })
-            .collect()
+        (from..=u32::MAX).take(limit).map_while(|part| self.row(&record, part)).collect()
+    }
+
+    /// Returns up to `limit` parts in the order in which they ended, without the first `after`. Waits for one, unless
+    /// the task has ended.
+    pub async fn ended_parts(&self, after: usize, limit: usize) -> Vec<PartRow> {
+        let rows = self.0.task.wait_for(|record| {
+            let rows: Vec<_> =
+                record.ended_parts(after).take(limit).filter_map(|part| self.row(record, part)).collect();
+            (!rows.is_empty() || record.state() != TaskState::Running).then_some(rows)
+        });
+        rows.await
+    }
+
+    fn row(&self, record: &TaskRecord, part: u32) -> Option<PartRow> {
+        let name = self.0.task.submission.spec.parts.get(part as usize)?.name.clone();
+        let state = record.parts().get(part as usize)?;
+        Some(PartRow {
+            part,
+            name,
+            result: state.result().cloned(),
+            failure: state.failure().cloned(),
+            host: record.host_of(part),
+        })
     }
 
     #[must_use]
@@ -76,8 +101,29 @@ impl Task {
     /// Waits for the output archive of a part. From then on, the blob store may evict the archive.
     ///
     /// # Errors
-    /// Fails if the part does not exist, the task ended without its result, or the result has been evicted.
+    /// Fails if the part does not exist, has ended without a result, or the result has been evicted.
     pub async fn output(&self, part: u32) -> Result<Lease, TaskError> {
+        let output = self.peek_output(part).await;
+        self.acknowledge(part);
+        output
+    }
+
+    /// Lets the blob store evict a part's output, because a client has stored it.
+    pub fn acknowledge(&self, part: u32) {
+        let task = &self.0.task;
+        if task.outputs().remove(&part).is_none() {
+            return;
+        }
+        let is_complete = task.record().parts_left() == 0;
+        let was_last = is_complete && task.outputs().is_empty();
+        task.log(if was_last { Event::Read } else { Event::OutputRead { part } });
+    }
+
+    /// Like [`Self::output`], but the archive stays protected from eviction.
+    ///
+    /// # Errors
+    /// Fails like [`Self::output`].
+    pub async fn peek_output(&self, part: u32) -> Result<Lease, TaskError> {
         let task = &self.0.task;
         let services = &self.0.context.services;
         let output = task.wait_for(|record| match (record.parts().get(part as usize), record.state()) {
@@ -86,16 +132,15 @@ impl Task {
                 record.parts().len()
             )))),
             (Some(state), _) if state.result().is_some() => state.result().map(|result| Ok(result.output)),
+            (Some(PartState::Failed(failure)), _) => {
+                Some(Err(TaskError::Conflict(format!("part {part} has no result: {failure}"))))
+            }
             (Some(_), TaskState::Running) => None,
             (Some(_), state) => {
                 Some(Err(TaskError::Conflict(format!("part {part} has no result, because the task is {state}"))))
             }
         });
         let lease = services.blobs.get(services.me(), &output.await?);
-        let was_last = task.outputs().remove(&part).is_some() && task.outputs().is_empty();
-        if was_last && task.record().parts_left() == 0 {
-            task.log(Event::Read);
-        }
         lease.ok_or_else(|| {
             TaskError::NotFound(format!(
                 "the output of part {part} was evicted from the blob store; run the task again"
@@ -113,10 +158,14 @@ impl Task {
     }
 
     /// Runs the unfinished parts of a task that failed or was cancelled, and the parts on which an attached agent failed.
+    /// With `failed`, every part with a non-zero exit code runs again.
     ///
     /// # Errors
     /// Fails if there is nothing to run again, or if an input is no longer stored.
-    pub async fn retry(&self, RetryRequest { max_cost_uftns, mandate }: RetryRequest) -> Result<TaskStatus, TaskError> {
+    pub(super) async fn retry(
+        &self,
+        RetryRequest { max_cost_uftns, mandate, failed }: RetryRequest,
+    ) -> Result<TaskStatus, TaskError> {
         let task = &self.0.task;
         let conflict = |reason: &str| Err(TaskError::Conflict(reason.to_owned()));
         if task.record().state() == TaskState::Running {
@@ -137,22 +186,27 @@ impl Task {
                 "account {payer} must approve the new limit; add --key with its key"
             )));
         }
-        self.settled().await;
+        if tokio::time::timeout(REFUND_WAIT, self.settled()).await.is_err() {
+            return Err(TaskError::Unavailable(
+                "the task's refund is still waiting for the ledger; try again later".to_owned(),
+            ));
+        }
         let inputs = lease_inputs(&self.0.context, &task.submission.spec).await?;
         let _turn = task.funding.lock().await;
-        let (state, failed) = {
-            let record = task.record();
-            let failed =
-                record.results().filter(|(_, result)| result.exit.code() != 0 && task.submission.agents.is_some());
-            (record.state(), failed.map(|(part, _)| part).collect::<Vec<_>>())
-        };
-        if state == TaskState::Running || state == TaskState::Done && failed.is_empty() {
-            return conflict("every part has its result; to run the program again, use `mesh30k run --no-cache`");
+        let status = self.status();
+        let failed = failed || task.submission.agents.is_some();
+        match status.state {
+            _ if !status.is_settled => return conflict("the task is already being retried"),
+            TaskState::Done if status.parts_failed == 0 => {
+                return conflict("every part has its result; to run the program again, use `mesh30k run --no-cache`");
+            }
+            TaskState::Done if !failed => {
+                return conflict(
+                    "every part has its result; add --failed to run those with a non-zero exit code again",
+                );
+            }
+            _ => task.log(Event::Retried { max_cost: max_cost_uftns, mandate, failed }),
         }
-        task.log(Event::Retried { max_cost: max_cost_uftns, mandate });
-        failed
-            .into_iter()
-            .for_each(|part| task.log(Event::Dropped { part, reason: "the agent had failed".to_owned() }));
         self.start(inputs);
         Ok(self.status())
     }
@@ -171,10 +225,10 @@ impl Task {
 
     /// Starts the task's driver.
     pub(super) fn start(&self, inputs: Vec<Lease>) {
-        let driver = Driver::new(self.0.clone(), inputs);
+        let driver = drive(self.0.clone(), inputs);
         let shutdown = self.0.context.services.shutdown.clone();
         let span = tracing::info_span!("task", id = %self.0.task.id().short());
-        spawn("task-driver", shutdown.run_until_cancelled_owned(Box::pin(driver.run())).instrument(span));
+        spawn("task-driver", shutdown.run_until_cancelled_owned(Box::pin(driver)).instrument(span));
     }
 
     pub(super) fn new(context: &Arc<Context>, task: StoredTask) -> Self {

@@ -7,25 +7,27 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use mesh30k_api::tasks::QuotesAnswer;
+use mesh30k_api::tasks::{QuotesAnswer, RetryRequest};
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
 use mesh30k_ledger::types::{Hash, Skill, Uftns};
 use mesh30k_runtime::private_file::FileError;
-use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks_core::record::{Event, Submission};
+use mesh30k_tasks_core::record::Submission;
 use mesh30k_tasks_core::spec::{AgentQuery, MAX_COST_DEFAULT, Program, TaskSpec};
+use mesh30k_tasks_core::status::TaskStatus;
 use mesh30k_types::failure::Failure;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::context::Context;
 use super::damaged_task::DamagedTask;
 use super::error::TaskError;
-use super::journal::{EXTENSION, TaskJournal};
+use super::free_work::FreeWork;
+use super::journal::EXTENSION;
 use super::memory::Memory;
 use super::new_task::NewTask;
-use super::own_work::OwnWork;
+use super::resume::resume;
 use super::stored_task::StoredTask;
-use super::submission::{find_agents, lease_inputs, prepare, store_inputs};
+use super::submission::{AgentSearch, find_agents, lease_inputs, prepare, store_inputs};
 use super::task::Task;
 use crate::attached::TokenId;
 use crate::executor::Executor;
@@ -39,7 +41,9 @@ const UNSETTLED_MAX: usize = 256;
 const PROGRAMS_MAX: usize = 32;
 /// The node remembers at most this many tasks, with at most this many parts in total. The oldest are forgotten first.
 const TASKS_MAX: usize = 1_000;
-const PARTS_MAX: usize = 50_000;
+const PARTS_MAX: usize = 120_000;
+/// Tasks that are unsettled or unread are kept beyond that number of parts, up to this one.
+const KEPT_PARTS_MAX: usize = 1_000_000;
 /// Outputs that no client has read are protected from eviction for this long after their task has ended.
 const UNREAD_MS: u64 = 7 * 24 * 3_600 * 1_000;
 
@@ -53,6 +57,8 @@ pub(crate) struct Tasks {
     turns: [tokio::sync::Mutex<()>; 256],
     /// Held from counting a token's programs until its new one is listed, so that no two get the last free place.
     program_admission: tokio::sync::Mutex<()>,
+    /// One permit is held for each submission that is admitted but not listed yet.
+    starting: Semaphore,
 }
 
 impl Tasks {
@@ -66,15 +72,22 @@ impl Tasks {
         let entries = DirBuilder::new().recursive(true).mode(0o700).create(dir).and_then(|()| fs::read_dir(dir));
         let paths = entries.map_err(|error| FileError::unwritten(dir, error))?.flatten().map(|entry| entry.path());
         let memory = Memory::open(dir)?;
-        let own_work = OwnWork::start(Arc::clone(&services));
-        let context =
-            Arc::new(Context { services, executor, verifier, memory, recent_failures: Mutex::default(), own_work });
+        let free_work = FreeWork::start(Arc::clone(&services), dir);
+        let context = Arc::new(Context {
+            services,
+            executor,
+            verifier,
+            memory,
+            recent_failures: Mutex::default(),
+            permits: Mutex::default(),
+            free_work,
+        });
         let mut tasks = BTreeMap::new();
         let mut damaged = BTreeMap::new();
         for path in paths.filter(|path| path.extension().is_some_and(|extension| extension == EXTENSION)) {
-            match TaskJournal::read(path.clone()) {
-                Ok((journal, submission, events)) => {
-                    let task = Task::new(&context, StoredTask::new(journal, submission, events));
+            match StoredTask::read(path.clone()) {
+                Ok(stored) => {
+                    let task = Task::new(&context, stored);
                     tasks.insert(task.0.task.id(), resume(task));
                 }
                 Err(error) => {
@@ -91,6 +104,7 @@ impl Tasks {
             damaged,
             turns: std::array::from_fn(|_| Default::default()),
             program_admission: tokio::sync::Mutex::default(),
+            starting: Semaphore::new(UNSETTLED_MAX),
         })
     }
 
@@ -106,12 +120,23 @@ impl Tasks {
             let taken = || TaskError::Conflict(format!("task id {} is already in use; choose a random id", spec.id));
             return if task.token() == new.token { Ok(task) } else { Err(taken()) };
         }
-        self.make_room()?;
+        if new.token.is_some() && matches!(spec.program, Program::Native(_)) {
+            return Err(TaskError::Invalid(
+                "a spending token cannot run native jobs; use the owner's token".to_owned(),
+            ));
+        }
+        let _starting = self.reserve_place(spec.id)?;
+        self.make_room(spec.parts.len())?;
         let fallback = new.has_free_fallback.then(|| new.clone().free_on(self.context.services.me()));
         match (self.start(new).await, fallback) {
             (Err(TaskError::Token(_) | TaskError::Funds(_)), Some(free)) => self.start(free).await,
             (started, _) => started,
         }
+    }
+
+    pub(crate) async fn retry(&self, task: &Task, request: RetryRequest) -> Result<TaskStatus, TaskError> {
+        let _starting = self.reserve_place(task.0.task.id())?;
+        task.retry(request).await
     }
 
     /// Stores a task with an unused id, charges its token, and starts it.
@@ -138,12 +163,13 @@ impl Tasks {
         };
         let dir = self.dir.clone();
         let tokens = self.context.services.tokens.clone();
+        let charge = submission.token;
         let stored = blocking(move || {
-            submission.token.map_or(Ok(()), |(token, amount)| tokens.charge(token, amount))?;
-            match TaskJournal::create(&dir, &submission) {
-                Ok(journal) => Ok(StoredTask::new(journal, submission, Vec::new())),
+            charge.map_or(Ok(()), |(token, amount)| tokens.charge(token, amount))?;
+            match StoredTask::create(&dir, submission) {
+                Ok(stored) => Ok(stored),
                 Err(error) => {
-                    submission.token.map_or(Ok(()), |(token, amount)| tokens.refund(token, amount))?;
+                    charge.map_or(Ok(()), |(token, amount)| tokens.refund(token, amount))?;
                     Err(TaskError::Unavailable(format!("cannot store the task: {error}")))
                 }
             }
@@ -174,7 +200,7 @@ impl Tasks {
     }
 
     pub(crate) async fn agent_price(&self, query: AgentQuery) -> Result<(Skill, Uftns), TaskError> {
-        let (agents, median) = find_agents(&self.context, query, &[], 0).await?;
+        let (agents, median) = find_agents(&self.context, query, AgentSearch::default()).await?;
         Ok((agents.skill.unwrap_or_default(), median))
     }
 
@@ -219,73 +245,48 @@ impl Tasks {
         )))
     }
 
-    /// Forgets the oldest settled tasks, and fails if too many are unsettled.
-    fn make_room(&self) -> Result<(), TaskError> {
-        let mut parts = 0;
-        let mut unsettled = 0;
+    /// Reserves a place among the unsettled tasks for the task `id`, until the permit is dropped.
+    fn reserve_place(&self, id: Hash) -> Result<SemaphorePermit<'_>, TaskError> {
+        let permit = self.starting.try_acquire().map_err(|_| TaskError::Full(UNSETTLED_MAX))?;
+        // A task is listed as unsettled before it returns its permit, so counting the permits first misses none.
+        let starting = UNSETTLED_MAX - self.starting.available_permits();
+        let others = self.list().into_iter().filter(|task| task.0.task.id() != id);
+        let unsettled = others.filter(|task| !task.0.task.record().is_settled()).count();
+        if starting + unsettled <= UNSETTLED_MAX { Ok(permit) } else { Err(TaskError::Full(UNSETTLED_MAX)) }
+    }
+
+    /// Forgets the oldest settled tasks, and fails if the others have too many parts.
+    fn make_room(&self, new_parts: usize) -> Result<(), TaskError> {
+        let mut parts = new_parts;
         for (newer, task) in self.list().into_iter().enumerate() {
             let stored = &task.0.task;
             let (is_settled, ended) = {
                 let record = stored.record();
                 (record.is_settled(), record.ended())
             };
-            parts += stored.submission.spec.parts.len();
-            if !is_settled {
-                unsettled += 1;
-            } else if newer + 1 >= TASKS_MAX || parts > PARTS_MAX {
+            let is_expired = ended.is_some_and(|ended| now().since_ms(ended) > UNREAD_MS);
+            let is_unread = !is_expired && stored.record().has_unread_outputs();
+            let size = stored.submission.spec.parts.len();
+            if is_settled && (newer + 1 >= TASKS_MAX || parts + size > PARTS_MAX && !is_unread) {
                 self.lock().remove(&stored.id());
                 stored.journal.remove();
-            } else if ended.is_some_and(|ended| now().since_ms(ended) > UNREAD_MS) {
+                continue;
+            }
+            if is_settled && is_expired {
                 stored.outputs().clear();
             }
+            parts += size;
         }
-        if unsettled < UNSETTLED_MAX { Ok(()) } else { Err(TaskError::Full(UNSETTLED_MAX)) }
+        if parts > KEPT_PARTS_MAX {
+            return Err(TaskError::Unavailable(format!(
+                "running and unread tasks would have {parts} parts, but the limit is {KEPT_PARTS_MAX}; wait for a \
+                 task, or read one with `mesh30k task result`"
+            )));
+        }
+        Ok(())
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Hash, Task>> {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// Puts a stored task's results back into the cache, and starts its driver unless it is settled.
-fn resume(task: Task) -> Task {
-    let context = &task.0.context;
-    let stored = &task.0.task;
-    let submission = &stored.submission;
-    let record = stored.record().clone();
-    for (part, result) in record.results() {
-        if let Some(job) = submission.job(part) {
-            context.memory.remember(job.hash(), result, submission.verify(), submission.at);
-        }
-    }
-    // The job for which an agent made a call did not survive the restart. Neither did the knowledge of which parts an
-    // agent has started.
-    let options = &submission.spec.options;
-    if (!options.callers.is_empty() || options.at_most_once) && record.ended().is_none() {
-        stored.log(Event::Cancelling);
-    }
-    let resumed = task.clone();
-    spawn("task-resume", async move {
-        let context = Arc::clone(&resumed.0.context);
-        let stored = Arc::clone(&resumed.0.task);
-        let is_settled = record.is_settled();
-        let has_unread_outputs = !record.is_read();
-        if has_unread_outputs {
-            let leases = blocking(move || {
-                let blobs = &context.services.blobs;
-                let me = context.services.me();
-                record
-                    .results()
-                    .filter_map(|(part, result)| Some((part, blobs.get(me, &result.output)?)))
-                    .collect::<Vec<_>>()
-            });
-            let leases = leases.await;
-            stored.outputs().extend(leases);
-        }
-        if !is_settled {
-            // A missing input fails the task when its part is attempted.
-            resumed.start(lease_inputs(&resumed.0.context, &stored.submission.spec).await.unwrap_or_default());
-        }
-    });
-    task
 }

@@ -1,0 +1,44 @@
+//! The state that a driver shares with one of its attempts.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use mesh30k_tasks_core::dispatch::Phase;
+use mesh30k_types::failure::Failure;
+use tokio::sync::Notify;
+
+/// Carries an attempt's phase to the driver, and a request for its withdrawal back.
+#[derive(Default)]
+pub(super) struct AttemptState {
+    pub(super) withdrawal: Notify,
+    observed: Mutex<Observed>,
+}
+
+#[derive(Default)]
+struct Observed {
+    phase: Phase,
+    obstacle: Option<Failure>,
+}
+
+impl AttemptState {
+    pub(super) fn phase(&self) -> Phase {
+        self.lock().phase
+    }
+
+    pub(super) fn set_phase(&self, phase: Phase) {
+        self.lock().phase = phase;
+    }
+
+    /// Returns why a finished run's output could not be stored yet.
+    pub(super) fn obstacle(&self) -> Option<Failure> {
+        let observed = self.lock();
+        observed.obstacle.clone().filter(|_| observed.phase == Phase::Collecting)
+    }
+
+    pub(super) fn set_obstacle(&self, obstacle: Failure) {
+        self.lock().obstacle = Some(obstacle);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Observed> {
+        self.observed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
