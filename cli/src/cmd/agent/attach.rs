@@ -18,6 +18,7 @@ use super::runner::{self, Parent};
 use super::tools::ToolServer;
 use super::{checks, save, trial};
 use crate::exit::UsageError;
+use crate::output::note;
 use crate::render::Output;
 use crate::session::Session;
 use crate::when::{SECOND_MS, Span};
@@ -25,6 +26,8 @@ use crate::when::{SECOND_MS, Span};
 /// Lease duration with `--manual`. It is long because a user who calls the API by hand sends no heartbeats.
 const MANUAL_LEASE_MS: u64 = 600_000;
 const TRIAL_INPUT: &str = "Say hello in five words.";
+const PRIVATE_DIRECTORIES: &str = "With several slots, each task runs in a new temporary directory. Files and folders \
+                                   that exist here are linked into it and stay shared. New ones are deleted.";
 
 /// Arguments of `mesh30k agent attach`.
 #[derive(Args)]
@@ -120,6 +123,9 @@ impl Attach {
         // A person is asked a trial question only on request. A tool could have effects.
         let has_trial = !self.no_trial && !definition.person && !definition.mcp;
         let input = self.trial.or_else(|| has_trial.then(|| TRIAL_INPUT.to_owned()));
+        if definition.has_concurrent_runs() {
+            note(PRIVATE_DIRECTORIES);
+        }
         if self.manual {
             attach_manual(session, name, &definition)
         } else if self.save {

@@ -195,6 +195,11 @@ impl Definition {
         Ok(found.map(|program| program.with_environment(self.environment.clone())))
     }
 
+    /// Returns whether several processes of the program can run at once, each for one job.
+    pub(super) fn has_concurrent_runs(&self) -> bool {
+        !self.command.is_empty() && !self.resident && !self.mcp && self.slots.is_some_and(|slots| slots > 1)
+    }
+
     /// Looks up the model on its server, if the agent is a model.
     pub(super) fn find_model(&self) -> Result<Option<Found>> {
         let look_up = |wanted| Found::look_up(wanted, self.server.as_deref(), self.api_key()?.as_deref());
@@ -254,6 +259,7 @@ impl Definition {
             checks: super::checks::parse(&self.block, &self.flag)?,
             spend_uftns: spend.unwrap_or_default(),
             model,
+            fingerprint: None,
         })
     }
 }

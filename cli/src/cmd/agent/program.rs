@@ -1,31 +1,34 @@
 //! Subprocess backend: runs a program once per job, with the input on stdin and the result on stdout.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::{self, Read, Write as _};
 use std::num::NonZeroU8;
-use std::os::unix::process::CommandExt as _;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 use std::{env, thread};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use mesh30k_api::tokens::API_TOKEN_VARIABLE;
 use mesh30k_api::work::{DoneRequest, FailRequest, STATE_BYTES_MAX, STDERR_BYTES_MAX};
 use mesh30k_client::ssh_agent::SOCKET_VARIABLE;
 use mesh30k_keys::keystore::PASSPHRASE_VARIABLE;
+use mesh30k_ledger::types::Hash;
 use mesh30k_platform::process::own_executable;
 use mesh30k_runtime::supervise::die_with_parent;
-use mesh30k_tasks::attached::contains_token;
+use mesh30k_tasks::attached::{contains_token, one_line};
 use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Offer, OfferKind};
+use mesh30k_types::output::Exit;
 use rustix::fs::{Access, access};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid};
 
 use super::attempt::{Answer, Attempt, Backend, keep_tail, permanent_failure, retryable_failure};
+use super::job_dir::JobDir;
 use super::model::API_KEY_VARIABLE;
 use super::reaper::GRACE;
-use super::state_file::StateFile;
 use crate::cmd::node::mcp::TOKEN_VARIABLE;
 use crate::exit::UsageError;
 
@@ -33,6 +36,10 @@ use crate::exit::UsageError;
 const REAPER_ARGUMENTS: [&str; 3] = ["agent", "reaper", "--"];
 /// Maximum time for the reaper to stop a program and its descendants.
 const STOP_MAX: Duration = GRACE.saturating_add(Duration::from_secs(3));
+/// How long the stderr pipe of a stopped program may take to close.
+const STDERR_WAIT: Duration = Duration::from_millis(200);
+/// A fingerprint covers this much of each file, because an argument may name a large model.
+const FINGERPRINT_BYTES_MAX: u64 = 16 << 20;
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Environment variable that holds the job's idempotency key. The key stays the same across retries.
 const KEY_VARIABLE: &str = "MESH30K_WORK_KEY";
@@ -45,13 +52,15 @@ pub(super) struct Program {
     environment: BTreeMap<String, String>,
     /// The executable of the reaper. Unit tests run a program without one.
     reaper: Option<PathBuf>,
+    /// If set, each run has its own working directory, with links to the entries of this one.
+    mirrored: Option<PathBuf>,
 }
 
 /// The result of a program run that was not cancelled.
 struct Run {
     status: ExitStatus,
     printed: Printed,
-    state: StateFile,
+    dir: JobDir,
 }
 
 #[derive(Default)]
@@ -73,14 +82,23 @@ const ENDS: usize = 3;
 impl Backend for Program {
     fn answer(&self, offer: &Offer, attempt: &Attempt) -> Answer {
         let mut run = self.run(offer, attempt)?;
-        // Retry only once. If the input crashes the program every time, another agent should try it.
-        if run.status.code().is_none() && !offer.at_most_once {
+        // A kill from outside need not be the input's fault, so the program gets a second try.
+        if run.status.signal().is_some_and(is_external) && !offer.at_most_once {
             attempt.log(format!("the program was terminated by {}; restarting it\n", run.status).as_bytes());
             run = self.run(offer, attempt)?;
         }
-        let Run { status, printed: Printed { stdout, stderr }, state } = run;
-        let code = status.code().and_then(|code| u8::try_from(code).ok());
-        let code = code.ok_or_else(|| retryable_failure(format!("the program was terminated by {status}")))?;
+        let Run { status, printed: Printed { stdout, mut stderr }, dir } = run;
+        let code = match (status.code().map(u8::try_from), status.signal().map(u8::try_from)) {
+            (Some(Ok(code)), _) => code,
+            // An exit code would tell the caller of an at-most-once job that its outcome is known.
+            (_, Some(Ok(signal))) if !offer.at_most_once => {
+                let exit = Exit::Signal(signal);
+                let separator = if stderr.last().is_none_or(|last| *last == b'\n') { "" } else { "\n" };
+                keep_tail(&mut stderr, format!("{separator}the program {exit}\n").as_bytes(), STDERR_BYTES_MAX);
+                exit.code()
+            }
+            _ => return Err(retryable_failure(format!("the program was terminated by {status}"))),
+        };
         if let exit_code @ Some(_) = NonZeroU8::new(code) {
             return Err(FailRequest { exit_code, ..permanent_failure(String::from_utf8_lossy(&stderr)) });
         }
@@ -88,9 +106,34 @@ impl Backend for Program {
         let unfit = |_| {
             retryable_failure(format!("the program's state file must be UTF-8 text of at most {STATE_BYTES_MAX} bytes"))
         };
-        *attempt.state() = state.read().map_err(unfit)?;
+        *attempt.state() = dir.read_state().map_err(unfit)?;
         Ok(DoneRequest { output, usage: None })
     }
+}
+
+/// Returns whether a signal usually comes from another process, and not from a fault of the program.
+fn is_external(signal: i32) -> bool {
+    [Signal::KILL, Signal::TERM, Signal::INT, Signal::HUP].map(Signal::as_raw).contains(&signal)
+}
+
+/// Adds what a stopped program last wrote to stderr, which often tells where it hung.
+fn with_last_stderr_line(mut failure: FailRequest, ends: &Receiver<Ended>) -> FailRequest {
+    while let Ok(ended) = ends.recv_timeout(STDERR_WAIT) {
+        if let Ended::Stderr(tail) = ended
+            && let Some(line) = String::from_utf8_lossy(&tail).trim_end().lines().next_back()
+        {
+            failure.reason = format!("{} (stderr: {})", failure.reason, one_line(line));
+        }
+    }
+    failure
+}
+
+/// Hashes a file's size and its first [`FINGERPRINT_BYTES_MAX`] bytes.
+fn hash_file(path: &Path) -> Result<Hash> {
+    let file = File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let mut bytes = file.metadata()?.len().to_le_bytes().to_vec();
+    file.take(FINGERPRINT_BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(Hash::of(&bytes))
 }
 
 /// Returns a program's stdout as the answer to an event: non-empty text without trailing newlines.
@@ -111,6 +154,7 @@ impl Program {
             arguments: arguments.to_vec(),
             environment: BTreeMap::new(),
             reaper: Some(own_executable()?),
+            mirrored: None,
         })
     }
 
@@ -132,6 +176,27 @@ impl Program {
         Self { environment, ..self }
     }
 
+    /// Gives each run its own working directory that mirrors `home`, so that concurrent runs share no new files.
+    pub(super) fn with_private_directories(mut self, home: PathBuf) -> Self {
+        // The mirror has another parent directory.
+        for word in self.arguments.iter_mut().chain([&mut self.path]).filter(|word| word.starts_with("../")) {
+            *word = home.join(&*word).display().to_string();
+        }
+        Self { mirrored: Some(home), ..self }
+    }
+
+    /// Hashes the program's file and its arguments. An argument that names a file, such as a script, counts by its content,
+    /// so the fingerprint does not depend on where a member keeps its files.
+    pub(super) fn fingerprint(&self) -> Result<Hash> {
+        let mut hashes = hash_file(&Self::locate(&self.path)?)?.0.to_vec();
+        for argument in &self.arguments {
+            let path = Path::new(argument);
+            let hash = if path.is_file() { hash_file(path)? } else { Hash::of(argument.as_bytes()) };
+            hashes.extend(hash.0);
+        }
+        Ok(Hash::of(&hashes))
+    }
+
     /// Builds the command that starts the program under a reaper, in a new process group. The program does not inherit
     /// the passphrase or any variable that contains an API token. It is stopped if the spawning thread exits.
     pub(super) fn command(&self) -> Command {
@@ -149,12 +214,18 @@ impl Program {
     }
 
     fn run(&self, offer: &Offer, attempt: &Attempt) -> Result<Run, FailRequest> {
-        let state = StateFile::create(&attempt.state());
-        let state = state.map_err(|error| {
+        let dir = JobDir::create(&attempt.state());
+        let dir = dir.map_err(|error| {
             retryable_failure(format!("cannot write the agent's state to a temporary file: {error}"))
         })?;
         let mut command = self.command();
-        command.env(KEY_VARIABLE, offer.key.to_string()).env(STATE_VARIABLE, state.path());
+        command.env(KEY_VARIABLE, offer.key.to_string()).env(STATE_VARIABLE, dir.state_file());
+        if let Some(home) = &self.mirrored {
+            let work_dir = dir.mirror(home);
+            let work_dir =
+                work_dir.map_err(|error| retryable_failure(format!("cannot create a working directory: {error}")))?;
+            command.current_dir(&work_dir).env("PWD", &work_dir);
+        }
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child =
             command.spawn().map_err(|error| retryable_failure(format!("cannot start the program: {error}")))?;
@@ -162,7 +233,7 @@ impl Program {
         let printed = collect(&mut child, &ends, attempt);
         let status =
             stop(&mut child).map_err(|error| retryable_failure(format!("cannot wait for the program: {error}")))?;
-        Ok(Run { status, printed: printed?, state })
+        Ok(Run { status, printed: printed.map_err(|failure| with_last_stderr_line(failure, &ends))?, dir })
     }
 }
 
@@ -245,7 +316,7 @@ fn kill_group(child: &mut Child) {
 
 #[cfg(test)]
 mod tests {
-    use mesh30k_ledger::types::{Hash, SpanMs};
+    use mesh30k_ledger::types::SpanMs;
 
     use super::super::attempt::ask;
     use super::*;
@@ -276,6 +347,38 @@ mod tests {
         let failed = answer(OfferKind::Task, "seq 9999 >&2; echo a; exit 3").unwrap_err();
         assert_eq!((failed.exit_code, failed.retry), (NonZeroU8::new(3), false));
         assert!(failed.reason.len() == STDERR_BYTES_MAX && failed.reason.ends_with("9998\n9999\n"), "{failed:?}");
+    }
+
+    #[test]
+    fn crash_is_the_failure_of_its_input_and_runs_once() {
+        let home = tempfile::tempdir().unwrap();
+        let runs = home.path().join("runs");
+        let script = format!("ulimit -c 0; echo >> {}; printf oops >&2; kill -SEGV $$", runs.display());
+        let failed = answer(OfferKind::Task, &script).unwrap_err();
+        assert_eq!((failed.exit_code, failed.retry), (NonZeroU8::new(139), false));
+        assert_eq!(failed.reason, "oops\nthe program was killed by SIGSEGV\n");
+        assert_eq!(std::fs::read(runs).unwrap().len(), 1);
+    }
+
+    #[test]
+    fn private_directory_keeps_relative_paths_and_hides_new_files() {
+        let home = tempfile::tempdir().unwrap();
+        std::fs::write(home.path().join("script"), "cat >> scratch; cat scratch").unwrap();
+        let program = shell("sh script").with_private_directories(home.path().to_owned());
+        for input in ["1", "2"] {
+            assert_eq!(ask(&program, input, 60_000), Ok(input.to_owned()));
+        }
+    }
+
+    #[test]
+    fn fingerprint_depends_on_content_and_not_on_location() {
+        let [first, moved, changed] = ["v1", "v1", "v2"].map(|content| {
+            let script = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&script, content).unwrap();
+            shell(script.path().to_str().unwrap()).fingerprint().unwrap()
+        });
+        assert!(first == moved && first != changed);
+        assert_ne!(shell("echo 1").fingerprint().unwrap(), shell("echo 2").fingerprint().unwrap());
     }
 
     #[test]
@@ -316,7 +419,8 @@ mod tests {
         for (script, limit_ms, words, retry) in [
             ("yes; sleep 600", 60_000, "more than 2097152 bytes", false),
             ("head -c 1048577 /dev/zero > $MESH30K_WORK_STATE; echo a", 60_000, "1048576 bytes", true),
-            ("printf hal; kill -9 $$", 60_000, "signal", true),
+            ("printf hal; kill -9 $$", 60_000, "SIGKILL", false),
+            ("echo stuck >&2; sleep 600", 1_000, "(stderr: stuck)", true),
             ("echo a; sleep 600", 200, "no answer within", true),
         ] {
             let failed = ask(&shell(script), "", limit_ms).unwrap_err();

@@ -22,6 +22,7 @@ use super::resident::Resident;
 use super::serve::Server;
 use super::tools::ToolServer;
 use super::trial;
+use crate::output::note;
 use crate::render::{Output, announce, emit};
 use crate::session::Session;
 
@@ -67,6 +68,10 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, p
     let kind = owner.status()?.kind;
     let found = definition.find_model()?;
     let mut declared = definition.declaration(name, kind, found.as_ref())?;
+    declared.fingerprint = definition.program()?.and_then(|program| {
+        // A program can be executable without being readable.
+        program.fingerprint().inspect_err(|error| note(format_args!("The agent has no fingerprint: {error:#}"))).ok()
+    });
     let tools = start_tools(name, definition, &owner)?;
     declared.tools = tools.as_deref().map(ToolServer::tools).unwrap_or_default();
     let backend = backend(definition, found, tools.clone(), &parent)?;
@@ -158,6 +163,10 @@ fn backend(
         return Ok(Box::new(Model::new(found)));
     }
     Ok(match (definition.program()?, parent) {
+        (Some(program), _) if definition.has_concurrent_runs() => {
+            let home = std::env::current_dir().context("cannot read the working directory")?;
+            Box::new(program.with_private_directories(home))
+        }
         (Some(program), _) => Box::new(program),
         (None, Parent::User { .. }) => Box::new(Person::at_terminal()),
         (None, Parent::Node) => Box::new(Person::without_terminal()),

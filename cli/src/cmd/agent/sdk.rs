@@ -1,6 +1,6 @@
-//! `mesh30k agent sdk`: the Python package as a single file.
+//! `mesh30k agent sdk`: the part of the Python package that agents use, as a single file.
 
-/// The package's modules. Each comes after those that it uses when it is loaded.
+/// The modules for agents. Each comes after those that it uses when it is loaded.
 const MODULES: [&str; 6] = [
     include_str!("../../../sdk/mesh30k/__init__.py"),
     include_str!("../../../sdk/mesh30k/_errors.py"),
@@ -14,7 +14,10 @@ const MODULES: [&str; 6] = [
 pub(super) fn single_file() -> String {
     let mut file = String::new();
     for (number, module) in MODULES.iter().enumerate() {
-        let is_dropped = |line: &str| line.starts_with("from .") || number > 0 && line.starts_with("from __future__");
+        let is_dropped = |line: &str| {
+            let needs_package = line.starts_with("from .") || line.starts_with("__all__ +=");
+            needs_package || number > 0 && line.starts_with("from __future__")
+        };
         file.extend(module.split_inclusive('\n').filter(|line| !is_dropped(line)).chain(["\n"]));
     }
     file

@@ -239,6 +239,7 @@ impl Attachment {
             checks: self.registration.declared.checks.clone().into(),
             breaker: self.breaker.describe(now_us),
             tools: self.registration.declared.tools.len(),
+            fingerprint: self.registration.declared.fingerprint,
         }
     }
 
@@ -270,6 +271,7 @@ mod tests {
 
     fn person() -> Attachment {
         let declared = Declaration {
+            fingerprint: None,
             model: None,
             tools: Vec::new(),
             checks: Default::default(),

@@ -61,7 +61,7 @@ impl Attached {
 
     /// Returns a checking agent's reply to each text.
     async fn ask(&self, question: &AgentCheck, callers: &[AgentId]) -> Result<Vec<Vec<u8>>, NoReply> {
-        let (agent, executor) = self.present(question.agent).zip(self.executor()).ok_or(NoReply::Absent)?;
+        let (agent, kill_switch) = self.present(question.agent).zip(self.kill_switch()).ok_or(NoReply::Absent)?;
         let deadline = Some(TimeMs(wall_ms()).plus_ms(AGENT_TIMEOUT.as_secs() * 1_000));
         let reply = |text: Vec<u8>| async move {
             // No check applies to this job's answer, so checking agents cannot form a loop.
@@ -71,7 +71,7 @@ impl Attached {
         };
         tokio::select! {
             biased;
-            _ = executor.stopped(agent) => Err(NoReply::Stopped),
+            _ = kill_switch.stopped(agent) => Err(NoReply::Stopped),
             replies = timeout(AGENT_TIMEOUT, try_join_all(question.texts.iter().cloned().map(reply))) => match replies {
                 Ok(Ok(replies)) => Ok(replies),
                 Ok(Err(WorkError::Absent)) => Err(NoReply::Absent),

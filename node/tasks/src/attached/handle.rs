@@ -29,7 +29,7 @@ use super::pending::Pending;
 use super::supervision::Absence;
 use super::tokens::{TokenId, id_of};
 use crate::checkpoints::Checkpoints;
-use crate::executor::Executor;
+use crate::kill_switch::KillSwitch;
 
 /// Interval between checks for an expired lease.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -46,8 +46,8 @@ struct Shared {
     /// The next lease id. It is initialised from the wall clock, so that ids are not reused after a restart.
     next_lease: AtomicU64,
     changes: watch::Sender<()>,
-    /// Knows the freezes, which also stop checking agents. The reference is weak because the executor holds this value.
-    executor: OnceLock<Weak<Executor>>,
+    /// Knows the freezes, which also stop checking agents. The reference is weak because this value must not keep the mesh alive.
+    kill_switch: OnceLock<Weak<KillSwitch>>,
 }
 
 /// A guard for a long poll in progress. If the connection breaks, the guard is dropped with `is_answered` still false.
@@ -72,19 +72,19 @@ impl Attached {
             checkpoints,
             next_lease,
             changes: watch::Sender::new(()),
-            executor: OnceLock::new(),
+            kill_switch: OnceLock::new(),
         }))
     }
 
-    pub(crate) fn set_executor(&self, executor: &Arc<Executor>) {
-        self.0.executor.get_or_init(|| Arc::downgrade(executor));
+    pub(crate) fn set_kill_switch(&self, kill_switch: &Arc<KillSwitch>) {
+        self.0.kill_switch.get_or_init(|| Arc::downgrade(kill_switch));
     }
 
-    pub(super) fn executor(&self) -> Option<Arc<Executor>> {
-        self.0.executor.get()?.upgrade()
+    pub(super) fn kill_switch(&self) -> Option<Arc<KillSwitch>> {
+        self.0.kill_switch.get()?.upgrade()
     }
 
-    pub(super) fn changes(&self) -> &watch::Sender<()> {
+    pub(crate) fn changes(&self) -> &watch::Sender<()> {
         &self.0.changes
     }
 

@@ -3,7 +3,7 @@
 //! A login token lets a browser act for the owner until it expires. A spending token can spend from the node's account,
 //! up to a limit. An attached agent that may spend has the same kind of limit under its name, without a secret.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,6 +12,7 @@ use mesh30k_api::tokens::{LoginAnswer, OWNER_TOKEN_FILE, OwnerToken, TokenReques
 use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_types::agent_name::AgentName;
+use serde::{Deserialize, Serialize};
 
 /// A token is this prefix, followed by `SECRET_BYTES` random bytes in hexadecimal.
 const PREFIX: &str = "m30k_";
@@ -28,7 +29,25 @@ const LOGIN_MS: u64 = 7 * 24 * 3_600_000;
 /// The hash of a token. Tokens are looked up and compared by this hash.
 pub type TokenId = Hash;
 
-type Spenders = BTreeMap<TokenId, TokenRow>;
+/// Identifies a charge by its task's id and time of submission, because a client may reuse a forgotten id.
+pub(crate) type ChargeId = (Hash, TimeMs);
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Spender {
+    #[serde(flatten)]
+    row: TokenRow,
+    /// The refunded charges whose tasks may not be settled on disk.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    refunded: BTreeSet<ChargeId>,
+}
+
+impl Spender {
+    const fn new(name: AgentName, limit_uftns: Uftns) -> Self {
+        Self { row: TokenRow { name, limit_uftns, spent_uftns: Uftns::ZERO }, refunded: BTreeSet::new() }
+    }
+}
+
+type Spenders = BTreeMap<TokenId, Spender>;
 /// The login tokens and their expiry times, oldest first.
 type Logins = Vec<(TokenId, TimeMs)>;
 
@@ -162,13 +181,13 @@ impl Tokens {
     /// Returns a spending token's name, limit and amount spent.
     #[must_use]
     pub fn row(&self, id: TokenId) -> Option<TokenRow> {
-        self.spenders().get(&id).copied()
+        self.spenders().get(&id).map(|it| it.row)
     }
 
     /// Returns all spending tokens, sorted by name.
     #[must_use]
     pub fn rows(&self) -> Vec<TokenRow> {
-        let mut rows: Vec<TokenRow> = self.spenders().values().copied().collect();
+        let mut rows: Vec<TokenRow> = self.spenders().values().map(|it| it.row).collect();
         rows.sort_by_key(|row| row.name);
         rows
     }
@@ -180,10 +199,10 @@ impl Tokens {
     pub fn create(&self, TokenRequest { name, limit_uftns }: TokenRequest) -> Result<String, TokenError> {
         let token = fresh()?;
         self.change(|spenders| {
-            if spenders.values().any(|row| row.name == name) {
+            if spenders.values().any(|it| it.row.name == name) {
                 return Err(TokenError::Taken(name));
             }
-            spenders.insert(id_of(&token), TokenRow { name, limit_uftns, spent_uftns: Uftns::ZERO });
+            spenders.insert(id_of(&token), Spender::new(name, limit_uftns));
             if spenders.len() > TOKENS_MAX { Err(TokenError::TooMany) } else { Ok(()) }
         })?;
         Ok(token)
@@ -206,10 +225,10 @@ impl Tokens {
             return Ok(());
         }
         self.change(|spenders| {
-            if spenders.iter().any(|(other, row)| row.name == name && *other != id) {
+            if spenders.iter().any(|(other, it)| it.row.name == name && *other != id) {
                 return Err(TokenError::Taken(name));
             }
-            let row = spenders.entry(id).or_insert(TokenRow { name, limit_uftns, spent_uftns: Uftns::ZERO });
+            let row = &mut spenders.entry(id).or_insert_with(|| Spender::new(name, limit_uftns)).row;
             row.limit_uftns = limit_uftns;
             if spenders.len() > TOKENS_MAX { Err(TokenError::TooMany) } else { Ok(()) }
         })
@@ -221,7 +240,7 @@ impl Tokens {
     /// Returns [`TokenError`] if the token is unknown or the change cannot be saved.
     pub fn revoke(&self, name: AgentName) -> Result<(), TokenError> {
         self.change(|spenders| {
-            let id = *spenders.iter().find(|(_, row)| row.name == name).ok_or(TokenError::Unknown)?.0;
+            let id = *spenders.iter().find(|(_, it)| it.row.name == name).ok_or(TokenError::Unknown)?.0;
             spenders.remove(&id);
             Ok(())
         })
@@ -237,7 +256,7 @@ impl Tokens {
             return Ok(());
         }
         self.change(|spenders| {
-            let row = spenders.get_mut(&id).ok_or(TokenError::Unknown)?;
+            let row = &mut spenders.get_mut(&id).ok_or(TokenError::Unknown)?.row;
             row.spent_uftns = spent_after(row, wanted)?;
             Ok(())
         })
@@ -263,10 +282,28 @@ impl Tokens {
             return Ok(());
         }
         self.change(|spenders| {
-            let row = spenders.get_mut(&id).ok_or(TokenError::Unknown)?;
+            let row = &mut spenders.get_mut(&id).ok_or(TokenError::Unknown)?.row;
             row.spent_uftns = Uftns(row.spent_uftns.0.saturating_sub(amount.0));
             Ok(())
         })
+    }
+
+    /// Like [`Self::refund`], but a repetition has no effect until [`Self::forget_refund`].
+    pub(crate) fn refund_once(&self, id: TokenId, charge: ChargeId, amount: Uftns) -> Result<(), TokenError> {
+        self.change(|spenders| {
+            let Spender { row, refunded } = spenders.get_mut(&id).ok_or(TokenError::Unknown)?;
+            if refunded.insert(charge) {
+                row.spent_uftns = Uftns(row.spent_uftns.0.saturating_sub(amount.0));
+            }
+            Ok(())
+        })
+    }
+
+    /// Forgets a refund that will not be repeated. The next change saves that.
+    pub(crate) fn forget_refund(&self, id: TokenId, charge: ChargeId) {
+        if let Some(spender) = self.spenders().get_mut(&id) {
+            spender.refunded.remove(&charge);
+        }
     }
 
     /// Applies a change. It takes effect only after it has been written to disk.
@@ -304,6 +341,20 @@ mod tests {
         assert_eq!(valid(now), [false, false, true]);
         open().log_out(None).unwrap();
         assert_eq!(valid(now), [false; 3]);
+    }
+
+    #[test]
+    fn refund_that_is_repeated_after_a_restart_counts_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Tokens::open(dir.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
+        let name = "poet".parse().unwrap();
+        let id = Tokens::of_agent(name);
+        open().set_agent_limit(name, Uftns(10)).unwrap();
+        open().charge(id, Uftns(9)).unwrap();
+        for (submitted_ms, spent) in [(1, 7), (1, 7), (2, 5)] {
+            open().refund_once(id, (Hash::ZERO, TimeMs(submitted_ms)), Uftns(2)).unwrap();
+            assert_eq!(open().row(id).unwrap().spent_uftns, Uftns(spent));
+        }
     }
 
     #[test]
