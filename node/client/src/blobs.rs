@@ -12,20 +12,25 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use mesh30k_api::blobs::{BlobFetch, BlobList, BlobPin, BlobRefs, BlobRow};
 use mesh30k_ledger::types::{Hash, NodeId};
-use mesh30k_types::blob::BlobRef;
+use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use ureq::http::StatusCode;
 use ureq::{AsSendBody, SendBody};
 
-use self::directory::Directory;
-use crate::{ApiClient, ClientError};
+pub use self::directory::{Directory, LocalEntry, LocalTree, Selection};
+use crate::{ApiClient, ClientError, in_parallel};
 
 /// Maximum number of blobs per request that asks which ones the node lacks.
 const BATCH_MAX: usize = 10_000;
+/// Number of concurrent uploads. The HTTP client keeps this many idle connections to a node.
+const UPLOADS_MAX: usize = 3;
+/// A file up to this size is sent from memory, which takes fewer system calls than a stream.
+const SMALL_FILE_BYTES_MAX: u64 = 1 << 20;
 
 impl ApiClient {
     /// Stores `bytes` on the node.
@@ -35,6 +40,31 @@ impl ApiClient {
     pub fn put_blob_bytes(&self, bytes: &[u8]) -> Result<BlobRef, ClientError> {
         let blob = BlobRef::of(bytes);
         if self.missing_blobs(vec![blob])?.is_empty() { Ok(blob) } else { self.upload(bytes) }
+    }
+
+    /// Stores many blobs, with far fewer round trips than [`Self::put_blob_bytes`]. Returns their names in order.
+    ///
+    /// # Errors
+    /// Fails if the node is unreachable or has no room.
+    pub fn put_blob_batch(&self, contents: &[Vec<u8>]) -> Result<Vec<BlobRef>, ClientError> {
+        let blobs: Vec<BlobRef> = contents.iter().map(|bytes| BlobRef::of(bytes)).collect();
+        let sources = blobs.iter().copied().zip(contents).collect();
+        self.put_missing(&sources, |_, bytes| self.upload(bytes.as_slice()).map(drop))?;
+        Ok(blobs)
+    }
+
+    /// Stores the files of `tree`, but not its listing. Returns the entries of that listing.
+    ///
+    /// # Errors
+    /// Same as [`Self::put_blob_file`].
+    pub fn put_blob_files(&self, tree: &LocalTree) -> Result<BTreeMap<String, TreeEntry>, ClientError> {
+        let entries = hash_entries(tree)?;
+        let files = tree.values().zip(entries.values()).filter_map(|(local, entry)| match local {
+            LocalEntry::File(path) => Some((entry.content()?, path.as_path())),
+            LocalEntry::Directory => None,
+        });
+        self.put_files(&files.collect())?;
+        Ok(entries)
     }
 
     /// Stores everything that `reader` returns. The hash is not known in advance, so the upload is never skipped.
@@ -56,19 +86,19 @@ impl ApiClient {
             return self.put_blob_stream(&mut file);
         }
         let blob = hash_file(file).map_err(file_error(path))?;
-        self.put_files(&BTreeMap::from([(blob, path.to_owned())])).map(|()| blob)
+        self.put_files(&BTreeMap::from([(blob, path)])).map(|()| blob)
     }
 
     /// Stores a directory with all its files, and returns the name of its listing.
     ///
-    /// Permissions and times are not stored. A symbolic link is stored as a copy of its target.
+    /// Of the metadata, only the executable bit is stored. A symbolic link is stored as a copy of its target.
     ///
     /// # Errors
     /// Also fails for a special file, a name that is not UTF-8, and a link that leads out of the directory or in a cycle.
     pub fn put_blob_directory(&self, path: &Path) -> Result<BlobRef, ClientError> {
-        let Directory { listing, files } = Directory::read(path)?;
-        self.put_files(&files)?;
-        self.put_blob_bytes(&listing)
+        let directory = Directory::read(path, &Selection::default())?;
+        let tree = Tree::new(self.put_blob_files(&directory.entries)?).map_err(file_error(path))?;
+        self.put_blob_bytes(&tree.to_bytes())
     }
 
     /// Sends a GET request and returns the response body as a stream, or `None` for status 204.
@@ -145,15 +175,46 @@ impl ApiClient {
         self.post(&format!("/v1/blobs/{hash}/remove"), &())
     }
 
-    fn put_files(&self, files: &BTreeMap<BlobRef, PathBuf>) -> Result<(), ClientError> {
-        for batch in files.keys().copied().collect::<Vec<_>>().chunks(BATCH_MAX) {
-            for (blob, path) in self.missing_blobs(batch.to_vec())?.iter().filter_map(|blob| files.get_key_value(blob))
-            {
-                let mut content = File::open(path).map_err(file_error(path))?.take(blob.size);
-                if self.put_blob_stream(&mut content)? != *blob {
-                    return Err(file_error(path)("the file changed during the upload; try again"));
-                }
-            }
+    fn put_files(&self, files: &BTreeMap<BlobRef, &Path>) -> Result<(), ClientError> {
+        let mut result = self.put_missing(files, |blob, path| self.upload_file(blob, path));
+        // The node knows only hashes, so its refusal cannot name a file.
+        if let Err(ClientError::Refused(problem)) = &mut result
+            && problem.status == StatusCode::CONFLICT.as_u16()
+            && let Some((blob, path)) = files.iter().max_by_key(|(blob, _)| blob.size)
+        {
+            let others = if files.len() > 1 { " and the smaller files" } else { "" };
+            problem.detail =
+                format!("cannot store {} ({} bytes){others}: {}", path.display(), blob.size, problem.detail);
+        }
+        result
+    }
+
+    fn upload_file(&self, blob: BlobRef, path: &Path) -> Result<(), ClientError> {
+        let mut content = File::open(path).map_err(file_error(path))?.take(blob.size);
+        let stored = if blob.size <= SMALL_FILE_BYTES_MAX {
+            let mut bytes = Vec::with_capacity(blob.size as usize);
+            content.read_to_end(&mut bytes).map_err(file_error(path))?;
+            self.upload(bytes.as_slice())?
+        } else {
+            self.put_blob_stream(&mut content)?
+        };
+        if stored == blob { Ok(()) } else { Err(file_error(path)("the file changed during the upload; try again")) }
+    }
+
+    /// Calls `upload`, concurrently, for each of `sources` that the node lacks.
+    fn put_missing<S: Sync>(
+        &self,
+        sources: &BTreeMap<BlobRef, S>,
+        upload: impl Fn(BlobRef, &S) -> Result<(), ClientError> + Sync,
+    ) -> Result<(), ClientError> {
+        let blobs: Vec<BlobRef> = sources.keys().copied().collect();
+        for batch in blobs.chunks(BATCH_MAX) {
+            let missing = self.missing_blobs(batch.to_vec())?;
+            let missing: Vec<_> = missing.iter().filter_map(|blob| sources.get_key_value(blob)).collect();
+            let shares: Vec<_> = missing.chunks(missing.len().div_ceil(UPLOADS_MAX).max(1)).collect();
+            let results =
+                in_parallel(&shares, |share| share.iter().try_for_each(|&(blob, source)| upload(*blob, source)));
+            results.into_iter().collect::<Result<(), _>>()?;
         }
         Ok(())
     }
@@ -184,9 +245,15 @@ impl ApiClient {
 /// Fails if it cannot be read, or like [`ApiClient::put_blob_directory`].
 pub fn blob_ref(path: &Path) -> Result<BlobRef, ClientError> {
     if path.is_dir() {
-        return Ok(BlobRef::of(&Directory::read(path)?.listing));
+        let directory = Directory::read(path, &Selection::default())?;
+        let tree = Tree::new(hash_entries(&directory.entries)?).map_err(file_error(path))?;
+        return Ok(BlobRef::of(&tree.to_bytes()));
     }
     File::open(path).and_then(hash_file).map_err(file_error(path))
+}
+
+fn hash_entries(tree: &LocalTree) -> Result<BTreeMap<String, TreeEntry>, ClientError> {
+    tree.iter().map(|(name, entry)| Ok((name.clone(), entry.hash()?))).collect()
 }
 
 fn hash_file(file: File) -> io::Result<BlobRef> {

@@ -1,7 +1,9 @@
 //! A task's input: stores stdin, a file or a directory in the node, as one or more parts.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal as _, Read as _, Write as _};
+use std::num::NonZeroUsize;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::sync_channel;
@@ -9,12 +11,18 @@ use std::thread;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
-use mesh30k_api::tasks::{PARTS_MAX, PartSpec, Program};
+use mesh30k_api::tasks::{PARTS_MAX, PartSpec};
+use mesh30k_client::blobs::{LocalTree, Selection};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_tasks::split::{Format, Splitter};
 use mesh30k_types::blob::BlobRef;
 
-use super::{quantity, tree};
+use super::array::Array;
+use super::hazards::Draft;
+use super::source::{Kind, Restriction};
+use super::template::{CommandLine, Placeholder, Values};
+use super::{each, quantity};
+use crate::output::note;
 
 const PART_BYTES_DEFAULT: u64 = 8 << 20;
 /// The default for attached agents, which accept less input. It leaves room for the header and the last record.
@@ -29,53 +37,169 @@ enum Split {
     Lines,
     /// Cut after a newline outside quotes, and repeat the header in every part.
     Csv,
+    /// Cut between FASTQ records of four lines.
+    Fastq,
+    /// Cut before a line that starts with `>`.
+    Fasta,
 }
 
 /// The input arguments of `mesh30k run`.
 #[derive(Args)]
 pub(super) struct Input {
-    /// Read the program's stdin from this file [default: stdin, unless it is a terminal]
+    /// Read the program's stdin from this file [default: stdin, unless it is a terminal or --array is given]
     #[arg(long, value_name = "FILE", help_heading = "Input")]
     input: Option<PathBuf>,
     /// Use this text as the program's stdin.
     #[arg(long, conflicts_with = "input", help_heading = "Input")]
     text: Option<String>,
-    /// Split the input into parts that run in parallel.
+    /// Split the input into parts that run in parallel; {index} in an argument is the part's number, from 0.
     #[arg(long, value_name = "FORMAT", help_heading = "Input")]
     split: Option<Split>,
     /// Cut each part at the first record boundary after this size [default: 8MiB, or 1MiB for an attached agent]
     #[arg(long, value_name = "SIZE", requires = "split", value_parser = quantity::parse_bytes, help_heading = "Input")]
     part_size: Option<u64>,
+    /// With `--split lines`, keep each group of this many lines in one part.
+    #[arg(long, value_name = "N", requires = "split", help_heading = "Input")]
+    record_lines: Option<NonZeroUsize>,
     /// Run one part for each file in this directory and its subdirectories.
     ///
-    /// In the program's arguments, {} is the file's path and {name} is its name without the extension. If no argument
-    /// contains {}, the file is the program's stdin.
+    /// In the program's arguments, {} is the file's path, {name} is its name without the extension, and {index} is its
+    /// number, from 0. If no argument contains {}, the file is the program's stdin. --out gets the same subdirectories.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["input", "text", "split"], help_heading = "Input")]
     each: Option<PathBuf>,
+    /// Run one part for each index, such as 1-500, 1,5,9 or 0-100:10; {index} in an argument is the index.
+    #[arg(long, value_name = "INDICES", conflicts_with_all = ["each", "split"], help_heading = "Input")]
+    array: Option<Array>,
+    /// Also send the hidden files, such as .env and .git, in the directories of --each and --mount.
+    #[arg(long, help_heading = "Input")]
+    hidden: bool,
+    /// Follow symbolic links that lead out of the directories of --each and --mount.
+    #[arg(long, help_heading = "Input")]
+    follow_links: bool,
+}
+
+/// How the input divides into parts.
+pub(super) enum Division<'a> {
+    Whole,
+    Split(Format),
+    Each(LocalTree),
+    Array(&'a Array),
+}
+
+impl Division<'_> {
+    /// Returns the parts that are known without reading the input.
+    pub(super) fn drafts(&self, kind: Kind) -> Vec<Draft> {
+        match self {
+            Self::Whole | Self::Split(_) => Vec::new(),
+            Self::Each(files) => each::drafts(files, kind),
+            Self::Array(Array(indices)) => {
+                indices.iter().map(|index| Draft { name: index.clone(), values: indexed(index) }).collect()
+            }
+        }
+    }
+
+    /// Finds the placeholders in `args`, and fails for one that has no value.
+    pub(super) fn command_line(&self, args: &[String]) -> Result<CommandLine> {
+        let line = CommandLine::parse(args);
+        let first_used = |among: [Placeholder; 2]| among.into_iter().find(|placeholder| line.uses(*placeholder));
+        match self {
+            Self::Whole => {
+                if let Some(used) = first_used([Placeholder::Index, Placeholder::Name]) {
+                    note(format_args!("hint: {used} stays as it is, because there is no --each, --array or --split"));
+                }
+                Ok(CommandLine::literal(args))
+            }
+            Self::Each(_) => Ok(line),
+            Self::Split(_) | Self::Array(_) => match first_used([Placeholder::Path, Placeholder::Name]) {
+                Some(used) => bail!(
+                    "{used} has a value only with --each; write {{index}} for the part's number, or {{{used}}} for the \
+                     text {used}"
+                ),
+                None => Ok(line),
+            },
+        }
+    }
+}
+
+fn indexed(index: impl ToString) -> Values {
+    Values { index: index.to_string(), ..Values::default() }
 }
 
 impl Input {
-    /// Stores the input in the node and returns the parts. `args` are added to `program` or, if they differ by part, to
-    /// the parts.
-    pub(super) fn store(&self, client: &ApiClient, program: &mut Program, args: &[String]) -> Result<Vec<PartSpec>> {
-        let shared = args.iter().take_while(|arg| self.each.is_none() || !tree::has_placeholder(arg)).count();
-        let (shared, templates) = args.split_at(shared);
-        let is_sandboxed = matches!(program, Program::Wasm(_));
-        if let Program::Wasm(program) = program {
-            program.args.extend_from_slice(shared);
+    pub(super) const fn restriction(&self) -> Restriction {
+        ("--array", self.array.is_some(), Kind::JOBS)
+    }
+
+    /// Returns the rules for reading directories. `output_dir` is the canonical path of `--out`.
+    pub(super) fn selection(&self, has_mounts: bool, output_dir: Option<PathBuf>) -> Result<Selection> {
+        if (self.hidden || self.follow_links) && self.each.is_none() && !has_mounts {
+            bail!("--hidden and --follow-links apply only to --each and --mount; to send a file, name it with --mount");
         }
-        let stdins = match (&self.each, self.split, self.file()) {
-            (Some(dir), ..) => return tree::store_each(client, dir, templates, is_sandboxed),
-            (None, Some(split), _) => {
-                let format = if split == Split::Csv { Format::Csv } else { Format::Lines };
-                let default = if is_sandboxed { PART_BYTES_DEFAULT } else { AGENT_PART_BYTES_DEFAULT };
-                store_parts(client, Splitter::new(self.open()?, format, self.part_size.unwrap_or(default)))?
+        let excluded = output_dir.into_iter().collect();
+        Ok(Selection { skips_hidden: !self.hidden, follows_links: self.follow_links, excluded })
+    }
+
+    /// Decides how the input divides, without contacting the node.
+    pub(super) fn division(&self, kind: Kind, selection: &Selection) -> Result<Division<'_>> {
+        if let Some(dir) = &self.each {
+            return each::list(dir, kind, selection).map(Division::Each);
+        }
+        let Some(split) = self.split else {
+            if let Some(file) = self.file().filter(|file| kind == Kind::Agent && file.is_file()) {
+                each::check_agent_input(file).context("cannot send the input without --split")?;
             }
-            (None, None, Some(file)) if file.is_file() => vec![client.put_blob_file(file)?],
-            (None, None, _) => vec![store_stream(client, self.open()?)?],
+            return Ok(self.array.as_ref().map_or(Division::Whole, Division::Array));
         };
-        let part = |stdin| PartSpec { name: String::new(), stdin, args: Vec::new(), mounts: Vec::new() };
-        Ok(stdins.into_iter().map(part).collect())
+        Ok(Division::Split(match (split, self.record_lines) {
+            (Split::Lines, lines) => lines.map_or(Format::Lines, Format::Records),
+            (_, Some(_)) => bail!("--record-lines applies only to `--split lines`; remove it"),
+            (Split::Csv, None) => Format::Csv,
+            (Split::Fastq, None) => Format::Fastq,
+            (Split::Fasta, None) => Format::Fasta,
+        }))
+    }
+
+    /// Stores the input in the node and returns the parts.
+    pub(super) fn store(
+        &self,
+        client: &ApiClient,
+        division: &Division,
+        kind: Kind,
+        line: &CommandLine,
+    ) -> Result<Vec<PartSpec>> {
+        let part = |name, stdin, values| PartSpec { name, stdin, args: line.expand(&values), mounts: Vec::new() };
+        match division {
+            Division::Whole => Ok(vec![part(String::new(), self.store_whole(client)?, Values::default())]),
+            Division::Each(files) => each::store(client, files, kind, line),
+            Division::Array(Array(indices)) => {
+                let stdin = self.store_whole(client)?;
+                Ok(indices.iter().map(|index| part(index.clone(), stdin, indexed(index))).collect())
+            }
+            Division::Split(format) => {
+                let default = if kind == Kind::Agent { AGENT_PART_BYTES_DEFAULT } else { PART_BYTES_DEFAULT };
+                let splitter = Splitter::new(self.open()?, *format, self.part_size.unwrap_or(default));
+                let stdins = store_parts(client, splitter).map_err(|error| match self.file() {
+                    Some(file) => error.context(file.display().to_string()),
+                    None => error,
+                })?;
+                let has_equal_parts = stdins.iter().collect::<BTreeSet<_>>().len() < stdins.len();
+                if has_equal_parts && kind == Kind::Wasm && !line.uses(Placeholder::Index) {
+                    note("hint: parts with equal input draw the same random numbers, unless an argument has {index}");
+                }
+                Ok(stdins
+                    .into_iter()
+                    .enumerate()
+                    .map(|(index, stdin)| part(String::new(), stdin, indexed(index)))
+                    .collect())
+            }
+        }
+    }
+
+    fn store_whole(&self, client: &ApiClient) -> Result<BlobRef> {
+        match self.file() {
+            Some(file) if file.is_file() => Ok(client.put_blob_file(file)?),
+            _ => store_stream(client, self.open()?),
+        }
     }
 
     /// Returns the input file. `-` means stdin.
@@ -94,6 +218,13 @@ impl Input {
                 Ok(Box::new(BufReader::new(file)))
             }
             None if self.input.is_none() && io::stdin().is_terminal() => Ok(Box::new(io::empty())),
+            // An inherited stdin, as under ssh or a CI runner, may never end.
+            None if self.input.is_none() && self.array.is_some() => {
+                if rustix::io::ioctl_fionread(io::stdin()).is_ok_and(|waiting_bytes| waiting_bytes > 0) {
+                    note("hint: --array does not read stdin; add `--input -` to give it to every part");
+                }
+                Ok(Box::new(io::empty()))
+            }
             None => Ok(Box::new(io::stdin().lock())),
         }
     }

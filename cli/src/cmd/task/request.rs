@@ -1,22 +1,25 @@
 //! The arguments of `mesh30k run`, and their translation into a task.
 
+use std::fs;
 use std::path::{self, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use mesh30k_api::mesh::MeshLayout;
-use mesh30k_api::tasks::{MAX_COST_DEFAULT, Prefer, Program, TaskOptions, TaskSpec, Verify};
+use mesh30k_api::tasks::{MAX_COST_DEFAULT, Prefer, TaskOptions, TaskSpec, Verify};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{NodeId, Purpose, Uftns};
-use mesh30k_types::job::Limits;
 use serde::de::DeserializeOwned;
 
-use super::input::Input;
+use super::input::{Division, Input};
+use super::job_args::JobArgs;
 use super::output_dir::OutputDir;
-use super::source::Source;
-use super::tree::MountArg;
-use super::{payer, quantity};
+use super::source::{Kind, Restriction, Source, native_hint};
+use super::template::{CommandLine, Placeholder};
+use super::tree::Mounts;
+use super::{hazards, payer};
+use crate::output::note;
 use crate::session::Session;
 use crate::when::Span;
 
@@ -24,12 +27,16 @@ use crate::when::Span;
 #[derive(Args)]
 pub(crate) struct Request {
     /// A .wasm file, URL#HASH, a blob hash, an attached agent (NAME or NAME@ACCOUNT), a skill (run, infer, review), or
-    /// one of the examples builtin:toolbox and builtin:colstats.
-    program: String,
-    /// Arguments of the program.
+    /// one of the examples builtin:toolbox and builtin:colstats. Omit it to run a native command.
+    #[arg(required_unless_present = "args")]
+    program: Option<String>,
+    /// Catches a command line without `--`, in order to explain the mistake.
+    #[arg(hide = true)]
+    misplaced: Vec<String>,
+    /// The native command with its arguments, or the arguments of PROGRAM.
     #[arg(last = true)]
     args: Vec<String>,
-    /// Save the files that the program writes to /out in this directory.
+    /// Save the files that the program writes to out/ (WebAssembly: /out) in this directory.
     #[arg(long = "out", short = 'o', value_name = "DIR", value_parser = crate::files::directory)]
     output: Option<PathBuf>,
     /// Print the task's id and return at once; continue with `task wait`.
@@ -38,30 +45,11 @@ pub(crate) struct Request {
     #[command(flatten)]
     input: Input,
     #[command(flatten)]
-    sandbox: SandboxArgs,
+    job: JobArgs,
     #[command(flatten)]
     placement: Placement,
     #[command(flatten)]
     payment: Payment,
-}
-
-#[derive(Args, Default, PartialEq)]
-struct SandboxArgs {
-    /// Let the program read a local directory or file at the given path; can be repeated.
-    #[arg(long, value_name = "PATH:/GUEST", help_heading = "Sandbox")]
-    mount: Vec<MountArg>,
-    /// Set an environment variable; can be repeated.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = variable, help_heading = "Sandbox")]
-    env: Vec<(String, String)>,
-    /// Limit the fuel of each part; one unit is about one instruction [default: 3T, about ten minutes]
-    #[arg(long, value_name = "N", value_parser = quantity::parse_count, help_heading = "Sandbox")]
-    fuel: Option<u64>,
-    /// Limit the memory of each part [default: 1GiB]
-    #[arg(long, value_name = "SIZE", value_parser = quantity::parse_bytes, help_heading = "Sandbox")]
-    memory: Option<u64>,
-    /// Limit the stdout, stderr and files of each part, in total [default: 256MiB]
-    #[arg(long, value_name = "SIZE", value_parser = quantity::parse_bytes, help_heading = "Sandbox")]
-    max_output: Option<u64>,
 }
 
 #[derive(Args)]
@@ -125,35 +113,96 @@ pub(crate) struct Prepared {
 impl Request {
     /// Checks the arguments, stores the program and the input in the node, and authorises the payment.
     pub(crate) fn prepare(&self, session: &Session) -> Result<Prepared> {
-        let source = Source::parse(session, &self.program)?;
-        if matches!(source, Source::Agent(_)) && (!self.args.is_empty() || self.sandbox != SandboxArgs::default()) {
+        let source = self.source(session)?;
+        let kind = source.kind();
+        self.check_options(kind)?;
+        let output_dir = self.checked_output_dir()?;
+        let canonical_output = self.output.as_ref().map(fs::canonicalize).transpose()?;
+        let selection = self.input.selection(!self.job.mount.is_empty(), canonical_output)?;
+        let division = self.input.division(kind, &selection)?;
+        let line = self.command_line(kind, &division)?;
+        let mut mounts = Mounts::read(&self.job.mount, kind, &selection)?;
+        if kind == Kind::Native {
+            let current = fs::canonicalize(".").context("cannot find the current directory")?;
+            mounts.add_named(&self.args, &current).into_iter().for_each(note);
+        }
+
+        let client = session.home_node()?;
+        if kind == Kind::Native && self.placement.remote && !client.status()?.kind.is_private() {
             bail!(
-                "`{}` is not a file, so it names an attached agent, which takes only stdin; remove the arguments and \
-                 the sandbox options",
-                self.program
+                "with --remote, any stranger could read this job's inputs and forge its results; name hosts with --host"
             );
         }
-        if matches!(source, Source::Agent(_)) && self.payment.verify == Some(Verify::Always) {
-            bail!("the answers of an attached agent cannot be verified; remove --verify");
-        }
-        let output_dir = self.checked_output_dir()?;
-        let client = session.home_node()?;
         let wallet = self.payment.key.as_deref().map(|key| session.wallet(key)).transpose()?;
         let options = TaskOptions { output_dir, ..self.options(session, &client)? };
         let mut spec = TaskSpec { options, ..source.store(&client)? };
-        if let Program::Wasm(program) = &mut spec.program {
-            let SandboxArgs { mount, env, .. } = &self.sandbox;
-            program.mounts = mount.iter().map(|mount| mount.store(&client)).collect::<Result<_>>()?;
-            program.env = env.iter().cloned().collect();
-            program.limits = self.sandbox.limits();
-        }
-        spec.parts = self.input.store(&client, &mut spec.program, &self.args)?;
+        self.job.apply(&client, &mut spec.program, &line.shared, &mounts)?;
+        spec.parts = self.input.store(&client, &division, kind, &line)?;
         spec.check()?;
         self.payment.purpose.map_or(Ok(()), |purpose| payer::note_unattested(&client, wallet.as_ref(), purpose))?;
         if let Some(wallet) = &wallet {
             spec.options.mandate = payer::mandate(wallet, spec.id, self.payment.max_cost.unwrap_or(MAX_COST_DEFAULT))?;
         }
         Ok(Prepared { client, spec, is_detached: self.detach })
+    }
+
+    fn source(&self, session: &Session) -> Result<Source> {
+        let Some(program) = &self.program else {
+            return Ok(Source::Native(self.args.first().context("name a command after `--`")?.clone()));
+        };
+        let source = Source::parse(session, program)?;
+        match self.misplaced.first() {
+            None => Ok(source),
+            Some(word) if source.kind() == Kind::Wasm => {
+                bail!("unexpected argument `{word}`; put the arguments of {program} after `--`")
+            }
+            Some(word) => bail!("unexpected argument `{word}`. {}", native_hint(program, &self.misplaced)),
+        }
+    }
+
+    /// Fails for an option that this kind of program would ignore.
+    fn check_options(&self, kind: Kind) -> Result<()> {
+        let Payment { key, max_cost, verify, prepaid, .. } = &self.payment;
+        let own: [Restriction; 7] = [
+            ("arguments", !self.args.is_empty(), Kind::JOBS),
+            ("--out", self.output.is_some(), Kind::JOBS),
+            ("--key", key.is_some(), Kind::PAID),
+            ("--max-cost", max_cost.is_some(), Kind::PAID),
+            ("--prepaid", prepaid.is_some(), &[Kind::Wasm]),
+            ("--verify", verify.is_some_and(|verify| verify != Verify::Never), &[Kind::Wasm]),
+            self.input.restriction(),
+        ];
+        let mut restrictions = own.into_iter().chain(self.job.restrictions());
+        let Some((option, _, kinds)) = restrictions.find(|(_, is_given, kinds)| *is_given && !kinds.contains(&kind))
+        else {
+            return Ok(());
+        };
+        if let Some(name) = self.program.as_ref().filter(|_| kind == Kind::Agent && kinds.contains(&Kind::Native)) {
+            let hint = native_hint(name, &self.args);
+            bail!("`{name}` is not a file, so it names {kind}, which takes only stdin, and no {option}. {hint}");
+        }
+        let kinds: Vec<_> = kinds.iter().map(Kind::to_string).collect();
+        bail!("{option} applies only to {}, but this is {kind}; remove {option}", kinds.join(" or "))
+    }
+
+    /// Parses the program's arguments, and checks them against the parts.
+    fn command_line(&self, kind: Kind, division: &Division) -> Result<CommandLine> {
+        let line = division.command_line(&self.args)?;
+        if kind == Kind::Native && line.shared.is_empty() {
+            bail!("all parts must start the same command; to run each file, use `-- sh {{}}` or `-- env {{}}`");
+        }
+        let drafts = division.drafts(kind);
+        let is_repeated = matches!(division, Division::Array(_)) && drafts.len() > 1 && !line.uses(Placeholder::Index);
+        if is_repeated && (kind == Kind::Wasm || self.job.idempotent) {
+            bail!("all parts of the array would have the same result; put {{index}} into an argument, as a seed");
+        }
+        let module = self.program.iter().map(|program| program.trim_end_matches(".wasm").to_owned());
+        let words: Vec<String> = module.chain(self.args.iter().cloned()).collect();
+        hazards::check_injection(&words, &drafts)?;
+        if self.output.is_some() {
+            hazards::check_collisions(&self.args, &drafts)?;
+        }
+        Ok(line)
     }
 
     /// Creates the output directory, checks that it is writable, and returns its absolute path.
@@ -179,17 +228,6 @@ impl Request {
             purpose: self.payment.purpose,
             ..TaskOptions::default()
         })
-    }
-}
-
-impl SandboxArgs {
-    fn limits(&self) -> Limits {
-        let default = Limits::default();
-        Limits {
-            fuel: self.fuel.unwrap_or(default.fuel),
-            memory_bytes: self.memory.unwrap_or(default.memory_bytes),
-            output_bytes: self.max_output.unwrap_or(default.output_bytes),
-        }
     }
 }
 
@@ -222,7 +260,61 @@ where
     PossibleValuesParser::new(names).try_map(|name: String| serde_json::from_value::<T>(name.into()))
 }
 
-fn variable(text: &str) -> Result<(String, String), &'static str> {
-    let (name, value) = text.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or("use NAME=VALUE")?;
-    Ok((name.to_owned(), value.to_owned()))
+#[cfg(test)]
+mod tests {
+    use clap::{Command, FromArgMatches as _};
+    use mesh30k_client::blobs::Selection;
+
+    use super::*;
+
+    fn parse(line: &str) -> Result<Request> {
+        let command = Request::augment_args(Command::new("run").no_binary_name(true));
+        Ok(Request::from_arg_matches(&command.try_get_matches_from(line.split_whitespace())?)?)
+    }
+
+    fn check(kind: Kind, line: &str) -> Result<CommandLine> {
+        let request = parse(line)?;
+        request.check_options(kind)?;
+        request.command_line(kind, &request.input.division(kind, &Selection::default())?)
+    }
+
+    #[test]
+    fn command_without_a_program_is_native() {
+        for line in [
+            "--each videos/ --out small/ --cpus 4 -- ffmpeg -i {} out/{name}.mp4",
+            "--environment environment.yml --array 1-500 --memory 8GiB --time 2h -- python simulate.py --seed {index}",
+            "--gpus 1 --mount data/ --detach -- python train.py",
+        ] {
+            let request = parse(line).unwrap();
+            assert!(request.program.is_none() && request.misplaced.is_empty(), "{line}");
+            request.check_options(Kind::Native).unwrap();
+        }
+        assert!(parse("").is_err() && parse("--cpus 1 --").is_err());
+        assert_eq!(parse("python train.py").unwrap().misplaced, ["train.py"]);
+    }
+
+    #[test]
+    fn single_part_keeps_all_braces() {
+        assert_eq!(check(Kind::Native, "-- xargs -I{} {{}}").unwrap().shared, ["xargs", "-I{}", "{{}}"]);
+    }
+
+    #[test]
+    fn what_would_be_ignored_is_refused() {
+        for (kind, line, words) in [
+            (Kind::Agent, "ffmpeg -- -i x", "-- ffmpeg -i x"),
+            (Kind::Agent, "writer --out results", "no --out"),
+            (Kind::Agent, "writer --array 1-2", "no --array"),
+            (Kind::Wasm, "a.wasm --cpus 2", "only to a native job"),
+            (Kind::Wasm, "a.wasm --array 1-2 -- random", "same result"),
+            (Kind::Wasm, "a.wasm --split lines -- echo {}", "{{}} for the text {}"),
+            (Kind::Native, "--fuel 1 -- true", "remove --fuel"),
+            (Kind::Native, "--verify sampled -- true", "remove --verify"),
+            (Kind::Native, "--array 1-2 --env SEED={index} -- true", "env NAME={index}"),
+            (Kind::Native, "--array 1-2 -- step{index}", "same command"),
+            (Kind::Native, "--split csv --record-lines 2 -- cat", "--split lines"),
+        ] {
+            let error = check(kind, line).unwrap_err().to_string();
+            assert!(error.contains(words), "{line}: {error}");
+        }
+    }
 }

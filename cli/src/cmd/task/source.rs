@@ -1,19 +1,22 @@
 //! The `PROGRAM` argument: where a task's program comes from.
 
+use std::collections::BTreeMap;
+use std::fmt;
 use std::fs::{self, File};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use mesh30k_api::tasks::{AgentQuery, TaskSpec};
+use mesh30k_api::tasks::{AgentQuery, NativeProgram, Program, TaskSpec};
 use mesh30k_client::ApiClient;
-use mesh30k_client::tasks::{agent_task, wasm_task};
+use mesh30k_client::tasks::{agent_task, task, wasm_task};
 use mesh30k_config::running::data_home;
 use mesh30k_ledger::types::Hash;
 use mesh30k_sandbox::{check_module_header, programs};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::job::MODULE_BYTES_MAX;
+use mesh30k_types::native::ResourceRequest;
 use sha2::{Digest as _, Sha256};
 
 use crate::exit::UsageError;
@@ -25,6 +28,8 @@ use crate::session::Session;
 /// Number of bytes that are read to recognise a WebAssembly module.
 const HEADER_BYTES: u64 = 1_024;
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+/// The largest edit distance at which a name is taken for a typing error.
+const TYPING_ERRORS_MAX: usize = 2;
 
 /// A program, as the user names it.
 #[derive(Debug, PartialEq, Eq)]
@@ -36,6 +41,36 @@ pub(crate) enum Source {
     Url(String, Checksum),
     Blob(Hash),
     Agent(AgentQuery),
+    /// The command of a native job.
+    Native(String),
+}
+
+/// The kind of a program, which decides the options that apply to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Native,
+    Wasm,
+    Agent,
+}
+
+/// An option's name, whether the user gave it, and the kinds of program to which it applies.
+pub(super) type Restriction = (&'static str, bool, &'static [Kind]);
+
+impl Kind {
+    /// The kinds that have arguments and files.
+    pub(super) const JOBS: &[Self] = &[Self::Native, Self::Wasm];
+    /// The kinds that can cost money.
+    pub(super) const PAID: &[Self] = &[Self::Wasm, Self::Agent];
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Native => "a native job",
+            Self::Wasm => "a WebAssembly program",
+            Self::Agent => "an attached agent",
+        })
+    }
 }
 
 /// The expected hash of a download.
@@ -61,6 +96,10 @@ impl Source {
         let is_path = text.contains('/') || text.ends_with(".wasm") || (text.contains('.') && path.is_file());
         match check_file(path) {
             Ok(()) => return Ok(Self::File(path.to_owned())),
+            Err(error) if is_path && path.is_file() && !text.ends_with(".wasm") => {
+                let command = if text.contains('/') { text.to_owned() } else { format!("./{text}") };
+                bail!("{error:#}. {}", native_hint(&command, &[]));
+            }
             Err(error) if is_path => return Err(error),
             Err(_) => {}
         }
@@ -70,11 +109,21 @@ impl Source {
         let (name, owner) = text.split_once('@').map_or((text, None), |(name, owner)| (name, Some(owner)));
         let mut query = AgentQuery { skill: name.parse().ok(), ..AgentQuery::default() };
         if query.skill.is_none() {
-            let invalid = || UsageError(format!("`{text}` is not a file, a URL, a blob hash or an agent's name"));
+            let hint = native_hint(text, &[]);
+            let invalid =
+                || UsageError(format!("`{text}` is not a file, a URL, a blob hash or an agent's name. {hint}"));
             query.name = Some(name.parse().map_err(|_| invalid())?);
         }
         query.owner = owner.map(|owner| session.account(owner)).transpose()?;
         Ok(Self::Agent(query))
+    }
+
+    pub(super) const fn kind(&self) -> Kind {
+        match self {
+            Self::Native(_) => Kind::Native,
+            Self::Agent(_) => Kind::Agent,
+            Self::File(_) | Self::BuiltIn(..) | Self::Url(..) | Self::Blob(_) => Kind::Wasm,
+        }
     }
 
     /// Stores the module in the node, if there is one. Returns a task without parts, whose only argument is the
@@ -82,6 +131,7 @@ impl Source {
     pub(super) fn store(&self, client: &ApiClient) -> Result<TaskSpec> {
         let (name, module) = match self {
             Self::Agent(query) => return Ok(agent_task(*query, &[])),
+            Self::Native(command) => return Ok(native_task(command)),
             Self::File(path) => (file_name(&path.to_string_lossy()), client.put_blob_file(path)?),
             Self::BuiltIn(name, module) => ((*name).to_owned(), client.put_blob_bytes(module)?),
             Self::Url(url, checksum) => {
@@ -94,6 +144,42 @@ impl Source {
         };
         let task = wasm_task(name.strip_suffix(".wasm").unwrap_or(&name), module, &[], &[]);
         Ok(TaskSpec { label: name, ..task })
+    }
+}
+
+fn native_task(command: &str) -> TaskSpec {
+    let program = NativeProgram {
+        args: vec![command.to_owned()],
+        env: BTreeMap::new(),
+        mounts: Vec::new(),
+        environment: None,
+        resources: ResourceRequest::default(),
+        needs_network: false,
+        is_idempotent: false,
+    };
+    task(file_name(command), Program::Native(program), &[])
+}
+
+/// Returns a sentence that shows how to run `command` as a native job.
+pub(super) fn native_hint(command: &str, args: &[String]) -> String {
+    let quoted = |word: &str| {
+        let is_plain = !word.is_empty() && word.chars().all(|c| c.is_alphanumeric() || "._-+/=:@{}".contains(c));
+        if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+    };
+    let words: Vec<_> = [command].into_iter().chain(args.iter().map(String::as_str)).map(quoted).collect();
+    format!("To run a native program, put it after `--`: mesh30k run [OPTIONS] -- {}", words.join(" "))
+}
+
+/// Suggests what the user meant, after the node has found no agent for `program`.
+pub(super) fn missing_agent_hint(client: &ApiClient, program: &Program) -> Option<String> {
+    let Program::Agent(AgentQuery { name: Some(wanted), .. }) = program else { return None };
+    let wanted = wanted.to_string();
+    // The caller reports the node's refusal, with or without a hint.
+    let names = client.sellers(None).ok()?.into_iter().filter_map(|row| Some(row.name?.to_string()));
+    match names.map(|name| (strsim::damerau_levenshtein(&wanted, &name), name)).min() {
+        Some((0, _)) => None,
+        Some((1..=TYPING_ERRORS_MAX, name)) => Some(format!("Did you mean the agent `{name}`?")),
+        _ => Some(native_hint(&wanted, &[])),
     }
 }
 

@@ -1,149 +1,289 @@
-//! `--mount` and `--each`: local files that a program sees in its file system.
+//! `--mount`, and the files that a native command names: the local files that all parts see.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use anyhow::{Context as _, Result, bail};
-use mesh30k_api::tasks::{PARTS_MAX, PartSpec};
 use mesh30k_client::ApiClient;
-use mesh30k_types::blob::{BlobRef, Tree, TreeEntry, check_path};
-use mesh30k_types::job::Mount;
+use mesh30k_client::blobs::{Directory, LocalEntry, LocalTree, Selection};
+use mesh30k_files::confined::is_hidden;
+use mesh30k_types::blob::{Tree, check_path};
+use mesh30k_types::job::{MOUNTS_MAX, Mount};
 
-/// The directory in which a part of `--each` finds its file.
-const INPUT_DIR: &str = "/in";
+use super::hazards::{is_code, option_value};
+use super::source::Kind;
+use super::template::Template;
+use crate::output::note;
+
+/// The directories of a job in which nothing can be mounted.
+const OUT: &str = "out";
+const TMP: &str = "tmp";
+/// The top-level directories in which a native job sees its host's files.
+const SYSTEM_DIRS: [&str; 11] = ["bin", "dev", "etc", "lib", "lib64", "nix", "opt", "proc", "sbin", "sys", "usr"];
+/// Maximum number of paths in a notice.
+const SHOWN_MAX: usize = 3;
 
 /// One `--mount` argument.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct MountArg {
     local: PathBuf,
-    /// The path in the sandbox, without the leading slash. Empty for the root directory.
-    guest: String,
+    /// The path in the job, without a leading slash. Empty for the job's top directory.
+    destination: String,
 }
 
 impl FromStr for MountArg {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (local, guest) = text.rsplit_once(":/").ok_or("use PATH:/GUEST, such as scripts:/s")?;
-        let guest = guest.trim_end_matches('/');
-        if !guest.is_empty() && check_path(guest).is_err() {
-            return Err("use a guest path without `.`, `..` or backslashes");
+        if let Some((local, destination)) = text.rsplit_once(':') {
+            let destination = relative(destination.trim_start_matches('/'));
+            let destination = destination.ok_or("use a destination without `.`, `..` or backslashes")?;
+            return Ok(Self { local: local.into(), destination });
         }
-        Ok(Self { local: local.into(), guest: guest.to_owned() })
+        let destination = relative(text).or_else(|| relative(Path::new(text).file_name()?.to_str()?));
+        Ok(Self { local: text.into(), destination: destination.ok_or("add a destination, as in ..:project")? })
     }
 }
 
-impl MountArg {
-    /// Stores the directory or file in the node. A file becomes a tree with one entry, mounted at its parent.
-    pub(super) fn store(&self, client: &ApiClient) -> Result<Mount> {
-        let shown = self.local.display();
-        let metadata = fs::metadata(&self.local).with_context(|| format!("cannot mount {shown}"))?;
-        if metadata.is_dir() {
-            return Ok(Mount { path: format!("/{}", self.guest), tree: client.put_blob_directory(&self.local)? });
+/// Returns the normal form of a path that stays in its directory. The directory itself is the empty string.
+fn relative(path: &str) -> Option<String> {
+    let names: Vec<_> = path.split('/').filter(|name| !matches!(*name, "" | ".")).collect();
+    let normal = names.join("/");
+    (!path.starts_with('/') && (normal.is_empty() || check_path(&normal).is_ok())).then_some(normal)
+}
+
+fn is_below(path: &str, dir: &str) -> bool {
+    Path::new(path).starts_with(dir)
+}
+
+/// The files to mount, by the directory at which they appear. A later layer wins over an earlier one.
+#[derive(Debug, Default)]
+pub(super) struct Mounts {
+    layers: Vec<(String, LocalTree)>,
+}
+
+/// What a word of a native command refers to on this machine.
+#[derive(Debug, PartialEq, Eq)]
+enum Reference {
+    /// A file that is sent without being asked for, with its path in the job.
+    File(String),
+    /// Something that only `--mount` sends.
+    Unsent,
+}
+
+impl Mounts {
+    /// Lists the files of all `--mount` arguments.
+    pub(super) fn read(args: &[MountArg], kind: Kind, selection: &Selection) -> Result<Self> {
+        let mut layers = Vec::new();
+        for MountArg { local, destination } in args {
+            let shown = local.display();
+            if is_below(destination, OUT) || (kind == Kind::Wasm && is_below(destination, TMP)) {
+                bail!("cannot mount {shown} at {destination}, where the program writes; use --mount {shown}:DEST");
+            }
+            let canonical = fs::canonicalize(local).with_context(|| format!("cannot mount {shown}"))?;
+            if canonical.is_dir() {
+                let mut selection = selection.clone();
+                selection.excluded.extend(destination.is_empty().then(|| canonical.join(OUT)));
+                layers.push((destination.clone(), list(local, &selection)?));
+                continue;
+            }
+            if !canonical.is_file() {
+                bail!("cannot mount {shown}: it is neither a directory nor a regular file");
+            }
+            let (parent, name) = destination.rsplit_once('/').unwrap_or(("", destination));
+            if name.is_empty() {
+                bail!("cannot mount the file {shown} as the top directory; add a file name to the destination");
+            }
+            layers.push((parent.to_owned(), BTreeMap::from([(name.to_owned(), LocalEntry::File(local.clone()))])));
         }
-        if !metadata.is_file() {
-            bail!("cannot mount {shown}: it is neither a directory nor a regular file");
+        Ok(Self { layers })
+    }
+
+    /// Adds the files below the canonical directory `current` that a native command names. Returns notices about them,
+    /// and about the local paths that the job will not see.
+    pub(super) fn add_named(&mut self, args: &[String], current: &Path) -> Vec<String> {
+        let mounted = self.merged();
+        let mut named = LocalTree::new();
+        let mut unsent = BTreeSet::new();
+        for (position, arg) in args.iter().enumerate() {
+            // The host looks up a command without a slash in its PATH.
+            if position == 0 && !arg.contains('/') {
+                continue;
+            }
+            // A word inside code may only look like a path, so it gets no more than a hint.
+            if is_code(arg, &args[..position]) {
+                let words = arg.split(|c: char| c.is_whitespace() || "\"'=;&|<>(),".contains(c));
+                let paths = words.filter(|word| word.contains(['.', '/'])).filter_map(constant_path);
+                unsent.extend(paths.filter(|path| reference(path, current, &mounted).is_some()));
+            }
+            for path in [arg, option_value(arg)].into_iter().filter_map(constant_path) {
+                match reference(&path, current, &mounted) {
+                    Some(Reference::File(name)) => drop(named.insert(name, LocalEntry::File(current.join(path)))),
+                    Some(Reference::Unsent) => drop(unsent.insert(path)),
+                    None => {}
+                }
+            }
         }
-        let (parent, name) = self.guest.rsplit_once('/').unwrap_or(("", self.guest.as_str()));
-        if name.is_empty() {
-            bail!("cannot mount the file {shown} at /; add a file name to the guest path");
+        unsent.retain(|path| !relative(path).is_some_and(|name| named.contains_key(&name)));
+        let mut notices: Vec<_> = unsent.iter().take(SHOWN_MAX).map(|path| mount_hint(path)).collect();
+        notices.extend(args.first().and_then(|command| command_hint(command, current)));
+        if !named.is_empty() {
+            notices.insert(0, format!("sending {}, which the command names", summary(named.keys())));
+            self.layers.push((String::new(), named));
         }
-        mount_file(client, format!("/{parent}"), name, client.put_blob_file(&self.local)?)
+        notices
+    }
+
+    /// Stores the files in the node. Each layer keeps its own listing if possible, so that a change to a script does
+    /// not rename the large directory beside it.
+    pub(super) fn store(&self, client: &ApiClient) -> Result<Vec<Mount>> {
+        let store = |dir: &str, files: &LocalTree| -> Result<Mount> {
+            let tree = Tree::new(client.put_blob_files(files)?)?;
+            Ok(Mount { path: format!("/{dir}"), tree: client.put_blob_bytes(&tree.to_bytes())? })
+        };
+        // `--each` needs one more mount. A native job may have a directory `tmp`, which is no valid mount point.
+        if self.layers.len() >= MOUNTS_MAX || self.layers.iter().any(|(dir, _)| is_below(dir, TMP)) {
+            return Ok(vec![store("", &self.merged())?]);
+        }
+        self.layers.iter().map(|(dir, files)| store(dir, files)).collect()
+    }
+
+    fn merged(&self) -> LocalTree {
+        let mut merged = LocalTree::new();
+        for (dir, files) in &self.layers {
+            let prefix = if dir.is_empty() { String::new() } else { format!("{dir}/") };
+            if files.is_empty() && !dir.is_empty() {
+                merged.insert(dir.clone(), LocalEntry::Directory);
+            }
+            merged.extend(files.iter().map(|(name, entry)| (format!("{prefix}{name}"), entry.clone())));
+        }
+        merged
     }
 }
 
-fn mount_file(client: &ApiClient, path: String, name: &str, file: BlobRef) -> Result<Mount> {
-    let tree = Tree::new(BTreeMap::from([(name.to_owned(), TreeEntry::File(file))]))?;
-    Ok(Mount { path, tree: client.put_blob_bytes(&tree.to_bytes())? })
+/// Returns `word` if it has no placeholder, and otherwise the directory before the first one.
+fn constant_path(word: &str) -> Option<String> {
+    let template = Template::parse(word);
+    let path = if template.is_constant() { template.prefix() } else { template.prefix().rsplit_once('/')?.0 };
+    Some(path.to_owned())
 }
 
-/// Returns whether an argument differs between the parts of `--each`.
-pub(super) fn has_placeholder(arg: &str) -> bool {
-    arg.contains("{}") || arg.contains("{name}")
-}
-
-/// Stores each file below `dir` as a part. A part contains only its own file, so a host sees no other file, and a
-/// change to one file leaves the cached results of the others valid.
-pub(super) fn store_each(client: &ApiClient, dir: &Path, args: &[String], is_sandboxed: bool) -> Result<Vec<PartSpec>> {
-    let names = list_files(dir)?;
-    let takes_path = args.iter().any(|arg| arg.contains("{}"));
-    let empty = takes_path.then(|| client.put_blob_bytes(&[])).transpose()?;
-    let part = |name: String| -> Result<PartSpec> {
-        let file = client.put_blob_file(&dir.join(&name))?;
-        let mount = is_sandboxed.then(|| mount_file(client, INPUT_DIR.to_owned(), &name, file)).transpose()?;
-        let args = args.iter().map(|arg| expand(arg, &name)).collect();
-        Ok(PartSpec { name, stdin: empty.unwrap_or(file), args, mounts: mount.into_iter().collect() })
+/// Returns `None` if `path` does not exist on this machine, or if the job has it anyway.
+fn reference(path: &str, current: &Path, mounted: &LocalTree) -> Option<Reference> {
+    // Most arguments are not paths, so any error means only that there is nothing to send.
+    let target = fs::canonicalize(current.join(path)).ok()?;
+    let Some(name) = relative(path) else {
+        let inner = path.trim_matches('/');
+        let is_system = inner.is_empty() || inner == TMP || SYSTEM_DIRS.iter().any(|dir| is_below(inner, dir));
+        return (!is_system).then_some(Reference::Unsent);
     };
-    names.into_iter().map(part).collect()
+    let first_inside = mounted.range(format!("{name}/")..).next();
+    let is_mounted = mounted.contains_key(&name) || first_inside.is_some_and(|(path, _)| is_below(path, &name));
+    if name.is_empty() || is_mounted || is_below(&name, OUT) {
+        return None;
+    }
+    let is_visible = |path: &Path| !path.iter().any(is_hidden) && !path.starts_with(OUT);
+    let is_sent = target.is_file() && is_visible(name.as_ref()) && target.strip_prefix(current).is_ok_and(is_visible);
+    Some(if is_sent { Reference::File(name) } else { Reference::Unsent })
 }
 
-/// Replaces the placeholders in `arg`. Placeholders in the file's own name stay as they are.
-fn expand(arg: &str, file: &str) -> String {
-    let stem = Path::new(file).file_stem().unwrap_or_default().to_string_lossy();
-    let pieces: Vec<String> = arg.split("{}").map(|piece| piece.replace("{name}", &stem)).collect();
-    pieces.join(&format!("{INPUT_DIR}/{file}"))
+/// Returns a hint if the command names a local file that a host will not start.
+fn command_hint(command: &str, current: &Path) -> Option<String> {
+    let file = current.join(command).metadata().ok().filter(std::fs::Metadata::is_file)?;
+    if !command.contains('/') {
+        return Some(format!("hosts look for {command:?} in their PATH; to run your own file, write ./{command}"));
+    }
+    (file.mode() & 0o111 == 0).then(|| format!("{command:?} is not executable; run `chmod +x` on it"))
 }
 
-/// Returns the relative paths of all files below `root`, sorted.
-fn list_files(root: &Path) -> Result<Vec<String>> {
-    let mut files = Vec::new();
-    let mut prefixes = vec![String::new()];
-    while let Some(prefix) = prefixes.pop() {
-        let dir = root.join(&prefix);
-        for entry in fs::read_dir(&dir).with_context(|| format!("cannot list {}", dir.display()))? {
-            let entry = entry?;
-            let path = entry.path();
-            let kind = entry.file_type()?;
-            let Ok(name) = entry.file_name().into_string() else {
-                bail!("the name of {} is not valid UTF-8; rename it", path.display());
-            };
-            if kind.is_dir() {
-                prefixes.push(format!("{prefix}{name}/"));
-            } else if kind.is_file() {
-                files.push(format!("{prefix}{name}"));
-            } else {
-                bail!("{} is a symbolic link or a special file; replace it with a copy, or remove it", path.display());
-            }
-            if files.len() > PARTS_MAX {
-                bail!("{} has more than {PARTS_MAX} files, which is the limit of a task", root.display());
-            }
-        }
+fn mount_hint(path: &str) -> String {
+    let advice = match relative(path) {
+        Some(_) => format!("--mount {path}"),
+        None => format!("--mount {path}:NAME, and write NAME in the command"),
+    };
+    format!("hint: {path:?} is not sent to the job; if the job reads it, add {advice}")
+}
+
+/// Lists a local directory, and prints a notice about what is left out.
+pub(super) fn list(dir: &Path, selection: &Selection) -> Result<LocalTree> {
+    let Directory { entries, hidden, excluded } = Directory::read(dir, selection)?;
+    if !hidden.is_empty() {
+        note(format_args!("skipping hidden files: {}; add --hidden to send them", summary(hidden.iter())));
     }
-    if files.is_empty() {
-        bail!("{} contains no files", root.display());
+    if !excluded.is_empty() {
+        note(format_args!("skipping {}, because output goes there", summary(excluded.iter())));
     }
-    files.sort_unstable();
-    Ok(files)
+    Ok(entries)
+}
+
+/// Names the first few of `paths`, on one line.
+fn summary(paths: impl ExactSizeIterator<Item: AsRef<Path>>) -> String {
+    let more = paths.len().saturating_sub(SHOWN_MAX);
+    let shown: Vec<_> = paths.take(SHOWN_MAX).map(|path| format!("{:?}", path.as_ref())).collect();
+    let shown = shown.join(", ");
+    if more == 0 { shown } else { format!("{shown} and {more} more") }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::symlink;
+
     use super::*;
 
-    #[test]
-    fn placeholders_are_replaced_once() {
-        assert_eq!(expand("{}:/out/{name}.png", "2026/a.b.jpg"), "/in/2026/a.b.jpg:/out/a.b.png");
-        assert_eq!(expand("{} {name}", "{name}{}.txt"), "/in/{name}{}.txt {name}{}");
-    }
-
-    #[test]
-    fn guest_path_is_absolute_and_normal() {
-        let guest = |text: &str| text.parse::<MountArg>().ok().map(|mount| mount.guest);
-        assert_eq!([guest("a:/s/"), guest("a:/")], [Some("s".to_owned()), Some(String::new())]);
-        assert_eq!([guest("a"), guest("a:s"), guest("a:/s/../t")], [None, None, None]);
-    }
-
-    #[test]
-    fn files_are_sorted_and_symlinks_are_refused() {
-        let dir = tempfile::tempdir().unwrap();
-        fs::create_dir_all(dir.path().join("b/empty")).unwrap();
-        for name in ["c", "b/x", "a"] {
-            fs::write(dir.path().join(name), name).unwrap();
+    fn project() -> (tempfile::TempDir, PathBuf) {
+        let home = tempfile::tempdir().unwrap();
+        let current = home.path().canonicalize().unwrap().join("project");
+        for name in ["run.sh", "python", "data/a.csv", ".env", "out/old.txt", "../secret"] {
+            fs::create_dir_all(current.join(name).parent().unwrap()).unwrap();
+            fs::write(current.join(name), name).unwrap();
         }
-        assert_eq!(list_files(dir.path()).unwrap(), ["a", "b/x", "c"]);
-        std::os::unix::fs::symlink("/etc/passwd", dir.path().join("b/link")).unwrap();
-        assert!(list_files(dir.path()).unwrap_err().to_string().contains("link is a symbolic link"));
+        symlink("../secret", current.join("outer")).unwrap();
+        symlink(".env", current.join("alias")).unwrap();
+        (home, current)
+    }
+
+    #[test]
+    fn destination_is_normal_and_defaults_to_the_local_path() {
+        let destination = |text: &str| text.parse::<MountArg>().ok().map(|mount| mount.destination);
+        let cases = [("data/", "data"), ("./a/b", "a/b"), (".", ""), ("/srv/x/", "x"), ("../x", "x"), ("a:b:s", "s")];
+        for (text, expected) in cases.into_iter().chain([("a:/s/", "s"), ("a:/", "")]) {
+            assert_eq!(destination(text).as_deref(), Some(expected), "{text}");
+        }
+        assert_eq!(["a:/s/../t", "..", "/"].map(destination), [None, None, None]);
+    }
+
+    #[test]
+    fn only_visible_files_below_the_current_directory_are_sent_unasked() {
+        let (_home, current) = project();
+        let sent = |args: &[&str]| {
+            let mut mounts = Mounts::default();
+            let notices = mounts.add_named(&args.iter().map(ToString::to_string).collect::<Vec<_>>(), &current);
+            (mounts.merged().into_keys().collect::<Vec<_>>(), notices.join("\n"))
+        };
+        assert_eq!(sent(&["./run.sh", "--table=data/a.csv"]).0, ["data/a.csv", "run.sh"]);
+        assert_eq!(sent(&["python", "out/old.txt", "/dev/null", "missing", ""]), (Vec::new(), String::new()));
+        assert_eq!(sent(&["awk", "-f", "run.sh"]).0, ["run.sh"]);
+        let absolute = current.join("run.sh");
+        for path in [".env", "alias", "outer", "../secret", "data", "data/{index}.csv", absolute.to_str().unwrap()] {
+            let (files, notices) = sent(&["cat", path]);
+            assert!(files.is_empty() && notices.contains("--mount"), "{path}: {notices}");
+        }
+        assert!(sent(&["sh", "-c", "wc <data/a.csv"]).1.contains("--mount data/a.csv"));
+    }
+
+    #[test]
+    fn later_mount_wins_and_old_output_stays_behind() {
+        let (_home, current) = project();
+        fs::remove_file(current.join("outer")).unwrap();
+        let mount = |text| format!("{}/{text}", current.display()).parse::<MountArg>().unwrap();
+        let selection = Selection { skips_hidden: true, ..Selection::default() };
+        let mut mounts = Mounts::read(&[":.", "run.sh:data/a.csv"].map(mount), Kind::Native, &selection).unwrap();
+        assert!(mounts.add_named(&["./run.sh", "data"].map(String::from), &current).is_empty());
+        assert_eq!(mounts.merged().keys().collect::<Vec<_>>(), ["data/a.csv", "python", "run.sh"]);
+        assert_eq!(mounts.merged()["data/a.csv"], LocalEntry::File(current.join("run.sh")));
+        assert!(Mounts::read(&[mount("out")], Kind::Native, &selection).is_err());
     }
 }

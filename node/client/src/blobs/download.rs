@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use mesh30k_api::blobs::BlobRow;
@@ -11,6 +12,9 @@ use super::file_error;
 use crate::{ApiClient, ClientError};
 
 const BUFFER_BYTES: u64 = 256 << 10;
+/// The permissions of new files, before the umask applies.
+const FILE_MODE: u32 = 0o666;
+const EXECUTABLE_MODE: u32 = 0o777;
 
 impl ApiClient {
     /// Writes a blob that the node has to `output`. Returns the writer's error, if any, as the inner result.
@@ -57,7 +61,11 @@ impl ApiClient {
         let staging = target.with_file_name(format!(".mesh30k-{}-{}", row.blob.hash.short(), std::process::id()));
         fs::create_dir(&staging).map_err(file_error(target))?;
         let draft = staging.join("content");
-        let saved = if row.is_directory { self.save_tree(row.blob, &draft) } else { self.save_file(row.blob, &draft) };
+        let saved = if row.is_directory {
+            self.save_tree(row.blob, &draft)
+        } else {
+            self.save_file(row.blob, &draft, FILE_MODE)
+        };
         let result =
             saved.and_then(|written| written.and_then(|()| fs::rename(&draft, target)).map_err(file_error(target)));
         // A failure to clean up must not hide the result.
@@ -65,8 +73,9 @@ impl ApiClient {
         result
     }
 
-    fn save_file(&self, blob: BlobRef, path: &Path) -> Result<io::Result<()>, ClientError> {
-        match path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| File::create_new(path)) {
+    fn save_file(&self, blob: BlobRef, path: &Path, mode: u32) -> Result<io::Result<()>, ClientError> {
+        let create = |()| File::options().write(true).create_new(true).mode(mode).open(path);
+        match path.parent().map_or(Ok(()), fs::create_dir_all).and_then(create) {
             Ok(mut file) => self.read_blob(blob, &mut file),
             Err(error) => Ok(Err(error)),
         }
@@ -83,7 +92,8 @@ impl ApiClient {
         for (name, entry) in Tree::from_bytes(&listing).map_err(invalid)?.entries() {
             written = match entry {
                 _ if written.is_err() => break,
-                TreeEntry::File(blob) => self.save_file(blob, &dir.join(name))?,
+                TreeEntry::File(blob) => self.save_file(blob, &dir.join(name), FILE_MODE)?,
+                TreeEntry::Executable(blob) => self.save_file(blob, &dir.join(name), EXECUTABLE_MODE)?,
                 TreeEntry::Directory => fs::create_dir_all(dir.join(name)),
             };
         }

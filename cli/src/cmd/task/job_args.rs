@@ -1,0 +1,165 @@
+//! The options of `mesh30k run` that say what each part gets: files, variables, packages and resources.
+
+use std::collections::BTreeMap;
+use std::env::VarError;
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail};
+use clap::{Args, value_parser};
+use mesh30k_api::tasks::Program;
+use mesh30k_client::ApiClient;
+use mesh30k_types::job::Limits;
+use mesh30k_types::native::{ENVIRONMENT_BYTES_MAX, Environment, EnvironmentKind, ResourceRequest};
+
+use super::quantity;
+use super::source::{Kind, Restriction};
+use super::template::{Placeholder, Template};
+use super::tree::{MountArg, Mounts};
+use crate::files::read_text;
+use crate::output::note;
+use crate::when::Span;
+
+/// A smaller `--memory` for a native job is taken for a missing unit: in Slurm, a plain number means MiB.
+const MEMORY_BYTES_MIN: u64 = 1 << 20;
+
+#[derive(Args)]
+pub(super) struct JobArgs {
+    /// Give every part this local directory or file; can be repeated.
+    ///
+    /// DEST is relative to a native job's working directory, and to / for a WebAssembly program. By default, a path
+    /// below the current directory stays the same, and any other path keeps its last name.
+    #[arg(long, value_name = "PATH[:DEST]", help_heading = "Input")]
+    pub(super) mount: Vec<MountArg>,
+    /// Set an environment variable, or pass on its value from this shell; can be repeated.
+    #[arg(long, value_name = "NAME[=VALUE]", value_parser = variable, help_heading = "Environment")]
+    env: Vec<(String, String)>,
+    /// Run a native job with the packages of a conda environment.yml or a Python requirements.txt.
+    #[arg(long, value_name = "FILE", help_heading = "Environment")]
+    environment: Option<PathBuf>,
+    /// Let a native job use the network; it then runs only on hosts that allow this.
+    #[arg(long, help_heading = "Environment")]
+    allow_network: bool,
+    /// Reserve this many cores for each part of a native job [default: 1]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..), help_heading = "Resources")]
+    cpus: Option<u32>,
+    /// Limit the memory of each part [default: the host's memory per core times --cpus, or 1GiB for WebAssembly]
+    #[arg(long, value_name = "SIZE", value_parser = quantity::parse_bytes, help_heading = "Resources")]
+    memory: Option<u64>,
+    /// Reserve this many GPUs for each part of a native job [default: 0]
+    #[arg(long, value_name = "N", help_heading = "Resources")]
+    gpus: Option<u32>,
+    /// Stop each part of a native job after it has run for this time, such as 90s or 2h [default: no limit]
+    #[arg(long, value_name = "DURATION", help_heading = "Resources")]
+    time: Option<Span>,
+    /// Limit the instructions of each part of a WebAssembly program [default: 3T, about ten minutes]
+    #[arg(long, value_name = "N", value_parser = quantity::parse_count, help_heading = "Resources")]
+    fuel: Option<u64>,
+    /// Limit the stdout, stderr and files of each part, in total [default: the host's limit, or 256MiB for WebAssembly]
+    #[arg(long, value_name = "SIZE", value_parser = quantity::parse_bytes, help_heading = "Resources")]
+    max_output: Option<u64>,
+    /// Allow cached results for a native job, and a second copy of a slow part.
+    #[arg(long, help_heading = "Placement")]
+    pub(super) idempotent: bool,
+}
+
+impl JobArgs {
+    pub(super) fn restrictions(&self) -> [Restriction; 11] {
+        [
+            ("--mount", !self.mount.is_empty(), Kind::JOBS),
+            ("--env", !self.env.is_empty(), Kind::JOBS),
+            ("--memory", self.memory.is_some(), Kind::JOBS),
+            ("--max-output", self.max_output.is_some(), Kind::JOBS),
+            ("--fuel", self.fuel.is_some(), &[Kind::Wasm]),
+            ("--environment", self.environment.is_some(), &[Kind::Native]),
+            ("--allow-network", self.allow_network, &[Kind::Native]),
+            ("--cpus", self.cpus.is_some(), &[Kind::Native]),
+            ("--gpus", self.gpus.is_some(), &[Kind::Native]),
+            ("--time", self.time.is_some(), &[Kind::Native]),
+            ("--idempotent", self.idempotent, &[Kind::Native]),
+        ]
+    }
+
+    /// Adds these options and the shared arguments to `program`, and stores its environment and mounts in the node.
+    pub(super) fn apply(
+        &self,
+        client: &ApiClient,
+        program: &mut Program,
+        args: &[String],
+        mounts: &Mounts,
+    ) -> Result<()> {
+        let env: BTreeMap<_, _> = self.env.iter().cloned().collect();
+        match program {
+            Program::Agent(_) => {}
+            Program::Wasm(program) => {
+                program.args.extend_from_slice(args);
+                program.env = env;
+                program.limits = self.limits();
+                program.mounts = mounts.store(client)?;
+            }
+            Program::Native(program) => {
+                program.args = args.to_vec();
+                program.env = env;
+                program.resources = self.resources()?;
+                program.needs_network = self.allow_network;
+                program.is_idempotent = self.idempotent;
+                program.environment = self.environment.as_deref().map(|file| resolve(client, file)).transpose()?;
+                program.mounts = mounts.store(client)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn limits(&self) -> Limits {
+        let default = Limits::default();
+        Limits {
+            fuel: self.fuel.unwrap_or(default.fuel),
+            memory_bytes: self.memory.unwrap_or(default.memory_bytes),
+            output_bytes: self.max_output.unwrap_or(default.output_bytes),
+        }
+    }
+
+    fn resources(&self) -> Result<ResourceRequest> {
+        if let Some(bytes) = self.memory.filter(|bytes| *bytes < MEMORY_BYTES_MIN) {
+            bail!("--memory is {bytes} bytes, but a native job needs at least 1MiB; add a unit, as in 512MiB or 8GiB");
+        }
+        let default = ResourceRequest::default();
+        Ok(ResourceRequest {
+            cpus: self.cpus.unwrap_or(default.cpus),
+            memory_bytes: self.memory,
+            gpus: self.gpus.unwrap_or(default.gpus),
+            time_ms: self.time.map(|span| span.ms),
+            output_bytes: self.max_output,
+        })
+    }
+}
+
+fn resolve(client: &ApiClient, file: &Path) -> Result<Environment> {
+    let shown = file.display();
+    let kind = match file.extension().and_then(OsStr::to_str) {
+        Some("yml" | "yaml") => EnvironmentKind::Conda,
+        Some("txt" | "in") => EnvironmentKind::Python,
+        _ => bail!("--environment takes a conda file (.yml, .yaml) or Python requirements (.txt, .in), not {shown}"),
+    };
+    let text = read_text(file, ENVIRONMENT_BYTES_MAX)?;
+    note(format_args!("resolving {shown}"));
+    client.resolve_environment(kind, &text).with_context(|| format!("cannot resolve {shown}"))
+}
+
+fn variable(text: &str) -> Result<(String, String), &'static str> {
+    if text.is_empty() || text.starts_with('=') {
+        return Err("use NAME=VALUE, or NAME for a variable of this shell");
+    }
+    let Some((name, value)) = text.split_once('=') else {
+        return match std::env::var(text) {
+            Ok(value) => Ok((text.to_owned(), value)),
+            Err(VarError::NotPresent) => Err("this variable is not set; export it, or use NAME=VALUE"),
+            Err(VarError::NotUnicode(_)) => Err("the value of this variable is not valid UTF-8"),
+        };
+    };
+    if Template::parse(value).placeholders().any(|placeholder| placeholder != Placeholder::Path) {
+        return Err("all parts get the same --env; for a value per part, use `-- env NAME={index} COMMAND`, and for \
+                    this very text, export it and use --env NAME");
+    }
+    Ok((name.to_owned(), value.to_owned()))
+}
