@@ -58,6 +58,9 @@ pub struct Declaration {
     /// The tools of an MCP server: at most 256. Spending tokens and other agents cannot call an agent that has tools.
     #[serde(default)]
     pub tools: Vec<Tool>,
+    /// Hash of the agent's program and its arguments. It tells requesters when agents with one name differ.
+    #[serde(default)]
+    pub fingerprint: Option<Hash>,
 }
 
 /// Response of `POST /v1/agents`.
@@ -101,6 +104,8 @@ pub struct AttachedRow {
     pub breaker: Option<String>,
     /// Number of tools, if the agent is an MCP server.
     pub tools: usize,
+    /// Hash of the agent's program and its arguments, from the time when it was attached.
+    pub fingerprint: Option<Hash>,
 }
 
 impl AttachedRow {

@@ -112,6 +112,10 @@ pub enum FindingKind {
     Hub,
     Balance,
     Dashboard,
+    Native,
+    Confinement,
+    Gpus,
+    Environments,
 }
 
 impl Severity {

@@ -24,6 +24,7 @@ pub mod councils;
 pub mod delegations;
 pub mod diagnosis;
 pub mod earnings;
+pub mod environments;
 pub mod escrows;
 pub mod event_log;
 pub mod events;

@@ -57,7 +57,7 @@ pub fn ledger_outage(members: &[MemberRow]) -> Option<String> {
         _ => names.join(" or "),
     };
     Some(format!(
-        "the mesh is paused until {needed} can be reached, so only tasks on this machine run; start the missing \
+        "the ledger is paused until {needed} can be reached, but free tasks still run; start the missing \
          machines, or run `mesh30k node recover` if they are permanently lost"
     ))
 }

@@ -5,8 +5,13 @@
 //! | `POST /v1/tasks` | [`TaskSpec`] | [`TaskStatus`] |
 //! | `GET /v1/tasks` | | [`TaskStatus`] of each task and model call, newest first |
 //! | `GET /v1/tasks/{id}?after=VERSION&wait_ms=MS` | | [`TaskStatus`], once its version exceeds `after` |
-//! | `GET /v1/tasks/{id}/parts` | | one [`PartRow`] per part |
-//! | `GET /v1/tasks/{id}/parts/{part}/output?wait_ms=MS` | | the output archive as bytes, or 204 if there is none yet |
+//! | `GET /v1/tasks/{id}/parts?from=N&limit=N` | | a page of [`PartRow`]s, by index |
+//! | `GET /v1/tasks/{id}/results?after=N&wait_ms=MS` | | a page of [`PartRow`]s, in the order in which they ended |
+//! | `GET /v1/tasks/{id}/running` | | the [`PartRow`]s of the parts that are on a host now |
+//! | `GET /v1/tasks/{id}/overview` | | [`PartsOverview`] |
+//! | `GET /v1/tasks/{id}/parts/{part}/output?wait_ms=MS&keep=BOOL` | | the output archive, or 204 if there is none yet |
+//! | `GET /v1/tasks/{id}/parts/{part}/log?stream=stdout&offset=N` | | [`LogChunk`] |
+//! | `POST /v1/tasks/{id}/acknowledge` | [`AcknowledgeRequest`] | [`TaskStatus`] |
 //! | `GET /v1/tasks/{id}/timeline` | | [`TimelineEntry`] list, oldest first |
 //! | `POST /v1/tasks/{id}/cancel` | | [`TaskStatus`], once the money is refunded or after 20 s |
 //! | `POST /v1/tasks/{id}/retry` | [`RetryRequest`] | [`TaskStatus`] |
@@ -18,17 +23,30 @@
 //!
 //! A model call or a damaged task has only a status. Its parts and its timeline are empty, and the other routes answer 409.
 
+use std::collections::BTreeSet;
+
 use mesh30k_ledger::features::carbon::{Intensity, Location};
 use mesh30k_ledger::features::escrow::Mandate;
 use mesh30k_ledger::types::{NodeId, TxId, Uftns};
 pub use mesh30k_tasks_core::spec::{
-    AgentQuery, MAX_COST_DEFAULT, PARTS_MAX, PartSpec, Prefer, Program, TaskOptions, TaskSpec, Verify, WasmProgram,
+    AgentQuery, MAX_COST_DEFAULT, NativeProgram, PARTS_MAX, PartSpec, Prefer, Program, TaskOptions, TaskSpec, Verify,
+    WasmProgram,
 };
 pub use mesh30k_tasks_core::status::{
     Bill, ModelCallStatus, PartResult, PartRun, Stage, TaskState, TaskStatus, TimelineEntry,
 };
+use mesh30k_types::failure::Failure;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use crate::calls::Content;
+
+/// Maximum and default number of rows in a response to `GET /v1/tasks/{id}/parts`.
+pub const PARTS_PAGE_MAX: usize = 10_000;
+/// Maximum number of rows in a response to `GET /v1/tasks/{id}/results` or `GET /v1/tasks/{id}/running`.
+pub const RESULTS_PAGE_MAX: usize = 1_000;
+/// Maximum number of rows in [`PartsOverview::notable`].
+const NOTABLE_PARTS_MAX: usize = 20;
 
 /// One row of `GET /v1/tasks/{id}/parts`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -37,6 +55,79 @@ pub struct PartRow {
     pub part: u32,
     pub name: String,
     pub result: Option<PartResult>,
+    /// Why the part has ended without a result.
+    pub failure: Option<Failure>,
+    /// The node on which the part was placed last.
+    pub host: Option<NodeId>,
+}
+
+impl PartRow {
+    /// Returns whether the part has ended with a non-zero exit code or without a result.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.failure.is_some() || self.result.as_ref().is_some_and(|result| result.exit.code() != 0)
+    }
+
+    /// Returns the run that produced the result. A result from the cache has none.
+    #[must_use]
+    pub fn run(&self) -> Option<PartRun> {
+        self.result.as_ref()?.run
+    }
+}
+
+/// Response to `GET /v1/tasks/{id}/overview`. Its size does not grow with the number of parts.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct PartsOverview {
+    /// The nodes that produced a result.
+    pub hosts: BTreeSet<NodeId>,
+    /// The CPU time of all results, in microseconds, as the hosts reported it.
+    pub cpu_us: u64,
+    /// The highest peak memory of one part, as the hosts reported it.
+    pub peak_memory_bytes: u64,
+    /// Up to 20 parts: first the failed ones, then the unfinished ones, then the others.
+    pub notable: Vec<PartRow>,
+}
+
+impl PartsOverview {
+    /// Counts a part.
+    pub fn add(&mut self, row: PartRow) {
+        if let Some(run) = row.run() {
+            self.hosts.insert(run.host);
+            self.cpu_us = self.cpu_us.saturating_add(run.cpu_us);
+            self.peak_memory_bytes = self.peak_memory_bytes.max(run.peak_memory_bytes);
+        }
+        let rank = |row: &PartRow| (!row.has_failed(), row.result.is_some(), row.part);
+        let place = self.notable.partition_point(|other| rank(other) < rank(&row));
+        self.notable.insert(place, row);
+        self.notable.truncate(NOTABLE_PARTS_MAX);
+    }
+}
+
+/// Response to `GET /v1/tasks/{id}/parts/{part}/log`: a piece of a part's stdout or stderr.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct LogChunk {
+    /// The attempt that is running. If it changes, the part has started again, and so do the offsets.
+    pub source: Option<LogSource>,
+    /// True if the part has ended, and the data comes from its result.
+    pub has_ended: bool,
+    /// Up to 64 KiB from the requested offset. Empty if there is nothing new.
+    pub data: Content,
+}
+
+/// Identifies one attempt to run a part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LogSource {
+    pub host: NodeId,
+    /// Number of earlier runs that were given up.
+    pub attempt: u32,
+}
+
+/// Request body of `POST /v1/tasks/{id}/acknowledge`, which lets the node evict outputs that were read with `keep`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AcknowledgeRequest {
+    /// The parts whose output the client has stored. Parts without a result are ignored.
+    pub parts: Vec<u32>,
 }
 
 /// Request body of `POST /v1/tasks/{id}/retry`, which runs the unfinished parts of a failed or cancelled task.
@@ -47,6 +138,8 @@ pub struct RetryRequest {
     pub max_cost_uftns: Option<Uftns>,
     /// A new mandate, if the first one has expired or is too small.
     pub mandate: Option<Mandate>,
+    /// Also run the parts again whose exit code is not zero.
+    pub failed: bool,
 }
 
 /// One row of the response to `POST /v1/tasks/{id}/prove`.

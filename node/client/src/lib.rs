@@ -30,6 +30,7 @@ mod clock;
 mod conversations;
 pub mod councils;
 mod credentials;
+mod environments;
 mod event_stream;
 pub mod events;
 mod live;

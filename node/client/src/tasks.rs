@@ -24,13 +24,13 @@ use std::io::{self, Read};
 use std::time::Duration;
 
 use mesh30k_api::tasks::{
-    AgentQuery, PartRow, PartSpec, Program, ProofRow, QuotesAnswer, RetryRequest, TaskOptions, TaskSpec, TaskState,
-    TaskStatus, TimelineEntry, WasmProgram,
+    AcknowledgeRequest, AgentQuery, LogChunk, PartRow, PartSpec, PartsOverview, Program, ProofRow, QuotesAnswer,
+    RESULTS_PAGE_MAX, RetryRequest, TaskOptions, TaskSpec, TaskState, TaskStatus, TimelineEntry, WasmProgram,
 };
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::job::Limits;
-use mesh30k_types::output::OutputIndex;
+use mesh30k_types::output::{LogStream, OutputIndex};
 
 use crate::clock::wall_us;
 use crate::{ApiClient, ClientError};
@@ -62,7 +62,9 @@ pub fn agent_task(query: AgentQuery, stdins: &[BlobRef]) -> TaskSpec {
     task(query.to_string(), Program::Agent(query), stdins)
 }
 
-fn task(label: String, program: Program, stdins: &[BlobRef]) -> TaskSpec {
+/// Returns a task with a random id that runs `program` once for each of `stdins`.
+#[must_use]
+pub fn task(label: String, program: Program, stdins: &[BlobRef]) -> TaskSpec {
     let part = |&stdin: &BlobRef| PartSpec { name: String::new(), stdin, args: Vec::new(), mounts: Vec::new() };
     let parts = stdins.iter().map(part).collect();
     TaskSpec { id: random_id(), label, program, parts, options: TaskOptions::default() }
@@ -109,9 +111,44 @@ impl ApiClient {
         Ok(status)
     }
 
-    /// Lists a task's parts with their results.
+    /// Lists all parts of a task with their results.
     pub fn task_parts(&self, id: &Hash) -> Result<Vec<PartRow>, ClientError> {
-        self.get(&format!("/v1/tasks/{id}/parts"))
+        let mut rows = Vec::new();
+        loop {
+            let from = rows.last().map_or(0, |row: &PartRow| row.part.saturating_add(1));
+            let page = self.task_parts_page(id, from, RESULTS_PAGE_MAX)?;
+            let is_last = page.len() < RESULTS_PAGE_MAX;
+            rows.extend(page);
+            if is_last {
+                return Ok(rows);
+            }
+        }
+    }
+
+    /// Lists up to `limit` parts, starting with the index `from`.
+    pub fn task_parts_page(&self, id: &Hash, from: u32, limit: usize) -> Result<Vec<PartRow>, ClientError> {
+        self.get(&format!("/v1/tasks/{id}/parts?from={from}&limit={limit}"))
+    }
+
+    /// Lists the next parts in the order in which they ended, skipping `after` of them. The list is empty if no further
+    /// part ends within `wait`.
+    pub fn ended_parts(&self, id: &Hash, after: usize, wait: Duration) -> Result<Vec<PartRow>, ClientError> {
+        self.get(&format!("/v1/tasks/{id}/results?after={after}&wait_ms={}", wait.as_millis()))
+    }
+
+    /// Lists the parts that are running or queued on a host.
+    pub fn running_parts(&self, id: &Hash) -> Result<Vec<PartRow>, ClientError> {
+        self.get(&format!("/v1/tasks/{id}/running"))
+    }
+
+    /// Returns the totals of a task's parts, and the parts that need attention.
+    pub fn parts_overview(&self, id: &Hash) -> Result<PartsOverview, ClientError> {
+        self.get(&format!("/v1/tasks/{id}/overview"))
+    }
+
+    /// Reads a piece of a running or finished part's stream, from the byte `offset`.
+    pub fn part_log(&self, id: &Hash, part: u32, stream: LogStream, offset: u64) -> Result<LogChunk, ClientError> {
+        self.get(&format!("/v1/tasks/{id}/parts/{part}/log?stream={}&offset={offset}", stream_name(stream)))
     }
 
     /// Returns a task's timeline, oldest entry first.
@@ -119,9 +156,28 @@ impl ApiClient {
         self.get(&format!("/v1/tasks/{id}/timeline"))
     }
 
-    /// Opens a part's output archive. Returns `None` if the part has no result after [`POLL`].
+    /// Opens a part's output archive, which the node may evict afterwards. Returns `None` if the part has no result after
+    /// [`POLL`].
     pub fn part_output(&self, id: &Hash, part: u32) -> Result<Option<Box<dyn Read + '_>>, ClientError> {
-        let body = self.get_stream(&format!("{}?wait_ms={}", output_path(id, part), POLL.as_millis()))?;
+        self.open_output(id, part, false)
+    }
+
+    /// Like [`Self::part_output`], but the node keeps the archive until [`Self::acknowledge_parts`].
+    pub fn peek_output(&self, id: &Hash, part: u32) -> Result<Option<Box<dyn Read + '_>>, ClientError> {
+        self.open_output(id, part, true)
+    }
+
+    /// Tells the node that these outputs are stored elsewhere, so that it may evict them.
+    pub fn acknowledge_parts(&self, id: &Hash, parts: &[u32]) -> Result<(), ClientError> {
+        for batch in parts.chunks(RESULTS_PAGE_MAX) {
+            let request = AcknowledgeRequest { parts: batch.to_vec() };
+            let _: TaskStatus = self.post(&format!("/v1/tasks/{id}/acknowledge"), &request)?;
+        }
+        Ok(())
+    }
+
+    fn open_output(&self, id: &Hash, part: u32, keep: bool) -> Result<Option<Box<dyn Read + '_>>, ClientError> {
+        let body = self.get_stream(&format!("{}?wait_ms={}&keep={keep}", output_path(id, part), POLL.as_millis()))?;
         Ok(body.map(|body| Box::new(body) as Box<dyn Read>))
     }
 
@@ -154,6 +210,15 @@ impl ApiClient {
     pub fn prove_task(&self, id: &Hash) -> Result<Vec<ProofRow>, ClientError> {
         let path = format!("/v1/tasks/{id}/prove");
         self.with_new_timeout(PROVE_TIMEOUT).post(&path, &())
+    }
+}
+
+/// Returns the usual name of a stream.
+#[must_use]
+pub const fn stream_name(stream: LogStream) -> &'static str {
+    match stream {
+        LogStream::Stdout => "stdout",
+        LogStream::Stderr => "stderr",
     }
 }
 

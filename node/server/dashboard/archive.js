@@ -1,7 +1,8 @@
 // Reads a part's output archive. The format is defined by `OutputIndex` in the crate mesh30k-types.
 
-/** The tags of `Exit::Code` and `Exit::Trap`. The other variants have no fields. */
-const [CODE, TRAP] = [0, 1];
+/** The size in bytes of the field of each `Exit` variant, by tag. A text has its length in front. */
+const TEXT = -1;
+const EXIT_BYTES = [1, TEXT, 0, 0, 1, 8, 0, 4, TEXT];
 
 /**
  * Splits an archive into stdout, stderr and the output files, without copying their contents.
@@ -20,11 +21,11 @@ export async function unpack(archive) {
   // The media type ensures that a browser never renders untrusted output as a page.
   const entry = (name, bytes = u64()) => ({ name, content: archive.slice(end, (end += bytes), 'application/octet-stream') });
 
-  const exit = index.getUint8(skip(1));
-  if (exit === CODE) skip(1);
-  if (exit === TRAP) text();
+  const exitBytes = EXIT_BYTES[index.getUint8(skip(1))];
+  skip(exitBytes === TEXT ? u32() : exitBytes);
   const entries = [entry('stdout'), entry('stderr')];
   for (let files = u32(); files > 0; files -= 1) entries.push(entry(`out/${text()}`));
+  // The rest of the index lists the executable files. A download cannot carry that bit.
   return entries;
 }
 

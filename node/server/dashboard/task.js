@@ -27,6 +27,10 @@ let opened = '';
 /** @param {Api['Exit']} exit */
 function outcome(exit) {
   if (typeof exit === 'string') return { text: exit.replaceAll('_', ' '), severity: 'fail' };
+  if ('signal' in exit) return { text: `killed by signal ${exit.signal}`, severity: 'fail' };
+  if ('out_of_memory' in exit) return { text: 'out of memory', severity: 'fail', note: `limit: ${bytes(exit.out_of_memory.limit_bytes)}` };
+  if ('process_limit' in exit) return { text: 'too many processes', severity: 'fail', note: `limit: ${count(exit.process_limit.limit)}` };
+  if ('invalid_output' in exit) return { text: 'invalid output', severity: 'fail', note: exit.invalid_output };
   return 'code' in exit ? { text: exit.code ? `exit code ${exit.code}` : 'done', severity: exit.code ? 'warn' : 'none' } : { text: 'crashed', severity: 'fail', note: exit.trap };
 }
 
@@ -35,13 +39,15 @@ const showParts = table(at('part-list'), {
   size: 10,
   columns: [['Part'], ['State'], ['Ran on'], ['Time', 'number extra'], ['Cost', 'number extra money']],
   key: (/** @type {Api['PartRow']} */ row) => row.part,
-  cells({ part, name, result }) {
+  cells({ part, name, result, failure }) {
     const title = { text: `Part ${part}`, href: `#/tasks/${route.id}?part=${part}`, note: name };
+    if (failure) return [title, { text: 'failed', severity: 'fail', note: withNames(failure.detail) }, '–', '–', '–'];
     if (!result) return [title, { text: task?.state === 'running' ? 'waiting' : 'no result', severity: 'wait' }, '–', '–', '–'];
     const { run, exit } = result;
     if (!run) return [title, outcome(exit), 'from the cache', '–', 'free'];
     const host = { text: nodeName(run.host), href: `#/nodes/${run.host}`, note: run.agent !== null && agentName(run.agent), tags: [run.is_verified && 'verified'] };
-    return [title, outcome(exit), host, delay(run.wall_us), cost(run.cost_uftns)];
+    const time = { text: delay(run.wall_us), note: run.cpu_us > 0 && `CPU ${delay(run.cpu_us)}, peak ${bytes(run.peak_memory_bytes)}` };
+    return [title, outcome(exit), host, time, cost(run.cost_uftns)];
   },
 });
 
@@ -76,7 +82,7 @@ function show(task) {
   draw(at('task-badge'), text, () => badge(text, severity));
   at('task-body').hidden = false;
   at('task-cancel').hidden = !!call || state !== 'running';
-  at('task-retry').hidden = !!call || (state !== 'failed' && state !== 'cancelled');
+  at('task-retry').hidden = !!call || (state !== 'failed' && state !== 'cancelled' && !(state === 'done' && task.parts_failed));
   at('task-reason').dataset.severity = task.failure ? 'fail' : 'wait';
   say(at('task-reason'), sentence(task.reason ?? ''));
   facts(at('task-facts'), [
@@ -84,6 +90,9 @@ function show(task) {
     ['Submitted', date(task.created)],
     ['Duration', task.ended && duration(task)],
     ['Parts done', task.parts ? `${count(task.parts_done)} of ${count(task.parts)}` : null],
+    ['Parts failed', task.parts_failed ? count(task.parts_failed) : null],
+    ['Parts listed', parts.length < task.parts ? `the first ${count(parts.length)}` : null],
+    ['Warnings', task.warnings.map(withNames).join('; ')],
     ['Ran on', call && call.host !== null ? nodeName(call.host) : null],
     ['Tokens', call && `${count(call.usage.prompt_tokens)} prompt, ${count(call.usage.completion_tokens)} generated`],
     ['From the cache', bill.cached_parts ? plural(bill.cached_parts, 'part') : null],
@@ -101,7 +110,7 @@ function show(task) {
 function footprint(bill) {
   if (!bill.intensity_source) return [];
   const reported = ['Energy reported by hosts', bill.energy_method && `${energy(bill.reported_energy_mj)}, ${bill.energy_method === 'rapl' ? 'measured' : 'estimated'}; moves no money`];
-  if (!bill.energy_mj) return [['Carbon', 'unmetered: no fuel or tokens'], reported];
+  if (!bill.energy_mj) return [['Carbon', 'unmetered: no fuel, tokens or CPU time'], reported];
   return [
     ['Estimated energy', energy(bill.energy_mj)],
     ['Estimated carbon', mass(bill.carbon_ug).join(' ')],
@@ -180,7 +189,7 @@ export async function output({ name, content }) {
 function act(button, path) {
   button.addEventListener('click', async () => {
     button.disabled = true;
-    await post(path, {}, route.id).catch((error) => notice(sentence(error.message), 'fail'));
+    await post(path, path.endsWith('retry') ? { failed: task?.state === 'done' } : {}, route.id).catch((error) => notice(sentence(error.message), 'fail'));
     button.disabled = false;
     refresh();
   });

@@ -32,7 +32,7 @@ function cells(task) {
   if (state === 'damaged') return [title, stateOf(task), ago(created), '–', '–', '–', '–'];
   return [
     title, stateOf(task), ago(created), duration(task),
-    parts ? `${count(done)} of ${count(parts)}` : '–', state === 'running' && !spent && !isPrivate() ? '–' : cost(spent), emissions({ ...bill, parts: task.model_call ? 1 : bill.paid_parts + bill.local_parts }),
+    parts ? `${count(done)} of ${count(parts)}` : '–', state === 'running' && !spent && !isPrivate() ? '–' : cost(spent), emissions({ ...bill, parts: task.model_call ? 1 : done - bill.cached_parts }),
   ];
 }
 

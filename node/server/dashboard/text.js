@@ -140,7 +140,7 @@ function scaled(number, units) {
 
 export const mass = (ug) => scaled(ug, ['µg', 'mg', 'g', 'kg', 't'].map((unit) => `${unit} CO₂e`));
 /**
- * Formats the estimated emissions of some parts. Without fuel or tokens there is no energy, and the emissions are unknown.
+ * Formats the estimated emissions of some parts. Unmetered work has no energy, so its emissions are unknown.
  * @param {{ parts: number, energy_mj: number, carbon_ug: number }} totals
  */
 export const emissions = ({ parts, energy_mj: mj, carbon_ug: ug }) => (parts && !mj ? 'unmetered' : mass(ug).join(' '));

@@ -34,6 +34,7 @@ mod councils;
 mod dashboard;
 mod dry_run;
 mod earnings;
+mod environments;
 mod events;
 mod extract;
 mod feeds;

@@ -55,6 +55,7 @@ pub(super) fn routes() -> Routes {
         .merge(super::why::routes())
         .merge(attached_routes())
         .merge(super::blobs::routes())
+        .merge(super::environments::routes())
         .merge(super::conflicts::routes())
         .merge(super::conversations::routes())
         .merge(event_routes())

@@ -1,11 +1,14 @@
 //! Starts the task service and serves the task lane.
 
+use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 
+use mesh30k_api::diagnosis::Finding;
 use mesh30k_api::resources::Resources;
-use mesh30k_api::tasks::QuotesAnswer;
+use mesh30k_api::tasks::{QuotesAnswer, RetryRequest};
 use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AccountId, Hash, Skill, Uftns};
 use mesh30k_membership_core::conflict::Work;
 use mesh30k_p2p::{AcceptError, Inbound, Inbox, PeerId};
@@ -13,14 +16,16 @@ use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::supervise::{spawn, spawn_restarted};
 use mesh30k_runtime::{access, lanes};
 use mesh30k_tasks_core::spec::AgentQuery;
-use mesh30k_tasks_core::status::PartResult;
+use mesh30k_tasks_core::status::{PartResult, TaskStatus};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
+use mesh30k_types::native::{Environment, EnvironmentKind};
 use tokio::sync::Semaphore;
 
 use crate::attached::TokenId;
 use crate::back_off;
+use crate::diagnosis::native_findings;
 use crate::executor::Executor;
 use crate::history::History;
 use crate::host::{Host, HostedPart};
@@ -29,10 +34,12 @@ use crate::models::{ModelHost, Models};
 use crate::requester::{NewTask, Outlook, Task, TaskError, Tasks};
 use crate::services::{Services, now};
 use crate::verifier::Verifier;
-use crate::wire::{MESSAGE_BYTES_MAX, TaskAnswer, TaskCall};
+use crate::wire::{MESSAGE_BYTES_MAX, OfferFor, TaskAnswer, TaskCall};
 
 /// Maximum number of concurrent requests from other nodes. Further requests are refused as busy.
 const REQUESTS_MAX: usize = 512;
+/// The same in a private mesh, where every member may have a long poll open for each of its queued parts.
+const PRIVATE_REQUESTS_MAX: usize = 4_096;
 
 /// An error from starting the task service.
 #[derive(Debug, thiserror::Error)]
@@ -47,6 +54,7 @@ pub enum StartError {
 #[derive(Clone)]
 pub struct TaskHandle {
     services: Arc<Services>,
+    executor: Arc<Executor>,
     host: Arc<Host>,
     verifier: Arc<Verifier>,
     tasks: Arc<Tasks>,
@@ -64,17 +72,18 @@ pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
     back_off::apply(&services, &services.resources.latest());
     spawn_restarted("resources", Arc::clone(&services), |services| Box::pin(back_off::run(services)));
     let executor = Arc::new(Executor::new(Arc::clone(&services)));
-    services.attached.set_executor(&executor);
+    services.attached.set_kill_switch(&executor.kill_switch);
     let host = Arc::new(Host::new(Arc::clone(&services), Arc::clone(&executor)));
+    spawn_restarted("free-runs", Arc::clone(&host), |host| Box::pin(host.sweep()));
     let verifier = Arc::new(Verifier::new(Arc::clone(&services), Arc::clone(&executor)));
-    let tasks = Arc::new(Tasks::open(Arc::clone(&services), executor, Arc::clone(&verifier), dir)?);
+    let tasks = Arc::new(Tasks::open(Arc::clone(&services), Arc::clone(&executor), Arc::clone(&verifier), dir)?);
     let model_host = Arc::new(ModelHost::new(tasks.context(), Arc::clone(&host)));
     let (writer, calls) = Writer::open(dir, now())?;
     spawn("model-call-log", writer.run(services.shutdown.clone()));
     let models = Models::open(Arc::clone(tasks.context()), Arc::clone(&model_host), calls.clone(), dir)?;
     let served = (services.control.accept(lanes::MODEL)?, model_host);
     spawn_restarted("models", served, |(inbox, host)| Box::pin(Arc::clone(host).serve(inbox)));
-    let handle = TaskHandle { services, host, verifier, tasks, models, calls };
+    let handle = TaskHandle { services, executor, host, verifier, tasks, models, calls };
     spawn_restarted("tasks", (inbox, handle.clone()), |(inbox, handle)| Box::pin(handle.serve(inbox)));
     Ok(handle)
 }
@@ -91,6 +100,31 @@ impl TaskHandle {
         let tasks = Arc::clone(&self.tasks);
         let submitted = spawn("task-submit", async move { tasks.submit(new).await });
         submitted.await.map_err(|error| TaskError::Unavailable(format!("the submission was interrupted: {error}")))?
+    }
+
+    /// Runs the unfinished or failed parts of a task again.
+    ///
+    /// # Errors
+    /// Fails if there is nothing to run again, an input is no longer stored, or too many tasks are running.
+    pub async fn retry(&self, task: &Task, request: RetryRequest) -> Result<TaskStatus, TaskError> {
+        self.tasks.retry(task, request).await
+    }
+
+    /// Resolves the `text` of an environment file for a native task. `python` is a version such as `3.12`.
+    ///
+    /// # Errors
+    /// Fails as [`mesh30k_native::Environments::resolve`] does, or if the lock file cannot be stored.
+    pub async fn resolve_environment(
+        &self,
+        kind: EnvironmentKind,
+        text: &str,
+        python: Option<&str>,
+    ) -> Result<Environment, Failure> {
+        let resolved = self.services.environments.resolve(kind, text, python).await?;
+        // An upload is protected from eviction while the client prepares its task.
+        let content = futures::stream::iter([Ok::<_, Infallible>(resolved.lock.into())]);
+        let lock = self.services.blobs.upload(content).await?;
+        Ok(Environment { kind, platform: resolved.platform, lock })
     }
 
     /// Returns the handle for streamed calls to language models.
@@ -131,6 +165,14 @@ impl TaskHandle {
         self.services.resources.latest()
     }
 
+    /// Checks who may run native jobs on this machine, and what it can offer them.
+    ///
+    /// # Errors
+    /// Fails if the ledger's state cannot be read.
+    pub async fn native_findings(&self) -> Result<Vec<Finding>, StateError> {
+        native_findings(&self.services).await
+    }
+
     /// Returns what a spending token is charged in advance for a task that may cost `max_cost`.
     #[must_use]
     pub fn token_charge(&self, max_cost: Uftns) -> Uftns {
@@ -150,7 +192,8 @@ impl TaskHandle {
     /// # Errors
     /// Fails if the ledger cannot be read.
     pub async fn quotes(&self) -> Result<QuotesAnswer, TaskError> {
-        self.tasks.quotes(&self.host.offer(self.services.me(), BlobRef::of(b""), Vec::new()).await).await
+        let own = self.host.offer(self.services.me(), OfferFor::Wasm(BlobRef::of(b"")), Vec::new()).await;
+        self.tasks.quotes(&own).await
     }
 
     /// Returns what an estimate of a task needs to know about the hosts. It takes up to 2 s.
@@ -181,11 +224,12 @@ impl TaskHandle {
     }
 
     async fn serve(&self, inbox: &mut Inbox) {
-        let places = Arc::new(Semaphore::new(REQUESTS_MAX));
+        let requests_max = if self.services.is_private() { PRIVATE_REQUESTS_MAX } else { REQUESTS_MAX };
+        let places = Arc::new(Semaphore::new(requests_max));
         while let Some(Some(inbound)) = self.services.shutdown.run_until_cancelled(inbox.recv()).await {
             let permit = inbound.admit(&access::TASK.quota).map_err(|error| error.to_string()).and_then(|permit| {
                 let place = Arc::clone(&places).try_acquire_owned();
-                Ok((permit, place.map_err(|_| format!("{REQUESTS_MAX} requests are already in progress"))?))
+                Ok((permit, place.map_err(|_| format!("{requests_max} requests are already in progress"))?))
             });
             let Inbound { peer, body, reply: Some(reply), .. } = inbound else { continue };
             match permit {
@@ -211,11 +255,17 @@ impl TaskHandle {
         let from = self.services.ledger.roster().node_of(&peer).and_then(|node| self.services.node(node));
         let from = from.ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
         match call {
-            TaskCall::Offer { module, mounts } => self.host.offer(from.id, module, mounts).await.map(TaskAnswer::Offer),
+            TaskCall::Offer { program, mounts } => {
+                self.host.offer(from.id, program, mounts).await.map(TaskAnswer::Offer)
+            }
             TaskCall::Run(request) => self.host.run(&from, *request).await,
             TaskCall::Cancel(id) => {
                 self.host.cancel(from.id, id);
                 Ok(TaskAnswer::Cancelled)
+            }
+            TaskCall::Withdraw(id) => self.host.withdraw(from.id, id),
+            TaskCall::Log { run, stream, offset } => {
+                self.executor.log((from.id, run), stream, offset).await.map(TaskAnswer::Log)
             }
             TaskCall::Key { release } => self.host.key(&from, release).await.map(TaskAnswer::Key),
             TaskCall::Attest { receipt, job, ticket } => {

@@ -61,13 +61,13 @@ impl History {
         Ok(())
     }
 
-    /// Returns the parts of a task. Other entries have none.
+    /// Returns up to `limit` parts of a task, from the index `from`. Other entries have none.
     ///
     /// # Errors
     /// As for [`Self::status`].
-    pub fn parts(&self, prefix: &str) -> Result<Vec<PartRow>, TaskError> {
+    pub fn parts(&self, prefix: &str, from: u32, limit: usize) -> Result<Vec<PartRow>, TaskError> {
         let Entry::Task(task) = self.find(prefix)? else { return Ok(Vec::new()) };
-        Ok(task.parts())
+        Ok(task.parts(from, limit))
     }
 
     /// Returns the timeline of a task. That of other entries is empty.

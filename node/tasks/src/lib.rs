@@ -1,7 +1,8 @@
 //! Durable, verified and paid tasks.
 //!
 //! A task runs one program on many inputs, on machines whose owners do not trust each other. The program is a WASI
-//! command in the sandbox, or an attached agent. This crate has both sides, and drives the logic in `mesh30k-tasks-core`.
+//! command in the sandbox, a confined native program, or an attached agent. This crate has both sides, and drives the
+//! logic in `mesh30k-tasks-core`.
 //!
 //! # Main types
 //! - [`start`] starts the service from [`Services`] and returns a [`TaskHandle`].
@@ -12,7 +13,7 @@
 //! - [`models`] streams the answers of language models, and pays for them afterwards.
 //! - [`checkpoints`] saves and replicates the state of attached programs.
 //!
-//! # Data flow of one part
+//! # Data flow of one paid part
 //! ```text
 //! requester                                   host
 //!   ask for offers                       -->  signs a quote
@@ -23,12 +24,15 @@
 //!   release the slot (ledger)
 //!   decrypt and store the output         <--  sends the key
 //! ```
-//! A part that runs on the requester's own node skips all of this and is free. In a private mesh, the other parts take
-//! the same steps with amounts of 0.
+//! A part that runs on the requester's own node skips all of this and is free. Native parts, and parts at the rate 0
+//! in a private mesh, have *free orders*: they need no transaction, and their output is not encrypted. The host keeps
+//! such a run and its result while the requester is away.
 //!
 //! # Invariants
-//! - A host starts a part only if an open, final escrow covers the order.
-//! - An output stays encrypted until the ledger shows that it was paid for.
+//! - A host starts a paid part only if an open, final escrow covers the order.
+//! - A host starts another node's native part only with its owner's consent.
+//! - A withdrawn part never starts.
+//! - A paid output stays encrypted until the ledger shows that it was paid for.
 //! - The requester pays only for an output that is on its disk, and pays each accepted execution once.
 //! - A task never spends more than its limit.
 //! - Freezing an agent stops its running parts.
@@ -37,10 +41,12 @@
 pub mod attached;
 mod back_off;
 pub mod checkpoints;
+mod diagnosis;
 mod executor;
 mod handle;
 mod history;
 mod host;
+mod kill_switch;
 mod meter;
 pub mod models;
 mod payer;

@@ -36,15 +36,15 @@ impl EnergyMeter {
     }
 
     /// Returns the energy used by a task. `fuel` is `None` for work outside the sandbox. Such work neither uses nor
-    /// updates the calibration.
-    pub(crate) fn finish(&self, started: Started, fuel: Option<u64>, wall_us: u64, class: AgentClass) -> Energy {
+    /// updates the calibration. `cpu_us` is the CPU time, or the wall time of a task that is assumed to use one core.
+    pub(crate) fn finish(&self, started: Started, fuel: Option<u64>, cpu_us: u64, class: AgentClass) -> Energy {
         let after_uj = self.rapl.as_ref().and_then(Rapl::read_uj);
         let package_uj = match (&self.rapl, started.package_uj, after_uj) {
             (Some(rapl), Some(before), Some(after)) => Some(rapl.between_uj(before, after)),
             _ => None,
         };
         let busy_us = started.busy_us.and_then(|before| Some(busy_us()?.saturating_sub(before)));
-        let share_ppm = share_ppm(wall_us, busy_us);
+        let share_ppm = share_ppm(cpu_us, busy_us);
         let learned = self.mj_per_gfuel.load(Ordering::Relaxed);
         if let Some(uj) = package_uj.filter(|uj| *uj > 0)
             && let Some(mj_per_gfuel) = calibrate(uj.saturating_mul(u64::from(share_ppm)) / PPM, fuel.unwrap_or(0))
@@ -56,16 +56,16 @@ impl EnergyMeter {
             share_ppm,
             fuel: fuel.unwrap_or(0),
             mj_per_gfuel: Some(learned).filter(|value| *value > 0 && fuel.is_some()),
-            wall_us,
+            wall_us: cpu_us,
             class_power_mw: class_power_mw(class),
         })
     }
 }
 
-/// Returns a single-threaded task's share of the CPU time used while it ran, or 100 % if that is unknown.
-fn share_ppm(wall_us: u64, busy_us: Option<u64>) -> u32 {
-    let busy_us = busy_us.unwrap_or(0).max(wall_us).max(1);
-    u32::try_from(u128::from(wall_us) * u128::from(PPM) / u128::from(busy_us)).unwrap_or(u32::MAX)
+/// Returns a task's share of the CPU time used while it ran, or 100 % if that is unknown.
+fn share_ppm(cpu_us: u64, busy_us: Option<u64>) -> u32 {
+    let busy_us = busy_us.unwrap_or(0).max(cpu_us).max(1);
+    u32::try_from(u128::from(cpu_us) * u128::from(PPM) / u128::from(busy_us)).unwrap_or(u32::MAX)
 }
 
 /// Returns the machine's busy CPU time since boot. If it is unknown, a task is charged with all measured energy.

@@ -14,7 +14,7 @@ use crate::ApiClient;
 /// Returns [`OperationError::NoMatchingAgent`] if no agent matches, and another error if the request fails.
 pub fn delegate(client: &ApiClient, wanted: &FindRequest, task: &mut TaskSpec) -> Result<FoundRow, OperationError> {
     let (capability, name) = match &task.program {
-        Program::Wasm(_) => ("compute".to_owned(), None),
+        Program::Wasm(_) | Program::Native(_) => ("compute".to_owned(), None),
         Program::Agent(query) => {
             (query.skill.as_ref().map_or_else(|| "attached".to_owned(), Skill::to_string), query.name)
         }

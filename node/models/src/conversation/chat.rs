@@ -67,7 +67,7 @@ impl Chat {
         for partner in &partners {
             if let Partner::Model { name } = partner
                 && name.split('@').next() != Some(AUTO)
-                && self.gateway.models().servers_of(name).await.is_empty()
+                && self.gateway.models().servers_of(name).await.map_err(ConversationError::Lookup)?.is_empty()
             {
                 return Err(ConversationError::NotFound(format!(
                     "no agent serves `{name:.80}`; see `mesh30k model list`"
@@ -117,31 +117,35 @@ impl Chat {
     }
 
     /// Returns the budget of each member. That of an agent is not used.
-    pub(super) async fn budgets(&self, state: &Conversation, max_tokens: Option<u32>) -> Vec<Budget> {
+    pub(super) async fn budgets(
+        &self,
+        state: &Conversation,
+        max_tokens: Option<u32>,
+    ) -> Result<Vec<Budget>, ConversationError> {
         let mut budgets = Vec::new();
         for member in &state.members {
-            budgets.push(Budget { context_tokens: member.window(self.advertised(&member.partner).await), max_tokens });
+            budgets.push(Budget { context_tokens: member.window(self.advertised(&member.partner).await?), max_tokens });
         }
-        budgets
+        Ok(budgets)
     }
 
     /// Returns the smallest context size among the servers that a call to `partner` can reach.
-    async fn advertised(&self, partner: &Partner) -> Option<u32> {
-        let (Partner::Model { name }, models) = (partner, self.gateway.models()) else { return None };
-        let mut rows = models.servers_of(name).await;
+    async fn advertised(&self, partner: &Partner) -> Result<Option<u32>, ConversationError> {
+        let (Partner::Model { name }, models) = (partner, self.gateway.models()) else { return Ok(None) };
+        let mut rows = models.servers_of(name).await.map_err(ConversationError::Lookup)?;
         if name == AUTO {
             rows = models.list().await;
             rows.retain(|row| models.own_account_if_public().is_none_or(|own| own == row.owner));
             rows.retain(|row| can_chat(&row.model.id));
         }
-        rows.iter().filter_map(|row| row.model.context_tokens).min()
+        Ok(rows.iter().filter_map(|row| row.model.context_tokens).min())
     }
 
     /// Writes `changes` if the pinned facts still fit afterwards.
     async fn change(&self, locked: &Locked, changes: Vec<Change>) -> Result<ConversationRow, ConversationError> {
         let next = locked.state().after(&changes);
         if !changes.is_empty() {
-            let members = next.members.iter().zip(self.budgets(&next, None).await);
+            let members = next.members.iter().zip(self.budgets(&next, None).await?);
             let mut models = members.filter(|(member, _)| member.is_model());
             models.try_for_each(|(member, budget)| next.prompt(member, budget, 0).check_facts())?;
             locked.accept(changes).await?;

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use mesh30k_files::journal::JournalError;
+use mesh30k_types::failure::Failure;
 
 /// Why a request about a conversation was refused. Each variant has a complete message.
 #[derive(Debug, thiserror::Error)]
@@ -21,6 +22,8 @@ pub enum ConversationError {
     /// Too many requests wait for the current turn.
     #[error("{0}")]
     Busy(String),
+    #[error("cannot look up the model's servers: {0}")]
+    Lookup(Failure),
     #[error("cannot access the transcript: {0}")]
     Storage(#[from] io::Error),
     /// The transcript is damaged, or cannot be read or written.
@@ -43,7 +46,7 @@ impl ConversationError {
             Self::NotFound(_) => 404,
             Self::Busy(_) => 409,
             Self::Limit(_) => 422,
-            Self::Storage(_) | Self::Transcript(_) => 500,
+            Self::Lookup(_) | Self::Storage(_) | Self::Transcript(_) => 500,
         }
     }
 }

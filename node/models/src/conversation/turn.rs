@@ -83,7 +83,7 @@ impl Chat {
         let mut changes = Vec::from_iter(partners.filter(|_| has_one_model).and_then(|new| state.move_change(new)));
         changes.extend(state.after(&changes).begin_turn(messages)?);
         let next = state.after(&changes);
-        let budgets = self.budgets(&next, max_tokens.filter(|tokens| *tokens > 0)).await;
+        let budgets = self.budgets(&next, max_tokens.filter(|tokens| *tokens > 0)).await?;
         let members = next.members.iter().zip(&budgets).enumerate();
         let models = members.filter(|(index, (member, _))| member.is_model() && next.answer(*index).is_none());
         let (indices, prompts): (Vec<_>, Vec<_>) =

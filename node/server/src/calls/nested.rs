@@ -32,7 +32,8 @@ pub(super) fn inherit(options: &mut TaskOptions, job: &ParentJob) -> Result<(), 
 /// was cancelled with the earlier attempt.
 pub(super) fn task_id(id: Hash, key: Hash, find: impl Fn(Hash) -> Option<Task>) -> Hash {
     let is_spent = |task: Task| {
-        let has_succeeded = task.parts().iter().any(|part| part.result.as_ref().is_some_and(|it| it.exit.code() == 0));
+        let has_succeeded =
+            task.parts(0, 1).iter().any(|part| part.result.as_ref().is_some_and(|it| it.exit.code() == 0));
         task.status().state != TaskState::Running && !has_succeeded
     };
     let mut id = id;

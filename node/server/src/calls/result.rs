@@ -36,7 +36,7 @@ pub(super) async fn wait(task: &Task, wait: Duration) -> Result<CallRow, ApiErro
         _ if !status.is_settled && !is_overdue => CallState::Working,
         TaskState::Done => answer(task, &status).await?,
         // A result that arrived just before the cancellation was paid for.
-        _ if task.parts().iter().any(|part| part.result.is_some()) => answer(task, &status).await?,
+        _ if task.parts(0, 1).iter().any(|part| part.result.is_some()) => answer(task, &status).await?,
         TaskState::Failed | TaskState::Damaged => {
             let code = status.failure.as_ref().map_or(FailureCode::Failed, |failure| failure.code);
             failed(&status, code, status.reason.as_deref().unwrap_or("no agent finished it"))
@@ -51,7 +51,7 @@ async fn answer(task: &Task, status: &TaskStatus) -> Result<CallState, ApiError>
     let archive = blocking(move || File::open(lease.path()).and_then(read_archive)).await?;
     let (exit, contents, files) = archive.map_err(|error| ApiError::internal(&error))?;
     // A result from the cache has no run.
-    let run = task.parts().into_iter().find_map(|part| part.result?.run);
+    let run = task.parts(0, 1).into_iter().find_map(|part| part.result?.run);
     let bill = CallBill {
         agent: run.and_then(|run| run.agent),
         cost_uftns: Uftns(status.bill.cost_uftns.0.saturating_add(status.bill.fees_uftns.0)),
@@ -96,7 +96,7 @@ fn describe_exit(exit: &Exit) -> String {
     match exit {
         Exit::OutOfFuel => "the program ran out of fuel; look for an endless loop, or split the input".to_owned(),
         Exit::OutputLimit => format!("the program wrote more than {PROGRAM_OUTPUT_BYTES_MAX} bytes; split the input"),
-        Exit::Code(_) | Exit::Trap(_) => format!("the program {exit}"),
+        _ => format!("the program {exit}"),
     }
 }
 
@@ -115,7 +115,8 @@ mod tests {
     #[test]
     fn archive_is_split_into_stdout_stderr_and_files() {
         let files = BTreeMap::from([("a".to_owned(), 1), ("b/c".to_owned(), 2)]);
-        let index = OutputIndex { exit: Exit::Code(3), stdout_bytes: 3, stderr_bytes: 5, files };
+        let index =
+            OutputIndex { exit: Exit::Code(3), stdout_bytes: 3, stderr_bytes: 5, files, executables: [].into() };
         let read = read_archive([index.to_bytes().as_slice(), b"outerror\xffok"].concat().as_slice()).unwrap();
         let files = [("a", Content::Base64("/w==".into())), ("b/c", Content::Text("ok".into()))];
         let files = files.map(|(path, content)| (path.to_owned(), content)).into();

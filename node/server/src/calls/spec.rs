@@ -76,6 +76,9 @@ impl Work {
                 let label = program.args.first().map(|name| format!("{name:.100}")).unwrap_or_default();
                 (label, options(Prefer::Fast, program_cost_max(state, token)?, TIMEOUT_MS))
             }
+            Program::Native(_) => {
+                return Err(ApiError::bad_request("a call cannot run a native program; submit a task"));
+            }
             Program::Agent(query) => {
                 let (skill, unit_price) = tasks.agent_price(*query).await?;
                 query.skill = Some(skill);

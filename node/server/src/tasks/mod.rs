@@ -4,13 +4,14 @@
 //! one. A spending token submits tasks through `/v1/calls`, and can then read and cancel them here.
 
 mod output;
+mod parts;
 
 use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::resources::Resources;
-use mesh30k_api::tasks::{PartRow, ProofRow, QuotesAnswer, RetryRequest, TaskSpec, TaskStatus, TimelineEntry};
+use mesh30k_api::tasks::{ProofRow, QuotesAnswer, RetryRequest, TaskSpec, TaskStatus, TimelineEntry};
 use mesh30k_runtime::supervise;
 use mesh30k_tasks::{History, NewTask, Task, TaskError};
 use schemars::JsonSchema;
@@ -19,14 +20,14 @@ use tokio::time::timeout;
 
 pub(super) use self::output::OutputResponse;
 use super::bearer::{Caller, Owner};
-use super::extract::{Body, Params, Segment, Segments, Wait};
+use super::extract::{Body, Params, Segment, Wait};
 use super::problem::ApiError;
 use super::routes::Routes;
 use super::state::ApiState;
 
-/// Maximum size of a task specification. It leaves 1.6 KiB for each of 10,000 parts; a part with a name, two arguments
-/// and a mount needs about 400 bytes.
-const SPEC_BYTES_MAX: usize = 16 << 20;
+/// Maximum size of a task specification. It leaves 1.6 KiB for each of 100,000 parts; a part with a name, two arguments
+/// and a mount needs about 400 bytes. The body is read only after the owner token is checked.
+const SPEC_BYTES_MAX: usize = 160 << 20;
 /// Maximum time that a cancellation waits for the refund. It is shorter than the client's default timeout.
 const CANCEL_WAIT: Duration = Duration::from_secs(20);
 /// Maximum time that a request waits for the validators to check false receipts.
@@ -45,14 +46,6 @@ struct ChangeParams {
     wait_ms: u64,
 }
 
-/// Path parameters of [`part_output`].
-#[derive(Debug, Deserialize, JsonSchema)]
-struct PartPath {
-    id: String,
-    /// The part's index, from 0.
-    part: u32,
-}
-
 pub(super) fn routes() -> Routes {
     Routes::new()
         .get("/v1/resources", resources, "Get the machine's resources and what the node offers to other nodes")
@@ -60,11 +53,16 @@ pub(super) fn routes() -> Routes {
         .post("/v1/tasks", submit, "Submit a task")
         .get("/v1/tasks", list, "List tasks and model calls, newest first")
         .get("/v1/tasks/{id}", show, "Get the status of a task or model call, or wait for it to change")
-        .get("/v1/tasks/{id}/parts", parts, "List a task's parts and their results")
-        .get("/v1/tasks/{id}/parts/{part}/output", part_output, "Download a part's output archive")
+        .get("/v1/tasks/{id}/parts", parts::list, "List a task's parts and their results")
+        .get("/v1/tasks/{id}/results", parts::ended, "List a task's parts in the order in which they ended")
+        .get("/v1/tasks/{id}/running", parts::running, "List the parts that are running or queued on a host")
+        .get("/v1/tasks/{id}/overview", parts::overview, "Get the totals of a task's parts, and its first failures")
+        .get("/v1/tasks/{id}/parts/{part}/output", parts::output, "Download a part's output archive")
+        .get("/v1/tasks/{id}/parts/{part}/log", parts::log, "Read the stdout or stderr of a running or finished part")
+        .post("/v1/tasks/{id}/acknowledge", parts::acknowledge, "Let the node evict outputs that the client has stored")
         .get("/v1/tasks/{id}/timeline", timeline, "Get a task's timeline, oldest first")
         .post("/v1/tasks/{id}/cancel", cancel, "Cancel a task and wait up to 20 seconds for the refund")
-        .post("/v1/tasks/{id}/retry", retry, "Run the unfinished parts of a failed or cancelled task")
+        .post("/v1/tasks/{id}/retry", retry, "Run the unfinished or failed parts of a task again")
         .post(
             "/v1/tasks/{id}/prove",
             prove,
@@ -108,21 +106,6 @@ async fn show(
     Ok(Json(history.status(&id)?))
 }
 
-async fn parts(State(state): State<ApiState>, caller: Caller, Segment(id): Segment<String>) -> Answer<Vec<PartRow>> {
-    Ok(Json(history(&state, caller)?.parts(&id)?))
-}
-
-async fn part_output(
-    State(state): State<ApiState>,
-    caller: Caller,
-    Segments(PartPath { id, part }): Segments<PartPath>,
-    Params(wait): Params<Wait>,
-) -> Result<OutputResponse, ApiError> {
-    let task = find(&state, caller, &id)?;
-    let Ok(lease) = timeout(wait.duration(), task.output(part)).await else { return Ok(OutputResponse::Pending) };
-    OutputResponse::open(lease?).await
-}
-
 async fn timeline(
     State(state): State<ApiState>,
     caller: Caller,
@@ -145,7 +128,8 @@ async fn retry(
     Segment(id): Segment<String>,
     Body(request): Body<RetryRequest>,
 ) -> Answer<TaskStatus> {
-    Ok(Json(find(&state, Caller::Owner, &id)?.retry(request).await?))
+    let task = find(&state, Caller::Owner, &id)?;
+    Ok(Json(state.member()?.tasks.retry(&task, request).await?))
 }
 
 async fn prove(State(state): State<ApiState>, _: Owner, Segment(id): Segment<String>) -> Answer<Vec<ProofRow>> {

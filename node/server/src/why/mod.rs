@@ -15,6 +15,7 @@ use mesh30k_api::diagnosis::{Diagnosis, Finding, FindingKind, Severity};
 use mesh30k_ledger::types::SpanMs;
 
 use self::builder::DiagnosisBuilder;
+use super::problem::ApiError;
 use super::routes::Routes;
 use super::state::ApiState;
 use super::status::current_status;
@@ -23,10 +24,16 @@ pub(super) fn routes() -> Routes {
     Routes::new()
         .get("/v1/why/not-ready", not_ready, "Explain why this node is not ready")
         .get("/v1/why/no-work", no_work::answer, "Explain why this node's agents get no work")
+        .get("/v1/why/native", native, "Explain who may run native jobs here, and what this machine enforces")
         .get("/v1/why/unpaid", unpaid::answer, "Explain why this node was not paid")
         .get("/v1/why/late", late::answer, "Explain why agents missed T")
         .get("/v1/why/vote", vote::answer, "Explain whether a vote was counted")
         .get("/v1/why/transaction/{id}", transaction::answer, "Explain a transaction's status")
+}
+
+async fn native(State(state): State<ApiState>) -> Result<Json<Diagnosis>, ApiError> {
+    let findings = state.member()?.tasks.native_findings().await.map_err(|error| ApiError::internal(&error))?;
+    Ok(Json(Diagnosis { source: "this machine".to_owned(), findings }))
 }
 
 async fn not_ready(State(state): State<ApiState>) -> Json<Diagnosis> {

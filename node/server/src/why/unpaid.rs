@@ -41,7 +41,9 @@ pub(super) async fn answer(State(state): State<ApiState>) -> Result<Json<Diagnos
     });
     if let (Ok(member), Some(account)) = (state.member(), state.account()) {
         let ledger = state.ledger().clone();
-        let done = member.tasks.hosted();
+        let mut done = member.tasks.hosted();
+        // Free parts are neither paid nor owed.
+        done.retain(|part| part.escrow.is_some());
         let facts = blocking(move || ledger.read(|state| gather(state, &account, &done))).await?;
         let facts = facts.map_err(|error| ApiError::internal(&error))?;
         if status.kind.is_private() {
@@ -58,10 +60,11 @@ fn gather(state: &dyn StateRead, account: &AccountId, done: &[HostedPart]) -> Re
     let globals = query::globals(state)?;
     let mut unpaid = Vec::new();
     for hosted in done.iter().filter(|hosted| !hosted.is_paid) {
-        let open_until = query::escrow(state, &hosted.escrow)?
+        let Some(escrow) = hosted.escrow else { continue };
+        let open_until = query::escrow(state, &escrow)?
             .filter(|record| record.status == EscrowStatus::Open && !record.is_released(hosted.part))
             .map(|record| globals.time_of(record.deadline, now));
-        unpaid.push(UnpaidPart { escrow: hosted.escrow, price: hosted.price, open_until });
+        unpaid.push(UnpaidPart { escrow, price: hosted.price, open_until });
     }
     let jailed_until = query::jail(state, account)?.map(|jail| jail.until);
     Ok(Facts { now, done: done.len(), unpaid, jailed_until, rewards: query::validator_rewards(state, account)? })
@@ -86,8 +89,8 @@ fn explain(why: &mut DiagnosisBuilder, Facts { now, done, unpaid, jailed_until, 
     unpaid.iter().take(LISTED_MAX).for_each(|part| owed(why, part));
     if *done == 0 {
         why.cause(
-            "This node has completed no task for another node recently. Its own tasks are free, and uptime alone \
-             earns nothing, except for a volunteer hub with an attested region.",
+            "This node has completed no task with a price recently. Native jobs and its own tasks are free, and \
+             uptime alone earns nothing, except for a volunteer hub with an attested region.",
             Some("mesh30k doctor no-work"),
         );
     } else {

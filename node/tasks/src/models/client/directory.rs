@@ -67,7 +67,7 @@ impl Directory {
         let services = &self.context.services;
         let own = self.own(address);
         services.mesh.health().view().admit(&Demand::of_work(1)).map_err(PlacementError::from)?;
-        self.context.executor.check_module(Skill::Infer.module())?;
+        self.context.executor.kill_switch.check_module(Skill::Infer.module())?;
         // On a public network, a short name never sends to another owner what this node can answer.
         if own.is_some() && address.owners == Owners::Default && !services.is_private() {
             return Ok(own.into_iter().collect());

@@ -111,24 +111,23 @@ impl Models {
         self.0.directory.list().await
     }
 
-    /// Returns the rows of [`Self::list`] that a call to `model` can reach. If the lookup fails, a call would fail too,
-    /// so there are none, and the cause is logged.
-    pub async fn servers_of(&self, model: &str) -> Vec<ModelRow> {
+    /// Returns the rows of [`Self::list`] that a call to `model` can reach.
+    ///
+    /// # Errors
+    /// Fails if a fault of this node prevents the lookup. A model that is unknown, offline or denied has no rows.
+    pub async fn servers_of(&self, model: &str) -> Result<Vec<ModelRow>, Failure> {
         let lookup = async { self.0.directory.servers(self.address(model)?, true).await };
         let servers = match lookup.await {
             Ok(servers) => servers,
+            Err(failure) if failure.code == FailureCode::Internal => return Err(failure),
             Err(failure) => {
-                if failure.code == FailureCode::Internal {
-                    tracing::warn!(%failure, "cannot look up a model's servers");
-                } else {
-                    tracing::debug!(%failure, "a model has no reachable server");
-                }
-                return Vec::new();
+                tracing::debug!(%failure, "a model has no reachable server");
+                return Ok(Vec::new());
             }
         };
         let mut rows = self.list().await;
         rows.retain(|row| servers.iter().any(|server| server.terms.agent == row.agent));
-        rows
+        Ok(rows)
     }
 
     /// Sends a request to the server with the earliest predicted finish, and returns when its first token arrives. If

@@ -386,7 +386,7 @@ impl Attempt<'_> {
     /// Estimates the energy and the emissions of the billed tokens.
     fn footprint(&self) -> Option<Footprint> {
         let services = &self.session.shared.context.services;
-        services.footprint((0, self.usage.tokens()), (self.server.host, None), &services.account())
+        services.footprint((0, self.usage.tokens(), 0), (self.server.host, None), &services.account())
     }
 
     /// Raises the bill to `usage`, as far as the reservation covers it.

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReceipt, TaskReport};
-use mesh30k_ledger::operation::RecordOwnWork;
+use mesh30k_ledger::operation::RecordFreeWork;
 use mesh30k_ledger::types::{AccountId, Hash, NodeId, Purpose, Skill, TimeMs, TxId};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_sandbox::energy::Energy;
 use mesh30k_tasks_core::attached::Usage;
+use mesh30k_tasks_core::free_work::UNSEALED;
 use mesh30k_tasks_core::models::{Tab, token_price};
 use mesh30k_types::failure::Failure;
 
@@ -56,7 +57,10 @@ impl ModelHost {
     ) {
         let (node, account) = from;
         if node == self.services.me() {
-            return self.own_work.add(RecordOwnWork {
+            return self.free_work.add(RecordFreeWork {
+                batch: UNSEALED,
+                host: node,
+                cpu_us: 0,
                 agent: terms.agent,
                 purpose: Purpose::default(),
                 method: energy.method,

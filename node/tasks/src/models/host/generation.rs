@@ -58,8 +58,8 @@ impl Generation {
         let work = async {
             let end = tokio::select! {
                 biased;
-                refusal = host.executor.stopped(agent) => Err(refusal),
-                refusal = host.executor.denied(Skill::Infer.module()) => Err(refusal),
+                refusal = host.executor.kill_switch.stopped(agent) => Err(refusal),
+                refusal = host.executor.kill_switch.denied(Skill::Infer.module()) => Err(refusal),
                 end = self.generate(open, account, prompt) => end,
             };
             self.change(|call| call.end = Some(end));

@@ -31,7 +31,7 @@ use super::Prompt;
 use super::wire::{Batch, CallId, MESSAGE_BYTES_MAX, Open, Read, Request, Response, Served, Terms};
 use crate::executor::Executor;
 use crate::host::Host;
-use crate::requester::{Context, OwnWork};
+use crate::requester::{Context, FreeWork};
 use crate::services::Services;
 
 /// Long-poll timeout of a read.
@@ -47,7 +47,7 @@ pub(crate) struct ModelHost {
     executor: Arc<Executor>,
     /// Signs receipts.
     tasks: Arc<Host>,
-    own_work: Arc<OwnWork>,
+    free_work: Arc<FreeWork>,
     state: Mutex<State>,
     /// Changes with every payment.
     payments: watch::Sender<()>,
@@ -75,8 +75,8 @@ impl ModelHost {
     pub(crate) fn new(context: &Context, tasks: Arc<Host>) -> Self {
         let services = Arc::clone(&context.services);
         let executor = Arc::clone(&context.executor);
-        let own_work = Arc::clone(&context.own_work);
-        Self { services, executor, tasks, own_work, state: Mutex::default(), payments: watch::Sender::new(()) }
+        let free_work = Arc::clone(&context.free_work);
+        Self { services, executor, tasks, free_work, state: Mutex::default(), payments: watch::Sender::new(()) }
     }
 
     /// Serves the model lane until the node shuts down.
@@ -123,7 +123,9 @@ impl ModelHost {
         let is_own = caller.id == self.services.me();
         let mut rows = attached.rows();
         rows.retain(|row| row.is_present && row.skill == Skill::Infer && attached.allows(row.agent, &caller.account));
-        rows.retain(|row| self.executor.check_agent(row.agent).is_ok() && (is_own || self.services.settings.enabled));
+        rows.retain(|row| {
+            self.executor.kill_switch.check_agent(row.agent).is_ok() && (is_own || self.services.settings.enabled)
+        });
         let state = self.state();
         let served = rows.into_iter().filter_map(|row| {
             let calls = state.calls.values().filter(|call| call.terms.agent == row.agent && call.is_unfinished());
@@ -167,7 +169,7 @@ impl ModelHost {
 
     /// Returns whether this node knows of a freeze that covers an agent, which may be on any host.
     pub(super) fn is_frozen(&self, agent: AgentId) -> bool {
-        self.executor.is_frozen(agent)
+        self.executor.kill_switch.is_frozen(agent)
     }
 
     /// Checks that the agent takes this call, and returns its number of slots.
@@ -193,8 +195,8 @@ impl ModelHost {
         if open.body.len() > INPUT_BYTES_MAX {
             return Err(Failure::invalid(format!("the request is larger than {INPUT_BYTES_MAX} bytes")));
         }
-        self.executor.check_agent(agent)?;
-        self.executor.check_module(Skill::Infer.module())?;
+        self.executor.kill_switch.check_agent(agent)?;
+        self.executor.kill_switch.check_module(Skill::Infer.module())?;
         Ok(row.slots.into())
     }
 

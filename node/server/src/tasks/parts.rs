@@ -1,0 +1,148 @@
+//! Routes for the parts of a task. Every response is bounded, however many parts the task has.
+
+use axum::Json;
+use axum::extract::State;
+use mesh30k_api::tasks::{
+    AcknowledgeRequest, LogChunk, PARTS_PAGE_MAX, PartRow, PartsOverview, RESULTS_PAGE_MAX, TaskStatus,
+};
+use mesh30k_types::output::LogStream;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use tokio::time::timeout;
+
+use super::{Answer, OutputResponse, find, history};
+use crate::bearer::Caller;
+use crate::extract::{Body, Params, Segment, Segments, Wait};
+use crate::problem::ApiError;
+use crate::state::ApiState;
+
+/// Path parameters that select a part.
+#[derive(Debug, Deserialize, JsonSchema)]
+pub(super) struct PartPath {
+    id: String,
+    /// The part's index, from 0.
+    part: u32,
+}
+
+/// Query parameters of [`list`].
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PartsParams {
+    /// The index of the first part.
+    #[serde(default)]
+    from: u32,
+    /// Maximum number of parts. The default and the cap are 10,000.
+    limit: Option<usize>,
+}
+
+/// Query parameters of [`ended`].
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct EndedParams {
+    /// Number of ended parts to skip.
+    #[serde(default)]
+    after: usize,
+    /// Time to wait for a part to end, in milliseconds. Capped at one minute.
+    #[serde(default)]
+    wait_ms: u64,
+}
+
+/// Query parameters of [`output`].
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct OutputParams {
+    /// Time to wait for the result, in milliseconds. Capped at one minute.
+    #[serde(default)]
+    wait_ms: u64,
+    /// Keep protecting the output from eviction, until it is acknowledged.
+    #[serde(default)]
+    keep: bool,
+}
+
+/// Query parameters of [`log`].
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct LogParams {
+    /// The stream to read.
+    stream: LogStream,
+    /// Number of bytes to skip.
+    #[serde(default)]
+    offset: u64,
+}
+
+pub(super) async fn list(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Segment(id): Segment<String>,
+    Params(PartsParams { from, limit }): Params<PartsParams>,
+) -> Answer<Vec<PartRow>> {
+    let limit = limit.unwrap_or(PARTS_PAGE_MAX).min(PARTS_PAGE_MAX);
+    Ok(Json(history(&state, caller)?.parts(&id, from, limit)?))
+}
+
+pub(super) async fn ended(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Segment(id): Segment<String>,
+    Params(EndedParams { after, wait_ms }): Params<EndedParams>,
+) -> Answer<Vec<PartRow>> {
+    let task = find(&state, caller, &id)?;
+    let ended = timeout(Wait { wait_ms }.duration(), task.ended_parts(after, RESULTS_PAGE_MAX));
+    let Ok(rows) = ended.await else { return Ok(Json(Vec::new())) };
+    Ok(Json(rows))
+}
+
+pub(super) async fn running(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Segment(id): Segment<String>,
+) -> Answer<Vec<PartRow>> {
+    Ok(Json(find(&state, caller, &id)?.running_parts(RESULTS_PAGE_MAX)))
+}
+
+pub(super) async fn overview(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Segment(id): Segment<String>,
+) -> Answer<PartsOverview> {
+    let task = find(&state, caller, &id)?;
+    let mut overview = PartsOverview::default();
+    // Small pages let the task's driver take its lock in between.
+    for from in (0..task.status().parts).step_by(RESULTS_PAGE_MAX) {
+        task.parts(from, RESULTS_PAGE_MAX).into_iter().for_each(|row| overview.add(row));
+        tokio::task::yield_now().await;
+    }
+    Ok(Json(overview))
+}
+
+pub(super) async fn output(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Segments(PartPath { id, part }): Segments<PartPath>,
+    Params(OutputParams { wait_ms, keep }): Params<OutputParams>,
+) -> Result<OutputResponse, ApiError> {
+    let task = find(&state, caller, &id)?;
+    let output = async { if keep { task.peek_output(part).await } else { task.output(part).await } };
+    let Ok(lease) = timeout(Wait { wait_ms }.duration(), output).await else { return Ok(OutputResponse::Pending) };
+    OutputResponse::open(lease?).await
+}
+
+pub(super) async fn log(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Segments(PartPath { id, part }): Segments<PartPath>,
+    Params(LogParams { stream, offset }): Params<LogParams>,
+) -> Answer<LogChunk> {
+    Ok(Json(find(&state, caller, &id)?.log(part, stream, offset).await?))
+}
+
+pub(super) async fn acknowledge(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Segment(id): Segment<String>,
+    Body(request): Body<AcknowledgeRequest>,
+) -> Answer<TaskStatus> {
+    let task = find(&state, caller, &id)?;
+    request.parts.into_iter().for_each(|part| task.acknowledge(part));
+    Ok(Json(task.status()))
+}

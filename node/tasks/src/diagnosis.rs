@@ -1,0 +1,110 @@
+//! The checks of `doctor` on native jobs: consent, confinement, GPUs and package managers.
+
+use mesh30k_api::diagnosis::{Finding, FindingKind as Kind, Severity};
+use mesh30k_config::NativeSettings;
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::types::AccountId;
+use mesh30k_native::{Confinement, Enforcement, Gpu};
+
+use crate::services::Services;
+
+/// Examines this machine. What it lacks is a warning only if other nodes may send native jobs.
+pub(crate) async fn native_findings(services: &Services) -> Result<Vec<Finding>, StateError> {
+    let settings = &services.native_settings;
+    let members = services.ledger.read(|state| query::members(state))?;
+    let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
+    Ok(vec![
+        consent(settings, &names),
+        confinement(&services.native.enforcement().await, !settings.allow.is_empty()),
+        gpus(services.native.gpus()),
+        tools(&services.environments.missing_tools().await),
+    ])
+}
+
+/// `members` is empty on a public network.
+fn consent(settings: &NativeSettings, members: &[&str]) -> Finding {
+    let is_private = !members.is_empty();
+    let command = "mesh30k node config set native.allow";
+    if settings.allow.is_empty() {
+        let who = if is_private { NativeSettings::ALL } else { "ACCOUNT" };
+        return Severity::Ok
+            .of(Kind::Native, "other nodes may not run native jobs here")
+            .with_remedy(format!("to allow them, run `{command} {who}`"));
+    }
+    let network = if settings.network { "with network access on request" } else { "without network access" };
+    let allowed = format!("jobs are allowed for {}, {network}", settings.allow.join(", "));
+    let is_known = |entry: &str| {
+        members.contains(&entry) || entry.parse::<AccountId>().is_ok() || (is_private && entry == NativeSettings::ALL)
+    };
+    match settings.allow.iter().find(|entry| !is_known(entry)) {
+        None => Severity::Ok.of(Kind::Native, allowed),
+        Some(entry) => Severity::Warn
+            .of(Kind::Native, format!("{allowed}, but `{entry}` matches nobody"))
+            .with_remedy(format!("correct the list with `{command}`")),
+    }
+}
+
+fn confinement(enforcement: &Enforcement, is_hosting: bool) -> Finding {
+    let severity = match enforcement.confinement {
+        None | Some(Confinement::Unconfined) if is_hosting => Severity::Warn,
+        _ => Severity::Ok,
+    };
+    let finding = severity.of(Kind::Confinement, enforcement.to_string());
+    let install = "install bubblewrap on Linux, allow user namespaces, and restart the node";
+    match enforcement.confinement {
+        None => finding.with_remedy(format!("to run them, {install}")),
+        Some(Confinement::Unconfined) => {
+            finding.with_remedy(format!("jobs can read your files and the node's keys, so {install}"))
+        }
+        Some(Confinement::Landlock) => {
+            finding.with_remedy(format!("jobs can read the command line of every process; to hide them, {install}"))
+        }
+        Some(Confinement::Bubblewrap) if is_hosting && !enforcement.has_cgroup => {
+            finding.with_remedy("`mesh30k node service install` asks systemd for a cgroup")
+        }
+        Some(Confinement::Bubblewrap) => finding,
+    }
+}
+
+fn gpus(gpus: &[Gpu]) -> Finding {
+    let names: Vec<&str> = gpus.iter().map(|gpu| gpu.name.as_str()).collect();
+    let found = if names.is_empty() { "none with an NVIDIA or AMD driver".to_owned() } else { names.join(", ") };
+    Severity::Ok.of(Kind::Gpus, found)
+}
+
+/// Environments are optional, so a missing tool is never a warning.
+fn tools(missing: &[&str]) -> Finding {
+    if missing.is_empty() {
+        return Severity::Ok.of(Kind::Environments, "micromamba and uv are installed");
+    }
+    Severity::Ok
+        .of(Kind::Environments, format!("not on the node's PATH: {}", missing.join(", ")))
+        .with_remedy("--environment needs micromamba for conda files, and uv for Python requirements")
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_config::Layers;
+
+    use super::*;
+
+    #[test]
+    fn missing_confinement_warns_only_a_host() {
+        for mechanism in [None, Some(Confinement::Unconfined)] {
+            let enforcement = Enforcement { confinement: mechanism, ..Enforcement::default() };
+            let severities = [false, true].map(|is_hosting| confinement(&enforcement, is_hosting).severity);
+            assert_eq!(severities, [Severity::Ok, Severity::Warn]);
+        }
+    }
+
+    #[test]
+    fn entry_that_matches_nobody_is_a_warning() {
+        let severity = |list: &str, members: &[&str]| {
+            let config = Layers::new().flag("test", "native.allow", list).unwrap().finish().unwrap();
+            consent(&config.native, members).severity
+        };
+        assert_eq!(["none", "all", "ana"].map(|list| severity(list, &["ana"])), [Severity::Ok; 3]);
+        assert_eq!([severity("anna", &["ana"]), severity("all", &[])], [Severity::Warn; 2]);
+    }
+}
