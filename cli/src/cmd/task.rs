@@ -1,15 +1,24 @@
 //! `mesh30k task`: runs programs on the mesh as if they were local.
 //!
 //! The node owns each task. This module only prepares the input and delivers the output:
-//! 1. `request` builds the task. `source` stores the program as a blob, `input`, `split` and `tree` store the input,
+//! 1. `request` builds the task. `source` stores the program as a blob, `input`, `each` and `tree` store the input,
 //!    and `payer` authorises the node to pay.
 //! 2. `run` submits the task, and cancels it on Ctrl-C or a closed stdout.
 //! 3. `delivery` streams each part's `archive` to stdout, stderr and the `output_dir`, and `report` prints the bill.
+//!    `live` adds the output of running parts, also for `logs`, and `failures` lists what went wrong.
 
 mod archive;
+mod array;
 mod delivery;
+mod each;
+mod ended_parts;
 mod escrow;
+mod failures;
+mod hazards;
 mod input;
+mod job_args;
+mod live;
+mod logs;
 mod output_dir;
 mod payer;
 mod progress;
@@ -20,9 +29,10 @@ pub(crate) mod report;
 pub(crate) mod request;
 pub(crate) mod run;
 pub(crate) mod source;
+mod template;
 mod tree;
 
-use std::path::PathBuf;
+use std::path::{self, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
@@ -31,10 +41,11 @@ use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Uftns;
 
 use self::delivery::Delivery;
+use self::logs::Logs;
 use self::report::Extra;
 use self::run::like_program;
 use crate::output::{note, or_dash};
-use crate::render::Output;
+use crate::render::{Output, require_text};
 use crate::session::Session;
 
 /// List, inspect, cancel and retry tasks.
@@ -46,9 +57,18 @@ pub(crate) enum Task {
     /// Show a task's state, usage, parts and timeline.
     #[command(after_help = "Example: mesh30k task show 5f0c9a1e")]
     Show(TaskId),
-    /// Print the stderr of a task's finished parts.
-    #[command(after_help = "Example: mesh30k task logs 5f0c9a1e")]
-    Logs(TaskId),
+    /// Print the stdout and stderr of a task's finished and running parts.
+    #[command(after_help = "Examples:\n  mesh30k task logs 5f0c9a1e --part 3\n  mesh30k task logs --follow 5f0c9a1e")]
+    Logs {
+        #[command(flatten)]
+        task: TaskId,
+        /// Keep printing new output until the task ends.
+        #[arg(long, short)]
+        follow: bool,
+        /// Print only this part; the first part is 0.
+        #[arg(long, value_name = "N")]
+        part: Option<u32>,
+    },
     /// Print the output of a task's finished parts, without waiting for the others.
     #[command(after_help = "Examples:\n  mesh30k task result 5f0c9a1e > answer.txt\n  \
                             mesh30k task result 5f0c9a1e --part 3 --out files")]
@@ -66,7 +86,8 @@ pub(crate) enum Task {
     #[command(after_help = "Example: mesh30k task cancel 5f0c9a1e")]
     Cancel(TaskId),
     /// Run the unfinished parts of a failed or cancelled task, and print the whole output.
-    #[command(after_help = "Examples:\n  mesh30k task retry 5f0c9a1e\n  mesh30k task retry 5f0c9a1e --max-cost 25")]
+    #[command(after_help = "Examples:\n  mesh30k task retry --failed 5f0c9a1e\n  \
+                            mesh30k task retry 5f0c9a1e --max-cost 25")]
     Retry(Retry),
     /// Ask the hosts for quotes, and list their rates, load, bonds and carbon intensity.
     #[command(after_help = "Example: mesh30k task quote")]
@@ -94,7 +115,7 @@ pub(crate) struct TaskId {
 pub(crate) struct Fetch {
     #[command(flatten)]
     task: TaskId,
-    /// Save the files that the program wrote to /out in this directory [default: the one given to `mesh30k run`]
+    /// Save the files that the program wrote to out/ in this directory [default: the one given to `mesh30k run`]
     #[arg(long = "out", short = 'o', value_name = "DIR", value_parser = crate::files::directory)]
     output: Option<PathBuf>,
 }
@@ -104,6 +125,9 @@ pub(crate) struct Fetch {
 pub(crate) struct Retry {
     #[command(flatten)]
     fetch: Fetch,
+    /// Also run the parts again whose exit code is not zero.
+    #[arg(long)]
+    failed: bool,
     /// New spending limit for the whole task, in FTNS.
     #[arg(long, value_name = "FTNS", help_heading = "Payment")]
     max_cost: Option<Uftns>,
@@ -122,7 +146,7 @@ impl Task {
             Self::Quote => quote::run(session),
             Self::List => report::list(session),
             Self::Show(task) => task.find(session).map(|(client, task)| report::show(session, client, task)),
-            Self::Logs(task) => task.find_with_output(session).map(|(client, task)| report::logs(client, task)),
+            Self::Logs { task, follow, part } => logs(session, &task, part, follow),
             Self::Result { fetch, part } => like_program(|| fetch.result(session, part)),
             Self::Wait(fetch) => like_program(|| fetch.delivery(session)?.follow()?.finish(Extra::new())),
             Self::Cancel(task) => cancel(session, &task),
@@ -173,17 +197,34 @@ impl Fetch {
 impl Retry {
     fn run(&self, session: &Session) -> Result<u8> {
         let (client, task) = self.fetch.task.find(session)?;
-        let mut request = RetryRequest { max_cost_uftns: self.max_cost, mandate: None };
+        let mut request = RetryRequest { max_cost_uftns: self.max_cost, mandate: None, failed: self.failed };
         if let Some(key) = &self.key {
             let default = Uftns(MAX_COST_DEFAULT.0.saturating_add(task.bill.cost_uftns.0));
             request.mandate = payer::mandate(&session.wallet(key)?, task.id, self.max_cost.unwrap_or(default))?;
         }
+        let recorded_dir = task.output_dir.as_deref().map(PathBuf::from);
+        let given_dir = self.fetch.output.as_deref().map(path::absolute).transpose()?;
+        let is_same_dir = recorded_dir.is_some() && (given_dir.is_none() || given_dir == recorded_dir);
+        let earlier = is_same_dir.then(|| client.task_parts(&task.id)).transpose()?;
         let task = client.retry_task(&task.id, &request)?;
         if self.detach {
-            return report::detached(&task, Extra::new());
+            return run::detach(&client, &task, Extra::new());
         }
-        Delivery::new(client, task, self.fetch.output.as_deref(), session)?.follow()?.finish(Extra::new())
+        let mut delivery = Delivery::new(client, task, self.fetch.output.as_deref(), session)?;
+        if let Some(earlier) = earlier {
+            delivery.continue_after(&earlier);
+        }
+        delivery.follow()?.finish(Extra::new())
     }
+}
+
+fn logs(session: &Session, task: &TaskId, only: Option<u32>, follows: bool) -> Result<Output> {
+    if follows {
+        require_text("--follow has no JSON form; omit --follow or --json")?;
+    }
+    let (client, task) = task.find_with_output(session)?;
+    report::check_part(&task, only)?;
+    Ok(Logs { session: session.clone(), client, task, only, follows }.output())
 }
 
 fn cancel(session: &Session, task: &TaskId) -> Result<Output> {

@@ -1,19 +1,25 @@
-//! Delivers a task's results: streams each part's stdout, stderr and files to their local places, in order.
+//! Delivers a task's results. Files are saved as their parts end. Stdout and stderr follow in the order of the parts.
+//!
+//! The node protects each result from eviction until it is acknowledged here, so a full disk loses nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{self, ErrorKind, IsTerminal as _, Read as _};
+use std::io::{self, ErrorKind, IsTerminal as _, Read, Write as _};
 use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use mesh30k_api::tasks::{TaskState, TaskStatus};
-use mesh30k_client::{ApiClient, ClientError};
+use mesh30k_api::tasks::{PartRow, TaskState, TaskStatus};
+use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Hash;
+use mesh30k_runtime::clock::monotonic;
 use mesh30k_terminal::count;
-use mesh30k_types::output::{Exit, OutputIndex};
+use mesh30k_types::output::{Exit, LogStream, OutputIndex};
 
-use super::archive::Archive;
-use super::output_dir::OutputDir;
+use super::archive::{Archive, is_gone};
+use super::ended_parts::EndedParts;
+use super::failures::{Failures, Tail};
+use super::live::LivePart;
+use super::output_dir::{Origin, OutputDir};
 use super::progress::Progress;
 use super::reconnect::retrying;
 use super::report::{self, Extra};
@@ -21,6 +27,11 @@ use crate::member_names::with_names;
 use crate::output::{note, sentence};
 use crate::render::{Output, emit, raw_stdout};
 use crate::session::Session;
+
+/// Maximum memory for the streams of parts that wait for an earlier part. Further streams are fetched again.
+const BUFFERED_BYTES_MAX: u64 = 32 << 20;
+/// Maximum time that a JSON report waits for the refund, so that a halted ledger does not withhold it.
+const SETTLE_WAIT_MS: u64 = 30_000;
 
 /// The reader of stdout has exited, as `head` does.
 #[derive(Debug, thiserror::Error)]
@@ -32,18 +43,53 @@ pub(super) struct Delivery {
     session: Session,
     client: ApiClient,
     task: TaskStatus,
-    /// Receives the program's stdout.
-    stdout: File,
+    streams: LocalStreams,
+    dir: Option<OutputDir>,
     /// Whether the command has followed the task to its end.
     has_followed: bool,
-    dir: Option<OutputDir>,
+    /// After a retry into the task's own directory, the parts that had succeeded before it.
+    kept_parts: Option<BTreeSet<u32>>,
+    /// The live output of the task's only part, until that part ends.
+    live: Option<LivePart>,
+    /// The part whose streams are printed next.
+    next_part: u32,
+    /// The later parts that have ended.
+    waiting: BTreeMap<u32, Waiting>,
+    buffered_bytes: u64,
+    /// The parts whose archives are no longer needed.
+    unacknowledged: Vec<u32>,
+    outcome: Outcome,
+}
+
+/// This process's stdout and stderr.
+struct LocalStreams {
+    stdout: File,
     progress: Progress,
-    /// The parts whose exit code is not zero.
-    failures: Vec<(u32, Exit)>,
+}
+
+/// A part whose files are saved, and whose streams are not printed yet.
+struct Waiting {
+    row: PartRow,
+    /// The index without its files, and then stdout and stderr.
+    buffered: Option<(OutputIndex, Vec<u8>)>,
+}
+
+/// What the delivery has found so far.
+#[derive(Default)]
+struct Outcome {
+    failures: Failures,
+    /// The first exit code that is not zero.
+    exit_code: Option<u8>,
+    /// The first requested part that has not ended.
+    unfinished: Option<u32>,
+    /// Number of parts that have ended, but whose result is not available.
+    lost_parts: usize,
+    /// Number of parts that had succeeded before the retry, and whose result the node has evicted.
+    evicted_parts: usize,
     /// Number of output files that were skipped because there is no output directory.
     unsaved_files: usize,
-    /// The first requested part that has no result.
-    missing: Option<u32>,
+    /// True if stdout has received live output that the result does not contain.
+    is_stdout_wrong: bool,
     /// The hash of each delivered archive, by part.
     delivered: BTreeMap<u32, Hash>,
 }
@@ -53,22 +99,32 @@ impl Delivery {
     pub(super) fn new(client: ApiClient, task: TaskStatus, output: Option<&Path>, session: &Session) -> Result<Self> {
         let dir = output.or(task.output_dir.as_deref().map(Path::new)).map(OutputDir::open).transpose();
         let dir = dir.map_err(|error| with_advice(&task, error))?;
-        let stdout = raw_stdout()?;
-        let progress = Progress::default();
-        let failures = Vec::new();
         Ok(Self {
             session: session.clone(),
             client,
             task,
-            stdout,
-            has_followed: false,
+            streams: LocalStreams { stdout: raw_stdout()?, progress: Progress::default() },
             dir,
-            progress,
-            failures,
-            unsaved_files: 0,
-            missing: None,
-            delivered: BTreeMap::new(),
+            has_followed: false,
+            kept_parts: None,
+            live: None,
+            next_part: 0,
+            waiting: BTreeMap::new(),
+            buffered_bytes: 0,
+            unacknowledged: Vec::new(),
+            outcome: Outcome::default(),
         })
+    }
+
+    /// Prints the output while the program runs, if the task has only one part.
+    pub(super) fn stream_live(&mut self) {
+        self.live = (self.task.parts == 1).then(|| LivePart::new(!self.streams.stdout.is_terminal()));
+    }
+
+    /// Continues an earlier delivery to the same directory, so that a success among the `earlier` rows may be evicted.
+    pub(super) fn continue_after(&mut self, earlier: &[PartRow]) {
+        let succeeded = earlier.iter().filter(|row| row.result.as_ref().is_some_and(|it| it.exit == Exit::Code(0)));
+        self.kept_parts = Some(succeeded.map(|row| row.part).collect());
     }
 
     /// Delivers each part as soon as it has a result, until the task ends.
@@ -80,10 +136,14 @@ impl Delivery {
 
     /// Delivers the parts that already have a result, or `only` one of them.
     pub(super) fn fetch_finished(mut self, only: Option<u32>) -> Result<Self> {
-        if let Some(part) = only.filter(|part| *part >= self.task.parts) {
-            bail!("the task has no part {part}; its parts are 0 to {}", self.task.parts.saturating_sub(1));
-        }
-        let result = self.deliver_finished(only);
+        report::check_part(&self.task, only)?;
+        self.next_part = only.unwrap_or(0);
+        let rows = match only {
+            Some(part) => self.client.task_parts_page(&self.task.id, part, 1)?,
+            // Concurrent deliveries to one directory must agree on which part wrote a path first.
+            None => EndedParts::snapshot(&self.client, &self.task)?,
+        };
+        let result = self.deliver(rows);
         self.conclude(result)
     }
 
@@ -91,22 +151,49 @@ impl Delivery {
     pub(super) fn finish(self, extra: Extra) -> Result<u8> {
         let id = self.task.id.short();
         emit(self.report(extra))?;
-        report::liars(&self.task).iter().for_each(note);
-        if let Some((part, exit)) = self.failures.first() {
-            note(self.describe_failure(*part, exit));
+        self.messages().iter().for_each(note);
+        self.check_delivered()?;
+        if self.outcome.is_stdout_wrong {
+            bail!("discard this output: it mixes two attempts; get the correct output with `mesh30k task result {id}`");
         }
-        if self.unsaved_files > 0 {
-            let files = count(self.unsaved_files, "file");
-            note(format_args!(
+        if let Some(part) = self.outcome.unfinished {
+            bail!(with_names(&self.session, &report::incomplete(&self.task, part)));
+        }
+        if self.outcome.lost_parts > 0 {
+            bail!("task {id} has no result for {}", count(self.outcome.lost_parts, "part"));
+        }
+        Ok(self.outcome.exit_code.unwrap_or(0))
+    }
+
+    /// Returns the warnings, failures and hints that follow the bill.
+    fn messages(&self) -> Vec<String> {
+        let id = self.task.id.short();
+        let warnings = self.task.warnings.iter().map(|text| format!("warning: {}", with_names(&self.session, text)));
+        let mut messages: Vec<String> = warnings.chain(report::liars(&self.task)).collect();
+        let failures = self.outcome.failures.messages(&id);
+        let has_failures = !failures.is_empty();
+        messages.extend(failures);
+        if let Some(dir) = &self.dir {
+            messages.extend(dir.messages(!has_failures && self.outcome.unfinished.is_none()));
+        }
+        if self.outcome.evicted_parts > 0 {
+            let parts = count(self.outcome.evicted_parts, "part");
+            messages.push(format!(
+                "warning: the node has evicted the output of {parts} that succeeded before this retry, so it was not \
+                 printed or saved again"
+            ));
+        }
+        if self.outcome.unsaved_files > 0 {
+            let files = count(self.outcome.unsaved_files, "file");
+            messages.push(format!(
                 "the program wrote {files}; to save the output, run `mesh30k task result {id} --out DIR`"
             ));
         }
-        self.check_delivered()?;
-        if let Some(part) = self.missing {
-            bail!(with_names(&self.session, &report::incomplete(&self.task, part)));
+        if has_failures && self.task.parts_failed > 0 && self.task.state != TaskState::Running {
+            messages.push(format!("`mesh30k task retry --failed {id}` runs the failed parts again, with the same files and limits. After a \
+                 change to those, start a new task."));
         }
-        self.dir.as_ref().map_or(Ok(()), OutputDir::check)?;
-        Ok(self.failures.first().map_or(0, |(_, exit)| exit.code()))
+        messages
     }
 
     /// Returns the bill. The JSON report of a followed task also waits for the refund, so that its amounts are final.
@@ -115,7 +202,8 @@ impl Delivery {
         let mut task = self.task.clone();
         let has_followed = self.has_followed;
         let mut out = Output::lazy(move || {
-            while has_followed && !task.is_settled {
+            let deadline = monotonic().plus_ms(SETTLE_WAIT_MS);
+            while has_followed && !task.is_settled && monotonic() < deadline {
                 let polled = retrying(|| client.poll_task(&task.id, task.version));
                 task = polled.map_err(|error| with_advice(&task, error.into()))?;
             }
@@ -126,77 +214,139 @@ impl Delivery {
     }
 
     fn conclude(mut self, result: Result<()>) -> Result<Self> {
-        self.progress.end_line();
+        self.streams.progress.end_line();
         result.map_err(|error| with_advice(&self.task, error))?;
         Ok(self)
     }
 
     fn deliver_all(&mut self) -> Result<()> {
-        let client = self.client.clone();
-        for part in 0..self.task.parts {
-            let Some(archive) = self.wait_for(&client, part)? else {
-                self.missing = Some(part);
-                break;
-            };
-            self.deliver(part, archive)?;
-            self.progress.draw(&self.task, self.task.parts_done.max(part + 1));
-        }
-        while self.task.state == TaskState::Running {
-            self.task = retrying(|| client.poll_task(&self.task.id, self.task.version))?;
+        let mut ended = EndedParts::default();
+        while let Some(rows) = ended.next(&self.client, &mut self.task)? {
+            let is_idle = rows.is_empty();
+            self.deliver(rows)?;
+            if let Some(live) = &mut self.live {
+                self.streams.progress.clear();
+                // An unavailable log only delays the output, because the result contains it too.
+                live.poll(&self.client, &self.task.id, 0, |stream, bytes| self.streams.print(stream, bytes))?;
+            }
+            if is_idle {
+                self.streams.progress.explain_wait(&self.session, &self.task);
+            }
+            self.streams.progress.draw(&self.task);
         }
         Ok(())
     }
 
-    fn deliver_finished(&mut self, only: Option<u32>) -> Result<()> {
-        let client = self.client.clone();
-        for row in client.task_parts(&self.task.id)?.iter().filter(|row| only.is_none_or(|part| part == row.part)) {
-            let archive = if row.result.is_some() { Archive::open(&client, self.task.id, row.part)? } else { None };
-            match archive {
-                Some(archive) => self.deliver(row.part, archive)?,
-                None => self.missing = self.missing.or(Some(row.part)),
+    fn deliver(&mut self, rows: Vec<PartRow>) -> Result<()> {
+        let delivered = rows.into_iter().try_for_each(|row| self.deliver_part(row));
+        if delivered.as_ref().is_err_and(anyhow::Error::is::<ClosedStdout>) {
+            self.unacknowledged.push(self.next_part);
+        }
+        let parts = std::mem::take(&mut self.unacknowledged);
+        let acknowledged = retrying(|| self.client.acknowledge_parts(&self.task.id, &parts));
+        delivered.and(acknowledged.map_err(Into::into))
+    }
+
+    fn deliver_part(&mut self, row: PartRow) -> Result<()> {
+        let buffered = self.save_files(&row)?;
+        self.waiting.insert(row.part, Waiting { row, buffered });
+        while let Some(Waiting { row, buffered }) = self.waiting.remove(&self.next_part) {
+            let live = self.live.take().unwrap_or_else(|| LivePart::new(false));
+            match (buffered, &row.failure) {
+                (Some((index, streams)), _) => {
+                    self.buffered_bytes -= streams.len() as u64;
+                    self.print(&row, &index, &mut streams.as_slice(), &live)?;
+                }
+                (None, _) if row.result.is_some() => self.fetch_and_print(&row, live)?,
+                (None, Some(failure)) => self.record_loss(&row, failure),
+                (None, None) => _ = self.outcome.unfinished.get_or_insert(row.part),
             }
+            self.next_part += 1;
         }
         Ok(())
     }
 
-    /// Waits for a part's result. Returns `None` if the task has ended without it.
-    fn wait_for<'a>(&mut self, client: &'a ApiClient, part: u32) -> Result<Option<Archive<'a>>> {
-        loop {
-            let refusal = match Archive::open(client, self.task.id, part) {
-                Ok(None) if self.task.state == TaskState::Running => None,
-                Ok(archive) => return Ok(archive),
-                Err(error @ ClientError::Refused(_)) => Some(error),
-                Err(error) => return Err(error.into()),
-            };
-            self.task = retrying(|| client.task(&self.task.id))?;
-            match refusal {
-                None => self.progress.update(&self.session, &self.task),
-                Some(_) if matches!(self.task.state, TaskState::Failed | TaskState::Cancelled) => return Ok(None),
-                Some(error) => return Err(error.into()),
+    /// Saves a part's files, if there is an output directory. Returns the part's streams if they fit in memory.
+    fn save_files(&mut self, row: &PartRow) -> Result<Option<(OutputIndex, Vec<u8>)>> {
+        let Some(dir) = self.dir.as_mut().filter(|_| row.result.is_some()) else { return Ok(None) };
+        let mut archive = match Archive::open(&self.client, self.task.id, row) {
+            // The loss is reported when the part's streams are due.
+            Err(error) if is_gone(&error) => {
+                dir.note_evicted(Origin::new(row.part, &row.name, false));
+                return Ok(None);
             }
-        }
-    }
-
-    fn deliver(&mut self, part: u32, mut archive: Archive<'_>) -> Result<()> {
-        let index =
-            OutputIndex::read(&mut archive).with_context(|| format!("cannot read the result of part {part}"))?;
-        self.progress.clear();
-        self.copy_stdout(&mut archive, index.stdout_bytes)?;
-        self.copy_stderr(&mut archive, index.stderr_bytes)?;
-        if index.exit.code() != 0 {
-            self.failures.push((part, index.exit));
-        }
-        if let Some(dir) = &mut self.dir {
-            for (path, bytes) in &index.files {
-                dir.save(part, path, |file| archive.copy_to(*bytes, file))?;
-            }
+            archive => archive?,
+        };
+        let mut index = archive.read_index()?;
+        let stream_bytes = index.stdout_bytes.saturating_add(index.stderr_bytes);
+        let is_buffered = self.live.is_none() && stream_bytes <= BUFFERED_BYTES_MAX - self.buffered_bytes;
+        let mut streams = Vec::new();
+        if is_buffered {
+            archive.copy_to(stream_bytes, &mut streams)?;
         } else {
-            self.unsaved_files += index.files.len();
+            archive.copy_to(stream_bytes, &mut io::sink())?;
         }
-        // Only a response that was read to its end leaves the connection open for the next part.
-        io::copy(&mut archive, &mut io::sink())?;
-        self.delivered.insert(part, archive.hash());
+        let mut origin = Origin::new(row.part, &row.name, index.exit != Exit::Code(0));
+        origin.is_retried = self.kept_parts.as_ref().is_some_and(|kept| !kept.contains(&row.part));
+        for (path, bytes) in std::mem::take(&mut index.files) {
+            dir.save(&origin, &path, index.executables.remove(&path), |file| archive.copy_to(bytes, file))?;
+        }
+        self.outcome.delivered.insert(row.part, archive.finish()?);
+        self.buffered_bytes += streams.len() as u64;
+        // The node need not hold large files until a slow earlier part ends, unless stdout is still to be written.
+        if is_buffered && index.stdout_bytes == 0 && row.part != self.next_part {
+            self.unacknowledged.push(row.part);
+        }
+        Ok(is_buffered.then_some((index, streams)))
+    }
+
+    fn fetch_and_print(&mut self, row: &PartRow, mut live: LivePart) -> Result<()> {
+        let client = self.client.clone();
+        let is_kept = self.kept_parts.as_ref().is_some_and(|kept| kept.contains(&row.part));
+        let mut archive = match Archive::open(&client, self.task.id, row) {
+            Err(error) if is_gone(&error) && is_kept => {
+                self.outcome.evicted_parts += 1;
+                return Ok(());
+            }
+            Err(error) if is_gone(&error) => {
+                self.record_loss(row, &error);
+                return Ok(());
+            }
+            archive => archive?,
+        };
+        self.streams.progress.clear();
+        self.outcome.is_stdout_wrong |= live.reconcile(&client, self.task.id, row)?;
+        let index = archive.read_index()?;
+        self.print(row, &index, &mut archive, &live)?;
+        if self.dir.is_some() {
+            return Ok(archive.close()?);
+        }
+        self.outcome.unsaved_files += index.files.len();
+        self.outcome.delivered.insert(row.part, archive.finish()?);
         Ok(())
+    }
+
+    fn print(&mut self, row: &PartRow, index: &OutputIndex, streams: &mut impl Read, live: &LivePart) -> Result<()> {
+        let mut tail = Tail::default();
+        live.stdout.print_rest(streams, index.stdout_bytes, |stream, bytes| self.streams.print(stream, bytes))?;
+        live.stderr.print_rest(streams, index.stderr_bytes, |stream, bytes| {
+            // The stderr of a single part ends just above the summary.
+            if self.task.parts > 1 {
+                tail.push(bytes);
+            }
+            self.streams.print(stream, bytes)
+        })?;
+        if index.exit != Exit::Code(0) {
+            self.outcome.exit_code.get_or_insert(index.exit.code());
+            self.outcome.failures.add(&self.session, row, &index.exit.to_string(), &tail);
+        }
+        self.unacknowledged.push(row.part);
+        Ok(())
+    }
+
+    fn record_loss(&mut self, row: &PartRow, reason: &impl std::fmt::Display) {
+        self.outcome.lost_parts += 1;
+        self.outcome.failures.add(&self.session, row, &format!("has no result: {reason}"), &Tail::default());
     }
 
     /// Fails if a part was delivered and then ran again with another result, because its host was caught lying.
@@ -204,7 +354,7 @@ impl Delivery {
         let rows = if self.task.liars.is_empty() { Vec::new() } else { self.client.task_parts(&self.task.id)? };
         for row in rows {
             let current = row.result.map(|result| result.output.hash);
-            if self.delivered.get(&row.part).is_some_and(|delivered| Some(*delivered) != current) {
+            if self.outcome.delivered.get(&row.part).is_some_and(|delivered| Some(*delivered) != current) {
                 bail!(
                     "discard this output: part {} came from a host that was caught lying later; get the correct output \
                      with `mesh30k task result {}`",
@@ -215,42 +365,23 @@ impl Delivery {
         }
         Ok(())
     }
+}
 
-    fn copy_stdout(&mut self, archive: &mut Archive<'_>, bytes: u64) -> Result<()> {
-        let stdout = &mut self.stdout;
-        match archive.copy_to(bytes, stdout) {
-            Err(error) if error.kind() == ErrorKind::BrokenPipe => return Err(ClosedStdout.into()),
-            copied => copied.context("the output could not be written")?,
-        }
-        if bytes > 0 && stdout.is_terminal() && io::stderr().is_terminal() {
-            self.progress.wrote_to_terminal(archive.is_after_newline());
-        }
-        Ok(())
-    }
-
-    fn copy_stderr(&mut self, archive: &mut Archive<'_>, bytes: u64) -> io::Result<()> {
-        let mut stderr = archive.by_ref().take(bytes);
-        if io::copy(&mut stderr, &mut io::stderr()).is_err() {
+impl LocalStreams {
+    fn print(&mut self, stream: LogStream, bytes: &[u8]) -> Result<()> {
+        self.progress.clear();
+        match stream {
+            LogStream::Stdout => match self.stdout.write_all(bytes) {
+                Err(error) if error.kind() == ErrorKind::BrokenPipe => return Err(ClosedStdout.into()),
+                written => written.context("the output could not be written")?,
+            },
             // A closed stderr must not cost the user the output files.
-            io::copy(&mut stderr, &mut io::sink())?;
+            LogStream::Stderr => drop(io::stderr().write_all(bytes)),
         }
-        if bytes > 0 && io::stderr().is_terminal() {
-            self.progress.wrote_to_terminal(archive.is_after_newline());
+        if io::stderr().is_terminal() && (stream == LogStream::Stderr || self.stdout.is_terminal()) {
+            self.progress.wrote_to_terminal(bytes.ends_with(b"\n"));
         }
         Ok(())
-    }
-
-    fn describe_failure(&self, part: u32, exit: &Exit) -> String {
-        // The name is optional, so a failed request is not an error.
-        let rows = self.client.task_parts(&self.task.id).unwrap_or_default();
-        let who = match rows.iter().find(|row| row.part == part && !row.name.is_empty()) {
-            Some(row) => format!("part {part} ({})", row.name),
-            None => format!("part {part}"),
-        };
-        match self.failures.len() {
-            1 => format!("{who} {exit}"),
-            failed => format!("{failed} parts failed; {who} {exit}"),
-        }
     }
 }
 

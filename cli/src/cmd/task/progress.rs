@@ -19,26 +19,22 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Prints the task's reason for waiting if it has changed, and redraws the line.
-    pub(super) fn update(&mut self, session: &Session, task: &TaskStatus) {
+    /// Prints the task's reason for waiting if it differs from the one printed last.
+    pub(super) fn explain_wait(&mut self, session: &Session, task: &TaskStatus) {
+        let Some(reason) = &task.reason else { return };
         if task.state == TaskState::Running && task.reason != self.reason {
             self.reason.clone_from(&task.reason);
-            if let Some(reason) = &task.reason {
-                self.end_line();
-                note(format_args!("task {} is {}", task.id.short(), with_names(session, reason)));
-            }
+            self.end_line();
+            note(format_args!("task {} is {}", task.id.short(), with_names(session, reason)));
         }
-        self.draw(task, task.parts_done);
     }
 
     /// Redraws the line.
-    pub(super) fn draw(&mut self, task: &TaskStatus, parts_done: u32) {
+    pub(super) fn draw(&mut self, task: &TaskStatus) {
         if !self.is_mid_line && io::stderr().is_terminal() {
-            put(&format!(
-                "\r\x1b[Ktask {}: {parts_done} of {} done ",
-                task.id.short(),
-                count(task.parts as usize, "part")
-            ));
+            let parts = count(task.parts as usize, "part");
+            let failed = if task.parts_failed > 0 { format!(", {} failed", task.parts_failed) } else { String::new() };
+            put(&format!("\r\x1b[Ktask {}: {} of {parts} finished{failed} ", task.id.short(), task.parts_done));
             self.is_drawn = true;
         }
     }

@@ -1,29 +1,23 @@
-//! Describes tasks as text and as JSON: the bill, and the output of `task list`, `task show` and `task logs`.
+//! Describes tasks as text and as JSON: the bill, and the output of `task list` and `task show`.
 
-use std::collections::BTreeSet;
-use std::io;
-
-use anyhow::{Context as _, Result};
-use mesh30k_api::tasks::{Bill, PartRow, TaskState, TaskStatus, TimelineEntry};
-use mesh30k_client::{ApiClient, ClientError};
+use anyhow::{Result, bail};
+use mesh30k_api::tasks::{Bill, PartRow, PartsOverview, TaskState, TaskStatus, TimelineEntry};
+use mesh30k_client::ApiClient;
 use mesh30k_ledger::features::carbon::IntensitySource;
 use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
 use mesh30k_terminal::{count, grouped, millis};
 use mesh30k_types::failure::FailureCode;
-use mesh30k_types::output::{Exit, OutputIndex};
 use serde_json::{Value, json};
 
-use super::archive::Archive;
+use super::archive::{Archive, is_gone};
 use crate::member_names::{node_name, with_names};
 use crate::output::{from_now, or_dash};
-use crate::render::{Output, emit, emit_line};
+use crate::render::{Output, emit};
 use crate::session::Session;
 use crate::units;
 
-/// Maximum number of parts that `task show` lists.
-const PARTS_SHOWN_MAX: usize = 20;
 /// Maximum number of timeline entries that `task show` lists, half from the start and half from the end.
 const ENTRIES_SHOWN_MAX: usize = 100;
 /// Maximum number of members that the summary names.
@@ -41,7 +35,7 @@ pub(super) fn summary(task: &TaskStatus, hosts: &str) -> String {
     format!(
         "task {} {}{took}: {}{hosts}; {}{carbon}{credits}",
         task.id.short(),
-        task.state,
+        outcome(task),
         parts_done(task),
         cost(bill)
     )
@@ -49,11 +43,11 @@ pub(super) fn summary(task: &TaskStatus, hosts: &str) -> String {
 
 /// Names the members that ran the task. The text is empty on a public network, and if no part was remote.
 pub(super) fn hosts(session: &Session, client: &ApiClient, task: &TaskStatus) -> String {
-    if task.bill.paid_parts == 0 || session.members().is_empty() {
+    if remote_parts(task) == 0 || session.members().is_empty() {
         return String::new();
     }
-    let parts = client.task_parts(&task.id).unwrap_or_default();
-    let nodes: BTreeSet<_> = parts.iter().filter_map(|row| Some(row.result.as_ref()?.run?.host)).collect();
+    // The names are optional, so a failed request must not hide the bill.
+    let Ok(PartsOverview { hosts: nodes, .. }) = client.parts_overview(&task.id) else { return String::new() };
     let names: Vec<String> = nodes.iter().take(HOSTS_SHOWN_MAX).map(|node| node_name(session, *node)).collect();
     match nodes.len().saturating_sub(HOSTS_SHOWN_MAX) {
         _ if names.is_empty() => String::new(),
@@ -71,10 +65,37 @@ fn program(task: &TaskStatus) -> String {
     }
 }
 
+/// Names a part by its index and its input.
+pub(super) fn part_label(row: &PartRow) -> String {
+    match row.name.as_str() {
+        "" => format!("part {}", row.part),
+        name => format!("part {} ({})", row.part, name.replace('\n', "\\n")),
+    }
+}
+
+/// Fails if the task does not have the part that `--part` selects.
+pub(super) fn check_part(task: &TaskStatus, only: Option<u32>) -> Result<()> {
+    if let Some(part) = only.filter(|part| *part >= task.parts) {
+        bail!("the task has no part {part}; its parts are 0 to {}", task.parts.saturating_sub(1));
+    }
+    Ok(())
+}
+
+/// Names the state for a person, to whom "done" would mean success.
+fn outcome(task: &TaskStatus) -> String {
+    let has_failed = task.state == TaskState::Done && task.parts_failed > 0;
+    if has_failed { TaskState::Failed } else { task.state }.to_string()
+}
+
+/// Counts the results from other nodes, paid or free.
+const fn remote_parts(task: &TaskStatus) -> u32 {
+    task.parts_done.saturating_sub(task.bill.local_parts).saturating_sub(task.bill.cached_parts)
+}
+
 fn state(task: &TaskStatus) -> String {
     match (&task.failure, task.state) {
         (Some(failure), TaskState::Failed) => format!("failed ({})", failure.code.name()),
-        (_, state) => state.to_string(),
+        _ => outcome(task),
     }
 }
 
@@ -83,7 +104,10 @@ fn bill(task: &TaskStatus) -> String {
     if task.state == TaskState::Damaged {
         return "unknown".to_owned();
     }
-    let Some(call) = task.model_call else { return format!("{}, {} fuel", cost(&task.bill), grouped(task.bill.fuel)) };
+    let Some(call) = task.model_call else {
+        let fuel = if task.bill.fuel == 0 { String::new() } else { format!(", {} fuel", grouped(task.bill.fuel)) };
+        return format!("{}{fuel}", cost(&task.bill));
+    };
     let price = if is_free(&task.bill) {
         "free".to_owned()
     } else {
@@ -94,8 +118,15 @@ fn bill(task: &TaskStatus) -> String {
 
 fn parts_done(task: &TaskStatus) -> String {
     let Bill { paid_parts, verified_parts, local_parts, cached_parts, .. } = task.bill;
-    let paid = if is_free(&task.bill) { "remote" } else { "paid" };
-    let kinds = [(paid_parts, paid), (verified_parts, "verified"), (local_parts, "local"), (cached_parts, "cached")];
+    let paid_parts = if is_free(&task.bill) { 0 } else { paid_parts };
+    let kinds = [
+        (task.parts_failed, "failed"),
+        (paid_parts, "paid"),
+        (remote_parts(task).saturating_sub(paid_parts), "remote"),
+        (verified_parts, "verified"),
+        (local_parts, "local"),
+        (cached_parts, "cached"),
+    ];
     let kinds: Vec<String> = kinds
         .iter()
         .filter(|(n, _)| *n > 0)
@@ -147,10 +178,10 @@ pub(super) const fn source(source: IntensitySource) -> &'static str {
 fn carbon_fields(bill: &Bill) -> [(&'static str, Option<String>); 5] {
     let metered = bill.intensity_source.filter(|_| bill.energy_mj > 0);
     let unmetered =
-        || bill.intensity_source.map(|_| "not estimated, because the work has no fuel or tokens".to_owned());
+        || bill.intensity_source.map(|_| "not estimated, because the work has no fuel, tokens or CPU time".to_owned());
     let energy = |from| {
         let energy = units::energy(bill.energy_mj);
-        format!("{energy}, estimated from fuel and tokens; source of the grid intensity: {}", source(from))
+        format!("{energy}, estimated from fuel, tokens and CPU time; source of the grid intensity: {}", source(from))
     };
     let reported = |method| {
         let how = match method {
@@ -241,16 +272,29 @@ pub(super) fn detached(task: &TaskStatus, mut extra: Extra) -> Result<u8> {
 pub(super) fn whole(client: &ApiClient, task: &TaskStatus, mut report: Extra) -> Result<Extra> {
     let mut parts = Vec::new();
     for row in client.task_parts(&task.id)? {
-        let stdout = match row.result.as_ref().map(|_| client.part_stdout(&task.id, row.part)) {
-            None | Some(Err(ClientError::Refused(_))) => None,
-            Some(stdout) => Some(String::from_utf8_lossy(&stdout?).into_owned()),
-        };
-        parts.push(json!({ "part": row.part, "name": row.name, "result": row.result, "stdout": stdout }));
+        let stdout = stdout(client, task, &row)?;
+        let PartRow { part, name, result, failure, host } = row;
+        parts.push(json!({
+            "part": part, "name": name, "result": result, "failure": failure, "host": host, "stdout": stdout,
+        }));
     }
     report.insert("task".to_owned(), serde_json::to_value(task)?);
     report.insert("parts".to_owned(), parts.into());
     report.insert("timeline".to_owned(), serde_json::to_value(client.task_timeline(&task.id)?)?);
     Ok(report)
+}
+
+fn stdout(client: &ApiClient, task: &TaskStatus, row: &PartRow) -> Result<Option<String>> {
+    let mut archive = match row.result.as_ref().map(|_| Archive::open(client, task.id, row)) {
+        None => return Ok(None),
+        Some(Err(error)) if is_gone(&error) => return Ok(None),
+        Some(archive) => archive?,
+    };
+    let index = archive.read_index()?;
+    let mut stdout = Vec::new();
+    archive.copy_to(index.stdout_bytes, &mut stdout)?;
+    archive.close()?;
+    Ok(Some(String::from_utf8_lossy(&stdout).into_owned()))
 }
 
 pub(super) fn list(session: &Session) -> Result<Output> {
@@ -291,6 +335,7 @@ pub(super) fn show(session: &Session, client: ApiClient, task: TaskStatus) -> Ou
 fn show_task(out: &mut Output, session: &Session, client: &ApiClient, task: &TaskStatus) -> Result<()> {
     let exit = task.exit_code.map(|code| format!(", exit code {code}")).unwrap_or_default();
     let locked = task.bill.locked_uftns;
+    let overview = if task.parts > 0 { client.parts_overview(&task.id)? } else { PartsOverview::default() };
     let fields = [
         ("task", Some(task.id.to_string())),
         ("program", Some(program(task))),
@@ -298,36 +343,47 @@ fn show_task(out: &mut Output, session: &Session, client: &ApiClient, task: &Tas
         ("reason", task.reason.clone()),
         ("created", Some(format!("{} ({})", units::utc(task.created), from_now(TimeMs(wall_ms()), task.created)))),
         ("took", task.ended.map(|ended| SpanMs(ended.since_ms(task.created)).to_string())),
-        ("done", (task.parts > 0).then(|| parts_done(task))),
+        ("parts", (task.parts > 0).then(|| parts_done(task))),
+        ("cpu", cpu_time(overview.cpu_us)),
+        ("memory", memory(overview.peak_memory_bytes).map(|peak| format!("{peak} at the peak of the largest part"))),
         ("bill", Some(bill(task))),
         ("locked", (!locked.is_zero()).then(|| locked.to_string())),
         ("payer", (!is_free(&task.bill)).then(|| session.names().of(&task.payer))),
         ("output", task.output_dir.clone()),
         ("warning", liars(task)),
     ];
-    for (name, value) in fields.into_iter().chain(carbon_fields(&task.bill)) {
+    let warnings = task.warnings.iter().map(|text| ("warning", Some(text.clone())));
+    for (name, value) in fields.into_iter().chain(warnings).chain(carbon_fields(&task.bill)) {
         value.iter().for_each(|value| out.line(format!("{name:<8} {}", with_names(session, value))));
     }
     if task.parts == 0 {
         return Ok(());
     }
-    show_parts(out, session, client.task_parts(&task.id)?);
+    show_parts(out, session, task, overview.notable);
     show_timeline(out, session, task.created, &client.task_timeline(&task.id)?);
     Ok(())
 }
 
-/// Lists the parts. In a large task, failed and unfinished parts take precedence.
-fn show_parts(out: &mut Output, session: &Session, mut parts: Vec<PartRow>) {
-    let hidden = parts.len().saturating_sub(PARTS_SHOWN_MAX);
-    parts.sort_by_key(|row| row.result.as_ref().map_or(1, |result| if result.exit == Exit::Code(0) { 2 } else { 0 }));
-    parts.truncate(PARTS_SHOWN_MAX);
+fn cpu_time(cpu_us: u64) -> Option<String> {
+    (cpu_us > 0).then(|| SpanMs(cpu_us.div_ceil(1_000)).to_string())
+}
+
+fn memory(bytes: u64) -> Option<String> {
+    (bytes > 0).then(|| units::size(bytes))
+}
+
+/// Lists the parts, with the CPU time and memory of native runs or else with fuel, and explains the failures.
+fn show_parts(out: &mut Output, session: &Session, task: &TaskStatus, mut parts: Vec<PartRow>) {
+    let hidden = (task.parts as usize).saturating_sub(parts.len());
+    let has_fuel = parts.iter().filter_map(PartRow::run).any(|run| run.fuel > 0);
     parts.sort_by_key(|row| row.part);
     let rows = parts.iter().map(|row| {
-        let run = row.result.as_ref().and_then(|result| result.run);
+        let run = row.run();
         let source = match run {
             Some(run) if run.is_verified => "verified",
             Some(run) if run.payment.is_some() => "not verified",
-            Some(_) => "local",
+            _ if row.has_failed() => "failed",
+            Some(_) => "done",
             None if row.result.is_some() => "cached",
             None => "none",
         };
@@ -335,17 +391,23 @@ fn show_parts(out: &mut Output, session: &Session, mut parts: Vec<PartRow>) {
             format!("{} {}", row.part, row.name).trim_end().to_owned(),
             source.to_owned(),
             or_dash(row.result.as_ref().map(|result| result.exit.code())),
-            or_dash(run.map(|run| node_name(session, run.host))),
+            or_dash(run.map(|run| run.host).or(row.host).map(|host| node_name(session, host))),
             or_dash(run.map(|run| millis(run.wall_us))),
-            or_dash(run.map(|run| grouped(run.fuel))),
+            or_dash(run.and_then(|run| if has_fuel { Some(grouped(run.fuel)) } else { cpu_time(run.cpu_us) })),
+            or_dash(run.and_then(|run| memory(run.peak_memory_bytes))),
             or_dash(run.map(|run| run.cost_uftns)),
         ]
     });
     out.line("");
-    let headings = ["part", "result", "exit", "node", "took", "fuel", "cost"];
-    out.table(&headings, &[2, 3, 4, 5, 6], rows.collect());
+    let headings = ["part", "result", "exit", "node", "took", if has_fuel { "fuel" } else { "cpu" }, "memory", "cost"];
+    out.table(&headings, &[2, 3, 4, 5, 6, 7], rows.collect());
     if hidden > 0 {
         out.line(format!(" ... and {} more; --json lists all parts", grouped(hidden as u64)));
+    }
+    for row in parts.iter().filter(|row| row.has_failed()) {
+        let exit = row.result.as_ref().map(|result| result.exit.to_string());
+        let cause = exit.or_else(|| row.failure.as_ref().map(|failure| format!("has no result: {failure}")));
+        out.lines(cause.map(|cause| format!("{} {}", part_label(row), with_names(session, &cause))));
     }
 }
 
@@ -363,59 +425,6 @@ fn show_timeline(out: &mut Output, session: &Session, start: TimeMs, entries: &[
     }
     out.line("");
     out.table(&["time", "part", "stage", "detail"], &[0, 1], rows);
-}
-
-/// Returns the stderr of each finished part. Like `tail`, it adds headings if there are several parts.
-pub(super) fn logs(client: ApiClient, task: TaskStatus) -> Output {
-    let mut out = Output::lazy({
-        let client = client.clone();
-        let task = task.clone();
-        move || collect_logs(&client, &task)
-    });
-    out.lazy_text(move |_| copy_logs(&client, &task));
-    out
-}
-
-/// Opens a part's archive at the start of its stderr, and returns that length in bytes. Returns `None` if it is empty.
-fn open_stderr<'a>(client: &'a ApiClient, task: &TaskStatus, row: &PartRow) -> Result<Option<(Archive<'a>, u64)>> {
-    if row.result.is_none() {
-        return Ok(None);
-    }
-    let Some(mut archive) = Archive::open(client, task.id, row.part)? else { return Ok(None) };
-    let index = OutputIndex::read(&mut archive)?;
-    if index.stderr_bytes == 0 {
-        return Ok(None);
-    }
-    archive.copy_to(index.stdout_bytes, &mut io::sink())?;
-    Ok(Some((archive, index.stderr_bytes)))
-}
-
-fn collect_logs(client: &ApiClient, task: &TaskStatus) -> Result<Vec<serde_json::Value>> {
-    let mut logs = Vec::new();
-    for row in client.task_parts(&task.id)? {
-        let Some((mut archive, bytes)) = open_stderr(client, task, &row)? else { continue };
-        let mut stderr = Vec::new();
-        archive.copy_to(bytes, &mut stderr)?;
-        logs.push(json!({ "part": row.part, "name": row.name, "stderr": String::from_utf8_lossy(&stderr) }));
-    }
-    Ok(logs)
-}
-
-fn copy_logs(client: &ApiClient, task: &TaskStatus) -> Result<()> {
-    for row in client.task_parts(&task.id)? {
-        let Some((mut archive, bytes)) = open_stderr(client, task, &row)? else { continue };
-        if task.parts > 1 {
-            emit_line(format!("==> {} <==", format!("part {} {}", row.part, row.name).trim_end()));
-        }
-        match archive.copy_to(bytes, &mut io::stdout()) {
-            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
-            copied => copied.context("the output could not be written")?,
-        }
-        if task.parts > 1 && !archive.is_after_newline() {
-            emit_line("");
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

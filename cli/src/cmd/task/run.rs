@@ -6,7 +6,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
 
 use anyhow::{Context as _, Result, anyhow};
-use mesh30k_api::tasks::TaskStatus;
+use mesh30k_api::tasks::{Program, TaskStatus};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::Hash;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -15,6 +15,7 @@ use signal_hook::iterator::Signals;
 use super::delivery::{ClosedStdout, Delivery};
 use super::report::{self, Extra};
 use super::request::Prepared;
+use super::source::missing_agent_hint;
 use crate::exit::{ExitCode, ProgramExit};
 use crate::member_names::with_names;
 use crate::output::{self, note};
@@ -49,21 +50,24 @@ pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8>
         Err(error @ ClientError::Unreachable { .. }) => {
             Err(error).with_context(|| format!("task {} may have started; see `mesh30k task list`", spec.id.short()))
         }
+        Err(ClientError::Refused(problem)) if problem.status == 404 => {
+            let hint = missing_agent_hint(&client, &spec.program).map_or_else(String::new, |hint| format!(". {hint}"));
+            Err(anyhow!("{}{hint}", with_names(session, &problem.detail)))
+        }
         Err(error @ ClientError::Refused(_)) => Err(anyhow!(with_names(session, &error.to_string()))),
         submitted => Ok(submitted?),
     };
     if is_detached {
-        let task = submit()?;
-        if task.output_dir.is_some() {
-            save_in_background(&client, &task.id)?;
-        }
-        return report::detached(&task, extra);
+        return detach(&client, &submit()?, extra);
     }
     let refund = if session.members().is_empty() { " for the refund" } else { "" };
     // Each of the two threads sends one event.
     let (sender, events) = sync_channel(2);
     on_interrupt(sender.clone())?;
-    let delivery = Delivery::new(client.clone(), submit()?, None, session)?;
+    let mut delivery = Delivery::new(client.clone(), submit()?, None, session)?;
+    if matches!(spec.program, Program::Native(_)) {
+        delivery.stream_live();
+    }
     thread::spawn(move || drop(sender.send(Event::Delivered(Box::new(delivery.follow())))));
     let id = spec.id.short();
     match events.recv()? {
@@ -77,6 +81,14 @@ pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8>
             Ok(ExitCode::Interrupted as u8)
         }
     }
+}
+
+/// Leaves a task running in the background, and prints its id. Returns the exit code.
+pub(super) fn detach(client: &ApiClient, task: &TaskStatus, extra: Extra) -> Result<u8> {
+    if task.output_dir.is_some() {
+        save_in_background(client, &task.id)?;
+    }
+    report::detached(task, extra)
 }
 
 /// Starts a `task wait` that outlives this command and writes the task's output files. The node does not write them

@@ -182,6 +182,18 @@ impl ConfinedDir {
         parent.sync()
     }
 
+    /// Moves a file atomically, and creates its new directories. It replaces a file at `to`.
+    ///
+    /// # Errors
+    /// Fails if `from` does not exist, or as for [`Self::replace`].
+    pub fn rename(&self, from: &Path, to: &Path) -> Result<()> {
+        let (old_parent, old_name) = self.parent(from, Self::subdirectory)?;
+        let (new_parent, new_name) = self.parent(to, Self::ensure_subdirectory)?;
+        old_parent.dir.rename(old_name, &new_parent.dir, new_name)?;
+        new_parent.sync()?;
+        old_parent.sync()
+    }
+
     /// Writes a new file in place, and creates its directories.
     ///
     /// # Errors
