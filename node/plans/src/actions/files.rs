@@ -2,12 +2,13 @@
 
 use std::fs::File;
 use std::io::{self, BufReader, Cursor, Read, Seek as _, SeekFrom, Write as _};
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::program::ITEMS_MAX;
 use mesh30k_plans_core::value::{Fields, INLINE_BYTES_MAX, Value};
-use mesh30k_tasks::split::{Format, Splitter};
+use mesh30k_tasks::split::{Content, Format, SplitError, Splitter};
 use mesh30k_types::failure::Failure;
 
 use super::{Arguments as _, Kind, Output};
@@ -49,7 +50,9 @@ fn read(definition: &Definition, arguments: &Fields) -> Result<Value, Failure> {
 }
 
 fn split(services: &Services, arguments: &Fields, bytes_max: u64, output: &mut Output) -> Result<Value, Failure> {
-    let format = if arguments.word("format") == Some("csv") { Format::Csv } else { Format::Lines };
+    // A plan also cuts XML or JSON into pieces for a model, which `Format::Lines` would refuse.
+    let any_lines = Format::Records(NonZeroUsize::MIN);
+    let format = if arguments.word("format") == Some("csv") { Format::Csv } else { any_lines };
     let part_bytes = arguments.number("size").map_or(PART_BYTES_DEFAULT, |size| size as u64);
     if part_bytes > PART_BYTES_MAX {
         return Err(Failure::invalid(format!("`size` is {part_bytes} bytes, but the limit is {PART_BYTES_MAX}")));
@@ -57,7 +60,7 @@ fn split(services: &Services, arguments: &Fields, bytes_max: u64, output: &mut O
     let mut splitter = Splitter::new(BufReader::new(open(services, arguments.required("from")?)?), format, part_bytes);
     let mut parts = Vec::new();
     let mut total_bytes = 0;
-    while let Some(part) = splitter.next_part()? {
+    while let Some(part) = splitter.next_part().map_err(split_failure)? {
         total_bytes += part.len() as u64;
         if parts.len() == ITEMS_MAX || total_bytes > bytes_max {
             return Err(Failure::invalid(format!(
@@ -67,6 +70,16 @@ fn split(services: &Services, arguments: &Fields, bytes_max: u64, output: &mut O
         parts.push(output.text_or_file(services, part.as_slice(), part.len() as u64)?);
     }
     Ok(Value::List(parts.into()))
+}
+
+/// Replaces the splitter's advice where it names options of `mesh30k run`.
+fn split_failure(error: SplitError) -> Failure {
+    match error {
+        SplitError::Unsuitable(Content::Binary | Content::Fastq | Content::Fasta | Content::WithHeader(_)) => {
+            Failure::invalid("`from` does not look like CSV; to cut it after any line, remove `format`")
+        }
+        other => other.into(),
+    }
 }
 
 fn join(services: &Services, arguments: &Fields, bytes_max: u64, output: &mut Output) -> Result<Value, Failure> {

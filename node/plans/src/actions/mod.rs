@@ -6,11 +6,12 @@ mod describe;
 pub(crate) mod event;
 pub(crate) mod files;
 pub(crate) mod model;
+pub(crate) mod native;
 mod output;
 pub(crate) mod task;
 
 use mesh30k_ledger::types::Hash;
-use mesh30k_plans_core::action::Action;
+use mesh30k_plans_core::action::{Action, Hazard};
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::{Fields, Value};
 use mesh30k_types::failure::Failure;
@@ -29,6 +30,7 @@ pub(crate) enum Kind {
     List,
     Write,
     Wasm,
+    Native,
     Agent,
     Tool,
     Model,
@@ -50,6 +52,7 @@ impl Kind {
             "file.list" => Self::List,
             "file.write" => Self::Write,
             "wasm.run" => Self::Wasm,
+            "native.run" => Self::Native,
             "agent.ask" => Self::Agent,
             "model.ask" => Self::Model,
             "council.ask" => Self::Council,
@@ -60,6 +63,12 @@ impl Kind {
             _ => return None,
         })
     }
+}
+
+/// Returns whether a call must not be repeated after an interruption. A native job starts in a fresh directory and has
+/// no network, so it may be.
+pub(crate) fn is_at_most_once(action: &Action) -> bool {
+    action.hazard == Hazard::High && Kind::of(action) != Some(Kind::Native)
 }
 
 /// Returns the key under which a later run may reuse a call's result, or `None` if the call must always be made.

@@ -37,7 +37,7 @@ pub(crate) async fn quote(services: &Services, call: &Call) -> Result<Quote, Fai
     let model = arguments.word("model").unwrap_or(AUTO);
     let (servers, factor) = match model.split('@').next() {
         Some(AUTO) => (models.list().await, AUTO_FACTOR),
-        _ => (models.servers_of(model).await, 1),
+        _ => (models.servers_of(model).await?, 1),
     };
     let only_owner = models.own_account_if_public().filter(|_| model == AUTO);
     let paid =

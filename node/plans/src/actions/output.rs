@@ -65,8 +65,11 @@ impl Output {
     }
 
     /// Stores the listing of a directory with these files.
-    pub(super) fn tree(&mut self, services: &Services, files: BTreeMap<String, BlobRef>) -> Result<BlobRef, Failure> {
-        let entries = files.into_iter().map(|(path, blob)| (path, TreeEntry::File(blob))).collect();
+    pub(super) fn tree(
+        &mut self,
+        services: &Services,
+        entries: BTreeMap<String, TreeEntry>,
+    ) -> Result<BlobRef, Failure> {
         self.bytes(services, &Tree::new(entries).map_err(|error| Failure::invalid(error.to_string()))?.to_bytes())
     }
 

@@ -1,4 +1,4 @@
-//! The actions that run as tasks: `wasm.run`, `agent.ask` and tools.
+//! The actions that run as tasks: `wasm.run`, `native.run`, `agent.ask` and tools.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -7,18 +7,19 @@ use std::io::{self, BufReader, Read as _};
 use mesh30k_api::calls::AgentAddress;
 use mesh30k_blobs::Lease;
 use mesh30k_ledger::types::Hash;
-use mesh30k_plans_core::action::{Hazard, ToolName};
+use mesh30k_plans_core::action::ToolName;
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::{Fields, JSON_BYTES_MAX, Value};
 use mesh30k_sandbox::programs;
 use mesh30k_tasks_core::attached::ToolCall;
 use mesh30k_tasks_core::spec::{AgentQuery, PartSpec, Prefer, Program, TaskOptions, TaskSpec, WasmProgram};
+use mesh30k_types::blob::TreeEntry;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::{Limits, Mount};
 use mesh30k_types::output::{Exit, OutputIndex};
 use serde_json::json;
 
-use super::{Arguments as _, Kind, Output, digest};
+use super::{Arguments as _, Kind, Output, digest, is_at_most_once, native};
 use crate::services::Services;
 
 /// The arguments that may differ between the parts of one task.
@@ -44,6 +45,7 @@ pub(crate) fn spec(services: &Services, id: Hash, calls: &[Call]) -> Result<(Tas
     let mut stored = Output::default();
     let program = match (Kind::of(action), &action.tool) {
         (Some(Kind::Wasm), _) => Program::Wasm(wasm_program(services, arguments, &mut stored)?),
+        (Some(Kind::Native), _) => Program::Native(native::program(arguments, variables(services, arguments)?)),
         (_, Some(tool)) => agent(&format!("{}@{}", tool.agent, services.tasks.account()))?,
         _ => plain_agent(services, arguments.word("agent").unwrap_or_default())?,
     };
@@ -74,7 +76,11 @@ pub(crate) fn output(services: &Services, call: &Call, archive: &Lease) -> Resul
     }
     output.value = if call.action.tool.is_none() && call.arguments.word("output") == Some("files") {
         reader.seek_relative((index.stdout_bytes + index.stderr_bytes) as i64).map_err(unreadable)?;
-        let files = index.files.into_iter().map(|(path, size)| Ok((path, output.file(services, &mut reader, size)?)));
+        let files = index.files.into_iter().map(|(path, size)| {
+            let content = output.file(services, &mut reader, size)?;
+            let entry = TreeEntry::of_file(content, index.executables.contains(&path));
+            Ok((path, entry))
+        });
         let files = files.collect::<Result<_, Failure>>()?;
         Value::Directory(output.tree(services, files)?)
     } else {
@@ -89,6 +95,8 @@ fn check_read_bytes(calls: &[Call]) -> Result<(), Failure> {
         |(call, (name, value))| match (name.as_str(), value) {
             _ if call.action.tool.is_some() => value.file_bytes(),
             ("program" | "stdin" | "input", _) => 0,
+            // These are read once for the whole task.
+            ("conda" | "requirements", _) => 0,
             ("mount", Value::Record(mounts)) => mounts
                 .values()
                 .filter(|it| !matches!(it, Value::File(_)))
@@ -109,6 +117,12 @@ fn failure(call: &Call, exit: &Exit, stderr: &str) -> Failure {
     let what = match exit {
         _ if call.action.tool.is_some() => "the tool failed".to_owned(),
         Exit::Code(_) | Exit::Trap(_) => format!("the program {exit:.200}"),
+        Exit::Signal(_) | Exit::InvalidOutput(_) => format!("the program {exit}"),
+        Exit::OutOfMemory { limit_bytes } => {
+            format!("the program ran out of memory at {} MiB; raise `memory`", limit_bytes >> 20)
+        }
+        Exit::TimeLimit => "the program reached its time limit; raise `time`".to_owned(),
+        Exit::ProcessLimit { limit } => format!("the program started more than {limit} processes and threads"),
         Exit::OutOfFuel => "the program ran out of fuel; look for an endless loop, or split the input".to_owned(),
         Exit::OutputLimit => "the program reached its output limit; split the input".to_owned(),
     };
@@ -141,12 +155,15 @@ fn wasm_program(services: &Services, arguments: &Fields, stored: &mut Output) ->
         Some((name, module)) => (name, stored.bytes(services, module)?),
         None => ("program", stored.blob(services, arguments.required("program")?)?),
     };
-    let env = arguments.fields("env").filter(|(_, value)| **value != Value::Null);
-    let env = env.map(|(name, value)| Ok((name.clone(), value.to_text(services)?.to_string())));
     let mut limits = Limits::default();
     limits.memory_bytes = arguments.number("memory").map_or(limits.memory_bytes, |bytes| bytes as u64);
-    let env = env.collect::<Result<_, Failure>>()?;
+    let env = variables(services, arguments)?;
     Ok(WasmProgram { module, args: vec![name.to_owned()], env, mounts: Vec::new(), limits })
+}
+
+fn variables(services: &Services, arguments: &Fields) -> Result<BTreeMap<String, String>, Failure> {
+    let given = arguments.fields("env").filter(|(_, value)| **value != Value::Null);
+    given.map(|(name, value)| Ok((name.clone(), value.to_text(services)?.to_string()))).collect()
 }
 
 fn part(services: &Services, call: &Call, stored: &mut Output) -> Result<PartSpec, Failure> {
@@ -181,13 +198,13 @@ fn mount(services: &Services, path: &str, content: &Value, stored: &mut Output) 
     }
     let (parent, name) =
         path.rsplit_once('/').ok_or_else(|| Failure::invalid(format!("the mount path {path:.100} is not absolute")))?;
-    let files = BTreeMap::from([(name.to_owned(), stored.blob(services, content)?)]);
+    let files = BTreeMap::from([(name.to_owned(), TreeEntry::File(stored.blob(services, content)?))]);
     Ok(Mount { path: if parent.is_empty() { "/" } else { parent }.to_owned(), tree: stored.tree(services, files)? })
 }
 
 fn options(services: &Services, Call { action, arguments, .. }: &Call) -> Result<TaskOptions, Failure> {
     let me = services.mesh.me();
-    let at_most_once = action.hazard == Hazard::High;
+    let at_most_once = is_at_most_once(action);
     if action.tool.is_some() {
         return Ok(TaskOptions { hosts: vec![me], at_most_once, ..TaskOptions::default() });
     }

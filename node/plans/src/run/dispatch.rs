@@ -6,20 +6,20 @@ use std::io::Read as _;
 use std::sync::Arc;
 
 use mesh30k_ledger::types::Hash;
-use mesh30k_plans_core::action::Hazard;
 use mesh30k_plans_core::interpreter::{Call, Request};
 use mesh30k_plans_core::record::{Batch, Event, GIVEN_UP, Inquiry, Intent, Topic};
 use mesh30k_plans_core::value::Value;
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks_core::spec::PARTS_MAX;
 use mesh30k_types::failure::Failure;
 
 use super::driver::Driver;
 use super::message::{Bill, Lane, Message, Report, Verdict};
 use super::task::Followed;
 use super::worker::Worker;
-use crate::actions::{Kind, describe, task};
+use crate::actions::{Kind, describe, is_at_most_once, task};
 
+/// Maximum number of calls in one task. One journal record lists them all.
+const CALLS_MAX: usize = 10_000;
 /// Maximum number of effects in one task. Its timeline needs room to show which of them were refused.
 const EFFECTS_MAX: usize = 200;
 /// Maximum size of a question's text, and of what it shows, in bytes.
@@ -55,7 +55,7 @@ impl Driver {
                     continue;
                 }
                 Intent::Write { path, files } => self.worker.inspect_write(&path, &files),
-                Intent::Request if calls.values().any(|call| call.action.hazard == Hazard::High) => {
+                Intent::Request if calls.values().any(|call| is_at_most_once(&call.action)) => {
                     Verdict::Unknown("the node restarted".to_owned())
                 }
                 Intent::Request => Verdict::Again,
@@ -168,7 +168,7 @@ impl Driver {
                 self.on_verdict(call, Verdict::Reused(output));
             } else {
                 let key = (lane == Lane::Task).then(|| task::batch_key(&call));
-                let parts_max = if call.action.hazard == Hazard::High { EFFECTS_MAX } else { PARTS_MAX };
+                let parts_max = if is_at_most_once(&call.action) { EFFECTS_MAX } else { CALLS_MAX };
                 match key.and_then(|key| groups.get_mut(*last_group_of.get(&key)?)) {
                     Some((_, calls)) if calls.len() < parts_max => calls.push(call),
                     _ => {

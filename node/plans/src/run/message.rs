@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use mesh30k_ledger::types::{Hash, Uftns};
-use mesh30k_plans_core::action::{Action, Hazard};
+use mesh30k_plans_core::action::Action;
 use mesh30k_plans_core::api::AnswerRequest;
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::record::{Demand, Intent};
 use mesh30k_types::failure::Failure;
 use tokio::sync::oneshot;
 
-use crate::actions::{Kind, Output, describe};
+use crate::actions::{Kind, Output, describe, is_at_most_once};
 use crate::error::PlanError;
 
 pub(super) enum Message {
@@ -80,7 +80,7 @@ pub(super) enum Lane {
 impl Lane {
     pub(super) fn of(action: &Action) -> Self {
         match Kind::of(action) {
-            Some(Kind::Wasm | Kind::Agent | Kind::Tool) => Self::Task,
+            Some(Kind::Wasm | Kind::Native | Kind::Agent | Kind::Tool) => Self::Task,
             Some(Kind::Model | Kind::Council | Kind::Event | Kind::Gather) => Self::Request,
             Some(Kind::Write) => Self::Write,
             _ => Self::Compute,
@@ -109,7 +109,7 @@ impl Admission {
     /// Describes the calls for the audit log, which lists every effect, but only one example of other calls.
     pub(super) fn describe(&self, answers: &[String]) -> String {
         let calls = &self.calls;
-        let listed = if calls.first().is_some_and(|call| call.action.hazard == Hazard::High) { calls.len() } else { 1 };
+        let listed = if calls.first().is_some_and(|call| is_at_most_once(&call.action)) { calls.len() } else { 1 };
         let described = calls.iter().take(listed).map(|call| format!("{} = {}", call.id, describe(call, answers)));
         let more = (calls.len() > listed).then(|| format!("and {} more", calls.len() - listed));
         described.chain(more).collect::<Vec<_>>().join("; ")

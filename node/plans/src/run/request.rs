@@ -67,7 +67,8 @@ impl Worker {
         match call.arguments.get("model") {
             _ if !is_model => services.attached.rows().iter().all(|row| row.is_present),
             Some(Value::Text(name)) if name.split('@').next() != Some("auto") => {
-                !services.tasks.models().servers_of(name).await.is_empty()
+                // The quote that follows reports a lookup that keeps failing.
+                services.tasks.models().servers_of(name).await.is_ok_and(|servers| !servers.is_empty())
             }
             _ => !services.tasks.models().list().await.is_empty(),
         }

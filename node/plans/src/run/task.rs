@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use mesh30k_blobs::Lease;
 use mesh30k_ledger::types::{Hash, NodeId, Uftns};
-use mesh30k_plans_core::action::{Action, Hazard};
+use mesh30k_plans_core::action::Action;
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::record::{Demand, Intent};
 use mesh30k_tasks::{NewTask, Task, TaskError};
-use mesh30k_tasks_core::spec::{Program, TaskSpec};
+use mesh30k_tasks_core::spec::{PARTS_MAX, Program, TaskSpec};
 use mesh30k_tasks_core::status::{PartResult, TaskState, TaskStatus};
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::sleep;
@@ -20,7 +20,7 @@ use tokio::time::sleep;
 use super::context::Context;
 use super::message::{Bill, Report, Verdict};
 use super::worker::{POLL, Worker};
-use crate::actions::{Output, task};
+use crate::actions::{Output, is_at_most_once, native, task};
 use crate::services::blocking;
 
 /// Looking for new results takes time for each part, so a large task waits this long per part between two looks.
@@ -44,7 +44,11 @@ impl Worker {
         let mut next = Some((calls, Demand::Share));
         while let Some((calls, demand)) = next.take() {
             let Some((calls, mut spec, _inputs)) = self.prepare(calls).await else { return };
-            let is_free = spec.options.hosts == [self.context.services.mesh.me()];
+            if let Err(verdict) = self.resolve_environment(&mut spec, &calls).await {
+                return self.report(Report::of(calls, &verdict, None)).await;
+            }
+            let is_local = spec.options.hosts == [self.context.services.mesh.me()];
+            let is_free = is_local || matches!(spec.program, Program::Native(_));
             let demand = if is_free { Demand::Exactly(Uftns::ZERO) } else { demand };
             let Some((id, limit)) = self.open(&calls, Intent::Task, demand).await else {
                 return self.report(Report::of(calls, &Verdict::Again, None)).await;
@@ -118,6 +122,16 @@ impl Worker {
             Err(failure) => self.report(Report::of(calls, &Verdict::Finished(Err(failure)), None)).await,
         }
         None
+    }
+
+    /// Adds its environment to a native task. The error is the verdict for its calls.
+    async fn resolve_environment(&self, spec: &mut TaskSpec, calls: &[Call]) -> Result<(), Verdict> {
+        let Program::Native(program) = &mut spec.program else { return Ok(()) };
+        let Some(first) = calls.first() else { return Ok(()) };
+        let resolution = native::environment(&self.context.services, &first.arguments);
+        let resolved = self.stop.run_until_cancelled(resolution).await.ok_or(Verdict::Again)?;
+        program.environment = resolved.map_err(|failure| Verdict::Finished(Err(failure)))?;
+        Ok(())
     }
 
     /// Checks that a tool is the one that the owner has approved.
@@ -209,7 +223,7 @@ impl Worker {
         let may_withdraw = is_running && task.is_sandboxed() && !is_private;
         let mut results = Vec::new();
         let mut unconfirmed = BTreeMap::new();
-        for (part, result) in task.parts().into_iter().filter_map(|row| Some((row.part, row.result?))) {
+        for (part, result) in task.parts(0, PARTS_MAX).into_iter().filter_map(|row| Some((row.part, row.result?))) {
             let Some(call) = followed.calls.get(&part) else { continue };
             if may_withdraw && result.run.is_some() && !is_confirmed(&result, me) {
                 *unconfirmed.entry(call.step.clone()).or_default() += 1;
@@ -268,15 +282,20 @@ fn unfinished(task: &Task, followed: Followed, failure: &Failure, is_frozen: boo
     let is_doubtful = |(part, call): (&u32, &Call)| is_effect(call) && task.may_have_started(*part);
     // One doubtful part ends the whole task, which is not the fault of the parts that were never sent.
     let is_interrupted = is_frozen || followed.is_restored || followed.calls.iter().any(is_doubtful);
-    let cause = if followed.is_restored { "the node restarted".to_owned() } else { failure.to_string() };
-    let verdicts = followed.calls.into_iter().map(|(part, call)| match is_doubtful((&part, &call)) {
-        true => (call, Verdict::Unknown(cause.clone())),
-        false if is_interrupted => (call, Verdict::Again),
-        false => (call, Verdict::Finished(Err(failure.clone()))),
+    let verdicts = followed.calls.into_iter().map(|(part, call)| {
+        let own_failure = task.parts(part, 1).pop().and_then(|row| row.failure);
+        let failure = own_failure.unwrap_or_else(|| failure.clone());
+        let verdict = match is_doubtful((&part, &call)) {
+            true if followed.is_restored => Verdict::Unknown("the node restarted".to_owned()),
+            true => Verdict::Unknown(failure.to_string()),
+            false if is_interrupted => Verdict::Again,
+            false => Verdict::Finished(Err(failure)),
+        };
+        (call, verdict)
     });
     verdicts.collect()
 }
 
 fn is_effect(call: &Call) -> bool {
-    call.action.hazard == Hazard::High
+    is_at_most_once(&call.action)
 }

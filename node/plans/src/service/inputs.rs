@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 
 use mesh30k_blobs::Lease;
 use mesh30k_files::confined::ConfinedDir;
@@ -79,7 +79,8 @@ impl Snapshot {
     fn directory(&mut self, services: &Services, open: &ConfinedDir, path: &str) -> Result<BlobRef, Failure> {
         let mut entries = BTreeMap::new();
         folder::walk(open, path, &mut |name, file| {
-            entries.insert(name.to_owned(), TreeEntry::File(self.file(services, file)?));
+            let is_executable = file.metadata()?.mode() & 0o100 != 0;
+            entries.insert(name.to_owned(), TreeEntry::of_file(self.file(services, file)?, is_executable));
             Ok(())
         })?;
         let listing = Tree::new(entries).map_err(|error| Failure::invalid(error.to_string()))?.to_bytes();

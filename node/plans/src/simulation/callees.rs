@@ -37,6 +37,7 @@ pub(super) async fn estimate(
         (_, Some(tool)) => agent(services, market, &tool.agent, calls).await,
         (Some(Kind::Agent), _) => agent(services, market, word(first, "agent").unwrap_or_default(), calls).await,
         (Some(Kind::Model), _) => ask_model(services, market, first, calls).await,
+        (Some(Kind::Native), _) => Err(Failure::declined("a simulation does not run native programs")),
         (Some(Kind::Council), _) => wait("wait"),
         (Some(Kind::Event | Kind::Gather), _) => wait("in"),
         _ => Ok(Estimate::default()),
@@ -69,7 +70,7 @@ async fn ask_model(services: &Services, market: &Market, first: &Call, calls: &[
     let models = services.tasks.models();
     let name = word(first, "model").unwrap_or("auto");
     let is_auto = name.split('@').next() == Some("auto");
-    let servers = if is_auto { models.list().await } else { models.servers_of(name).await };
+    let servers = if is_auto { models.list().await } else { models.servers_of(name).await? };
     // `auto` does not use every server.
     let is_free = model::quote(services, first).await?.price_max.is_zero();
     let usable = || servers.iter().filter(|server| !is_free || server.price_uftns.is_zero());

@@ -128,7 +128,7 @@ fn record<'a>(fields: impl Iterator<Item = (&'a String, String)>) -> String {
 fn source(step: &Step) -> Option<String> {
     match Kind::of(step.action()?)? {
         Kind::Read => Some(word(step, "path")?.to_owned()),
-        Kind::Tool => Some(format!("the result of {}", step.path)),
+        Kind::Tool | Kind::Native => Some(format!("the result of {}", step.path)),
         Kind::Confirm | Kind::Ask => Some(format!("your answer to {}", step.path)),
         Kind::Agent | Kind::Model | Kind::Council | Kind::Gather => Some(format!("the answer of {}", step.path)),
         Kind::Split | Kind::Join | Kind::List | Kind::Write | Kind::Wasm | Kind::Event => None,
@@ -138,6 +138,7 @@ fn source(step: &Step) -> Option<String> {
 fn recipient(step: &Step, action: &Action) -> Option<String> {
     Some(match Kind::of(action)? {
         Kind::Wasm if word(step, "on") != Some("local") => "any host".to_owned(),
+        Kind::Native => native_recipients(step)?.to_owned(),
         Kind::Agent => format!("agent {}", word(step, "agent").unwrap_or_default()),
         Kind::Model => format!("the hosts of model {}", word(step, "model").unwrap_or("auto")),
         Kind::Tool => format!("tool {}", action.name),
@@ -145,4 +146,14 @@ fn recipient(step: &Step, action: &Action) -> Option<String> {
         Kind::Event | Kind::Gather => "the agents of an event".to_owned(),
         _ => return None,
     })
+}
+
+fn native_recipients(step: &Step) -> Option<&'static str> {
+    let Body::Call { arguments, .. } = &step.body else { return None };
+    let has_packages = arguments.contains_key("conda") || arguments.contains_key("requirements");
+    match word(step, "on") {
+        Some("local") => has_packages.then_some("package servers"),
+        _ if has_packages => Some("any host, and package servers"),
+        _ => Some("any host"),
+    }
 }

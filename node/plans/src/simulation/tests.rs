@@ -101,6 +101,15 @@ fn effects_and_disclosures_do_not_need_the_simulation_to_reach_them() {
 }
 
 #[test]
+fn approval_shows_a_native_command_and_its_packages() {
+    let call = r#"native.run(command="python", args=["-V"], requirements="numpy", cpus=2, on="local")"#;
+    let program = program(&format!("{call};"));
+    let simulation = Report::new(&program, false).finish(0, None);
+    assert_eq!(simulation.effects[0].description, call);
+    assert_eq!(simulation.disclosures[0].to, "package servers");
+}
+
+#[test]
 fn arguments_that_depend_on_stand_ins_are_not_shown() {
     let program = program(
         r#"a = wasm.run(program="builtin:toolbox");

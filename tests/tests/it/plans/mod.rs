@@ -4,6 +4,7 @@ mod approval;
 mod drafts;
 mod events;
 mod guides;
+mod native;
 mod runs;
 mod simulation;
 mod tools;

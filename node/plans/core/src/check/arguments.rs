@@ -14,7 +14,8 @@ use crate::types::Type;
 use crate::value::Value;
 
 /// The parameters whose default is `item` in a step with `each`.
-const ITEM_PARAMETERS: [(&str, &str); 3] = [("wasm.run", "stdin"), ("agent.ask", "input"), ("model.ask", "prompt")];
+const ITEM_PARAMETERS: [(&str, &str); 4] =
+    [("wasm.run", "stdin"), ("native.run", "stdin"), ("agent.ask", "input"), ("model.ask", "prompt")];
 
 /// The checked arguments of a call, by name.
 pub(super) type Arguments = BTreeMap<String, Typed>;

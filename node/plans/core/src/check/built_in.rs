@@ -37,10 +37,13 @@ impl Checker<'_> {
             ("file.write", "path", _) => return self.write_path(typed, span),
             ("wasm.run", "program", _) => return self.program(typed, span),
             ("file.split", "from", _) => refuse_file_name(node),
-            ("wasm.run", "stdin", Form::Text(text)) if DATA_ENDINGS.iter().any(|it| text.ends_with(it)) => {
+            ("wasm.run" | "native.run", "stdin", Form::Text(text))
+                if DATA_ENDINGS.iter().any(|it| text.ends_with(it)) =>
+            {
                 refuse_file_name(node)
             }
-            ("wasm.run", "mount", _) => check_mounts(node, &typed.kind),
+            ("native.run", "conda" | "requirements", Form::Text(text)) if text.contains('.') => refuse_file_name(node),
+            ("wasm.run" | "native.run", "mount", _) => check_mounts(node, &typed.kind),
             ("agent.ask", "agent", _) => {
                 let name = typed.text().and_then(|name| name.split('@').next()).unwrap_or_default();
                 check_listed(name, "agent", self.catalog.agents.as_deref(), span)
@@ -107,8 +110,8 @@ pub(super) fn result_kind(action: &Action, arguments: &Arguments) -> Kind {
     match (action.name.as_str(), constant("schema"), constant("output")) {
         ("file.read", ..) => Kind::Content,
         ("model.ask", Some(schema), _) => Kind::of_schema(schema),
-        ("wasm.run", _, Some(Value::Unknown)) => Kind::Any,
-        ("wasm.run", _, Some(Value::Text(output))) if &**output == "files" => Kind::Directory,
+        ("wasm.run" | "native.run", _, Some(Value::Unknown)) => Kind::Any,
+        ("wasm.run" | "native.run", _, Some(Value::Text(output))) if &**output == "files" => Kind::Directory,
         _ => Kind::of_type(&action.result),
     }
 }
