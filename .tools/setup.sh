@@ -2,7 +2,7 @@
 # Lists the build tools that are missing on this machine, and installs them if the package manager is apt.
 #
 #   .tools/setup.sh           for building: a C++ compiler, libclang with its headers, make and cargo
-#   .tools/setup.sh --tests   for testing, also: cargo-nextest, minisign, hledger, and on Linux iproute2 and nftables
+#   .tools/setup.sh --tests   for testing, also: cargo-nextest, minisign, hledger, and on Linux bubblewrap, iproute2 and nftables
 #
 # Asks before installing, unless CI=true or YES=1. With another package manager it prints the command to run and exits.
 set -euo pipefail
@@ -42,6 +42,7 @@ has make || lacks "make" make
 # Only Linux has network namespaces. Elsewhere, or without root, the tests that need them report that they are skipped.
 if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has ip; then lacks "ip (for tests in network namespaces)" iproute2; fi
 if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && [ "$(id -u)" -eq 0 ] && ! has nft; then lacks "nft (for tests with NAT routers)" nftables; fi
+if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has bwrap; then lacks "bwrap (to confine native jobs)" bubblewrap; fi
 if [ "$want_tests" = yes ] && ! has minisign; then lacks "minisign (for tests of signed updates)" minisign; fi
 
 # One test checks the exported journal with hledger. Without hledger, only that test cannot run.
@@ -76,7 +77,7 @@ if [ ${#missing[@]} -gt 0 ]; then
         as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "${packages[@]}" >&2
         has_libclang || die "apt installed ${packages[*]}, but libclang is still not found; set LIBCLANG_PATH to its folder"
     elif has dnf; then
-        die "run this, then try again: sudo dnf install gcc gcc-c++ clang-devel make iproute minisign"
+        die "run this, then try again: sudo dnf install gcc gcc-c++ clang-devel make iproute minisign bubblewrap"
     elif has brew; then
         die "run this, then try again: xcode-select --install; brew install llvm make minisign"
     else

@@ -37,10 +37,12 @@ mod units;
 mod voters;
 mod when;
 
+use std::ffi::OsStr;
 use std::io::ErrorKind;
 
 use clap::{Parser, Subcommand};
 use exit::ExitCode;
+use mesh30k_membership::private::InvitationToken;
 use render::Output;
 use session::{Session, SessionArgs, WithMode};
 
@@ -62,12 +64,13 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run a WebAssembly program or an agent, and print its output.
+    /// Run a command, a WebAssembly program or an agent on the mesh.
     ///
     /// The program's stdout goes to stdout, with the parts in order. Its stderr and the progress go to stderr. Ctrl-C
     /// cancels the task. A host sees the input of the parts that it runs.
     ///
-    /// To run a native program or a script, first attach it with `mesh30k agent attach`.
+    /// A native command runs confined, in a fresh directory. Files below the current directory that its arguments name
+    /// are sent along; add others with --mount. The files that it writes to out/ come back.
     Run(Box<cmd::run::Run>),
     /// List, inspect, cancel and retry tasks (jobs); fetch their output.
     #[command(subcommand, after_help = "For the carbon emissions of tasks, run `mesh30k market carbon report`.")]
@@ -141,6 +144,9 @@ fn main() -> std::process::ExitCode {
     if std::env::args_os().nth(1).is_some_and(|word| word == "sandbox-worker") {
         mesh30k_sandbox::worker::main();
     }
+    if std::env::args_os().nth(1).is_some_and(|word| word == mesh30k_native::HELPER_ARGUMENT) {
+        mesh30k_native::helper_main();
+    }
     let arguments: Vec<_> = std::env::args_os().collect();
     let cli = match help::parse(&arguments) {
         Ok(cli) => cli,
@@ -157,6 +163,9 @@ fn main() -> std::process::ExitCode {
         }
     };
     cli.session.format.select();
+    if let Err(error) = mesh30k_native::hide_arguments(secret_filter()) {
+        output::note(format_args!("mesh30k: cannot hide this command's secrets from other processes: {error}"));
+    }
     match run(cli.command, cli.session.open()).and_then(render::emit).and_then(|()| output::complete()) {
         Ok(()) => ExitCode::Done.into(),
         Err(error) => match error.downcast_ref::<exit::ProgramExit>() {
@@ -166,6 +175,16 @@ fn main() -> std::process::ExitCode {
                 ExitCode::of(&error).into()
             }
         },
+    }
+}
+
+/// Returns a filter that takes the arguments in order, and selects invitations and the values of `--env`.
+fn secret_filter() -> impl FnMut(&OsStr) -> bool {
+    let mut follows_env = false;
+    move |argument: &OsStr| {
+        let text = argument.to_string_lossy();
+        let is_value = std::mem::replace(&mut follows_env, text == "--env");
+        is_value || text.starts_with("--env=") || InvitationToken::is_meant(&text)
     }
 }
 
@@ -249,6 +268,12 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn invitations_and_variables_are_secret() {
+        let arguments = ["join", "mesh30k_abc", "--env", "A=1", "--env=B=2", "--environment", "file"];
+        assert_eq!(arguments.map(OsStr::new).map(secret_filter()), [false, true, false, true, true, false, false]);
     }
 
     #[test]

@@ -4,6 +4,7 @@ mod attach;
 mod attempt;
 mod checks;
 mod definition;
+mod job_dir;
 mod log;
 mod model;
 mod person;
@@ -14,7 +15,6 @@ mod runner;
 mod save;
 mod sdk;
 mod serve;
-mod state_file;
 mod tools;
 mod trial;
 

@@ -4,20 +4,26 @@
 mod explain;
 mod fix;
 
+use std::time::Duration;
+
 use anyhow::{Result, anyhow};
 use clap::Args;
-use mesh30k_api::diagnosis::{Diagnosis, FindingKind as Kind, Severity};
+use mesh30k_api::diagnosis::{Diagnosis, Finding, FindingKind as Kind, Severity};
+use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_config::datadir::CONFIG_FILE;
 use mesh30k_ledger::types::{Scope, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
 
 use super::node::layers;
-use crate::diagnosis::facts::Facts;
+use crate::diagnosis::facts::{self, Facts, Process};
 use crate::diagnosis::{checklist, checks};
 use crate::joined::{JoinedNode, NodePlace};
 use crate::node_dir::NodeDir;
 use crate::render::Output;
 use crate::session::{OPERATOR_KEY, Session};
+
+/// The first request makes the node run trial jobs.
+const NATIVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 const HELP: &str = "Examples:
   mesh30k doctor
@@ -68,11 +74,12 @@ impl Doctor {
         let diagnosis = match self.folder(session)? {
             Some(folder) => examine(&folder)?,
             None => {
-                let status = session.client()?.status()?;
+                let client = session.client()?;
+                let status = client.status()?;
                 let unchecked = Severity::Warn
                     .of(Kind::Node, "keys, disk and ports are not checked")
                     .with_remedy("run `mesh30k doctor --dir DIR` on its machine");
-                let findings = [vec![unchecked], checks::running(&status, 0)].concat();
+                let findings = [vec![unchecked], checks::running(&status, 0), native(&client)].concat();
                 Diagnosis { source: status.chain, findings }
             }
         };
@@ -123,6 +130,20 @@ fn examine(folder: &NodeDir) -> Result<Diagnosis> {
         source += &format!(", fingerprint {}", network.fingerprint());
         findings.push(checks::network(&network, true, TimeMs(wall_ms())));
     }
-    findings.extend(checks::diagnose(&Facts { start_command: folder.start_command(), ..Facts::gather(&config)? }));
+    let facts = Facts { start_command: folder.start_command(), ..Facts::gather(&config)? };
+    findings.extend(checks::diagnose(&facts));
+    if matches!(facts.process, Process::Running(_)) {
+        findings.extend(native(&facts::client(&config)));
+    }
     Ok(Diagnosis { source, findings })
+}
+
+/// Asks the node about native jobs. This process cannot tell, because the node may run as a restricted service.
+fn native(client: &ApiClient) -> Vec<Finding> {
+    match client.with_new_timeout(NATIVE_TIMEOUT).get::<Diagnosis>("/v1/why/native") {
+        Ok(diagnosis) => diagnosis.findings,
+        // The node has not registered yet, which an earlier check reports.
+        Err(ClientError::Refused(problem)) if problem.status == 503 => Vec::new(),
+        Err(error) => vec![Severity::Warn.of(Kind::Native, format!("not checked: {error}"))],
+    }
 }

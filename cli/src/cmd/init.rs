@@ -16,6 +16,7 @@ use crate::session::Session;
 
 const HELP: &str = "Examples:
   mesh30k init lab
+  mesh30k init lab --native-jobs all
   mesh30k init lab --name server --set p2p.announce=/dns4/lab.example.org/tcp/7430
 
 Runs until Ctrl-C. You become the operator, and can add machines with the

@@ -1,5 +1,6 @@
 //! `mesh30k join`: creates a node, joins a network and runs the node, in one command.
 
+mod consent;
 mod invited;
 mod launch;
 mod progress;

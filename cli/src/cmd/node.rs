@@ -2,6 +2,7 @@
 
 mod backup;
 pub(crate) mod blob;
+pub(crate) mod config;
 mod export;
 mod logs;
 pub(crate) mod mcp;
@@ -18,7 +19,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use mesh30k_arrival_core::hosted::Emulation;
-use mesh30k_config::{AgentSettings, Config, Layers, NetworkFile, datadir, explain};
+use mesh30k_config::{AgentSettings, Config, Layers, NetworkFile, datadir};
 use mesh30k_emulator::{Replay, ReplayEmulator, ReplayedEnvironment};
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::key_policy::KeyPolicy;
@@ -39,15 +40,9 @@ use crate::output::{note, sentence};
 use crate::render::{Feed, Output};
 use crate::session::Session;
 
-const CONFIG_HELP: &str = "Example: mesh30k node config --explain
-
-To change a setting, edit node.toml in the node's directory and restart the
-node. Or stop the node, and start it with `join --set KEY=VALUE`.";
-
 const RESOURCES_HELP: &str = "Example: mesh30k node resources
 
-To change a limit, stop the node and start it with the new value, for example
-`join --set resources.cores=2`. The node saves the value in its node.toml.
+To change a limit, use `node config set resources.cores 2` and restart the node.
 `node config --explain` lists all limits.";
 
 /// Create, run and configure a node.
@@ -76,15 +71,8 @@ pub(crate) enum Node {
     Token(token::Token),
     /// Run a Model Context Protocol (MCP) server for AI assistants.
     Mcp(mcp::Mcp),
-    /// Show the effective configuration, or document all keys and how to set them.
-    #[command(after_help = CONFIG_HELP)]
-    Config {
-        /// List every key with its meaning, range, unit and default.
-        #[arg(long, conflicts_with_all = ["dir", "config"])]
-        explain: bool,
-        #[command(flatten)]
-        place: NodePlace,
-    },
+    /// Show the effective configuration, document all keys, or change one.
+    Config(config::Configure),
     /// Show the limits on CPU cores and memory, and what the node offers to other nodes.
     ///
     /// Asks the running node. With --dir or --config, reads this machine directly instead.
@@ -156,6 +144,9 @@ pub(crate) struct NodeArgs {
     /// Country of this machine, for carbon figures (ISO 3166 alpha-2) [default: the country of its time zone]
     #[arg(long)]
     region: Option<String>,
+    /// Who may run native programs on this machine: all, none, or member names or accounts, separated by commas.
+    #[arg(long, value_name = "WHO")]
+    native_jobs: Option<String>,
     /// Volunteer as a hub of a public network; needs a public address.
     #[arg(long)]
     hub: bool,
@@ -194,14 +185,7 @@ impl Node {
             Self::Recover(command) => command.run(session),
             Self::Export(command) => command.run(),
             Self::Import(command) => command.run(),
-            Self::Config { explain: true, .. } => Ok(Output::text_document(explain().trim_end())),
-            Self::Config { place, .. } => {
-                let file = if place.is_given() { Some(place.config_file()?) } else { place.config_file().ok() };
-                let config = layers(file.as_deref(), &[])?.finish()?;
-                let mut out = Output::new(&config);
-                out.lines(toml::to_string(&config)?.trim_end().lines());
-                Ok(out)
-            }
+            Self::Config(command) => command.run(),
         }
     }
 }
@@ -286,7 +270,9 @@ impl InitArgs {
 impl NodeArgs {
     /// Returns the settings to save: the directory's existing settings, overridden by the flags.
     pub(crate) fn settings(&self, folder: &NodeDir, network: &NetworkFile) -> Result<Layers> {
-        folder.with_free_ports(self.over(folder.settings(network)?)?, network)
+        let settings = self.over(folder.settings(network)?)?;
+        config::check_consent(&settings.clone().finish()?.native, network.genesis().kind())?;
+        folder.with_free_ports(settings, network)
     }
 
     /// Applies the flags on top of `layers`.
@@ -294,6 +280,7 @@ impl NodeArgs {
         for (flag, key, value) in [
             ("--agents", "agents.count", self.agents.map(|agents| agents.to_string())),
             ("--region", "node.region", self.region.clone()),
+            ("--native-jobs", config::NATIVE_ALLOW, self.native_jobs.clone()),
             ("--listen", "p2p.listen", (!self.listen.is_empty()).then(|| self.listen.join(","))),
             ("--hub", "p2p.hub", self.hub.then(|| "true".to_owned())),
             ("--api-listen", "api.listen", self.api_listen.clone()),

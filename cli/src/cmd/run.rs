@@ -13,17 +13,25 @@ use crate::output::{note, percent};
 use crate::render::Output;
 use crate::session::Session;
 
+const USAGE: &str = "mesh30k run [OPTIONS] -- <COMMAND> [ARGS]...
+       mesh30k run [OPTIONS] <PROGRAM> [-- <ARGS>...]";
+
 const HELP: &str = "Examples:
+  mesh30k run --each videos/ --out small/ --cpus 4 -- ffmpeg -i {} out/{name}.mp4
+  mesh30k run --environment environment.yml --array 1-500 --time 2h -- python simulate.py {index}
+  mesh30k run --gpus 1 --mount data/ --detach -- python train.py
+  mesh30k run --each logs/ --out sorted/ -- sh -c 'sort \"$1\" > \"out/$2.txt\"' sh {} {name}
   echo 'select 6*7;' | mesh30k run sqlite.wasm
   mesh30k run python.wasm --mount scripts:/s --input flights.csv --split csv -- /s/delays.py > delays.txt
-  mesh30k run convert.wasm --each photos/ --out small/ --detach -- {} /out/{name}.png
   mesh30k run shout --text \"hello\"
   mesh30k run sqlite.wasm --input query.sql --best --class D --max-score 500
+
+With --each, --array or --split, write {{}}, {{name}} or {{index}} to pass a placeholder unchanged.
 
 The exit code is the program's, or 125 if the mesh or this command failed.";
 
 #[derive(Args)]
-#[command(after_help = HELP, mut_group("AgentFilter", |filters| filters.requires("best")))]
+#[command(override_usage = USAGE, after_help = HELP, mut_group("AgentFilter", |filters| filters.requires("best")))]
 pub(crate) struct Run {
     #[command(flatten)]
     request: Request,

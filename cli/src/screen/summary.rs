@@ -139,7 +139,7 @@ impl Summary<'_> {
         let names: Vec<&str> = status.must_stay.iter().map(|name| name.as_str()).collect();
         (status.kind.is_private() && status.not_ready.is_empty()).then(|| match &names[..] {
             [] => "any one member can go offline".to_owned(),
-            names => format!("{} must stay online, or the mesh pauses", names.join(" and ")),
+            names => format!("{} must stay online, or the ledger pauses", names.join(" and ")),
         })
     }
 

@@ -14,6 +14,7 @@
 //! # Invariants
 //! - The offer never exceeds the owner's limits.
 //! - A machine that is only busy offers at least one slot, so load alone never makes it refuse all jobs.
+//! - The node's jobs are never counted as the owner's load. They inherit the node's niceness, which the load leaves out.
 //! - A value that the system does not report restricts nothing. Load, battery and GPUs are read only on Linux.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 

@@ -13,6 +13,7 @@ use mesh30k_ledger::features::topology::NodeRegistration;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::types::{Hash, MemberName};
 
+use super::consent;
 use super::region::RegionChoice;
 use super::reporter::ProgressReporter;
 use super::screen::Screen;
@@ -156,7 +157,7 @@ impl<'a> Launch<'a> {
                 layers = layers.flag("join", key, &value)?;
             }
         }
-        Ok(layers)
+        consent::with_answer(layers, network.genesis().kind(), &self.screen)
     }
 
     /// Returns the effective configuration. Rejects settings that would stop other commands from finding the node.

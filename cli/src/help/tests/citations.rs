@@ -25,8 +25,9 @@ const SKIPPED: [&str; 8] = [
 /// Code that passes arguments to the binary without naming it, in tests, benchmarks and the dashboard.
 const CALLS: [&str; 9] = ["run(", "ok(", "json(", "says(", "start(", "mesh(", "mesh30k(", "user_command(", ") => ["];
 /// Options of other programs that the documentation and the messages cite without their command.
-const FOREIGN_OPTIONS: &str = "--batch-jobs --cores --cpu-shares --ctx-size --delays --grids --install --llm-requests \
-    --locked --log-file --mean --merge --scenario --skip --target --unit --user-unit";
+const FOREIGN_OPTIONS: &str = "--batch-jobs --cap-add --cores --cpu-shares --ctx-size --delays --executor \
+    --generate-hashes --grids --hash --install --jobs --llm-requests --locked --log-file --mean --merge --mesh \
+    --new-session --scenario --skip --target --unit --user-unit";
 
 /// Returns the parser, with the global options copied to every command.
 pub(super) fn built_parser() -> Command {

@@ -27,7 +27,7 @@ const SECTIONS: [(&str, Grouping, usize); 5] = [
 const COLUMNS: [&str; 10] =
     ["parts", "energy", "CO2e", "avoided", "renewable", "live", "credits", "discounts", "access hosts", "paid"];
 /// Explains the columns.
-pub(super) const TABLE_NOTE: &str = "Energy, CO2e and avoided emissions are estimated from fuel and tokens. Renewable \
+pub(super) const TABLE_NOTE: &str = "Energy, CO2e and avoided emissions are estimated from metered work. Renewable \
     and live are shares of that energy: attested renewables, and live grid intensity. Discounts and access hosts are the \
     FTNS that went to requesters and to hosts in access-list regions.";
 const BASELINE: &str =
@@ -77,7 +77,7 @@ impl Grouping {
             Self::Hour => utc(key.hour),
             Self::Day => key.hour.date(),
             Self::Task => {
-                let task = key.task.map_or_else(|| "own work".to_owned(), |task| task.short());
+                let task = key.task.map_or_else(|| "free work".to_owned(), |task| task.short());
                 format!("{task} of {}", accounting.name(&key.requester))
             }
         }
@@ -191,7 +191,7 @@ pub(super) fn part_lines(accounting: &CarbonTotals) -> Vec<String> {
 
 /// Appends the totals, in sections that say where each figure comes from.
 fn summary(lines: &mut Vec<String>, sum: &Use, is_free: bool) {
-    section(lines, "Estimated by the ledger from fuel and tokens", facts(estimates(sum)));
+    section(lines, "Estimated by the ledger from fuel, tokens and CPU time", facts(estimates(sum)));
     let reported = vec![
         ("measured", format!("{} from CPU energy counters (RAPL)", energy(sum.measured_mj))),
         ("estimated", format!("{} from fuel or run time", energy(sum.reported_mj.saturating_sub(sum.measured_mj)))),
@@ -233,7 +233,7 @@ fn estimates(sum: &Use) -> Vec<(&'static str, String)> {
         let parts = counted(sum.unmetered_parts, "part");
         rows.push((
             "unmetered",
-            format!("{parts} without fuel or tokens; their emissions are unknown and not included"),
+            format!("{parts} without fuel, tokens or CPU time; their emissions are unknown and not included"),
         ));
     }
     rows

@@ -62,6 +62,8 @@ IOWeight={WEIGHT}
 LimitNOFILE={OPEN_FILES_MAX}
 # The node and its other agents keep running if the kernel kills one task for its memory use.
 OOMPolicy=continue
+# The node limits each native job with a cgroup of its own.
+Delegate=yes
 
 [Install]
 WantedBy={target}
@@ -133,6 +135,7 @@ mod tests {
             r#"ExecStart="/my bin/mesh30k" join --dir "/a \"b\"/50%%/$$HOME\\<&\x0a""#,
             r#"Environment="HOME=/a \"b\"/50%%/$HOME\\<&\x0a""#,
             "RestartPreventExitStatus=2 4",
+            "Delegate=yes",
             "WantedBy=default.target",
         ] {
             assert!(systemd.lines().any(|line| line == expected), "{expected}\n{systemd}");

@@ -1,0 +1,42 @@
+//! Asks the owner of a machine, once, whether other members may run native jobs on it.
+
+use std::io::{self, IsTerminal as _};
+
+use anyhow::Result;
+use mesh30k_api::diagnosis::{FindingKind as Kind, Severity};
+use mesh30k_config::{Layers, NativeSettings, Origin};
+use mesh30k_ledger::types::NetworkKind;
+
+use super::screen::Screen;
+use crate::cmd::node::config::{NATIVE_ALLOW, check_consent};
+use crate::cmd::node::with_environment;
+use crate::confirm::is_confirmed;
+
+const QUESTION: &str = "
+Members can run ordinary programs, such as ffmpeg or Python, on each other's
+machines. The operating system keeps these native jobs from your files and the
+network. That is weaker than a virtual machine, so allow only people you trust.
+Allow all members to run native jobs on this machine?";
+
+/// Returns `settings` with the owner's answer. If nobody can be asked, nobody is allowed, and the question stays open.
+pub(super) fn with_answer(settings: Layers, kind: NetworkKind, screen: &Screen) -> Result<Layers> {
+    let effective = with_environment(settings.clone())?;
+    if effective.origin(NATIVE_ALLOW) != Origin::Default {
+        check_consent(&effective.finish()?.native, kind)?;
+        return Ok(settings);
+    }
+    if kind.is_private() && is_interactive() {
+        screen.flush();
+        let answer = if is_confirmed(QUESTION)? { NativeSettings::ALL } else { NativeSettings::NONE };
+        return Ok(settings.flag("--native-jobs", NATIVE_ALLOW, answer)?);
+    }
+    let who = if kind.is_private() { NativeSettings::ALL } else { "ACCOUNT" };
+    let hint = format!("to allow them, pass --native-jobs {who}");
+    screen.finding(&Severity::Ok.of(Kind::Native, "other nodes may not run native jobs here").with_remedy(hint));
+    Ok(settings)
+}
+
+/// Returns whether a person can see and answer a question. A background job would be stopped if it read the terminal.
+fn is_interactive() -> bool {
+    io::stderr().is_terminal() && rustix::termios::tcgetpgrp(io::stdin()) == Ok(rustix::process::getpgrp())
+}
