@@ -8,7 +8,9 @@
 
     poet.run()
 
-The SDK needs only the standard library. MESH30K_API selects the node. The
+The installed package also has `Executor`, which runs functions on other machines.
+
+Agents need only the standard library. MESH30K_API selects the node. The
 default is the local testnet's first node, or else the joined node.
 """
 
@@ -18,8 +20,12 @@ from __future__ import annotations
 # imports, so each of those must fit on one line.
 from ._agent import Agent, agent
 from ._errors import BadInput, CallFailed, Fail, Refused
+from ._executor import Executor
 from ._job import Job, RunResult
+from ._output import JobFailed, OutOfMemory, TimeLimit, UnsafeResult
 
 __all__ = [
     "Agent", "BadInput", "CallFailed", "Fail", "Job", "Refused", "RunResult", "agent",
 ]
+# The single file is only for agents, and drops the next line.
+__all__ += ["Executor", "JobFailed", "OutOfMemory", "TimeLimit", "UnsafeResult"]

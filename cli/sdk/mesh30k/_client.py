@@ -1,0 +1,148 @@
+# The HTTP client for native tasks. Its requests are idempotent, so it repeats them while the node restarts.
+
+from __future__ import annotations
+
+import http.client
+import io
+import json
+import logging
+import os
+import sys
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import IO, Any
+
+from ._errors import Refused
+from ._node import UNREACHABLE, find_node
+from ._output import CHUNK_BYTES
+
+Json = dict[str, Any]
+
+OUTAGE_SECONDS_MAX = 600
+RETRY_SECONDS = 0.5
+# Long enough for the node to resolve an environment.
+RESPONSE_SECONDS_MAX = 3_600
+CONDA_SUFFIXES = (".yml", ".yaml")
+PYTHON_VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
+
+log = logging.getLogger("mesh30k")
+
+
+class Outage(ConnectionError):
+    """The node is stopped or starting, or has a new token."""
+
+
+class Busy(Outage):
+    """The node works, but has no room for another task now."""
+
+
+class Client:
+    """The local node's API, with the owner token. It is thread-safe."""
+
+    def __init__(self) -> None:
+        # A restart may change the token and the address, but not this file's path.
+        self._token_file = Path(find_node().get("/v1/owner")["directory"], "owner.token")
+        self._is_closing = threading.Event()
+
+    def stop_retrying(self) -> None:
+        self._is_closing.set()
+
+    def get(self, path: str) -> Any:
+        return self._request_json(path, None, "application/json")
+
+    def post(self, path: str, body: object) -> Any:
+        return self._request_json(path, io.BytesIO(json.dumps(body).encode()), "application/json")
+
+    def upload(self, content: bytes | IO[bytes]) -> Json:
+        """Stores a blob, and returns its hash and size."""
+        body = io.BytesIO(content) if isinstance(content, bytes) else content
+        return dict(self._request_json("/v1/blobs", body, "application/octet-stream"))
+
+    def download(self, path: str, target: IO[bytes]) -> None:
+        self._request(path, None, "application/json", target)
+
+    def resolve_environment(self, source: str | os.PathLike[str] | Sequence[str]) -> Json:
+        """Pins the packages of a conda file, a requirements file or a list of requirements."""
+        if not isinstance(source, (str, os.PathLike)):
+            request = {"kind": "python", "text": "\n".join(source), "python": PYTHON_VERSION}
+        elif Path(source).suffix in CONDA_SUFFIXES:
+            request = {"kind": "conda", "text": Path(source).read_text("utf-8")}
+        else:
+            request = {"kind": "python", "text": Path(source).read_text("utf-8"), "python": PYTHON_VERSION}
+        return dict(self.post("/v1/environments", request))
+
+    def resolve_hosts(self, hosts: Sequence[str | int], option: str) -> list[int]:
+        """Returns the node ids of `hosts`. An empty list means every member of a private mesh."""
+        is_private = self.get("/v1/status")["kind"] == "private"
+        if not hosts and not is_private:
+            raise ValueError(f"hosts can read your code and data; on a public network, name their node ids in {option}")
+        members = self.get("/v1/members")["members"] if hosts and is_private else []
+        nodes = {member["name"]: member["node"] for member in members}
+        for host in hosts:
+            if host not in nodes and not str(host).isdecimal():
+                raise ValueError(f"unknown host {host!r} in {option}; use a node id or one of {sorted(nodes)}")
+        return [int(nodes.get(host, host)) for host in hosts]
+
+    def _request_json(self, path: str, body: IO[bytes] | None, content_type: str) -> Any:
+        answer = io.BytesIO()
+        self._request(path, body, content_type, answer)
+        return json.load(answer)
+
+    def _request(self, path: str, body: IO[bytes] | None, content_type: str, target: IO[bytes]) -> None:
+        deadline = None
+        while True:
+            try:
+                target.seek(0)
+                target.truncate()
+                for chunk in self._exchange(path, body, content_type):
+                    target.write(chunk)
+                target.seek(0)
+                return
+            except Outage as outage:
+                if deadline is None:
+                    log.warning("mesh30k is waiting: %s", outage)
+                if deadline is None or isinstance(outage, Busy):
+                    deadline = time.monotonic() + OUTAGE_SECONDS_MAX
+                if time.monotonic() > deadline or self._is_closing.wait(RETRY_SECONDS):
+                    raise
+
+    def _exchange(self, path: str, body: IO[bytes] | None, content_type: str) -> Iterator[bytes]:
+        with self._connect() as (connection, token):
+            headers = {"Authorization": f"Bearer {token}", "Content-Type": content_type}
+            if body is not None:
+                headers["Content-Length"] = str(body.seek(0, io.SEEK_END))
+                body.seek(0)
+            connection.request("GET" if body is None else "POST", path, body, headers)
+            response = connection.getresponse()
+            if response.status >= 400:
+                raise refusal(path, response.status, json.load(response))
+            while chunk := response.read(CHUNK_BYTES):
+                yield chunk
+            if response.length:
+                raise http.client.IncompleteRead(b"", response.length)
+
+    @contextmanager
+    def _connect(self) -> Iterator[tuple[http.client.HTTPConnection, str]]:
+        try:
+            owner = json.loads(self._token_file.read_text())
+            connection = http.client.HTTPConnection(owner["api"], timeout=RESPONSE_SECONDS_MAX, blocksize=CHUNK_BYTES)
+            with closing(connection):
+                yield connection, owner["token"]
+        except Outage:
+            raise
+        except UNREACHABLE as error:
+            raise Outage(f"the node does not answer ({error}); check `mesh30k status`") from error
+
+
+def refusal(path: str, status: int, problem: Json) -> Exception:
+    detail = problem["detail"]
+    if status == 429 or (path == "/v1/tasks" and problem.get("failure_code") in ("busy", "unavailable")):
+        return Busy(detail)
+    # For an environment, status 503 usually means that a package server is down. The user should see that at once.
+    is_unavailable = status == 503 and path != "/v1/environments"
+    if status == 401 or is_unavailable or problem["type"] == "/problems/starting":
+        return Outage(detail)
+    return Refused(status, detail)

@@ -1,0 +1,217 @@
+# A `concurrent.futures.Executor` that runs each call as a native job.
+
+from __future__ import annotations
+
+import codecs
+import concurrent.futures
+import importlib
+import io
+import itertools
+import math
+import os
+import pickle
+import re
+import sys
+import threading
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from types import TracebackType
+from typing import Any, TypeVar
+
+from ._bundle import Bundle
+from ._client import PYTHON_VERSION, Client, Json
+from ._data import NotData, ScalarUnpickler, rebuild
+from ._dispatcher import Dispatcher, PendingFuture
+from ._mounts import Uploader, walk
+from ._output import JobFailed, Output, UnsafeResult
+from ._worker import OUTCOME_FILE
+
+T = TypeVar("T")
+
+BYTES_PER_UNIT = {"B": 1, "kB": 10**3, "MB": 10**6, "GB": 10**9, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
+SECONDS_PER_UNIT = {"ms": 0.001, "s": 1, "m": 60, "h": 3_600, "d": 86_400}
+DECLINED_HINT = f"If the hosts lack Python {PYTHON_VERSION}, set environment= to a conda file that includes it."
+
+
+class RemoteTraceback(Exception):
+    """The `__cause__` of an exception that a function raised on a host."""
+
+
+class Executor(concurrent.futures.Executor):
+    """Runs functions on the machines of a mesh, each call in a new, confined process.
+
+    Args:
+        cpus: Cores for each call.
+        memory: Memory for each call, in bytes or like "8GiB". The default is the host's share for `cpus`.
+        gpus: GPUs for each call.
+        time: Time limit for each call, in seconds or like "2h".
+        environment: A conda file, a requirements file or a list of requirements. The default is the host's Python.
+        mounts: Files and directories for each call's working directory, or a mapping from those to their paths there.
+        hosts: Member names or node ids. The default is every member. A public network has no default.
+        env: Environment variables.
+        allow_network: Lets calls use the network, on hosts that allow it.
+        trust_hosts: Allows results of any type. This unpickles them, so **the hosts can run code on this machine**.
+    """
+
+    def __init__(
+        self,
+        *,
+        cpus: int = 1,
+        memory: int | str | None = None,
+        gpus: int = 0,
+        time: float | str | None = None,
+        environment: str | os.PathLike[str] | Sequence[str] | None = None,
+        mounts: Iterable[str | os.PathLike[str]] | Mapping[Any, str] = (),
+        hosts: Sequence[str | int] = (),
+        env: Mapping[str, str] | None = None,
+        allow_network: bool = False,
+        trust_hosts: bool = False,
+    ) -> None:
+        try:
+            self._cloudpickle = importlib.import_module("cloudpickle")
+        except ModuleNotFoundError as error:
+            raise ModuleNotFoundError("mesh30k.Executor needs cloudpickle; run `pip install cloudpickle`") from error
+        if isinstance(mounts, str) or isinstance(hosts, str):
+            raise TypeError("mounts= and hosts= take a list, not a string")
+        if cpus < 1 or gpus < 0:
+            raise ValueError(f"cpus={cpus} must be at least 1, and gpus={gpus} at least 0")
+        resources = {"cpus": cpus, "gpus": gpus}
+        if memory is not None:
+            resources["memory_bytes"] = math.ceil(parse_amount("memory", memory, BYTES_PER_UNIT))
+        if time is not None:
+            resources["time_ms"] = math.ceil(parse_amount("time", time, SECONDS_PER_UNIT) * 1_000)
+        self._trusts_hosts = trust_hosts
+        self._client = Client()
+        self._dispatcher = Dispatcher(self._client, self._client.resolve_hosts(hosts, "hosts="), DECLINED_HINT)
+        self._uploader = Uploader(self._client)
+        self._mounts = [self._uploader.mount("/files", mount_entries(mounts))]
+        # A job goes only to hosts that have its command, so the versioned name selects those with the right Python.
+        python = f"python{PYTHON_VERSION}" if environment is None else "python3"
+        self._program: Json = {
+            "args": [python, "code/bundle.zip", "pickle" if trust_hosts else "data"],
+            "env": dict(env or {}),
+            "environment": None if environment is None else self._client.resolve_environment(environment),
+            "resources": resources,
+            "needs_network": allow_network,
+        }
+        self._bundle = Bundle()
+        self._bundle_lock = threading.Lock()
+        self._uploaded_files = 0
+
+    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> concurrent.futures.Future[T]:
+        """Copies the call to the node. Its future can be cancelled until it has an outcome."""
+        self._dispatcher.check_open()
+        try:
+            call = self._cloudpickle.dumps((fn, args, kwargs))
+        except Exception as error:
+            future = PendingFuture()
+            future.fail(error)
+            return future
+        name = getattr(fn, "__name__", type(fn).__name__)
+        part = {"name": name, "stdin": self._client.upload(call)}
+        return self._dispatcher.submit(f"python {name}", self._current_program(), part, self._read)
+
+    def map(
+        self,
+        fn: Callable[..., T],
+        *iterables: Iterable[Any],
+        timeout: float | None = None,
+        chunksize: int = 1,
+        **options: Any,
+    ) -> Iterator[T]:
+        """Like `ProcessPoolExecutor.map`. The calls of a chunk share one process and its limits."""
+        if chunksize < 1:
+            raise ValueError(f"chunksize={chunksize} must be at least 1")
+        if chunksize == 1:
+            return super().map(fn, *iterables, timeout=timeout, **options)
+
+        def run_chunk(chunk: list[tuple[Any, ...]]) -> list[T]:
+            return [fn(*args) for args in chunk]
+
+        run_chunk.__name__ = getattr(fn, "__name__", type(fn).__name__)
+        calls = zip(*iterables)
+        chunks = iter(lambda: list(itertools.islice(calls, chunksize)), [])
+        return itertools.chain.from_iterable(super().map(run_chunk, chunks, timeout=timeout, **options))
+
+    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
+        """Accepts no more calls. `cancel_futures` also stops the calls that have started."""
+        self._dispatcher.shutdown(wait=wait, cancel=cancel_futures)
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self.shutdown(cancel_futures=isinstance(error, KeyboardInterrupt))
+
+    def _current_program(self) -> Json:
+        with self._bundle_lock:
+            files = self._bundle.add_imported_modules()
+            if files != self._uploaded_files:
+                code = self._uploader.mount("/code", {"bundle.zip": self._bundle.to_bytes()})
+                self._program = {**self._program, "mounts": [*self._mounts, code]}
+                self._uploaded_files = files
+            return self._program
+
+    def _read(self, output: Output) -> object:
+        for section, stream in ((output.stdout, sys.stdout), (output.stderr, sys.stderr)):
+            for text in codecs.iterdecode(section.chunks(), "utf-8", "replace"):
+                print(text, end="", file=stream)
+        if failure := output.failure("memory=", "time="):
+            raise failure
+        if OUTCOME_FILE not in output.files:
+            raise JobFailed(f"{output.origin} exited before the function returned")
+        remote_traceback = None
+        try:
+            outcome = ScalarUnpickler(io.BytesIO(output.files[OUTCOME_FILE].read())).load()
+            if "traceback" in outcome:
+                remote_traceback = RemoteTraceback(f"in {output.origin}\n{outcome['traceback']}".rstrip())
+            value = self._decode(outcome)
+        except NotData as error:
+            raise UnsafeResult(
+                f"the result of {output.origin} contains {error}, which is not plain data. Return numbers, strings,"
+                " collections or NumPy arrays, or set trust_hosts=True, which lets the hosts run code on this machine."
+            ) from remote_traceback
+        if remote_traceback is None:
+            return value
+        if not self._trusts_hosts and not is_ordinary_exception(value):
+            raise JobFailed(f"{output.origin} raised {type(value).__name__}") from remote_traceback
+        if isinstance(value, ModuleNotFoundError):
+            value.msg = f"{value} on the host; name its package in environment=, or its file in mounts="
+        raise value from remote_traceback
+
+    def _decode(self, outcome: Json) -> Any:
+        if "data" in outcome:
+            return rebuild(outcome["data"], self._bundle.own_modules)
+        if self._trusts_hosts:
+            return pickle.loads(outcome["pickle"])
+        raise NotData(outcome.get("unsafe", "a pickle"))
+
+
+def is_ordinary_exception(value: object) -> bool:
+    """Other exceptions would let a host end the caller's program, even with exit code 0."""
+    # A class can inherit from both `Exception` and `SystemExit`.
+    return isinstance(value, Exception) and not isinstance(value, (SystemExit, KeyboardInterrupt))
+
+
+def parse_amount(option: str, value: float | str, units: Mapping[str, float]) -> float:
+    amount = value
+    if isinstance(value, str) and (match := re.fullmatch(rf"(\d+(?:\.\d+)?) ?({'|'.join(units)})", value)):
+        amount = float(match[1]) * units[match[2]]
+    if isinstance(amount, str) or not 0 < amount < math.inf:
+        raise ValueError(f"invalid {option}={value!r}: use a positive number, or a string that ends in {list(units)}")
+    return amount
+
+
+def mount_entries(mounts: Iterable[str | os.PathLike[str]] | Mapping[Any, str]) -> dict[str, Path]:
+    """A path inside the current directory keeps its place. Any other path keeps only its last component."""
+    entries: dict[str, Path] = {}
+    for source in mounts:
+        path = Path(os.path.abspath(source))
+        default = path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path.name
+        destination = mounts[source] if isinstance(mounts, Mapping) else str(default)
+        for name, file in walk(destination, path, includes_hidden=False):
+            earlier = entries.setdefault(os.path.normpath(name), file)
+            if earlier != file and not (earlier.is_dir() and file.is_dir()):
+                raise ValueError(f"both {earlier} and {file} would be at {name}; use mounts={{source: destination}}")
+    if "." in entries and entries["."].is_dir():
+        del entries["."]
+    return entries

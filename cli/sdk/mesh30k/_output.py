@@ -1,0 +1,125 @@
+# The output archive of a native job (node/types/src/output.rs), and the ways in which a job fails.
+
+from __future__ import annotations
+
+import io
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import IO, Any
+
+INDEX_BYTES_MAX = 16 << 20
+CHUNK_BYTES = 1 << 20
+STDERR_TAIL_BYTES = 4096
+# The size in bytes of the fields of each variant of `Exit`. None stands for a string.
+EXIT_FIELD_BYTES = (1, None, 0, 0, 1, 8, 0, 4, None)
+
+
+class JobFailed(Exception):
+    """A job could not run, or its process ended without a result."""
+
+
+class OutOfMemory(JobFailed, MemoryError):
+    """The host killed a job that exceeded its memory."""
+
+
+class TimeLimit(JobFailed):
+    """The host killed a job at its time limit."""
+
+
+class UnsafeResult(JobFailed):
+    """A function returned an object that only `trust_hosts=True` can bring back."""
+
+
+@dataclass(frozen=True)
+class Section:
+    """A stream or a file in an archive. It is readable while the archive is open."""
+
+    archive: IO[bytes]
+    start: int
+    size: int
+
+    def chunks(self) -> Iterator[bytes]:
+        for offset in range(0, self.size, CHUNK_BYTES):
+            self.archive.seek(self.start + offset)
+            yield self.archive.read(min(CHUNK_BYTES, self.size - offset))
+
+    def read(self) -> bytes:
+        return b"".join(self.chunks())
+
+    def tail(self, size_max: int) -> Section:
+        size = min(self.size, size_max)
+        return Section(self.archive, self.start + self.size - size, size)
+
+
+class Output:
+    """What one part produced. `ending` is its `Exit` as JSON, and `origin` names the part for people."""
+
+    def __init__(self, archive: IO[bytes], ending: Any, origin: str) -> None:
+        self.origin = origin
+        self._ending: dict[str, Any] = {ending: None} if isinstance(ending, str) else ending
+        index = io.BytesIO(read_exactly(archive, read_integer(archive, 4)))
+        skip_exit(index)
+
+        def next_section() -> Section:
+            section = Section(archive, archive.tell(), read_integer(index, 8))
+            archive.seek(section.size, io.SEEK_CUR)
+            return section
+
+        self.stdout = next_section()
+        self.stderr = next_section()
+        self.files = {check_path(read_text(index)): next_section() for _ in range(read_integer(index, 4))}
+        self.executables = {read_text(index) for _ in range(read_integer(index, 4))}
+        if archive.tell() != archive.seek(0, io.SEEK_END):
+            raise JobFailed(f"the output of {origin} does not match its index")
+
+    def failure(self, memory_option: str, time_option: str) -> JobFailed | None:
+        """Returns why the process failed, if it did. The options are those that raise the limits."""
+        [(kind, value)] = self._ending.items()
+        if kind == "code" and value == 0:
+            return None
+        if kind == "out_of_memory":
+            limit_mib = value["limit_bytes"] >> 20
+            return OutOfMemory(f"{self.origin} exceeded its memory limit of {limit_mib} MiB; raise {memory_option}")
+        if kind == "time_limit":
+            return TimeLimit(f"{self.origin} reached its time limit; raise {time_option}")
+        templates = {
+            "code": "exited with code {}",
+            "signal": "was killed by signal {}",
+            "trap": "crashed: {}",
+            "out_of_fuel": "ran out of fuel",
+            "output_limit": "reached the host's limit on output and files",
+            "process_limit": "started more than {[limit]} processes and threads",
+            "invalid_output": "left an output that cannot be returned: {}",
+        }
+        stderr = self.stderr.tail(STDERR_TAIL_BYTES).read().decode(errors="replace")
+        return JobFailed(f"{self.origin} {templates[kind].format(value)}\n{stderr}".rstrip())
+
+
+def check_path(path: str) -> str:
+    """Returns `path` if it cannot leave the directory that it is joined to."""
+    if "\\" in path or "\0" in path or {"", ".", ".."} & set(path.split("/")):
+        raise ValueError(f"invalid path {path!r}: use a relative path without `.`, `..` or backslashes")
+    return path
+
+
+def skip_exit(index: IO[bytes]) -> None:
+    variant = read_integer(index, 1)
+    if variant >= len(EXIT_FIELD_BYTES):
+        raise JobFailed(f"the output has the unknown exit kind {variant}; update the Python SDK")
+    size = EXIT_FIELD_BYTES[variant]
+    read_exactly(index, read_integer(index, 4) if size is None else size)
+
+
+def read_exactly(stream: IO[bytes], size: int) -> bytes:
+    data = stream.read(min(size, INDEX_BYTES_MAX))
+    if len(data) != size:
+        raise JobFailed("the index of the output archive is malformed")
+    return data
+
+
+def read_integer(stream: IO[bytes], size: int) -> int:
+    return int.from_bytes(read_exactly(stream, size), "little")
+
+
+def read_text(stream: IO[bytes]) -> str:
+    return read_exactly(stream, read_integer(stream, 4)).decode()

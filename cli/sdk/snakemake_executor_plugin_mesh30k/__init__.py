@@ -1,0 +1,169 @@
+"""A Snakemake executor plugin that needs no shared file system: `snakemake --executor mesh30k --jobs 100`.
+
+Each job runs as a native job, with the workflow's sources and its declared inputs. Its declared outputs, logs and
+benchmarks come back.
+"""
+
+import json
+import math
+import os
+from collections.abc import AsyncIterator, Iterable
+from concurrent.futures import Future
+from dataclasses import dataclass, field
+from functools import cached_property, partial
+from pathlib import Path
+from typing import Any, Optional
+
+from snakemake_interface_common.exceptions import WorkflowError
+from snakemake_interface_executor_plugins.executors.base import SubmittedJobInfo
+from snakemake_interface_executor_plugins.executors.remote import RemoteExecutor
+from snakemake_interface_executor_plugins.settings import CommonSettings, ExecutorSettingsBase
+
+from mesh30k import Refused
+from mesh30k._client import Client, Json
+from mesh30k._dispatcher import Dispatcher
+from mesh30k._mounts import Uploader, walk
+
+from ._files import store_result
+from ._software import software
+
+# The limit covers all processes of a job, and one of them is Snakemake itself.
+SNAKEMAKE_MEMORY_BYTES = 256 << 20
+# A check reads only futures, so it can be far more frequent than on a cluster.
+CHECK_SECONDS = 0.1
+DECLINED_HINT = "Check the rule's threads and resources, and --mesh30k-environment."
+
+common_settings = CommonSettings(
+    non_local_exec=True,
+    implies_no_shared_fs=True,
+    can_transfer_local_files=True,
+    job_deploy_sources=False,
+    auto_deploy_default_storage_provider=False,
+    pass_envvar_declarations_to_cmd=False,
+)
+
+
+@dataclass
+class ExecutorSettings(ExecutorSettingsBase):
+    """The options `--mesh30k-*`. Snakemake needs `Optional` in their types."""
+
+    environment: Optional[str] = field(
+        default=None,
+        metadata={"help": "The rules' packages: a requirements file, or a conda file that also lists snakemake."},
+    )
+    hosts: Optional[str] = field(
+        default=None, metadata={"help": "Member names or node ids, separated by commas. Default: every member."}
+    )
+    allow_network: bool = field(default=False, metadata={"help": "Let jobs use the network, on hosts that allow it."})
+
+
+class Executor(RemoteExecutor):
+    """Runs Snakemake's jobs through the local mesh30k node."""
+
+    def __post_init__(self) -> None:
+        settings = self.executor_settings or ExecutorSettings()
+        try:
+            environment, code = software(settings.environment)
+            self._client = Client()
+            hosts = self._client.resolve_hosts(settings.hosts.split(",") if settings.hosts else [], "--mesh30k-hosts")
+            self._uploader = Uploader(self._client)
+            self._program = {
+                "args": ["python3", "code/host.py"],
+                "env": self.envvars(),
+                "mounts": [self._uploader.mount("/code", code)],
+                "environment": self._client.resolve_environment(environment),
+                "needs_network": settings.allow_network,
+            }
+        except (OSError, Refused, ValueError) as error:
+            raise WorkflowError(f"mesh30k: {error}") from error
+        self._dispatcher = Dispatcher(self._client, hosts, DECLINED_HINT)
+
+    def get_python_executable(self) -> str:
+        return "python3"
+
+    def additional_general_args(self) -> str:
+        # Without this, the job would use the absolute path of the workflow on this machine.
+        return "--directory ."
+
+    def get_job_args(self, job: Any) -> str:
+        # Snakemake's default is all cores of the host, of which the job holds only some.
+        return f"{super().get_job_args(job)} --cores {resource_request(job)['cpus']}"
+
+    def run_job(self, job: Any) -> None:
+        try:
+            future = self._submit(job)
+        except (OSError, Refused, ValueError) as error:
+            future = Future()
+            future.set_exception(error)
+        self.report_job_submission(SubmittedJobInfo(job, aux={"future": future}))
+
+    async def check_active_jobs(self, active_jobs: list[Any]) -> AsyncIterator[Any]:
+        self.next_seconds_between_status_checks = CHECK_SECONDS
+        for active in active_jobs:
+            future = active.aux["future"]
+            if not future.done() or future.cancelled():
+                yield active
+            elif future.exception() is None:
+                self.report_job_success(active)
+            else:
+                self.report_job_error(active, msg=f"{future.exception()}\n")
+
+    def cancel_jobs(self, active_jobs: list[Any]) -> None:
+        # `active_jobs` lacks the jobs that are being checked at this moment.
+        self._dispatcher.abort()
+
+    def _submit(self, job: Any) -> Future[Any]:
+        members = list(job.jobs) if job.is_group() else [job]
+        benchmarks = [member.benchmark for member in members if member.benchmark]
+        outputs = relative_paths([*benchmarks, *(file for member in members for file in member.output)])
+        logs = relative_paths(file for member in members for file in member.log)
+        inputs: dict[str, Path] = {}
+        for name in relative_paths(file for file in self._inputs(job, members) if not os.path.isabs(file)):
+            inputs.update(walk(name, Path(name), includes_hidden=True))
+        request = {"command": self.format_job_exec(job), "outputs": outputs, "logs": logs}
+        part = {
+            "name": job.name,
+            "stdin": self._client.upload(json.dumps(request).encode()),
+            "mounts": [self._sources, self._uploader.mount("/workflow", inputs)],
+        }
+        program = {**self._program, "resources": resource_request(job)}
+        store = partial(store_result, Path.cwd(), outputs, logs)
+        return self._dispatcher.submit(f"snakemake {job.name}", program, part, store)
+
+    def _inputs(self, job: Any, members: list[Any]) -> list[Any]:
+        """The host evaluates a rule's input functions again, so it also needs the checkpoints that they may read."""
+        has_functions = any(callable(item) for member in members for item in (*member.rule.input, *member.rule.params))
+        checkpoints = list(self.workflow.checkpoints.created_output) if has_functions else []
+        return [*job.input, *(file for file in checkpoints if os.path.exists(file))]
+
+    @cached_property
+    def _sources(self) -> Json:
+        """Snakemake lists every file that is in git or beside a script. Hidden ones, such as `.env`, stay here."""
+        configs = {os.path.relpath(file) for file in self.workflow.configfiles}
+        needed = {self.snakefile, *configs}
+        visible = {name for name in self.dag.get_sources() if "/." not in f"/{name}" and os.path.isfile(name)}
+        return self._uploader.mount("/workflow", {name: Path(name) for name in relative_paths(needed | visible)})
+
+
+def relative_paths(files: Iterable[Any]) -> list[str]:
+    """Returns the normalised paths, without the files that a storage plugin transfers."""
+    paths = [os.path.normpath(str(file)) for file in files if not getattr(file, "is_storage", False)]
+    for path in paths:
+        if os.path.isabs(path) or ".." in Path(path).parts:
+            raise ValueError(f"cannot transfer {path}: use a relative path in the working directory, or a local rule")
+    return paths
+
+
+def resource_request(job: Any) -> Json:
+    def amount(name: str) -> float:
+        value = job.resources.get(name) or 0
+        if not isinstance(value, (int, float)):
+            raise ValueError(f"the resource {name} of {job.name} is {value!r}; use a number")
+        return value
+
+    request = {"cpus": max(job.threads, 1), "gpus": math.ceil(amount("gpus") or amount("gpu"))}
+    if memory_mb := amount("mem_mb"):
+        request["memory_bytes"] = math.ceil(memory_mb * 10**6) + SNAKEMAKE_MEMORY_BYTES
+    if minutes := amount("runtime"):
+        request["time_ms"] = math.ceil(minutes * 60_000)
+    return request

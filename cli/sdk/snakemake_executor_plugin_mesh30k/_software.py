@@ -1,0 +1,35 @@
+# How Snakemake itself gets to a host.
+#
+# Hosts install only wheels, and Snakemake's dependency connection_pool has none. Both are pure Python, so the plugin
+# sends this machine's copies, and the environment holds the other dependencies.
+
+import importlib.metadata
+from pathlib import Path
+
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
+
+from mesh30k._client import CONDA_SUFFIXES
+
+SENT_PACKAGES = ("snakemake", "connection-pool")
+
+
+def software(environment_file: str | None) -> tuple[str | list[str], dict[str, Path]]:
+    """Returns the environment to resolve, and the files to send. A conda environment has its own Snakemake."""
+    files = {"host.py": Path(__file__).with_name("_host.py")}
+    if environment_file and Path(environment_file).suffix in CONDA_SUFFIXES:
+        return environment_file, files
+    requirements = [Path(environment_file).read_text("utf-8")] if environment_file else []
+    for package in SENT_PACKAGES:
+        distribution = importlib.metadata.distribution(package)
+        if distribution.files is None:
+            raise ValueError(f"cannot list the files of {package}; set --mesh30k-environment to a conda file with it")
+        for file in distribution.files:
+            if ".." not in file.parts and file.suffix != ".pyc":
+                files[f"packages/{file}"] = Path(file.locate())
+        for requirement in map(Requirement, distribution.requires or ()):
+            is_needed = requirement.marker is None or requirement.marker.evaluate({"extra": ""})
+            if is_needed and canonicalize_name(requirement.name) not in SENT_PACKAGES:
+                requirement.marker = None
+                requirements.append(str(requirement))
+    return requirements, files

@@ -1,0 +1,75 @@
+"""The Snakemake plugin against a running node. Needs snakemake and pytest."""
+
+import io
+import shutil
+import signal
+import struct
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import snakemake.common.tests
+from common import HOSTS, running_task
+from mesh30k._client import Client
+from mesh30k._output import Output
+from snakemake_executor_plugin_mesh30k import ExecutorSettings
+from snakemake_executor_plugin_mesh30k._files import store_result
+
+
+class TestSnakemakeSuite(snakemake.common.tests.TestWorkflowsLocalStorageBase):
+    __test__ = True
+
+    def get_executor(self):
+        return "mesh30k"
+
+    def get_executor_settings(self):
+        return ExecutorSettings(hosts=",".join(HOSTS))
+
+    def get_assume_shared_fs(self):
+        return False
+
+
+def start(directory, rule):
+    shutil.copy(Path(__file__).with_name("Snakefile"), directory)
+    hosts = ["--mesh30k-hosts", ",".join(HOSTS)] if HOSTS else []
+    command = [sys.executable, "-m", "snakemake", rule, "--executor", "mesh30k", "--jobs", "4", *hosts]
+    return subprocess.Popen(command, cwd=directory)
+
+
+def test_checkpoint_with_directory_output(tmp_path):
+    (tmp_path / "the input.txt").write_text("rain")
+    assert start(tmp_path, "summary").wait() == 0
+    assert (tmp_path / "summary.txt").read_text() == "RAIN"
+    assert (tmp_path / "tmp/split/empty").is_dir()
+    assert not (tmp_path / "undeclared").exists()
+
+
+def test_failed_job_returns_only_its_log(tmp_path):
+    assert start(tmp_path, "broken").wait() == 1
+    assert (tmp_path / "logs/broken.log").read_text() == "why\n"
+    assert not (tmp_path / "broken.txt").exists()
+
+
+def test_interrupt_cancels_the_task(tmp_path):
+    client = Client()
+    process = start(tmp_path, "endless")
+    try:
+        task = running_task(client, "snakemake endless")
+        process.send_signal(signal.SIGINT)
+        process.wait(60)
+    finally:
+        process.kill()
+    assert client.get(task)["state"] == "cancelled"
+
+
+def test_host_cannot_write_undeclared_files(tmp_path):
+    def output(*names):
+        entries = b"".join(struct.pack("<I", len(name)) + name + bytes(8) for name in names)
+        index = bytes(18) + struct.pack("<I", len(names)) + entries + bytes(4)
+        return Output(io.BytesIO(struct.pack("<I", len(index)) + index), {"code": 0}, "the job")
+
+    store_result(tmp_path, ["result"], [], output(b"files/Snakefile", b"files/result", b"files/result2"))
+    with pytest.raises(ValueError):
+        store_result(tmp_path, ["result"], [], output(b"files/result/../../Snakefile"))
+    assert [path.name for path in tmp_path.iterdir()] == ["result"]
