@@ -25,7 +25,7 @@ const PURE: [&str; 14] = [
 ];
 
 /// The crates that do I/O, from the lowest layer to the highest. All of them are above the pure crates.
-const WITH_IO: [&str; 26] = [
+const WITH_IO: [&str; 27] = [
     "p2p",
     "node/files",
     "node/platform",
@@ -33,6 +33,7 @@ const WITH_IO: [&str; 26] = [
     "node/runtime",
     "node/keys",
     "node/tasks/sandbox",
+    "node/tasks/native",
     "node/config",
     "node/grid",
     "node/resources",

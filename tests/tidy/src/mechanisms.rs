@@ -78,6 +78,7 @@ const MECHANISMS: &[Mechanism] = &[
         exemptions: &[
             ("node/chain/src/sponsor/rate_limit.rs", "doubles the difficulty of a proof of work"),
             ("node/models/src/conversation/budget.rs", "takes two thirds of a context window"),
+            ("node/tasks/core/src/schedule/mod.rs", "sends two parts per slot"),
         ],
     },
     Mechanism {
@@ -102,7 +103,7 @@ const MECHANISMS: &[Mechanism] = &[
             ("starts_with(…root)", "if !path.canonicalize()?.starts_with(&self.root) {"),
         ],
         exemptions: &[
-            ("node/client/src/blobs/directory.rs", "uploads the user's own files, and follows inner links"),
+            ("node/tasks/native/src/linux/", "filters and brokers the system calls of a native job"),
             ("cli/src/cmd/node/backup.rs", "validates a backup, which is restored only into an empty directory"),
         ],
     },
@@ -120,6 +121,9 @@ const MECHANISMS: &[Mechanism] = &[
             ("rustix::thread", "use rustix::thread::sched_setaffinity;"),
         ],
         exemptions: &[
+            ("node/tasks/native/src/linux/", "confines and measures a native job"),
+            ("node/tasks/native/src/lib.rs", "compiles that module only on Linux"),
+            ("node/tasks/native/src/gpu.rs", "finds the device files that a native job may open"),
             ("node/tasks/sandbox/src/worker/", "confines a worker"),
             ("node/tasks/sandbox/src/autogroup.rs", "confines a worker's use of the CPU"),
             ("consensus/src/storage/rocks.rs", "is below the node's crates, and lowers the priority of compaction"),

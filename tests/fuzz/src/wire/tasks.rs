@@ -10,13 +10,15 @@ mod wire;
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::keys::Signature;
-use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs, Uftns};
+use mesh30k_ledger::types::{AgentId, Hash, NodeId, Purpose, TimeMs, Uftns};
 use mesh30k_tasks_core::order::{Order, Quote, RunId, Signed, Slot, Work};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::{ENGINE_VERSION, Job, Limits, Mount};
+use mesh30k_types::native::{Capacity, NativeJob, ResourceRequest};
+use mesh30k_types::output::LogStream;
 pub use sandbox_error::SandboxError;
-use wire::{MESSAGE_BYTES_MAX, RunRequest, TaskAnswer, TaskCall};
+use wire::{MESSAGE_BYTES_MAX, OfferFor, RunRequest, TaskAnswer, TaskCall};
 
 use crate::common::key;
 use crate::strict::{choose, strict};
@@ -43,6 +45,12 @@ pub fn task_wire(bytes: &[u8]) {
     if order.is_signed_by(&key(1).public(), &CERTIFIED.world.context) {
         assert_eq!(order.message, sample_order(), "this order was never signed");
     }
+    if let Work::Native(job) = &work
+        && job.check().is_ok()
+    {
+        let host = Capacity { cpus: 8, memory_bytes: 1 << 30, gpus: 1 };
+        assert!(host.slots_for(job.resources.on(host)) <= host.cpus);
+    }
     if let Work::Job(job) = &work
         && job.check().is_ok()
     {
@@ -51,9 +59,9 @@ pub fn task_wire(bytes: &[u8]) {
 }
 
 fn sample_order() -> Order {
-    let run = RunId { task: Hash([1; 32]), part: 3, work: Hash([2; 32]) };
+    let run = RunId { task: Hash([1; 32]), part: 3, attempt: 1, work: Hash([2; 32]) };
     let slot = Slot { escrow: Hash([3; 32]), index: 1 };
-    Order { run, agent: AgentId(5), rate: Uftns(1_000), limit: Uftns(2_000), slot }
+    Order { run, agent: AgentId(5), rate: Uftns(1_000), limit: Uftns(2_000), slot: Some(slot) }
 }
 
 /// Returns the seed inputs.
@@ -70,6 +78,15 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         mounts: vec![Mount { path: "/in".to_owned(), tree: blob }],
         limits: Limits::default(),
     };
+    let native = NativeJob {
+        args: job.args.clone(),
+        env: job.env.clone(),
+        stdin: blob,
+        mounts: job.mounts.clone(),
+        environment: None,
+        resources: ResourceRequest::default(),
+        needs_network: false,
+    };
     let signature = Signature([0; 64]);
     let request = RunRequest {
         order: Signed::new(sample_order(), context, &key(1)),
@@ -82,9 +99,15 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
             callers: vec![AgentId(4)],
             at_most_once: true,
         },
+        purpose: Purpose::default(),
     };
+    let run = sample_order().run;
+    let native_request = RunRequest { work: Work::Native(native), ..request.clone() };
     vec![
-        ("offer", encode(&(0_u8, TaskCall::Offer { module: blob, mounts: vec![blob] }))),
+        ("native", encode(&(0_u8, TaskCall::Run(Box::new(native_request))))),
+        ("withdraw", encode(&(0_u8, TaskCall::Withdraw(run)))),
+        ("log", encode(&(0_u8, TaskCall::Log { run, stream: LogStream::Stderr, offset: 1 }))),
+        ("offer", encode(&(0_u8, TaskCall::Offer { program: OfferFor::Wasm(blob), mounts: vec![blob] }))),
         ("request", encode(&(0_u8, TaskCall::Run(Box::new(request))))),
         ("refusal", encode(&(1_u8, TaskAnswer::Refused(Failure::of_exit(3, "no".to_owned()))))),
     ]

@@ -35,6 +35,7 @@ fn attach_at(node: ApiClient, name: &str, lease_ms: u64, skill: Skill, price_uft
     let energy = EnergySource::Grid;
     let allow = Default::default();
     let declared = Declaration {
+        fingerprint: None,
         tools: Vec::new(),
         name,
         skill,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mesh30k_tests::wait::Stopwatch;
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_until};
 
 use super::{Member, three_members};
 
@@ -53,7 +53,11 @@ fn any_one_of_three_can_leave_and_all_can_restart() {
     ana.resume();
     ana.wait_ready();
     ana.run_remote_task("back");
-    assert!(ana.api().status().unwrap().final_height > height);
+    // A free task does not wait for the ledger, which records it afterwards.
+    wait_until("the ledger advances", OUTCOME_TIMEOUT, || match ana.api().status().unwrap().final_height {
+        current if current > height => Ok(()),
+        current => Err(format!("height {current}")),
+    });
 }
 
 #[test]
@@ -75,4 +79,22 @@ fn spare_replaces_a_lost_validator_and_admits_without_the_founder() {
     dan.wait_validators(3);
     drop(ben);
     cleo.run_remote_task("still");
+}
+
+#[test]
+fn work_without_a_quorum_is_counted_once_after_a_kill() {
+    let mut ana = Member::init("ana");
+    let mut ben = ana.add("ben");
+    ana.node = None;
+    for text in ["one", "two"] {
+        assert_eq!(ben.shell.run_ok(&format!("run builtin:toolbox --text {text} -- cat")), text);
+    }
+    ben.node = None;
+    ana.resume();
+    ben.resume();
+    [&ana, &ben].iter().for_each(|member| member.wait_ready());
+    ben.run_remote_task("three");
+    // Batches are recorded in order, so the remote part comes last.
+    let members = ana.wait_members("the remote part is counted", |members| members[0].usage.hosted.parts == 1);
+    assert_eq!((members[1].usage.hosted.parts, members[1].usage.requested.parts), (2, 3));
 }

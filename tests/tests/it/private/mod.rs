@@ -24,11 +24,11 @@ const MESH: &str = "lab";
 static PORTS: LazyLock<Mutex<Ports>> = LazyLock::new(Mutex::default);
 
 /// One user's machine: a home directory with `toolbox.wasm`, two loopback ports, and the node while it runs.
-struct Member {
-    name: &'static str,
+pub(crate) struct Member {
+    pub(crate) name: &'static str,
     /// The `init` or `join` process. Setting this to `None` kills it with SIGKILL.
-    node: Option<Background>,
-    shell: Shell,
+    pub(crate) node: Option<Background>,
+    pub(crate) shell: Shell,
     p2p_port: u16,
     api_port: u16,
     _home: TempDir,
@@ -36,14 +36,14 @@ struct Member {
 
 impl Member {
     /// Creates a machine on which nothing has run yet.
-    fn new(name: &'static str) -> Self {
+    pub(crate) fn new(name: &'static str) -> Self {
         let home = tempfile::tempdir().unwrap();
         let [p2p_port, api_port] = [(); 2].map(|()| PORTS.lock().unwrap().free().unwrap());
         Self { name, node: None, shell: Shell::new(home.path()).with_wasi_programs(), p2p_port, api_port, _home: home }
     }
 
     /// Creates the mesh and waits until it is ready.
-    fn init(name: &'static str) -> Self {
+    pub(crate) fn init(name: &'static str) -> Self {
         let mut founder = Self::new(name);
         founder.start("init", MESH);
         founder.wait_ready();
@@ -59,12 +59,12 @@ impl Member {
     }
 
     /// Returns the token that `mesh30k invite FLAGS` prints.
-    fn invite(&self, flags: &str) -> String {
+    pub(crate) fn invite(&self, flags: &str) -> String {
         self.shell.run_ok(format!("invite {flags}").trim_end()).trim_end().to_owned()
     }
 
     /// Starts `init` or `join` with this machine's name and ports.
-    fn start(&mut self, command: &str, argument: &str) {
+    pub(crate) fn start(&mut self, command: &str, argument: &str) {
         let Self { name, p2p_port, api_port, .. } = self;
         let line = format!(
             "{command} {argument} --name {name} --region KE --listen /ip4/127.0.0.1/tcp/{p2p_port} \
@@ -74,16 +74,16 @@ impl Member {
     }
 
     /// Starts a stopped node with a plain `mesh30k join`.
-    fn resume(&mut self) {
+    pub(crate) fn resume(&mut self) {
         self.node = Some(self.shell.start(&["join"]));
     }
 
     #[track_caller]
-    fn wait_ready(&self) {
+    pub(crate) fn wait_ready(&self) {
         self.node.as_ref().unwrap().wait_for("Ctrl-C stops the node");
     }
 
-    fn api(&self) -> ApiClient {
+    pub(crate) fn api(&self) -> ApiClient {
         ApiClient::new(&format!("http://127.0.0.1:{}", self.api_port))
     }
 
@@ -94,7 +94,7 @@ impl Member {
 
     /// Waits until the member list on this node satisfies `holds`.
     #[track_caller]
-    fn wait_members(&self, what: &str, holds: impl Fn(&[MemberRow]) -> bool) -> Vec<MemberRow> {
+    pub(crate) fn wait_members(&self, what: &str, holds: impl Fn(&[MemberRow]) -> bool) -> Vec<MemberRow> {
         wait_until(what, OUTCOME_TIMEOUT, || match self.api().get::<MemberList>("/v1/members") {
             Ok(list) if holds(&list.members) => Ok(list.members),
             other => Err(format!("{other:?}\n{}", self.node.as_ref().map(Background::said).unwrap_or_default())),
@@ -103,7 +103,7 @@ impl Member {
 
     /// Waits until this node sees `count` validators, all online.
     #[track_caller]
-    fn wait_validators(&self, count: usize) {
+    pub(crate) fn wait_validators(&self, count: usize) {
         self.wait_members(&format!("{count} validators"), |members| {
             let validators: Vec<_> = members.iter().filter(|member| member.is_validator).collect();
             validators.len() == count && validators.iter().all(|member| member.is_online)
@@ -112,7 +112,7 @@ impl Member {
 
     /// Repeats `command` until it prints `words`. A node that has just started may not answer at first.
     #[track_caller]
-    fn prints(&self, command: &str, words: &str) {
+    pub(crate) fn prints(&self, command: &str, words: &str) {
         wait_until(command, OUTCOME_TIMEOUT, || {
             let output = self.shell.run(&command.split(' ').collect::<Vec<_>>());
             if unwrapped(&output.stdout).contains(words) { Ok(()) } else { Err(format!("{output:?}")) }

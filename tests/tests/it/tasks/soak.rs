@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use mesh30k_api::conflicts::ConflictList;
-use mesh30k_api::tasks::{PARTS_MAX, TaskState, Verify};
+use mesh30k_api::tasks::{TaskState, Verify};
 use mesh30k_tests::audit::Audit;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::tasks::{submit, toolbox_task};
@@ -15,16 +15,17 @@ use crate::chaos::full_disk::{SmallDisk, is};
 #[test]
 #[ignore = "takes minutes: make soak"]
 fn no_honest_host_is_accused_in_10000_parts() {
+    const PARTS: usize = 10_000;
     let mesh = four_nodes();
     let api = Requester::at(&mesh, 1).api();
     let audit = Audit::begin(&mesh, 1, "alice");
-    let inputs: Vec<String> = (0..PARTS_MAX).map(|part| format!("part {part}")).collect();
+    let inputs: Vec<String> = (0..PARTS).map(|part| format!("part {part}")).collect();
     let mut spec = toolbox_task(&api, &["upper"], &inputs).unwrap();
     spec.options.hosts = [2, 3, 4].map(|number| mesh.id(number)).to_vec();
     spec.options.verify = Some(Verify::Always);
     let status = api.wait_task(&submit(&mesh.wallet("alice", 1), spec).unwrap()).unwrap();
     assert!(status.state == TaskState::Done && status.liars.is_empty(), "{status:?}");
-    assert_eq!((status.bill.verified_parts as usize, audit.finish().payments.len()), (PARTS_MAX, PARTS_MAX));
+    assert_eq!((status.bill.verified_parts as usize, audit.finish().payments.len()), (PARTS, PARTS));
     for (part, input) in (0..).zip(&inputs) {
         assert_eq!(api.part_stdout(&status.id, part).unwrap(), input.to_uppercase().as_bytes());
     }

@@ -1,0 +1,73 @@
+//! A failed part stops no other part, and leaves what a person needs in order to fix it.
+
+use mesh30k_tests::cli::unwrapped;
+
+use super::{Lab, MESH_FAILED, exits, ok, read, start, write};
+use crate::private::Member;
+
+pub(super) fn check(lab: &Lab) {
+    summary_names_each_input_and_cause(lab.ana());
+    part_without_a_result_stops_no_other(lab.ana());
+    logs_are_live(lab.ana());
+    retry_runs_only_the_failed_parts(lab);
+}
+
+fn summary_names_each_input_and_cause(user: &Member) {
+    let cases = [
+        ("a-code", "exit 3", "code 3"),
+        ("b-crash", "kill -SEGV $$", "SIGSEGV"),
+        // `tail` keeps the whole line in memory, and `sleep` keeps it waiting for the end.
+        ("c-greedy", "(head -c 200000000 /dev/zero; sleep 60) | tail", "out of memory"),
+        ("d-slow", "sleep 60", "time limit"),
+        ("e-loud", "head -c 3000000 /dev/zero >out/noise; sleep 60", "--max-output"),
+    ];
+    let scripts = cases.iter().map(|(name, script, _)| (*name, *script)).chain([("f-good", "echo fine >out/result")]);
+    for (name, script) in scripts.clone() {
+        write(user, &format!("mixed/{name}"), format!("echo stdout-{name}; echo stderr-{name} >&2; {script}"));
+    }
+    let limits = "--memory 64MiB --time 5s --max-output 1MiB";
+    let id = ok(user, &format!("mesh30k run --host ben --each mixed {limits} --detach -- sh {{}}"));
+    let output = exits(user, 3, &format!("mesh30k task wait {id} --out kept"), &[]);
+    for (name, _, cause) in cases {
+        let is_listed = |line: &str| [name, "on ben", cause].iter().all(|words| line.contains(words));
+        assert!(output.stderr.lines().any(is_listed), "{name}: {output:?}");
+    }
+    assert_eq!(read(user, "kept/result"), "fine\n");
+    let logs = ok(user, &format!("mesh30k task logs {id}"));
+    for (name, _) in scripts {
+        assert!(["stdout", "stderr"].iter().all(|stream| logs.contains(&format!("{stream}-{name}"))), "{name}: {logs}");
+    }
+}
+
+fn part_without_a_result_stops_no_other(user: &Member) {
+    for (number, command) in ["cat", "recurse", "cat", "cat"].iter().enumerate() {
+        write(user, &format!("commands/{number}/{command}"), number.to_string());
+    }
+    let script = "mesh30k run builtin:toolbox --each commands -- {name}";
+    assert_eq!(exits(user, MESH_FAILED, script, &["1/recurse", "stack"]).stdout, "023");
+}
+
+fn logs_are_live(user: &Member) {
+    let id = ok(user, "mesh30k run --remote --detach -- sh -c 'echo epoch $((1 + 1)) >&2; sleep 600'");
+    let follower = start(user, "follower", &format!("exec mesh30k task logs --follow {id}"));
+    follower.wait_for("epoch 2");
+    ok(user, &format!("mesh30k task cancel {id}"));
+    follower.ended();
+}
+
+fn retry_runs_only_the_failed_parts(lab: &Lab) {
+    let user = lab.ana();
+    lab.install("ben", "solve", "echo old | tee out/$1; [ $1 != 2 ]");
+    write(user, "solved/2", "earlier");
+    let id = ok(user, "mesh30k run --array 1-3 --detach -- solve {index}");
+    exits(user, 1, &format!("mesh30k task wait {id} --out solved"), &["--failed"]);
+    assert_eq!(read(user, "solved/2"), "earlier", "a failure must not replace a good file");
+    lab.install("ben", "solve", "echo new | tee out/$1");
+    let retried = exits(user, 0, &format!("mesh30k task retry --failed {id} --out solved"), &[]);
+    assert_eq!(unwrapped(&retried.stdout), "old new old");
+    assert_eq!(read(user, "solved/2"), "new\n");
+
+    let id = ok(user, "mesh30k run --local --detach -- false");
+    exits(user, 1, &format!("mesh30k task wait {id}"), &[]);
+    exits(user, 1, &format!("mesh30k task retry --failed {id}"), &["(1 failed, 1 local)"]);
+}
