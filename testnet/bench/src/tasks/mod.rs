@@ -5,6 +5,7 @@
 //! | `sqlite` | a CPU-bound program in the sandbox | the same source, compiled natively |
 //! | `map` | time and memory of a map over a large CSV file | GNU parallel with wasmtime |
 //! | `parts` | the overhead of paid parts | activities on Temporal's dev server |
+//! | `native` | the overhead of native parts, which are never verified | GNU parallel, HyperQueue and xargs |
 //! | `blob` | the transfer of a large file between nodes | rsync over ssh |
 //! | `green` | the emissions with `--prefer green` | even placement |
 //! | `load` | event timing while all nodes run tasks | the idle mesh |
@@ -17,6 +18,7 @@ mod blob;
 mod green;
 mod load;
 mod map;
+mod native;
 mod owner;
 mod parts;
 mod report;
@@ -29,6 +31,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Subcommand;
 
+pub use self::native::NativeArgs;
 pub use self::report::{Measurement, TaskReport};
 pub use self::testbed::TestbedArgs;
 
@@ -65,6 +68,9 @@ pub enum TaskBench {
         #[command(flatten)]
         testbed: TestbedArgs,
     },
+    /// Benchmark native parts against GNU parallel and HyperQueue, which the first run installs with pip.
+    #[command(after_help = "Example: mesh30k-bench native --scenarios empty --empty-parts 1000")]
+    Native(NativeArgs),
     /// Benchmark blob transfer between nodes against rsync over ssh.
     #[command(after_help = "Example: mesh30k-bench blob --megabytes 100")]
     Blob {
@@ -122,6 +128,7 @@ impl TaskBench {
             }
             Self::Map { megabytes, testbed } => map::run(&testbed.start(4, None, json)?, megabytes),
             Self::Parts { parts, testbed } => parts::run(&testbed.start(4, None, json)?, parts),
+            Self::Native(args) => args.run(json),
             Self::Blob { megabytes, testbed } => blob::run(&testbed.start(5, None, json)?, megabytes),
             Self::Green { parts_per_host, testbed } => green::run(&testbed.start(5, None, json)?, parts_per_host),
             Self::Load { cascades, agents, testbed } => load::run(&testbed.start(4, Some(agents), json)?, cascades),

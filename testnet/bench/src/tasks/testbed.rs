@@ -9,6 +9,7 @@ use clap::Args;
 use mesh30k_api::tasks::{TaskSpec, TaskStatus, Verify};
 use mesh30k_client::{ApiClient, in_parallel, tasks};
 use mesh30k_config::Layers;
+use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::clock::monotonic_us;
 use mesh30k_sandbox::programs::TOOLBOX;
@@ -75,7 +76,9 @@ impl TestbedArgs {
         let console = Console::new(json);
         let folder = Folder::of(self.dir.as_deref())?;
         let layout = Layout::create(&folder.path, Size::new(nodes, nodes.min(VALIDATORS), agents)?)?;
-        for (key, value) in settings {
+        let requester_key = layout.nodes.first().context("no nodes")?.account_key()?.public();
+        let requester_account = KeyPolicy::single(requester_key).account().to_string();
+        for (key, value) in settings.iter().chain(&[("native.allow", requester_account.as_str())]) {
             for node in &layout.nodes {
                 fs::write(&node.config, Layers::new().file(&node.config)?.flag("bench", key, value)?.to_text()?)?;
             }
