@@ -229,7 +229,7 @@ fn summary(paths: impl ExactSizeIterator<Item: AsRef<Path>>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::symlink;
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
 
     use super::*;
 
@@ -240,6 +240,7 @@ mod tests {
             fs::create_dir_all(current.join(name).parent().unwrap()).unwrap();
             fs::write(current.join(name), name).unwrap();
         }
+        fs::set_permissions(current.join("run.sh"), fs::Permissions::from_mode(0o755)).unwrap();
         symlink("../secret", current.join("outer")).unwrap();
         symlink(".env", current.join("alias")).unwrap();
         (home, current)
@@ -264,7 +265,10 @@ mod tests {
             (mounts.merged().into_keys().collect::<Vec<_>>(), notices.join("\n"))
         };
         assert_eq!(sent(&["./run.sh", "--table=data/a.csv"]).0, ["data/a.csv", "run.sh"]);
-        assert_eq!(sent(&["python", "out/old.txt", "/dev/null", "missing", ""]), (Vec::new(), String::new()));
+        let (files, notices) = sent(&["python"]);
+        assert!(files.is_empty() && notices.contains("write ./python"), "{notices}");
+        assert!(sent(&["./python"]).1.contains("chmod +x"));
+        assert_eq!(sent(&["cat", "out/old.txt", "/dev/null", "missing", ""]), (Vec::new(), String::new()));
         assert_eq!(sent(&["awk", "-f", "run.sh"]).0, ["run.sh"]);
         let absolute = current.join("run.sh");
         for path in [".env", "alias", "outer", "../secret", "data", "data/{index}.csv", absolute.to_str().unwrap()] {
