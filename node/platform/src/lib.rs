@@ -10,15 +10,21 @@
 //! | [`process`] | a process's CPU time, memory, open files and descendants |
 //! | [`machine`] | the machine's CPU time, memory and default gateway |
 //! | [`hardware`] | batteries, accelerators and cgroup limits |
+//! | [`identity`] | the identifiers that tell machines and containers apart |
+//! | [`mounts`] | whether a path is on a network file system |
+//! | [`sockets`] | the TCP sockets, with their users |
 //!
 //! Only Linux is implemented. The sandbox confines its workers with code of its own.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 pub mod control;
 pub mod hardware;
+pub mod identity;
 pub mod machine;
+pub mod mounts;
 pub mod process;
 mod procfs;
+pub mod sockets;
 
 use std::io;
 

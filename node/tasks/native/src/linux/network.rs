@@ -1,19 +1,18 @@
 //! Keeps a job that has the network away from this machine's TCP services, which often trust local clients.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{self, BufRead as _, BufReader, ErrorKind};
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::net::{IpAddr, ToSocketAddrs as _, UdpSocket};
 use std::path::PathBuf;
 
+use mesh30k_platform::sockets::tcp_tables;
 use rustix::io::Errno;
 
 use super::processes;
 use crate::protocol::{Access, Server};
 
 const DNS_PORT: u16 = 53;
-/// `TCP_LISTEN`, as the kernel's socket tables show it.
-const LISTENING: &str = "0A";
 
 /// Allows other machines, DNS, the servers in `access`, and ports on which only the job itself listens.
 pub(super) fn check_destination(access: &Access, host: IpAddr, port: u16) -> io::Result<()> {
@@ -55,21 +54,15 @@ fn has_address(server: &Server, host: IpAddr) -> bool {
 
 /// Returns the sockets that listen on `port` at any address, as the links of descriptors name them.
 fn listeners(port: u16) -> io::Result<BTreeSet<PathBuf>> {
-    let suffix = format!(":{port:04X}");
     let mut sockets = BTreeSet::new();
-    for path in ["/proc/self/net/tcp", "/proc/self/net/tcp6"] {
-        let table = match File::open(path) {
-            // The kernel has no IPv6.
-            Err(error) if error.kind() == ErrorKind::NotFound => continue,
-            table => BufReader::new(table?),
-        };
-        for line in table.lines().skip(1) {
-            let line = line?;
-            let fields: Vec<&str> = line.split_whitespace().collect();
-            // A table starts with its listeners.
-            let [_, address, _, LISTENING, _, _, _, _, _, inode, ..] = fields[..] else { break };
-            if address.ends_with(&suffix) {
-                sockets.insert(PathBuf::from(format!("socket:[{inode}]")));
+    for table in tcp_tables()? {
+        for socket in table {
+            let socket = socket?;
+            if !socket.is_listening {
+                break;
+            }
+            if socket.address.port() == port {
+                sockets.insert(PathBuf::from(format!("socket:[{}]", socket.inode)));
             }
         }
     }
