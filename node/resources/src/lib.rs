@@ -18,6 +18,7 @@
 //! - A value that the system does not report restricts nothing. Load, battery and GPUs are read only on Linux.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod allocation;
 mod monitor;
 mod policy;
 mod sensors;

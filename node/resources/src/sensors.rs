@@ -9,6 +9,8 @@ use mesh30k_platform::hardware::{BUILT_IN_ACCELERATOR, SystemFiles};
 use mesh30k_platform::machine::CpuTimes;
 use sysinfo::{Component, Components, System};
 
+use crate::allocation::Allocation;
+
 /// The shortest interval between two readings of anything but the load. Batteries and thermometers are slow to read.
 const SLOW_INTERVAL_MS: u64 = 9_000;
 /// Words in the labels of CPU thermometers. Others may be unconnected, or wake a device when they are read.
@@ -17,6 +19,7 @@ const CPU_LABELS: [&str; 6] = ["coretemp", "k10temp", "zenpower", "cpu", "soc", 
 /// The sources of the readings.
 pub(crate) struct Sensors {
     files: Option<SystemFiles>,
+    allocation: Allocation,
     data_dir: PathBuf,
     thermometers: Vec<Component>,
     cpu_times: Option<CpuTimes>,
@@ -38,8 +41,10 @@ impl Sensors {
             detected.map(|it| Accelerator { name: it.name, memory_mib: it.memory_mib }).collect();
         accelerators.extend(BUILT_IN_ACCELERATOR.map(|name| Accelerator { name: name.to_owned(), memory_mib: None }));
         let machine_cores = cpu_times.map_or(0, |times| times.cores).max(cores);
+        let allocation = Allocation::read(|name| std::env::var(name).ok());
+        let cores = cores.min(allocation.cores.unwrap_or(u32::MAX));
         let readings = Readings { cores, machine_cores, accelerators, ..Readings::default() };
-        let mut sensors = Self { files, data_dir, thermometers, cpu_times, slow_read: now, readings };
+        let mut sensors = Self { files, allocation, data_dir, thermometers, cpu_times, slow_read: now, readings };
         sensors.read_slow();
         sensors
     }
@@ -63,7 +68,8 @@ impl Sensors {
         let mut system = System::new();
         system.refresh_memory();
         let limit_bytes = self.files.as_ref().and_then(SystemFiles::memory_limit_bytes);
-        let memory_bytes = system.total_memory().min(limit_bytes.unwrap_or(u64::MAX));
+        let memory_bytes =
+            limit_bytes.into_iter().chain(self.allocation.memory_bytes).fold(system.total_memory(), u64::min);
         readings.memory_mib = memory_bytes >> 20;
         readings.available_memory_mib = system.available_memory().min(memory_bytes) >> 20;
         // The data directory may not exist yet.

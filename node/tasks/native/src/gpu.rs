@@ -1,11 +1,12 @@
 //! GPU detection and allocation. A part can open only the device files of its own GPUs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mesh30k_types::failure::Failure;
+use rustix::fs::{Access, access};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 const AMD_PCI_VENDOR: &str = "0x1002";
@@ -38,11 +39,12 @@ pub(crate) struct GpuPool {
 pub(crate) struct GpuLease(Vec<OwnedMutexGuard<Gpu>>);
 
 impl GpuPool {
-    /// Finds the GPUs in the file system at `root`.
-    pub(crate) fn detect(root: &Path) -> Self {
-        let mut all = Vec::new();
-        all.extend(list(&root.join("proc/driver/nvidia/gpus")).filter_map(|dir| nvidia(root, &dir)));
-        all.extend(list(&root.join("sys/class/drm")).filter_map(|dir| amd(root, &dir)));
+    /// Finds the GPUs in the file system at `root` that this process may use. `variable` reads its environment.
+    pub(crate) fn detect(root: &Path, variable: impl Fn(&str) -> Option<String>) -> Self {
+        let of_nvidia = list(&root.join("proc/driver/nvidia/gpus")).filter_map(|dir| nvidia(root, &dir)).collect();
+        let of_amd = list(&root.join("sys/class/drm")).filter_map(|dir| amd(root, &dir)).collect();
+        let mut all = allocated(of_nvidia, variable("CUDA_VISIBLE_DEVICES").as_deref());
+        all.extend(allocated(of_amd, variable("ROCR_VISIBLE_DEVICES").as_deref()));
         all.sort_by(|left, right| left.devices.cmp(&right.devices));
         let locks = all.iter().map(|gpu| Arc::new(Mutex::new(gpu.clone()))).collect();
         Self { all, locks }
@@ -76,9 +78,24 @@ impl GpuLease {
     }
 }
 
-/// Lists a driver's directory, which is missing on a machine without that driver.
+/// Returns the GPUs that a batch system has left to this process. `visible` lists indices or prefixes of UUIDs. As in
+/// CUDA, an index counts only the devices that the cgroup allows, and an unknown entry ends the list.
+fn allocated(mut gpus: Vec<Gpu>, visible: Option<&str>) -> Vec<Gpu> {
+    gpus.retain(|gpu| gpu.devices.first().is_some_and(|own| access(own, Access::READ_OK | Access::WRITE_OK).is_ok()));
+    let Some(visible) = visible else { return gpus };
+    let find = |entry: &str| match entry.parse::<usize>() {
+        Ok(index) => gpus.get(index),
+        Err(_) if entry.is_empty() => None,
+        Err(_) => gpus.iter().find(|gpu| gpu.uuid.as_ref().is_some_and(|uuid| uuid.starts_with(entry))),
+    };
+    let named: Vec<&Gpu> = visible.split(',').map(str::trim).map_while(find).collect();
+    gpus.iter().filter(|gpu| named.contains(gpu)).cloned().collect()
+}
+
+/// Lists a driver's directory in bus order. It is missing on a machine without that driver.
 fn list(dir: &Path) -> impl Iterator<Item = PathBuf> {
-    fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.map(|entry| entry.path()).collect::<BTreeSet<_>>().into_iter()
 }
 
 fn nvidia(root: &Path, dir: &Path) -> Option<Gpu> {
@@ -122,7 +139,10 @@ mod tests {
             fs::write(path, text).unwrap();
         }
         let devices = devices.map(|path| root.path().join(path));
-        let pool = GpuPool::detect(root.path());
+        for (visible, count) in [("", 0), ("NoDevFiles", 0), ("-1,0", 0), ("1", 0), ("GPU-a", 1), ("0,0", 2)] {
+            assert_eq!(GpuPool::detect(root.path(), |_| Some(visible.to_owned())).all.len(), count, "{visible}");
+        }
+        let pool = GpuPool::detect(root.path(), |_| None);
         assert!(pool.all.iter().map(|gpu| &gpu.name).eq(["AMD GPU", "RTX 4090"]));
 
         let amd = pool.lease(1).unwrap();

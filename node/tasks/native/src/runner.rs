@@ -175,7 +175,7 @@ impl Runner {
             candidates: candidates.iter().copied().chain(last_resort).collect(),
             machine: OnceCell::new(),
             helpers: HelperPool::new(settings.helper),
-            gpus: GpuPool::detect(Path::new("/")),
+            gpus: GpuPool::detect(Path::new("/"), |name| std::env::var(name).ok()),
             fingerprints: Mutex::default(),
         })))
     }
