@@ -290,6 +290,7 @@ forms! {
     InvitationRecord::PREFIX => "invitation": InvitationRecord,
     MemberRecord::PREFIX => "member": MemberRecord,
     Usage::PREFIX => "usage": Usage,
+    b"tT" => "departed_node": NodeRecord,
     b"tR" => "removed_member": crate::types::NodeId,
     ProtocolRecord::KEY => "protocol": ProtocolRecord,
     keyspace::PARAMETERS => "parameters": Parameters,

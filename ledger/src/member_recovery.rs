@@ -81,6 +81,7 @@ impl MemberRecovery {
         commitment.hash() == terms.base.commitment
             && proof.verify(&commitment.state_root, &key, Some(record.as_slice())).is_ok()
             && !survivor.is_leaving
+            && !survivor.is_temporary
             && terms.validators == seat_of(survivor)
             && *removed == others(old, survivor.node)
             && verify(&survivor.validator_key, terms.signing_hash().as_bytes(), signature)

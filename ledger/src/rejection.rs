@@ -331,6 +331,9 @@ rejections! {
         /// A private mesh must keep at least one operator.
         95 "last_operator" LastOperator(node: NodeId)
             => "node {node} is the last operator; first add another with `mesh30k invite --admin`";
+        /// A temporary member cannot become a validator or an operator.
+        157 "temporary_member" TemporaryMember(node: NodeId)
+            => "node {node} is a temporary member, so it cannot be a validator or an operator; choose another member";
         /// A private mesh needs one or three validators, listed in ascending order.
         96 "bad_seating" BadSeating { found: u64 }
             => "the list of {found} validators is invalid; name 1 or 3 distinct members in ascending order";

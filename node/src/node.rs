@@ -227,6 +227,11 @@ impl Node {
         }
         self.arrival.stop();
         self.stop.cancel();
+        if !self.removed.is_cancelled()
+            && let Err(error) = private::leave_if_temporary(&self.base.ledger, &self.base.control).await
+        {
+            tracing::error!(%error, "cannot leave the mesh; it will remove this temporary member for its absence");
+        }
         self.groups.stop_all().await;
         self.base.control.shutdown().await;
     }

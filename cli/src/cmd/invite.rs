@@ -4,7 +4,7 @@ use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use mesh30k_api::members::{MemberList, MemberRow};
 use mesh30k_api::status::{AddressScope, Status};
-use mesh30k_ledger::features::members::{MAX_INVITATION_MS, MAX_MEMBERS};
+use mesh30k_ledger::features::members::{InvitedRole, MAX_INVITATION_MS};
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::operation::{CreateInvitation, Operation, RevokeInvitation};
 use mesh30k_ledger::signing::ChainContext;
@@ -21,6 +21,7 @@ use crate::when::Span;
 const HELP: &str = "Examples:
   mesh30k invite
   mesh30k invite --uses 10 --expires 7d
+  mesh30k invite --temporary --expires 30d
   mesh30k invite --revoke 5e1f03c2
 
 Prints the token on stdout. Anyone who has it can join, so send it privately.
@@ -33,14 +34,17 @@ pub(crate) struct Invite {
     /// Make the new member an operator, who can invite, remove and freeze.
     #[arg(long)]
     admin: bool,
-    /// Number of machines that can join with the token.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=MAX_MEMBERS as i64))]
-    uses: u32,
+    /// Admit temporary members, which never vote or become validators, and are removed after they leave.
+    #[arg(long, conflicts_with = "admin")]
+    temporary: bool,
+    /// Number of machines that can join with the token [default: 1, or 100000 with --temporary]
+    #[arg(long)]
+    uses: Option<u32>,
     /// Time until the token expires, at most 30 days.
     #[arg(long, default_value = "24h", value_name = "DURATION")]
     expires: Span,
     /// Revoke an invitation, given its token or the id that `mesh member list` shows.
-    #[arg(long, value_name = "ID", conflicts_with_all = ["admin", "uses", "expires"])]
+    #[arg(long, value_name = "ID", conflicts_with_all = ["admin", "temporary", "uses", "expires"])]
     revoke: Option<String>,
 }
 
@@ -48,6 +52,15 @@ impl Invite {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         if self.expires.ms > MAX_INVITATION_MS {
             bail!(UsageError(format!("--expires is {}, but must be at most 30 days", SpanMs(self.expires.ms))));
+        }
+        let (role, uses_default, as_role) = match (self.admin, self.temporary) {
+            (true, _) => (InvitedRole::Operator, 1, " as an operator"),
+            (_, true) => (InvitedRole::Temporary, InvitedRole::Temporary.uses_max(), " temporarily,"),
+            _ => (InvitedRole::Member, 1, ""),
+        };
+        let uses = self.uses.unwrap_or(uses_default);
+        if !(1..=role.uses_max()).contains(&uses) {
+            bail!(UsageError(format!("--uses is {uses}, but must be between 1 and {}", role.uses_max())));
         }
         let (status, list) = list_of(session)?;
         let operator = session.operator_key(OPERATOR_KEY, "")?;
@@ -63,6 +76,7 @@ impl Invite {
             secret,
             // The ledger measures the limit in block time, which may be behind this node's clock.
             expires: session.now()?.plus_ms(self.expires.ms).min(status.final_time.plus_ms(MAX_INVITATION_MS)),
+            is_temporary: self.temporary,
             contacts: contacts(&status, &list.members),
         };
         if token.contacts.is_empty() {
@@ -70,25 +84,26 @@ impl Invite {
         }
         let key = token.secret_key().public();
         let expires = token.expires;
-        let create = CreateInvitation { key, expires, uses: self.uses, is_admin: self.admin };
+        let create = CreateInvitation { key, expires, uses, role };
         if session.submit(operator, Operation::CreateInvitation(create))?.is_none() {
             return Ok(Output::empty());
         }
         let mut out = Output::new(&serde_json::json!({ "token": token.to_string(), "id": key, "expires": expires }));
         out.line(&token);
-        let machines = count(self.uses as usize, "machine");
-        let role = if self.admin { " as an operator" } else { "" };
-        out.hint(format_args!("This token admits {machines}{role} until {expires}. Run `mesh30k join TOKEN` there."));
+        let machines = count(uses as usize, "machine");
+        out.hint(format_args!(
+            "This token admits {machines}{as_role} until {expires}. Run `mesh30k join TOKEN` there."
+        ));
         Ok(out)
     }
 }
 
-/// Returns this node and other online members, each with the addresses at which a new machine may reach it.
+/// Returns this node and other permanent members that are online, with the addresses that a new machine may reach.
 fn contacts(status: &Status, members: &[MemberRow]) -> Vec<Contact> {
     let is_alone = status.addresses.iter().all(|row| row.scope == AddressScope::Machine);
     let own = status.addresses.iter().filter(|row| is_alone || row.scope != AddressScope::Machine);
     let own: Vec<String> = own.map(|row| row.address.clone()).collect();
-    let mut online: Vec<&MemberRow> = members.iter().filter(|member| member.is_online).collect();
+    let mut online: Vec<&MemberRow> = members.iter().filter(|it| it.is_online && !it.is_temporary).collect();
     online.sort_by_key(|member| (!member.is_self, !member.is_validator));
     let contact = |member: &MemberRow| {
         let texts = if member.is_self { &own } else { &member.addresses };

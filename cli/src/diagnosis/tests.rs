@@ -73,6 +73,7 @@ fn paused_mesh_names_missing_members_once() {
     let absent = json!({
         "node": 1, "name": "ana", "account": AccountId([1; 20]), "peer_id": "", "addresses": [], "is_self": false,
         "is_online": false, "is_operator": true, "is_validator": true, "is_leaving": false, "is_reachable": true,
+        "is_temporary": false,
         "must_stay": true, "joined": 0, "region": "DE", "agents": 0, "usage": Usage::default(),
     });
     let outage = ledger_outage(&[serde_json::from_value(absent).unwrap()]).unwrap();

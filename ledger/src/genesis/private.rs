@@ -107,6 +107,15 @@ impl Genesis {
         let node = seat.node;
         let validator_key = seat.key;
         let joined = self.time;
-        Ok(Some(MemberRecord { node, name, account, account_key, validator_key, joined, is_leaving: false }))
+        Ok(Some(MemberRecord {
+            node,
+            name,
+            account,
+            account_key,
+            validator_key,
+            joined,
+            is_leaving: false,
+            is_temporary: false,
+        }))
     }
 }

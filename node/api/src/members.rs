@@ -32,6 +32,8 @@ pub struct MemberRow {
     pub is_validator: bool,
     /// Whether the member will be removed as soon as another one has taken its validator seat.
     pub is_leaving: bool,
+    /// Whether the member has no vote and no seat, and is removed after it leaves.
+    pub is_temporary: bool,
     /// Whether other members can dial it.
     pub is_reachable: bool,
     /// Whether the mesh would stop if this member went offline now.

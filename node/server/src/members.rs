@@ -46,6 +46,7 @@ pub(super) fn rows(state: &ApiState) -> Result<Vec<MemberRow>, StateError> {
                 is_operator: operators.keys.contains(&member.account_key),
                 is_validator: seen.is_validator,
                 is_leaving: member.is_leaving,
+                is_temporary: member.is_temporary,
                 is_reachable: seen.is_reachable,
                 must_stay: needed.contains(&member.node),
                 joined: member.joined,

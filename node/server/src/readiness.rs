@@ -105,7 +105,7 @@ impl ApiState {
         let mut warnings = about(Kind::Validator, self.ledger().silent());
         let members = super::members::rows(self).unwrap_or_default();
         // An offline member has its own alert.
-        if members.iter().all(|member| member.is_online) {
+        if members.iter().all(|member| member.is_online || member.is_temporary) {
             warnings.extend(about(Kind::Validator, self.ledger().missing_votes()));
         }
         warnings.extend(about(Kind::Unreachable, self.fork(&members).filter(|_| ledger_outage(&members).is_none())));
@@ -140,7 +140,7 @@ impl ApiState {
     fn outage(&self, Member { mesh, .. }: &Member) -> Outage {
         if self.ledger().genesis().kind().is_private() {
             let members = super::members::rows(self).unwrap_or_default().into_iter();
-            let names = members.filter(|member| !member.is_online).map(|member| member.name).collect();
+            let names = members.filter(|it| !it.is_online && !it.is_temporary).map(|member| member.name).collect();
             return Outage { names, ..Outage::default() };
         }
         let roster = mesh.roster();

@@ -8,6 +8,7 @@ use clap::Subcommand;
 use mesh30k_api::members::{MemberList, MemberRow, ledger_outage};
 use mesh30k_api::status::Status;
 use mesh30k_client::ClientError;
+use mesh30k_ledger::features::members::InvitedRole;
 use mesh30k_ledger::operation::{Operation, RemoveMember};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_terminal::grouped;
@@ -82,6 +83,7 @@ fn listing(status: &Status, list: &MemberList) -> Output {
             (member.is_operator, "operator"),
             (member.is_validator, "validator"),
             (member.must_stay && members.len() > 1, "must stay"),
+            (member.is_temporary, "temporary"),
             (member.is_leaving, "leaving"),
         ];
         let roles: Vec<&str> = roles.iter().filter(|(holds, _)| *holds).map(|(_, role)| *role).collect();
@@ -106,7 +108,11 @@ fn listing(status: &Status, list: &MemberList) -> Output {
     if !invitations.is_empty() {
         let rows = invitations.iter().map(|it| {
             let id = it.key.to_string().chars().take(8).collect();
-            let role = if it.is_admin { "operator" } else { "member" };
+            let role = match it.role {
+                InvitedRole::Member => "member",
+                InvitedRole::Operator => "operator",
+                InvitedRole::Temporary => "temporary",
+            };
             vec![id, role.to_owned(), it.uses_left.to_string(), from_now(status.clock, it.expires)]
         });
         out.line("");
@@ -148,6 +154,10 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output
     }
     let mut out = Output::new(&serde_json::json!({ "node": node, "name": name }));
     out.line(format!("removed {name}"));
-    out.hint("The machine keeps what it has already received. It needs a new invitation to join again.");
+    out.hint(if member.is_temporary {
+        "Its token stays valid. To keep the machine out, run `mesh30k invite --revoke ID`."
+    } else {
+        "The machine keeps what it has already received. It needs a new invitation to join again."
+    });
     Ok(out)
 }

@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{InvitationRecord, MAX_MEMBERS, MemberRecord, add_operator};
+use super::{InvitationRecord, InvitedRole, MAX_MEMBERS, MemberRecord, add_operator};
 use crate::codec::encode;
 use crate::features::topology::register_host::create_node;
 use crate::features::topology::{NodeRecord, SignedRegistration};
@@ -129,13 +129,21 @@ impl AdmitMember {
         let name = application.free_name(&members);
         let joined = working.now;
         working.write(NodeRecord::key(node), &record);
-        let member =
-            MemberRecord { node, name: name.clone(), account, account_key, validator_key, joined, is_leaving: false };
+        let member = MemberRecord {
+            node,
+            name: name.clone(),
+            account,
+            account_key,
+            validator_key,
+            joined,
+            is_leaving: false,
+            is_temporary: invitation.role == InvitedRole::Temporary,
+        };
         working.write(MemberRecord::key(node), &member);
         invitation.uses_left = invitation.uses_left.saturating_sub(1);
         invitation.admitted.push(node);
         working.write(InvitationRecord::key(&self.invitation), &invitation);
-        if invitation.is_admin {
+        if invitation.role == InvitedRole::Operator {
             add_operator(working, account_key)?;
         }
         Ok(MemberAdmitted { node, name })

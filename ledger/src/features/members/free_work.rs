@@ -9,7 +9,7 @@ use super::{Usage, WorkTotals};
 use crate::features::carbon::report_intensity::MAX_INTENSITY_MG_PER_KWH;
 use crate::features::carbon::{Footprint, free_work_energy_mj};
 use crate::features::escrow::EnergyMethod;
-use crate::features::topology::NodeRecord;
+use crate::features::topology::{NodeRecord, index};
 use crate::rejection::{Field, Rejection, within};
 use crate::types::{AgentId, NodeId, Purpose};
 use crate::working::{Call, ExecError, WorkingState};
@@ -20,7 +20,7 @@ use crate::working::{Call, ExecError, WorkingState};
 pub struct RecordFreeWork {
     /// The number of this batch. It must exceed the sender's last one, so a batch that is sent again counts once.
     pub batch: u64,
-    /// The node that ran the parts. It may be the sender's own.
+    /// The node that ran the parts. It may be the sender's own, or a temporary member that has left.
     pub host: NodeId,
     /// The agent that did the work, or 0 if the node hosts none.
     pub agent: AgentId,
@@ -70,7 +70,10 @@ impl RecordFreeWork {
         within(Field::Parts, parts, 1, Self::PARTS_MAX)?;
         within(Field::CpuTime, cpu_us, 0, parts.saturating_mul(Self::PART_CPU_US_MAX))?;
         within(Field::Intensity, reading.unwrap_or(0), 0, Self::MG_PER_KWH_MAX)?;
-        let host: NodeRecord = working.read(&NodeRecord::key(self.host))?.ok_or(Rejection::UnknownNode(self.host))?;
+        let host: NodeRecord = match working.read(&NodeRecord::key(self.host))? {
+            Some(host) => host,
+            None => working.read(&index::departed(self.host))?.ok_or(Rejection::UnknownNode(self.host))?,
+        };
 
         let energy_mj = free_work_energy_mj(fuel, tokens, cpu_us);
         let footprint = working.footprint(energy_mj, (&host, reading), &requester, &working.regions()?)?;

@@ -4,12 +4,39 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::MAX_MEMBERS;
 use crate::keys::PublicKey;
 use crate::state::keyspace::key;
 use crate::types::{NodeId, TimeMs};
 
 /// Maximum number of stored invitations.
 pub const MAX_INVITATIONS: usize = 256;
+
+/// Maximum number of uses of an invitation for temporary members. They come and go, so it exceeds [`MAX_MEMBERS`].
+const MAX_TEMPORARY_USES: u32 = 100_000;
+
+/// What an invitation makes of the machines that join with it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum InvitedRole {
+    /// A member that stays until it is removed.
+    Member,
+    /// A member that can also invite, remove and freeze.
+    Operator,
+    /// A member that never becomes a validator or an operator, has no vote, and is removed after it leaves.
+    Temporary,
+}
+
+impl InvitedRole {
+    /// Returns the maximum number of machines that one invitation may admit.
+    #[must_use]
+    pub const fn uses_max(self) -> u32 {
+        match self {
+            Self::Member | Self::Operator => MAX_MEMBERS as u32,
+            Self::Temporary => MAX_TEMPORARY_USES,
+        }
+    }
+}
 
 /// An invitation to a private mesh. The invitation token holds the secret key, and the ledger only the public key.
 ///
@@ -25,9 +52,9 @@ pub struct InvitationRecord {
     pub expires: TimeMs,
     /// Number of machines that may still join with it.
     pub uses_left: u32,
-    /// Whether the admitted members become operators.
-    pub is_admin: bool,
-    /// The nodes that joined with it.
+    /// The role of the admitted members.
+    pub role: InvitedRole,
+    /// The nodes that joined with it, without the temporary members that have left.
     pub admitted: Vec<NodeId>,
 }
 

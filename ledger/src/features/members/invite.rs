@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{InvitationRecord, MAX_INVITATIONS, MAX_MEMBERS};
+use super::{InvitationRecord, InvitedRole, MAX_INVITATIONS};
 use crate::keys::PublicKey;
 use crate::rejection::{Done, Field, Limit, Rejection, within};
 use crate::types::{PERIOD_MS, TimeMs};
@@ -21,10 +21,10 @@ pub struct CreateInvitation {
     pub key: PublicKey,
     /// Expiry time, at most [`MAX_INVITATION_MS`] after the block.
     pub expires: TimeMs,
-    /// Number of machines that may join, 1 to [`MAX_MEMBERS`].
+    /// Number of machines that may join, 1 to [`InvitedRole::uses_max`].
     pub uses: u32,
-    /// Whether those machines become operators.
-    pub is_admin: bool,
+    /// The role of those machines.
+    pub role: InvitedRole,
 }
 
 /// An invitation was created.
@@ -56,9 +56,9 @@ impl CreateInvitation {
         working: &mut WorkingState<'_>,
         call: &Call<'_>,
     ) -> Result<InvitationCreated, ExecError> {
-        let Self { key, expires, uses, is_admin } = *self;
+        let Self { key, expires, uses, role } = *self;
         let issuer = working.must_be_operator(&call.account)?.node;
-        within(Field::InvitationUses, u64::from(uses), 1, MAX_MEMBERS as u64)?;
+        within(Field::InvitationUses, u64::from(uses), 1, role.uses_max().into())?;
         let time = working.now;
         let latest = working.now.plus_ms(MAX_INVITATION_MS);
         if expires <= time {
@@ -74,7 +74,7 @@ impl CreateInvitation {
             return Err(Rejection::AlreadyDone(Done::InvitationExists).into());
         }
         make_room(working)?;
-        let record = InvitationRecord { key, issuer, expires, uses_left: uses, is_admin, admitted: Vec::new() };
+        let record = InvitationRecord { key, issuer, expires, uses_left: uses, role, admitted: Vec::new() };
         working.write(InvitationRecord::key(&key), &record);
         Ok(InvitationCreated { key, expires })
     }

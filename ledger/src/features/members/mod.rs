@@ -9,6 +9,7 @@
 //! - The members are exactly the registered nodes, and only their accounts can send transactions.
 //! - Every validator is a member, and the validators are the voters of every sector.
 //! - At least one member is an operator.
+//! - A temporary member is never a validator or an operator, and has no vote.
 //!
 //! A public network rejects all operations of this module.
 
@@ -24,7 +25,7 @@ pub(crate) mod seat;
 mod usage;
 
 pub use admit::Application;
-pub use invitation_record::{InvitationRecord, MAX_INVITATIONS};
+pub use invitation_record::{InvitationRecord, InvitedRole, MAX_INVITATIONS};
 pub use invite::MAX_INVITATION_MS;
 pub(crate) use operators::{add_operator, check_operator_keys, revoke_invitations_except, rotate_key};
 pub use record::{MAX_MEMBERS, MemberRecord};

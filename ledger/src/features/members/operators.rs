@@ -55,9 +55,12 @@ pub(crate) fn rotate_key(
     Ok(())
 }
 
-/// Rejects a key that is not the account key of a member, or whose member is leaving.
+/// Rejects a key that is not the account key of a member, or whose member is leaving or temporary.
 pub(crate) fn check_operator_keys(working: &WorkingState<'_>, keys: &[PublicKey]) -> Result<(), ExecError> {
     let members = working.members()?;
+    if let Some(member) = members.iter().find(|member| member.is_temporary && keys.contains(&member.account_key)) {
+        return Err(Rejection::TemporaryMember(member.node).into());
+    }
     let is_member = |key: &PublicKey| members.iter().any(|member| member.account_key == *key && !member.is_leaving);
     let unknown = keys.iter().find(|key| !is_member(key));
     unknown.map_or(Ok(()), |key| Err(Rejection::Unknown(Missing::MemberKey(*key)).into()))

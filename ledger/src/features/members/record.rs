@@ -26,6 +26,8 @@ pub struct MemberRecord {
     pub joined: TimeMs,
     /// Whether the member was removed, but stays until other members have replaced it as a validator.
     pub is_leaving: bool,
+    /// Whether the member joined with an invitation for temporary members.
+    pub is_temporary: bool,
 }
 
 impl MemberRecord {
@@ -39,6 +41,6 @@ impl MemberRecord {
     /// Returns whether the member may vote on a proposal that was opened at `opened_at`.
     #[must_use]
     pub fn may_vote(&self, opened_at: TimeMs) -> bool {
-        !self.is_leaving && self.joined <= opened_at
+        !self.is_leaving && !self.is_temporary && self.joined <= opened_at
     }
 }

@@ -18,6 +18,8 @@ use crate::working::{Call, ExecError, WorkingState};
 ///
 /// The member at once loses its operator key, its votes on open proposals and the invitations whose tokens it knows.
 /// A validator keeps its node until an epoch begins without it, because the ledger needs its signatures until then.
+///
+/// A validator may also remove a temporary member. Its invitation stays valid, because other machines share the token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct RemoveMember {
     pub node: NodeId,
@@ -36,10 +38,14 @@ pub struct MemberRemoved {
 impl RemoveMember {
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<MemberRemoved, ExecError> {
         let node = self.node;
-        if working.must_be_member(&call.account)?.node != node {
+        let sender = working.must_be_member(&call.account)?.node;
+        let member: Option<MemberRecord> = working.read(&MemberRecord::key(node))?;
+        let is_temporary = member.as_ref().is_some_and(|member| member.is_temporary);
+        let is_eviction = is_temporary && working.chain.validators.get(sender).is_some();
+        if sender != node && !is_eviction {
             working.must_be_operator(&call.account)?;
         }
-        let mut member: MemberRecord = working.read(&MemberRecord::key(node))?.ok_or(Rejection::UnknownNode(node))?;
+        let mut member = member.ok_or(Rejection::UnknownNode(node))?;
         if member.is_leaving {
             return Err(Rejection::AlreadyDone(Done::MemberLeaving(node)).into());
         }
@@ -71,7 +77,21 @@ pub(crate) fn expel(working: &mut WorkingState<'_>, node: NodeId) -> Result<(), 
     working.write(index::removed_transport(&record.transport_key), &node);
     leave::remove(working, node)?;
     working.remove(MemberRecord::key(node));
+    if member.is_temporary {
+        return retire_temporary(working, record);
+    }
     if member.is_leaving { Ok(()) } else { revoke_rights(working, &member) }
+}
+
+/// Takes a temporary member off its invitation, and keeps what is needed to record the work that it has finished.
+fn retire_temporary(working: &mut WorkingState<'_>, node: NodeRecord) -> Result<(), ExecError> {
+    if let Some(mut invitation) = working.invitations()?.into_iter().find(|it| it.admitted.contains(&node.id)) {
+        invitation.admitted.retain(|other| *other != node.id);
+        working.write(InvitationRecord::key(&invitation.key), &invitation);
+    }
+    let departed = NodeRecord { addresses: Vec::new(), agents: Vec::new(), sector: None, ..node };
+    working.write(index::departed(departed.id), &departed);
+    Ok(())
 }
 
 /// Completes the removal of the leaving members that are no longer validators. Runs in the first block of an epoch.

@@ -19,7 +19,7 @@ pub const PRIVATE_VALIDATORS: usize = 3;
 /// Chooses the next validators of a private mesh. A current validator sends it. The following block ends the epoch.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct SeatValidators {
-    /// One or [`PRIVATE_VALIDATORS`] members that are not leaving, in ascending order.
+    /// One or [`PRIVATE_VALIDATORS`] members that are neither leaving nor temporary, in ascending order.
     pub validators: Vec<NodeId>,
 }
 
@@ -45,6 +45,9 @@ impl SeatValidators {
             let member: MemberRecord = working.read(&MemberRecord::key(node))?.ok_or(Rejection::UnknownNode(node))?;
             if member.is_leaving {
                 return Err(Rejection::AlreadyDone(Done::MemberLeaving(node)).into());
+            }
+            if member.is_temporary {
+                return Err(Rejection::TemporaryMember(node).into());
             }
             next.0.push(Validator { node, key: member.validator_key, account: member.account });
         }

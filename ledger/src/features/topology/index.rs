@@ -7,6 +7,8 @@ const NODE_OF_ACCOUNT: &[u8] = b"to";
 const NODE_OF_TRANSPORT: &[u8] = b"tx";
 /// The transport keys of the members that were removed from a private mesh.
 pub(crate) const REMOVED_TRANSPORT: &[u8] = b"tR";
+/// The last node record of each temporary member that has left.
+const DEPARTED: &[u8] = b"tT";
 /// Each node's declared [`Hardware`](crate::types::Hardware).
 pub(crate) const HARDWARE: &[u8] = b"th";
 /// Each node's attested grid [`Zone`](crate::types::Zone).
@@ -38,6 +40,10 @@ pub(crate) fn node_of_transport(transport: &[u8]) -> Vec<u8> {
 
 pub(crate) fn removed_transport(transport: &[u8]) -> Vec<u8> {
     key(REMOVED_TRANSPORT, &[transport])
+}
+
+pub(crate) fn departed(node: NodeId) -> Vec<u8> {
+    key(DEPARTED, &[&node.0.to_be_bytes()])
 }
 
 pub(crate) fn hardware(node: NodeId) -> Vec<u8> {

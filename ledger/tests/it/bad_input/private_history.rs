@@ -1,9 +1,10 @@
 //! The part of the pinned history that needs a private mesh or a faucet.
 
 use super::history::History;
-use crate::common::mesh::{admit, application, claim, free_work, genesis, invite, remove, seat};
+use crate::common::mesh::{admit, application, claim, free_work, genesis, invite, invite_as, remove, seat};
 use crate::common::{World, key};
 use mesh30k_ledger::features::governance::{ProposalKind, SeatChange};
+use mesh30k_ledger::features::members::InvitedRole;
 use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::operation::{AdmitMember, DelegateVotes, Operation, Propose, Volunteer};
 use mesh30k_ledger::parameters::Parameter;
@@ -43,6 +44,10 @@ pub(super) fn members(h: &mut History) {
     h.block(PERIOD_MS, vec![]);
     h.reject("faucet_empty", &key(2), claim());
     h.reject("invitation_expired", &key(1), admit(h.world(), 3, 3));
+    h.accept(&key(1), invite_as(h.world(), 4, 1, InvitedRole::Temporary));
+    h.accept(&key(1), admit(h.world(), 3, 4));
+    h.reject("temporary_member", &key(1), seat(&[3]));
+    h.accept(&key(3), remove(3));
     h.accept(&key(1), seat(&[2]));
     h.accept(&key(2), remove(2));
 }

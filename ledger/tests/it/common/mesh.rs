@@ -3,6 +3,7 @@
 
 use super::{START, World, id_of, key, node_registration, transport_key};
 use mesh30k_ledger::features::escrow::EnergyMethod;
+use mesh30k_ledger::features::members::InvitedRole;
 use mesh30k_ledger::genesis::{Founder, Genesis};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::*;
@@ -38,9 +39,13 @@ pub fn token(number: u16) -> SecretKey {
 
 /// Creates an invitation that is valid for a day.
 pub fn invite(world: &World, number: u16, uses: u32, is_admin: bool) -> Operation {
+    invite_as(world, number, uses, if is_admin { InvitedRole::Operator } else { InvitedRole::Member })
+}
+
+pub fn invite_as(world: &World, number: u16, uses: u32, role: InvitedRole) -> Operation {
     let key = token(number).public();
     let expires = world.now().plus_ms(PERIOD_MS);
-    Operation::CreateInvitation(CreateInvitation { key, expires, uses, is_admin })
+    Operation::CreateInvitation(CreateInvitation { key, expires, uses, role })
 }
 
 pub fn revoke(number: u16) -> Operation {

@@ -2,13 +2,14 @@
 
 mod faucet;
 mod model;
+mod temporary;
 mod usage;
 mod votes;
 
 use crate::common::mesh::{self, admit, application, invite, members, mesh, remove, revoke, seat, token};
 use crate::common::{World, agents, id_of, key, register};
 use mesh30k_ledger::export;
-use mesh30k_ledger::features::members::{MAX_INVITATION_MS, MAX_INVITATIONS, MAX_MEMBERS};
+use mesh30k_ledger::features::members::{InvitedRole, MAX_INVITATION_MS, MAX_INVITATIONS, MAX_MEMBERS};
 use mesh30k_ledger::features::topology::{SectorDigests, TopologyChanges};
 use mesh30k_ledger::genesis::{Genesis, GenesisError};
 use mesh30k_ledger::key_policy::KeyPolicy;
@@ -79,7 +80,7 @@ fn rejects_invalid_invitations_and_seatings() {
     let now = world.now();
     let key_of_token = token(9).public();
     let until = |expires| {
-        Operation::CreateInvitation(CreateInvitation { key: key_of_token, expires, uses: 1, is_admin: false })
+        Operation::CreateInvitation(CreateInvitation { key: key_of_token, expires, uses: 1, role: InvitedRole::Member })
     };
     for (code, from, op) in [
         ("out_of_bounds", 1, invite(&world, 9, 0, false)),

@@ -34,6 +34,8 @@ pub(super) enum Refusal {
         "this node was removed, or its validator key is not on the ledger; run `mesh30k node recover` on another member"
     )]
     NotMember,
+    #[error("a temporary member cannot become a validator; run `mesh30k node recover` on a permanent member")]
+    Temporary,
     #[error("this node is the only validator, so no validator is lost; `mesh30k status` shows why it makes no blocks")]
     OnlyValidator,
     #[error(
@@ -68,6 +70,9 @@ impl StalledMesh {
     pub(super) fn plan(&self) -> Result<(NodeId, RecoveryPlan), Refusal> {
         let is_me = |member: &&MemberRecord| member.validator_key == self.own_validator_key;
         let me = self.members.iter().find(is_me).filter(|me| !me.is_leaving).ok_or(Refusal::NotMember)?;
+        if me.is_temporary {
+            return Err(Refusal::Temporary);
+        }
         let is_validator = |member: &MemberRecord| self.validators.get(member.node).is_some();
         let others = self.members.iter().filter(|member| member.node != me.node);
         let (lost, followers): (Vec<&MemberRecord>, Vec<&MemberRecord>) =
@@ -81,6 +86,10 @@ impl StalledMesh {
         }
         let heights = followers.iter().filter_map(|member| Some((*self.reachable.get(&member.node)?, &member.name)));
         if let Some((theirs, name)) = heights.max().filter(|(theirs, _)| *theirs > self.height) {
+            // A temporary member cannot recover the mesh, so this node must first sync its blocks.
+            if followers.iter().any(|member| member.name == *name && member.is_temporary) {
+                return Err(Refusal::CatchingUp);
+            }
             return Err(Refusal::LongerChain { name: name.clone(), theirs, own: self.height });
         }
         let has_operator = followers.iter().chain([&me]).any(|member| self.operator_keys.contains(&member.account_key));
@@ -108,6 +117,7 @@ mod tests {
     }
 
     /// Returns the plan of member `me` at block 10. There are five members, and the first is the operator.
+    /// Member 7 is temporary, and exists only in its own plan.
     fn plan(me: u8, validators: &[u8], reachable: &[(u64, u64)]) -> Result<RecoveryPlan, Refusal> {
         let member = |n: u8| MemberRecord {
             node: NodeId(n.into()),
@@ -117,12 +127,13 @@ mod tests {
             validator_key: PublicKey([n + 100; 32]),
             joined: TimeMs(0),
             is_leaving: false,
+            is_temporary: n == 7,
         };
         let seat = |one: MemberRecord| Validator { node: one.node, key: one.validator_key, account: one.account };
         let mesh = StalledMesh {
             own_validator_key: member(me).validator_key,
             height: Height(10),
-            members: (1..=5).map(member).collect(),
+            members: (1..=5).chain((me == 7).then_some(me)).map(member).collect(),
             validators: ValidatorSet(validators.iter().copied().map(member).map(seat).collect()),
             operator_keys: vec![member(1).account_key],
             reachable: reachable.iter().map(|(node, height)| (NodeId(*node), Height(*height))).collect(),
@@ -146,6 +157,7 @@ mod tests {
         let longer = Refusal::LongerChain { name: name(5), theirs: Height(12), own: Height(10) };
         assert_eq!(plan(2, &[1, 2, 3], &[(4, 11), (5, 12)]), Err(longer));
         assert_eq!(plan(1, &[1], &[]), Err(Refusal::OnlyValidator));
+        assert_eq!(plan(7, &[1], &[]), Err(Refusal::Temporary));
         assert_eq!(plan(6, &[1], &[]), Err(Refusal::NotMember));
     }
 }

@@ -12,6 +12,7 @@
 //! - [`conflict`]: the log of contradictory results, and the rules that quarantine an agent.
 //! - [`freeze`]: the scopes that operators have frozen.
 //! - [`seating`]: which members of a private mesh are its validators.
+//! - [`eviction`]: when an absent temporary member is removed.
 //! - [`sli`]: service-level indicators and their objectives.
 //! - [`tuning`]: canary measurements, and parameter changes suggested when an indicator worsens.
 //!
@@ -31,6 +32,7 @@
 
 pub mod agent_state;
 pub mod conflict;
+pub mod eviction;
 pub mod fencing;
 pub mod freeze;
 pub mod health;

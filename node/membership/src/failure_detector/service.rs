@@ -302,10 +302,17 @@ fn read_weights(ledger: &LedgerHandle, roster: &Roster, bonds: &mut BondCache) -
         })
     };
     bonds.refresh(&placed().map(|(record, _)| record.account).collect(), read)?;
+    // Temporary members are expected to vanish, so they have no weight.
+    let members = ledger.read(query::members)?;
+    let is_temporary = |node| members.iter().any(|member| member.node == node && member.is_temporary);
     let hosts = placed().map(|(record, sector)| LedgerHostRecord {
         node: record.id,
         sector,
-        agents: record.agents.iter().map(|range| range.count).fold(0, u32::saturating_add),
+        agents: if is_temporary(record.id) {
+            0
+        } else {
+            record.agents.iter().map(|range| range.count).fold(0, u32::saturating_add)
+        },
         service: record.service,
         account: record.account,
         bond: bonds.get(&record.account),

@@ -9,12 +9,15 @@
 //!
 //! A removed node receives no more blocks, so it cannot read of its removal on the ledger. It asks the members instead.
 //!
+//! A temporary member removes itself when it stops. If it vanishes, the leader removes it.
+//!
 //! See docs/guides/private-mesh.md and docs/adr/0069-private-meshes.md.
 
 mod applicant;
 mod removal;
 mod seating;
 mod server;
+mod temporary;
 mod token;
 mod validator_key;
 mod wire;
@@ -28,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::applicant::{Admission, Applicant};
 pub use self::removal::RemovalWatch;
 pub use self::seating::candidates;
+pub use self::temporary::{LeaveError, leave_if_temporary};
 pub use self::token::{Contact, InvitationToken, TokenError};
 
 /// Starts the admission server, the choice of validators and the check for this node's removal.
@@ -47,6 +51,7 @@ pub fn start(ledger: &LedgerHandle, control: &Control, stop: &CancellationToken)
                 () = stop.cancelled() => {}
                 () = server::serve(inbox, ledger) => {}
                 () = seating::run(ledger, control) => {}
+                () = temporary::evict_absent(ledger, control) => {}
                 () = validator_key::publish(ledger) => {}
                 () = removal.run(ledger, control) => {}
             }

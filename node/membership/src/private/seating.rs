@@ -39,6 +39,7 @@ pub fn candidates(ledger: &LedgerHandle, control: &Control) -> Result<Vec<Candid
         is_online: roster.peer_of(member.node).is_some_and(|peer| peer == me || control.is_connected(&peer)),
         is_reachable: roster.is_reachable(member.node),
         is_leaving: member.is_leaving,
+        is_temporary: member.is_temporary,
     });
     Ok(candidates.collect())
 }
@@ -94,7 +95,7 @@ impl Seating<'_> {
 
     /// Asks the connected members whether they can vote, and returns those that it asked.
     async fn probe(&mut self) -> Result<Vec<NodeId>, StateError> {
-        let online = candidates(self.ledger, self.control)?.into_iter().filter(|member| member.is_online);
+        let online = candidates(self.ledger, self.control)?.into_iter().filter(|it| it.is_online && !it.is_temporary);
         let nodes: Vec<NodeId> = online.map(|member| member.node).collect();
         let fit = join_all(nodes.iter().map(|node| self.is_fit(*node))).await;
         self.unfit = nodes.iter().zip(fit).filter(|(_, is_fit)| !is_fit).map(|(node, _)| *node).collect();

@@ -6,6 +6,7 @@ use mesh30k_chain::{LedgerHandle, WalletError};
 use mesh30k_ledger::codec::{CodecError, decode, encode};
 use mesh30k_ledger::operation::{AdmitMember, Operation};
 use mesh30k_ledger::query;
+use mesh30k_ledger::rejection::{Limit, Rejection};
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_p2p::{Inbox, PeerId, public_key_of};
@@ -29,6 +30,8 @@ enum Undecided {
     NoQuorum,
     #[error("{PENDING_MAX} other machines are joining")]
     Busy,
+    #[error("the mesh has its maximum of {0} members until a temporary member leaves")]
+    Full(u64),
     #[error(transparent)]
     State(#[from] StateError),
     #[error(transparent)]
@@ -110,7 +113,7 @@ async fn apply(
         return Err(Undecided::NoQuorum);
     }
     if let Err(rejection) = ledger.read(|state| admit.check(state, now))? {
-        return Ok(Response::Refused(rejection.to_string()));
+        return refuse(ledger, rejection);
     }
     if was_removed(ledger, peer)? {
         return removed(ledger);
@@ -121,8 +124,18 @@ async fn apply(
     match executed.map(|executed| executed.outcome.rejection().cloned()) {
         // An earlier attempt by the same applicant may have been executed first.
         _ if is_member()? => Ok(admitted()),
-        Ok(Some(rejection)) => Ok(Response::Refused(rejection.to_string())),
+        Ok(Some(rejection)) => refuse(ledger, rejection),
         Ok(None) => Ok(admitted()),
         Err(error) => Err(error.into()),
     }
+}
+
+/// Refuses an application, or postpones it if it lacks only a place that a temporary member will free.
+fn refuse(ledger: &LedgerHandle, rejection: Rejection) -> Result<Response, Undecided> {
+    if let Rejection::TooMany { what: Limit::Members, max, .. } = rejection
+        && ledger.read(query::members)?.iter().any(|member| member.is_temporary)
+    {
+        return Err(Undecided::Full(max));
+    }
+    Ok(Response::Refused(rejection.to_string()))
 }

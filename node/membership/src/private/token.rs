@@ -28,6 +28,8 @@ pub struct InvitationToken {
     pub secret: [u8; 16],
     /// The expiry time, so that an applicant knows when to stop retrying. Only the ledger's copy is binding.
     pub expires: TimeMs,
+    /// Whether the invitation is for temporary members, which keep no files. Only the ledger's copy is binding.
+    pub is_temporary: bool,
     /// At most [`Self::CONTACTS_MAX`] members.
     pub contacts: Vec<Contact>,
 }
@@ -57,6 +59,7 @@ struct Encoded {
     chain: ChainId,
     genesis: Hash,
     expires: TimeMs,
+    is_temporary: bool,
     contacts: Vec<(Vec<u8>, Vec<Vec<u8>>)>,
 }
 
@@ -91,10 +94,10 @@ fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
 
 impl fmt::Display for InvitationToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { context: ChainContext { chain, genesis }, secret, expires, .. } = *self;
+        let Self { context: ChainContext { chain, genesis }, secret, expires, is_temporary, .. } = *self;
         let contact = |it: &Contact| (it.peer.to_bytes(), it.addresses.iter().map(Multiaddr::to_vec).collect());
         let contacts = self.contacts.iter().map(contact).collect();
-        let mut bytes = encode(&Encoded { secret, chain, genesis, expires, contacts });
+        let mut bytes = encode(&Encoded { secret, chain, genesis, expires, is_temporary, contacts });
         bytes.extend(checksum(&bytes));
         write!(f, "{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
@@ -117,7 +120,7 @@ impl FromStr for InvitationToken {
         let bytes = URL_SAFE_NO_PAD.decode(body).map_err(|_| TokenError::Damaged)?;
         let (bytes, _) =
             bytes.split_last_chunk().filter(|(it, sum)| checksum(it) == **sum).ok_or(TokenError::Damaged)?;
-        let Encoded { secret, chain, genesis, expires, contacts } =
+        let Encoded { secret, chain, genesis, expires, is_temporary, contacts } =
             decode(bytes, TEXT_BYTES_MAX).map_err(|_| TokenError::Format)?;
         let contact = |(peer, addresses): (Vec<u8>, Vec<Vec<u8>>)| {
             let addresses = addresses.into_iter().take(Self::ADDRESSES_MAX).map(|bytes| bytes.try_into().ok());
@@ -128,6 +131,7 @@ impl FromStr for InvitationToken {
             context: ChainContext { chain, genesis },
             secret,
             expires,
+            is_temporary,
             contacts: contacts.ok_or(TokenError::Format)?,
         })
     }
@@ -147,6 +151,7 @@ mod tests {
             context: ChainContext { chain: "lab".parse().unwrap(), genesis: Hash([seed; 32]) },
             secret: [seed; 16],
             expires: TimeMs(1_800_000_000_000),
+            is_temporary: seed > 127,
             contacts: vec![Contact { peer, addresses }],
         }
     }

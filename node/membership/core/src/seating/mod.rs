@@ -42,6 +42,8 @@ pub struct Candidate {
     pub is_reachable: bool,
     /// Whether it will be removed as soon as it is no longer a validator.
     pub is_leaving: bool,
+    /// Whether it is a temporary member, which never gets a seat.
+    pub is_temporary: bool,
 }
 
 /// Decides on changes of the validator set, from how long each member has been online or offline.
@@ -62,7 +64,8 @@ impl SeatPlanner {
             Some((before, since)) if before.is_online == member.is_online => *since,
             _ => now,
         };
-        self.members = members.iter().map(|member| (member.node, (*member, since(member)))).collect();
+        let permanent = members.iter().filter(|member| !member.is_temporary);
+        self.members = permanent.map(|member| (member.node, (*member, since(member)))).collect();
     }
 
     /// Returns the new validators in ascending order, or `None` if the set should stay. All of them are online.

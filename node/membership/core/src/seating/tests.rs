@@ -14,13 +14,15 @@ struct Mesh {
 }
 
 impl Mesh {
-    /// Creates a mesh from one letter per member: `r` is reachable, `n` is behind NAT. Member 0 is the founder.
+    /// Creates a mesh from one letter per member: `r` is reachable, `n` is behind NAT, `t` is temporary.
+    /// Member 0 is the founder.
     fn of(letters: &str) -> Self {
         let member = |(id, letter)| Candidate {
             node: NodeId(id),
             is_validator: id == 0,
             is_online: true,
-            is_reachable: letter == 'r',
+            is_reachable: letter != 'n',
+            is_temporary: letter == 't',
             is_leaving: false,
         };
         Self { members: (0..).zip(letters.chars()).map(member).collect(), ..Self::default() }
@@ -140,4 +142,10 @@ proptest! {
             }
         }
     }
+}
+
+#[test]
+fn temporary_members_never_change_the_validators() {
+    let mut mesh = Mesh::of("nttttt");
+    assert_eq!(mesh.run(2 * PROMOTE_AFTER_MS), [0]);
 }

@@ -7,7 +7,7 @@ use mesh30k_chain_core::{FinalBlock, LedgerStore, StoredBlock};
 use mesh30k_consensus::finality::snapshot::Assembler;
 use mesh30k_ledger::authority::Authority;
 use mesh30k_ledger::execute::{Execution, execute};
-use mesh30k_ledger::features::members::{Application, MemberRecord};
+use mesh30k_ledger::features::members::{Application, InvitedRole, MemberRecord};
 use mesh30k_ledger::features::topology::NodeRegistration;
 use mesh30k_ledger::finality::{Validator, ValidatorSet};
 use mesh30k_ledger::finality_proof::FinalityProof;
@@ -68,7 +68,8 @@ impl Mesh {
         let world = World::of(seed, plan, genesis, MEMBERS).await;
         let scene = Scene { world, logs: Default::default(), leader: NodeId(1) };
         let mut mesh = Self { scene, nonces: BTreeMap::new(), epoch: Epoch(0) };
-        let invite = CreateInvitation { key: invitation.public(), expires: EXPIRES, uses: 3, is_admin: false };
+        let invite =
+            CreateInvitation { key: invitation.public(), expires: EXPIRES, uses: 3, role: InvitedRole::Member };
         mesh.execute(1, Operation::CreateInvitation(invite)).await;
         for member in 2..=MEMBERS {
             let account_key = key("host", member);
