@@ -173,6 +173,13 @@ impl FreezeHandle {
         merged
     }
 
+    /// Reconciles with the ledger. After an error, the view stays as it is until the next block.
+    pub(super) fn refresh(&self) {
+        if let Err(error) = self.reconcile() {
+            tracing::warn!(%error, "cannot read freezes from the ledger");
+        }
+    }
+
     /// Reconciles with the ledger at its last final block, and drops expired freezes.
     fn reconcile(&self) -> Result<(), StateError> {
         let ledger = &self.0.ledger;
@@ -260,9 +267,7 @@ fn log_policy(log: &EventLog, old: &Policy, new: &Policy) {
 pub(super) async fn run(freezes: FreezeHandle, stop: CancellationToken) {
     let mut finals = freezes.0.ledger.finals();
     loop {
-        if let Err(error) = freezes.reconcile() {
-            tracing::warn!(%error, "cannot read freezes from the ledger");
-        }
+        freezes.refresh();
         let now = freezes.0.post.now();
         let until_end =
             freezes.next_change(now).map(|end| Duration::from_micros(u64::try_from(end.since_us(now)).unwrap_or(0)));

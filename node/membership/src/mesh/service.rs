@@ -103,6 +103,8 @@ impl MeshService {
         spawn_restarted("mesh-clock", (ledger, post.clone(), stop.clone()), move |(ledger, post, stop)| {
             Box::pin(clock::run(me, &**ledger, post, stop))
         });
+        // A node that restarts during a freeze must know of it before its tasks resume.
+        freezes.refresh();
         spawn_critical("freezes", freeze::run(freezes.clone(), stop.clone()));
         spawn_restarted("freeze-topic", (control.clone(), stop.clone()), |(control, stop)| {
             Box::pin(subscribe_to_freezes(control, stop))
