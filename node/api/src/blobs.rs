@@ -57,9 +57,37 @@ pub struct BlobQuery {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BlobList {
     pub blobs: Vec<BlobRow>,
+    /// The space that other nodes' blobs use. It is listed only with `all`.
+    pub other_nodes: Vec<NodeBlobs>,
     /// The used part of the quota, including blobs that are not listed.
     pub used_bytes: u64,
     pub quota_bytes: u64,
+}
+
+/// How much of the quota another node's blobs use. Most of them are the inputs of its jobs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NodeBlobs {
+    pub node: NodeId,
+    /// The blobs that may be deleted.
+    pub cached_bytes: u64,
+    /// The blobs that jobs or replicas need.
+    pub in_use_bytes: u64,
+}
+
+/// The body of `POST /v1/blob-evictions`.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BlobEviction {
+    /// The other node whose cached blobs are deleted.
+    pub node: NodeId,
+}
+
+/// The response of `POST /v1/blob-evictions`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct EvictedBlobs {
+    pub freed_bytes: u64,
+    /// The blobs that stay, because jobs or replicas need them.
+    pub in_use_bytes: u64,
 }
 
 /// The blobs that a client is about to upload, or those of them that the node lacks.

@@ -9,8 +9,10 @@ use axum::extract::{FromRequest, Request, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use futures::StreamExt as _;
-use mesh30k_api::blobs::{BlobFetch, BlobList, BlobPin, BlobQuery, BlobRefs, BlobRow};
-use mesh30k_blobs::{BlobError, BlobInfo, Blobs, Lease, PinSettings};
+use mesh30k_api::blobs::{
+    BlobEviction, BlobFetch, BlobList, BlobPin, BlobQuery, BlobRefs, BlobRow, EvictedBlobs, NodeBlobs,
+};
+use mesh30k_blobs::{BlobError, BlobInfo, Blobs, ForeignUsage, Lease, PinSettings};
 use mesh30k_types::blob::BlobRef;
 
 use super::bearer::Owner;
@@ -34,6 +36,7 @@ pub(super) fn routes() -> Routes {
         .get("/v1/blobs", list, "List pinned blobs and hosted replicas")
         .post("/v1/blobs", upload, "Store the request body as a blob")
         .post("/v1/blob-uploads", prepare, "Make room for an upload, and list the blobs that the node lacks")
+        .post("/v1/blob-evictions", evict, "Delete another node's blobs, except those that jobs or replicas need")
         .get("/v1/blobs/{hash}", show, "Get a blob's size and settings")
         .get("/v1/blobs/{hash}/content", content, "Read a blob")
         .post("/v1/blobs/{hash}/fetch", fetch, "Fetch a file or directory from other nodes, and wait for it")
@@ -49,8 +52,24 @@ fn blobs(state: &ApiState) -> Result<Blobs, ApiError> {
 async fn list(State(state): State<ApiState>, _: Owner, Params(query): Params<BlobQuery>) -> Answer<BlobList> {
     let blobs = blobs(&state)?;
     let (used_bytes, quota_bytes) = blobs.usage();
+    let other_nodes = if query.all { other_nodes(blobs.clone()).await? } else { Vec::new() };
     let infos = blocking(move || blobs.list(if query.all { UNPINNED_MAX } else { 0 })).await?;
-    Ok(Json(BlobList { blobs: infos.into_iter().map(row).collect(), used_bytes, quota_bytes }))
+    Ok(Json(BlobList { blobs: infos.into_iter().map(row).collect(), other_nodes, used_bytes, quota_bytes }))
+}
+
+async fn other_nodes(blobs: Blobs) -> Result<Vec<NodeBlobs>, ApiError> {
+    let usage = blocking(move || blobs.foreign_usage()).await?;
+    let row = |(node, ForeignUsage { cached_bytes, in_use_bytes })| NodeBlobs { node, cached_bytes, in_use_bytes };
+    Ok(usage.into_iter().map(row).collect())
+}
+
+async fn evict(State(state): State<ApiState>, _: Owner, Body(request): Body<BlobEviction>) -> Answer<EvictedBlobs> {
+    if request.node == state.member()?.mesh.me() {
+        return Err(ApiError::bad_request("that is this node; remove its own blobs by their hashes".to_owned()));
+    }
+    let blobs = blobs(&state)?;
+    let before = blocking(move || blobs.remove_foreign(request.node)).await?;
+    Ok(Json(EvictedBlobs { freed_bytes: before.cached_bytes, in_use_bytes: before.in_use_bytes }))
 }
 
 async fn upload(State(state): State<ApiState>, _: Owner, Upload(mut body): Upload) -> Answer<BlobRef> {

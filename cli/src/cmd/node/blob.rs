@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
-use mesh30k_api::blobs::{BlobPin, BlobRow, MODEL_COPIES};
+use mesh30k_api::blobs::{BlobEviction, BlobPin, BlobRow, EvictedBlobs, MODEL_COPIES, NodeBlobs};
 use mesh30k_client::ApiClient;
 use mesh30k_files::Access;
 use mesh30k_ledger::types::NodeId;
@@ -13,6 +13,7 @@ use mesh30k_types::blob::BlobRef;
 
 use crate::exit::UsageError;
 use crate::files::{create_with, is_stdout};
+use crate::member_names::node_name;
 use crate::output::note;
 use crate::render::{Output, require_text};
 use crate::session::Session;
@@ -52,7 +53,7 @@ pub(crate) enum Blob {
     /// List pinned blobs, and replicas stored for other nodes.
     #[command(after_help = "Example: mesh30k node blob list")]
     List {
-        /// Also list recently used blobs that may be evicted.
+        /// Also list recently used blobs that may be evicted, and the space that other nodes' inputs use.
         #[arg(long)]
         all: bool,
     },
@@ -68,12 +69,15 @@ pub(crate) enum Blob {
         #[arg(long, conflicts_with = "PinArgs")]
         remove: bool,
     },
-    /// Delete a blob and its replicas.
-    #[command(after_help = "Example: mesh30k node blob remove 3f9a")]
+    /// Delete a blob and its replicas, or the inputs of another node's jobs.
+    #[command(after_help = "Examples:\n  mesh30k node blob remove 3f9a\n  mesh30k node blob remove --from ana")]
     Remove {
         /// The blob's hash, which may be abbreviated.
-        #[arg(value_parser = hash_prefix)]
-        hash: String,
+        #[arg(value_parser = hash_prefix, required_unless_present = "from")]
+        hash: Option<String>,
+        /// Delete the blobs that came from this node, except those that jobs or replicas need.
+        #[arg(long, value_name = "NODE", conflicts_with = "hash")]
+        from: Option<String>,
     },
 }
 
@@ -108,13 +112,15 @@ impl Blob {
             Self::Get { hash, out, from } => {
                 get(&node, &hash, out.as_deref(), from.map(|from| session.node(&from)).transpose()?)
             }
-            Self::List { all } => list(&node, all),
+            Self::List { all } => list(session, &node, all),
             Self::Pin { hash, remove: true, .. } => {
                 note_if_sold(&node, &hash);
                 Ok(report(node.unpin_blob(&hash)?, "is no longer pinned"))
             }
             Self::Pin { hash, pin, .. } => pin.apply(session, &node, &node.fetch_blob(&hash, None)?, None),
-            Self::Remove { hash } => {
+            Self::Remove { from: Some(from), .. } => evict(&node, session.node(&from)?),
+            Self::Remove { hash, .. } => {
+                let hash = hash.ok_or_else(|| UsageError("give a hash or --from".to_owned()))?;
                 note_if_sold(&node, &hash);
                 Ok(report(node.remove_blob(&hash)?, "is deleted"))
             }
@@ -204,11 +210,26 @@ pub(crate) fn save(node: &ApiClient, row: &BlobRow, output: &Path) -> Result<()>
     create_with(output, Access::Shared, |out| node.read_blob(row.blob, out)?.with_context(writing))
 }
 
-fn list(node: &ApiClient, all: bool) -> Result<Output> {
+fn list(session: &Session, node: &ApiClient, all: bool) -> Result<Output> {
     let list = node.blobs(all)?;
     let mut out = Output::new(&list);
     out.table(&["hash", "size", "state", "replicas", "readers", "name"], &[1], list.blobs.iter().map(cells).collect());
+    if !list.other_nodes.is_empty() {
+        let cells = |it: &NodeBlobs| vec![node_name(session, it.node), size(it.cached_bytes), size(it.in_use_bytes)];
+        out.line("");
+        out.table(&["from node", "cached", "in use"], &[1, 2], list.other_nodes.iter().map(cells).collect());
+        out.hint("`mesh30k node blob remove --from NODE` deletes a node's cached blobs.");
+    }
     out.hint(format_args!("{} of the {} quota are used.", size(list.used_bytes), size(list.quota_bytes)));
+    Ok(out)
+}
+
+fn evict(node: &ApiClient, from: NodeId) -> Result<Output> {
+    let evicted: EvictedBlobs = node.post("/v1/blob-evictions", &BlobEviction { node: from })?;
+    let mut out = Output::new(&evicted).with_line(format!("freed {}", size(evicted.freed_bytes)));
+    if evicted.in_use_bytes > 0 {
+        out.note(format_args!("Jobs or replicas still need {}; see `mesh30k node jobs`.", size(evicted.in_use_bytes)));
+    }
     Ok(out)
 }
 

@@ -12,7 +12,7 @@ use super::Blobs;
 use crate::blocking::on_pool;
 use crate::error::BlobError;
 use crate::replication::{ASKED_MAX, Pin, PinSettings};
-use crate::store::{Lease, quota_bytes};
+use crate::store::{ForeignUsage, Lease, quota_bytes};
 use crate::wire::{Request, Response};
 
 /// Minimum length of an abbreviated hash, in hexadecimal digits.
@@ -42,6 +42,18 @@ impl Blobs {
     #[must_use]
     pub fn usage(&self) -> (u64, u64) {
         (self.store.used_bytes(), self.store.capacity.quota_bytes)
+    }
+
+    /// Returns the space that each other node's blobs use. Blocks.
+    #[must_use]
+    pub fn foreign_usage(&self) -> BTreeMap<NodeId, ForeignUsage> {
+        self.store.foreign_usage()
+    }
+
+    /// Deletes another node's cached blobs, and returns its usage before that. Blocks.
+    #[must_use]
+    pub fn remove_foreign(&self, owner: NodeId) -> ForeignUsage {
+        self.store.remove_foreign(owner)
     }
 
     /// Lists the pins, the hosted replicas, and up to `unpinned_max` recently used other blobs of this node. Blocks.

@@ -12,12 +12,24 @@ use mesh30k_types::blob::BlobRef;
 use super::Blobs;
 use crate::blocking::on_pool;
 use crate::error::BlobError;
-use crate::store::{Lease, quota_bytes};
+use crate::store::{Lease, Protection, Retention, quota_bytes};
 
 /// Bytes read or written at a time.
 const CHUNK_BYTES: usize = 1 << 20;
 
 impl Blobs {
+    /// Returns whether the store has one of this node's blobs, and must keep it. This does not count as a use.
+    #[must_use]
+    pub fn retention(&self, blob: &BlobRef) -> Retention {
+        self.store.retention(blob)
+    }
+
+    /// Protects this node's files and directories from eviction. Blocks, but unlike [`Self::get`] hashes no file.
+    #[must_use]
+    pub fn protect(&self, files: &[BlobRef], directories: &[BlobRef]) -> Protection {
+        self.store.protect(files, directories)
+    }
+
     /// Returns those of `blobs` that a client must upload. Makes room for them, and protects the others like uploads.
     ///
     /// # Errors

@@ -18,7 +18,8 @@ const BLOB_BYTES_MIN: u64 = 32 << 10;
 pub(super) type Key = (NodeId, BlobRef);
 
 /// Returns how much of the quota a blob of `size` bytes uses, including its outboard.
-pub(crate) fn quota_bytes(size: u64) -> u64 {
+#[must_use]
+pub fn quota_bytes(size: u64) -> u64 {
     size.saturating_add(size / 256).max(BLOB_BYTES_MIN)
 }
 
@@ -96,6 +97,11 @@ impl<T> Index<T> {
         }
     }
 
+    /// Returns the end of an entry's hold, or `None` if there is no such entry.
+    pub(super) fn held_until_ms(&self, key: &Key) -> Option<u64> {
+        self.entries.get(key).map(|entry| entry.held_until_ms)
+    }
+
     pub(super) fn is_leased(&self, key: &Key) -> bool {
         self.entries.get(key).is_some_and(|entry| Arc::strong_count(&entry.value) > 1)
     }
@@ -112,6 +118,11 @@ impl<T> Index<T> {
     pub(super) fn starting_at(&self, owner: NodeId, hash: Hash) -> impl Iterator<Item = &T> {
         let entries = self.entries.range((owner, BlobRef { hash, size: 0 })..);
         entries.take_while(move |(key, _)| key.0 == owner).map(|(_, entry)| &*entry.value)
+    }
+
+    /// Returns the keys of all other owners' entries, ordered by owner.
+    pub(super) fn foreign(&self) -> impl Iterator<Item = &Key> {
+        self.entries.keys().filter(|key| key.0 != self.me)
     }
 
     /// Returns all entries, the most recently used first.

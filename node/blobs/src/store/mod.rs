@@ -15,6 +15,7 @@
 
 mod bao;
 mod content;
+mod foreign;
 mod index;
 mod lease;
 mod partial;
@@ -34,12 +35,14 @@ use mesh30k_runtime::telemetry::BlobMetrics;
 use mesh30k_types::blob::BlobRef;
 
 pub(crate) use self::bao::{BLOCK_BYTES, Verified};
-pub(crate) use self::index::quota_bytes;
+pub use self::foreign::ForeignUsage;
+pub use self::index::quota_bytes;
 use self::index::{Demand, Index, Key};
 pub use self::lease::Lease;
 use self::lease::{OUTBOARD, PARTIAL, Stored};
 pub(crate) use self::partial::Partial;
 pub use self::temp_file::TempFile;
+pub use self::trees::Protection;
 pub(crate) use self::trees::distinct_files;
 use crate::blocking::locked;
 use crate::error::BlobError;
@@ -57,6 +60,15 @@ pub(crate) struct Capacity {
     pub(crate) quota_bytes: u64,
     /// The disk space to leave free for the rest of the node.
     pub(crate) disk_reserve_bytes: u64,
+}
+
+/// Whether the store has a blob, and must keep it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retention {
+    Absent,
+    Evictable,
+    /// The blob is leased, or is a recent upload that no task has used yet.
+    Protected,
 }
 
 pub(crate) struct Store {
@@ -123,6 +135,15 @@ impl Store {
     /// Protects a blob from eviction until the task for which it was uploaded leases it.
     pub(crate) fn hold_upload(&self, lease: &Lease) {
         locked(&self.index).hold(&(lease.owner(), lease.blob()), clock::monotonic().0 + UPLOAD_HOLD_MS);
+    }
+
+    /// Returns the retention of one of this node's blobs. The hold that every blob has after a start does not count.
+    pub(crate) fn retention(&self, blob: &BlobRef) -> Retention {
+        let key = (self.me, *blob);
+        let index = locked(&self.index);
+        let Some(held_until_ms) = index.held_until_ms(&key) else { return Retention::Absent };
+        let is_held = held_until_ms > clock::monotonic().0.max(self.startup_ends_ms);
+        if is_held || index.is_leased(&key) { Retention::Protected } else { Retention::Evictable }
     }
 
     /// Leases an entry, adding an incomplete one if necessary. `unwritten_bytes` of it are not on the disk yet.

@@ -3,12 +3,19 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::Read as _;
+use std::sync::Arc;
 
 use mesh30k_ledger::types::NodeId;
 use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, TREE_MAGIC, Tree, TreeError};
 
 use super::{Lease, Store};
 use crate::error::BlobError;
+
+/// Keeps blobs from eviction until its last clone is dropped. They are not verified, so it gives no access to them.
+#[derive(Clone, Debug)]
+pub struct Protection {
+    _leases: Arc<[Lease]>,
+}
 
 /// Returns the files of a directory, with identical files listed once.
 pub(crate) fn distinct_files(tree: &Tree) -> BTreeSet<BlobRef> {
@@ -63,6 +70,14 @@ impl Store {
         let Some(root) = self.peek(owner, root) else { return Vec::new() };
         let files = root.is_complete().then(|| self.reported(self.files(&root))?).flatten().unwrap_or_default();
         std::iter::once(root).chain(files.iter().filter_map(|file| self.peek(owner, file))).collect()
+    }
+
+    /// Protects those of this node's files and directories that exist. Reads only the listings.
+    pub(crate) fn protect(&self, files: &[BlobRef], directories: &[BlobRef]) -> Protection {
+        let files = files.iter().filter_map(|file| self.peek(self.me, file));
+        let roots: BTreeSet<&BlobRef> = directories.iter().collect();
+        let contents = roots.into_iter().flat_map(|root| self.peek_all(self.me, root));
+        Protection { _leases: files.chain(contents).collect() }
     }
 
     /// Deletes a blob and, if it is a directory, those of its files that are not leased.

@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use futures::{TryStreamExt as _, stream};
 
 use super::*;
+use crate::store::{Capacity, Store};
 
 #[tokio::test]
 async fn restart_keeps_blobs_with_their_owners_and_drops_damaged_ones() {
@@ -95,4 +96,25 @@ async fn unreadable_directory_is_not_mistaken_for_a_plain_file() {
     let root = node.blobs.get(node.id, &node.put_tree(&[b"listed".to_vec()])).unwrap();
     std::fs::write(root.path(), "").unwrap();
     assert!(matches!(node.blobs.store.files(&root), Err(BlobError::Io(_))));
+}
+
+#[test]
+fn protection_after_a_restart_keeps_files_without_hashing_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let capacity = Capacity { quota_bytes: 1 << 30, disk_reserve_bytes: 0 };
+    let open = || Store::open(dir.path(), id(1), capacity, Metrics::new().unwrap().blobs).unwrap();
+    let before = open();
+    let output = before.put(id(1), b"output").unwrap();
+    let input = before.put(id(1), b"input").unwrap().blob();
+    let listing = Tree::new(BTreeMap::from([("a".to_owned(), TreeEntry::File(input))])).unwrap();
+    let root = before.put(id(1), &listing.to_bytes()).unwrap().blob();
+    // Hashing would find this loss, and give no lease.
+    let after = open();
+    std::fs::remove_file(output.path()).unwrap();
+
+    let protection = after.protect(&[output.blob(), BlobRef::of(b"absent")], &[root]);
+    let retentions = || [output.blob(), input, root].map(|blob| after.retention(&blob));
+    assert_eq!(retentions(), [crate::Retention::Protected; 3]);
+    drop(protection);
+    assert_eq!(retentions(), [crate::Retention::Evictable; 3]);
 }

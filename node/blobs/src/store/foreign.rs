@@ -1,0 +1,42 @@
+//! The space that other nodes' blobs use, such as the inputs of their jobs.
+
+use std::collections::BTreeMap;
+
+use mesh30k_ledger::types::NodeId;
+
+use super::{Store, quota_bytes};
+use crate::blocking::locked;
+
+/// How much of the quota another node's blobs use.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ForeignUsage {
+    /// The blobs that may be deleted.
+    pub cached_bytes: u64,
+    /// The blobs that jobs or replicas need.
+    pub in_use_bytes: u64,
+}
+
+impl Store {
+    pub(crate) fn foreign_usage(&self) -> BTreeMap<NodeId, ForeignUsage> {
+        let index = locked(&self.index);
+        let mut owners: BTreeMap<NodeId, ForeignUsage> = BTreeMap::new();
+        for key @ (owner, blob) in index.foreign() {
+            let usage = owners.entry(*owner).or_default();
+            let total_bytes = if index.is_leased(key) { &mut usage.in_use_bytes } else { &mut usage.cached_bytes };
+            *total_bytes += quota_bytes(blob.size);
+        }
+        owners
+    }
+
+    pub(crate) fn remove_foreign(&self, owner: NodeId) -> ForeignUsage {
+        let keys: Vec<_> = locked(&self.index).foreign().filter(|key| key.0 == owner).copied().collect();
+        let mut usage = ForeignUsage::default();
+        // Each removal takes the lock again, so that a long list does not hold up running jobs.
+        for (_, blob) in keys {
+            let is_leased = self.remove(owner, &blob).is_err();
+            let total_bytes = if is_leased { &mut usage.in_use_bytes } else { &mut usage.cached_bytes };
+            *total_bytes += quota_bytes(blob.size);
+        }
+        usage
+    }
+}
