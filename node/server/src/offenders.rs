@@ -17,12 +17,12 @@ pub(super) fn offenders(state: &ApiState) -> Vec<OffenderRow> {
     let now = TimeMs(clock::wall_ms());
     // If the seats are unreadable, the node reports that it is not ready, and no offender is hidden.
     let seats = ledger.read(|state| query::validator_set(state)).map(|set| set.0).ok();
-    // The ledger knows when a jail term ends, so `jailed` reports it instead.
-    let offences = ledger.offences().into_iter().filter(|offence| offence.kind != OffenceKind::Jailed);
+    let split_order = ledger.split_order();
+    let offences = ledger.offences().into_iter().filter(|offence| is_reported(offence.kind, split_order.is_some()));
     let mut rows: Vec<OffenderRow> = offences.map(|offence| suspended(None, offence, now)).collect();
     rows.extend(seats.iter().flatten().filter_map(|seat| jailed(ledger, seat, now)));
     rows.extend(equivocators(ledger));
-    rows.extend(ledger.split_order().map(|(node, height)| {
+    rows.extend(split_order.map(|(node, height)| {
         let description = "gave the validators different blocks".to_owned();
         row(node, "split-order", description, format!("two headers with votes at height {height}"))
     }));
@@ -35,6 +35,17 @@ pub(super) fn offenders(state: &ApiState) -> Vec<OffenderRow> {
         rows.retain(|row| row.sector.is_some() || seats.iter().any(|seat| seat.node == row.node));
     }
     rows
+}
+
+/// Returns whether a validator's suspension names it as an offender.
+const fn is_reported(kind: OffenceKind, has_split_order: bool) -> bool {
+    match kind {
+        // The ledger knows when a jail term ends, so `jailed` reports it instead.
+        OffenceKind::Jailed => false,
+        // After a split order, no leader can make a block final, however honest it is.
+        OffenceKind::Stalled | OffenceKind::Censored => !has_split_order,
+        _ => true,
+    }
 }
 
 fn row(node: NodeId, kind: &str, description: String, evidence: String) -> OffenderRow {
