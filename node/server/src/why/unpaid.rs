@@ -83,7 +83,7 @@ fn explain(why: &mut DiagnosisBuilder, Facts { now, done, unpaid, jailed_until, 
     if let Some(until) = jailed_until.filter(|until| until > now) {
         why.cause(
             format!("Ledger rewards are suspended until {until} because of a proven offence."),
-            Some("mesh30k wallet stake evidence"),
+            Some("mesh30k wallet stake show --offences"),
         );
     }
     unpaid.iter().take(LISTED_MAX).for_each(|part| owed(why, part));
