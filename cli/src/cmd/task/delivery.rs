@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal as _, Read, Write as _};
 use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use mesh30k_api::tasks::{PartRow, TaskState, TaskStatus};
@@ -288,8 +289,10 @@ impl Delivery {
         }
         let mut origin = Origin::new(row.part, &row.name, index.exit != Exit::Code(0));
         origin.is_retried = self.kept_parts.as_ref().is_some_and(|kept| !kept.contains(&row.part));
+        let is_kept = self.kept_parts.is_some() && !origin.is_retried;
+        origin.saved_since = is_kept.then(|| UNIX_EPOCH + Duration::from_millis(self.task.created.0));
         for (path, bytes) in std::mem::take(&mut index.files) {
-            dir.save(&origin, &path, index.executables.remove(&path), |file| archive.copy_to(bytes, file))?;
+            dir.save(&origin, &path, index.executables.remove(&path), |mut file| archive.copy_to(bytes, &mut file))?;
         }
         self.outcome.delivered.insert(row.part, archive.finish()?);
         self.buffered_bytes += streams.len() as u64;

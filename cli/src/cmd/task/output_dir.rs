@@ -13,9 +13,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use anyhow::{Context as _, Result, bail};
 use mesh30k_files::confined::{ConfinedDir, ConfinedError, Rules};
@@ -50,6 +51,9 @@ pub(super) struct Origin {
     has_failed: bool,
     /// True if this command has retried the part, so that no earlier delivery has saved its files.
     pub(super) is_retried: bool,
+    /// Set if an earlier delivery may have saved the part's files. A file that has changed since then is kept, because
+    /// it is either that copy or the user's edit of it.
+    pub(super) saved_since: Option<SystemTime>,
 }
 
 impl Origin {
@@ -60,7 +64,7 @@ impl Origin {
         // With its prefix, the label must fit the 255 bytes of a file name.
         let label = if (1..=250).contains(&file.len()) { file.to_owned() } else { part.to_string() };
         let own_dir = format!("{parent}part-{label}/");
-        Self { shared_dir: parent.to_owned(), own_dir, has_failed, is_retried: false }
+        Self { shared_dir: parent.to_owned(), own_dir, has_failed, is_retried: false, saved_since: None }
     }
 }
 
@@ -103,15 +107,19 @@ impl OutputDir {
         origin: &Origin,
         path: &str,
         is_executable: bool,
-        fill: impl FnOnce(&mut File) -> io::Result<()>,
+        fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> Result<()> {
         check_path(path)?;
         let target = self.place(origin, path)?;
+        let shown = self.path.join(&target);
+        let modified = || shown.symlink_metadata()?.modified();
+        if origin.saved_since.is_some_and(|since| modified().is_ok_and(|at| at >= since)) {
+            return Ok(fill(&mut io::sink())?);
+        }
         let write = |file: &mut File| {
             fill(file)?;
             if is_executable { make_executable(file) } else { Ok(()) }
         };
-        let shown = self.path.join(&target);
         self.root.replace(target.as_ref(), write).with_context(|| format!("cannot write {}", shown.display()))
     }
 
@@ -211,7 +219,6 @@ fn make_executable(file: &File) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write as _;
     use std::os::unix::fs::symlink;
 
     use super::*;
@@ -292,7 +299,7 @@ mod tests {
     fn failed_write_keeps_the_old_file() {
         let home = tempfile::tempdir().unwrap();
         fs::write(home.path().join("a"), "old").unwrap();
-        let fill = |file: &mut File| file.write_all(b"ne").and(Err(io::Error::from(io::ErrorKind::StorageFull)));
+        let fill = |file: &mut dyn Write| file.write_all(b"ne").and(Err(io::Error::from(io::ErrorKind::StorageFull)));
         assert!(OutputDir::open(home.path()).unwrap().save(&Origin::new(0, "", false), "a", false, fill).is_err());
         assert_eq!(fs::read_to_string(home.path().join("a")).unwrap(), "old");
         assert_eq!(fs::read_dir(home.path()).unwrap().count(), 1);

@@ -10,6 +10,7 @@ pub(super) fn check(lab: &Lab) {
     part_without_a_result_stops_no_other(lab.ana());
     logs_are_live(lab.ana());
     retry_runs_only_the_failed_parts(lab);
+    retry_keeps_edited_results(lab.ana());
 }
 
 fn summary_names_each_input_and_cause(user: &Member) {
@@ -70,4 +71,12 @@ fn retry_runs_only_the_failed_parts(lab: &Lab) {
     let id = ok(user, "mesh30k run --local --detach -- false");
     exits(user, 1, &format!("mesh30k task wait {id}"), &[]);
     exits(user, 1, &format!("mesh30k task retry --failed {id}"), &["(1 failed, 1 local)"]);
+}
+
+fn retry_keeps_edited_results(user: &Member) {
+    let run = "mesh30k run --array 1-3 --out drafts -- sh -c 'echo raw >out/{index}; [ {index} != 3 ]'";
+    let stderr = unwrapped(&exits(user, 1, run, &[]).stderr);
+    let retry = stderr.split('`').find(|command| command.starts_with("mesh30k task retry")).unwrap();
+    exits(user, 1, &format!("echo edited >drafts/1; rm drafts/2; {retry}"), &[]);
+    assert_eq!(ok(user, "cat drafts/1 drafts/2"), "edited raw");
 }
