@@ -2,6 +2,7 @@
 
 mod failures;
 mod inputs;
+pub(crate) mod lan;
 mod placement;
 mod real_programs;
 mod soak;

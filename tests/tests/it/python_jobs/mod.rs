@@ -1,4 +1,4 @@
-//! The Python executor, the joblib backend and the Snakemake plugin, on a private mesh of two members.
+//! The Python executor, the joblib backend and the Snakemake plugin, on a private mesh.
 //!
 //! The Python files also run by hand, with `pytest FILE`. `MESH30K_API` selects the node, and `TEST_HOSTS` the hosts.
 
@@ -8,6 +8,7 @@ use std::time::Duration;
 use mesh30k_tests::cli::Background;
 use mesh30k_tests::guide::block;
 
+use crate::native::lan::Lan;
 use crate::private::Member;
 
 const GUIDE: &str = include_str!("../../../../docs/guides/python.md");
@@ -18,62 +19,59 @@ const COMMAND_MAX: Duration = Duration::from_secs(1_200);
 
 #[test]
 fn executor_runs_functions_and_survives_node_restart() {
-    let mut lab = Lab::start("");
-    fs::write(lab.requester.shell.home().join("sweep.py"), block(GUIDE, "# sweep.py")).unwrap();
-    assert_eq!(succeeds(lab.python("sweep.py")), "1000 results\n");
-    succeeds(lab.python(&format!("'{TESTS_DIR}/test_executor.py'")));
+    let mut user = Member::init("ana");
+    let installing = install(&user, "");
+    let mut host = Member::new("ben");
+    host.start("join", &format!("{} --native-jobs all", user.invite("")));
+    host.wait_ready();
+    succeeds(installing);
 
-    let sweep = lab.python(&format!("'{TESTS_DIR}/restart.py' 2>&1"));
+    fs::write(user.shell.home().join("sweep.py"), block(GUIDE, "# sweep.py")).unwrap();
+    assert_eq!(succeeds(python(&user, "ben", "sweep.py")), "1000 results\n");
+    succeeds(python(&user, "ben", &format!("'{TESTS_DIR}/test_executor.py'")));
+
+    let sweep = python(&user, "ben", &format!("'{TESTS_DIR}/restart.py' 2>&1"));
     sweep.wait_for("restart the node now");
-    lab.requester.node = None;
+    user.node = None;
     sweep.wait_for("mesh30k is waiting");
-    lab.requester.resume();
+    user.resume();
     succeeds(sweep);
 }
 
 #[test]
-#[ignore = "needs CPython's test package, and starts 1,000 processes: make soak"]
+#[ignore = "needs root and CPython's test package, and starts 1,000 processes: make soak"]
 fn executor_passes_cpython_tests() {
-    Lab::start("pytest==9.2.0").pytest("test_cpython.py");
+    pytest("pytest==9.2.0", "test_cpython.py");
 }
 
 #[test]
-#[ignore = "installs scikit-learn twice: make soak"]
+#[ignore = "needs root, and installs scikit-learn twice: make soak"]
 fn grid_search_matches_local_run() {
-    Lab::start("pytest==9.2.0 joblib==1.6.0 scikit-learn==1.9.1").pytest("test_joblib.py");
+    pytest("pytest==9.2.0 joblib==1.6.0 scikit-learn==1.9.1", "test_joblib.py");
 }
 
 #[test]
-#[ignore = "installs Snakemake twice, and takes minutes: make soak"]
+#[ignore = "needs root, installs Snakemake twice, and takes minutes: make soak"]
 fn snakemake_runs_without_shared_file_system() {
-    Lab::start("pytest==9.2.0 snakemake==9.27.2").pytest("test_snakemake.py");
+    pytest("pytest==9.2.0 snakemake==9.27.2", "test_snakemake.py");
 }
 
-struct Lab {
-    requester: Member,
-    _host: Member,
+/// Installs the SDK and `packages` for a user.
+fn install(user: &Member, packages: &str) -> Background {
+    user.shell.paste("install", &format!("python3 -m venv venv\nvenv/bin/pip install '{SDK_DIR}[executor]' {packages}"))
 }
 
-impl Lab {
-    /// Starts the mesh, and installs the SDK and `packages` on the requester.
-    fn start(packages: &str) -> Self {
-        let requester = Member::init("ana");
-        let install = format!("python3 -m venv venv\nvenv/bin/pip install '{SDK_DIR}[executor]' {packages}");
-        let installing = requester.shell.paste("install", &install);
-        let mut host = Member::new("ben");
-        host.start("join", &format!("{} --native-jobs all", requester.invite("")));
-        host.wait_ready();
-        succeeds(installing);
-        Self { requester, _host: host }
-    }
+fn python(user: &Member, hosts: &str, arguments: &str) -> Background {
+    user.shell.paste("python", &format!("export TEST_HOSTS={hosts}\nexec venv/bin/python -B {arguments}"))
+}
 
-    fn python(&self, arguments: &str) -> Background {
-        self.requester.shell.paste("python", &format!("export TEST_HOSTS=ben\nexec venv/bin/python -B {arguments}"))
-    }
-
-    fn pytest(&self, file: &str) {
-        succeeds(self.python(&format!("-m pytest -p no:cacheprovider --basetemp pytest '{TESTS_DIR}/{file}'")));
-    }
+/// Runs a file of tests on three members in network namespaces.
+fn pytest(packages: &str, file: &str) {
+    let user = Member::new("ana");
+    succeeds(install(&user, packages));
+    let lan = Lan::start(user);
+    let arguments = format!("-m pytest -p no:cacheprovider --basetemp pytest '{TESTS_DIR}/{file}'");
+    succeeds(python(&lan.founder, "ben,cleo", &arguments));
 }
 
 #[track_caller]
