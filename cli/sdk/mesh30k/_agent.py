@@ -57,7 +57,7 @@ class Agent:
             owner = find_node()
             declared = {**self._declaration, "price_uftns": self._price_at(owner)}
             attached = owner.post("/v1/agents", declared, timeout=None)
-            node = Node(owner.address, attached["token"])
+            node = Node(owner.address, attached["token"], owner.uid)
             self._start(node, self._slots)
             print(f"{self.name}@{attached['owner']} is agent {attached['agent']}",
                   flush=True)

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import base64
 import http.client
+import ipaddress
 import json
 import os
+import struct
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -25,6 +28,18 @@ class Node:
 
     address: str
     token: str = field(default="", repr=False)
+    # The user who runs the node, if that is known.
+    uid: int | None = None
+
+    def connect(self, connection: http.client.HTTPConnection) -> None:
+        """Connects, unless another user has taken the port of a stopped node."""
+        connection.connect()
+        if self.uid is None:
+            return
+        host, port = connection.sock.getpeername()[:2]
+        if strangers := serving_uids(host, port) - {self.uid, 0}:
+            raise OSError(f"user {min(strangers)} listens on the port,"
+                          f" but the node belongs to user {self.uid}")
 
     def get(self, path: str) -> Any:
         return self._request("GET", path, None, 30)
@@ -44,6 +59,7 @@ class Node:
         headers = {"Authorization": f"Bearer {self.token}",
                    "Content-Type": "application/json"}
         try:
+            self.connect(connection)
             connection.request(method, path, data, headers)
             response = connection.getresponse()
             answer = json.load(response)
@@ -69,10 +85,43 @@ def find_node() -> Node:
         except UNREACHABLE:
             continue
         # The reply may name another node's directory, so use the token's address.
-        owner = json.loads(Path(folder, "owner.token").read_text())
-        return Node(owner["api"], owner["token"])
+        return read_token(Path(folder, "owner.token"))
     raise OSError("no node is running; start one with `mesh30k join` or"
                   " `mesh30k testnet up`, or set MESH30K_API")
+
+
+def read_token(file: Path) -> Node:
+    """Reads the owner token, or the token that `mesh30k node token use` has saved."""
+    with file.open() as opened:
+        metadata = os.fstat(opened.fileno())
+        content = json.load(opened)
+    # An impostor can name a file of its own, which it must let others read.
+    if metadata.st_uid not in (os.geteuid(), 0) and metadata.st_mode & 0o044:
+        raise OSError(f"{file} belongs to user {metadata.st_uid}, and is not private")
+    uid = content.get("uid", metadata.st_uid)
+    return Node(address_of(content["api"]), content["token"], uid)
+
+
+def serving_uids(host: str, port: int) -> set[int]:
+    """Returns the users of the sockets at a loopback address. Only Linux tells."""
+    wanted = ipaddress.ip_address(host)
+    uids = set()
+    for name in ("tcp", "tcp6") if wanted.is_loopback else ():
+        with suppress(FileNotFoundError), open(f"/proc/self/net/{name}") as table:
+            for row in map(str.split, table):
+                digits, _, local_port = row[1].partition(":")
+                if local_port != f"{port:04X}":
+                    continue
+                words = struct.iter_unpack(">I", bytes.fromhex(digits))
+                packed = b"".join(struct.pack("=I", *word) for word in words)
+                local = ipaddress.ip_address(packed)
+                local = getattr(local, "ipv4_mapped", None) or local
+                if local == wanted or local.is_unspecified:
+                    uids.add(int(row[7]))
+                # Listeners come first. The rest reveal a server that has closed its own.
+                if local == wanted and row[3] == "0A":
+                    return uids
+    return uids
 
 
 def address_of(url: str) -> str:

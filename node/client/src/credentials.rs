@@ -1,6 +1,9 @@
 //! Chooses the bearer token for each request, and finds the owner token on the node's machine.
 
 use std::fmt;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use mesh30k_api::problem::{Problem, UNAUTHORIZED};
@@ -119,14 +122,17 @@ impl ApiClient {
             answer => answer?.directory,
         };
         let path = directory.join(OWNER_TOKEN_FILE);
-        let owner = std::fs::read(&path)
-            .and_then(|bytes| Ok(serde_json::from_slice::<OwnerToken>(&bytes)?))
+        let (uid, owner) = File::open(&path)
+            .and_then(|file| {
+                Ok((file.metadata()?.uid(), serde_json::from_str::<OwnerToken>(&io::read_to_string(file)?)?))
+            })
             .map_err(|error| no_token(&format!("{} cannot be read ({error})", path.display())))?;
         if !owner.is_for(&self.base) {
             let path = path.display();
             let base = &self.base;
             return Err(no_token(&format!("{path} belongs to the node at {}, not to {base}", owner.api)));
         }
+        self.require_server_uid(uid)?;
         *cached.lock().unwrap_or_else(PoisonError::into_inner) = Some(owner.token.clone());
         Ok(owner.token)
     }

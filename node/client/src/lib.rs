@@ -38,6 +38,7 @@ mod market;
 pub mod operations;
 mod paths;
 mod resolver;
+mod server_user;
 pub mod signer;
 pub mod signing_key;
 pub mod ssh_agent;
@@ -56,9 +57,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use ureq::config::ConfigBuilder;
 use ureq::typestate::AgentScope;
-use ureq::unversioned::transport::DefaultConnector;
+use ureq::unversioned::transport::{Connector as _, DefaultConnector};
 
 use self::credentials::Credentials;
+use self::server_user::ServerUser;
 
 /// Default request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -130,6 +132,7 @@ pub struct ApiClient {
     base: String,
     agent: ureq::Agent,
     credentials: Credentials,
+    server_user: ServerUser,
 }
 
 impl ApiClient {
@@ -143,18 +146,23 @@ impl ApiClient {
     /// Like [`Self::new`], but with a custom request timeout.
     #[must_use]
     pub fn with_timeout(base: &str, timeout: Duration) -> Self {
+        Self::build(base, timeout, ServerUser::default())
+    }
+
+    fn build(base: &str, timeout: Duration, server_user: ServerUser) -> Self {
         let base = base.trim_end_matches('/');
         let base = if base.contains("://") { base.to_owned() } else { format!("http://{base}") };
         let config = bypass_proxy_if_local(&base, ureq::Agent::config_builder()).timeout_global(Some(timeout));
         let config = config.http_status_as_error(false).max_idle_age(REUSE_MAX).build();
-        let agent = ureq::Agent::with_parts(config, DefaultConnector::default(), resolver::LiteralFirst);
-        Self { agent, base, credentials: Credentials::Owner(Arc::default()) }
+        let connector = DefaultConnector::default().chain(server_user.clone());
+        let agent = ureq::Agent::with_parts(config, connector, resolver::LiteralFirst);
+        Self { agent, base, credentials: Credentials::Owner(Arc::default()), server_user }
     }
 
     /// Returns a client with the same address and token, and another request timeout.
     #[must_use]
     pub fn with_new_timeout(&self, timeout: Duration) -> Self {
-        Self { credentials: self.credentials.clone(), ..Self::with_timeout(&self.base, timeout) }
+        Self { credentials: self.credentials.clone(), ..Self::build(&self.base, timeout, self.server_user.clone()) }
     }
 
     /// Returns the node's base URL.

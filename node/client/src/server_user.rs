@@ -1,0 +1,95 @@
+//! Keeps tokens and secrets from another user of this machine who listens on the node's port, as anyone can while the
+//! node is stopped. TCP has no peer credentials, so the client looks up the server's socket in the kernel's table.
+
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use mesh30k_platform::sockets::tcp_tables;
+use ureq::unversioned::transport::{ConnectionDetails, Connector, Transport};
+
+use crate::{ApiClient, ClientError};
+
+/// Root can read every token anyway, and forwards the ports of containers.
+const ROOT_UID: u32 = 0;
+
+/// The user who runs the node, once that is known. It checks each new connection before anything is sent.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ServerUser(Arc<Mutex<Option<u32>>>);
+
+impl ApiClient {
+    /// Returns the user who serves this client's address, unless it is remote or the system does not tell.
+    ///
+    /// # Errors
+    /// Fails if the socket table cannot be read.
+    pub fn server_uid(&self) -> Result<Option<u32>, ClientError> {
+        let uids = self.addresses().and_then(|addresses| serving_uids(&addresses));
+        Ok(uids.map_err(|error| self.unchecked(&error))?.first().copied())
+    }
+
+    /// Makes this client and its clones refuse a local server of any other user but root.
+    ///
+    /// # Errors
+    /// Fails if another user serves the address now.
+    pub fn require_server_uid(&self, uid: u32) -> Result<(), ClientError> {
+        self.addresses().and_then(|addresses| check(&addresses, uid)).map_err(|error| self.unchecked(&error))?;
+        *self.server_user.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(uid);
+        Ok(())
+    }
+
+    /// Returns the addresses of a URL that has the form of a node's own: `http://IP:PORT` or `http://localhost:PORT`.
+    fn addresses(&self) -> io::Result<Vec<SocketAddr>> {
+        let authority = self.base.trim_start_matches("http://");
+        match authority.strip_prefix("localhost:").map(str::parse::<u16>) {
+            Some(Ok(port)) => Ok(("localhost", port).to_socket_addrs()?.collect()),
+            _ => Ok(authority.parse::<SocketAddr>().into_iter().collect()),
+        }
+    }
+
+    fn unchecked(&self, error: &io::Error) -> ClientError {
+        ClientError::Unreachable { url: self.base.clone(), reason: error.to_string() }
+    }
+}
+
+impl<In: Transport> Connector<In> for ServerUser {
+    type Out = In;
+
+    fn connect(&self, details: &ConnectionDetails<'_>, chained: Option<In>) -> Result<Option<In>, ureq::Error> {
+        let required = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(uid) = required {
+            check(&details.addrs, uid)?;
+        }
+        Ok(chained)
+    }
+}
+
+fn check(addresses: &[SocketAddr], uid: u32) -> io::Result<()> {
+    let stranger = serving_uids(addresses)?.into_iter().find(|found| ![uid, ROOT_UID].contains(found));
+    stranger.map_or(Ok(()), |found| {
+        Err(io::Error::other(format!("user {found} listens on the port, but the node belongs to user {uid}")))
+    })
+}
+
+/// Returns the users of the sockets at the loopback addresses among `addresses`.
+fn serving_uids(addresses: &[SocketAddr]) -> io::Result<Vec<u32>> {
+    let is_wanted = |local: SocketAddr| {
+        let mut on_port = addresses.iter().filter(|it| it.ip().is_loopback() && it.port() == local.port());
+        on_port.any(|it| it.ip() == local.ip() || local.ip().is_unspecified())
+    };
+    let tables = match tcp_tables() {
+        Err(error) if error.kind() == ErrorKind::Unsupported => return Ok(Vec::new()),
+        tables => tables?,
+    };
+    let mut uids = Vec::new();
+    for socket in tables.into_iter().flatten() {
+        let socket = socket?;
+        if is_wanted(socket.address) {
+            uids.push(socket.uid);
+            // Listeners come first. The other sockets reveal a server that has closed its listener.
+            if socket.is_listening && addresses == [socket.address] {
+                break;
+            }
+        }
+    }
+    Ok(uids)
+}
