@@ -1,8 +1,11 @@
 //! Records the nodes that this user has started, so that other commands can find them.
 //!
-//! The most recently started node is the default, and `--api` selects an earlier one. The record is a small file in the
-//! user's data directory. It remains after the nodes stop.
+//! The most recently started node is the default, and `--api` selects an earlier one. Each record is a small file in
+//! the user's data directory, and names its machine. It remains after the node stops, unless the node was temporary.
 
+use std::cmp::Reverse;
+use std::fs::{self, DirEntry};
+use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Once;
@@ -10,26 +13,110 @@ use std::sync::Once;
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use mesh30k_config::running::data_home;
+use mesh30k_ledger::types::Hash;
 use serde::{Deserialize, Serialize};
 
+use crate::claim::Claim;
 use crate::exit::{StoppedError, UsageError};
-use crate::files::{read_json, replace};
+use crate::files::{read_if_present, replace};
+use crate::machine::Machine;
 use crate::node_dir::NodeDir;
 use crate::output::note;
 
-const FILE: &str = "joined.json";
-const FILE_BYTES_MAX: u64 = 1 << 16;
-/// Maximum number of recorded nodes besides the default one.
-const EARLIER_MAX: usize = 32;
+/// The directory of the records. The dot keeps it apart from the directories of networks.
+const RECORDS: &str = "joined.d";
+/// Maximum number of recorded permanent nodes of one machine besides the newest.
+const EARLIER_MAX: usize = 96;
+/// The same for the temporary nodes of all machines. The machine of a killed one may never return to delete its record.
+const TEMPORARY_MAX: usize = 256;
 
-/// The contents of [`FILE`].
+/// The record of one node. Each has its own file, so that machines that share a home directory need no lock.
 #[derive(Serialize, Deserialize)]
 struct Record {
     #[serde(flatten)]
-    latest: JoinedNode,
-    /// Newest first.
-    #[serde(default)]
-    earlier: Vec<JoinedNode>,
+    node: JoinedNode,
+    /// A record without a machine applies everywhere.
+    machine: Option<Machine>,
+    /// Higher for a node that was started later.
+    sequence: u64,
+    #[serde(skip)]
+    file: PathBuf,
+}
+
+impl Record {
+    /// Returns the records of all machines, newest first. A user without a home directory has none.
+    fn list() -> Result<Vec<Self>> {
+        let mut records = Vec::new();
+        for file in Self::files()? {
+            records.extend(Self::read(file)?);
+        }
+        records.sort_by_key(|record| Reverse(record.sequence));
+        Ok(records)
+    }
+
+    fn files() -> Result<Vec<PathBuf>> {
+        let Some(dir) = data_home().ok().map(|home| home.join(RECORDS)).filter(|dir| dir.exists()) else {
+            return Ok(Vec::new());
+        };
+        let entries = fs::read_dir(&dir).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        let entries = entries.with_context(|| format!("listing {}", dir.display()))?;
+        Ok(entries.iter().map(DirEntry::path).filter(|file| file.extension().is_some_and(|it| it == "json")).collect())
+    }
+
+    /// Returns `None` if another process has just deleted the file.
+    fn read(file: PathBuf) -> Result<Option<Self>> {
+        let Some(bytes) = read_if_present(&file)? else { return Ok(None) };
+        let record: Self = serde_json::from_slice(&bytes).with_context(|| {
+            format!("{} is not a record of a node; delete it, and run `mesh30k join --dir DIR`", file.display())
+        })?;
+        Ok(Some(Self { file, ..record }))
+    }
+
+    fn is_own(&self) -> bool {
+        self.machine.as_ref().is_none_or(Machine::is_this)
+    }
+
+    /// Returns whether the node's directory is this machine's or may become so. An error shows when the node starts.
+    fn is_within_reach(&self) -> bool {
+        let folder = &self.node.folder;
+        match Claim::of(folder) {
+            Ok(Some(claim)) => claim.machine.is_this() || claim.is_transferable(folder),
+            Ok(None) | Err(_) => self.is_own(),
+        }
+    }
+
+    /// Returns whether this record is of no use once this machine has started `node`.
+    fn is_replaced_by(&self, node: &JoinedNode) -> bool {
+        let has_same_dir = self.node.folder.path() == node.folder.path();
+        if self.is_own() {
+            // A missing directory proves nothing, because each batch job may have a private /tmp.
+            has_same_dir || (self.node.api == node.api && (self.node.is_temporary || !node.is_temporary))
+        } else {
+            // Elsewhere, the same path may be a local directory of each machine.
+            has_same_dir && data_home().is_ok_and(|home| node.folder.path().starts_with(home))
+        }
+    }
+}
+
+/// Returns the records that exceed a limit. `records` begins with the newest.
+fn surplus(records: Vec<Record>) -> impl Iterator<Item = Record> {
+    let (temporary, permanent): (Vec<_>, Vec<_>) = records.into_iter().partition(|record| record.node.is_temporary);
+    let own = permanent.into_iter().filter(Record::is_own);
+    own.skip(EARLIER_MAX).chain(temporary.into_iter().skip(TEMPORARY_MAX))
+}
+
+fn remove_record(file: &Path) -> Result<()> {
+    match fs::remove_file(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.with_context(|| format!("removing {}", file.display())),
+    }
+}
+
+/// Returns the file that records the node in `folder` for this machine.
+fn record_file(folder: &NodeDir) -> Result<PathBuf> {
+    let machine = Machine::this();
+    let id = Hash::of(&serde_json::to_vec(&(machine, folder))?).to_string();
+    Ok(data_home()?.join(RECORDS).join(format!("{}-{id:.16}.json", machine.name)))
 }
 
 /// The data directory and API address of the joined node.
@@ -37,6 +124,9 @@ struct Record {
 pub(crate) struct JoinedNode {
     pub(crate) folder: NodeDir,
     pub(crate) api: SocketAddr,
+    /// Whether the node is a temporary member, whose directory is deleted when it stops.
+    #[serde(default)]
+    pub(crate) is_temporary: bool,
 }
 
 impl JoinedNode {
@@ -76,22 +166,25 @@ impl JoinedNode {
     }
 
     /// Like [`Self::load`], but only warns of an error, for commands that also work without a joined node.
-    fn all() -> impl Iterator<Item = Self> {
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
         static WARNING: Once = Once::new();
         let nodes = Self::load().inspect_err(|error| WARNING.call_once(|| note(format_args!("Warning: {error:#}"))));
         nodes.into_iter().flatten()
     }
 
-    /// Returns the recorded nodes, newest first. A user without a home directory has none.
+    /// Returns this machine's nodes, the default one first.
     fn load() -> Result<Vec<Self>> {
-        let Ok(home) = data_home() else { return Ok(Vec::new()) };
-        let path = home.join(FILE);
-        if !path.exists() {
-            return Ok(Vec::new());
+        let mut records = Record::list()?;
+        records.retain(|it| !it.node.is_temporary || (it.is_own() && it.node.folder.holder().is_some()));
+        // A machine without records may have replaced another one, so it also sees the nodes that it could take over.
+        if records.iter().any(Record::is_own) {
+            records.retain(Record::is_own);
         }
-        let advice = "cannot find your nodes; delete their record, and run `mesh30k join --dir DIR`";
-        let record: Record = read_json(&path, FILE_BYTES_MAX, "a record of the joined node").context(advice)?;
-        Ok(std::iter::once(record.latest).chain(record.earlier).collect())
+        let nodes = records.into_iter().filter(Record::is_within_reach).map(|record| record.node);
+        let (temporary, permanent): (Vec<_>, Vec<_>) = nodes.partition(|node| node.is_temporary);
+        // Tasks end with the node that holds them, so a temporary node does not displace a running one.
+        let is_running = permanent.first().is_some_and(|node| node.folder.holder().is_some());
+        Ok(if is_running { [permanent, temporary] } else { [temporary, permanent] }.concat())
     }
 
     /// Returns `dir` if given, or else the joined node's data directory.
@@ -104,11 +197,21 @@ impl JoinedNode {
 
     /// Makes this node the default. Replaces any entry with the same directory or API address.
     pub(crate) fn announce(&self) -> Result<()> {
-        let home = data_home()?;
-        std::fs::create_dir_all(&home).with_context(|| format!("creating {}", home.display()))?;
-        let others = Self::all().filter(|other| other.api != self.api && other.folder.path() != self.folder.path());
-        let record = Record { latest: self.clone(), earlier: others.take(EARLIER_MAX).collect() };
-        replace(&home.join(FILE), &serde_json::to_string_pretty(&record)?)
+        let dir = data_home()?.join(RECORDS);
+        fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
+        let file = record_file(&self.folder)?;
+        remove_record(&file)?;
+        let earlier = Record::list()?;
+        let sequence = earlier.first().map_or(0, |newest| newest.sequence.saturating_add(1));
+        let record = Record { node: self.clone(), machine: Some(Machine::this().clone()), sequence, file };
+        replace(&record.file, &serde_json::to_string_pretty(&record)?)?;
+        let (replaced, kept): (Vec<_>, Vec<_>) = earlier.into_iter().partition(|other| other.is_replaced_by(self));
+        replaced.into_iter().chain(surplus(kept)).try_for_each(|other| remove_record(&other.file))
+    }
+
+    /// Deletes the record that this machine has written for the node in `folder` since it booted.
+    pub(crate) fn forget(folder: &NodeDir) -> Result<()> {
+        remove_record(&record_file(folder)?)
     }
 
     /// Returns the API address, or an error if the node is stopped. Another network's node may have taken a stopped
@@ -156,5 +259,28 @@ impl NodePlace {
     /// Returns the node's data directory.
     pub(crate) fn folder(&self) -> Result<NodeDir> {
         NodeDir::configured(&self.config_file()?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn record(port: u16, is_temporary: bool) -> Record {
+        let folder = NodeDir::at(Path::new(&format!("/invisible/{port}"))).unwrap();
+        let node = JoinedNode { folder, api: SocketAddr::from(([127, 0, 0, 1], port)), is_temporary };
+        Record { node, machine: None, sequence: 0, file: PathBuf::new() }
+    }
+
+    #[test]
+    fn killed_temporary_nodes_are_bounded_and_displace_no_permanent_one() {
+        let records = (1..=300).map(|port| record(port, true)).chain([record(0, false)]);
+        let ports: Vec<u16> = surplus(records.collect()).map(|old| old.node.api.port()).collect();
+        assert_eq!(ports, Vec::from_iter(257..=300_u16));
+    }
+
+    #[test]
+    fn temporary_node_in_a_private_directory_keeps_its_record() {
+        assert!(!record(1, true).is_replaced_by(&record(2, true).node));
     }
 }

@@ -11,6 +11,7 @@
 //! - `say` translates English sentences into commands.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod claim;
 mod cmd;
 mod confirm;
 mod content;
@@ -21,6 +22,7 @@ mod fetch;
 mod files;
 mod help;
 mod joined;
+mod machine;
 mod member_names;
 mod money_columns;
 mod node_dir;

@@ -52,7 +52,8 @@ impl NodeDir {
         }
     }
 
-    /// Returns `dir` if given, or else the network's default directory under the user's data directory.
+    /// Returns `dir` if given, or else the network's default directory under the user's data directory. Another machine
+    /// may have claimed that one.
     pub(crate) fn of(dir: Option<&Path>, chain: ChainId) -> Result<Self> {
         if let Some(dir) = dir {
             return Self::at(dir);

@@ -75,11 +75,8 @@ class Node:
 
 def find_node() -> Node:
     """Returns the local node, with its owner token."""
-    data = os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share"
-    files = (Path(data, "mesh30k", n) for n in ("testnet.json", "joined.json"))
-    known = (json.loads(f.read_text())["api"] for f in files if f.exists())
     named = os.environ.get("MESH30K_API")
-    for url in [named] if named else known:
+    for url in [named] if named else local_addresses():
         try:
             folder = Node(address_of(url)).get("/v1/owner")["directory"]
         except UNREACHABLE:
@@ -122,6 +119,30 @@ def serving_uids(host: str, port: int) -> set[int]:
                 if local == wanted and row[3] == "0A":
                     return uids
     return uids
+
+
+def local_addresses() -> list[str]:
+    """Returns the API addresses of the local testnet and of this machine's nodes."""
+    data = os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share"
+    testnet = Path(data, "mesh30k/testnet.json")
+    known = [json.loads(testnet.read_text())] if testnet.exists() else []
+    records = []
+    for file in Path(data, "mesh30k/joined.d").glob("*.json"):
+        with suppress(FileNotFoundError):
+            records.append(json.loads(file.read_text()))
+    own = sorted(filter(is_local, records), key=lambda record: -record["sequence"])
+    known += [record for record in own if not record["is_temporary"]][:1]
+    known += [record for record in own if record["is_temporary"]]
+    return [record["api"] for record in known]
+
+
+def is_local(record: dict[str, Any]) -> bool:
+    """Returns whether a node was started here. Machines may share a home directory."""
+    here = {}
+    with suppress(OSError):
+        here["network_namespace"] = os.readlink("/proc/self/ns/net")
+        here["boot_id"] = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+    return all(record["machine"][key] in (None, here[key]) for key in here)
 
 
 def address_of(url: str) -> str:

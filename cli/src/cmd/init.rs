@@ -10,6 +10,7 @@ use mesh30k_runtime::clock::wall_ms;
 
 use super::join::Launch;
 use super::node::NodeArgs;
+use crate::claim;
 use crate::node_dir::NodeDir;
 use crate::render::Output;
 use crate::session::Session;
@@ -39,6 +40,8 @@ impl Init {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let launch = Launch::new(session, &self.node, self.name.clone(), false)?;
         let folder = NodeDir::of(self.node.dir.as_deref(), self.mesh)?;
+        let folder = if self.node.dir.is_some() { folder } else { claim::own_or(folder)? };
+        launch.warn_of_second_node(&folder, self.mesh);
         let genesis = match folder.genesis()? {
             Some(genesis) if genesis.chain == self.mesh && genesis.kind().is_private() => {
                 launch.screen.text(&format!("The mesh {} already exists in {}", self.mesh, folder.path().display()));

@@ -22,10 +22,12 @@ use mesh30k_runtime::clock::wall_ms;
 pub(crate) use self::launch::Launch;
 use self::source::Source;
 use super::node::NodeArgs;
+use crate::claim;
 use crate::diagnosis::checks;
 use crate::exit::UsageError;
 use crate::joined::JoinedNode;
 use crate::node_dir::NodeDir;
+use crate::output::note;
 use crate::render::Output;
 use crate::session::Session;
 
@@ -53,15 +55,25 @@ pub(crate) struct Join {
     /// Run as a bootstrap node, the first contact of new nodes, without hosting agents.
     #[arg(long, conflicts_with = "agents")]
     bootstrap_node: bool,
+    /// Do nothing unless the node in --dir is this machine's.
+    #[arg(long, hide = true, requires = "dir")]
+    if_own: bool,
 }
 
 impl Join {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
+        if let Some(dir) = self.node.dir.as_deref().filter(|_| self.if_own)
+            && !claim::is_served_here(&NodeDir::at(dir)?)?
+        {
+            // After a failure, launchd would restart the service for ever.
+            note(format_args!("This machine has no node in {}, so nothing was started.", dir.display()));
+            return Ok(Output::empty());
+        }
         let launch = Launch::new(session, &self.node, self.name.clone(), self.bootstrap_node)?;
         let (folder, network) = match self.network.as_deref() {
             // The name of a network file may start like a token.
             Some(token) if InvitationToken::is_meant(token) && !Path::new(token).exists() => {
-                invited::apply(&launch, token)?
+                return invited::join(launch, token);
             }
             _ => self.find(&launch)?,
         };
@@ -82,7 +94,8 @@ impl Join {
             let moved = JoinedNode::moved().filter(|_| self.network.is_none() && dir.is_none());
             let source = Source::named(self.network.as_deref()).map_err(|error| moved.unwrap_or(error))?;
             let network = source.read()?;
-            (NodeDir::of(dir, network.genesis().chain)?, network, Some(source))
+            let folder = NodeDir::of(dir, network.genesis().chain)?;
+            (if dir.is_some() { folder } else { claim::own_or(folder)? }, network, Some(source))
         };
         screen.text(&format!("Joining {}", network.genesis().chain));
         folder.check_network(&network)?;
@@ -94,13 +107,18 @@ impl Join {
         }
         screen.pass(&checks::network(&network, known.as_ref() == Some(&network), TimeMs(wall_ms())))?;
         let fingerprint = network.fingerprint();
-        screen.finding(&if known.is_none() && source.is_some_and(|source| source.is_unprotected()) {
+        screen.finding(&if known.is_none() && source.as_ref().is_some_and(Source::is_unprotected) {
             Severity::Warn
                 .of(Kind::Fingerprint, format!("{fingerprint} was downloaded without TLS"))
                 .with_remedy("compare it with the fingerprint that the operators publish")
         } else {
             Severity::Ok.of(Kind::Fingerprint, fingerprint)
         });
-        Ok((folder, network))
+        if source.is_none() || network.genesis().kind().is_private() {
+            return Ok((folder, network));
+        }
+        let own = launch.choose_folder(network.genesis().chain, None)?;
+        own.check_network(&network)?;
+        Ok((own, network))
     }
 }

@@ -33,6 +33,7 @@ use serde_json::json;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use self::recover::Recover;
+use crate::claim::{self, Claim};
 use crate::exit::UsageError;
 use crate::joined::{JoinedNode, NodePlace};
 use crate::node_dir::NodeDir;
@@ -193,7 +194,17 @@ impl Node {
 /// Runs `mesh30k node run`, and makes the node the default of other commands.
 fn run_configured(file: &Path, settings: &[String]) -> Result<Output> {
     let config = layers(Some(file), settings)?.finish()?;
-    let joined = JoinedNode { folder: NodeDir::with_config(&config.node.data_dir, file)?, api: config.api.listen };
+    let joined = JoinedNode {
+        folder: NodeDir::with_config(&config.node.data_dir, file)?,
+        api: config.api.listen,
+        is_temporary: false,
+    };
+    // A node that was set up by hand has no claim.
+    if matches!(Claim::of(&joined.folder), Ok(Some(_)))
+        && let Some(moved) = claim::take(&joined.folder, None)?
+    {
+        note(format_args!("Warning: {moved}"));
+    }
     // A local testnet announces its nodes itself.
     let is_new_default = !config.harness.enabled && joined.api.port() != 0 && joined.folder.holder().is_none();
     if is_new_default && let Err(error) = joined.announce() {

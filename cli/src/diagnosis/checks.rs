@@ -31,6 +31,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Finding> {
     let status = if let Process::Running(status) = &facts.process { Some(&**status) } else { None };
     let ahead_ms = facts.bootstrap.as_deref().and_then(clock_ahead_ms);
     let mut findings = vec![keys(&facts.keys), disk(&facts.disk, status), ports(&facts.ports)];
+    findings.extend(network_file_system(&facts.disk));
     if let Some(probes) = &facts.bootstrap {
         findings.extend(bootstrap(probes, facts.proxy_variable, status.is_some_and(is_connected)));
         findings.push(clock(ahead_ms));
@@ -124,6 +125,15 @@ pub(crate) fn disk(disk: &Disk, status: Option<&Status>) -> Finding {
     severity
         .of(Kind::Disk, format!("only {free} MiB are free in {dir}, and a node needs {needed} MiB"))
         .with_remedy("free up disk space")
+}
+
+/// Warns of a database on a network file system.
+pub(crate) fn network_file_system(disk: &Disk) -> Option<Finding> {
+    let kind = disk.network_type?;
+    let dir = disk.dir.display();
+    let cause = format!("the database is on a network file system ({kind}), where an outage can stall or damage it");
+    let remedy = format!("stop the node, move {dir} to a local disk, and run `mesh30k join --dir NEW`");
+    Some(Severity::Warn.of(Kind::Disk, cause).with_remedy(remedy))
 }
 
 pub(crate) fn ports(ports: &[Port]) -> Finding {

@@ -88,6 +88,8 @@ pub(crate) struct Disk {
     pub(crate) dir: PathBuf,
     pub(crate) free_bytes: u64,
     pub(crate) limits: DiskLimits,
+    /// The type of the file system, if it is known to be a network file system.
+    pub(crate) network_type: Option<&'static str>,
 }
 
 impl Disk {
@@ -96,7 +98,11 @@ impl Disk {
         let nearest = dir.ancestors().find(|dir| dir.exists()).unwrap_or(Path::new("."));
         let reading = mesh30k_chain::disk::read(nearest)
             .with_context(|| format!("checking free space in {}", nearest.display()))?;
-        Ok(Self { dir, free_bytes: reading.free_bytes, limits: config.node.disk_limits() })
+        let network_type = match mesh30k_platform::mounts::network_file_system(&dir.join("db")) {
+            Err(error) if matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::NotFound) => None,
+            found => found.with_context(|| format!("checking the file system of {}", dir.display()))?,
+        };
+        Ok(Self { dir, free_bytes: reading.free_bytes, limits: config.node.disk_limits(), network_type })
     }
 }
 

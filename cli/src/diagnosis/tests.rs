@@ -30,7 +30,7 @@ fn facts(change: impl FnOnce(&mut Status)) -> Facts {
     let limits = DiskLimits { read_only_bytes: 256 << 20, resume_bytes: 384 << 20 };
     Facts {
         keys: Keys { account: Ok(AccountId([1; 20])), exposed: None },
-        disk: Disk { dir: "/data".into(), free_bytes: 1 << 30, limits },
+        disk: Disk { dir: "/data".into(), free_bytes: 1 << 30, limits, network_type: None },
         ports: Vec::new(),
         proxy_variable: None,
         bootstrap: probes(&[Ok(Some(3))]),

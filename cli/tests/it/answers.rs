@@ -86,11 +86,13 @@ fn default_key_belongs_to_addressed_node() {
     };
     let [first, last, remote] = [1, 2, 3].map(start);
     let (earlier, _first_lock) = join(1, &first);
-    let (mut record, last_lock) = join(2, &last);
-    record["earlier"] = json!([earlier]);
-    let data_home = home.path().join(".local/share/mesh30k");
-    fs::create_dir_all(&data_home).unwrap();
-    fs::write(data_home.join("joined.json"), record.to_string()).unwrap();
+    let (latest, last_lock) = join(2, &last);
+    let records = home.path().join(".local/share/mesh30k/joined.d");
+    fs::create_dir_all(&records).unwrap();
+    for (sequence, mut record) in [earlier, latest].into_iter().enumerate() {
+        record["sequence"] = json!(sequence);
+        fs::write(records.join(format!("{sequence}.json")), record.to_string()).unwrap();
+    }
 
     let claim = |node: &FakeNode| {
         let (code, _, errors) =
@@ -106,7 +108,7 @@ fn default_key_belongs_to_addressed_node() {
     drop(last_lock);
     assert_eq!(claim(&last), None, "another node may have taken a stopped node's port");
 
-    fs::write(data_home.join("joined.json"), "{").unwrap();
+    fs::write(records.join("1.json"), "{").unwrap();
     let (code, _, errors) = exit_and_output(&mesh30k(home.path(), &["task", "list"]).output().unwrap());
-    assert!(code == Some(1) && errors.contains("joined.json is not a record"), "{errors}");
+    assert!(code == Some(1) && errors.contains("1.json is not a record"), "{errors}");
 }

@@ -30,6 +30,7 @@ mod native;
 mod netns;
 mod operations;
 mod plans;
+mod pool;
 mod private;
 mod python_jobs;
 mod reports;

@@ -17,26 +17,33 @@ use mesh30k_runtime::clock::wall_ms;
 use super::launch::{Launch, Newcomer};
 use crate::exit::{RefusedError, UsageError};
 use crate::node_dir::NodeDir;
+use crate::render::Output;
 
 /// Pause between attempts while no member can admit this machine.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// Makes this machine a member of the token's mesh, unless it is one. Returns its directory, and a network file with
-/// the token's addresses.
-pub(super) fn apply(launch: &Launch<'_>, token: &str) -> Result<(NodeDir, NetworkFile)> {
+/// Makes this machine a member of the token's mesh, unless it is one, and runs its node.
+pub(super) fn join(launch: Launch<'_>, token: &str) -> Result<Output> {
     let token: InvitationToken = token.parse().map_err(|error| UsageError(format!("{error}")))?;
-    let folder = NodeDir::of(launch.node.dir.as_deref(), token.context.chain)?;
-    launch.screen.text(&format!("Joining {}", token.context.chain));
+    let chain = token.context.chain;
+    launch.screen.text(&format!("Joining {chain}"));
+    let folder = launch.choose_folder(chain, Some(token.secret_key().public()))?;
+    let network = apply(&launch, &folder, &token)?;
+    launch.run(folder, &network)
+}
+
+/// Gets the node in `folder` admitted, unless it is a member. Returns a network file with the token's addresses.
+fn apply(launch: &Launch<'_>, folder: &NodeDir, token: &InvitationToken) -> Result<NetworkFile> {
     let known = folder.genesis()?;
     if let Some(other) = known.as_ref().filter(|genesis| genesis.context() != token.context) {
         bail!(folder.other_network(other));
     }
     let genesis = match known {
         Some(genesis) if folder.holder().is_some() => genesis,
-        known => wait_for_admission(launch, &folder, &token, known)?,
+        known => wait_for_admission(launch, folder, token, known)?,
     };
     let members = BootstrapNode { name: "members".to_owned(), addresses: token.addresses().collect() };
-    Ok((folder, NetworkFile::new(NetworkDescription::of(genesis, vec![members]))?))
+    Ok(NetworkFile::new(NetworkDescription::of(genesis, vec![members]))?)
 }
 
 /// Applies until a member decides or the token expires. `known` is the saved genesis if this machine has joined before.
@@ -98,6 +105,7 @@ fn wait_for_admission(
 
 fn apply_once(launch: &Launch<'_>, folder: &NodeDir, token: &InvitationToken) -> Result<Admission> {
     let newcomer = launch.newcomer(folder)?;
+    launch.claim(folder, Some(token.secret_key().public()))?;
     let Newcomer { identity, registration, .. } = &newcomer;
     let account_key = identity.account().public();
     let account = KeyPolicy::single(account_key).account();

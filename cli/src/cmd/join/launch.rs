@@ -11,17 +11,20 @@ use mesh30k_config::{Config, Layers, NetworkFile, Origin};
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::features::topology::NodeRegistration;
 use mesh30k_ledger::key_policy::KeyPolicy;
-use mesh30k_ledger::types::{Hash, MemberName};
+use mesh30k_ledger::keys::PublicKey;
+use mesh30k_ledger::types::{ChainId, Hash, MemberName};
 
 use super::consent;
 use super::region::RegionChoice;
 use super::reporter::ProgressReporter;
 use super::screen::Screen;
+use crate::claim;
 use crate::cmd::node::{self, NodeArgs};
 use crate::diagnosis::checks;
 use crate::diagnosis::facts::{Disk, Keys, Port};
 use crate::exit::UsageError;
 use crate::joined::JoinedNode;
+use crate::machine::Machine;
 use crate::node_dir::NodeDir;
 use crate::output::sentence;
 use crate::render::Output;
@@ -41,6 +44,8 @@ pub(crate) struct Launch<'a> {
     /// The name with which this machine enters a private mesh.
     pub(crate) name: MemberName,
     is_bootstrap_node: bool,
+    /// Whether the node joins as a temporary member.
+    pub(super) is_temporary: bool,
     pub(crate) screen: Screen,
 }
 
@@ -59,16 +64,52 @@ impl<'a> Launch<'a> {
         name: Option<MemberName>,
         is_bootstrap_node: bool,
     ) -> Result<Self> {
-        let host = || MemberName::from_hostname(&rustix::system::uname().nodename().to_string_lossy());
-        let name = name.unwrap_or_else(host);
+        let name = name.unwrap_or_else(|| Machine::this().name.clone());
         let screen = Screen::open()?;
-        Ok(Self { session, node, name, is_bootstrap_node, screen })
+        Ok(Self { session, node, name, is_bootstrap_node, is_temporary: false, screen })
+    }
+
+    /// Returns the directory in which this machine joins a network: --dir, or else one of its own.
+    pub(super) fn choose_folder(&self, chain: ChainId, invitation: Option<PublicKey>) -> Result<NodeDir> {
+        let usual = NodeDir::of(self.node.dir.as_deref(), chain)?;
+        if self.node.dir.is_some() {
+            return Ok(usual);
+        }
+        // Invalid flags must leave no directory behind.
+        self.node.over(node::with_environment(Layers::new())?)?;
+        let (folder, finding) = claim::choose(&usual, invitation)?;
+        finding.inspect(|finding| self.screen.finding(finding));
+        self.warn_of_second_node(&folder, chain);
+        Ok(folder)
+    }
+
+    /// Warns if a node is about to be created in `folder`, although this machine has one of that network elsewhere.
+    pub(crate) fn warn_of_second_node(&self, folder: &NodeDir, chain: ChainId) {
+        let is_namesake = |other: &JoinedNode| {
+            matches!(other.folder.genesis(), Ok(Some(genesis)) if genesis.chain == chain)
+                && matches!(claim::Claim::of(&other.folder), Ok(Some(claim)) if claim.machine.is_this())
+        };
+        if self.node.dir.is_none()
+            && !folder.config_file().exists()
+            && let Some(other) = JoinedNode::all().filter(|other| !other.is_temporary).find(is_namesake)
+        {
+            let cause = format!("this machine already has a node of {chain}, and this command creates another one");
+            let remedy = format!("to start the existing one, run `{}`", other.folder.start_command());
+            self.screen.finding(&Severity::Warn.of(Kind::Node, cause).with_remedy(remedy));
+        }
+    }
+
+    /// Claims `folder` for this machine.
+    pub(super) fn claim(&self, folder: &NodeDir, invitation: Option<PublicKey>) -> Result<()> {
+        claim::take(folder, invitation)?.inspect(|moved| self.screen.finding(moved));
+        Ok(())
     }
 
     /// Creates the keys in `folder`, unless an earlier attempt has. Invalid flags fail here, before an invitation is used.
     pub(crate) fn newcomer(&self, folder: &NodeDir) -> Result<Newcomer> {
         let layers = self.node.over(node::with_environment(Layers::new())?)?;
         let region = RegionChoice::of(&layers)?.region;
+        self.claim(folder, None)?;
         let data = DataDir::open(folder.path())?;
         let identity = NodeIdentity::load_or_create(&data.keys())?;
         let registration = NodeRegistration {
@@ -85,6 +126,7 @@ impl<'a> Launch<'a> {
     /// Saves the settings, and runs the node until Ctrl-C. Does nothing if the node is already running.
     pub(crate) fn run(&self, folder: NodeDir, network: &NetworkFile) -> Result<Output> {
         let screen = &self.screen;
+        claim::check(&folder)?;
         if let Some(pid) = folder.holder() {
             let running = format!("already running as pid {pid}");
             let outcome = if self.changes_settings(&folder, network)? {
@@ -99,35 +141,54 @@ impl<'a> Launch<'a> {
         }
         let settings = self.settings(&folder, network)?;
         let config = self.config(&folder, settings.clone())?;
-        screen.pass(&checks::disk(&Disk::inspect(&config)?, None))?;
+        let disk = Disk::inspect(&config)?;
+        screen.pass(&checks::disk(&disk, None))?;
+        if let Some(warning) = checks::network_file_system(&disk) {
+            let remedy = "next time, set TMPDIR or --dir to a directory on a local disk";
+            screen.finding(&if self.is_temporary { warning.with_remedy(remedy) } else { warning });
+        }
         screen.pass(&checks::ports(&Port::inspect(&config, false)))?;
+        self.claim(&folder, None)?;
         let account = KeyPolicy::single(folder.write(network, &settings)?.account().public()).account();
         screen.pass(&checks::keys(&Keys::inspect(&config)))?;
-        if self.session.has_testnet() {
-            let api = config.api.listen;
-            let cause = "other commands use the local testnet";
-            let remedy = format!("for this node, pass --api http://{api}");
-            screen.finding(&Severity::Warn.of(Kind::Node, cause).with_remedy(remedy));
-        } else if let Some(JoinedNode { folder: other, api }) = JoinedNode::running().next() {
-            let other = other.path().display();
-            let cause = "other commands now use this node";
-            let remedy = format!("for the one in {other}, pass --api http://{api}");
-            screen.finding(&Severity::Warn.of(Kind::Node, cause).with_remedy(remedy));
-        }
-        let announced = JoinedNode { folder: folder.clone(), api: config.api.listen }.announce();
-        if let Err(error) = &announced {
-            let cause = format!("other commands cannot discover this node ({})", sentence(error));
-            let remedy = "pass --api to them";
-            screen.finding(&Severity::Warn.of(Kind::Node, cause).with_remedy(remedy));
-        }
-        let is_default_node = announced.is_ok() && !self.session.uses_other_node();
-        let reporter =
-            ProgressReporter { screen: screen.clone(), config: config.clone(), folder, account, is_default_node };
+        let joined = JoinedNode { folder: folder.clone(), api: config.api.listen, is_temporary: self.is_temporary };
+        let is_default_node = self.announce(&joined);
+        let reporter = ProgressReporter {
+            screen: screen.clone(),
+            config: config.clone(),
+            folder,
+            account,
+            is_default_node,
+            is_temporary: self.is_temporary,
+        };
         // The thread is detached, so that Ctrl-C does not wait for a running diagnosis.
         thread::Builder::new().name("reporter".into()).spawn(move || reporter.run()).context("starting a thread")?;
         node::run(&config, Arc::new(|_| {}))?;
-        screen.text("\nStopped. Run `mesh30k join` to resume.");
+        let next = if self.is_temporary { "`mesh30k join TOKEN` to join again" } else { "`mesh30k join` to resume" };
+        screen.text(&format!("\nStopped. Run {next}."));
         Ok(Output::empty())
+    }
+
+    /// Records the node for other commands, and returns whether they use it by default.
+    fn announce(&self, joined: &JoinedNode) -> bool {
+        let warn =
+            |cause: &str, remedy: &str| self.screen.finding(&Severity::Warn.of(Kind::Node, cause).with_remedy(remedy));
+        let running = JoinedNode::running().next();
+        let is_second_choice = self.is_temporary && running.as_ref().is_some_and(|other| !other.is_temporary);
+        let select_this = format!("for this node, pass --api http://{}", joined.api);
+        if self.session.has_testnet() {
+            warn("other commands use the local testnet", &select_this);
+        } else if is_second_choice {
+            warn("other commands use this machine's permanent node", &select_this);
+        } else if let Some(JoinedNode { folder, api, .. }) = running {
+            let select_other = format!("for the one in {}, pass --api http://{api}", folder.path().display());
+            warn("other commands now use this node", &select_other);
+        }
+        if let Err(error) = joined.announce() {
+            warn(&format!("other commands cannot discover this node ({})", sentence(&error)), "pass --api to them");
+            return false;
+        }
+        !is_second_choice && !self.session.uses_other_node()
     }
 
     /// Returns whether the flags differ from the saved settings.

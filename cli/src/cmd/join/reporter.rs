@@ -34,6 +34,7 @@ pub(super) struct ProgressReporter {
     pub(super) account: AccountId,
     /// Whether other commands use this node by default, without `--api`.
     pub(super) is_default_node: bool,
+    pub(super) is_temporary: bool,
 }
 
 impl ProgressReporter {

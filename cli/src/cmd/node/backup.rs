@@ -26,6 +26,7 @@ use serde_json::json;
 
 use super::{keys_of, layers};
 
+use crate::claim;
 use crate::diagnosis::facts::client;
 use crate::exit::{RefusedError, UsageError};
 use crate::files::{create_bytes, read_if_present};
@@ -135,6 +136,8 @@ pub(super) fn restore(backup: &Path, dir: Option<&Path>) -> Result<Output> {
     let genesis: Genesis = serde_json::from_str(genesis.trim_start_matches('\u{feff}'))?;
     let folder = NodeDir::of(dir, genesis.chain)?;
     write_all(folder.path(), &files)?;
+    // Otherwise the next machine that joins from this home directory would adopt the node.
+    claim::take(&folder, None)?;
     if genesis.kind().is_private() {
         note(NO_LEDGER);
     }

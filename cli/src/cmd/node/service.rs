@@ -18,6 +18,7 @@ use serde_json::json;
 
 use self::manager::Manager;
 use self::unit::Unit;
+use crate::claim;
 use crate::exit::UsageError;
 use crate::files::{read_if_present, replace};
 use crate::joined::JoinedNode;
@@ -93,11 +94,19 @@ fn describe(folder: &NodeDir) -> Result<Unit> {
 fn install(manager: &Manager, folder: &NodeDir) -> Result<()> {
     let text = manager.render(&describe(folder)?);
     let dir = folder.path().display();
+    // The pid in another machine's lock file would name an unrelated process here.
+    claim::check(folder)?;
+    let is_temporary = JoinedNode::running().any(|node| node.is_temporary && node.folder.holder() == folder.holder());
+    let advice = "a temporary member cannot become a service; let the machine run `mesh30k join TOKEN` at boot";
+    ensure!(!is_temporary, UsageError(advice.into()));
     let owner = fs::metadata(folder.path())?.uid();
     let advice = format!("{dir} belongs to the user with id {owner}; run this command as that user, without sudo");
     ensure!(owner == geteuid().as_raw(), UsageError(advice));
     let client = ApiClient::new(&Layers::new().file(&folder.config_file())?.finish()?.api.listen.to_string());
     manager.check_available(folder.path())?;
+    if let Some(moved) = claim::take(folder, None)? {
+        note(format_args!("Warning: {moved}"));
+    }
 
     let previous = read_if_present(manager.file())?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     if let Err(error) = manager.add(&text) {

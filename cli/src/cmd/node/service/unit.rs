@@ -15,7 +15,7 @@ const OPEN_FILES_MAX: u32 = 16_384;
 /// Maximum number of characters that a service's name takes from the name of the data directory.
 const NAME_CHARS_MAX: usize = 32;
 
-/// What a service runs: `PROGRAM join --dir DIR`.
+/// What a service runs: `PROGRAM join --if-own --dir DIR`.
 pub(super) struct Unit {
     pub(super) program: String,
     pub(super) dir: String,
@@ -52,7 +52,7 @@ impl Unit {
 Description=mesh30k node ({name})
 {order}
 [Service]
-ExecStart={program} join --dir {dir}
+ExecStart={program} join --if-own --dir {dir}
 {environment}Restart=on-failure
 RestartSec={RESTART_DELAY_S}
 # A restart cannot fix a usage error, or a refusal such as the removal of this member.
@@ -85,7 +85,9 @@ WantedBy={target}
 <dict>
   <key>Label</key><string>{name}</string>
   <key>ProgramArguments</key>
-  <array><string>{program}</string><string>join</string><string>--dir</string><string>{dir}</string></array>
+  <array>
+    <string>{program}</string><string>join</string><string>--if-own</string><string>--dir</string><string>{dir}</string>
+  </array>
   <key>EnvironmentVariables</key>
   <dict>
 {environment}  </dict>
@@ -132,7 +134,7 @@ mod tests {
         let unit = unit("/a \"b\"/50%/$HOME\\<&\n");
         let systemd = unit.systemd("name", false);
         for expected in [
-            r#"ExecStart="/my bin/mesh30k" join --dir "/a \"b\"/50%%/$$HOME\\<&\x0a""#,
+            r#"ExecStart="/my bin/mesh30k" join --if-own --dir "/a \"b\"/50%%/$$HOME\\<&\x0a""#,
             r#"Environment="HOME=/a \"b\"/50%%/$HOME\\<&\x0a""#,
             "RestartPreventExitStatus=2 4",
             "Delegate=yes",
