@@ -37,7 +37,7 @@ mod view;
 pub use enforcement::{Confinement, Enforcement};
 pub use environment::{Environments, Prefix, Resolved};
 pub use gpu::{Gpu, GpuVendor};
-pub use logs::Logs;
+pub use logs::{Logs, TAIL_BYTES_MAX, Tail, Tails};
 pub use protocol::NativeExecution;
 pub use runner::{NativeRun, Runner, RunnerSettings};
 

@@ -1,4 +1,4 @@
-//! Live access to the stdout and stderr of a running part.
+//! Access to the stdout and stderr of a part that is running, or that has stopped without an output archive.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom};
@@ -8,28 +8,122 @@ use tokio::sync::watch;
 
 use crate::part_dir::PartDir;
 
+/// Maximum size of a [`Tail`], in bytes.
+pub const TAIL_BYTES_MAX: usize = 16 << 10;
+
 /// The logs of one run. They are empty before it starts, and again after it has moved them into its output archive.
 #[derive(Clone, Debug, Default)]
-pub struct Logs(watch::Sender<Option<PartDir>>);
+pub struct Logs(watch::Sender<Source>);
+
+#[derive(Clone, Debug, Default)]
+enum Source {
+    #[default]
+    Empty,
+    Live(PartDir),
+    Stopped(Tails),
+}
+
+/// The end of one stream.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tail {
+    /// Number of earlier bytes.
+    pub offset: u64,
+    pub bytes: Vec<u8>,
+}
+
+/// The ends of both streams.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tails {
+    pub stdout: Tail,
+    pub stderr: Tail,
+}
+
+/// Saves the tails when it is dropped.
+struct SaveTails<'a>(&'a Logs);
 
 impl Logs {
-    pub(crate) fn attach(&self, dir: PartDir) {
-        self.0.send_replace(Some(dir));
+    /// Serves the logs in `dir` while `run` is in progress. If this future is dropped, it keeps their tails.
+    pub(crate) async fn follow<T>(&self, dir: PartDir, run: impl Future<Output = T>) -> T {
+        self.0.send_replace(Source::Live(dir));
+        let run = std::pin::pin!(run);
+        // Dropping `run` makes the helper remove the directory. The guard is declared later, so it is dropped first.
+        let _save = SaveTails(self);
+        let outcome = run.await;
+        self.0.send_replace(Source::Empty);
+        outcome
     }
 
-    /// Returns up to `max_bytes` of a stream, starting at `offset`.
+    /// Returns up to `max_bytes` of a running part's stream, starting at `offset`.
     ///
     /// # Errors
     /// Fails if the log exists but cannot be read.
     pub fn read(&self, stream: LogStream, offset: u64, max_bytes: usize) -> io::Result<Vec<u8>> {
-        let mut bytes = Vec::new();
-        let Some(dir) = self.0.borrow().clone() else { return Ok(bytes) };
-        let mut file = match File::open(dir.log(stream)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(bytes),
-            opened => opened?,
-        };
-        file.seek(SeekFrom::Start(offset.min(file.metadata()?.len())))?;
-        file.take(max_bytes as u64).read_to_end(&mut bytes)?;
-        Ok(bytes)
+        let Source::Live(dir) = self.0.borrow().clone() else { return Ok(Vec::new()) };
+        Ok(read_from(&dir, stream, |length| offset.min(length), max_bytes)?.bytes)
+    }
+
+    /// Returns the ends of the streams of a running or stopped part.
+    ///
+    /// # Errors
+    /// Fails if a log exists but cannot be read.
+    pub fn tails(&self) -> io::Result<Option<Tails>> {
+        let Source::Live(dir) = self.0.borrow().clone() else { return Ok(self.saved_tails()) };
+        let start = |length: u64| length.saturating_sub(TAIL_BYTES_MAX as u64);
+        let stdout = read_from(&dir, LogStream::Stdout, start, TAIL_BYTES_MAX)?;
+        let stderr = read_from(&dir, LogStream::Stderr, start, TAIL_BYTES_MAX)?;
+        // The part may have been stopped, and its files removed, during the reads.
+        Ok(self.saved_tails().or(Some(Tails { stdout, stderr })))
+    }
+
+    /// Returns the ends of the streams of a stopped part. It performs no I/O.
+    #[must_use]
+    pub fn saved_tails(&self) -> Option<Tails> {
+        if let Source::Stopped(tails) = &*self.0.borrow() { Some(tails.clone()) } else { None }
+    }
+}
+
+impl Drop for SaveTails<'_> {
+    // A drop cannot wait for another thread, so this blocks for two small reads.
+    fn drop(&mut self) {
+        let Self(logs) = self;
+        match logs.tails() {
+            Ok(tails) => drop(logs.0.send_replace(tails.map_or(Source::Empty, Source::Stopped))),
+            Err(error) => tracing::warn!(rate_limited = true, %error, "cannot keep the logs of a stopped job"),
+        }
+    }
+}
+
+/// Reads a stream from the offset that `start` chooses for its length.
+fn read_from(dir: &PartDir, stream: LogStream, start: impl Fn(u64) -> u64, max_bytes: usize) -> io::Result<Tail> {
+    let mut file = match File::open(dir.log(stream)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Tail::default()),
+        opened => opened?,
+    };
+    let offset = file.seek(SeekFrom::Start(start(file.metadata()?.len())))?;
+    let mut bytes = Vec::new();
+    file.take(max_bytes as u64).read_to_end(&mut bytes)?;
+    Ok(Tail { offset, bytes })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    #[test]
+    fn tails_are_saved_before_a_dropped_run_removes_its_files() {
+        let temp = tempfile::tempdir().unwrap();
+        let dir = PartDir(temp.path().to_owned());
+        std::fs::write(dir.log(LogStream::Stderr), vec![b'e'; TAIL_BYTES_MAX + 3]).unwrap();
+        let logs = Logs::default();
+        let mut run = Box::pin(logs.follow(dir, async move {
+            let _removed_on_drop = temp;
+            std::future::pending::<()>().await;
+        }));
+        assert!(run.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        drop(run);
+        let stderr = Tail { offset: 3, bytes: vec![b'e'; TAIL_BYTES_MAX] };
+        assert_eq!(logs.saved_tails(), Some(Tails { stdout: Tail::default(), stderr }));
     }
 }

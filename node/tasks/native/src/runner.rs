@@ -263,8 +263,8 @@ impl Runner {
             time_ms: run.job.resources.time_ms,
             written_bytes: run.job.resources.output_bytes.into_iter().chain(run.scratch_bytes).min(),
         };
-        run.logs.attach(PartDir(launch.dir.to_path_buf()));
-        self.0.helpers.run(launch, run.suspended).await
+        let dir = PartDir(launch.dir.to_path_buf());
+        run.logs.follow(dir, self.0.helpers.run(launch, run.suspended)).await
     }
 
     pub(crate) async fn run_tool(&self, tool: Tool) -> Result<ToolOutput, Failure> {
