@@ -89,12 +89,14 @@ impl ExitCode {
     /// A command that exits with a program's code uses [`Self::MeshFailed`] instead, because programs use these codes too.
     pub(crate) const fn of_failure(code: FailureCode) -> Self {
         use FailureCode::{
-            Absent, Blocked, Budget, Busy, Declined, Exited, Failed, Forbidden, Frozen, Incomplete, Internal, Invalid,
-            LimitReached, NotFound, TimedOut, Unavailable,
+            Absent, Blocked, Budget, Busy, Declined, Draining, Exited, Failed, Forbidden, Frozen, Incomplete, Internal,
+            Invalid, LimitReached, NotFound, Preempted, TimedOut, Unavailable,
         };
         match code {
-            Busy | Absent | Declined | Frozen | Forbidden | NotFound | Budget | LimitReached | Invalid => Self::Refused,
-            Unavailable | Failed | Internal | TimedOut | Incomplete | Exited | Blocked => Self::Failed,
+            Busy | Absent | Draining | Declined | Frozen | Forbidden | NotFound | Budget | LimitReached | Invalid => {
+                Self::Refused
+            }
+            Unavailable | Preempted | Failed | Internal | TimedOut | Incomplete | Exited | Blocked => Self::Failed,
         }
     }
 

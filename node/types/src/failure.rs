@@ -109,6 +109,8 @@ codes! {
     Invalid, invalid, Never, "The request, the program or the input is invalid, so the work would fail on every host.";
     Exited, exited, Never, "The program crashed or exited with a non-zero code.";
     Blocked, blocked, Never, "An output check blocked the answer.";
+    Draining, draining, Later, "The host takes no new work until its owner resumes it. The work has not started.";
+    Preempted, preempted, Later, "The host's owner has stopped the work. This does not count as a failed run.";
 }
 
 impl Failure {
@@ -143,15 +145,14 @@ impl Failure {
     #[must_use]
     pub fn claimed_by_peer(self, is_frozen: bool) -> Self {
         use FailureCode::{
-            Absent, Blocked, Budget, Busy, Declined, Exited, Failed, Forbidden, Frozen, Incomplete, Internal, Invalid,
-            LimitReached, NotFound, TimedOut, Unavailable,
+            Absent, Blocked, Budget, Busy, Declined, Draining, Exited, Failed, Forbidden, Frozen, Incomplete, Internal,
+            Invalid, LimitReached, NotFound, Preempted, TimedOut, Unavailable,
         };
         let code = match self.code {
             Frozen if !is_frozen => Unavailable,
             Internal | NotFound | Budget | LimitReached | TimedOut | Incomplete => Failed,
-            Busy | Absent | Unavailable | Declined | Failed | Frozen | Forbidden | Invalid | Exited | Blocked => {
-                self.code
-            }
+            Busy | Absent | Unavailable | Declined | Failed | Frozen | Forbidden | Invalid | Exited | Blocked
+            | Draining | Preempted => self.code,
         };
         let printable = self.detail.chars().filter(|letter| !letter.is_control() || *letter == '\n');
         let detail = printable.take(PEER_DETAIL_CHARS_MAX).collect();
@@ -163,7 +164,7 @@ impl FailureCode {
     /// Returns whether the work has certainly had no effect, so that even an at-most-once call may be sent again.
     #[must_use]
     pub const fn has_not_started(self) -> bool {
-        matches!(self, Self::Busy | Self::Absent)
+        matches!(self, Self::Busy | Self::Absent | Self::Draining)
     }
 
     /// Classifies the ledger's rejection of a payment.

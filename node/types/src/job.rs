@@ -1,6 +1,7 @@
 //! Sandboxed jobs: deterministic functions from files to files.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::encode;
@@ -28,7 +29,7 @@ pub const TEMP_DIR: &str = "/tmp";
 /// One run of a WASI preview 1 command. The same job gives the same output and uses the same fuel on every host.
 ///
 /// The program's clock follows its fuel, and its random numbers follow from [`Job::hash`].
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+#[derive(Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Job {
     /// The [`ENGINE_VERSION`] of the requester.
     pub engine: u32,
@@ -94,6 +95,22 @@ pub enum JobError {
     LockTooLarge(u64),
     #[error("the name of the environment's platform is too long; use a name such as linux-64")]
     Platform,
+}
+
+/// Omits the values of the variables, which may be secrets.
+impl fmt::Debug for Job {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("Job")
+            .field("engine", &self.engine)
+            .field("module", &self.module)
+            .field("args", &self.args)
+            .field("env", &self.env.keys())
+            .field("stdin", &self.stdin)
+            .field("mounts", &self.mounts)
+            .field("limits", &self.limits)
+            .finish()
+    }
 }
 
 impl Job {

@@ -20,7 +20,7 @@ pub const ENVIRONMENT_BYTES_MAX: u64 = 4 << 20;
 const PLATFORM_BYTES_MAX: usize = 32;
 
 /// One run of a native program in a fresh working directory. The files that it leaves in `out/` are its output.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+#[derive(Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct NativeJob {
     /// The command line. A command without a slash is looked up in the environment, and then on the host.
     pub args: Vec<String>,
@@ -88,6 +88,22 @@ pub struct Requirements {
     pub environment: Option<Environment>,
     pub resources: ResourceRequest,
     pub needs_network: bool,
+}
+
+/// Omits the values of the variables, which may be secrets.
+impl fmt::Debug for NativeJob {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("NativeJob")
+            .field("args", &self.args)
+            .field("env", &self.env.keys())
+            .field("stdin", &self.stdin)
+            .field("mounts", &self.mounts)
+            .field("environment", &self.environment)
+            .field("resources", &self.resources)
+            .field("needs_network", &self.needs_network)
+            .finish()
+    }
 }
 
 impl NativeJob {

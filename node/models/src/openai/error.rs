@@ -119,7 +119,7 @@ impl From<Failure> for OpenAiError {
             Code::Forbidden | Code::Frozen | Code::Declined => (StatusCode::FORBIDDEN, "permission_denied", false),
             Code::Budget | Code::LimitReached => (StatusCode::TOO_MANY_REQUESTS, "insufficient_quota", false),
             Code::Busy => (StatusCode::TOO_MANY_REQUESTS, "rate_limit_exceeded", true),
-            Code::Absent | Code::Unavailable | Code::Failed | Code::Internal => {
+            Code::Absent | Code::Draining | Code::Preempted | Code::Unavailable | Code::Failed | Code::Internal => {
                 (StatusCode::SERVICE_UNAVAILABLE, "model_unavailable", true)
             }
             Code::Incomplete | Code::TimedOut => (StatusCode::BAD_GATEWAY, "answer_failed", false),

@@ -1,0 +1,47 @@
+//! The user for whom a task runs.
+
+use std::fmt::Display;
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::types::NodeId;
+use mesh30k_types::agent_name::AgentName;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A node's owner, or the holder of one of its named tokens. In a private mesh, each person gets one fair share.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
+pub struct Person {
+    pub node: NodeId,
+    /// The name of the token. The node's owner has none.
+    pub token: Option<AgentName>,
+}
+
+impl Person {
+    /// Returns `member` for the owner of that member's node, and otherwise `token@member`.
+    #[must_use]
+    pub fn label(&self, member_name: impl Display) -> String {
+        match self.token {
+            Some(token) => format!("{token}@{member_name}"),
+            None => member_name.to_string(),
+        }
+    }
+}
+
+impl From<NodeId> for Person {
+    fn from(node: NodeId) -> Self {
+        Self { node, token: None }
+    }
+}
