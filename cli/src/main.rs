@@ -120,6 +120,8 @@ enum Command {
     Gov(cmd::gov::Gov),
     /// Pause all activity in a scope immediately (emergency stop).
     ///
+    /// Jobs are paused, and continue after the thaw. Calls to attached agents are ended, and sent again after the thaw.
+    ///
     /// This works in a private mesh and on a public network. To resume, run `mesh30k thaw`.
     Freeze(cmd::freeze::Freeze),
     /// End a freeze early.

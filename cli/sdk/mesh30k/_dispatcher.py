@@ -188,7 +188,7 @@ class Dispatcher:
                 self._deliver_page(batch, rows, {})
                 continue
             status = self._client.get(task)
-            if status["state"] == "running":
+            if status["state"] in ("queued", "running"):
                 self._report_wait(status["reason"])
                 continue
             # A part may have ended since the last poll, and a retry or a crash of the node may have shifted the list.

@@ -197,7 +197,8 @@ impl Fetch {
 impl Retry {
     fn run(&self, session: &Session) -> Result<u8> {
         let (client, task) = self.fetch.task.find(session)?;
-        let mut request = RetryRequest { max_cost_uftns: self.max_cost, mandate: None, failed: self.failed };
+        let secrets = job_args::read_secrets(task.secret_names.clone())?;
+        let mut request = RetryRequest { max_cost_uftns: self.max_cost, mandate: None, failed: self.failed, secrets };
         if let Some(key) = &self.key {
             let default = Uftns(MAX_COST_DEFAULT.0.saturating_add(task.bill.cost_uftns.0));
             request.mandate = payer::mandate(&session.wallet(key)?, task.id, self.max_cost.unwrap_or(default))?;
@@ -238,7 +239,7 @@ fn cancel(session: &Session, task: &TaskId) -> Result<Output> {
 
 fn prove(session: &Session, task: &TaskId) -> Result<Output> {
     let (client, task) = task.find(session)?;
-    if task.state == TaskState::Running {
+    if !task.state.has_ended() {
         note("The task is still running; this proves only the false results found so far.");
     }
     let proofs = client.prove_task(&task.id).context("the proof did not finish")?;

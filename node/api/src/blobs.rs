@@ -1,4 +1,7 @@
-//! `/v1/blobs`: files and directories, named by their hash. Every request requires the owner token.
+//! `/v1/blobs`: files and directories, named by their hash.
+//!
+//! A token with job rights may upload files, and look up its own by their full hash. Everything else requires the owner
+//! token.
 //!
 //! A hash in a path may be abbreviated to four or more digits, if the node has the blob.
 

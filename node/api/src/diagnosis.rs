@@ -85,6 +85,8 @@ pub enum FindingKind {
     Arrival,
     /// A role's term of office or the network's lifetime ends soon.
     Expiring,
+    /// This node takes no new jobs until its owner resumes it.
+    Draining,
 
     // Only in the answers under `/v1/why`.
     Work,

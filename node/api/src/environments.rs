@@ -1,4 +1,5 @@
-//! `POST /v1/environments`: resolves the packages of a native job to exact versions. It requires the owner token.
+//! `POST /v1/environments`: resolves the packages of a native job to exact versions.
+//! It requires the owner token, or a token with job rights.
 //!
 //! The answer is an [`Environment`] for a task's specification. The node keeps its lock file like an uploaded blob.
 

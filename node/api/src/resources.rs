@@ -90,6 +90,8 @@ pub enum OfferState {
     OnBattery,
     /// `tasks.enabled` is false.
     Disabled,
+    /// The owner has run `mesh30k node drain`.
+    Draining,
 }
 
 impl OfferState {
@@ -109,6 +111,7 @@ impl fmt::Display for OfferState {
             Self::Hot => "hot",
             Self::OnBattery => "on battery",
             Self::Disabled => "disabled",
+            Self::Draining => "draining",
         })
     }
 }

@@ -3,7 +3,8 @@
 //! | route | request | response |
 //! |---|---|---|
 //! | `POST /v1/tasks` | [`TaskSpec`] | [`TaskStatus`] |
-//! | `GET /v1/tasks` | | [`TaskStatus`] of each task and model call, newest first |
+//! | `GET /v1/tasks?state=S&name=GLOB&token=NAME&own=BOOL&before=ID&limit=N` | | [`TaskPage`] |
+//! | `POST /v1/tasks/cancel` | [`CancelRequest`] | [`CancelAnswer`], once the cancellations are on disk |
 //! | `GET /v1/tasks/{id}?after=VERSION&wait_ms=MS` | | [`TaskStatus`], once its version exceeds `after` |
 //! | `GET /v1/tasks/{id}/parts?from=N&limit=N` | | a page of [`PartRow`]s, by index |
 //! | `GET /v1/tasks/{id}/results?after=N&wait_ms=MS` | | a page of [`PartRow`]s, in the order in which they ended |
@@ -18,8 +19,9 @@
 //! | `POST /v1/tasks/{id}/prove` | | one [`ProofRow`] per host that signed a false receipt |
 //! | `GET /v1/quotes` | | [`QuotesAnswer`] |
 //!
-//! Every request needs a token. Only the owner token can submit, retry, prove and get quotes. A spending token submits
-//! tasks through [`crate::calls`], and can read and cancel only those. An id may be abbreviated to a unique prefix.
+//! Every request needs a token. Only the owner token can prove and get quotes. A spending token needs job rights to
+//! submit and retry here; without them, it uses [`crate::calls`]. A token can read and cancel only its own tasks.
+//! An id may be abbreviated to a unique prefix.
 //!
 //! A model call or a damaged task has only a status. Its parts and its timeline are empty, and the other routes answer 409.
 
@@ -27,10 +29,12 @@ use std::collections::BTreeSet;
 
 use mesh30k_ledger::features::carbon::{Intensity, Location};
 use mesh30k_ledger::features::escrow::Mandate;
-use mesh30k_ledger::types::{NodeId, TxId, Uftns};
+use mesh30k_ledger::types::{Hash, NodeId, TxId, Uftns};
+pub use mesh30k_tasks_core::filter::{NamePattern, TaskFilter};
+pub use mesh30k_tasks_core::secrets::Secrets;
 pub use mesh30k_tasks_core::spec::{
     AgentQuery, MAX_COST_DEFAULT, NativeProgram, PARTS_MAX, PartSpec, Prefer, Program, TaskOptions, TaskSpec, Verify,
-    WasmProgram,
+    WasmProgram, check_name,
 };
 pub use mesh30k_tasks_core::status::{
     Bill, ModelCallStatus, PartResult, PartRun, Stage, TaskState, TaskStatus, TimelineEntry,
@@ -41,12 +45,49 @@ use serde::{Deserialize, Serialize};
 
 use crate::calls::Content;
 
+/// Maximum and default number of tasks in a [`TaskPage`].
+pub const TASKS_PAGE_MAX: usize = 1_000;
 /// Maximum and default number of rows in a response to `GET /v1/tasks/{id}/parts`.
 pub const PARTS_PAGE_MAX: usize = 10_000;
 /// Maximum number of rows in a response to `GET /v1/tasks/{id}/results` or `GET /v1/tasks/{id}/running`.
 pub const RESULTS_PAGE_MAX: usize = 1_000;
 /// Maximum number of rows in [`PartsOverview::notable`].
 const NOTABLE_PARTS_MAX: usize = 20;
+
+/// Response to `GET /v1/tasks`: the tasks and model calls that match a [`TaskFilter`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct TaskPage {
+    /// Newest first. Pass the last id as `before` to get the next page.
+    pub tasks: Vec<TaskStatus>,
+    /// Number of matching tasks after this page.
+    pub older: usize,
+    /// Number of matching tasks that are queued, on all pages.
+    pub queued: usize,
+    /// Number of matching tasks that are running, on all pages.
+    pub running: usize,
+}
+
+/// Request body of `POST /v1/tasks/cancel`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum CancelRequest {
+    /// Task ids, or unique prefixes. If one is unknown, no task is cancelled.
+    Ids(Vec<String>),
+    Filter(#[serde(deserialize_with = "filter_object")] TaskFilter),
+}
+
+/// Serde would also accept an array, so a client's empty list of ids would select every task.
+fn filter_object<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<TaskFilter, D::Error> {
+    let object = serde_json::Map::deserialize(deserializer)?;
+    TaskFilter::deserialize(object).map_err(serde::de::Error::custom)
+}
+
+/// Response to `POST /v1/tasks/cancel`. Running parts stop, and money is refunded, in the background.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct CancelAnswer {
+    /// The selected tasks that were queued or running.
+    pub cancelled: Vec<Hash>,
+}
 
 /// One row of `GET /v1/tasks/{id}/parts`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -114,6 +155,34 @@ pub struct LogChunk {
     pub data: Content,
 }
 
+/// Response to `GET /v1/tasks/{id}/stopped-logs`: what the attempts without a result wrote last.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct StoppedLogs {
+    /// Ordered by part, and then by attempt. An attempt is missing if its host has no log of it.
+    pub logs: Vec<StoppedLog>,
+    /// One reason for each host that did not return its logs.
+    pub unavailable: Vec<String>,
+    /// Number of attempts beyond the latest 256. Select a part to get its logs.
+    pub omitted: usize,
+}
+
+/// The last 16 KiB of each stream of a native attempt that was cancelled, stopped or moved.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct StoppedLog {
+    pub part: u32,
+    pub source: LogSource,
+    pub stdout: StreamTail,
+    pub stderr: StreamTail,
+}
+
+/// The end of a stream.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct StreamTail {
+    /// Number of earlier bytes, which were discarded.
+    pub offset: u64,
+    pub data: Content,
+}
+
 /// Identifies one attempt to run a part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LogSource {
@@ -140,6 +209,8 @@ pub struct RetryRequest {
     pub mandate: Option<Mandate>,
     /// Also run the parts again whose exit code is not zero.
     pub failed: bool,
+    /// The task's secrets. The node deleted their values when the task ended.
+    pub secrets: Secrets,
 }
 
 /// One row of the response to `POST /v1/tasks/{id}/prove`.

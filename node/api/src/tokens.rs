@@ -15,6 +15,10 @@ pub const OWNER_TOKEN_FILE: &str = "owner.token";
 /// Environment variable with the token that the CLI sends to the node named by `--api`.
 pub const API_TOKEN_VARIABLE: &str = "MESH30K_API_TOKEN";
 
+/// Tells a user without a suitable token how to get one.
+pub const HOW_TO_GET_ACCESS: &str =
+    "to run jobs on another user's node, ask its owner to run `mesh30k node token add NAME --jobs`";
+
 /// Contents of the owner token file.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct OwnerToken {
@@ -54,6 +58,18 @@ pub struct TokenRequest {
     pub name: AgentName,
     /// Lifetime spending limit of the token.
     pub limit_uftns: Uftns,
+    /// Lets the token's holder upload files and submit tasks, including native programs.
+    #[serde(default)]
+    pub jobs: Option<JobRights>,
+}
+
+/// The right to upload files and submit tasks. A token without it can only make calls.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct JobRights {
+    /// Limit for the token's new uploads and the inputs of its unfinished tasks. The default is a quarter of the blob
+    /// store's quota.
+    pub storage_bytes: Option<u64>,
 }
 
 /// Response of `POST /v1/tokens`.
@@ -61,6 +77,17 @@ pub struct TokenRequest {
 pub struct TokenAnswer {
     /// The token. It is returned only once; the node stores only its hash.
     pub token: String,
+    /// Number of unfinished tasks of revoked tokens with the same name, if any. The new token cannot see them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier_tasks: Option<usize>,
+}
+
+/// Response of `POST /v1/tokens/{name}/revoke`.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RevokeAnswer {
+    /// Number of queued and running tasks under the token's name. They continue until the owner cancels them. It is
+    /// unknown until the node has loaded its tasks.
+    pub unfinished_tasks: Option<usize>,
 }
 
 /// One row of `GET /v1/tokens`.
@@ -70,6 +97,8 @@ pub struct TokenRow {
     pub limit_uftns: Uftns,
     /// Amount spent, including amounts reserved for running work.
     pub spent_uftns: Uftns,
+    /// Set if the token may upload files and submit tasks.
+    pub jobs: Option<JobRights>,
 }
 
 #[cfg(test)]

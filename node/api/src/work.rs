@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum size of an agent's state, in bytes.
 pub const STATE_BYTES_MAX: usize = 1 << 20;
-/// Maximum size of the stderr that a failed program returns to the requester, in bytes. The end is kept.
+/// Maximum size of a program's stderr, and of a failed program's stdout, that the requester gets. The end is kept.
 pub const STDERR_BYTES_MAX: usize = 4 << 10;
 
 /// Response of `POST /v1/work/next`. The response is `null` if no job arrived before the timeout.
@@ -68,6 +68,16 @@ pub struct DoneRequest {
     pub output: Vec<u8>,
     /// Token usage, if the agent is a language model.
     pub usage: Option<Usage>,
+    /// The end of the program's stderr.
+    pub stderr: String,
+}
+
+impl DoneRequest {
+    /// Returns a result without token usage and without a log.
+    #[must_use]
+    pub const fn new(output: Vec<u8>) -> Self {
+        Self { output, usage: None, stderr: String::new() }
+    }
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -81,20 +91,25 @@ struct DoneRequestJson {
     output_base64: Option<String>,
     /// Token usage, if the agent is a language model.
     usage: Option<Usage>,
+    /// The program's stderr. The requester of a free task in a private mesh gets the last 4 KiB, unless the agent has
+    /// output checks.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    stderr: String,
 }
 
 impl From<DoneRequest> for DoneRequestJson {
-    fn from(DoneRequest { output, usage }: DoneRequest) -> Self {
+    fn from(DoneRequest { output, usage, stderr }: DoneRequest) -> Self {
         let (output, output_base64) = payload::to_fields(output);
-        Self { output, output_base64, usage }
+        Self { output, output_base64, usage, stderr }
     }
 }
 
 impl TryFrom<DoneRequestJson> for DoneRequest {
     type Error = PayloadError;
 
-    fn try_from(DoneRequestJson { output, output_base64, usage }: DoneRequestJson) -> Result<Self, PayloadError> {
-        Ok(Self { output: payload::from_fields("output", output, output_base64)?, usage })
+    fn try_from(json: DoneRequestJson) -> Result<Self, PayloadError> {
+        let DoneRequestJson { output, output_base64, usage, stderr } = json;
+        Ok(Self { output: payload::from_fields("output", output, output_base64)?, usage, stderr })
     }
 }
 
@@ -117,6 +132,10 @@ pub struct FailRequest {
     pub retry: bool,
     /// The program's non-zero exit code, if it ran to its end. The requester's command exits with the same code.
     pub exit_code: Option<NonZeroU8>,
+    /// With `exit_code`, the program's stdout. The requester of a free task in a private mesh gets the last 4 KiB,
+    /// unless the agent has output checks.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub stdout: String,
 }
 
 /// Request body of `POST /v1/work/{lease}/state`. The node responds once the state is on disk.

@@ -24,8 +24,9 @@ use std::io::{self, Read};
 use std::time::Duration;
 
 use mesh30k_api::tasks::{
-    AcknowledgeRequest, AgentQuery, LogChunk, PartRow, PartSpec, PartsOverview, Program, ProofRow, QuotesAnswer,
-    RESULTS_PAGE_MAX, RetryRequest, TaskOptions, TaskSpec, TaskState, TaskStatus, TimelineEntry, WasmProgram,
+    AcknowledgeRequest, AgentQuery, CancelAnswer, CancelRequest, LogChunk, PartRow, PartSpec, PartsOverview, Program,
+    ProofRow, QuotesAnswer, RESULTS_PAGE_MAX, RetryRequest, TASKS_PAGE_MAX, TaskFilter, TaskOptions, TaskPage,
+    TaskSpec, TaskState, TaskStatus, TimelineEntry, WasmProgram,
 };
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::BlobRef;
@@ -39,6 +40,8 @@ use crate::{ApiClient, ClientError};
 pub const POLL: Duration = Duration::from_millis(500);
 /// Timeout of a proof, for which the validators compile the module and run the job again.
 const PROVE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// Timeout of a bulk cancellation, which syncs one journal for each task.
+const BULK_CANCEL_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// Returns a new, unique task id.
 #[must_use]
@@ -83,7 +86,16 @@ impl ApiClient {
 
     /// Lists the tasks, newest first.
     pub fn tasks(&self) -> Result<Vec<TaskStatus>, ClientError> {
-        self.get("/v1/tasks")
+        Ok(self.list_tasks(&TaskFilter::default(), usize::MAX)?.tasks)
+    }
+
+    /// Lists the newest `limit` tasks that match a filter, with as many requests as that takes.
+    pub fn list_tasks(&self, filter: &TaskFilter, limit: usize) -> Result<TaskPage, ClientError> {
+        let path = format!("/v1/tasks?{}", filter_query(filter));
+        join_pages(limit, |before, wanted| {
+            let cursor = before.map_or_else(String::new, |id| format!("&before={id}"));
+            self.get(&format!("{path}&limit={wanted}{cursor}"))
+        })
     }
 
     /// Returns the status of a task.
@@ -105,7 +117,7 @@ impl ApiClient {
     /// never settles, so it is returned at once.
     pub fn wait_task(&self, id: &Hash) -> Result<TaskStatus, ClientError> {
         let mut status = self.task(id)?;
-        while status.state == TaskState::Running || (!status.is_settled && status.state != TaskState::Damaged) {
+        while !status.state.has_ended() || (!status.is_settled && status.state != TaskState::Damaged) {
             status = self.poll_task(id, status.version)?;
         }
         Ok(status)
@@ -189,7 +201,7 @@ impl ApiClient {
             if let Some(archive) = self.part_output(id, part)? {
                 return read_stdout(archive).map_err(|error| unexpected(error.to_string()));
             }
-            if state != TaskState::Running {
+            if state.has_ended() {
                 return Err(unexpected(format!("the part has no result, and the task's state is `{state}`")));
             }
             state = self.task(id)?.state;
@@ -199,6 +211,11 @@ impl ApiClient {
     /// Cancels a task and waits for the refund. The task keeps the results that it has.
     pub fn cancel_task(&self, id: &Hash) -> Result<TaskStatus, ClientError> {
         self.post(&format!("/v1/tasks/{id}/cancel"), &())
+    }
+
+    /// Cancels many tasks, and returns once that is on the node's disk. It does not wait for refunds.
+    pub fn cancel_tasks(&self, request: &CancelRequest) -> Result<CancelAnswer, ClientError> {
+        self.with_new_timeout(BULK_CANCEL_TIMEOUT).post("/v1/tasks/cancel", request)
     }
 
     /// Runs the unfinished parts of a failed or cancelled task.
@@ -222,6 +239,17 @@ pub const fn stream_name(stream: LogStream) -> &'static str {
     }
 }
 
+fn filter_query(TaskFilter { state, name, token, own }: &TaskFilter) -> String {
+    let mut pairs = vec![format!("own={own}")];
+    pairs.extend(state.map(|state| format!("state={state}")));
+    pairs.extend(token.map(|token| format!("token={token}")));
+    if let Some(pattern) = name {
+        let escapes: Vec<_> = pattern.as_str().bytes().map(|byte| format!("%{byte:02X}")).collect();
+        pairs.push(format!("name={}", escapes.concat()));
+    }
+    pairs.join("&")
+}
+
 fn output_path(id: &Hash, part: u32) -> String {
     format!("/v1/tasks/{id}/parts/{part}/output")
 }
@@ -237,11 +265,47 @@ fn read_stdout(mut archive: impl Read) -> io::Result<Vec<u8>> {
     Ok(stdout)
 }
 
+/// Joins pages until there are `limit` tasks. `fetch` takes the id of the last task so far, and a page size.
+fn join_pages(
+    limit: usize,
+    mut fetch: impl FnMut(Option<Hash>, usize) -> Result<TaskPage, ClientError>,
+) -> Result<TaskPage, ClientError> {
+    let mut list = fetch(None, limit.min(TASKS_PAGE_MAX))?;
+    while list.older > 0 && list.tasks.len() < limit {
+        let before = list.tasks.last().map(|task| task.id);
+        match fetch(before, (limit - list.tasks.len()).min(TASKS_PAGE_MAX)) {
+            // The node has forgotten that task meanwhile, so continue from the previous one.
+            Err(ClientError::Refused(problem)) if problem.status == 404 && before.is_some() => drop(list.tasks.pop()),
+            Err(error) => return Err(error),
+            Ok(page) => {
+                list.older = page.older;
+                list.tasks.extend(page.tasks);
+            }
+        }
+    }
+    Ok(list)
+}
+
 #[cfg(test)]
 mod tests {
+    use mesh30k_ledger::types::{AccountId, TimeMs};
     use mesh30k_types::output::{Exit, archive};
 
     use super::*;
+
+    #[test]
+    fn listing_survives_a_task_that_is_forgotten_between_pages() {
+        let [newest, forgotten, oldest] = [1, 2, 3].map(|byte| Hash([byte; 32]));
+        let payer = AccountId([0; 20]);
+        let status = |id| TaskStatus::without_parts(id, TaskState::Done, TimeMs(0), payer);
+        let not_found = r#"{ "type": "", "title": "", "status": 404, "detail": "" }"#;
+        let list = join_pages(usize::MAX, |before, _| match before {
+            None => Ok(TaskPage { tasks: vec![status(newest), status(forgotten)], older: 1, ..TaskPage::default() }),
+            Some(id) if id == newest => Ok(TaskPage { tasks: vec![status(oldest)], ..TaskPage::default() }),
+            Some(_) => Err(ClientError::Refused(serde_json::from_str(not_found).unwrap())),
+        });
+        assert_eq!(list.unwrap().tasks.iter().map(|task| task.id).collect::<Vec<_>>(), [newest, oldest]);
+    }
 
     #[test]
     fn equal_tasks_have_distinct_ids_and_equal_jobs() {

@@ -31,7 +31,7 @@ at('login').addEventListener('submit', async (event) => {
   const token = at('login-token').value.trim().replace(/^.*token=/, '');
   try {
     if (!/^[!-~]+$/.test(token)) throw new Error('a token has no spaces or special characters; copy it again');
-    await request('/v1/tasks', {}, token);
+    await request('/v1/tasks?limit=0', {}, token);
     if (route.page === 'login') history.replaceState(null, '', '#/');
     setToken(token);
   } catch (error) {

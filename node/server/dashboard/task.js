@@ -6,7 +6,7 @@ import { agentName, isPrivate, loadMembers, nodeName, withNames } from './direct
 import { poll } from './poll.js';
 import { onRoute, route, setHeading } from './router.js';
 import { badge, table } from './table.js';
-import { cost, duration, stateOf } from './tasks.js';
+import { cost, duration, isOpen, stateOf, titleOf } from './tasks.js';
 import { at, block, bytes, clock, count, date, delay, draw, element, energy, facts, mass, notice, percent, plural, say, sentence, short, tokens } from './text.js';
 
 /** Larger outputs are fetched only on request. */
@@ -42,7 +42,7 @@ const showParts = table(at('part-list'), {
   cells({ part, name, result, failure }) {
     const title = { text: `Part ${part}`, href: `#/tasks/${route.id}?part=${part}`, note: name };
     if (failure) return [title, { text: 'failed', severity: 'fail', note: withNames(failure.detail) }, '–', '–', '–'];
-    if (!result) return [title, { text: task?.state === 'running' ? 'waiting' : 'no result', severity: 'wait' }, '–', '–', '–'];
+    if (!result) return [title, { text: task && isOpen(task.state) ? 'waiting' : 'no result', severity: 'wait' }, '–', '–', '–'];
     const { run, exit } = result;
     if (!run) return [title, outcome(exit), 'from the cache', '–', 'free'];
     const host = { text: nodeName(run.host), href: `#/nodes/${run.host}`, note: run.agent !== null && agentName(run.agent), tags: [run.is_verified && 'verified'] };
@@ -65,7 +65,7 @@ onRoute(() => {
 
 const refresh = poll(['task'], () => (task?.is_settled ? 5000 : 700), async (isCurrent) => {
   const status = await read('/v1/tasks/{id}', route.id);
-  if (status.version === task?.version && isCurrent()) return setHeading(status.label || 'Task');
+  if (status.version === task?.version && isCurrent()) return setHeading(titleOf(status));
   const [rows, timeline] = await Promise.all([read('/v1/tasks/{id}/parts', status.id), read('/v1/tasks/{id}/timeline', status.id), task ? null : loadMembers()]);
   if (!isCurrent()) return;
   [task, parts] = [status, rows];
@@ -78,15 +78,18 @@ const refresh = poll(['task'], () => (task?.is_settled ? 5000 : 700), async (isC
 /** @param {Api['TaskStatus']} task */
 function show(task) {
   const [{ bill, state, model_call: call }, { text, severity }] = [task, stateOf(task)];
-  setHeading(task.label || 'Task');
+  setHeading(titleOf(task));
   draw(at('task-badge'), text, () => badge(text, severity));
   at('task-body').hidden = false;
-  at('task-cancel').hidden = !!call || state !== 'running';
+  at('task-cancel').hidden = !!call || !isOpen(state);
   at('task-retry').hidden = !!call || (state !== 'failed' && state !== 'cancelled' && !(state === 'done' && task.parts_failed));
   at('task-reason').dataset.severity = task.failure ? 'fail' : 'wait';
   say(at('task-reason'), sentence(task.reason ?? ''));
   facts(at('task-facts'), [
     ['ID', short(task.id)],
+    ['Program', task.name && task.label],
+    ['User', task.token],
+    ['Each part asks for', task.resources && requested(task.resources)],
     ['Submitted', date(task.created)],
     ['Duration', task.ended && duration(task)],
     ['Parts done', task.parts ? `${count(task.parts_done)} of ${count(task.parts)}` : null],
@@ -96,7 +99,7 @@ function show(task) {
     ['Ran on', call && call.host !== null ? nodeName(call.host) : null],
     ['Tokens', call && `${count(call.usage.prompt_tokens)} prompt, ${count(call.usage.completion_tokens)} generated`],
     ['From the cache', bill.cached_parts ? plural(bill.cached_parts, 'part') : null],
-    ['Cost', state === 'damaged' ? 'unknown' : state === 'running' && !bill.cost_uftns ? 'nothing so far' : cost(bill.cost_uftns)],
+    ['Cost', state === 'damaged' ? 'unknown' : isOpen(state) && !bill.cost_uftns ? 'nothing so far' : cost(bill.cost_uftns)],
     ['Transaction fees', bill.fees_uftns ? tokens(bill.fees_uftns) : null],
     ['Held in escrow', bill.locked_uftns ? tokens(bill.locked_uftns) : null],
     ['Royalties', bill.royalty_uftns ? tokens(bill.royalty_uftns) : null],
@@ -105,6 +108,9 @@ function show(task) {
     ['False receipts from', task.liars.map(nodeName).join(', ')],
   ]);
 }
+
+/** @param {Api['ResourceRequest']} resources */
+const requested = ({ cpus, memory_bytes: memory, gpus }) => [plural(cpus, 'core'), memory && bytes(memory), gpus && plural(gpus, 'GPU')].filter(Boolean).join(', ');
 
 /** @param {Api['Bill']} bill */
 function footprint(bill) {
@@ -150,7 +156,7 @@ function showResult() {
   say(at('result-sum'), parts.length > 1 ? `part ${part}` : '');
   draw(at('result-body'), [id, part, result?.output.hash ?? state], () => {
     if (task?.model_call) return element('p', { class: 'hint' }, 'The history stores no prompts or answers.');
-    if (!result) return element('p', { class: 'hint' }, state === 'running' ? 'The result appears here when it is ready.' : 'There is no result.');
+    if (!result) return element('p', { class: 'hint' }, isOpen(state) ? 'The result appears here when it is ready.' : 'There is no result.');
     const box = element('div', { class: 'outputs' });
     const button = element('button', { type: 'button' }, `Load the output (${bytes(result.output.size)})`);
     async function load() {

@@ -9,6 +9,7 @@ use axum::extract::{Request, State};
 use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
+use mesh30k_api::tokens::HOW_TO_GET_ACCESS;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::clock;
 use mesh30k_tasks::attached::Tokens;
@@ -30,12 +31,14 @@ pub(super) enum Role {
     /// A dashboard's login token.
     Login,
     Spender,
+    /// A spending token with job rights.
+    Submitter,
     Agent,
 }
 
 /// Returns the roles that may send a request. Any one of them is enough.
 pub(super) fn roles(method: &Method, path: &str) -> &'static [Role] {
-    use Role::{Agent, Anyone, Direct, Local, Login, Owner, Spender};
+    use Role::{Agent, Anyone, Direct, Local, Login, Owner, Spender, Submitter};
     let is_read = method == Method::GET || method == Method::HEAD;
     let segments: Vec<&str> = path.split('/').skip(1).collect();
     match (is_read, segments.as_slice()) {
@@ -48,9 +51,12 @@ pub(super) fn roles(method: &Method, path: &str) -> &'static [Role] {
         (_, ["v1", "calls", ..]) => &[Owner, Login, Spender, Agent],
         (_, ["mcp"] | ["openai", ..] | ["v1", "budget" | "conversations", ..])
         | (true, ["v1", "tasks" | "councils", ..] | ["v1", "plans", "catalog"])
-        | (false, ["v1", "plans"] | ["v1", "plans", "check"])
+        | (false, ["v1", "plans"] | ["v1", "plans", "check"] | ["v1", "tasks", "cancel"])
         | (false, ["v1", "councils", "own"] | ["v1", "tasks", _, "cancel"]) => &[Owner, Login, Spender],
-        (true, ["v1", "agents" | "saved-agents" | "checkpoints" | "reviews", ..])
+        (false, ["v1", "tasks" | "blobs" | "blob-uploads" | "environments"])
+        | (false, ["v1", "tasks", _, "retry" | "acknowledge"])
+        | (true, ["v1", "blobs", _]) => &[Owner, Login, Submitter],
+        (true, ["v1", "agents" | "saved-agents" | "checkpoints" | "jobs" | "reviews", ..])
         | (true, ["v1", "blobs" | "conflicts" | "events" | "plans" | "runs", ..] | ["signer"])
         | (false, _) => &[Owner, Login],
         (true, _) => &[Local, Owner, Login, Spender, Agent],
@@ -65,7 +71,8 @@ pub fn is_open_to_dashboard(method: &Method, path: &str) -> bool {
 
 /// Returns the kinds of token that a route needs. The list is empty if a local client needs none.
 pub(super) fn schemes(roles: &[Role]) -> Vec<Scheme> {
-    let all = [(Role::Owner, OWNER), (Role::Spender, SPENDER), (Role::Agent, AGENT)].into_iter();
+    let all =
+        [(Role::Owner, OWNER), (Role::Spender, SPENDER), (Role::Submitter, SPENDER), (Role::Agent, AGENT)].into_iter();
     all.filter(|(role, _)| roles.contains(role) && !roles.contains(&Role::Local)).map(|(_, scheme)| scheme).collect()
 }
 
@@ -88,6 +95,7 @@ impl Auth {
             Role::Owner => self.tokens.is_owner(token),
             Role::Login => self.tokens.is_login(token, TimeMs(clock::wall_ms())),
             Role::Spender => self.tokens.spender(token).is_some(),
+            Role::Submitter => self.tokens.spender(token).is_some_and(|id| self.tokens.job_rights(id).is_some()),
             Role::Agent => self.member.get().is_some_and(|member| member.attached.agent_of(token).is_some()),
         };
         if roles.iter().any(has_role) {
@@ -97,15 +105,34 @@ impl Auth {
         if roles == [Role::Agent] && self.member.get().is_none() {
             return Err(ApiError::not_joined());
         }
-        Err(refusal(roles, token.is_empty()))
+        let is_for_owner = roles.iter().all(|role| matches!(role, Role::Owner | Role::Login));
+        let is_for_jobs = roles.contains(&Role::Submitter) || request.uri().path().starts_with("/v1/tasks");
+        let problem = if token.is_empty() {
+            "a token is required"
+        } else if is_for_owner && has_role(&Role::Submitter) {
+            return Err(ApiError::unauthorized("only the node's owner can do this"));
+        } else if [Role::Owner, Role::Login, Role::Spender, Role::Agent].iter().any(has_role) {
+            "this token lacks the right to do this"
+        } else if is_for_jobs {
+            return Err(ApiError::unauthorized(
+                "your token is no longer valid (it is unknown, expired or revoked); ask the node's owner to run \
+                 `mesh30k node token add NAME --jobs`, and save the new token with `mesh30k node token use URL`",
+            ));
+        } else {
+            "the token is unknown, expired or revoked (the tasks of a revoked token continue, and the node's owner can \
+             read or cancel them)"
+        };
+        Err(refusal(roles, problem))
     }
 }
 
-fn refusal(roles: &[Role], is_missing: bool) -> ApiError {
+fn refusal(roles: &[Role], problem: &str) -> ApiError {
     let wanted: Vec<&str> = schemes(roles).iter().map(|scheme| scheme.token).collect();
-    let problem = if is_missing { "a token is required" } else { "the token is expired, unknown or of the wrong kind" };
     ApiError::unauthorized(match roles {
         [Role::Direct] => "this route answers only on the node's machine, and not through a proxy".to_owned(),
+        _ if roles.contains(&Role::Submitter) => {
+            format!("{problem}; {HOW_TO_GET_ACCESS}, or send `Authorization: Bearer TOKEN` with the owner token")
+        }
         _ if wanted.is_empty() => format!(
             "{problem}, because this node is behind a proxy; send any API token as `Authorization: Bearer TOKEN`, or \
              log in with `mesh30k dashboard --url URL` on the node's machine"
@@ -125,7 +152,7 @@ pub(super) async fn authorize(State(auth): State<Arc<Auth>>, request: Request, n
 #[cfg(test)]
 mod tests {
     use axum::body::Body;
-    use mesh30k_api::tokens::{OWNER_TOKEN_FILE, OwnerToken, TokenRequest};
+    use mesh30k_api::tokens::{JobRights, OWNER_TOKEN_FILE, OwnerToken, TokenRequest};
     use mesh30k_ledger::types::Uftns;
 
     use super::*;
@@ -169,7 +196,7 @@ mod tests {
         let open = admitted(&auth(&folder), &[]);
         assert!(open.contains(&"GET /v1/status".to_owned()));
         let private = ["tasks", "calls", "blobs", "agents", "reviews", "councils", "events", "tokens", "conversations"];
-        let private = [private.as_slice(), &["plans", "runs"]].concat();
+        let private = [private.as_slice(), &["plans", "runs", "jobs"]].concat();
         for route in open {
             assert!(route.starts_with("GET ") && !route.contains("/openai") && !route.contains("/signer"), "{route}");
             assert!(!private.iter().any(|name| route.contains(&format!(" /v1/{name}"))), "{route}");
@@ -187,10 +214,32 @@ mod tests {
     }
 
     #[test]
+    fn job_rights_add_only_uploads_and_submissions() {
+        let folder = tempfile::tempdir().unwrap();
+        let auth = auth(&folder);
+        let [app, mut added] = [("editor", None), ("bob", Some(JobRights::default()))].map(|(name, jobs)| {
+            let request = TokenRequest { name: name.parse().unwrap(), limit_uftns: Uftns::ZERO, jobs };
+            admitted_with(&auth, &auth.tokens.create(request).unwrap())
+        });
+        added.retain(|route| !app.contains(route));
+        added.sort();
+        let wanted = [
+            "GET /v1/blobs/{hash}",
+            "POST /v1/blob-uploads",
+            "POST /v1/blobs",
+            "POST /v1/environments",
+            "POST /v1/tasks",
+            "POST /v1/tasks/{id}/acknowledge",
+            "POST /v1/tasks/{id}/retry",
+        ];
+        assert_eq!(added, wanted);
+    }
+
+    #[test]
     fn spending_and_login_tokens_can_do_less_than_the_owner_token() {
         let folder = tempfile::tempdir().unwrap();
         let auth = auth(&folder);
-        let request = TokenRequest { name: "editor".parse().unwrap(), limit_uftns: Uftns(1) };
+        let request = TokenRequest { name: "editor".parse().unwrap(), limit_uftns: Uftns(1), jobs: None };
         let all = admitted_with(&auth, &auth.tokens.create(request).unwrap());
         let (mut plans, mut writes): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|route| route.contains(" /v1/plans") || route.contains(" /v1/runs"));
@@ -198,7 +247,14 @@ mod tests {
         assert_eq!(plans, ["GET /v1/plans/catalog", "POST /v1/plans", "POST /v1/plans/check"]);
         writes.retain(|route| route.starts_with("POST ") && !route.contains("/v1/conversations/"));
         writes.sort();
-        let wanted = ["/mcp", "/openai/v1/chat/completions", "/v1/calls", "/v1/councils/own", "/v1/tasks/{id}/cancel"];
+        let wanted = [
+            "/mcp",
+            "/openai/v1/chat/completions",
+            "/v1/calls",
+            "/v1/councils/own",
+            "/v1/tasks/cancel",
+            "/v1/tasks/{id}/cancel",
+        ];
         assert_eq!(writes, wanted.map(|path| format!("POST {path}")));
 
         let file = std::fs::read(folder.path().join(OWNER_TOKEN_FILE)).unwrap();

@@ -1,4 +1,6 @@
-//! Owner routes to store, read, pin and remove blobs. Content is streamed and has no size limit other than the quota.
+//! Routes to store, read, pin and remove blobs. Content is streamed and has no size limit other than the quota.
+//!
+//! A token with job rights may upload files and look up its own. All other routes are for the owner.
 
 use aide::generate::GenContext;
 use aide::openapi::{self, MediaType, Operation, RequestBody};
@@ -13,9 +15,10 @@ use mesh30k_api::blobs::{
     BlobEviction, BlobFetch, BlobList, BlobPin, BlobQuery, BlobRefs, BlobRow, EvictedBlobs, NodeBlobs,
 };
 use mesh30k_blobs::{BlobError, BlobInfo, Blobs, ForeignUsage, Lease, PinSettings};
+use mesh30k_tasks::UploadError;
 use mesh30k_types::blob::BlobRef;
 
-use super::bearer::Owner;
+use super::bearer::{Caller, Owner};
 use super::extract::{Body, Params, Segment};
 use super::ledger::blocking;
 use super::problem::ApiError;
@@ -72,10 +75,10 @@ async fn evict(State(state): State<ApiState>, _: Owner, Body(request): Body<Blob
     Ok(Json(EvictedBlobs { freed_bytes: before.cached_bytes, in_use_bytes: before.in_use_bytes }))
 }
 
-async fn upload(State(state): State<ApiState>, _: Owner, Upload(mut body): Upload) -> Answer<BlobRef> {
-    let blobs = blobs(&state)?;
+async fn upload(State(state): State<ApiState>, caller: Caller, Upload(mut body): Upload) -> Answer<BlobRef> {
+    let uploads = state.member()?.tasks.uploads();
     let mut discarded = 0;
-    let result = blobs.upload(&mut body).await;
+    let result = uploads.upload(caller.token(), &mut body).await;
     while result.is_err()
         && discarded < DISCARDED_BYTES_MAX
         && let Some(Ok(bytes)) = body.next().await
@@ -85,14 +88,25 @@ async fn upload(State(state): State<ApiState>, _: Owner, Upload(mut body): Uploa
     Ok(Json(result?))
 }
 
-async fn prepare(State(state): State<ApiState>, _: Owner, Body(wanted): Body<BlobRefs>) -> Answer<BlobRefs> {
-    let blobs = blobs(&state)?;
-    Ok(Json(BlobRefs { blobs: blobs.prepare_upload(wanted.blobs).await? }))
+async fn prepare(State(state): State<ApiState>, caller: Caller, Body(wanted): Body<BlobRefs>) -> Answer<BlobRefs> {
+    let uploads = state.member()?.tasks.uploads();
+    Ok(Json(BlobRefs { blobs: uploads.prepare(caller.token(), wanted.blobs).await? }))
 }
 
-async fn show(State(state): State<ApiState>, _: Owner, Segment(hash): Segment<String>) -> Answer<BlobRow> {
+async fn show(State(state): State<ApiState>, caller: Caller, Segment(hash): Segment<String>) -> Answer<BlobRow> {
     let blobs = blobs(&state)?;
-    Ok(Json(row(blocking(move || blobs.find(&hash)).await??)))
+    let Caller::Spender(token) = caller else { return Ok(Json(row(blocking(move || blobs.find(&hash)).await??))) };
+    let uploads = state.member()?.tasks.uploads();
+    let unknown = ApiError::not_found(format!("this token has uploaded no file with the full hash {hash:.64}"));
+    if !hash.parse().is_ok_and(|hash| uploads.has_uploaded(token, hash)) {
+        return Err(unknown);
+    }
+    let info = blocking(move || blobs.find(&hash)).await??;
+    // Whether a directory is complete would reveal whether other people have the files that it names.
+    if info.is_directory || !info.is_complete || info.replica_for.is_some() {
+        return Err(unknown);
+    }
+    Ok(Json(row(BlobInfo { pin: None, replicas: Vec::new(), ..info })))
 }
 
 async fn content(State(state): State<ApiState>, _: Owner, Segment(hash): Segment<String>) -> Result<Content, ApiError> {
@@ -190,6 +204,17 @@ impl OperationOutput for Content {
             ..openapi::Response::default()
         };
         vec![(Some(openapi::StatusCode::Code(200)), response)]
+    }
+}
+
+impl From<UploadError> for ApiError {
+    fn from(error: UploadError) -> Self {
+        match error {
+            UploadError::Blob(error) => error.into(),
+            UploadError::Revoked => Self::unauthorized(error.to_string()),
+            UploadError::Quota(_) => Self::conflict(error.to_string()),
+            UploadError::Journal(_) => Self::internal(&error),
+        }
     }
 }
 

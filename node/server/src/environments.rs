@@ -6,7 +6,7 @@ use mesh30k_api::environments::{Environment, EnvironmentRequest};
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::native::ENVIRONMENT_BYTES_MAX;
 
-use super::bearer::Owner;
+use super::bearer::Caller;
 use super::extract::Body;
 use super::problem::ApiError;
 use super::routes::Routes;
@@ -21,11 +21,12 @@ pub(super) fn routes() -> Routes {
 
 async fn resolve(
     State(state): State<ApiState>,
-    _: Owner,
+    caller: Caller,
     Body(request): Body<EnvironmentRequest, REQUEST_BYTES_MAX>,
 ) -> Result<Json<Environment>, ApiError> {
     let EnvironmentRequest { kind, text, python } = request;
-    state.member()?.tasks.resolve_environment(kind, &text, python.as_deref()).await.map(Json).map_err(problem)
+    let resolved = state.member()?.tasks.resolve_environment(caller.token(), kind, &text, python.as_deref()).await;
+    resolved.map(Json).map_err(problem)
 }
 
 fn problem(Failure { code, detail, .. }: Failure) -> ApiError {

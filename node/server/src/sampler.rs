@@ -10,7 +10,6 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_membership_core::sli::Sli;
 use mesh30k_runtime::{clock, supervise};
-use mesh30k_tasks::Task;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
@@ -102,7 +101,8 @@ fn sample(state: &ApiState, member: &Member, before: &Totals, now: &Totals) -> S
     let minutes = now.monotonic.since_ms(before.monotonic) as f64 / 60_000.0;
     let rate = |count: u64| count as f64 / minutes;
     let is_new = |time: TimeMs| before.time < time && time <= now.time;
-    let tasks: Vec<_> = member.tasks.list().iter().map(Task::status).collect();
+    let changed = member.tasks.list().into_iter().filter(|task| task.was_submitted_or_ended_after(before.time));
+    let tasks: Vec<_> = changed.map(|task| task.status()).collect();
     let submitted = tasks.iter().filter(|task| is_new(task.created)).count();
     let failed = tasks.iter().filter(|task| task.state == TaskState::Failed && task.ended.is_some_and(is_new)).count();
 

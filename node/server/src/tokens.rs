@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
-use mesh30k_api::tokens::{LoginAnswer, OwnerAnswer, TokenAnswer, TokenRequest, TokenRow};
+use mesh30k_api::tokens::{LoginAnswer, OwnerAnswer, RevokeAnswer, TokenAnswer, TokenRequest, TokenRow};
 use mesh30k_api::work::Accepted;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::clock;
@@ -38,12 +38,21 @@ async fn list(State(state): State<ApiState>, _: Owner) -> Answer<Vec<TokenRow>> 
 }
 
 async fn create(State(state): State<ApiState>, _: Owner, Body(request): Body<TokenRequest>) -> Answer<TokenAnswer> {
-    Ok(Json(TokenAnswer { token: state.tokens().create(request)? }))
+    let token = state.tokens().create(request)?;
+    let earlier_tasks = unfinished_tasks(&state, request.name).filter(|count| *count > 0);
+    Ok(Json(TokenAnswer { token, earlier_tasks }))
 }
 
-async fn revoke(State(state): State<ApiState>, _: Owner, Segment(name): Segment<AgentName>) -> Answer<Accepted> {
+/// The token's tasks continue, because replacing a lost token must not destroy days of work.
+async fn revoke(State(state): State<ApiState>, _: Owner, Segment(name): Segment<AgentName>) -> Answer<RevokeAnswer> {
     state.tokens().revoke(name)?;
-    Ok(Json(Accepted {}))
+    Ok(Json(RevokeAnswer { unfinished_tasks: unfinished_tasks(&state, name) }))
+}
+
+/// Counts the queued and running tasks under a token's name. Returns `None` until the node has loaded its tasks.
+fn unfinished_tasks(state: &ApiState, name: AgentName) -> Option<usize> {
+    let statuses = state.member().ok()?.tasks.list().into_iter().map(|task| task.status());
+    Some(statuses.filter(|status| status.token == Some(name) && !status.state.has_ended()).count())
 }
 
 async fn log_in(State(state): State<ApiState>) -> Answer<LoginAnswer> {

@@ -97,7 +97,7 @@ async fn ready(
 }
 
 fn finish(state: &ApiState, agent: AgentId, lease: LeaseId, done: DoneRequest) -> Result<Offer, ApiError> {
-    let DoneRequest { output, usage } = done;
+    let DoneRequest { output, usage, stderr } = done;
     let attached = &state.member()?.attached;
     let output = attached.with_collected(agent, lease, output);
     if output.len() > OUTPUT_BYTES_MAX {
@@ -109,6 +109,7 @@ fn finish(state: &ApiState, agent: AgentId, lease: LeaseId, done: DoneRequest) -
         )?;
         return Err(ApiError::too_large(reason));
     }
+    attached.set_other_stream(agent, lease, log_tail(&stderr));
     Ok(attached.finish(agent, lease, Ok((output, usage)))?)
 }
 
@@ -116,16 +117,18 @@ async fn fail(
     State(state): State<ApiState>,
     AgentAuth(agent): AgentAuth,
     Segment(lease): Segment<LeaseId>,
-    Body(FailRequest { reason, retry, exit_code }): Body<FailRequest>,
+    Body(FailRequest { reason, retry, exit_code, stdout }): Body<FailRequest>,
 ) -> Result<Json<Accepted>, ApiError> {
-    let reason = if exit_code.is_some() { stderr_tail(&reason) } else { one_line(&reason) };
+    let reason = if exit_code.is_some() { log_tail(&reason) } else { one_line(&reason) };
     let failed = WorkError::Failed { reason, retry, exit_code: exit_code.map(NonZeroU8::get) };
-    state.member()?.attached.finish(agent, lease, Err(failed))?;
+    let attached = &state.member()?.attached;
+    attached.set_other_stream(agent, lease, log_tail(&stdout));
+    attached.finish(agent, lease, Err(failed))?;
     Ok(Json(Accepted {}))
 }
 
-/// Returns the end of a program's stderr. Replaces control characters with spaces, except for newlines and tabs.
-fn stderr_tail(text: &str) -> String {
+/// Returns the end of a program's stream. Replaces control characters with spaces, except for newlines and tabs.
+fn log_tail(text: &str) -> String {
     let start = (text.len().saturating_sub(STDERR_BYTES_MAX)..text.len()).find(|at| text.is_char_boundary(*at));
     let tail = start.and_then(|start| text.get(start..)).unwrap_or_default();
     tail.replace(|letter: char| letter.is_control() && !matches!(letter, '\n' | '\t'), " ")

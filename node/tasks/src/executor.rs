@@ -1,12 +1,15 @@
 //! Runs work on this machine, for another node, for this node itself, or to check a receipt.
 
 mod calls;
+mod jobs;
 mod live_logs;
 mod native;
+mod reservations;
+mod token_jobs;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -17,15 +20,18 @@ use mesh30k_ledger::types::{AccountId, AgentClass, Hash, NodeId, Purpose};
 use mesh30k_native::Logs;
 use mesh30k_runtime::telemetry::TaskOutcome;
 use mesh30k_sandbox::energy::Energy;
-use mesh30k_sandbox::{FuelMeter, Run, StartGate};
+use mesh30k_sandbox::{FuelMeter, Reserved, Run, StartGate};
 use mesh30k_tasks_core::attached::{CallChain, Usage};
-use mesh30k_tasks_core::order::{RunId, Work};
+use mesh30k_tasks_core::order::{ReservationId, RunId, Work};
+use mesh30k_tasks_core::reservations::Reservations;
+use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::{TREE_BYTES_MAX, Tree};
 use mesh30k_types::failure::{Failure, FailureCode, Retry};
 use mesh30k_types::job::{Job, Mount};
 use mesh30k_types::output::{Exit, LogStream};
 
 use self::calls::WaitingCalls;
+pub(crate) use self::jobs::{JobTable, ListedJob, NewJob, UnrecordedRun};
 use self::live_logs::LiveLogs;
 pub(crate) use self::native::NativeOffer;
 use crate::kill_switch::KillSwitch;
@@ -48,10 +54,27 @@ pub(crate) const DEFAULT_PRIORITY: SchedulingPriority = SchedulingPriority {
 
 /// Who a job runs for. The owner's limits apply only to foreign jobs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Origin {
-    Own,
-    /// Another node, with the job's priority in the queue.
-    Foreign(SchedulingPriority),
+pub(crate) struct Origin {
+    /// The job's priority in the queue, if another node or another user of this node has sent it.
+    pub(crate) foreign_priority: Option<SchedulingPriority>,
+    /// The named token that submitted the task on the requester's node.
+    pub(crate) token: Option<AgentName>,
+    /// The grant whose resources the run takes over.
+    pub(crate) reservation: Option<ReservationId>,
+}
+
+impl Origin {
+    /// This node's owner, without a reservation.
+    pub(crate) const OWN: Self = Self { foreign_priority: None, token: None, reservation: None };
+
+    /// Returns another node's owner, without a reservation.
+    pub(crate) const fn foreign(priority: SchedulingPriority) -> Self {
+        Self { foreign_priority: Some(priority), ..Self::OWN }
+    }
+
+    pub(crate) const fn is_foreign(&self) -> bool {
+        self.foreign_priority.is_some()
+    }
 }
 
 /// How a run is executed.
@@ -98,9 +121,11 @@ pub(crate) struct Finished {
 pub(crate) struct Executor {
     services: Arc<Services>,
     pub(crate) kill_switch: Arc<KillSwitch>,
+    pub(crate) job_table: Arc<JobTable>,
     energy: EnergyMeter,
     live: LiveLogs,
     calls: WaitingCalls,
+    reservations: Mutex<Reservations<Reserved>>,
 }
 
 impl Inputs {
@@ -118,14 +143,16 @@ impl Inputs {
 }
 
 impl Executor {
-    pub(crate) fn new(services: Arc<Services>) -> Self {
+    pub(crate) fn new(services: Arc<Services>, job_table: Arc<JobTable>) -> Self {
         let kill_switch = Arc::new(KillSwitch::new(services.mesh.clone()));
         Self {
             services,
             kill_switch,
+            job_table,
             energy: EnergyMeter::new(),
             live: LiveLogs::default(),
             calls: WaitingCalls::default(),
+            reservations: Mutex::default(),
         }
     }
 
@@ -160,14 +187,16 @@ impl Executor {
         .await
     }
 
-    /// Runs the work. Dropping the future stops the run.
+    /// Runs work that [`Self::list_run`] has listed. Dropping the future stops the run.
     pub(crate) async fn run(
         &self,
+        mut listed: ListedJob,
         id: RunId,
         work: &Work,
         inputs: &Inputs,
         options: RunOptions,
     ) -> Result<Finished, Failure> {
+        let _claimed = self.claim(inputs.requester, options.origin.reservation);
         let registration = self.live.register((inputs.requester, id));
         let logs = Logs::clone(&registration.logs);
         let run = Box::pin(async {
@@ -177,12 +206,13 @@ impl Executor {
                 Work::Call(call) => self.call_agent(id, call, inputs, &options).await,
             }
         });
-        let finished = self.kill_switch.unless_denied(work.module(), run).await;
+        let finished = self.kill_switch.unless_denied(work.module(), listed.unless_interrupted(run)).await;
         let (outcome, wall_us, energy_mj) = match &finished {
             Ok(Finished { exit: Exit::Code(0), wall_us, energy, .. }) => {
                 (TaskOutcome::Completed, *wall_us, energy.energy_mj)
             }
             Ok(Finished { wall_us, energy, .. }) => (TaskOutcome::Failed, *wall_us, energy.energy_mj),
+            Err(Failure { code: FailureCode::Preempted, .. }) => (TaskOutcome::Stopped, 0, 0),
             Err(failure) if failure.code.retry() == Retry::Later => (TaskOutcome::Refused, 0, 0),
             Err(Failure { code: FailureCode::Frozen | FailureCode::Forbidden, .. }) => (TaskOutcome::Refused, 0, 0),
             Err(_) => (TaskOutcome::Stopped, 0, 0),
@@ -214,7 +244,7 @@ impl Executor {
     ) -> Result<Option<Finished>, Failure> {
         loop {
             let meter = FuelMeter::new(fuel_max);
-            let run = self.run_job(job, inputs, meter.clone(), origin, StartGate::default());
+            let run = Box::pin(self.run_job(job, inputs, meter.clone(), origin, StartGate::default()));
             tokio::select! {
                 finished = self.kill_switch.unless_denied(job.module.hash, run) => {
                     if !matches!(finished, Err(Failure { code: FailureCode::Busy, .. })) {
@@ -246,6 +276,11 @@ impl Executor {
         Ok(())
     }
 
+    /// Returns whether a freeze keeps this node from running any job.
+    pub(crate) fn is_frozen(&self) -> bool {
+        self.kill_switch.check_node_thawed().is_err()
+    }
+
     pub(crate) const fn energy(&self) -> &EnergyMeter {
         &self.energy
     }
@@ -267,9 +302,10 @@ impl Executor {
             mounts: inputs.trees.clone(),
             files: inputs.paths(),
             output: output.path().to_owned(),
-            tenant: inputs.requester.into(),
-            priority: if let Origin::Foreign(priority) = origin { priority } else { DEFAULT_PRIORITY },
-            is_foreign: matches!(origin, Origin::Foreign(_)),
+            person: self.shareholder(inputs.requester, origin.token),
+            reserved: self.reserved_ticket(inputs.requester, origin.reservation),
+            priority: origin.foreign_priority.unwrap_or(DEFAULT_PRIORITY),
+            is_foreign: origin.is_foreign(),
             timeout: Duration::from_millis(services.settings.wall_ms),
             meter,
             gate,

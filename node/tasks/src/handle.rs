@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use mesh30k_api::diagnosis::Finding;
+use mesh30k_api::pool::PoolUsage;
 use mesh30k_api::resources::Resources;
 use mesh30k_api::tasks::{QuotesAnswer, RetryRequest};
 use mesh30k_ledger::codec::{decode, encode};
@@ -26,20 +27,21 @@ use tokio::sync::Semaphore;
 use crate::attached::TokenId;
 use crate::back_off;
 use crate::diagnosis::native_findings;
-use crate::executor::Executor;
+use crate::executor::{Executor, JobTable};
 use crate::history::History;
 use crate::host::{Host, HostedPart};
+use crate::machine::Machine;
 use crate::models::call_log::{CallLog, Writer};
 use crate::models::{ModelHost, Models};
-use crate::requester::{NewTask, Outlook, Task, TaskError, Tasks};
+use crate::requester::{NewTask, Outlook, PoolView, Task, TaskError, Tasks, Uploads};
 use crate::services::{Services, now};
 use crate::verifier::Verifier;
 use crate::wire::{MESSAGE_BYTES_MAX, OfferFor, TaskAnswer, TaskCall};
 
 /// Maximum number of concurrent requests from other nodes. Further requests are refused as busy.
-const REQUESTS_MAX: usize = 512;
+pub(crate) const REQUESTS_MAX: usize = 512;
 /// The same in a private mesh, where every member may have a long poll open for each of its queued parts.
-const PRIVATE_REQUESTS_MAX: usize = 4_096;
+pub(crate) const PRIVATE_REQUESTS_MAX: usize = 4_096;
 
 /// An error from starting the task service.
 #[derive(Debug, thiserror::Error)]
@@ -58,6 +60,7 @@ pub struct TaskHandle {
     host: Arc<Host>,
     verifier: Arc<Verifier>,
     tasks: Arc<Tasks>,
+    pool: Arc<PoolView>,
     models: Models,
     calls: CallLog,
 }
@@ -71,19 +74,23 @@ pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
     let services = Arc::new(services);
     back_off::apply(&services, &services.resources.latest());
     spawn_restarted("resources", Arc::clone(&services), |services| Box::pin(back_off::run(services)));
-    let executor = Arc::new(Executor::new(Arc::clone(&services)));
+    let executor = Arc::new(Executor::new(Arc::clone(&services), JobTable::open(dir)?));
     services.attached.set_kill_switch(&executor.kill_switch);
     let host = Arc::new(Host::new(Arc::clone(&services), Arc::clone(&executor)));
     spawn_restarted("free-runs", Arc::clone(&host), |host| Box::pin(host.sweep()));
     let verifier = Arc::new(Verifier::new(Arc::clone(&services), Arc::clone(&executor)));
     let tasks = Arc::new(Tasks::open(Arc::clone(&services), Arc::clone(&executor), Arc::clone(&verifier), dir)?);
+    if services.is_private() {
+        spawn_restarted("holdings", Arc::clone(tasks.context()), |context| Box::pin(context.follow_holdings()));
+    }
     let model_host = Arc::new(ModelHost::new(tasks.context(), Arc::clone(&host)));
     let (writer, calls) = Writer::open(dir, now())?;
     spawn("model-call-log", writer.run(services.shutdown.clone()));
     let models = Models::open(Arc::clone(tasks.context()), Arc::clone(&model_host), calls.clone(), dir)?;
     let served = (services.control.accept(lanes::MODEL)?, model_host);
     spawn_restarted("models", served, |(inbox, host)| Box::pin(Arc::clone(host).serve(inbox)));
-    let handle = TaskHandle { services, executor, host, verifier, tasks, models, calls };
+    let pool = Arc::new(PoolView::new(Arc::clone(&tasks)));
+    let handle = TaskHandle { services, executor, host, verifier, tasks, pool, models, calls };
     spawn_restarted("tasks", (inbox, handle.clone()), |(inbox, handle)| Box::pin(handle.serve(inbox)));
     Ok(handle)
 }
@@ -105,26 +112,38 @@ impl TaskHandle {
     /// Runs the unfinished or failed parts of a task again.
     ///
     /// # Errors
-    /// Fails if there is nothing to run again, an input is no longer stored, or too many tasks are running.
+    /// Fails if there is nothing to run again, an input is no longer stored, or the queue is full.
     pub async fn retry(&self, task: &Task, request: RetryRequest) -> Result<TaskStatus, TaskError> {
         self.tasks.retry(task, request).await
     }
 
     /// Resolves the `text` of an environment file for a native task. `python` is a version such as `3.12`.
+    /// The lock file counts as an upload of `token`.
     ///
     /// # Errors
     /// Fails as [`mesh30k_native::Environments::resolve`] does, or if the lock file cannot be stored.
     pub async fn resolve_environment(
         &self,
+        token: Option<TokenId>,
         kind: EnvironmentKind,
         text: &str,
         python: Option<&str>,
     ) -> Result<Environment, Failure> {
+        if token.is_some() {
+            self.executor.check_confinement().await?;
+            self.services.environments.check_servers(kind, text)?;
+        }
         let resolved = self.services.environments.resolve(kind, text, python).await?;
         // An upload is protected from eviction while the client prepares its task.
         let content = futures::stream::iter([Ok::<_, Infallible>(resolved.lock.into())]);
-        let lock = self.services.blobs.upload(content).await?;
+        let lock = self.uploads().upload(token, content).await?;
         Ok(Environment { kind, platform: resolved.platform, lock })
+    }
+
+    /// Returns the handle through which clients store the inputs of their tasks.
+    #[must_use]
+    pub fn uploads(&self) -> &Uploads {
+        &self.tasks.context().uploads
     }
 
     /// Returns the handle for streamed calls to language models.
@@ -139,7 +158,7 @@ impl TaskHandle {
         History { tasks: Arc::clone(&self.tasks), calls: self.calls.clone(), viewer }
     }
 
-    /// Returns the tasks that this node remembers, newest first.
+    /// Returns the tasks that this node remembers, ordered by id.
     #[must_use]
     pub fn list(&self) -> Vec<Task> {
         self.tasks.list()
@@ -162,7 +181,27 @@ impl TaskHandle {
     /// Returns the machine's latest readings, the owner's limits, and what this node offers to other nodes.
     #[must_use]
     pub fn resources(&self) -> Resources {
-        self.services.resources.latest()
+        let resources = self.services.resources.latest();
+        Resources { offer: self.machine().restrict(resources.offer), ..resources }
+    }
+
+    /// Returns the handle with which the owner controls the jobs on this machine.
+    #[must_use]
+    pub fn machine(&self) -> Machine {
+        Machine { executor: Arc::clone(&self.executor), host: Arc::clone(&self.host) }
+    }
+
+    /// Returns the resources and the jobs of each member, or only of this node on a public network. It takes up to 1 s.
+    ///
+    /// # Errors
+    /// Fails if the ledger's state cannot be read.
+    pub async fn pool(&self) -> Result<PoolUsage, StateError> {
+        self.pool.usage().await
+    }
+
+    /// Updates the metrics of this node's resources and jobs. It causes no traffic.
+    pub async fn update_pool_metrics(&self) {
+        self.pool.update_metrics().await;
     }
 
     /// Checks who may run native jobs on this machine, and what it can offer them.
@@ -263,9 +302,20 @@ impl TaskHandle {
                 self.host.cancel(from.id, id);
                 Ok(TaskAnswer::Cancelled)
             }
+            TaskCall::Reserve(reservation) => self.host.reserve(&from, &reservation).await,
+            TaskCall::Release(id) => {
+                self.executor.release(from.id, id);
+                Ok(TaskAnswer::Cancelled)
+            }
             TaskCall::Withdraw(id) => self.host.withdraw(from.id, id),
             TaskCall::Log { run, stream, offset } => {
                 self.executor.log((from.id, run), stream, offset).await.map(TaskAnswer::Log)
+            }
+            TaskCall::LogTails(run) => self.executor.log_tails((from.id, run)).await.map(TaskAnswer::LogTails),
+            TaskCall::Usage => self.pool.answer(from.id).await.map(TaskAnswer::Usage),
+            TaskCall::Holdings => {
+                self.pool.check_member(from.id)?;
+                Ok(TaskAnswer::Holdings(self.services.sandbox.pool().holdings()))
             }
             TaskCall::Key { release } => self.host.key(&from, release).await.map(TaskAnswer::Key),
             TaskCall::Attest { receipt, job, ticket } => {

@@ -1,17 +1,18 @@
 //! One history of the work that this node has requested: tasks, damaged tasks and model calls.
 
-use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use mesh30k_api::tasks::PartRow;
-use mesh30k_ledger::types::Hash;
+use mesh30k_api::tasks::{CancelRequest, PartRow, TaskFilter, TaskPage};
+use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_tasks_core::models::CallRecord;
-use mesh30k_tasks_core::status::{TaskStatus, TimelineEntry};
+use mesh30k_tasks_core::status::{TaskState, TaskStatus, TimelineEntry};
 
 use crate::attached::TokenId;
 use crate::models::call_log::CallLog;
 use crate::requester::{DamagedTask, Task, TaskError, Tasks};
+use crate::services::blocking;
 
 pub(crate) const ALL_IDS: RangeInclusive<Hash> = Hash::ZERO..=Hash([u8::MAX; 32]);
 
@@ -24,6 +25,9 @@ pub struct History {
     pub(crate) viewer: Option<TokenId>,
 }
 
+/// Orders the entries: by time, then by sequence number, then by id.
+type Position = (TimeMs, u64, Hash);
+
 enum Entry {
     Task(Task),
     Damaged(Box<DamagedTask>),
@@ -31,12 +35,22 @@ enum Entry {
 }
 
 impl History {
-    /// Returns all entries, newest first.
-    #[must_use]
-    pub fn list(&self) -> Vec<TaskStatus> {
-        let mut list: Vec<_> = self.within(&ALL_IDS).into_iter().map(|entry| self.status_of(entry)).collect();
-        list.sort_by_key(|status| Reverse(status.created));
-        list
+    /// Returns the newest `limit` entries that match a filter and are older than the entry `before`.
+    ///
+    /// # Errors
+    /// Fails if `before` is not an entry.
+    pub async fn page(self, filter: TaskFilter, before: Option<String>, limit: usize) -> Result<TaskPage, TaskError> {
+        let before = before.map(|prefix| self.find(&prefix)).transpose()?.map(|entry| entry.position());
+        Ok(blocking(move || self.scan(&filter, before, limit)).await)
+    }
+
+    /// Cancels the selected tasks that have not ended, and returns their ids once that is on disk.
+    ///
+    /// # Errors
+    /// Fails like [`Self::task`] for an id, and then cancels nothing. Also fails if a journal cannot be written.
+    pub async fn cancel(self, request: CancelRequest) -> Result<Vec<Hash>, TaskError> {
+        let tasks = Arc::clone(&self.tasks);
+        tasks.cancel(move || self.select(&request)).await
     }
 
     /// Returns the status of an entry.
@@ -45,6 +59,17 @@ impl History {
     /// Fails unless exactly one entry matches.
     pub fn status(&self, prefix: &str) -> Result<TaskStatus, TaskError> {
         Ok(self.status_of(self.find(prefix)?))
+    }
+
+    /// Returns a task's status as this client may see it. Only the submitter gets the output directory: `task wait`
+    /// writes files there, so another person could otherwise make the owner write anywhere.
+    #[must_use]
+    pub fn status_of_task(&self, task: &Task) -> TaskStatus {
+        let mut status = task.status();
+        if task.token() != self.viewer {
+            status.output_dir = None;
+        }
+        status
     }
 
     /// Waits until the version of an entry exceeds `after`.
@@ -94,6 +119,43 @@ impl History {
         }
     }
 
+    /// Visits every entry, but holds only one page of statuses.
+    fn scan(&self, filter: &TaskFilter, before: Option<Position>, limit: usize) -> TaskPage {
+        let mut page = TaskPage::default();
+        let mut newest = BTreeMap::new();
+        for entry in self.within(&ALL_IDS) {
+            let position = entry.position();
+            let is_own = entry.token() == self.viewer;
+            let status = self.status_of(entry);
+            if !filter.matches(&status, is_own) {
+                continue;
+            }
+            page.queued += usize::from(status.state == TaskState::Queued);
+            page.running += usize::from(status.state == TaskState::Running);
+            if before.is_none_or(|before| position < before) {
+                newest.insert(position, Box::new(status));
+            }
+            if newest.len() > limit {
+                newest.pop_first();
+                page.older += 1;
+            }
+        }
+        page.tasks = newest.into_values().rev().map(|status| *status).collect();
+        page
+    }
+
+    fn select(&self, request: &CancelRequest) -> Result<Vec<Task>, TaskError> {
+        let filter = match request {
+            CancelRequest::Ids(prefixes) => return prefixes.iter().map(|prefix| self.task(prefix)).collect(),
+            CancelRequest::Filter(filter) => filter,
+        };
+        let matching = |entry| match entry {
+            Entry::Task(task) if filter.matches(&task.status(), task.token() == self.viewer) => Some(task),
+            _ => None,
+        };
+        Ok(self.within(&ALL_IDS).into_iter().filter_map(matching).collect())
+    }
+
     fn find(&self, prefix: &str) -> Result<Entry, TaskError> {
         let (Ok(first), Ok(last)) = (format!("{prefix:0<64}").parse(), format!("{prefix:f<64}").parse()) else {
             let shown = format!("{prefix:.64}");
@@ -122,7 +184,7 @@ impl History {
 
     fn status_of(&self, entry: Entry) -> TaskStatus {
         match entry {
-            Entry::Task(task) => task.status(),
+            Entry::Task(task) => self.status_of_task(&task),
             Entry::Damaged(task) => task.status,
             Entry::ModelCall(call) => call.status(self.tasks.context().services.account()),
         }
@@ -130,6 +192,14 @@ impl History {
 }
 
 impl Entry {
+    fn position(&self) -> Position {
+        match self {
+            Self::Task(task) => (task.submission().at, task.submission().sequence, task.submission().spec.id),
+            Self::Damaged(task) => (task.status.created, 0, task.status.id),
+            Self::ModelCall(call) => (call.created, 0, call.id),
+        }
+    }
+
     fn token(&self) -> Option<TokenId> {
         match self {
             Self::Task(task) => task.token(),

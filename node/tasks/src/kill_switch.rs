@@ -1,11 +1,16 @@
-//! The kill switch: refuses and stops work that a freeze or the safety policy covers.
+//! The kill switch: applies freezes and the safety policy to work.
+//!
+//! Both refuse new work. A denial also ends running work. A freeze suspends a job until the thaw, but ends a call,
+//! because the node cannot suspend an attached agent.
 
 use std::time::Duration;
 
-use mesh30k_ledger::types::{AgentId, Hash};
+use mesh30k_ledger::types::{AgentId, Capabilities, Hash, Scope};
 use mesh30k_membership::mesh::MeshHandle;
+use mesh30k_sandbox::StartGate;
+use mesh30k_tasks_core::order::Work;
 use mesh30k_tasks_core::placement::PlacementError;
-use mesh30k_types::failure::Failure;
+use mesh30k_types::failure::{Failure, FailureCode};
 
 /// Interval at which running work is checked for a freeze that began without a notification.
 const FREEZE_CHECK: Duration = Duration::from_secs(1);
@@ -33,7 +38,54 @@ impl KillSwitch {
 
     /// Returns whether this node knows of a freeze that covers an agent, which may be on any host.
     pub(crate) fn is_frozen(&self, agent: AgentId) -> bool {
-        matches!(self.check_agent(agent), Err(PlacementError::Frozen(_)))
+        self.freeze_of(Some(agent)).is_some()
+    }
+
+    /// Returns the freeze that covers work under an agent. Only a global freeze covers work without one.
+    pub(crate) fn freeze_of(&self, agent: Option<AgentId>) -> Option<Failure> {
+        match self.check_work(agent) {
+            Err(freeze @ PlacementError::Frozen(_)) => Some(freeze.into()),
+            _ => None,
+        }
+    }
+
+    /// Fails if freezes leave this node no agent under which it could run a job.
+    pub(crate) fn check_node_thawed(&self) -> Result<(), Failure> {
+        let roster = self.mesh.roster();
+        let agents = roster.hosted_by(self.mesh.me()).filter(|it| it.capabilities.contains(Capabilities::COMPUTE));
+        let freezes: Option<Vec<_>> = agents.map(|agent| self.freeze_of(Some(agent.id))).collect();
+        self.freeze_of(None).or_else(|| freezes?.pop()).map_or(Ok(()), Err)
+    }
+
+    /// Returns once an agent is not frozen.
+    pub(crate) async fn thawed(&self, agent: AgentId) {
+        let mut changes = self.mesh.freezes().watch();
+        while self.is_frozen(agent) {
+            tokio::select! {
+                Ok(()) = changes.changed() => {}
+                () = tokio::time::sleep(FREEZE_CHECK) => {}
+            }
+        }
+    }
+
+    /// Freezes and thaws a job through its gate. Returns once the run must end. Poll it before the run itself.
+    pub(crate) async fn enforce(&self, agent: Option<AgentId>, work: &Work, gate: &StartGate) -> Failure {
+        let can_suspend = !matches!(work, Work::Call(_));
+        let check = || match self.check_work(agent) {
+            Err(PlacementError::Frozen(_)) if can_suspend => {
+                gate.set_frozen(true);
+                Ok(())
+            }
+            checked => checked.inspect(|()| gate.set_frozen(false)),
+        };
+        let refusal = self.first_refusal(check).await;
+        if gate.has_started() { refusal } else { before_start(refusal) }
+    }
+
+    fn check_work(&self, agent: Option<AgentId>) -> Result<(), PlacementError> {
+        agent.map_or(Ok(()), |agent| self.check_agent(agent))?;
+        let global = self.mesh.freezes().view().active().scope(Scope::Global, self.mesh.now());
+        global.map_or(Ok(()), |freeze| Err(PlacementError::Frozen(freeze)))
     }
 
     /// Returns the denial of a module, or of the skill that the hash stands for, if any.
@@ -77,4 +129,9 @@ impl KillSwitch {
             }
         }
     }
+}
+
+/// Gives a freeze the code which says that the work has not started, so that even an at-most-once call is sent again.
+pub(crate) fn before_start(refusal: Failure) -> Failure {
+    if refusal.code == FailureCode::Frozen { Failure::absent(refusal.detail) } else { refusal }
 }

@@ -35,7 +35,7 @@
 //! - A paid output stays encrypted until the ledger shows that it was paid for.
 //! - The requester pays only for an output that is on its disk, and pays each accepted execution once.
 //! - A task never spends more than its limit.
-//! - Freezing an agent stops its running parts.
+//! - Freezing an agent suspends its jobs and ends its calls. Their tasks continue after the thaw.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 pub mod attached;
@@ -47,6 +47,7 @@ mod handle;
 mod history;
 mod host;
 mod kill_switch;
+mod machine;
 mod meter;
 pub mod models;
 mod payer;
@@ -61,6 +62,7 @@ pub mod wire;
 pub use handle::{StartError, TaskHandle, start};
 pub use history::History;
 pub use host::HostedPart;
-pub use requester::{NewTask, Outlook, Task, TaskError};
+pub use machine::Machine;
+pub use requester::{NewTask, Outlook, Task, TaskError, UploadError, Uploads};
 pub use running::RunningParts;
 pub use services::{Services, blocking, now};

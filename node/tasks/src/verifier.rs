@@ -76,7 +76,7 @@ impl Verifier {
             // The files are fetched first, so that a slow sender does not hold up other proofs.
             let inputs = self.executor.fetch(&Work::Job(job.clone()), ticket).await?;
             let _turn = self.turn.acquire().await;
-            let origin = Origin::Foreign(DEFAULT_PRIORITY);
+            let origin = Origin::foreign(DEFAULT_PRIORITY);
             self.executor.rerun(&job, &inputs, fuel_max.min(PROOF_FUEL_MAX) + FUEL_MARGIN, origin).await
         };
         let too_slow = |_| Failure::failed(format!("the check took more than {} s", CHECK_TIMEOUT.as_secs()));

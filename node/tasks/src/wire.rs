@@ -6,7 +6,11 @@ use mesh30k_ledger::features::escrow::{Attestation, TaskReceipt};
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, Purpose, TxId, Uftns};
 use mesh30k_runtime::lanes;
 use mesh30k_tasks_core::attached::{CallChain, Usage};
+pub use mesh30k_tasks_core::order::ReservationId;
 use mesh30k_tasks_core::order::{Order, Quote, RunId, Signed, Work};
+use mesh30k_tasks_core::pool::UsageReport;
+use mesh30k_tasks_core::queue::Holding;
+use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
@@ -38,6 +42,17 @@ pub enum TaskCall {
     Withdraw(RunId),
     /// Reads what a native run has written to a stream so far, from the byte `offset`.
     Log { run: RunId, stream: LogStream, offset: u64 },
+    /// Takes a place in the host's queue, and waits for its turn. The answer is `Granted`, or `Queued` if the requester
+    /// must repeat the request to keep the place.
+    Reserve(Reservation),
+    /// Gives up a reservation, unless a run has taken it over. The answer is `Cancelled`.
+    Release(ReservationId),
+    /// Asks a member what each person holds there, for fair shares across the pool.
+    Holdings,
+    /// Asks a member of a private mesh for its resources and its jobs by person.
+    Usage,
+    /// Reads the ends of both streams of a native run that has no result.
+    LogTails(RunId),
 }
 
 /// The program that an offer is for.
@@ -48,6 +63,18 @@ pub enum OfferFor {
     Native(Requirements),
     /// An agent that is attached to the host.
     Agent(AgentId),
+}
+
+/// A place in a host's queue for one free part. The requester chooses the part when the place is granted.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Reservation {
+    pub id: ReservationId,
+    /// The named token whose tasks wait, or `None` for the node's owner.
+    pub token: Option<AgentName>,
+    pub program: OfferFor,
+    /// The sum of a WASI job's limits on memory and output. Other work ignores it.
+    pub memory_bytes: u64,
+    pub purpose: Purpose,
 }
 
 /// An order with everything that a host needs to carry it out.
@@ -65,6 +92,22 @@ pub struct RunRequest {
     pub chain: CallChain,
     /// Determines the priority of a free order. A paid order has the purpose of its escrow.
     pub purpose: Purpose,
+    /// The named token that submitted the task, or `None` for the node's owner.
+    pub token: Option<AgentName>,
+    /// The grant whose resources the run takes over. The host ignores an unknown id.
+    pub reservation: Option<ReservationId>,
+    /// True if the host has accepted this run before. A host that has lost it refuses, instead of starting it again.
+    pub is_poll: bool,
+}
+
+impl RunRequest {
+    /// Checks that the request may start a run which the host does not have.
+    pub(crate) fn check_may_start(&self) -> Result<(), Failure> {
+        if self.is_poll {
+            return Err(Failure::unavailable("the run was lost; the host may have restarted"));
+        }
+        Ok(())
+    }
 }
 
 /// A response to a [`TaskCall`].
@@ -86,6 +129,27 @@ pub enum TaskAnswer {
     Queued,
     /// A piece of a log. It is empty if there is nothing new.
     Log(Vec<u8>),
+    /// The host briefly holds the resources of a reservation, for a run that names it.
+    Granted,
+    Holdings(Vec<Holding>),
+    Usage(UsageReport),
+    /// `None` if the run never started, or the host no longer has its logs.
+    LogTails(Option<LogTails>),
+}
+
+/// The ends of both streams of a run.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct LogTails {
+    pub stdout: LogTail,
+    pub stderr: LogTail,
+}
+
+/// The end of one stream.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct LogTail {
+    /// Number of earlier bytes.
+    pub offset: u64,
+    pub bytes: Vec<u8>,
 }
 
 /// A host's price and current load.

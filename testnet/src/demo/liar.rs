@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 use mesh30k_api::harness::{Fault, Injection};
 use mesh30k_api::mesh::AgentRow;
 use mesh30k_api::status::Status;
-use mesh30k_api::tasks::{TaskState, TaskStatus};
+use mesh30k_api::tasks::TaskStatus;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{Hash, NodeId, Uftns};
 use serde::Serialize;
@@ -61,7 +61,7 @@ pub(super) fn catch(stage: &DemoContext<'_>, requester: &Requester<'_>) -> Resul
     inject(None)?;
     let TaskStatus { id, state, .. } = checked?;
     // The task has no other host to fall back on.
-    if state == TaskState::Running {
+    if !state.has_ended() {
         node.cancel_task(&id)?;
     }
     let is_caught = node.wait_task(&id)?.liars.contains(&host);
@@ -87,7 +87,7 @@ fn run_until_checked(stage: &DemoContext<'_>, requester: &Requester<'_>, host: N
     let columns = COLUMNS.join(" ");
     let mut status =
         requester.submit(&format!("--input {INPUT_FILE} --host {host} --no-cache --key bob -- {columns}"))?;
-    while status.state == TaskState::Running && status.liars.is_empty() {
+    while !status.state.has_ended() && status.liars.is_empty() {
         stage.stop.check()?;
         status = requester.client.poll_task(&status.id, status.version)?;
     }

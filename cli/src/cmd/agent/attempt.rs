@@ -40,12 +40,12 @@ pub(super) struct Attempt {
 
 /// Returns a retryable failure: this agent failed, but another may succeed.
 pub(super) fn retryable_failure(reason: impl Into<String>) -> FailRequest {
-    FailRequest { reason: reason.into(), retry: true, exit_code: None }
+    FailRequest { reason: reason.into(), retry: true, exit_code: None, stdout: String::new() }
 }
 
 /// Returns a permanent failure: the input would fail on any agent.
 pub(super) fn permanent_failure(reason: impl Into<String>) -> FailRequest {
-    FailRequest { reason: reason.into(), retry: false, exit_code: None }
+    FailRequest { reason: reason.into(), retry: false, exit_code: None, stdout: String::new() }
 }
 
 pub(super) fn cancelled() -> FailRequest {

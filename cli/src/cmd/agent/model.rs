@@ -65,7 +65,7 @@ impl Model {
                 attempt.send(Some(BAD_REQUEST), json!({ "error": error }).to_string().as_bytes())?;
             }
         }
-        Ok(DoneRequest { output: Vec::new(), usage: None })
+        Ok(DoneRequest::new(Vec::new()))
     }
 
     /// Answers a plain question, or a JSON object with `messages`.
@@ -125,7 +125,7 @@ impl Backend for Model {
         if offer.kind == OfferKind::Event && text.content.is_empty() {
             return Err(permanent_failure("the model's answer has no text"));
         }
-        Ok(DoneRequest { output: text.content.into_bytes(), usage: text.usage })
+        Ok(DoneRequest { usage: text.usage, ..DoneRequest::new(text.content.into_bytes()) })
     }
 }
 

@@ -64,7 +64,7 @@ impl Backend for Person {
         if output.trim().is_empty() {
             Err(retryable_failure("the person skipped the task"))
         } else {
-            Ok(DoneRequest { output: output.into_bytes(), usage: None })
+            Ok(DoneRequest::new(output.into_bytes()))
         }
     }
 }

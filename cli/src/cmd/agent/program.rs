@@ -100,14 +100,15 @@ impl Backend for Program {
             _ => return Err(retryable_failure(format!("the program was terminated by {status}"))),
         };
         if let exit_code @ Some(_) = NonZeroU8::new(code) {
-            return Err(FailRequest { exit_code, ..permanent_failure(String::from_utf8_lossy(&stderr)) });
+            let stdout = String::from_utf8_lossy(&stdout[stdout.len().saturating_sub(STDERR_BYTES_MAX)..]).into_owned();
+            return Err(FailRequest { exit_code, stdout, ..permanent_failure(String::from_utf8_lossy(&stderr)) });
         }
         let output = if offer.kind == OfferKind::Event { event_answer(&stdout)? } else { stdout };
         let unfit = |_| {
             retryable_failure(format!("the program's state file must be UTF-8 text of at most {STATE_BYTES_MAX} bytes"))
         };
         *attempt.state() = dir.read_state().map_err(unfit)?;
-        Ok(DoneRequest { output, usage: None })
+        Ok(DoneRequest { output, usage: None, stderr: String::from_utf8_lossy(&stderr).into_owned() })
     }
 }
 
@@ -346,6 +347,7 @@ mod tests {
     fn non_zero_exit_returns_code_and_end_of_stderr() {
         let failed = answer(OfferKind::Task, "seq 9999 >&2; echo a; exit 3").unwrap_err();
         assert_eq!((failed.exit_code, failed.retry), (NonZeroU8::new(3), false));
+        assert_eq!(failed.stdout, "a\n");
         assert!(failed.reason.len() == STDERR_BYTES_MAX && failed.reason.ends_with("9998\n9999\n"), "{failed:?}");
     }
 

@@ -204,7 +204,7 @@ fn answer_of(result: &CallToolResult) -> Answer {
         let reason = format!("the tool has run, but its result has {bytes} bytes; the limit is {OUTPUT_BYTES_MAX}");
         return Err(permanent_failure(reason));
     }
-    Ok(DoneRequest { output: text.into_bytes(), usage: None })
+    Ok(DoneRequest::new(text.into_bytes()))
 }
 
 /// Returns a failure whose outcome is known. The reason is one line, because errors show only the last line of stderr.

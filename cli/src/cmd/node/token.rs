@@ -2,8 +2,7 @@
 
 use anyhow::Result;
 use clap::Subcommand;
-use mesh30k_api::tokens::{TokenAnswer, TokenRequest, TokenRow};
-use mesh30k_api::work::Accepted;
+use mesh30k_api::tokens::{RevokeAnswer, TokenAnswer, TokenRequest, TokenRow};
 use mesh30k_ledger::types::Uftns;
 use mesh30k_types::agent_name::AgentName;
 
@@ -41,7 +40,8 @@ impl Token {
         let owner = session.client()?.as_owner()?;
         match self {
             Self::Add { name, spend } => {
-                let answer: TokenAnswer = owner.post("/v1/tokens", &TokenRequest { name, limit_uftns: spend })?;
+                let answer: TokenAnswer =
+                    owner.post("/v1/tokens", &TokenRequest { name, limit_uftns: spend, jobs: None })?;
                 let mut out = Output::new(&answer);
                 let purpose = if spend.is_zero() && !session.members().is_empty() {
                     "use the mesh's free agents".to_owned()
@@ -62,11 +62,11 @@ impl Token {
                 Ok(out)
             }
             Self::Revoke { name } => {
-                let answer: Accepted = owner.post(&format!("/v1/tokens/{name}/revoke"), &())?;
+                let answer: RevokeAnswer = owner.post(&format!("/v1/tokens/{name}/revoke"), &())?;
                 Ok(Output::new(&answer).with_line(format!("{name} is revoked")))
             }
             Self::Owner => {
-                let answer = TokenAnswer { token: owner.token()? };
+                let answer = TokenAnswer { token: owner.token()?, earlier_tasks: None };
                 Ok(Output::new(&answer).with_line(answer.token))
             }
         }

@@ -9,8 +9,8 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use mesh30k_api::tasks::{PartRow, TaskState, TaskStatus};
-use mesh30k_client::ApiClient;
+use mesh30k_api::tasks::{PartRow, TaskStatus};
+use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_terminal::count;
@@ -190,7 +190,7 @@ impl Delivery {
                 "the program wrote {files}; to save the output, run `mesh30k task result {id} --out DIR`"
             ));
         }
-        if has_failures && self.task.parts_failed > 0 && self.task.state != TaskState::Running {
+        if has_failures && self.task.parts_failed > 0 && self.task.state.has_ended() {
             messages.push(format!("`mesh30k task retry --failed {id}` runs the failed parts again, with the same files and limits. After a \
                  change to those, start a new task."));
         }
@@ -395,5 +395,8 @@ fn with_advice(task: &TaskStatus, error: anyhow::Error) -> anyhow::Error {
     }
     let cause = sentence(&error);
     let id = task.id.short();
+    if matches!(error.downcast_ref::<ClientError>(), Some(ClientError::Refused(problem)) if problem.status == 401) {
+        return anyhow!("{cause}\nThe node keeps task {id}. The node's owner can fetch its result or cancel it.");
+    }
     anyhow!("{cause}\nThe node keeps the task and its result. Fetch it with `mesh30k task result {id} [--out DIR]`.")
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use mesh30k_api::tasks::{PartRow, RESULTS_PAGE_MAX, TaskState, TaskStatus};
+use mesh30k_api::tasks::{PartRow, RESULTS_PAGE_MAX, TaskStatus};
 use mesh30k_client::{ApiClient, ClientError};
 
 use super::reconnect::retrying;
@@ -41,7 +41,7 @@ impl EndedParts {
         client: &ApiClient,
         task: &mut TaskStatus,
     ) -> Result<Option<Vec<PartRow>>, ClientError> {
-        let is_running = task.state == TaskState::Running;
+        let is_running = !task.state.has_ended();
         if !is_running && self.seen.len() >= task.parts as usize {
             return Ok(None);
         }

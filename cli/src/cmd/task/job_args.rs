@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, value_parser};
-use mesh30k_api::tasks::Program;
+use mesh30k_api::tasks::{Program, Secrets};
 use mesh30k_client::ApiClient;
 use mesh30k_types::job::Limits;
 use mesh30k_types::native::{ENVIRONMENT_BYTES_MAX, Environment, EnvironmentKind, ResourceRequest};
@@ -31,9 +31,11 @@ pub(super) struct JobArgs {
     /// below the current directory stays the same, and any other path keeps its last name.
     #[arg(long, value_name = "PATH[:DEST]", help_heading = "Input")]
     pub(super) mount: Vec<MountArg>,
-    /// Set an environment variable, or pass on its value from this shell; can be repeated.
+    /// Set an environment variable, or pass on its value from this shell as a secret; can be repeated.
+    ///
+    /// A secret is never shown or logged, and the node deletes it when the task ends. The task's hosts can read it.
     #[arg(long, value_name = "NAME[=VALUE]", value_parser = variable, help_heading = "Environment")]
-    env: Vec<(String, String)>,
+    env: Vec<(String, Option<String>)>,
     /// Run a native job with the packages of a conda environment.yml or a Python requirements.txt.
     #[arg(long, value_name = "FILE", help_heading = "Environment")]
     environment: Option<PathBuf>,
@@ -88,7 +90,8 @@ impl JobArgs {
         args: &[String],
         mounts: &Mounts,
     ) -> Result<()> {
-        let env: BTreeMap<_, _> = self.env.iter().cloned().collect();
+        let env: BTreeMap<_, _> =
+            self.variables().into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
         match program {
             Program::Agent(_) => {}
             Program::Wasm(program) => {
@@ -108,6 +111,16 @@ impl JobArgs {
             }
         }
         Ok(())
+    }
+
+    /// Returns the variables that were given without a value.
+    pub(super) fn secrets(&self) -> Result<Secrets> {
+        read_secrets(self.variables().into_iter().filter_map(|(name, value)| value.is_none().then_some(name)))
+    }
+
+    /// The last `--env` for a name wins.
+    fn variables(&self) -> BTreeMap<String, Option<String>> {
+        self.env.iter().cloned().collect()
     }
 
     fn limits(&self) -> Limits {
@@ -146,20 +159,30 @@ fn resolve(client: &ApiClient, file: &Path) -> Result<Environment> {
     client.resolve_environment(kind, &text).with_context(|| format!("cannot resolve {shown}"))
 }
 
-fn variable(text: &str) -> Result<(String, String), &'static str> {
+/// Takes the values of secrets from this process's environment.
+pub(super) fn read_secrets(names: impl IntoIterator<Item = String>) -> Result<Secrets> {
+    let read = |name: String| match exported(&name) {
+        Ok(value) => Ok((name, value)),
+        Err(problem) => bail!("the task needs the secret {name:?}, but {problem}"),
+    };
+    names.into_iter().map(read).collect()
+}
+
+fn exported(name: &str) -> Result<String, &'static str> {
+    std::env::var(name).map_err(|error| match error {
+        VarError::NotPresent => "this variable is not set; export it",
+        VarError::NotUnicode(_) => "the value of this variable is not valid UTF-8",
+    })
+}
+
+fn variable(text: &str) -> Result<(String, Option<String>), &'static str> {
     if text.is_empty() || text.starts_with('=') {
         return Err("use NAME=VALUE, or NAME for a variable of this shell");
     }
-    let Some((name, value)) = text.split_once('=') else {
-        return match std::env::var(text) {
-            Ok(value) => Ok((text.to_owned(), value)),
-            Err(VarError::NotPresent) => Err("this variable is not set; export it, or use NAME=VALUE"),
-            Err(VarError::NotUnicode(_)) => Err("the value of this variable is not valid UTF-8"),
-        };
-    };
+    let Some((name, value)) = text.split_once('=') else { return exported(text).map(|_| (text.to_owned(), None)) };
     if Template::parse(value).placeholders().any(|placeholder| placeholder != Placeholder::Path) {
         return Err("all parts get the same --env; for a value per part, use `-- env NAME={index} COMMAND`, and for \
                     this very text, export it and use --env NAME");
     }
-    Ok((name.to_owned(), value.to_owned()))
+    Ok((name.to_owned(), Some(value.to_owned())))
 }

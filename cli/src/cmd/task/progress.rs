@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal as _, Write as _};
 
-use mesh30k_api::tasks::{TaskState, TaskStatus};
+use mesh30k_api::tasks::TaskStatus;
 use mesh30k_terminal::count;
 
 use crate::member_names::with_names;
@@ -22,7 +22,7 @@ impl Progress {
     /// Prints the task's reason for waiting if it differs from the one printed last.
     pub(super) fn explain_wait(&mut self, session: &Session, task: &TaskStatus) {
         let Some(reason) = &task.reason else { return };
-        if task.state == TaskState::Running && task.reason != self.reason {
+        if !task.state.has_ended() && task.reason != self.reason {
             self.reason.clone_from(&task.reason);
             self.end_line();
             note(format_args!("task {} is {}", task.id.short(), with_names(session, reason)));

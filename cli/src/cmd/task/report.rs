@@ -1,7 +1,7 @@
 //! Describes tasks as text and as JSON: the bill, and the output of `task list` and `task show`.
 
 use anyhow::{Result, bail};
-use mesh30k_api::tasks::{Bill, PartRow, PartsOverview, TaskState, TaskStatus, TimelineEntry};
+use mesh30k_api::tasks::{Bill, PartRow, PartRun, PartsOverview, TaskState, TaskStatus, TimelineEntry};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::features::carbon::IntensitySource;
 use mesh30k_ledger::features::escrow::EnergyMethod;
@@ -9,6 +9,7 @@ use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
 use mesh30k_terminal::{count, grouped, millis};
 use mesh30k_types::failure::FailureCode;
+use mesh30k_types::native::ResourceRequest;
 use serde_json::{Value, json};
 
 use super::archive::{Archive, is_gone};
@@ -35,7 +36,7 @@ pub(super) fn summary(task: &TaskStatus, hosts: &str) -> String {
     format!(
         "task {} {}{took}: {}{hosts}; {}{carbon}{credits}",
         task.id.short(),
-        outcome(task),
+        task.outcome(),
         parts_done(task),
         cost(bill)
     )
@@ -57,7 +58,7 @@ pub(super) fn hosts(session: &Session, client: &ApiClient, task: &TaskStatus) ->
 }
 
 /// Names a task's program, or the model and the host of a model call.
-fn program(task: &TaskStatus) -> String {
+pub(super) fn program(task: &TaskStatus) -> String {
     match task.model_call.map(|call| call.host) {
         None => task.label.clone(),
         Some(None) => format!("model {}", task.label),
@@ -81,21 +82,15 @@ pub(super) fn check_part(task: &TaskStatus, only: Option<u32>) -> Result<()> {
     Ok(())
 }
 
-/// Names the state for a person, to whom "done" would mean success.
-fn outcome(task: &TaskStatus) -> String {
-    let has_failed = task.state == TaskState::Done && task.parts_failed > 0;
-    if has_failed { TaskState::Failed } else { task.state }.to_string()
-}
-
 /// Counts the results from other nodes, paid or free.
 const fn remote_parts(task: &TaskStatus) -> u32 {
     task.parts_done.saturating_sub(task.bill.local_parts).saturating_sub(task.bill.cached_parts)
 }
 
-fn state(task: &TaskStatus) -> String {
+pub(super) fn state(task: &TaskStatus) -> String {
     match (&task.failure, task.state) {
         (Some(failure), TaskState::Failed) => format!("failed ({})", failure.code.name()),
-        _ => outcome(task),
+        _ => task.outcome().to_string(),
     }
 }
 
@@ -222,7 +217,7 @@ pub(super) fn incomplete(task: &TaskStatus, part: u32) -> String {
         (TaskState::Failed | TaskState::Damaged, Some(reason)) => format!("task {id} failed: {reason}"),
         (TaskState::Failed | TaskState::Damaged, None) => format!("task {id} failed"),
         (TaskState::Cancelled, _) => format!("task {id} was cancelled"),
-        (TaskState::Running | TaskState::Done, _) => {
+        (TaskState::Queued | TaskState::Running | TaskState::Done, _) => {
             return format!("part {part} of task {id} has no result yet; wait for it with `mesh30k task wait {id}`");
         }
     };
@@ -338,12 +333,15 @@ fn show_task(out: &mut Output, session: &Session, client: &ApiClient, task: &Tas
     let overview = if task.parts > 0 { client.parts_overview(&task.id)? } else { PartsOverview::default() };
     let fields = [
         ("task", Some(task.id.to_string())),
+        ("name", task.name.clone()),
+        ("user", task.token.map(|token| token.to_string())),
         ("program", Some(program(task))),
         ("state", Some(format!("{}{exit}", state(task)))),
         ("reason", task.reason.clone()),
         ("created", Some(format!("{} ({})", units::utc(task.created), from_now(TimeMs(wall_ms()), task.created)))),
         ("took", task.ended.map(|ended| SpanMs(ended.since_ms(task.created)).to_string())),
         ("parts", (task.parts > 0).then(|| parts_done(task))),
+        ("request", task.resources.map(requested)),
         ("cpu", cpu_time(overview.cpu_us)),
         ("memory", memory(overview.peak_memory_bytes).map(|peak| format!("{peak} at the peak of the largest part"))),
         ("bill", Some(bill(task))),
@@ -372,6 +370,31 @@ fn memory(bytes: u64) -> Option<String> {
     (bytes > 0).then(|| units::size(bytes))
 }
 
+/// States what each part of a native task asks for.
+fn requested(request: ResourceRequest) -> String {
+    let mut items = vec![count(request.cpus as usize, "core")];
+    items.push(request.memory_bytes.map_or_else(|| "the host's default memory".to_owned(), units::size));
+    items.extend((request.gpus > 0).then(|| count(request.gpus as usize, "GPU")));
+    items.extend(request.time_ms.map(|time_ms| format!("at most {}", SpanMs(time_ms))));
+    format!("{} for each part", items.join(", "))
+}
+
+/// States a run's CPU time, and how much of the requested cores that is.
+fn cpu_use(run: &PartRun, task: &TaskStatus) -> Option<String> {
+    let used = cpu_time(run.cpu_us)?;
+    let cpus = task.resources.map_or(0, |request| request.cpus);
+    let reserved_us = run.wall_us.saturating_mul(cpus.into());
+    let Some(percent) = run.cpu_us.saturating_mul(100).checked_div(reserved_us) else { return Some(used) };
+    Some(format!("{used} ({percent}% of {})", count(cpus as usize, "core")))
+}
+
+/// States a run's peak memory beside the requested memory.
+fn memory_use(run: &PartRun, task: &TaskStatus) -> Option<String> {
+    let peak = memory(run.peak_memory_bytes)?;
+    let Some(limit_bytes) = task.resources.and_then(|request| request.memory_bytes) else { return Some(peak) };
+    Some(format!("{peak} of {}", units::size(limit_bytes)))
+}
+
 /// Lists the parts, with the CPU time and memory of native runs or else with fuel, and explains the failures.
 fn show_parts(out: &mut Output, session: &Session, task: &TaskStatus, mut parts: Vec<PartRow>) {
     let hidden = (task.parts as usize).saturating_sub(parts.len());
@@ -393,8 +416,8 @@ fn show_parts(out: &mut Output, session: &Session, task: &TaskStatus, mut parts:
             or_dash(row.result.as_ref().map(|result| result.exit.code())),
             or_dash(run.map(|run| run.host).or(row.host).map(|host| node_name(session, host))),
             or_dash(run.map(|run| millis(run.wall_us))),
-            or_dash(run.and_then(|run| if has_fuel { Some(grouped(run.fuel)) } else { cpu_time(run.cpu_us) })),
-            or_dash(run.and_then(|run| memory(run.peak_memory_bytes))),
+            or_dash(run.and_then(|run| if has_fuel { Some(grouped(run.fuel)) } else { cpu_use(&run, task) })),
+            or_dash(run.and_then(|run| memory_use(&run, task))),
             or_dash(run.map(|run| run.cost_uftns)),
         ]
     });

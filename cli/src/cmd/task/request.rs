@@ -6,8 +6,7 @@ use std::path::{self, PathBuf};
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use mesh30k_api::mesh::MeshLayout;
-use mesh30k_api::tasks::{MAX_COST_DEFAULT, Prefer, TaskOptions, TaskSpec, Verify};
+use mesh30k_api::tasks::{MAX_COST_DEFAULT, Prefer, TaskOptions, TaskSpec, Verify, check_name};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{NodeId, Purpose, Uftns};
 use serde::de::DeserializeOwned;
@@ -42,6 +41,9 @@ pub(crate) struct Request {
     /// Print the task's id and return at once; continue with `task wait`.
     #[arg(long)]
     detach: bool,
+    /// Name the task, for `task list --name` and `task cancel --name`; several tasks may share a name.
+    #[arg(long, value_parser = |name: &str| check_name(name).map(|()| name.to_owned()))]
+    name: Option<String>,
     #[command(flatten)]
     input: Input,
     #[command(flatten)]
@@ -64,7 +66,7 @@ struct Placement {
     #[arg(long, value_name = "NODE", help_heading = "Placement")]
     host: Vec<String>,
     /// Choose hosts by this goal; `green` means the lowest carbon intensity.
-    #[arg(long, default_value = "fast", value_parser = one_of::<Prefer>(["fast", "cheap", "green"]))]
+    #[arg(long, default_value = "fast", value_parser = one_of::<Prefer>(&["fast", "cheap", "green"]))]
     #[arg(help_heading = "Placement")]
     prefer: Prefer,
     /// Fail the task if it has not finished after this time, such as 90s or 2h.
@@ -89,7 +91,7 @@ struct Payment {
     #[arg(long, value_name = "FTNS", help_heading = "Payment")]
     max_cost: Option<Uftns>,
     /// Choose which parts this node runs again to check them [default: never in a private mesh, else sampled]
-    #[arg(long, value_parser = one_of::<Verify>(["always", "sampled", "never"]))]
+    #[arg(long, value_parser = one_of::<Verify>(&["always", "sampled", "never"]))]
     #[arg(help_heading = "Placement")]
     verify: Option<Verify>,
     /// Pay from this prepaid capacity, and run only on its host, at its rate; see `mesh30k wallet prepaid list`.
@@ -133,8 +135,12 @@ impl Request {
                 "with --remote, any stranger could read this job's inputs and forge its results; name hosts with --host"
             );
         }
+        let secrets = self.job.secrets()?;
+        if !secrets.is_empty() && self.placement.remote && !client.status()?.kind.is_private() {
+            bail!("with --remote, any stranger could read this task's secrets; name hosts with --host");
+        }
         let wallet = self.payment.key.as_deref().map(|key| session.wallet(key)).transpose()?;
-        let options = TaskOptions { output_dir, ..self.options(session, &client)? };
+        let options = TaskOptions { output_dir, secrets, ..self.options(session, &client)? };
         let mut spec = TaskSpec { options, ..source.store(&client)? };
         self.job.apply(&client, &mut spec.program, &line.shared, &mounts)?;
         spec.parts = self.input.store(&client, &division, kind, &line)?;
@@ -216,8 +222,10 @@ impl Request {
     fn options(&self, session: &Session, client: &ApiClient) -> Result<TaskOptions> {
         let full_id = |id: &str| id.parse().or_else(|_| client.prepaid(id).map(|row| row.id));
         Ok(TaskOptions {
+            name: self.name.clone(),
             at_most_once: false,
             hosts: self.placement.hosts(session, client)?,
+            excluded_host: self.placement.remote.then(|| payer::node_id(client)).transpose()?,
             prefer: self.placement.prefer,
             timeout_ms: self.placement.timeout.map(|span| span.ms),
             within_ms: self.placement.within.map(|span| span.ms),
@@ -233,27 +241,15 @@ impl Request {
 
 impl Placement {
     fn hosts(&self, session: &Session, client: &ApiClient) -> Result<Vec<NodeId>> {
-        if !self.local && !self.remote {
-            return self.host.iter().map(|host| session.node(host)).collect();
-        }
-        let own = payer::node_id(client)?;
         if self.local {
-            return Ok(vec![own]);
+            return Ok(vec![payer::node_id(client)?]);
         }
-        let layout: MeshLayout = client.get("/v1/mesh/layout")?;
-        let clusters = layout.sectors.into_iter().flat_map(|sector| sector.clusters);
-        let mut others: Vec<NodeId> = clusters.flat_map(|cluster| cluster.hosts).filter(|host| *host != own).collect();
-        others.sort_unstable();
-        others.dedup();
-        if others.is_empty() {
-            bail!("no other node hosts agents; remove --remote to run the task on this node");
-        }
-        Ok(others)
+        self.host.iter().map(|host| session.node(host)).collect()
     }
 }
 
 /// Parses an enum by its JSON name, and lists `names` in the help.
-fn one_of<T>(names: [&'static str; 3]) -> impl TypedValueParser<Value = T>
+pub(super) fn one_of<T>(names: &'static [&'static str]) -> impl TypedValueParser<Value = T>
 where
     T: DeserializeOwned + Clone + Send + Sync + 'static,
 {

@@ -19,13 +19,13 @@ pub fn delegate(client: &ApiClient, wanted: &FindRequest, task: &mut TaskSpec) -
             (query.skill.as_ref().map_or_else(|| "attached".to_owned(), Skill::to_string), query.name)
         }
     };
-    let hosts = &mut task.options.hosts;
-    let n = if name.is_none() && hosts.is_empty() { 1 } else { FOUND_MAX };
+    let options = &mut task.options;
+    let n = if name.is_none() && options.hosts.is_empty() && options.excluded_host.is_none() { 1 } else { FOUND_MAX };
     let mut wanted = FindRequest { n: Some(n), ..wanted.clone() };
     wanted.capabilities.push(capability);
-    let fits = |row: &FoundRow| (name.is_none() || row.name == name) && (hosts.is_empty() || hosts.contains(&row.host));
+    let fits = |row: &FoundRow| (name.is_none() || row.name == name) && options.allows(row.host);
     let best = find(client, &wanted)?.into_iter().find(fits).ok_or(OperationError::NoMatchingAgent)?;
-    *hosts = vec![best.host];
+    options.hosts = vec![best.host];
     if let Program::Agent(query) = &mut task.program {
         query.name = best.name;
     }

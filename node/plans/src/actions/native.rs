@@ -46,7 +46,7 @@ pub(crate) async fn environment(services: &Arc<Services>, arguments: &Fields) ->
     };
     let files = Arc::clone(services);
     let text = blocking(move || file.to_text(&*files).map(|text| text.to_string())).await?;
-    services.tasks.resolve_environment(kind, &text, None).await.map(Some)
+    services.tasks.resolve_environment(None, kind, &text, None).await.map(Some)
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::record::{Demand, Intent};
 use mesh30k_tasks::{NewTask, Task, TaskError};
 use mesh30k_tasks_core::spec::{PARTS_MAX, Program, TaskSpec};
-use mesh30k_tasks_core::status::{PartResult, TaskState, TaskStatus};
+use mesh30k_tasks_core::status::{PartResult, TaskStatus};
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::sleep;
 
@@ -181,7 +181,7 @@ impl Worker {
         });
         let mut status = task.status();
         let mut parts_seen = 0;
-        while status.state == TaskState::Running {
+        while !status.state.has_ended() {
             // The last result is reported with the final bill, which frees the reservation for the next step.
             if status.parts_done != parts_seen && status.parts_done < status.parts {
                 parts_seen = status.parts_done;
@@ -216,7 +216,7 @@ impl Worker {
     /// Returns a report with the new results of a task, and removes their calls from `followed`.
     async fn collect(&self, task: &Task, followed: &mut Followed, status: &TaskStatus) -> Report {
         let services = &self.context.services;
-        let is_running = status.state == TaskState::Running;
+        let is_running = !status.state.has_ended();
         // If a host is caught lying, the task withdraws that host's unverified results.
         let me = services.mesh.me();
         let is_private = services.ledger.genesis().kind().is_private();

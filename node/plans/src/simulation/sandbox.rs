@@ -154,7 +154,8 @@ impl Simulator<'_> {
         let (spec, _inputs) = task::spec(self.services, id, calls)?;
         let hosts = vec![self.services.mesh.me()];
         let label = format!("sample of {}", spec.label);
-        let options = TaskOptions { hosts, timeout_ms: Some(timeout_ms), ..TaskOptions::default() };
+        let options =
+            TaskOptions { hosts, timeout_ms: Some(timeout_ms), fail_if_frozen: true, ..TaskOptions::default() };
         let task = self.services.tasks.submit(NewTask::of_owner(TaskSpec { label, options, ..spec })).await?;
         let mut archives = Vec::new();
         let status = task.settled().await;

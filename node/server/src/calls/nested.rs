@@ -1,6 +1,6 @@
 //! Nested calls: the calls that an agent makes for one of its jobs.
 
-use mesh30k_api::tasks::{TaskOptions, TaskState};
+use mesh30k_api::tasks::TaskOptions;
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_runtime::clock;
 use mesh30k_tasks::Task;
@@ -34,7 +34,7 @@ pub(super) fn task_id(id: Hash, key: Hash, find: impl Fn(Hash) -> Option<Task>) 
     let is_spent = |task: Task| {
         let has_succeeded =
             task.parts(0, 1).iter().any(|part| part.result.as_ref().is_some_and(|it| it.exit.code() == 0));
-        task.status().state != TaskState::Running && !has_succeeded
+        task.status().state.has_ended() && !has_succeeded
     };
     let mut id = id;
     // The node remembers a limited number of tasks, so this loop ends.

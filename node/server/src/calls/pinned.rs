@@ -29,7 +29,7 @@ pub(crate) async fn call_pinned(state: &ApiState, call: AgentCall) -> Result<Age
         }
         error
     };
-    let task = match state.member()?.tasks.find(&call.id.to_string()) {
+    let task = match state.member()?.tasks.history(call.token).task(&call.id.to_string()) {
         Err(TaskError::NotFound(_)) => submit(state, call).await.map_err(explain)?,
         found => found?,
     };

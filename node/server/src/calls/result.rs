@@ -32,7 +32,7 @@ pub(super) async fn wait(task: &Task, wait: Duration) -> Result<CallRow, ApiErro
     let status = task.status();
     let is_overdue = status.ended.is_some_and(|ended| TimeMs(clock::wall_ms()).since_ms(ended) > SETTLE_WAIT_MS);
     let state = match status.state {
-        TaskState::Running => CallState::Working,
+        TaskState::Queued | TaskState::Running => CallState::Working,
         _ if !status.is_settled && !is_overdue => CallState::Working,
         TaskState::Done => answer(task, &status).await?,
         // A result that arrived just before the cancellation was paid for.

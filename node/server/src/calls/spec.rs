@@ -113,7 +113,13 @@ pub(super) fn balance(state: &ApiState) -> Result<Uftns, ApiError> {
 }
 
 fn options(prefer: Prefer, max_cost: Uftns, timeout_ms: u64) -> TaskOptions {
-    TaskOptions { prefer, max_cost_uftns: Some(max_cost), timeout_ms: Some(timeout_ms), ..TaskOptions::default() }
+    TaskOptions {
+        prefer,
+        max_cost_uftns: Some(max_cost),
+        timeout_ms: Some(timeout_ms),
+        fail_if_frozen: true,
+        ..TaskOptions::default()
+    }
 }
 
 /// Returns the spending limit of a sandboxed program: as much as the token and the account can pay.

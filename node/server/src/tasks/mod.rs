@@ -1,8 +1,9 @@
 //! Task routes, as listed in [`mesh30k_api::tasks`].
 //!
-//! A task specification can name any of the node's blobs and prepaid capacity, so only the owner may submit or retry
-//! one. A spending token submits tasks through `/v1/calls`, and can then read and cancel them here.
+//! The owner and tokens with job rights submit and retry tasks here. Other tokens submit through `/v1/calls`. A token
+//! can read and cancel only its own tasks, because every lookup goes through [`History`].
 
+mod bulk;
 mod output;
 mod parts;
 
@@ -11,7 +12,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::resources::Resources;
-use mesh30k_api::tasks::{ProofRow, QuotesAnswer, RetryRequest, TaskSpec, TaskStatus, TimelineEntry};
+use mesh30k_api::tasks::{CancelRequest, ProofRow, QuotesAnswer, RetryRequest, TaskSpec, TaskStatus, TimelineEntry};
 use mesh30k_runtime::supervise;
 use mesh30k_tasks::{History, NewTask, Task, TaskError};
 use schemars::JsonSchema;
@@ -26,7 +27,7 @@ use super::routes::Routes;
 use super::state::ApiState;
 
 /// Maximum size of a task specification. It leaves 1.6 KiB for each of 100,000 parts; a part with a name, two arguments
-/// and a mount needs about 400 bytes. The body is read only after the owner token is checked.
+/// and a mount needs about 400 bytes. The body is read only after the token is checked.
 const SPEC_BYTES_MAX: usize = 160 << 20;
 /// Maximum time that a cancellation waits for the refund. It is shorter than the client's default timeout.
 const CANCEL_WAIT: Duration = Duration::from_secs(20);
@@ -51,7 +52,8 @@ pub(super) fn routes() -> Routes {
         .get("/v1/resources", resources, "Get the machine's resources and what the node offers to other nodes")
         .get("/v1/quotes", quotes, "Ask the hosts for their current rates and load")
         .post("/v1/tasks", submit, "Submit a task")
-        .get("/v1/tasks", list, "List tasks and model calls, newest first")
+        .get("/v1/tasks", bulk::list, "List tasks and model calls, newest first")
+        .post("/v1/tasks/cancel", bulk::cancel, "Cancel tasks by id, or all that match a filter")
         .get("/v1/tasks/{id}", show, "Get the status of a task or model call, or wait for it to change")
         .get("/v1/tasks/{id}/parts", parts::list, "List a task's parts and their results")
         .get("/v1/tasks/{id}/results", parts::ended, "List a task's parts in the order in which they ended")
@@ -80,15 +82,15 @@ async fn quotes(State(state): State<ApiState>, _: Owner) -> Answer<QuotesAnswer>
 
 async fn submit(
     State(state): State<ApiState>,
-    _: Owner,
+    caller: Caller,
     Body(spec): Body<TaskSpec, SPEC_BYTES_MAX>,
 ) -> Answer<TaskStatus> {
-    let task = state.member()?.tasks.submit(NewTask::of_owner(spec)).await?;
+    if caller.token().is_some() && !spec.options.callers.is_empty() {
+        return Err(ApiError::bad_request("only the node sets `callers`; remove it"));
+    }
+    let new = NewTask { token: caller.token(), ..NewTask::of_owner(spec) };
+    let task = state.member()?.tasks.submit(new).await?;
     Ok(Json(task.status()))
-}
-
-async fn list(State(state): State<ApiState>, caller: Caller) -> Answer<Vec<TaskStatus>> {
-    Ok(Json(history(&state, caller)?.list()))
 }
 
 async fn show(
@@ -117,19 +119,27 @@ async fn timeline(
 /// If the refund takes longer than [`CANCEL_WAIT`], it continues in the background, and `is_settled` is false.
 async fn cancel(State(state): State<ApiState>, caller: Caller, Segment(id): Segment<String>) -> Answer<TaskStatus> {
     let task = find(&state, caller, &id)?;
-    let cancelled = task.clone();
-    let status = timeout(CANCEL_WAIT, detached(async move { cancelled.cancel().await })).await;
-    status.unwrap_or_else(|_| Ok(task.status())).map(Json)
+    detached(history(&state, caller)?.cancel(CancelRequest::Ids(vec![id]))).await??;
+    drop(timeout(CANCEL_WAIT, task.settled()).await);
+    Ok(Json(history(&state, caller)?.status_of_task(&task)))
 }
 
 async fn retry(
     State(state): State<ApiState>,
-    _: Owner,
+    caller: Caller,
     Segment(id): Segment<String>,
     Body(request): Body<RetryRequest>,
 ) -> Answer<TaskStatus> {
-    let task = find(&state, Caller::Owner, &id)?;
-    Ok(Json(state.member()?.tasks.retry(&task, request).await?))
+    let task = find(&state, caller, &id)?;
+    // The CLI reads the variables that the task names, so another person could otherwise obtain the owner's.
+    if task.token() != caller.token() && !request.secrets.is_empty() {
+        return Err(ApiError::conflict("the task needs secrets, so only the person who submitted it can retry it"));
+    }
+    // A client that disconnects must not leave secrets behind for a task that never starts.
+    let tasks = state.member()?.tasks.clone();
+    let retried = task.clone();
+    detached(async move { tasks.retry(&retried, request).await }).await??;
+    Ok(Json(history(&state, caller)?.status_of_task(&task)))
 }
 
 async fn prove(State(state): State<ApiState>, _: Owner, Segment(id): Segment<String>) -> Answer<Vec<ProofRow>> {

@@ -5,6 +5,7 @@ use axum::extract::State;
 use mesh30k_api::tasks::{
     AcknowledgeRequest, LogChunk, PARTS_PAGE_MAX, PartRow, PartsOverview, RESULTS_PAGE_MAX, TaskStatus,
 };
+use mesh30k_tasks::Task;
 use mesh30k_types::output::LogStream;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -122,6 +123,7 @@ pub(super) async fn output(
     Params(OutputParams { wait_ms, keep }): Params<OutputParams>,
 ) -> Result<OutputResponse, ApiError> {
     let task = find(&state, caller, &id)?;
+    let keep = keep || !may_mark_read(&state, caller, &task);
     let output = async { if keep { task.peek_output(part).await } else { task.output(part).await } };
     let Ok(lease) = timeout(Wait { wait_ms }.duration(), output).await else { return Ok(OutputResponse::Pending) };
     OutputResponse::open(lease?).await
@@ -143,6 +145,14 @@ pub(super) async fn acknowledge(
     Body(request): Body<AcknowledgeRequest>,
 ) -> Answer<TaskStatus> {
     let task = find(&state, caller, &id)?;
-    request.parts.into_iter().for_each(|part| task.acknowledge(part));
-    Ok(Json(task.status()))
+    if may_mark_read(&state, caller, &task) {
+        request.parts.into_iter().for_each(|part| task.acknowledge(part));
+    }
+    Ok(Json(history(&state, caller)?.status_of_task(&task)))
+}
+
+/// Another person still needs an output that the owner has looked at. The owner does read for apps and revoked tokens,
+/// whose outputs could otherwise never be released.
+fn may_mark_read(state: &ApiState, caller: Caller, task: &Task) -> bool {
+    task.token() == caller.token() || task.token().is_some_and(|token| state.tokens().job_rights(token).is_none())
 }

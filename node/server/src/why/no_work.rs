@@ -235,6 +235,7 @@ fn backs_off(why: &mut DiagnosisBuilder, ResourceOffer { state, slots, reason, .
         OfferState::Busy => why.note(format!("This node offers only {slots}, because {reason}."), command),
         OfferState::Saturated => why.cause(format!("Requesters prefer other hosts, because {reason} here."), command),
         OfferState::Hot | OfferState::OnBattery => why.cause(format!("This node accepts no jobs: {reason}."), command),
+        OfferState::Draining => why.cause(format!("This node is draining: {reason}."), command),
         OfferState::Disabled => {
             why.cause_with_remedy("This node refuses all tasks.", "Set `tasks.enabled = true` and restart it.", None)
         }

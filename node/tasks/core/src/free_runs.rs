@@ -11,16 +11,24 @@ use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_types::failure::Failure;
 
 use crate::order::RunId;
+use crate::person::Person;
 
-/// Maximum number of one requester's runs in progress. Each has a long poll open, and a lane carries 256 requests at
-/// once, so this leaves room for cancellations and logs.
-pub const IN_PROGRESS_MAX: usize = 224;
+/// Maximum number of one requester's runs in progress.
+const NODE_IN_PROGRESS_MAX: usize = 256;
+/// A person may have this many runs in progress for each place that the node has left. So the people of one node
+/// converge to equal numbers (dynamic thresholds; Choudhury and Hahne, 1998).
+const RUNS_PER_FREE_PLACE: usize = 7;
+/// Maximum number of one person's runs in progress.
+pub const IN_PROGRESS_MAX: usize = NODE_IN_PROGRESS_MAX * RUNS_PER_FREE_PLACE / (RUNS_PER_FREE_PLACE + 1);
 /// Maximum number of one requester's runs, including those that have ended.
 const RUNS_MAX: usize = 1_024;
 /// How long a run or its result waits for a silent requester.
 const KEEP_MS: u64 = 7 * 24 * 3_600_000;
 /// A run is an orphan after a present requester has ignored it for this long.
 const ORPHAN_MS: u64 = 600_000;
+/// A drain does not wait for a result that a present requester has ignored for this long. A requester polls a result
+/// that it wants at least once a minute.
+const UNWANTED_MS: u64 = 150_000;
 /// A requester counts as present while its requests are at most this far apart.
 const PRESENCE_GAP_MS: u64 = 60_000;
 /// Outputs that nobody has asked for recently stay pinned in the blob store up to this total size.
@@ -53,6 +61,7 @@ struct Presence {
 #[derive(Debug)]
 struct Entry<T> {
     run: T,
+    person: Person,
     stage: Stage,
     /// When the requester last asked about this run.
     heard: TimeMs,
@@ -67,8 +76,12 @@ enum Stage {
 }
 
 impl<T> Entry<T> {
+    fn ignored_ms(&self, presence: Presence) -> u64 {
+        presence.until.since_ms(self.heard.max(presence.since))
+    }
+
     fn is_orphan(&self, presence: Presence) -> bool {
-        presence.until.since_ms(self.heard.max(presence.since)) >= ORPHAN_MS
+        self.ignored_ms(presence) >= ORPHAN_MS
     }
 }
 
@@ -87,28 +100,46 @@ impl<T> FreeRuns<T> {
 
     /// Notes that the requester has sent an order, and returns its run if that exists.
     pub fn poll(&mut self, node: NodeId, id: &RunId, now: TimeMs) -> Option<&T> {
-        let Requester { runs, presence } = self.requesters.get_mut(&node)?;
+        self.on_present(node, now);
+        let entry = self.entry_mut(node, id)?;
+        entry.heard = now;
+        Some(&entry.run)
+    }
+
+    /// Notes that a requester is online, and could ask about its runs.
+    pub fn on_present(&mut self, node: NodeId, now: TimeMs) {
+        let Some(Requester { presence, .. }) = self.requesters.get_mut(&node) else { return };
         if now.since_ms(presence.until) > PRESENCE_GAP_MS {
             presence.since = now;
         }
         presence.until = now;
-        let entry = runs.get_mut(id)?;
-        entry.heard = now;
-        Some(&entry.run)
+    }
+
+    /// Returns the runs that their requesters may still ask for. The others' cancellations were probably lost.
+    pub fn wanted(&self) -> impl Iterator<Item = &T> {
+        self.requesters.values().flat_map(|Requester { runs, presence }| {
+            runs.values().filter(|entry| entry.ignored_ms(*presence) < UNWANTED_MS).map(|entry| &entry.run)
+        })
     }
 
     /// Adds a run. If necessary, it replaces the oldest result that was delivered or is an orphan.
     ///
     /// # Errors
     /// Fails if the run was cancelled, or if the requester has too many runs.
-    pub fn insert(&mut self, node: NodeId, id: RunId, run: T, now: TimeMs) -> Result<(), Failure> {
+    pub fn insert(&mut self, person: Person, id: RunId, run: T, now: TimeMs) -> Result<(), Failure> {
+        let node = person.node;
         if self.tombstones.contains_key(&(node, id)) {
             return Err(Failure::unavailable("the run was cancelled"));
         }
         let newcomer = || Requester { runs: BTreeMap::new(), presence: Presence { since: now, until: now } };
         let Requester { runs, presence } = self.requesters.entry(node).or_insert_with(newcomer);
-        if runs.values().filter(|entry| entry.stage == Stage::InProgress).count() >= IN_PROGRESS_MAX {
-            return Err(Failure::busy(format!("the host has {IN_PROGRESS_MAX} of this node's parts in progress")));
+        let in_progress = || runs.values().filter(|entry| entry.stage == Stage::InProgress);
+        let free_places = NODE_IN_PROGRESS_MAX.saturating_sub(in_progress().count());
+        let own = in_progress().filter(|entry| entry.person == person).count();
+        if own >= free_places.saturating_mul(RUNS_PER_FREE_PLACE) {
+            return Err(Failure::busy(format!(
+                "the host has {own} of your parts in progress, your share of this node's {NODE_IN_PROGRESS_MAX}"
+            )));
         }
         if runs.len() >= RUNS_MAX {
             let unwanted = runs.iter().filter(|(_, it)| it.stage == Stage::Delivered || it.is_orphan(*presence));
@@ -117,7 +148,7 @@ impl<T> FreeRuns<T> {
             };
             runs.remove(&oldest);
         }
-        runs.insert(id, Entry { run, stage: Stage::InProgress, heard: now, pinned_bytes: 0 });
+        runs.insert(id, Entry { run, person, stage: Stage::InProgress, heard: now, pinned_bytes: 0 });
         Ok(())
     }
 
@@ -215,7 +246,7 @@ mod tests {
 
     fn table(parts: usize) -> FreeRuns<usize> {
         let mut runs = FreeRuns::default();
-        (0..parts).for_each(|part| runs.insert(NODE, id(part), part, START).unwrap());
+        (0..parts).for_each(|part| runs.insert(NODE.into(), id(part), part, START).unwrap());
         runs
     }
 
@@ -223,15 +254,30 @@ mod tests {
     fn cancellation_that_overtakes_its_order_stops_only_that_attempt() {
         let mut runs = table(0);
         runs.cancel(NODE, id(0), START);
-        assert!(runs.insert(NODE, id(0), 0, START).is_err());
-        runs.insert(NODE, RunId { attempt: 1, ..id(0) }, 0, START).unwrap();
+        assert!(runs.insert(NODE.into(), id(0), 0, START).is_err());
+        runs.insert(NODE.into(), RunId { attempt: 1, ..id(0) }, 0, START).unwrap();
     }
 
     #[test]
     fn limits_apply_per_requester() {
         let mut runs = table(IN_PROGRESS_MAX);
-        assert!(runs.insert(NODE, id(IN_PROGRESS_MAX), 0, START).is_err());
-        runs.insert(NodeId(2), id(0), 0, START).unwrap();
+        assert!(runs.insert(NODE.into(), id(IN_PROGRESS_MAX), 0, START).is_err());
+        runs.insert(NodeId(2).into(), id(0), 0, START).unwrap();
+    }
+
+    #[test]
+    fn people_of_one_node_converge_to_equal_numbers_of_runs() {
+        let people = [NODE.into(), Person { node: NODE, token: Some("ben".parse().unwrap()) }];
+        let mut runs = table(IN_PROGRESS_MAX);
+        let mut next = IN_PROGRESS_MAX;
+        for oldest in 0..4 * IN_PROGRESS_MAX {
+            runs.remove(NODE, &id(oldest));
+            for person in people {
+                next += usize::from(runs.insert(person, id(next), 0, START).is_ok());
+            }
+        }
+        let count = |person| runs.requesters[&NODE].runs.values().filter(|entry| entry.person == person).count();
+        assert!(count(people[0]).abs_diff(count(people[1])) <= RUNS_PER_FREE_PLACE, "{:?}", people.map(count));
     }
 
     #[test]
@@ -239,7 +285,7 @@ mod tests {
         let mut runs = table(1);
         runs.on_ended(NODE, &id(0), 1);
         for part in 1..RUNS_MAX + 10 {
-            runs.insert(NODE, id(part), part, START).unwrap();
+            runs.insert(NODE.into(), id(part), part, START).unwrap();
             runs.on_ended(NODE, &id(part), 1);
             assert!(runs.on_delivered(NODE, &id(part), 1));
         }
@@ -257,6 +303,16 @@ mod tests {
         }
         runs.sweep(TimeMs(2 * KEEP_MS), |_| ());
         assert!(runs.requesters().is_empty());
+    }
+
+    #[test]
+    fn result_is_wanted_until_a_present_requester_ignores_it() {
+        let mut runs = table(1);
+        runs.on_ended(NODE, &id(0), 1);
+        for present_ms in (0..=UNWANTED_MS).step_by(10_000) {
+            runs.on_present(NODE, TimeMs(KEEP_MS / 2 + present_ms));
+            assert_eq!(runs.wanted().next().is_some(), present_ms < UNWANTED_MS);
+        }
     }
 
     #[test]

@@ -1,14 +1,18 @@
 //! The logic of tasks, without I/O.
 //!
 //! - [`spec`] and [`status`]: a task as a client submits it, and as the client sees it afterwards.
-//! - [`record`]: the stored state machine of a task.
+//! - [`filter`] selects tasks to list or cancel, and [`retention`] selects those to forget.
+//! - [`record`]: the stored state machine of a task. [`secrets`] stay out of it.
 //! - [`placement`] ranks the agents in the registry, [`sybil`] chooses the ones to survey, and [`schedule`] assigns
 //!   parts to them. [`retries`] limits how often a part is tried, and [`recent_failures`] steers tasks and model calls
 //!   away from an agent that has just failed.
 //! - [`dispatch`] combines these into the next action of a running task. [`silence`] tells when a host is gone.
+//! - [`backlog`] holds the tasks that have not started, and decides which one starts next.
 //! - [`order`]: quotes, orders and prices. [`funds`] decides which escrows a task opens.
 //! - [`queue`] packs a host's jobs and shares the host fairly. [`consent`] decides whose native jobs it runs, and
-//!   [`free_runs`] how long it keeps free runs and their results.
+//!   [`free_runs`] how long it keeps free runs and their results. [`reservations`] limits the places that requesters
+//!   hold in the queue.
+//! - [`pool`]: the usage that a node reports to the other members.
 //! - [`free_work`] sums the parts that had no escrow into batches for the ledger.
 //! - [`payer`] opens, releases and cancels the escrows of tasks and model calls.
 //! - [`trust`] decides which parts a requester runs again, and [`credit`] limits a host's unpaid work.
@@ -32,11 +36,13 @@
 #![cfg_attr(not(test), deny(clippy::arithmetic_side_effects, clippy::indexing_slicing))]
 
 pub mod attached;
+pub mod backlog;
 pub mod checks;
 pub mod consent;
 pub mod credit;
 pub mod deferral;
 pub mod dispatch;
+pub mod filter;
 pub mod free_runs;
 pub mod free_work;
 pub mod funds;
@@ -51,6 +57,8 @@ mod probation;
 pub mod queue;
 pub mod recent_failures;
 pub mod record;
+pub mod reservations;
+pub mod retention;
 pub mod retries;
 pub mod schedule;
 pub mod secrets;

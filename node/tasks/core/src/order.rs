@@ -77,6 +77,10 @@ pub struct RunId {
     pub work: Hash,
 }
 
+/// Identifies one of a requester's reservations on a host. The requester chooses a new id for each grant that it wants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
+pub struct ReservationId(pub u64);
+
 /// A request for one run, with a promise to pay for it. A later order for the same run replaces the slot and the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Order {

@@ -4,8 +4,13 @@
 //! host therefore gets only a few parts until one succeeds or has run for a while, and its first failures get a second
 //! opinion from another host. The failures of a trusted host are final, so most bad inputs run only once.
 
+mod handle;
+
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesh30k_ledger::types::TimeMs;
+
+pub use self::handle::ProbationHandle;
 use crate::schedule::CandidateId;
 
 /// Maximum number of parts that a host on probation is running or is suspected of having failed.
@@ -16,13 +21,15 @@ const TRIAL_MS: u64 = 3_000;
 const STREAK: u32 = 3;
 /// Maximum number of hosts whose opinion a part gets.
 const OPINIONS_MAX: usize = 3;
+/// A queue may outlast a repair, so a broken host gets one more of its tasks after this time.
+const PAROLE_MS: u64 = 600_000;
 
-/// What one task has learned about its hosts.
+/// What one task, or one class of queued tasks, has learned about its hosts.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Probation {
+struct Probation {
     hosts: BTreeMap<CandidateId, Evidence>,
     /// The hosts that have failed each part that has not ended yet.
-    suspects: BTreeMap<u32, BTreeSet<CandidateId>>,
+    suspects: BTreeMap<u64, BTreeSet<CandidateId>>,
 }
 
 /// What a host has done since its last success.
@@ -36,6 +43,7 @@ struct Evidence {
     confirmed: u32,
     longest_run_ms: u64,
     slowest_failure_ms: u64,
+    broken_since: Option<TimeMs>,
 }
 
 /// How much a host's opinion is worth, in ascending order.
@@ -48,7 +56,7 @@ pub(crate) enum Credibility {
 
 impl Probation {
     /// Returns whether a host that has `placed` parts may get `part` too.
-    pub(crate) fn admits(&self, part: u32, on: CandidateId, placed: u32) -> bool {
+    fn admits(&self, part: u64, on: CandidateId, placed: u32) -> bool {
         let evidence = self.evidence(on);
         let trial_ms = TRIAL_MS.max(evidence.slowest_failure_ms.saturating_mul(2));
         let seems_healthy = evidence.refuted == 0 && evidence.longest_run_ms >= trial_ms;
@@ -56,21 +64,20 @@ impl Probation {
         if self.is_trusted(on) || seems_healthy || self.suspects.contains_key(&part) {
             return true;
         }
-        let suspected = self.suspects.values().filter(|hosts| hosts.contains(&on)).count();
-        suspected < TRIAL_PARTS.saturating_sub(placed).saturating_sub(evidence.refuted) as usize
+        self.suspected(on) < TRIAL_PARTS.saturating_sub(placed).saturating_sub(evidence.refuted) as usize
     }
 
-    pub(crate) fn is_broken(&self, on: CandidateId) -> bool {
+    fn is_broken(&self, on: CandidateId) -> bool {
         self.evidence(on).refuted >= TRIAL_PARTS
     }
 
     /// Returns whether a host's failures need no second opinion.
-    pub(crate) fn is_trusted(&self, on: CandidateId) -> bool {
+    fn is_trusted(&self, on: CandidateId) -> bool {
         let Evidence { has_succeeded, failures, refuted, confirmed, .. } = self.evidence(on);
         refuted == 0 && (confirmed >= STREAK || has_succeeded && failures < STREAK)
     }
 
-    pub(crate) fn credibility(&self, on: CandidateId) -> Credibility {
+    fn credibility(&self, on: CandidateId) -> Credibility {
         match self.evidence(on) {
             Evidence { has_succeeded: true, refuted: 0, .. } => Credibility::Proven,
             Evidence { failures: 0, .. } => Credibility::Unknown,
@@ -79,25 +86,25 @@ impl Probation {
     }
 
     /// Returns whether a run on this host would tell more about a failed part.
-    pub(crate) fn can_review(&self, part: u32, on: CandidateId) -> bool {
+    fn can_review(&self, part: u64, on: CandidateId) -> bool {
         let Some(suspects) = self.suspects.get(&part) else { return false };
         let is_useful = suspects.len() == 1 || self.credibility(on) > Credibility::OnlyFailed;
         is_useful && suspects.len() < OPINIONS_MAX && !suspects.contains(&on)
     }
 
-    pub(crate) fn on_running(&mut self, on: CandidateId, run_ms: u64) {
+    fn on_running(&mut self, on: CandidateId, run_ms: u64) {
         let evidence = self.hosts.entry(on).or_default();
         evidence.longest_run_ms = evidence.longest_run_ms.max(run_ms);
     }
 
-    pub(crate) fn on_failure(&mut self, part: u32, on: CandidateId, run_ms: u64) {
+    fn on_failure(&mut self, part: u64, on: CandidateId, run_ms: u64) {
         let evidence = self.hosts.entry(on).or_default();
         evidence.failures = evidence.failures.saturating_add(1);
         evidence.slowest_failure_ms = evidence.slowest_failure_ms.max(run_ms);
         self.suspects.entry(part).or_default().insert(on);
     }
 
-    pub(crate) fn on_success(&mut self, part: u32, on: CandidateId) {
+    fn on_success(&mut self, part: u64, on: CandidateId) {
         for suspect in self.suspects.remove(&part).into_iter().flatten() {
             let evidence = self.hosts.entry(suspect).or_default();
             evidence.refuted = evidence.refuted.saturating_add(1);
@@ -106,11 +113,24 @@ impl Probation {
     }
 
     /// Records that a part has ended without success, so that no host is to blame.
-    pub(crate) fn on_bad_input(&mut self, part: u32) {
+    fn on_bad_input(&mut self, part: u64) {
         for suspect in self.suspects.remove(&part).filter(|hosts| hosts.len() > 1).into_iter().flatten() {
             let evidence = self.hosts.entry(suspect).or_default();
             evidence.confirmed = evidence.confirmed.saturating_add(1);
         }
+    }
+
+    fn grant_parole(&mut self, now: TimeMs) {
+        for evidence in self.hosts.values_mut().filter(|it| it.refuted >= TRIAL_PARTS) {
+            if now.since_ms(*evidence.broken_since.get_or_insert(now)) >= PAROLE_MS {
+                evidence.broken_since = None;
+                evidence.refuted = TRIAL_PARTS.saturating_sub(1);
+            }
+        }
+    }
+
+    fn suspected(&self, on: CandidateId) -> usize {
+        self.suspects.values().filter(|hosts| hosts.contains(&on)).count()
     }
 
     fn evidence(&self, on: CandidateId) -> Evidence {

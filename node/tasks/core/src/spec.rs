@@ -15,6 +15,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::attached::INPUT_BYTES_MAX;
+use crate::secrets::Secrets;
 
 /// Maximum number of parts in a task.
 pub const PARTS_MAX: usize = 100_000;
@@ -22,6 +23,8 @@ pub const PARTS_MAX: usize = 100_000;
 pub const MAX_COST_DEFAULT: Uftns = Uftns::ftns(10);
 /// The longest time for which a task may be deferred: the range of the forecast.
 pub const WITHIN_MS_MAX: u64 = 24 * 3_600_000;
+/// Maximum length of a task's name, in bytes.
+pub const NAME_BYTES_MAX: usize = 128;
 /// Maximum length of a label, a part's name or the output directory, in bytes.
 const TEXT_BYTES_MAX: usize = 4_096;
 
@@ -118,8 +121,12 @@ pub struct PartSpec {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct TaskOptions {
+    /// A name by which the user can list and cancel the task. It need not be unique, and hosts do not see it.
+    pub name: Option<String>,
     /// The nodes that may run parts. If empty, any node may. Parts that run on the requester's own node are free.
     pub hosts: Vec<NodeId>,
+    /// A node that must not run parts, such as the requester's own. Nodes that join later remain allowed.
+    pub excluded_host: Option<NodeId>,
     /// The default is `never` in a private mesh and `sampled` elsewhere.
     pub verify: Option<Verify>,
     pub prefer: Prefer,
@@ -135,6 +142,13 @@ pub struct TaskOptions {
     /// Never sends a part again if an agent may have started it. The task fails instead, and a restart of the node
     /// cancels it. Use this for calls that have effects.
     pub at_most_once: bool,
+    /// Fails the task if a freeze holds it up, because its caller waits for the answer. By default, the task pauses
+    /// until the thaw, and that time does not count towards its timeout.
+    pub fail_if_frozen: bool,
+    /// Environment variables whose values the node never shows, and deletes when the task ends. The task's hosts
+    /// receive them, so a public network requires `hosts`. The results are not cached.
+    #[serde(skip_serializing_if = "Secrets::is_empty")]
+    pub secrets: Secrets,
     /// Lets the node pay from another account. Without it, the node's own account pays.
     pub mandate: Option<Mandate>,
     /// Pays from this prepaid capacity, which the payer must hold. The task then runs only on its host, at its rate.
@@ -180,9 +194,13 @@ pub enum SpecError {
     Parts(usize),
     #[error("a label, part name or directory is longer than {TEXT_BYTES_MAX} bytes")]
     Text,
+    #[error("the task's name has {0} bytes, but it must have between 1 and {NAME_BYTES_MAX}")]
+    NameLength(usize),
+    #[error("the task's name contains {0:?}; use a name without control characters, `*` and `?`")]
+    NameCharacter(char),
     #[error(transparent)]
     Job(#[from] JobError),
-    #[error("an attached agent takes only stdin; remove the arguments and mounts")]
+    #[error("an attached agent takes only stdin; remove the arguments, mounts and secrets")]
     AgentArguments,
     #[error("the input has {0} bytes, but an attached agent takes at most {INPUT_BYTES_MAX}; use --split")]
     AgentInput(u64),
@@ -198,7 +216,29 @@ pub enum SpecError {
     VerifiedNative,
 }
 
+impl TaskOptions {
+    /// Returns whether the task may run on `host`.
+    #[must_use]
+    pub fn allows(&self, host: NodeId) -> bool {
+        self.excluded_host != Some(host) && (self.hosts.is_empty() || self.hosts.contains(&host))
+    }
+}
+
 impl TaskSpec {
+    /// Returns whether the task is native or has several parts, and no agent waits for it.
+    #[must_use]
+    pub const fn is_batch(&self) -> bool {
+        self.options.callers.is_empty() && (matches!(self.program, Program::Native(_)) || self.parts.len() > 1)
+    }
+
+    /// Returns whether the task waits for the hosts of a private mesh without limit. All tasks do, except calls whose
+    /// caller expects an answer soon.
+    #[must_use]
+    pub const fn is_patient(&self) -> bool {
+        let options = &self.options;
+        self.is_batch() || options.callers.is_empty() && !options.fail_if_frozen && !options.at_most_once
+    }
+
     /// Checks everything that can be checked without reading the task's files.
     ///
     /// # Errors
@@ -211,6 +251,7 @@ impl TaskSpec {
         if names.chain([&self.label]).chain(&self.options.output_dir).any(|text| text.len() > TEXT_BYTES_MAX) {
             return Err(SpecError::Text);
         }
+        self.options.name.as_deref().map_or(Ok(()), check_name)?;
         let timeout_ms = self.options.timeout_ms.unwrap_or(0);
         let is_possible = |within_ms: &u64| (1..=WITHIN_MS_MAX).contains(&within_ms.saturating_sub(timeout_ms));
         if let Some(within_ms) = self.options.within_ms.filter(|within_ms| !is_possible(within_ms)) {
@@ -222,7 +263,22 @@ impl TaskSpec {
         if self.options.prepaid.is_some() && matches!(self.program, Program::Agent(_)) {
             return Err(SpecError::PrepaidAgent);
         }
-        self.parts.iter().try_for_each(|part| match &self.program {
+        self.check_parts(&self.options.secrets)
+    }
+
+    /// Checks the job of each part, as it would be with these secrets.
+    ///
+    /// # Errors
+    /// Returns the first [`SpecError`] found.
+    pub fn check_parts(&self, secrets: &Secrets) -> Result<(), SpecError> {
+        let salted = secrets.clone().salted(Hash::ZERO);
+        let mut program = self.program.clone();
+        match &mut program {
+            Program::Wasm(WasmProgram { env, .. }) | Program::Native(NativeProgram { env, .. }) => salted.add_to(env),
+            Program::Agent(_) if secrets.is_empty() => {}
+            Program::Agent(_) => return Err(SpecError::AgentArguments),
+        }
+        self.parts.iter().try_for_each(|part| match &program {
             Program::Wasm(program) => Ok(program.job(part).check()?),
             Program::Native(_) if self.options.prepaid.is_some() => Err(SpecError::PrepaidNative),
             Program::Native(_) if self.options.verify == Some(Verify::Always) => Err(SpecError::VerifiedNative),
@@ -237,7 +293,25 @@ impl TaskSpec {
     }
 }
 
+/// Checks the name of a task. It has no wildcards, so as a pattern it matches only itself.
+///
+/// # Errors
+/// Fails if the name is empty or too long, or has a wildcard or a control character.
+pub fn check_name(name: &str) -> Result<(), SpecError> {
+    if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+        return Err(SpecError::NameLength(name.len()));
+    }
+    let forbidden = name.chars().find(|letter| letter.is_control() || matches!(letter, '*' | '?'));
+    forbidden.map_or(Ok(()), |letter| Err(SpecError::NameCharacter(letter)))
+}
+
 impl Program {
+    /// Returns what each part asks for, if the program is native.
+    #[must_use]
+    pub const fn resources(&self) -> Option<ResourceRequest> {
+        if let Self::Native(program) = self { Some(program.resources) } else { None }
+    }
+
     /// Returns the mounts that all parts share.
     #[must_use]
     pub fn mounts(&self) -> &[Mount] {

@@ -5,8 +5,10 @@ use std::fmt;
 use mesh30k_ledger::features::carbon::{Footprint, IntensitySource};
 use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, TimeMs, TxId, Uftns};
+use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
+use mesh30k_types::native::ResourceRequest;
 use mesh30k_types::output::Exit;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -19,6 +21,12 @@ pub struct TaskStatus {
     pub id: Hash,
     /// A description of the task's program, or the name of the model.
     pub label: String,
+    /// The name that the user gave the task. Several tasks may have the same name.
+    pub name: Option<String>,
+    /// The name of the token that submitted the task, or `None` for the node's owner.
+    pub token: Option<AgentName>,
+    /// What each part of a native task asks for.
+    pub resources: Option<ResourceRequest>,
     /// Set only for a model call.
     pub model_call: Option<ModelCallStatus>,
     pub state: TaskState,
@@ -44,6 +52,9 @@ pub struct TaskStatus {
     pub liars: Vec<NodeId>,
     /// The directory in which the client stores the output files.
     pub output_dir: Option<String>,
+    /// The names of the task's secrets. A retry must supply their values again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub secret_names: Vec<String>,
     /// True once the task has ended and all its unspent money is back with the payer.
     pub is_settled: bool,
     /// Increases with every change. Pass it as `after` to wait for the next change.
@@ -67,6 +78,8 @@ pub struct ModelCallStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum TaskState {
+    /// No part has started yet. The status has the reason.
+    Queued,
     Running,
     /// Every part has a result. The program's exit code may still be non-zero.
     Done,
@@ -172,6 +185,10 @@ pub enum Stage {
     Queued,
     /// The task has stopped waiting for cleaner power.
     Started,
+    /// A freeze holds up the task.
+    Paused,
+    /// The freeze no longer does.
+    Resumed,
     Locked,
     Placed,
     Fetched,
@@ -189,13 +206,30 @@ pub enum Stage {
     Refunded,
 }
 
+impl TaskState {
+    /// Returns whether the task is neither queued nor running.
+    #[must_use]
+    pub const fn has_ended(self) -> bool {
+        !matches!(self, Self::Queued | Self::Running)
+    }
+}
+
 impl TaskStatus {
+    /// Returns the state for a person, to whom "done" would mean that every part has succeeded.
+    #[must_use]
+    pub fn outcome(&self) -> TaskState {
+        if self.state == TaskState::Done && self.parts_failed > 0 { TaskState::Failed } else { self.state }
+    }
+
     /// Returns a status without parts, a bill or an outcome.
     #[must_use]
     pub fn without_parts(id: Hash, state: TaskState, created: TimeMs, payer: AccountId) -> Self {
         Self {
             id,
             label: String::new(),
+            name: None,
+            token: None,
+            resources: None,
             model_call: None,
             state,
             created,
@@ -211,6 +245,7 @@ impl TaskStatus {
             bill: Bill::default(),
             liars: Vec::new(),
             output_dir: None,
+            secret_names: Vec::new(),
             is_settled: false,
             version: 0,
         }

@@ -1,12 +1,19 @@
-//! Decides the race between starting a run and withdrawing it.
+//! Decides the race between starting a run and withdrawing it, and tells the run about a freeze.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::watch;
 
 use crate::error::SandboxError;
 
 /// Lets a run either start or be withdrawn, but never both. Clones share the same state.
 #[derive(Clone, Debug, Default)]
-pub struct StartGate(Arc<Mutex<Stage>>);
+pub struct StartGate {
+    stage: Arc<Mutex<Stage>>,
+    frozen: watch::Sender<bool>,
+    is_parked: Arc<AtomicBool>,
+}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
@@ -53,8 +60,42 @@ impl StartGate {
         *self.stage() == Stage::Started
     }
 
+    /// Freezes or thaws the run. A frozen job does not start, or is suspended and keeps its resources.
+    pub fn set_frozen(&self, is_frozen: bool) {
+        self.frozen.send_if_modified(|current| std::mem::replace(current, is_frozen) != is_frozen);
+    }
+
+    #[must_use]
+    pub fn is_frozen(&self) -> bool {
+        *self.frozen.borrow()
+    }
+
+    /// Waits until the run is frozen.
+    pub async fn frozen(&self) {
+        // The sender is part of `self`, so the channel cannot close.
+        drop(self.frozen.subscribe().wait_for(|is_frozen| *is_frozen).await);
+    }
+
+    /// Waits until the run is not frozen.
+    pub async fn thawed(&self) {
+        drop(self.frozen.subscribe().wait_for(|is_frozen| !is_frozen).await);
+    }
+
+    /// Reports the run as paused until `resumed` completes.
+    pub async fn parked_until(&self, resumed: impl Future<Output = ()>) {
+        self.is_parked.store(true, Ordering::Relaxed);
+        resumed.await;
+        self.is_parked.store(false, Ordering::Relaxed);
+    }
+
+    /// Returns whether the run is frozen, or has given up its cores.
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.is_frozen() || self.is_parked.load(Ordering::Relaxed)
+    }
+
     fn stage(&self) -> MutexGuard<'_, Stage> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -51,6 +51,6 @@ pub use gate::StartGate;
 pub use header::check_module_header;
 pub use meter::{FUEL_SLICE, FuelMeter};
 pub use output::archive_bytes_max;
-pub use pool::{Grant, Pool};
+pub use pool::{Grant, Pool, Reserved};
 pub use run::{Execution, Run};
 pub use sandbox::{Load, Sandbox, SandboxSettings};

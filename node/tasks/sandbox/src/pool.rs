@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use mesh30k_tasks_core::queue::{Claim, Demand, Queue, Ticket};
+use mesh30k_tasks_core::queue::{Claim, Demand, Holding, Queue, Ticket, Turn};
+use mesh30k_tasks_core::reservations::Place;
 use mesh30k_types::native::Capacity;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::error::SandboxError;
@@ -20,7 +21,7 @@ pub struct Pool {
 struct State {
     queue: Queue,
     /// The channel that tells each queued run to start. It closes if the run is evicted.
-    waiters: BTreeMap<Ticket, oneshot::Sender<()>>,
+    waiters: BTreeMap<Ticket, watch::Sender<bool>>,
 }
 
 /// The resources of one run. Dropping it passes them to the next runs.
@@ -29,8 +30,16 @@ pub struct Grant {
     ticket: Ticket,
 }
 
+/// A reservation in a pool. Dropping it leaves the queue, unless a run has taken it over.
+pub struct Reserved {
+    grant: Grant,
+    admitted: watch::Receiver<bool>,
+}
+
 impl Pool {
-    pub(crate) fn new(machine: Capacity, offered: Capacity, waiting_max: usize) -> Arc<Self> {
+    /// Creates a pool, of which foreign runs may use the part `offered`. At most `waiting_max` runs wait.
+    #[must_use]
+    pub fn new(machine: Capacity, offered: Capacity, waiting_max: usize) -> Arc<Self> {
         let state = State { queue: Queue::new(machine, offered, waiting_max), waiters: BTreeMap::new() };
         Arc::new(Self { state: Mutex::new(state), offer_changed: Notify::new(), created: Instant::now() })
     }
@@ -47,6 +56,28 @@ impl Pool {
         self.state().queue.capacity(is_foreign)
     }
 
+    /// Returns what each person holds here.
+    #[must_use]
+    pub fn holdings(&self) -> Vec<Holding> {
+        self.state().queue.holdings(self.now_ms())
+    }
+
+    /// Returns how often to call [`Self::set_elsewhere`], or `None` while that is of no use.
+    #[must_use]
+    pub fn holdings_interval_ms(&self) -> Option<u64> {
+        self.state().queue.holdings_interval_ms()
+    }
+
+    /// Replaces what people hold on all other hosts.
+    pub fn set_elsewhere(&self, holdings: &[Holding]) {
+        self.change(|state, now_ms| state.queue.set_elsewhere(holdings, now_ms));
+    }
+
+    /// Starts the runs that only time has held back. No event marks the end of the wait for a grant's successor.
+    pub fn admit_due(&self) {
+        self.change(|_, _| ());
+    }
+
     /// Changes the number of cores for foreign runs.
     pub(crate) fn offer(&self, cpus: u32) {
         if self.capacity(true).cpus != cpus {
@@ -55,38 +86,55 @@ impl Pool {
         }
     }
 
-    /// Waits for resources. The caller must check that the claim can ever fit.
+    /// Waits for resources, or takes over those of the reservation `reserved`.
+    /// The caller must check that the claim can ever fit.
     ///
     /// # Errors
     /// Returns [`SandboxError::Busy`] if the queue is full, or if another run evicts this one.
-    pub async fn acquire(self: &Arc<Self>, claim: Claim) -> Result<Grant, SandboxError> {
-        let (sender, admitted) = oneshot::channel();
+    pub async fn acquire(self: &Arc<Self>, claim: Claim, reserved: Option<Ticket>) -> Result<Grant, SandboxError> {
+        // The grant exists before the wait, so that a cancelled run leaves the queue.
+        let (grant, admitted) = self.enter(|queue, now_ms| match reserved {
+            Some(reserved) => queue.take_over(reserved, claim, now_ms),
+            None => queue.enter(claim, now_ms),
+        });
+        if is_admitted(admitted).await { Ok(grant) } else { Err(self.busy()) }
+    }
+
+    /// Queues a reservation. The caller must check that the claim can ever fit.
+    #[must_use]
+    pub fn reserve(self: &Arc<Self>, claim: Claim) -> Reserved {
+        let (grant, admitted) = self.enter(|queue, now_ms| queue.reserve(claim, now_ms));
+        Reserved { grant, admitted }
+    }
+
+    fn enter(self: &Arc<Self>, enter: impl FnOnce(&mut Queue, u64) -> Ticket) -> (Grant, watch::Receiver<bool>) {
+        let (sender, admitted) = watch::channel(false);
         let ticket = self.change(|state, now_ms| {
-            let ticket = state.queue.enter(claim, now_ms);
+            let ticket = enter(&mut state.queue, now_ms);
             state.waiters.insert(ticket, sender);
             ticket
         });
-        // The grant exists before the wait, so that a cancelled run leaves the queue.
-        let grant = Grant { pool: Arc::clone(self), ticket };
-        admitted.await.map_err(|_| self.busy())?;
-        Ok(grant)
+        (Grant { pool: Arc::clone(self), ticket }, admitted)
     }
 
     /// Changes the state, starts the queued runs that fit, and evicts those that the queue has no room for.
     fn change<T>(&self, change: impl FnOnce(&mut State, u64) -> T) -> T {
         let mut state = self.state();
-        let now_ms = u64::try_from(self.created.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let now_ms = self.now_ms();
         let result = change(&mut state, now_ms);
         while let Some(ticket) = state.queue.admit(now_ms) {
             if let Some(waiter) = state.waiters.remove(&ticket) {
-                // If the receiver is gone, its grant is about to be dropped.
-                let _ = waiter.send(());
+                waiter.send_replace(true);
             }
         }
         while let Some(ticket) = state.queue.evict(now_ms) {
             state.waiters.remove(&ticket);
         }
         result
+    }
+
+    fn now_ms(&self) -> u64 {
+        u64::try_from(self.created.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
     fn busy(&self) -> SandboxError {
@@ -98,6 +146,30 @@ impl Pool {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Reserved {
+    /// Returns the ticket with which a run takes over.
+    #[must_use]
+    pub const fn ticket(&self) -> Ticket {
+        self.grant.ticket
+    }
+
+    /// Waits for the reservation's turn. Returns `false` if the reservation is dropped first.
+    pub fn granted(&self) -> impl Future<Output = bool> + use<> {
+        is_admitted(self.admitted.clone())
+    }
+}
+
+impl Place for Reserved {
+    fn turn(&self) -> Option<Turn> {
+        let pool = &self.grant.pool;
+        pool.state().queue.turn(self.ticket(), pool.now_ms())
+    }
+
+    fn defer(&self) {
+        self.grant.pool.change(|state, now_ms| state.queue.defer(self.ticket(), now_ms));
     }
 }
 
@@ -125,13 +197,13 @@ impl Grant {
 
     /// Waits until a run that gave up its cores has them again. It goes ahead of new runs.
     pub async fn resume(&self) {
-        let (sender, admitted) = oneshot::channel();
+        let (sender, admitted) = watch::channel(false);
         self.pool.change(|state, now_ms| {
             state.queue.resume(self.ticket, now_ms);
             state.waiters.insert(self.ticket, sender);
         });
         // The channel cannot close, because a run that has started is never evicted.
-        let _ = admitted.await;
+        is_admitted(admitted).await;
     }
 }
 
@@ -141,5 +213,46 @@ impl Drop for Grant {
             state.queue.leave(self.ticket, now_ms);
             state.waiters.remove(&self.ticket);
         });
+    }
+}
+
+async fn is_admitted(mut admitted: watch::Receiver<bool>) -> bool {
+    admitted.wait_for(|is_admitted| *is_admitted).await.is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use mesh30k_ledger::features::priority::SchedulingPriority;
+    use mesh30k_ledger::types::{NodeId, Purpose};
+
+    use super::*;
+
+    const CORE: Capacity = Capacity { cpus: 1, memory_bytes: 0, gpus: 0 };
+
+    fn claim(node: NodeId, purpose: Purpose) -> Claim {
+        let priority = SchedulingPriority {
+            purpose,
+            access: false,
+            vulnerable: false,
+            emergency: false,
+            renewable_ppm: 0,
+            waited_ms: 0,
+        };
+        Claim { person: node.into(), priority, needs: CORE, is_foreign: false }
+    }
+
+    #[test]
+    fn room_for_a_successor_that_never_comes_goes_to_others() {
+        let mut pool = Pool::new(Capacity { cpus: 2, ..CORE }, CORE, 1);
+        let other = pool.change(|state, now_ms| {
+            state.queue.reserve(claim(NodeId(1), Purpose::ClimateAdaptation), now_ms);
+            state.queue.reserve(claim(NodeId(2), Purpose::Luxury), now_ms)
+        });
+        assert!(pool.state().queue.turn(other, 0).is_none());
+        Arc::get_mut(&mut pool).unwrap().created -= Duration::from_secs(2);
+        pool.admit_due();
+        assert!(pool.state().queue.turn(other, 0).is_some());
     }
 }

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use mesh30k_ledger::features::priority::SchedulingPriority;
 use mesh30k_ledger::types::Hash;
-use mesh30k_tasks_core::queue::Tenant;
+use mesh30k_tasks_core::person::Person;
+use mesh30k_tasks_core::queue::Ticket;
 use mesh30k_types::blob::{BlobRef, Tree};
 use mesh30k_types::job::Job;
 use mesh30k_types::output::Exit;
@@ -26,7 +27,9 @@ pub struct Run {
     pub files: BTreeMap<Hash, PathBuf>,
     /// The file to create for the output archive. After an error it may be incomplete, and the caller removes it.
     pub output: PathBuf,
-    pub tenant: Tenant,
+    pub person: Person,
+    /// The reservation whose resources the run takes over.
+    pub reserved: Option<Ticket>,
     pub priority: SchedulingPriority,
     /// True if another node has sent the job.
     pub is_foreign: bool,

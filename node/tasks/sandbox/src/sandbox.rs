@@ -120,6 +120,14 @@ impl Sandbox {
         &self.shared
     }
 
+    /// Returns where a job waits, and what it holds. A job that wants more memory than its pool has gets all of it.
+    #[must_use]
+    pub fn pool_and_needs(&self, wanted_bytes: u64, is_foreign: bool) -> (&Arc<Pool>, Capacity) {
+        let pool = if is_foreign { &self.shared } else { &self.own };
+        let memory_bytes = wanted_bytes.min(pool.capacity(is_foreign).memory_bytes);
+        (pool, Capacity { cpus: 1, memory_bytes, gpus: 0 })
+    }
+
     /// Sets how many cores foreign jobs may use, which is at least 1. Surplus jobs are suspended until cores are free.
     pub fn offer(&self, slots: u32, is_machine_busy: bool) {
         self.is_machine_busy.store(is_machine_busy, Ordering::Relaxed);
@@ -172,6 +180,7 @@ impl Sandbox {
     async fn execute(&self, run: &Run, code: &Code) -> Result<Result<Execution, String>, SandboxError> {
         let limits = run.job.limits;
         let grant = self.acquire(run).await?;
+        run.gate.thawed().await;
         run.gate.start()?;
         let too_slow = format!(
             "the program ran longer than this host's limit of {:?}; split the input, or raise the host's `tasks.wall_ms`",
@@ -194,13 +203,19 @@ impl Sandbox {
                     // Even at the lowest priority, one worker per core takes a noticeable share of a large machine.
                     if run.is_foreign && grant.park_if_surplus() {
                         process.set_suspended(true);
-                        grant.resume().await;
+                        run.gate.parked_until(grant.resume()).await;
+                        process.set_suspended(false);
+                    }
+                    // A WASI program has no effects, so a freeze can wait for its next report, about 50 ms later.
+                    if run.gate.is_frozen() {
+                        process.set_suspended(true);
+                        run.gate.thawed().await;
                         process.set_suspended(false);
                     }
                 }
                 Reply::Paused(used) if used <= limits.fuel => {
                     run.meter.record(used);
-                    self.pause(run, &grant).await;
+                    run.gate.parked_until(self.pause(run, &grant)).await;
                     timer.limit(process.send(&run.meter.granted())).await?;
                 }
                 Reply::Finished { fuel, peak_memory_bytes } if fuel <= limits.fuel => {
@@ -216,13 +231,12 @@ impl Sandbox {
         }
     }
 
-    /// Waits for a core and for memory. A run that wants more memory than its pool has gets all of it.
+    /// Waits for a core and for memory.
     async fn acquire(&self, run: &Run) -> Result<Grant, SandboxError> {
-        let Run { tenant, priority, is_foreign, .. } = *run;
-        let pool = if is_foreign { &self.shared } else { &self.own };
+        let Run { person, priority, is_foreign, .. } = *run;
         let wanted_bytes = run.job.limits.memory_bytes.saturating_add(run.job.limits.output_bytes);
-        let memory_bytes = wanted_bytes.min(pool.capacity(is_foreign).memory_bytes);
-        pool.acquire(Claim { tenant, priority, needs: Capacity { cpus: 1, memory_bytes, gpus: 0 }, is_foreign }).await
+        let (pool, needs) = self.pool_and_needs(wanted_bytes, is_foreign);
+        pool.acquire(Claim { person, priority, needs, is_foreign }, run.reserved).await
     }
 
     fn priority(&self, run: &Run) -> Priority {

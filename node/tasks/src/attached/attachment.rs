@@ -1,7 +1,7 @@
 //! The state of one attached agent: its declaration, work queue and log.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use mesh30k_api::agents::{AttachedRow, Declaration, LogRow};
 use mesh30k_api::reviews::{QUESTION_BYTES_MAX, ReviewRow};
@@ -54,6 +54,7 @@ struct OpenJob {
     /// Time of the offer, on the monotonic clock.
     offered_us: u64,
     chunks: Chunks,
+    other_stream: Arc<OnceLock<String>>,
     /// Each call that the agent makes for this job holds a receiver, and ends when this is dropped.
     calls: watch::Sender<()>,
 }
@@ -133,9 +134,15 @@ impl Attachment {
                 offered_us: now_us,
                 calls: watch::Sender::new(()),
                 chunks: Chunks::Collected(Vec::new()),
+                other_stream: Arc::default(),
             },
         );
         Ok(())
+    }
+
+    /// Returns the cell that an unfinished job shares with its caller. See [`super::Attached::set_other_stream`].
+    pub(super) fn other_stream(&self, id: LeaseId) -> Option<Arc<OnceLock<String>>> {
+        self.jobs.get(&id).map(|job| Arc::clone(&job.other_stream))
     }
 
     /// Returns an unfinished job as the parent of a call.

@@ -47,6 +47,14 @@ impl Attached {
         }
     }
 
+    /// Records the stream that a job's outcome lacks: stderr after a success, or stdout after a non-zero exit. Call it
+    /// before [`Self::finish`].
+    pub fn set_other_stream(&self, agent: AgentId, lease: LeaseId, tail: String) {
+        if let Some(cell) = self.with(agent, |it| it.other_stream(lease)).flatten() {
+            cell.get_or_init(|| tail);
+        }
+    }
+
     /// Returns the output of a job that ends with `last`: its collected chunks, and then `last`.
     #[must_use]
     pub fn with_collected(&self, agent: AgentId, lease: LeaseId, last: Vec<u8>) -> Vec<u8> {

@@ -117,13 +117,13 @@ impl Attached {
             if let Some(chunks) = it.chunks(lease).filter(|_| is_streamed) {
                 *chunks = Chunks::Streamed(sender);
             }
-            Ok(it.registration.declared.checks.clone())
+            Ok((it.registration.declared.checks.clone(), it.other_stream(lease).ok_or(WorkError::NoLease)?))
         });
-        let checks = offered.unwrap_or(Err(WorkError::Absent))?;
+        let (checks, other_stream) = offered.unwrap_or(Err(WorkError::Absent))?;
         let is_checked = !checks.is_empty() && origin != Origin::Check;
         let checks = is_checked.then(|| JobChecks { attached: self.clone(), agent, key, callers, checks });
         self.0.changes.send_replace(());
-        Ok(Pending { attached: self.clone(), agent, lease, chunks, checks })
+        Ok(Pending { attached: self.clone(), agent, lease, chunks, other_stream, checks })
     }
 
     /// Like [`Self::offer`], but waits while all of the agent's slots are in use.

@@ -1,5 +1,7 @@
 //! The caller's side of an offered job.
 
+use std::sync::{Arc, OnceLock};
+
 use mesh30k_ledger::types::AgentId;
 use mesh30k_runtime::clock::monotonic_us;
 use mesh30k_tasks_core::attached::{Done, LeaseId, WorkError};
@@ -17,6 +19,7 @@ pub struct Pending {
     pub(super) lease: LeaseId,
     /// The chunks of a job that has an endpoint.
     pub(super) chunks: mpsc::Receiver<Chunk>,
+    pub(super) other_stream: Arc<OnceLock<String>>,
     /// `None` if no check applies to the job.
     pub(crate) checks: Option<JobChecks>,
 }
@@ -32,6 +35,11 @@ impl Pending {
             Some(checks) => Box::pin(checks.check_outcome(outcome)).await,
             None => outcome,
         }
+    }
+
+    /// Returns the stream that the outcome lacks. It is withheld if the owner has output checks, which it would bypass.
+    pub(crate) fn other_stream(&self) -> Option<String> {
+        self.other_stream.get().filter(|tail| !tail.is_empty() && self.checks.is_none()).cloned()
     }
 
     pub(super) async fn unchecked_outcome(&mut self) -> Result<Done, WorkError> {

@@ -2,13 +2,14 @@
 //!
 //! A login token lets a browser act for the owner until it expires. A spending token can spend from the node's account,
 //! up to a limit. An attached agent that may spend has the same kind of limit under its name, without a secret.
+//! A spending token with job rights stands for a person, who may also upload files and submit tasks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use mesh30k_api::tokens::{LoginAnswer, OWNER_TOKEN_FILE, OwnerToken, TokenRequest, TokenRow};
+use mesh30k_api::tokens::{JobRights, LoginAnswer, OWNER_TOKEN_FILE, OwnerToken, TokenRequest, TokenRow};
 use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_types::agent_name::AgentName;
@@ -29,21 +30,26 @@ const LOGIN_MS: u64 = 7 * 24 * 3_600_000;
 /// The hash of a token. Tokens are looked up and compared by this hash.
 pub type TokenId = Hash;
 
-/// Identifies a charge by its task's id and time of submission, because a client may reuse a forgotten id.
-pub(crate) type ChargeId = (Hash, TimeMs);
-
 #[derive(Clone, Serialize, Deserialize)]
 struct Spender {
     #[serde(flatten)]
     row: TokenRow,
-    /// The refunded charges whose tasks may not be settled on disk.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    refunded: BTreeSet<ChargeId>,
+    /// The advance charges of unsettled tasks, by task id. They are part of the amount spent.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    advances: BTreeMap<Hash, Uftns>,
 }
 
 impl Spender {
-    const fn new(name: AgentName, limit_uftns: Uftns) -> Self {
-        Self { row: TokenRow { name, limit_uftns, spent_uftns: Uftns::ZERO }, refunded: BTreeSet::new() }
+    const fn new(TokenRequest { name, limit_uftns, jobs }: TokenRequest) -> Self {
+        Self { row: TokenRow { name, limit_uftns, spent_uftns: Uftns::ZERO, jobs }, advances: BTreeMap::new() }
+    }
+
+    /// Refunds a task's advance, less what the task has cost. A repetition has no effect.
+    fn settle(&mut self, task: &Hash, cost: Uftns) {
+        if let Some(advance) = self.advances.remove(task) {
+            let unspent = advance.0.saturating_sub(cost.0);
+            self.row.spent_uftns = Uftns(self.row.spent_uftns.0.saturating_sub(unspent));
+        }
     }
 }
 
@@ -184,6 +190,12 @@ impl Tokens {
         self.spenders().get(&id).map(|it| it.row)
     }
 
+    /// Returns the job rights of a token, unless it has none or is revoked.
+    #[must_use]
+    pub fn job_rights(&self, id: TokenId) -> Option<JobRights> {
+        self.row(id)?.jobs
+    }
+
     /// Returns all spending tokens, sorted by name.
     #[must_use]
     pub fn rows(&self) -> Vec<TokenRow> {
@@ -196,13 +208,14 @@ impl Tokens {
     ///
     /// # Errors
     /// Returns [`TokenError`] if the name is taken, there are too many tokens, or the token cannot be saved.
-    pub fn create(&self, TokenRequest { name, limit_uftns }: TokenRequest) -> Result<String, TokenError> {
+    pub fn create(&self, request: TokenRequest) -> Result<String, TokenError> {
+        let name = request.name;
         let token = fresh()?;
         self.change(|spenders| {
             if spenders.values().any(|it| it.row.name == name) {
                 return Err(TokenError::Taken(name));
             }
-            spenders.insert(id_of(&token), Spender::new(name, limit_uftns));
+            spenders.insert(id_of(&token), Spender::new(request));
             if spenders.len() > TOKENS_MAX { Err(TokenError::TooMany) } else { Ok(()) }
         })?;
         Ok(token)
@@ -228,7 +241,8 @@ impl Tokens {
             if spenders.iter().any(|(other, it)| it.row.name == name && *other != id) {
                 return Err(TokenError::Taken(name));
             }
-            let row = &mut spenders.entry(id).or_insert_with(|| Spender::new(name, limit_uftns)).row;
+            let request = TokenRequest { name, limit_uftns, jobs: None };
+            let row = &mut spenders.entry(id).or_insert_with(|| Spender::new(request)).row;
             row.limit_uftns = limit_uftns;
             if spenders.len() > TOKENS_MAX { Err(TokenError::TooMany) } else { Ok(()) }
         })
@@ -246,7 +260,7 @@ impl Tokens {
         })
     }
 
-    /// Deducts the maximum cost of a task from a token's remaining limit. Charging before the task runs ensures that
+    /// Deducts the maximum cost of a call from a token's remaining limit. Charging before the call runs ensures that
     /// a crash cannot cause overspending. Free work needs no limit and is not recorded.
     ///
     /// # Errors
@@ -288,22 +302,43 @@ impl Tokens {
         })
     }
 
-    /// Like [`Self::refund`], but a repetition has no effect until [`Self::forget_refund`].
-    pub(crate) fn refund_once(&self, id: TokenId, charge: ChargeId, amount: Uftns) -> Result<(), TokenError> {
+    /// Like [`Self::charge`], but remembers the task, so that it is refunded exactly once whenever the node crashes.
+    pub(crate) fn charge_task(&self, id: TokenId, task: Hash, advance: Uftns) -> Result<(), TokenError> {
+        if advance.is_zero() {
+            return Ok(());
+        }
         self.change(|spenders| {
-            let Spender { row, refunded } = spenders.get_mut(&id).ok_or(TokenError::Unknown)?;
-            if refunded.insert(charge) {
-                row.spent_uftns = Uftns(row.spent_uftns.0.saturating_sub(amount.0));
-            }
+            let spender = spenders.get_mut(&id).ok_or(TokenError::Unknown)?;
+            // A full disk may have prevented both the journal and the refund of an earlier submission.
+            spender.settle(&task, Uftns::ZERO);
+            spender.row.spent_uftns = spent_after(&spender.row, advance)?;
+            spender.advances.insert(task, advance);
             Ok(())
         })
     }
 
-    /// Forgets a refund that will not be repeated. The next change saves that.
-    pub(crate) fn forget_refund(&self, id: TokenId, charge: ChargeId) {
-        if let Some(spender) = self.spenders().get_mut(&id) {
-            spender.refunded.remove(&charge);
+    /// Refunds a task's advance, less its `cost`. Does nothing if that has been done, or if the token is revoked.
+    pub(crate) fn settle_task(&self, id: TokenId, task: Hash, cost: Uftns) -> Result<(), TokenError> {
+        let has_advance = self.spenders().get(&id).is_some_and(|spender| spender.advances.contains_key(&task));
+        if !has_advance {
+            return Ok(());
         }
+        self.change(|spenders| {
+            spenders.entry(id).and_modify(|spender| spender.settle(&task, cost));
+            Ok(())
+        })
+    }
+
+    /// Refunds the tasks that a crash interrupted between their charge and the creation of their journal. Call it
+    /// before the node accepts tasks.
+    pub(crate) fn refund_unstored(&self, is_stored: impl Fn(&Hash) -> bool) -> Result<(), TokenError> {
+        let spenders = self.spenders().clone();
+        for (id, spender) in spenders {
+            for task in spender.advances.into_keys().filter(|task| !is_stored(task)) {
+                self.settle_task(id, task, Uftns::ZERO)?;
+            }
+        }
+        Ok(())
     }
 
     /// Applies a change. It takes effect only after it has been written to disk.
@@ -350,11 +385,27 @@ mod tests {
         let name = "poet".parse().unwrap();
         let id = Tokens::of_agent(name);
         open().set_agent_limit(name, Uftns(10)).unwrap();
-        open().charge(id, Uftns(9)).unwrap();
-        for (submitted_ms, spent) in [(1, 7), (1, 7), (2, 5)] {
-            open().refund_once(id, (Hash::ZERO, TimeMs(submitted_ms)), Uftns(2)).unwrap();
-            assert_eq!(open().row(id).unwrap().spent_uftns, Uftns(spent));
+        for spent in [2, 4] {
+            open().charge_task(id, Hash::ZERO, Uftns(5)).unwrap();
+            for _ in 0..2 {
+                open().settle_task(id, Hash::ZERO, Uftns(2)).unwrap();
+                assert_eq!(open().row(id).unwrap().spent_uftns, Uftns(spent));
+            }
         }
+    }
+
+    #[test]
+    fn charge_without_a_journal_is_refunded_after_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Tokens::open(dir.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
+        let name = "poet".parse().unwrap();
+        let id = Tokens::of_agent(name);
+        let stored = Hash::of(b"stored");
+        open().set_agent_limit(name, Uftns(10)).unwrap();
+        open().charge_task(id, stored, Uftns(3)).unwrap();
+        open().charge_task(id, Hash::of(b"interrupted"), Uftns(4)).unwrap();
+        open().refund_unstored(|task| *task == stored).unwrap();
+        assert_eq!(open().row(id).unwrap().spent_uftns, Uftns(3));
     }
 
     #[test]
@@ -377,7 +428,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let name = "editor".parse().unwrap();
         let tokens = Tokens::open(dir.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
-        let token = tokens.create(TokenRequest { name, limit_uftns: Uftns(10) }).unwrap();
+        let token = tokens.create(TokenRequest { name, limit_uftns: Uftns(10), jobs: None }).unwrap();
         let id = tokens.spender(&token).unwrap();
         tokens.charge(id, Uftns(9)).unwrap();
         tokens.refund(id, Uftns(2)).unwrap();

@@ -1,4 +1,4 @@
-//! Passes a task's call to an attached agent. A call that finds all slots in use waits for one, in the order of arrival.
+//! Passes a task's call to an attached agent. A call that finds all slots in use waits in the agent's fair queue.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,20 +7,25 @@ use std::time::Duration;
 
 use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::types::{AgentId, Hash, Skill, TimeMs};
+use mesh30k_runtime::clock::monotonic_us;
 use mesh30k_sandbox::energy::Energy;
-use mesh30k_tasks_core::attached::{CALL_DEPTH_MAX, CallChain, Offer, OfferKind, Usage, WorkError};
+use mesh30k_sandbox::{Grant, Pool};
+use mesh30k_tasks_core::attached::{CALL_DEPTH_MAX, CallChain, Done, Offer, OfferKind, Usage, WorkError};
 use mesh30k_tasks_core::order::{AgentCall, RunId};
+use mesh30k_tasks_core::person::Person;
+use mesh30k_tasks_core::queue::Claim;
 use mesh30k_types::failure::Failure;
+use mesh30k_types::native::Capacity;
 use mesh30k_types::output::{Exit, archive};
 use tokio::time::{sleep, timeout};
 
-use super::{Executor, Finished, Inputs, RunOptions};
+use super::{DEFAULT_PRIORITY, Executor, Finished, Inputs, RunOptions};
 use crate::attached::{self, Pending};
 use crate::running::RunningParts;
 use crate::services::{blocking, now};
 
 /// Maximum number of calls that wait for one agent.
-const WAITING_MAX: u32 = 1_024;
+const WAITING_MAX: usize = 1_024;
 /// Interval at which a waiting call checks whether it should give up. It is shorter than the host's long poll, so the
 /// requester of a call that may not queue learns from the first answer that the call has not started.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -29,17 +34,38 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(super) struct WaitingCalls {
     counts: RunningParts,
-    /// The oldest call holds its agent's lock, which is fair. The others are not woken, and have not read their input.
-    turns: Mutex<BTreeMap<AgentId, Arc<tokio::sync::Mutex<()>>>>,
+    /// Each slot is one core of its agent's pool. The calls that wait there have not read their input.
+    pools: Mutex<BTreeMap<AgentId, Arc<Pool>>>,
 }
 
-impl WaitingCalls {
-    fn turn(&self, agent: AgentId) -> Arc<tokio::sync::Mutex<()>> {
-        Arc::clone(self.turns.lock().unwrap_or_else(PoisonError::into_inner).entry(agent).or_default())
-    }
+/// Returns the claim to one slot of an agent. The owner's limits on cores do not apply to it.
+pub(super) fn call_claim(person: Person) -> Claim {
+    Claim { person, priority: DEFAULT_PRIORITY, needs: Capacity { cpus: 1, ..Capacity::default() }, is_foreign: false }
 }
 
 impl Executor {
+    /// Returns the pool of an agent's slots.
+    pub(super) fn agent_pool(&self, agent: AgentId) -> Result<Arc<Pool>, Failure> {
+        let row = self.services.attached.row(agent).ok_or_else(|| WorkError::Absent.into_failure(agent))?;
+        let slots = Capacity { cpus: row.slots.into(), ..Capacity::default() };
+        let create = || Pool::new(slots, Capacity::default(), WAITING_MAX);
+        let mut pools = self.calls.pools.lock().unwrap_or_else(PoisonError::into_inner);
+        let pool = pools.entry(agent).or_insert_with(create);
+        // Another program may have taken the agent's id.
+        if pool.capacity(false) != slots {
+            *pool = create();
+        }
+        Ok(Arc::clone(pool))
+    }
+
+    /// Fails while this node is draining or an agent's program is not connected. An offer or a grant would then take
+    /// tasks out of their requester's queue, only to refuse them.
+    pub(crate) fn check_takes_calls(&self, agent: AgentId) -> Result<(), Failure> {
+        self.check_not_draining()?;
+        let is_present = self.services.attached.row(agent).is_some_and(|row| row.is_present);
+        if is_present { Ok(()) } else { Err(WorkError::Absent.into_failure(agent)) }
+    }
+
     /// Returns the number of calls that wait for a slot of an agent.
     pub(crate) fn waiting_calls(&self, agent: AgentId) -> u32 {
         self.calls.counts.queue_depth(agent)
@@ -60,14 +86,18 @@ impl Executor {
         let key = Hash::derive("mesh30k work key v1", &[id.task.as_bytes(), &id.part.to_le_bytes()]);
         let CallChain { callers, at_most_once, .. } = options.chain.clone();
         let offer = Offer { deadline, callers, at_most_once, ..Offer::new(OfferKind::Task, key, Vec::new()) };
-        let mut pending = tokio::select! {
+        let (slot, mut pending) = tokio::select! {
             biased;
             pending = self.take_slot(call, offer, inputs, options) => pending?,
             refusal = self.wait_is_futile(call, options, deadline) => return Err(refusal),
         };
         let started = self.energy.start();
-        let done = pending.outcome().await.map_err(|error| error.into_failure(call.agent))?;
+        // Only free runs are withdrawable. A failed run is not paid, so a paying requester must not get its stdout.
+        let shares_logs = self.services.is_private() && options.is_withdrawable;
+        let outcome = outcome_with_logs(&mut pending, shares_logs).await;
+        let (exit, done, stderr) = outcome.map_err(|error| error.into_failure(call.agent))?;
         drop(pending);
+        drop(slot);
         let input_bytes = call.input.size as usize;
         let usage = (call.skill == Skill::Infer).then(|| Usage::plausible(done.usage, input_bytes, done.output.len()));
         // The machine does no work for the task while a person thinks.
@@ -78,8 +108,7 @@ impl Executor {
         };
         let blobs = self.services.blobs.clone();
         let me = self.services.me();
-        let exit = Exit::Code(0);
-        let bytes = archive(exit.clone(), &done.output, b"");
+        let bytes = archive(exit.clone(), &done.output, stderr.as_bytes());
         Ok(Finished {
             output: blocking(move || blobs.put(me, &bytes)).await?,
             exit,
@@ -100,13 +129,12 @@ impl Executor {
         mut offer: Offer,
         inputs: &Inputs,
         options: &RunOptions,
-    ) -> Result<Pending, Failure> {
+    ) -> Result<(Grant, Pending), Failure> {
         let attached = &self.services.attached;
-        if self.waiting_calls(call.agent) >= WAITING_MAX {
-            return Err(Failure::busy(format!("{WAITING_MAX} calls already wait for agent {}", call.name)));
-        }
         let _waiting = self.calls.counts.enter(call.agent);
-        let _turn = self.calls.turn(call.agent).lock_owned().await;
+        let person = self.shareholder(inputs.requester, options.origin.token);
+        let reserved = self.reserved_ticket(inputs.requester, options.origin.reservation);
+        let slot = self.agent_pool(call.agent)?.acquire(call_claim(person), reserved).await?;
         let path = inputs.path(&call.input.hash)?;
         offer.input = blocking(move || fs::read(path)).await?;
         let origin = attached::Origin::of(self.services.node(inputs.requester).map(|node| node.account));
@@ -117,15 +145,16 @@ impl Executor {
                 return Err(WorkError::Absent.into_failure(call.agent));
             }
             match options.gate.start_with(|| attached.offer(call.agent, offer.clone(), origin))? {
+                // Events and model calls use the slots without the pool.
                 Err(WorkError::Busy) => drop(timeout(CHECK_EVERY, changes.changed()).await),
-                offered => return offered.map_err(|error| error.into_failure(call.agent)),
+                offered => return Ok((slot, offered.map_err(|error| error.into_failure(call.agent))?)),
             }
         }
     }
 
     /// Returns once a call should stop waiting for a slot.
     async fn wait_is_futile(&self, call: &AgentCall, options: &RunOptions, deadline: Option<TimeMs>) -> Failure {
-        let is_nested = !options.chain.callers.is_empty();
+        let is_nested = options.chain.is_nested();
         // Once a host has accepted an at-most-once call, the requester must assume that it has run.
         let may_queue = options.is_withdrawable && !options.chain.at_most_once;
         loop {
@@ -142,5 +171,19 @@ impl Executor {
                 return WorkError::Busy.into_failure(call.agent);
             }
         }
+    }
+}
+
+/// Waits for a job to end. A non-zero exit is a result if it has stdout, which an error cannot carry.
+async fn outcome_with_logs(pending: &mut Pending, shares_logs: bool) -> Result<(Exit, Done, String), WorkError> {
+    let started_us = monotonic_us();
+    let outcome = pending.outcome().await;
+    match (outcome, pending.other_stream().filter(|_| shares_logs)) {
+        (Ok(done), stderr) => Ok((Exit::Code(0), done, stderr.unwrap_or_default())),
+        (Err(WorkError::Failed { reason: stderr, retry: false, exit_code: Some(code) }), Some(stdout)) => {
+            let wall_us = monotonic_us().saturating_sub(started_us);
+            Ok((Exit::Code(code), Done { output: stdout.into_bytes(), usage: None, wall_us }, stderr))
+        }
+        (Err(error), _) => Err(error),
     }
 }

@@ -5,15 +5,16 @@ use std::convert::Infallible;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AgentClass, Hash, NodeId, Purpose};
 use mesh30k_native::{Logs, NativeRun};
-use mesh30k_sandbox::Grant;
+use mesh30k_sandbox::{Grant, StartGate};
 use mesh30k_tasks_core::consent;
 use mesh30k_tasks_core::order::native_module;
+use mesh30k_tasks_core::person::Person;
 use mesh30k_tasks_core::queue::Claim;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::{Capacity, NativeJob, Requirements, ResourceRequest};
 use tokio::sync::watch;
 
-use super::{Executor, Finished, Inputs, Origin, RunOptions, check_listings};
+use super::{Executor, Finished, Inputs, RunOptions, check_listings};
 use crate::services::blocking;
 
 /// This host's room for the parts of a native task.
@@ -28,21 +29,20 @@ pub(crate) struct NativeOffer {
 }
 
 impl Executor {
-    /// Returns this host's room for such parts from `requester`, which may be this node.
+    /// Returns this host's room for such parts from `person`, who may be one of this node.
     ///
     /// The refusal is `Declined` if the host can never run them, and `Unavailable` if it cannot now.
-    pub(crate) async fn native_offer(&self, wanted: &Requirements, requester: NodeId) -> Result<NativeOffer, Failure> {
+    pub(crate) async fn native_offer(&self, wanted: &Requirements, person: Person) -> Result<NativeOffer, Failure> {
         let services = &self.services;
-        let is_foreign = requester != services.me();
+        let requester = person.node;
+        let is_foreign = self.is_foreign(person);
         wanted.check().map_err(|error| Failure::invalid(error.to_string()))?;
         // Consent comes first, because the other refusals describe the machine.
-        if is_foreign {
+        if requester != services.me() {
             self.check_consent(requester)?;
-            if wanted.needs_network && !services.native_settings.network {
-                return Err(Failure::declined(
-                    "the host does not let jobs use the network; its owner can set `native.network` to true",
-                ));
-            }
+            self.check_network(wanted.needs_network)?;
+        } else if person.token.is_some() {
+            self.check_token_job(wanted.needs_network).await?;
         }
         self.kill_switch.check_module(native_module())?;
         let needs = self.needs(&wanted.resources, is_foreign)?;
@@ -50,6 +50,7 @@ impl Executor {
         if let Some(environment) = &wanted.environment {
             services.environments.check(environment).await?;
         }
+        self.check_not_draining()?;
         if let Some(disk_full) = services.ledger.disk().refusal() {
             return Err(Failure::unavailable(disk_full));
         }
@@ -69,7 +70,7 @@ impl Executor {
     pub(crate) async fn check_native(&self, job: &NativeJob, requester: NodeId) -> Result<(), Failure> {
         job.check().map_err(|error| Failure::invalid(error.to_string()))?;
         check_listings(&job.mounts)?;
-        self.native_offer(&job.requirements(), requester).await.map(drop)
+        self.native_offer(&job.requirements(), requester.into()).await.map(drop)
     }
 
     /// Checks that this node's owner has agreed to run native jobs from another node.
@@ -89,19 +90,26 @@ impl Executor {
         logs: Logs,
     ) -> Result<Finished, Failure> {
         let services = &self.services;
-        let is_foreign = matches!(options.origin, Origin::Foreign(_));
+        let is_foreign = options.origin.is_foreign();
+        if inputs.requester == services.me() && options.origin.token.is_some() {
+            self.check_token_job(job.needs_network).await?;
+        }
         let needs = self.needs(&job.resources, is_foreign)?;
-        let priority = match options.origin {
-            Origin::Foreign(priority) => priority,
-            Origin::Own => self.priority(&services.account(), Purpose::default())?,
+        let priority = match options.origin.foreign_priority {
+            Some(priority) => priority,
+            None => self.priority(&services.account(), Purpose::default())?,
         };
+        options.gate.thawed().await;
         // Building an environment can take minutes, during which the job must not hold cores.
         let prefix = match &job.environment {
             Some(wanted) => Some(services.environments.prepare(wanted, &inputs.path(&wanted.lock.hash)?).await?),
             None => None,
         };
-        let claim = Claim { tenant: inputs.requester.into(), priority, needs, is_foreign };
-        let grant = services.sandbox.pool().acquire(claim).await?;
+        let person = self.shareholder(inputs.requester, options.origin.token);
+        let reserved = self.reserved_ticket(inputs.requester, options.origin.reservation);
+        let claim = Claim { person, priority, needs, is_foreign };
+        let grant = services.sandbox.pool().acquire(claim, reserved).await?;
+        options.gate.thawed().await;
         options.gate.start()?;
         let output = services.blobs.temp_file();
         let (suspend, suspended) = watch::channel(false);
@@ -121,7 +129,7 @@ impl Executor {
         let started = self.energy.start();
         let execution = tokio::select! {
             execution = services.native.run(run) => execution?,
-            never = suspend_while_surplus(&grant, &suspend) => match never {},
+            never = suspend_when_needed(&grant, &options.gate, &suspend) => match never {},
         };
         drop(grant);
         let energy = self.energy.finish(started, None, execution.cpu_us, AgentClass::C);
@@ -141,7 +149,7 @@ impl Executor {
     }
 
     /// Returns what one part holds on this host. Fails if the idle host would have no room for it.
-    fn needs(&self, request: &ResourceRequest, is_foreign: bool) -> Result<Capacity, Failure> {
+    pub(super) fn needs(&self, request: &ResourceRequest, is_foreign: bool) -> Result<Capacity, Failure> {
         if let Some((wanted_bytes, limit_bytes)) = request.output_bytes.zip(self.scratch_bytes())
             && wanted_bytes > limit_bytes
         {
@@ -182,12 +190,18 @@ fn as_options(request: &ResourceRequest) -> String {
     [format!("--cpus {}", request.cpus)].into_iter().chain(memory).chain(gpus).collect()
 }
 
-/// Suspends a job whenever the owner takes its cores back, until the pool has cores for it again.
-async fn suspend_while_surplus(grant: &Grant, suspend: &watch::Sender<bool>) -> Infallible {
+/// Suspends a job while it is frozen, and while the owner has taken its cores back.
+async fn suspend_when_needed(grant: &Grant, gate: &StartGate, suspend: &watch::Sender<bool>) -> Infallible {
     loop {
-        grant.preempted().await;
+        let is_preempted = tokio::select! {
+            () = grant.preempted() => true,
+            () = gate.frozen() => false,
+        };
         suspend.send_replace(true);
-        grant.resume().await;
+        if is_preempted {
+            gate.parked_until(grant.resume()).await;
+        }
+        gate.thawed().await;
         suspend.send_replace(false);
     }
 }

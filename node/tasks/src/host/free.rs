@@ -3,6 +3,7 @@
 //! Only the first order of a run is checked. A repeated order is a poll: the transport has authenticated its sender,
 //! and a host that takes no new work must still hand out its results.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -11,19 +12,21 @@ use mesh30k_ledger::features::escrow::TaskReport;
 use mesh30k_ledger::features::topology::NodeRecord;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{NodeId, Uftns};
-use mesh30k_runtime::clock::{monotonic, monotonic_us};
+use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::shared_tick;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::free_runs::FreeRuns;
 use mesh30k_tasks_core::order::{RunId, Work};
+use mesh30k_tasks_core::person::Person;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
+use mesh30k_types::output::Exit;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::DropGuard;
 
-use super::run::{Run, Terms};
+use super::run::{Run, RunAtRisk, Terms};
 use super::{HOLD, Host};
 use crate::executor::Inputs;
 use crate::services::blocking;
@@ -31,6 +34,17 @@ use crate::wire::{Delivery, RunRequest, TaskAnswer};
 
 /// Long-poll timeout of a first order. It is short, so that the requester soon knows whether the part has started.
 const FIRST_HOLD: Duration = Duration::from_millis(200);
+/// The exits of a job that SIGTERM has ended, directly or through a shell.
+const TERMINATED: [Exit; 2] = [Exit::Signal(15), Exit::Code(143)];
+/// Slurm and systemd send SIGTERM to the node and its jobs together. Such a result is held back for this long, so that
+/// a stopping node never reports it and the job runs again.
+const TERMINATED_HOLD: Duration = Duration::from_secs(5);
+/// Long-poll timeout once a run has been reported as running this often. A WASI job fails over sooner than others.
+const SHORT_POLLS: u32 = 3;
+const LONG_HOLD: Duration = Duration::from_secs(5);
+const JOB_LONG_HOLD: Duration = Duration::from_secs(2);
+/// Maximum number of such polls at once. A requester's polls take turns, so more would delay its other runs.
+pub(super) const LONG_POLLS_MAX: usize = 32;
 const SWEEP_EVERY: Duration = Duration::from_secs(2);
 /// Interval at which unpinned outputs are marked as used.
 const REFRESH_EVERY_MS: u64 = 10_000;
@@ -47,6 +61,7 @@ pub(super) struct FreeRun {
     result: watch::Sender<Option<Result<KeptResult, Failure>>>,
     /// Keeps the output from being evicted.
     pin: Mutex<Option<Lease>>,
+    polls_since_start: AtomicU32,
 }
 
 /// An entry of the host's table. Dropping it stops the run.
@@ -96,17 +111,39 @@ impl Host {
                 free
             }
             None => {
+                request.check_may_start()?;
+                self.executor.job_table.check((from.id, id), request.chain.is_nested())?;
                 self.admit_free(from, &request).await?;
                 self.start_free(from, request)?
             }
         };
-        drop(timeout(hold, free.result.subscribe().wait_for(Option::is_some)).await);
+        self.hold_poll(&free, hold).await;
         let result = free.result.borrow().clone();
         match result {
             Some(result) => self.conclude_free(&free, result).await,
             None if free.run.gate.has_started() => Ok(TaskAnswer::Running { fuel: free.run.meter.used() }),
             None => Ok(TaskAnswer::Queued),
         }
+    }
+
+    /// Returns the paid and free runs that have started, and whose results are not known to be collected.
+    pub(crate) fn runs_at_risk(&self) -> Vec<RunAtRisk> {
+        let mut runs = self.runs().at_risk();
+        let at_risk = |FreeEntry { free, .. }: &FreeEntry| free.run.at_risk(free.result.borrow().as_ref());
+        runs.extend(self.free_runs().wanted().filter_map(at_risk));
+        runs
+    }
+
+    /// Waits for a run's result for the `usual` time, or longer if the requester has nothing else to learn.
+    async fn hold_poll(&self, free: &FreeRun, usual: Duration) {
+        let polls = free.polls_since_start.fetch_add(free.run.gate.has_started().into(), Ordering::Relaxed);
+        let long_poll = self.long_polls.try_acquire().ok().filter(|_| polls >= SHORT_POLLS);
+        let hold = match (&long_poll, &free.run.work) {
+            (None, _) => usual,
+            (Some(_), Work::Job(_)) => JOB_LONG_HOLD,
+            (Some(_), _) => LONG_HOLD,
+        };
+        drop(timeout(hold, free.result.subscribe().wait_for(Option::is_some)).await);
     }
 
     pub(super) fn cancel_free(&self, from: NodeId, id: RunId) {
@@ -140,11 +177,12 @@ impl Host {
         let mut refreshed = monotonic();
         let mut timer = shared_tick::interval(SWEEP_EVERY);
         while self.services.shutdown.run_until_cancelled(timer.tick()).await.is_some() {
+            self.executor.sweep_reservations();
             let requesters = self.free_runs().requesters();
             for requester in requesters {
                 match self.is_removed(requester) {
                     Ok(true) => self.free_runs().remove_requester(requester),
-                    Ok(false) => {}
+                    Ok(false) => self.note_presence(requester),
                     Err(error) => tracing::warn!(rate_limited = true, %error, "cannot check a requester's membership"),
                 }
             }
@@ -153,6 +191,14 @@ impl Host {
                 refreshed = monotonic();
                 self.refresh_unpinned().await;
             }
+        }
+    }
+
+    /// A draining host gets no orders, so only the connection shows that a requester could collect its results.
+    fn note_presence(&self, requester: NodeId) {
+        let peer = self.services.ledger.roster().peer_of(requester);
+        if self.executor.is_draining() && peer.is_some_and(|peer| self.services.control.is_connected(&peer)) {
+            self.free_runs().on_present(requester, monotonic());
         }
     }
 
@@ -187,15 +233,19 @@ impl Host {
                 self.check_accepting()?;
                 self.executor.check_limits(job)?;
                 self.check_offering()?;
-                match self.base_rate()? {
-                    Uftns(0) => Ok(()),
-                    rate => Err(Failure::unavailable(format!("the order is free, but the host's rate is {rate}"))),
-                }
+                self.check_free_rate()
             }
             Work::Call(call) => {
                 self.check_accepting()?;
                 self.agree_on_call(call, order.rate, from.account).map(drop)
             }
+        }
+    }
+
+    pub(super) fn check_free_rate(&self) -> Result<(), Failure> {
+        match self.base_rate()? {
+            Uftns(0) => Ok(()),
+            rate => Err(Failure::unavailable(format!("the order is free, but the host's rate is {rate}"))),
         }
     }
 
@@ -212,6 +262,8 @@ impl Host {
             payer: from.account,
             purpose: request.purpose,
             prepaid_rate: None,
+            token: request.token,
+            reservation: request.reservation,
             heard: monotonic(),
         };
         let free = Arc::new(FreeRun {
@@ -219,9 +271,10 @@ impl Host {
             ticket: watch::Sender::new(request.ticket.clone()),
             result: watch::Sender::new(None),
             pin: Mutex::default(),
+            polls_since_start: AtomicU32::new(0),
         });
         let entry = FreeEntry { free: Arc::clone(&free), _stop: free.run.forgotten.clone().drop_guard() };
-        runs.insert(from.id, order.run, entry, terms.heard)?;
+        runs.insert(Person { node: from.id, token: request.token }, order.run, entry, terms.heard)?;
         spawn("task-run", Arc::clone(self).supervise_free(Arc::clone(&free), request));
         Ok(free)
     }
@@ -238,11 +291,12 @@ impl Host {
 
     async fn perform_free(&self, free: &FreeRun, request: RunRequest) -> Result<KeptResult, Failure> {
         let run = &free.run;
-        let started_us = monotonic_us();
-        let _stdin = self.store_stdin(run, request.stdin).await?;
-        let inputs = self.fetch_when_present(free).await?;
-        let fetch_us = monotonic_us().saturating_sub(started_us);
-        let finished = self.execute(run, &inputs, request.chain).await?;
+        let _claimed = self.executor.claim(run.key.0, request.reservation);
+        let fetch = Box::pin(self.fetch_when_present(free));
+        let (finished, fetch_us) = self.execute(run, request.stdin, request.chain, fetch).await?;
+        if matches!(run.work, Work::Native(_)) && TERMINATED.contains(&finished.exit) {
+            tokio::time::sleep(TERMINATED_HOLD).await;
+        }
         let (report, lease) = self.builder.report(run, &run.terms(), &finished)?;
         let output = lease.blob();
         *free.pin() = Some(lease);

@@ -10,6 +10,7 @@ mod agent_keys;
 mod delivery;
 mod free;
 mod offer;
+mod reservations;
 mod run;
 mod runs;
 
@@ -17,19 +18,22 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use mesh30k_api::resources::OfferState;
 use mesh30k_blobs::Lease;
 use mesh30k_ledger::features::escrow::{Escrow, TaskReceipt, TaskReport};
 use mesh30k_ledger::features::topology::NodeRecord;
 use mesh30k_ledger::operation::{EscrowRelease, Operation};
 use mesh30k_ledger::outcome::Outcome as TxOutcome;
-use mesh30k_ledger::types::{AccountId, EscrowId, Hash, NodeId, TxId, Uftns};
+use mesh30k_ledger::types::{AccountId, AgentId, EscrowId, Hash, NodeId, TxId, Uftns};
 use mesh30k_membership_core::conflict::{Observation, Suspicion};
 use mesh30k_runtime::clock::{monotonic, monotonic_us};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::attached::{CallChain, INPUT_BYTES_MAX};
 use mesh30k_tasks_core::free_runs::FreeRuns;
 use mesh30k_tasks_core::order::{AgentCall, Order, RunId, Slot, Work, fuel_for, job_price};
+use mesh30k_tasks_core::placement::PlacementError;
+use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::{sleep, timeout};
 
@@ -39,7 +43,8 @@ use self::free::FreeEntry;
 use self::run::{Outcome, Run, Terms};
 pub use self::runs::HostedPart;
 use self::runs::Runs;
-use crate::executor::{Executor, Finished, Inputs, Origin, RunOptions};
+use crate::executor::{Executor, Inputs, Origin, RunOptions};
+use crate::kill_switch::before_start;
 use crate::seal::output_key;
 use crate::services::{Services, blocking, now};
 use crate::wire::{INLINE_BYTES_MAX, RunRequest, TaskAnswer};
@@ -65,6 +70,7 @@ pub(crate) struct Host {
     builder: DeliveryBuilder,
     runs: Mutex<Runs>,
     free_runs: Mutex<FreeRuns<FreeEntry>>,
+    long_polls: tokio::sync::Semaphore,
 }
 
 impl Host {
@@ -75,6 +81,7 @@ impl Host {
             executor,
             runs: Mutex::default(),
             free_runs: Mutex::default(),
+            long_polls: tokio::sync::Semaphore::new(free::LONG_POLLS_MAX),
         }
     }
 
@@ -87,7 +94,16 @@ impl Host {
         let backing = self.backing(&slot.escrow).await?;
         backing.covers(&order, &request.work, from.account, self.services.me())?;
         let Escrow { task, opener: payer, purpose, prepaid, .. } = backing.escrow;
-        let terms = Terms { order, task, payer, purpose, prepaid_rate: prepaid.map(|it| it.rate), heard: monotonic() };
+        let terms = Terms {
+            order,
+            task,
+            payer,
+            purpose,
+            prepaid_rate: prepaid.map(|it| it.rate),
+            token: request.token,
+            reservation: None,
+            heard: monotonic(),
+        };
         let run = self.start_or_continue(from, request, terms)?;
         let mut outcome = run.outcome.subscribe();
         let is_unfunded = || run.meter.used() >= fuel_for(run.rate, order.limit);
@@ -170,7 +186,13 @@ impl Host {
         if services.mesh.sectors().quarantined().contains(&order.agent) {
             return Err(Failure::unavailable(format!("agent {} is quarantined", order.agent)));
         }
-        self.executor.kill_switch.check_agent(order.agent)?;
+        // A run that exists already has its own kill switch, and a frozen one still answers polls.
+        let is_poll = order.slot.is_some() && self.runs().get(&(from.id, order.run)).is_some();
+        match self.executor.kill_switch.check_agent(order.agent) {
+            Err(PlacementError::Frozen(_)) if is_poll => {}
+            Err(obstacle) if request.chain.at_most_once => return Err(before_start(obstacle.into())),
+            checked => checked?,
+        }
         self.executor.kill_switch.check_module(work.module())?;
         Ok(())
     }
@@ -191,6 +213,8 @@ impl Host {
             run.set_terms(terms);
             return Ok(run);
         }
+        request.check_may_start()?;
+        self.executor.job_table.check(key, request.chain.is_nested())?;
         let rate = self.agree_on_rate(&request, &terms)?;
         let least = request.work.price(rate, 0, None);
         if terms.order.limit < least {
@@ -233,19 +257,14 @@ impl Host {
         let row = row.filter(|row| (row.name, row.skill) == (call.name, call.skill) && row.price_uftns <= offered);
         let absent = || Failure::absent(format!("{} is no longer attached at this price", call.name));
         let rate = row.ok_or_else(absent)?.price_uftns;
-        if !services.attached.allows(call.agent, &caller) {
-            return Err(Failure::declined(format!(
-                "the owner of {} does not allow calls from account {caller}",
-                call.name
-            )));
-        }
+        self.check_caller(call.agent, call.name, caller)?;
         if call.input.size > INPUT_BYTES_MAX as u64 {
             return Err(Failure::invalid(format!("the input is larger than {INPUT_BYTES_MAX} bytes")));
         }
         Ok(rate)
     }
 
-    /// Drives `work` until the run is cancelled or its agent is frozen. Returns `None` if the node stops.
+    /// Drives `work` until the run is cancelled or the kill switch ends it. Returns `None` if the node stops.
     async fn unless_stopped<T>(
         &self,
         run: &Run,
@@ -257,7 +276,7 @@ impl Host {
             biased;
             () = run.forgotten.cancelled() => Some(Err(Failure::unavailable("the run was cancelled"))),
             () = self.services.shutdown.cancelled() => None,
-            refusal = self.executor.kill_switch.stopped(agent) => Some(Err(refusal)),
+            refusal = self.executor.kill_switch.enforce(Some(agent), &run.work, &run.gate) => Some(Err(refusal)),
             outcome = work => Some(outcome),
         }
     }
@@ -283,11 +302,8 @@ impl Host {
     }
 
     async fn perform(&self, run: &Run, request: RunRequest) -> Outcome {
-        let started_us = monotonic_us();
-        let _stdin = self.store_stdin(run, request.stdin).await?;
-        let inputs = self.executor.fetch(&run.work, &request.ticket).await?;
-        let fetch_us = monotonic_us().saturating_sub(started_us);
-        Ok((self.execute(run, &inputs, request.chain).await?, fetch_us))
+        let fetch = Box::pin(self.executor.fetch(&run.work, &request.ticket));
+        self.execute(run, request.stdin, request.chain, fetch).await
     }
 
     /// Stores an input that came with the order, so that it need not be fetched.
@@ -298,17 +314,29 @@ impl Host {
         Ok(Some(blocking(move || blobs.put(requester, &bytes)).await?))
     }
 
-    async fn execute(&self, run: &Run, inputs: &Inputs, chain: CallChain) -> Result<Finished, Failure> {
+    /// Fetches a run's inputs and runs it. The owner sees the job, and can interrupt it, during both steps.
+    async fn execute(
+        &self,
+        run: &Run,
+        stdin: Option<Vec<u8>>,
+        chain: CallChain,
+        fetch: BoxFuture<'_, Result<Inputs, Failure>>,
+    ) -> Outcome {
         let services = &self.services;
-        let Terms { order, payer, purpose, .. } = run.terms();
+        let Terms { order, payer, purpose, token, reservation, .. } = run.terms();
         let options = RunOptions {
             meter: run.meter.clone(),
-            origin: Origin::Foreign(self.executor.priority(&payer, purpose)?),
+            origin: Origin { token, reservation, ..Origin::foreign(self.executor.priority(&payer, purpose)?) },
             chain,
             gate: run.gate.clone(),
             is_withdrawable: order.slot.is_none(),
         };
-        let finished = self.executor.run(order.run, &run.work, inputs, options).await;
+        let mut listed = self.executor.list_run(run.key, &run.work, &options)?;
+        let started_us = monotonic_us();
+        let _stdin = self.store_stdin(run, stdin).await?;
+        let inputs = listed.unless_interrupted(fetch).await?;
+        let fetch_us = monotonic_us().saturating_sub(started_us);
+        let finished = self.executor.run(listed, order.run, &run.work, &inputs, options).await;
         // Any requester can send a job that fails, or an input that a program refuses. Neither counts against the agent.
         match (&finished, &run.work) {
             (Ok(_), Work::Job(_)) => services.arrival.note_outcome(order.agent, true),
@@ -319,16 +347,17 @@ impl Host {
             }
             _ => {}
         }
-        finished
+        Ok((finished?, fetch_us))
     }
 
     /// Returns once the run will not be paid.
     async fn abandoned(&self, run: &Run) -> Failure {
         let mut funded = monotonic();
+        let mut last_frozen = None;
         loop {
             sleep(CHECK_EVERY).await;
             // A machine that is only busy still gives each running job a whole core.
-            if self.services.resources.latest().offer.state == OfferState::Saturated {
+            if self.services.resources.latest().offer.state == OfferState::Saturated || run.gate.is_frozen() {
                 run.starved_ms.fetch_add(CHECK_EVERY.as_millis() as u64, Ordering::Relaxed);
             }
             let order = run.terms().order;
@@ -336,6 +365,12 @@ impl Host {
                 Ok(backing) => backing.map(|it| it.covers(&order, &run.work, run.account, self.services.me())),
                 Err(failure) => return failure,
             };
+            // The requester does not poll during a freeze. Afterwards it may have to replace an expired escrow.
+            last_frozen = run.gate.is_frozen().then(monotonic).or(last_frozen);
+            if last_frozen.is_some_and(|at| monotonic().since_ms(at) < SILENCE_MAX_MS) {
+                funded = monotonic();
+                continue;
+            }
             // The requester of a paused job may close the escrow in order to open a larger one.
             if !run.meter.is_paused() {
                 if let Some(Err(refusal)) = covered {
@@ -397,6 +432,11 @@ impl Host {
         found.await.unwrap_or(Ok(None))?.ok_or_else(missing)
     }
 
+    fn check_caller(&self, agent: AgentId, name: AgentName, caller: AccountId) -> Result<(), Failure> {
+        let refusal = || Failure::declined(format!("the owner of {name} does not allow calls from account {caller}"));
+        self.services.attached.allows(agent, &caller).then_some(()).ok_or_else(refusal)
+    }
+
     fn check_enabled(&self) -> Result<(), Failure> {
         let disabled = || Failure::declined("the host does not accept tasks (`tasks.enabled` is false)");
         self.services.settings.enabled.then_some(()).ok_or_else(disabled)
@@ -404,7 +444,7 @@ impl Host {
 
     pub(crate) fn check_accepting(&self) -> Result<(), Failure> {
         self.check_enabled()?;
-        self.services.ledger.disk().refusal().map_or(Ok(()), |full| Err(Failure::declined(full)))
+        self.services.ledger.disk().refusal().map_or(Ok(()), |full| Err(Failure::unavailable(full)))
     }
 
     /// Fails while the owner's settings allow no new jobs.

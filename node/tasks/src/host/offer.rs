@@ -35,10 +35,13 @@ impl Host {
         mut blobs: Vec<BlobRef>,
     ) -> Result<HostOffer, Failure> {
         let services = &self.services;
+        if !matches!(program, OfferFor::Agent(_)) {
+            self.executor.kill_switch.check_node_thawed()?;
+        }
         let Availability { slots, queued, fingerprint, rate } = match &program {
             OfferFor::Wasm(_) => self.wasm_availability()?,
             OfferFor::Native(requirements) => self.native_availability(requirements, from).await?,
-            OfferFor::Agent(agent) => self.agent_availability(*agent)?,
+            OfferFor::Agent(agent) => self.agent_availability(*agent, from)?,
         };
         let module = if let OfferFor::Wasm(module) = program { Some(module) } else { None };
         blobs.truncate(MOUNTS_MAX);
@@ -60,6 +63,7 @@ impl Host {
 
     fn wasm_availability(&self) -> Result<Availability, Failure> {
         self.check_accepting()?;
+        self.executor.check_not_draining()?;
         let penalty = saturation_penalty(self.check_offering()?);
         let load = self.services.sandbox.foreign_load();
         let jobs = load.running.saturating_add(load.waiting);
@@ -71,15 +75,22 @@ impl Host {
 
     async fn native_availability(&self, requirements: &Requirements, from: NodeId) -> Result<Availability, Failure> {
         self.check_enabled()?;
-        let NativeOffer { slots, queued, fingerprint } = self.executor.native_offer(requirements, from).await?;
+        let NativeOffer { slots, queued, fingerprint } = self.executor.native_offer(requirements, from.into()).await?;
         let penalty = saturation_penalty(self.check_offering()?);
         Ok(Availability { slots, queued: queued.saturating_add(penalty), fingerprint, rate: None })
     }
 
-    fn agent_availability(&self, agent: AgentId) -> Result<Availability, Failure> {
+    fn agent_availability(&self, agent: AgentId, from: NodeId) -> Result<Availability, Failure> {
         self.check_accepting()?;
+        self.executor.check_takes_calls(agent)?;
         let row = self.services.attached.row(agent);
         let row = row.ok_or_else(|| Failure::absent(format!("agent {agent} is not attached")))?;
+        // On a public network, the order is declined instead: a survey is only a sample there, so it ends no task.
+        if self.services.is_private() {
+            let caller = self.services.node(from);
+            let caller = caller.ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
+            self.check_caller(agent, row.name, caller.account)?;
+        }
         let queued = row.queue_depth.saturating_add(self.executor.waiting_calls(agent));
         Ok(Availability { slots: row.slots.into(), queued, fingerprint: row.fingerprint, rate: None })
     }

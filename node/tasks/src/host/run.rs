@@ -4,11 +4,12 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use mesh30k_blobs::Lease;
-use mesh30k_ledger::types::{AccountId, Hash, Purpose, TimeMs, Uftns};
+use mesh30k_ledger::types::{AccountId, Hash, NodeId, Purpose, TimeMs, Uftns};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_sandbox::{FuelMeter, StartGate};
-use mesh30k_tasks_core::order::{Order, Work, fuel_for};
-use mesh30k_types::failure::{Failure, FailureCode};
+use mesh30k_tasks_core::order::{Order, ReservationId, Work, fuel_for};
+use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::failure::{Failure, FailureCode, Retry};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -29,8 +30,19 @@ pub(super) struct Terms {
     pub(super) purpose: Purpose,
     /// The rate that this host has promised, if the escrow draws on its prepaid capacity.
     pub(super) prepaid_rate: Option<Uftns>,
+    /// The named token that submitted the task on the requester's node.
+    pub(super) token: Option<AgentName>,
+    /// The grant that a free order takes over.
+    pub(super) reservation: Option<ReservationId>,
     /// When the requester last asked about the run.
     pub(super) heard: TimeMs,
+}
+
+/// A run that would be repeated if this host restarted now.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RunAtRisk {
+    pub(crate) requester: NodeId,
+    pub(crate) has_ended: bool,
 }
 
 /// A run on this host.
@@ -48,7 +60,7 @@ pub(super) struct Run {
     pub(super) delivery: tokio::sync::Mutex<Option<(Order, Delivery, Option<Lease>)>>,
     /// Number of deliveries so far.
     pub(super) deliveries: AtomicU32,
-    /// The time during which the owner's programs used every core, in milliseconds.
+    /// The time during which the owner's programs used every core, or the run was frozen, in milliseconds.
     pub(super) starved_ms: AtomicU64,
     pub(super) started: TimeMs,
     pub(super) ended: OnceLock<TimeMs>,
@@ -105,11 +117,19 @@ impl Run {
     pub(super) fn occupied_ms(&self) -> u64 {
         match (&self.work, &*self.outcome.borrow()) {
             (Work::Call(_), _) | (_, Some(Err(Failure { code: FailureCode::Busy, .. }))) => 0,
+            (_, Some(Err(Failure { code: FailureCode::Draining | FailureCode::Preempted, .. }))) => 0,
             (Work::Job(_) | Work::Native(_), _) => {
                 let wall_ms = self.ended.get().copied().unwrap_or_else(monotonic).since_ms(self.started);
                 wall_ms.saturating_sub(self.starved_ms.load(Ordering::Relaxed)).max(1)
             }
         }
+    }
+
+    /// Describes the run, given its `outcome` so far. Returns `None` if a restart of this host would lose no work.
+    pub(super) fn at_risk<T>(&self, outcome: Option<&Result<T, Failure>>) -> Option<RunAtRisk> {
+        let was_interrupted = matches!(outcome, Some(Err(failure)) if failure.code.retry() == Retry::Later);
+        let run = RunAtRisk { requester: self.key.0, has_ended: outcome.is_some() };
+        (self.gate.has_started() && !was_interrupted).then_some(run)
     }
 
     /// Returns the price of a finished run.

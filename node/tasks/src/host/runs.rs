@@ -9,7 +9,7 @@ use mesh30k_tasks_core::credit::Credit;
 use mesh30k_tasks_core::order::{Order, Slot, Work};
 use mesh30k_types::failure::Failure;
 
-use super::run::Run;
+use super::run::{Run, RunAtRisk};
 use crate::wire::RunKey;
 
 /// Maximum number of runs that are in progress or wait for payment.
@@ -48,6 +48,10 @@ pub(super) struct Runs {
 impl Runs {
     pub(super) fn get(&self, key: &RunKey) -> Option<Arc<Run>> {
         self.runs.get(key).cloned()
+    }
+
+    pub(super) fn at_risk(&self) -> Vec<RunAtRisk> {
+        self.runs.values().filter_map(|run| run.at_risk(run.outcome.borrow().as_ref())).collect()
     }
 
     /// Adds a run if the limits allow it. `slots` is the number of jobs that the sandbox runs at once. A private

@@ -24,6 +24,7 @@ use mesh30k_types::output::{Exit, OutputIndex, archive};
 use tokio::time::sleep;
 
 use super::attempt_state::AttemptState;
+use super::backlog::HeldReservation;
 use super::context::CallError;
 use super::funding::{Funding, HeldSlot};
 use super::remote_run::{AttemptError, RemoteRun};
@@ -95,12 +96,19 @@ pub(super) struct Attempt {
     pub(super) is_free: bool,
     /// True if the host may have this run from before a restart of this node.
     pub(super) is_resumed: bool,
+    /// True if the part has tried this candidate before.
+    pub(super) is_repeating: bool,
+    /// The resources that the host holds for this run.
+    pub(super) grant: Option<HeldReservation>,
     pub(super) state: Arc<AttemptState>,
 }
 
 impl Attempt {
     pub(super) async fn run(self) -> Result<Obtained, AttemptError> {
         let context = &self.funding.context;
+        if let Some((token, _)) = self.funding.task.submission.token.filter(|_| !self.is_resumed) {
+            context.uploads.check_outputs(token).map_err(|error| AttemptError::Fatal(error.into()))?;
+        }
         let inputs = context.executor.stored(&self.work, context.services.me()).await.map_err(|error| {
             AttemptError::Fatal(
                 error.reworded(|why| format!("an input is no longer stored ({why}); run the task again")),
@@ -115,6 +123,7 @@ impl Attempt {
                 }))) if matches!(self.work, Work::Call(_)) => self.failure_result(code, &stderr)?,
                 obtained => obtained?,
             };
+        self.grant.iter().for_each(HeldReservation::mark_gone);
         if let Obtained::Free(free) = &obtained
             && free.result.exit.code() != 0
         {
@@ -127,31 +136,30 @@ impl Attempt {
         let services = &self.funding.context.services;
         let executor = &self.funding.context.executor;
         self.funding.task.mark_sent(self.id.part).await.map_err(AttemptError::Fatal)?;
+        self.state.own_run.get_or_init(|| executor.job_table.begin_own_run());
         let gate = StartGate::default();
         let chain = self.funding.task.chain();
+        let token = self.funding.task.submission.token_name;
+        let reservation = self.grant.as_ref().map(|grant| grant.id);
         let options = RunOptions {
             meter: FuelMeter::unlimited(),
-            origin: Origin::Own,
+            origin: Origin { reservation, ..executor.admit_local(token, &self.work)? },
             chain,
             gate: gate.clone(),
             is_withdrawable: true,
         };
+        let listed = executor.list_run((services.me(), self.id), &self.work, &options)?;
         let run = async {
             tokio::select! {
-                finished = executor.run(self.id, &self.work, inputs, options) => Ok(finished?),
+                finished = executor.run(listed, self.id, &self.work, inputs, options) => Ok(finished?),
                 () = self.withdrawn(&gate) => Err(AttemptError::Withdrawn),
             }
         };
-        let finished = match self.target.agent {
-            None => run.await,
-            Some(agent) => {
-                let _running = services.running.enter(agent);
-                tokio::select! {
-                    biased;
-                    refusal = executor.kill_switch.stopped(agent) => Err(refusal.into()),
-                    finished = run => finished,
-                }
-            }
+        let _running = self.target.agent.map(|agent| services.running.enter(agent));
+        let finished = tokio::select! {
+            biased;
+            refusal = executor.kill_switch.enforce(self.target.agent, &self.work, &gate) => Err(refusal.into()),
+            finished = run => finished,
         }?;
         self.note_run(0, finished.compile_us, finished.wall_us, finished.fuel);
         let Finished { output, exit, fuel, usage, wall_us, cpu_us, peak_memory_bytes, energy, .. } = finished;
@@ -185,6 +193,7 @@ impl Attempt {
             }
         }
         self.state.set_phase(Phase::Running);
+        self.note_start();
         std::future::pending().await
     }
 
@@ -195,14 +204,15 @@ impl Attempt {
             .cloned();
         let stdin =
             blocking(move || stdin.map(|lease| fs::read(lease.path())).transpose()).await.map_err(Failure::from)?;
-        let run = Box::new(RemoteRun::new(self.funding.clone(), self.target, self.id, self.work.clone(), self.is_free));
+        let run = RemoteRun::new(self.funding.clone(), self.target, self.id, self.work.clone(), self.is_free);
+        let run = Box::new(run.with_reservation(self.grant.as_ref().map(|grant| grant.id)));
         if self.is_free {
             return self.run_free(run, stdin, inputs).await;
         }
         // The host of a paid run does not say when it starts.
         self.state.set_phase(Phase::Running);
         let (Delivery { receipt, usage, output, fetch_us, compile_us, .. }, slot) =
-            run.follow(stdin, self.fuel_seen, self.is_last_host).await?;
+            run.follow(stdin, self.fuel_seen, self.is_last_host, || self.note_start()).await?;
         self.note_run(fetch_us, compile_us, receipt.report.wall_us, receipt.report.fuel);
         let (output, is_verified) = match &self.work {
             Work::Job(job) if self.is_sampled(&receipt)? => (self.verify(job, inputs, &receipt).await?, true),
@@ -219,6 +229,7 @@ impl Attempt {
         inputs: &Inputs,
     ) -> Result<Obtained, AttemptError> {
         self.funding.task.mark_sent(self.id.part).await.map_err(AttemptError::Fatal)?;
+        self.sync_placement().await?;
         let mut delivery = self.follow_free(&run, stdin, self.is_resumed).await?;
         self.note_run(
             delivery.fetch_us,
@@ -295,7 +306,7 @@ impl Attempt {
         let context = &self.funding.context;
         let report = &receipt.report;
         self.state.set_phase(Phase::Verifying);
-        let own = context.executor.rerun(job, inputs, report.fuel.saturating_add(FUEL_MARGIN), Origin::Own).await;
+        let own = context.executor.rerun(job, inputs, report.fuel.saturating_add(FUEL_MARGIN), Origin::OWN).await;
         let own = own.map_err(|error| Failure::failed(format!("this node cannot verify the result: {error}")))?;
         let output = own.as_ref().map(|own| own.output.blob().hash);
         match own {
@@ -386,7 +397,8 @@ impl Attempt {
     async fn note_failure(&self, free: &FreeResult) {
         let path = free.output.path().to_owned();
         let stderr = match blocking(move || read_stderr_tail(&path)).await {
-            Ok(tail) if tail.is_empty() => tail,
+            // The program may have printed a secret, which must not enter the journal.
+            Ok(tail) if tail.is_empty() || self.funding.task.submission.has_secrets() => String::new(),
             Ok(tail) => format!(": {tail}"),
             Err(error) => format!("; cannot read its stderr: {error}"),
         };
@@ -398,7 +410,16 @@ impl Attempt {
         );
     }
 
+    /// A repeated order enters the timeline only when its run starts, so that refusals do not fill it.
+    pub(super) fn note_start(&self) {
+        if self.state.mark_started() && self.is_repeating {
+            let host = self.target.candidate.id.host;
+            self.funding.task.note(self.id.part, Stage::Placed, format!("on node {host} again"));
+        }
+    }
+
     fn note_run(&self, fetch_us: u64, compile_us: u64, wall_us: u64, fuel: u64) {
+        self.note_start();
         let task = &self.funding.task;
         let host = self.target.candidate.id.host;
         let span = |us: u64| SpanMs(us.div_ceil(1_000));

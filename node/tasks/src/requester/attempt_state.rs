@@ -1,21 +1,26 @@
 //! The state that a driver shares with one of its attempts.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use mesh30k_tasks_core::dispatch::Phase;
 use mesh30k_types::failure::Failure;
 use tokio::sync::Notify;
 
+use crate::executor::UnrecordedRun;
+
 /// Carries an attempt's phase to the driver, and a request for its withdrawal back.
 #[derive(Default)]
 pub(super) struct AttemptState {
     pub(super) withdrawal: Notify,
+    /// Set for a run on this node. The driver drops it once it has recorded the outcome.
+    pub(super) own_run: OnceLock<UnrecordedRun>,
     observed: Mutex<Observed>,
 }
 
 #[derive(Default)]
 struct Observed {
     phase: Phase,
+    has_started: bool,
     obstacle: Option<Failure>,
 }
 
@@ -26,6 +31,16 @@ impl AttemptState {
 
     pub(super) fn set_phase(&self, phase: Phase) {
         self.lock().phase = phase;
+    }
+
+    /// Returns whether the run has been seen to start, whatever its phase is now.
+    pub(super) fn has_started(&self) -> bool {
+        self.lock().has_started
+    }
+
+    /// Records that the run has started. Returns `true` the first time.
+    pub(super) fn mark_started(&self) -> bool {
+        !std::mem::replace(&mut self.lock().has_started, true)
     }
 
     /// Returns why a finished run's output could not be stored yet.

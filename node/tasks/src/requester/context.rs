@@ -11,24 +11,27 @@ use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::types::{AccountId, NodeId};
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks_core::free_runs::IN_PROGRESS_MAX;
 use mesh30k_tasks_core::order::{RunId, Work};
 use mesh30k_tasks_core::recent_failures::RecentFailures;
+use mesh30k_tasks_core::reservations::RESERVATIONS_MAX;
 use mesh30k_tasks_core::spec::AgentQuery;
 use mesh30k_types::failure::Failure;
 use tokio::sync::Semaphore;
 
+use super::backlog::BacklogHandle;
 use super::error::TaskError;
 use super::free_work::FreeWork;
 use super::memory::Memory;
 use super::submission::{AgentSearch, find_agents};
+use super::uploads::Uploads;
 use crate::executor::Executor;
 use crate::services::{Services, blocking};
 use crate::verifier::Verifier;
 use crate::wire::{MESSAGE_BYTES_MAX, TaskAnswer, TaskCall};
 
-/// Maximum numbers of polls and of cancellations in flight to one host. They leave room for offers and logs.
-const POLLS_MAX: usize = IN_PROGRESS_MAX;
+/// Maximum numbers of polls and of cancellations in flight to one host. A lane carries 256 requests at once, so
+/// they leave room for reservations, offers and logs.
+const POLLS_MAX: usize = 224 - RESERVATIONS_MAX;
 const CANCELS_MAX: usize = 16;
 /// A cancellation is repeated at these intervals, for this long.
 const CANCEL_RETRY: Backoff = Backoff::from_millis(500, 30_000);
@@ -46,10 +49,12 @@ pub(crate) struct Context {
     pub(crate) services: Arc<Services>,
     pub(crate) executor: Arc<Executor>,
     pub(super) verifier: Arc<Verifier>,
+    pub(super) backlog: BacklogHandle,
     pub(super) memory: Memory,
     pub(super) recent_failures: Mutex<RecentFailures>,
     pub(super) permits: Mutex<BTreeMap<NodeId, Weak<HostPermits>>>,
     pub(crate) free_work: Arc<FreeWork>,
+    pub(crate) uploads: Uploads,
 }
 
 /// The reason why a call to another node has no useful answer.
@@ -104,7 +109,8 @@ impl Context {
             // The turn is kept between retries, so that a sleeping host causes little traffic.
             let _turn = permits.cancels.acquire().await;
             for retries in 0.. {
-                if context.call(host, &TaskCall::Cancel(run), CANCEL_TIMEOUT).await.is_ok() {
+                let has_left = context.services.ledger.roster().peer_of(host).is_none();
+                if has_left || context.call(host, &TaskCall::Cancel(run), CANCEL_TIMEOUT).await.is_ok() {
                     return;
                 }
                 tokio::time::sleep(CANCEL_RETRY.delay(retries)).await;

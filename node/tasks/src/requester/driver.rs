@@ -1,26 +1,29 @@
 //! The loop that runs a task: it carries out the [`Dispatcher`]'s actions, and ends and settles the task.
 
+mod surveys;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{AbortHandle, Abortable, BoxFuture, FutureExt as _};
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use mesh30k_blobs::Lease;
-use mesh30k_ledger::types::{Hash, NodeId, SpanMs};
+use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs};
 use mesh30k_membership_core::registry::Breadth;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::dispatch::{Action, Dispatcher, Phase, Progress, Verdict};
 use mesh30k_tasks_core::record::{Event, FreeOrder, PartState};
 use mesh30k_tasks_core::retries::Penalty;
 use mesh30k_tasks_core::schedule::{CandidateId, Placement};
+use mesh30k_tasks_core::secrets::Secrets;
 use mesh30k_tasks_core::spec::Program;
 use mesh30k_tasks_core::status::{Stage, TaskState};
 use mesh30k_types::failure::{Failure, FailureCode};
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{MissedTickBehavior, interval};
 
 use super::attempt::{Attempt, FreeResult, Obtained, Payable};
 use super::attempt_state::AttemptState;
+use super::backlog::{Admission, HeldTurn};
 use super::context::CallError;
 use super::deferral::wait_for_clean_power;
 use super::funding::Funding;
@@ -28,7 +31,7 @@ use super::payment::Payment;
 use super::remote_run::AttemptError;
 use super::resume::take_cached_results;
 use super::stored_task::StoredTask;
-use super::survey::{Survey, Surveyor, Target};
+use super::survey::{Survey, Target};
 use super::unsynced::UnsyncedResults;
 use crate::services::{blocking, now};
 
@@ -50,9 +53,11 @@ enum Step {
 struct Running {
     stop: AbortHandle,
     state: Arc<AttemptState>,
+    agent: Option<AgentId>,
     fingerprint: Option<Hash>,
     is_free: bool,
-    /// The placement of a repeated free order, until its host accepts it. Refusals thus do not grow the journal.
+    /// The placement of a repeated at-most-once call, until its host accepts it. Such a call cannot queue, so its
+    /// refusals would grow the journal. It is never resumed, so it is the only run that may start before it is logged.
     unlogged: Option<Event>,
 }
 
@@ -60,9 +65,14 @@ struct Driver<'a> {
     funding: &'a Funding,
     task: &'a StoredTask,
     dispatcher: Dispatcher<'a>,
+    secrets: Secrets,
     steps: FuturesUnordered<BoxFuture<'static, Step>>,
     /// `None` until the first survey.
     targets: Option<Vec<Target>>,
+    /// When the next survey is due. `None` during a survey.
+    next_survey: Option<(TimeMs, Breadth)>,
+    /// `None` if the backlog has not started the task.
+    turn: Option<&'a mut HeldTurn>,
     attempts: BTreeMap<(u32, CandidateId), Running>,
     /// The failed results that wait for a second opinion.
     held: BTreeMap<u32, FreeResult>,
@@ -73,34 +83,39 @@ struct Driver<'a> {
     fuel_seen: u64,
 }
 
-/// Runs a task until it has ended and is settled. The leases keep its inputs in the blob store.
-pub(super) async fn drive(funding: Funding, inputs: Vec<Lease>) {
+/// Runs a task until it has ended and is settled.
+pub(super) async fn drive(funding: Funding, mut admission: Admission, mut turn: Option<HeldTurn>) {
     if funding.task.record().state() == TaskState::Running {
         let cached = funding.clone();
         blocking(move || take_cached_results(&cached)).await;
-        let mut driver = Driver::new(&funding);
+        let mut driver = Driver::new(&funding, turn.as_mut());
         let (state, failure) = match driver.work().await {
             Ok(state) => (state, None),
             Err(failure) => (TaskState::Failed, Some(failure)),
         };
         driver.wind_down().await;
+        turn = turn.and_then(HeldTurn::keep_if_paid);
         tracing::info!(%state, reason = failure.as_ref().map(tracing::field::display), "task ended");
         funding.task.log(Event::Ended { state, failure });
     }
-    drop(inputs);
+    admission.inputs.clear();
     funding.settle().await;
+    drop(turn);
 }
 
 impl<'a> Driver<'a> {
-    fn new(funding: &'a Funding) -> Self {
+    fn new(funding: &'a Funding, turn: Option<&'a mut HeldTurn>) -> Self {
         let task = &*funding.task;
         let is_private = funding.context.services.is_private();
         Self {
             funding,
             task,
             dispatcher: Dispatcher::new(&task.submission, &task.record(), is_private, monotonic()),
+            secrets: Secrets::default(),
             steps: FuturesUnordered::new(),
             targets: None,
+            next_survey: None,
+            turn,
             attempts: BTreeMap::new(),
             held: BTreeMap::new(),
             unsynced: UnsyncedResults::default(),
@@ -122,7 +137,8 @@ impl<'a> Driver<'a> {
             () = task.cancelled() => return Ok(TaskState::Cancelled),
             () = wait_for_clean_power(self.funding) => self.dispatcher.on_wake(monotonic()),
         }
-        self.start_survey(None, Breadth::Narrow);
+        self.secrets = task.secrets().await?;
+        self.begin()?;
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !task.record().waiting().is_empty()
@@ -171,13 +187,19 @@ impl<'a> Driver<'a> {
         if delay > SUSPENSION_MIN {
             self.dispatcher.on_wake(at);
         }
+        let kill_switch = &self.funding.context.executor.kill_switch;
+        let mut freezes = BTreeMap::new();
         for ((part, on), running) in &mut self.attempts {
+            let freeze = freezes.entry(running.agent).or_insert_with(|| kill_switch.freeze_of(running.agent));
+            self.dispatcher.on_freeze(*part, *on, freeze.as_ref(), at);
             let phase = running.state.phase();
             self.dispatcher.on_phase(*part, *on, phase, at);
             if let Some(placed) = running.unlogged.take_if(|_| phase != Phase::Sent) {
                 self.task.log(placed);
             }
         }
+        self.report_start(false);
+        self.survey_if_due();
         if !self.is_syncing && !self.unsynced.is_empty() {
             self.is_syncing = true;
             let commit = std::mem::take(&mut self.unsynced).commit(self.funding.clone());
@@ -227,7 +249,7 @@ impl<'a> Driver<'a> {
                 }
                 match outcome {
                     Some(Ok(obtained)) => self.on_obtained((part, on), obtained, running.fingerprint, total_ms),
-                    Some(Err(error)) => self.on_failed((part, on), error, total_ms)?,
+                    Some(Err(error)) => self.on_failed((part, on), error, total_ms, running.state.has_started())?,
                     None => {}
                 }
                 if running.is_free && running.unlogged.is_none() && self.is_open(part) {
@@ -239,23 +261,11 @@ impl<'a> Driver<'a> {
                 outcome?;
                 if let Some(on) = on.filter(|_| self.is_open(part)) {
                     let failure = Failure::failed("delivered a result that could not be used");
-                    self.on_failed((part, on), failure.into(), 0)?;
+                    self.on_failed((part, on), failure.into(), 0, true)?;
                 }
             }
         }
         Ok(())
-    }
-
-    fn on_survey(&mut self, survey: Survey) {
-        let at = monotonic();
-        self.dispatcher.on_survey(survey.targets.iter().map(|target| target.candidate).collect(), survey.coverage());
-        let breadth = match survey.breadth {
-            None => Breadth::Narrow,
-            Some(searched) if self.targets.is_none() => searched,
-            Some(searched) => self.dispatcher.next_breadth(searched, &self.task.record(), at),
-        };
-        self.start_survey(Some(Duration::from_millis(self.dispatcher.survey_delay_ms(at))), breadth);
-        self.targets = Some(survey.targets);
     }
 
     fn on_obtained(
@@ -265,6 +275,7 @@ impl<'a> Driver<'a> {
         fingerprint: Option<Hash>,
         total_ms: u64,
     ) {
+        self.report_start(true);
         let context = &self.funding.context;
         let (fuel, wall_us) = obtained.fuel_and_wall_us();
         self.fuel_seen = self.fuel_seen.max(fuel);
@@ -293,7 +304,13 @@ impl<'a> Driver<'a> {
     }
 
     /// Handles an attempt without a result. The error is the reason why the whole task fails.
-    fn on_failed(&mut self, (part, on): (u32, CandidateId), error: AttemptError, total_ms: u64) -> Result<(), Failure> {
+    fn on_failed(
+        &mut self,
+        (part, on): (u32, CandidateId),
+        error: AttemptError,
+        total_ms: u64,
+        has_run: bool,
+    ) -> Result<(), Failure> {
         let has_not_started = error.has_not_started();
         let is_own = on.host == self.task.submission.requester;
         let (penalty, failure) = match error {
@@ -317,7 +334,7 @@ impl<'a> Driver<'a> {
         match self.task.is_at_most_once() {
             true if has_not_started => self.task.mark_refused(part, &failure),
             true => return Err(failure),
-            false if is_repeated || penalty == Penalty::BadInput => {}
+            false if is_repeated && !has_run || penalty == Penalty::BadInput => {}
             false => self.task.note(part, Stage::Retried, failure.to_string()),
         }
         if let Err(failure) = self.dispatcher.on_failure((part, on), (penalty, failure), total_ms, monotonic()) {
@@ -355,18 +372,20 @@ impl<'a> Driver<'a> {
 
     /// Fails if the task has timed out or cannot continue. Otherwise tells clients what it is waiting for.
     fn check_progress(&mut self) -> Result<(), Failure> {
-        let elapsed_ms = now().since_ms(self.task.record().started());
-        if let Some(timeout_ms) = self.task.submission.spec.options.timeout_ms.filter(|ms| elapsed_ms > *ms) {
-            let timeout = SpanMs(timeout_ms);
-            return Err(Failure::timed_out(format!("the task did not finish within its timeout of {timeout}")));
-        }
+        self.task.check_timeout()?;
         let names = |hosts: BTreeSet<NodeId>| {
             hosts.into_iter().map(|host| self.funding.context.name_of(host)).collect::<Vec<_>>().join(", ")
         };
         let program = &self.task.submission.spec.program;
         let has_environment = matches!(program, Program::Native(native) if native.environment.is_some());
         let progress = self.dispatcher.progress(&self.task.record(), monotonic());
+        let freeze = if let Progress::Frozen(freeze) = &progress { Some(freeze) } else { None };
+        if self.dispatcher.knows_freezes() {
+            self.task.record_freeze(freeze);
+        }
+        let is_frozen = freeze.is_some();
         let reason = match progress {
+            Progress::Frozen(freeze) => Some(format!("waiting for a thaw: {freeze}")),
             Progress::Stuck(failure) => return Err(failure),
             Progress::Waiting(failure) => Some(format!("waiting for a host: {failure}")),
             Progress::Compiling => Some("compiling the module; each host does this only once".to_owned()),
@@ -382,7 +401,7 @@ impl<'a> Driver<'a> {
             }
         };
         // A payment gives its own reason.
-        if self.dispatcher.paying().is_empty() {
+        if is_frozen || self.dispatcher.paying().is_empty() {
             self.task.set_reason(reason);
         }
         Ok(())
@@ -396,12 +415,13 @@ impl<'a> Driver<'a> {
 
     fn start_attempt(&mut self, part: u32, target: &Target, detail: String) -> Result<(), Failure> {
         let on = target.candidate.id;
-        let work = target.work(&self.task.submission, part);
+        let work = target.work(&self.task.submission, part).map(|work| self.secrets.added_to(work));
         let work = work.ok_or_else(|| Failure::internal(format!("cannot order part {part} {detail}")))?;
         let mut id = self.task.record().run_id(part, work.hash());
         let is_free = self.dispatcher.is_free(&target.candidate);
         let is_repeating = self.dispatcher.retries().is_repeating(part, on);
-        if is_free && is_repeating {
+        let is_logged_late = is_repeating && self.task.is_at_most_once();
+        if is_free && is_logged_late {
             // The host refuses a cancelled id, and a count that is not in the journal would repeat after a restart.
             id.attempt = now().0 as u32;
         }
@@ -411,8 +431,10 @@ impl<'a> Driver<'a> {
         let free =
             is_free.then_some(FreeOrder { agent: target.agent, name: target.name, fingerprint: target.fingerprint });
         let placed = Event::Placed { part, on, work: id.work, attempt: id.attempt, free, detail };
-        let unlogged = if is_repeating {
+        let unlogged = if is_logged_late {
             is_free.then_some(placed)
+        } else if is_repeating && is_resumed {
+            None
         } else {
             self.task.log(placed);
             None
@@ -427,12 +449,18 @@ impl<'a> Driver<'a> {
             is_last_host: self.dispatcher.is_last_host(part, on),
             is_free,
             is_resumed,
+            is_repeating,
+            grant: self.turn.as_mut().and_then(|turn| turn.grant.take()).filter(|grant| grant.on == on),
             state: Arc::clone(&state),
         };
         let (stop, registration) = AbortHandle::new_pair();
         let attempt = Abortable::new(attempt.run(), registration);
         self.steps.push(attempt.map(move |outcome| Step::Attempted(part, on, outcome.ok())).boxed());
-        self.attempts.insert((part, on), Running { stop, state, fingerprint: target.fingerprint, is_free, unlogged });
+        let Target { agent, fingerprint, .. } = *target;
+        self.attempts.insert((part, on), Running { stop, state, agent, fingerprint, is_free, unlogged });
+        // A run that is followed again after a restart may be frozen, and must not look thawed until the next tick.
+        let freeze = self.funding.context.executor.kill_switch.freeze_of(agent);
+        self.dispatcher.on_freeze(part, on, freeze.as_ref(), monotonic());
         Ok(())
     }
 
@@ -441,18 +469,6 @@ impl<'a> Driver<'a> {
         let payment = Payment { funding: self.funding.clone(), part };
         self.dispatcher.on_paying(part);
         self.steps.push(async move { Step::Paid(part, on, payment.complete(payable).await) }.boxed());
-    }
-
-    /// Starts a survey after `delay`. The first survey has no delay and does not wait for slow hosts.
-    fn start_survey(&self, delay: Option<Duration>, breadth: Breadth) {
-        let Funding { context, task } = self.funding.clone();
-        self.steps.push(Box::pin(async move {
-            if let Some(delay) = delay {
-                sleep(delay).await;
-            }
-            let surveyor = Surveyor { context: &context, submission: &task.submission };
-            Step::Surveyed(surveyor.survey(delay.is_none(), breadth).await)
-        }));
     }
 
     /// Returns whether a part still needs a result.

@@ -1,6 +1,7 @@
 //! Errors of task commands.
 
 use mesh30k_ledger::state::StateError;
+use mesh30k_tasks_core::backlog::QueueFull;
 use mesh30k_types::failure::{Failure, FailureCode};
 
 use crate::attached::TokenError;
@@ -22,9 +23,8 @@ pub enum TaskError {
     Funds(String),
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// Too many tasks are running.
-    #[error("{0} tasks are running, which is the limit; try again later")]
-    Full(usize),
+    #[error(transparent)]
+    Full(#[from] QueueFull),
     /// The node cannot do this now.
     #[error("{0}")]
     Unavailable(String),

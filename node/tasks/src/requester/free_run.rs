@@ -11,12 +11,12 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::dispatch::Phase;
 use mesh30k_tasks_core::order::Work;
 use mesh30k_tasks_core::silence::Silence;
-use mesh30k_types::failure::FailureCode;
+use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::attempt::Attempt;
 use super::context::CallError;
-use super::remote_run::{AttemptError, CALL_TIMEOUT, POLL_PAUSE, PRIVATE_POLL_TIMEOUT, RemoteRun, tolerate};
+use super::remote_run::{AttemptError, CALL_TIMEOUT, POLL_PAUSE, PRIVATE_POLL_TIMEOUT, RemoteRun, has_run, tolerate};
 use crate::services::now;
 use crate::wire::{Delivery, TaskAnswer, TaskCall};
 
@@ -26,6 +26,17 @@ const SILENT_POLL_PAUSE: Duration = Duration::from_secs(1);
 const KEEP_ALIVE: Duration = Duration::from_secs(60);
 
 impl Attempt {
+    /// Waits until the placement is on disk, so that this node finds the run again even after a power loss.
+    pub(super) async fn sync_placement(&self) -> Result<(), Failure> {
+        let task = &self.funding.task;
+        if self.is_resumed || task.is_at_most_once() || task.submission.spec.program.is_idempotent() {
+            return Ok(());
+        }
+        let synced = task.sync().await;
+        synced
+            .map_err(|error| Failure::unavailable(format!("not ordered, because the requester's disk fails: {error}")))
+    }
+
     /// Orders a free run, and polls until the host delivers or the run is withdrawn. `is_accepted` says whether the
     /// host has accepted an earlier order.
     ///
@@ -42,10 +53,12 @@ impl Attempt {
         let mut silence = Silence::since(now());
         let mut started = monotonic();
         let mut is_withdrawing = false;
+        let mut is_poll = is_accepted;
         loop {
             let asked = Instant::now();
             // A withdrawal is repeated until it is answered, because only the answer tells whether the run is gone.
-            let call = if is_withdrawing { TaskCall::Withdraw(self.id) } else { run.request(order, stdin.take()) };
+            let call =
+                if is_withdrawing { TaskCall::Withdraw(self.id) } else { run.request(order, stdin.take(), is_poll) };
             let answer = tokio::select! {
                 biased;
                 answer = self.funding.context.poll(run.host(), &call, timeout) => answer,
@@ -54,6 +67,11 @@ impl Attempt {
                     continue;
                 }
             };
+            if run.is_suspended() {
+                silence = Silence::since(now());
+                started = monotonic();
+            }
+            is_poll = has_run(&answer).unwrap_or(is_poll);
             let phase = match answer {
                 Ok(TaskAnswer::Done(delivery)) => return Ok(run.check(&order, *delivery)?),
                 Ok(TaskAnswer::Cancelled) if is_withdrawing => return Err(AttemptError::Withdrawn),
@@ -65,6 +83,7 @@ impl Attempt {
                     if may_move_early && !is_withdrawing {
                         run.check_progress(fuel, monotonic().since_ms(started))?;
                     }
+                    self.note_start();
                     Phase::Running
                 }
                 Ok(_) => return Err(CallError::unexpected_answer().into()),
@@ -90,18 +109,15 @@ impl Attempt {
     pub(super) async fn keep_alive(&self, run: &RemoteRun) -> Infallible {
         loop {
             sleep(KEEP_ALIVE).await;
-            // A host that has restarted would run the order again.
-            if !self.funding.task.is_at_most_once() {
-                let call = run.request(run.order(None, Uftns::ZERO), None);
-                drop(self.funding.context.poll(run.host(), &call, CALL_TIMEOUT).await);
-            }
+            let call = run.request(run.order(None, Uftns::ZERO), None, true);
+            drop(self.funding.context.poll(run.host(), &call, CALL_TIMEOUT).await);
         }
     }
 
     /// Returns whether the attempt outlasts a silent host and a full disk. The dispatcher may then move the part.
     pub(super) fn is_patient(&self) -> bool {
         let task = &self.funding.task;
-        self.funding.context.services.is_private() && task.submission.is_batch() && !task.is_at_most_once()
+        self.funding.context.services.is_private() && task.submission.spec.is_patient() && !task.is_at_most_once()
     }
 
     /// Returns `Ok` if the poll may be repeated.
@@ -111,11 +127,13 @@ impl Attempt {
             CallError::Unreachable(_) => true,
             CallError::Refused(failure) => is_accepted && failure.code == FailureCode::Busy,
         };
-        if may_be_running && self.is_patient() {
+        let host = self.target.candidate.id.host;
+        // A removed member never answers again, so its runs move at once.
+        let is_member = self.funding.context.services.ledger.roster().peer_of(host).is_some();
+        if may_be_running && is_member && self.is_patient() {
             self.state.set_phase(if is_recent { Phase::Unanswered } else { Phase::Silent });
             return Ok(());
         }
-        let host = self.target.candidate.id.host;
-        tolerate(error, host, self.funding.task.is_at_most_once(), is_accepted.then_some(is_recent))
+        tolerate(error, host, self.funding.task.is_at_most_once(), is_accepted.then_some(is_recent && is_member))
     }
 }

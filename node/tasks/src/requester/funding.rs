@@ -18,7 +18,7 @@ use mesh30k_types::failure::Failure;
 
 use super::context::Context;
 use super::stored_task::StoredTask;
-use crate::attached::{TokenError, TokenId};
+use crate::attached::TokenId;
 use crate::payer::{Owner as _, drive};
 use crate::services::{blocking, now};
 
@@ -85,12 +85,11 @@ impl Funding {
                 tracing::warn!(part, %error, "cannot tell whether a part was paid; the bill may be too low");
             }
         }
-        if let Some((token, charged)) = self.task.submission.token {
+        if let Some((token, advance)) = self.task.submission.token
+            && !advance.is_zero()
+        {
             let bill = self.task.record().bill();
-            let unspent = Uftns(charged.0.saturating_sub(bill.cost_uftns.0).saturating_sub(bill.fees_uftns.0));
-            if !unspent.is_zero() {
-                return self.settle_with_refund(token, unspent).await;
-            }
+            return self.settle_with_refund(token, bill.cost_uftns.saturating_add(bill.fees_uftns)).await;
         }
         self.task.log(Event::Settled);
     }
@@ -113,9 +112,9 @@ impl Funding {
     }
 
     /// Refunds a spending token and settles the task. Retries while the disk cannot be written.
-    async fn settle_with_refund(&self, token: TokenId, unspent: Uftns) {
+    async fn settle_with_refund(&self, token: TokenId, cost: Uftns) {
         for retries in 0.. {
-            let Err(cause) = self.try_refund(token, unspent).await else { break };
+            let Err(cause) = self.try_refund(token, cost).await else { break };
             tracing::warn!(%cause, "cannot refund a spending token yet");
             self.task.on_wait(cause);
             tokio::time::sleep(DISK_RETRY.delay(retries)).await;
@@ -123,19 +122,14 @@ impl Funding {
     }
 
     /// May be repeated after an error or a crash at any step.
-    async fn try_refund(&self, token: TokenId, unspent: Uftns) -> Result<(), Failure> {
+    async fn try_refund(&self, token: TokenId, cost: Uftns) -> Result<(), Failure> {
         // The task's end is on disk first, so that it cannot continue with money that it has returned.
         let task = Arc::clone(&self.task);
         blocking(move || task.journal.sync().map_err(|error| Failure::internal(error.to_string()))).await?;
-        let charge = (self.task.id(), self.task.submission.at);
+        let id = self.task.id();
         let tokens = self.context.services.tokens.clone();
-        match blocking(move || tokens.refund_once(token, charge, unspent)).await {
-            // An unknown token has been revoked.
-            Ok(()) | Err(TokenError::Unknown) => {}
-            Err(error) => return Err(Failure::internal(error.to_string())),
-        }
+        blocking(move || tokens.settle_task(token, id, cost)).await.map_err(|it| Failure::internal(it.to_string()))?;
         self.task.log_durably(Event::Settled).await.map_err(|error| Failure::internal(error.to_string()))?;
-        self.context.services.tokens.forget_refund(token, charge);
         Ok(())
     }
 

@@ -162,6 +162,7 @@ mod tests {
         Submission {
             spec,
             at,
+            sequence: 0,
             requester,
             payer,
             agents: None,
@@ -169,6 +170,7 @@ mod tests {
             rate_max: limit,
             max_cost: limit,
             token: Some((Hash::of(b"ana"), limit)),
+            token_name: None,
         }
     }
 

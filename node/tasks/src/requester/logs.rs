@@ -1,25 +1,36 @@
 //! The logs of a task's parts. A running part's log comes from its host, and a finished part's from its archive.
+//! Of an attempt that was stopped, the host keeps only the tails.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::time::Duration;
 
+use futures::future::join_all;
 use mesh30k_api::calls::Content;
-use mesh30k_api::tasks::{LogChunk, LogSource, PartRow};
+use mesh30k_api::tasks::{LogChunk, LogSource, PartRow, StoppedLog, StoppedLogs, StreamTail};
 use mesh30k_ledger::types::NodeId;
+use mesh30k_native::TAIL_BYTES_MAX;
 use mesh30k_tasks_core::order::RunId;
+use mesh30k_tasks_core::spec::Program;
 use mesh30k_tasks_core::status::TaskState;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::{LogStream, OutputIndex};
+use tokio::time::Instant;
 
 use super::context::CallError;
 use super::error::TaskError;
 use super::task::Task;
 use crate::services::blocking;
-use crate::wire::{LOG_BYTES_MAX, TaskAnswer, TaskCall};
+use crate::wire::{LOG_BYTES_MAX, LogTail, LogTails, TaskAnswer, TaskCall};
 
 /// Timeout of a request for a log. It is short, because a sleeping host delays the client's other requests.
 const LOG_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum number of stopped attempts whose logs one request returns.
+const STOPPED_MAX: usize = 256;
+/// Maximum number of concurrent requests for tails to one host, and the time after which it gets no further ones.
+const TAIL_REQUESTS_MAX: usize = 8;
+const TAILS_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Task {
     /// Lists up to `limit` parts that are running or queued on a host.
@@ -60,6 +71,69 @@ impl Task {
         let bytes = bytes.map_err(|failure| TaskError::Unavailable(failure.to_string()))?;
         let source = LogSource { host: on.host, attempt: run.attempt };
         Ok(LogChunk { source: Some(source), has_ended, data: Content::new(bytes) })
+    }
+
+    /// Asks the hosts for the logs of the attempts that ended without a result, of one part or of all.
+    pub async fn stopped_logs(&self, only: Option<u32>) -> StoppedLogs {
+        let task = &self.0.task;
+        let mut answer = StoppedLogs::default();
+        if !matches!(task.submission.spec.program, Program::Native(_)) {
+            return answer;
+        }
+        let is_selected = |(_, run): &(NodeId, RunId)| only.is_none_or(|part| part == run.part);
+        let newest_first: Vec<_> = task.record().stopped_runs().rev().filter(is_selected).collect();
+        answer.omitted = newest_first.len().saturating_sub(STOPPED_MAX);
+        let mut by_host: BTreeMap<NodeId, BTreeSet<RunId>> = BTreeMap::new();
+        for (host, run) in newest_first.into_iter().take(STOPPED_MAX) {
+            by_host.entry(host).or_default().insert(run);
+        }
+        let requests = by_host.into_iter().map(|(host, runs)| self.stopped_on(host, runs.into_iter().collect()));
+        for (logs, failure) in join_all(requests).await {
+            answer.logs.extend(logs);
+            answer.unavailable.extend(failure.as_ref().map(Failure::to_string));
+        }
+        answer.logs.sort_by_key(|log| (log.part, log.source.attempt));
+        answer
+    }
+
+    /// Returns the logs that one host delivers before its first failure, and that failure.
+    async fn stopped_on(&self, host: NodeId, runs: Vec<RunId>) -> (Vec<StoppedLog>, Option<Failure>) {
+        let started = Instant::now();
+        let mut logs = Vec::new();
+        for batch in runs.chunks(TAIL_REQUESTS_MAX) {
+            if started.elapsed() > TAILS_TIMEOUT {
+                let reason = format!("node {host} needs more than {TAILS_TIMEOUT:?} for all logs; select one part");
+                return (logs, Some(Failure::unavailable(reason)));
+            }
+            for answer in join_all(batch.iter().map(|run| self.stopped_log(host, *run))).await {
+                match answer {
+                    Ok(log) => logs.extend(log),
+                    Err(failure) => return (logs, Some(failure)),
+                }
+            }
+        }
+        (logs, None)
+    }
+
+    async fn stopped_log(&self, host: NodeId, run: RunId) -> Result<Option<StoppedLog>, Failure> {
+        let context = &self.0.context;
+        let is_bounded = |tails: &LogTails| tails.stdout.bytes.len().max(tails.stderr.bytes.len()) <= TAIL_BYTES_MAX;
+        let tails = if host == context.services.me() {
+            context.executor.log_tails((host, run)).await?
+        } else {
+            match context.call(host, &TaskCall::LogTails(run), LOG_TIMEOUT).await {
+                Ok(TaskAnswer::LogTails(tails)) if tails.as_ref().is_none_or(is_bounded) => tails,
+                Ok(_) => return Err(CallError::unexpected_answer().into_failure(host)),
+                Err(error) => return Err(error.into_failure(host)),
+            }
+        };
+        let for_client = |tail: LogTail| StreamTail { offset: tail.offset, data: Content::new(tail.bytes) };
+        Ok(tails.map(|tails| StoppedLog {
+            part: run.part,
+            source: LogSource { host, attempt: run.attempt },
+            stdout: for_client(tails.stdout),
+            stderr: for_client(tails.stderr),
+        }))
     }
 
     async fn live_log(&self, host: NodeId, run: RunId, stream: LogStream, offset: u64) -> Result<Vec<u8>, Failure> {

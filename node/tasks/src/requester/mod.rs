@@ -1,6 +1,7 @@
 //! The requester's side of a task.
 //!
-//! Each task has a journal and one driver. The driver surveys candidates and starts an attempt for each waiting part. An
+//! Each task has a journal. It waits in the backlog until a host has room for it, and then gets one driver.
+//! The driver surveys candidates and starts an attempt for each waiting part. An
 //! attempt follows the run and checks its receipt. A paid run needs an escrow slot, and goes on to payment. A free run
 //! needs no ledger: its result is stored, and then acknowledged to its host.
 //! When the task ends, the driver closes its escrows. Clients only read the task and send it commands, so they may come
@@ -8,6 +9,8 @@
 
 mod attempt;
 mod attempt_state;
+mod backlog;
+mod cancellation;
 mod context;
 mod damaged_task;
 mod deferral;
@@ -16,6 +19,7 @@ mod error;
 mod free_run;
 mod free_work;
 mod funding;
+mod holdings;
 mod hosts;
 mod journal;
 mod logs;
@@ -24,16 +28,22 @@ mod new_task;
 mod offers;
 mod outlook;
 mod payment;
+mod pool;
 mod proof;
+mod queue_state;
 mod remote_run;
 mod resume;
+mod retention;
+mod secret_file;
 mod stored_outbox;
 mod stored_task;
 mod submission;
 mod survey;
 mod task;
 mod tasks;
+mod token_rights;
 mod unsynced;
+mod uploads;
 
 pub(crate) use context::Context;
 pub(crate) use damaged_task::DamagedTask;
@@ -41,6 +51,8 @@ pub use error::TaskError;
 pub(crate) use free_work::FreeWork;
 pub use new_task::NewTask;
 pub use outlook::Outlook;
+pub(crate) use pool::PoolView;
 pub(crate) use submission::AGENT_RATE_FACTOR;
 pub use task::Task;
 pub(crate) use tasks::Tasks;
+pub use uploads::{UploadError, Uploads};

@@ -19,7 +19,7 @@ use mesh30k_tasks_core::free_runs::IN_PROGRESS_MAX;
 use mesh30k_tasks_core::placement::{PlacementError, PlacementRequest, matching};
 use mesh30k_tasks_core::schedule::{Candidate, CandidateId};
 use mesh30k_tasks_core::spec::{Prefer, Program};
-use mesh30k_types::failure::{Failure, Retry};
+use mesh30k_types::failure::{Failure, FailureCode, Retry};
 use tokio::time::{Instant, timeout_at};
 
 use super::hosts::{OFFER_TIMEOUT, Shortlist};
@@ -138,7 +138,9 @@ impl Surveyor<'_> {
     pub(super) fn explain_refusals(&self, survey: &mut Survey) {
         let is_private = self.context.services.is_private();
         let is_final = |refusal: &Failure| refusal.code.retry() != Retry::Later;
-        survey.refusals.sort_by_key(|(host, refusal)| (is_final(refusal), refusal.detail.clone(), *host));
+        // The first refusal gives the obstacle its code, and a task waits for a drain without limit.
+        let rank = |refusal: &Failure| (is_final(refusal), refusal.code != FailureCode::Draining);
+        survey.refusals.sort_by_key(|(host, refusal)| (rank(refusal), refusal.detail.clone(), *host));
         let Some((_, first)) = survey.refusals.first() else { return };
         survey.has_absent_host = !is_final(first);
         let describe = |equal: &[(NodeId, Failure)]| {

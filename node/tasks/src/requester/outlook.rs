@@ -69,7 +69,7 @@ impl Context {
         })?;
         Ok(Outlook {
             own,
-            is_own_offered: services.settings.enabled,
+            is_own_offered: services.settings.enabled && !self.executor.is_draining(),
             others: quotes.iter().filter(is_usable).map(candidate).collect(),
             on_probation: quotes.iter().map(|row| row.host).filter(is_new).collect(),
             terms,

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use mesh30k_blobs::Lease;
-use mesh30k_ledger::types::{Hash, TxId};
+use mesh30k_ledger::types::{AgentId, Hash, TxId};
 use mesh30k_membership_core::conflict::{Observation, Suspicion};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
@@ -62,7 +62,7 @@ impl Payment {
         loop {
             let state = self.funding.task.record().parts().get(self.part as usize).cloned();
             match state {
-                Some(PartState::Accepted { .. }) => self.pay().await?,
+                Some(PartState::Accepted { execution, .. }) => self.pay(execution.receipt.report.agent).await?,
                 Some(PartState::Paid { execution, tx, settlement }) => {
                     self.collect(&execution, tx, *settlement).await?
                 }
@@ -71,12 +71,27 @@ impl Payment {
         }
     }
 
-    /// Releases the execution's slot. Afterwards the part is paid or waits for another attempt.
-    async fn pay(&self) -> Result<(), Failure> {
+    /// Releases the execution's slot. Afterwards the part is paid or waits for another attempt, unless a freeze has
+    /// interrupted the payment.
+    async fn pay(&self, agent: AgentId) -> Result<(), Failure> {
         if self.funding.task.record().waiting().len() >= BATCH_BACKLOG_MIN {
             sleep(Duration::from_millis(BATCH_MS - monotonic().0 % BATCH_MS)).await;
         }
-        self.funding.release(self.part).await.map_err(|failure| failure.context("cannot pay for a result"))
+        let Funding { context, task } = &self.funding;
+        let kill_switch = &context.executor.kill_switch;
+        let may_wait = !task.submission.spec.options.fail_if_frozen;
+        let must_wait = || may_wait && kill_switch.is_frozen(agent) && !task.record().is_cancelling();
+        // The ledger would reject the receipt of a frozen agent, and the part would have to run again.
+        if must_wait() {
+            tokio::select! {
+                () = kill_switch.thawed(agent) => {}
+                () = task.cancelled() => {}
+            }
+        }
+        match self.funding.release(self.part).await {
+            Err(_) if must_wait() => Ok(()),
+            released => released.map_err(|failure| failure.context("cannot pay for a result")),
+        }
     }
 
     /// Obtains the plain output of a paid execution. Afterwards the part is done or waits for another attempt.
@@ -180,13 +195,16 @@ impl Payment {
         let failed = |error: Failure| {
             error.context(format_args!("a result is paid, but {why}, and this node cannot compute it"))
         };
-        let job = task.submission.job(self.part).ok_or_else(|| why.clone())?;
+        let mut job = task.submission.job(self.part).ok_or_else(|| why.clone())?;
+        task.secrets().await.map_err(failed)?.add_to(&mut job.env);
         let inputs = context.executor.stored(&Work::Job(job.clone()), context.services.me()).await.map_err(failed)?;
         let own = tokio::select! {
-            own = context.executor.rerun(&job, &inputs, u64::MAX, Origin::Own) => own.map_err(failed)?.ok_or_else(|| why.clone())?,
+            own = context.executor.rerun(&job, &inputs, u64::MAX, Origin::OWN) => own.map_err(failed)?.ok_or_else(|| why.clone())?,
             () = task.cancelled() => return Err(why.clone()),
         };
-        if own.output.blob().hash != execution.receipt.report.output {
+        // After a retry, a job with secrets is not the one that the host has run.
+        let report = &execution.receipt.report;
+        if job.hash() == report.input && own.output.blob().hash != report.output {
             self.blame(execution, None).await;
             let receipt = Box::new(execution.receipt);
             let output = Some(own.output.blob().hash);
@@ -220,12 +238,20 @@ impl Funding {
     /// Gives a part its result.
     pub(super) fn finish(&self, part: u32, result: PartResult, output: Lease) {
         self.remember(part, &result);
-        self.task.outputs().insert(part, output);
+        self.keep_output(part, output);
         let free_run = result.run.filter(|run| run.payment.is_none());
         self.task.log(Event::Finished { part, result });
         if let Some(run) = free_run {
             self.context.free_work.add_part(&run, self.task.submission.spec.options.purpose.unwrap_or_default());
         }
+    }
+
+    /// Protects an output from eviction until a client reads it, and counts it against the storage of its token.
+    pub(super) fn keep_output(&self, part: u32, output: Lease) {
+        if let Some((token, _)) = self.task.submission.token {
+            self.context.uploads.count_output(token, output.blob());
+        }
+        self.task.outputs().insert(part, output);
     }
 
     /// Adds a result to the cache, if the program allows that. A native failure may be the fault of its host.

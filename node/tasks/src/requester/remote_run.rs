@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_api::work::STDERR_BYTES_MAX;
 use mesh30k_ledger::features::escrow::TaskReport;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::Skill;
@@ -19,12 +20,12 @@ use tokio::time::sleep;
 use super::context::CallError;
 use super::funding::{Funding, HeldSlot};
 use super::survey::Target;
-use crate::wire::{Delivery, RunRequest, TaskAnswer, TaskCall};
+use crate::wire::{Delivery, ReservationId, RunRequest, TaskAnswer, TaskCall};
 
 /// Timeout of one request. It covers the host's wait for the escrow and its long poll.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// Timeout of a poll for a running job in a private mesh, whose machines often vanish without closing their connections.
-/// The host answers each poll after a second.
+/// The host answers each poll within two seconds.
 pub(super) const PRIVATE_POLL_TIMEOUT: Duration = Duration::from_secs(4);
 /// An order with at most this much input takes no longer to send than a poll.
 const SMALL_STDIN_BYTES: usize = 64 << 10;
@@ -91,11 +92,18 @@ pub(super) struct RemoteRun {
     work: Work,
     is_free: bool,
     is_wanted: bool,
+    reservation: Option<ReservationId>,
 }
 
 impl RemoteRun {
     pub(super) const fn new(funding: Funding, target: Target, id: RunId, work: Work, is_free: bool) -> Self {
-        Self { funding, target, id, work, is_free, is_wanted: false }
+        Self { funding, target, id, work, is_free, is_wanted: false, reservation: None }
+    }
+
+    /// Names the grant whose resources the run takes over.
+    pub(super) const fn with_reservation(mut self, reservation: Option<ReservationId>) -> Self {
+        self.reservation = reservation;
+        self
     }
 
     /// Leaves the run on its host, because it is about to be paid or its result is not on disk.
@@ -111,22 +119,37 @@ impl RemoteRun {
         stdin: Option<Vec<u8>>,
         fuel_seen: u64,
         is_last_host: bool,
+        on_running: impl Fn(),
     ) -> Result<(Delivery, HeldSlot), AttemptError> {
         let services = &self.funding.context.services;
         let mut need = self.first_need(fuel_seen);
         let is_private = services.is_private();
-        let started = monotonic();
+        let mut started = monotonic();
         let mut heard = None;
-        loop {
+        let mut is_poll = false;
+        'orders: loop {
             let held = self.acquire(need, heard.is_some()).await?;
             let order = self.order(Some(held.slot), held.limit);
-            let call = self.request(order, stdin.clone());
             let is_small = stdin.as_ref().is_none_or(|stdin| stdin.len() <= SMALL_STDIN_BYTES);
             let mut timeout = if is_private && is_small && !is_last_host { PRIVATE_POLL_TIMEOUT } else { CALL_TIMEOUT };
             let least = loop {
-                let answer = self.funding.context.call(self.host(), &call, timeout);
+                if self.is_suspended() {
+                    // The escrow may expire during the freeze, so the run gets a new order afterwards.
+                    drop(held);
+                    let frozen_at = monotonic();
+                    self.funding.context.executor.kill_switch.thawed(self.agent()).await;
+                    started = started.plus_ms(monotonic().since_ms(frozen_at));
+                    heard = heard.map(|_| monotonic());
+                    continue 'orders;
+                }
+                let call = self.request(order, stdin.clone(), is_poll);
                 let pause = sleep(POLL_PAUSE);
-                match answer.await {
+                let answer = self.funding.context.call(self.host(), &call, timeout).await;
+                is_poll = has_run(&answer).unwrap_or(is_poll);
+                if matches!(answer, Ok(TaskAnswer::Running { .. })) {
+                    on_running();
+                }
+                match answer {
                     Ok(TaskAnswer::Done(delivery)) => return Ok((self.check(&order, *delivery)?, held)),
                     Ok(TaskAnswer::NeedsFunds(least)) => break least,
                     Ok(TaskAnswer::Running { .. }) if is_last_host && is_private => heard = Some(monotonic()),
@@ -158,7 +181,7 @@ impl RemoteRun {
     }
 
     /// Returns the request that starts or polls the run.
-    pub(super) fn request(&self, order: Order, stdin: Option<Vec<u8>>) -> TaskCall {
+    pub(super) fn request(&self, order: Order, stdin: Option<Vec<u8>>, is_poll: bool) -> TaskCall {
         let context = &self.funding.context;
         TaskCall::Run(Box::new(RunRequest {
             order: Signed::new(order, &context.services.ledger.context(), &context.services.host_key.get()),
@@ -166,6 +189,9 @@ impl RemoteRun {
             quote: self.target.quote,
             ticket: context.ticket(self.host(), &self.work, TICKET_VALID),
             stdin,
+            is_poll,
+            token: self.funding.task.submission.token_name,
+            reservation: self.reservation,
             chain: self.funding.task.chain(),
             purpose: self.funding.task.submission.spec.options.purpose.unwrap_or_default(),
         }))
@@ -257,7 +283,7 @@ impl RemoteRun {
                         && usage.completion_tokens <= most.completion_tokens
                 };
                 let is_plausible = fuel == 0 && delivery.usage.map_or(call.skill != Skill::Infer, is_billable);
-                (is_plausible, OUTPUT_BYTES_MAX as u64 + 1_024)
+                (is_plausible, (OUTPUT_BYTES_MAX + STDERR_BYTES_MAX) as u64 + 1_024)
             }
         };
         let checks = [
@@ -274,6 +300,11 @@ impl RemoteRun {
             Some((field, _)) => Err(Failure::failed(format!("the receipt has a wrong {field}"))),
             None => Ok(delivery),
         }
+    }
+
+    /// Returns whether this node knows of a freeze that suspends the run. A call cannot be suspended.
+    pub(super) fn is_suspended(&self) -> bool {
+        !matches!(self.work, Work::Call(_)) && self.funding.context.executor.kill_switch.is_frozen(self.agent())
     }
 
     pub(super) const fn silence_max_ms(&self) -> u64 {
@@ -315,6 +346,16 @@ impl Drop for RemoteRun {
     }
 }
 
+/// Returns whether a host must still have the run after this answer, or `None` if it did not answer.
+pub(super) const fn has_run(answer: &Result<TaskAnswer, CallError>) -> Option<bool> {
+    match answer {
+        Ok(_) => Some(true),
+        // A host forgets a run that it could not start, and the next order tries again.
+        Err(CallError::Refused(_)) => Some(false),
+        Err(CallError::Unreachable(_)) => None,
+    }
+}
+
 /// Returns `Ok` if a poll may be repeated after an error. `is_recent` says whether the host has answered recently, and is
 /// `None` if it has not accepted an order.
 pub(super) fn tolerate(
@@ -326,7 +367,7 @@ pub(super) fn tolerate(
     match (&error, is_recent) {
         (CallError::Refused(Failure { code: FailureCode::Exited, .. }), _) | (_, None) => Err(error.into()),
         (CallError::Refused(Failure { code: FailureCode::Busy, .. }), Some(true)) => Ok(()),
-        // No refusal proves any longer that the call has not started. A host that has restarted would start it again.
+        // No refusal proves any longer that the call has not started.
         _ if is_at_most_once => Err(AttemptError::Fatal(error.into_failure(host))),
         (CallError::Unreachable(_), Some(true)) => Ok(()),
         _ => Err(error.into()),

@@ -1,20 +1,45 @@
 //! Finds the results that a task already has: its own from before a restart, and those in the cache.
 
+use std::sync::Arc;
+
+use mesh30k_blobs::{Lease, Protection};
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks_core::record::Event;
-use mesh30k_tasks_core::status::TaskState;
+use mesh30k_tasks_core::backlog::TaskKind;
+use mesh30k_tasks_core::record::{Event, PartState, TaskRecord};
+use mesh30k_tasks_core::status::{PartResult, Stage, TaskState};
 use mesh30k_types::failure::Failure;
 
+use super::backlog::{self, Admission, Commands};
+use super::context::Context;
 use super::funding::Funding;
-use super::submission::lease_remaining_inputs;
+use super::stored_task::StoredTask;
+use super::submission::{inputs_of, lease_remaining_inputs};
 use super::task::Task;
 use crate::services::blocking;
 
 /// After a restart, this many of a running task's latest results are acknowledged again.
 const UNACKNOWLEDGED_MAX: usize = 1_024;
 
-/// Puts a stored task's results back into the cache, and starts its driver unless it is settled.
-pub(super) fn resume(task: Task) -> Task {
+/// Protects the inputs and unread outputs of stored tasks until they are leased. The first lease after a start hashes
+/// its blob, so a long queue needs more than the minute for which the store keeps everything.
+pub(super) fn protect_blobs<'a>(context: &Context, tasks: impl Iterator<Item = &'a Task>) -> Protection {
+    let mut files = Vec::new();
+    let mut directories = Vec::new();
+    for Task(Funding { task, .. }) in tasks {
+        let record = task.record();
+        let unread = record.results().filter(|(part, _)| !record.is_output_read(*part));
+        files.extend(unread.map(|(_, result)| result.output));
+        if !record.is_settled() {
+            let (module, inputs, trees) = inputs_of(&task.submission.spec);
+            files.extend(inputs.into_iter().chain(module));
+            directories.extend(trees);
+        }
+    }
+    context.services.blobs.protect(&files, &directories)
+}
+
+/// Puts a stored task's results back into the cache. Resumes it if it is in progress, and else adds it to `idle`.
+pub(super) fn resume(task: &Task, idle: &mut Vec<Task>, protection: Protection) {
     let stored = &task.0.task;
     let submission = &stored.submission;
     stored.record().results().for_each(|(part, result)| task.0.remember(part, result));
@@ -25,51 +50,129 @@ pub(super) fn resume(task: Task) -> Task {
         stored.log(Event::Cancelling);
     }
     let is_settled = stored.record().is_settled();
-    if let Some(token) = task.token().filter(|_| is_settled) {
-        task.0.context.services.tokens.forget_refund(token, (stored.id(), submission.at));
+    let is_in_progress = is_in_progress(&stored.record());
+    if is_settled || !is_in_progress && stored.record().ended().is_none() {
+        idle.push(task.clone());
+        return;
     }
+    stored.mark_started();
+    abandon_lost_runs(stored);
+    let holds_class = TaskKind::of(options) == TaskKind::Queued && is_half_placed(&stored.record());
+    let turn = holds_class.then(|| task.0.context.backlog.resume(task));
     let resumed = task.clone();
     spawn("task-resume", async move {
-        let funding = resumed.0.clone();
-        blocking(move || lease_unread_outputs(&funding)).await;
-        if is_settled {
-            return;
-        }
-        let funding = resumed.0.clone();
-        if let Err(error) = blocking(move || acknowledge_latest(&funding)).await {
-            tracing::warn!(%error, "cannot sync results to disk; their hosts keep them");
-        }
-        // A missing input fails the task when its part is attempted.
-        resumed.start(lease_remaining_inputs(&resumed.0.context, &resumed.0.task.submission.spec).await);
+        restore_results(&resumed.0).await;
+        resumed.start(readmit(&resumed.0).await, turn);
+        drop(protection);
     });
-    task
+}
+
+/// Queues the tasks that waited before a restart. The backlog starts only then, so that no new task overtakes them.
+pub(super) fn start_backlog(context: Arc<Context>, commands: Commands, idle: Vec<Task>, protection: Protection) {
+    let (settled, waiting): (Vec<_>, Vec<_>) = idle.into_iter().partition(|task| task.0.task.record().is_settled());
+    let protection_of_settled = protection.clone();
+    // One at a time, because thousands of unread tasks would otherwise take a thread and a file each.
+    spawn("task-resume", async move {
+        for task in settled {
+            restore_results(&task.0).await;
+        }
+        drop(protection_of_settled);
+    });
+    let shutdown = context.services.shutdown.clone();
+    let run = async move {
+        for task in waiting {
+            restore_results(&task.0).await;
+            task.enqueue(readmit(&task.0).await).await;
+        }
+        drop(protection);
+        backlog::run(context, commands).await;
+    };
+    spawn("task-backlog", shutdown.run_until_cancelled_owned(run));
+}
+
+/// Gives up the runs that this node had ordered from itself. They ended with its process.
+fn abandon_lost_runs(task: &StoredTask) {
+    let record = task.record();
+    let is_own = |part: &u32| record.current_run(*part).is_some_and(|(on, _)| on.host == task.submission.requester);
+    let lost: Vec<_> =
+        record.waiting().iter().copied().filter(|part| record.ended().is_none() && is_own(part)).collect();
+    drop(record);
+    for part in lost {
+        task.note(part, Stage::Retried, "the attempt was lost, because this node restarted".to_owned());
+        task.log(Event::Abandoned { part });
+    }
+}
+
+/// Returns whether a task has a run on a host, or money to look after.
+fn is_in_progress(record: &TaskRecord) -> bool {
+    let is_paying = |state: &PartState| matches!(state, PartState::Accepted { .. } | PartState::Paid { .. });
+    record.waiting().iter().any(|part| record.current_run(*part).is_some())
+        || record.parts().iter().any(is_paying)
+        || !record.funds.locked().is_zero()
+}
+
+/// Returns whether a free task with several parts has yet to place some.
+fn is_half_placed(record: &TaskRecord) -> bool {
+    let has_unplaced = record.waiting().iter().any(|part| record.current_run(*part).is_none());
+    has_unplaced && record.waiting().len() > 1 && record.ended().is_none() && record.funds.locked().is_zero()
+}
+
+async fn restore_results(funding: &Funding) {
+    if funding.task.record().results().next().is_none() {
+        return;
+    }
+    let funding = funding.clone();
+    let restored = blocking(move || {
+        lease_unread_outputs(&funding);
+        let is_settled = funding.task.record().is_settled();
+        if is_settled { Ok(()) } else { acknowledge_latest(&funding) }
+    });
+    if let Err(error) = restored.await {
+        tracing::warn!(%error, "cannot sync results to disk; their hosts keep them");
+    }
+}
+
+async fn readmit(Funding { context, task }: &Funding) -> Admission {
+    // A missing input fails the task when its part is attempted.
+    let inputs = lease_remaining_inputs(context, &task.submission.spec).await;
+    context.backlog.readmit(&task.submission, inputs)
+}
+
+/// Returns whether the results of all waiting parts are in the cache. This function blocks.
+pub(super) fn is_cached(funding: &Funding) -> bool {
+    let waiting = funding.task.record().waiting().clone();
+    waiting.into_iter().all(|part| cached_result(funding, part).is_some())
 }
 
 /// Finishes the waiting parts whose results are in the cache. This function blocks.
-pub(super) fn take_cached_results(Funding { context, task }: &Funding) {
-    let submission = &task.submission;
-    if submission.spec.options.no_cache {
-        return;
-    }
+pub(super) fn take_cached_results(funding: &Funding) {
+    let Funding { context, task } = funding;
     let waiting = task.record().waiting().clone();
     for part in waiting {
-        // A retry of a failed part must not get the same failure from the cache.
-        let has_run = task.record().latest_run(part).is_some();
-        if let Some(key) = submission.cache_key(part)
-            && let Some(result) = context.memory.recall(&key, submission.verify())
-            && (result.exit.code() == 0 || !has_run)
-            && let Some(output) = context.services.blobs.get(context.services.me(), &result.output)
-        {
-            let earlier = task.record().current_run(part);
-            earlier.into_iter().for_each(|(on, run)| context.cancel(on.host, run));
-            task.outputs().insert(part, output);
-            task.log(Event::Finished { part, result });
-        }
+        let Some((result, output)) = cached_result(funding, part) else { continue };
+        let earlier = task.record().current_run(part);
+        earlier.into_iter().for_each(|(on, run)| context.cancel(on.host, run));
+        funding.keep_output(part, output);
+        task.log(Event::Finished { part, result });
     }
 }
 
+fn cached_result(Funding { context, task }: &Funding, part: u32) -> Option<(PartResult, Lease)> {
+    let submission = &task.submission;
+    if submission.spec.options.no_cache {
+        return None;
+    }
+    // A retry of a failed part must not get the same failure from the cache.
+    let has_run = task.record().latest_run(part).is_some();
+    let result = context.memory.recall(&submission.cache_key(part)?, submission.verify());
+    let result = result.filter(|result| result.exit.code() == 0 || !has_run)?;
+    let output = context.services.blobs.get(context.services.me(), &result.output)?;
+    Some((result, output))
+}
+
 /// Protects unread outputs from eviction. A task syncs its outputs before it ends, so only a running one can lose some.
-fn lease_unread_outputs(Funding { context, task }: &Funding) {
+fn lease_unread_outputs(funding: &Funding) {
+    let Funding { context, task } = funding;
     let record = task.record();
     let is_running = record.state() == TaskState::Running;
     let unread = record.results().filter(|(part, _)| !record.is_output_read(*part));
@@ -77,7 +180,7 @@ fn lease_unread_outputs(Funding { context, task }: &Funding) {
     drop(record);
     for (part, output, payment) in unread {
         match context.services.blobs.get(context.services.me(), &output) {
-            Some(lease) => _ = task.outputs().insert(part, lease),
+            Some(lease) => funding.keep_output(part, lease),
             None if is_running && payment.is_none() => task.log(Event::OutputLost { part }),
             None => {}
         }

@@ -2,30 +2,42 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mesh30k_blobs::Lease;
 use mesh30k_files::journal::JournalError;
-use mesh30k_ledger::types::Hash;
+use mesh30k_ledger::types::{Hash, SpanMs};
 use mesh30k_tasks_core::attached::CallChain;
 use mesh30k_tasks_core::payer::waiting_reason;
 use mesh30k_tasks_core::record::{Event, Submission, TaskRecord};
-use mesh30k_tasks_core::status::{Stage, TaskStatus};
+use mesh30k_tasks_core::retention::Size;
+use mesh30k_tasks_core::secrets::Secrets;
+use mesh30k_tasks_core::status::{Stage, TaskState, TaskStatus};
 use mesh30k_types::failure::Failure;
 use tokio::sync::watch;
 
 use super::journal::TaskJournal;
+use super::queue_state::QueueState;
+use super::secret_file::SecretFile;
 use crate::payer::Owner;
 use crate::services::{blocking, now};
+
+/// Clients are told why a task is queued once it has waited for this long, so that an idle pool prints nothing.
+pub(super) const QUIET_MS: u64 = 1_000;
 
 /// The shared state of one task. Every change to the record goes through the journal.
 pub(super) struct StoredTask {
     pub(super) submission: Submission,
+    pub(super) size: Size,
     pub(super) journal: TaskJournal,
+    pub(super) secret_file: SecretFile,
     /// Serialises opening and closing escrows.
     pub(super) funding: tokio::sync::Mutex<()>,
     record: Mutex<TaskRecord>,
+    queue_state: Mutex<QueueState>,
     version: watch::Sender<u64>,
+    /// The version up to which [`Self::sync`] has made the events durable.
+    synced: tokio::sync::Mutex<u64>,
     /// The outputs that no client has read yet, by part. The leases protect them from eviction.
     outputs: Mutex<BTreeMap<u32, Lease>>,
     /// For an at-most-once task, the parts that were sent and not refused. The timeline may be too short to tell.
@@ -33,14 +45,19 @@ pub(super) struct StoredTask {
 }
 
 impl StoredTask {
-    /// Stores a new task in `dir`.
-    pub(super) fn create(dir: &Path, submission: Submission) -> Result<Self, JournalError> {
-        let (journal, submission) = TaskJournal::create(dir, submission)?;
+    /// Stores a new task in `dir`. Its journal and its submission keep only the names of its secrets.
+    pub(super) fn create(dir: &Path, mut submission: Submission) -> Result<Self, Failure> {
+        let secret_file = SecretFile::new(dir, submission.spec.id);
+        let secrets = submission.spec.options.secrets.take_values();
+        let written = secret_file.write(secrets).map_err(|error| Failure::internal(error.to_string()));
+        let create = |()| TaskJournal::create(dir, submission).map_err(|error| Failure::internal(error.to_string()));
+        let (journal, submission) = written.and_then(create).inspect_err(|_| secret_file.remove())?;
         let record = TaskRecord::new(&submission);
-        Ok(Self::new(journal, submission, record, BTreeSet::new()))
+        Ok(Self::new(dir, journal, submission, record, BTreeSet::new()))
     }
 
     pub(super) fn read(path: PathBuf) -> Result<Self, JournalError> {
+        let dir = path.with_file_name("");
         let start = |submission: &Submission| (TaskRecord::new(submission), BTreeSet::new());
         let (journal, submission, (record, sent)) = TaskJournal::replay(path, start, |(record, sent), (at, event)| {
             match &event {
@@ -50,17 +67,21 @@ impl StoredTask {
             }
             record.apply(at, event);
         })?;
-        Ok(Self::new(journal, submission, record, sent))
+        Ok(Self::new(&dir, journal, submission, record, sent))
     }
 
-    fn new(journal: TaskJournal, submission: Submission, record: TaskRecord, sent: BTreeSet<u32>) -> Self {
+    fn new(dir: &Path, journal: TaskJournal, submission: Submission, record: TaskRecord, sent: BTreeSet<u32>) -> Self {
         Self {
+            size: Size::of(&submission.spec),
+            secret_file: SecretFile::new(dir, submission.spec.id),
             submission,
             journal,
             funding: tokio::sync::Mutex::default(),
             record: Mutex::new(record),
+            queue_state: Mutex::default(),
             // Starting from the time makes the version increase across restarts, too.
             version: watch::Sender::new(now().0.saturating_mul(1_000)),
+            synced: tokio::sync::Mutex::default(),
             outputs: Mutex::default(),
             sent: Mutex::new(sent),
         }
@@ -73,7 +94,7 @@ impl StoredTask {
     /// Returns who waits for this task, and for how much longer.
     pub(super) fn chain(&self) -> CallChain {
         let options = &self.submission.spec.options;
-        let elapsed_ms = now().since_ms(self.record().started());
+        let elapsed_ms = self.record().elapsed_ms(now());
         let remaining_ms = options.timeout_ms.map(|timeout_ms| timeout_ms.saturating_sub(elapsed_ms));
         CallChain { remaining_ms, callers: options.callers.clone(), at_most_once: options.at_most_once }
     }
@@ -114,7 +135,72 @@ impl StoredTask {
 
     pub(super) fn status(&self) -> TaskStatus {
         let version = *self.version.borrow();
-        self.record().status(&self.submission, version)
+        let mut status = self.record().status(&self.submission, version);
+        status.state = self.shown(status.state);
+        if status.state == TaskState::Queued {
+            status.reason = self.backlog_reason().or(status.reason);
+        }
+        status
+    }
+
+    /// Returns the state that clients see while the record has `state`.
+    pub(super) fn shown(&self, state: TaskState) -> TaskState {
+        if state.has_ended() || matches!(*self.queue_state(), QueueState::Started) { state } else { TaskState::Queued }
+    }
+
+    /// Returns what the task waits for, if it is in the backlog.
+    pub(super) fn backlog_reason(&self) -> Option<String> {
+        let QueueState::Waiting(reason) = self.queue_state().clone() else { return None };
+        (now().since_ms(self.record().started()) >= QUIET_MS).then(|| reason.get())
+    }
+
+    pub(super) fn set_queue_state(&self, state: QueueState) {
+        *self.queue_state() = state;
+    }
+
+    /// Records that a part has been seen to start. Returns `true` the first time.
+    pub(super) fn mark_started(&self) -> bool {
+        let is_first = !matches!(std::mem::replace(&mut *self.queue_state(), QueueState::Started), QueueState::Started);
+        if is_first {
+            self.notify();
+        }
+        is_first
+    }
+
+    /// Wakes the clients that wait for a change.
+    pub(super) fn notify(&self) {
+        self.version.send_modify(|version| *version += 1);
+    }
+
+    fn queue_state(&self) -> MutexGuard<'_, QueueState> {
+        self.queue_state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reads the task's secrets, which exist only until it ends.
+    pub(super) async fn secrets(&self) -> Result<Secrets, Failure> {
+        if !self.submission.has_secrets() {
+            return Ok(Secrets::default());
+        }
+        let file = self.secret_file.clone();
+        blocking(move || file.read()).await
+    }
+
+    /// Records the freeze that holds up the task, or that none does.
+    pub(super) fn record_freeze(&self, freeze: Option<&Failure>) {
+        let was_frozen = self.record().is_frozen();
+        match freeze {
+            Some(freeze) if !was_frozen => self.log(Event::Frozen { detail: freeze.to_string() }),
+            None if was_frozen => self.log(Event::Thawed),
+            _ => {}
+        }
+    }
+
+    /// Fails if the task has exceeded its timeout. Time in the backlog counts, but frozen time does not.
+    pub(super) fn check_timeout(&self) -> Result<(), Failure> {
+        let elapsed_ms = self.record().elapsed_ms(now());
+        let exceeded = self.submission.spec.options.timeout_ms.filter(|timeout_ms| elapsed_ms > *timeout_ms);
+        let Some(timeout) = exceeded.map(SpanMs) else { return Ok(()) };
+        Err(Failure::timed_out(format!("the task did not finish within its timeout of {timeout}")))
     }
 
     /// Returns a receiver that wakes up after every later change.
@@ -144,8 +230,13 @@ impl StoredTask {
     pub(super) fn log(&self, event: Event) {
         self.change(|record| {
             let at = now();
-            if let Err(error) = self.journal.append_eventually(at, &event) {
+            if record.must_store(&event)
+                && let Err(error) = self.journal.append_eventually(at, &event)
+            {
                 tracing::warn!(task = %self.id().short(), %error, "cannot write a task's journal");
+            }
+            if matches!(event, Event::Ended { .. }) && self.submission.has_secrets() {
+                self.secret_file.remove();
             }
             record.apply(at, event);
         });
@@ -157,6 +248,19 @@ impl StoredTask {
         let written = self.journal.append(at, &event)?;
         blocking(move || written.sync()).await?;
         self.change(|record| record.apply(at, event));
+        Ok(())
+    }
+
+    /// Waits until all events so far are on disk. Concurrent callers share one sync (group commit).
+    pub(super) async fn sync(self: &Arc<Self>) -> Result<(), JournalError> {
+        let wanted = *self.version.borrow();
+        let mut synced = self.synced.lock().await;
+        if *synced < wanted {
+            let covered = *self.version.borrow();
+            let task = Arc::clone(self);
+            blocking(move || task.journal.sync()).await?;
+            *synced = covered;
+        }
         Ok(())
     }
 
@@ -178,7 +282,7 @@ impl StoredTask {
     /// Changes the part of the record that is not stored, and notifies waiters.
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut TaskRecord) -> T) -> T {
         let value = change(&mut self.record());
-        self.version.send_modify(|version| *version += 1);
+        self.notify();
         value
     }
 }

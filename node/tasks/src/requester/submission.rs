@@ -19,7 +19,7 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_sandbox::check_module_header;
 use mesh30k_tasks_core::placement::PlacementError;
 use mesh30k_tasks_core::record::Submission;
-use mesh30k_tasks_core::spec::{AgentQuery, MAX_COST_DEFAULT, Prefer, Program, TaskSpec, Verify};
+use mesh30k_tasks_core::spec::{AgentQuery, MAX_COST_DEFAULT, Prefer, Program, TaskOptions, TaskSpec, Verify};
 use mesh30k_tasks_core::sybil::median_price;
 use mesh30k_types::blob::BlobRef;
 
@@ -41,10 +41,14 @@ const AGENT_POLL: Duration = Duration::from_millis(200);
 pub(super) struct AgentSearch<'a> {
     /// The nodes that the task may use. If empty, it may use any.
     hosts: &'a [NodeId],
+    /// Whether the task must run on another node.
+    is_remote: bool,
     /// How long to wait for an agent to appear.
     wait_ms: u64,
     /// Whether all members with the agent share the task, including those that are offline now.
     is_pooled: bool,
+    /// Whether the task is also shared with members who charge for what this node's own agent does for free.
+    is_batch: bool,
 }
 
 /// An attached agent that matches a query.
@@ -61,17 +65,7 @@ pub(super) async fn prepare(
     mut spec: TaskSpec,
     is_owner: bool,
 ) -> Result<Submission, TaskError> {
-    if matches!(spec.program, Program::Native(_)) {
-        spec.options.verify = Some(Verify::Never);
-        // Any stranger could accept a native job, read its inputs and forge its results.
-        if spec.options.hosts.is_empty() && !context.services.is_private() {
-            spec.options.hosts = vec![context.services.me()];
-        }
-    }
-    spec.options.verify.get_or_insert(if context.services.is_private() { Verify::Never } else { Verify::Sampled });
-    if spec.options.within_ms.is_some() {
-        spec.options.prefer = Prefer::Green;
-    }
+    complete_options(&mut spec, context.services.me(), context.services.is_private())?;
     let services = &context.services;
     let options = &spec.options;
     if let Some(host) = options.hosts.iter().find(|host| services.node(**host).is_none()) {
@@ -81,14 +75,16 @@ pub(super) async fn prepare(
         return Err(TaskError::Invalid(format!("the mandate must name this node's account {}", services.account())));
     }
     let payer = options.mandate.as_ref().map_or_else(|| services.account(), |mandate| mandate.terms.payer);
-    let prepaid = options.prepaid.map(|id| usable_prepaid(context, &id, payer, &options.hosts)).transpose()?;
+    let prepaid = options.prepaid.map(|id| usable_prepaid(context, &id, payer, options)).transpose()?;
     let (agents, rate_max) = match (&spec.program, prepaid) {
         (Program::Wasm(_), Some(prepaid)) => (None, prepaid.rate.0),
         (Program::Wasm(_), None) => (None, services.reference_rate()?.0.saturating_mul(JOB_RATE_FACTOR)),
         (Program::Native(_), _) => (None, 0),
         (Program::Agent(query), _) => {
-            let is_pooled = services.is_private() && spec.parts.len() > 1 && !options.at_most_once;
-            let search = AgentSearch { hosts: &options.hosts, wait_ms: AGENT_WAIT_MS, is_pooled };
+            let is_pooled = services.is_private() && spec.is_patient() && !options.at_most_once;
+            let is_batch = spec.is_batch();
+            let is_remote = !options.allows(services.me());
+            let search = AgentSearch { hosts: &options.hosts, is_remote, wait_ms: AGENT_WAIT_MS, is_pooled, is_batch };
             let (agents, median) = find_agents(context, *query, search).await?;
             // A spending token must not choose what a short name means for the node's owner.
             let may_pin = !services.is_private() && (is_owner || query.owner.is_none());
@@ -112,7 +108,9 @@ pub(super) async fn prepare(
         listing,
         rate_max: Uftns(rate_max),
         max_cost,
+        sequence: 0,
         token: None,
+        token_name: None,
     };
     context
         .executor
@@ -122,8 +120,30 @@ pub(super) async fn prepare(
     Ok(submission)
 }
 
-/// Returns the prepaid capacity `id`, if `payer` may spend it on one of `hosts`.
-fn usable_prepaid(context: &Context, id: &Hash, payer: AccountId, hosts: &[NodeId]) -> Result<Prepaid, TaskError> {
+/// Fills in the options that depend on the kind of mesh. Refuses secrets that a stranger could receive.
+fn complete_options(spec: &mut TaskSpec, me: NodeId, is_private: bool) -> Result<(), TaskError> {
+    if matches!(spec.program, Program::Native(_)) {
+        spec.options.verify = Some(Verify::Never);
+        // Any stranger could accept a native job, read its inputs and forge its results.
+        if spec.options.hosts.is_empty() && !is_private {
+            spec.options.hosts = vec![me];
+        }
+    }
+    if !spec.options.secrets.is_empty() && spec.options.hosts.is_empty() && !is_private {
+        return Err(TaskError::Invalid(
+            "on a public network, any stranger could read this task's secrets; name hosts with --host, or use --local"
+                .to_owned(),
+        ));
+    }
+    spec.options.verify.get_or_insert(if is_private { Verify::Never } else { Verify::Sampled });
+    if spec.options.within_ms.is_some() {
+        spec.options.prefer = Prefer::Green;
+    }
+    Ok(())
+}
+
+/// Returns the prepaid capacity `id`, if `payer` may spend it on a host that `options` allow.
+fn usable_prepaid(context: &Context, id: &Hash, payer: AccountId, options: &TaskOptions) -> Result<Prepaid, TaskError> {
     let Some(prepaid) = context.services.ledger.read(|state| query::prepaid(state, id))? else {
         let advice = "see `mesh30k wallet prepaid list`";
         return Err(TaskError::NotFound(format!(
@@ -134,7 +154,7 @@ fn usable_prepaid(context: &Context, id: &Hash, payer: AccountId, hosts: &[NodeI
     let Prepaid { holder, host, .. } = prepaid;
     let problem = if holder != payer {
         format!("is held by account {holder}, but account {payer} pays for this task; add --key with the holder's key")
-    } else if !hosts.is_empty() && !hosts.contains(&host) {
+    } else if !options.allows(host) {
         format!("pays only node {host}, which this task excludes; remove the placement options")
     } else {
         return Ok(prepaid);
@@ -192,7 +212,7 @@ pub(super) async fn lease_remaining_inputs(context: &Context, spec: &TaskSpec) -
 }
 
 /// Returns a task's module, files and trees.
-fn inputs_of(spec: &TaskSpec) -> (Option<BlobRef>, BTreeSet<BlobRef>, BTreeSet<BlobRef>) {
+pub(super) fn inputs_of(spec: &TaskSpec) -> (Option<BlobRef>, BTreeSet<BlobRef>, BTreeSet<BlobRef>) {
     let mounts = spec.parts.iter().flat_map(|part| &part.mounts).chain(spec.program.mounts());
     let trees = mounts.map(|mount| mount.tree).collect();
     let mut files: BTreeSet<_> = spec.parts.iter().map(|part| part.stdin).collect();
@@ -236,22 +256,33 @@ fn lease_inputs_now(
 pub(super) async fn find_agents(
     context: &Context,
     mut query: AgentQuery,
-    AgentSearch { hosts, wait_ms, is_pooled }: AgentSearch<'_>,
+    search: AgentSearch<'_>,
 ) -> Result<(AgentQuery, Uftns), TaskError> {
+    let AgentSearch { hosts, is_remote, wait_ms, is_pooled, is_batch } = search;
     let is_private = context.services.is_private();
     query.owner = query.owner.or_else(|| context.memory.pinned(query.name?));
-    let started = monotonic();
-    let mut sellers = find_sellers(context, &query, is_pooled).await?;
-    while sellers.is_empty() && monotonic().since_ms(started) < wait_ms {
-        tokio::time::sleep(AGENT_POLL).await;
-        sellers = find_sellers(context, &query, is_pooled).await?;
-    }
     let own = context.services.account();
-    let may_run_here = hosts.is_empty() || hosts.contains(&context.services.me());
-    let mut owners: BTreeSet<_> = sellers.iter().map(|seller| seller.owner).collect();
     // A tool acts on its own machine, so another member's agent of the same name is no substitute.
     let has_tools = context.services.attached.rows().iter().any(|row| row.tools > 0 && Some(row.name) == query.name);
-    if is_private && (!may_run_here || is_pooled && !has_tools) && owners.len() > 1 {
+    if is_private && has_tools && !is_remote {
+        query.owner.get_or_insert(own);
+    }
+    let started = monotonic();
+    let mut sellers = find_sellers(context, &query, search).await?;
+    while sellers.is_empty() && monotonic().since_ms(started) < wait_ms {
+        tokio::time::sleep(AGENT_POLL).await;
+        sellers = find_sellers(context, &query, search).await?;
+    }
+    if sellers.is_empty() && is_pooled && (is_remote || !hosts.is_empty()) {
+        return Err(TaskError::NotFound(format!(
+            "no agent {query} is attached to a node that the task may use; see `mesh30k mesh agents --best \
+             --capability attached`"
+        )));
+    }
+    let mut owners: BTreeSet<_> = sellers.iter().map(|seller| seller.owner).collect();
+    let is_free = sellers.iter().all(|seller| seller.owner == own || seller.price.is_zero());
+    let is_shared = is_pooled && !has_tools && (is_batch || is_free);
+    if is_shared || is_private && is_remote && owners.len() > 1 {
         owners.remove(&own);
     }
     if let Some(name) = query.name.filter(|_| !is_private || owners.contains(&own)) {
@@ -283,7 +314,11 @@ fn median_of(state: &dyn StateRead, sellers: &[Seller]) -> Result<Option<Uftns>,
     Ok(median_price(weighted))
 }
 
-async fn find_sellers(context: &Context, query: &AgentQuery, is_pooled: bool) -> Result<Vec<Seller>, StateError> {
+async fn find_sellers(
+    context: &Context,
+    query: &AgentQuery,
+    AgentSearch { hosts, is_remote, is_pooled, .. }: AgentSearch<'_>,
+) -> Result<Vec<Seller>, StateError> {
     let services = &context.services;
     let own = services.attached.rows().into_iter().filter(|row| row.is_present && query.matches(row.name, row.skill));
     let mut sellers: Vec<_> =
@@ -308,11 +343,19 @@ async fn find_sellers(context: &Context, query: &AgentQuery, is_pooled: bool) ->
         Some(Seller { owner, skill, price: Uftns(record.price_uftns) })
     }));
     sellers.retain(|seller| query.owner.is_none_or(|owner| owner == seller.owner));
+    // Otherwise, a task that names the wrong host would wait for ever.
+    if is_pooled && is_remote {
+        sellers.retain(|seller| seller.owner != services.account());
+    }
+    if is_pooled && !hosts.is_empty() {
+        let allowed: BTreeSet<_> = hosts.iter().filter_map(|host| services.node(*host)).map(|it| it.account).collect();
+        sellers.retain(|seller| allowed.contains(&seller.owner));
+    }
     Ok(sellers)
 }
 
-/// Returns whether an agent of another node accepts tasks. A task for a frozen or denied agent is accepted, and then fails
-/// with the reason.
+/// Returns whether an agent of another node accepts tasks. A task for a frozen or denied agent is accepted, and then
+/// waits for the thaw or fails with the reason.
 fn is_seller(context: &Context, registry: &RegistryView, record: &Record) -> bool {
     let state = registry.state(record.agent, context.services.mesh.now());
     record.host != context.services.me() && matches!(state, Some(AgentState::Active | AgentState::Frozen))

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use mesh30k_ledger::features::members::InvitedRole;
+use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AgentId, Capabilities, Hash, NodeId, Scope, Uftns};
 use mesh30k_membership_core::health::Demand;
@@ -39,7 +41,7 @@ pub(super) struct Target {
 }
 
 /// The result of a survey.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Survey {
     pub(super) targets: Vec<Target>,
     /// Why a node was left out. It explains an empty list of targets.
@@ -52,6 +54,8 @@ pub(super) struct Survey {
     pub(super) refusals: Vec<(NodeId, Failure)>,
     /// True if one of them is only offline or busy.
     pub(super) has_absent_host: bool,
+    /// A freeze that has kept a host out.
+    pub(super) freeze: Option<Failure>,
     /// How much of the mesh was searched. `None` if no other node may run the task, or none was found.
     pub(super) breadth: Option<Breadth>,
 }
@@ -87,12 +91,14 @@ impl Surveyor<'_> {
             && let Err(restricted) = mesh.health().view().admit(&Demand::of_work(spec.parts.len() as u64))
         {
             survey.exclude(&restricted.into());
+            survey.freeze = self.context.executor.kill_switch.freeze_of(None);
             return Ok(());
         }
         if let Err(denied) = self.context.executor.kill_switch.check_module(self.submission.program().0) {
             survey.exclude(&denied);
             return Ok(());
         }
+        survey.freeze = self.context.executor.kill_switch.freeze_of(None);
         let (request, is_local_allowed) = self.allowed_hosts(survey)?;
         match self.submission.agents {
             _ if !is_local_allowed => {}
@@ -105,6 +111,28 @@ impl Surveyor<'_> {
             None => {}
         }
         self.explain_refusals(survey);
+        self.expect_temporary_members(survey)
+    }
+
+    /// Counts an open invitation for temporary members as an absent host. Otherwise the tasks that only they can run
+    /// would fail between two allocations.
+    fn expect_temporary_members(&self, survey: &mut Survey) -> Result<(), StateError> {
+        let may_use_newcomer = self.submission.agents.is_none() && self.submission.spec.options.hosts.is_empty();
+        if !may_use_newcomer || !survey.targets.is_empty() || survey.has_absent_host || survey.freeze.is_some() {
+            return Ok(());
+        }
+        let ledger = &self.context.services.ledger;
+        let now = ledger.finals().borrow().time;
+        if ledger.read(query::invitations)?.iter().any(|it| it.role == InvitedRole::Temporary && it.is_usable(now)) {
+            let cause = survey.obstacle.as_ref().map_or_else(|| "no member takes tasks".to_owned(), Failure::to_string);
+            // All tasks of a class share this text, so it cannot have the task's id.
+            let reason = format!(
+                "{cause}. The task will not start unless a temporary member joins that can run it; if it is a mistake, \
+                 cancel it with Ctrl-C or `mesh30k task cancel ID`"
+            );
+            survey.obstacle = Some(Failure::unavailable(reason));
+            survey.has_absent_host = true;
+        }
         Ok(())
     }
 
@@ -116,7 +144,7 @@ impl Surveyor<'_> {
         mut breadth: Breadth,
     ) -> Result<(), StateError> {
         let is_private = self.context.services.is_private();
-        let is_call = self.submission.agents.is_some() && !self.submission.is_batch();
+        let is_call = self.submission.agents.is_some() && !self.submission.spec.is_batch() && !self.is_patient();
         if is_private && !is_call {
             let members = self.members(survey, request).await?;
             self.add_offers(survey, members, is_quick).await;
@@ -140,6 +168,11 @@ impl Surveyor<'_> {
         Ok(())
     }
 
+    /// A task that may wait for weeks asks for offers, because each refused order would enter its journal.
+    fn is_patient(&self) -> bool {
+        self.context.services.is_private() && self.submission.spec.is_patient()
+    }
+
     /// Applies the task's options and this requester's experience. Returns the request for other nodes, if any is
     /// allowed, and whether this node is allowed.
     fn allowed_hosts(&self, survey: &mut Survey) -> Result<(Option<PlacementRequest>, bool), StateError> {
@@ -159,6 +192,7 @@ impl Surveyor<'_> {
             survey.obstacle =
                 Some(Failure::forbidden(format!("node {host} signed a false receipt in the last 24 hours")));
         }
+        excluded.extend(options.excluded_host);
         // The owner of a node that takes no tasks does not expect their own tasks to run there by chance.
         let is_unwanted =
             !services.settings.enabled && !options.hosts.contains(&me) && self.submission.agents.is_none();
@@ -170,6 +204,10 @@ impl Surveyor<'_> {
             None => roster.nodes.keys().any(is_allowed),
         };
         survey.is_forbidden = !has_others && !is_local_allowed;
+        if survey.is_forbidden && survey.obstacle.is_none() && options.excluded_host == Some(me) {
+            let reason = "there is no other node for this task; remove --remote to run it on this node";
+            survey.obstacle = Some(Failure::declined(reason.to_owned()));
+        }
         Ok((has_others.then(|| self.request(hosts, excluded)), is_local_allowed))
     }
 
@@ -209,19 +247,26 @@ impl Surveyor<'_> {
         let target = |candidate, fingerprint| Target { candidate, agent, name: None, quote: None, fingerprint };
         match &self.submission.spec.program {
             Program::Wasm(program) => {
-                let load = services.sandbox.load();
+                if let Err(refusal) = self.context.executor.check_not_draining() {
+                    survey.refusals.push((me, refusal));
+                    return Ok(());
+                }
+                let is_foreign = self.context.executor.is_foreign(self.submission.person());
+                let load = if is_foreign { services.sandbox.foreign_load() } else { services.sandbox.load() };
                 let queued = load.running.saturating_add(load.waiting);
                 let module = program.module;
                 let compile_bytes = if services.sandbox.is_compiled(&module.hash) { 0 } else { module.size };
                 survey.targets.push(target(Candidate { slots: load.slots, queued, compile_bytes, ..idle }, None));
             }
-            Program::Native(program) => match self.context.executor.native_offer(&program.requirements(), me).await {
-                Ok(offer) => {
-                    let candidate = Candidate { slots: offer.slots.max(1), queued: offer.queued, ..idle };
-                    survey.targets.push(target(candidate, offer.fingerprint));
+            Program::Native(program) => {
+                match self.context.executor.native_offer(&program.requirements(), self.submission.person()).await {
+                    Ok(offer) => {
+                        let candidate = Candidate { slots: offer.slots.max(1), queued: offer.queued, ..idle };
+                        survey.targets.push(target(candidate, offer.fingerprint));
+                    }
+                    Err(refusal) => survey.refusals.push((me, refusal)),
                 }
-                Err(refusal) => survey.refusals.push((me, refusal)),
-            },
+            }
             Program::Agent(_) => {}
         }
         Ok(())
@@ -229,9 +274,8 @@ impl Surveyor<'_> {
 
     fn add_own_agents(&self, survey: &mut Survey, agents: &AgentQuery) -> Result<(), StateError> {
         let services = &self.context.services;
-        let rows =
-            services.attached.rows().into_iter().filter(|row| row.is_present && agents.matches(row.name, row.skill));
-        for row in rows {
+        let rows = services.attached.rows().into_iter().filter(|row| agents.matches(row.name, row.skill));
+        for row in rows.filter(|row| row.is_present || self.is_patient()) {
             if self.closes_cycle(survey, row.agent) {
                 continue;
             }
@@ -245,8 +289,13 @@ impl Surveyor<'_> {
                 continue;
             }
             if let Err(obstacle) = self.context.executor.kill_switch.check_agent(row.agent) {
-                survey.obstacle = Some(obstacle.into());
-                survey.is_forbidden = true;
+                survey.exclude(&obstacle);
+                continue;
+            }
+            if self.is_patient()
+                && let Err(refusal) = self.context.executor.check_takes_calls(row.agent)
+            {
+                survey.refusals.push((services.me(), refusal));
                 continue;
             }
             let candidate = self.own_candidate(Some(row.agent))?;
@@ -362,10 +411,14 @@ impl Survey {
             is_partial: self.is_partial,
             can_widen: self.breadth.and_then(Breadth::wider).is_some(),
             has_absent_host: self.has_absent_host,
+            freeze: self.freeze.clone(),
         }
     }
 
     pub(super) fn exclude(&mut self, error: &PlacementError) {
+        if matches!(error, PlacementError::Frozen(_)) {
+            self.freeze = Some(error.clone().into());
+        }
         if !self.is_forbidden {
             self.obstacle = Some(error.clone().into());
             self.is_forbidden = !error.is_transient();

@@ -5,20 +5,27 @@ use std::time::Duration;
 
 use mesh30k_api::tasks::{PartRow, ProofRow, RetryRequest};
 use mesh30k_blobs::Lease;
+use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks_core::record::{Event, PartState, TaskRecord};
+use mesh30k_tasks_core::backlog::TaskKind;
+use mesh30k_tasks_core::record::{Event, PartState, Submission, TaskRecord};
+use mesh30k_tasks_core::secrets::Secrets;
 use mesh30k_tasks_core::spec::Program;
 use mesh30k_tasks_core::status::{TaskState, TaskStatus, TimelineEntry};
 use tracing::Instrument as _;
 
+use super::backlog::{Admission, HeldTurn};
 use super::context::Context;
 use super::driver::drive;
 use super::error::TaskError;
 use super::funding::Funding;
 use super::proof::Proof;
-use super::stored_task::StoredTask;
-use super::submission::lease_inputs;
+use super::queue_state::QueueState;
+use super::resume::is_cached;
+use super::stored_task::{QUIET_MS, StoredTask};
+use super::token_rights::{check_retry, lease_own_inputs};
 use crate::attached::TokenId;
+use crate::services::blocking;
 
 /// How long a retry waits for the refund of the earlier run. It is shorter than the client's default timeout.
 const REFUND_WAIT: Duration = Duration::from_secs(20);
@@ -37,6 +44,16 @@ impl Task {
     #[must_use]
     pub fn token(&self) -> Option<TokenId> {
         self.0.task.submission.token.map(|(token, _)| token)
+    }
+
+    /// Returns whether the task was submitted or has ended after `time`. This is cheaper than [`Self::status`].
+    #[must_use]
+    pub fn was_submitted_or_ended_after(&self, time: TimeMs) -> bool {
+        self.submission().at > time || self.0.task.record().ended().is_some_and(|ended| ended > time)
+    }
+
+    pub(crate) fn submission(&self) -> &Submission {
+        &self.0.task.submission
     }
 
     /// Returns whether an agent may have started a part of an at-most-once task.
@@ -88,7 +105,16 @@ impl Task {
 
     /// Waits until the task's version exceeds `after`.
     pub async fn changed(&self, after: u64) -> TaskStatus {
-        drop(self.0.task.changes().wait_for(|version| *version > after).await);
+        let task = &self.0.task;
+        let reason = task.backlog_reason();
+        let mut changes = task.changes();
+        // The backlog changes the reason of a whole class at once, and does not notify each task.
+        let check_every = Duration::from_millis(QUIET_MS);
+        while tokio::time::timeout(check_every, changes.wait_for(|version| *version > after)).await.is_err() {
+            if task.backlog_reason() != reason {
+                task.notify();
+            }
+        }
         self.status()
     }
 
@@ -151,8 +177,9 @@ impl Task {
     /// Stops the task and waits until its money is refunded. Results that were already delivered are kept and paid.
     /// The wait lasts as long as the ledger stalls. A caller may stop waiting, and the refund continues.
     pub async fn cancel(&self) -> TaskStatus {
-        if self.status().state == TaskState::Running {
+        if !self.status().state.has_ended() {
             self.0.task.log(Event::Cancelling);
+            self.0.context.backlog.on_cancelled(self.0.task.submission.sequence);
         }
         self.settled().await
     }
@@ -164,16 +191,15 @@ impl Task {
     /// Fails if there is nothing to run again, or if an input is no longer stored.
     pub(super) async fn retry(
         &self,
-        RetryRequest { max_cost_uftns, mandate, failed }: RetryRequest,
+        RetryRequest { max_cost_uftns, mandate, failed, secrets }: RetryRequest,
     ) -> Result<TaskStatus, TaskError> {
         let task = &self.0.task;
         let conflict = |reason: &str| Err(TaskError::Conflict(reason.to_owned()));
-        if task.record().state() == TaskState::Running {
-            return conflict("the task is still running");
+        let state = self.status().state;
+        if !state.has_ended() {
+            return conflict(&format!("the task is still {state}"));
         }
-        if self.token().is_some() {
-            return conflict("the task was paid with a spending token; send the request again instead");
-        }
+        check_retry(&self.0.context.services, &task.submission, max_cost_uftns.is_some() || mandate.is_some())?;
         if mandate.as_ref().is_some_and(|it| (it.terms.task, it.terms.payer) != (task.id(), task.submission.payer)) {
             return Err(TaskError::Invalid(format!(
                 "the mandate must be for this task and from account {}",
@@ -191,7 +217,8 @@ impl Task {
                 "the task's refund is still waiting for the ledger; try again later".to_owned(),
             ));
         }
-        let inputs = lease_inputs(&self.0.context, &task.submission.spec).await?;
+        let inputs = lease_own_inputs(&self.0.context, self.token(), &task.submission.spec, &[]).await?;
+        let admission = self.0.context.backlog.admit(&task.submission, inputs)?;
         let _turn = task.funding.lock().await;
         let status = self.status();
         let failed = failed || task.submission.agents.is_some();
@@ -205,10 +232,28 @@ impl Task {
                     "every part has its result; add --failed to run those with a non-zero exit code again",
                 );
             }
-            _ => task.log(Event::Retried { max_cost: max_cost_uftns, mandate, failed }),
+            _ => self.renew_secrets(secrets).await?,
         }
-        self.start(inputs);
+        task.log(Event::Retried { max_cost: max_cost_uftns, mandate, failed });
+        task.set_queue_state(QueueState::Starting);
+        self.enqueue(admission).await;
         Ok(self.status())
+    }
+
+    /// Stores the secrets of a retry.
+    async fn renew_secrets(&self, secrets: Secrets) -> Result<(), TaskError> {
+        let task = &self.0.task;
+        let needed = task.submission.spec.options.secrets.names();
+        let given = secrets.names();
+        if given != needed {
+            return Err(TaskError::Invalid(format!(
+                "the task needs the secrets {needed:?}, but the retry has {given:?}"
+            )));
+        }
+        task.submission.spec.check_parts(&secrets).map_err(|error| TaskError::Invalid(error.to_string()))?;
+        let file = task.secret_file.clone();
+        let written = blocking(move || file.write(secrets)).await;
+        written.map_err(|error| TaskError::Unavailable(format!("cannot store the task's secrets: {error}")))
     }
 
     /// Proves each false receipt of this task to the validators. They see the job and its input.
@@ -216,16 +261,32 @@ impl Task {
         let lies: Vec<_> = self.0.task.record().false_receipts().copied().collect();
         let mut rows = Vec::new();
         for lie in lies {
-            if let Some(job) = self.0.task.submission.job(lie.part) {
+            if self.0.task.submission.has_secrets() {
+                let outcome = "not proved, because the validators would need the task's secrets".to_owned();
+                rows.push(ProofRow { host: lie.receipt.report.host, part: lie.part, transaction: None, outcome });
+            } else if let Some(job) = self.0.task.submission.job(lie.part) {
                 rows.push(Proof { context: &self.0.context, lie, job }.submit().await);
             }
         }
         rows
     }
 
+    /// Puts the task into the backlog, unless it must not wait or needs no host. It is cancel-safe.
+    pub(super) async fn enqueue(&self, admission: Admission) {
+        let task = self.clone();
+        let enqueued = blocking(move || {
+            if TaskKind::of(&task.0.task.submission.spec.options) == TaskKind::Queued && !is_cached(&task.0) {
+                task.0.context.backlog.push(task.clone(), admission);
+            } else {
+                task.start(admission, None);
+            }
+        });
+        enqueued.await;
+    }
+
     /// Starts the task's driver.
-    pub(super) fn start(&self, inputs: Vec<Lease>) {
-        let driver = drive(self.0.clone(), inputs);
+    pub(super) fn start(&self, admission: Admission, turn: Option<HeldTurn>) {
+        let driver = drive(self.0.clone(), admission, turn);
         let shutdown = self.0.context.services.shutdown.clone();
         let span = tracing::info_span!("task", id = %self.0.task.id().short());
         spawn("task-driver", shutdown.run_until_cancelled_owned(Box::pin(driver)).instrument(span));

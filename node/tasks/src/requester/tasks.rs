@@ -1,11 +1,12 @@
-//! All tasks of this node: accepts new ones, resumes stored ones, and forgets old ones.
+//! All tasks of this node: accepts new ones, and resumes stored ones.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::ops::RangeInclusive;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use mesh30k_api::tasks::{QuotesAnswer, RetryRequest};
 use mesh30k_ledger::query;
@@ -13,11 +14,12 @@ use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
 use mesh30k_ledger::types::{Hash, Skill, Uftns};
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_tasks_core::record::Submission;
-use mesh30k_tasks_core::spec::{AgentQuery, MAX_COST_DEFAULT, Program, TaskSpec};
+use mesh30k_tasks_core::retention::Size;
+use mesh30k_tasks_core::spec::{AgentQuery, Program, TaskSpec};
 use mesh30k_tasks_core::status::TaskStatus;
 use mesh30k_types::failure::Failure;
-use tokio::sync::{Semaphore, SemaphorePermit};
 
+use super::backlog::BacklogHandle;
 use super::context::Context;
 use super::damaged_task::DamagedTask;
 use super::error::TaskError;
@@ -25,40 +27,34 @@ use super::free_work::FreeWork;
 use super::journal::EXTENSION;
 use super::memory::Memory;
 use super::new_task::NewTask;
-use super::resume::resume;
+use super::resume::{protect_blobs, resume, start_backlog};
+use super::retention::RetainedTasks;
+use super::secret_file::SecretFile;
 use super::stored_task::StoredTask;
-use super::submission::{AgentSearch, find_agents, lease_inputs, prepare, store_inputs};
+use super::submission::{AgentSearch, find_agents, prepare, store_inputs};
 use super::task::Task;
+use super::token_rights::{advance, authorize, lease_own_inputs};
+use super::uploads::Uploads;
 use crate::attached::TokenId;
 use crate::executor::Executor;
 use crate::services::{Services, blocking, now};
 use crate::verifier::Verifier;
 use crate::wire::HostOffer;
 
-/// Maximum number of tasks that are running or not yet settled.
-const UNSETTLED_MAX: usize = 256;
-/// Maximum number of one token's unfinished programs. They are free on this node, so no spending limit bounds them.
+/// Maximum number of unfinished programs of a token without job rights, whose inputs have no storage quota.
 const PROGRAMS_MAX: usize = 32;
-/// The node remembers at most this many tasks, with at most this many parts in total. The oldest are forgotten first.
-const TASKS_MAX: usize = 1_000;
-const PARTS_MAX: usize = 120_000;
-/// Tasks that are unsettled or unread are kept beyond that number of parts, up to this one.
-const KEPT_PARTS_MAX: usize = 1_000_000;
-/// Outputs that no client has read are protected from eviction for this long after their task has ended.
-const UNREAD_MS: u64 = 7 * 24 * 3_600 * 1_000;
 
 /// The tasks of this node.
 pub(crate) struct Tasks {
     context: Arc<Context>,
     dir: PathBuf,
-    tasks: Mutex<BTreeMap<Hash, Task>>,
+    tasks: Arc<RetainedTasks>,
     damaged: BTreeMap<Hash, DamagedTask>,
     /// Submissions whose ids start with the same byte take turns, so that a repeated submission is charged only once.
     turns: [tokio::sync::Mutex<()>; 256],
-    /// Held from counting a token's programs until its new one is listed, so that no two get the last free place.
+    /// Held from counting a token's programs until its new one is admitted, so that no two get the last free place.
     program_admission: tokio::sync::Mutex<()>,
-    /// One permit is held for each submission that is admitted but not listed yet.
-    starting: Semaphore,
+    next_sequence: AtomicU64,
 }
 
 impl Tasks {
@@ -73,7 +69,10 @@ impl Tasks {
         let paths = entries.map_err(|error| FileError::unwritten(dir, error))?.flatten().map(|entry| entry.path());
         let memory = Memory::open(dir)?;
         let free_work = FreeWork::start(Arc::clone(&services), dir);
+        let (backlog, commands) = BacklogHandle::new();
+        let uploads = Uploads::open(&services);
         let context = Arc::new(Context {
+            backlog,
             services,
             executor,
             verifier,
@@ -81,14 +80,18 @@ impl Tasks {
             recent_failures: Mutex::default(),
             permits: Mutex::default(),
             free_work,
+            uploads,
         });
         let mut tasks = BTreeMap::new();
         let mut damaged = BTreeMap::new();
+        let mut idle = Vec::new();
+        let mut next_sequence = 0;
         for path in paths.filter(|path| path.extension().is_some_and(|extension| extension == EXTENSION)) {
             match StoredTask::read(path.clone()) {
                 Ok(stored) => {
+                    next_sequence = stored.submission.sequence.saturating_add(1).max(next_sequence);
                     let task = Task::new(&context, stored);
-                    tasks.insert(task.0.task.id(), resume(task));
+                    tasks.insert(task.0.task.id(), task);
                 }
                 Err(error) => {
                     tracing::error!(%error, "cannot resume a task");
@@ -97,14 +100,24 @@ impl Tasks {
                 }
             }
         }
+        let protection = protect_blobs(&context, tasks.values());
+        tasks.values().for_each(|task| resume(task, &mut idle, protection.clone()));
+        if let Err(error) =
+            context.services.tokens.refund_unstored(|id| tasks.contains_key(id) || damaged.contains_key(id))
+        {
+            tracing::warn!(%error, "cannot refund an interrupted submission; the next start tries again");
+        }
+        let open = tasks.iter().filter(|(_, task)| task.0.task.record().ended().is_none());
+        SecretFile::sweep(dir, open.map(|(id, _)| *id))?;
+        start_backlog(Arc::clone(&context), commands, idle, protection);
         Ok(Self {
             context,
             dir: dir.to_owned(),
-            tasks: Mutex::new(tasks),
+            tasks: RetainedTasks::new(tasks),
             damaged,
             turns: std::array::from_fn(|_| Default::default()),
             program_admission: tokio::sync::Mutex::default(),
-            starting: Semaphore::new(UNSETTLED_MAX),
+            next_sequence: AtomicU64::new(next_sequence),
         })
     }
 
@@ -120,13 +133,7 @@ impl Tasks {
             let taken = || TaskError::Conflict(format!("task id {} is already in use; choose a random id", spec.id));
             return if task.token() == new.token { Ok(task) } else { Err(taken()) };
         }
-        if new.token.is_some() && matches!(spec.program, Program::Native(_)) {
-            return Err(TaskError::Invalid(
-                "a spending token cannot run native jobs; use the owner's token".to_owned(),
-            ));
-        }
-        let _starting = self.reserve_place(spec.id)?;
-        self.make_room(spec.parts.len())?;
+        self.tasks.make_room(new.token, Size::of(spec)).await?;
         let fallback = new.has_free_fallback.then(|| new.clone().free_on(self.context.services.me()));
         match (self.start(new).await, fallback) {
             (Err(TaskError::Token(_) | TaskError::Funds(_)), Some(free)) => self.start(free).await,
@@ -135,48 +142,56 @@ impl Tasks {
     }
 
     pub(crate) async fn retry(&self, task: &Task, request: RetryRequest) -> Result<TaskStatus, TaskError> {
-        let _starting = self.reserve_place(task.0.task.id())?;
         task.retry(request).await
     }
 
     /// Stores a task with an unused id, charges its token, and starts it.
-    async fn start(&self, NewTask { spec, token, inline_inputs, .. }: NewTask) -> Result<Task, TaskError> {
+    async fn start(&self, NewTask { mut spec, token, inline_inputs, .. }: NewTask) -> Result<Task, TaskError> {
+        let mut token_name = None;
         // This check comes first, so that a token that cannot pay cannot fill the blob store either.
         if let Some(token) = token {
+            token_name = authorize(&self.context.services, token, &mut spec)?;
             self.check_token(token, &spec)?;
         }
-        let _stored_inputs = store_inputs(&self.context, inline_inputs).await?;
-        let inputs = lease_inputs(&self.context, &spec).await?;
+        let inline = store_inputs(&self.context, inline_inputs).await?;
+        let inputs = lease_own_inputs(&self.context, token, &spec, &inline).await?;
         let mut submission = prepare(&self.context, spec, token.is_none()).await?;
         if let Some(token) = token {
             self.check_balance(&submission)?;
-            submission.token = Some((token, self.token_charge(&submission.spec)));
+            submission.token = Some((token, advance(&self.context.services, &submission.spec)));
+            submission.token_name = token_name;
         }
         // Other submissions may have been admitted since the first check.
-        let _admission = match (token, &submission.spec.program) {
-            (Some(token), Program::Wasm(_)) => {
+        let _admission = match token {
+            Some(token) if self.has_program_limit(token, &submission.spec) => {
                 let admission = self.program_admission.lock().await;
                 self.check_token(token, &submission.spec)?;
                 Some(admission)
             }
             _ => None,
         };
+        let admission = self.context.backlog.admit(&submission, inputs)?;
+        submission.sequence = self.next_sequence.fetch_add(1, Ordering::Relaxed);
         let dir = self.dir.clone();
         let tokens = self.context.services.tokens.clone();
         let charge = submission.token;
+        let id = submission.spec.id;
         let stored = blocking(move || {
-            charge.map_or(Ok(()), |(token, amount)| tokens.charge(token, amount))?;
+            charge.map_or(Ok(()), |(token, amount)| tokens.charge_task(token, id, amount))?;
             match StoredTask::create(&dir, submission) {
                 Ok(stored) => Ok(stored),
                 Err(error) => {
-                    charge.map_or(Ok(()), |(token, amount)| tokens.refund(token, amount))?;
-                    Err(TaskError::Unavailable(format!("cannot store the task: {error}")))
+                    charge.map_or(Ok(()), |(token, _)| tokens.settle_task(token, id, Uftns::ZERO))?;
+                    Err(TaskError::Unavailable(format!(
+                        "the task was not accepted: {error}; check the node's disk with `mesh30k doctor`, and submit \
+                         the task again"
+                    )))
                 }
             }
         });
         let task = Task::new(&self.context, stored.await?);
         self.lock().insert(task.0.task.id(), task.clone());
-        task.start(inputs);
+        task.enqueue(admission).await;
         Ok(task)
     }
 
@@ -184,11 +199,9 @@ impl Tasks {
         &self.context
     }
 
-    /// Returns all tasks, newest first.
+    /// Returns all tasks, ordered by id.
     pub(crate) fn list(&self) -> Vec<Task> {
-        let mut tasks: Vec<_> = self.lock().values().cloned().collect();
-        tasks.sort_by_key(|task| std::cmp::Reverse(task.0.task.submission.at));
-        tasks
+        self.lock().values().cloned().collect()
     }
 
     pub(crate) fn within(&self, ids: &RangeInclusive<Hash>) -> Vec<Task> {
@@ -208,18 +221,14 @@ impl Tasks {
         Ok(self.context.quotes(own).await?)
     }
 
-    /// Returns what a spending token is charged in advance. Work on this node costs no fees.
-    fn token_charge(&self, spec: &TaskSpec) -> Uftns {
-        let services = &self.context.services;
-        let max_cost = spec.options.max_cost_uftns.unwrap_or(MAX_COST_DEFAULT);
-        if spec.options.hosts == [services.me()] { max_cost } else { services.token_charge(max_cost) }
+    fn has_program_limit(&self, token: TokenId, spec: &TaskSpec) -> bool {
+        matches!(spec.program, Program::Wasm(_)) && self.context.services.tokens.job_rights(token).is_none()
     }
 
     /// Refuses a task that exceeds its token's spending limit or number of programs.
     fn check_token(&self, token: TokenId, spec: &TaskSpec) -> Result<(), TaskError> {
-        self.context.services.tokens.check_room(token, self.token_charge(spec))?;
-        let is_open = |task: &&Task| task.token() == Some(token) && task.is_sandboxed() && !task.status().is_settled;
-        if matches!(spec.program, Program::Wasm(_)) && self.list().iter().filter(is_open).count() >= PROGRAMS_MAX {
+        self.context.services.tokens.check_room(token, advance(&self.context.services, spec))?;
+        if self.has_program_limit(token, spec) && self.context.backlog.programs_of(token) >= PROGRAMS_MAX {
             return Err(TaskError::Unavailable(format!(
                 "this token has {PROGRAMS_MAX} unfinished programs, which is the limit; wait for one"
             )));
@@ -245,48 +254,7 @@ impl Tasks {
         )))
     }
 
-    /// Reserves a place among the unsettled tasks for the task `id`, until the permit is dropped.
-    fn reserve_place(&self, id: Hash) -> Result<SemaphorePermit<'_>, TaskError> {
-        let permit = self.starting.try_acquire().map_err(|_| TaskError::Full(UNSETTLED_MAX))?;
-        // A task is listed as unsettled before it returns its permit, so counting the permits first misses none.
-        let starting = UNSETTLED_MAX - self.starting.available_permits();
-        let others = self.list().into_iter().filter(|task| task.0.task.id() != id);
-        let unsettled = others.filter(|task| !task.0.task.record().is_settled()).count();
-        if starting + unsettled <= UNSETTLED_MAX { Ok(permit) } else { Err(TaskError::Full(UNSETTLED_MAX)) }
-    }
-
-    /// Forgets the oldest settled tasks, and fails if the others have too many parts.
-    fn make_room(&self, new_parts: usize) -> Result<(), TaskError> {
-        let mut parts = new_parts;
-        for (newer, task) in self.list().into_iter().enumerate() {
-            let stored = &task.0.task;
-            let (is_settled, ended) = {
-                let record = stored.record();
-                (record.is_settled(), record.ended())
-            };
-            let is_expired = ended.is_some_and(|ended| now().since_ms(ended) > UNREAD_MS);
-            let is_unread = !is_expired && stored.record().has_unread_outputs();
-            let size = stored.submission.spec.parts.len();
-            if is_settled && (newer + 1 >= TASKS_MAX || parts + size > PARTS_MAX && !is_unread) {
-                self.lock().remove(&stored.id());
-                stored.journal.remove();
-                continue;
-            }
-            if is_settled && is_expired {
-                stored.outputs().clear();
-            }
-            parts += size;
-        }
-        if parts > KEPT_PARTS_MAX {
-            return Err(TaskError::Unavailable(format!(
-                "running and unread tasks would have {parts} parts, but the limit is {KEPT_PARTS_MAX}; wait for a \
-                 task, or read one with `mesh30k task result`"
-            )));
-        }
-        Ok(())
-    }
-
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Hash, Task>> {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tasks.lock()
     }
 }

@@ -1,7 +1,6 @@
 //! `bench load`: the share of agents that act on time, while the mesh is idle and while all nodes run task parts.
 
 use anyhow::{Result, ensure};
-use mesh30k_api::tasks::TaskState;
 use mesh30k_sandbox::programs::TOOLBOX;
 use mesh30k_testnet::demo::DemoContext;
 
@@ -29,7 +28,7 @@ pub(super) fn run(bed: &Testbed, cascades: u32) -> Result<TaskReport> {
         let loaded = on_time_percent(&stage, cascades)?;
         let status = bed.requester.task(&spec.id)?;
         let reason = status.reason.unwrap_or_default();
-        ensure!(status.state == TaskState::Running, "the load ended early; the task is {} {reason}", status.state);
+        ensure!(!status.state.has_ended(), "the load ended early; the task is {} {reason}", status.state);
         bed.requester.cancel_task(&spec.id)?;
         report.compare(format!("within ±10 ms of T, under load, --verify {name}"), loaded, "%", Some(idle));
         report.add("  change", loaded - idle, "points");

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use mesh30k_api::resources::{OfferState, Resources};
-use mesh30k_api::tasks::{TaskState, Verify};
+use mesh30k_api::tasks::Verify;
 use mesh30k_client::ApiClient;
 use mesh30k_sandbox::programs::TOOLBOX;
 
@@ -42,7 +42,7 @@ pub(super) fn run(bed: &Testbed, rounds: u32, millions: u32) -> Result<TaskRepor
         loaded.push(owners_program(cores, millions)?);
         let status = bed.requester.task(&spec.id)?;
         let reason = status.reason.unwrap_or_default();
-        ensure!(status.state == TaskState::Running, "the load ended early; the task is {} {reason}", status.state);
+        ensure!(!status.state.has_ended(), "the load ended early; the task is {} {reason}", status.state);
         bed.requester.cancel_task(&spec.id)?;
         thread::sleep(SETTLE);
     }

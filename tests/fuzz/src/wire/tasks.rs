@@ -18,7 +18,7 @@ use mesh30k_types::job::{ENGINE_VERSION, Job, Limits, Mount};
 use mesh30k_types::native::{Capacity, NativeJob, ResourceRequest};
 use mesh30k_types::output::LogStream;
 pub use sandbox_error::SandboxError;
-use wire::{MESSAGE_BYTES_MAX, OfferFor, RunRequest, TaskAnswer, TaskCall};
+use wire::{MESSAGE_BYTES_MAX, OfferFor, Reservation, ReservationId, RunRequest, TaskAnswer, TaskCall};
 
 use crate::common::key;
 use crate::strict::{choose, strict};
@@ -94,17 +94,28 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         quote: Some(Signed::new(Quote { rate: Uftns(1_000), expires }, context, &key(2))),
         ticket: Ticket { owner: NodeId(1), grantee: NodeId(2), blobs: vec![blob.hash], expires, signature },
         stdin: Some(b"a".to_vec()),
+        is_poll: false,
         chain: mesh30k_tasks_core::attached::CallChain {
             remaining_ms: Some(1_000),
             callers: vec![AgentId(4)],
             at_most_once: true,
         },
         purpose: Purpose::default(),
+        token: "ben".parse().ok(),
+        reservation: Some(ReservationId(7)),
+    };
+    let reservation = Reservation {
+        id: ReservationId(7),
+        token: request.token,
+        program: OfferFor::Native(native.requirements()),
+        memory_bytes: 0,
+        purpose: request.purpose,
     };
     let run = sample_order().run;
     let native_request = RunRequest { work: Work::Native(native), ..request.clone() };
     vec![
         ("native", encode(&(0_u8, TaskCall::Run(Box::new(native_request))))),
+        ("reserve", encode(&(0_u8, TaskCall::Reserve(reservation)))),
         ("withdraw", encode(&(0_u8, TaskCall::Withdraw(run)))),
         ("log", encode(&(0_u8, TaskCall::Log { run, stream: LogStream::Stderr, offset: 1 }))),
         ("offer", encode(&(0_u8, TaskCall::Offer { program: OfferFor::Wasm(blob), mounts: vec![blob] }))),

@@ -18,7 +18,7 @@ use mesh30k_tests::wait::wait_until;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use crate::tasks::{MESH_FAILED, Requester};
+use crate::tasks::Requester;
 
 const WAIT_MAX: Duration = Duration::from_secs(40);
 
@@ -92,7 +92,7 @@ pub(super) fn tokens_are_scoped(mesh: &TestMesh) {
 }
 
 /// The twins have different owners, so the task selects them by their skill. The cheaper one gets it first.
-pub(super) fn lost_task_fails_over_and_frozen_task_fails(mesh: &TestMesh) {
+pub(super) fn lost_task_fails_over_and_frozen_task_waits(mesh: &TestMesh) {
     let user = Requester::at(mesh, 1);
     let audit = Audit::begin(mesh, 1, "alice");
     let (second, steady) = attach_at(client(mesh, 2), "twin", 60_000, Skill::Review, Uftns(10_000));
@@ -118,7 +118,9 @@ pub(super) fn lost_task_fails_over_and_frozen_task_fails(mesh: &TestMesh) {
         if said == 409 { Ok(()) } else { Err(said.to_string()) }
     });
     assert_eq!(done(&steady, &job, "frozen"), 409);
-    user.exits(MESH_FAILED, &format!("task wait {task}"), "drill");
+    user.ok(&format!("thaw --scope agent:{second} --reason over"));
+    assert_eq!(done(&steady, &next(&steady), "thawed"), 200);
+    assert_eq!(user.ok(&format!("task wait {task}")), "thawed");
     let owned_up = crate::conflicts::wait_for(mesh, &[first], "upheld").case.conflict;
     assert!(matches!(owned_up.observation, Observation::Failure { .. }), "{owned_up:?}");
 }

@@ -20,7 +20,7 @@ fn agents_attach_as_documented_and_faults_are_contained() {
     let here = shell_at(home.path(), &mesh, 2);
     documented::documented_examples_work(&here, &there);
     faults::tokens_are_scoped(&mesh);
-    faults::lost_task_fails_over_and_frozen_task_fails(&mesh);
+    faults::lost_task_fails_over_and_frozen_task_waits(&mesh);
     faults::answer_is_decrypted_only_after_payment(&mut mesh);
 }
 

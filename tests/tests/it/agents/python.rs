@@ -5,7 +5,7 @@ use std::time::Duration;
 use std::{env, fs};
 
 use mesh30k_api::agents::AttachedRow;
-use mesh30k_api::tasks::TaskStatus;
+use mesh30k_api::tasks::TaskPage;
 use mesh30k_api::tokens::TokenRow;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_tests::cli::{Background, Shell, unwrapped};
@@ -136,7 +136,7 @@ fn paid_calls_keep_to_deadline_and_limit(here: &Shell, mesh: &TestMesh) {
 /// Waits until the tasks of `node` are settled, and counts those that paid the agent `name`.
 fn paid_calls(mesh: &TestMesh, node: u32, name: &str) -> usize {
     wait_until("all tasks are settled", WAIT_MAX, || {
-        let tasks: Vec<TaskStatus> = owner_get(mesh, node, "/v1/tasks");
+        let TaskPage { tasks, .. } = owner_get(mesh, node, "/v1/tasks");
         let paid = tasks.iter().filter(|task| task.label == name && !task.bill.cost_uftns.is_zero()).count();
         if tasks.iter().all(|task| task.is_settled) { Ok(paid) } else { Err(format!("{tasks:?}")) }
     })

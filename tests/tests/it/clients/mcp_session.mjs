@@ -38,7 +38,7 @@ for (const mode of ["legacy", { pin: "2026-07-28" }]) {
   const question = { name: "ask", arguments: { agent: "slow", question: "a" } };
   await assert.rejects(client.callTool(question, { onprogress, signal: abort.signal }));
   const state = async () => (await (await fetch(`${api}/v1/tasks/${task}`, { headers })).json()).state;
-  for (let tries = 0; tries < 200 && (await state()) === "running"; tries++) await setTimeout(100);
+  for (let tries = 0; tries < 200 && ["queued", "running"].includes(await state()); tries++) await setTimeout(100);
   assert.equal(await state(), "cancelled", JSON.stringify(mode));
   await client.close();
 }

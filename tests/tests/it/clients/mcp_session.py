@@ -110,7 +110,7 @@ async def cancelled_call_cancels_only_its_own_task(mesh):
         return await state(task) == "cancelled"
 
     await until(is_cancelled)
-    assert await state(submitted) == "running"
+    assert await state(submitted) in ("queued", "running")
     assert (await mesh.done("cancel", id=submitted))["state"] == "cancelled"
 
 

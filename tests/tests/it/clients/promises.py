@@ -47,7 +47,7 @@ async def done(mesh, tool, **arguments):
 
 
 def tasks_are_private_to_their_token(task, token, other):
-    same([[row["id"] for row in api(each, "tasks").json()] for each in (token, other)], [[task], []])
+    same([[row["id"] for row in api(each, "tasks").json()["tasks"]] for each in (token, other)], [[task], []])
     for path in [f"calls/{task}", f"tasks/{task[:8]}", *(f"tasks/{task}/{view}" for view in ["parts", "parts/0/output", "timeline"])]:
         same((path, [api(each, path).status_code for each in (token, other, "guessed")]), (path, [200, 404, 401]))
     same(api(other, f"tasks/{task}/cancel", {}).status_code, 404)
@@ -78,7 +78,7 @@ async def concurrent_tasks_are_paid_once_and_local_ones_are_free():
         free = await done(mesh, "ask", agent="local", question="d")
         same((free["output"].strip(), free["bill"]["cost_uftns"], free["bill"]["payment"], spent(token)), ("d", 0, None, cost))
         failure = await call(mesh, "ask", agent="echo", question="fail")
-        failed, *earlier = api(token, "tasks").json()
+        failed, *earlier = api(token, "tasks").json()["tasks"]
         assert f"task {failed['id'][:8]} failed" in failure, failure
         same((len(earlier), spent(token) - cost), (4, failed["bill"]["cost_uftns"] + failed["bill"]["fees_uftns"]))
         return (await done(mesh, "balance"))["account"]

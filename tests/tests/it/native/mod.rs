@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use crate::private::Member;
 
 /// The exit code of `mesh30k run` if the task is refused, or a part has no result.
-const MESH_FAILED: i32 = 125;
+pub(crate) const MESH_FAILED: i32 = 125;
 
 #[test]
 fn batch_jobs_keep_their_inputs_and_explain_their_failures() {
@@ -34,14 +34,14 @@ fn parts_go_to_suitable_members_and_need_no_validators() {
 }
 
 /// Three members. Ben and Cleo run every member's native jobs, and Ana runs only her own.
-struct Lab {
-    members: [Member; 3],
+pub(crate) struct Lab {
+    pub(crate) members: [Member; 3],
     /// Has a directory of programs for each member.
     tools: TempDir,
 }
 
 impl Lab {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let tools = tempfile::tempdir().unwrap();
         let flags = |name: &str, consent: &str| {
             let dir = tools.path().join(name);
@@ -55,12 +55,12 @@ impl Lab {
         lab
     }
 
-    const fn ana(&self) -> &Member {
+    pub(crate) const fn ana(&self) -> &Member {
         &self.members[0]
     }
 
     /// Installs a shell script as a command that only this member's jobs find.
-    fn install(&self, member: &str, command: &str, script: &str) {
+    pub(crate) fn install(&self, member: &str, command: &str, script: &str) {
         let path = self.tools.path().join(member).join(command);
         fs::write(&path, format!("#!/bin/sh\n{script}\n")).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
@@ -68,31 +68,31 @@ impl Lab {
 }
 
 /// Returns a machine that offers its cores although the other members and tests keep them busy.
-fn machine(name: &'static str) -> Member {
+pub(crate) fn machine(name: &'static str) -> Member {
     let mut member = Member::new(name);
     member.shell = member.shell.with("MESH30K_RESOURCES_BACK_OFF_WHEN_BUSY", "false");
     member
 }
 
-fn started(name: &'static str, command: &str, arguments: &str) -> Member {
+pub(crate) fn started(name: &'static str, command: &str, arguments: &str) -> Member {
     let mut member = machine(name);
     member.start(command, arguments);
     member.wait_ready();
     member
 }
 
-fn joined(founder: &Member, name: &'static str, flags: &str) -> Member {
+pub(crate) fn joined(founder: &Member, name: &'static str, flags: &str) -> Member {
     started(name, "join", &format!("{} {flags}", founder.invite("")))
 }
 
 /// Starts a shell script in the user's working directory. Its output files are named after `name`.
-fn start(user: &Member, name: &str, script: &str) -> Background {
+pub(crate) fn start(user: &Member, name: &str, script: &str) -> Background {
     user.shell.paste(name, &format!("mkdir -p project; cd project\n{script}"))
 }
 
 /// Runs a script, and asserts its exit code and that its stderr has all of `words`.
 #[track_caller]
-fn exits(user: &Member, code: i32, script: &str, words: &[&str]) -> CommandOutput {
+pub(crate) fn exits(user: &Member, code: i32, script: &str, words: &[&str]) -> CommandOutput {
     let output = start(user, "script", script).ended();
     let stderr = unwrapped(&output.stderr);
     let missing: Vec<_> = words.iter().filter(|words| !stderr.contains(**words)).collect();
@@ -102,25 +102,25 @@ fn exits(user: &Member, code: i32, script: &str, words: &[&str]) -> CommandOutpu
 
 /// Runs a script that must succeed, and returns its stdout on one line.
 #[track_caller]
-fn ok(user: &Member, script: &str) -> String {
+pub(crate) fn ok(user: &Member, script: &str) -> String {
     unwrapped(&exits(user, 0, script, &[]).stdout)
 }
 
-fn path(user: &Member, name: &str) -> PathBuf {
+pub(crate) fn path(user: &Member, name: &str) -> PathBuf {
     user.shell.home().join("project").join(name)
 }
 
-fn write(user: &Member, name: &str, content: impl AsRef<[u8]>) {
+pub(crate) fn write(user: &Member, name: &str, content: impl AsRef<[u8]>) {
     fs::create_dir_all(path(user, name).parent().unwrap()).unwrap();
     fs::write(path(user, name), content).unwrap();
 }
 
 #[track_caller]
-fn read(user: &Member, name: &str) -> String {
+pub(crate) fn read(user: &Member, name: &str) -> String {
     fs::read_to_string(path(user, name)).unwrap_or_else(|error| panic!("{name}: {error}"))
 }
 
 /// Returns the numbers from 1 to `last`, on one line.
-fn numbers(last: u32) -> String {
+pub(crate) fn numbers(last: u32) -> String {
     (1..=last).map(|number| number.to_string()).collect::<Vec<_>>().join(" ")
 }

@@ -5,12 +5,14 @@ use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use rustix::process::Signal;
 
 use super::{Lab, MESH_FAILED, exits, joined, numbers, ok};
+use crate::private::Member;
 
 pub(super) fn check(lab: &Lab) {
     impossible_requests_fail_at_once(lab);
     all_members_share_the_work(lab);
     broken_member_gets_few_parts(lab);
     agents_fill_all_their_slots(lab);
+    short_parts_are_never_refused(lab.ana());
     task_waits_for_a_sleeping_host(lab);
 }
 
@@ -63,6 +65,16 @@ fn agents_fill_all_their_slots(lab: &Lab) {
     });
     assert_eq!(ok(ana, "seq 12 | mesh30k run barrier --split lines --part-size 1"), numbers(12));
     exits(ana, MESH_FAILED, "mesh30k run barier", &["Did you mean the agent `barrier`"]);
+}
+
+/// Each refusal would pause the agent for longer than a part takes.
+fn short_parts_are_never_refused(user: &Member) {
+    ok(user, "mesh30k agent attach quick --save --no-trial --slots 2 -- cat");
+    assert_eq!(ok(user, "seq 60 | mesh30k run quick --split lines --part-size 1"), numbers(60));
+    let api = user.api();
+    let timeline = api.task_timeline(&api.tasks().unwrap()[0].id).unwrap();
+    let count = |stage| timeline.iter().filter(|entry| entry.stage == stage).count();
+    assert_eq!([Stage::Placed, Stage::Retried].map(count), [60, 0], "{timeline:?}");
 }
 
 fn task_waits_for_a_sleeping_host(lab: &Lab) {

@@ -32,9 +32,11 @@ fn one_machine_is_a_complete_mesh() {
     ana.shell.run_ok("gov vote 1 yes");
     ana.prints("gov info parameters", "hold_margin_ms 7");
     ana.shell.run_ok("freeze --reason drill");
-    fails(&ana.shell.run(&["run", "shout", "--text", "three"]), 125, "drill");
+    let frozen = ana.shell.run_ok("run shout --text three --detach");
+    ana.prints(&format!("task show {}", frozen.trim()), "drill");
     ana.shell.run_ok("thaw --reason done");
-    ana.wait_members("own work is counted", |members| members[0].usage.hosted.parts == 2);
+    assert_eq!(ana.shell.run_ok(&format!("task wait {}", frozen.trim())), "THREE");
+    ana.wait_members("own work is counted", |members| members[0].usage.hosted.parts == 3);
 
     assert!(ana.shell.run_ok(&format!("init {MESH}")).contains("already running"));
     let genesis = ana.api().status().unwrap().genesis;

@@ -24,10 +24,10 @@ def diverge():
 
 
 def running_task(client, label):
-    """Waits for a running task with this label, and returns its path in the API."""
+    """Waits for a queued or running task with this label, and returns its path in the API."""
     for _ in range(1200):
-        for task in client.get("/v1/tasks"):
-            if task["label"] == label and task["state"] == "running":
+        for task in client.get("/v1/tasks")["tasks"]:
+            if task["label"] == label and task["state"] in ("queued", "running"):
                 return f"/v1/tasks/{task['id']}"
         time.sleep(0.1)
     raise TimeoutError(f"no task {label!r} is running")

@@ -45,7 +45,7 @@ class TestExecutor(cpython.ExecutorTest, unittest.TestCase):
 
 def test_thousand_calls_need_few_tasks():
     client = Client()
-    earlier = {task["id"] for task in client.get("/v1/tasks")}
+    earlier = {task["id"] for task in client.get("/v1/tasks")["tasks"]}
     with mesh30k.Executor(hosts=HOSTS) as pool:
         assert list(pool.map(lambda number: -number, range(1000))) == [-number for number in range(1000)]
-    assert len({task["id"] for task in client.get("/v1/tasks")} - earlier) < 100
+    assert len({task["id"] for task in client.get("/v1/tasks")["tasks"]} - earlier) < 100

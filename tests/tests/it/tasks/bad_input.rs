@@ -3,7 +3,7 @@
 use std::os::unix::fs::symlink;
 
 use mesh30k_tests::audit::Audit;
-use mesh30k_tests::mesh::TestMesh;
+use mesh30k_tests::tasks::sandbox_workers;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 
 use super::{MESH_FAILED, Requester, two_nodes};
@@ -12,7 +12,8 @@ const TOOLBOX: &str = "run toolbox.wasm --remote --key alice";
 
 #[test]
 fn bad_input_is_explained_and_loses_no_money() {
-    let mesh = two_nodes();
+    let mut mesh = two_nodes();
+    let host_pid = mesh.pid(2);
     let user = Requester::at(&mesh, 1);
     let unpaid = |step: &dyn Fn()| {
         let audit = Audit::begin(&mesh, 1, "alice");
@@ -29,7 +30,8 @@ fn bad_input_is_explained_and_loses_no_money() {
     program_cannot_leave_its_directories(&user);
     let statement = audit.finish();
     assert!(statement.payments.len() == 7 && statement.cost_uftns() < 10_000, "{statement:?}");
-    unpaid(&|| freeze_is_named(&mesh, &user));
+    unpaid(&|| paid_run_outlasts_a_freeze(host_pid, &user));
+    strangers_get_no_secrets(&user);
 }
 
 fn only_wasi_commands_run(user: &Requester) {
@@ -76,11 +78,25 @@ fn program_cannot_leave_its_directories(user: &Requester) {
     assert!(!user.path("escaped").exists() && !user.path("plain/copy").exists());
 }
 
-fn freeze_is_named(mesh: &TestMesh, user: &Requester) {
-    user.ok("freeze --scope sector:0 --reason rewiring");
-    wait_until("the host knows of the freeze", OUTCOME_TIMEOUT, || match mesh.status(2).unwrap().freezes.len() {
-        1 => Ok(()),
-        freezes => Err(format!("{freezes} freezes")),
-    });
-    user.exits(MESH_FAILED, &format!("{TOOLBOX} -- echo frozen"), "rewiring");
+fn paid_run_outlasts_a_freeze(host_pid: u32, user: &Requester) {
+    let task = user.ok(&format!("{TOOLBOX} --detach -- loop"));
+    let worker = || sandbox_workers(host_pid).pop().ok_or_else(String::new);
+    let before = wait_until("the job runs", OUTCOME_TIMEOUT, worker);
+    for (command, is_frozen) in [("freeze", true), ("thaw", false)] {
+        user.ok(&format!("{command} --scope sector:0 --reason rewiring"));
+        wait_until(&format!("the task shows the {command}"), OUTCOME_TIMEOUT, || {
+            let status = user.tasks().remove(0);
+            assert!(!status.state.has_ended(), "{status:?}");
+            let names_freeze = status.reason.as_ref().is_some_and(|reason| reason.contains("rewiring"));
+            if names_freeze == is_frozen { Ok(()) } else { Err(format!("{status:?}")) }
+        });
+    }
+    assert_eq!(worker(), Ok(before));
+    user.ok(&format!("task cancel {}", task.trim()));
+}
+
+fn strangers_get_no_secrets(user: &Requester) {
+    for placement in ["", "--remote"] {
+        user.exits(MESH_FAILED, &format!("run toolbox.wasm --env HOME {placement} -- true"), "stranger");
+    }
 }

@@ -82,7 +82,7 @@ fn start(mesh: &TestMesh, inputs: &[String]) -> Hash {
 }
 
 fn has_ended(api: &ApiClient, task: &Hash) -> bool {
-    api.task(task).unwrap().state != TaskState::Running
+    api.task(task).unwrap().state.has_ended()
 }
 
 fn wait_for_entries(api: &ApiClient, task: &Hash, count: u32) {

@@ -18,6 +18,12 @@ pub struct CallChain {
 }
 
 impl CallChain {
+    /// Returns whether an agent's job waits for the result.
+    #[must_use]
+    pub const fn is_nested(&self) -> bool {
+        !self.callers.is_empty()
+    }
+
     /// Returns the time at which the requester gives up, on the clock that `now` comes from.
     #[must_use]
     pub fn deadline(&self, now: TimeMs) -> Option<TimeMs> {

@@ -26,6 +26,8 @@ impl Dispatcher<'_> {
         let (part, action) = self
             .resume_free_run(record)
             .or_else(|| self.return_to_host(recent, now))
+            .or_else(|| self.use_grant(record, now))
+            .or_else(|| self.give_up_review(now))
             .or_else(|| self.finish_move(record, now))
             .or_else(|| self.place(record, recent, now))
             .or_else(|| self.leave_silent_host(recent, now))
@@ -44,8 +46,17 @@ impl Dispatcher<'_> {
     fn on_started(&mut self, part: u32, candidate: &Candidate, now: TimeMs) {
         let on = candidate.id;
         let is_free = self.is_free(candidate);
+        let was_granted = self.grant.take() == Some(on);
         let was_moved = self.moving.remove(&part).is_some();
-        let attempt = Attempt { started: now, phase: Phase::Sent, phase_since: now, is_free, was_moved };
+        let attempt = Attempt {
+            started: now,
+            phase: Phase::Sent,
+            phase_since: now,
+            frozen_since: None,
+            is_free,
+            was_moved,
+            was_granted,
+        };
         self.attempts.insert((part, on), attempt);
         self.scheduler.on_started(on);
         let peak = self.peaks.entry(on).or_default();
@@ -100,7 +111,7 @@ impl Dispatcher<'_> {
         let parts = self.unplaced(record).filter(|part| !self.returning.contains_key(part));
         parts.take(LOOKAHEAD).find_map(|part| {
             let action = match self.retries.failure_of(part) {
-                _ if self.doubted.contains(&part) && !self.may_get_review(part) => Action::Accept,
+                _ if self.doubted.contains_key(&part) && !self.may_get_review(part) => Action::Accept,
                 Some(failure) if self.is_exhausted(part) => Action::Fail(failure.clone()),
                 _ => Action::Start(self.choose(part, backlog, |_| true, recent, now)?),
             };
@@ -110,7 +121,7 @@ impl Dispatcher<'_> {
 
     /// Gives up a run on a silent host, but only for a free slot elsewhere. Until then the host may come back.
     fn leave_silent_host(&mut self, recent: &RecentFailures, now: TimeMs) -> Option<(u32, Action)> {
-        let silent = self.movable().filter(|(.., attempt)| attempt.phase == Phase::Silent);
+        let silent = self.movable().filter(|(.., attempt)| attempt.phase == Phase::Silent && !attempt.is_frozen());
         let (part, from, placement) = silent.take(LOOKAHEAD).find_map(|(part, from, _)| {
             // A host that is full of other members' parts still gives this task its share.
             let is_unused = |on| self.scheduler.placed(on) == 0 && self.arriving(on) == 0;
@@ -137,7 +148,9 @@ impl Dispatcher<'_> {
 
     fn should_move(&self, part: u32, attempt: &Attempt, (from, to): (CandidateId, CandidateId), now: TimeMs) -> bool {
         let waited_ms = now.since_ms(attempt.started);
-        if from == to || waited_ms < MOVE_AFTER_MS || !matches!(attempt.phase, Phase::Sent | Phase::Queued) {
+        // A part with a grant has its slot, however busy the host looked in the last survey.
+        let stay_ms = if attempt.was_granted { SETUP_WAIT_MS } else { MOVE_AFTER_MS };
+        if from == to || waited_ms < stay_ms || !matches!(attempt.phase, Phase::Sent | Phase::Queued) {
             return false;
         }
         let leaving = self.moving.keys().filter(|part| self.attempts.contains_key(&(**part, from))).count();
@@ -145,9 +158,11 @@ impl Dispatcher<'_> {
         // A host that is still building the environment looks idle, so a part may have been moved there in vain.
         let may_move = !attempt.was_moved || !self.scheduler.has_delivered(from);
         let is_held_up = may_move && waited_ms >= SETUP_WAIT_MS && self.scheduler.has_delivered(to);
-        (is_behind_others || is_held_up)
-            && self.scheduler.is_worth_moving(from, to, self.input_bytes(part), waited_ms)
+        let is_faster = (is_behind_others || is_held_up)
+            && self.scheduler.is_worth_moving(from, to, self.input_bytes(part), waited_ms);
+        (is_faster || attempt.is_frozen() && !attempt.was_moved)
             && self.retries.is_untried(part, to)
+            && !self.avoidance.has_refused(part, to)
             && self.admits(part, to)
     }
 
@@ -159,6 +174,7 @@ impl Dispatcher<'_> {
         }
         let mut stragglers = self.attempts.iter().filter(|((part, _), attempt)| {
             self.scheduler.is_straggler(now.since_ms(attempt.started))
+                && !attempt.is_frozen()
                 && !matches!(attempt.phase, Phase::Collecting | Phase::Verifying)
                 && self.has_single_attempt(*part)
                 && record.waiting().contains(part)
@@ -185,7 +201,7 @@ impl Dispatcher<'_> {
         recent: &RecentFailures,
         now: TimeMs,
     ) -> Option<Placement> {
-        let is_allowed = |on| is_wanted(on) && self.admits(part, on);
+        let is_allowed = |on| is_wanted(on) && self.admits(part, on) && self.avoidance.allows(part, on, now);
         self.retries.choose(&self.scheduler, recent, part, (self.input_bytes(part), backlog), is_allowed, now)
     }
 
@@ -194,7 +210,7 @@ impl Dispatcher<'_> {
         if self.probation.is_broken(on) {
             return false;
         }
-        if self.doubted.contains(&part) {
+        if self.doubted.contains_key(&part) {
             let best = self.reviewers(part).map(|reviewer| self.probation.credibility(reviewer)).max();
             return self.probation.can_review(part, on) && best == Some(self.probation.credibility(on));
         }
@@ -203,7 +219,7 @@ impl Dispatcher<'_> {
         !self.has_probation() || self.probation.admits(part, on, placed) || is_alone()
     }
 
-    fn reviewers(&self, part: u32) -> impl Iterator<Item = CandidateId> {
+    pub(super) fn reviewers(&self, part: u32) -> impl Iterator<Item = CandidateId> {
         self.usable(part).filter(move |on| self.probation.can_review(part, *on))
     }
 
@@ -219,7 +235,7 @@ impl Dispatcher<'_> {
         self.moving.values().map(|to| u32::from(*to == on)).sum()
     }
 
-    fn placement_on(&self, part: u32, on: CandidateId, now: TimeMs) -> Option<Placement> {
+    pub(super) fn placement_on(&self, part: u32, on: CandidateId, now: TimeMs) -> Option<Placement> {
         self.scheduler.placement_on(on, self.input_bytes(part), now)
     }
 

@@ -8,17 +8,20 @@
 //! withdrawn when another host has a free slot (late binding). Only an idempotent part has two attempts at once.
 
 mod actions;
+mod freeze;
 mod outcomes;
 mod progress;
+mod turn;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_ledger::types::{NodeId, TimeMs};
-use mesh30k_types::failure::Failure;
+use mesh30k_types::failure::{Failure, FailureCode};
 
 pub use self::outcomes::Verdict;
 pub use self::progress::Progress;
-use crate::probation::Probation;
+use crate::preemption::Avoidance;
+use crate::probation::ProbationHandle;
 use crate::record::{FreeOrder, Submission, TaskRecord};
 use crate::retries::Retries;
 use crate::schedule::{Candidate, CandidateId, Placement, Scheduler};
@@ -77,6 +80,8 @@ pub struct Coverage {
     pub can_widen: bool,
     /// True if a host that may be suitable is offline or busy.
     pub has_absent_host: bool,
+    /// A freeze that covers a host that may be suitable.
+    pub freeze: Option<Failure>,
 }
 
 /// Makes the decisions for one task.
@@ -87,16 +92,23 @@ pub struct Dispatcher<'a> {
     scheduler: Scheduler,
     retries: Retries,
     stalls: Stalls,
-    probation: Probation,
+    avoidance: Avoidance,
+    /// True once a host was draining or has stopped a part. It stays true, because that host may restart next.
+    awaits_owner: bool,
+    probation: ProbationHandle,
     /// `None` until the first survey.
     coverage: Option<Coverage>,
     is_first_survey: bool,
+    /// The host that holds resources for the first part, until that is placed.
+    grant: Option<CandidateId>,
     attempts: BTreeMap<(u32, CandidateId), Attempt>,
+    /// The freeze that was last seen to cover an attempt.
+    attempt_freeze: Option<Failure>,
     /// The most parts that each candidate has had since the last survey.
     peaks: BTreeMap<CandidateId, u32>,
     paying: BTreeSet<u32>,
-    /// The parts whose failed result is held back for a second opinion.
-    doubted: BTreeSet<u32>,
+    /// The parts whose failed result is held back for a second opinion, with its host and time.
+    doubted: BTreeMap<u32, (CandidateId, TimeMs)>,
     /// The parts that were placed before a restart, and their hosts.
     returning: BTreeMap<u32, CandidateId>,
     /// The parts that are being moved, and the candidates that are reserved for them.
@@ -111,8 +123,10 @@ struct Attempt {
     started: TimeMs,
     phase: Phase,
     phase_since: TimeMs,
+    frozen_since: Option<TimeMs>,
     is_free: bool,
     was_moved: bool,
+    was_granted: bool,
 }
 
 impl<'a> Dispatcher<'a> {
@@ -127,13 +141,17 @@ impl<'a> Dispatcher<'a> {
             scheduler: Scheduler::new(options.prefer).with_deadline(options.within_ms.is_some()),
             retries: Retries::default(),
             stalls: Stalls::default(),
-            probation: Probation::default(),
+            avoidance: Avoidance::default(),
+            awaits_owner: false,
+            probation: ProbationHandle::default(),
             coverage: None,
             is_first_survey: true,
+            grant: None,
             attempts: BTreeMap::new(),
+            attempt_freeze: None,
             peaks: BTreeMap::new(),
             paying: BTreeSet::new(),
-            doubted: BTreeSet::new(),
+            doubted: BTreeMap::new(),
             returning: placed.filter(|(_, on)| on.host != submission.requester).collect(),
             moving: BTreeMap::new(),
             started: now,
@@ -152,6 +170,7 @@ impl<'a> Dispatcher<'a> {
             self.peaks.insert(candidate.id, placed);
         }
         self.scheduler.set_candidates(candidates);
+        self.awaits_owner |= coverage.obstacle.as_ref().is_some_and(|it| it.code == FailureCode::Draining);
         self.is_first_survey = self.coverage.replace(coverage).is_none();
     }
 
@@ -165,7 +184,7 @@ impl<'a> Dispatcher<'a> {
                 self.moving.remove(&part);
             }
         }
-        if phase == Phase::Running {
+        if phase == Phase::Running && !attempt.is_frozen() {
             self.probation.on_running(on, now.since_ms(attempt.phase_since));
         }
     }
@@ -189,7 +208,7 @@ impl<'a> Dispatcher<'a> {
     /// Returns whether a run on this candidate needs no escrow.
     #[must_use]
     pub fn is_free(&self, candidate: &Candidate) -> bool {
-        candidate.is_local || self.submission.is_native() || self.is_private && candidate.rate.is_zero()
+        self.submission.is_free_on(candidate, self.is_private)
     }
 
     /// Returns whether no other candidate can run a part.
@@ -219,10 +238,11 @@ impl<'a> Dispatcher<'a> {
         self.attempts.range(first..).take_while(|((of, _), _)| *of == part).count()
     }
 
-    /// A WASI program fails in the same way on every host, and a single part gives no evidence about a host.
+    /// A WASI program fails in the same way on every host, and a single part gives evidence only with its class.
     const fn has_probation(&self) -> bool {
         let spec = &self.submission.spec;
-        spec.parts.len() > 1 && !spec.options.at_most_once && !matches!(spec.program, Program::Wasm(_))
+        let has_peers = spec.parts.len() > 1 || self.probation.is_shared();
+        has_peers && !spec.options.at_most_once && !matches!(spec.program, Program::Wasm(_))
     }
 
     fn is_survey_partial(&self) -> bool {

@@ -24,7 +24,8 @@ impl Dispatcher<'_> {
     /// Records that an attempt has ended, whatever its outcome. Returns its duration in milliseconds.
     pub fn on_attempt_ended(&mut self, part: u32, on: CandidateId, now: TimeMs) -> u64 {
         self.scheduler.on_ended(on);
-        self.attempts.remove(&(part, on)).map_or(0, |attempt| now.since_ms(attempt.started))
+        self.probation.on_attempt_ended(on);
+        self.attempts.remove(&(part, on)).map_or(0, |attempt| attempt.unfrozen_ms(now))
     }
 
     /// Judges a result. `exit` is `None` while the output is encrypted. The times are those of
@@ -42,13 +43,13 @@ impl Dispatcher<'_> {
         self.moving.remove(&part);
         if self.has_probation() && exit.is_some_and(|exit| self.may_be_fault_of_host(exit)) {
             self.probation.on_failure(part, on, if run_ms == 0 { total_ms } else { run_ms });
-            let is_final = if self.doubted.contains(&part) {
+            let is_final = if self.doubted.contains_key(&part) {
                 self.probation.credibility(on) == Credibility::Proven
             } else {
-                self.probation.is_trusted(on) || !self.may_get_review(part)
+                self.probation.is_trusted(on) || !self.may_get_review(part) || self.is_lone_failure(part, on)
             };
             if !is_final {
-                self.doubted.insert(part);
+                self.doubted.entry(part).or_insert((on, now));
                 return Verdict::Doubted;
             }
         } else {
@@ -71,7 +72,8 @@ impl Dispatcher<'_> {
             FailureCode::Declined | FailureCode::Exited if is_trusted && has_other_parts => Penalty::PartDeclined,
             FailureCode::Declined | FailureCode::Exited => Penalty::Declined,
             // The next survey leaves the candidate out if this node sees the same freeze or denial.
-            FailureCode::Frozen | FailureCode::Forbidden => Penalty::Transient,
+            FailureCode::Frozen => return Penalty::Transient,
+            FailureCode::Forbidden => Penalty::Transient,
             code if code.retry() == Retry::Later => Penalty::Transient,
             _ => Penalty::Failed,
         };
@@ -96,15 +98,29 @@ impl Dispatcher<'_> {
         now: TimeMs,
     ) -> Result<(), Failure> {
         self.moving.remove(&part);
+        if matches!(failure.code, FailureCode::Draining | FailureCode::Preempted) {
+            self.awaits_owner = true;
+            self.avoidance.on_refused(part, on, failure.code, now);
+        }
         if penalty == Penalty::Transient {
-            self.scheduler.on_refused(on, now);
+            // A host that has stopped one part still takes the others.
+            if failure.code != FailureCode::Preempted || !self.is_private {
+                self.scheduler.on_refused(on, now);
+            }
         } else {
             self.progressed = now;
         }
-        if self.has_probation() && matches!(penalty, Penalty::Failed | Penalty::PartDeclined) {
+        // To its class, a single task is one part.
+        let is_declined = penalty == Penalty::Declined && self.probation.is_shared();
+        if is_declined || self.has_probation() && matches!(penalty, Penalty::Failed | Penalty::PartDeclined) {
             self.probation.on_failure(part, on, total_ms);
         }
-        self.retries.on_failure(part, on, penalty, failure).inspect_err(|_| self.on_part_ended(part))
+        self.retries.on_failure(part, on, penalty, failure).inspect_err(|_| self.on_part_ended(part))?;
+        // The task may now wait for an absent host, which must not keep the others under suspicion.
+        if is_declined && self.usable(part).next().is_none() {
+            self.probation.on_bad_input(part);
+        }
+        Ok(())
     }
 
     /// A limit that the task has set would end the part on any host, but the default limits differ between hosts.
@@ -119,6 +135,7 @@ impl Dispatcher<'_> {
 
     pub(super) fn on_part_ended(&mut self, part: u32) {
         self.doubted.remove(&part);
+        self.avoidance.on_part_ended(part);
         self.moving.remove(&part);
         self.probation.on_bad_input(part);
     }

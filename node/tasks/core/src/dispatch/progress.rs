@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_membership_core::registry::{Breadth, Shortage};
-use mesh30k_types::failure::Failure;
+use mesh30k_types::failure::{Failure, FailureCode};
 
 use super::{Dispatcher, Phase};
 use crate::record::TaskRecord;
 use crate::sybil::CANDIDATES_MAX;
 
-/// A task fails if no candidate has been available for this long. Batch work in a private mesh waits without limit.
+/// A task fails if no candidate has been available for this long, unless it is patient and the mesh is private.
 const PATIENCE_MS: u64 = 30_000;
 /// Clients are told why a task waits once it has waited for this long.
 const QUIET_MS: u64 = 1_000;
-/// Time between two surveys while there are candidates.
+/// Time between two surveys while there are candidates, or frozen hosts.
 const SURVEY_EVERY_MS: u64 = 2_000;
 /// The same while there are none. It doubles with every [`SURVEY_DOUBLING_MS`] of waiting.
 const SURVEY_AGAIN: Backoff = Backoff::from_millis(250, 8_000);
@@ -33,6 +33,8 @@ pub enum Progress {
     Silent(BTreeSet<NodeId>),
     /// No host takes a part now, for this reason.
     Waiting(Failure),
+    /// This freeze holds up all of the task's work.
+    Frozen(Failure),
     /// The task fails.
     Stuck(Failure),
 }
@@ -40,6 +42,9 @@ pub enum Progress {
 impl Dispatcher<'_> {
     /// Returns how the task is doing.
     pub fn progress(&mut self, record: &TaskRecord, now: TimeMs) -> Progress {
+        if let Some(progress) = self.progress_if_frozen(record, now) {
+            return progress;
+        }
         let (Some(coverage), Some(part)) = (&self.coverage, record.waiting().first()) else { return Progress::Working };
         if !self.paying.is_empty() || self.attempts.values().any(|attempt| now.since_ms(attempt.started) > QUIET_MS) {
             self.progressed = now;
@@ -50,13 +55,16 @@ impl Dispatcher<'_> {
             self.progressed = now;
             return Progress::Silent(self.returning.values().map(|on| on.host).collect());
         }
-        let is_patient = self.is_private && self.submission.is_batch();
+        let is_patient = self.is_private && (self.submission.spec.is_patient() || self.awaits_owner);
         let awaits_host = is_patient && coverage.has_absent_host;
         let is_hopeless = if has_candidates { self.is_exhausted(*part) } else { coverage.is_forbidden };
         let obstacle = coverage.obstacle.as_ref().filter(|_| !has_candidates || awaits_host);
-        let reason = || match obstacle.or(self.retries.last()) {
-            Some(failure) => failure.clone(),
-            None => Failure::unavailable("no node that the task may use can run it"),
+        let reason = || match (obstacle, self.retries.last()) {
+            (Some(obstacle), Some(stop)) if has_candidates && stop.code == FailureCode::Preempted => {
+                Failure::new(obstacle.code, format!("{stop}; {obstacle}"))
+            }
+            (Some(failure), _) | (None, Some(failure)) => failure.clone(),
+            (None, None) => Failure::unavailable("no node that the task may use can run it"),
         };
         let waited_ms = now.since_ms(self.progressed);
         let gives_up = is_hopeless && !awaits_host || !is_patient && waited_ms > PATIENCE_MS;
@@ -69,7 +77,7 @@ impl Dispatcher<'_> {
         }
     }
 
-    /// Restarts the task's time limits after this node was suspended, or the task was deferred.
+    /// Restarts the task's time limits after this node was suspended, or the task was deferred or frozen.
     pub const fn on_wake(&mut self, now: TimeMs) {
         self.started = now;
         self.progressed = now;
@@ -78,7 +86,8 @@ impl Dispatcher<'_> {
     /// Returns the time until the next survey, in milliseconds.
     #[must_use]
     pub fn survey_delay_ms(&self, now: TimeMs) -> u64 {
-        if self.is_first_survey || self.scheduler.candidates().is_empty() && self.attempts.is_empty() {
+        let is_frozen = self.coverage.as_ref().is_some_and(|coverage| coverage.freeze.is_some());
+        if self.is_first_survey || !is_frozen && self.scheduler.candidates().is_empty() && self.attempts.is_empty() {
             let doublings = now.since_ms(self.progressed) / SURVEY_DOUBLING_MS;
             return SURVEY_AGAIN.delay_ms(u32::try_from(doublings).unwrap_or(u32::MAX));
         }

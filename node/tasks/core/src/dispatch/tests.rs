@@ -269,6 +269,54 @@ fn only_a_private_mesh_waits_for_an_absent_host_without_limit() {
     assert!(is_stuck(true, false, 0));
 }
 
+#[test]
+fn single_task_outlasts_a_reboot_unless_its_caller_cannot() {
+    for (fail_if_frozen, at_most_once) in [(false, false), (true, false), (false, true)] {
+        let mut task = submission();
+        task.spec.parts.truncate(1);
+        task.spec.options.fail_if_frozen = fail_if_frozen;
+        task.spec.options.at_most_once = at_most_once;
+        let mut pool = Pool::new(&task, &[]);
+        let progress = pool.dispatcher.progress(&pool.record, TimeMs(HOUR_MS));
+        assert_eq!(matches!(progress, Progress::Stuck(_)), fail_if_frozen || at_most_once, "{progress:?}");
+    }
+}
+
+#[test]
+fn task_waits_for_a_thaw_unless_its_caller_cannot() {
+    let freeze = Failure::frozen("drill");
+    let mut task = task(1);
+    let record = TaskRecord::new(&task);
+    let frozen = Coverage { freeze: Some(freeze.clone()), is_forbidden: true, ..Coverage::default() };
+    let mut dispatcher = Dispatcher::new(&task, &record, false, TimeMs(0));
+    dispatcher.on_survey(Vec::new(), frozen.clone());
+    assert_eq!(dispatcher.progress(&record, TimeMs(HOUR_MS)), Progress::Frozen(freeze.clone()));
+    dispatcher.on_survey(Vec::new(), Coverage::default());
+    assert_eq!(dispatcher.progress(&record, TimeMs(HOUR_MS)), Progress::Working);
+
+    task.spec.options.fail_if_frozen = true;
+    let mut dispatcher = Dispatcher::new(&task, &record, false, TimeMs(0));
+    dispatcher.on_survey(Vec::new(), frozen);
+    assert_eq!(dispatcher.progress(&record, TimeMs(0)), Progress::Stuck(freeze));
+}
+
+#[test]
+fn only_a_part_that_has_not_started_leaves_a_frozen_host() {
+    let task = task(1);
+    let mut pool = Pool::new(&task, &[1]);
+    let on = pool.hosts[0].id;
+    pool.dispatch();
+    pool.dispatcher.on_survey(vec![host(1, 1)], Coverage::default());
+    pool.dispatcher.on_freeze(0, on, Some(&Failure::frozen("drill")), TimeMs(10));
+    pool.now_ms = HOUR_MS;
+    for phase in [Phase::Running, Phase::Silent, Phase::Queued] {
+        pool.dispatcher.on_phase(0, on, phase, TimeMs(10));
+        assert_eq!(pool.action(), (phase == Phase::Queued).then_some((0, Action::Withdraw(on))));
+    }
+    pool.dispatcher.on_freeze(0, on, None, TimeMs(HOUR_MS));
+    assert_eq!(pool.remove(0, 0), 10, "frozen time makes no host look slow");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
 
@@ -282,5 +330,27 @@ proptest! {
         let pool = Pool::new(&task, &slots).run(|host, _| if host == 0 { (failure_ms, 127) } else { (success_ms, 0) });
         prop_assert_eq!(pool.record.parts_failed(), 0);
         prop_assert!(pool.runs[0] <= 5);
+    }
+}
+
+#[test]
+fn stopped_part_moves_or_waits_and_never_fails() {
+    let task = task(1);
+    let mut pool = Pool::new(&task, &[1, 1]);
+    let stopped = Failure::preempted("stopped");
+    for _ in 0..10 {
+        let mut tried = BTreeSet::new();
+        let now = TimeMs(pool.now_ms);
+        while let Some((part, Action::Start(placement))) = pool.action() {
+            let on = placement.candidate.id;
+            assert!(tried.insert(on));
+            pool.dispatcher.on_attempt_ended(part, on, now);
+            let penalty = pool.dispatcher.penalty(on, stopped.code, now);
+            pool.dispatcher.on_failure((part, on), (penalty, stopped.clone()), 0, now).unwrap();
+        }
+        assert_eq!(tried.len(), 2);
+        assert!(pool.dispatcher.is_placed(&pool.record), "later tasks wait behind the stopped one");
+        pool.now_ms += HOUR_MS;
+        assert_eq!(pool.dispatcher.progress(&pool.record, TimeMs(pool.now_ms)), Progress::Waiting(stopped.clone()));
     }
 }

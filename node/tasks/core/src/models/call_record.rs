@@ -27,7 +27,7 @@ pub struct CallRecord {
     pub version: u64,
     model: String,
     state: TaskState,
-    created: TimeMs,
+    pub created: TimeMs,
     ended: Option<TimeMs>,
     failure_code: Option<FailureCode>,
     /// The text of the failure. It is not stored, because an agent's error message may quote the prompt.

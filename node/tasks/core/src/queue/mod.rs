@@ -1,33 +1,45 @@
 //! A host's job queue: packs jobs into its cores, memory and GPUs, and shares them fairly.
 //!
+//! Run times are unknown, and range from milliseconds to days. So the policy measures time in *rounds*: a round is the
+//! length of the longest job that has recently ended here. A job's *width* is its dominant share of the machine.
+//!
 //! # Order
-//! 1. Suspended jobs come first, because they already hold memory.
+//! 1. Jobs that have had their turn come first: suspended jobs, and jobs that take over a granted reservation.
 //! 2. Jobs with the same priority form a class. A class ranks by the priority of its oldest job, which grows while that
 //!    job waits (ageing). Payment does not affect priority.
-//! 3. Within a class, the [`Tenant`] with the least recent usage comes first (dominant resource fairness).
-//! 4. One tenant's jobs come in the order of their arrival.
+//! 3. Within a class, *overdue* jobs come first. No job of their person and size has started for several rounds.
+//! 4. Then the [`Person`] with the least recent usage comes first (dominant resource fairness). Wide jobs get a bonus,
+//!    because a large gap is quickly filled with narrow jobs, but takes a round to open again. The first job of a
+//!    *newcomer*, who has no other job here and no recent usage, gets the full bonus whatever its width.
+//! 5. One person's jobs of equal size come in the order of their arrival.
 //!
 //! # Backfill
-//! Run times are unknown, so the queue cannot predict when a large job will fit. Smaller jobs overtake it for as long
-//! as the jobs that first blocked it still do. From then on, its resources are reserved. So a job at the head of the
-//! queue waits for at most two generations of jobs.
+//! Narrow jobs overtake a job that does not fit. Holding resources for it instead idles them, so the queue does that
+//! only if the job is ahead by rules 1 to 3, or its person is well behind the overtaker. It also first waits for the
+//! jobs that originally blocked it, which may run for weeks. So the first overdue job waits for at most two
+//! generations of jobs.
 //!
 //! # Invariants
 //! - The jobs together never hold more than the machine has.
 //! - A foreign job starts or resumes only within the current offer. One that exceeds the whole offer reserves nothing.
 
+mod admission;
 mod fair_share;
+mod holdings;
+mod reservation;
 #[cfg(test)]
 mod tests;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use mesh30k_ledger::features::priority::{SchedulingPriority, priority_milli};
 use mesh30k_types::native::Capacity;
 
 use self::fair_share::FairShare;
-pub use self::fair_share::Tenant;
+pub use self::holdings::{HOLDINGS_MAX, Holding};
+pub use self::reservation::Turn;
+use crate::person::Person;
 
 /// Identifies a job in a [`Queue`]. Tickets increase in the order of arrival.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,20 +48,20 @@ pub struct Ticket(u64);
 /// What a job needs, and for whom it runs.
 #[derive(Clone, Copy, Debug)]
 pub struct Claim {
-    pub tenant: Tenant,
+    pub person: Person,
     pub priority: SchedulingPriority,
     pub needs: Capacity,
     /// True if another node has sent the job, so that the owner's limits apply.
     pub is_foreign: bool,
 }
 
-/// The jobs in a [`Queue`], without the parked ones.
+/// The jobs in a [`Queue`], without the parked ones. A reservation is not a job: it waits on many hosts at once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Demand {
     pub running: u32,
     /// Number of jobs that wait to start or to resume.
     pub waiting: u32,
-    /// What the running and the waiting jobs need together.
+    /// What the running and the waiting jobs need together, with the reservations that were granted.
     pub needs: Capacity,
 }
 
@@ -61,13 +73,37 @@ enum Stage {
     Parked,
     /// Holds memory and GPUs, and waits for cores.
     Suspended,
+    /// A reservation that has given its resources back, because its job is not ready.
+    Deferred,
+}
+
+/// Why an entry goes ahead of the fair order. The first variant goes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Precedence {
+    /// The job's reservation has just left, so its resources are free.
+    Granted,
+    Suspended,
+    /// The job's reservation had its turn before the job was ready.
+    Deferred,
+    Ordinary,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Entry {
     claim: Claim,
     stage: Stage,
+    is_reservation: bool,
+    /// True for the first job of a newcomer to a host that is at work, until it starts.
+    is_newcomer: bool,
+    precedence: Precedence,
     arrived_ms: u64,
+    started_ms: u64,
+    /// When the wait for becoming overdue began: at the arrival, or at the latest start of a job like this one.
+    served_ms: u64,
+    /// The latest start of such a job on another host.
+    served_elsewhere_ms: u64,
+    /// Since when resources have been kept idle for this entry.
+    holding_since_ms: Option<u64>,
     /// The value of [`Queue::starts`] before the job last started.
     start: u64,
     /// The value of [`Queue::starts`] when the job first had its turn and did not fit.
@@ -113,9 +149,34 @@ impl Demand {
 }
 
 impl Entry {
+    const fn new(claim: Claim, now_ms: u64) -> Self {
+        Self {
+            claim,
+            stage: Stage::Waiting,
+            is_reservation: false,
+            is_newcomer: false,
+            precedence: Precedence::Ordinary,
+            arrived_ms: now_ms,
+            started_ms: now_ms,
+            served_ms: now_ms,
+            served_elsewhere_ms: 0,
+            holding_since_ms: None,
+            start: 0,
+            blocked_at: None,
+        }
+    }
+
+    const fn wants_to_run(&self) -> bool {
+        matches!(self.stage, Stage::Waiting | Stage::Suspended)
+    }
+
+    fn is_like(&self, other: &Self) -> bool {
+        self.claim.person == other.claim.person && self.claim.needs == other.claim.needs
+    }
+
     fn held(&self) -> Capacity {
         match self.stage {
-            Stage::Waiting => Capacity::default(),
+            Stage::Waiting | Stage::Deferred => Capacity::default(),
             Stage::Running => self.claim.needs,
             Stage::Parked | Stage::Suspended => Capacity { cpus: 0, ..self.claim.needs },
         }
@@ -139,6 +200,12 @@ impl Room {
     fn fits(self, entry: &Entry) -> bool {
         let missing = entry.missing();
         self.machine.contains(missing) && (!entry.claim.is_foreign || self.offered.contains(missing))
+    }
+
+    fn shortfall(self, entry: &Entry) -> Capacity {
+        let on_machine = entry.missing().saturating_sub(self.machine);
+        let is_short_of_offer = entry.claim.is_foreign && on_machine == Capacity::default();
+        if is_short_of_offer { entry.missing().saturating_sub(self.offered) } else { on_machine }
     }
 
     const fn without(self, amount: Capacity, is_foreign: bool) -> Self {
@@ -176,9 +243,13 @@ impl Queue {
     #[must_use]
     pub fn demand(&self) -> Demand {
         let mut demand = Demand::default();
-        for entry in self.entries.values().filter(|entry| entry.stage != Stage::Parked) {
-            let count = if entry.stage == Stage::Running { &mut demand.running } else { &mut demand.waiting };
-            *count = count.saturating_add(1);
+        for entry in self.entries.values() {
+            match (entry.stage, entry.is_reservation) {
+                (Stage::Parked, _) | (Stage::Waiting, true) => continue,
+                (_, true) => {}
+                (Stage::Running, false) => demand.running = demand.running.saturating_add(1),
+                (_, false) => demand.waiting = demand.waiting.saturating_add(1),
+            }
             demand.needs = demand.needs.saturating_add(entry.claim.needs);
         }
         demand
@@ -186,15 +257,41 @@ impl Queue {
 
     /// Adds a waiting job.
     pub fn enter(&mut self, claim: Claim, now_ms: u64) -> Ticket {
+        self.insert(Entry::new(claim, now_ms))
+    }
+
+    fn insert(&mut self, entry: Entry) -> Ticket {
+        self.advance(entry.arrived_ms);
         let ticket = Ticket(self.next_ticket);
         self.next_ticket = self.next_ticket.wrapping_add(1);
-        let entry = Entry { claim, stage: Stage::Waiting, arrived_ms: now_ms, start: 0, blocked_at: None };
-        self.entries.insert(ticket, entry);
+        // A job must not become overdue before an older one of its kind.
+        let alike = self.entries.values().filter(|other| other.wants_to_run() && other.is_like(&entry));
+        let served_ms = alike.map(|other| other.served_ms).fold(entry.served_ms, u64::max);
+        let is_newcomer = self.is_newcomer(entry.claim.person);
+        self.entries.insert(ticket, Entry { served_ms, is_newcomer, ..entry });
         ticket
+    }
+
+    fn is_newcomer(&self, person: Person) -> bool {
+        self.shares.rank(person) <= 0.0
+            && self.entries.values().all(|entry| entry.claim.person != person)
+            && self.entries.values().any(|entry| entry.stage == Stage::Running && !entry.is_reservation)
     }
 
     /// Removes a job at any stage, and takes back what it holds.
     pub fn leave(&mut self, ticket: Ticket, now_ms: u64) {
+        let Some(entry) = self.entries.get(&ticket).copied() else { return };
+        if entry.stage == Stage::Running && !entry.is_reservation {
+            self.shares.on_job_ended(now_ms.saturating_sub(entry.started_ms));
+        }
+        self.remove(ticket, now_ms);
+        // A person who lets the host empty itself for a grant, and then does not use it, pays for that time.
+        if let Some(since_ms) = entry.holding_since_ms.filter(|_| entry.is_reservation && !entry.wants_to_run()) {
+            self.shares.charge(entry.claim.person, entry.claim.needs, now_ms.saturating_sub(since_ms));
+        }
+    }
+
+    fn remove(&mut self, ticket: Ticket, now_ms: u64) {
         self.set_stage(ticket, Stage::Waiting, now_ms);
         self.entries.remove(&ticket);
     }
@@ -221,67 +318,30 @@ impl Queue {
         self.set_stage(ticket, Stage::Suspended, now_ms);
     }
 
-    /// Starts or resumes the next job that may run, and returns its ticket.
-    pub fn admit(&mut self, now_ms: u64) -> Option<Ticket> {
-        let mut free = self.room_beside(|_| true);
-        if free.machine.cpus == 0 {
-            return None;
-        }
-        self.shares.advance(now_ms);
-        let mut blocked_tenants = BTreeSet::new();
-        for (ticket, entry) in self.in_order(now_ms) {
-            if free.fits(&entry) {
-                self.set_stage(ticket, Stage::Running, now_ms);
-                self.entries.get_mut(&ticket)?.start = self.starts;
-                self.starts = self.starts.saturating_add(1);
-                return Some(ticket);
-            }
-            // One reservation per tenant is enough. A backlog that waits for a GPU must not reserve every core.
-            if blocked_tenants.insert(entry.claim.tenant) {
-                let blocked_at = *self.entries.get_mut(&ticket)?.blocked_at.get_or_insert(self.starts);
-                // A job without cores may keep its memory for any time, so reserving that memory would stall the queue.
-                let is_blocker = |other: &Entry| other.start < blocked_at || other.stage != Stage::Running;
-                if self.room_beside(is_blocker).fits(&entry) {
-                    free = free.without(entry.missing(), entry.claim.is_foreign);
-                }
-            }
-        }
-        None
-    }
-
-    /// Removes a job if too many wait: the one with the lowest priority, of the tenant that has the most.
+    /// Removes a job if too many wait: the one with the lowest priority, of the person that has the most.
     pub fn evict(&mut self, now_ms: u64) -> Option<Ticket> {
-        let waiting = || self.entries.iter().filter(|(_, entry)| entry.stage == Stage::Waiting);
+        let is_evictable =
+            |it: &Entry| it.stage == Stage::Waiting && it.precedence == Precedence::Ordinary && !it.is_reservation;
+        let waiting = || self.entries.iter().filter(|(_, entry)| is_evictable(entry));
         if waiting().count() <= self.waiting_max {
             return None;
         }
-        let mut counts = BTreeMap::<Tenant, u32>::new();
+        let mut counts = BTreeMap::<Person, u32>::new();
         for (_, entry) in waiting() {
-            let count = counts.entry(entry.claim.tenant).or_default();
+            let count = counts.entry(entry.claim.person).or_default();
             *count = count.saturating_add(1);
         }
         let (&ticket, _) = waiting().max_by_key(|(ticket, entry)| {
-            (counts.get(&entry.claim.tenant), Reverse(entry.aged_priority(now_ms)), **ticket)
+            (counts.get(&entry.claim.person), Reverse(entry.aged_priority(now_ms)), **ticket)
         })?;
         self.entries.remove(&ticket);
         Some(ticket)
     }
 
-    /// Returns the jobs that want to run and would fit on the idle host, best first.
-    fn in_order(&self, now_ms: u64) -> Vec<(Ticket, Entry)> {
-        let mut jobs = Vec::new();
-        let mut class_ranks = BTreeMap::new();
-        for (ticket, entry) in &self.entries {
-            if matches!(entry.stage, Stage::Waiting | Stage::Suspended) && self.total.fits(entry) {
-                class_ranks.entry(entry.class()).or_insert_with(|| entry.aged_priority(now_ms));
-                jobs.push((*ticket, *entry));
-            }
-        }
-        jobs.sort_by_cached_key(|(ticket, entry)| {
-            let class_rank = Reverse(class_ranks.get(&entry.class()));
-            (entry.stage != Stage::Suspended, class_rank, self.shares.rank(entry.claim.tenant), *ticket)
-        });
-        jobs
+    /// Brings the fair shares up to date. Call it before the entries change.
+    fn advance(&mut self, now_ms: u64) {
+        let waiting = self.entries.values().filter(|entry| entry.wants_to_run() && self.total.fits(entry));
+        self.shares.advance(now_ms, waiting.map(|entry| entry.claim.person));
     }
 
     /// Returns what would be free if only the selected jobs held resources.
@@ -291,11 +351,13 @@ impl Queue {
     }
 
     fn set_stage(&mut self, ticket: Ticket, stage: Stage, now_ms: u64) {
+        self.advance(now_ms);
         let Some(entry) = self.entries.get_mut(&ticket) else { return };
         let released = entry.held();
         entry.stage = stage;
+        entry.precedence = if stage == Stage::Suspended { Precedence::Suspended } else { Precedence::Ordinary };
         entry.blocked_at = None;
-        self.shares.advance(now_ms);
-        self.shares.exchange(entry.claim.tenant, released, entry.held());
+        entry.is_newcomer = false;
+        self.shares.exchange(entry.claim.person, released, entry.held());
     }
 }

@@ -4,6 +4,7 @@ use mesh30k_ledger::features::carbon::Footprint;
 use mesh30k_ledger::features::escrow::{Mandate, TaskReceipt};
 use mesh30k_ledger::features::pricing::Price;
 use mesh30k_ledger::types::{AccountId, Capabilities, EscrowId, Hash, NodeId, TimeMs, TxId, Uftns};
+use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
@@ -12,8 +13,9 @@ use serde::{Deserialize, Serialize};
 use crate::attached::Usage;
 use crate::funds::EscrowSize;
 use crate::order::{Slot, native_module};
+use crate::person::Person;
 use crate::record::FreeOrder;
-use crate::schedule::CandidateId;
+use crate::schedule::{Candidate, CandidateId};
 use crate::spec::{AgentQuery, Program, TaskSpec, Verify};
 use crate::status::{PartResult, Stage, TaskState};
 
@@ -22,6 +24,8 @@ use crate::status::{PartResult, Stage, TaskState};
 pub struct Submission {
     pub spec: TaskSpec,
     pub at: TimeMs,
+    /// The order of submission on this node. It does not depend on the clock.
+    pub sequence: u64,
     /// The node that owns the task.
     pub requester: NodeId,
     pub payer: AccountId,
@@ -34,16 +38,24 @@ pub struct Submission {
     pub max_cost: Uftns,
     /// The spending token that submitted the task, and the amount that it was charged in advance.
     pub token: Option<(Hash, Uftns)>,
+    /// The name of that token, which outlives its revocation. An attached agent's calls have none.
+    pub token_name: Option<AgentName>,
 }
 
 impl Submission {
+    /// Returns the person whose task this is.
+    #[must_use]
+    pub const fn person(&self) -> Person {
+        Person { node: self.requester, token: self.token_name }
+    }
+
     /// Returns how the task is verified. The node fills this in when it accepts the task.
     #[must_use]
     pub fn verify(&self) -> Verify {
         self.spec.options.verify.unwrap_or_default()
     }
 
-    /// Returns the job of a part. Returns `None` if the part does not exist or the program is not WASI.
+    /// Returns the job of a part, without secrets, or `None` if the part does not exist or the program is not WASI.
     #[must_use]
     pub fn job(&self, part: u32) -> Option<Job> {
         let Program::Wasm(program) = &self.spec.program else { return None };
@@ -51,14 +63,25 @@ impl Submission {
     }
 
     /// Returns the key of a part in the result cache, or `None` if its results are not cached.
+    ///
+    /// Each token has its own keys, because a hit would reveal that another person has run the same job.
     #[must_use]
     pub fn cache_key(&self, part: u32) -> Option<Hash> {
         let part = self.spec.parts.get(part as usize)?;
-        match &self.spec.program {
+        let job = match &self.spec.program {
+            _ if self.has_secrets() => None,
             Program::Wasm(program) => Some(program.job(part).hash()),
             Program::Native(program) => program.is_idempotent.then(|| program.job(part).hash()),
             Program::Agent(_) => None,
-        }
+        }?;
+        let Some((token, _)) = self.token else { return Some(job) };
+        Some(Hash::derive("mesh30k token result v1", &[token.as_bytes(), job.as_bytes()]))
+    }
+
+    /// Returns whether the task has secrets. A stored submission holds only their names.
+    #[must_use]
+    pub fn has_secrets(&self) -> bool {
+        !self.spec.options.secrets.is_empty()
     }
 
     /// Returns whether the task runs a native program.
@@ -67,10 +90,10 @@ impl Submission {
         matches!(self.spec.program, Program::Native(_))
     }
 
-    /// Returns whether the task is batch work, and not a call whose caller expects an answer soon.
+    /// Returns whether a run on this candidate needs no escrow.
     #[must_use]
-    pub const fn is_batch(&self) -> bool {
-        self.spec.options.callers.is_empty() && (self.is_native() || self.spec.parts.len() > 1)
+    pub fn is_free_on(&self, candidate: &Candidate, is_private: bool) -> bool {
+        candidate.is_local || self.is_native() || is_private && candidate.rate.is_zero()
     }
 
     /// Returns the module hash and the capability that the task's escrows carry.
@@ -120,6 +143,12 @@ pub enum Event {
     Started {
         detail: String,
     },
+    /// A freeze holds up all of the task's work. Its timeout stops running.
+    Frozen {
+        detail: String,
+    },
+    /// The task is no longer held up by a freeze.
+    Thawed,
     Placed {
         part: u32,
         on: CandidateId,

@@ -16,9 +16,10 @@
 //! releases a slot only once, so no execution is paid twice, however often the node repeats the payment.
 
 mod event;
+mod freeze;
 mod parts;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use mesh30k_ledger::features::escrow::{Mandate, TaskReceipt};
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs, TxId, Uftns};
@@ -59,6 +60,8 @@ pub struct TaskRecord {
     /// The latest order of each part, if it was free.
     free_orders: BTreeMap<u32, FreeOrder>,
     histories: Vec<PartHistory>,
+    /// The latest runs that were given up, with their hosts, oldest first.
+    given_up: VecDeque<(NodeId, RunId)>,
     /// The parts with a non-zero exit code or a failure.
     failed: BTreeSet<u32>,
     end_order: Vec<u32>,
@@ -66,6 +69,7 @@ pub struct TaskRecord {
     versions: BTreeMap<Hash, BTreeSet<String>>,
     state: TaskState,
     started: TimeMs,
+    frozen_since: Option<TimeMs>,
     ended: Option<TimeMs>,
     is_deferred: bool,
     is_cancelling: bool,
@@ -96,11 +100,13 @@ impl TaskRecord {
             parts_done: 0,
             free_orders: BTreeMap::new(),
             histories: vec![PartHistory::default(); spec.parts.len()],
+            given_up: VecDeque::new(),
             failed: BTreeSet::new(),
             end_order: Vec::new(),
             versions: BTreeMap::new(),
             state: TaskState::Running,
             started: at,
+            frozen_since: None,
             ended: None,
             is_deferred: spec.options.within_ms.is_some(),
             is_cancelling: false,
@@ -120,6 +126,8 @@ impl TaskRecord {
         match event {
             Event::Note { part, stage, detail } => self.note(at, part, stage, detail),
             Event::Started { detail } => self.on_started(at, detail),
+            Event::Frozen { detail } => self.on_frozen(at, detail),
+            Event::Thawed => self.on_thawed(at),
             Event::Placed { part, on, work, attempt, free, detail } => {
                 self.on_placed(at, on, RunId { task: self.id, part, work, attempt }, free, detail);
             }
@@ -188,6 +196,9 @@ impl TaskRecord {
         TaskStatus {
             id: self.id,
             label: submission.spec.label.clone(),
+            name: submission.spec.options.name.clone(),
+            token: submission.token_name,
+            resources: submission.spec.program.resources(),
             model_call: None,
             state: self.state,
             created: submission.at,
@@ -206,6 +217,7 @@ impl TaskRecord {
             payer: submission.payer,
             bill: self.bill(),
             liars: self.liars.keys().copied().collect(),
+            secret_names: submission.spec.options.secrets.names(),
             output_dir: submission.spec.options.output_dir.clone(),
             is_settled: self.is_settled,
             version,
@@ -238,7 +250,7 @@ impl TaskRecord {
         self.state
     }
 
-    /// Returns when the task was submitted, stopped waiting for cleaner power, or was last retried.
+    /// Returns when the task was submitted, stopped waiting for cleaner power, or was last retried, plus frozen time.
     #[must_use]
     pub const fn started(&self) -> TimeMs {
         self.started
@@ -403,7 +415,7 @@ impl TaskRecord {
 
     fn on_ended(&mut self, at: TimeMs, state: TaskState, failure: Option<Failure>) {
         let stage = match state {
-            TaskState::Running => return,
+            TaskState::Queued | TaskState::Running => return,
             TaskState::Done => Stage::Done,
             TaskState::Failed | TaskState::Damaged => Stage::Failed,
             TaskState::Cancelled => Stage::Cancelled,
@@ -412,6 +424,7 @@ impl TaskRecord {
         self.timeline.push(TimelineEntry { at, part: None, stage, detail });
         self.state = state;
         self.ended = Some(at);
+        self.frozen_since = None;
         self.reason = None;
         self.failure = failure;
     }

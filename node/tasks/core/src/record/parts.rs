@@ -7,10 +7,16 @@ use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use serde::{Deserialize, Serialize};
 
-use super::{Accepted, Settlement, TaskRecord};
+use super::{Accepted, Event, Settlement, TaskRecord};
 use crate::order::RunId;
 use crate::schedule::CandidateId;
 use crate::status::{PartResult, Stage, TaskState};
+
+/// Maximum number of placements of one part that the journal stores.
+pub(super) const STORED_PLACEMENTS_MAX: u16 = 1_000;
+
+/// A task remembers this many runs that were given up, so that their logs can be found.
+const GIVEN_UP_MAX: usize = 1_024;
 
 /// The state of one part.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,6 +57,8 @@ pub(super) struct PartHistory {
     attempt: u32,
     /// The latest placement, and the hash of its work.
     latest: Option<(CandidateId, Hash)>,
+    /// Number of placements since the task was submitted or retried.
+    placements: u16,
     is_in_end_order: bool,
     is_read: bool,
 }
@@ -144,6 +152,31 @@ impl TaskRecord {
         self.latest_run(part).filter(|_| is_placed)
     }
 
+    /// Returns the runs that ended without a result, with their hosts, oldest first. Some may never have started.
+    pub fn stopped_runs(&self) -> impl DoubleEndedIterator<Item = (NodeId, RunId)> {
+        let interrupted = self.waiting.iter().filter(|_| self.ended.is_some());
+        let interrupted = interrupted.filter_map(|part| self.current_run(*part)).map(|(on, run)| (on.host, run));
+        self.given_up.iter().copied().chain(interrupted)
+    }
+
+    /// Returns the number of parts that wait to be sent to a host.
+    #[must_use]
+    pub fn unplaced_parts(&self) -> u32 {
+        if self.ended.is_some() {
+            return 0;
+        }
+        let unplaced = self.waiting.iter().filter(|part| self.current_run(**part).is_none());
+        u32::try_from(unplaced.count()).unwrap_or(u32::MAX)
+    }
+
+    fn give_up_run(&mut self, part: u32) {
+        let Some((on, run)) = self.current_run(part) else { return };
+        if self.given_up.len() >= GIVEN_UP_MAX {
+            self.given_up.pop_front();
+        }
+        self.given_up.push_back((on.host, run));
+    }
+
     /// Returns the order of [`Self::current_run`] if it is free.
     #[must_use]
     pub fn free_order(&self, part: u32) -> Option<FreeOrder> {
@@ -172,6 +205,18 @@ impl TaskRecord {
         !self.is_read && self.results().any(|(part, _)| !self.is_output_read(part))
     }
 
+    /// Returns whether an event belongs in the journal. Hosts may interrupt a part without end, so only its first
+    /// placements do. If the node restarts after more than these, the part starts again.
+    #[must_use]
+    pub fn must_store(&self, event: &Event) -> bool {
+        let placements = |part: u32| self.histories.get(part as usize).map_or(0, |history| history.placements);
+        match *event {
+            Event::Placed { part, .. } => placements(part) < STORED_PLACEMENTS_MAX,
+            Event::Abandoned { part } => placements(part) <= STORED_PLACEMENTS_MAX,
+            _ => true,
+        }
+    }
+
     pub(super) fn on_placed(
         &mut self,
         at: TimeMs,
@@ -181,12 +226,16 @@ impl TaskRecord {
         detail: String,
     ) {
         let RunId { part, work, attempt, .. } = run;
+        if self.current_run(part) != Some((on, run)) {
+            self.give_up_run(part);
+        }
         if let Some(PartState::Waiting { placed }) = self.parts.get_mut(part as usize)
             && let Some(history) = self.histories.get_mut(part as usize)
         {
             *placed = Some(on);
             history.latest = Some((on, work));
             history.attempt = attempt;
+            history.placements = history.placements.saturating_add(1);
             self.free_orders.remove(&part);
             self.free_orders.extend(free.map(|order| (part, order)));
         }
@@ -201,6 +250,7 @@ impl TaskRecord {
             if self.parts.len() > 1 {
                 self.note(at, Some(part), Stage::Failed, failure.to_string());
             }
+            self.give_up_run(part);
             self.set(part, PartState::Failed(Box::new(failure)));
         }
     }
@@ -219,6 +269,7 @@ impl TaskRecord {
 
     /// Makes a part wait for a run with a new id.
     pub(super) fn run_again(&mut self, part: u32) {
+        self.give_up_run(part);
         let Some(history) = self.histories.get_mut(part as usize) else { return };
         history.attempt = history.attempt.wrapping_add(1);
         history.is_read = false;
@@ -238,6 +289,7 @@ impl TaskRecord {
         }
         for (history, state) in self.histories.iter_mut().zip(&self.parts) {
             history.is_in_end_order = state.has_ended();
+            history.placements = 0;
         }
         self.end_order.retain(|part| self.parts.get(*part as usize).is_some_and(PartState::has_ended));
     }

@@ -39,7 +39,9 @@ pub(crate) fn submission() -> Submission {
         listing: None,
         rate_max: limit,
         max_cost: limit,
+        sequence: 0,
         token: None,
+        token_name: None,
     }
 }
 
@@ -198,6 +200,25 @@ fn exited(part: u32, code: u8) -> Event {
 }
 
 #[test]
+fn runs_without_a_result_are_remembered_and_placed_parts_leave_the_backlog() {
+    let on = CandidateId { host: HOST, agent: None };
+    let placed = |attempt| Event::Placed { part: 0, on, work: Hash::ZERO, attempt, free: None, detail: String::new() };
+    let mut record = TaskRecord::new(&submission());
+    for (event, unplaced, stopped) in [
+        (placed(0), 2, vec![]),
+        (placed(0), 2, vec![]),
+        (Event::Abandoned { part: 0 }, 3, vec![0]),
+        (placed(1), 2, vec![0]),
+        (Event::Ended { state: TaskState::Cancelled, failure: None }, 0, vec![0, 1]),
+        (Event::Retried { max_cost: None, mandate: None, failed: false }, 3, vec![0, 1]),
+    ] {
+        record.apply(AT, event);
+        assert_eq!(record.unplaced_parts(), unplaced);
+        assert_eq!(record.stopped_runs().map(|(_, run)| run.attempt).collect::<Vec<_>>(), stopped);
+    }
+}
+
+#[test]
 fn run_id_changes_only_when_a_run_is_given_up() {
     let on = CandidateId { host: HOST, agent: None };
     let placed = Event::Placed { part: 0, on, work: Hash::ZERO, attempt: 0, free: None, detail: String::new() };
@@ -227,4 +248,19 @@ fn different_fingerprints_cause_a_warning() {
     let version = |member: &str, byte| Event::Fingerprint { member: member.to_owned(), fingerprint: Hash([byte; 32]) };
     let warnings = |byte| replay([version("a", 1), version("b", byte)]).status(&submission(), 0).warnings.len();
     assert_eq!([1, 2].map(warnings), [0, 1]);
+}
+
+#[test]
+fn endless_interruptions_do_not_grow_the_journal() {
+    let mut record = TaskRecord::new(&submission());
+    let on = crate::schedule::CandidateId { host: NodeId(2), agent: None };
+    let mut stored = 0;
+    for attempt in 0..3_000 {
+        let placed = Event::Placed { part: 0, on, work: Hash::ZERO, attempt, free: None, detail: String::new() };
+        for event in [placed, Event::Abandoned { part: 0 }] {
+            stored += usize::from(record.must_store(&event));
+            record.apply(TimeMs(1), event);
+        }
+    }
+    assert_eq!(stored, 2 * usize::from(parts::STORED_PLACEMENTS_MAX));
 }

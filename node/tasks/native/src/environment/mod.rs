@@ -129,7 +129,7 @@ impl Environments {
             return known.wait().await;
         }
         let lock = read_lock(lock, environment.lock).await?;
-        servers::check_channels(&lock, &self.owner.configuration())?;
+        servers::check_channels(lock.conda.iter().map(|package| &package.url), &self.owner.configuration())?;
         let this = self.clone();
         let build = move |dir| async move {
             // Until the build ends, each package exists as an archive, unpacked, and installed.
@@ -138,6 +138,16 @@ impl Environments {
             build::install(&session, &lock).await
         };
         self.cache.get_or_build(key, build)?.wait().await
+    }
+
+    /// Checks an environment file that is not the owner's, because [`Self::resolve`] uses the owner's credentials.
+    ///
+    /// # Errors
+    /// Returns `Invalid` if the file is malformed, and `Declined` if it names a server that a lock file may not name.
+    pub fn check_servers(&self, kind: EnvironmentKind, text: &str) -> Result<(), Failure> {
+        let manifest = Manifest::parse(kind, text)?;
+        let urls = manifest.channels.iter().filter(|channel| channel.contains("://"));
+        servers::check_channels(urls, &self.owner.configuration())
     }
 
     /// Resolves the `text` of an environment file for this machine's platform. `python` is a version such as `3.11`.

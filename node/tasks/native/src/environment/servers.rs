@@ -4,7 +4,6 @@ use std::{fs, io};
 
 use mesh30k_types::failure::Failure;
 
-use super::lock::Lock;
 use super::owner::Configuration;
 use crate::protocol::Server;
 
@@ -31,15 +30,19 @@ pub(super) fn configured(configuration: &Configuration, is_wanted: fn(&str) -> b
     Ok(servers)
 }
 
-/// Declines a lock that would make this host send requests to a server of the peer's choice.
-pub(super) fn check_channels(lock: &Lock, configuration: &Configuration) -> Result<(), Failure> {
+/// Declines addresses that would make this host send requests to a server of another user's choice.
+pub(super) fn check_channels<'a>(
+    mut urls: impl Iterator<Item = &'a String>,
+    configuration: &Configuration,
+) -> Result<(), Failure> {
     let mut allowed = configured(configuration, |name| name.starts_with("CONDA") || name.starts_with("MAMBA"))?;
     allowed.extend(in_text(STANDARD_CHANNELS));
-    match lock.conda.iter().find(|package| of_url(&package.url).is_none_or(|server| !allowed.contains(&server))) {
-        Some(package) => Err(Failure::declined(format!(
-            "this host does not download from the server of {:.300}; use a channel at conda.anaconda.org, or add \
-             the channel to the host's .condarc",
-            package.url
+    // A tool might read a text with two addresses as a list.
+    let is_allowed = |url: &str| url.matches("://").count() == 1 && of_url(url).is_some_and(|it| allowed.contains(&it));
+    match urls.find(|url| !is_allowed(url)) {
+        Some(url) => Err(Failure::declined(format!(
+            "this host does not download from the server of {url:.300}; use a channel at conda.anaconda.org, or add \
+             the channel to the host's .condarc"
         ))),
         None => Ok(()),
     }

@@ -98,9 +98,23 @@ fn new_run(dir: &Path, args: &[String], env: BTreeMap<String, String>) -> Result
     let meter = FuelMeter::unlimited();
     let mounts = Vec::new();
     let files = BTreeMap::new();
-    let tenant = NodeId(0).into();
+    let person = NodeId(0).into();
     let gate = StartGate::default();
-    Ok(Run { job, module, stdin, mounts, files, output, tenant, priority, is_foreign: false, timeout, meter, gate })
+    Ok(Run {
+        job,
+        module,
+        stdin,
+        mounts,
+        files,
+        output,
+        person,
+        reserved: None,
+        priority,
+        is_foreign: false,
+        timeout,
+        meter,
+        gate,
+    })
 }
 
 fn hash_file(path: &Path) -> Result<BlobRef> {

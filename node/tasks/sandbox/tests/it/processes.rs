@@ -90,6 +90,24 @@ async fn foreign_workers_yield_to_the_owner() {
 }
 
 #[tokio::test]
+async fn frozen_worker_stops_until_the_thaw() {
+    let host = observed_host();
+    let run = Run { meter: FuelMeter::unlimited(), ..host.toolbox("loop") };
+    let checks = async {
+        until(|| run.meter.used() > 0).await;
+        run.gate.set_frozen(true);
+        until(|| stat(last_worker(&host))[0] == "T").await;
+        let frozen_fuel = run.meter.used();
+        run.gate.set_frozen(false);
+        until(|| run.meter.used() > frozen_fuel).await;
+    };
+    tokio::select! {
+        result = host.sandbox.run(run.clone()) => panic!("{result:?}"),
+        () = checks => {}
+    }
+}
+
+#[tokio::test]
 async fn killed_worker_gives_no_result() {
     let host = observed_host();
     let meter = FuelMeter::unlimited();

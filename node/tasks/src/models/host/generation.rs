@@ -6,6 +6,7 @@ use std::time::Duration;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, Skill};
 use mesh30k_runtime::clock::{monotonic, monotonic_us};
 use mesh30k_runtime::telemetry::TaskOutcome;
+use mesh30k_sandbox::StartGate;
 use mesh30k_tasks_core::attached::{Offer, OfferKind, Usage};
 use mesh30k_tasks_core::checks::Output;
 use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, Head, Meter};
@@ -16,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::ModelHost;
 use super::call::Call;
 use crate::attached::{Chunk, Origin, Pending};
+use crate::executor::ListedJob;
 use crate::models::Prompt;
 use crate::models::wire::{CallId, Completed, Open, Terms};
 
@@ -37,6 +39,7 @@ pub(super) struct Generation {
     pub(super) key: (NodeId, CallId),
     pub(super) changes: watch::Receiver<()>,
     pub(super) turn: Arc<tokio::sync::Mutex<()>>,
+    pub(super) gate: StartGate,
 }
 
 /// The answer as far as the agent has sent it.
@@ -52,7 +55,7 @@ struct Draft {
 
 impl Generation {
     /// Generates the answer, and then keeps it until the call is closed or abandoned.
-    pub(super) async fn run(self, open: Open, account: AccountId, prompt: Prompt) {
+    pub(super) async fn run(self, mut listed: ListedJob, open: Open, account: AccountId, prompt: Prompt) {
         let host = &self.host;
         let Terms { agent, .. } = open.terms;
         let work = async {
@@ -60,7 +63,7 @@ impl Generation {
                 biased;
                 refusal = host.executor.kill_switch.stopped(agent) => Err(refusal),
                 refusal = host.executor.kill_switch.denied(Skill::Infer.module()) => Err(refusal),
-                end = self.generate(open, account, prompt) => end,
+                end = listed.unless_interrupted(self.generate(open, account, prompt)) => end,
             };
             self.change(|call| call.end = Some(end));
             std::future::pending().await
@@ -77,6 +80,7 @@ impl Generation {
         let terms = open.terms;
         let _running = services.running.enter(terms.agent);
         let mut pending = self.queue(open, account).await?;
+        self.gate.start()?;
         self.change(|call| call.started = Some(monotonic()));
         let started = self.host.executor.energy().start();
         let started_us = monotonic_us();

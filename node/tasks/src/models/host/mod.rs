@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use mesh30k_api::jobs::JobKind;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::features::topology::NodeRecord;
 use mesh30k_ledger::types::{AgentId, NodeId, Skill, SpanMs};
@@ -15,11 +16,13 @@ use mesh30k_p2p::{Inbound, Inbox};
 use mesh30k_runtime::access;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
+use mesh30k_sandbox::StartGate;
 use mesh30k_tasks_core::attached::{INPUT_BYTES_MAX, Usage};
 use mesh30k_tasks_core::credit::Credit;
 use mesh30k_tasks_core::models::Load;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
+use mesh30k_types::native::Capacity;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -29,7 +32,7 @@ use self::generation::Generation;
 pub(super) use self::generation::MEASURED_TOKENS_MIN;
 use super::Prompt;
 use super::wire::{Batch, CallId, MESSAGE_BYTES_MAX, Open, Read, Request, Response, Served, Terms};
-use crate::executor::Executor;
+use crate::executor::{Executor, NewJob};
 use crate::host::Host;
 use crate::requester::{Context, FreeWork};
 use crate::services::Services;
@@ -154,6 +157,16 @@ impl ModelHost {
                 SpanMs(wait_ms)
             )));
         }
+        let gate = StartGate::default();
+        let listed = self.executor.job_table.enter(NewJob {
+            person: from.id.into(),
+            kind: JobKind::Model,
+            program: open.name.to_string(),
+            run: None,
+            needs: Capacity::default(),
+            gate: gate.clone(),
+            may_be_nested: is_own,
+        })?;
         let new = || Agent { name: open.name, slots, turn: Arc::default(), tokens_per_s: None };
         let agent = state.agents.entry(open.terms.agent).or_insert_with(new);
         if (agent.name, agent.slots) != (open.name, slots) {
@@ -161,9 +174,9 @@ impl ModelHost {
         }
         let turn = Arc::clone(&agent.turn);
         let call = Call::new(from.account, &open, prompt);
-        let generation = Generation { host: Arc::clone(self), key: (from.id, id), changes: call.watch(), turn };
+        let generation = Generation { host: Arc::clone(self), key: (from.id, id), changes: call.watch(), turn, gate };
         state.calls.insert((from.id, id), call);
-        spawn("model-call", Box::pin(generation.run(open, from.account, prompt)));
+        spawn("model-call", Box::pin(generation.run(listed, open, from.account, prompt)));
         Ok(())
     }
 

@@ -70,7 +70,10 @@ pub(super) fn freeze_pauses_writes_and_tasks(scene: &Scene) {
     scene.command(run, "pause", &json!({})).unwrap();
     assert_eq!(answer("ok"), RunState::Paused);
     scene.user.ok("freeze --reason drill");
-    wait_for_newest_task(scene, TaskState::Failed);
+    let paused = wait_until("the task is paused", OUTCOME_TIMEOUT, || match scene.user.tasks().remove(0) {
+        task if task.reason.as_ref().is_some_and(|reason| reason.contains("drill")) => Ok(task.id),
+        task => Err(format!("{task:?}")),
+    });
     let frozen = scene.command(run, "resume", &json!({})).unwrap();
     assert!(frozen.reason.unwrap().contains("drill"));
     assert_eq!(frozen.failure.unwrap().code, FailureCode::Frozen);
@@ -80,6 +83,7 @@ pub(super) fn freeze_pauses_writes_and_tasks(scene: &Scene) {
     wait_for_newest_task(scene, TaskState::Running);
     wait_until("the file is written", OUTCOME_TIMEOUT, || scene.detail(run).written.pop().ok_or_else(String::new));
     assert_eq!(scene.read("out/frozen.json"), "[1,true]");
+    assert_eq!(scene.user.tasks()[0].id, paused, "the same task continues");
     assert!(!audit_log(scene, run).contains("failed"));
     scene.command(run, "cancel", &json!({})).unwrap();
     wait_for_newest_task(scene, TaskState::Cancelled);

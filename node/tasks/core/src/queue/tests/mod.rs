@@ -1,5 +1,8 @@
 //! Tests of the queue in virtual time.
 
+mod everyday;
+
+use std::collections::BTreeSet;
 use std::iter::from_fn;
 
 use mesh30k_ledger::types::{NodeId, Purpose};
@@ -9,19 +12,18 @@ use proptest::prelude::*;
 use super::*;
 
 const MACHINE: Capacity = Capacity { cpus: 8, memory_bytes: 16, gpus: 1 };
+const PRIORITY: SchedulingPriority = SchedulingPriority {
+    purpose: Purpose::GeneralResearch,
+    access: false,
+    vulnerable: false,
+    emergency: false,
+    renewable_ppm: 0,
+    waited_ms: 0,
+};
 
-fn claim(tenant: u32, cpus: u32) -> Claim {
-    let purpose = Purpose::GeneralResearch;
-    let priority = SchedulingPriority {
-        purpose,
-        access: false,
-        vulnerable: false,
-        emergency: false,
-        renewable_ppm: 0,
-        waited_ms: 0,
-    };
+fn claim(person: u32, cpus: u32) -> Claim {
     let needs = Capacity { cpus, memory_bytes: 1, gpus: 0 };
-    Claim { tenant: NodeId(tenant.into()).into(), priority, needs, is_foreign: true }
+    Claim { person: NodeId(person.into()).into(), priority: PRIORITY, needs, is_foreign: true }
 }
 
 fn whole_machine(purpose: Purpose) -> Claim {
@@ -44,24 +46,9 @@ fn run_next(queue: &mut Queue, now_ms: u64) -> Option<Ticket> {
 
 /// Runs an endless backlog of each claim, whose jobs take about the given time. Returns each backlog's start times.
 fn simulate(backlogs: &[(Claim, u64)], until_ms: u64) -> Vec<Vec<u64>> {
-    let mut queue = queue(64);
-    let mut waiting: BTreeMap<_, _> = (0..backlogs.len()).map(|at| (queue.enter(backlogs[at].0, 0), at)).collect();
-    let mut starts = vec![Vec::new(); backlogs.len()];
-    let mut ends = BTreeSet::new();
-    let mut now_ms = 0;
-    while now_ms < until_ms {
-        while let Some(ticket) = queue.admit(now_ms) {
-            let at = waiting.remove(&ticket).unwrap();
-            let (claim, duration_ms) = backlogs[at];
-            starts[at].push(now_ms);
-            ends.insert((now_ms + duration_ms - ticket.0 % 7, ticket));
-            waiting.insert(queue.enter(claim, now_ms), at);
-        }
-        let (end_ms, ticket) = ends.pop_first().unwrap();
-        now_ms = end_ms;
-        queue.leave(ticket, now_ms);
-    }
-    starts
+    let mut host = everyday::Host::after(0, backlogs);
+    host.run_for(until_ms);
+    host.starts_ms
 }
 
 #[test]
@@ -79,13 +66,13 @@ fn lowest_priority_runs_within_an_hour() {
 }
 
 #[test]
-fn full_queue_evicts_the_lowest_priority_of_the_largest_tenant() {
+fn full_queue_evicts_the_lowest_priority_of_the_largest_person() {
     let mut queue = queue(2);
     let [oldest, later, newest] = [(); 3].map(|()| queue.enter(whole_machine(Purpose::Luxury), 0));
     assert_eq!([queue.evict(0), queue.evict(0)], [Some(newest), None]);
     queue.enter(whole_machine(Purpose::Education), 0);
     assert_eq!(queue.evict(0), Some(later));
-    queue.enter(Claim { tenant: NodeId(2).into(), ..whole_machine(Purpose::ProofOfWork) }, 0);
+    queue.enter(Claim { person: NodeId(2).into(), ..whole_machine(Purpose::ProofOfWork) }, 0);
     assert_eq!(queue.evict(0), Some(oldest));
 }
 
@@ -105,15 +92,80 @@ fn parked_job_keeps_its_memory_and_resumes_first() {
 }
 
 #[test]
-fn small_jobs_fill_gaps_until_the_first_blocker_ends() {
+fn small_jobs_overtake_an_overdue_job_until_its_first_blocker_ends() {
+    const MONTH_MS: u64 = 30 * 24 * 3_600_000;
     let mut queue = queue(8);
-    let [blocker, large, small] = [1, 8, 1].map(|cpus| queue.enter(claim(1, cpus), 0));
-    assert_eq!(admitted(&mut queue, 0), [blocker, small]);
-    queue.leave(blocker, 1);
-    queue.enter(claim(1, 1), 1);
-    assert_eq!(queue.admit(1), None);
-    queue.leave(small, 2);
-    assert_eq!(admitted(&mut queue, 2), [large]);
+    let blocker = queue.enter(claim(1, 1), 0);
+    assert_eq!(admitted(&mut queue, 0), [blocker]);
+    let large = queue.enter(claim(1, 8), 0);
+    assert_eq!(queue.admit(0), None);
+    let small = queue.enter(claim(1, 1), MONTH_MS);
+    assert_eq!(admitted(&mut queue, MONTH_MS), [small]);
+    queue.leave(blocker, MONTH_MS + 1);
+    queue.enter(claim(1, 1), MONTH_MS + 1);
+    assert_eq!(queue.admit(MONTH_MS + 1), None);
+    queue.leave(small, MONTH_MS + 2);
+    assert_eq!(admitted(&mut queue, MONTH_MS + 2), [large]);
+}
+
+#[test]
+fn waiting_reservation_is_neither_load_nor_evicted() {
+    let mut queue = queue(0);
+    queue.reserve(claim(1, 8), 0);
+    assert_eq!((queue.evict(0), queue.demand()), (None, Demand::default()));
+}
+
+#[test]
+fn grant_passes_only_to_a_job_that_it_covers() {
+    for (taker, is_covered) in [(claim(1, 6), true), (claim(1, 7), false), (claim(3, 6), false)] {
+        let mut queue = queue(8);
+        let reserved = queue.reserve(claim(1, 6), 0);
+        assert_eq!(admitted(&mut queue, 0), [reserved]);
+        queue.enter(claim(2, 8), 0);
+        let job = queue.take_over(reserved, taker, 100);
+        assert_eq!(admitted(&mut queue, 100).contains(&job), is_covered, "{taker:?}");
+    }
+}
+
+#[test]
+fn deferred_grant_lets_others_work_and_keeps_its_turn() {
+    let mut queue = queue(8);
+    let [reserved, _successor] = [(); 2].map(|()| queue.reserve(claim(1, 8), 0));
+    assert_eq!(admitted(&mut queue, 0), [reserved]);
+    queue.defer(reserved, 2_000);
+    assert_eq!(queue.admit(2_000), None);
+    let [other, _next] = [(); 2].map(|()| queue.enter(claim(2, 8), 2_000));
+    assert_eq!(admitted(&mut queue, 2_000), [other]);
+    let job = queue.take_over(reserved, claim(1, 8), 2_001);
+    queue.leave(other, 2_002);
+    assert_eq!(admitted(&mut queue, 2_002), [job]);
+}
+
+#[test]
+fn holdings_elsewhere_delay_a_job_only_until_it_is_overdue() {
+    let mut queue = queue(8);
+    let wanted = claim(1, 8);
+    let reserved = queue.reserve(wanted, 0);
+    let total = Capacity { cpus: u32::MAX, ..MACHINE };
+    let lie = Holding { person: wanted.person, each: wanted.needs, total, age_ms: 0 };
+    let granted_ms = (0..60_000).step_by(1_000).find(|&now_ms| {
+        queue.set_elsewhere(&[lie], now_ms);
+        queue.enter(claim(2, 8), now_ms);
+        run_next(&mut queue, now_ms) == Some(reserved)
+    });
+    assert_eq!(granted_ms, Some(19_000));
+}
+
+#[test]
+fn false_report_has_a_bounded_effect() {
+    let mut queue = queue(8);
+    let victim = claim(1, 8);
+    let total = Capacity { cpus: u32::MAX, memory_bytes: u64::MAX, ..MACHINE };
+    let lie = Holding { person: victim.person, each: victim.needs, total, age_ms: 0 };
+    queue.enter(claim(2, 8), 0);
+    queue.set_elsewhere(&[lie; HOLDINGS_MAX], 0);
+    queue.set_elsewhere(&[], 1_000);
+    assert!(queue.shares.rank(victim.person) <= 16.0);
 }
 
 #[test]
@@ -136,7 +188,7 @@ proptest! {
 
     #[test]
     fn backlogs_get_equal_shares(durations_ms in vec(2_000..10_000_u64, 3)) {
-        let backlogs: Vec<_> = (0..).zip(&durations_ms).map(|(tenant, ms)| (claim(tenant, 1), *ms)).collect();
+        let backlogs: Vec<_> = (0..).zip(&durations_ms).map(|(person, ms)| (claim(person, 1), *ms)).collect();
         let starts = simulate(&backlogs, 1_200_000);
         let used_ms: Vec<_> = starts.iter().zip(&durations_ms).map(|(starts, ms)| starts.len() as u64 * ms).collect();
         prop_assert!(used_ms.iter().max().unwrap() * 10 <= used_ms.iter().min().unwrap() * 11, "{used_ms:?}");
@@ -144,7 +196,7 @@ proptest! {
 
     #[test]
     fn whole_machine_job_never_starves(small in vec((0..3_u32, 1..4_u32, 2_000..10_000_u64), 1..5)) {
-        let mut backlogs: Vec<_> = small.iter().map(|&(tenant, cpus, ms)| (claim(tenant, cpus), ms)).collect();
+        let mut backlogs: Vec<_> = small.iter().map(|&(person, cpus, ms)| (claim(person, cpus), ms)).collect();
         backlogs.push((claim(0, 8), 5_000));
         let starts = simulate(&backlogs, 600_000).pop().unwrap();
         let times_ms = [vec![0], starts, vec![600_000]].concat();
@@ -168,10 +220,10 @@ proptest! {
         let mut claims = BTreeMap::new();
         let mut started = BTreeSet::new();
         let mut running = BTreeSet::new();
-        for (now_ms, (step, tenant, cpus, memory_bytes, gpus)) in (0..).zip(steps) {
+        for (now_ms, (step, person, cpus, memory_bytes, gpus)) in (0..).zip(steps) {
             match step {
                 0 => queue.offer(cpus),
-                1 => if let Some(&ticket) = claims.keys().nth(tenant as usize) {
+                1 => if let Some(&ticket) = claims.keys().nth(person as usize) {
                     queue.leave(ticket, now_ms);
                     claims.remove(&ticket);
                     started.remove(&ticket);
@@ -179,7 +231,7 @@ proptest! {
                 },
                 _ => {
                     let needs = Capacity { cpus, memory_bytes, gpus };
-                    let claim = Claim { needs, is_foreign: tenant > 0, ..claim(tenant, cpus) };
+                    let claim = Claim { needs, is_foreign: person > 0, ..claim(person, cpus) };
                     claims.insert(queue.enter(claim, now_ms), claim);
                 }
             }

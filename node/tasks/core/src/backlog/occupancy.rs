@@ -1,0 +1,184 @@
+//! Admission control: limits on the number and the memory of a node's unfinished tasks.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::types::Hash;
+
+use crate::record::Submission;
+use crate::spec::{Program, TaskOptions, TaskSpec};
+
+/// Maximum number of unfinished tasks that use the backlog.
+const QUEUED_MAX: u64 = 100_000;
+/// The same for each other kind, whose tasks all have a driver.
+const UNQUEUED_MAX: u64 = 1_024;
+/// Maximum estimated memory of the tasks of one kind.
+const MIB_MAX: u64 = 1_024;
+/// The estimated memory for the state of a task and of a part, and the overhead of one string.
+const TASK_BYTES: usize = 4_096;
+const PART_BYTES: usize = 256;
+const STRING_BYTES: usize = 40;
+/// One token may use a quarter of each limit.
+const TOKEN_DIVISOR: u64 = 4;
+
+/// How a task waits. Each kind has its own limits, so a full backlog cannot refuse the calls that running jobs make.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TaskKind {
+    /// The task waits in the backlog.
+    Queued,
+    /// A nested or at-most-once call starts at once. Its caller may hold the slot that the backlog waits for.
+    Immediate,
+    /// The task waits for cleaner power, and then starts at once in order to meet its deadline.
+    Deferred,
+}
+
+/// What one task counts towards the limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Weight {
+    pub kind: TaskKind,
+    /// The token that submitted the task.
+    pub token: Option<Hash>,
+    pub bytes: u64,
+    /// True for a WASI program.
+    pub is_sandboxed: bool,
+}
+
+/// A task would exceed a limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the queue is full: this {holder} would have {value}{unit} {kind}, but the limit is {limit}; wait for some to end, \
+     or cancel some with `mesh30k task cancel`"
+)]
+pub struct QueueFull {
+    holder: &'static str,
+    kind: TaskKind,
+    unit: &'static str,
+    value: u64,
+    limit: u64,
+}
+
+/// The unfinished tasks of each kind, for the whole node and for each token.
+#[derive(Debug, Default)]
+pub struct Occupancy(BTreeMap<(TaskKind, Option<Hash>), Total>);
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Total {
+    tasks: u64,
+    programs: usize,
+    bytes: u64,
+}
+
+impl Occupancy {
+    /// Checks that one more task fits.
+    ///
+    /// # Errors
+    /// Returns the first limit that the task would exceed.
+    pub fn check(&self, weight: Weight) -> Result<(), QueueFull> {
+        let kind = weight.kind;
+        let tasks_max = if kind == TaskKind::Queued { QUEUED_MAX } else { UNQUEUED_MAX };
+        for token in weight.holders() {
+            let total = self.0.get(&(kind, token)).copied().unwrap_or_default();
+            let tasks = total.tasks.saturating_add(1);
+            let mib = total.bytes.saturating_add(weight.bytes).div_ceil(1 << 20);
+            for (unit, value, node_limit) in [("", tasks, tasks_max), (" MiB of", mib, MIB_MAX)] {
+                let holder = if token.is_some() { "token" } else { "node" };
+                let limit = if token.is_some() { node_limit / TOKEN_DIVISOR } else { node_limit };
+                if value > limit {
+                    return Err(QueueFull { holder, kind, unit, value, limit });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the number of a token's unfinished WASI programs.
+    #[must_use]
+    pub fn programs_of(&self, token: Hash) -> usize {
+        self.0.iter().filter(|((_, holder), _)| *holder == Some(token)).map(|(_, total)| total.programs).sum()
+    }
+
+    /// Counts a task, whether or not it fits.
+    pub fn add(&mut self, weight: Weight) {
+        for token in weight.holders() {
+            let total = self.0.entry((weight.kind, token)).or_default();
+            total.tasks = total.tasks.saturating_add(1);
+            total.programs = total.programs.saturating_add(usize::from(weight.is_sandboxed));
+            total.bytes = total.bytes.saturating_add(weight.bytes);
+        }
+    }
+
+    /// Reverses [`Self::add`].
+    pub fn remove(&mut self, weight: Weight) {
+        for token in weight.holders() {
+            let total = self.0.entry((weight.kind, token)).or_default();
+            total.tasks = total.tasks.saturating_sub(1);
+            total.programs = total.programs.saturating_sub(usize::from(weight.is_sandboxed));
+            total.bytes = total.bytes.saturating_sub(weight.bytes);
+            if total.tasks == 0 {
+                self.0.remove(&(weight.kind, token));
+            }
+        }
+    }
+}
+
+impl Weight {
+    /// Estimates the memory of a task whose leases on its inputs take `lease_bytes`.
+    #[must_use]
+    pub fn of(submission: &Submission, lease_bytes: usize) -> Self {
+        let spec = &submission.spec;
+        Self {
+            kind: TaskKind::of(&spec.options),
+            token: submission.token.map(|(token, _)| token),
+            bytes: Self::memory_bytes(spec).saturating_add(lease_bytes as u64),
+            is_sandboxed: matches!(spec.program, Program::Wasm(_)),
+        }
+    }
+
+    /// Estimates the memory that a task takes until it is forgotten.
+    pub(crate) fn memory_bytes(spec: &TaskSpec) -> u64 {
+        let options = &spec.options;
+        let command = match &spec.program {
+            Program::Wasm(wasm) => Some((&wasm.args, &wasm.env)),
+            Program::Native(native) => Some((&native.args, &native.env)),
+            Program::Agent(_) => None,
+        };
+        let of_command = command.into_iter().flat_map(|(args, env)| args.iter().chain(env.keys()).chain(env.values()));
+        let of_parts = spec.parts.iter().flat_map(|part| part.args.iter().chain([&part.name]));
+        let strings = of_command.chain(of_parts).chain([&spec.label]).chain(&options.output_dir);
+        let string_bytes = strings.map(|string| string.len().saturating_add(STRING_BYTES));
+        let part_bytes = spec.parts.iter().map(|part| encode(&part.mounts).len().saturating_add(PART_BYTES));
+        let list_bytes = encode(&(spec.program.mounts(), &options.hosts, &options.callers)).len();
+        let sizes = string_bytes.chain(part_bytes).chain([list_bytes]);
+        sizes.fold(TASK_BYTES, usize::saturating_add) as u64
+    }
+
+    /// Returns the task's token, if any, and `None` for the whole node.
+    fn holders(self) -> impl Iterator<Item = Option<Hash>> {
+        self.token.map(Some).into_iter().chain([None])
+    }
+}
+
+impl TaskKind {
+    /// Returns the kind of a task with these options.
+    #[must_use]
+    pub const fn of(options: &TaskOptions) -> Self {
+        if options.within_ms.is_some() {
+            Self::Deferred
+        } else if options.at_most_once || !options.callers.is_empty() {
+            Self::Immediate
+        } else {
+            Self::Queued
+        }
+    }
+}
+
+impl fmt::Display for TaskKind {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Queued => "unfinished tasks",
+            Self::Immediate => "nested or at-most-once calls",
+            Self::Deferred => "tasks with --within",
+        })
+    }
+}

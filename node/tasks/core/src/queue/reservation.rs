@@ -1,0 +1,89 @@
+//! Reservations: entries that wait like jobs, and whose resources a job takes over later (late binding).
+
+use mesh30k_types::native::Capacity;
+
+use super::{Claim, Entry, Precedence, Queue, Room, Stage, Ticket};
+
+/// How long after a grant the queue expects the next reservation of the same backlog.
+const SUCCESSOR_MS: u64 = 1_000;
+
+/// A reservation that holds resources.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Turn {
+    /// The time from its arrival until it was granted.
+    pub waited_ms: u64,
+    /// The time since it was granted.
+    pub held_ms: u64,
+    /// True if another node's work waits.
+    pub is_contended: bool,
+}
+
+impl Entry {
+    pub(super) fn expects_successor(&self, now_ms: u64) -> bool {
+        self.is_reservation && self.stage == Stage::Running && now_ms.saturating_sub(self.started_ms) < SUCCESSOR_MS
+    }
+}
+
+impl Queue {
+    /// Adds a waiting reservation, which [`Self::admit`] grants. The caller limits their number.
+    pub fn reserve(&mut self, claim: Claim, now_ms: u64) -> Ticket {
+        self.insert(Entry { is_reservation: true, ..Entry::new(claim, now_ms) })
+    }
+
+    /// Returns the state of a reservation that holds resources.
+    #[must_use]
+    pub fn turn(&self, ticket: Ticket, now_ms: u64) -> Option<Turn> {
+        let entry = self.entries.get(&ticket).filter(|entry| entry.is_reservation && entry.stage == Stage::Running)?;
+        let is_rival = |other: &Entry| other.wants_to_run() && other.claim.person.node != entry.claim.person.node;
+        Some(Turn {
+            waited_ms: entry.started_ms.saturating_sub(entry.arrived_ms),
+            held_ms: now_ms.saturating_sub(entry.started_ms),
+            is_contended: self.entries.values().any(is_rival),
+        })
+    }
+
+    /// Takes back the resources of a granted reservation whose job is not ready. That job will go first.
+    pub fn defer(&mut self, ticket: Ticket, now_ms: u64) {
+        if self.turn(ticket, now_ms).is_some() {
+            self.set_stage(ticket, Stage::Deferred, now_ms);
+        }
+    }
+
+    /// Replaces a reservation by a waiting job. If the reservation was granted and covers the claim, the job has its
+    /// turn: it is admitted next, or goes ahead of the fair order if the reservation was deferred.
+    pub fn take_over(&mut self, reserved: Ticket, claim: Claim, now_ms: u64) -> Ticket {
+        let reservation = self.entries.get(&reserved).copied();
+        let Some(reservation) = reservation.filter(|it| it.is_reservation && it.claim.person == claim.person) else {
+            return self.enter(claim, now_ms);
+        };
+        let precedence = match reservation.stage {
+            _ if !reservation.claim.needs.contains(claim.needs) => Precedence::Ordinary,
+            Stage::Running => Precedence::Granted,
+            Stage::Deferred => Precedence::Deferred,
+            Stage::Waiting | Stage::Parked | Stage::Suspended => Precedence::Ordinary,
+        };
+        self.remove(reserved, now_ms);
+        self.insert(Entry { precedence, ..Entry::new(claim, now_ms) })
+    }
+
+    /// Keeps room for the reservation that will follow a grant (anticipatory scheduling). Otherwise a backlog would
+    /// lose the rest of a large gap to others during one round trip.
+    pub(super) fn without_successor(&self, free: Room, granted: &Entry) -> Room {
+        let successor = Entry { stage: Stage::Waiting, ..*granted };
+        let has_arrived = self.entries.values().any(|other| other.wants_to_run() && other.is_like(granted));
+        if has_arrived || !free.fits(&successor) {
+            return free;
+        }
+        free.without(granted.claim.needs, granted.claim.is_foreign)
+    }
+
+    /// Returns what deferred reservations like `entry` will need. Granting it to the same backlog again would bind all
+    /// its tasks to this host during one environment build.
+    pub(super) fn promised(&self, entry: &Entry) -> Capacity {
+        if !entry.is_reservation {
+            return Capacity::default();
+        }
+        let deferred = self.entries.values().filter(|other| other.stage == Stage::Deferred && other.is_like(entry));
+        deferred.map(|other| other.claim.needs).fold(Capacity::default(), Capacity::saturating_add)
+    }
+}

@@ -1,0 +1,325 @@
+//! The table of the jobs on this machine, through which its owner lists, stops and drains them.
+//!
+//! Every run and every model call enters the table before it may start. One lock covers the table and the drain flag,
+//! so a drain either finds a job or the job finds the drain.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use mesh30k_api::jobs::{JobKind, JobRow, JobState, StoppedJobs};
+use mesh30k_ledger::types::{SpanMs, TimeMs};
+use mesh30k_runtime::clock::monotonic;
+use mesh30k_runtime::private_file::{self, FileError};
+use mesh30k_sandbox::StartGate;
+use mesh30k_tasks_core::order::{RunId, Work};
+use mesh30k_tasks_core::person::Person;
+use mesh30k_tasks_core::preemption::{BAN_MS, Bans};
+use mesh30k_types::failure::Failure;
+use mesh30k_types::native::Capacity;
+use tokio::sync::oneshot;
+
+use super::{Executor, RunOptions};
+use crate::wire::RunKey;
+
+const DRAINING_FILE: &str = "draining.json";
+/// Maximum length of a listed command, in characters.
+const PROGRAM_CHARS_MAX: usize = 64;
+
+/// A job that wants to run on this machine.
+pub(crate) struct NewJob {
+    pub(crate) person: Person,
+    pub(crate) kind: JobKind,
+    pub(crate) program: String,
+    /// `None` for a model call.
+    pub(crate) run: Option<RunId>,
+    pub(crate) needs: Capacity,
+    pub(crate) gate: StartGate,
+    /// True if an agent's job may be waiting for this one.
+    pub(crate) may_be_nested: bool,
+}
+
+/// The jobs that run or wait on this machine, own and foreign.
+pub(crate) struct JobTable {
+    state: Mutex<State>,
+    /// Stores whether the node is draining. The lock orders the changes.
+    file: Mutex<PathBuf>,
+    unrecorded: Arc<()>,
+}
+
+#[derive(Default)]
+struct State {
+    is_draining: bool,
+    last_id: u64,
+    entries: BTreeMap<u64, Entry>,
+    bans: Bans,
+}
+
+struct Entry {
+    job: NewJob,
+    entered: TimeMs,
+    entered_while_draining: bool,
+    interrupt: Option<oneshot::Sender<Failure>>,
+}
+
+/// Keeps a job in the table until it is dropped.
+pub(crate) struct ListedJob {
+    id: u64,
+    table: Arc<JobTable>,
+    interruption: oneshot::Receiver<Failure>,
+}
+
+/// Keeps a drain from completing while the outcome of one of this node's own runs is not in its task's journal.
+pub(crate) struct UnrecordedRun {
+    _count: Arc<()>,
+}
+
+impl JobTable {
+    /// Creates an empty table, which is draining if it was before the restart.
+    pub(crate) fn open(dir: &Path) -> Result<Arc<Self>, FileError> {
+        let file = dir.join(DRAINING_FILE);
+        let state = State { is_draining: private_file::load(&file)?, ..State::default() };
+        if state.is_draining {
+            tracing::warn!("the node is draining, and takes no jobs until `mesh30k node resume`");
+        }
+        Ok(Arc::new(Self { state: Mutex::new(state), file: Mutex::new(file), unrecorded: Arc::default() }))
+    }
+
+    /// Fails if the owner does not want a run to start here.
+    pub(crate) fn check(&self, key: RunKey, is_nested: bool) -> Result<(), Failure> {
+        self.state().check(Some(key), is_nested)
+    }
+
+    /// Adds a job. Fails like [`Self::check`].
+    pub(crate) fn enter(self: &Arc<Self>, job: NewJob) -> Result<ListedJob, Failure> {
+        let mut state = self.state();
+        state.check(job.run.map(|run| (job.person.node, run)), job.may_be_nested)?;
+        state.last_id += 1;
+        let id = state.last_id;
+        let (interrupt, interruption) = oneshot::channel();
+        let entered_while_draining = state.is_draining;
+        let entry = Entry { job, entered: monotonic(), entered_while_draining, interrupt: Some(interrupt) };
+        state.entries.insert(id, entry);
+        Ok(ListedJob { id, table: Arc::clone(self), interruption })
+    }
+
+    /// Interrupts jobs, and bans their parts from this machine for a while.
+    pub(crate) fn stop(&self, ids: &[u64]) -> StoppedJobs {
+        let State { entries, bans, .. } = &mut *self.state();
+        let now = monotonic();
+        let mut answer = StoppedJobs::default();
+        for id in ids {
+            let Some(entry) = entries.get_mut(id) else {
+                answer.unknown.push(*id);
+                continue;
+            };
+            answer.stopped.push(entry.row(*id, now));
+            match entry.job.run {
+                Some(run) => {
+                    bans.insert(entry.job.person.node, run, now);
+                    entry.interrupt(banned());
+                }
+                None => entry.interrupt(Failure::preempted("the machine's owner stopped the call")),
+            }
+        }
+        answer
+    }
+
+    /// Starts a drain and hands back the jobs that have not started, or ends the drain and all bans. Blocks.
+    pub(crate) fn set_draining(&self, is_draining: bool) -> Result<(), FileError> {
+        let file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        private_file::save(&file, &is_draining)?;
+        let mut state = self.state();
+        state.is_draining = is_draining;
+        if is_draining {
+            state.hand_back();
+        } else {
+            state.bans = Bans::default();
+        }
+        Ok(())
+    }
+
+    pub(crate) fn begin_own_run(&self) -> UnrecordedRun {
+        UnrecordedRun { _count: Arc::clone(&self.unrecorded) }
+    }
+
+    pub(crate) fn has_unrecorded_runs(&self) -> bool {
+        Arc::strong_count(&self.unrecorded) > 1
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn check(&self, key: Option<RunKey>, may_be_nested: bool) -> Result<(), Failure> {
+        if self.is_draining && !(may_be_nested && self.admits_nested()) {
+            return Err(draining());
+        }
+        if key.is_some_and(|(requester, run)| self.bans.contains(requester, run, monotonic())) {
+            return Err(banned());
+        }
+        Ok(())
+    }
+
+    /// An agent's job cannot finish without its own calls. Only jobs from before the drain count, so that it ends.
+    fn admits_nested(&self) -> bool {
+        let mut earlier = self.entries.values().filter(|entry| !entry.entered_while_draining);
+        earlier.any(|entry| entry.job.kind == JobKind::Agent && entry.job.gate.has_started())
+    }
+
+    fn hand_back(&mut self) {
+        let admits_nested = self.admits_nested();
+        for entry in self.entries.values_mut() {
+            let is_needed = admits_nested && entry.job.may_be_nested;
+            if !is_needed && entry.job.gate.withdraw() {
+                entry.interrupt(draining());
+            }
+        }
+    }
+}
+
+impl Entry {
+    fn interrupt(&mut self, reason: Failure) {
+        if let Some(interrupt) = self.interrupt.take() {
+            // The receiver lives as long as the entry.
+            let _ = interrupt.send(reason);
+        }
+    }
+
+    fn row(&self, id: u64, now: TimeMs) -> JobRow {
+        let job = &self.job;
+        let state = match job.gate.has_started() {
+            false => JobState::Queued,
+            true if job.gate.is_paused() => JobState::Paused,
+            true => JobState::Running,
+        };
+        JobRow {
+            id,
+            person: job.person,
+            kind: job.kind,
+            state,
+            program: job.program.clone(),
+            task: job.run.map(|run| run.task),
+            needs: job.needs,
+            age_ms: now.since_ms(self.entered),
+        }
+    }
+}
+
+impl ListedJob {
+    /// Drives `run`, unless the owner stops the job or a drain hands it back. Do not call it again after an error.
+    pub(crate) async fn unless_interrupted<T>(
+        &mut self,
+        run: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        tokio::select! {
+            biased;
+            Ok(reason) = &mut self.interruption => Err(reason),
+            finished = run => finished,
+        }
+    }
+}
+
+impl Drop for ListedJob {
+    fn drop(&mut self) {
+        self.table.state().entries.remove(&self.id);
+    }
+}
+
+impl Executor {
+    /// Returns the jobs on this machine, oldest first.
+    pub(crate) fn jobs(&self) -> Vec<JobRow> {
+        let now = monotonic();
+        self.job_table.state().entries.iter().map(|(id, entry)| entry.row(*id, now)).collect()
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.job_table.state().is_draining
+    }
+
+    /// Fails while the node is draining.
+    pub(crate) fn check_not_draining(&self) -> Result<(), Failure> {
+        self.job_table.state().check(None, false)
+    }
+
+    /// Enters a run into the table. Fails like [`JobTable::check`].
+    pub(crate) fn list_run(&self, (node, id): RunKey, work: &Work, options: &RunOptions) -> Result<ListedJob, Failure> {
+        let (kind, program, needs) = match work {
+            Work::Native(job) => {
+                let command = job.args.first().map_or("", String::as_str);
+                (JobKind::Native, printable(command), self.needs(&job.resources, options.origin.is_foreign())?)
+            }
+            Work::Job(job) => {
+                let memory_bytes = job.limits.memory_bytes.saturating_add(job.limits.output_bytes);
+                (JobKind::Wasi, job.module.hash.short(), Capacity { cpus: 1, memory_bytes, gpus: 0 })
+            }
+            Work::Call(call) => (JobKind::Agent, call.name.to_string(), Capacity::default()),
+        };
+        self.job_table.enter(NewJob {
+            person: Person { node, token: options.origin.token },
+            kind,
+            program,
+            run: Some(id),
+            needs,
+            gate: options.gate.clone(),
+            may_be_nested: options.chain.is_nested(),
+        })
+    }
+}
+
+fn draining() -> Failure {
+    Failure::draining("the host is draining, until its owner runs `mesh30k node resume`")
+}
+
+fn banned() -> Failure {
+    Failure::preempted(format!("the machine's owner stopped the job, which may return there after {}", SpanMs(BAN_MS)))
+}
+
+fn printable(command: &str) -> String {
+    command.escape_debug().take(PROGRAM_CHARS_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::types::NodeId;
+
+    use super::*;
+
+    fn call(gate: &StartGate, may_be_nested: bool) -> NewJob {
+        NewJob {
+            person: NodeId(1).into(),
+            kind: JobKind::Agent,
+            program: String::new(),
+            run: None,
+            needs: Capacity::default(),
+            gate: gate.clone(),
+            may_be_nested,
+        }
+    }
+
+    #[test]
+    fn drain_keeps_only_started_jobs_and_their_nested_calls() {
+        let dir = tempfile::tempdir().unwrap();
+        let table = JobTable::open(dir.path()).unwrap();
+        let started = StartGate::default();
+        started.start().unwrap();
+        let mut running = table.enter(call(&started, false)).unwrap();
+        let mut queued = table.enter(call(&StartGate::default(), false)).unwrap();
+        table.set_draining(true).unwrap();
+        assert_eq!(queued.interruption.try_recv(), Ok(draining()));
+        assert!(running.interruption.try_recv().is_err());
+        assert!(table.enter(call(&started, false)).is_err());
+        let _nested = table.enter(call(&started, true)).unwrap();
+        drop(running);
+        assert!(table.enter(call(&started, true)).is_err());
+        assert!(JobTable::open(dir.path()).unwrap().state().is_draining);
+    }
+
+    #[test]
+    fn command_from_a_peer_is_short_and_escaped() {
+        assert_eq!(printable("a\n\x1b[2J\u{202e}"), r"a\n\u{1b}[2J\u{202e}");
+        assert_eq!(printable(&"a".repeat(1_000)).len(), PROGRAM_CHARS_MAX);
+    }
+}

@@ -1,0 +1,147 @@
+//! Queues reservations in the pool of their kind of work, for other nodes and for this node itself.
+
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use mesh30k_ledger::types::{NodeId, Purpose};
+use mesh30k_runtime::clock::monotonic;
+use mesh30k_runtime::shared_tick;
+use mesh30k_sandbox::{Pool, Reserved};
+use mesh30k_tasks_core::person::Person;
+use mesh30k_tasks_core::queue::{Claim, Ticket};
+use mesh30k_tasks_core::reservations::{POLL_HOLD_MS, Reservations};
+use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::failure::Failure;
+use tokio::time::timeout;
+
+use super::calls::call_claim;
+use super::{DEFAULT_PRIORITY, Executor};
+use crate::wire::{OfferFor, Reservation, ReservationId};
+
+/// Maximum number of reservations of all nodes. Their polls take at most half of the concurrent requests.
+const TOTAL_MAX: usize = crate::handle::REQUESTS_MAX / 2;
+const PRIVATE_TOTAL_MAX: usize = crate::handle::PRIVATE_REQUESTS_MAX / 2;
+/// Interval at which an open poll checks for a drain or a freeze.
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+
+/// Keeps a reservation for the run that has named it, and removes it when dropped.
+pub(crate) struct Claimed<'a> {
+    executor: &'a Executor,
+    requester: NodeId,
+    id: ReservationId,
+}
+
+impl Executor {
+    /// Creates or renews a reservation, and waits up to [`POLL_HOLD_MS`] for its turn. Returns whether it is granted.
+    ///
+    /// A refusal also removes the reservation. It is `Declined` if this host can never run such work.
+    pub(crate) async fn reserve(&self, requester: NodeId, reservation: &Reservation) -> Result<bool, Failure> {
+        let granted = tokio::select! {
+            biased;
+            refusal = self.closed(&reservation.program) => Err(refusal),
+            granted = self.wait_for_turn(requester, reservation) => granted,
+        };
+        granted.inspect_err(|_| self.release(requester, reservation.id))
+    }
+
+    /// Removes a reservation, unless a run has claimed it.
+    pub(crate) fn release(&self, requester: NodeId, id: ReservationId) {
+        self.reservations().release(requester, id, monotonic());
+    }
+
+    /// Keeps the reservation that a run names from expiring. Returns `None` if there is no such reservation.
+    pub(crate) fn claim(&self, requester: NodeId, id: Option<ReservationId>) -> Option<Claimed<'_>> {
+        self.reserved_ticket(requester, id)?;
+        Some(Claimed { executor: self, requester, id: id? })
+    }
+
+    /// Applies the timeouts of reservations and grants.
+    pub(crate) fn sweep_reservations(&self) {
+        self.reservations().sweep(monotonic());
+        self.services.sandbox.pool().admit_due();
+    }
+
+    /// Returns the place in the queue that a run takes over.
+    pub(super) fn reserved_ticket(&self, requester: NodeId, id: Option<ReservationId>) -> Option<Ticket> {
+        self.reservations().claim(requester, id?).map(Reserved::ticket)
+    }
+
+    /// Returns whose fair share work counts against. On a public network, another node could invent names.
+    pub(super) fn shareholder(&self, node: NodeId, token: Option<AgentName>) -> Person {
+        let is_trusted = self.services.is_private() || node == self.services.me();
+        Person { node, token: token.filter(|_| is_trusted) }
+    }
+
+    async fn wait_for_turn(&self, requester: NodeId, reservation: &Reservation) -> Result<bool, Failure> {
+        let (pool, claim) = self.pool_and_claim(requester, reservation).await?;
+        let total_max = match (requester == self.services.me(), self.services.is_private()) {
+            (true, _) => usize::MAX,
+            (false, true) => PRIVATE_TOTAL_MAX,
+            (false, false) => TOTAL_MAX,
+        };
+        let key = (requester, reservation.id);
+        let granted = self.reservations().poll(key, total_max, monotonic(), || pool.reserve(claim))?.granted();
+        Ok(timeout(Duration::from_millis(POLL_HOLD_MS), granted).await == Ok(true))
+    }
+
+    /// Checks a reservation as its run will be checked, and returns what that run will ask of which pool.
+    async fn pool_and_claim(&self, requester: NodeId, wanted: &Reservation) -> Result<(Arc<Pool>, Claim), Failure> {
+        let services = &self.services;
+        let person = self.shareholder(requester, wanted.token);
+        let is_foreign = self.is_foreign(person);
+        let purpose = if requester == services.me() { Purpose::default() } else { wanted.purpose };
+        let account_priority = || {
+            let node =
+                services.node(requester).ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
+            self.priority(&node.account, purpose)
+        };
+        match &wanted.program {
+            OfferFor::Native(requirements) => {
+                self.native_offer(requirements, Person { node: requester, token: wanted.token }).await?;
+                let needs = self.needs(&requirements.resources, is_foreign)?;
+                let priority = account_priority()?;
+                Ok((Arc::clone(services.sandbox.pool()), Claim { person, priority, needs, is_foreign }))
+            }
+            OfferFor::Wasm(module) => {
+                self.kill_switch.check_module(module.hash)?;
+                let (pool, needs) = services.sandbox.pool_and_needs(wanted.memory_bytes, is_foreign);
+                let priority = if is_foreign { account_priority()? } else { DEFAULT_PRIORITY };
+                Ok((Arc::clone(pool), Claim { person, priority, needs, is_foreign }))
+            }
+            OfferFor::Agent(agent) => Ok((self.agent_pool(*agent)?, call_claim(person))),
+        }
+    }
+
+    /// Returns once this host takes no new work of this kind.
+    async fn closed(&self, program: &OfferFor) -> Failure {
+        loop {
+            if let Err(refusal) = self.check_open(program) {
+                return refusal;
+            }
+            if self.services.shutdown.run_until_cancelled(shared_tick::sleep(CHECK_EVERY)).await.is_none() {
+                return Failure::unavailable("the host is shutting down");
+            }
+        }
+    }
+
+    fn check_open(&self, program: &OfferFor) -> Result<(), Failure> {
+        self.check_not_draining()?;
+        match program {
+            OfferFor::Agent(agent) => {
+                self.kill_switch.check_agent(*agent)?;
+                self.check_takes_calls(*agent)
+            }
+            OfferFor::Native(_) | OfferFor::Wasm(_) => self.kill_switch.check_node_thawed(),
+        }
+    }
+
+    fn reservations(&self) -> MutexGuard<'_, Reservations<Reserved>> {
+        self.reservations.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Claimed<'_> {
+    fn drop(&mut self) {
+        self.executor.reservations().remove(self.requester, self.id, monotonic());
+    }
+}

@@ -1,0 +1,73 @@
+//! The owner's control over the jobs on this machine: list them, stop them, and drain the node before a restart.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use mesh30k_api::diagnosis::{Finding, FindingKind, Severity};
+use mesh30k_api::jobs::{JobList, StoppedJobs, UncollectedResults};
+use mesh30k_api::resources::{OfferState, ResourceOffer};
+use mesh30k_runtime::private_file::FileError;
+
+use crate::executor::Executor;
+use crate::host::Host;
+use crate::services::blocking;
+
+/// A handle to the jobs on this machine.
+#[derive(Clone)]
+pub struct Machine {
+    pub(crate) executor: Arc<Executor>,
+    pub(crate) host: Arc<Host>,
+}
+
+impl Machine {
+    /// Returns the jobs, and the progress of a drain.
+    #[must_use]
+    pub fn jobs(&self) -> JobList {
+        // These reads follow the stages of a job's life, so a job that advances in between is still seen.
+        let is_draining = self.executor.is_draining();
+        let jobs = self.executor.jobs();
+        let at_risk = self.host.runs_at_risk();
+        let is_idle = jobs.is_empty() && at_risk.is_empty() && !self.executor.job_table.has_unrecorded_runs();
+        let mut counts = BTreeMap::new();
+        for run in at_risk.iter().filter(|run| run.has_ended) {
+            *counts.entry(run.requester).or_default() += 1;
+        }
+        let uncollected = counts.into_iter().map(|(requester, count)| UncollectedResults { requester, count });
+        JobList { is_draining, is_drained: is_draining && is_idle, jobs, uncollected: uncollected.collect() }
+    }
+
+    /// Stops jobs. Their requesters run them again elsewhere, and count no failure.
+    #[must_use]
+    pub fn stop(&self, ids: &[u64]) -> StoppedJobs {
+        let answer = self.executor.job_table.stop(ids);
+        tracing::info!(count = answer.stopped.len(), "the owner stopped jobs");
+        answer
+    }
+
+    /// Starts or ends a drain. The setting survives a restart.
+    ///
+    /// # Errors
+    /// Fails without any change if the setting cannot be stored.
+    pub async fn set_draining(&self, is_draining: bool) -> Result<(), FileError> {
+        let table = Arc::clone(&self.executor.job_table);
+        blocking(move || table.set_draining(is_draining)).await?;
+        tracing::info!(is_draining, "the owner changed whether the node takes jobs");
+        Ok(())
+    }
+
+    /// Returns a warning while the node is draining.
+    #[must_use]
+    pub fn drain_finding(&self) -> Option<Finding> {
+        let finding = Severity::Warn.of(FindingKind::Draining, "this node is draining, and takes no new jobs");
+        self.executor.is_draining().then(|| finding.with_remedy("to take jobs again, run `mesh30k node resume`"))
+    }
+
+    /// Returns `offer`, or an empty offer while the node is draining.
+    pub(crate) fn restrict(&self, offer: ResourceOffer) -> ResourceOffer {
+        if !self.executor.is_draining() {
+            return offer;
+        }
+        let reason = "it takes no new jobs until `mesh30k node resume`".to_owned();
+        ResourceOffer { state: OfferState::Draining, slots: 0, memory_mib: 0, reason }
+    }
+}

@@ -1,0 +1,168 @@
+//! Runs the [`Backlog`](mesh30k_tasks_core::backlog::Backlog): admits tasks, and starts their drivers in turn.
+//!
+//! One loop owns the waiting tasks. Clients and drivers reach it through the [`BacklogHandle`].
+
+mod reservation;
+mod service;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use mesh30k_blobs::Lease;
+use mesh30k_tasks_core::backlog::{Class, Occupancy, ProbationHandle, QueueFull, Turn, Weight};
+use mesh30k_tasks_core::record::Submission;
+use tokio::sync::mpsc;
+
+pub(super) use self::reservation::HeldReservation;
+pub(super) use self::service::run;
+use super::survey::Survey;
+use super::task::Task;
+use crate::attached::TokenId;
+
+/// Admits tasks, and sends commands to the backlog's loop.
+#[derive(Clone)]
+pub(super) struct BacklogHandle {
+    commands: mpsc::UnboundedSender<Command>,
+    occupancy: Arc<Mutex<Occupancy>>,
+    /// The loop holds this while it starts tasks.
+    starting: Arc<tokio::sync::Mutex<()>>,
+    /// Pauses take turns, so that the loop never waits for more than one.
+    pausing: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// The loop's end of a [`BacklogHandle`].
+pub(super) struct Commands(mpsc::UnboundedReceiver<Command>);
+
+/// Tasks are identified by their sequence numbers.
+enum Command {
+    Push(Task, Admission),
+    Resumed(Task),
+    Cancel(u64),
+    Running(u64),
+    Placed(u64, Box<Class>),
+    Ended(u64, Box<Class>),
+}
+
+/// Counts an unsettled task towards the limits of the queue, until it is dropped.
+pub(super) struct Admission {
+    /// Keeps the task's inputs in the blob store.
+    pub(super) inputs: Vec<Lease>,
+    weight: Weight,
+    backlog: BacklogHandle,
+}
+
+/// What the backlog gives the driver of a task, and how the driver reports back. Dropping it ends the turn.
+pub(super) struct HeldTurn {
+    pub(super) turn: Turn,
+    /// The latest survey of the task's class.
+    pub(super) survey: Option<Survey>,
+    pub(super) grant: Option<HeldReservation>,
+    pub(super) probation: Option<ProbationHandle>,
+    sequence: u64,
+    class: Class,
+    is_placed: bool,
+    backlog: BacklogHandle,
+}
+
+impl BacklogHandle {
+    #[expect(clippy::disallowed_methods, reason = "admission limits the tasks, and each sends only a few commands")]
+    pub(super) fn new() -> (Self, Commands) {
+        let (commands, receiver) = mpsc::unbounded_channel();
+        (
+            Self { commands, occupancy: Arc::default(), starting: Arc::default(), pausing: Arc::default() },
+            Commands(receiver),
+        )
+    }
+
+    /// Admits a new or retried task, unless the queue is full.
+    pub(super) fn admit(&self, submission: &Submission, inputs: Vec<Lease>) -> Result<Admission, QueueFull> {
+        let weight = Weight::of(submission, size_of_val(inputs.as_slice()));
+        let mut occupancy = self.occupancy();
+        occupancy.check(weight)?;
+        occupancy.add(weight);
+        Ok(Admission { inputs, weight, backlog: self.clone() })
+    }
+
+    /// Returns the number of a token's unsettled WASI programs.
+    pub(super) fn programs_of(&self, token: TokenId) -> usize {
+        self.occupancy().programs_of(token)
+    }
+
+    /// Admits a task that was accepted before a restart, whatever the limits.
+    pub(super) fn readmit(&self, submission: &Submission, inputs: Vec<Lease>) -> Admission {
+        let weight = Weight::of(submission, size_of_val(inputs.as_slice()));
+        self.occupancy().add(weight);
+        Admission { inputs, weight, backlog: self.clone() }
+    }
+
+    pub(super) fn push(&self, task: Task, admission: Admission) {
+        self.send(Command::Push(task, admission));
+    }
+
+    /// Gives a task the turn back that it had before a restart.
+    pub(super) fn resume(&self, task: &Task) -> HeldTurn {
+        let submission = &task.0.task.submission;
+        self.send(Command::Resumed(task.clone()));
+        HeldTurn {
+            turn: Turn::Resumed,
+            survey: None,
+            grant: None,
+            probation: None,
+            sequence: submission.sequence,
+            class: Class::of(submission),
+            is_placed: false,
+            backlog: self.clone(),
+        }
+    }
+
+    /// Starts the driver of a cancelled task if it is waiting, so that it ends and is refunded.
+    pub(super) fn on_cancelled(&self, sequence: u64) {
+        self.send(Command::Cancel(sequence));
+    }
+
+    /// Starts no task while `work` runs.
+    pub(super) async fn paused<T>(&self, work: impl Future<Output = T>) -> T {
+        let _turn = self.pausing.lock().await;
+        let _paused = self.starting.lock().await;
+        work.await
+    }
+
+    fn send(&self, command: Command) {
+        // The loop ends only with the node, and the next start rebuilds the backlog from the journals.
+        drop(self.commands.send(command));
+    }
+
+    fn occupancy(&self) -> MutexGuard<'_, Occupancy> {
+        self.occupancy.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Admission {
+    fn drop(&mut self) {
+        self.backlog.occupancy().remove(self.weight);
+    }
+}
+
+impl HeldTurn {
+    pub(super) fn on_running(&self) {
+        self.backlog.send(Command::Running(self.sequence));
+    }
+
+    /// Frees the class for its next task while this one is settled. A paid task keeps its turn, as it has escrows.
+    pub(super) fn keep_if_paid(self) -> Option<Self> {
+        (self.turn == Turn::Paid).then_some(self)
+    }
+
+    /// Lets the next task of the class start, the first time that `is_placed` returns `true`.
+    pub(super) fn pass_on_if(&mut self, is_placed: impl FnOnce() -> bool) {
+        if !self.is_placed && is_placed() {
+            self.is_placed = true;
+            self.backlog.send(Command::Placed(self.sequence, Box::new(self.class)));
+        }
+    }
+}
+
+impl Drop for HeldTurn {
+    fn drop(&mut self) {
+        self.backlog.send(Command::Ended(self.sequence, Box::new(self.class)));
+    }
+}

@@ -1,0 +1,96 @@
+//! One reservation in the queue of a host, which may be this node.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use mesh30k_ledger::types::NodeId;
+use mesh30k_runtime::supervise::spawn;
+use mesh30k_tasks_core::reservations::POLL_HOLD_MS;
+use mesh30k_tasks_core::schedule::CandidateId;
+use mesh30k_tasks_core::spec::Program;
+use mesh30k_types::failure::Failure;
+use tokio::time::sleep;
+
+use crate::requester::context::{CallError, Context};
+use crate::requester::funding::Funding;
+use crate::requester::remote_run::CALL_TIMEOUT;
+use crate::wire::{OfferFor, Reservation, ReservationId, TaskAnswer, TaskCall};
+
+const POLL_TIMEOUT: Duration = Duration::from_millis(POLL_HOLD_MS).saturating_add(CALL_TIMEOUT);
+/// The shortest interval between two polls, for a host that does not hold them.
+const POLL_PAUSE: Duration = Duration::from_secs(1);
+
+/// Releases a reservation when dropped, unless it is gone already.
+pub(in crate::requester) struct HeldReservation {
+    pub(in crate::requester) id: ReservationId,
+    pub(in crate::requester) on: CandidateId,
+    context: Arc<Context>,
+    is_gone: AtomicBool,
+}
+
+impl HeldReservation {
+    pub(super) const fn new(context: Arc<Context>, on: CandidateId, id: ReservationId) -> Self {
+        Self { id, on, context, is_gone: AtomicBool::new(false) }
+    }
+
+    /// Records that the host has refused the reservation, or that a run has used it.
+    pub(in crate::requester) fn mark_gone(&self) {
+        self.is_gone.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Drop for HeldReservation {
+    fn drop(&mut self) {
+        let host = self.on.host;
+        let services = &self.context.services;
+        if *self.is_gone.get_mut() || services.shutdown.is_cancelled() {
+            return;
+        }
+        if host == services.me() {
+            return self.context.executor.release(host, self.id);
+        }
+        // One try is enough, because a reservation that is not polled expires.
+        let context = Arc::clone(&self.context);
+        let call = TaskCall::Release(self.id);
+        spawn("task-release", async move { context.call(host, &call, CALL_TIMEOUT).await.is_ok() });
+    }
+}
+
+/// Queues on a host for one part like those of the task, and returns when it is granted.
+pub(super) async fn wait_for_grant(
+    Funding { context, task }: Funding,
+    on: CandidateId,
+    id: ReservationId,
+) -> Result<(), CallError> {
+    let spec = &task.submission.spec;
+    let (program, memory_bytes) = match (&spec.program, on.agent) {
+        (Program::Wasm(wasm), _) => {
+            (OfferFor::Wasm(wasm.module), wasm.limits.memory_bytes.saturating_add(wasm.limits.output_bytes))
+        }
+        (Program::Native(native), _) => (OfferFor::Native(native.requirements()), 0),
+        (Program::Agent(_), Some(agent)) => (OfferFor::Agent(agent), 0),
+        (Program::Agent(_), None) => return Err(Failure::internal("the candidate for a call names no agent").into()),
+    };
+    let purpose = spec.options.purpose.unwrap_or_default();
+    let reservation = Reservation { id, token: task.submission.token_name, program, memory_bytes, purpose };
+    drop(task);
+    loop {
+        let pause = sleep(POLL_PAUSE);
+        if poll(&context, on.host, &reservation).await? {
+            return Ok(());
+        }
+        pause.await;
+    }
+}
+
+async fn poll(context: &Context, host: NodeId, reservation: &Reservation) -> Result<bool, CallError> {
+    if host == context.services.me() {
+        return Ok(context.executor.reserve(host, reservation).await?);
+    }
+    match context.call(host, &TaskCall::Reserve(reservation.clone()), POLL_TIMEOUT).await? {
+        TaskAnswer::Granted => Ok(true),
+        TaskAnswer::Queued => Ok(false),
+        _ => Err(CallError::unexpected_answer()),
+    }
+}

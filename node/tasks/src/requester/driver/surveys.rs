@@ -1,0 +1,76 @@
+//! How a driver learns about hosts: first from the backlog, and then from its own surveys while a part needs one.
+
+use mesh30k_membership_core::registry::Breadth;
+use mesh30k_runtime::clock::monotonic;
+use mesh30k_tasks_core::backlog::Turn;
+use mesh30k_types::failure::Failure;
+
+use super::{Driver, Step};
+use crate::requester::funding::Funding;
+use crate::requester::survey::{Survey, Surveyor};
+
+impl Driver<'_> {
+    /// Places the first parts with the survey of the task's class, or else starts the first survey.
+    pub(super) fn begin(&mut self) -> Result<(), Failure> {
+        if let Some(probation) = self.turn.as_mut().and_then(|held| held.probation.take()) {
+            self.dispatcher.share_probation(probation);
+        }
+        let inherited = self.turn.as_mut().and_then(|held| Some((held.turn, held.survey.take()?)));
+        let Some((turn, survey)) = inherited else {
+            self.start_survey(Breadth::Narrow);
+            return Ok(());
+        };
+        match turn {
+            Turn::Granted { on, .. } => self.dispatcher.on_granted(on),
+            Turn::Probe { since } => self.dispatcher.on_hostless(since),
+            Turn::Paid | Turn::Resumed => {}
+        }
+        self.on_survey(survey);
+        self.act()
+    }
+
+    pub(super) fn on_survey(&mut self, survey: Survey) {
+        let at = monotonic();
+        self.dispatcher.on_survey(survey.targets.iter().map(|target| target.candidate).collect(), survey.coverage());
+        let breadth = match survey.breadth {
+            None => Breadth::Narrow,
+            Some(searched) if self.targets.is_none() => searched,
+            Some(searched) => self.dispatcher.next_breadth(searched, &self.task.record(), at),
+        };
+        self.next_survey = Some((at.plus_ms(self.dispatcher.survey_delay_ms(at)), breadth));
+        self.targets = Some(survey.targets);
+    }
+
+    pub(super) fn survey_if_due(&mut self) {
+        let at = monotonic();
+        let Some((due, breadth)) = self.next_survey else { return };
+        if due <= at && !self.dispatcher.skip_survey(&self.task.record(), at) {
+            self.next_survey = None;
+            self.start_survey(breadth);
+        }
+    }
+
+    /// Tells clients and the backlog once the task has started, and the backlog once its parts are placed.
+    pub(super) fn report_start(&mut self, has_result: bool) {
+        let has_started = has_result || self.attempts.values().any(|running| running.state.phase().has_started());
+        let is_news = has_started && self.task.mark_started();
+        let Some(turn) = &mut self.turn else { return };
+        if is_news {
+            turn.on_running();
+        }
+        let record = self.task.record();
+        let is_last_result = has_result && record.waiting().len() <= 1;
+        let dispatcher = &self.dispatcher;
+        turn.pass_on_if(|| is_last_result || dispatcher.is_placed(&record) || dispatcher.has_no_usable_host(&record));
+    }
+
+    /// The first survey does not wait for slow hosts.
+    fn start_survey(&self, breadth: Breadth) {
+        let Funding { context, task } = self.funding.clone();
+        let is_quick = self.targets.is_none();
+        self.steps.push(Box::pin(async move {
+            let surveyor = Surveyor { context: &context, submission: &task.submission };
+            Step::Surveyed(surveyor.survey(is_quick, breadth).await)
+        }));
+    }
+}

@@ -1,0 +1,209 @@
+//! The view of the pool. Members are asked only when a client wants it, and without a transaction or a quorum.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use mesh30k_api::jobs::{JobRow, JobState};
+use mesh30k_api::pool::{MachineRow, PersonRow, PoolUsage};
+use mesh30k_api::resources::OfferState;
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::types::NodeId;
+use mesh30k_tasks_core::person::Person;
+use mesh30k_tasks_core::pool::{HostCondition, JobLoad, MachineUsage, UsageReport, by_person};
+use mesh30k_types::failure::Failure;
+use mesh30k_types::native::Capacity;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use super::context::CallError;
+use super::tasks::Tasks;
+use crate::services::blocking;
+use crate::wire::{TaskAnswer, TaskCall};
+
+/// How long a member has to answer. All members are asked at once.
+const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long clients share one round of answers.
+const POOL_TTL: Duration = Duration::from_secs(1);
+/// How long members share one count of this node's jobs. It bounds the work that their requests cause.
+const JOBS_TTL: Duration = Duration::from_millis(100);
+
+/// Reports this node's usage, and collects that of the other members.
+pub(crate) struct PoolView {
+    tasks: Arc<Tasks>,
+    pool: Cached<PoolUsage>,
+    jobs: Cached<Vec<(Person, JobLoad)>>,
+}
+
+/// A value that expires. Concurrent readers share one refresh (single flight).
+struct Cached<T> {
+    ttl: Duration,
+    latest: Mutex<Option<(Instant, T)>>,
+}
+
+/// Why a member's usage is unknown.
+#[derive(Debug, thiserror::Error)]
+enum NoUsage {
+    #[error("offline")]
+    Offline,
+    #[error("no answer")]
+    Silent,
+    #[error("refused to answer")]
+    Refused,
+    #[error("invalid answer")]
+    Invalid,
+}
+
+impl<T: Clone> Cached<T> {
+    fn new(ttl: Duration) -> Self {
+        Self { ttl, latest: Mutex::new(None) }
+    }
+
+    async fn get(&self, refresh: impl Future<Output = T>) -> T {
+        let mut latest = self.latest.lock().await;
+        if let Some((_, value)) = latest.as_ref().filter(|(at, _)| at.elapsed() < self.ttl) {
+            return value.clone();
+        }
+        let value = refresh.await;
+        *latest = Some((Instant::now(), value.clone()));
+        value
+    }
+}
+
+impl PoolView {
+    pub(crate) fn new(tasks: Arc<Tasks>) -> Self {
+        Self { tasks, pool: Cached::new(POOL_TTL), jobs: Cached::new(JOBS_TTL) }
+    }
+
+    /// Returns the usage of all members, or only of this node on a public network.
+    pub(crate) async fn usage(&self) -> Result<PoolUsage, StateError> {
+        let services = &self.tasks.context().services;
+        let mut names = BTreeMap::from([(services.me(), format!("node {}", services.me()))]);
+        if services.is_private() {
+            let members = services.ledger.read(query::members)?;
+            names.extend(members.iter().map(|member| (member.node, member.name.to_string())));
+        }
+        Ok(self.pool.get(self.collect(names)).await)
+    }
+
+    /// Answers another node's request.
+    pub(crate) async fn answer(&self, asker: NodeId) -> Result<UsageReport, Failure> {
+        self.check_member(asker)?;
+        Ok(self.report(asker).await)
+    }
+
+    /// Fails unless `asker` may see this node's usage.
+    pub(crate) fn check_member(&self, asker: NodeId) -> Result<(), Failure> {
+        let services = &self.tasks.context().services;
+        let member = services.ledger.read(|state| query::member(state, asker))?;
+        if !services.is_private() || member.is_none_or(|member| member.is_leaving) {
+            return Err(Failure::declined("only the members of a private mesh see each other's usage"));
+        }
+        Ok(())
+    }
+
+    /// Sets the gauges to this node's own usage.
+    pub(crate) async fn update_metrics(&self) {
+        let services = &self.tasks.context().services;
+        let metrics = &services.metrics.resources;
+        let MachineUsage { total, free, load: JobLoad { jobs, used }, conditions } =
+            self.report(services.me()).await.machine;
+        let withheld = total.saturating_sub(used).saturating_sub(free);
+        for (state, amount) in [("used", used), ("free", free), ("withheld", withheld)] {
+            let memory_bytes = i64::try_from(amount.memory_bytes).unwrap_or(i64::MAX);
+            metrics.pool_cores.with_label_values(&[state]).set(amount.cpus.into());
+            metrics.pool_memory_bytes.with_label_values(&[state]).set(memory_bytes);
+            metrics.pool_gpus.with_label_values(&[state]).set(amount.gpus.into());
+        }
+        for (state, count) in [("running", jobs.running), ("paused", jobs.paused), ("queued", jobs.queued)] {
+            metrics.pool_jobs.with_label_values(&[state]).set(count.into());
+        }
+        for condition in HostCondition::ALL {
+            metrics.pool_condition.with_label_values(&[condition.as_str()]).set(conditions.contains(&condition).into());
+        }
+    }
+
+    async fn collect(&self, names: BTreeMap<NodeId, String>) -> PoolUsage {
+        let answers = join_all(names.keys().map(|node| self.ask(*node))).await;
+        let loads = answers.iter().flatten().flat_map(|report| report.people.iter().copied());
+        let person_row = |(person, load): (Person, JobLoad)| {
+            let name = person.label(self.tasks.context().name_of(person.node));
+            PersonRow { person, name, load }
+        };
+        let people = by_person(loads).into_iter().map(person_row).collect();
+        let machines = names.into_iter().zip(answers).map(|((node, name), answer)| match answer {
+            Ok(report) => MachineRow { node, name, usage: Some(report.machine), error: None },
+            Err(error) => MachineRow { node, name, usage: None, error: Some(error.to_string()) },
+        });
+        PoolUsage::new(machines.collect(), people)
+    }
+
+    async fn ask(&self, node: NodeId) -> Result<UsageReport, NoUsage> {
+        let context = self.tasks.context();
+        let services = &context.services;
+        if node == services.me() {
+            return Ok(self.report(node).await);
+        }
+        // Members stay connected to each other, so dialling one that sleeps would only delay the answer.
+        if !services.ledger.roster().peer_of(node).is_some_and(|peer| services.control.is_connected(&peer)) {
+            return Err(NoUsage::Offline);
+        }
+        match context.call(node, &TaskCall::Usage, USAGE_TIMEOUT).await {
+            Ok(TaskAnswer::Usage(report)) if report.is_plausible() => Ok(report),
+            Ok(_) => Err(NoUsage::Invalid),
+            Err(CallError::Unreachable(_)) => Err(NoUsage::Silent),
+            Err(CallError::Refused(_)) => Err(NoUsage::Refused),
+        }
+    }
+
+    async fn report(&self, asker: NodeId) -> UsageReport {
+        let services = &self.tasks.context().services;
+        let tasks = Arc::clone(&self.tasks);
+        let jobs = self.jobs.get(blocking(move || count_jobs(&tasks))).await;
+        let foreign: JobLoad = jobs.iter().filter(|(person, _)| person.node != services.me()).map(|job| job.1).sum();
+        let pool = services.sandbox.pool();
+        // The queue keeps its last offer while the host takes nothing, so that accepted jobs finish.
+        let is_offering = services.resources.latest().offer.slots > 0;
+        let offered = if is_offering { pool.capacity(true) } else { Capacity::default() };
+        UsageReport::new(pool.capacity(false), offered.saturating_sub(foreign.used), self.conditions(asker), &jobs)
+    }
+
+    fn conditions(&self, asker: NodeId) -> BTreeSet<HostCondition> {
+        let services = &self.tasks.context().services;
+        let executor = &self.tasks.context().executor;
+        let offer = services.resources.latest().offer.state;
+        let holds = |condition: &HostCondition| match condition {
+            HostCondition::Frozen => executor.is_frozen(),
+            HostCondition::Draining => executor.is_draining(),
+            HostCondition::Disabled => offer == OfferState::Disabled,
+            HostCondition::DiskFull => services.ledger.disk().refusal().is_some(),
+            HostCondition::BackingOff => !matches!(offer, OfferState::Available | OfferState::Disabled),
+            HostCondition::NoNativeJobs if asker == services.me() => services.native_settings.allow.is_empty(),
+            HostCondition::NoNativeJobs => executor.check_consent(asker).is_err(),
+        };
+        HostCondition::ALL.into_iter().filter(holds).collect()
+    }
+}
+
+/// Lists the jobs on this machine, and the parts of its tasks that no host has yet.
+fn count_jobs(tasks: &Tasks) -> Vec<(Person, JobLoad)> {
+    // The executor is read first, so that a part that starts in between is not counted twice.
+    let hosted = tasks.context().executor.jobs();
+    let mut backlog: BTreeMap<Person, JobLoad> = BTreeMap::new();
+    for task in tasks.list() {
+        let stored = &task.0.task;
+        let load = backlog.entry(stored.submission.person()).or_default();
+        *load = load.saturating_add(JobLoad::queued(stored.record().unplaced_parts()));
+    }
+    hosted.iter().map(|job| (job.person, load_of(job))).chain(backlog).collect()
+}
+
+fn load_of(job: &JobRow) -> JobLoad {
+    match job.state {
+        JobState::Queued => JobLoad::queued(1),
+        JobState::Running => JobLoad::running(job.needs),
+        JobState::Paused => JobLoad::paused(job.needs),
+    }
+}

@@ -1,0 +1,29 @@
+//! Whether clients see an open task as queued, and why. It is not stored.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// How far an open task has got.
+#[derive(Clone, Default)]
+pub(super) enum QueueState {
+    /// The task is in the backlog.
+    Waiting(SharedReason),
+    /// The task is not in the backlog, but no part has been seen to start.
+    #[default]
+    Starting,
+    Started,
+}
+
+/// What all tasks of a class wait for. It is shared, so that a change costs nothing per task.
+#[derive(Clone, Default)]
+pub(super) struct SharedReason(Arc<Mutex<Option<String>>>);
+
+impl SharedReason {
+    pub(super) fn set(&self, reason: String) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(reason);
+    }
+
+    pub(super) fn get(&self) -> String {
+        let reason = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        reason.unwrap_or_else(|| "waiting in the queue".to_owned())
+    }
+}

@@ -1,0 +1,105 @@
+//! What the task of a token may do, which blobs it may use, and what it is charged.
+
+use std::collections::BTreeSet;
+
+use mesh30k_api::tokens::HOW_TO_GET_ACCESS;
+use mesh30k_blobs::Lease;
+use mesh30k_ledger::types::Uftns;
+use mesh30k_tasks_core::record::Submission;
+use mesh30k_tasks_core::spec::{MAX_COST_DEFAULT, Program, TaskSpec};
+use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::blob::BlobRef;
+
+use super::context::Context;
+use super::error::TaskError;
+use super::submission::{inputs_of, lease_inputs};
+use crate::attached::{TokenId, Tokens};
+use crate::services::Services;
+
+/// Checks that a token may submit `spec`, and sets the task's spending limit. Returns the token's name, unless an
+/// attached agent is calling.
+pub(super) fn authorize(
+    services: &Services,
+    token: TokenId,
+    spec: &mut TaskSpec,
+) -> Result<Option<AgentName>, TaskError> {
+    let row = services.tokens.row(token);
+    let is_native = matches!(spec.program, Program::Native(_));
+    let options = &mut spec.options;
+    if is_native && row.is_none_or(|row| row.jobs.is_none()) {
+        return Err(TaskError::Invalid(format!("this token may not run native jobs; {HOW_TO_GET_ACCESS}")));
+    }
+    if options.prepaid.is_some() || options.mandate.is_some() {
+        return Err(TaskError::Invalid("a token pays from its spending limit; remove --prepaid and --key".to_owned()));
+    }
+    let is_free = is_native || services.is_private() || options.hosts == [services.me()];
+    let left = row.map_or(0, |row| row.limit_uftns.0.saturating_sub(row.spent_uftns.0));
+    let fees = services.token_charge(Uftns::ZERO);
+    let affordable = Uftns(left.saturating_sub(fees.0));
+    options.max_cost_uftns.get_or_insert(if is_free { Uftns::ZERO } else { affordable.min(MAX_COST_DEFAULT) });
+    Ok(row.map(|row| row.name).filter(|name| Tokens::of_agent(*name) != token))
+}
+
+/// Returns what a token is charged in advance. Native jobs are free, and work on this node costs no fees.
+pub(super) fn advance(services: &Services, spec: &TaskSpec) -> Uftns {
+    let max_cost = spec.options.max_cost_uftns.unwrap_or(MAX_COST_DEFAULT);
+    match spec.program {
+        Program::Native(_) => Uftns::ZERO,
+        _ if spec.options.hosts == [services.me()] => max_cost,
+        _ => services.token_charge(max_cost),
+    }
+}
+
+/// Leases the inputs of a task. A token must have uploaded each of them, or have sent it `inline` with the task.
+pub(super) async fn lease_own_inputs(
+    context: &Context,
+    token: Option<TokenId>,
+    spec: &TaskSpec,
+    inline: &[Lease],
+) -> Result<Vec<Lease>, TaskError> {
+    let Some(token) = token else { return lease_inputs(context, spec).await };
+    let inline: BTreeSet<BlobRef> = inline.iter().map(Lease::blob).collect();
+    let is_own = |blob: &BlobRef| inline.contains(blob) || context.uploads.owns(token, blob);
+    // One error for both cases, without a hash, so that it does not reveal which files other people have.
+    let not_uploaded = || {
+        TaskError::NotFound(
+            "an input of the task was not uploaded with this token, or has been evicted; upload it again".to_owned(),
+        )
+    };
+    let (module, files, trees) = inputs_of(spec);
+    if !module.iter().chain(&files).chain(&trees).all(is_own) {
+        return Err(not_uploaded());
+    }
+    let leases = match lease_inputs(context, spec).await {
+        Err(TaskError::NotFound(_)) => return Err(not_uploaded()),
+        leased => leased?,
+    };
+    // The token's own listing may still name another person's file.
+    let inputs: BTreeSet<BlobRef> = leases.iter().map(Lease::blob).collect();
+    if !inputs.iter().all(is_own) {
+        return Err(not_uploaded());
+    }
+    if context.services.tokens.job_rights(token).is_some() {
+        context.uploads.admit(token, &inputs)?;
+    }
+    Ok(leases)
+}
+
+/// Allows the retry of a token's task only if it stays free, because a token is charged once, at the submission.
+pub(super) fn check_retry(
+    services: &Services,
+    submission: &Submission,
+    changes_payment: bool,
+) -> Result<(), TaskError> {
+    let Some((token, advance)) = submission.token else { return Ok(()) };
+    let reason = if !advance.is_zero() {
+        "the task was paid with a spending token"
+    } else if services.tokens.job_rights(token).is_none() {
+        "the task's token is revoked, or may only make calls"
+    } else if changes_payment {
+        "the task of a token cannot get another spending limit or payer"
+    } else {
+        return Ok(());
+    };
+    Err(TaskError::Conflict(format!("{reason}; send the request again instead")))
+}
