@@ -15,6 +15,7 @@ use mesh30k_runtime::clock;
 use mesh30k_tasks::attached::Tokens;
 
 use super::bearer::{AGENT, OWNER, SPENDER, Scheme, token};
+use super::body_budget::BodyBudgets;
 use super::hosts::{AllowedHosts, is_remote};
 use super::problem::ApiError;
 use super::state::Member;
@@ -82,6 +83,7 @@ pub(super) struct Auth {
     pub(super) tokens: Tokens,
     pub(super) hosts: AllowedHosts,
     pub(super) member: Arc<OnceLock<Member>>,
+    pub(super) bodies: BodyBudgets,
 }
 
 impl Auth {
@@ -142,9 +144,18 @@ fn refusal(roles: &[Role], problem: &str) -> ApiError {
 }
 
 /// Refuses an unauthorised request before its body is read.
-pub(super) async fn authorize(State(auth): State<Arc<Auth>>, request: Request, next: Next) -> Response {
+pub(super) async fn authorize(State(auth): State<Arc<Auth>>, mut request: Request, next: Next) -> Response {
     if let Err(error) = auth.check(&request) {
         return error.into_response();
+    }
+    // The share lasts until the response, because the handler holds the parsed body.
+    let spender = auth.tokens.spender(token(request.headers()));
+    let share = match spender.map(|spender| auth.bodies.share(spender)).transpose() {
+        Ok(share) => share,
+        Err(error) => return error.into_response(),
+    };
+    if let Some(share) = &share {
+        request.extensions_mut().insert(Arc::clone(share));
     }
     next.run(request).await
 }
@@ -170,7 +181,7 @@ mod tests {
 
     fn auth(folder: &tempfile::TempDir) -> Auth {
         let tokens = Tokens::open(folder.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
-        Auth { tokens, hosts: AllowedHosts::default(), member: Arc::default() }
+        Auth { tokens, hosts: AllowedHosts::default(), member: Arc::default(), bodies: BodyBudgets::default() }
     }
 
     /// Returns every route that admits a request with `headers`, as `METHOD path`.

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use aide::OperationInput;
@@ -19,6 +20,7 @@ use schemars::{JsonSchema, json_schema};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use super::body_budget::BodyShare;
 use super::problem::ApiError;
 use super::server::BODY_BYTES_MAX;
 
@@ -66,7 +68,16 @@ impl<S: Send + Sync, T: DeserializeOwned, const BYTES_MAX: usize> FromRequest<S>
             return Err(body_too_large(BYTES_MAX));
         }
         DefaultBodyLimit::max(BYTES_MAX).apply(&mut request);
+        let share = request.extensions_mut().remove::<Arc<BodyShare>>();
+        let expected_bytes = request.body().size_hint().upper().unwrap_or(BYTES_MAX as u64);
+        let reserved = match &share {
+            Some(share) => Some(share.reserve(expected_bytes).await?),
+            None => None,
+        };
         let bytes = Bytes::from_request(request, state).await.map_err(|rejection| unreadable(rejection, BYTES_MAX))?;
+        if let Some((share, reserved)) = share.zip(reserved) {
+            share.keep(reserved, bytes.len());
+        }
         match serde_json::from_slice(&bytes) {
             Ok(body) => Ok(Self(body)),
             Err(error) => Err(ApiError::bad_request(format!("invalid JSON body: {error}"))),

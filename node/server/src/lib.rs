@@ -25,6 +25,7 @@ mod alerts;
 mod auth;
 mod bearer;
 mod blobs;
+mod body_budget;
 mod calls;
 mod carbon;
 mod conflicts;

@@ -11,6 +11,7 @@ use axum::middleware;
 use tokio_util::sync::CancellationToken;
 
 use super::auth::{Auth, authorize};
+use super::body_budget::BodyBudgets;
 use super::connections::{self, Limits};
 use super::guard::{Guard, guard};
 use super::hosts::AllowedHosts;
@@ -39,7 +40,12 @@ pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: Cancellati
     let listener = tokio::net::TcpListener::from_std(listener.try_clone()?)?;
     let access = state.access().clone();
     let metrics = state.metrics().clone();
-    let auth = Arc::new(Auth { tokens: access.tokens, hosts: access.hosts.clone(), member: state.member_cell() });
+    let auth = Arc::new(Auth {
+        tokens: access.tokens,
+        hosts: access.hosts.clone(),
+        member: state.member_cell(),
+        bodies: BodyBudgets::default(),
+    });
     let api = routes().router.merge(dashboard::files()).merge(signer::routes()).merge(super::openai::routes());
     let api: Router = api.with_state(state);
     // The middleware checks an MCP request once, on arrival. The gateway's own calls to `api` bypass it, and are
