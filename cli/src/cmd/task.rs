@@ -9,6 +9,7 @@
 
 mod archive;
 mod array;
+mod cancel;
 mod delivery;
 mod each;
 mod ended_parts;
@@ -17,6 +18,7 @@ mod failures;
 mod hazards;
 mod input;
 mod job_args;
+mod list;
 mod live;
 mod logs;
 mod output_dir;
@@ -52,8 +54,8 @@ use crate::session::Session;
 #[derive(Subcommand)]
 pub(crate) enum Task {
     /// List this node's tasks and model calls, newest first.
-    #[command(after_help = "Example: mesh30k task list")]
-    List,
+    #[command(after_help = "Examples:\n  mesh30k task list\n  mesh30k task list --state queued --name sweep")]
+    List(list::List),
     /// Show a task's state, usage, parts and timeline.
     #[command(after_help = "Example: mesh30k task show 5f0c9a1e")]
     Show(TaskId),
@@ -82,9 +84,11 @@ pub(crate) enum Task {
     /// Wait for a task and print its output. Ctrl-C leaves the task running.
     #[command(after_help = "Example: mesh30k task wait 5f0c9a1e")]
     Wait(Fetch),
-    /// Cancel a task, and release what it has reserved. Finished parts keep their results.
-    #[command(after_help = "Example: mesh30k task cancel 5f0c9a1e")]
-    Cancel(TaskId),
+    /// Cancel queued and running tasks. Finished parts keep their results.
+    ///
+    /// --state, --name and --all select only your own tasks, unless you add --person.
+    #[command(after_help = "Examples:\n  mesh30k task cancel 5f0c9a1e\n  mesh30k task cancel --state queued")]
+    Cancel(cancel::Cancel),
     /// Run the unfinished parts of a failed or cancelled task, and print the whole output.
     #[command(after_help = "Examples:\n  mesh30k task retry --failed 5f0c9a1e\n  \
                             mesh30k task retry 5f0c9a1e --max-cost 25")]
@@ -144,12 +148,12 @@ impl Task {
         match self {
             Self::Escrow(command) => command.run(session),
             Self::Quote => quote::run(session),
-            Self::List => report::list(session),
+            Self::List(list) => list.run(session),
             Self::Show(task) => task.find(session).map(|(client, task)| report::show(session, client, task)),
             Self::Logs { task, follow, part } => logs(session, &task, part, follow),
             Self::Result { fetch, part } => like_program(|| fetch.result(session, part)),
             Self::Wait(fetch) => like_program(|| fetch.delivery(session)?.follow()?.finish(Extra::new())),
-            Self::Cancel(task) => cancel(session, &task),
+            Self::Cancel(cancel) => cancel.run(session),
             Self::Retry(retry) => like_program(|| retry.run(session)),
             Self::Prove(task) => prove(session, &task),
         }
@@ -226,15 +230,6 @@ fn logs(session: &Session, task: &TaskId, only: Option<u32>, follows: bool) -> R
     let (client, task) = task.find_with_output(session)?;
     report::check_part(&task, only)?;
     Ok(Logs { session: session.clone(), client, task, only, follows }.output())
-}
-
-fn cancel(session: &Session, task: &TaskId) -> Result<Output> {
-    let (client, task) = task.find(session)?;
-    if task.is_settled {
-        note("The task has already ended, so there is nothing to cancel.");
-    }
-    let task = run::cancel(&client, &task.id)?;
-    Ok(Output::new(&task).with_line(report::cancelled(&task)))
 }
 
 fn prove(session: &Session, task: &TaskId) -> Result<Output> {

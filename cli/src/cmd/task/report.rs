@@ -1,4 +1,4 @@
-//! Describes tasks as text and as JSON: the bill, and the output of `task list` and `task show`.
+//! Describes tasks as text and as JSON: the bill, and the output of `task show`.
 
 use anyhow::{Result, bail};
 use mesh30k_api::tasks::{Bill, PartRow, PartRun, PartsOverview, TaskState, TaskStatus, TimelineEntry};
@@ -290,30 +290,6 @@ fn stdout(client: &ApiClient, task: &TaskStatus, row: &PartRow) -> Result<Option
     archive.copy_to(index.stdout_bytes, &mut stdout)?;
     archive.close()?;
     Ok(Some(String::from_utf8_lossy(&stdout).into_owned()))
-}
-
-pub(super) fn list(session: &Session) -> Result<Output> {
-    let tasks = session.home_node()?.tasks()?;
-    let mut out = Output::new(&tasks);
-    if tasks.is_empty() {
-        out.hint("This node has no tasks; start one with `mesh30k run`.");
-        return Ok(out);
-    }
-    let now = TimeMs(wall_ms());
-    let rows = tasks.iter().map(|task| {
-        vec![
-            task.id.short(),
-            with_names(session, &program(task)),
-            state(task),
-            or_dash((task.parts > 0).then(|| format!("{}/{}", task.parts_done, task.parts))),
-            or_dash(task.exit_code),
-            or_dash((task.state != TaskState::Damaged).then_some(task.bill.cost_uftns)),
-            from_now(now, task.created),
-        ]
-    });
-    let headings = ["task", "program", "state", "parts", "exit", "cost", "created"];
-    out.table(&headings, &[3, 4, 5], rows.collect());
-    Ok(out)
 }
 
 pub(super) fn show(session: &Session, client: ApiClient, task: TaskStatus) -> Output {

@@ -1,0 +1,110 @@
+//! `mesh30k task list`: the newest tasks that match a filter.
+
+use anyhow::Result;
+use clap::Args;
+use mesh30k_api::tasks::{NamePattern, TaskFilter, TaskPage, TaskState, TaskStatus};
+use mesh30k_ledger::types::TimeMs;
+use mesh30k_runtime::clock::wall_ms;
+use mesh30k_terminal::{count, grouped};
+use mesh30k_types::agent_name::AgentName;
+
+use super::report::{program, state};
+use super::request::one_of;
+use crate::member_names::with_names;
+use crate::output::{from_now, or_dash};
+use crate::render::Output;
+use crate::session::Session;
+
+/// The default number of rows in the table.
+const ROWS_DEFAULT: usize = 100;
+const STATES: &[&str] = &["queued", "running", "done", "failed", "cancelled", "damaged"];
+
+/// Arguments of `task list`.
+#[derive(Args)]
+pub(crate) struct List {
+    /// List only tasks in this state; `failed` includes non-zero exit codes.
+    #[arg(long, value_parser = one_of::<TaskState>(STATES))]
+    state: Option<TaskState>,
+    /// List only tasks with this name, or unnamed tasks of this program; * and ? are wildcards.
+    #[arg(long)]
+    name: Option<NamePattern>,
+    /// List only the tasks of the token with this name.
+    #[arg(long, value_name = "NAME")]
+    person: Option<AgentName>,
+    /// List only your own tasks.
+    #[arg(long, conflicts_with = "person")]
+    mine: bool,
+    /// List at most this many tasks [default: 100, or all with --json]
+    #[arg(long, value_name = "N")]
+    limit: Option<usize>,
+}
+
+impl List {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
+        let filter = TaskFilter { state: self.state, name: self.name, token: self.person, own: self.mine };
+        let client = session.home_node()?;
+        let page = client.list_tasks(&filter, self.limit.unwrap_or(ROWS_DEFAULT))?;
+        // A script would not notice that rows are missing.
+        let mut out = if page.older > 0 && self.limit.is_none() {
+            let filter = filter.clone();
+            Output::lazy(move || Ok(client.list_tasks(&filter, usize::MAX)?.tasks))
+        } else {
+            Output::new(&page.tasks)
+        };
+        if !page.tasks.is_empty() {
+            show_table(&mut out, session, &page.tasks);
+        }
+        match (page.tasks.len(), page.older) {
+            (0, 0) if filter == TaskFilter::default() => {
+                out.hint("This node has no tasks; start one with `mesh30k run`.");
+            }
+            (0, 0) => out.hint("No task matches; see all tasks with `mesh30k task list`."),
+            (_, 0) => {}
+            _ => out.hint(hidden_rows(&page, &filter)),
+        }
+        Ok(out)
+    }
+}
+
+fn hidden_rows(page: &TaskPage, filter: &TaskFilter) -> String {
+    let total = page.tasks.len() + page.older;
+    let scope = if *filter == TaskFilter::default() {
+        format!("in all ({} queued, {} running)", grouped(page.queued as u64), grouped(page.running as u64))
+    } else {
+        "that match".to_owned()
+    };
+    let hidden = count(page.older, "older task");
+    format!("{hidden} not shown, of {} {scope}; add --limit {total} to list all.", grouped(total as u64))
+}
+
+fn show_table(out: &mut Output, session: &Session, tasks: &[TaskStatus]) {
+    let now = TimeMs(wall_ms());
+    let row = |task: &TaskStatus| {
+        vec![
+            task.id.short(),
+            with_names(session, &program(task)),
+            state(task),
+            or_dash((task.parts > 0).then(|| format!("{}/{}", task.parts_done, task.parts))),
+            or_dash(task.exit_code),
+            or_dash((task.state != TaskState::Damaged).then_some(task.bill.cost_uftns)),
+            from_now(now, task.created),
+        ]
+    };
+    let mut headings = vec!["task", "program", "state", "parts", "exit", "cost", "created"];
+    let mut rows: Vec<_> = tasks.iter().map(row).collect();
+    let mut add_unless_empty = |heading, cell: &dyn Fn(&TaskStatus) -> Option<String>| {
+        if tasks.iter().any(|task| cell(task).is_some()) {
+            headings.push(heading);
+            rows.iter_mut().zip(tasks).for_each(|(row, task)| row.push(or_dash(cell(task))));
+        }
+    };
+    add_unless_empty("name", &|task| task.name.clone());
+    add_unless_empty("person", &|task| task.token.map(String::from));
+    add_unless_empty("reason", &|task| {
+        let waiting = task.reason.as_ref().filter(|_| !task.state.has_ended());
+        // The node gives no reason for a task that is new or has just left the backlog, so that `run` stays quiet.
+        let starting = || (task.state == TaskState::Queued).then(|| "waiting to start".to_owned());
+        waiting.map(|reason| with_names(session, reason)).or_else(starting)
+    });
+    out.table(&headings, &[3, 4, 5], rows);
+}
