@@ -13,6 +13,7 @@ mod cancel;
 mod delivery;
 mod each;
 mod ended_parts;
+mod escapes;
 mod escrow;
 mod failures;
 mod hazards;
@@ -43,6 +44,7 @@ use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Uftns;
 
 use self::delivery::Delivery;
+use self::escapes::EscapeFilter;
 use self::logs::Logs;
 use self::report::Extra;
 use self::run::like_program;
@@ -59,7 +61,7 @@ pub(crate) enum Task {
     /// Show a task's state, usage, parts and timeline.
     #[command(after_help = "Example: mesh30k task show 5f0c9a1e")]
     Show(TaskId),
-    /// Print the stdout and stderr of a task's finished and running parts.
+    /// Print the stdout and stderr of a task's finished, running and stopped parts.
     #[command(after_help = "Examples:\n  mesh30k task logs 5f0c9a1e --part 3\n  mesh30k task logs --follow 5f0c9a1e")]
     Logs {
         #[command(flatten)]
@@ -229,7 +231,8 @@ fn logs(session: &Session, task: &TaskId, only: Option<u32>, follows: bool) -> R
     }
     let (client, task) = task.find_with_output(session)?;
     report::check_part(&task, only)?;
-    Ok(Logs { session: session.clone(), client, task, only, follows }.output())
+    let escapes = EscapeFilter::for_task(&client, &task)?;
+    Ok(Logs { session: session.clone(), client, task, only, follows, escapes }.output())
 }
 
 fn prove(session: &Session, task: &TaskId) -> Result<Output> {

@@ -18,6 +18,7 @@ use mesh30k_types::output::{Exit, LogStream, OutputIndex};
 
 use super::archive::{Archive, is_gone};
 use super::ended_parts::EndedParts;
+use super::escapes::EscapeFilter;
 use super::failures::{Failures, Tail};
 use super::live::LivePart;
 use super::output_dir::{Origin, OutputDir};
@@ -65,6 +66,7 @@ pub(super) struct Delivery {
 /// This process's stdout and stderr.
 struct LocalStreams {
     stdout: File,
+    escapes: EscapeFilter,
     progress: Progress,
 }
 
@@ -100,11 +102,12 @@ impl Delivery {
     pub(super) fn new(client: ApiClient, task: TaskStatus, output: Option<&Path>, session: &Session) -> Result<Self> {
         let dir = output.or(task.output_dir.as_deref().map(Path::new)).map(OutputDir::open).transpose();
         let dir = dir.map_err(|error| with_advice(&task, error))?;
+        let escapes = EscapeFilter::for_task(&client, &task).map_err(|error| with_advice(&task, error.into()))?;
         Ok(Self {
             session: session.clone(),
             client,
             task,
-            streams: LocalStreams { stdout: raw_stdout()?, progress: Progress::default() },
+            streams: LocalStreams { stdout: raw_stdout()?, escapes, progress: Progress::default() },
             dir,
             has_followed: false,
             kept_parts: None,
@@ -373,13 +376,14 @@ impl Delivery {
 impl LocalStreams {
     fn print(&mut self, stream: LogStream, bytes: &[u8]) -> Result<()> {
         self.progress.clear();
+        let bytes = self.escapes.apply(stream, bytes);
         match stream {
-            LogStream::Stdout => match self.stdout.write_all(bytes) {
+            LogStream::Stdout => match self.stdout.write_all(&bytes) {
                 Err(error) if error.kind() == ErrorKind::BrokenPipe => return Err(ClosedStdout.into()),
                 written => written.context("the output could not be written")?,
             },
             // A closed stderr must not cost the user the output files.
-            LogStream::Stderr => drop(io::stderr().write_all(bytes)),
+            LogStream::Stderr => drop(io::stderr().write_all(&bytes)),
         }
         if io::stderr().is_terminal() && (stream == LogStream::Stderr || self.stdout.is_terminal()) {
             self.progress.wrote_to_terminal(bytes.ends_with(b"\n"));

@@ -1,10 +1,12 @@
 //! `task logs`: prints both streams of a task's finished and running parts to stdout.
+//!
+//! The tails of stopped attempts come first, each with a heading, so that they cannot be mistaken for a result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, Write as _};
 
 use anyhow::{Context as _, Result};
-use mesh30k_api::tasks::{PartRow, TaskStatus};
+use mesh30k_api::tasks::{PartRow, StoppedLog, StoppedLogs, TaskStatus};
 use mesh30k_client::ApiClient;
 use mesh30k_client::tasks::stream_name;
 use mesh30k_ledger::types::NodeId;
@@ -14,10 +16,11 @@ use serde_json::{Value, json};
 use super::archive::{Archive, is_gone};
 use super::delivery::ClosedStdout;
 use super::ended_parts::EndedParts;
+use super::escapes::EscapeFilter;
 use super::live::LivePart;
 use super::reconnect::retrying;
 use super::report::part_label;
-use crate::member_names::with_names;
+use crate::member_names::{node_name, with_names};
 use crate::output::note;
 use crate::render::{Output, emit_line};
 use crate::session::Session;
@@ -33,6 +36,7 @@ pub(super) struct Logs {
     pub(super) task: TaskStatus,
     pub(super) only: Option<u32>,
     pub(super) follows: bool,
+    pub(super) escapes: EscapeFilter,
 }
 
 /// The position of a command in the logs.
@@ -40,6 +44,7 @@ struct Reader<'a> {
     logs: &'a Logs,
     sink: &'a mut Sink<'a>,
     live: BTreeMap<u32, LivePart>,
+    stopped: &'a [(PartRow, StoppedLog)],
     /// The hosts whose logs were unavailable in the last round.
     unavailable: BTreeSet<Option<NodeId>>,
 }
@@ -57,10 +62,12 @@ impl Logs {
 
     /// Like `tail`, adds headings if there are several parts.
     fn print(&self) -> Result<()> {
-        let has_headings = self.task.parts > 1 && self.only.is_none();
+        let stopped = self.stopped()?;
+        stopped.iter().try_for_each(|(row, log)| self.print_stopped(row, log))?;
+        let has_headings = (self.task.parts > 1 && self.only.is_none()) || !stopped.is_empty();
         let mut source = None;
         let mut is_mid_line = false;
-        self.read(&mut |row, stream, bytes| {
+        self.read(&stopped, &mut |row, stream, bytes| {
             let is_new_source = source.replace((row.part, stream)) != Some((row.part, stream));
             if is_new_source && is_mid_line {
                 emit_line("");
@@ -69,18 +76,52 @@ impl Logs {
                 emit_line(format_args!("==> {}, {} <==", part_label(row), stream_name(stream)));
             }
             is_mid_line = !bytes.ends_with(b"\n");
-            match io::stdout().write_all(bytes).and_then(|()| io::stdout().flush()) {
-                Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(ClosedStdout.into()),
-                written => written.context("the output could not be written"),
-            }
+            write_stdout(&self.escapes.apply(LogStream::Stdout, bytes))
         })
     }
 
+    /// Fetches the tails of the attempts that have no result, and says which are missing.
+    fn stopped(&self) -> Result<Vec<(PartRow, StoppedLog)>> {
+        let id = &self.task.id;
+        let query = self.only.map(|part| format!("?part={part}")).unwrap_or_default();
+        let StoppedLogs { logs, unavailable, omitted } =
+            self.client.get(&format!("/v1/tasks/{id}/stopped-logs{query}"))?;
+        for reason in unavailable {
+            note(format_args!("the logs of stopped attempts may be missing: {}", with_names(&self.session, &reason)));
+        }
+        if omitted > 0 {
+            note(format_args!("{omitted} more stopped attempts are not shown; select a part with --part"));
+        }
+        let with_row = |log: StoppedLog| {
+            let row = self.client.task_parts_page(id, log.part, 1)?.pop();
+            Ok((row.with_context(|| format!("the node does not list part {}", log.part))?, log))
+        };
+        logs.into_iter().map(with_row).collect()
+    }
+
+    fn print_stopped(&self, row: &PartRow, log: &StoppedLog) -> Result<()> {
+        let host = node_name(&self.session, log.source.host);
+        for (stream, tail) in [(LogStream::Stdout, &log.stdout), (LogStream::Stderr, &log.stderr)] {
+            let bytes = tail.data.clone().into_bytes()?;
+            if bytes.is_empty() {
+                continue;
+            }
+            let start = if tail.offset > 0 { format!(" from byte {}", tail.offset) } else { String::new() };
+            emit_line(format_args!("==> {}, stopped on {host}, {}{start} <==", part_label(row), stream_name(stream)));
+            write_stdout(&self.escapes.apply(LogStream::Stdout, &bytes))?;
+            if !bytes.ends_with(b"\n") {
+                emit_line("");
+            }
+        }
+        Ok(())
+    }
+
     fn collect(&self) -> Result<Vec<Value>> {
-        let mut parts = BTreeMap::new();
-        self.read(&mut |row, stream, bytes| {
-            let (_, stdout, stderr) =
-                parts.entry(row.part).or_insert_with(|| (row.name.clone(), Vec::new(), Vec::new()));
+        let stopped = self.stopped()?;
+        let empty = |row: &PartRow| (row.name.clone(), Vec::new(), Vec::new());
+        let mut parts: BTreeMap<_, _> = stopped.iter().map(|(row, _)| (row.part, empty(row))).collect();
+        self.read(&stopped, &mut |row, stream, bytes| {
+            let (_, stdout, stderr) = parts.entry(row.part).or_insert_with(|| empty(row));
             let log = if stream == LogStream::Stdout { stdout } else { stderr };
             log.extend_from_slice(bytes);
             Ok(())
@@ -88,13 +129,14 @@ impl Logs {
         let rows = parts.iter().map(|(part, (name, stdout, stderr))| {
             let stdout = String::from_utf8_lossy(stdout);
             let stderr = String::from_utf8_lossy(stderr);
-            json!({ "part": part, "name": name, "stdout": stdout, "stderr": stderr })
+            let attempts: Vec<_> = stopped.iter().map(|(_, log)| log).filter(|log| log.part == *part).collect();
+            json!({ "part": part, "name": name, "stdout": stdout, "stderr": stderr, "stopped": attempts })
         });
         Ok(rows.collect())
     }
 
-    fn read<'a>(&'a self, sink: &'a mut Sink<'a>) -> Result<()> {
-        let mut reader = Reader { logs: self, sink, live: BTreeMap::new(), unavailable: BTreeSet::new() };
+    fn read<'a>(&'a self, stopped: &'a [(PartRow, StoppedLog)], sink: &'a mut Sink<'a>) -> Result<()> {
+        let mut reader = Reader { logs: self, sink, live: BTreeMap::new(), stopped, unavailable: BTreeSet::new() };
         if !self.follows {
             let rows = match self.only {
                 Some(part) => self.client.task_parts_page(&self.task.id, part, 1)?,
@@ -126,14 +168,24 @@ impl Logs {
     }
 }
 
+fn write_stdout(bytes: &[u8]) -> Result<()> {
+    match io::stdout().write_all(bytes).and_then(|()| io::stdout().flush()) {
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(ClosedStdout.into()),
+        written => written.context("the output could not be written"),
+    }
+}
+
 impl Reader<'_> {
     fn read_ended(&mut self, row: &PartRow) -> Result<()> {
         let Logs { client, task, .. } = self.logs;
         let mut live = self.live.remove(&row.part).unwrap_or_else(|| LivePart::new(false));
         if row.result.is_none() {
+            if self.stopped.iter().any(|(_, log)| log.part == row.part) {
+                return Ok(());
+            }
             row.failure.iter().for_each(|failure| self.logs.note_unavailable(row, failure));
             if row.failure.is_none() && row.host.is_some() && task.ended.is_some() {
-                self.logs.note_unavailable(row, &"it was stopped, and a host discards the log of a stopped part");
+                self.logs.note_unavailable(row, &"it was stopped, and no tail of its log was received");
             }
             return Ok(());
         }

@@ -60,6 +60,7 @@ pub(super) fn routes() -> Routes {
         .get("/v1/tasks/{id}/running", parts::running, "List the parts that are running or queued on a host")
         .get("/v1/tasks/{id}/overview", parts::overview, "Get the totals of a task's parts, and its first failures")
         .get("/v1/tasks/{id}/parts/{part}/output", parts::output, "Download a part's output archive")
+        .get("/v1/tasks/{id}/stopped-logs", parts::stopped_logs, "Read the last output of attempts without a result")
         .get("/v1/tasks/{id}/parts/{part}/log", parts::log, "Read the stdout or stderr of a running or finished part")
         .post("/v1/tasks/{id}/acknowledge", parts::acknowledge, "Let the node evict outputs that the client has stored")
         .get("/v1/tasks/{id}/timeline", timeline, "Get a task's timeline, oldest first")

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::tasks::{
-    AcknowledgeRequest, LogChunk, PARTS_PAGE_MAX, PartRow, PartsOverview, RESULTS_PAGE_MAX, TaskStatus,
+    AcknowledgeRequest, LogChunk, PARTS_PAGE_MAX, PartRow, PartsOverview, RESULTS_PAGE_MAX, StoppedLogs, TaskStatus,
 };
 use mesh30k_tasks::Task;
 use mesh30k_types::output::LogStream;
@@ -34,6 +34,14 @@ pub(super) struct PartsParams {
     from: u32,
     /// Maximum number of parts. The default and the cap are 10,000.
     limit: Option<usize>,
+}
+
+/// Query parameters of [`stopped_logs`].
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct StoppedParams {
+    /// The index of one part. The default is all parts.
+    part: Option<u32>,
 }
 
 /// Query parameters of [`ended`].
@@ -136,6 +144,15 @@ pub(super) async fn log(
     Params(LogParams { stream, offset }): Params<LogParams>,
 ) -> Answer<LogChunk> {
     Ok(Json(find(&state, caller, &id)?.log(part, stream, offset).await?))
+}
+
+pub(super) async fn stopped_logs(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Segment(id): Segment<String>,
+    Params(StoppedParams { part }): Params<StoppedParams>,
+) -> Answer<StoppedLogs> {
+    Ok(Json(find(&state, caller, &id)?.stopped_logs(part).await))
 }
 
 pub(super) async fn acknowledge(
