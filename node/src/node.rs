@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
 use libp2p::identity::Keypair;
-use mesh30k_arrival::{ArrivalError, ArrivalHandle, Harness};
+use mesh30k_arrival::{ArrivalError, Harness};
 use mesh30k_arrival_core::hosted::Emulation;
 use mesh30k_chain::base_services::{BaseServices, BaseServicesError, BaseServicesParts};
 use mesh30k_chain::{LedgerHandle, disk};
@@ -33,8 +33,9 @@ use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_runtime::supervise::{end_process, spawn_restarted};
 use mesh30k_runtime::telemetry::{MetricError, Metrics};
 use mesh30k_server::{
-    AllowedHosts, ApiAccess, ApiParts, ApiState, LiveHub, Starting, TrendStore, compose_live, sample_trends,
+    AllowedHosts, ApiAccess, ApiParts, ApiState, LiveHub, Member, Starting, TrendStore, compose_live, sample_trends,
 };
+use mesh30k_tasks::Machine;
 use mesh30k_tasks::attached::{TokenError, Tokens};
 use tokio_util::sync::CancellationToken;
 
@@ -116,7 +117,7 @@ pub struct Node {
     base: BaseServices,
     groups: GroupSet<RaftRuntime>,
     mesh: Arc<OnceLock<MeshService>>,
-    arrival: ArrivalHandle,
+    member: Member,
     stop: CancellationToken,
     removed: CancellationToken,
     _data: DataDir,
@@ -199,15 +200,20 @@ impl Node {
         let groups = base.groups(me)?;
         let parts = MemberParts { config, api: access, me, identity, emulation, harness, metrics, grid, stop: &stop };
         let (service, started) = start_member(&base, &groups, &data, profile, parts)?;
-        let arrival = started.arrival.clone();
         // This is the only place that sets either cell.
-        let _ = (mesh.set(service), member.set(started));
-        Ok(Self { base, groups, mesh, arrival, stop, removed, _data: data })
+        let _ = (mesh.set(service), member.set(started.clone()));
+        Ok(Self { base, groups, mesh, member: started, stop, removed, _data: data })
     }
 
     #[must_use]
     pub const fn ledger(&self) -> &LedgerHandle {
         &self.base.ledger
+    }
+
+    /// Returns the handle to the jobs on this machine.
+    #[must_use]
+    pub fn machine(&self) -> Machine {
+        self.member.tasks.machine()
     }
 
     /// Completes if this node is removed from its private mesh, with the error to report.
@@ -225,7 +231,7 @@ impl Node {
         if let Some(mesh) = self.mesh.get() {
             mesh.shutdown().await;
         }
-        self.arrival.stop();
+        self.member.arrival.stop();
         self.stop.cancel();
         if !self.removed.is_cancelled()
             && let Err(error) = private::leave_if_temporary(&self.base.ledger, &self.base.control).await

@@ -4,6 +4,7 @@ mod backup;
 pub(crate) mod blob;
 pub(crate) mod config;
 mod export;
+mod jobs;
 mod logs;
 pub(crate) mod mcp;
 mod recover;
@@ -62,6 +63,13 @@ pub(crate) enum Node {
     Service(service::Service),
     /// Show the node's event log of recent state changes.
     Logs(logs::Logs),
+    /// List or stop the jobs that run or wait on this machine.
+    Jobs(jobs::Jobs),
+    /// Finish the running jobs and take no new ones, for example before a reboot.
+    Drain(jobs::Drain),
+    /// Take jobs again after a drain, including those that you have stopped.
+    #[command(after_help = "Example: mesh30k node resume")]
+    Resume,
     /// Update this program to the latest signed release.
     Update(update::Update),
     /// Store, share and replicate files and directories.
@@ -179,6 +187,9 @@ impl Node {
             }
             Self::Service(command) => command.run(),
             Self::Logs(command) => command.run(session),
+            Self::Jobs(command) => command.run(session),
+            Self::Drain(command) => command.run(session),
+            Self::Resume => jobs::resume(session),
             Self::Update(command) => command.run(),
             Self::Blob(command) => command.run(session),
             Self::Token(command) => command.run(session),
@@ -361,6 +372,7 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
             () = shutdown_signal(&mut interrupt, &mut terminate) => Ok(()),
             removed = node.removed() => Err(anyhow::Error::from(removed)),
         };
+        jobs::warn_of_interruption(&node.machine().jobs());
         tokio::select! {
             () = node.shutdown() => {}
             () = shutdown_signal(&mut interrupt, &mut terminate) => {}

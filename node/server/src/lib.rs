@@ -46,6 +46,7 @@ mod heal;
 mod health;
 mod hosts;
 mod hub_status;
+mod jobs;
 mod ledger;
 mod live;
 mod market;

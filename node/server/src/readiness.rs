@@ -134,6 +134,7 @@ impl ApiState {
             network_ends: self.network_ends(),
             outage: self.member().map(|member| self.outage(member)).unwrap_or_default(),
             last_event: self.member().ok().and_then(last_held_event),
+            drain: self.member().ok().and_then(|member| member.tasks.machine().drain_finding()),
         }
     }
 

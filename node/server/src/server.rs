@@ -69,6 +69,7 @@ pub(super) fn routes() -> Routes {
         .merge(health::routes())
         .merge(ledger_routes())
         .merge(super::heal::routes())
+        .merge(super::jobs::routes())
         .merge(market_routes())
         .merge(super::plans::routes())
         .merge(super::runs::routes())

@@ -77,6 +77,8 @@ impl ProgressReporter {
 
     /// Prints the node's status after it has joined.
     fn conclude(&self, client: &ApiClient, status: &Status) {
+        let holds = status.alerts.iter().filter(|alert| matches!(alert.kind, Kind::Draining | Kind::Frozen));
+        holds.for_each(|alert| self.screen.finding(alert));
         let later = (self.config.agents.count as usize).saturating_sub(status.hosted_agents);
         if later > 0 {
             let reason =

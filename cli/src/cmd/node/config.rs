@@ -87,10 +87,14 @@ fn set(file: &Path, key: &str, value: &str) -> Result<Output> {
     }
     let needs_restart = datadir::holder(&config.node.data_dir).is_some();
     if needs_restart {
-        note("The running node keeps its old setting until you restart it.");
+        note(
+            "Restart needed: the running node keeps its old setting. To interrupt no job, run `mesh30k node drain \
+             --wait`, restart the node, and run `mesh30k node resume`.",
+        );
     }
     let row = json!({ "key": key, "value": value, "file": file.to_string_lossy(), "needs_restart": needs_restart });
-    Ok(Output::new(&row).with_line(format!("set {key} to {value} in {}", file.display())))
+    let effect = if needs_restart { "; it takes effect after a restart" } else { "" };
+    Ok(Output::new(&row).with_line(format!("set {key} to {value} in {}{effect}", file.display())))
 }
 
 /// Replaces a file's content atomically. The file keeps its permissions, and a link keeps its target.

@@ -55,6 +55,8 @@ pub(super) struct AlertInputs {
     pub(super) outage: Outage,
     /// The most recently completed `hold` event started by this node.
     pub(super) last_event: Option<EventReport>,
+    /// The warning of a node that is draining.
+    pub(super) drain: Option<Finding>,
 }
 
 /// The nodes that are considered down, because other nodes reported them or their heartbeats stopped.
@@ -108,6 +110,7 @@ pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Finding
     all.extend(health(&status.health));
     all.extend(conflicts(&status.conflicts));
     all.extend(disk(status));
+    all.extend(alert_inputs.drain.clone());
     all.extend(clock(alert_inputs));
     all.extend(status.background_jobs.iter().filter_map(job));
     all.extend(alert_inputs.account.iter().flat_map(|own| account(own, status, now)));

@@ -32,7 +32,9 @@ pub(super) fn routes() -> Routes {
 }
 
 async fn native(State(state): State<ApiState>) -> Result<Json<Diagnosis>, ApiError> {
-    let findings = state.member()?.tasks.native_findings().await.map_err(|error| ApiError::internal(&error))?;
+    let tasks = &state.member()?.tasks;
+    let native = tasks.native_findings().await.map_err(|error| ApiError::internal(&error))?;
+    let findings = tasks.machine().drain_finding().into_iter().chain(native).collect();
     Ok(Json(Diagnosis { source: "this machine".to_owned(), findings }))
 }
 

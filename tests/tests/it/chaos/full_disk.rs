@@ -52,7 +52,7 @@ impl SmallDisk {
     }
 
     /// Mounts the tmpfs and copies the directory's contents onto it. Returns `None` if mounting is not permitted.
-    fn over(folder: &Path) -> Option<Self> {
+    pub(crate) fn over(folder: &Path) -> Option<Self> {
         let aside = folder.with_extension("aside");
         fs::rename(folder, &aside).unwrap();
         fs::create_dir(folder).unwrap();

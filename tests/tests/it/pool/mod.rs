@@ -1,5 +1,10 @@
 //! A pool that several people share: queues, fair shares, and machines that come and go.
 
 mod fair_share;
+mod freeze;
 mod listing;
+mod owner;
+mod queue;
+mod rolling_restart;
+mod secrets;
 mod shared_home;

@@ -24,7 +24,7 @@ fn members_need_no_keys_and_survive_move_and_restore() {
     }
     says(&ana, "doctor", 0, &["ok native other nodes may not", "ok confinement", "ok gpus", "ok environments"]);
     says(&ana, "node config set resources.coers 1", 2, &["did you mean resources.cores?"]);
-    says(&ana, "node config set native.allow ben", 0, &["until you restart"]);
+    says(&ana, "node config set native.allow ben", 0, &["Restart needed"]);
     says(&ana, "node logs", 0, &["frozen", "thawed", "(drill): over"]);
     says(&ana, "invite --expires 40d", 2, &["at most 30 days"]);
     says(&ana, "invite --expires 30d", 0, &["This token admits"]);
