@@ -6,6 +6,7 @@ mod launch;
 mod progress;
 mod region;
 mod reporter;
+mod scratch;
 mod screen;
 mod source;
 
@@ -37,6 +38,7 @@ const HELP: &str = "Examples:
   mesh30k join
 
 An operator of a private mesh prints a TOKEN with the `invite` command.
+To keep it out of the process list, put it in MESH30K_INVITATION instead.
 Flags are saved in the node's configuration file. Without --agents, the node
 hosts one agent per CPU core, up to 4.";
 
@@ -45,7 +47,7 @@ hosts one agent per CPU core, up to 4.";
 #[command(after_help = HELP)]
 pub(crate) struct Join {
     /// Invitation token, path or URL of a network file, or name of a built-in network [default: the most recently joined network]
-    #[arg(value_name = "TOKEN|NETWORK")]
+    #[arg(value_name = "TOKEN|NETWORK", env = "MESH30K_INVITATION", hide_env_values = true)]
     network: Option<String>,
     /// Name of this machine in a private mesh [default: its host name]
     #[arg(long)]

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use mesh30k_api::diagnosis::{FindingKind as Kind, Severity};
 use mesh30k_config::{BootstrapNode, NetworkDescription, NetworkFile};
 use mesh30k_ledger::features::members::Application;
@@ -12,9 +12,11 @@ use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_membership::private::{Admission, Applicant, InvitationToken};
 use mesh30k_membership::probe::place_of;
+use mesh30k_node::NodeError;
 use mesh30k_runtime::clock::wall_ms;
 
 use super::launch::{Launch, Newcomer};
+use super::scratch::ScratchDir;
 use crate::exit::{RefusedError, UsageError};
 use crate::node_dir::NodeDir;
 use crate::render::Output;
@@ -23,13 +25,26 @@ use crate::render::Output;
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Makes this machine a member of the token's mesh, unless it is one, and runs its node.
-pub(super) fn join(launch: Launch<'_>, token: &str) -> Result<Output> {
+pub(super) fn join(mut launch: Launch<'_>, token: &str) -> Result<Output> {
     let token: InvitationToken = token.parse().map_err(|error| UsageError(format!("{error}")))?;
     let chain = token.context.chain;
-    launch.screen.text(&format!("Joining {chain}"));
-    let folder = launch.choose_folder(chain, Some(token.secret_key().public()))?;
-    let network = apply(&launch, &folder, &token)?;
-    launch.run(folder, &network)
+    if !token.is_temporary {
+        launch.screen.text(&format!("Joining {chain}"));
+        let folder = launch.choose_folder(chain, Some(token.secret_key().public()))?;
+        let network = apply(&launch, &folder, &token)?;
+        return launch.run(folder, &network);
+    }
+    launch.is_temporary = true;
+    launch.screen.text(&format!("Joining {chain} as a temporary member"));
+    let scratch = ScratchDir::create(&launch.node.dir.clone().unwrap_or_else(std::env::temp_dir))?;
+    let network = apply(&launch, &scratch.folder, &token)?;
+    launch.run(scratch.folder.clone(), &network).map_err(|error| match error.downcast_ref() {
+        Some(NodeError::Removed(_)) => anyhow!(RefusedError(format!(
+            "this temporary member was removed from the mesh {chain}, by a command or because it was unreachable; to \
+             join again, run the same command"
+        ))),
+        _ => error,
+    })
 }
 
 /// Gets the node in `folder` admitted, unless it is a member. Returns a network file with the token's addresses.

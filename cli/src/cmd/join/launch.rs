@@ -12,7 +12,9 @@ use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::features::topology::NodeRegistration;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
-use mesh30k_ledger::types::{ChainId, Hash, MemberName};
+use mesh30k_ledger::types::{ChainId, Hash, MemberName, TimeMs};
+use mesh30k_resources::Monitor;
+use mesh30k_runtime::clock::wall_ms;
 
 use super::consent;
 use super::region::RegionChoice;
@@ -36,6 +38,8 @@ const WORKERS_MAX: usize = 4;
 /// Maximum number of peers of a bootstrap node. Keeps peer sockets plus database files below the usual limit of 1,024
 /// file descriptors.
 const BOOTSTRAP_PEERS: usize = 512;
+/// Memory that a temporary member keeps for its node.
+const NODE_RESERVE_MIB: u64 = 512;
 
 /// The flags and the output of a command that runs a node in the foreground.
 pub(crate) struct Launch<'a> {
@@ -213,6 +217,9 @@ impl<'a> Launch<'a> {
             layers = layers.flag("--bootstrap-node", "agents.count", "0")?;
             unless_set.push(("p2p.max_peers", BOOTSTRAP_PEERS.to_string()));
         }
+        if self.is_temporary {
+            unless_set.push(("resources.memory_mib", lent_memory_mib(&layers.clone().finish()?).to_string()));
+        }
         for (key, value) in unless_set {
             if layers.origin(key) == Origin::Default {
                 layers = layers.flag("join", key, &value)?;
@@ -247,6 +254,13 @@ impl<'a> Launch<'a> {
         }
         Ok(config)
     }
+}
+
+/// Returns the memory that a temporary member offers. It has no other user, so it keeps only a reserve for the node.
+fn lent_memory_mib(config: &Config) -> u64 {
+    let total_mib = Monitor::new(config, TimeMs(wall_ms())).latest().readings.memory_mib;
+    let reserve_mib = (total_mib / 10).max(NODE_RESERVE_MIB).min(total_mib / 2);
+    total_mib - reserve_mib
 }
 
 impl Drop for Launch<'_> {

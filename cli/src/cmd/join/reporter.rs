@@ -134,8 +134,9 @@ impl ProgressReporter {
         let (outcome, commands) = match &status.name {
             Some(name) => {
                 let first = if status.peers == 0 { "invite" } else { "mesh member list" };
-                let commands =
-                    [format!("{first}{api}"), format!("dashboard{api}"), format!("node service install{dir}")];
+                let last =
+                    if self.is_temporary { format!("node jobs{api}") } else { format!("node service install{dir}") };
+                let commands = [format!("{first}{api}"), format!("dashboard{api}"), last];
                 (format!("{name} is ready after"), commands)
             }
             None => (

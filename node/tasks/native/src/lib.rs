@@ -38,6 +38,7 @@ pub use enforcement::{Confinement, Enforcement};
 pub use environment::{Environments, Prefix, Resolved};
 pub use gpu::{Gpu, GpuVendor};
 pub use logs::{Logs, TAIL_BYTES_MAX, Tail, Tails};
+pub use part_dir::remove_tree;
 pub use protocol::NativeExecution;
 pub use runner::{NativeRun, Runner, RunnerSettings};
 

@@ -73,6 +73,19 @@ pub(crate) fn grant_access(path: &Path) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(0o700))
 }
 
+/// Removes `path` if it exists, even if a job has left unreadable or very deep directories in it.
+///
+/// # Errors
+/// An entry cannot be removed.
+pub fn remove_tree(path: &Path) -> io::Result<()> {
+    match path.symlink_metadata() {
+        Ok(metadata) if metadata.is_dir() => grant_access(path).and_then(|()| PartDir(path.to_owned()).remove()),
+        Ok(_) => fs::remove_file(path),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
 /// Removes a file or an empty directory. Returns `false` for a directory that is not empty.
 fn remove_leaf(path: &Path, is_dir: bool) -> io::Result<bool> {
     match if is_dir { fs::remove_dir(path) } else { fs::remove_file(path) } {

@@ -8,3 +8,4 @@ mod queue;
 mod rolling_restart;
 mod secrets;
 mod shared_home;
+mod temporary;

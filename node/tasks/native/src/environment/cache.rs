@@ -19,7 +19,7 @@ use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, utimensat};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 
-use crate::part_dir::{PartDir, grant_access};
+use crate::part_dir::remove_tree;
 
 /// The subdirectory of a build that is kept.
 pub(super) const PREFIX: &str = "prefix";
@@ -254,7 +254,7 @@ fn seal(dir: &Path) -> Result<u64, Failure> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         if path != prefix {
-            remove_blocking(&path)?;
+            remove_tree(&path)?;
         }
     }
     let mut bytes = 0_u64;
@@ -274,21 +274,12 @@ fn seal(dir: &Path) -> Result<u64, Failure> {
 
 /// Deletes a file or a directory, if it exists. It follows no symbolic link.
 pub(super) async fn remove(path: PathBuf) -> io::Result<()> {
-    spawn_blocking(move || remove_blocking(&path)).await?
-}
-
-fn remove_blocking(path: &Path) -> io::Result<()> {
-    match path.symlink_metadata() {
-        Ok(metadata) if metadata.is_dir() => grant_access(path).and_then(|()| PartDir(path.to_owned()).remove()),
-        Ok(_) => fs::remove_file(path),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(error),
-    }
+    spawn_blocking(move || remove_tree(&path)).await?
 }
 
 /// Deletes what nothing depends on. After an error, the next start tries again.
 fn discard(path: &Path) {
-    if let Err(error) = remove_blocking(path) {
+    if let Err(error) = remove_tree(path) {
         tracing::warn!(path = %path.display(), %error, "cannot delete an unused environment");
     }
 }
