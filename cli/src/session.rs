@@ -1,5 +1,6 @@
 //! Context shared by all commands: the node to query, the write mode and the keystore.
 
+mod saved_token;
 mod submit;
 mod write_mode;
 
@@ -12,7 +13,6 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use mesh30k_api::members::{MemberList, MemberRow};
-use mesh30k_api::tokens::API_TOKEN_VARIABLE;
 use mesh30k_client::signing_key::SigningKey;
 use mesh30k_client::ssh_agent::SshAgentKey;
 use mesh30k_client::wallet::Wallet;
@@ -25,6 +25,7 @@ use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::types::{AccountId, NodeId, SpanMs, TimeMs};
 use mesh30k_types::agent_name::AgentName;
 
+pub(crate) use self::saved_token::SavedToken;
 pub(crate) use self::write_mode::{WithMode, WriteMode};
 use crate::exit::{RefusedError, UsageError};
 use crate::failover;
@@ -74,24 +75,15 @@ impl SessionArgs {
 }
 
 impl Session {
-    /// Returns an API client for `--api`, or else the local testnet, or else the joined node.
+    /// Returns an API client for `--api`, or else the local testnet, the joined node or the saved token's node.
     pub(crate) fn client(&self) -> Result<ApiClient> {
         if let Some(client) = self.client.get() {
             return Ok(client.clone());
         }
         let client = match (&self.args.api, &self.testnet) {
-            // The variable is meant for the node that the user named, so no other node receives it.
-            (Some(api), _) => match std::env::var(API_TOKEN_VARIABLE).ok().filter(|token| !token.is_empty()) {
-                Some(token) => failover::responsive(api)?.with_token(token.trim()),
-                None => failover::responsive(api)?,
-            },
+            (Some(api), _) => self.named_client(api)?,
             (None, Some(testnet)) => failover::first_responsive(testnet)?,
-            (None, None) => {
-                let advice = "no node is running on this machine; start one with `mesh30k init`, `mesh30k join` or \
-                              `mesh30k testnet up`, or pass --api";
-                let missing = || JoinedNode::moved().unwrap_or_else(|| UsageError(advice.into()));
-                failover::responsive(&JoinedNode::try_find()?.ok_or_else(missing)?.reachable_api()?)?
-            }
+            (None, None) => saved_token::default_client()?,
         };
         Ok(self.client.get_or_init(|| client).clone())
     }

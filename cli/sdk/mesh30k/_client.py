@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from ._errors import Refused
-from ._node import UNREACHABLE, find_node
+from ._node import UNREACHABLE, Node, address_of, find_node, read_token
 from ._output import CHUNK_BYTES
 
 Json = dict[str, Any]
@@ -25,6 +25,7 @@ OUTAGE_SECONDS_MAX = 600
 RETRY_SECONDS = 0.5
 # Long enough for the node to resolve an environment.
 RESPONSE_SECONDS_MAX = 3_600
+HOW_TO_GET_ACCESS = "to run jobs on another user's node, ask its owner to run `mesh30k node token add NAME --jobs`"
 CONDA_SUFFIXES = (".yml", ".yaml")
 PYTHON_VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 
@@ -40,11 +41,10 @@ class Busy(Outage):
 
 
 class Client:
-    """The local node's API, with the owner token. It is thread-safe."""
+    """The local node's API, with the owner token or a named token. It is thread-safe."""
 
     def __init__(self) -> None:
-        # A restart may change the token and the address, but not this file's path.
-        self._token_file = Path(find_node().get("/v1/owner")["directory"], "owner.token")
+        self._access = find_access()
         self._is_closing = threading.Event()
 
     def stop_retrying(self) -> None:
@@ -118,7 +118,11 @@ class Client:
             connection.request("GET" if body is None else "POST", path, body, headers)
             response = connection.getresponse()
             if response.status >= 400:
-                raise refusal(path, response.status, json.load(response))
+                problem = json.load(response)
+                # Only the owner token changes with a restart. A named token has been revoked.
+                if response.status == 401 and isinstance(self._access, Node):
+                    raise Refused(response.status, problem["detail"])
+                raise refusal(path, response.status, problem)
             while chunk := response.read(CHUNK_BYTES):
                 yield chunk
             if response.length:
@@ -127,14 +131,31 @@ class Client:
     @contextmanager
     def _connect(self) -> Iterator[tuple[http.client.HTTPConnection, str]]:
         try:
-            owner = json.loads(self._token_file.read_text())
-            connection = http.client.HTTPConnection(owner["api"], timeout=RESPONSE_SECONDS_MAX, blocksize=CHUNK_BYTES)
+            node = self._access if isinstance(self._access, Node) else read_token(self._access)
+            connection = http.client.HTTPConnection(node.address, timeout=RESPONSE_SECONDS_MAX, blocksize=CHUNK_BYTES)
             with closing(connection):
-                yield connection, owner["token"]
+                node.connect(connection)
+                yield connection, node.token
         except Outage:
             raise
         except UNREACHABLE as error:
             raise Outage(f"the node does not answer ({error}); check `mesh30k status`") from error
+
+
+def find_access() -> Node | Path:
+    """Returns a node with a named token, or the file of the owner token, whose content a restart may change."""
+    named = address_of(os.environ.get("MESH30K_API", ""))
+    if named and (token := os.environ.get("MESH30K_API_TOKEN", "").strip()):
+        return Node(named, token)
+    # `mesh30k node token use` writes this file.
+    saved_file = Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share", "mesh30k/saved.token")
+    try:
+        return Path(find_node().get("/v1/owner")["directory"], "owner.token")
+    except (OSError, Refused) as error:
+        saved = read_token(saved_file) if saved_file.exists() else None
+        if saved and named.replace("localhost", "127.0.0.1") in ("", saved.address.replace("localhost", "127.0.0.1")):
+            return saved
+        raise OSError(f"{error}; {HOW_TO_GET_ACCESS}") from error
 
 
 def refusal(path: str, status: int, problem: Json) -> Exception:

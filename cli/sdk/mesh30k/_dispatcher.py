@@ -79,9 +79,10 @@ class Batch:
 class Dispatcher:
     """Runs native jobs on `hosts`. `declined_hint` is added to the error if no host can run a job."""
 
-    def __init__(self, client: Client, hosts: list[int], declined_hint: str) -> None:
+    def __init__(self, client: Client, hosts: list[int], declined_hint: str, secrets: dict[str, str]) -> None:
         self._client = client
         self._hosts = hosts
+        self._secrets = secrets
         self._declined_hint = declined_hint
         self._changed = threading.Condition()
         self._queued: list[Batch] = []
@@ -162,7 +163,7 @@ class Dispatcher:
                 "label": batch.label,
                 "program": {"native": batch.program},
                 "parts": [part.spec for part in batch.parts.values()],
-                "options": {"hosts": self._hosts},
+                "options": {"hosts": self._hosts, "secrets": self._secrets},
             })
             try:
                 self._follow(batch)

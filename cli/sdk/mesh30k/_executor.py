@@ -49,6 +49,7 @@ class Executor(concurrent.futures.Executor):
         mounts: Files and directories for each call's working directory, or a mapping from those to their paths there.
         hosts: Member names or node ids. The default is every member. A public network has no default.
         env: Environment variables.
+        secrets: Environment variables that the node never shows, and deletes when the calls have ended.
         allow_network: Lets calls use the network, on hosts that allow it.
         trust_hosts: Allows results of any type. This unpickles them, so **the hosts can run code on this machine**.
     """
@@ -64,6 +65,7 @@ class Executor(concurrent.futures.Executor):
         mounts: Iterable[str | os.PathLike[str]] | Mapping[Any, str] = (),
         hosts: Sequence[str | int] = (),
         env: Mapping[str, str] | None = None,
+        secrets: Mapping[str, str] | None = None,
         allow_network: bool = False,
         trust_hosts: bool = False,
     ) -> None:
@@ -82,7 +84,8 @@ class Executor(concurrent.futures.Executor):
             resources["time_ms"] = math.ceil(parse_amount("time", time, SECONDS_PER_UNIT) * 1_000)
         self._trusts_hosts = trust_hosts
         self._client = Client()
-        self._dispatcher = Dispatcher(self._client, self._client.resolve_hosts(hosts, "hosts="), DECLINED_HINT)
+        host_ids = self._client.resolve_hosts(hosts, "hosts=")
+        self._dispatcher = Dispatcher(self._client, host_ids, DECLINED_HINT, dict(secrets or {}))
         self._uploader = Uploader(self._client)
         self._mounts = [self._uploader.mount("/files", mount_entries(mounts))]
         # A job goes only to hosts that have its command, so the versioned name selects those with the right Python.

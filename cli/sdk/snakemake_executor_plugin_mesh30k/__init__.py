@@ -69,14 +69,13 @@ class Executor(RemoteExecutor):
             self._uploader = Uploader(self._client)
             self._program = {
                 "args": ["python3", "code/host.py"],
-                "env": self.envvars(),
                 "mounts": [self._uploader.mount("/code", code)],
                 "environment": self._client.resolve_environment(environment),
                 "needs_network": settings.allow_network,
             }
         except (OSError, Refused, ValueError) as error:
             raise WorkflowError(f"mesh30k: {error}") from error
-        self._dispatcher = Dispatcher(self._client, hosts, DECLINED_HINT)
+        self._dispatcher = Dispatcher(self._client, hosts, DECLINED_HINT, self.envvars())
 
     def get_python_executable(self) -> str:
         return "python3"

@@ -25,7 +25,7 @@ mod logs;
 mod output_dir;
 mod payer;
 mod progress;
-mod quantity;
+pub(super) mod quantity;
 mod quote;
 pub(crate) mod reconnect;
 pub(crate) mod report;

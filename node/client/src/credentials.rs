@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use mesh30k_api::problem::{Problem, UNAUTHORIZED};
-use mesh30k_api::tokens::{API_TOKEN_VARIABLE, OWNER_TOKEN_FILE, OwnerAnswer, OwnerToken};
+use mesh30k_api::tokens::{API_TOKEN_VARIABLE, HOW_TO_GET_ACCESS, OWNER_TOKEN_FILE, OwnerAnswer, OwnerToken};
 use ureq::RequestBuilder;
 use ureq::http::StatusCode;
 use ureq::typestate::{WithBody, WithoutBody};
@@ -148,7 +148,8 @@ fn authorized<B>(request: RequestBuilder<B>, token: Option<&str>) -> RequestBuil
 fn no_token(reason: &str) -> ClientError {
     let detail = format!(
         "this request needs a token, but {reason}; run this on the node's machine as the user that runs the node, or \
-         run `mesh30k node token owner` there, set {API_TOKEN_VARIABLE} to its output and pass --api"
+         run `mesh30k node token owner` there, set {API_TOKEN_VARIABLE} to its output and pass --api; \
+         {HOW_TO_GET_ACCESS}"
     );
     let kind = UNAUTHORIZED.to_owned();
     let title = "Unauthorized".to_owned();

@@ -1,33 +1,53 @@
 //! `mesh30k node token`: spending tokens. A token lets a program pay from the node's account without the account key.
+//! With job rights, it lets another person run jobs through the node.
 
 use anyhow::Result;
 use clap::Subcommand;
-use mesh30k_api::tokens::{RevokeAnswer, TokenAnswer, TokenRequest, TokenRow};
+use mesh30k_api::blobs::BlobRefs;
+use mesh30k_api::tokens::{JobRights, RevokeAnswer, TokenAnswer, TokenRequest, TokenRow};
+use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Uftns;
+use mesh30k_terminal::count;
 use mesh30k_types::agent_name::AgentName;
 
+use crate::cmd::task::quantity::parse_bytes;
+use crate::joined::JoinedNode;
 use crate::render::Output;
-use crate::session::Session;
+use crate::session::{SavedToken, Session};
+use crate::units;
 
 /// Manage API tokens: spending tokens and the owner token.
 #[derive(Subcommand)]
 pub(crate) enum Token {
-    /// Create a token (API key) that can run tasks and call models, and print it once.
+    /// Create a token (API key) for an app or another user, and print it once.
     ///
     /// In an editor or another OpenAI client, the base URL is the node's API address followed by /openai/v1, by default
     /// `http://127.0.0.1:7400/openai/v1`.
-    #[command(after_help = "Examples:\n  mesh30k node token add editor\n  mesh30k node token add editor --spend 5")]
+    #[command(after_help = "Examples:\n  mesh30k node token add editor\n  mesh30k node token add bob --jobs\n  \
+                            mesh30k node token add editor --spend 5")]
     Add {
         /// Name of the token.
         name: AgentName,
+        /// Let the holder use `mesh30k run` and the Python SDK, including confined native jobs.
+        #[arg(long)]
+        jobs: bool,
+        /// Space for the holder's inputs and unread outputs [default: a quarter of the blob store]
+        #[arg(long, value_name = "SIZE", requires = "jobs", value_parser = parse_bytes)]
+        storage: Option<u64>,
         /// Total spending limit; 0 is enough for the free agents of a private mesh.
         #[arg(long, value_name = "FTNS", default_value = "0", help_heading = "Payment")]
         spend: Uftns,
     },
+    /// Log in to another user's node: read a token from the terminal or stdin, and save it.
+    #[command(after_help = "Example: mesh30k node token use http://127.0.0.1:7400")]
+    Use {
+        /// API address of the node.
+        url: String,
+    },
     /// List tokens and their usage.
     #[command(after_help = "Example: mesh30k node token list")]
     List,
-    /// Revoke a token.
+    /// Revoke a token; its tasks continue until you cancel them.
     #[command(after_help = "Example: mesh30k node token revoke editor")]
     Revoke { name: AgentName },
     /// Print the owner token, which gives full access to the node's API.
@@ -37,38 +57,92 @@ pub(crate) enum Token {
 
 impl Token {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
-        let owner = session.client()?.as_owner()?;
+        let owner = || anyhow::Ok(session.client()?.as_owner()?);
         match self {
-            Self::Add { name, spend } => {
-                let answer: TokenAnswer =
-                    owner.post("/v1/tokens", &TokenRequest { name, limit_uftns: spend, jobs: None })?;
-                let mut out = Output::new(&answer);
-                let purpose = if spend.is_zero() && !session.members().is_empty() {
-                    "use the mesh's free agents".to_owned()
-                } else {
-                    format!("spend up to {spend} from this node's account")
-                };
-                out.hint(format_args!("This token can {purpose}. It is shown only once."));
-                out.line(answer.token);
-                Ok(out)
+            Self::Add { name, jobs, storage, spend } => {
+                let jobs = jobs.then_some(JobRights { storage_bytes: storage });
+                add(session, &owner()?, TokenRequest { name, limit_uftns: spend, jobs })
             }
-            Self::List => {
-                let rows: Vec<TokenRow> = owner.get("/v1/tokens")?;
-                let mut out = Output::new(&rows);
-                let cells = |row: &TokenRow| {
-                    vec![row.name.to_string(), row.spent_uftns.to_string(), row.limit_uftns.to_string()]
-                };
-                out.table(&["token", "spent", "limit"], &[1, 2], rows.iter().map(cells).collect());
-                Ok(out)
-            }
-            Self::Revoke { name } => {
-                let answer: RevokeAnswer = owner.post(&format!("/v1/tokens/{name}/revoke"), &())?;
-                Ok(Output::new(&answer).with_line(format!("{name} is revoked")))
-            }
+            Self::Use { url } => save(session, &url),
+            Self::List => list(&owner()?),
+            Self::Revoke { name } => revoke(&owner()?, name),
             Self::Owner => {
-                let answer = TokenAnswer { token: owner.token()?, earlier_tasks: None };
+                let answer = TokenAnswer { token: owner()?.token()?, earlier_tasks: None };
                 Ok(Output::new(&answer).with_line(answer.token))
             }
         }
     }
+}
+
+fn add(session: &Session, owner: &ApiClient, request: TokenRequest) -> Result<Output> {
+    let TokenRequest { name, limit_uftns, jobs } = request;
+    let answer: TokenAnswer = owner.post("/v1/tokens", &request)?;
+    let mut out = Output::new(&answer);
+    let purpose = if limit_uftns.is_zero() && !session.members().is_empty() {
+        "use the mesh's free agents".to_owned()
+    } else {
+        format!("spend up to {limit_uftns} from this node's account")
+    };
+    let job_rights = if jobs.is_some() { "run jobs, including native ones, and " } else { "" };
+    out.hint(format_args!("This token can {job_rights}{purpose}. It is shown only once."));
+    out.line(answer.token);
+    if jobs.is_some() {
+        out.hint(format_args!("Send it to {name}, who runs this once on this machine and pastes the token:"));
+        out.hint(format_args!("  mesh30k node token use {}", owner.base()));
+    }
+    if let Some(tasks) = answer.earlier_tasks {
+        out.note(format_args!(
+            "A revoked token of this name has {}, which the new token cannot see; run `mesh30k task list \
+             --person {name}`.",
+            count(tasks, "unfinished task")
+        ));
+    }
+    Ok(out)
+}
+
+fn save(session: &Session, url: &str) -> Result<Output> {
+    let token = SavedToken::ask(url)?;
+    let client = token.client()?;
+    // An empty upload changes nothing, and needs the same rights as a task.
+    client.post::<_, BlobRefs>("/v1/blob-uploads", &BlobRefs { blobs: Vec::new() })?;
+    let path = token.save()?;
+    let api = client.base();
+    let mut out = Output::new(&serde_json::json!({ "api": api, "file": path.to_string_lossy() }));
+    out.line(format!("saved the token for {api} in {}", path.display()));
+    if session.has_testnet() || JoinedNode::find().is_some() {
+        out.note(format_args!("Your own node remains the default. To use the other one, set MESH30K_API={api}"));
+    } else {
+        out.hint("Try `mesh30k run -- hostname`. To log out, delete the file.");
+    }
+    Ok(out)
+}
+
+fn list(owner: &ApiClient) -> Result<Output> {
+    let rows: Vec<TokenRow> = owner.get("/v1/tokens")?;
+    let mut out = Output::new(&rows);
+    let cells = |row: &TokenRow| {
+        let jobs = match row.jobs {
+            None => "no".to_owned(),
+            Some(JobRights { storage_bytes: None }) => "yes".to_owned(),
+            Some(JobRights { storage_bytes: Some(bytes) }) => format!("yes, {}", units::size(bytes)),
+        };
+        vec![row.name.to_string(), row.spent_uftns.to_string(), row.limit_uftns.to_string(), jobs]
+    };
+    out.table(&["token", "spent", "limit", "jobs"], &[1, 2], rows.iter().map(cells).collect());
+    Ok(out)
+}
+
+fn revoke(owner: &ApiClient, name: AgentName) -> Result<Output> {
+    let answer: RevokeAnswer = owner.post(&format!("/v1/tokens/{name}/revoke"), &())?;
+    let mut out = Output::new(&answer).with_line(format!("{name} is revoked"));
+    let tasks = match answer.unfinished_tasks {
+        Some(0) => return Ok(out),
+        Some(tasks) => count(tasks, "unfinished task"),
+        None => "unfinished tasks, if it has any,".to_owned(),
+    };
+    out.note(format_args!(
+        "Its {tasks} will continue, and only you can read the results. To cancel the work, run `mesh30k task cancel \
+         --person {name}`."
+    ));
+    Ok(out)
 }

@@ -5,7 +5,7 @@ use mesh30k_ledger::types::decimal;
 const PREFIXES: [&str; 5] = ["", "k", "m", "g", "t"];
 
 /// Parses a positive size in bytes. As in GNU coreutils, `M` and `MiB` are powers of 1,024, and `MB` is one of 1,000.
-pub(super) fn parse_bytes(text: &str) -> Result<u64, &'static str> {
+pub(crate) fn parse_bytes(text: &str) -> Result<u64, &'static str> {
     let bytes = parse(text, &[("ib", 1_024), ("b", 1_000), ("", 1_024)]);
     bytes.ok_or("use a size above zero, such as 512KiB, 8MiB or 1.5GB")
 }

@@ -4,6 +4,7 @@ mod fair_share;
 mod freeze;
 mod listing;
 mod owner;
+mod people;
 mod queue;
 mod rolling_restart;
 mod secrets;

@@ -72,6 +72,9 @@ class ExecutorTest(unittest.TestCase):
         with mock.patch.object(_bundle, "MAIN", _bundle.MAIN.replace(_bundle.PYTHON_VERSION, "3.0")):
             self.assertRaisesRegex(mesh30k.JobFailed, "caller has 3.0.*environment=", run, int)
 
+    def test_secret_reaches_the_call(self):
+        self.assertEqual(run(lambda: os.environ["KEY"], secrets={"KEY": "hunter2"}), "hunter2")
+
     def test_mounts_leak_nothing(self):
         for name in ("-a b\n", ".env"):
             (self.directory / name).write_text("content")
