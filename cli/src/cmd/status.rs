@@ -9,6 +9,7 @@ use clap::Args;
 use mesh30k_api::events::EventReport;
 use mesh30k_api::live::LiveState;
 use mesh30k_api::mesh::StatisticsRow;
+use mesh30k_api::pool::PoolUsage;
 use mesh30k_api::proposals::{ProposalPage, ProposalsQuery, voter_list};
 use mesh30k_api::reviews::ReviewRow;
 use mesh30k_api::status::HubStatus;
@@ -19,6 +20,7 @@ use mesh30k_terminal::{Line, Tone, count};
 use serde::Serialize;
 
 use crate::render::Output;
+use crate::screen::pool::PoolAnswer;
 use crate::screen::{self, AgentCounts, Summary, governance};
 use crate::session::Session;
 use crate::voters::Voters;
@@ -29,7 +31,7 @@ const AGENT_COUNTS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of proposals that are listed as needing a vote. The rest are summarised as a count.
 const NEEDED_VOTES_MAX: usize = 50;
 
-/// Show the node's status, alerts and suggested fixes.
+/// Show the node's status, the pool's usage, alerts and suggested fixes.
 #[derive(Args)]
 #[command(
     after_help = "Examples:\n  mesh30k status\n  mesh30k status --watch\n\nExits with 0 whenever the node responds. With --json, `alerts` lists \
@@ -47,6 +49,9 @@ struct StatusJson {
     #[serde(flatten)]
     status: mesh30k_api::status::Status,
     hub: Option<HubStatus>,
+    pool: Option<PoolUsage>,
+    /// Why `pool` is missing, for example because the node has not joined yet.
+    pool_error: Option<String>,
 }
 
 impl Status {
@@ -59,7 +64,9 @@ impl Status {
             let status = client.status()?;
             // A node that is still starting has no live state.
             let hub = client.get::<LiveState>("/v1/live/state").ok().and_then(|state| state.hub);
-            Ok(StatusJson { status, hub })
+            let pool = client.get("/v1/pool");
+            let pool_error = pool.as_ref().err().map(ToString::to_string);
+            Ok(StatusJson { status, hub, pool: pool.ok(), pool_error })
         });
         let session = session.clone();
         out.lazy_text(move |out| write_status(out, session));
@@ -71,23 +78,34 @@ impl Status {
 fn write_status(out: &mut Output, session: Session) -> Result<()> {
     let state: LiveState = session.client()?.get("/v1/live/state")?;
     let columns = screen::columns();
-    out.styled(screen::headline(&state.status).fold(columns));
+    // Without alerts, the headline depends on the other machines.
+    let client = session.client()?.with_new_timeout(AGENT_COUNTS_TIMEOUT);
+    let pool: Option<PoolAnswer> = state.status.alerts.is_empty().then(|| client.get("/v1/pool"));
+    out.styled(screen::headline(&state.status, pool.as_ref()).fold(columns));
     out.styled(screen::alerts(&state.status.alerts, columns));
-    out.lazy_text(move |out| write_summary(out, &session, state, columns));
+    out.lazy_text(move |out| write_summary(out, &session, state, pool, columns));
     Ok(())
 }
 
-fn write_summary(out: &mut Output, session: &Session, mut state: LiveState, columns: usize) -> Result<()> {
-    // A node that has not joined yet refuses both of these requests. Ignore the errors, because the alerts printed
+fn write_summary(
+    out: &mut Output,
+    session: &Session,
+    mut state: LiveState,
+    pool: Option<PoolAnswer>,
+    columns: usize,
+) -> Result<()> {
+    // A node that has not joined yet refuses these requests. Ignore the errors, because the alerts printed
     // above explain the cause.
     let client = session.client()?.with_new_timeout(AGENT_COUNTS_TIMEOUT);
-    let counts: Vec<StatisticsRow> = client.get("/v1/mesh/statistics").unwrap_or_default();
-    let events: Vec<EventReport> = client.get("/v1/events?limit=10").unwrap_or_default();
     let is_private = state.status.kind.is_private();
+    let counts: Vec<StatisticsRow> =
+        if is_private { Vec::new() } else { client.get("/v1/mesh/statistics").unwrap_or_default() };
+    let events: Vec<EventReport> = client.get("/v1/events?limit=10").unwrap_or_default();
+    let pool = pool.unwrap_or_else(|| client.get("/v1/pool"));
     let members = if is_private { session.members() } else { &[] };
     let agent_counts = counts.first().map(AgentCounts::from);
     let attention = governance_lines(session, &client, &mut state, columns);
-    let summary = Summary { state: &state, agent_counts, events: &events, members };
+    let summary = Summary { state: &state, agent_counts, events: &events, members, pool: Some(&pool) };
     out.line("");
     out.styled(summary.lines(columns));
     out.styled(attention);

@@ -7,6 +7,7 @@
 //! - `summary` renders the node's state by topic.
 //! - `node_role` describes the node's service as a hub, and its traffic and disk use.
 //! - `governance` renders the votes and seats that need attention.
+//! - `pool` renders the machines and who uses them.
 //! - `agent_counts` counts agents by state.
 //!
 //! Printed text is wrapped at 80 columns. Suggested commands are never wrapped, so that they can be copied.
@@ -16,6 +17,7 @@ mod agent_counts;
 pub(crate) mod fixtures;
 pub(crate) mod governance;
 mod node_role;
+pub(crate) mod pool;
 mod summary;
 
 use mesh30k_api::diagnosis::{Finding, Severity};
@@ -56,13 +58,16 @@ pub(crate) fn command(words: &str) -> Line {
 }
 
 /// Renders the overall health in a few words, followed by the node and chain.
-pub(crate) fn headline(status: &Status) -> Line {
+pub(crate) fn headline(status: &Status, pool: Option<&pool::PoolAnswer>) -> Line {
     let worst = status.alerts.first().map(|alert| alert.severity);
     let alike = status.alerts.iter().filter(|alert| Some(alert.severity) == worst).count();
     let verdict = match worst {
         // The members of a private mesh sleep and restart routinely, so only `report` shows its SLOs.
         None | Some(Severity::Ok) => match status.slis.missed().filter(|_| !status.kind.is_private()).count() {
-            0 => Tone::Good.of("All is well"),
+            0 => match pool::trouble(pool) {
+                None => Tone::Good.of("All is well"),
+                Some(trouble) => Tone::Good.of("Running").and(Tone::Warn, format!(", {trouble}")),
+            },
             missed => Tone::Good.of("Running").and(Tone::Warn, format!(", {} missed", count(missed, "SLO"))),
         },
         Some(Severity::Fail) => Tone::Bad.of(count(alike, "failure")),

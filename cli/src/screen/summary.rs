@@ -4,6 +4,7 @@ use mesh30k_api::event_log::{Change, ChangeKind};
 use mesh30k_api::events::EventReport;
 use mesh30k_api::live::LiveState;
 use mesh30k_api::members::MemberRow;
+use mesh30k_api::pool::HostCondition;
 use mesh30k_api::status::{BackgroundJobRow, BackgroundJobState, Reachability};
 use mesh30k_ledger::features::upgrades::PendingUpgrade;
 use mesh30k_ledger::types::{NodeId, TimeMs, Uftns};
@@ -12,6 +13,7 @@ use mesh30k_terminal::{Line, Tone, count, grouped, millis, percent};
 
 use super::governance::proposal_sentence;
 use super::node_role::{hub_sentence, usage_sentences};
+use super::pool::{self, PoolAnswer};
 use super::{AgentCounts, label};
 use crate::diagnosis::checks::pause;
 use crate::output::{from_now, or_dash};
@@ -47,14 +49,26 @@ pub(crate) struct Summary<'a> {
     pub(crate) events: &'a [EventReport],
     /// The members of a private mesh, if they are known. Nodes are then shown by name.
     pub(crate) members: &'a [MemberRow],
+    /// `None` until the node has answered.
+    pub(crate) pool: Option<&'a PoolAnswer>,
 }
 
 impl Summary<'_> {
     /// Renders the mesh-wide topics, then those about this node.
     pub(crate) fn lines(&self, columns: usize) -> Vec<Line> {
         use Topic::{Changes, Duties, Earned, Event, Health, Ledger, Members, Mesh, Node, Note, Targets, Votes};
-        let whole = [Mesh, Members, Health, Event, Targets, Ledger, Votes, Changes];
-        [self.of(&whole, columns), self.of(&[Node, Earned, Duties, Note], columns)].join(&Line::default())
+        let topics = self.of(&[Members, Health, Event, Targets, Ledger, Votes, Changes], columns);
+        let whole = match self.private_pool(columns) {
+            Some(pool) => [pool, topics].join(&Line::default()),
+            None => [self.of(&[Mesh], columns), topics].concat(),
+        };
+        [whole, self.of(&[Node, Earned, Duties, Note], columns)].join(&Line::default())
+    }
+
+    /// Renders the pool of a private mesh, which takes the place of the agent counts.
+    pub(crate) fn private_pool(&self, columns: usize) -> Option<Vec<Line>> {
+        let waiting = || label(Tone::Dim, "pool").paragraph(Tone::Plain, "asking the members", columns);
+        self.state.status.kind.is_private().then(|| self.pool.map_or_else(waiting, |pool| pool::lines(pool, columns)))
     }
 
     /// Renders the given topics, omitting empty ones.
@@ -137,7 +151,14 @@ impl Summary<'_> {
     fn must_stay(&self) -> Option<String> {
         let status = &self.state.status;
         let names: Vec<&str> = status.must_stay.iter().map(|name| name.as_str()).collect();
+        // A validator with a full disk is online, but does not vote.
+        let has_no_seat = |node: NodeId| self.members.iter().any(|member| member.node == node && !member.is_validator);
+        let full = pool::machines_in(self.pool, HostCondition::DiskFull);
+        let full: Vec<&str> = full.iter().filter(|row| !has_no_seat(row.node)).map(|row| row.name.as_str()).collect();
         (status.kind.is_private() && status.not_ready.is_empty()).then(|| match &names[..] {
+            _ if !full.is_empty() => {
+                format!("the disk is full on {}, so the ledger may pause if a member goes offline", full.join(" and "))
+            }
             [] => "any one member can go offline".to_owned(),
             names => format!("{} must stay online, or the ledger pauses", names.join(" and ")),
         })
@@ -165,6 +186,9 @@ impl Summary<'_> {
                 status.version, status.protocol.version
             ),
         ];
+        if let Some(Ok(own)) = self.pool.filter(|_| !status.kind.is_private()) {
+            sentences.push(pool::load(own));
+        }
         let hubs: Vec<String> = status.hubs.iter().map(|hub| self.node_name(*hub)).collect();
         if !hubs.is_empty() {
             sentences.push(format!("hubs: {}", hubs.join(", ")));

@@ -1,8 +1,9 @@
-//! The route that lists the members of a private mesh.
+//! The routes that list the members of a private mesh, and their usage.
 
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::members::{MemberList, MemberRow};
+use mesh30k_api::pool::PoolUsage;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_membership::private::candidates;
@@ -18,6 +19,10 @@ pub(super) async fn list(State(state): State<ApiState>) -> Result<Json<MemberLis
     let mut invitations = ledger.read(query::invitations).map_err(internal)?;
     invitations.retain(|invitation| invitation.is_usable(now));
     Ok(Json(MemberList { members: rows(&state).map_err(internal)?, invitations }))
+}
+
+pub(super) async fn pool(State(state): State<ApiState>) -> Result<Json<PoolUsage>, ApiError> {
+    state.member()?.tasks.pool().await.map(Json).map_err(|error| ApiError::internal(&error))
 }
 
 /// Returns all members, as this node sees them.

@@ -87,6 +87,7 @@ pub(super) fn routes() -> Routes {
         .get("/v1/live/state", live::once, "Get one snapshot of the live state")
         .get("/v1/earnings", live::earnings, "Get this node's earnings for the last 24 hours")
         .get("/v1/members", super::members::list, "List the members and open invitations of a private mesh")
+        .get("/v1/pool", super::members::pool, "Get each member's used and free resources, and the jobs by person")
         .get("/v1/mesh/tree", mesh::tree, "List sectors and clusters with their coordinators and leads")
         .get("/v1/mesh/layout", mesh::layout, "Get the placement of all agents")
         .get("/v1/mesh/agents", mesh::agents, "List agents and their states")

@@ -42,6 +42,9 @@ pub(super) async fn ready(State(state): State<ApiState>) -> Result<String, ApiEr
 /// Returns the node's metrics followed by libp2p's, in the Prometheus text format.
 pub(super) async fn metrics(State(state): State<ApiState>) -> Result<UseApi<Response, String>, ApiError> {
     state.metrics().conduct.offenders.set(i64::try_from(offenders(&state).len()).unwrap_or(i64::MAX));
+    if let Ok(member) = state.member() {
+        member.tasks.update_pool_metrics().await;
+    }
     let text = state.metrics().encode(Some(state.control().registry())).map_err(|error| ApiError::internal(&error))?;
     Ok(([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response().into())
 }

@@ -6,16 +6,19 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::Subcommand;
 use mesh30k_api::members::{MemberList, MemberRow, ledger_outage};
+use mesh30k_api::pool::PoolUsage;
 use mesh30k_api::status::Status;
 use mesh30k_client::ClientError;
 use mesh30k_ledger::features::members::InvitedRole;
 use mesh30k_ledger::operation::{Operation, RemoveMember};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_terminal::grouped;
+use serde::Serialize;
 
 use crate::exit::{RefusedError, UsageError};
 use crate::output::from_now;
 use crate::render::Output;
+use crate::screen::pool::{PoolAnswer, machine_table};
 use crate::session::{NODE_KEY, OPERATOR_KEY, Session};
 use crate::units::carbon;
 
@@ -26,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// List and remove the members of a private mesh.
 #[derive(Subcommand)]
 pub(crate) enum Member {
-    /// List the members with their roles, work and carbon, and the open invitations.
+    /// List the members with their roles, resources, work and carbon, and the open invitations.
     #[command(
         after_help = "Example: mesh30k mesh member list\n\nRAN and ASKED count parts of tasks since the member joined."
     )]
@@ -40,11 +43,19 @@ pub(crate) enum Member {
     },
 }
 
+/// The output of `mesh member list --json`.
+#[derive(Serialize)]
+struct ListJson<'a> {
+    #[serde(flatten)]
+    list: &'a MemberList,
+    pool: Option<&'a PoolUsage>,
+}
+
 impl Member {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let (status, list) = list_of(session)?;
         match self {
-            Self::List => Ok(listing(&status, &list)),
+            Self::List => Ok(listing(&status, &list, &session.client()?.get("/v1/pool"))),
             Self::Remove { member } => remove(session, &list.members, &member),
         }
     }
@@ -69,9 +80,9 @@ pub(crate) fn must_make_blocks(members: &[MemberRow]) -> Result<(), RefusedError
     ledger_outage(members).map_or(Ok(()), |outage| Err(RefusedError(outage)))
 }
 
-fn listing(status: &Status, list: &MemberList) -> Output {
+fn listing(status: &Status, list: &MemberList, pool: &PoolAnswer) -> Output {
     let MemberList { members, invitations } = list;
-    let mut out = Output::new(list);
+    let mut out = Output::new(&ListJson { list, pool: pool.as_ref().ok() });
     let row = |member: &MemberRow| {
         let state = match (member.is_self, member.is_online, member.is_reachable) {
             (true, ..) => "this machine",
@@ -105,6 +116,13 @@ fn listing(status: &Status, list: &MemberList) -> Output {
         &[0, 4, 5, 6],
         members.iter().map(row).collect(),
     );
+    match pool {
+        Ok(pool) => {
+            out.line("");
+            out.lines(machine_table(pool, pool.machines.iter()));
+        }
+        Err(error) => out.note(format!("the members' resources are unknown: {error}")),
+    }
     if !invitations.is_empty() {
         let rows = invitations.iter().map(|it| {
             let id = it.key.to_string().chars().take(8).collect();

@@ -10,7 +10,7 @@ mod tests;
 mod views;
 
 use std::io::{self, IsTerminal as _};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 use std::{iter, thread};
 
@@ -36,6 +36,8 @@ use crate::signal::on_signal;
 const INPUTS_MAX: usize = 16;
 /// Interval for redrawing while idle, and for reconnecting to the node.
 const TICK: Duration = Duration::from_secs(1);
+/// Pause between two requests for the pool. Each makes the node ask all members.
+const POOL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) fn run(session: &Session) -> Result<Output> {
     let refusal = "--watch requires a terminal; for text or JSON use `mesh30k status`";
@@ -95,13 +97,28 @@ fn read_keys(inputs: &SyncSender<Input>) {
 fn follow(session: &Session, mut client: ApiClient, inputs: &SyncSender<Input>) {
     let tell = |input| drop(inputs.send(input));
     loop {
-        if let Err(error) = listen(&client, tell) {
-            tell(Input::Lost(error));
-        }
+        thread::scope(|scope| {
+            let client = &client;
+            let (_listening, ended) = sync_channel(0);
+            scope.spawn(move || poll_pool(client, &ended, tell));
+            if let Err(error) = listen(client, tell) {
+                tell(Input::Lost(error));
+            }
+        });
         thread::sleep(TICK);
         // The node may have restarted on another port.
         let found = session.reopened().home_client().ok().filter(|found| found.probe(TICK) == Liveness::Up);
         client = found.unwrap_or(client);
+    }
+}
+
+/// Polls the pool, which is not part of the live stream, until `ended` disconnects.
+fn poll_pool(client: &ApiClient, ended: &Receiver<()>, tell: impl Fn(Input)) {
+    loop {
+        tell(Input::Pool(client.get("/v1/pool")));
+        if ended.recv_timeout(POOL_INTERVAL) != Err(RecvTimeoutError::Timeout) {
+            return;
+        }
     }
 }
 

@@ -10,3 +10,4 @@ mod rolling_restart;
 mod secrets;
 mod shared_home;
 mod temporary;
+mod usage;

@@ -12,6 +12,7 @@ use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 
 use super::map::Map;
 use super::views::{Canvas, VIEWS};
+use crate::screen::pool::PoolAnswer;
 use crate::screen::{self, Summary};
 
 /// Age at which data counts as stale. It is twice as long as the node's pause in updates around a target time T.
@@ -22,6 +23,7 @@ const SIZE_MIN: (usize, usize) = (40, 8);
 pub(super) enum Input {
     State(Box<LiveState>),
     Map(Map),
+    Pool(PoolAnswer),
     Events(Vec<EventReport>),
     Lost(ClientError),
     Key(KeyEvent),
@@ -35,6 +37,7 @@ pub(super) struct App {
     /// Time at which `state` was received.
     received_ms: u64,
     map: Option<Map>,
+    pool: Option<PoolAnswer>,
     events: Vec<EventReport>,
     lost: Option<ClientError>,
     /// Index into [`VIEWS`].
@@ -52,12 +55,14 @@ impl App {
             Input::State(state) => {
                 if self.lost.take().is_some() {
                     self.map = None;
+                    self.pool = None;
                     self.events = Vec::new();
                 }
                 self.state = Some(state);
                 self.received_ms = now_ms;
             }
             Input::Map(map) => self.map = Some(map),
+            Input::Pool(pool) => self.pool = Some(pool),
             Input::Events(events) => self.events = events,
             Input::Lost(error) => self.lost = Some(error),
             Input::Key(key) => return self.press(key),
@@ -94,7 +99,7 @@ impl App {
         let age_ms = now_ms.saturating_sub(self.received_ms);
         let is_stale = self.lost.is_some() || age_ms > STALE_MS;
         let mut lines = match &self.state {
-            Some(state) if !is_stale => bar(state, age_ms).fold(columns),
+            Some(state) if !is_stale => bar(state, self.pool.as_ref(), age_ms).fold(columns),
             _ => self.absence(age_ms, columns),
         };
         self.page = rows.saturating_sub(lines.len() + 1);
@@ -112,7 +117,7 @@ impl App {
     fn body(&self, columns: usize) -> Vec<Line> {
         let (Some(state), Some((_, draw))) = (&self.state, VIEWS.get(self.view)) else { return Vec::new() };
         let agent_counts = self.map.as_ref().map(Map::agent_counts);
-        let summary = Summary { state, agent_counts, events: &self.events, members: &[] };
+        let summary = Summary { state, agent_counts, events: &self.events, members: &[], pool: self.pool.as_ref() };
         let canvas = Canvas { summary, map: self.map.as_ref(), columns, rows: self.page };
         draw(&canvas).into_iter().flat_map(|line| line.fold(columns)).collect()
     }
@@ -152,8 +157,8 @@ impl App {
 }
 
 /// Renders the status bar. The countdown to T uses the local clock, because the node pauses its updates around T.
-fn bar(state: &LiveState, age_ms: u64) -> Line {
-    let headline = screen::headline(&state.status);
+fn bar(state: &LiveState, pool: Option<&PoolAnswer>, age_ms: u64) -> Line {
+    let headline = screen::headline(&state.status, pool);
     let Some(target_us) = state.next_target_us else { return headline };
     let left_ms = u64::try_from(target_us.saturating_sub(state.now_us) / 1_000).unwrap_or(0).saturating_sub(age_ms);
     let countdown = if left_ms < 1_000 { "T is now".to_owned() } else { format!("next T in {}", SpanMs(left_ms)) };

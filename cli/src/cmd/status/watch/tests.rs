@@ -112,7 +112,7 @@ fn silent_or_unreachable_node_never_looks_healthy() {
 fn node_summary_explains_hub_service_and_disk_use() {
     let Input::State(mut state) = state(&json!([])) else { panic!("a state") };
     let shows = |state: &mesh30k_api::live::LiveState, wanted: &str| {
-        let summary = crate::screen::Summary { state, agent_counts: None, events: &[], members: &[] };
+        let summary = crate::screen::Summary { state, agent_counts: None, events: &[], members: &[], pool: None };
         let lines = summary.of(&[crate::screen::Topic::Node], 300);
         assert!(lines.iter().any(|line| line.to_string().contains(wanted)), "no `{wanted}`");
     };

@@ -40,6 +40,9 @@ fn overview(canvas: &Canvas<'_>) -> Vec<Line> {
             *columns,
         ));
     }
+    if let Some(pool) = summary.private_pool(*columns) {
+        return [wrong, pool, facts].join(&Line::default());
+    }
     // Reserve six rows for three blank lines, two headings and an axis. The two charts share the remaining rows.
     let room = rows.saturating_sub(wrong.len() + facts.len() + 6);
     let event = last_event(canvas, (room / 2).clamp(2, 8));
