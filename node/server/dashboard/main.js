@@ -17,6 +17,7 @@ import * as overview from './overview.js';
 import * as own from './own.js';
 import * as panels from './panels.js';
 import './plan.js';
+import './pool.js';
 import './resources.js';
 import './reviews.js';
 import { start } from './router.js';

@@ -23,7 +23,7 @@ macro_rules! embed {
     };
 }
 
-const FILES: [File; 45] = [
+const FILES: [File; 46] = [
     ("/", HTML, include_bytes!("../dashboard/index.html")),
     embed!(STYLE, "style.css"),
     embed!(STYLE, "plans.css"),
@@ -56,6 +56,7 @@ const FILES: [File; 45] = [
     embed!(SCRIPT, "plan.js"),
     embed!(SCRIPT, "plans.js"),
     embed!(SCRIPT, "poll.js"),
+    embed!(SCRIPT, "pool.js"),
     embed!(SCRIPT, "questions.js"),
     embed!(SCRIPT, "resources.js"),
     embed!(SCRIPT, "reviews.js"),
