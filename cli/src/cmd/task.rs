@@ -6,10 +6,12 @@
 //! 2. `run` submits the task, and cancels it on Ctrl-C or a closed stdout.
 //! 3. `delivery` streams each part's `archive` to stdout, stderr and the `output_dir`, and `report` prints the bill.
 //!    `live` adds the output of running parts, also for `logs`, and `failures` lists what went wrong.
+//!    The `collector` saves the files of detached tasks.
 
 mod archive;
 mod array;
 mod cancel;
+mod collector;
 mod delivery;
 mod each;
 mod ended_parts;
@@ -106,6 +108,12 @@ pub(crate) enum Task {
     /// This discloses the program and the input of the affected parts to the validators and the sector's coordinator.
     #[command(after_help = "Example: mesh30k task prove 5f0c9a1e")]
     Prove(TaskId),
+    /// Save the files of detached tasks. `run --detach --out` starts this in the background.
+    #[command(hide = true, after_help = "Example: mesh30k task collect inbox")]
+    Collect {
+        /// Directory that receives the ids of the tasks.
+        inbox: PathBuf,
+    },
 }
 
 /// Selects a task.
@@ -147,6 +155,9 @@ pub(crate) struct Retry {
 
 impl Task {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
+        if !matches!(self, Self::Collect { .. }) {
+            collector::revive(session);
+        }
         match self {
             Self::Escrow(command) => command.run(session),
             Self::Quote => quote::run(session),
@@ -158,6 +169,7 @@ impl Task {
             Self::Cancel(cancel) => cancel.run(session),
             Self::Retry(retry) => like_program(|| retry.run(session)),
             Self::Prove(task) => prove(session, &task),
+            Self::Collect { inbox } => collector::run(session, inbox).map(|()| Output::empty()),
         }
     }
 }

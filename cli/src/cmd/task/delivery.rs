@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use mesh30k_api::tasks::{PartRow, TaskStatus};
+use mesh30k_api::tasks::{PartRow, RESULTS_PAGE_MAX, TaskStatus};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::clock::monotonic;
@@ -66,6 +66,8 @@ pub(super) struct Delivery {
 /// This process's stdout and stderr.
 struct LocalStreams {
     stdout: File,
+    /// True in the collector, whose stdout nobody reads.
+    is_discarded: bool,
     escapes: EscapeFilter,
     progress: Progress,
 }
@@ -107,7 +109,12 @@ impl Delivery {
             session: session.clone(),
             client,
             task,
-            streams: LocalStreams { stdout: raw_stdout()?, escapes, progress: Progress::default() },
+            streams: LocalStreams {
+                stdout: raw_stdout()?,
+                is_discarded: false,
+                escapes,
+                progress: Progress::default(),
+            },
             dir,
             has_followed: false,
             kept_parts: None,
@@ -136,6 +143,20 @@ impl Delivery {
         self.has_followed = true;
         let result = self.deliver_all();
         self.conclude(result)
+    }
+
+    /// Delivers the parts that have ended since the last call. Returns `true` once the whole task is delivered.
+    /// This is for the collector, so a part with stdout stays unread.
+    pub(super) fn catch_up(&mut self, ended: &mut EndedParts) -> Result<bool> {
+        self.streams.is_discarded = true;
+        while let Some(rows) = ended.next(&self.client, &mut self.task)? {
+            let is_last_page = rows.len() < RESULTS_PAGE_MAX;
+            self.deliver(rows)?;
+            if is_last_page && !self.task.state.has_ended() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Delivers the parts that already have a result, or `only` one of them.
@@ -346,7 +367,9 @@ impl Delivery {
             self.outcome.exit_code.get_or_insert(index.exit.code());
             self.outcome.failures.add(&self.session, row, &index.exit.to_string(), &tail);
         }
-        self.unacknowledged.push(row.part);
+        if !self.streams.is_discarded || index.stdout_bytes == 0 {
+            self.unacknowledged.push(row.part);
+        }
         Ok(())
     }
 

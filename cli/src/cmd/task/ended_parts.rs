@@ -16,9 +16,15 @@ const WAIT: Duration = Duration::from_millis(250);
 pub(super) struct EndedParts {
     position: usize,
     seen: BTreeSet<u32>,
+    never_waits: bool,
 }
 
 impl EndedParts {
+    /// Returns a cursor that yields an empty list at once if no further part has ended.
+    pub(super) fn without_waiting() -> Self {
+        Self { never_waits: true, ..Self::default() }
+    }
+
     /// Lists all parts in the cursor's order, without waiting for any.
     pub(super) fn snapshot(client: &ApiClient, task: &TaskStatus) -> Result<Vec<PartRow>, ClientError> {
         let unordered = client.task_parts(&task.id)?;
@@ -45,7 +51,8 @@ impl EndedParts {
         if !is_running && self.seen.len() >= task.parts as usize {
             return Ok(None);
         }
-        let mut rows = retrying(|| client.ended_parts(&task.id, self.position, WAIT))?;
+        let wait = if self.never_waits { Duration::ZERO } else { WAIT };
+        let mut rows = retrying(|| client.ended_parts(&task.id, self.position, wait))?;
         self.position += rows.len();
         if is_running {
             *task = retrying(|| client.task(&task.id))?;

@@ -27,7 +27,7 @@ pub(crate) fn retrying<T>(mut request: impl FnMut() -> Result<T, ClientError>) -
     answer
 }
 
-fn is_outage<T>(answer: &Result<T, ClientError>) -> bool {
+pub(super) fn is_outage<T>(answer: &Result<T, ClientError>) -> bool {
     match answer {
         Err(ClientError::Unreachable { .. }) => true,
         Err(ClientError::Refused(problem)) => problem.status == 503,

@@ -1,7 +1,5 @@
 //! Submits a task and stays attached to it. Like a local process, the task ends on Ctrl-C or when stdout is closed.
 
-use std::os::unix::process::CommandExt as _;
-use std::process::{Command, Stdio};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
 
@@ -12,6 +10,7 @@ use mesh30k_ledger::types::Hash;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
+use super::collector;
 use super::delivery::{ClosedStdout, Delivery};
 use super::report::{self, Extra};
 use super::request::Prepared;
@@ -86,21 +85,11 @@ pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8>
 /// Leaves a task running in the background, and prints its id. Returns the exit code.
 pub(super) fn detach(client: &ApiClient, task: &TaskStatus, extra: Extra) -> Result<u8> {
     if task.output_dir.is_some() {
-        save_in_background(client, &task.id)?;
+        let id = task.id.short();
+        let advice = || format!("the task runs, but its files are saved only by `mesh30k task wait {id}`");
+        collector::hand_over(client, task).with_context(advice)?;
     }
     report::detached(task, extra)
-}
-
-/// Starts a `task wait` that outlives this command and writes the task's output files. The node does not write them
-/// itself, because it may not have the user's permissions.
-fn save_in_background(client: &ApiClient, id: &Hash) -> Result<()> {
-    let start = || {
-        let mut wait = Command::new(std::env::current_exe()?);
-        wait.args(["task", "wait", &id.to_string(), "--api", client.base()]).process_group(0);
-        wait.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()
-    };
-    let advice = || format!("the task runs, but its files are saved only by `mesh30k task wait {}`", id.short());
-    start().map(drop).with_context(advice)
 }
 
 /// Cancels a task and waits for the refund.

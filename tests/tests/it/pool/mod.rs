@@ -9,5 +9,6 @@ mod queue;
 mod rolling_restart;
 mod secrets;
 mod shared_home;
+mod storage;
 mod temporary;
 mod usage;

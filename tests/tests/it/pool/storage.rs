@@ -1,0 +1,99 @@
+//! Many detached tasks with files, and submissions that a full queue or a full disk refuses.
+
+use std::fs;
+
+use mesh30k_api::tasks::{NativeProgram, Program};
+use mesh30k_client::tasks::task;
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+
+use super::listing::{restart, wait_for_count};
+use crate::chaos::full_disk::SmallDisk;
+use crate::native::{MESH_FAILED, exits, numbers, ok, started};
+use crate::private::Member;
+
+const COUNT_COLLECTORS: &str = r#"grep -las "$HOME/.*[c]ollectors.d" /proc/[0-9]*/cmdline | wc -l"#;
+/// The smallest limit of the queue: one token's tasks with `--within`.
+const DEFERRED_MAX: usize = 256;
+
+#[test]
+fn one_collector_saves_all_detached_tasks() {
+    let mut ana = started("ana", "init", "lab --native-jobs none");
+    let blocker = occupy_all_cores(&ana);
+    let run = r#"mesh30k run --detach --memory 64MiB --out saved-$n -- sh -c "echo $n >out/a""#;
+    ok(&ana, &format!("for n in 0 {}; do {run} & done; wait", numbers(9)));
+    wait_for_output(&ana, COUNT_COLLECTORS, "1");
+
+    // Neither an unusable directory nor a reboot keeps the other tasks from being saved.
+    ok(&ana, "rmdir saved-0; touch saved-0");
+    ok(&ana, r#"kill $(grep -las "$HOME/.*[c]ollectors.d" /proc/[0-9]*/cmdline | cut -d/ -f3)"#);
+    wait_for_output(&ana, COUNT_COLLECTORS, "0");
+    restart(&mut ana);
+    ok(&ana, &format!("mesh30k task cancel {blocker}"));
+    wait_for_output(&ana, "cat saved-*/a || true", &numbers(9));
+    wait_for_output(&ana, COUNT_COLLECTORS, "0");
+    exits(&ana, 0, "mesh30k task list", &["background saving", "saved-0"]);
+
+    // A new collector saves a part while its task still runs.
+    let parts = "sh -c '[ $0 = 1 ] || sleep 600; echo $0 >out/a' {index}";
+    ok(&ana, &format!("mesh30k run --detach --memory 64MiB --out array --array 1-2 -- {parts}"));
+    wait_for_output(&ana, "cat array/a || true", "1");
+    ok(&ana, "mesh30k task cancel --all");
+    wait_for_output(&ana, COUNT_COLLECTORS, "0");
+}
+
+#[test]
+fn full_queue_refuses_tasks_until_some_are_cancelled() {
+    let ana = started("ana", "init", "lab --native-jobs none");
+    occupy_all_cores(&ana);
+    let bob = ana.api().with_token(&ok(&ana, "mesh30k node token add bob --jobs"));
+    let stdin = bob.put_blob_bytes(b"").unwrap();
+    let submit = || {
+        let program = NativeProgram { args: vec!["true".to_owned()], ..NativeProgram::default() };
+        let mut spec = task("true".to_owned(), Program::Native(program), &[stdin]);
+        spec.options.within_ms = Some(3_600_000);
+        bob.submit_task(&spec).map(drop).map_err(|error| error.to_string())
+    };
+    (0..DEFERRED_MAX).for_each(|_| submit().unwrap());
+    let refusal = submit().unwrap_err();
+    assert!(refusal.contains("the queue is full") && refusal.contains("task cancel"), "{refusal}");
+    assert_eq!(ok(&ana, "mesh30k task cancel --person bob"), format!("cancelled {DEFERRED_MAX} tasks"));
+    wait_until("the queue has room", OUTCOME_TIMEOUT, submit);
+}
+
+#[test]
+fn full_disk_refuses_a_task_and_keeps_the_others() {
+    let mut ana = started("ana", "init", "lab --native-jobs none");
+    ana.node = None;
+    let journals = ana.shell.home().join("data/mesh30k/lab/tasks");
+    let Some(disk) = SmallDisk::over(&journals) else {
+        println!("skipped: needs root, to mount a small disk");
+        return;
+    };
+    restart(&mut ana);
+    let blocker = occupy_all_cores(&ana);
+    let queued = ok(&ana, "mesh30k run --detach -- echo kept");
+    disk.fill();
+    fs::write(journals.join("rest"), vec![0_u8; 64 << 20]).unwrap_err();
+    exits(&ana, MESH_FAILED, "mesh30k run --detach -- true", &["was not accepted", "No space left"]);
+
+    disk.make_room();
+    restart(&mut ana);
+    assert_eq!(ana.api().tasks().unwrap().len(), 2);
+    ok(&ana, &format!("mesh30k task cancel {blocker}"));
+    assert_eq!(ok(&ana, &format!("mesh30k task wait {queued}")), "kept");
+}
+
+/// Returns the id of the task that holds the cores.
+fn occupy_all_cores(user: &Member) -> String {
+    let cores = std::thread::available_parallelism().unwrap();
+    let id = ok(user, &format!("mesh30k run --detach --cpus {cores} --memory 64MiB -- sleep 600"));
+    wait_for_count(user, "running", 1);
+    id
+}
+
+fn wait_for_output(user: &Member, script: &str, expected: &str) {
+    wait_until(&format!("`{script}` prints {expected}"), OUTCOME_TIMEOUT, || {
+        let output = ok(user, script);
+        if output == expected { Ok(()) } else { Err(output) }
+    });
+}
