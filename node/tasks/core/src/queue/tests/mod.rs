@@ -1,6 +1,7 @@
 //! Tests of the queue in virtual time.
 
 mod everyday;
+mod simulation;
 
 use std::collections::BTreeSet;
 use std::iter::from_fn;
