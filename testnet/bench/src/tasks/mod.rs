@@ -6,6 +6,7 @@
 //! | `map` | time and memory of a map over a large CSV file | GNU parallel with wasmtime |
 //! | `parts` | the overhead of paid parts | activities on Temporal's dev server |
 //! | `native` | the overhead of native parts, which are never verified | GNU parallel, HyperQueue and xargs |
+//! | `queue` | memory, traffic and recovery with many waiting tasks | the idle mesh |
 //! | `blob` | the transfer of a large file between nodes | rsync over ssh |
 //! | `green` | the emissions with `--prefer green` | even placement |
 //! | `load` | event timing while all nodes run tasks | the idle mesh |
@@ -21,6 +22,8 @@ mod map;
 mod native;
 mod owner;
 mod parts;
+mod private_mesh;
+mod queue;
 mod report;
 mod sqlite;
 mod testbed;
@@ -32,6 +35,7 @@ use anyhow::Result;
 use clap::Subcommand;
 
 pub use self::native::NativeArgs;
+pub use self::queue::QueueArgs;
 pub use self::report::{Measurement, TaskReport};
 pub use self::testbed::TestbedArgs;
 
@@ -71,6 +75,9 @@ pub enum TaskBench {
     /// Benchmark native parts against GNU parallel and HyperQueue, which the first run installs with pip.
     #[command(after_help = "Example: mesh30k-bench native --scenarios empty --empty-parts 1000")]
     Native(NativeArgs),
+    /// Measure the memory and traffic of many waiting tasks, and their recovery after kill -9.
+    #[command(after_help = "Example: mesh30k-bench queue --tasks 1000")]
+    Queue(QueueArgs),
     /// Benchmark blob transfer between nodes against rsync over ssh.
     #[command(after_help = "Example: mesh30k-bench blob --megabytes 100")]
     Blob {
@@ -129,6 +136,7 @@ impl TaskBench {
             Self::Map { megabytes, testbed } => map::run(&testbed.start(4, None, json)?, megabytes),
             Self::Parts { parts, testbed } => parts::run(&testbed.start(4, None, json)?, parts),
             Self::Native(args) => args.run(json),
+            Self::Queue(args) => args.run(),
             Self::Blob { megabytes, testbed } => blob::run(&testbed.start(5, None, json)?, megabytes),
             Self::Green { parts_per_host, testbed } => green::run(&testbed.start(5, None, json)?, parts_per_host),
             Self::Load { cascades, agents, testbed } => load::run(&testbed.start(4, Some(agents), json)?, cascades),

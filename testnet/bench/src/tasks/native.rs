@@ -12,7 +12,7 @@ const GOAL: &str = "empty parts faster than GNU parallel and within 1.5 times Hy
 const ADVICE: &str = "Install the missing baselines with `apt-get install parallel bubblewrap python3-venv`.";
 const HYPERQUEUE: &str = include_str!("hq_baseline.py");
 /// The host offers the whole machine, which the baselines use too.
-const SETTINGS: [(&str, &str); 3] =
+pub(super) const SETTINGS: [(&str, &str); 3] =
     [("resources.cores", "0"), ("resources.memory_mib", "0"), ("resources.back_off_when_busy", "false")];
 /// The arguments of bubblewrap for an empty program in new namespaces.
 const CONFINED: &str = "--unshare-all --die-with-parent --ro-bind / / --dev /dev --proc /proc --tmpfs /tmp true";

@@ -35,10 +35,10 @@ const VALIDATORS: usize = 4;
 pub struct TestbedArgs {
     /// Keep the network's files and logs in this directory. Default: a temporary directory.
     #[arg(long, value_name = "DIR")]
-    dir: Option<PathBuf>,
+    pub(super) dir: Option<PathBuf>,
     /// Node binary to measure. Default: the `mesh30k` next to this executable.
     #[arg(long, value_name = "FILE")]
-    program: Option<PathBuf>,
+    pub(super) program: Option<PathBuf>,
 }
 
 /// A running testnet with bonded hosts. Its first node is the requester. Dropping it kills the nodes.
