@@ -22,7 +22,7 @@ const HEADINGS: [&str; 10] = ["id", "person", "state", "age", "cpus", "memory", 
 const DRAIN_HELP: &str = "Example: mesh30k node drain --wait
 
 Jobs that have not started go back to their requesters. Your own tasks run on other machines.
-The node keeps draining after a restart, until `mesh30k node resume`.";
+The node keeps draining after a restart, until `node resume`.";
 
 /// Arguments of `mesh30k node jobs`.
 #[derive(Args)]

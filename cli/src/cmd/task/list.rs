@@ -35,7 +35,7 @@ pub(crate) struct List {
     #[arg(long, conflicts_with = "person")]
     mine: bool,
     /// List at most this many tasks [default: 100, or all with --json]
-    #[arg(long, value_name = "N")]
+    #[arg(long, short = 'n', value_name = "N")]
     limit: Option<usize>,
 }
 
