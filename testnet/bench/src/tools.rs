@@ -118,10 +118,10 @@ mod tests {
         assert_eq!(median(vec![3.0, 1.0, 2.0]), 2.0);
         let block = std::hint::black_box(vec![1_u8; 8 << 20]);
         assert!(rss_of(std::process::id()).unwrap() > block.len() as u64);
-        let start = cpu_of_thread().unwrap();
-        spin_until(now() + Duration::from_millis(60));
-        assert!(cpu_of_thread().unwrap() > start);
-        assert!(cpu_of(std::process::id()).unwrap() >= cpu_of_thread().unwrap() - Duration::from_millis(20));
+        // The loop waits for CPU time, because a busy machine may give this thread very little in a fixed period.
+        let target = cpu_of_thread().unwrap() + Duration::from_millis(20);
+        while cpu_of_thread().unwrap() < target {}
+        assert!(cpu_of(std::process::id()).unwrap() >= target);
         let mut numbers = SplitMix64::new(1);
         assert!((0..1_000).all(|_| numbers.below(7) < 7) && numbers.below(0) == 0);
     }
