@@ -26,7 +26,7 @@ pub struct Capabilities(pub u64);
 impl Capabilities {
     /// Reads sensors.
     pub const SENSE: Self = Self(1);
-    /// Controls physical actuators.
+    /// Acts on events.
     pub const ACTUATE: Self = Self(1 << 1);
     /// Runs WebAssembly tasks.
     pub const COMPUTE: Self = Self(1 << 2);
@@ -59,6 +59,12 @@ impl Capabilities {
     #[must_use]
     pub const fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
+    }
+
+    /// Returns this set with `other` added if `is_included`, and removed otherwise.
+    #[must_use]
+    pub const fn with(self, other: Self, is_included: bool) -> Self {
+        if is_included { self.union(other) } else { Self(self.0 & !other.0) }
     }
 
     /// Returns whether this set includes all of `other`.

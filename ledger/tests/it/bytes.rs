@@ -202,6 +202,7 @@ fn declarations() -> Vec<(&'static str, Operation)> {
                 lost: [NodeId(51)].into(),
             }),
         ),
+        ("update_agents", crate::update_agents::update(&[52], true)),
     ]
 }
 

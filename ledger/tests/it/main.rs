@@ -56,5 +56,6 @@ mod stale;
 mod tables;
 mod trees;
 mod unbalanced_totals;
+mod update_agents;
 mod upgrades;
 mod weights;

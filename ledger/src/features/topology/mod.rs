@@ -17,6 +17,7 @@ mod registration;
 mod retired_host_keys;
 mod service;
 mod sponsorship;
+pub(crate) mod update_agents;
 pub(crate) mod volunteers;
 mod voters;
 

@@ -16,7 +16,7 @@ use crate::rejection::{Field, Limit, Rejection, within};
 use crate::types::{AccountId, AgentId, ClusterId, NodeId, SectorId, Uftns, period_of};
 use crate::working::{Call, ExecError, WorkingState};
 
-/// Maximum number of agents registered in one transaction.
+/// Maximum number of agents registered or updated in one transaction.
 pub const MAX_AGENTS_PER_BATCH: usize = 512;
 
 /// Maximum number of agent id ranges per node.

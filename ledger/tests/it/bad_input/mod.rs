@@ -14,6 +14,7 @@ mod scene;
 mod table;
 
 use crate::common::{World, key, mesh};
+use crate::update_agents;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::invariants;
 use mesh30k_ledger::keys::SecretKey;
@@ -28,6 +29,7 @@ fn for_examples(mut each: impl FnMut(&World, SecretKey, Operation)) {
     examples(&scene).into_iter().for_each(|(who, op)| each(&scene.world, who, op));
     private.must(&key(1), mesh::invite(&private, 9, 1, false));
     mesh::examples(&private).into_iter().for_each(|op| each(&private, key(1), op));
+    each(&update_agents::world(), key(1), update_agents::update(&[1], true));
     let (world, operations) = crate::governance::examples::valid();
     operations.into_iter().for_each(|(who, op)| each(&world, who, op));
 }
