@@ -7,6 +7,7 @@
 //! | module | provides |
 //! |---|---|
 //! | [`control`] | settings of processes and threads, such as those of `prctl` |
+//! | [`launch`] | starting a prepared program at an instant |
 //! | [`process`] | a process's CPU time, memory, open files and descendants |
 //! | [`machine`] | the machine's CPU time, memory and default gateway |
 //! | [`hardware`] | batteries, accelerators and cgroup limits |
@@ -20,6 +21,7 @@
 pub mod control;
 pub mod hardware;
 pub mod identity;
+pub mod launch;
 pub mod machine;
 pub mod mounts;
 pub mod process;
