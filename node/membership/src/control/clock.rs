@@ -1,5 +1,7 @@
 //! Clock synchronisation. Mesh time is the local clock, corrected by NTP-style exchanges with three validators, or
 //! with three hubs on an ordinary node. See [`TimeSources`] for how their clocks are combined.
+//!
+//! Setting the system clock does not move mesh time: every reading checks it against the boot clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +11,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use mesh30k_arrival_core::clock::{ClockEstimate, Exchange, HubCorrection, MedianClock, TimeSources};
 use mesh30k_ledger::types::NodeId;
+use mesh30k_platform::launch::BootTimeUs;
 use mesh30k_runtime::clock::{monotonic, wall_us};
 use mesh30k_runtime::hubs::HUBS_KEPT;
 use mesh30k_types::time::{LocalTimeUs, TimeUs, round_us};
@@ -24,6 +27,31 @@ const REFRESH_MS: u64 = 3_000;
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of hubs that an ordinary node may use as time sources. It replaces up to four that are down.
 const HUB_SOURCES_MAX: usize = HUBS_KEPT + 3;
+/// A smaller step of the system clock may be an error of measurement, and is left to the exchanges.
+const STEP_MIN_US: u64 = 50_000;
+/// Readings of the two local clocks that are further apart were interrupted, and are repeated.
+const READING_MAX_US: i64 = 200;
+const READING_TRIES: usize = 8;
+
+/// Returns the system clock minus the boot clock, in microseconds. It changes only when the system clock is set.
+#[must_use]
+pub fn wall_offset_us() -> i64 {
+    let mut least_us = i64::MAX;
+    for _ in 0..READING_TRIES {
+        // Preemption between the two readings can only increase their difference.
+        let boot = BootTimeUs::now();
+        least_us = least_us.min(wall_us().saturating_sub(boot.0));
+        if BootTimeUs::now().since_us(boot) <= READING_MAX_US {
+            break;
+        }
+    }
+    least_us
+}
+
+/// Returns how far the system clock was set forward between two values of [`wall_offset_us`], if it was set.
+fn step_us(before_us: i64, after_us: i64) -> Option<i64> {
+    Some(after_us.saturating_sub(before_us)).filter(|step_us| step_us.unsigned_abs() >= STEP_MIN_US)
+}
 
 /// An estimate of the offset between the local clock and mesh time.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -38,11 +66,28 @@ pub struct ClockReading {
     pub bound_us: f64,
     /// Sum of all clock steps caused by new estimates, in microseconds.
     pub corrected_us: i64,
+    /// The [`wall_offset_us`] for which the estimate holds, or `None` before the first exchange.
+    wall_offset_us: Option<i64>,
 }
 
 impl ClockReading {
-    const UNKNOWN: Self =
-        Self { offset_us: 0.0, skew_ppm: 0.0, at: TimeUs(0), bound_us: f64::INFINITY, corrected_us: 0 };
+    const UNKNOWN: Self = Self {
+        offset_us: 0.0,
+        skew_ppm: 0.0,
+        at: TimeUs(0),
+        bound_us: f64::INFINITY,
+        corrected_us: 0,
+        wall_offset_us: None,
+    };
+
+    /// Returns the same mesh time in terms of a system clock that may have been set.
+    fn rebased(self, wall_offset_us: i64) -> Self {
+        let Some(by_us) = self.wall_offset_us.and_then(|before_us| step_us(before_us, wall_offset_us)) else {
+            return self;
+        };
+        let offset_us = self.offset_us - by_us as f64;
+        Self { offset_us, at: self.at.plus_us(by_us), wall_offset_us: Some(wall_offset_us), ..self }
+    }
 
     /// Converts the local time `wall_us` to mesh time.
     #[must_use]
@@ -69,13 +114,13 @@ impl MeshClock {
     /// Returns the current mesh time, or the local time before the first exchange.
     #[must_use]
     pub fn now(&self) -> TimeUs {
-        self.reading.load().mesh_time(wall_us())
+        self.reading().mesh_time(wall_us())
     }
 
     /// Returns the current offset estimate.
     #[must_use]
     pub fn reading(&self) -> ClockReading {
-        **self.reading.load()
+        self.reading.load().rebased(wall_offset_us())
     }
 
     /// Returns whether this clock has an estimate of mesh time.
@@ -107,10 +152,11 @@ impl MeshClock {
         }
     }
 
-    fn set(&self, median: MedianClock) {
+    fn set(&self, median: MedianClock, wall_offset_us: i64) {
         let ClockEstimate { offset_us, skew_ppm, at, bound_us, .. } = median.estimate;
         let before = self.reading();
-        let reading = ClockReading { offset_us, skew_ppm, at, bound_us, ..before };
+        let reading =
+            ClockReading { offset_us, skew_ppm, at, bound_us, wall_offset_us: Some(wall_offset_us), ..before };
         let jump_us = reading.mesh_time(at.0).since_us(before.mesh_time(at.0));
         let corrected_us = before.corrected_us.saturating_add(jump_us);
         self.reading.store(Arc::new(ClockReading { corrected_us, ..reading }));
@@ -125,7 +171,14 @@ pub(crate) async fn run(me: NodeId, ledger: &dyn MeshLedger, post: &MeshTranspor
     let mut in_flight = FuturesUnordered::new();
     let mut roles = post.roster().hubs().changes();
     let mut was_ordinary = false;
+    let mut offset_us = wall_offset_us();
     loop {
+        let before_us = std::mem::replace(&mut offset_us, wall_offset_us());
+        if let Some(by_us) = step_us(before_us, offset_us) {
+            tracing::info!(by_us, "the system clock was set; measuring mesh time again");
+            sources.on_local_step(by_us);
+            in_flight.clear();
+        }
         let is_ordinary = post.roster().hubs().is_ordinary();
         if std::mem::replace(&mut was_ordinary, is_ordinary) != is_ordinary {
             sources.clear();
@@ -137,7 +190,7 @@ pub(crate) async fn run(me: NodeId, ledger: &dyn MeshLedger, post: &MeshTranspor
         }
         let now = monotonic();
         if let Some(median) = sources.median(now, TimeUs(wall_us())) {
-            post.clock().set(median);
+            post.clock().set(median, offset_us);
         }
         for node in sources.take_due(now) {
             in_flight.push(async move { (node, exchange(post, node, is_ordinary).await) });
@@ -208,6 +261,15 @@ mod tests {
     }
 
     #[test]
+    fn setting_the_system_clock_does_not_move_mesh_time() {
+        let reading = ClockReading { skew_ppm: 20.0, wall_offset_us: Some(0), ..ClockReading::UNKNOWN };
+        for by_us in [-60_000_000, 60_000_000] {
+            assert_eq!(reading.rebased(by_us).mesh_time(1_000_000 + by_us), reading.mesh_time(1_000_000));
+        }
+        assert_eq!(reading.rebased(READING_MAX_US), reading);
+    }
+
+    #[test]
     fn exchanges_synchronise_clock_to_time_source() {
         let clock = MeshClock::default();
         assert!(!clock.is_synced());
@@ -220,7 +282,7 @@ mod tests {
             let exchange = Exchange { t1: TimeUs(t1), t2: anchor, t3: anchor, t4: TimeUs(t1 + 600) };
             sources.on_exchange(monotonic(), NodeId(1), Some(exchange));
         }
-        clock.set(sources.median(monotonic(), TimeUs(wall_us())).unwrap());
+        clock.set(sources.median(monotonic(), TimeUs(wall_us())).unwrap(), wall_offset_us());
         assert!(clock.is_synced());
         assert!((clock.now().0 - wall_us() - ahead_us).abs() < 20_000);
         assert!((clock.reading().corrected_us - ahead_us).abs() < 20_000, "a jump from the machine's own time");

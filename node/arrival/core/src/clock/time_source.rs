@@ -102,14 +102,15 @@ pub struct TimeSources {
     me: NodeId,
     validators: Vec<NodeId>,
     sources: BTreeMap<NodeId, Source>,
-    is_synced: bool,
+    /// The offset of the last median of three clocks, in microseconds. It is 0 before the first.
+    voted_offset_us: f64,
 }
 
 impl TimeSources {
     /// Creates the time sources of node `me`, which may be a validator.
     #[must_use]
     pub const fn new(me: NodeId) -> Self {
-        Self { me, validators: Vec::new(), sources: BTreeMap::new(), is_synced: false }
+        Self { me, validators: Vec::new(), sources: BTreeMap::new(), voted_offset_us: 0.0 }
     }
 
     /// Sets the possible time sources, best first: the validators in the ledger's order, or an ordinary node's hubs.
@@ -126,6 +127,12 @@ impl TimeSources {
     pub fn clear(&mut self) {
         self.validators.clear();
         self.sources.clear();
+    }
+
+    /// Records that the local clock was set forward by `step_us`, which invalidates all samples as in [`Self::clear`].
+    pub fn on_local_step(&mut self, step_us: i64) {
+        self.clear();
+        self.voted_offset_us -= step_us as f64;
     }
 
     /// Records the correction that a hub sent with an exchange.
@@ -173,8 +180,9 @@ impl TimeSources {
 
     /// Returns mesh time at the local time `at`, or `None` if the caller should keep its last estimate (holdover).
     ///
-    /// Of two clocks, the first is used. If they disagree, the local clock breaks the tie. A single clock is used only
-    /// if all other validators are down.
+    /// Of two clocks, the first is used. If they disagree, the last median of three breaks the tie, so that all nodes
+    /// choose the same. Before there was one, the local clock does. A single clock is used only if all other
+    /// validators are down.
     pub fn median(&mut self, now: TimeMs, at: TimeUs) -> Option<MedianClock> {
         let known = self.validators.iter().filter_map(|node| Some((*node, self.estimate(*node, now, at)?)));
         let mut clocks: Vec<(NodeId, ClockEstimate)> = known.take(SOURCES).collect();
@@ -185,7 +193,8 @@ impl TimeSources {
                 self.sources.iter().all(|(node, source)| *node == only || source.is_down(now)).then_some(estimate)?
             }
             [(_, first), (_, second)] => {
-                let is_first = agree(&first, &second) || first.offset_us.abs() <= second.offset_us.abs();
+                let distance_us = |clock: &ClockEstimate| (clock.offset_us - self.voted_offset_us).abs();
+                let is_first = agree(&first, &second) || distance_us(&first) <= distance_us(&second);
                 if is_first { first } else { second }
             }
             _ => {
@@ -193,21 +202,22 @@ impl TimeSources {
                 let (_, median) = *clocks.get(SOURCES / 2)?;
                 let apart = clocks.iter().filter(|(_, clock)| !agree(clock, &median));
                 outliers.extend(apart.map(|(node, clock)| (*node, clock.offset_us - median.offset_us)));
+                self.voted_offset_us = median.offset_us;
                 median
             }
         };
-        self.is_synced = true;
         Some(MedianClock { estimate, outliers })
     }
 
-    /// Returns the estimate of one validator's clock. Once this node has mesh time, a new source needs a full burst.
+    /// Returns the estimate of one validator's clock. It needs a full burst, because the first exchange may include
+    /// the time to connect.
     fn estimate(&self, node: NodeId, now: TimeMs, at: TimeUs) -> Option<ClockEstimate> {
         if node == self.me {
             let (offset_us, skew_ppm, sigma_us, bound_us, delay_min_us) = Default::default();
             return Some(ClockEstimate { offset_us, skew_ppm, at, sigma_us, bound_us, delay_min_us, samples: 0 });
         }
         let source = self.sources.get(&node).filter(|source| !source.is_expired(now))?;
-        let measured = source.link.estimate(at).filter(|_| !self.is_synced || source.exchanges >= BURST)?;
+        let measured = source.link.estimate(at).filter(|_| source.exchanges >= BURST)?;
         let HubCorrection { offset_us, skew_ppm, bound_us } = source.correction;
         let drift_us = skew_ppm * now.since_ms(source.answered_at) as f64 / 1e3;
         Some(ClockEstimate {
@@ -336,6 +346,39 @@ mod tests {
         assert_eq!(node.sources.median(node.now, TimeUs(0)), None);
         let errors = node.run(2, [HOUR_US, 700, 700, 700].map(Some));
         assert!(!errors.is_empty() && errors.iter().all(|error_us| *error_us == 700), "{errors:?}");
+    }
+
+    #[test]
+    fn outvoted_validator_keeps_mesh_time_when_only_two_clocks_remain() {
+        let mut node = Node::new(1, HOUR_US);
+        node.run(2, [HOUR_US, 0, 0, 0].map(Some));
+        let errors = node.run(60, [Some(HOUR_US), Some(0), None, None]);
+        assert!(!errors.is_empty() && errors.iter().all(|error_us| *error_us == 0), "{errors:?}");
+    }
+
+    #[test]
+    fn setting_the_local_clock_does_not_move_mesh_time() {
+        for me in [1, 2, 9] {
+            let mut node = Node::new(me, 0);
+            node.run(60, [Some(0); 4]);
+            node.error_us = 60_000_000;
+            node.sources.on_local_step(node.error_us);
+            node.sources.set_sources((1..=4).map(NodeId).collect());
+            let errors = node.run(2, [Some(0); 4]);
+            assert!(!errors.is_empty() && errors.iter().all(|error_us| *error_us == 0), "{errors:?}");
+        }
+    }
+
+    #[test]
+    fn slow_first_exchange_does_not_become_mesh_time() {
+        let mut node = Node::new(2, 0);
+        let t1 = TimeUs(100 * HOUR_US - 300_000);
+        let t2 = LocalTimeUs(t1.0 + 200_000);
+        let exchange = Exchange { t1, t2, t3: t2, t4: TimeUs(t2.0 + ONE_WAY_US) };
+        node.sources.on_exchange(node.now, NodeId(1), Some(exchange));
+        assert_eq!(node.sources.median(node.now, t1), None);
+        let errors = node.run(2, [Some(0), Some(0), None, None]);
+        assert!(!errors.is_empty() && errors.iter().all(|error_us| error_us.abs() < 1_000), "{errors:?}");
     }
 
     #[test]
