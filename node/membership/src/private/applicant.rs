@@ -8,7 +8,9 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::operation::AdmitMember;
+use mesh30k_ledger::types::TimeMs;
 use mesh30k_p2p::{Control, Keypair, PeerId};
+use mesh30k_runtime::clock::wall_ms;
 
 use super::token::InvitationToken;
 use super::wire::{APPLY_TIMEOUT, Request, Response, SendError};
@@ -106,7 +108,7 @@ impl Applicant<'_> {
     }
 
     async fn ask(&self, control: &Control, peer: PeerId) -> Result<Admission, SendError> {
-        let request = Request::Apply(Box::new(self.admit.clone()));
+        let request = Request::Apply { admit: Box::new(self.admit.clone()), clock: TimeMs(wall_ms()) };
         match request.send(control, peer, APPLY_TIMEOUT.saturating_add(CONTACT_TIMEOUT)).await? {
             Response::Admitted(genesis) if genesis.context() == self.token.context && genesis.kind().is_private() => {
                 Ok(Admission::Admitted(genesis))

@@ -8,7 +8,7 @@ use mesh30k_ledger::operation::{AdmitMember, Operation};
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::{Limit, Rejection};
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::TimeMs;
+use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_p2p::{Inbox, PeerId, public_key_of};
 use mesh30k_runtime::{access, clock, roster, supervise};
 use tokio::sync::Semaphore;
@@ -20,6 +20,8 @@ const PENDING_MAX: usize = 16;
 /// A node whose last block is older may not know a new invitation, so it leaves the decision to others. An idle ledger
 /// makes three blocks in this time.
 const CURRENT_MS: u64 = 15_000;
+/// A new member soon validates, and would delay the ledger if its clock were further off.
+const CLOCKS_APART_MAX_MS: u64 = 10_000;
 
 /// The reason why this member cannot answer a request. The applicant receives the message, and may ask another member.
 #[derive(Debug, thiserror::Error)]
@@ -32,6 +34,11 @@ enum Undecided {
     Busy,
     #[error("the mesh has its maximum of {0} members until a temporary member leaves")]
     Full(u64),
+    #[error(
+        "this machine's clock is {apart} {side} the mesh, and the limit is {}; set it with `timedatectl set-ntp true`",
+        SpanMs(CLOCKS_APART_MAX_MS)
+    )]
+    Clock { apart: SpanMs, side: &'static str },
     #[error(transparent)]
     State(#[from] StateError),
     #[error(transparent)]
@@ -55,7 +62,7 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle) {
         supervise::spawn("admission", async move {
             let answer = match decode(&inbound.body, inbound.body.len()) {
                 Ok(Request::Check) => check(&ledger, &inbound.peer),
-                Ok(Request::Apply(admit)) => apply(&ledger, &inbound.peer, *admit, &pending).await,
+                Ok(Request::Apply { admit, clock }) => apply(&ledger, &inbound.peer, *admit, clock, &pending).await,
                 Err(error) => Err(Undecided::Malformed(error)),
             };
             drop(permit);
@@ -96,6 +103,7 @@ async fn apply(
     ledger: &LedgerHandle,
     peer: &PeerId,
     admit: AdmitMember,
+    applicant_clock: TimeMs,
     pending: &Semaphore,
 ) -> Result<Response, Undecided> {
     let key = admit.application.node.registration.transport_key.clone();
@@ -118,6 +126,7 @@ async fn apply(
     if was_removed(ledger, peer)? {
         return removed(ledger);
     }
+    check_clock(applicant_clock, now)?;
     let _place = pending.try_acquire().map_err(|_| Undecided::Busy)?;
     let executed = ledger.wallet().execute(Operation::AdmitMember(admit), |_| {});
     let executed = tokio::time::timeout(APPLY_TIMEOUT, executed).await.map_err(|_| Undecided::NoQuorum)?;
@@ -130,6 +139,16 @@ async fn apply(
     }
 }
 
+fn check_clock(applicant: TimeMs, now: TimeMs) -> Result<(), Undecided> {
+    // Whole seconds keep the message the same, so that the applicant prints it once.
+    let apart_ms = applicant.0.abs_diff(now.0).saturating_add(500) / 1_000 * 1_000;
+    if apart_ms <= CLOCKS_APART_MAX_MS {
+        return Ok(());
+    }
+    let side = if applicant > now { "ahead of" } else { "behind" };
+    Err(Undecided::Clock { apart: SpanMs(apart_ms), side })
+}
+
 /// Refuses an application, or postpones it if it lacks only a place that a temporary member will free.
 fn refuse(ledger: &LedgerHandle, rejection: Rejection) -> Result<Response, Undecided> {
     if let Rejection::TooMany { what: Limit::Members, max, .. } = rejection
@@ -138,4 +157,17 @@ fn refuse(ledger: &LedgerHandle, rejection: Rejection) -> Result<Response, Undec
         return Err(Undecided::Full(max));
     }
     Ok(Response::Refused(rejection.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn applicant_with_a_wrong_clock_is_told_so() {
+        let check = |clock_ms| check_clock(TimeMs(clock_ms), TimeMs(100_000)).map_err(|error| error.to_string());
+        assert!(check(91_000).is_ok() && check(109_000).is_ok());
+        assert!(check(159_990).unwrap_err().contains("clock is 1 min ahead of the mesh"));
+        assert!(check(39_990).unwrap_err().contains("clock is 1 min behind the mesh"));
+    }
 }

@@ -6,7 +6,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::{CodecError, decode, encode};
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::operation::AdmitMember;
-use mesh30k_ledger::types::{Height, Round};
+use mesh30k_ledger::types::{Height, Round, TimeMs};
 use mesh30k_p2p::{Control, PeerId, RequestError};
 use mesh30k_runtime::lanes;
 
@@ -17,8 +17,8 @@ pub(super) const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) enum Request {
     /// Asks whether the sender is a member.
     Check,
-    /// Applies for membership. Repeating an accepted application is harmless.
-    Apply(Box<AdmitMember>),
+    /// Applies for membership. Repeating an accepted application is harmless. `clock` is the sender's system clock.
+    Apply { admit: Box<AdmitMember>, clock: TimeMs },
 }
 
 #[derive(Debug, BorshSerialize, BorshDeserialize)]
