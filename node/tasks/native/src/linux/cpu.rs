@@ -7,6 +7,9 @@ use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu};
 
 use super::{processes, sys};
 
+/// The entries of a core's directory that its first, second, third and fourth part lock. Any would do.
+const LOCK_FILES: [&str; 4] = [".", "uevent", "topology", "topology/core_id"];
+
 /// The cores of one part. Dropping it frees them.
 pub(super) struct Cores {
     pub(super) set: CpuSet,
@@ -14,31 +17,31 @@ pub(super) struct Cores {
 }
 
 impl Cores {
-    /// Picks `count` cores, and shares one with another part only if too few are free.
+    /// Picks `count` cores, starting with those that the fewest other parts use.
     ///
-    /// A part locks each core's directory in sysfs, so that several nodes on one machine also avoid each other.
+    /// A part locks a file of each core in sysfs, so that several nodes on one machine also avoid each other.
     pub(super) fn claim(count: u32) -> io::Result<Self> {
         let allowed = sched_getaffinity(None)?;
         // The scheduler has just woken this process, probably on an idle core.
         let current = sched_getcpu();
         let candidates = (current..CpuSet::MAX_CPU).chain(0..current).filter(|core| allowed.is_set(*core));
+        let mut unused: Vec<_> = candidates.take(allowed.count() as usize).collect();
         let mut set = CpuSet::new();
         let mut locks = Vec::new();
-        let mut busy = Vec::new();
         let wanted = count.max(1) as usize;
-        for core in candidates.take(allowed.count() as usize) {
-            match File::open(format!("/sys/devices/system/cpu/cpu{core}")) {
-                Ok(lock) if lock.try_lock().is_ok() => {
+        for name in LOCK_FILES {
+            for &core in &unused {
+                if locks.len() < wanted
+                    && let Ok(lock) = File::open(format!("/sys/devices/system/cpu/cpu{core}/{name}"))
+                    && lock.try_lock().is_ok()
+                {
                     set.set(core);
                     locks.push(lock);
                 }
-                _ => busy.push(core),
             }
-            if locks.len() == wanted {
-                break;
-            }
+            unused.retain(|core| !set.is_set(*core));
         }
-        busy.into_iter().take(wanted - locks.len()).for_each(|core| set.set(core));
+        unused.into_iter().take(wanted - locks.len()).for_each(|core| set.set(core));
         Ok(Self { set, _locks: locks })
     }
 }
