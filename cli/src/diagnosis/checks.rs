@@ -8,7 +8,7 @@ use mesh30k_api::status::{NatKind, ProtocolRow, Reachability, Status};
 use mesh30k_config::{NetworkFile, NetworkFileError};
 use mesh30k_keys::identity::IdentityError;
 use mesh30k_ledger::features::upgrades::Outdated;
-use mesh30k_ledger::types::{SpanMs, TimeMs};
+use mesh30k_ledger::types::{Scope, SpanMs, TimeMs};
 use mesh30k_membership::probe::{Probe, ProbeFailure};
 use mesh30k_runtime::disk::DiskState;
 use mesh30k_terminal::{count, grouped};
@@ -54,7 +54,12 @@ pub(crate) fn running(status: &Status, ahead_ms: i64) -> Vec<Finding> {
     findings.extend(status.nat.map(nat));
     findings.extend((status.peers > 0).then(|| reachability(status.reachability)));
     findings.extend(status.warnings.iter().map(|warning| Severity::Warn.of_error(Kind::Mesh, warning)));
-    findings.extend(status.freezes.iter().filter(|_| status.kind.is_private()).map(freeze));
+    // These are faults of the mesh, so they do not fail this node's check.
+    let of_mesh =
+        status.alerts.iter().filter(|alert| matches!(alert.kind, Kind::Mode | Kind::Breaker | Kind::Conflict));
+    findings.extend(of_mesh.map(|alert| Finding { severity: Severity::Warn, ..alert.clone() }));
+    findings
+        .extend(status.freezes.iter().filter(|row| status.kind.is_private() || row.scope == Scope::Global).map(freeze));
     findings
 }
 
@@ -227,7 +232,7 @@ fn clock(ahead_ms: Option<i64>) -> Finding {
     let apart = SpanMs(ahead_ms.unsigned_abs());
     let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
     let severity = match apart.0 {
-        ..CLOCK_WARN_MS => return Severity::Ok.of(Kind::Clock, format!("within {apart} of the network's clock")),
+        ..CLOCK_WARN_MS => return Severity::Ok.of(Kind::Clock, format!("about {apart} from the network's clock")),
         CLOCK_WARN_MS..CLOCK_FAIL_MS => Severity::Warn,
         CLOCK_FAIL_MS.. => Severity::Fail,
     };
@@ -303,7 +308,7 @@ fn ledger(status: &Status, ahead_ms: i64) -> Finding {
             .with_remedy("`mesh30k status` lists them"),
         None if age.0 > BLOCK_AGE_MAX_MS => Severity::Wait
             .of(Kind::Ledger, format!("the last block, {height}, is {age} old"))
-            .with_remedy("unless the node is catching up, ask the operators whether the validators are running"),
+            .with_remedy("unless the node is catching up, check this machine's clock, and that the validators run"),
         None => Severity::Ok.of(Kind::Ledger, format!("block {height}, certified, {age} old")),
     }
 }
@@ -324,8 +329,7 @@ fn registration(status: &Status) -> Finding {
 fn service(status: &Status) -> Finding {
     match status.not_ready.first() {
         Some(missing) => Severity::Wait.of_error(Kind::Service, missing),
-        None if status.hosted_agents == 0 => Severity::Ok.of(Kind::Service, "ready"),
-        None => Severity::Ok.of(Kind::Service, "ready, its agents are placed and active"),
+        None => Severity::Ok.of(Kind::Service, "ready"),
     }
 }
 

@@ -60,6 +60,12 @@ fn node_behind_nat_and_proxy_is_healthy() {
 }
 
 #[test]
+fn emergency_mode_is_a_warning() {
+    let degraded = facts(|status| status.alerts.push(Severity::Fail.of(Kind::Mode, "mode emergency")));
+    finds(&degraded, &[(Severity::Warn, "mode emergency")]);
+}
+
+#[test]
 fn private_member_needs_no_bootstrap_node() {
     let founder = facts(|status| (status.peers, status.leader) = (0, status.node));
     finds(&Facts { bootstrap: None, ..founder }, &[]);

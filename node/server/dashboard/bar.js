@@ -1,6 +1,8 @@
 // Header bar: overall health, age of the data and countdown to the next T, with the alert list below it.
 
 import { session } from './client.js';
+import { isPrivate } from './directory.js';
+import { isMissed } from './health.js';
 import { setHealth } from './router.js';
 import { at, commandLine, draw, element, plural, say, span } from './text.js';
 
@@ -37,10 +39,13 @@ export function showLost(why, isStarting) {
 /** @returns {Trouble} */
 const outage = (cause, severity) => ({ cause, severity, facts: [], remedy: state ? 'The data below is out of date.' : null, command: null, scope: null });
 
+/** As in `mesh30k status`, a private mesh is not judged by its SLOs, because its members sleep routinely. */
+const missedSlos = () => (!state || isPrivate() ? 0 : state.status.slis.rows.filter(isMissed).length);
+
 /** @param {Trouble[]} troubles Most severe first. */
 function verdict(troubles) {
   if (!state) return 'Connecting';
-  if (!troubles.length) return 'Healthy';
+  if (!troubles.length) return missedSlos() ? `${plural(missedSlos(), 'SLO')} missed` : 'Healthy';
   const [{ severity, scope }] = troubles;
   const alike = troubles.filter((trouble) => trouble.severity === severity).length;
   /** @type {Record<Trouble['severity'], string>} */
@@ -71,7 +76,7 @@ function tick() {
   say(at('news').firstChild, state ? (age < 1500 ? 'now' : `${span(age / 1000)} ago`) : '–');
   say(at('health'), words);
   setHealth(words);
-  at('health').dataset.severity = troubles[0]?.severity ?? (state ? 'none' : 'wait');
+  at('health').dataset.severity = troubles[0]?.severity ?? (!state ? 'wait' : missedSlos() ? 'warn' : 'none');
   document.body.toggleAttribute('data-stale', Boolean(silence));
   list(troubles);
 }

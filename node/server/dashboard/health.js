@@ -46,6 +46,9 @@ function change({ at: time, kind, subject, state, reason, is_warning: isWarning 
 const isEarly = ({ unit, target, at_least: isFloor, samples }) => samples < (unit === 'ms' ? 20 : 1e6 / (isFloor ? 1e6 - target : target));
 
 /** @param {Api['SliRow']} row */
+export const isMissed = (row) => row.met === false && !isEarly(row);
+
+/** @param {Api['SliRow']} row */
 function figure(row) {
   const { label, unit, value, target, at_least: isFloor, met } = row;
   // Round in the unfavourable direction, so that a near miss never appears to meet the target.

@@ -45,7 +45,7 @@ const showParts = table(at('part-list'), {
     if (!result) return [title, { text: task && isOpen(task.state) ? 'waiting' : 'no result', severity: 'wait' }, '–', '–', '–'];
     const { run, exit } = result;
     if (!run) return [title, outcome(exit), 'from the cache', '–', 'free'];
-    const host = { text: nodeName(run.host), href: `#/nodes/${run.host}`, note: run.agent !== null && agentName(run.agent), tags: [run.is_verified && 'verified'] };
+    const host = { text: nodeName(run.host), href: `#/nodes/${run.host}`, note: run.agent !== null && agentName(run.agent), tags: [run.is_verified && 'result verified'] };
     const time = { text: delay(run.wall_us), note: run.cpu_us > 0 && `CPU ${delay(run.cpu_us)}, peak ${bytes(run.peak_memory_bytes)}` };
     return [title, outcome(exit), host, time, cost(run.cost_uftns)];
   },

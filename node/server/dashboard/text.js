@@ -93,12 +93,13 @@ export const some = (all) => all.slice(0, 3).join(', ') + (all.length > 3 ? ` an
 
 export const plural = (number, one, many = `${one}s`) => `${count(number)} ${number === 1 ? one : many}`;
 
-/** Formats a share as a percentage. Shows 0 % and 100 % only if they are exact. */
+/** Formats a share as a percentage. Rounds down, so that a near miss never appears to meet a threshold. */
 export function percent(part, whole) {
   if (!whole) return '–';
   const value = (100 * part) / whole;
   if (part === whole || !part) return part ? '100 %' : '0 %';
-  return `${Math.min(value, 99.9).toFixed(value < 10 || value >= 99 ? 1 : 0)} %`;
+  if (value < 0.1) return '< 0.1 %';
+  return `${value < 10 || value >= 99 ? (Math.floor((1000 * part) / whole) / 10).toFixed(1) : Math.floor(value)} %`;
 }
 
 /** Formats a delay given in microseconds, choosing a readable unit. */

@@ -181,9 +181,9 @@ fn introduce(
     input: Option<&str>,
 ) -> Result<()> {
     let row: AttachedRow = owner.get(&format!("/v1/agents/{name}"))?;
-    trial::introduce(session, owner, &row, definition, input)?;
+    let state = trial::introduce(session, owner, &row, definition, input)?.word();
     let mut out = Output::new(&row);
-    out.line(format!("{name} is ready until Ctrl-C. In another terminal:"));
+    out.line(format!("{name} is {state} until Ctrl-C. In another terminal:"));
     out.line(format!("  {}", definition.example_call(name)));
     emit(out)
 }

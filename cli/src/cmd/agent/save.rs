@@ -58,10 +58,10 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, i
     let revision = Hash::of(text.as_bytes());
     let started = wait_until_attached(&owner, name, revision)
         .and_then(|row| trial::introduce(session, &owner, &row, definition, input))
-        .and_then(|()| wait_until_attached(&owner, name, revision));
-    let row = started.inspect_err(|_| undo(&owner, name, &file, previous.as_deref()))?;
+        .and_then(|readiness| Ok((readiness.word(), wait_until_attached(&owner, name, revision)?)));
+    let (state, row) = started.inspect_err(|_| undo(&owner, name, &file, previous.as_deref()))?;
     let mut out = Output::new(&row);
-    out.line(format!("{name} is ready and starts with the node. It is saved in {}.", file.display()));
+    out.line(format!("{name} is {state} and starts with the node. It is saved in {}.", file.display()));
     out.line(format!("  {}", definition.example_call(name)));
     Ok(out)
 }

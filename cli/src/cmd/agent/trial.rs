@@ -27,6 +27,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const SHOWN_CHARS_MAX: usize = 66;
 const FAILED: &str = "the trial failed (change its input with --trial TEXT, or skip it with --no-trial)";
 
+/// Whether callers were seen to be able to find a new agent.
+#[derive(Clone, Copy)]
+pub(super) enum Readiness {
+    Ready,
+    Unlisted,
+}
+
+impl Readiness {
+    pub(super) const fn word(self) -> &'static str {
+        match self {
+            Self::Ready => "ready",
+            Self::Unlisted => "attached",
+        }
+    }
+}
+
 /// Describes a newly attached agent, waits until it is listed, and runs its trial if there is an `input`.
 pub(super) fn introduce(
     session: &Session,
@@ -34,7 +50,7 @@ pub(super) fn introduce(
     row: &AttachedRow,
     definition: &Definition,
     input: Option<&str>,
-) -> Result<()> {
+) -> Result<Readiness> {
     announce(format!("{} is agent {}", session.agent_name(row.name, row.owner), row.agent));
     announce(format!("  skill    {}", skill_and_price(row)));
     announce(format!("  allow    {}", with_names(session, &row.allow.to_string())));
@@ -46,17 +62,17 @@ pub(super) fn introduce(
     }
     if definition.mcp {
         // Plans find the tools of their own node without the registry.
-        return show_actions(owner, row);
+        return show_actions(owner, row).map(|()| Readiness::Ready);
     }
-    wait_listed(owner, row)?;
-    let Some(input) = input else { return Ok(()) };
+    let readiness = wait_listed(owner, row)?;
+    let Some(input) = input else { return Ok(readiness) };
     run(owner, row, input)?;
     // A resident program would treat the trial event as real and could cause side effects. A person is asked once.
     // A model may think for minutes, or serve only embeddings.
     if !definition.resident && !definition.person && definition.model.is_none() {
         run_trial_event(owner, row, input);
     }
-    Ok(())
+    Ok(readiness)
 }
 
 /// Prints the actions that an MCP server has added. `?` marks an optional parameter.
@@ -75,17 +91,17 @@ fn show_actions(owner: &ApiClient, row: &AttachedRow) -> Result<()> {
 }
 
 /// Waits until the agent is listed in the registry, so that tasks can find it.
-pub(super) fn wait_listed(client: &ApiClient, row: &AttachedRow) -> Result<()> {
+pub(super) fn wait_listed(client: &ApiClient, row: &AttachedRow) -> Result<Readiness> {
     let capabilities = row.skill.capabilities().names().map(str::to_owned).collect();
     let order = FindRequest { capabilities, n: Some(10_000), ..FindRequest::default() };
     for _ in 0..POLLS_MAX {
         if find(client, &order)?.iter().any(|found| (found.agent, found.name) == (row.agent, Some(row.name))) {
-            return Ok(());
+            return Ok(Readiness::Ready);
         }
         thread::sleep(POLL_INTERVAL);
     }
     note("The agent is not listed as active yet; see `mesh30k status`.");
-    Ok(())
+    Ok(Readiness::Unlisted)
 }
 
 /// Runs one trial task, free of charge. The node discards any state that it saves.

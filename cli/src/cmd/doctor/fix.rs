@@ -92,7 +92,7 @@ impl Repair {
 const fn healthy_summary(action: HealAction) -> (&'static str, &'static str) {
     match action {
         HealAction::Probe => ("nodes", "respond"),
-        HealAction::Checkpoint => ("agents", "verified, including replicas"),
+        HealAction::Checkpoint => ("agents", "are intact on their hosts"),
         HealAction::Restart => ("agents", "are online"),
         HealAction::Replace => ("sectors", "have a coordinator"),
         HealAction::Move => ("clusters", "have a cluster lead"),

@@ -177,9 +177,10 @@ impl Healer {
             };
             match timeout(START_TIMEOUT, back).await {
                 Ok(()) => (HealOutcome::Repaired, format!("{name} was restarted")),
-                Err(_) => {
-                    (HealOutcome::Failed, format!("{name} was restarted on node {me} but has not polled for work yet"))
-                }
+                Err(_) => (
+                    HealOutcome::Failed,
+                    format!("{name} was told to restart on node {me} but has not polled for work yet"),
+                ),
             }
         };
         Some(HealStep::new(HealAction::Restart, Scope::Agent(agent), outcome, detail))

@@ -122,7 +122,7 @@ pub struct Bill {
     pub energy_method: Option<EnergyMethod>,
     /// Number of parts that ran on other nodes and were paid.
     pub paid_parts: u32,
-    /// Number of remote parts that this node ran again before it accepted their results.
+    /// Number of remote parts that this node ran again, to check a result or to replace one that it could not read.
     pub verified_parts: u32,
     /// Number of parts that ran on this node, free of charge.
     pub local_parts: u32,

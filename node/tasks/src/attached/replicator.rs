@@ -77,7 +77,10 @@ impl fmt::Display for Repair {
         if self.is_rewritten {
             write!(out, ", damaged file rewritten")?;
         }
-        write!(out, ", {} of {} copies", self.row.copies.len(), self.row.copies.len() + self.lacking)
+        match self.row.copies.len() + self.lacking {
+            0 => write!(out, ", not replicated: no other node can hold a copy"),
+            wanted => write!(out, ", {} of {wanted} copies", self.row.copies.len()),
+        }
     }
 }
 

@@ -24,8 +24,8 @@ const LOCAL_PATHS_MAX: usize = 4_096;
 
 /// Run a WebAssembly (WASI preview 1) program in a sandbox on the mesh, and return its exit code, stdout, stderr and
 /// files. The program has no network. It finds its input files in /in, and the files that it writes to /out are
-/// returned. The machine that runs it can read its input. Costs at most 1 FTNS. If `state` is still `working` after 25
-/// seconds, call `wait` with the `id`, and then `save`.
+/// returned. The machine that runs it can read its input. Costs at most 1 FTNS plus fees. If `state` is still `working`
+/// after 25 seconds, call `wait` with the `id`, and then `save`.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Run {

@@ -367,8 +367,10 @@ impl TaskRecord {
         match result.run {
             Some(run) => {
                 self.bill.add_run(&run);
-                // A paid part was counted with its payment.
-                let is_newly_verified = run.is_verified && run.payment.is_none();
+                // A part that was verified before its payment was counted then.
+                let state = self.parts.get(part as usize);
+                let is_counted = matches!(state, Some(PartState::Paid { execution, .. }) if execution.is_verified);
+                let is_newly_verified = run.is_verified && !is_counted;
                 self.bill.verified_parts = self.bill.verified_parts.saturating_add(is_newly_verified.into());
             }
             None => self.note(at, Some(part), Stage::Cached, "the same job has run before".to_owned()),

@@ -128,6 +128,15 @@ fn restart_at_any_point_neither_reruns_an_accepted_part_nor_reuses_its_slot() {
 }
 
 #[test]
+fn part_counts_as_verified_once_whether_it_is_rerun_before_or_after_its_payment() {
+    for (is_verified_before, is_verified_after, expected) in [(false, false, 0), (false, true, 1), (true, true, 1)] {
+        let [accepted, signed, paid, _] = paid_part(0, is_verified_before);
+        let [.., finished] = paid_part(0, is_verified_after);
+        assert_eq!(replay([accepted, signed, paid, finished]).bill().verified_parts, expected);
+    }
+}
+
+#[test]
 fn repeated_payment_is_billed_once() {
     let [accepted, signed, paid, _] = paid_part(0, false);
     let bill = replay([accepted.clone(), accepted, signed, paid.clone(), paid]).bill();
