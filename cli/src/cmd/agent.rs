@@ -248,7 +248,10 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output>
     out.line(format!("  slots     {} of {} in use", row.queue_depth, row.slots));
     out.line(format!("  tasks     {} done, {} failed", row.done, row.failed));
     out.line(format!("  duration  {}", or_dash(takes)));
-    out.line(format!("  reliable  {} (new agents start at 90 %)", percent(row.reliability_ppm)));
+    out.line(match row.reliability_ppm.map(percent) {
+        None => "  reliable  no data in the last hour".to_owned(),
+        Some(score) => format!("  reliable  {score} (a score for the last hour's work; it starts at 90 %)"),
+    });
     out.line(format!("  energy    {:?} (self-declared)", row.energy).to_lowercase());
     let income = Uftns(earnings.total.income_uftns);
     let parts = grouped(earnings.total.parts);

@@ -60,10 +60,10 @@ impl Run {
 fn describe(best: &FoundRow) -> String {
     let FoundRow { agent, class, host, score, .. } = best;
     let impedance_ms = best.z_us / 1_000;
-    let reliability = percent(best.reliability_ppm);
+    let reliability = best.reliability_ppm.map_or_else(|| "unknown".to_owned(), percent);
     format!(
         "best agent: {agent} of class {class} on node {host}, score {score}, impedance {impedance_ms} ms, reliability \
-         {reliability}"
+         score {reliability}"
     )
 }
 

@@ -93,7 +93,8 @@ pub struct AttachedRow {
     pub queue_depth: u32,
     pub done: u64,
     pub failed: u64,
-    pub reliability_ppm: u32,
+    /// A score for the last hour's tasks or actions, whichever is lower. Absent if there were none.
+    pub reliability_ppm: Option<u32>,
     /// Median and 95th percentile of job duration, in microseconds.
     pub work_us: Option<(u64, u64)>,
     /// Why the agent's resident program exited, if it has not polled for work since.

@@ -121,8 +121,8 @@ pub struct FoundRow {
     pub score: u16,
     /// Impedance, in microseconds.
     pub z_us: u64,
-    /// Success rate over the last hour, in parts per million.
-    pub reliability_ppm: u32,
+    /// The host's score for the last hour's tasks and actions, in parts per million. Absent if there were none.
+    pub reliability_ppm: Option<u32>,
     /// Variability of the impedance: the 95th percentile of its relative change between consecutive reports, in parts
     /// per million.
     pub drift_ppm: u32,

@@ -11,7 +11,7 @@ use mesh30k_ledger::types::{AgentId, Hash};
 use mesh30k_membership_core::conflict::{Outbox, Suspicion};
 use mesh30k_membership_core::freeze::FreezeView;
 use mesh30k_membership_core::impedance::Impedance;
-use mesh30k_membership_core::reliability::{Outcomes, reliability_ppm};
+use mesh30k_membership_core::reliability::Outcomes;
 use mesh30k_runtime::clock::monotonic_us;
 use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_types::time::TimeUs;
@@ -155,10 +155,8 @@ impl Shared {
         lock(&self.outcomes).entry(agent).or_default().push(monotonic_us(), is_success);
     }
 
-    pub(super) fn reliability_ppm(&self, agent: AgentId) -> u32 {
-        lock(&self.outcomes)
-            .get(&agent)
-            .map_or_else(|| reliability_ppm(0, 0), |past| past.reliability_ppm(monotonic_us()))
+    pub(super) fn reliability_ppm(&self, agent: AgentId) -> Option<u32> {
+        lock(&self.outcomes).get(&agent)?.reliability_ppm(monotonic_us())
     }
 
     pub(super) fn measured(&self) -> (Hash, HostedMeasurements) {

@@ -108,7 +108,7 @@ function showOne() {
   at('agent-freeze').dataset.scope = `agent:${placed?.agent}`;
   facts(at('agent-facts'), !placed ? [['State', 'not in the mesh']] : [
     ['ID', placed.agent], ['Kind', kindOf(placed)], ['Node', { text: nodeName(placed.host), href: `#/nodes/${placed.host}` }], ['Cluster', placed.cluster],
-    ['Latency', latency], ['Price', isPrivate() ? null : row && price(row)], ['Reliability', row && percent(row.reliability_ppm, 1e6)], ['Energy source', row?.energy],
+    ['Latency', latency], ['Price', isPrivate() ? null : row && price(row)], ['Reliability score', row && (typeof row.reliability_ppm === 'number' ? percent(row.reliability_ppm, 1e6) : 'no data')], ['Energy source', row?.energy],
     ['Jobs done', mine && count(mine.done)], ['Jobs failed', mine && count(mine.failed)], ['Jobs queued', mine && count(mine.queue_depth)],
     ['Median job time', mine?.work_us && delay(Number(mine.work_us[0]))], ['Allowed callers', mine?.allow.join(', ')],
   ]);

@@ -203,7 +203,7 @@ fn find(session: &Session, order: &FindRequest) -> Result<Output> {
             row.host.to_string(),
             row.score.to_string(),
             millis(row.z_us),
-            (row.reliability_ppm / 1_000).to_string(),
+            or_dash(row.reliability_ppm.map(|ppm| ppm / 1_000)),
             price(Uftns(row.price_uftns)),
             row.region.to_string(),
             match row.name.zip(row.capabilities.first()) {

@@ -70,7 +70,7 @@ async fn hold_throw_and_question_events_complete() {
     }
 
     let measured: Vec<AgentReport> = trio.nodes[0].reports();
-    assert!(measured.iter().any(|report| report.reliability_ppm != 900_000), "releases count: {measured:?}");
+    assert!(measured.iter().any(|report| report.reliability_ppm.is_some()), "releases count: {measured:?}");
     assert_eq!(measured.len(), PER_NODE as usize);
     assert!(measured.iter().all(|report| report.impedance.processing_p50_us > 0), "own work is measured");
     let seen = measured.iter().filter(|report| report.impedance.one_way_p50_us > 0).count();

@@ -7,6 +7,8 @@ use std::collections::VecDeque;
 pub const RELIABILITY_PRIOR_SUCCESSES: u64 = 9;
 /// Pseudo-count of failures in the Beta prior.
 pub const RELIABILITY_PRIOR_FAILURES: u64 = 1;
+/// The mean of the prior. It ranks an agent without data, and is never shown.
+pub const RELIABILITY_PRIOR_PPM: u32 = 900_000;
 /// Number of reports from which drift is computed.
 pub const DRIFT_WINDOW: usize = 32;
 
@@ -42,12 +44,14 @@ impl Outcomes {
         self.outcomes.push_back((now_us, is_success));
     }
 
-    /// Returns the success rate in the hour before `now_us`, smoothed with the Beta prior.
+    /// Returns the success rate in the hour before `now_us`, smoothed with the Beta prior, or `None` without data.
     #[must_use]
-    pub fn reliability_ppm(&self, now_us: u64) -> u32 {
+    pub fn reliability_ppm(&self, now_us: u64) -> Option<u32> {
         let recent = self.outcomes.iter().filter(|(at_us, _)| now_us.saturating_sub(*at_us) < WINDOW_US);
         let count = |wanted: bool| recent.clone().filter(|(_, is_success)| *is_success == wanted).count() as u64;
-        reliability_ppm(count(true), count(false))
+        let successes = count(true);
+        let failures = count(false);
+        (successes > 0 || failures > 0).then(|| reliability_ppm(successes, failures))
     }
 }
 

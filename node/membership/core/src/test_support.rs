@@ -28,7 +28,7 @@ pub fn report(agent: u64, z_us: u64) -> AgentReport {
     AgentReport {
         agent: AgentId(agent),
         impedance: Impedance { one_way_p50_us: z_us, one_way_p95_us: z_us, ..Impedance::default() },
-        reliability_ppm: 900_000,
+        reliability_ppm: Some(900_000),
         drift_ppm: 0,
         state: AgentState::Active,
         context: Hash([0; 32]),

@@ -83,7 +83,7 @@ mod tests {
         let report = |agent| AgentReport {
             agent: AgentId(u64::from(sector) * AGENTS + agent),
             impedance: Impedance { one_way_p50_us: sequence, one_way_p95_us: sequence, ..Impedance::default() },
-            reliability_ppm: sequence as u32,
+            reliability_ppm: Some(sequence as u32),
             drift_ppm: sequence as u32,
             state: AgentState::Active,
             context: Hash([0; 32]),
@@ -108,7 +108,7 @@ mod tests {
                     record.z_us,
                     record.price_uftns,
                     record.version,
-                    u64::from(record.reliability_ppm),
+                    u64::from(record.reliability_ppm.unwrap()),
                     u64::from(record.drift_ppm),
                 ];
                 assert!(said.iter().all(|value| *value == sequence), "a torn record: {said:?} in view {sequence}");

@@ -178,12 +178,15 @@ fn explain(why: &mut DiagnosisBuilder, facts: &Facts) {
     let has_demand = demand(why, facts);
     let Some(Rank { agent, competitors, quicker, cheaper }) = &facts.best else { return };
     let undercutting = if *cheaper == 0 { String::new() } else { format!(", {cheaper} cheaper") };
+    let reliability = match agent.reliability_ppm {
+        Some(ppm) => format!("a reliability score of {} %", ppm / 10_000),
+        None => "no reliability data".to_owned(),
+    };
     let text = format!(
-        "The mesh lists agent {} as active, with a latency of {} and a reliability of {} %. Other agents with \
+        "The mesh lists agent {} as active, with a latency of {} and {reliability}. Other agents with \
          the same capabilities: {competitors} ({quicker} faster{undercutting}).",
         agent.agent,
         SpanMs(agent.z_us.div_ceil(1_000)),
-        agent.reliability_ppm / 10_000
     );
     if has_demand && quicker + cheaper > 0 && (facts.done == 0 || facts.agents.len() == 1) {
         why.cause(

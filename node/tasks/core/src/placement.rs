@@ -124,7 +124,7 @@ fn cost(record: &Record, penalty_ppm: u128) -> u128 {
     // Cap the drift penalty at 100 %, because one latency outlier can make the drift arbitrarily large.
     let penalty_ppm = penalty_ppm.saturating_add(u128::from(record.drift_ppm).min(PPM));
     let cost = u128::from(record.z_us.max(1)).saturating_mul(PPM.saturating_add(penalty_ppm));
-    cost.saturating_mul(PPM).checked_div(u128::from(record.reliability_ppm)).unwrap_or(u128::MAX)
+    cost.saturating_mul(PPM).checked_div(u128::from(record.expected_reliability_ppm())).unwrap_or(u128::MAX)
 }
 
 /// Returns the relative difference `(value - least) / least`, in ppm. If `least` is zero, the divisor is 1.

@@ -148,7 +148,7 @@ impl Population {
                 processing_p95_us: processing_p50_us + numbers.below(100_000),
                 queue_depth: numbers.below(8) as u32,
             },
-            reliability_ppm: 800_000 + numbers.below(200_000) as u32,
+            reliability_ppm: Some(800_000 + numbers.below(200_000) as u32),
             drift_ppm: numbers.below(500_000) as u32,
             state: AgentState::Active,
             context: Hash([0; 32]),

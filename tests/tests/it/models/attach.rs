@@ -82,7 +82,7 @@ pub(super) fn requester_cannot_lower_reliability(setup: &Setup) {
         runs.push(reliability());
         assert_eq!((run.code, run.stdout.trim()), (Some(code), ""), "{run:?}");
     }
-    assert!(before < runs[0] && runs.iter().all(|it| *it == runs[0]), "{before}, then {runs:?}");
+    assert!(before.or(Some(900_000)) < runs[0] && runs.iter().all(|it| *it == runs[0]), "{before:?}, then {runs:?}");
 
     let cut = setup.buyer.begin("thinker", "why?", json!({ "max_tokens": 50 })).finish();
     assert_eq!((cut.status, cut.content.as_str(), cut.finish_reason.as_deref()), (200, "", Some("length")), "{cut:?}");

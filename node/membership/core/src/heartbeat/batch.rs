@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::agent_state::{AgentState, EnergySource};
 use crate::impedance::Impedance;
-use crate::reliability::reliability_ppm;
 
 /// Maximum number of reports in a batch, equal to the maximum number of agents per host.
 pub const MAX_REPORTS: usize = MAX_AGENTS_PER_HOST as usize;
@@ -31,8 +30,8 @@ pub struct AgentReport {
     pub agent: AgentId,
     /// Measured delays and queue depth.
     pub impedance: Impedance,
-    /// Success rate in the last hour, smoothed with a Beta prior, in ppm.
-    pub reliability_ppm: u32,
+    /// Success rate in the last hour, smoothed with a Beta prior, in ppm. `None` without data.
+    pub reliability_ppm: Option<u32>,
     /// Drift of the agent's impedance, in ppm. This is the 95th percentile of the impedance's relative changes, and may
     /// exceed one million.
     pub drift_ppm: u32,
@@ -50,13 +49,13 @@ pub struct AgentReport {
 
 impl AgentReport {
     /// Returns the initial report for an unmeasured agent. The agent is active, its delays are zero, and its
-    /// reliability is the prior.
+    /// reliability is unknown.
     #[must_use]
     pub fn unmeasured(agent: AgentId) -> Self {
         Self {
             agent,
             impedance: Impedance::default(),
-            reliability_ppm: reliability_ppm(0, 0),
+            reliability_ppm: None,
             drift_ppm: 0,
             state: AgentState::Active,
             context: Hash::ZERO,
@@ -145,12 +144,16 @@ impl AgentReport {
     /// Returns [`BatchError::OutOfRange`] for the first invalid value.
     pub const fn check(&self) -> Result<(), BatchError> {
         let i = &self.impedance;
+        let reliability_ppm = match self.reliability_ppm {
+            Some(ppm) => ppm as u64,
+            None => 0,
+        };
         let bounds = [
             ("one_way_p95_us", i.one_way_p95_us, MAX_DELAY_US),
             ("one_way_p50_us", i.one_way_p50_us, i.one_way_p95_us),
             ("processing_p95_us", i.processing_p95_us, MAX_DELAY_US),
             ("processing_p50_us", i.processing_p50_us, i.processing_p95_us),
-            ("reliability_ppm", self.reliability_ppm as u64, PPM as u64),
+            ("reliability_ppm", reliability_ppm, PPM as u64),
         ];
         let mut rest = bounds.as_slice();
         while let Some(((field, value, limit), others)) = rest.split_first() {

@@ -217,8 +217,9 @@ fn is_change(old: &AgentReport, new: &AgentReport) -> bool {
         (a.processing_p50_us, b.processing_p50_us),
         (a.processing_p95_us, b.processing_p95_us),
     ];
-    let shares = [(old.reliability_ppm, new.reliability_ppm), (old.drift_ppm, new.drift_ppm)];
+    let shares = [old.reliability_ppm.zip(new.reliability_ppm), Some((old.drift_ppm, new.drift_ppm))];
     facts
         || delays.into_iter().any(|(old, new)| change_ppm(new, old) >= NOISE_PPM)
-        || shares.into_iter().any(|(old, new)| old.abs_diff(new) >= SHARE_NOISE_PPM)
+        || old.reliability_ppm.is_some() != new.reliability_ppm.is_some()
+        || shares.into_iter().flatten().any(|(old, new)| old.abs_diff(new) >= SHARE_NOISE_PPM)
 }

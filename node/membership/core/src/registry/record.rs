@@ -9,6 +9,7 @@ use super::Capabilities;
 use crate::agent_state::{AgentState, EnergySource};
 use crate::heartbeat::AgentReport;
 use crate::impedance::{DEGRADED_ABOVE_SCORE, Impedance, score};
+use crate::reliability::RELIABILITY_PRIOR_PPM;
 
 /// An agent's registration on the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,8 +41,8 @@ pub struct Record {
     pub z_us: u64,
     /// The impedance score, from 0 (instant) to 1000.
     pub score: u16,
-    /// Success rate in the last hour, smoothed with a Beta prior, in ppm.
-    pub reliability_ppm: u32,
+    /// Success rate in the last hour, smoothed with a Beta prior, in ppm. `None` without data.
+    pub reliability_ppm: Option<u32>,
     /// Drift of the impedance, in ppm. This is the 95th percentile of its relative change between consecutive reports.
     pub drift_ppm: u32,
     /// The agent's state, derived from its last report and its score. Host timeouts are not reflected; use
@@ -93,6 +94,15 @@ impl Record {
             price_uftns: report.price_uftns,
             name: report.name,
             version,
+        }
+    }
+
+    /// Returns the reliability by which the agent is ranked: the measured one, or else the prior.
+    #[must_use]
+    pub const fn expected_reliability_ppm(&self) -> u32 {
+        match self.reliability_ppm {
+            Some(ppm) => ppm,
+            None => RELIABILITY_PRIOR_PPM,
         }
     }
 }

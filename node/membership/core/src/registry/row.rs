@@ -69,7 +69,7 @@ impl SortKey {
             Self::Score => record.score as u64,
             Self::Impedance => record.z_us,
             Self::Price => record.price_uftns,
-            Self::Reliability => u64::MAX.saturating_sub(record.reliability_ppm as u64),
+            Self::Reliability => u64::MAX.saturating_sub(record.expected_reliability_ppm() as u64),
             Self::Drift => record.drift_ppm as u64,
         }
     }

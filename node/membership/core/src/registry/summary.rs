@@ -100,7 +100,7 @@ impl Summary {
         self.score_sum = self.score_sum.saturating_add(u64::from(record.score));
         self.z_us.add(record.z_us);
         let speed = Some(Extreme { value: u64::from(record.score), agent: record.agent });
-        let health = Some(Extreme { value: u64::from(record.reliability_ppm), agent: record.agent });
+        let health = record.reliability_ppm.map(|ppm| Extreme { value: u64::from(ppm), agent: record.agent });
         self.fastest = lower(self.fastest, speed);
         self.slowest = self.slowest.max(speed);
         self.most_reliable = self.most_reliable.max(health);

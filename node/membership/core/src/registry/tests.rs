@@ -11,7 +11,7 @@ use crate::agent_state::AgentState;
 use crate::fencing::FencingToken;
 use crate::heartbeat::{BatchKind, HostBatch, VerifiedBatch};
 use crate::impedance::{HUMAN_HALF_US, Impedance, SCORE_MAX, score};
-use crate::reliability::reliability_ppm;
+use crate::reliability::{RELIABILITY_PRIOR_PPM, reliability_ppm};
 use crate::test_support::{batch, registration, report};
 
 const NOW: MeshTimeUs = MeshTimeUs(1_000_000_000);
@@ -56,7 +56,7 @@ fn impedance_matches_formula() {
 
 #[test]
 fn reliability_starts_at_prior_and_converges() {
-    assert_eq!(reliability_ppm(0, 0), 900_000);
+    assert_eq!([reliability_ppm(0, 0), RELIABILITY_PRIOR_PPM], [900_000; 2]);
     assert!(reliability_ppm(1_000, 0) > 990_000 && reliability_ppm(0, 1_000) < 10_000);
 }
 

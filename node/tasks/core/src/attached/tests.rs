@@ -48,13 +48,13 @@ fn expired_lease_lowers_reliability_for_one_hour() {
     assert!(!worker.is_present(LEASE_US));
     assert_eq!(say(&mut worker, LEASE_US, FIRST, "late"), Err(WorkError::NoLease));
     assert_eq!(worker.outcome(LEASE_US, FIRST), Some(Err(WorkError::Lost)));
-    assert_eq!([LEASE_US, 3_700_000_000].map(|now_us| worker.record().reliability_ppm(now_us)), [818_181, 900_000]);
+    assert_eq!([LEASE_US, 3_700_000_000].map(|now_us| worker.record().reliability_ppm(now_us)), [Some(818_181), None]);
 }
 
 #[test]
 fn only_retryable_failures_lower_reliability() {
     for (retry, exit_code, reliability_ppm) in
-        [(false, None, 900_000), (false, Some(1), 900_000), (true, None, 818_181)]
+        [(false, None, None), (false, Some(1), None), (true, None, Some(818_181))]
     {
         let mut worker = at_work();
         worker.finish(1, FIRST, Err(WorkError::Failed { reason: String::new(), retry, exit_code })).unwrap();

@@ -44,7 +44,7 @@ impl TrackRecord {
     /// Returns the success rate in the hour before `now_us`. The rate is smoothed with a prior, the default rate of a
     /// new agent, so that a few outcomes cannot dominate it.
     #[must_use]
-    pub fn reliability_ppm(&self, now_us: u64) -> u32 {
+    pub fn reliability_ppm(&self, now_us: u64) -> Option<u32> {
         self.outcomes.reliability_ppm(now_us)
     }
 

@@ -47,7 +47,7 @@ fn price_counts_only_when_weighted() {
 #[test]
 fn unreliable_agent_ranks_lower_unless_named() {
     let name = "poet".parse().ok();
-    let view = view(&[AgentReport { reliability_ppm: 400_000, name, ..report(1, 100_000) }, report(2, 150_000)]);
+    let view = view(&[AgentReport { reliability_ppm: Some(400_000), name, ..report(1, 100_000) }, report(2, 150_000)]);
     assert_eq!(agents(&view, &PlacementRequest::default()), [2, 1]);
     assert_eq!(agents(&view, &PlacementRequest { name, ..PlacementRequest::default() }), [1]);
 }

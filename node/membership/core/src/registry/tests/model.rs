@@ -98,7 +98,7 @@ impl Naive {
                 SortKey::Score => u64::from(points),
                 SortKey::Impedance => z,
                 SortKey::Price => told.price_uftns,
-                SortKey::Reliability => 1_000_000 - u64::from(told.reliability_ppm),
+                SortKey::Reliability => 1_000_000 - u64::from(told.reliability_ppm.unwrap_or(900_000)),
                 SortKey::Drift => u64::from(told.drift_ppm),
             };
             if fits.into_iter().all(|fits| fits) {
@@ -193,7 +193,7 @@ impl Pair {
 fn arb_report() -> impl Strategy<Value = AgentReport> {
     (0..3_000_000_u64, 0..4_u64, 0..1_000_000_u32, 0..5_u8).prop_map(|(z, price, share, state)| AgentReport {
         price_uftns: price,
-        reliability_ppm: share,
+        reliability_ppm: (share > 200_000).then_some(share),
         drift_ppm: share / 7,
         state: if state == 0 { AgentState::Quarantined } else { AgentState::Active },
         energy: if state == 1 { EnergySource::Wind } else { EnergySource::Grid },
@@ -253,11 +253,11 @@ fn check_statistics(pair: &Pair) {
     let mean = (!machines.is_empty()).then(|| machines.iter().map(points).sum::<u64>() / machines.len() as u64);
     assert_eq!(summary.mean_score(), mean);
     let value = |extreme: Option<Extreme>| extreme.map(|extreme| extreme.value);
-    let reliability = |agent: &u64| u64::from(naive.told[agent].reliability_ppm);
+    let reliability = |agent: &u64| naive.told[agent].reliability_ppm.map(u64::from);
     assert_eq!(value(summary.fastest), machines.iter().map(points).min());
     assert_eq!(value(summary.slowest), machines.iter().map(points).max());
-    assert_eq!(value(summary.most_reliable), machines.iter().map(reliability).max());
-    assert_eq!(value(summary.least_reliable), machines.iter().map(reliability).min());
+    assert_eq!(value(summary.most_reliable), machines.iter().filter_map(reliability).max());
+    assert_eq!(value(summary.least_reliable), machines.iter().filter_map(reliability).min());
     let mut by_cluster = Summary::default();
     for sector in pair.view.sectors() {
         sector.cluster_summaries(now).values().for_each(|cluster| by_cluster.merge(cluster));
