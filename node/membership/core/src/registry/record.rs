@@ -65,6 +65,12 @@ pub struct Record {
 }
 
 impl Record {
+    /// Returns whether this is only an id that awaits reuse, because its program was detached.
+    #[must_use]
+    pub const fn is_vacant(&self) -> bool {
+        self.capabilities.contains(Capabilities::ATTACHED) && self.name.is_none()
+    }
+
     /// Joins a ledger registration with the host's report.
     #[must_use]
     pub fn new(registration: &AgentRegistration, report: &AgentReport, last_heartbeat: Hlc, version: u64) -> Self {

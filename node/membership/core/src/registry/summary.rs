@@ -37,7 +37,7 @@ pub struct Extreme {
 /// Statistics of a set of agents. Merging is associative and commutative, even for the quantiles.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize)]
 pub struct Summary {
-    /// Number of agents registered on the ledger.
+    /// Number of agents registered on the ledger, without the detached ones.
     pub agents: u32,
     /// Number of active agents.
     pub active: u32,
@@ -79,6 +79,9 @@ impl Summary {
     /// Adds an agent whose current state is `state`. Offline agents are excluded from the delay statistics, because
     /// their last measurement is out of date.
     pub fn add(&mut self, record: &Record, state: AgentState) {
+        if state == AgentState::Offline && record.is_vacant() {
+            return;
+        }
         self.agents = self.agents.saturating_add(1);
         let count = match state {
             AgentState::Active => &mut self.active,

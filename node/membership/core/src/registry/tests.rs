@@ -61,6 +61,19 @@ fn reliability_starts_at_prior_and_converges() {
 }
 
 #[test]
+fn summary_counts_a_dead_program_but_not_a_detached_one() {
+    let version = mesh30k_types::wire::Hlc::default();
+    let mut record = Record::new(&registration(1, 1, AgentClass::C), &report(1, 100), version, 1);
+    record.capabilities = Capabilities::ATTACHED;
+    let mut summary = Summary::default();
+    for name in [None, Some("solver".parse().unwrap())] {
+        record.name = name;
+        summary.add(&record, AgentState::Offline);
+        assert_eq!([summary.agents, summary.offline], [u32::from(name.is_some()); 2]);
+    }
+}
+
+#[test]
 fn agent_goes_offline_with_its_host() {
     let mut registry = Registry::new(SectorId(0));
     registry.set_registrations([

@@ -7,7 +7,7 @@ use mesh30k_types::time::TimeUs;
 
 use super::counts::{Counts, Share, millis};
 use crate::agent_state::AgentState;
-use crate::registry::{Capabilities, SectorView};
+use crate::registry::SectorView;
 
 /// Maximum time span of one sample. The cap prevents a suspended coordinator from reporting availability for time that
 /// it did not observe.
@@ -26,15 +26,14 @@ impl AvailabilitySample {
     /// Takes a sample from the registry. Hosts in `down` also count as unavailable, because probes detect a failure
     /// before the registry's timeout does.
     ///
-    /// Frozen agents are excluded, because they are idle on purpose. So are attached agents that have no program
-    /// connected.
+    /// Frozen agents are excluded, because they are idle on purpose. So are detached agents. An agent whose program
+    /// has died counts as unavailable.
     #[must_use]
     pub fn of(view: &SectorView, down: &BTreeSet<NodeId>, now: TimeUs) -> Self {
         let mut agents = Share::default();
         for record in view.iter() {
-            let is_vacant = record.capabilities.contains(Capabilities::ATTACHED) && record.name.is_none();
             let state = view.state(record, now);
-            if !is_vacant && state != AgentState::Frozen {
+            if !record.is_vacant() && state != AgentState::Frozen {
                 let works = matches!(state, AgentState::Active | AgentState::Degraded) && !down.contains(&record.host);
                 agents = Share::new(agents.part.saturating_add(works.into()), agents.whole.saturating_add(1));
             }
