@@ -15,14 +15,14 @@ pub struct Report {
     pub ready_ms: u64,
     /// Number of node processes.
     pub nodes: u32,
-    /// Total number of agents.
+    /// Total number of emulated agents.
     pub agents: u32,
     /// Number of sectors.
     pub sectors: usize,
     pub validators: u32,
     /// Description of how agent delays are generated.
     pub replay: String,
-    /// The cascades, in the order they ran.
+    /// The cascades of the emulated agents, in the order they ran.
     pub cascades: Vec<Cascade>,
     pub task: Option<TaskRun>,
     pub vote: Option<VoteRun>,

@@ -36,7 +36,7 @@ const WATCH_PACE: Duration = Duration::from_secs(1);
 pub struct UpOptions {
     /// Number of node processes. Defaults to 8, or to the number in the existing testnet in `dir`.
     pub nodes: Option<usize>,
-    /// Total number of agents. Defaults to 600, or to the number in the existing testnet.
+    /// Total number of emulated agents. Defaults to 600, or to the number in the existing testnet.
     pub agents: Option<u32>,
     /// Number of validators. Defaults to 4, or to the number in the existing testnet.
     pub validators: Option<usize>,
@@ -173,9 +173,9 @@ fn print_intro(console: &Console, layout: &Layout) {
     let size = layout.size;
     console.heading("Starting a local testnet");
     console.text(&format!(
-        "{} nodes ({} of them validators) will host {} agents on this machine. The processes, sockets, \
-         consensus and ledger are real. The agents' network delays are replayed from real internet \
-         measurements.",
+        "{} nodes ({} of them validators) will host {} emulated agents on this machine. The processes, sockets, \
+         consensus and ledger are real. An emulated agent has no program: its node acts for it, with network \
+         delays that are replayed from real internet measurements.",
         size.nodes,
         size.validators,
         grouped(u64::from(size.agents))
@@ -260,7 +260,7 @@ fn run_demo(stage: &DemoContext<'_>, fleet: &mut Fleet, ready: &Ready, times: Op
     let formed = step(stage, fleet, &mut report, "forming", forming::Forming::failures, || forming::run(stage, ready))?;
     report.replay = formed.map(|formed| formed.replay).unwrap_or_default();
 
-    console.heading("2  Make all agents act at the same time");
+    console.heading("2  Make all emulated agents act at the same time");
     let mut cascades = Vec::new();
     step(
         stage,
@@ -283,7 +283,7 @@ fn run_demo(stage: &DemoContext<'_>, fleet: &mut Fleet, ready: &Ready, times: Op
     console.heading("4  Change a network parameter by vote");
     report.vote = step(stage, fleet, &mut report, "vote", vote::VoteRun::failures, || vote::close(stage, &open?))?;
 
-    console.heading("5  Pause and resume all agents");
+    console.heading("5  Pause and resume all emulated agents");
     report.freeze = step(stage, fleet, &mut report, "freeze", freeze::FreezeDrill::failures, || freeze::run(stage))?;
 
     console.heading("6  Check node status");

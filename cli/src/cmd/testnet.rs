@@ -55,7 +55,7 @@ pub(crate) struct UpArgs {
     /// Number of node processes [default: 8]
     #[arg(long)]
     nodes: Option<usize>,
-    /// Total number of agents, spread across the nodes [default: 600]
+    /// Total number of emulated agents, spread across the nodes [default: 600]
     #[arg(long)]
     agents: Option<u32>,
     /// Number of validator nodes [default: 4]

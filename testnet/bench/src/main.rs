@@ -134,7 +134,7 @@ struct MeshArgs {
     /// Number of node processes, up to 128.
     #[arg(long, default_value_t = 100)]
     nodes: usize,
-    /// Total number of agents, spread evenly over the nodes.
+    /// Total number of emulated agents, spread evenly over the nodes.
     #[arg(long, default_value_t = 30_000)]
     agents: u32,
     /// Number of nodes that are validators.
@@ -157,7 +157,7 @@ struct MeshArgs {
 /// Arguments of the arrival benchmark.
 #[derive(Args)]
 struct ArrivalArgs {
-    /// Number of agents, up to 1,000,000.
+    /// Number of emulated agents, up to 1,000,000.
     #[arg(long, default_value_t = 30_000)]
     agents: u32,
     /// Events per run, each sent to all agents; 100 events are about one simulated hour.

@@ -52,7 +52,7 @@ pub fn run(options: &SimArgs, json: bool) -> Result<()> {
     let console = Console::new(json);
     console.heading("Mesh simulation");
     console.text(&format!(
-        "{} agents, {} events, scenario {}, seed {}. The real state machines run under a virtual clock. Each \
+        "{} emulated agents, {} events, scenario {}, seed {}. The real state machines run under a virtual clock. Each \
          strategy gets a separate mesh with identical events, network paths and faults.",
         grouped(u64::from(config.agents)),
         grouped(u64::from(config.waves)),

@@ -64,8 +64,8 @@ pub fn run(stage: &DemoContext<'_>, ready: &Ready) -> Result<Forming> {
     let console = stage.console;
     let leader = forming.leader.map_or_else(|| "none".to_owned(), |node| format!("node {node}"));
     console.text(&format!(
-        "{} validators order and certify the ledger's blocks; their elected leader is {leader}. Agents are \
-         grouped into {}, and clusters into sectors. Each cluster has a cluster lead, and each \
+        "{} validators order and certify the ledger's blocks; their elected leader is {leader}. The emulated \
+         agents are grouped into {}, and clusters into sectors. Each cluster has a cluster lead, and each \
          sector has a coordinator.",
         stage.layout.size.validators,
         count(forming.clusters, "cluster")

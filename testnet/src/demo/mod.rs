@@ -3,7 +3,7 @@
 //! Each step has its own module:
 //!
 //! 1. [`forming`] shows the elected leader, coordinators and cluster leads.
-//! 2. [`cascades`] makes all agents act at the same time; [`truth`] scores the result.
+//! 2. [`cascades`] makes all emulated agents act at the same time; [`truth`] scores the result.
 //! 3. [`task`] runs a WASI program on other nodes and pays for it, after [`liar`] has caught a lying host.
 //! 4. [`vote`] changes a network parameter by a governance vote.
 //! 5. [`freeze`] pauses and resumes all agents.

@@ -64,7 +64,7 @@ pub fn run(options: &ArrivalOptions) -> Result<()> {
     let console = Console::new(options.json);
     console.heading("Arrival benchmark");
     console.text(&format!(
-        "{} agents, {} events per run, {} runs of each strategy in each scenario, with identical events, \
+        "{} emulated agents, {} events per run, {} runs of each strategy in each scenario, with identical events, \
          network paths and faults.",
         grouped(u64::from(options.agents)),
         options.waves,

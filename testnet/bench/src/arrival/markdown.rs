@@ -6,7 +6,7 @@ use super::tables::{Table, tables};
 /// Renders all tables, preceded by the command that reproduces them.
 pub(super) fn markdown(report: &ArrivalReport) -> String {
     let mut page = format!(
-        "    {}\n\n{} agents, {} events per run, {} ({}). Percentages are of all agents enrolled at dispatch; \
+        "    {}\n\n{} emulated agents, {} events per run, {} ({}). Percentages are of all agents enrolled at dispatch; \
          agents that are dead or never release count as misses. Success rates are rounded down, times and \
          costs up.\n",
         report.command,

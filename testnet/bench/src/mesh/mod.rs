@@ -47,7 +47,7 @@ const REST: Duration = Duration::from_millis(500);
 pub struct MeshOptions {
     /// Number of node processes.
     pub nodes: usize,
-    /// Total number of agents.
+    /// Total number of emulated agents.
     pub agents: u32,
     /// Number of nodes that are validators.
     pub validators: usize,
@@ -80,7 +80,7 @@ pub struct Round {
 pub struct MeshReport {
     /// Number of node processes.
     pub nodes: u32,
-    /// Total number of agents.
+    /// Total number of emulated agents.
     pub agents: u32,
     /// Number of sectors.
     pub sectors: usize,
@@ -185,7 +185,7 @@ fn round_line(round: &Round) -> String {
     let cascade = &round.cascade;
     let share = |count| percent(count, cascade.enrolled);
     format!(
-        "±5 ms {}, ±10 ms {}, ±50 ms {}; baseline ±10 ms {}; summary after {}; lead time {}{}",
+        "emulated agents: ±5 ms {}, ±10 ms {}, ±50 ms {}; baseline ±10 ms {}; summary after {}; lead time {}{}",
         share(cascade.within_5ms),
         share(cascade.within_10ms),
         share(cascade.within_50ms),
@@ -224,7 +224,10 @@ impl MeshReport {
         let folded_us = self.rounds.iter().map(|round| round.folded_us.unsigned_abs()).max().unwrap_or(0);
         let row = |name: &str, value: String| vec![name.to_owned(), value];
         let rows = vec![
-            row("nodes, agents, sectors", format!("{}, {}, {}", self.nodes, grouped(self.agents.into()), self.sectors)),
+            row(
+                "nodes, emulated agents, sectors",
+                format!("{}, {}, {}", self.nodes, grouped(self.agents.into()), self.sectors),
+            ),
             row("startup time", millis(self.ready_ms.saturating_mul(1_000))),
             row("CPU time, startup", self.forming.to_string()),
             row("idle", self.idle.to_string()),

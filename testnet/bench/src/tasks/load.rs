@@ -1,4 +1,5 @@
-//! `bench load`: the share of agents that act on time, while the mesh is idle and while all nodes run task parts.
+//! `bench load`: the share of emulated agents that act on time, while the mesh is idle and while all nodes run
+//! task parts.
 
 use anyhow::{Result, ensure};
 use mesh30k_sandbox::programs::TOOLBOX;
@@ -14,7 +15,7 @@ const WORK: [&str; 2] = ["spin", "4000"];
 const PARTS_PER_CASCADE: u32 = 100;
 
 pub(super) fn run(bed: &Testbed, cascades: u32) -> Result<TaskReport> {
-    let mut report = TaskReport::new("the share of agents on time falls by at most one point");
+    let mut report = TaskReport::new("the share of emulated agents on time falls by at most one point");
     let stage = DemoContext::open(&bed.layout, &bed.console, &bed.stop)?;
     bed.warm_up(TOOLBOX, &["true"], b"")?;
     // The first cascade of a new mesh would make the idle baseline look worse.

@@ -109,7 +109,7 @@ fn the_picture_has_everything(folder: &Path) {
         for strategy in ["First draft", "Learned throw", "Hold", "Hold + standby"] {
             assert!(words.contains(strategy), "{strategy} is not in {name}");
         }
-        assert!(words.contains("300 agents × 3 events") && words.contains("seeds 1 to 2"), "{words}");
+        assert!(words.contains("300 emulated agents × 3 events") && words.contains("seeds 1 to 2"), "{words}");
         let areas = document.descendants().filter(|node| node.has_tag_name("path"));
         // Four rows, the detail panel, and the calibration panel's band and diagonal.
         assert_eq!(areas.count(), 4 + 1 + 2);

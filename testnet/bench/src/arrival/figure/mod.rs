@@ -31,7 +31,7 @@ pub fn figure(report: &ArrivalReport, scenario: Scenario) -> String {
     let least: f64 = if rows.len() < 4 { 530.0 } else { 0.0 };
     let print = footnote(report, &rows);
     let height = ridges::ground(rows.len()).max(least) + FOOT + LINE * (print.len() - 1) as f64 + MARGIN;
-    let title = format!("{} agents, one target time T", grouped(u64::from(report.agents)));
+    let title = format!("{} emulated agents, one target time T", grouped(u64::from(report.agents)));
     let description = format!("Histogram of release errors by strategy in the {scenario} scenario.");
     let mut svg = Svg::new(WIDTH, height, style::STYLE, &title, &description);
     svg.rect("page", (0.5, 0.5), (WIDTH - 1.0, height - 1.0), 10.0);
@@ -59,7 +59,7 @@ pub fn figure(report: &ArrivalReport, scenario: Scenario) -> String {
 fn footnote(report: &ArrivalReport, rows: &[&Row]) -> Vec<String> {
     let enrolled = rows.iter().map(|row| row.enrolled()).max().unwrap_or(0);
     let mut lines = vec![format!(
-        "{} agents × {} events, {} ({}): {} samples per strategy, same events for each. Enrolled agents that \
+        "{} emulated agents × {} events, {} ({}): {} samples per strategy, same events for each. Enrolled agents that \
          are dead or never release count as misses.",
         grouped(u64::from(report.agents)),
         report.waves,
