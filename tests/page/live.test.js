@@ -185,7 +185,7 @@ test('council answers and earnings of an attached agent are shown', async () => 
 
   // Work for the node itself is free, so the other node submits the task.
   const other = network(program, folder, 1);
-  await eventually(() => other.run('run', 'run', '--text', 'Is it?', '--key', 'bob'));
+  await eventually(() => other.run('run', 'ada', '--text', 'Is it?', '--key', 'bob'));
   await visit('Nodes');
   await shows(page, '#node-list tbody', /^node 1this node.*node 2online/);
   await shows(page, '#node-tiles', /Paid work1 task/);

@@ -133,8 +133,8 @@ class Job:
     def call(self, agent: str, input: str, *, timeout: float | None = None) -> str:
         """Sends text to another agent or a model, and returns its answer.
 
-        `agent` is a name, `name@account`, or a skill. The call ends with this job,
-        or after `timeout` seconds. The agent's owner pays. Raises CallFailed.
+        `agent` is a name, `name@account`, "infer" or "review". The call ends with this
+        job, or after `timeout` seconds. The agent's owner pays. Raises CallFailed.
         """
         request = {"skill" if agent in SKILLS else "agent": agent, "input": input}
         return str(self._submit(agent, request, timeout)["output"])

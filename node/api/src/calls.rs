@@ -28,7 +28,7 @@ pub const PROGRAM_OUTPUT_BYTES_MAX: u64 = 16 << 20;
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CallRequest {
-    /// Use only agents with this skill.
+    /// Use only agents with this skill. Without `agent`, it must be `infer` or `review`.
     pub skill: Option<Skill>,
     /// Use only agents with this name.
     pub agent: Option<AgentAddress>,

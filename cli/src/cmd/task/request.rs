@@ -25,7 +25,7 @@ use crate::when::Span;
 /// Arguments of `mesh30k run`.
 #[derive(Args)]
 pub(crate) struct Request {
-    /// A .wasm file, URL#HASH, a blob hash, an attached agent (NAME or NAME@ACCOUNT), a skill (run, infer, review), or
+    /// A .wasm file, URL#HASH, a blob hash, an attached agent (NAME or NAME@ACCOUNT), a skill (infer or review), or
     /// one of the examples builtin:toolbox and builtin:colstats. Omit it to run a native command.
     #[arg(required_unless_present = "args")]
     program: Option<String>,

@@ -114,6 +114,7 @@ impl Source {
                 || UsageError(format!("`{text}` is not a file, a URL, a blob hash or an agent's name. {hint}"));
             query.name = Some(name.parse().map_err(|_| invalid())?);
         }
+        query.check().map_err(|error| UsageError(error.to_string()))?;
         query.owner = owner.map(|owner| session.account(owner)).transpose()?;
         Ok(Self::Agent(query))
     }

@@ -80,6 +80,7 @@ impl Work {
                 return Err(ApiError::bad_request("a call cannot run a native program; submit a task"));
             }
             Program::Agent(query) => {
+                query.check().map_err(|error| ApiError::bad_request(error.to_string()))?;
                 let (skill, unit_price) = tasks.agent_price(*query).await?;
                 query.skill = Some(skill);
                 let price = max_price(skill, unit_price, self.stdin.size);

@@ -192,6 +192,8 @@ pub enum Prefer {
 pub enum SpecError {
     #[error("the task has {0} parts, but it must have between 1 and {PARTS_MAX}")]
     Parts(usize),
+    #[error("any program can have the skill `run`, so name an agent; find one with `mesh30k mesh agents WORDS`")]
+    UnnamedAgent,
     #[error("a label, part name or directory is longer than {TEXT_BYTES_MAX} bytes")]
     Text,
     #[error("the task's name has {0} bytes, but it must have between 1 and {NAME_BYTES_MAX}")]
@@ -262,6 +264,9 @@ impl TaskSpec {
         }
         if self.options.prepaid.is_some() && matches!(self.program, Program::Agent(_)) {
             return Err(SpecError::PrepaidAgent);
+        }
+        if let Program::Agent(query) = &self.program {
+            query.check()?;
         }
         self.check_parts(&self.options.secrets)
     }
@@ -373,6 +378,17 @@ impl WasmProgram {
 }
 
 impl AgentQuery {
+    /// Checks that the matching agents can replace each other. Models and reviewers can, but arbitrary programs cannot.
+    ///
+    /// # Errors
+    /// Returns [`SpecError::UnnamedAgent`] if the query matches every program.
+    pub const fn check(&self) -> Result<(), SpecError> {
+        match (self.name, self.skill) {
+            (None, None | Some(Skill::Run)) => Err(SpecError::UnnamedAgent),
+            _ => Ok(()),
+        }
+    }
+
     /// Returns whether an agent has the query's name and skill. The owner is not compared.
     #[must_use]
     pub fn matches(&self, name: AgentName, skill: Skill) -> bool {

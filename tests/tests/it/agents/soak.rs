@@ -45,8 +45,10 @@ const fn node_of(program: u32) -> u32 {
     program % (NODES - 1) + 2
 }
 
+/// The skill lets a task move between programs that have different names and owners.
 fn attach(home: &Path, mesh: &TestMesh, program: u32) -> Background {
-    let script = format!("exec mesh30k agent attach p{program} --no-trial -- sh -c '{PROGRAM}' {program}");
+    let script =
+        format!("exec mesh30k agent attach p{program} --skill review --no-trial -- sh -c '{PROGRAM}' {program}");
     let attached = shell_at(home, mesh, node_of(program)).paste(&format!("p{program}"), &script);
     attached.wait_for("is agent");
     attached
@@ -85,7 +87,7 @@ fn request(wallet: &Wallet, queue: &Mutex<Range<u32>>) {
     let next = || queue.lock().unwrap().next();
     while let Some(number) = next() {
         let input = format!("{number} {}\n", seconds(number)).into_bytes();
-        let query = AgentQuery { skill: Some(Skill::Run), ..AgentQuery::default() };
+        let query = AgentQuery { skill: Some(Skill::Review), ..AgentQuery::default() };
         let spec = agent_task(query, &[api.put_blob_bytes(&input).unwrap()]);
         let task = wait_until("an agent is listed", WAIT_MAX, || {
             submit(wallet, spec.clone()).map_err(|error| error.to_string())
