@@ -28,17 +28,24 @@ macro_rules! example {
     };
 }
 
-const EXAMPLES: [Example; 4] = [
+const EXAMPLES: [Example; 5] = [
     example!("aggregate", "a node", ["aggregate.plan", "earthquakes.csv"]),
     example!("solve", "a model", ["solve.plan", "question.txt", "notes.txt"]),
     example!("teach", "a model", ["teach.plan"]),
     example!("review", "a model", ["review.plan", "tickets.csv", "labels.csv"]),
+    example!("control", "a model, an agent", ["control.plan", "dial.sh"]),
 ];
 
 impl Example {
     /// Returns the comment in the plan's first line.
     fn summary(&self) -> &'static str {
         self.files.first().and_then(|(_, plan)| plan.lines().next()?.strip_prefix("# ")).unwrap_or_default()
+    }
+
+    /// Returns the comment that says what to do before the first run.
+    fn setup(&self) -> Option<&'static str> {
+        let (_, plan) = self.files.first()?;
+        plan.lines().map_while(|line| line.strip_prefix('#')).map(str::trim).find(|line| line.starts_with("First "))
     }
 }
 
@@ -53,6 +60,9 @@ pub(super) fn run(name: Option<&str>, out: Option<PathBuf>) -> Result<Output> {
     paths.iter().zip(example.files).try_for_each(|(path, (_, text))| files::create(path, text))?;
     let mut out = Output::new(&paths);
     paths.iter().for_each(|path| out.line(path.display()));
+    if let Some(setup) = example.setup() {
+        out.hint(setup);
+    }
     out.hint(format_args!("Next: mesh30k plan run {}", folder.join(format!("{name}.plan")).display()));
     Ok(out)
 }

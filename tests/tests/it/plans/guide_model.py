@@ -24,6 +24,9 @@ def answer(prompt, schema):
     if "answer" in fields:
         left, operator, right = re.search(r"(\d+) (.) (\d+)", prompt).groups()
         return {"answer": int(left) - int(right) if operator == "-" else int(left) + int(right)}
+    if "by" in fields:
+        goal, seen = map(int, re.findall(r"-?\d+", prompt))
+        return {"by": max(-2, min(2, goal - seen))}
     if "label" in fields:
         return {"label": "billing" if re.search("invoice|refund", prompt) else "feature" if "add" in prompt else "bug"}
     return f"An answer to: {last}"

@@ -79,6 +79,7 @@ fn examples(shell: &Shell) {
     let _ = guide::run_in(shell, "docs/guides/plans.md#Run the example plans");
     check_aggregate(shell);
     check_teach(shell);
+    check_control(shell);
 
     let answer = read(shell, "answer.txt");
     let sources: Vec<_> = answer.lines().filter_map(|line| line.strip_prefix("Source: ")).collect();
@@ -92,6 +93,16 @@ fn examples(shell: &Shell) {
     let prompts = read(shell, "prompts.jsonl");
     let asked: Vec<_> = tickets.lines().map(|row| prompts.matches(&json!(row).to_string()).count()).collect();
     assert_eq!(asked, [0, 0, 1, 1, 1, 1], "only new rows reach the model, and only once");
+}
+
+fn check_control(shell: &Shell) {
+    plan(shell, "examples control --out loop", 0);
+    let source = read(shell, "loop/control.plan");
+    let (_, attach) = source.lines().find_map(|line| line.split_once("directory: ")).unwrap();
+    let attached = shell.paste("dial", &format!("cd loop && {attach}")).ended();
+    assert_eq!(attached.code, Some(0), "{attached:?}");
+    assert_eq!(plan(shell, "run loop/control.plan --yes", 0).stdout.trim(), "5");
+    assert_eq!(read(shell, "loop/turns.log"), "2\n2\n1\n");
 }
 
 fn check_aggregate(shell: &Shell) {
