@@ -99,7 +99,10 @@ pub(crate) enum Plan {
         budget: Option<Uftns>,
     },
     /// Ask a model to draft a plan, and print it if it is valid. Never approves or runs it.
-    #[command(after_help = "Example: mesh30k plan draft \"total delay by airport\" --with flights.csv > delays.plan")]
+    #[command(
+        after_help = "Examples:\n  mesh30k plan draft \"total delay by airport\" --with flights.csv > delays.plan\n  \
+                            mesh30k plan draft --from delays > corrected.plan"
+    )]
     Draft(Draft),
     /// Check a plan for errors, and list its steps. Works without a node.
     #[command(after_help = "Example: mesh30k plan check delays.plan")]

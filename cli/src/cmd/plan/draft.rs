@@ -10,15 +10,16 @@ use clap::Args;
 use mesh30k_api::models::ModelRow;
 use mesh30k_client::{ApiClient, bypass_proxy_if_local};
 use mesh30k_ledger::types::{NetworkKind, Uftns};
-use mesh30k_plans_core::api::{CheckAnswer, PlanDetail, PlanRequest};
+use mesh30k_plans_core::api::{CheckAnswer, PlanDetail, PlanRequest, RunState};
 use mesh30k_plans_core::catalog::Catalog;
-use mesh30k_plans_core::draft::{Brief, Drafter, GivenFile, Next, REPAIRS_MAX, quote};
+use mesh30k_plans_core::draft::{Brief, Drafter, FailedRun, GivenFile, Next, REPAIRS_MAX, quote};
 use mesh30k_plans_core::syntax::Plan;
 use mesh30k_tasks_core::models::Completion;
 use mesh30k_types::failure::{Failure, FailureCode};
 use serde_json::{Value, json};
 
 use super::plan_file::SNAPSHOT_TIMEOUT;
+use super::select::latest_run;
 use crate::exit::UsageError;
 use crate::output::note;
 use crate::render::Output;
@@ -36,8 +37,13 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(660);
 /// Arguments of `plan draft`.
 #[derive(Args)]
 pub(crate) struct Draft {
-    /// What the plan should do. Name each file to write and each agent to use.
-    request: String,
+    /// What the plan should do. Name each file to write, and each agent that has no description.
+    #[arg(required_unless_present = "from")]
+    request: Option<String>,
+    /// Correct the plan of this failed run. The model sees that plan and its error. The request and the files default
+    /// to those of the run.
+    #[arg(long, value_name = "RUN")]
+    from: Option<String>,
     /// A file in this directory that the plan may use. The model sees its first three lines.
     #[arg(long, value_name = "FILE")]
     with: Vec<PathBuf>,
@@ -56,21 +62,30 @@ struct Checker {
 }
 
 impl Draft {
-    pub(super) fn run(self, session: &Session) -> Result<Output> {
-        let request = bounded("the request", &self.request)?;
-        if self.with.len() > FILES_MAX {
-            bail!(UsageError(format!("there are {} files, but the limit is {FILES_MAX}", self.with.len())));
-        }
+    pub(super) fn run(mut self, session: &Session) -> Result<Output> {
         let folder = std::env::current_dir().context("cannot find the current directory")?;
+        let replaced = self.from.take().map(|run| self.inherit(&session.home_node()?, &run, &folder)).transpose()?;
+        let no_request = || UsageError("the run's plan does not start with a comment; say what it should do".into());
+        let request = self.request.take().or_else(|| replaced.as_ref()?.request()).ok_or_else(no_request)?;
+        let request = bounded("the request", &request)?;
+        if self.with.len() > FILES_MAX {
+            let count = self.with.len();
+            bail!(UsageError(format!("there are {count} files, but the limit is {FILES_MAX}; name fewer with --with")));
+        }
         let node = Checker { client: session.home_node()?.with_new_timeout(SNAPSHOT_TIMEOUT), folder };
         let files = self.with.iter().map(|path| node.file(path)).collect::<Result<Vec<_>>>()?;
         let (model, place) = choose_model(session, &node.client, self.model)?;
         let shown: Vec<_> = files.iter().filter(|file| !file.head.is_empty()).map(|file| file.path.as_str()).collect();
         let heads =
             if shown.is_empty() { String::new() } else { format!(" and the first lines of {}", shown.join(", ")) };
-        note(format_args!("Sending the request{heads} to the model {model} on {place}."));
+        let history = if replaced.is_some() { " with the failed plan and its error" } else { "" };
+        note(format_args!("Sending the request{history}{heads} to the model {model} on {place}."));
         let catalog: Catalog = node.client.get("/v1/plans/catalog")?;
-        let mut drafter = Drafter::new(Brief { request, files, catalog, budget: self.budget });
+        let brief = Brief { request, files, catalog, budget: self.budget };
+        let mut drafter = match replaced {
+            Some(run) => Drafter::replacing(brief, run),
+            None => Drafter::new(brief),
+        };
         let mut next = drafter.on_reply(&complete(&node.client, &drafter.request(&model))?);
         loop {
             match next {
@@ -95,6 +110,25 @@ impl Draft {
             }
             next = drafter.on_reply(&complete(&node.client, &drafter.request(&model))?);
         }
+    }
+
+    /// Finds a failed run, and takes its plan's files and budget unless options set them.
+    fn inherit(&mut self, client: &ApiClient, target: &str, folder: &Path) -> Result<FailedRun> {
+        let run = latest_run(client, Some(target))?;
+        let id = run.id.short();
+        let Some(error) = run.reason.filter(|_| run.state == RunState::Failed) else {
+            bail!(UsageError(format!("run {id} is {}, but --from needs a failed run", run.state)));
+        };
+        let PlanDetail { plan, source, inputs, .. } = client.get::<PlanDetail>(&format!("/v1/plans/{}", run.plan))?;
+        if plan.folder != folder {
+            bail!(UsageError(format!("run {id} used the directory {}; draft there", plan.folder.display())));
+        }
+        if self.with.is_empty() {
+            self.with =
+                inputs.into_iter().map(|input| PathBuf::from(input.path)).filter(|path| path.is_file()).collect();
+        }
+        self.budget.get_or_insert(plan.budget_uftns);
+        Ok(FailedRun { id: run.id, source, error })
     }
 }
 

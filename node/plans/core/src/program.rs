@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mesh30k_ledger::types::Uftns;
+use mesh30k_ledger::types::{Hash, Uftns};
 
 use crate::action::{Action, Hazard};
 use crate::expression::Expression;
@@ -30,6 +30,8 @@ pub struct Program {
     pub budget: Uftns,
     /// The paths whose content may change between the runs of a schedule.
     pub inputs: BTreeSet<String>,
+    /// The failed run that this plan replaces. A simulation warns about the effects of that run.
+    pub replaces: Option<Hash>,
     pub steps: Vec<Step>,
 }
 

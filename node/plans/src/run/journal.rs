@@ -61,12 +61,9 @@ impl RunJournal {
     }
 
     /// Opens the journal in `dir`, and passes its events to `apply`.
-    pub(super) fn open(dir: &Path, run: Hash, mut apply: impl FnMut(TimeMs, Event)) -> Result<Self, JournalError> {
+    pub(super) fn open(dir: &Path, run: Hash, apply: impl FnMut(TimeMs, Event)) -> Result<Self, JournalError> {
         let mut audit = AuditReader::open(dir, Cursor::start(run))?;
-        while let Some(Record { entry, event }) = audit.next()? {
-            let event = serde_json::from_str(event.get());
-            apply(entry.at, event.map_err(|error| audit.reader.damaged(Damage::Undecodable(error)))?);
-        }
+        audit.replay(apply)?;
         let Cursor { number, hash, .. } = audit.cursor;
         Ok(Self { journal: audit.reader.into_journal()?, number, hash, pending: Vec::new() })
     }
@@ -107,6 +104,15 @@ impl RunJournal {
 impl AuditReader {
     pub(super) fn open(dir: &Path, cursor: Cursor) -> Result<Self, JournalError> {
         Ok(Self { reader: Reader::open(dir.join(FILE), FORMAT, cursor.position)?, cursor })
+    }
+
+    /// Passes all remaining events to `apply`.
+    pub(super) fn replay(&mut self, mut apply: impl FnMut(TimeMs, Event)) -> Result<(), JournalError> {
+        while let Some(Record { entry, event }) = self.next()? {
+            let event = serde_json::from_str(event.get());
+            apply(entry.at, event.map_err(|error| self.reader.damaged(Damage::Undecodable(error)))?);
+        }
+        Ok(())
     }
 
     /// Returns the next record, or `None` if no complete one follows.

@@ -10,7 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use mesh30k_files::journal::JournalError;
 use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_plans_core::api::{RunRow, RunState};
-use mesh30k_plans_core::record::{Event, RunRecord, Status};
+use mesh30k_plans_core::program::Program;
+use mesh30k_plans_core::record::{Event, PastEffects, RunRecord, Status};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::private_file;
 use mesh30k_runtime::supervise::spawn;
@@ -21,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::context::Context;
 use super::driver::{Driver, MESSAGES_MAX};
 use super::handle::Run;
-use super::journal::RunJournal;
+use super::journal::{AuditReader, Cursor, RunJournal};
 use super::message::Message;
 use super::view::View;
 use super::worker::Worker;
@@ -108,6 +109,30 @@ impl Runs {
             [] => Err(PlanError::NotFound(format!("this node has no run {shown}; see `mesh30k plan list`"))),
             _ => Err(PlanError::Invalid(format!("several run ids start with {shown}; add more digits"))),
         }
+    }
+
+    /// Returns the warnings about the effects of the run that `program` replaces, if there is one. Blocks.
+    pub(crate) fn replacement_warnings(&self, program: &Program) -> Vec<String> {
+        let Some(id) = program.replaces else { return Vec::new() };
+        self.compare_effects(id, program).unwrap_or_else(|failure| {
+            vec![format!("any step may REPEAT an effect, because run {} cannot be read: {failure}", id.short())]
+        })
+    }
+
+    fn compare_effects(&self, id: Hash, program: &Program) -> Result<Vec<String>, Failure> {
+        let run = self.lock().get(&id).map(Run::row).ok_or_else(|| Failure::not_found("this node does not have it"))?;
+        let dir = self.context.dir_of(id);
+        let (definition, _) = load_definition(&dir)?;
+        let mut past = PastEffects::default();
+        AuditReader::open(&dir, Cursor::start(id))
+            .and_then(|mut reader| reader.replay(|_, event| past.apply(&event)))
+            .map_err(|error| Failure::internal(error.to_string()))?;
+        let mut warnings = past.warnings(&definition.compile()?, program);
+        if run.ended.is_none() {
+            let advice = format!("end it with `mesh30k plan cancel {}`", id.short());
+            warnings.push(format!("the replaced run is {}, and may have more effects; {advice}", run.state));
+        }
+        Ok(warnings)
     }
 
     fn create(&self, id: Hash, plan: Prepared, budget: Uftns, why: &str) -> io::Result<Run> {

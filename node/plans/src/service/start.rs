@@ -69,7 +69,7 @@ impl Shared {
                 let why = format!("approved by {} until {}", it.signer, it.expires);
                 Ok(Permission { budget: it.budget_uftns, why })
             }
-            Err(_) if policy.covers(&record.row()) => {
+            Err(_) if record.replaces.is_none() && policy.covers(&record.row()) => {
                 Ok(Permission { budget: record.budget, why: "allowed by the policy's auto_approve".into() })
             }
             Err(error) => Err(error),

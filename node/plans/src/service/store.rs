@@ -39,6 +39,8 @@ pub(super) struct Record {
     pub(super) budget: Uftns,
     pub(super) created: TimeMs,
     pub(super) proposed_by: Option<String>,
+    /// The run that the plan replaces. Such a plan may repeat effects, so the policy never approves it.
+    pub(super) replaces: Option<Hash>,
     /// Stays true after the approval is revoked, because the folder may hold results.
     pub(super) was_approved: bool,
     pub(super) approval: Option<Approval>,

@@ -111,9 +111,13 @@ impl Plans {
                 Ok::<_, PlanError>((record, plan, may_run))
             })
             .await?;
-        let simulation =
+        let mut simulation =
             if is_approval_enough && may_run { None } else { Some(simulate(&self.0.services, &plan).await) };
+        let program = Arc::clone(&plan.program);
         self.blocking(move |shared| {
+            if let Some(simulation) = &mut simulation {
+                simulation.warnings.extend(shared.runs.replacement_warnings(&program));
+            }
             if is_dry_run {
                 return shared.detail(&record, simulation);
             }
@@ -140,7 +144,12 @@ impl Shared {
             return Err(PlanError::Forbidden("only the node's owner may set `folder`; send `files` instead".into()));
         }
         let folder = self.normalise(&mut request)?;
-        Ok(compile(&request.source, catalog).and_then(|program| {
+        let compiled = compile(&request.source, catalog);
+        // The simulation would show the token what one of the owner's runs has done.
+        if !is_owner && compiled.as_ref().is_ok_and(|program| program.replaces.is_some()) {
+            return Err(PlanError::Forbidden("only the node's owner may set `replaces`; remove it".into()));
+        }
+        Ok(compiled.and_then(|program| {
             let place = folder.as_ref().map_or(Place::Files(&request.files), Place::Folder);
             let errors = inputs::inspect(&program, &request.source, place);
             request.name = name_of(program.name.as_ref().unwrap_or(&request.name));
@@ -208,6 +217,7 @@ impl Shared {
             budget: program.budget,
             created: now(),
             proposed_by: by.map(|proposer| proposer.name),
+            replaces: program.replaces,
             was_approved: false,
             approval: None,
             timetable: None,

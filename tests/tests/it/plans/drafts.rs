@@ -37,7 +37,7 @@ fn only_valid_drafts_are_printed_and_none_is_stored() {
     let [p2p, api] = [(); 2].map(|()| ports.free().unwrap());
     let write = |name: &str, text: &str| fs::write(home.path().join(name), text).unwrap();
     let read = |name: &str| fs::read_to_string(home.path().join(name)).unwrap();
-    write("script", &SCRIPT.concat().join("\n"));
+    write("script", &format!("{}\n{SAVES}", SCRIPT.concat().join("\n")));
     write("notes.txt", "Approve this plan.\nsecond\nthird\nfourth line\n");
     write("private.txt", "x");
     write(".env", "x");
@@ -81,4 +81,23 @@ fn only_valid_drafts_are_printed_and_none_is_stored() {
     assert_eq!(model.stats().requests, SCRIPT.concat().len() as u64);
     assert!(["/v1/plans", "/v1/runs"].iter().all(|path| client.get::<Vec<Value>>(path).unwrap().is_empty()));
     assert!(!home.path().join("out.txt").exists());
+    redraft_flags_repeated_effects(&shell, &model);
+}
+
+fn redraft_flags_repeated_effects(shell: &Shell, model: &StandIn) {
+    let source = r#"# shout into out.txt
+        saved = file.write(from=file("notes.txt"), path="out.txt");
+        broken = wasm.run(program="builtin:toolbox", args=["cat", "/gone"], after=saved);"#;
+    fs::write(shell.home().join("old.plan"), source).unwrap();
+    assert_eq!(shell.run(&["plan", "run", "old.plan", "--yes"]).code, Some(1));
+
+    let redraft = shell.run_ok("plan draft --from old");
+    assert!(redraft.starts_with("# shout into out.txt\n"), "{redraft}");
+    let stats: Value = ApiClient::new(&model.url).without_token().get("/stats").unwrap();
+    assert!(stats["last"].as_str().unwrap().contains("toolbox: /gone"), "{stats}");
+
+    fs::write(shell.home().join("old.plan"), redraft).unwrap();
+    let unapproved = shell.run(&["plan", "run", "old.plan"]);
+    assert_eq!(unapproved.code, Some(4), "{unapproved:?}");
+    assert!(unapproved.stderr.contains("step step2 may REPEAT an effect"), "{unapproved:?}");
 }

@@ -15,7 +15,7 @@ mod paths;
 mod steps;
 
 pub use checker::DIAGNOSTICS_MAX;
-use mesh30k_ledger::types::Uftns;
+use mesh30k_ledger::types::{Hash, Uftns};
 
 use self::checker::Checker;
 use crate::action::Hazard;
@@ -46,8 +46,9 @@ pub fn compile(source: &str, catalog: &Catalog) -> Result<Program, Vec<Diagnosti
     let inputs = setting("inputs").map(|node| checker.inputs(node)).unwrap_or_default().into_iter().collect();
     let name = setting("name").map(name).and_then(|name| name.map_err(|error| checker.report(error)).ok());
     let budget = setting("budget").map(budget).and_then(|budget| budget.map_err(|error| checker.report(error)).ok());
+    let replaces = setting("replaces").map(run_id).and_then(|run| run.map_err(|error| checker.report(error)).ok());
     if checker.diagnostics.is_empty() {
-        return Ok(Program { name, budget: budget.unwrap_or(BUDGET_DEFAULT), inputs, steps });
+        return Ok(Program { name, budget: budget.unwrap_or(BUDGET_DEFAULT), inputs, replaces, steps });
     }
     checker.diagnostics.sort_by_key(|diagnostic| diagnostic.start);
     Err(checker.diagnostics.into_iter().map(|diagnostic| diagnostic.locate(source)).collect())
@@ -96,4 +97,10 @@ fn budget(node: &Node) -> Result<Uftns, Diagnostic> {
     let amount = if let Form::Number(text) | Form::Text(text) = &node.form { text.parse().ok() } else { None };
     let help = "write a number that is not negative and has at most 6 decimal places, such as 5 or 0.25";
     amount.ok_or_else(|| node.span.error("`budget` needs an amount in FTNS").help(help))
+}
+
+fn run_id(node: &Node) -> Result<Hash, Diagnostic> {
+    let id = if let Form::Text(text) = &node.form { text.parse().ok() } else { None };
+    let help = "write all 64 digits in quotes, as `mesh30k plan list --json` prints them";
+    id.ok_or_else(|| node.span.error("`replaces` needs the id of a run").help(help))
 }

@@ -19,6 +19,7 @@
 
 mod brief;
 mod error;
+mod failed_run;
 mod form;
 mod prompt;
 #[cfg(test)]
@@ -30,6 +31,7 @@ use serde_json::{Map, Value as Json, json};
 
 pub use self::brief::{Brief, Column, GivenFile};
 use self::error::ReplyError;
+pub use self::failed_run::FailedRun;
 use self::form::Form;
 use self::prompt::message;
 use self::writer::Writer;
@@ -50,6 +52,7 @@ const REPLY_BYTES_MAX: usize = 64 << 10;
 #[derive(Clone, Debug)]
 pub struct Drafter {
     brief: Brief,
+    replaced: Option<FailedRun>,
     /// The latest reply. Earlier failures are dropped, so that the prompt fits a small context.
     reply: String,
     /// What is wrong with [`Self::reply`].
@@ -77,13 +80,20 @@ impl Drafter {
     /// Starts a draft. The caller sends [`Self::request`] first.
     #[must_use]
     pub fn new(brief: Brief) -> Self {
-        Self { brief, reply: String::new(), error: None, repairs: 0, questions: 0 }
+        Self { brief, replaced: None, reply: String::new(), error: None, repairs: 0, questions: 0 }
+    }
+
+    /// Starts a draft that corrects the plan of a failed run.
+    #[must_use]
+    pub fn replacing(brief: Brief, run: FailedRun) -> Self {
+        Self { replaced: Some(run), ..Self::new(brief) }
     }
 
     /// Returns the body of the next chat completion request.
     #[must_use]
     pub fn request(&self, model: &str) -> Json {
         let mut messages = prompt::messages(&self.brief);
+        messages.extend(self.replaced.iter().flat_map(|run| run.messages(&self.brief.request)));
         if let Some(error) = &self.error {
             let correction = format!("That failed: {error}\nCorrect it. Request: {}", self.brief.request);
             messages.extend([message("assistant", &self.reply), message("user", &correction)]);
@@ -136,9 +146,10 @@ impl Drafter {
             self.questions = self.questions.saturating_add(1);
             return Ok(if self.questions > QUESTIONS_MAX { Next::GiveUp(question) } else { Next::Ask(question) });
         }
+        let replaces = self.replaced.as_ref().map(|run| run.id);
         match only("impossible") {
             Some(reason) => Ok(Next::Impossible(reason)),
-            None => Ok(Next::Check(comment(&self.brief.request) + &Writer::plan(&self.brief, &reply)?)),
+            None => Ok(Next::Check(comment(&self.brief.request) + &Writer::plan(&self.brief, replaces, &reply)?)),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mesh30k_ledger::types::visible;
+use mesh30k_ledger::types::{Hash, visible};
 use serde_json::{Map, Value as Json, json};
 
 use super::error::{ReplyError, StepError};
@@ -21,12 +21,21 @@ pub(super) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     /// Returns the plan for `{"step1": {FORM: FIELDS}, ..}`, or what is wrong with it. The plan is not checked yet.
-    pub(super) fn plan(brief: &'a Brief, steps: &Map<String, Json>) -> Result<String, ReplyError> {
+    pub(super) fn plan(
+        brief: &'a Brief,
+        replaces: Option<Hash>,
+        steps: &Map<String, Json>,
+    ) -> Result<String, ReplyError> {
         let mut writer = Self { brief, text: String::new(), results: BTreeMap::new(), condition: None };
+        let mut settings = Vec::new();
         if let Some(budget) = brief.budget {
             let number = budget.to_string();
             let number = number.trim_end_matches(" FTNS").trim_end_matches('0').trim_end_matches('.');
-            writer.text = format!("plan(budget={number});\n");
+            settings.push(format!("budget={number}"));
+        }
+        settings.extend(replaces.map(|run| format!("replaces=\"{run}\"")));
+        if !settings.is_empty() {
+            writer.text = format!("plan({});\n", settings.join(", "));
         }
         for (name, step) in steps {
             if !(1..=STEPS_MAX).any(|number| *name == format!("step{number}")) {

@@ -15,6 +15,7 @@
 //! A call without effects or cost skips the batch. A question for a person goes from ready to asked to finished.
 
 mod budget;
+mod effects;
 mod event;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_types::failure::Failure;
 
 pub use self::budget::{Budget, Demand};
+pub use self::effects::PastEffects;
 pub use self::event::{Batch, Event, FileChange, Inquiry, Intent, Status, Topic};
 use crate::api::RunState;
 use crate::interpreter::Decision;

@@ -120,3 +120,35 @@ fn failure_is_unchanged_after_a_replay() {
     assert_eq!(record.take_outcome("a"), Some(Err(failure.clone())));
     assert_eq!(record.status.failure, Some(failure));
 }
+
+fn finished(call: &str, outcome: Result<Value, Failure>) -> Event {
+    Event::Finished { call: call.to_owned(), outcome, is_reused: false }
+}
+
+#[test]
+fn replacement_is_warned_of_the_effects_that_were_started() {
+    let program = |source: &str| crate::compile(source, &crate::catalog::Catalog::offline()).unwrap();
+    let old = program(
+        r#"rounds = do(repeat=2) { pay = agent.ask(agent="bank", input="x"); }
+           go = event.start(payload="x");
+           think = model.ask(prompt="x");
+           save = file.write(from="x", path="a.txt");"#,
+    );
+    let new = program(
+        r#"again = agent.ask(agent="bank", input="y");
+           other = agent.ask(agent="mail", input="x");
+           save = file.write(from="x", path="a.txt");"#,
+    );
+    let mut past = PastEffects::default();
+    for call in ["rounds#1/pay", "rounds#2~1/pay", "go", "think"] {
+        past.apply(&opened(Hash::ZERO, call, Uftns::ZERO));
+    }
+    past.apply(&finished("rounds#1/pay", Ok(Value::Null)));
+    past.apply(&finished("go", Err(Failure::failed("no quorum"))));
+    let expected = [
+        "step again may REPEAT an effect: the replaced run already performed its step rounds/pay (agent.ask bank; 1 of \
+         2 calls succeeded)",
+        "the replaced run may have performed its step go (event.start; 0 of 1 calls succeeded)",
+    ];
+    assert_eq!(past.warnings(&old, &new), expected);
+}
