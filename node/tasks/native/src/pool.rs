@@ -8,6 +8,7 @@ use std::process::Stdio;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use mesh30k_platform::launch::{BootTimeUs, Progress};
 use mesh30k_types::failure::Failure;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{ChildStdin, ChildStdout, Command};
@@ -55,10 +56,13 @@ impl HelperPool {
         &self,
         launch: Launch,
         suspended: watch::Receiver<bool>,
+        hold: Option<watch::Sender<Progress>>,
     ) -> Result<NativeExecution, Failure> {
         let dir = PartDir(launch.dir.to_path_buf());
         tokio::fs::File::create(&*launch.output).await?;
-        self.exchange(launch, suspended).await.unwrap_or_else(|error| {
+        // Without a hold, the progress never changes.
+        let progress = hold.unwrap_or_default();
+        self.exchange(launch, suspended, &progress).await.unwrap_or_else(|error| {
             // If this fails, the node tries again when it starts.
             tokio::task::spawn_blocking(move || dir.remove());
             Err(Failure::failed(format!("the helper process for native jobs failed: {error}")))
@@ -69,12 +73,15 @@ impl HelperPool {
         &self,
         launch: Launch,
         suspended: watch::Receiver<bool>,
+        progress: &watch::Sender<Progress>,
     ) -> io::Result<Result<NativeExecution, Failure>> {
-        let mut helper = self.take(launch.is_foreign).await?;
+        // With the lowest priority, a held part could miss its start by seconds. Its helper gets that afterwards.
+        let mut helper = self.take(launch.is_foreign && !launch.is_held).await?;
+        helper.is_foreign = launch.is_foreign;
         helper.requests.write_all(&frame(&Request::Run(Box::new(launch)))?).await?;
         let reply = tokio::select! {
-            reply = receive(&mut helper.replies) => reply?,
-            Err(error) = forward_suspensions(suspended, &mut helper.requests) => return Err(error),
+            reply = follow_start(&mut helper.replies, progress) => reply?,
+            Err(error) = forward_requests(suspended, progress.subscribe(), &mut helper.requests) => return Err(error),
         };
         let Reply::Ended(outcome) = reply else { return Err(io::ErrorKind::InvalidData.into()) };
         self.idle.lock().await.push(Helper { was_used: true, ..helper });
@@ -121,12 +128,41 @@ async fn receive(replies: &mut BufReader<ChildStdout>) -> io::Result<Reply> {
     borsh::from_slice(&bytes)
 }
 
-/// This is safe to cancel, because a short write to a pipe is atomic.
-async fn forward_suspensions(mut wanted: watch::Receiver<bool>, requests: &mut ChildStdin) -> io::Result<Infallible> {
-    let mut is_suspended = false;
-    while wanted.wait_for(|wanted| *wanted != is_suspended).await.is_ok() {
-        is_suspended = !is_suspended;
-        requests.write_all(&frame(&Request::Suspend(is_suspended))?).await?;
+/// Records the replies about a held part's start, and returns the first other reply.
+async fn follow_start(replies: &mut BufReader<ChildStdout>, progress: &watch::Sender<Progress>) -> io::Result<Reply> {
+    loop {
+        match receive(replies).await? {
+            Reply::Ready => progress.send_modify(|progress| progress.is_ready = true),
+            Reply::Started { boot_us } => progress.send_modify(|progress| progress.started = Some(BootTimeUs(boot_us))),
+            other => return Ok(other),
+        }
     }
-    std::future::pending().await
+}
+
+/// Sends the suspensions and the start time. This is safe to cancel, because a short write to a pipe is atomic.
+async fn forward_requests(
+    mut wanted: watch::Receiver<bool>,
+    mut progress: watch::Receiver<Progress>,
+    requests: &mut ChildStdin,
+) -> io::Result<Infallible> {
+    let mut is_suspended = false;
+    let mut is_scheduled = false;
+    loop {
+        let toggled = !is_suspended;
+        let has_toggled = async { wanted.wait_for(|wanted| *wanted == toggled).await.is_ok() };
+        let scheduled = async { progress.wait_for(|progress| progress.at.is_some()).await.ok()?.at };
+        let request = tokio::select! {
+            biased;
+            true = has_toggled => {
+                is_suspended = toggled;
+                Request::Suspend(is_suspended)
+            }
+            Some(at) = scheduled, if !is_scheduled => {
+                is_scheduled = true;
+                Request::StartAt { boot_us: at.0 }
+            }
+            else => return std::future::pending().await,
+        };
+        requests.write_all(&frame(&request)?).await?;
+    }
 }

@@ -30,13 +30,22 @@ pub(crate) enum Request {
     /// Asks for [`Reply::Features`].
     Inspect,
     Run(Box<Launch>),
-    /// Stops or continues the running part. An idle helper ignores it.
+    /// Stops or continues the running part. An idle helper ignores it. It ends a held part that has not started.
     Suspend(bool),
+    /// Answers [`Reply::Ready`] with the start time.
+    StartAt {
+        boot_us: i64,
+    },
 }
 
 #[derive(BorshSerialize, BorshDeserialize)]
 pub(crate) enum Reply {
     Features(Features),
+    /// A held part needs only its start time.
+    Ready,
+    Started {
+        boot_us: i64,
+    },
     Ended(Result<NativeExecution, Failure>),
 }
 
@@ -67,6 +76,8 @@ pub(crate) struct Launch {
     pub(crate) access: Access,
     pub(crate) limits: Limits,
     pub(crate) is_foreign: bool,
+    /// True if `args` contains the launcher's prefix, so that the program waits for [`Request::StartAt`].
+    pub(crate) is_held: bool,
 }
 
 #[derive(Clone, BorshSerialize, BorshDeserialize)]

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use mesh30k_ledger::types::Hash;
+use mesh30k_platform::launch::{COMMAND_PREFIX, Progress};
 use mesh30k_types::blob::{Tree, TreeEntry};
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::native::{Capacity, NativeJob};
@@ -47,7 +48,7 @@ const TRIAL_MEMORY_BYTES: u64 = 256 << 20;
 const ACTIVATION: &str = r#"_mesh30k_activate() {
     for _script in "$CONDA_PREFIX"/etc/conda/activate.d/*.sh; do [ -f "$_script" ] && . "$_script"; done
 }
-_mesh30k_activate </dev/null >&2
+_mesh30k_activate </dev/null >&2 3>&-
 exec "$@"
 "#;
 
@@ -86,6 +87,8 @@ pub struct NativeRun {
     pub is_foreign: bool,
     /// The part's processes are stopped while this is `true`.
     pub suspended: watch::Receiver<bool>,
+    /// Set if the part waits in its sandbox for a start time. A suspension before the start ends it.
+    pub hold: Option<watch::Sender<Progress>>,
 }
 
 /// A package manager to run in confinement, with the network. Its paths are the same inside and outside.
@@ -243,6 +246,10 @@ impl Runner {
         let mut launch = self.launch(machine, run.job.needs_network)?;
         launch.inputs = inputs(&run)?;
         launch.args = run.job.args;
+        launch.is_held = run.hold.is_some();
+        if launch.is_held {
+            launch.args.splice(..0, COMMAND_PREFIX.map(str::to_owned));
+        }
         launch.env.extend(THREAD_VARIABLES.map(|name| (name.to_owned(), run.grant.cpus.to_string())));
         // Python buffers a pipe, which would delay live logs and lose them at a limit.
         launch.env.insert("PYTHONUNBUFFERED".to_owned(), "1".to_owned());
@@ -264,7 +271,7 @@ impl Runner {
             written_bytes: run.job.resources.output_bytes.into_iter().chain(run.scratch_bytes).min(),
         };
         let dir = PartDir(launch.dir.to_path_buf());
-        run.logs.follow(dir, self.0.helpers.run(launch, run.suspended)).await
+        run.logs.follow(dir, self.0.helpers.run(launch, run.suspended, run.hold)).await
     }
 
     pub(crate) async fn run_tool(&self, tool: Tool) -> Result<ToolOutput, Failure> {
@@ -303,12 +310,13 @@ impl Runner {
             access: Access { has_network, ..self.0.access.borrow().clone() },
             limits: Limits::default(),
             is_foreign: false,
+            is_held: false,
         })
     }
 
     async fn capture(&self, launch: Launch) -> Result<ToolOutput, Failure> {
         let archive = TempArchive(launch.output.to_path_buf());
-        self.0.helpers.run(launch, watch::channel(false).1).await?;
+        self.0.helpers.run(launch, watch::channel(false).1, None).await?;
         Ok(tokio::task::spawn_blocking(move || archive.read()).await.map_err(io::Error::from)??)
     }
 

@@ -20,6 +20,9 @@ pub enum SandboxError {
     /// The host failed, for example with an I/O error, a full disk or a crashed worker.
     #[error("{0}")]
     Host(String),
+    /// A held run was frozen, or has missed its start time.
+    #[error("{0}")]
+    NotStarted(String),
 }
 
 impl SandboxError {
@@ -30,7 +33,11 @@ impl SandboxError {
 
     /// Makes an error from an untrusted source safe to print.
     pub(crate) fn sanitized(mut self) -> Self {
-        let (Self::BadModule(text) | Self::Busy(text) | Self::Stopped(text) | Self::Host(text)) = &mut self;
+        let (Self::BadModule(text)
+        | Self::Busy(text)
+        | Self::Stopped(text)
+        | Self::Host(text)
+        | Self::NotStarted(text)) = &mut self;
         *text = printable(text);
         self
     }
@@ -40,6 +47,7 @@ impl From<SandboxError> for Failure {
     fn from(error: SandboxError) -> Self {
         match error {
             SandboxError::BadModule(detail) => Self::invalid(detail),
+            SandboxError::NotStarted(detail) => Self::unavailable(detail),
             SandboxError::Busy(detail) => Self::busy(detail),
             SandboxError::Stopped(detail) | SandboxError::Host(detail) => Self::failed(detail),
         }

@@ -1,8 +1,9 @@
-//! Decides the race between starting a run and withdrawing it, and tells the run about a freeze.
+//! Decides the race between starting a run and withdrawing it, and tells the run about a freeze and its start time.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use mesh30k_platform::launch::Progress;
 use tokio::sync::watch;
 
 use crate::error::SandboxError;
@@ -13,6 +14,7 @@ pub struct StartGate {
     stage: Arc<Mutex<Stage>>,
     frozen: watch::Sender<bool>,
     is_parked: Arc<AtomicBool>,
+    progress: Arc<OnceLock<watch::Sender<Progress>>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,6 +60,18 @@ impl StartGate {
     #[must_use]
     pub fn has_started(&self) -> bool {
         *self.stage() == Stage::Started
+    }
+
+    /// Makes the run wait for a start time once it is prepared. It has its resources then, so it counts as started.
+    #[must_use]
+    pub fn hold(&self) -> &watch::Sender<Progress> {
+        self.progress.get_or_init(watch::Sender::default)
+    }
+
+    /// Returns the progress of a held run, or `None` if the run is not held.
+    #[must_use]
+    pub fn progress(&self) -> Option<&watch::Sender<Progress>> {
+        self.progress.get()
     }
 
     /// Freezes or thaws the run. A frozen job does not start, or is suspended and keeps its resources.

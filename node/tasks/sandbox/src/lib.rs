@@ -32,6 +32,7 @@ pub mod energy;
 mod error;
 mod gate;
 mod header;
+mod hold;
 mod launcher;
 mod meter;
 mod output;

@@ -44,6 +44,8 @@ pub(crate) struct ExecuteRequest {
     pub(crate) trees: Vec<Vec<u8>>,
     pub(crate) files: BTreeMap<Hash, HostPath>,
     pub(crate) granted: u64,
+    /// True if the worker sends [`Reply::Ready`] before it calls the program.
+    pub(crate) is_held: bool,
     pub(crate) limits: ProcessLimits,
 }
 
@@ -70,6 +72,11 @@ pub(crate) enum Reply {
     /// The compiled code is missing, damaged or from another version. The text says which.
     BadCode(String),
     Failed(SandboxError),
+    /// The module is instantiated. The worker waits for a message with the start time on the boot clock.
+    Ready,
+    Started {
+        boot_us: i64,
+    },
 }
 
 /// A path on the host, which need not be UTF-8.

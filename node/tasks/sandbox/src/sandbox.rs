@@ -17,6 +17,7 @@ use tokio::sync::Semaphore;
 use crate::cache::Code;
 use crate::compiler::Compiler;
 use crate::error::{SandboxError, printable};
+use crate::hold;
 use crate::launcher::Launcher;
 use crate::output;
 use crate::pool::{Grant, Pool};
@@ -225,6 +226,7 @@ impl Sandbox {
                     let peak_memory_bytes = peak_memory_bytes.min(limits.memory_bytes);
                     return Ok(Ok(Execution { exit, fuel, output, wall_us, compile_us: 0, peak_memory_bytes }));
                 }
+                Reply::Ready => hold::start(&mut process, &run.gate, &grant, &mut timer).await?,
                 Reply::BadCode(reason) => return Ok(Err(printable(&reason))),
                 other => return Err(violation(format!("{other:?}"))),
             }
@@ -275,6 +277,7 @@ fn request(run: &Run, code: &Code) -> Request {
         trees: run.mounts.iter().map(Tree::to_bytes).collect(),
         files: run.files.iter().map(|(hash, path)| (*hash, HostPath::new(path))).collect(),
         granted: run.meter.granted(),
+        is_held: run.gate.progress().is_some(),
         limits: ProcessLimits {
             cpu_s: run.timeout.as_secs().saturating_add(2),
             memory_bytes: data_bytes.saturating_add(WORKER_MEMORY_BYTES),

@@ -125,6 +125,7 @@ impl Executor {
             logs,
             is_foreign,
             suspended,
+            hold: options.gate.progress().cloned(),
         };
         let started = self.energy.start();
         let execution = tokio::select! {

@@ -14,6 +14,7 @@ pub(crate) mod command_line;
 mod cpu;
 mod disk;
 mod exposure;
+mod hold;
 mod inputs;
 mod landlock;
 mod memory;
@@ -71,7 +72,7 @@ pub(crate) fn serve() -> io::Result<()> {
                 }
                 channel.send(&Reply::Ended(outcome))?;
             }
-            Request::Suspend(_) => {}
+            Request::Suspend(_) | Request::StartAt { .. } => {}
         }
     }
     Ok(())
@@ -100,7 +101,7 @@ pub(crate) fn warn(text: fmt::Arguments<'_>) {
 
 fn run(launch: &Launch, dir: &PartDir, channel: &Channel, secrets: &mut Secrets) -> Result<NativeExecution, Failure> {
     processes::check_support()?;
-    if launch.is_foreign {
+    if launch.is_foreign && !launch.is_held {
         cpu::lower_session(process::getpid().as_raw_pid());
     }
     let shared_files = inputs::prepare(launch, dir)?;

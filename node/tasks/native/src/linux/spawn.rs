@@ -12,6 +12,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use mesh30k_platform::launch::{COMMAND_PREFIX, Launcher};
 use mesh30k_types::failure::Failure;
 use rustix::process::{self, Pid, Resource, Rlimit, Signal};
 
@@ -41,6 +42,8 @@ pub(super) struct Program {
     pub(super) stderr: File,
     pub(super) bubblewrap: Option<Bubblewrap>,
     pub(super) cgroup: Option<Cgroup>,
+    /// Set if the program waits for its start time.
+    pub(super) launcher: Option<Launcher>,
     _cores: Option<Cores>,
 }
 
@@ -84,7 +87,11 @@ pub(super) fn start(
     exposure: &Exposure,
     shared_files: &[SharedFile<'_>],
 ) -> Result<Program, SpawnError> {
-    let name = find_command(launch, dir)?;
+    let name = find_command(launch, dir, 0)?;
+    // A part whose command is missing must not say that it is ready.
+    if launch.args.iter().take(COMMAND_PREFIX.len()).eq(COMMAND_PREFIX) {
+        find_command(launch, dir, COMMAND_PREFIX.len())?;
+    }
     let Confined { mut command, bubblewrap, switch, mut ruleset, filter } =
         confine(launch, dir, name, exposure, shared_files).map_err(SpawnError::Confinement)?;
     let cores = launch.limits.cpus.map(Cores::claim).transpose()?;
@@ -107,6 +114,7 @@ pub(super) fn start(
         ruleset.take().map_or(Ok(()), landlock::enter)?;
         filter.iter().try_for_each(|filter| sys::send_descriptor(&sender, &sys::install_filter(&filter.0)?))
     });
+    let launcher = launch.is_held.then(|| Launcher::attach(&mut command)).transpose()?;
     let spawned = command.spawn();
     let listener = needs_broker.then(|| sys::receive_descriptor(&receiver)).transpose();
     let child = spawned.map_err(|error| match error.kind() {
@@ -118,7 +126,7 @@ pub(super) fn start(
         let own_dirs = exposure.paths(Rule::Write).map(Path::to_owned).chain(inner_dirs(launch, dir)).collect();
         Broker { listener, own_dirs, shared_memory: dir.shared_memory(), access: launch.access.clone() }.start()?;
     }
-    Ok(Program { pid: Pid::from_child(&child), stdout, stderr, bubblewrap, cgroup, _cores: cores })
+    Ok(Program { pid: Pid::from_child(&child), stdout, stderr, bubblewrap, cgroup, launcher, _cores: cores })
 }
 
 fn work_dir(launch: &Launch, dir: &PartDir) -> PathBuf {
@@ -133,9 +141,9 @@ fn inner_dirs(launch: &Launch, dir: &PartDir) -> [PathBuf; 2] {
     }
 }
 
-/// Returns the first word of the command line, if the job can see a file of that name.
-fn find_command<'a>(launch: &'a Launch, dir: &PartDir) -> Result<&'a str, SpawnError> {
-    let name = launch.args.first().ok_or(io::Error::from(ErrorKind::InvalidInput))?;
+/// Returns the word at `index` in the command line, if the job can see a file of that name.
+fn find_command<'a>(launch: &'a Launch, dir: &PartDir, index: usize) -> Result<&'a str, SpawnError> {
+    let name = launch.args.get(index).ok_or(io::Error::from(ErrorKind::InvalidInput))?;
     let work_dir = work_dir(launch, dir);
     let mut access = launch.access.clone();
     access.writable.push(HostPath(work_dir.clone()));

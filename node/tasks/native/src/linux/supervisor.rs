@@ -8,6 +8,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use mesh30k_platform::launch::BootTimeUs;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::{Exit, LogStream};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -18,6 +19,7 @@ use rustix::time::ClockId;
 use super::channel::{self, Channel};
 use super::cpu;
 use super::disk::{self, DiskMeter};
+use super::hold::{self, Hold, Step};
 use super::memory::{Mapped, Unnamed};
 use super::processes::{self, Process};
 use super::spawn::{self, Program};
@@ -33,6 +35,8 @@ const PROCESS_PAUSE_MAX: Duration = Duration::from_millis(250);
 const SLOW_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// After `vfork`, two processes show the same memory for a moment. So one sample above the limit proves nothing.
 const EXCESS_SAMPLES_MAX: u32 = 2;
+/// The session of a held part keeps its priority until the start, unless its activation scripts use more CPU time.
+const HELD_CPU_MAX_US: u64 = 2_000_000;
 const PIPE_BYTES: usize = 64 << 10;
 
 /// Runs until the program has ended and none of its processes is left.
@@ -46,7 +50,8 @@ pub(super) fn supervise(
     let log = |pipe, stream| Log { pipe: Some(pipe), path: dir.log(stream), file: None };
     let logs = [log(program.stdout, LogStream::Stdout), log(program.stderr, LogStream::Stderr)];
     let state = State { buffer: vec![0; PIPE_BYTES], ..State::default() };
-    let mut supervisor = Supervisor { launch, dir, channel, disk, logs, state };
+    let hold = program.launcher.map(Hold::new);
+    let mut supervisor = Supervisor { launch, dir, channel, disk, logs, hold, state };
     let ending = supervisor.watch(program.pid);
     processes::kill_all(|child| supervisor.state.count(&child))?;
     let ending = ending?;
@@ -65,7 +70,7 @@ pub(super) fn supervise(
     let state = supervisor.state;
     Ok(NativeExecution {
         exit,
-        wall_us: state.active.as_micros() as u64,
+        wall_us: state.active.saturating_sub(state.held).as_micros() as u64,
         // The kernel discards the times of processes that die with their PID namespace.
         cpu_us: state.reaped_cpu_us.max(state.sampled_cpu_us),
         peak_memory_bytes: state.peak_memory_bytes,
@@ -86,6 +91,8 @@ struct Supervisor<'a> {
     channel: &'a Channel,
     disk: DiskMeter,
     logs: [Log; 2],
+    /// Set until a held part starts.
+    hold: Option<Hold>,
     state: State,
 }
 
@@ -100,6 +107,8 @@ struct Log {
 struct State {
     /// The time for which the part has run. The paces use this clock.
     active: Duration,
+    /// The part of `active` before the start of a held part. It does not count against the time limit.
+    held: Duration,
     /// The part of `active` in which a process wanted a core, estimated from samples.
     runnable: Duration,
     sampled_at: Duration,
@@ -159,6 +168,9 @@ impl Supervisor<'_> {
             }
             previous = now;
             self.obey_node()?;
+            if self.advance_hold(&first_exit)? {
+                previous = sys::time(ClockId::Monotonic);
+            }
             self.store_logs()?;
             if let Some(exit) = self.reap(first)? {
                 return Ok(exit);
@@ -175,9 +187,26 @@ impl Supervisor<'_> {
         }
     }
 
+    /// Returns `true` if a held part has just started. The time that this call took is then accounted for.
+    fn advance_hold(&mut self, first_exit: &OwnedFd) -> Result<bool, Failure> {
+        let Some(hold) = self.hold.take() else { return Ok(false) };
+        if hold.is_ready {
+            self.state.held = self.state.active;
+        }
+        match hold.advance(self.channel, first_exit.as_fd())? {
+            Step::Waiting(hold) => self.hold = Some(hold),
+            Step::Unusable => {}
+            Step::Started(ran) => {
+                self.state.active += ran;
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     fn wait(&self, first_exit: &OwnedFd, timeout: Duration) -> io::Result<()> {
         let pipes = self.logs.iter().flat_map(|log| &log.pipe).chain([&self.channel.requests]);
-        let sources = pipes.map(File::as_fd).chain([first_exit.as_fd()]);
+        let sources = pipes.map(File::as_fd).chain([first_exit.as_fd()]).chain(self.hold.iter().map(Hold::events));
         let mut events: Vec<_> = sources.map(|source| PollFd::from_borrowed_fd(source, PollFlags::IN)).collect();
         let timeout = Timespec::try_from(timeout).map_err(io::Error::other)?;
         retry_on_intr(|| poll(&mut events, Some(&timeout)))?;
@@ -186,11 +215,15 @@ impl Supervisor<'_> {
 
     fn obey_node(&mut self) -> Result<(), Failure> {
         if channel::is_ready(&self.channel.requests, PollFlags::IN)? {
-            let Some(Request::Suspend(is_suspended)) = self.channel.receive()? else {
-                return Err(channel::cancelled());
-            };
-            self.state.is_suspended = is_suspended;
-            processes::signal_all(if is_suspended { Signal::STOP } else { Signal::CONT });
+            match (self.channel.receive()?, &mut self.hold) {
+                (Some(Request::StartAt { boot_us }), Some(hold)) => hold.at = Some(BootTimeUs(boot_us)),
+                (Some(Request::Suspend(_)), Some(_)) => return Err(hold::suspended()),
+                (Some(Request::Suspend(is_suspended)), None) => {
+                    self.state.is_suspended = is_suspended;
+                    processes::signal_all(if is_suspended { Signal::STOP } else { Signal::CONT });
+                }
+                _ => return Err(channel::cancelled()),
+            }
         }
         Ok(())
     }
@@ -249,7 +282,7 @@ impl Supervisor<'_> {
             return Ok(None);
         };
         self.measure_cpu(&processes);
-        let counted = now.saturating_sub(self.starved());
+        let counted = now.saturating_sub(self.state.held + self.starved());
         if self.launch.limits.time_ms.is_some_and(|limit_ms| counted >= Duration::from_millis(limit_ms)) {
             return Ok(Some(Exit::TimeLimit));
         }
@@ -257,7 +290,7 @@ impl Supervisor<'_> {
         if processes.iter().map(|process| process.threads).sum::<u64>() > limit.into() {
             return Ok(Some(Exit::ProcessLimit { limit }));
         }
-        if self.launch.is_foreign {
+        if self.launch.is_foreign && (self.hold.is_none() || self.state.sampled_cpu_us > HELD_CPU_MAX_US) {
             let helper = getpid().as_raw_pid();
             let members = processes.iter().map(|process| (process.session, process.pid)).chain([(helper, helper)]);
             members.collect::<BTreeMap<_, _>>().into_values().for_each(cpu::lower_session);

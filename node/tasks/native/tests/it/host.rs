@@ -133,6 +133,7 @@ impl Host {
             logs: Logs::default(),
             is_foreign: false,
             suspended: watch::channel(false).1,
+            hold: None,
         }
     }
 

@@ -5,6 +5,7 @@
 mod environments;
 mod escapes;
 mod files;
+mod holds;
 mod host;
 mod lifecycle;
 mod limits;

@@ -39,7 +39,7 @@ pub(super) fn serve(request: ExecuteRequest) -> Result<(), SandboxError> {
 
     let trees: Result<Vec<_>, _> = request.trees.iter().map(|bytes| Tree::from_bytes(bytes)).collect();
     let wasi = Wasi::new(job, &trees.map_err(SandboxError::cannot("read a mount"))?, files)?;
-    guest::run(&module, wasi, job.limits, request.granted)
+    guest::run(&module, wasi, job.limits, request.granted, request.is_held)
 }
 
 /// Opens the compiled code. Fails if it is missing or does not match its checksum.

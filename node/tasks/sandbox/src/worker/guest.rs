@@ -1,8 +1,11 @@
 //! Connects a module to our WASI implementation, runs it, and decides whether the way it ended is a result.
 
+use std::io;
+use std::os::fd::AsFd as _;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
+use mesh30k_platform::launch::{BootTimeUs, Window};
 use mesh30k_types::job::Limits;
 use mesh30k_types::output::Exit;
 use wasmtime::{
@@ -73,7 +76,13 @@ fn call(function: &Function, mut caller: Caller<Guest>, params: &[Val], results:
 }
 
 /// Runs the program and sends its result.
-pub(super) fn run(module: &Module, wasi: Wasi, limits: Limits, granted: u64) -> Result<(), SandboxError> {
+pub(super) fn run(
+    module: &Module,
+    wasi: Wasi,
+    limits: Limits,
+    granted: u64,
+    is_held: bool,
+) -> Result<(), SandboxError> {
     let linked = link(module)?;
     let fuel = limits.fuel.saturating_sub(wasi.setup_fuel());
     let limiter = Limiter::new(limits.memory_bytes);
@@ -87,7 +96,11 @@ pub(super) fn run(module: &Module, wasi: Wasi, limits: Limits, granted: u64) -> 
         store.fuel_async_yield_interval(Some(FUEL_SLICE))?;
         store.set_fuel(fuel)?;
         let instance = linked.instantiate_async(&mut store).await?;
-        instance.get_typed_func::<(), ()>(&mut store, START)?.call_async(&mut store, ()).await
+        let start = instance.get_typed_func::<(), ()>(&mut store, START)?;
+        if is_held {
+            await_start().map_err(|error| Error::new(Halt::Failed(error)))?;
+        }
+        start.call_async(&mut store, ()).await
     });
     // After a trap, this is the fuel at the last function call or slice boundary, which is the same on every host.
     let fuel = limits.fuel - store.get_fuel().map_err(SandboxError::cannot("read the fuel"))?;
@@ -96,6 +109,14 @@ pub(super) fn run(module: &Module, wasi: Wasi, limits: Limits, granted: u64) -> 
     // A program can pass its limit after the last fuel check. wasmtime then reports that no fuel is left.
     let archive = wasi.archive(if fuel == limits.fuel { Exit::OutOfFuel } else { exit });
     channel::send_with(&Reply::Finished { fuel, peak_memory_bytes: limiter.used_bytes }, |out| archive.write(out))
+}
+
+/// Says that the program is ready, and blocks until its start time.
+fn await_start() -> Result<(), SandboxError> {
+    channel::send(&Reply::Ready)?;
+    let window = Window::opening_at(BootTimeUs(channel::receive()?));
+    let started = window.wait(io::stdin().as_fd()).map_err(|error| SandboxError::NotStarted(error.to_string()))?;
+    channel::send(&Reply::Started { boot_us: started.0 })
 }
 
 /// Reports progress, and blocks while the program has used more fuel than it was granted.

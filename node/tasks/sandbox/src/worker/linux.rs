@@ -23,6 +23,8 @@ const ALLOWED: &[libc::c_long] = &[
     libc::SYS_write,
     libc::SYS_writev,
     libc::SYS_close,
+    // A held run sleeps until its start time.
+    libc::SYS_ppoll,
     // Memory. On ARM, wasmtime calls `membarrier` after it has written code.
     libc::SYS_brk,
     libc::SYS_mprotect,

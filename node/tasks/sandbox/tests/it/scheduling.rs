@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 
 use mesh30k_ledger::types::Purpose;
+use mesh30k_platform::launch::{BootTimeUs, Progress};
 use mesh30k_sandbox::{FUEL_SLICE, FuelMeter, Load, Run, SandboxError};
 use mesh30k_types::output::Exit;
 
@@ -110,5 +111,29 @@ async fn start(future: &mut (impl Future + Unpin)) {
         biased;
         _ = future => panic!("the run ended"),
         () = std::future::ready(()) => {}
+    }
+}
+
+#[tokio::test]
+async fn held_run_starts_at_its_time_unless_it_is_late_or_frozen() {
+    let host = Host::new();
+    let expected = host.run(host.wat("", "")).await.execution;
+    for (lead_us, is_frozen, starts) in [(100_000, false, true), (-2_000_000, false, false), (30_000_000, true, false)]
+    {
+        let run = host.wat("", "");
+        let gate = run.gate.clone();
+        let progress = gate.hold();
+        let (ended, ()) = tokio::join!(host.sandbox.run(run), async {
+            until(|| progress.borrow().is_ready).await;
+            progress.send_modify(|progress| progress.at = Some(BootTimeUs::now().plus_us(lead_us)));
+            gate.set_frozen(is_frozen);
+        });
+        let Progress { at, started, .. } = *progress.borrow();
+        if starts {
+            assert!(started >= at);
+            assert_eq!(ended.map(|it| (it.fuel, it.output)), Ok((expected.fuel, expected.output)));
+        } else {
+            assert!(started.is_none() && matches!(ended, Err(SandboxError::NotStarted(_))), "{ended:?}");
+        }
     }
 }
