@@ -33,6 +33,7 @@ pub mod freezes;
 pub mod harness;
 pub mod heal;
 pub mod health;
+pub mod holds;
 pub mod jobs;
 pub mod live;
 pub mod market;

@@ -21,6 +21,9 @@ pub struct Job {
     pub lease_ms: u64,
     /// The agent's most recently saved state. Initially empty.
     pub state: String,
+    /// True if the program must prepare the job, and then get its start time from `POST /v1/work/{lease}/hold`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_held: bool,
     #[serde(flatten)]
     pub offer: Offer,
 }

@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use mesh30k_api::event_log::ChangeKind;
+use mesh30k_api::holds::{StartReport, StartWindow};
 use mesh30k_api::work::{
     Accepted, ChunkRequest, DoneRequest, FailRequest, HeartbeatRequest, Job, ReadyAnswer, STATE_BYTES_MAX,
     STDERR_BYTES_MAX, StateRequest, SuperviseAnswer, SuperviseRequest,
@@ -27,6 +28,8 @@ pub(super) fn routes() -> Routes {
     Routes::new()
         .post("/v1/work/next", next, "Wait for an agent's next job")
         .post("/v1/work/{lease}/heartbeat", beat, "Renew a job's lease (heartbeat)")
+        .post("/v1/work/{lease}/hold", hold, "Report a held job as ready, and wait for its start time")
+        .post("/v1/work/{lease}/started", started, "Report when a held job started")
         .post("/v1/work/{lease}/chunk", chunk, "Submit the next part of a result")
         .post("/v1/work/{lease}/ready", ready, "Submit a result and wait until shortly before T")
         .post("/v1/work/{lease}/done", done, "Submit a result")
@@ -55,6 +58,27 @@ async fn beat(
     Body(beat): Body<HeartbeatRequest>,
 ) -> Result<Json<Accepted>, ApiError> {
     state.member()?.attached.beat(agent, lease, &beat.log)?;
+    Ok(Json(Accepted {}))
+}
+
+/// Long-polls for the start time. Like [`next`], it reads the unused body.
+async fn hold(
+    State(state): State<ApiState>,
+    AgentAuth(agent): AgentAuth,
+    Segment(lease): Segment<LeaseId>,
+    Params(wait): Params<Wait>,
+    _body: aide::NoApi<axum::body::Bytes>,
+) -> Result<Json<Option<StartWindow>>, ApiError> {
+    Ok(Json(state.member()?.attached.hold(agent, lease, wait.duration()).await?))
+}
+
+async fn started(
+    State(state): State<ApiState>,
+    AgentAuth(agent): AgentAuth,
+    Segment(lease): Segment<LeaseId>,
+    Body(report): Body<StartReport>,
+) -> Result<Json<Accepted>, ApiError> {
+    state.member()?.attached.note_started(agent, lease, report.started_us)?;
     Ok(Json(Accepted {}))
 }
 

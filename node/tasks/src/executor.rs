@@ -1,6 +1,7 @@
 //! Runs work on this machine, for another node, for this node itself, or to check a receipt.
 
 mod calls;
+mod holds;
 mod jobs;
 mod live_logs;
 mod native;
@@ -31,6 +32,7 @@ use mesh30k_types::job::{Job, Mount};
 use mesh30k_types::output::{Exit, LogStream};
 
 use self::calls::WaitingCalls;
+use self::holds::Holds;
 pub(crate) use self::jobs::{JobTable, ListedJob, NewJob, UnrecordedRun};
 use self::live_logs::LiveLogs;
 pub(crate) use self::native::NativeOffer;
@@ -61,11 +63,13 @@ pub(crate) struct Origin {
     pub(crate) token: Option<AgentName>,
     /// The grant whose resources the run takes over.
     pub(crate) reservation: Option<ReservationId>,
+    /// True if the run prepares everything, and then waits for [`Executor::start_at`].
+    pub(crate) is_held: bool,
 }
 
 impl Origin {
     /// This node's owner, without a reservation.
-    pub(crate) const OWN: Self = Self { foreign_priority: None, token: None, reservation: None };
+    pub(crate) const OWN: Self = Self { foreign_priority: None, token: None, reservation: None, is_held: false };
 
     /// Returns another node's owner, without a reservation.
     pub(crate) const fn foreign(priority: SchedulingPriority) -> Self {
@@ -125,6 +129,7 @@ pub(crate) struct Executor {
     energy: EnergyMeter,
     live: LiveLogs,
     calls: WaitingCalls,
+    holds: Holds,
     reservations: Mutex<Reservations<Reserved>>,
 }
 
@@ -152,6 +157,7 @@ impl Executor {
             energy: EnergyMeter::new(),
             live: LiveLogs::default(),
             calls: WaitingCalls::default(),
+            holds: Holds::default(),
             reservations: Mutex::default(),
         }
     }
@@ -199,6 +205,7 @@ impl Executor {
         let _claimed = self.claim(inputs.requester, options.origin.reservation);
         let registration = self.live.register((inputs.requester, id));
         let logs = Logs::clone(&registration.logs);
+        let held_gate = options.origin.is_held.then(|| options.gate.clone());
         let run = Box::pin(async {
             match work {
                 Work::Job(job) => self.run_job(job, inputs, options.meter, options.origin, options.gate).await,
@@ -206,7 +213,11 @@ impl Executor {
                 Work::Call(call) => self.call_agent(id, call, inputs, &options).await,
             }
         });
-        let finished = self.kill_switch.unless_denied(work.module(), listed.unless_interrupted(run)).await;
+        let run = self.kill_switch.unless_denied(work.module(), listed.unless_interrupted(run));
+        let finished = match held_gate {
+            Some(gate) => Box::pin(self.run_held((inputs.requester, id), &gate, run)).await,
+            None => run.await,
+        };
         let (outcome, wall_us, energy_mj) = match &finished {
             Ok(Finished { exit: Exit::Code(0), wall_us, energy, .. }) => {
                 (TaskOutcome::Completed, *wall_us, energy.energy_mj)

@@ -312,6 +312,15 @@ impl TaskHandle {
                 self.executor.log((from.id, run), stream, offset).await.map(TaskAnswer::Log)
             }
             TaskCall::LogTails(run) => self.executor.log_tails((from.id, run)).await.map(TaskAnswer::LogTails),
+            TaskCall::AwaitReady(run) => {
+                let is_ready = self.executor.await_ready((from.id, run)).await?;
+                Ok(if is_ready { TaskAnswer::Ready } else { TaskAnswer::NotYet })
+            }
+            TaskCall::StartAt { run, at } => self.executor.start_at((from.id, run), at).map(|()| TaskAnswer::Ready),
+            TaskCall::AwaitStart(run) => {
+                let started = self.executor.await_start((from.id, run)).await?;
+                Ok(started.map_or(TaskAnswer::NotYet, TaskAnswer::Started))
+            }
             TaskCall::Usage => self.pool.answer(from.id).await.map(TaskAnswer::Usage),
             TaskCall::Holdings => {
                 self.pool.check_member(from.id)?;

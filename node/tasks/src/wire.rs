@@ -16,6 +16,7 @@ use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
 use mesh30k_types::native::Requirements;
 use mesh30k_types::output::LogStream;
+use mesh30k_types::time::MeshTimeUs;
 
 /// Maximum size of a request or response on the task lane, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = lanes::TASK.max_body_bytes();
@@ -53,6 +54,12 @@ pub enum TaskCall {
     Usage,
     /// Reads the ends of both streams of a native run that has no result.
     LogTails(RunId),
+    /// Waits briefly until a held run needs only its start time. The answer is `Ready` or `NotYet`.
+    AwaitReady(RunId),
+    /// Gives a ready run its start time. It may be repeated with the same time. The answer is `Ready`.
+    StartAt { run: RunId, at: MeshTimeUs },
+    /// Waits briefly until a held run has started. The answer is `Started`, even if the run has ended, or `NotYet`.
+    AwaitStart(RunId),
 }
 
 /// The program that an offer is for.
@@ -98,6 +105,8 @@ pub struct RunRequest {
     pub reservation: Option<ReservationId>,
     /// True if the host has accepted this run before. A host that has lost it refuses, instead of starting it again.
     pub is_poll: bool,
+    /// True if the run prepares everything, and then waits for [`TaskCall::StartAt`].
+    pub is_held: bool,
 }
 
 impl RunRequest {
@@ -135,6 +144,20 @@ pub enum TaskAnswer {
     Usage(UsageReport),
     /// `None` if the run never started, or the host no longer has its logs.
     LogTails(Option<LogTails>),
+    /// The held run is prepared, or has accepted its start time.
+    Ready,
+    Started(Started),
+    /// The long poll for a held run has timed out.
+    NotYet,
+}
+
+/// The start of a held run, as its host observed it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Started {
+    /// The observed start minus the requested one, on the host's mesh clock.
+    pub error_us: i64,
+    /// The error bound of that clock, if it is known.
+    pub clock_bound_us: Option<u32>,
 }
 
 /// The ends of both streams of a run.

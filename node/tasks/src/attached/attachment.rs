@@ -9,6 +9,7 @@ use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, SpanMs, TimeMs};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::heartbeat::{AgentReport, MAX_DELAY_US};
+use mesh30k_platform::launch::Progress;
 use mesh30k_runtime::clock;
 use mesh30k_tasks_core::attached::{LeaseId, Offer, OfferKind, WorkError, Worker};
 use mesh30k_tasks_core::checks::Breaker;
@@ -57,6 +58,8 @@ struct OpenJob {
     other_stream: Arc<OnceLock<String>>,
     /// Each call that the agent makes for this job holds a receiver, and ends when this is dropped.
     calls: watch::Sender<()>,
+    /// Set if the job waits for a start time.
+    hold: Option<watch::Sender<Progress>>,
 }
 
 pub(super) struct Attachment {
@@ -133,6 +136,7 @@ impl Attachment {
                 asked: TimeMs(clock::wall_ms()),
                 offered_us: now_us,
                 calls: watch::Sender::new(()),
+                hold: None,
                 chunks: Chunks::Collected(Vec::new()),
                 other_stream: Arc::default(),
             },
@@ -165,6 +169,14 @@ impl Attachment {
 
     pub(super) fn chunks(&mut self, id: LeaseId) -> Option<&mut Chunks> {
         self.jobs.get_mut(&id).map(|job| &mut job.chunks)
+    }
+
+    pub(super) fn set_hold(&mut self, id: LeaseId, hold: Option<watch::Sender<Progress>>) {
+        self.jobs.entry(id).and_modify(|job| job.hold = hold);
+    }
+
+    pub(super) fn hold(&self, id: LeaseId) -> Option<&watch::Sender<Progress>> {
+        self.jobs.get(&id)?.hold.as_ref()
     }
 
     pub(super) fn is_trial(&self, id: LeaseId) -> bool {

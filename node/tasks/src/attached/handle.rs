@@ -14,6 +14,7 @@ use mesh30k_api::work::{Job, SuperviseAnswer};
 use mesh30k_ledger::types::{AccountId, AgentId, Capabilities};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::heartbeat::AgentReport;
+use mesh30k_platform::launch::Progress;
 use mesh30k_runtime::clock::{self, monotonic_us};
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::roster::Roster;
@@ -100,6 +101,17 @@ impl Attached {
     /// Returns [`WorkError::Absent`] if the agent is unavailable, [`WorkError::Busy`] if it is at capacity,
     /// [`WorkError::BreakerOpen`], or [`WorkError::Failed`] if the input is too large.
     pub fn offer(&self, agent: AgentId, offer: Offer, origin: Origin) -> Result<Pending, WorkError> {
+        self.offer_with_hold(agent, offer, origin, None)
+    }
+
+    /// Like [`Self::offer`]. With `hold`, the program prepares the job and then calls [`Self::hold`].
+    pub(crate) fn offer_with_hold(
+        &self,
+        agent: AgentId,
+        offer: Offer,
+        origin: Origin,
+        hold: Option<watch::Sender<Progress>>,
+    ) -> Result<Pending, WorkError> {
         if offer.input.len() > INPUT_BYTES_MAX {
             let reason = format!("the input has {} bytes; the limit is {INPUT_BYTES_MAX}", offer.input.len());
             return Err(WorkError::Failed { reason, retry: false, exit_code: None });
@@ -114,6 +126,7 @@ impl Attached {
         let callers = [offer.callers.as_slice(), &[agent]].concat();
         let offered = self.with(agent, |it| {
             it.offer(monotonic_us(), lease, offer, origin)?;
+            it.set_hold(lease, hold);
             if let Some(chunks) = it.chunks(lease).filter(|_| is_streamed) {
                 *chunks = Chunks::Streamed(sender);
             }
@@ -176,7 +189,13 @@ impl Attached {
             let (lease, offer) = it.worker.lease(monotonic_us())?;
             it.note(&format!("{} started, {} bytes", offer.key.short(), offer.input.len()));
             let state = self.0.checkpoints.content(it.registration.agent)?.state.clone();
-            Some(Job { lease, lease_ms: it.registration.declared.lease_ms, state, offer })
+            Some(Job {
+                lease,
+                lease_ms: it.registration.declared.lease_ms,
+                state,
+                is_held: it.hold(lease).is_some(),
+                offer,
+            })
         };
         let job = timeout(wait, async {
             let _turn = turn.as_ref()?.lock().await;

@@ -19,6 +19,7 @@ mod checks;
 mod chunks;
 mod events;
 mod handle;
+mod holds;
 mod parent_job;
 mod pending;
 mod replicator;

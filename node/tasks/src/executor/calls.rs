@@ -83,6 +83,9 @@ impl Executor {
         if depth > CALL_DEPTH_MAX {
             return Err(Failure::declined(format!("the call has depth {depth}; the limit is {CALL_DEPTH_MAX}")));
         }
+        if options.origin.is_held && call.skill == Skill::Review {
+            return Err(Failure::declined(format!("{} is a person, and cannot start at an instant", call.name)));
+        }
         let key = Hash::derive("mesh30k work key v1", &[id.task.as_bytes(), &id.part.to_le_bytes()]);
         let CallChain { callers, at_most_once, .. } = options.chain.clone();
         let offer = Offer { deadline, callers, at_most_once, ..Offer::new(OfferKind::Task, key, Vec::new()) };
@@ -98,6 +101,10 @@ impl Executor {
         let (exit, done, stderr) = outcome.map_err(|error| error.into_failure(call.agent))?;
         drop(pending);
         drop(slot);
+        if exit == Exit::Code(0) && options.gate.progress().is_some_and(|progress| progress.borrow().at.is_none()) {
+            let reason = format!("{} ran the job without waiting for its start time; update its client", call.name);
+            return Err(Failure::failed(reason));
+        }
         let input_bytes = call.input.size as usize;
         let usage = (call.skill == Skill::Infer).then(|| Usage::plausible(done.usage, input_bytes, done.output.len()));
         // The machine does no work for the task while a person thinks.
@@ -144,7 +151,8 @@ impl Executor {
             if attached.row(call.agent).is_none_or(|row| row.name != call.name) {
                 return Err(WorkError::Absent.into_failure(call.agent));
             }
-            match options.gate.start_with(|| attached.offer(call.agent, offer.clone(), origin))? {
+            let hold = options.gate.progress().cloned();
+            match options.gate.start_with(|| attached.offer_with_hold(call.agent, offer.clone(), origin, hold))? {
                 // Events and model calls use the slots without the pool.
                 Err(WorkError::Busy) => drop(timeout(CHECK_EVERY, changes.changed()).await),
                 offered => return Ok((slot, offered.map_err(|error| error.into_failure(call.agent))?)),

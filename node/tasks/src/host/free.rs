@@ -264,6 +264,7 @@ impl Host {
             prepaid_rate: None,
             token: request.token,
             reservation: request.reservation,
+            is_held: request.is_held,
             heard: monotonic(),
         };
         let free = Arc::new(FreeRun {

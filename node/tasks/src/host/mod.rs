@@ -102,6 +102,7 @@ impl Host {
             prepaid_rate: prepaid.map(|it| it.rate),
             token: request.token,
             reservation: None,
+            is_held: request.is_held,
             heard: monotonic(),
         };
         let run = self.start_or_continue(from, request, terms)?;
@@ -210,7 +211,8 @@ impl Host {
             if run.terms().prepaid_rate != terms.prepaid_rate {
                 return Err(Failure::declined("the orders of one run must have the same prepaid rate"));
             }
-            run.set_terms(terms);
+            // The limits on held runs are checked only for the first order.
+            run.set_terms(Terms { is_held: run.terms().is_held, ..terms });
             return Ok(run);
         }
         request.check_may_start()?;
@@ -277,6 +279,7 @@ impl Host {
             () = run.forgotten.cancelled() => Some(Err(Failure::unavailable("the run was cancelled"))),
             () = self.services.shutdown.cancelled() => None,
             refusal = self.executor.kill_switch.enforce(Some(agent), &run.work, &run.gate) => Some(Err(refusal)),
+            Some(refusal) = run.hold_abandoned() => Some(Err(refusal)),
             outcome = work => Some(outcome),
         }
     }
@@ -323,10 +326,10 @@ impl Host {
         fetch: BoxFuture<'_, Result<Inputs, Failure>>,
     ) -> Outcome {
         let services = &self.services;
-        let Terms { order, payer, purpose, token, reservation, .. } = run.terms();
+        let Terms { order, payer, purpose, token, reservation, is_held, .. } = run.terms();
         let options = RunOptions {
             meter: run.meter.clone(),
-            origin: Origin { token, reservation, ..Origin::foreign(self.executor.priority(&payer, purpose)?) },
+            origin: Origin { token, reservation, is_held, ..Origin::foreign(self.executor.priority(&payer, purpose)?) },
             chain,
             gate: run.gate.clone(),
             is_withdrawable: order.slot.is_none(),
@@ -356,6 +359,9 @@ impl Host {
         let mut last_frozen = None;
         loop {
             sleep(CHECK_EVERY).await;
+            if let Err(failure) = run.count_hold(CHECK_EVERY.as_millis() as u64, self.services.is_private()) {
+                return failure;
+            }
             // A machine that is only busy still gives each running job a whole core.
             if self.services.resources.latest().offer.state == OfferState::Saturated || run.gate.is_frozen() {
                 run.starved_ms.fetch_add(CHECK_EVERY.as_millis() as u64, Ordering::Relaxed);

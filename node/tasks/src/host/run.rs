@@ -2,9 +2,10 @@
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use mesh30k_blobs::Lease;
-use mesh30k_ledger::types::{AccountId, Hash, NodeId, Purpose, TimeMs, Uftns};
+use mesh30k_ledger::types::{AccountId, Hash, NodeId, Purpose, SpanMs, TimeMs, Uftns};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_sandbox::{FuelMeter, StartGate};
 use mesh30k_tasks_core::order::{Order, ReservationId, Work, fuel_for};
@@ -15,6 +16,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::executor::Finished;
 use crate::wire::{Delivery, RunKey};
+
+/// A held run occupies resources, so it waits only this long for a silent requester. This allows for a restart.
+const HOLD_SILENCE_MAX: SpanMs = SpanMs(60_000);
+/// Nobody pays for the wait of a ready run, so on a public network it is at most this long.
+const PUBLIC_HOLD_MAX: SpanMs = SpanMs(60_000);
 
 /// The result of a run, and the time spent fetching its inputs in microseconds.
 pub(super) type Outcome = Result<(Finished, u64), Failure>;
@@ -34,6 +40,8 @@ pub(super) struct Terms {
     pub(super) token: Option<AgentName>,
     /// The grant that a free order takes over.
     pub(super) reservation: Option<ReservationId>,
+    /// True if the run waits for a start time.
+    pub(super) is_held: bool,
     /// When the requester last asked about the run.
     pub(super) heard: TimeMs,
 }
@@ -62,6 +70,8 @@ pub(super) struct Run {
     pub(super) deliveries: AtomicU32,
     /// The time during which the owner's programs used every core, or the run was frozen, in milliseconds.
     pub(super) starved_ms: AtomicU64,
+    /// The time during which a paid run was ready and waited for its start, in milliseconds.
+    pub(super) held_ms: AtomicU64,
     pub(super) started: TimeMs,
     pub(super) ended: OnceLock<TimeMs>,
     /// Cancelled when the host forgets the run.
@@ -82,6 +92,7 @@ impl Run {
             delivery: tokio::sync::Mutex::default(),
             deliveries: AtomicU32::new(0),
             starved_ms: AtomicU64::new(0),
+            held_ms: AtomicU64::new(0),
             started: monotonic(),
             ended: OnceLock::new(),
             forgotten: CancellationToken::new(),
@@ -104,6 +115,32 @@ impl Run {
     /// Returns how long the requester has been silent, in milliseconds.
     pub(super) fn silent_ms(&self) -> u64 {
         monotonic().since_ms(self.terms().heard)
+    }
+
+    /// Returns a failure if the requester of a held run falls silent before it has sent the start time.
+    pub(super) async fn hold_abandoned(&self) -> Option<Failure> {
+        while self.terms().is_held && self.gate.progress().is_none_or(|progress| progress.borrow().at.is_none()) {
+            let left_ms = HOLD_SILENCE_MAX.0.saturating_sub(self.silent_ms());
+            if left_ms == 0 {
+                let reason = format!("the job did not start, because its requester was silent for {HOLD_SILENCE_MAX}");
+                return Some(Failure::unavailable(reason));
+            }
+            tokio::time::sleep(Duration::from_millis(left_ms)).await;
+        }
+        None
+    }
+
+    /// Counts `elapsed_ms` as held time if the run waits for its start. Fails if a stranger has held it for too long.
+    pub(super) fn count_hold(&self, elapsed_ms: u64, is_private: bool) -> Result<(), Failure> {
+        let Some(progress) = self.gate.progress().map(|progress| *progress.borrow()) else { return Ok(()) };
+        if !progress.is_ready || progress.at.is_some_and(|at| at.remaining().is_zero()) {
+            return Ok(());
+        }
+        let held_ms = self.held_ms.fetch_add(elapsed_ms, Ordering::Relaxed).saturating_add(elapsed_ms);
+        if is_private || progress.at.is_some() || held_ms <= PUBLIC_HOLD_MAX.0 {
+            return Ok(());
+        }
+        Err(Failure::unavailable(format!("the job got no start time within {PUBLIC_HOLD_MAX} of being ready")))
     }
 
     /// Returns the size of the output that waits for payment, in bytes.

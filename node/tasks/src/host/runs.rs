@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use mesh30k_ledger::types::{EscrowId, Hash, SpanMs, Uftns};
 use mesh30k_runtime::clock::monotonic;
@@ -68,7 +69,7 @@ impl Runs {
             return Err(Failure::busy("the host has too many runs in progress"));
         }
         match self.credit.wait_ms(&run.account, monotonic()) {
-            wait_ms @ 1.. if is_job(run) && !is_private => Err(Failure::declined(format!(
+            wait_ms @ 1.. if (is_job(run) || run.terms().is_held) && !is_private => Err(Failure::declined(format!(
                 "account {} has left too much work on this host unpaid; try again in {}",
                 run.account,
                 SpanMs(wait_ms)
@@ -84,7 +85,8 @@ impl Runs {
     pub(super) fn remove_unpaid(&mut self, run: &Arc<Run>) {
         if self.runs.get(&run.key).is_some_and(|current| Arc::ptr_eq(current, run)) {
             self.runs.remove(&run.key);
-            self.credit.on_unpaid(run.account, run.occupied_ms(), monotonic());
+            let unpaid_ms = run.occupied_ms().max(run.held_ms.load(Ordering::Relaxed));
+            self.credit.on_unpaid(run.account, unpaid_ms, monotonic());
         }
         run.forgotten.cancel();
     }
@@ -108,12 +110,67 @@ impl Runs {
             .find(|run| run.key.1.work == work && run.terms().order.slot == Some(slot))
             .map(|run| run.key);
         if let Some(run) = key.and_then(|key| self.runs.remove(&key)) {
-            self.credit.on_paid(&run.account, run.occupied_ms());
+            // The price does not cover the wait for a start time.
+            let held_ms = run.held_ms.load(Ordering::Relaxed);
+            if held_ms > 0 {
+                self.credit.on_unpaid(run.account, held_ms, monotonic());
+            }
+            self.credit.on_paid(&run.account, run.occupied_ms().saturating_sub(held_ms));
             run.forgotten.cancel();
         }
     }
 
     pub(super) fn deliveries(&self) -> Vec<HostedPart> {
         self.deliveries.iter().copied().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::types::{AccountId, AgentId, NodeId, Purpose, Skill};
+    use mesh30k_tasks_core::order::{AgentCall, RunId};
+    use mesh30k_types::blob::BlobRef;
+
+    use super::*;
+    use crate::host::run::Terms;
+
+    const SLOT: Slot = Slot { escrow: Hash::ZERO, index: 0 };
+
+    fn held_call() -> Arc<Run> {
+        let agent = AgentId(1);
+        let payer = AccountId([1; 20]);
+        let id = RunId { task: Hash::ZERO, part: 0, work: Hash::ZERO, attempt: 0 };
+        let input = BlobRef { hash: Hash::ZERO, size: 0 };
+        let call = AgentCall { agent, name: "camera".parse().unwrap(), skill: Skill::default(), input };
+        let terms = Terms {
+            order: Order { run: id, agent, rate: Uftns(1), limit: Uftns(1), slot: Some(SLOT) },
+            task: Hash::ZERO,
+            payer,
+            purpose: Purpose::default(),
+            prepaid_rate: None,
+            token: None,
+            reservation: None,
+            is_held: true,
+            heard: monotonic(),
+        };
+        Arc::new(Run::new((NodeId(1), id), payer, Work::Call(call), Uftns(1), terms))
+    }
+
+    #[test]
+    fn stranger_cannot_hold_a_slot_for_free() {
+        for is_paid in [false, true] {
+            let mut runs = Runs::default();
+            let run = held_call();
+            runs.insert(&run, 1, false).unwrap();
+            run.gate.hold().send_modify(|progress| progress.is_ready = true);
+            run.count_hold(1_000, false).unwrap();
+            run.count_hold(600_000, false).unwrap_err();
+            if is_paid {
+                runs.on_paid(SLOT, Hash::ZERO);
+            } else {
+                runs.remove_unpaid(&run);
+            }
+            runs.insert(&held_call(), 1, false).unwrap_err();
+        }
     }
 }

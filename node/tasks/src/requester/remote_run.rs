@@ -190,6 +190,7 @@ impl RemoteRun {
             ticket: context.ticket(self.host(), &self.work, TICKET_VALID),
             stdin,
             is_poll,
+            is_held: false,
             token: self.funding.task.submission.token_name,
             reservation: self.reservation,
             chain: self.funding.task.chain(),

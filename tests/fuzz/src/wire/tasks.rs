@@ -95,6 +95,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         ticket: Ticket { owner: NodeId(1), grantee: NodeId(2), blobs: vec![blob.hash], expires, signature },
         stdin: Some(b"a".to_vec()),
         is_poll: false,
+        is_held: false,
         chain: mesh30k_tasks_core::attached::CallChain {
             remaining_ms: Some(1_000),
             callers: vec![AgentId(4)],

@@ -122,6 +122,13 @@ impl Worker {
         Ok(now_us.saturating_sub(*since_us))
     }
 
+    /// Records the start of a held job, so that the wait before it does not count as work.
+    pub fn on_started(&mut self, id: LeaseId, started_us: u64) {
+        if let Some((_, Stage::Leased { since_us, .. })) = self.open.get_mut(&id) {
+            *since_us = started_us.max(*since_us);
+        }
+    }
+
     /// Completes a lease with the program's answer and returns the original offer.
     ///
     /// # Errors
