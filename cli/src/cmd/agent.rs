@@ -139,8 +139,19 @@ impl Agent {
 }
 
 fn skill_and_price(row: &AttachedRow) -> String {
+    if !row.takes_jobs() {
+        return "none; it only acts on events".to_owned();
+    }
     let AttachedRow { skill, price_uftns: price, .. } = *row;
     if price.is_zero() { format!("{skill}, free") } else { format!("{skill}, {price} for {}", skill.unit()) }
+}
+
+fn skill_and_subscription(row: &AttachedRow) -> String {
+    match (row.takes_jobs(), row.on_event) {
+        (false, _) => "events".to_owned(),
+        (true, true) => format!("{}+events", row.skill),
+        (true, false) => row.skill.to_string(),
+    }
 }
 
 const fn state(row: &AttachedRow) -> &'static str {
@@ -174,7 +185,7 @@ fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
         vec![
             session.agent_name(row.name, row.owner),
             row.agent.to_string(),
-            row.skill.to_string(),
+            skill_and_subscription(row),
             (if saved_as(row.name).is_some_and(|it| it.failure.is_some()) { "failing" } else { state(row) }).to_owned(),
             row.done.to_string(),
             row.failed.to_string(),
@@ -242,12 +253,20 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output>
         out.line(format!("  checks    {}", Vec::from_iter(row.checks.iter().map(ToString::to_string)).join(", ")));
     }
     row.breaker.iter().for_each(|state| out.line(format!("  breaker   {state}")));
+    if let Some(limit) = row.events_per_hour {
+        out.line(format!("  events    subscribed, at most {} an hour", grouped(u64::from(limit))));
+    }
+    if let Some((median_us, p95_us)) = row.prepare_us {
+        out.line(format!("  prepares  median {}, p95 {}", millis(median_us), millis(p95_us)));
+    }
     if row.tools > 0 {
         out.line(format!("  tools     {}; see `mesh30k plan actions`", row.tools));
     }
-    out.line(format!("  slots     {} of {} in use", row.queue_depth, row.slots));
-    out.line(format!("  tasks     {} done, {} failed", row.done, row.failed));
-    out.line(format!("  duration  {}", or_dash(takes)));
+    if row.takes_jobs() {
+        out.line(format!("  slots     {} of {} in use", row.queue_depth, row.slots));
+        out.line(format!("  tasks     {} done, {} failed", row.done, row.failed));
+        out.line(format!("  duration  {}", or_dash(takes)));
+    }
     out.line(match row.reliability_ppm.map(percent) {
         None => "  reliable  no data in the last hour".to_owned(),
         Some(score) => format!("  reliable  {score} (a score for the last hour's work; it starts at 90 %)"),

@@ -19,6 +19,8 @@ pub const SAVED_AGENTS_DIR: &str = "agents";
 pub const SAVED_AGENTS_MAX: usize = 64;
 /// Maximum size of a saved agent's definition, in bytes.
 pub const DEFINITION_BYTES_MAX: u64 = 64 << 10;
+/// Default rate limit of a subscriber.
+pub const EVENTS_PER_HOUR_DEFAULT: u32 = 3_600;
 
 /// Returns the path of a saved agent's definition.
 #[must_use]
@@ -35,8 +37,14 @@ pub struct Declaration {
     pub skill: Skill,
     /// Price per task, or per 1,000 tokens for the `infer` skill.
     pub price_uftns: Uftns,
-    /// Maximum number of concurrent jobs.
+    /// Maximum number of concurrent jobs. A subscriber that takes no tasks has 0.
     pub slots: u16,
+    /// Whether the agent subscribes to events, and acts on them at T. Models and MCP servers cannot subscribe.
+    #[serde(default)]
+    pub on_event: bool,
+    /// The most events that a subscriber accepts in an hour. The default is 3,600.
+    #[serde(default)]
+    pub events_per_hour: Option<u32>,
     /// Lease duration in milliseconds. The agent's program must send a heartbeat within this interval.
     pub lease_ms: u64,
     /// Time after which the agent gives up on a job, in milliseconds. The node only shows it, as a review's deadline.
@@ -63,6 +71,20 @@ pub struct Declaration {
     pub fingerprint: Option<Hash>,
 }
 
+impl Declaration {
+    /// Returns the most events that the agent accepts in an hour, or `None` if it does not subscribe.
+    #[must_use]
+    pub fn event_rate_limit(&self) -> Option<u32> {
+        self.on_event.then(|| self.events_per_hour.unwrap_or(EVENTS_PER_HOUR_DEFAULT))
+    }
+
+    /// Returns whether the agent takes tasks and questions. Only then does it have state and a checkpoint.
+    #[must_use]
+    pub const fn takes_jobs(&self) -> bool {
+        self.slots > 0
+    }
+}
+
 /// Response of `POST /v1/agents`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AttachAnswer {
@@ -70,6 +92,25 @@ pub struct AttachAnswer {
     /// The account of the agent's node: the second half of the full name `name@account`.
     pub owner: AccountId,
     /// Bearer token that grants access to this agent's jobs only. It is returned only once.
+    pub token: String,
+}
+
+/// Request body of `POST /v1/agent-groups`. The node attaches all of the agents or none.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GroupDeclaration {
+    /// Subscribers with different names, and without slots or spending limits.
+    pub agents: Vec<Declaration>,
+}
+
+/// Response of `POST /v1/agent-groups`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct GroupAnswer {
+    /// The agents' ids, in the order of their declarations.
+    pub agents: Vec<AgentId>,
+    /// The account of the agents' node.
+    pub owner: AccountId,
+    /// Bearer token that grants access to the events of all these agents. It is returned only once.
     pub token: String,
 }
 
@@ -87,7 +128,13 @@ pub struct AttachedRow {
     pub price_uftns: Uftns,
     pub energy: EnergySource,
     pub slots: u16,
-    /// True if a program is polling for this agent's jobs.
+    /// Whether the agent subscribes to events.
+    pub on_event: bool,
+    /// The rate limit of a subscriber.
+    pub events_per_hour: Option<u32>,
+    /// Median and 95th percentile of a subscriber's time to prepare for an event, in microseconds.
+    pub prepare_us: Option<(u64, u64)>,
+    /// True if a program is polling for this agent's jobs or events.
     pub is_present: bool,
     /// Number of queued and running jobs.
     pub queue_depth: u32,
@@ -110,6 +157,12 @@ pub struct AttachedRow {
 }
 
 impl AttachedRow {
+    /// Returns whether the agent takes tasks and questions.
+    #[must_use]
+    pub const fn takes_jobs(&self) -> bool {
+        self.slots > 0
+    }
+
     /// Returns `name@account`, which no other owner can use.
     #[must_use]
     pub fn full_name(&self) -> String {

@@ -20,7 +20,7 @@ pub(crate) async fn catalog(services: &Services) -> Catalog {
     let models = models.into_iter().flat_map(|row| [row.model.id, row.name.to_string()]).collect();
     services.mesh.refresh(|_| true).await;
     let registry = services.mesh.registry();
-    let own = services.attached.rows();
+    let own = services.attached.callable_rows();
     let records = registry.sectors().flat_map(|sector| sector.iter());
     // The registry learns of this node's own agents only with the next heartbeat.
     let others =
@@ -33,8 +33,9 @@ pub(crate) async fn catalog(services: &Services) -> Catalog {
 
 /// Returns the built-in actions and the tools of this node's agents.
 pub(crate) fn actions(services: &Services) -> Vec<Action> {
-    let agents =
-        Vec::from_iter(services.attached.rows().iter().map(|row| (row.name, services.attached.tools(row.agent))));
+    let agents = Vec::from_iter(
+        services.attached.callable_rows().iter().map(|row| (row.name, services.attached.tools(row.agent))),
+    );
     let tools = agents.iter().flat_map(|(name, tools)| tools.iter().map(|tool| (name.as_str(), tool)));
     Action::built_in().iter().cloned().chain(Action::of_tools(tools)).collect()
 }

@@ -52,8 +52,9 @@ function health({ agent, sector, cell }) {
 
 /** @param {Placed} placed */
 function kindOf({ agent, kind }) {
-  const skill = attached(agent)?.skill;
-  return skill ? SKILLS[skill] : isPrivate() ? 'built-in worker' : `${CLASSES[kind]} (class ${kind})`;
+  const row = attached(agent);
+  if (row) return row.skill ? SKILLS[row.skill] : 'event subscriber';
+  return isPrivate() ? 'built-in worker' : `${CLASSES[kind]} (class ${kind})`;
 }
 
 const COLUMNS = [['Agent'], ['State'], ['Kind', 'extra'], ['Node'], ['Latency', 'number extra'], ['Price', 'number extra money']];

@@ -3,12 +3,12 @@
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::agents::{
-    AttachAnswer, AttachedRow, CheckpointRow, Declaration, LogRow, SavedRow, TrialAnswer, TrialRequest,
+    AttachAnswer, AttachedRow, CheckpointRow, Declaration, GroupAnswer, GroupDeclaration, LogRow, SavedRow,
+    TrialAnswer, TrialRequest,
 };
 use mesh30k_api::earnings::AgentEarnings;
 use mesh30k_api::work::Accepted;
-use mesh30k_ledger::types::Hash;
-use mesh30k_ledger::types::Skill;
+use mesh30k_ledger::types::{AgentId, Hash, Skill, Uftns};
 use mesh30k_tasks::attached::{AttachError, Origin};
 use mesh30k_tasks_core::attached::{Offer, OfferKind, Tool, Usage};
 use mesh30k_tasks_core::order::call_price;
@@ -37,6 +37,7 @@ pub(super) fn routes() -> Routes {
     Routes::new()
         .get("/v1/agents", list, "List attached agents")
         .post("/v1/agents", attach, "Attach an agent")
+        .post("/v1/agent-groups", attach_group, "Attach subscribers that share one token")
         .get("/v1/agents/{name}", show, "Get an attached agent")
         .get("/v1/agents/{id}/log", log, "Get an agent's recent log entries, by its name or id")
         .get("/v1/agents/{name}/earnings", earnings, "Get an agent's earnings for the last 24 hours")
@@ -58,7 +59,34 @@ async fn attach(State(state): State<ApiState>, _: Owner, Body(declared): Body<De
         service.detach(name).await.map_err(|error| ApiError::internal(&error))?;
         return Err(error.into());
     }
+    publish_or_detach(&state, &[attached.agent], &attached.token).await?;
     Ok(Json(attached))
+}
+
+async fn attach_group(
+    State(state): State<ApiState>,
+    _: Owner,
+    Body(group): Body<GroupDeclaration>,
+) -> Answer<GroupAnswer> {
+    let service = &state.member()?.attach_service;
+    let names: Vec<AgentName> = group.agents.iter().map(|declared| declared.name).collect();
+    let attached = service.attach_group(group.agents).await.map_err(refusal)?;
+    // An earlier agent with one of these names may have had a spending limit.
+    if let Err(error) = names.into_iter().try_for_each(|name| state.tokens().set_agent_limit(name, Uftns::ZERO)) {
+        service.detach_token(&attached.token).await.map_err(|error| ApiError::internal(&error))?;
+        return Err(error.into());
+    }
+    publish_or_detach(&state, &attached.agents, &attached.token).await?;
+    Ok(Json(attached))
+}
+
+async fn publish_or_detach(state: &ApiState, agents: &[AgentId], token: &str) -> Result<(), ApiError> {
+    let member = state.member()?;
+    let published = member.attach_service.await_selectable(&member.mesh, agents).await;
+    if published.is_err() {
+        member.attach_service.detach_token(token).await.map_err(|error| ApiError::internal(&error))?;
+    }
+    published.map_err(refusal)
 }
 
 async fn set_tools(
@@ -74,9 +102,14 @@ async fn set_tools(
 fn refusal(error: AttachError) -> ApiError {
     match error {
         AttachError::Taken(_) => ApiError::conflict(sentence(&error)),
-        AttachError::OutOfRange { .. } | AttachError::ModelName(_) | AttachError::ChecksItself(_) => {
-            ApiError::bad_request(sentence(&error))
-        }
+        AttachError::OutOfRange { .. }
+        | AttachError::ModelName(_)
+        | AttachError::ChecksItself(_)
+        | AttachError::CannotSubscribe(_)
+        | AttachError::NotSubscribed(_)
+        | AttachError::SkillWithoutSlots { .. }
+        | AttachError::Duplicate(_)
+        | AttachError::NotForGroup(_) => ApiError::bad_request(sentence(&error)),
         AttachError::Registration(_) => ApiError::refused(sentence(&error)),
         AttachError::State(_) | AttachError::Token(_) | AttachError::File(_) => ApiError::internal(&error),
     }

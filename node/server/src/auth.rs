@@ -47,7 +47,7 @@ pub(super) fn roles(method: &Method, path: &str) -> &'static [Role] {
         // Local clients find the owner token here, so the route must also work when a proxy is configured.
         (true, ["v1", "owner"]) => &[Direct],
         // These routes issue tokens, which would outlive a login.
-        (_, ["v1", "tokens" | "logins", ..]) | (false, ["v1", "agents"]) => &[Owner],
+        (_, ["v1", "tokens" | "logins", ..]) | (false, ["v1", "agents" | "agent-groups"]) => &[Owner],
         (_, ["v1", "work", ..]) => &[Agent],
         (_, ["v1", "calls", ..]) => &[Owner, Login, Spender, Agent],
         (_, ["mcp"] | ["openai", ..] | ["v1", "budget" | "conversations", ..])
@@ -272,7 +272,9 @@ mod tests {
         let owner = admitted_with(&auth, &serde_json::from_slice::<OwnerToken>(&file).unwrap().token);
         let login = admitted_with(&auth, &auth.tokens.log_in(TimeMs(clock::wall_ms())).unwrap().token);
         assert!(["POST /v1/tasks", "POST /v1/plans/{id}/approve"].iter().all(|it| login.contains(&(*it).to_owned())));
-        for route in ["POST /v1/agents", "POST /v1/logins", "POST /v1/tokens"].map(str::to_owned) {
+        for route in
+            ["POST /v1/agent-groups", "POST /v1/agents", "POST /v1/logins", "POST /v1/tokens"].map(str::to_owned)
+        {
             assert!(owner.contains(&route) && !login.contains(&route), "{route}");
         }
     }

@@ -188,11 +188,8 @@ async fn supervise(
 }
 
 /// Detaches the calling agent. Unlike the owner's route, it keeps a saved definition.
-async fn detach(State(state): State<ApiState>, AgentAuth(agent): AgentAuth) -> Result<Json<Accepted>, ApiError> {
-    let member = state.member()?;
-    if let Some(row) = member.attached.row(agent) {
-        member.attach_service.detach(row.name).await.map_err(|error| ApiError::internal(&error))?;
-    }
+async fn detach(State(state): State<ApiState>, _: AgentAuth, headers: HeaderMap) -> Result<Json<Accepted>, ApiError> {
+    state.member()?.attach_service.detach_token(token(&headers)).await.map_err(|error| ApiError::internal(&error))?;
     Ok(Json(Accepted {}))
 }
 

@@ -75,6 +75,7 @@ pub(super) fn start_member(
     let registrar = Registrar::new(ledger.clone(), control.clone(), Arc::clone(&identity), profile);
     let checkpoints = Checkpoints::open(data.path().join(OWN_CHECKPOINT_DIR), identity.checkpoint_key())?;
     let attach_service = AttachService::open(&data.attached(), me, ledger.clone(), registrar, checkpoints)?;
+    attach_service.start_reconciler(stop);
     let attached = attach_service.attached().clone();
     let reports = Arc::new(MeasuredReports::new(&attached, roster));
     let host_key = ledger.follow_host_key(me, Arc::clone(&identity), stop.clone());

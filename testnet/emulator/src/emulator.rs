@@ -39,16 +39,17 @@ impl Emulator for ReplayEmulator {
     }
 }
 
-/// Returns the capabilities of an emulated agent of `class`.
+/// Returns the capabilities of an emulated agent of `class`. Every emulated agent subscribes to events.
 const fn capabilities_of(class: AgentClass) -> Capabilities {
-    match class {
+    let of_class = match class {
         AgentClass::A => Capabilities::RELAY,
         AgentClass::B => Capabilities::RELAY.union(Capabilities::COMPUTE),
         AgentClass::C => Capabilities::COMPUTE.union(Capabilities::STORE),
         AgentClass::D => Capabilities::COMPUTE.union(Capabilities::INFER),
-        AgentClass::E => Capabilities::SENSE.union(Capabilities::ACTUATE),
+        AgentClass::E => Capabilities::SENSE,
         AgentClass::F => Capabilities::REVIEW,
-    }
+    };
+    of_class.union(Capabilities::ACTUATE)
 }
 
 /// Interleaves the classes evenly, so that each cluster gets a proportional share of every class.

@@ -250,6 +250,8 @@ impl Definition {
             skill,
             price_uftns: price.unwrap_or(if kind.is_private() { Uftns(0) } else { PUBLIC_PRICE }),
             slots: self.slots.unwrap_or(slots),
+            on_event: false,
+            events_per_hour: None,
             lease_ms: LEASE_MS,
             timeout_ms: (!self.resident).then_some(self.timeout_s.saturating_mul(1_000)),
             energy: self.energy,

@@ -59,10 +59,12 @@ impl Policy {
         self.0.get(target).copied()
     }
 
-    /// Returns the denial of an agent, or of the skill that its registered capabilities include.
+    /// Returns the denial of an agent, or of the skill that its registered capabilities include. An attached agent
+    /// without a skill only acts on events. It still runs a program, so a denial of `run` applies to it.
     #[must_use]
     pub fn of_agent(&self, agent: AgentId, capabilities: Capabilities) -> Option<Denial> {
-        let skill = Skill::of(capabilities).map(PolicyTarget::Skill);
+        let implied = capabilities.contains(Capabilities::ATTACHED).then_some(Skill::Run);
+        let skill = Skill::of(capabilities).or(implied).map(PolicyTarget::Skill);
         std::iter::once(PolicyTarget::Agent(agent)).chain(skill).find_map(|target| self.get(&target))
     }
 

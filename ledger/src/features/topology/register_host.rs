@@ -21,8 +21,8 @@ pub const MAX_AGENTS_PER_BATCH: usize = 512;
 
 /// Maximum number of agent id ranges per node.
 const MAX_RANGES: usize = 1_024;
-/// Maximum number of agents per host.
-pub const MAX_AGENTS_PER_HOST: u64 = 3_000;
+/// Maximum number of agents per host. A heartbeat that reports all of them must fit in one message.
+pub const MAX_AGENTS_PER_HOST: u64 = 3_200;
 
 /// Registers the account's node, or adds agents to it. An account can have one node.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]

@@ -96,7 +96,7 @@ impl Measured {
             let spread95_us = spread_us.saturating_mul(Q95_OF_Q90_MILLI) / 1_000;
             (p50, p50.saturating_add(spread95_us.saturating_sub(processing_p95_us.saturating_sub(processing_p50_us))))
         });
-        Impedance { one_way_p50_us, one_way_p95_us, processing_p50_us, processing_p95_us, queue_depth: 0 }
+        Impedance { one_way_p50_us, one_way_p95_us, processing_p50_us, processing_p95_us, ..Impedance::default() }
     }
 }
 

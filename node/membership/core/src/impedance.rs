@@ -27,6 +27,8 @@ pub struct Impedance {
     pub processing_p95_us: u64,
     /// Number of work items queued at the agent.
     pub queue_depth: u32,
+    /// 95th percentile of a subscriber's time to prepare for an event, or 0. It is no part of the impedance.
+    pub prepare_p95_us: u32,
 }
 
 /// A term of the impedance formula.

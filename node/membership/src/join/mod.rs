@@ -27,11 +27,14 @@ use mesh30k_backoff::{Backoff, JitteredBackoff};
 use mesh30k_chain::{LedgerHandle, SponsorAnswer, SponsorRequest, TxMessage, TxStatus};
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::codec::{decode, encode};
-use mesh30k_ledger::features::topology::{AgentRegistration, MAX_ADDRESSES, NodeRegistration};
+use mesh30k_ledger::features::topology::{AgentRegistration, MAX_ADDRESSES, NodeRegistration, PROVEN_DAYS};
 use mesh30k_ledger::finality::ValidatorSet;
-use mesh30k_ledger::operation::{ChangeAddresses, Declare, Operation, RegisterHost, Volunteer};
+use mesh30k_ledger::operation::{
+    ChangeAddresses, Declare, MAX_AGENTS_PER_BATCH, MAX_AGENTS_PER_HOST, Operation, RegisterHost, Volunteer,
+};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
+use mesh30k_ledger::rejection::{Limit, Rejection};
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AccountId, AgentClass, Capabilities, Declaration, Hash, NodeId, Region};
 use mesh30k_p2p::{Control, PeerId};
@@ -185,15 +188,34 @@ impl Registrar {
         }
     }
 
-    /// Registers one agent in addition to those in the profile.
-    pub async fn add_agent(&mut self, class: AgentClass, capabilities: Capabilities) -> Result<(), RegistrationError> {
+    /// Registers agents in addition to those in the profile: as many of `count` as fit in one transaction.
+    ///
+    /// Registers none unless the host has room for all `count`, because agents cannot be removed from the ledger.
+    pub async fn add_agents(
+        &mut self,
+        count: usize,
+        class: AgentClass,
+        capabilities: Capabilities,
+    ) -> Result<(), RegistrationError> {
         let known = self.registration()?;
         let hosted = known.agents.saturating_add(known.attached);
+        let total = hosted.saturating_add(count);
         if known.agents >= known.agents_max {
             return Err(RegistrationError::AgentLimit { hosted });
         }
-        let key = self.identity.host_keys().newest().agent(u32::try_from(hosted).unwrap_or(u32::MAX)).public();
-        let agents = vec![AgentRegistration { key, class, capabilities }];
+        if known.agents.saturating_add(count) > known.agents_max {
+            let limit = known.agents_max.saturating_add(known.attached) as u64;
+            return Err(Rejection::UnprovenHost { found: total as u64, limit, days: PROVEN_DAYS }.into());
+        }
+        if total as u64 > MAX_AGENTS_PER_HOST {
+            let what = Limit::HostAgents;
+            return Err(Rejection::TooMany { what, found: total as u64, max: MAX_AGENTS_PER_HOST }.into());
+        }
+        let registration = |index: usize| {
+            let key = self.identity.host_keys().newest().agent(u32::try_from(index).unwrap_or(u32::MAX)).public();
+            AgentRegistration { key, class, capabilities }
+        };
+        let agents = (hosted..total).take(MAX_AGENTS_PER_BATCH).map(registration).collect();
         self.submit_operation(known, Operation::RegisterHost(RegisterHost { node: None, agents })).await
     }
 

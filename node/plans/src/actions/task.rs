@@ -141,7 +141,7 @@ fn agent(address: &str) -> Result<Program, Failure> {
 /// Refuses an MCP server of this node, because a text could then choose a tool that was not approved or is denied.
 fn plain_agent(services: &Services, address: &str) -> Result<Program, Failure> {
     let AgentAddress { name, owner } = parse_address(address)?;
-    let mut own = services.attached.rows().into_iter().filter(|row| owner.is_none_or(|it| it == row.owner));
+    let mut own = services.attached.callable_rows().into_iter().filter(|row| owner.is_none_or(|it| it == row.owner));
     if own.any(|row| row.name == name && row.tools > 0) {
         return Err(Failure::forbidden(format!(
             "{name} is an MCP server; call its tools as actions, see `mesh30k plan actions`"

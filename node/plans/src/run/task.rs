@@ -141,7 +141,8 @@ impl Worker {
             let tool = attached.tools(agent).into_iter().find(|tool| tool.name == wanted.name);
             tool.is_some_and(|tool| Action::of_tool(&wanted.agent, &tool).version == action.version)
         };
-        let rows = attached.rows().into_iter().filter(|row| row.is_present && row.name.to_string() == wanted.agent);
+        let rows =
+            attached.callable_rows().into_iter().filter(|row| row.is_present && row.name.to_string() == wanted.agent);
         match rows.map(|row| is_approved(row.agent)).min() {
             Some(true) => Ok(()),
             Some(false) => Err(Failure::forbidden(format!(

@@ -93,7 +93,7 @@ impl Plans {
     /// Returns whether everything that a plan calls is there.
     async fn is_ready(&self, record: &Arc<Record>) -> bool {
         let services = &self.0.services;
-        let agents = services.attached.rows();
+        let agents = services.attached.callable_rows();
         let is_present = |name: &str| agents.iter().any(|row| row.name.as_str() == name && row.is_present);
         let mut tools = record.definition.actions.iter().filter_map(|action| action.tool.as_ref());
         if !services.mesh.not_ready().is_empty() || !tools.all(|tool| is_present(&tool.agent)) {

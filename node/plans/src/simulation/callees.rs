@@ -46,7 +46,7 @@ pub(super) async fn estimate(
 
 async fn agent(services: &Services, market: &Market, address: &str, calls: &[Call]) -> Result<Estimate, Failure> {
     let AgentAddress { name, owner } = task::parse_address(address)?;
-    let mut own = services.attached.rows().into_iter().filter(|row| row.is_present);
+    let mut own = services.attached.callable_rows().into_iter().filter(|row| row.is_present);
     let own = own.find(|row| row.name == name && owner.is_none_or(|owner| owner == row.owner));
     let (skill, rate) = match &own {
         Some(row) => (row.skill, Uftns::ZERO),

@@ -92,7 +92,7 @@ impl Healer {
         let mut gone = BTreeSet::new();
         loop {
             shared_tick::sleep(START_TIMEOUT).await;
-            for AttachedRow { agent, name, is_present, .. } in attached.rows() {
+            for AttachedRow { agent, name, is_present, .. } in attached.one_row_per_program() {
                 if is_present && gone.remove(&agent) {
                     mesh.journal().info(
                         ChangeKind::Failure,
@@ -125,7 +125,7 @@ impl Healer {
         let mut steps = Vec::new();
         agents.retain(|agent| request.scope().covers(agent.id, agent.cluster));
         let _turn = if is_dry { None } else { Some(self.turn.lock().await) };
-        for agent in &agents {
+        for agent in agents.iter().filter(|agent| Replicator::has_checkpoint(agent)) {
             steps.push(self.restore(agent.id, request).await);
         }
         steps.extend(join_all(agents.iter().map(|agent| self.restart(agent.id, is_dry))).await.into_iter().flatten());

@@ -103,7 +103,7 @@ async fn submit(state: ApiState, NewCall { id, token, work, timeout_ms, job }: N
 fn has_free_fallback(state: &ApiState, program: &Program, is_nested: bool) -> Result<bool, ApiError> {
     let Program::Agent(query) = program else { return Ok(true) };
     let mut own =
-        state.member()?.attached.rows().into_iter().filter(|row| query.owner.is_none_or(|it| it == row.owner));
+        state.member()?.attached.callable_rows().into_iter().filter(|row| query.owner.is_none_or(|it| it == row.owner));
     Ok(is_nested && own.any(|row| row.is_present && query.matches(row.name, row.skill)))
 }
 

@@ -7,12 +7,11 @@ use mesh30k_api::agents::{AttachedRow, Declaration, LogRow};
 use mesh30k_api::reviews::{QUESTION_BYTES_MAX, ReviewRow};
 use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, SpanMs, TimeMs};
-use mesh30k_membership_core::agent_state::AgentState;
-use mesh30k_membership_core::heartbeat::{AgentReport, MAX_DELAY_US};
 use mesh30k_platform::launch::Progress;
 use mesh30k_runtime::clock;
 use mesh30k_tasks_core::attached::{LeaseId, Offer, OfferKind, WorkError, Worker};
 use mesh30k_tasks_core::checks::Breaker;
+use mesh30k_types::agent_name::AgentName;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -92,6 +91,11 @@ pub fn one_line(text: &str) -> String {
     text.chars().take(LINE_CHARS_MAX).map(|letter| if letter.is_control() { ' ' } else { letter }).collect()
 }
 
+/// Returns the message for a caller of a subscriber without slots.
+pub(crate) fn takes_no_jobs(name: AgentName) -> String {
+    format!("{name} only acts on events, and takes no tasks or questions; use `mesh30k event broadcast --to {name}`")
+}
+
 impl Attachment {
     pub(super) fn new(registration: AttachedRegistration, log: VecDeque<LogRow>) -> Self {
         let worker =
@@ -108,6 +112,15 @@ impl Attachment {
             jobs,
             last_trial: None,
         }
+    }
+
+    /// Fails for a subscriber without slots.
+    pub(super) fn check_takes_jobs(&self) -> Result<(), WorkError> {
+        let declared = &self.registration.declared;
+        if declared.takes_jobs() {
+            return Ok(());
+        }
+        Err(WorkError::Failed { reason: takes_no_jobs(declared.name), retry: false, exit_code: None })
     }
 
     /// Queues a job.
@@ -248,6 +261,9 @@ impl Attachment {
             price_uftns,
             energy,
             slots,
+            on_event: self.registration.declared.on_event,
+            events_per_hour: self.registration.declared.event_rate_limit(),
+            prepare_us: record.prepare_us(),
             is_present: self.worker.is_present(now_us),
             queue_depth: u32::try_from(self.worker.queue_depth()).unwrap_or(u32::MAX),
             done: record.done,
@@ -259,24 +275,6 @@ impl Attachment {
             breaker: self.breaker.describe(now_us),
             tools: self.registration.declared.tools.len(),
             fingerprint: self.registration.declared.fingerprint,
-        }
-    }
-
-    /// Fills in the agent's heartbeat report with its measured performance and its declared name, price and energy
-    /// source.
-    pub(super) fn describe(&self, now_us: u64, owner: AccountId, report: &mut AgentReport) {
-        let row = self.row(now_us, owner);
-        let (p50_us, p95_us) = self.work_us();
-        report.impedance.processing_p50_us = p50_us.min(MAX_DELAY_US);
-        report.impedance.processing_p95_us = p95_us.min(MAX_DELAY_US);
-        report.impedance.queue_depth = row.queue_depth;
-        report.reliability_ppm = row.reliability_ppm;
-        report.drift_ppm = self.worker.record().drift_ppm();
-        report.name = Some(row.name);
-        report.price_uftns = row.price_uftns.0;
-        report.energy = row.energy;
-        if !row.is_present {
-            report.state = AgentState::Offline;
         }
     }
 }
@@ -298,6 +296,8 @@ mod tests {
             skill: Skill::Review,
             price_uftns: Uftns(0),
             slots: 1,
+            on_event: false,
+            events_per_hour: None,
             lease_ms: 15_000,
             timeout_ms: Some(600_000),
             energy: EnergySource::Grid,
@@ -308,6 +308,17 @@ mod tests {
         let mut it = Attachment::new(registration, VecDeque::new());
         it.worker.on_heard(0);
         it
+    }
+
+    #[test]
+    fn subscriber_with_slots_reports_job_time_and_prepare_time() {
+        let mut it = person();
+        it.registration.declared.on_event = true;
+        it.worker.record_mut().on_prepared(7);
+        let mut report = mesh30k_membership_core::heartbeat::AgentReport::unmeasured(it.registration.agent);
+        it.describe(0, &mut report);
+        assert_eq!(report.impedance.prepare_p95_us, 7);
+        assert!(report.impedance.processing_p50_us > 7);
     }
 
     #[test]

@@ -29,7 +29,7 @@ impl Attached {
 impl Programs for EventPrograms {
     fn program(&self, agent: AgentId) -> Option<Program> {
         let (_, p95_us) = self.attached.work_us(agent)?;
-        let name = self.attached.row(agent).filter(|row| row.tools == 0)?.name.to_string();
+        let name = self.attached.row(agent).filter(|row| row.tools == 0 && row.slots > 0)?.name.to_string();
         Some(Program { name, work_us: i64::try_from(p95_us).unwrap_or(i64::MAX) })
     }
 

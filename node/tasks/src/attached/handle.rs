@@ -11,13 +11,10 @@ use std::time::Duration;
 use mesh30k_api::agents::{AttachedRow, LogRow};
 use mesh30k_api::reviews::ReviewRow;
 use mesh30k_api::work::{Job, SuperviseAnswer};
-use mesh30k_ledger::types::{AccountId, AgentId, Capabilities};
-use mesh30k_membership_core::agent_state::AgentState;
-use mesh30k_membership_core::heartbeat::AgentReport;
+use mesh30k_ledger::types::{AccountId, AgentId};
 use mesh30k_platform::launch::Progress;
 use mesh30k_runtime::clock::{self, monotonic_us};
 use mesh30k_runtime::private_file::FileError;
-use mesh30k_runtime::roster::Roster;
 use mesh30k_tasks_core::attached::{INPUT_BYTES_MAX, LeaseId, Offer, Tool, Usage, WorkError};
 use mesh30k_tasks_core::models::ModelInfo;
 use tokio::sync::{mpsc, watch};
@@ -43,6 +40,8 @@ struct Shared {
     /// The node's account.
     owner: AccountId,
     agents: Mutex<BTreeMap<AgentId, Attachment>>,
+    /// Index of the first agent of each token.
+    by_token: Mutex<BTreeMap<TokenId, AgentId>>,
     checkpoints: Checkpoints,
     /// The next lease id. It is initialised from the wall clock, so that ids are not reused after a restart.
     next_lease: AtomicU64,
@@ -60,6 +59,7 @@ struct Poll<'a> {
 
 impl Attached {
     pub(super) fn new(owner: AccountId, registrations: Vec<AttachedRegistration>, checkpoints: Checkpoints) -> Self {
+        let by_token = Mutex::new(index_by_token(&registrations));
         let agents = Mutex::new(
             registrations
                 .into_iter()
@@ -70,6 +70,7 @@ impl Attached {
         Self(Arc::new(Shared {
             owner,
             agents,
+            by_token,
             checkpoints,
             next_lease,
             changes: watch::Sender::new(()),
@@ -116,6 +117,7 @@ impl Attached {
             let reason = format!("the input has {} bytes; the limit is {INPUT_BYTES_MAX}", offer.input.len());
             return Err(WorkError::Failed { reason, retry: false, exit_code: None });
         }
+        self.with(agent, |it| it.check_takes_jobs()).transpose()?;
         // Refuse work until a lost agent checkpoint has been restored. Otherwise the program would run without its
         // state and then save incorrect state.
         self.0.checkpoints.content(agent).ok_or(WorkError::Absent)?;
@@ -178,6 +180,7 @@ impl Attached {
         let token = id_of(token);
         let mut changes = self.0.changes.subscribe();
         let begin = |it: &mut Attachment| {
+            it.check_takes_jobs()?;
             it.failure = None;
             it.worker.begin_poll()?;
             it.supervision.on_poll();
@@ -321,7 +324,7 @@ impl Attached {
         self.with(agent, |it| it.supervision.request_restart());
     }
 
-    /// Returns the agent that `token` authenticates.
+    /// Returns the agent that `token` authenticates, or the first agent of its group.
     #[must_use]
     pub fn agent_of(&self, token: &str) -> Option<AgentId> {
         self.with_token(id_of(token), |it| it.registration.agent)
@@ -346,6 +349,13 @@ impl Attached {
         self.agents().values().map(|it| it.row(monotonic_us(), self.0.owner)).collect()
     }
 
+    /// Returns the status of the agents that take tasks and questions.
+    #[must_use]
+    pub fn callable_rows(&self) -> Vec<AttachedRow> {
+        let is_callable = |it: &&Attachment| it.registration.declared.takes_jobs();
+        self.agents().values().filter(is_callable).map(|it| it.row(monotonic_us(), self.0.owner)).collect()
+    }
+
     /// Returns the most recent lines of an agent's log.
     #[must_use]
     pub fn log(&self, agent: AgentId) -> Vec<LogRow> {
@@ -358,31 +368,15 @@ impl Attached {
         self.0.checkpoints.content(agent).map(|content| content.log.clone()).unwrap_or_default()
     }
 
-    /// Fills in the heartbeat reports of attached agents.
-    ///
-    /// An agent is reported offline if no program is attached to it or if its checkpoint is lost.
-    pub fn describe(&self, roster: &Roster, reports: &mut [AgentReport]) {
-        for report in reports {
-            if roster.agents.get(&report.agent).is_some_and(|it| it.capabilities.contains(Capabilities::ATTACHED))
-                && self
-                    .with(report.agent, |it| it.describe(monotonic_us(), self.0.owner, report))
-                    .and(self.0.checkpoints.content(report.agent))
-                    .is_none()
-            {
-                report.state = AgentState::Offline;
-            }
-        }
-    }
-
     pub(super) fn registrations(&self) -> Vec<AttachedRegistration> {
         self.agents().values().map(|it| it.registration.clone()).collect()
     }
 
-    /// Saves the logs of the agents that are missing from `registrations`, which are about to be detached.
-    fn save_final_logs(&self, registrations: &[AttachedRegistration]) {
+    /// Saves the logs of the agents that are missing from `kept`, which are about to be detached.
+    fn save_final_logs(&self, kept: &BTreeMap<AgentId, TokenId>) {
         let mut logs: Vec<(AgentId, Vec<LogRow>)> = Vec::new();
         for (agent, it) in self.agents().iter_mut() {
-            if registrations.iter().all(|registration| registration.token != it.registration.token) {
+            if kept.get(agent) != Some(&it.registration.token) {
                 it.note("detached");
                 logs.push((*agent, it.log.iter().cloned().collect()));
             }
@@ -396,9 +390,10 @@ impl Attached {
 
     /// Replaces the set of attached agents. New agents count as connected, because their programs are about to poll.
     pub(super) fn set_registrations(&self, registrations: &[AttachedRegistration]) {
-        self.save_final_logs(registrations);
+        let kept = registrations.iter().map(|registration| (registration.agent, registration.token)).collect();
+        self.save_final_logs(&kept);
         let mut agents = self.agents();
-        agents.retain(|_, it| registrations.iter().any(|registration| registration.token == it.registration.token));
+        agents.retain(|agent, it| kept.get(agent) == Some(&it.registration.token));
         for registration in registrations {
             if let Entry::Vacant(free) = agents.entry(registration.agent)
                 && let Some(attachment) = resume(registration, &self.0.checkpoints)
@@ -408,6 +403,7 @@ impl Attached {
                 it.note("attached");
             }
         }
+        *self.0.by_token.lock().unwrap_or_else(PoisonError::into_inner) = index_by_token(registrations);
         self.0.changes.send_replace(());
     }
 
@@ -416,12 +412,17 @@ impl Attached {
     }
 
     fn with_token<T>(&self, token: TokenId, act: impl FnOnce(&mut Attachment) -> T) -> Option<T> {
-        self.agents().values_mut().find(|it| it.registration.token == token).map(act)
+        let agent = *self.0.by_token.lock().unwrap_or_else(PoisonError::into_inner).get(&token)?;
+        self.agents().get_mut(&agent).filter(|it| it.registration.token == token).map(act)
     }
 
-    fn agents(&self) -> MutexGuard<'_, BTreeMap<AgentId, Attachment>> {
+    pub(super) fn agents(&self) -> MutexGuard<'_, BTreeMap<AgentId, Attachment>> {
         self.0.agents.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn index_by_token(registrations: &[AttachedRegistration]) -> BTreeMap<TokenId, AgentId> {
+    registrations.iter().rev().map(|registration| (registration.token, registration.agent)).collect()
 }
 
 /// Rebuilds an agent's in-memory state, taking the log from its checkpoint.

@@ -4,7 +4,8 @@
 //! [`mesh30k_tasks_core::attached`] holds the sans-IO logic for offers and leases. This module adds waiting, persistence and
 //! ledger registration.
 //!
-//! - [`AttachService`] attaches and detaches agents, and registers them on the ledger.
+//! - [`AttachService`] attaches and detaches agents, registers them on the ledger, and keeps their subscriptions and
+//!   classes there up to date.
 //! - [`Attached`] queues work for each agent. [`Attached::offer`] returns a [`Pending`] result. The program leases the
 //!   job with [`Attached::next`], renews the lease while it runs, and completes it with [`Attached::finish`].
 //! - [`Attached::check`] runs output checks. An owner's checks apply to every result, and open the agent's breaker.
@@ -19,15 +20,19 @@ mod checks;
 mod chunks;
 mod events;
 mod handle;
+mod heartbeat;
 mod holds;
 mod parent_job;
 mod pending;
+mod reconciler;
 mod replicator;
 mod saved;
 mod service;
+mod subscriptions;
 mod supervision;
 mod tokens;
 
+pub(crate) use attachment::takes_no_jobs;
 pub use attachment::{Origin, one_line};
 pub use chunks::Chunk;
 pub use handle::Attached;
@@ -36,5 +41,6 @@ pub use pending::Pending;
 pub use replicator::{Repair, Replicator};
 pub use saved::SavedAgents;
 pub use service::{AttachError, AttachService};
+pub use subscriptions::Subscription;
 pub use supervision::Absence;
 pub use tokens::{TokenError, TokenId, Tokens, contains_token};

@@ -15,7 +15,7 @@ use mesh30k_api::event_log::ChangeKind;
 use mesh30k_chain::LedgerHandle;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::features::topology::AgentRecord;
-use mesh30k_ledger::types::{AgentId, Capabilities, NodeId, Scope};
+use mesh30k_ledger::types::{AgentId, Capabilities, NodeId, Scope, Skill};
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_membership_core::health::Mode;
 use mesh30k_runtime::clock::monotonic;
@@ -99,7 +99,7 @@ impl Replicator {
     pub async fn run(&self) {
         let mut schedules = BTreeMap::new();
         loop {
-            for agent in self.agents() {
+            for agent in self.agents().into_iter().filter(Self::has_checkpoint) {
                 self.maintain(agent, schedules.entry(agent.id).or_insert_with(|| Schedule::new(monotonic()))).await;
             }
             shared_tick::sleep(POLL_INTERVAL).await;
@@ -114,6 +114,12 @@ impl Replicator {
             .filter(|it| it.capabilities.contains(Capabilities::ATTACHED))
             .copied()
             .collect()
+    }
+
+    /// Returns whether an attached agent has a checkpoint. One without a skill only acts on events, and has no state.
+    #[must_use]
+    pub fn has_checkpoint(agent: &AgentRecord) -> bool {
+        Skill::of(agent.capabilities).is_some()
     }
 
     async fn maintain(&self, AgentRecord { id: agent, cluster, .. }: AgentRecord, schedule: &mut Schedule) {

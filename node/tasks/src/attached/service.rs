@@ -2,24 +2,29 @@
 //!
 //! Agents cannot be removed from the ledger. The id of a detached agent is therefore reused for the next agent with the
 //! same skill. An id is not reused while it has saved state.
+//!
+//! A subscriber without slots is registered without a skill. No task can select such an id, and it has no checkpoint,
+//! so attaching thousands of them takes a few transactions and one file write.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_api::agents::{AttachAnswer, Declaration};
+use mesh30k_api::agents::{AttachAnswer, Declaration, GroupAnswer};
 use mesh30k_chain::LedgerHandle;
+use mesh30k_ledger::features::topology::AgentRecord;
+use mesh30k_ledger::operation::MAX_AGENTS_PER_HOST;
 use mesh30k_ledger::query;
-use mesh30k_ledger::state::{StateError, StateRead};
+use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::Skill;
-use mesh30k_ledger::types::{AgentId, NodeId};
+use mesh30k_ledger::types::{AgentId, Capabilities, NodeId};
 use mesh30k_membership::join::Registrar;
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_tasks_core::attached::{TOOLS_MAX, Tool};
 use mesh30k_tasks_core::models::agent_name_of;
 use mesh30k_types::agent_name::AgentName;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 
 use super::attachment::AttachedRegistration;
 use super::handle::Attached;
@@ -32,9 +37,11 @@ const FILE: &str = "agents.json";
 const SLOTS_MAX: u64 = 256;
 /// Maximum number of entries in an agent's allowlist.
 const ALLOWED_MAX: u64 = 64;
+/// The highest rate limit that an owner can give a subscriber.
+const EVENTS_PER_HOUR_MAX: u64 = 1_000_000;
 const LEASE_MS_MIN: u64 = 3_000;
 const LEASE_MS_MAX: u64 = 3_600_000;
-/// Maximum number of attempts to register an agent. An attempt can fail if another transaction from this node consumes
+/// Maximum number of failed attempts to register agents. An attempt can fail if another transaction from this node consumes
 /// its nonce.
 const REGISTER_TRIES: usize = 3;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -53,6 +60,16 @@ pub enum AttachError {
     ModelName(AgentName),
     #[error("{0} cannot check its own answers; name another checking agent")]
     ChecksItself(AgentName),
+    #[error("{0} is a model or an MCP server, which cannot subscribe to events; attach a program that calls it")]
+    CannotSubscribe(AgentName),
+    #[error("{0} has `events_per_hour`, but does not subscribe to events; also set `on_event`")]
+    NotSubscribed(AgentName),
+    #[error("{name} has the skill `{skill}`, but no slots; give it a slot, or the skill `run`")]
+    SkillWithoutSlots { name: AgentName, skill: Skill },
+    #[error("the group names {0} more than once; give each agent its own name")]
+    Duplicate(AgentName),
+    #[error("{0} has `slots` or `spend_uftns`, which must be 0 in a group; attach it by itself")]
+    NotForGroup(AgentName),
     #[error("cannot register the agent on the ledger: {0}")]
     Registration(String),
     #[error("cannot read the ledger")]
@@ -66,12 +83,16 @@ pub enum AttachError {
 /// Attaches and detaches agents, and assigns their ledger ids. Clones share the same state.
 #[derive(Clone)]
 pub struct AttachService {
-    me: NodeId,
+    pub(super) me: NodeId,
     path: PathBuf,
-    ledger: LedgerHandle,
+    pub(super) ledger: LedgerHandle,
     attached: Attached,
     /// Submits agent registrations to the ledger. Its lock also serialises attach and detach operations.
-    registrar: Arc<Mutex<Registrar>>,
+    pub(super) registrar: Arc<Mutex<Registrar>>,
+    /// Whether the ledger agrees with the registrations. It changes only under the registrar's lock.
+    pub(super) is_reconciled: watch::Sender<bool>,
+    /// Announces each update that failed because the node cannot pay its fee, with the wallet's message.
+    pub(super) unpaid: watch::Sender<String>,
 }
 
 impl AttachService {
@@ -88,7 +109,15 @@ impl AttachService {
     ) -> Result<Self, FileError> {
         let path = folder.join(FILE);
         let attached = Attached::new(ledger.wallet().account(), private_file::load(&path)?, checkpoints);
-        Ok(Self { me, path, ledger, attached, registrar: Arc::new(Mutex::new(registrar)) })
+        Ok(Self {
+            me,
+            path,
+            ledger,
+            attached,
+            registrar: Arc::new(Mutex::new(registrar)),
+            is_reconciled: watch::Sender::new(false),
+            unpaid: watch::Sender::new(String::new()),
+        })
     }
 
     #[must_use]
@@ -104,26 +133,42 @@ impl AttachService {
     /// saved.
     pub async fn attach(&self, declared: Declaration) -> Result<AttachAnswer, AttachError> {
         let mut registrar = self.registrar.lock().await;
-        if self.attached.rows().iter().any(|row| row.name == declared.name && row.is_present) {
-            return Err(AttachError::Taken(declared.name));
-        }
-        if declared.model.as_ref().is_some_and(|model| agent_name_of(&model.id) != Ok(declared.name)) {
-            return Err(AttachError::ModelName(declared.name));
-        }
-        if declared.checks.agents().any(|name| name == declared.name) {
-            return Err(AttachError::ChecksItself(declared.name));
-        }
-        let mut registrations = self.registrations_without(declared.name);
+        let group = std::slice::from_ref(&declared);
+        let mut registrations = self.registrations_beside(group)?;
         let slots: u64 = registrations.iter().map(|registration| u64::from(registration.declared.slots)).sum();
-        within("the number of tools", declared.tools.len() as u64, 0, TOOLS_MAX as u64)?;
-        within("slots", u64::from(declared.slots), 1, SLOTS_MAX.saturating_sub(slots))?;
-        within("lease_ms", declared.lease_ms, LEASE_MS_MIN, LEASE_MS_MAX)?;
-        within("allow.length", declared.allow.0.len() as u64, 0, ALLOWED_MAX)?;
-        let agent = self.choose_agent_id(&mut registrar, &declared, &registrations).await?;
+        validate(&declared, SLOTS_MAX.saturating_sub(slots))?;
+        let agent = if declared.takes_jobs() {
+            self.choose_agent_id(&mut registrar, &declared, &registrations).await?
+        } else {
+            first_id(&self.choose_subscriber_ids(&mut registrar, group, &registrations).await?)?
+        };
         let token = tokens::fresh()?;
         registrations.push(AttachedRegistration { agent, token: tokens::id_of(&token), declared });
         self.commit(&registrations)?;
         Ok(AttachAnswer { agent, owner: self.ledger.wallet().account(), token })
+    }
+
+    /// Attaches subscribers without slots, which share one token. Attaches all of them or none.
+    ///
+    /// # Errors
+    /// As for [`Self::attach`].
+    pub async fn attach_group(&self, group: Vec<Declaration>) -> Result<GroupAnswer, AttachError> {
+        within("agents.length", group.len() as u64, 1, MAX_AGENTS_PER_HOST)?;
+        for declared in &group {
+            validate(declared, SLOTS_MAX)?;
+            if declared.takes_jobs() || !declared.spend_uftns.is_zero() {
+                return Err(AttachError::NotForGroup(declared.name));
+            }
+        }
+        let mut registrar = self.registrar.lock().await;
+        let mut registrations = self.registrations_beside(&group)?;
+        let agents = self.choose_subscriber_ids(&mut registrar, &group, &registrations).await?;
+        let token = tokens::fresh()?;
+        for (&agent, declared) in agents.iter().zip(group) {
+            registrations.push(AttachedRegistration { agent, token: tokens::id_of(&token), declared });
+        }
+        self.commit(&registrations)?;
+        Ok(GroupAnswer { agents, owner: self.ledger.wallet().account(), token })
     }
 
     /// Replaces the tools of an attached agent.
@@ -133,6 +178,9 @@ impl AttachService {
     pub async fn set_tools(&self, agent: AgentId, tools: Vec<Tool>) -> Result<(), AttachError> {
         within("the number of tools", tools.len() as u64, 0, TOOLS_MAX as u64)?;
         let _one_at_a_time = self.registrar.lock().await;
+        if let Some(subscription) = self.attached.subscription(agent) {
+            return Err(AttachError::CannotSubscribe(subscription.name));
+        }
         self.attached.with(agent, |it| it.registration.declared.tools = tools);
         Ok(self.commit(&self.attached.registrations())?)
     }
@@ -142,19 +190,45 @@ impl AttachService {
     /// # Errors
     /// Returns [`FileError`] if the registration file cannot be written.
     pub async fn detach(&self, name: AgentName) -> Result<(), FileError> {
-        let _one_at_a_time = self.registrar.lock().await;
-        self.commit(&self.registrations_without(name))
+        self.detach_where(|registration| registration.declared.name == name).await
     }
 
-    /// Detaches an agent and deletes its saved state and log. Returns `false` if the name is unknown.
+    /// Detaches every agent that `token` authenticates.
+    ///
+    /// # Errors
+    /// Returns [`FileError`] if the registration file cannot be written.
+    pub async fn detach_token(&self, token: &str) -> Result<(), FileError> {
+        let token = tokens::id_of(token);
+        self.detach_where(|registration| registration.token == token).await
+    }
+
+    async fn detach_where(&self, is_detached: impl Fn(&AttachedRegistration) -> bool) -> Result<(), FileError> {
+        let one_at_a_time = self.registrar.lock().await;
+        let (detached, kept): (Vec<_>, Vec<_>) = self.attached.registrations().into_iter().partition(is_detached);
+        self.commit(&kept)?;
+        drop(one_at_a_time);
+        if detached.iter().any(|registration| registration.declared.on_event) {
+            self.await_reconciled().await;
+        }
+        Ok(())
+    }
+
+    /// Detaches an agent and deletes its saved state, log and context. Returns `false` if the name is unknown.
     ///
     /// # Errors
     /// Returns [`FileError`] if a file cannot be written.
     pub async fn forget(&self, name: AgentName) -> Result<bool, FileError> {
-        let _one_at_a_time = self.registrar.lock().await;
+        let one_at_a_time = self.registrar.lock().await;
         let agents = self.agents_called(name);
+        let was_subscriber = agents.iter().any(|agent| self.attached.subscription(*agent).is_some());
+        let mut with_state = agents.clone();
+        with_state.retain(|agent| self.attached.row(*agent).is_none_or(|row| row.takes_jobs()));
         self.commit(&self.registrations_without(name))?;
-        agents.iter().try_for_each(|agent| self.attached.checkpoints().reset(*agent, name))?;
+        with_state.iter().try_for_each(|agent| self.attached.checkpoints().reset(*agent, name))?;
+        drop(one_at_a_time);
+        if was_subscriber {
+            self.await_reconciled().await;
+        }
         Ok(!agents.is_empty())
     }
 
@@ -177,7 +251,7 @@ impl AttachService {
         taken: &[AttachedRegistration],
     ) -> Result<AgentId, AttachError> {
         let checkpoints = self.attached.checkpoints();
-        let known = self.ledger.read(|state| attached_agent_ids(state, self.me, declared.skill))?;
+        let known = self.ids_with(Some(declared.skill))?;
         let mut free = known.clone();
         free.retain(|agent| taken.iter().all(|registration| registration.agent != *agent));
         for _ in 0..RESTORE_PAUSES {
@@ -191,36 +265,102 @@ impl AttachService {
         let blank = free.into_iter().find(|agent| checkpoints.content(*agent).is_some_and(|it| it.state.is_empty()));
         let agent = match blank {
             Some(agent) => agent,
-            None => self.register(registrar, declared.skill, &known).await?,
+            None => {
+                let capabilities = declared.skill.capabilities().with(Capabilities::ACTUATE, declared.on_event);
+                first_id(&self.register(registrar, 1, capabilities, &known).await?)?
+            }
         };
         checkpoints.reset(agent, declared.name)?;
         Ok(agent)
     }
 
+    /// Chooses an id for each subscriber without slots. One that replaces a disconnected namesake keeps its id.
+    async fn choose_subscriber_ids(
+        &self,
+        registrar: &mut Registrar,
+        group: &[Declaration],
+        taken: &[AttachedRegistration],
+    ) -> Result<Vec<AgentId>, AttachError> {
+        let known = self.ids_with(None)?;
+        let taken: BTreeSet<AgentId> = taken.iter().map(|registration| registration.agent).collect();
+        let mut free = &known - &taken;
+        let missing = group.len().saturating_sub(free.len());
+        if missing > 0 {
+            let capabilities = Capabilities::ATTACHED.union(Capabilities::ACTUATE);
+            free.extend(self.register(registrar, missing, capabilities, &known).await?);
+        }
+        let replaced = self.attached.rows().into_iter().filter(|row| free.remove(&row.agent));
+        let previous: BTreeMap<AgentName, AgentId> = replaced.map(|row| (row.name, row.agent)).collect();
+        let choose = |declared: &Declaration| previous.get(&declared.name).copied().or_else(|| free.pop_first());
+        group.iter().map(choose).collect::<Option<_>>().ok_or_else(conflicted)
+    }
+
+    /// Registers agents until at least `count` ids have their skill and are not in `known`. Returns those ids.
     async fn register(
         &self,
         registrar: &mut Registrar,
-        skill: Skill,
-        known: &[AgentId],
-    ) -> Result<AgentId, AttachError> {
+        count: usize,
+        capabilities: Capabilities,
+        known: &BTreeSet<AgentId>,
+    ) -> Result<Vec<AgentId>, AttachError> {
         // Do not register while catching up with the ledger. The node could mistake an old agent id for the new one and
         // erase that agent's state.
         if let Some(reason) = self.ledger.stalled() {
             return Err(AttachError::Registration(reason));
         }
-        let all = || self.ledger.read(|state| attached_agent_ids(state, self.me, skill));
-        let find = || all().map(|all| all.into_iter().rfind(|agent| !known.contains(agent)));
-        let mut failure = "conflicted with other registrations from this node; try again".to_owned();
-        for _ in 0..REGISTER_TRIES {
-            if let Some(agent) = find()? {
-                return Ok(agent);
-            }
-            if let Err(reason) = registrar.add_agent(skill.class(), skill.capabilities()).await {
-                failure = reason.to_string();
+        // If the attach fails or is cancelled from here on, the new ids must lose their subscriptions.
+        self.is_reconciled.send_replace(false);
+        let skill = Skill::of(capabilities);
+        let class = skill.unwrap_or(Skill::Run).class();
+        let find = || self.ids_with(skill).map(|all| Vec::from_iter(&all - known));
+        let mut added = find()?;
+        let mut failures = 0;
+        while added.len() < count {
+            let added_before = added.len();
+            let submitted = registrar.add_agents(count - added_before, class, capabilities).await;
+            if submitted.is_err() {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
+            added = find()?;
+            failures += usize::from(added.len() <= added_before);
+            if failures == REGISTER_TRIES {
+                submitted.map_err(|reason| AttachError::Registration(reason.to_string()))?;
+                return Err(conflicted());
+            }
         }
-        find()?.ok_or(AttachError::Registration(failure))
+        Ok(added)
+    }
+
+    /// Returns the ledger records of this node's attached agents, including the detached ones.
+    pub(super) fn records(&self) -> Result<Vec<AgentRecord>, StateError> {
+        self.ledger.read(|state| {
+            let ranges = query::node(state, self.me)?.into_iter().flat_map(|node| node.agents);
+            let mut records = Vec::new();
+            for agent in ranges.flat_map(|range| range.iter()) {
+                let record = query::agent(state, agent)?;
+                records.extend(record.filter(|record| record.capabilities.contains(Capabilities::ATTACHED)));
+            }
+            Ok(records)
+        })
+    }
+
+    fn ids_with(&self, skill: Option<Skill>) -> Result<BTreeSet<AgentId>, StateError> {
+        let records = self.records()?.into_iter().filter(|record| Skill::of(record.capabilities) == skill);
+        Ok(records.map(|record| record.id).collect())
+    }
+
+    /// Returns the registrations that `group` does not replace. Fails if one of its names is in use.
+    fn registrations_beside(&self, group: &[Declaration]) -> Result<Vec<AttachedRegistration>, AttachError> {
+        let mut names = BTreeSet::new();
+        if let Some(repeated) = group.iter().find(|declared| !names.insert(declared.name)) {
+            return Err(AttachError::Duplicate(repeated.name));
+        }
+        if let Some(row) = self.attached.rows().iter().find(|row| row.is_present && names.contains(&row.name)) {
+            return Err(AttachError::Taken(row.name));
+        }
+        let mut registrations = self.attached.registrations();
+        registrations.retain(|registration| !names.contains(&registration.declared.name));
+        Ok(registrations)
     }
 
     fn registrations_without(&self, name: AgentName) -> Vec<AttachedRegistration> {
@@ -230,18 +370,42 @@ impl AttachService {
     fn commit(&self, registrations: &[AttachedRegistration]) -> Result<(), FileError> {
         private_file::save(&self.path, &registrations)?;
         self.attached.set_registrations(registrations);
+        self.is_reconciled.send_replace(false);
         Ok(())
     }
 }
 
-fn attached_agent_ids(state: &dyn StateRead, me: NodeId, skill: Skill) -> Result<Vec<AgentId>, StateError> {
-    let mut registrations = Vec::new();
-    for agent in query::node(state, me)?.into_iter().flat_map(|node| node.agents).flat_map(|range| range.iter()) {
-        if query::agent(state, agent)?.is_some_and(|record| Skill::of(record.capabilities) == Some(skill)) {
-            registrations.push(agent);
-        }
+fn validate(declared: &Declaration, free_slots: u64) -> Result<(), AttachError> {
+    if declared.model.as_ref().is_some_and(|model| agent_name_of(&model.id) != Ok(declared.name)) {
+        return Err(AttachError::ModelName(declared.name));
     }
-    Ok(registrations)
+    if declared.checks.agents().any(|name| name == declared.name) {
+        return Err(AttachError::ChecksItself(declared.name));
+    }
+    within("the number of tools", declared.tools.len() as u64, 0, TOOLS_MAX as u64)?;
+    within("slots", u64::from(declared.slots), u64::from(!declared.on_event), free_slots)?;
+    within("lease_ms", declared.lease_ms, LEASE_MS_MIN, LEASE_MS_MAX)?;
+    within("allow.length", declared.allow.0.len() as u64, 0, ALLOWED_MAX)?;
+    let is_model = declared.skill == Skill::Infer || declared.model.is_some();
+    if declared.on_event && (is_model || !declared.tools.is_empty()) {
+        return Err(AttachError::CannotSubscribe(declared.name));
+    }
+    if !declared.takes_jobs() && declared.skill != Skill::Run {
+        return Err(AttachError::SkillWithoutSlots { name: declared.name, skill: declared.skill });
+    }
+    match declared.events_per_hour {
+        Some(_) if !declared.on_event => Err(AttachError::NotSubscribed(declared.name)),
+        Some(limit) => within("events_per_hour", u64::from(limit), 1, EVENTS_PER_HOUR_MAX),
+        None => Ok(()),
+    }
+}
+
+fn first_id(agents: &[AgentId]) -> Result<AgentId, AttachError> {
+    agents.first().copied().ok_or_else(conflicted)
+}
+
+fn conflicted() -> AttachError {
+    AttachError::Registration("conflicted with other registrations from this node; try again".to_owned())
 }
 
 fn within(field: &'static str, value: u64, min: u64, max: u64) -> Result<(), AttachError> {

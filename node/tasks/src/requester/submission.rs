@@ -263,7 +263,8 @@ pub(super) async fn find_agents(
     query.owner = query.owner.or_else(|| context.memory.pinned(query.name?));
     let own = context.services.account();
     // A tool acts on its own machine, so another member's agent of the same name is no substitute.
-    let has_tools = context.services.attached.rows().iter().any(|row| row.tools > 0 && Some(row.name) == query.name);
+    let has_tools =
+        context.services.attached.callable_rows().iter().any(|row| row.tools > 0 && Some(row.name) == query.name);
     if is_private && has_tools && !is_remote {
         query.owner.get_or_insert(own);
     }
@@ -320,7 +321,11 @@ async fn find_sellers(
     AgentSearch { hosts, is_remote, is_pooled, .. }: AgentSearch<'_>,
 ) -> Result<Vec<Seller>, StateError> {
     let services = &context.services;
-    let own = services.attached.rows().into_iter().filter(|row| row.is_present && query.matches(row.name, row.skill));
+    let own = services
+        .attached
+        .callable_rows()
+        .into_iter()
+        .filter(|row| row.is_present && query.matches(row.name, row.skill));
     let mut sellers: Vec<_> =
         own.map(|row| Seller { owner: services.account(), skill: row.skill, price: row.price_uftns }).collect();
     let (registry, records) = find_records(context, query).await?;
@@ -396,6 +401,13 @@ async fn why_absent(context: &Context, query: &AgentQuery) -> Result<TaskError, 
                 "agent {query} has the skill `{skill}`, but this request needs an agent with the skill `{needed}`; see \
                  `mesh30k mesh agents --best --capability attached`"
             )));
+        }
+    }
+    if let Some(name) = query.name.filter(|_| records.is_empty()) {
+        let subscribers = Query { capabilities: Capabilities::ACTUATE, state: None, ..Query::default() };
+        let search = Search { query: subscribers, name: Some(name), hosts: context.hosts_of(query.owner)? };
+        if search.matches(&registry, mesh.now()).iter().any(|record| Skill::of(record.capabilities).is_none()) {
+            return Ok(TaskError::Invalid(crate::attached::takes_no_jobs(name)));
         }
     }
     let what = if query.name.is_none() && query.skill.is_some() { "agent with the skill" } else { "agent" };

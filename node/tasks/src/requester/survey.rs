@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use mesh30k_ledger::features::members::InvitedRole;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{AgentId, Capabilities, Hash, NodeId, Scope, Uftns};
+use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, Hash, NodeId, Scope, Skill, Uftns};
 use mesh30k_membership_core::health::Demand;
 use mesh30k_membership_core::registry::{Breadth, Shortage};
 use mesh30k_tasks_core::dispatch::Coverage;
@@ -215,7 +215,7 @@ impl Surveyor<'_> {
         let skill = self.submission.agents.and_then(|agents| agents.skill);
         PlacementRequest {
             capabilities: skill.map_or(Capabilities::COMPUTE, |skill| skill.capabilities()),
-            class: skill.map(|skill| skill.class()),
+            class: skill.and_then(required_class),
             name: self.submission.agents.and_then(|agents| agents.name),
             hosts,
             excluded,
@@ -274,7 +274,7 @@ impl Surveyor<'_> {
 
     fn add_own_agents(&self, survey: &mut Survey, agents: &AgentQuery) -> Result<(), StateError> {
         let services = &self.context.services;
-        let rows = services.attached.rows().into_iter().filter(|row| agents.matches(row.name, row.skill));
+        let rows = services.attached.callable_rows().into_iter().filter(|row| agents.matches(row.name, row.skill));
         for row in rows.filter(|row| row.is_present || self.is_patient()) {
             if self.closes_cycle(survey, row.agent) {
                 continue;
@@ -401,6 +401,11 @@ impl Target {
             }
         })
     }
+}
+
+/// Returns the class of the agents with a skill, if they are people. That of a program depends on its measured speed.
+pub(super) fn required_class(skill: Skill) -> Option<AgentClass> {
+    (skill == Skill::Review).then(|| skill.class())
 }
 
 impl Survey {

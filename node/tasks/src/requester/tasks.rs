@@ -243,7 +243,7 @@ impl Tasks {
         let cost = submission.max_cost;
         let is_own = |agents: &AgentQuery| {
             agents.owner.is_none_or(|owner| owner == payer)
-                && services.attached.rows().iter().any(|row| agents.matches(row.name, row.skill))
+                && services.attached.callable_rows().iter().any(|row| agents.matches(row.name, row.skill))
         };
         let balance = services.ledger.read(|state| query::account(state, &payer))?.unwrap_or_default().balance;
         if balance >= cost || submission.agents.as_ref().is_some_and(is_own) {

@@ -147,6 +147,7 @@ impl Population {
                 processing_p50_us,
                 processing_p95_us: processing_p50_us + numbers.below(100_000),
                 queue_depth: numbers.below(8) as u32,
+                prepare_p95_us: 0,
             },
             reliability_ppm: Some(800_000 + numbers.below(200_000) as u32),
             drift_ppm: numbers.below(500_000) as u32,

@@ -160,6 +160,7 @@ pub(super) fn report_of(agent: AgentId) -> AgentReport {
         processing_p50_us: 1_000,
         processing_p95_us: 2_000,
         queue_depth: 0,
+        prepare_p95_us: 0,
     };
     AgentReport { impedance, ..AgentReport::unmeasured(agent) }
 }

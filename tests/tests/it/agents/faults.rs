@@ -41,6 +41,8 @@ fn attach_at(node: ApiClient, name: &str, lease_ms: u64, skill: Skill, price_uft
         skill,
         price_uftns,
         slots: 1,
+        on_event: false,
+        events_per_hour: None,
         lease_ms,
         timeout_ms: None,
         energy,

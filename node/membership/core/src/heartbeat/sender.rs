@@ -216,6 +216,7 @@ fn is_change(old: &AgentReport, new: &AgentReport) -> bool {
         (a.one_way_p95_us, b.one_way_p95_us),
         (a.processing_p50_us, b.processing_p50_us),
         (a.processing_p95_us, b.processing_p95_us),
+        (u64::from(a.prepare_p95_us), u64::from(b.prepare_p95_us)),
     ];
     let shares = [old.reliability_ppm.zip(new.reliability_ppm), Some((old.drift_ppm, new.drift_ppm))];
     facts

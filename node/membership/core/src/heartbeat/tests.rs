@@ -47,7 +47,9 @@ fn largest_batches_fit_message_size_limit() {
     aggregator.set_hosts(&hosts, T0);
     for host in hosts {
         let mut sender = HeartbeatSender::new(host, 0);
-        (1..=3_000).for_each(|agent| sender.observe(AgentReport { name, ..report(agent, 1) }).unwrap());
+        for agent in 1..=super::MAX_REPORTS as u64 {
+            sender.observe(AgentReport { name, ..report(agent, 1) }).unwrap();
+        }
         aggregator.push(verified(sender.poll(T0, Hlc { wall: T0, logical: 0 }).unwrap()), T0);
     }
     let mut reported = 0;
@@ -56,7 +58,7 @@ fn largest_batches_fit_message_size_limit() {
         assert!(borsh::object_length(&batches).unwrap() < mesh30k_types::wire::MAX_BODY_BYTES);
         reported += batches.iter().map(|signed| signed.batch.reports.len()).sum::<usize>();
     }
-    assert_eq!(reported, 9_000);
+    assert_eq!(reported, 3 * super::MAX_REPORTS);
 }
 
 #[test]

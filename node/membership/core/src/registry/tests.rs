@@ -49,6 +49,7 @@ fn impedance_matches_formula() {
         processing_p50_us: 20_000,
         processing_p95_us: 23_000,
         queue_depth: 5,
+        prepare_p95_us: 0,
     };
     // 10 + 20 x 1.5 + (37 - 30) ms
     assert_eq!(impedance.z_us(), 47_000);

@@ -18,6 +18,7 @@ mod call_chain;
 mod endpoint;
 mod offer;
 pub mod payload;
+pub mod reconcile;
 #[cfg(test)]
 mod tests;
 mod tool;

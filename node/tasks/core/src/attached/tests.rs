@@ -52,6 +52,16 @@ fn expired_lease_lowers_reliability_for_one_hour() {
 }
 
 #[test]
+fn successful_actions_do_not_hide_a_lost_job() {
+    let mut worker = at_work();
+    worker.record_mut().on_action(1, true);
+    assert_eq!(worker.record().reliability_ppm(1), Some(909_090));
+    assert_eq!(say(&mut worker, LEASE_US, FIRST, "late"), Err(WorkError::NoLease));
+    assert_eq!(worker.outcome(LEASE_US, FIRST), Some(Err(WorkError::Lost)));
+    assert_eq!(worker.record().reliability_ppm(LEASE_US), Some(818_181));
+}
+
+#[test]
 fn only_retryable_failures_lower_reliability() {
     for (retry, exit_code, reliability_ppm) in
         [(false, None, None), (false, Some(1), None), (true, None, Some(818_181))]

@@ -3,11 +3,16 @@
 use mesh30k_arrival_core::delay::QuantileRing;
 use mesh30k_membership_core::reliability::{DriftWindow, Outcomes};
 
+/// Number of samples from which response times decide an agent's class.
+const CLASS_SAMPLES_MIN: usize = 8;
+
 /// Outcomes and durations of an agent's most recent work items.
 #[derive(Clone, Debug, Default)]
 pub struct TrackRecord {
     outcomes: Outcomes,
+    actions: Outcomes,
     work_us: QuantileRing,
+    prepare_us: QuantileRing,
     drift: DriftWindow,
     /// Total number of completed work items.
     pub done: u64,
@@ -36,20 +41,48 @@ impl TrackRecord {
     /// Returns the median and 95th percentile of the work duration, or `None` if no work has completed.
     #[must_use]
     pub fn work_us(&self) -> Option<(u64, u64)> {
-        let sorted = self.work_us.sorted();
-        let at = |percent: usize| sorted.get(sorted.len().saturating_mul(percent) / 100).map(|us| *us as u64);
-        at(50).zip(at(95))
+        median_and_p95(&self.work_us)
+    }
+
+    /// Records whether the agent's action in an event succeeded.
+    pub fn on_action(&mut self, now_us: u64, is_success: bool) {
+        self.actions.push(now_us, is_success);
+    }
+
+    /// Records how long the agent took to prepare for an event.
+    pub fn on_prepared(&mut self, took_us: u64) {
+        self.prepare_us.push(took_us as f64);
+    }
+
+    /// Returns the median and 95th percentile of the time to prepare, or `None` before the first event.
+    #[must_use]
+    pub fn prepare_us(&self) -> Option<(u64, u64)> {
+        median_and_p95(&self.prepare_us)
+    }
+
+    /// Returns the times that decide the agent's class: those of its events or, with too few events, of its jobs.
+    #[must_use]
+    pub fn response_us(&self) -> Option<(u64, u64)> {
+        let mut samples = [&self.prepare_us, &self.work_us].into_iter();
+        samples.find(|ring| ring.sorted().len() >= CLASS_SAMPLES_MIN).and_then(median_and_p95)
     }
 
     /// Returns the success rate in the hour before `now_us`. The rate is smoothed with a prior, the default rate of a
-    /// new agent, so that a few outcomes cannot dominate it.
+    /// new agent, so that a few outcomes cannot dominate it. Returns `None` without data. Jobs and actions have separate
+    /// rates, and the lower one counts.
     #[must_use]
     pub fn reliability_ppm(&self, now_us: u64) -> Option<u32> {
-        self.outcomes.reliability_ppm(now_us)
+        [&self.outcomes, &self.actions].into_iter().filter_map(|outcomes| outcomes.reliability_ppm(now_us)).min()
     }
 
     #[must_use]
     pub fn drift_ppm(&self) -> u32 {
         self.drift.drift_ppm()
     }
+}
+
+fn median_and_p95(times_us: &QuantileRing) -> Option<(u64, u64)> {
+    let sorted = times_us.sorted();
+    let at = |percent: usize| sorted.get(sorted.len().saturating_mul(percent) / 100).map(|us| *us as u64);
+    at(50).zip(at(95))
 }

@@ -58,9 +58,19 @@ impl Worker {
         &self.record
     }
 
+    /// Returns the track record, to add measurements of events. Events use no leases.
+    pub const fn record_mut(&mut self) -> &mut TrackRecord {
+        &mut self.record
+    }
+
     /// Records that the program is alive.
     pub const fn on_heard(&mut self, now_us: u64) {
         self.present_until_us = now_us.saturating_add(self.lease_us);
+    }
+
+    /// Records that the connection of an event poll broke. The program is absent unless it has another poll or a lease.
+    pub const fn on_disconnected(&mut self, now_us: u64) {
+        self.present_until_us = now_us;
     }
 
     /// Registers a pending long poll for work.

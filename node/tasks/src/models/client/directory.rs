@@ -126,7 +126,7 @@ impl Directory {
 
     fn own(&self, ModelAddress { name, owners }: ModelAddress) -> Option<Server> {
         let services = &self.context.services;
-        let mut rows = services.attached.rows().into_iter();
+        let mut rows = services.attached.callable_rows().into_iter();
         let row = rows.find(|row| row.is_present && (row.name, row.skill) == (name, Skill::Infer))?;
         let is_allowed = !matches!(owners, Owners::Only(owner) if owner != row.owner);
         is_allowed.then_some(Server { host: services.me(), name, terms: Terms { agent: row.agent, rate: Uftns::ZERO } })

@@ -124,7 +124,7 @@ impl ModelHost {
     fn describe(&self, caller: &NodeRecord) -> Vec<Served> {
         let attached = &self.services.attached;
         let is_own = caller.id == self.services.me();
-        let mut rows = attached.rows();
+        let mut rows = attached.callable_rows();
         rows.retain(|row| row.is_present && row.skill == Skill::Infer && attached.allows(row.agent, &caller.account));
         rows.retain(|row| {
             self.executor.kill_switch.check_agent(row.agent).is_ok() && (is_own || self.services.settings.enabled)

@@ -1,0 +1,3 @@
+//! Real programs act at one instant. Each test compares a report with the logs of the programs themselves.
+
+mod subscriptions;
