@@ -247,6 +247,8 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output>
     let mut out = Output::new(&Listed { attached: Some(&row), name: None, saved, earnings: Some(earnings) });
     let takes = row.work_us.map(|(p50, p95)| format!("median {}, p95 {}", millis(p50), millis(p95)));
     out.line(format!("{} is agent {}, {}", session.agent_name(row.name, row.owner), row.agent, state(&row)));
+    row.description.iter().for_each(|description| out.line(format!("  purpose   {description}")));
+    row.input_schema.iter().for_each(|schema| out.line(format!("  input     {schema}")));
     out.line(format!("  allow     {}", with_names(session, &row.allow.to_string())));
     out.line(format!("  skill     {}", skill_and_price(&row)));
     if !row.checks.is_empty() {

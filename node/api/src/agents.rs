@@ -6,7 +6,7 @@ use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, TimeMs, Uftns};
 use mesh30k_membership_core::agent_state::EnergySource;
 use mesh30k_tasks_core::attached::payload::{self, PayloadError};
-use mesh30k_tasks_core::attached::{AllowList, Tool};
+use mesh30k_tasks_core::attached::{AllowList, Description, InputSchema, Tool};
 use mesh30k_tasks_core::checks::{Check, Checks};
 use mesh30k_tasks_core::models::ModelInfo;
 use mesh30k_types::agent_name::AgentName;
@@ -34,6 +34,11 @@ pub fn definition_file(data_dir: &Path, name: AgentName) -> PathBuf {
 #[schemars(rename = "AgentDeclaration")]
 pub struct Declaration {
     pub name: AgentName,
+    /// What the agent does. Everyone who may call the agent can read and search it.
+    #[serde(default)]
+    pub description: Option<Description>,
+    #[serde(default)]
+    pub input_schema: Option<InputSchema>,
     pub skill: Skill,
     /// Price per task, or per 1,000 tokens for the `infer` skill.
     pub price_uftns: Uftns,
@@ -119,6 +124,8 @@ pub struct GroupAnswer {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AttachedRow {
     pub name: AgentName,
+    pub description: Option<Description>,
+    pub input_schema: Option<InputSchema>,
     /// The account of the agent's node: the second half of the full name `name@account`.
     pub owner: AccountId,
     /// Who may call the agent.

@@ -52,6 +52,7 @@ pub mod reviews;
 pub mod rewards;
 pub mod roles;
 pub mod schedules;
+pub mod search;
 pub mod signer;
 pub mod stakes;
 pub mod status;

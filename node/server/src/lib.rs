@@ -68,6 +68,7 @@ mod rows;
 mod runs;
 mod safety;
 mod sampler;
+mod search;
 mod server;
 mod signer;
 mod stakes;

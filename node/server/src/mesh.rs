@@ -21,8 +21,8 @@ const AGENT_ROWS: usize = 100;
 const AGENT_ROWS_MAX: usize = 50_000;
 
 /// Default number of search results.
-const FOUND_ROWS: usize = 10;
-const FOUND_ROWS_MAX: usize = 10_000;
+pub(super) const FOUND_ROWS: usize = 10;
+pub(super) const FOUND_ROWS_MAX: usize = 10_000;
 
 /// Query parameters of `GET /v1/mesh/find`.
 #[derive(Debug, Deserialize, JsonSchema)]

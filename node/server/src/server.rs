@@ -92,6 +92,7 @@ pub(super) fn routes() -> Routes {
         .get("/v1/mesh/layout", mesh::layout, "Get the placement of all agents")
         .get("/v1/mesh/agents", mesh::agents, "List agents and their states")
         .get("/v1/mesh/find", mesh::find, "Search for the best matching agents")
+        .get("/v1/mesh/search", super::search::agents, "Search the names and descriptions of attached agents")
         .get("/v1/mesh/statistics", mesh::statistics, "Get agent counts, scores and latencies")
         .get("/v1/mesh/history", mesh::history, "Get the impedance history of an agent or sector")
         .get(

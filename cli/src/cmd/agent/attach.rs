@@ -1,6 +1,6 @@
 //! `mesh30k agent attach`: turns the options into an agent's definition, then runs or saves the agent.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use clap::{ArgGroup, Args};
@@ -8,7 +8,7 @@ use mesh30k_api::agents::{AttachAnswer, AttachedRow, Declaration};
 use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_membership_core::agent_state::EnergySource;
-use mesh30k_tasks_core::attached::Caller;
+use mesh30k_tasks_core::attached::{Caller, Description, InputSchema};
 use mesh30k_tasks_core::models::{MODEL_ID_BYTES_MAX, agent_name_of};
 use mesh30k_types::agent_name::AgentName;
 
@@ -18,6 +18,7 @@ use super::runner::{self, Parent};
 use super::tools::ToolServer;
 use super::{checks, save, trial};
 use crate::exit::UsageError;
+use crate::files::read_text;
 use crate::output::note;
 use crate::render::Output;
 use crate::session::Session;
@@ -39,6 +40,12 @@ pub(crate) struct Attach {
     /// The program to run, and its arguments.
     #[arg(last = true)]
     program: Vec<String>,
+    /// What the agent does, in at most 512 bytes. Everyone who may call the agent can read and search it.
+    #[arg(long, value_name = "TEXT")]
+    description: Option<Description>,
+    /// JSON Schema that tells callers the format of the input. The node does not check inputs against it.
+    #[arg(long, value_name = "FILE")]
+    input_schema: Option<PathBuf>,
     /// Save the agent in the node's data directory and return. The node then runs it, now and after every restart.
     #[arg(long, conflicts_with = "manual")]
     save: bool,
@@ -149,8 +156,11 @@ impl Attach {
     fn definition(&self, session: &Session) -> Result<Definition> {
         checks::parse(&self.block, &self.flag)?;
         let caller = |who: &String| who.parse::<Caller>().or_else(|_| session.account(who).map(Caller::Account));
+        let input_schema = self.input_schema.as_deref().map(read_schema).transpose()?;
         Ok(Definition {
             command: self.program.clone(),
+            description: self.description.clone(),
+            input_schema: input_schema.as_ref().map(ToString::to_string),
             resident: self.resident,
             mcp: self.mcp,
             read_only: self.read_only.clone(),
@@ -171,6 +181,12 @@ impl Attach {
             ..Definition::default()
         })
     }
+}
+
+fn read_schema(file: &Path) -> Result<InputSchema> {
+    let text = read_text(file, checks::SCHEMA_FILE_BYTES_MAX)?;
+    let schema = text.parse::<InputSchema>().map_err(anyhow::Error::from);
+    schema.map_err(|error| UsageError(format!("cannot use {}: {error:#}", file.display())).into())
 }
 
 /// Returns the name that an MCP server gives itself. It must not replace a saved agent, because the user did not choose it.

@@ -9,7 +9,7 @@ use crate::exit::UsageError;
 use crate::files::read_text;
 
 /// Maximum size of a schema's file. The limit of the schema itself is lower, but does not count whitespace.
-const SCHEMA_FILE_BYTES_MAX: u64 = 256 << 10;
+pub(super) const SCHEMA_FILE_BYTES_MAX: u64 = 256 << 10;
 
 /// Makes the path in `schema=FILE` absolute, because a saved agent may start in another directory.
 pub(super) fn pinned(rule: &str) -> std::io::Result<String> {

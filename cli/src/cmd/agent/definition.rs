@@ -10,7 +10,7 @@ use mesh30k_api::agents::{DEFINITION_BYTES_MAX, Declaration};
 use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{NetworkKind, Uftns};
 use mesh30k_membership_core::agent_state::EnergySource;
-use mesh30k_tasks_core::attached::{AllowList, Caller};
+use mesh30k_tasks_core::attached::{AllowList, Caller, Description, InputSchema};
 use mesh30k_tasks_core::models::{ModelInfo, agent_name_of};
 use mesh30k_types::agent_name::AgentName;
 use serde::{Deserialize, Serialize};
@@ -39,6 +39,9 @@ const HEAD: &str = "# A saved agent. The node starts it, and restarts it when th
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Definition {
+    pub(super) description: Option<Description>,
+    /// The schema as JSON text, because TOML has no `null`.
+    pub(super) input_schema: Option<String>,
     /// The program and its arguments.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) command: Vec<String>,
@@ -82,6 +85,8 @@ pub(super) struct Definition {
 impl Default for Definition {
     fn default() -> Self {
         Self {
+            description: None,
+            input_schema: None,
             command: Vec::new(),
             directory: None,
             resident: false,
@@ -247,6 +252,8 @@ impl Definition {
         Ok(Declaration {
             tools: Vec::new(),
             name,
+            description: self.description.clone(),
+            input_schema: self.input_schema.as_deref().map(str::parse::<InputSchema>).transpose()?,
             skill,
             price_uftns: price.unwrap_or(if kind.is_private() { Uftns(0) } else { PUBLIC_PRICE }),
             slots: self.slots.unwrap_or(slots),
@@ -289,6 +296,7 @@ mod tests {
             ("person = true\nmcp = true", "`mcp` needs a `command`"),
             ("person = true\ntimeout_s = 0", "between 1 and"),
             ("person = true\nalow = ['owner']", "line 2: unknown field `alow`"),
+            ("person = true\ndescription = ''", "the description has 0 bytes"),
             ("command = [", "line 1"),
         ] {
             let reason = Definition::parse(text).unwrap_err().to_string();

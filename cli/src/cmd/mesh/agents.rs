@@ -1,5 +1,6 @@
-//! `mesh30k mesh agents`: five views of the agent registry.
+//! `mesh30k mesh agents`: six views of the agent registry.
 
+mod search;
 mod slow;
 
 use anyhow::{Result, ensure};
@@ -18,6 +19,7 @@ use crate::session::Session;
 use crate::units::price;
 
 const HELP: &str = "Examples:
+  mesh30k mesh agents scanned invoices
   mesh30k mesh agents --sector 0 --class E --limit 10
   mesh30k mesh agents --best --capability compute -n 50 --max-score 500
   mesh30k mesh agents --slow --sector 0
@@ -27,13 +29,17 @@ const HELP: &str = "Examples:
 const SEARCH_OPTIONS: [&str; 5] = ["capability", "max_score", "region", "green", "sort"];
 /// Default number of rows in the plain list.
 const LIST_ROWS: u32 = 50;
-/// Default number of rows with `--best` and `--slow`.
+/// Default number of rows with words, `--best` and `--slow`.
 const RANKED_ROWS: u32 = 10;
 
 #[derive(Args)]
 #[command(after_help = HELP, group = ArgGroup::new("view"))]
 #[command(group = ArgGroup::new("search").args(SEARCH_OPTIONS).multiple(true).requires("best"))]
 pub(crate) struct Agents {
+    /// Find the active agents that have any of these words in their name or description, the best match first.
+    #[arg(group = "view")]
+    #[arg(conflicts_with_all = ["search", "class", "sector", "cluster", "node", "agent", "state", "by", "over"])]
+    words: Vec<String>,
     /// Search the registry for the best matching agents.
     #[arg(long, group = "view", conflicts_with_all = ["cluster", "node", "agent", "by", "over"])]
     best: bool,
@@ -63,7 +69,7 @@ pub(crate) struct Agents {
     state: Option<String>,
     #[command(flatten)]
     filter: AgentFilter,
-    /// Maximum number of rows [default: 50, or 10 with --best and --slow]
+    /// Maximum number of rows [default: 50, or 10 with WORDS, --best and --slow]
     #[arg(long, short = 'n', value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
     /// Level at which to group the statistics.
@@ -139,7 +145,9 @@ impl Agents {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let sector = self.filter.sector;
         let ranked_rows = self.limit.unwrap_or(RANKED_ROWS);
-        if self.best {
+        if !self.words.is_empty() {
+            search::run(session, &self.words, ranked_rows)
+        } else if self.best {
             let state = Some(self.state.unwrap_or_else(|| "active".to_owned()));
             find(session, &FindRequest { n: Some(ranked_rows as usize), state, ..self.filter.order() })
         } else if self.slow {

@@ -1,5 +1,6 @@
 //! `mesh30k plan draft`: asks a model for a plan, and prints it only if the node's checker and simulation accept it.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::path::{Component, Path, PathBuf};
@@ -7,12 +8,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
+use mesh30k_api::agents::AttachedRow;
 use mesh30k_api::models::ModelRow;
+use mesh30k_api::search::{AgentMatches, AgentSearch, DescribedRow, SEARCH_ROWS_MAX};
+use mesh30k_client::operations::search_path;
 use mesh30k_client::{ApiClient, bypass_proxy_if_local};
-use mesh30k_ledger::types::{NetworkKind, Uftns};
+use mesh30k_ledger::types::{NetworkKind, Skill, Uftns};
 use mesh30k_plans_core::api::{CheckAnswer, PlanDetail, PlanRequest, RunState};
 use mesh30k_plans_core::catalog::Catalog;
-use mesh30k_plans_core::draft::{Brief, Drafter, FailedRun, GivenFile, Next, REPAIRS_MAX, quote};
+use mesh30k_plans_core::draft::{Brief, DescribedAgent, Drafter, FailedRun, GivenFile, Next, REPAIRS_MAX, quote};
 use mesh30k_plans_core::syntax::Plan;
 use mesh30k_tasks_core::models::Completion;
 use mesh30k_types::failure::{Failure, FailureCode};
@@ -81,7 +85,11 @@ impl Draft {
         let history = if replaced.is_some() { " with the failed plan and its error" } else { "" };
         note(format_args!("Sending the request{history}{heads} to the model {model} on {place}."));
         let catalog: Catalog = node.client.get("/v1/plans/catalog")?;
-        let brief = Brief { request, files, catalog, budget: self.budget };
+        let described = described_agents(&node.client)?;
+        if !described.is_empty() {
+            note("The model also gets the descriptions of the agents that match the request.");
+        }
+        let brief = Brief { request, files, catalog, described, budget: self.budget };
         let mut drafter = match replaced {
             Some(run) => Drafter::replacing(brief, run),
             None => Drafter::new(brief),
@@ -172,6 +180,33 @@ impl Checker {
         let folder = Some(self.folder.clone());
         PlanRequest { source, name: "draft".into(), folder, is_dry_run: true, ..PlanRequest::default() }
     }
+}
+
+/// Returns the described agents of this node, and of the other members of a private mesh. On a public network, a
+/// stranger could write a description that attracts the user's files.
+fn described_agents(client: &ApiClient) -> Result<BTreeMap<String, DescribedAgent>> {
+    let own: Vec<AttachedRow> = client.get("/v1/agents")?;
+    let callable = own.into_iter().filter(|row| row.is_present && row.takes_jobs() && row.tools == 0);
+    let mut candidates = Vec::from_iter(callable.map(|row| (Some(row.name), row.description, row.input_schema)));
+    if client.status()?.kind.is_private() {
+        for skill in [Skill::Run, Skill::Review] {
+            let search = AgentSearch { words: None, skill: Some(skill), n: Some(SEARCH_ROWS_MAX) };
+            let matches: AgentMatches = client.get(&search_path(&search))?;
+            if let count @ 1.. = matches.descriptions_unavailable {
+                note(format_args!("The node could not fetch the description of {count} of the agents."));
+            }
+            for DescribedRow { listed, description, input_schema } in matches.agents {
+                candidates.push((listed.name, description, input_schema));
+            }
+        }
+    }
+    let mut described = BTreeMap::new();
+    for (name, description, input_schema) in candidates {
+        if let Some((name, description)) = name.zip(description) {
+            described.entry(name.to_string()).or_insert(DescribedAgent { description, input_schema });
+        }
+    }
+    Ok(described)
 }
 
 /// Returns the model's name, and the nodes that may receive a request for it.

@@ -1,9 +1,11 @@
 //! Searches the mesh's agent registry.
 
 use mesh30k_api::mesh::FoundRow;
+use mesh30k_api::search::AgentSearch;
 use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AgentClass, Region, SectorId};
 
+use crate::market::escaped;
 use crate::{ApiClient, ClientError};
 
 /// The most results that a node returns for one search.
@@ -36,6 +38,17 @@ pub struct FindRequest {
 /// Fails if the request fails or a filter value is invalid.
 pub fn find(client: &ApiClient, order: &FindRequest) -> Result<Vec<FoundRow>, ClientError> {
     client.get(&order.path())
+}
+
+/// Returns the path and query of a search by words.
+#[must_use]
+pub fn search_path(search: &AgentSearch) -> String {
+    let fields = [
+        search.words.as_deref().map(|words| format!("words={}", escaped(words))),
+        search.skill.map(|skill| format!("skill={skill}")),
+        search.n.map(|n| format!("n={n}")),
+    ];
+    format!("/v1/mesh/search?{}", Vec::from_iter(fields.into_iter().flatten()).join("&"))
 }
 
 impl ApiClient {

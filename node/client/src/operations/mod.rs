@@ -10,7 +10,7 @@ mod gather;
 
 pub use cascade::{CascadeResult, StepRow, cascade};
 pub use delegate::delegate;
-pub use find::{FindRequest, find};
+pub use find::{FindRequest, find, search_path};
 pub use gather::{GatherSpec, gather};
 
 use mesh30k_api::problem::NO_AGENTS_MATCH;

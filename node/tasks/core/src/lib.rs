@@ -46,6 +46,7 @@ pub mod filter;
 pub mod free_runs;
 pub mod free_work;
 pub mod funds;
+pub mod keywords;
 pub mod models;
 pub mod order;
 pub mod payer;

@@ -254,6 +254,8 @@ impl Attachment {
         let record = self.worker.record();
         AttachedRow {
             name,
+            description: self.registration.declared.description.clone(),
+            input_schema: self.registration.declared.input_schema.clone(),
             owner,
             allow: self.registration.declared.allow.clone(),
             agent: self.registration.agent,
@@ -288,6 +290,8 @@ mod tests {
 
     fn person() -> Attachment {
         let declared = Declaration {
+            description: None,
+            input_schema: None,
             fingerprint: None,
             model: None,
             tools: Vec::new(),

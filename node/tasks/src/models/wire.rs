@@ -11,6 +11,8 @@ use mesh30k_types::failure::Failure;
 
 /// Maximum size of a request or response, in bytes.
 pub(super) const MESSAGE_BYTES_MAX: usize = lanes::MODEL.max_body_bytes();
+/// Maximum number of agents in one [`Subject::Agents`]. It keeps the response below 256 KiB.
+pub(super) const DESCRIBED_MAX: usize = 48;
 
 /// Identifies one call among a requester's calls to a host.
 pub(super) type CallId = u64;
@@ -24,8 +26,8 @@ pub(super) struct Terms {
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(super) enum Request {
-    /// Asks for the models that the sender may call.
-    Describe,
+    /// Asks for details of agents that the sender may call.
+    Describe(Subject),
     /// Starts a call, and reads its first batch.
     Open(Open, Read),
     Read(Read),
@@ -64,6 +66,8 @@ pub(super) struct Read {
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(super) enum Response {
     Models(Vec<Served>),
+    /// One entry for each requested agent. It is `None` if the agent is gone, or if the sender may not call it.
+    Agents(Vec<Option<Described>>),
     Batch(Batch),
     /// The final charge of a call.
     Closed(Usage),
@@ -94,6 +98,22 @@ pub(super) struct Completed {
     pub(super) wall_us: u64,
     /// The owner's checks that failed without blocking the answer.
     pub(super) flags: Vec<String>,
+}
+
+/// What a host is asked to describe.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub(super) enum Subject {
+    Models,
+    Agents(Vec<AgentId>),
+}
+
+/// What an owner says about an agent. The receiver validates the texts.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub(super) struct Described {
+    /// The receiver checks the name, because agent ids are reused.
+    pub(super) name: AgentName,
+    pub(super) description: Option<String>,
+    pub(super) input_schema: Option<String>,
 }
 
 /// An agent that serves a model.

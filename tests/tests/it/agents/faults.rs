@@ -35,6 +35,8 @@ fn attach_at(node: ApiClient, name: &str, lease_ms: u64, skill: Skill, price_uft
     let energy = EnergySource::Grid;
     let allow = Default::default();
     let declared = Declaration {
+        description: None,
+        input_schema: None,
         fingerprint: None,
         tools: Vec::new(),
         name,

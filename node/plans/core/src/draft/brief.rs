@@ -1,9 +1,11 @@
 //! What a draft starts from: the request, the files and the catalog.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_ledger::types::Uftns;
+use mesh30k_tasks_core::attached::{Description, InputSchema};
 use mesh30k_tasks_core::checks::find_secret;
+use mesh30k_tasks_core::keywords::Keywords;
 
 use crate::catalog::Catalog;
 
@@ -13,6 +15,8 @@ const HEAD_LINE_CHARS_MAX: usize = 160;
 /// A CSV file with more columns, or with a longer column name, is treated as plain text.
 const COLUMNS_MAX: usize = 128;
 const COLUMN_BYTES_MAX: usize = 64;
+/// Maximum number of agents that the model is offered because their descriptions match the request.
+const MATCHES_MAX: usize = 5;
 
 /// The inputs of one draft.
 #[derive(Clone, Debug)]
@@ -22,8 +26,17 @@ pub struct Brief {
     /// The only files that the draft may read.
     pub files: Vec<GivenFile>,
     pub catalog: Catalog,
+    /// By name, the agents that the draft may use even if the request does not name them.
+    pub described: BTreeMap<String, DescribedAgent>,
     /// The plan's budget, if the user has set one.
     pub budget: Option<Uftns>,
+}
+
+/// What an owner says about an agent.
+#[derive(Clone, Debug)]
+pub struct DescribedAgent {
+    pub description: Description,
+    pub input_schema: Option<InputSchema>,
 }
 
 /// A file that the user has offered to the model.
@@ -72,19 +85,24 @@ impl Brief {
         self.mentions().into_iter().filter(is_path).filter(is_new).map(str::to_owned).collect()
     }
 
-    /// Returns the agents that the request names. The catalog does not say what an agent does, so a model could only guess.
+    /// Returns the agents that the request names, and then those whose descriptions match it best.
     pub(super) fn agents(&self) -> Vec<String> {
         let mentions = self.mentions();
         let models = self.catalog.models.as_deref().unwrap_or_default();
         let is_named = |name: &&String| mentions.iter().any(|word| word.eq_ignore_ascii_case(name));
-        self.catalog.agents.iter().flatten().filter(is_named).filter(|name| !models.contains(name)).cloned().collect()
+        let callable = self.catalog.agents.iter().flatten().filter(|name| !models.contains(name));
+        let (named, others): (Vec<&String>, Vec<&String>) = callable.partition(is_named);
+        let described: Vec<_> = others.into_iter().filter_map(|name| self.described.get_key_value(name)).collect();
+        let wanted = Keywords::of(&self.request);
+        let matches = wanted.search(described, |(name, agent)| format!("{name} {}", agent.description));
+        let best = matches.into_iter().take(MATCHES_MAX).map(|(name, _)| name);
+        named.into_iter().chain(best).cloned().collect()
     }
 
     /// Returns at most `count` of `items`. If there are more, it keeps those that share the most words with the request.
     pub(super) fn relevant<T>(&self, mut items: Vec<T>, count: usize, text: impl Fn(&T) -> String) -> Vec<T> {
         if items.len() > count {
-            let wanted = words(&self.request);
-            items.sort_by_cached_key(|item| std::cmp::Reverse(words(&text(item)).intersection(&wanted).count()));
+            Keywords::of(&self.request).rank(&mut items, text);
             items.truncate(count);
         }
         items
@@ -132,8 +150,4 @@ fn columns(start: &[u8]) -> Option<Vec<Column>> {
     };
     (distinct.len() == names.len() && names.len() <= COLUMNS_MAX)
         .then(|| names.iter().enumerate().map(column).collect())
-}
-
-fn words(text: &str) -> BTreeSet<String> {
-    text.split(|it: char| !it.is_alphanumeric()).filter(|word| word.len() > 2).map(str::to_lowercase).collect()
 }

@@ -29,7 +29,7 @@ mod writer;
 use mesh30k_ledger::types::visible;
 use serde_json::{Map, Value as Json, json};
 
-pub use self::brief::{Brief, Column, GivenFile};
+pub use self::brief::{Brief, Column, DescribedAgent, GivenFile};
 use self::error::ReplyError;
 pub use self::failed_run::FailedRun;
 use self::form::Form;

@@ -19,7 +19,7 @@ use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 
 use super::link::Link;
-use crate::models::wire::{Request, Response, Served, Terms};
+use crate::models::wire::{Request, Response, Served, Subject, Terms};
 use crate::requester::{AGENT_RATE_FACTOR, Context};
 
 /// A cached list of servers is refreshed in the background after the first time, and is not used after the second.
@@ -28,8 +28,8 @@ const EXPIRY_MS: u64 = 10_000;
 /// The list of all models is reused for this long.
 const LIST_MS: u64 = 2_000;
 /// Maximum number of hosts that are asked for their models, and of models per host.
-const LISTED_MAX: usize = 128;
-const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const LISTED_MAX: usize = 128;
+pub(super) const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An agent that serves a model, and the price that this node pays it.
 #[derive(Clone, Copy, Debug)]
@@ -109,7 +109,8 @@ impl Directory {
     }
 
     async fn describe(&self, host: NodeId) -> Vec<ModelRow> {
-        let Ok(Response::Models(served)) = self.link.send(host, Request::Describe, DESCRIBE_TIMEOUT).await else {
+        let request = Request::Describe(Subject::Models);
+        let Ok(Response::Models(served)) = self.link.send(host, request, DESCRIBE_TIMEOUT).await else {
             return Vec::new();
         };
         let services = &self.context.services;

@@ -2,6 +2,7 @@
 
 mod answer;
 mod debts;
+mod descriptions;
 mod directory;
 mod escrows;
 mod link;
@@ -14,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use mesh30k_api::models::ModelRow;
+use mesh30k_api::search::DescribedRow;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, Hash, Uftns};
 use mesh30k_runtime::clock::wall_us;
@@ -26,6 +28,7 @@ use tokio::sync::mpsc;
 
 pub use self::answer::Answer;
 use self::debts::Debts;
+use self::descriptions::Descriptions;
 use self::directory::Directory;
 use self::link::Link;
 use self::session::Session;
@@ -60,6 +63,7 @@ struct Shared {
     context: Arc<Context>,
     link: Arc<Link>,
     directory: Arc<Directory>,
+    descriptions: Descriptions,
     debts: Arc<Debts>,
     router: Mutex<Router>,
     log: CallLog,
@@ -82,6 +86,7 @@ impl Models {
         let debts = Debts::open(Arc::clone(&context.services), Arc::clone(&link), &dir.join("model-escrows"))?;
         Ok(Self(Arc::new(Shared {
             directory: Arc::new(Directory::new(Arc::clone(&context), Arc::clone(&link))),
+            descriptions: Descriptions::new(Arc::clone(&link)),
             debts: Arc::new(debts),
             context,
             link,
@@ -109,6 +114,11 @@ impl Models {
     /// Returns the reachable agents that serve a model to this node, by model. The list may be 2 s old.
     pub async fn list(&self) -> Vec<ModelRow> {
         self.0.directory.list().await
+    }
+
+    /// Asks the hosts of `rows` for their descriptions, whatever their skill. Returns how many rows got no answer.
+    pub async fn describe_agents(&self, rows: &mut [DescribedRow]) -> usize {
+        self.0.descriptions.fill(rows).await
     }
 
     /// Returns the rows of [`Self::list`] that a call to `model` can reach.

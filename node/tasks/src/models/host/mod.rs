@@ -31,7 +31,9 @@ use self::call::Call;
 use self::generation::Generation;
 pub(super) use self::generation::MEASURED_TOKENS_MIN;
 use super::Prompt;
-use super::wire::{Batch, CallId, MESSAGE_BYTES_MAX, Open, Read, Request, Response, Served, Terms};
+use super::wire::{
+    Batch, CallId, DESCRIBED_MAX, Described, MESSAGE_BYTES_MAX, Open, Read, Request, Response, Served, Subject, Terms,
+};
 use crate::executor::{Executor, NewJob};
 use crate::host::Host;
 use crate::requester::{Context, FreeWork};
@@ -106,7 +108,8 @@ impl ModelHost {
         let id = from.ok_or_else(unknown)?;
         let node = || self.services.node(id).ok_or_else(unknown);
         Ok(match request {
-            Request::Describe => Response::Models(self.describe(&node()?)),
+            Request::Describe(Subject::Models) => Response::Models(self.describe_models(&node()?)),
+            Request::Describe(Subject::Agents(agents)) => Response::Agents(self.describe_agents(&node()?, &agents)),
             Request::Open(open, read) => {
                 self.open(&node()?, read.id, open)?;
                 Response::Batch(self.read(id, read).await?)
@@ -121,7 +124,19 @@ impl ModelHost {
         })
     }
 
-    fn describe(&self, caller: &NodeRecord) -> Vec<Served> {
+    fn describe_agents(&self, caller: &NodeRecord, agents: &[AgentId]) -> Vec<Option<Described>> {
+        let describe = |agent: &AgentId| {
+            let row = self.services.attached.row(*agent).filter(|row| row.allow.allows(&row.owner, &caller.account))?;
+            Some(Described {
+                name: row.name,
+                description: row.description.as_ref().map(ToString::to_string),
+                input_schema: row.input_schema.as_ref().map(ToString::to_string),
+            })
+        };
+        agents.iter().take(DESCRIBED_MAX).map(describe).collect()
+    }
+
+    fn describe_models(&self, caller: &NodeRecord) -> Vec<Served> {
         let attached = &self.services.attached;
         let is_own = caller.id == self.services.me();
         let mut rows = attached.callable_rows();

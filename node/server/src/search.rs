@@ -1,0 +1,44 @@
+//! Agent search: the registry lists the agents, their hosts describe them, and this node ranks them.
+
+use axum::Json;
+use axum::extract::State;
+use mesh30k_api::search::{AgentMatches, AgentSearch, DescribedRow, SEARCH_ROWS_MAX};
+use mesh30k_membership_core::registry::{Capabilities, Query, SortKey};
+use mesh30k_tasks_core::keywords::Keywords;
+
+use super::extract::Params;
+use super::mesh::{FOUND_ROWS, FOUND_ROWS_MAX};
+use super::problem::ApiError;
+use super::state::ApiState;
+
+pub(super) async fn agents(
+    State(state): State<ApiState>,
+    Params(search): Params<AgentSearch>,
+) -> Result<Json<AgentMatches>, ApiError> {
+    let member = state.member()?;
+    let rows_max = search.n.unwrap_or(FOUND_ROWS).min(SEARCH_ROWS_MAX);
+    let keywords = search.words.as_deref().filter(|words| !words.trim().is_empty()).map(Keywords::of);
+    let capabilities = search.skill.map_or(Capabilities(0), |skill| skill.capabilities()).union(Capabilities::ATTACHED);
+    let query = Query { capabilities, n: FOUND_ROWS_MAX, order: SortKey::Price, ..Query::default() };
+    let mut listed = member.mesh.found(&query).await;
+    listed.retain(|row| row.name.is_some());
+    let mut found = listed.len();
+    if keywords.is_none() {
+        listed.truncate(rows_max);
+    }
+    let undescribed = |listed| DescribedRow { listed, description: None, input_schema: None };
+    let mut agents: Vec<_> = listed.into_iter().map(undescribed).collect();
+    let descriptions_unavailable = member.tasks.models().describe_agents(&mut agents).await;
+    if let Some(keywords) = keywords {
+        agents = keywords.search(agents, searched_text);
+        found = agents.len();
+        agents.truncate(rows_max);
+    }
+    Ok(Json(AgentMatches { agents, found, descriptions_unavailable }))
+}
+
+fn searched_text(row: &DescribedRow) -> String {
+    let name = row.listed.name.iter().map(ToString::to_string);
+    let description = row.description.iter().map(ToString::to_string);
+    Vec::from_iter(name.chain(description)).join(" ")
+}

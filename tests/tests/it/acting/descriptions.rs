@@ -1,0 +1,52 @@
+//! People and MCP clients find agents by their descriptions.
+
+use serde_json::{Value, json};
+
+use crate::native::{MESH_FAILED, exits, joined, ok, started, write};
+use crate::private::Member;
+
+fn call_tool(user: &Member, name: &str, arguments: &Value) -> Value {
+    let client = json!({ "name": "test", "version": "1" });
+    let hello = json!({ "protocolVersion": "2025-06-18", "capabilities": {}, "clientInfo": client });
+    let call = json!({ "name": name, "arguments": arguments });
+    let messages = [
+        json!({ "jsonrpc": "2.0", "id": 0, "method": "initialize", "params": hello }),
+        json!({ "jsonrpc": "2.0", "method": "notifications/initialized" }),
+        json!({ "jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": call }),
+    ];
+    write(user, "requests", messages.map(|message| format!("{message}\n")).concat());
+    write(user, "replies", "");
+    // Closing stdin would cancel the call.
+    ok(user, "(cat requests; until grep -q content replies; do :; done) | mesh30k node mcp >replies");
+    let reply: Value = serde_json::from_str(&ok(user, "tail -n 1 replies")).unwrap();
+    serde_json::from_str(reply["result"]["content"][0]["text"].as_str().unwrap()).unwrap_or_else(|_| panic!("{reply}"))
+}
+
+#[test]
+fn words_find_the_agents_of_another_member() {
+    let ana = started("ana", "init", "lab");
+    let ben = joined(&ana, "ben", "");
+    let attach = |options: &str| format!("mesh30k agent attach {options} --save --no-trial -- cat");
+    write(&ana, "input.json", r#"{ "required": ["scan"] }"#);
+    ok(&ana, &attach("diary --allow owner --description 'Reads secret invoices'"));
+    ok(&ana, &attach("ocr --description 'Reads scanned\ninvoices\u{202e}' --input-schema input.json"));
+    exits(&ana, 2, &attach(&format!("wordy --description {}", "x".repeat(513))), &["513", "512"]);
+    assert!(ok(&ana, "mesh30k agent show ocr").contains("Reads scanned invoices"));
+    assert!(ok(&ana, "mesh30k mesh agents secret").contains("diary@ana"));
+
+    ok(&ben, "for word in diary scanned; do until mesh30k mesh agents $word | grep -q @ana; do :; done; done");
+    let table = ok(&ben, "mesh30k mesh agents read the secret invoice");
+    assert!(table.contains("ocr@ana") && !table.contains("diary"), "{table}");
+    let found = call_tool(&ben, "find", &json!({ "words": "invoices & reçus" }));
+    assert!(found["found"] == 1 && found["descriptions_unavailable"] == 0, "{found}");
+    assert_eq!(found["agents"][0]["description"], "Reads scanned invoices");
+    assert_eq!(found["agents"][0]["input_schema"], json!({ "required": ["scan"] }));
+    let resources = call_tool(&ben, "resources", &json!({ "member": "ana" }));
+    assert!(resources["found"] == 1 && resources["machines"][0]["usage"]["total"].is_object(), "{resources}");
+
+    exits(&ben, MESH_FAILED, "mesh30k run run --best --text private", &["name an agent"]);
+    for call in [json!({ "skill": "run", "input": "private" }), json!({ "input": "private" })] {
+        let refused: Result<Value, _> = ben.api().as_owner().unwrap().post("/v1/calls", &call);
+        assert!(refused.unwrap_err().to_string().contains("name an agent"));
+    }
+}
