@@ -50,16 +50,13 @@ impl Report {
 
 #[cfg(test)]
 mod tests {
-    use mesh30k_arrival_core::event::Strategy;
-    use serde_json::Value;
-
     use super::*;
     use crate::demo::cascades::Score;
 
     #[test]
     fn json_has_all_documented_fields() {
         let report = Report {
-            cascades: vec![Cascade::new(Strategy::Hold, Score::default(), 0, 0, 0)],
+            cascades: vec![Cascade::new(Score::default(), 0, 0, 0)],
             task: Some(TaskRun::default()),
             vote: Some(VoteRun::default()),
             freeze: Some(FreezeDrill::default()),
@@ -72,7 +69,6 @@ mod tests {
             "/agents",
             "/sectors",
             "/validators",
-            "/cascades/0/strategy",
             "/cascades/0/enrolled",
             "/cascades/0/within_5ms",
             "/cascades/0/within_10ms",
@@ -93,7 +89,6 @@ mod tests {
         for pointer in promised {
             assert!(object.pointer(pointer).is_some(), "{pointer} is missing in {object}");
         }
-        assert_eq!(object.pointer("/cascades/0/strategy"), Some(&Value::from("hold")));
     }
 
     #[test]

@@ -341,8 +341,7 @@ fn print_next_steps(console: &Console, layout: &Layout, is_found: bool, dashboar
         }
     }
     console.note("In another terminal, try:");
-    for command in ["status --watch", "event cascade --strategy hold", "wallet send 12.5 bob --key alice --memo lunch"]
-    {
+    for command in ["status --watch", "event cascade", "wallet send 12.5 bob --key alice --memo lunch"] {
         console.line(&format!("  {program}{named} {command}"));
     }
     if layout.dir.join(grid_job::INPUT_FILE).is_file() {

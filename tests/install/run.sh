@@ -50,7 +50,7 @@ boot() {
     as root '! command -v cc gcc c++ clang rustc cargo make' || die "the fresh system has a compiler"
 }
 
-answers_event() { founder 1 event cascade --json | tee /dev/stderr | grep '"ready":[1-9]'; }
+answers_event() { founder 1 event ask state --json | tee /dev/stderr | grep '"acted":[1-9]'; }
 
 # trial deb|archive user|system: runs in its own namespaces, so all its processes end with it.
 trial() {

@@ -57,20 +57,20 @@ test('event histogram matches the API', async () => {
   await shows(page, '#order-said', /\d+ agents act .* are expected within 10 ms of T/);
   assert.deepEqual(await net.get('/v1/events'), [], 'a preview must not start an event');
   await page.click('#order-go');
-  await shows(page, '#event-body', /agents acted within 10 ms of T/);
+  await shows(page, '#event-body', /agents acted within 10 ms of T.*\d emulated agents/);
   // Late answers may correct the report.
   await eventually(async () => {
-    const [{ errors, enrolled }] = await net.get('/v1/events');
+    const [{ errors, selected }] = await net.get('/v1/events');
     const within = (from, to) => errors.filter((row) => (row.from_us ?? -Infinity) >= from * 1000 && (row.to_us ?? Infinity) <= to * 1000)
       .reduce((sum, row) => sum + row.count, 0);
     const wanted = (words) => {
       const [one, other] = words.replaceAll('−', '-').match(/-?\d+/g) ?? [];
-      if (!one) return enrolled - within(-Infinity, Infinity);
+      if (!one) return selected - within(-Infinity, Infinity);
       return other ? within(one, other) : words.endsWith('late') ? within(one, Infinity) : within(-Infinity, -one);
     };
     const [ranges, table, bars] = await Promise.all(['tbody th', 'td', '.value'].map((part) => page.locator(`figure ${part}`).allTextContents()));
     assert.deepEqual([table.map(Number), bars], [ranges.map(wanted), table]);
-    assert.equal(table.reduce((sum, one) => sum + Number(one), 0), enrolled);
+    assert.equal(table.reduce((sum, one) => sum + Number(one), 0), selected);
   });
   await page.locator('#event-list a').first().click();
   await shows(page, '#event-title', /^Event \w+$/);
@@ -169,13 +169,14 @@ test("the read-only dashboard shows the complete command", async () => {
 test('council answers and earnings of an attached agent are shown', async () => {
   net.start('agent', 'attach', 'ada', '--', 'echo', '<i>no</i>');
   await visit('Events');
-  const plan = { method: 'POST', headers: { 'content-type': 'application/json', ...(await net.authorization()) }, body: '{}' };
+  const plan = { method: 'POST', headers: { 'content-type': 'application/json', ...(await net.authorization()) }, body: '{"to":["ada"]}' };
   await eventually(async () => assert.equal((await fetch(`${net.api}/v1/councils/plan`, plan)).status, 200));
   // Retry, because an answer can miss T on a stalled machine.
   await eventually(async () => {
     const question = `Is ${Math.round(performance.now()) * 2} prime?`;
     await page.getByRole('button', { name: 'Ask a council…' }).click();
     await page.getByLabel('When').selectOption('in 3 seconds');
+    await page.getByLabel('Agents to ask').fill('ada');
     await page.getByLabel('Question', { exact: true }).fill(question);
     await shows(page, '#order-said', /The council has 1 member\./);
     await page.click('#order-go');

@@ -90,6 +90,7 @@ async function lab() {
   ana.start('agent', 'attach', '--person', 'editor', '--no-trial');
   machines[1].start('agent', 'attach', 'shout', '--', 'tr', 'a-z', 'A-Z');
   machines[2].start('agent', 'attach', 'sort-lines', '--', 'sort');
+  for (const member of machines) member.start('agent', 'attach', 'camera', '--on-event', '--', 'true');
   for (const name of ['count-words', 'shout', 'sort-lines']) {
     await eventually(() => ana.run('run', name, '--text', 'Nairobi\nLisbon\nOsaka\nBogota'));
   }

@@ -88,9 +88,9 @@ impl Summary<'_> {
         lines
     }
 
-    /// Returns the latest completed event that had a target time.
+    /// Returns the latest action that has ended.
     pub(crate) fn last_event(&self) -> Option<&EventReport> {
-        self.events.iter().find(|event| !event.at_once && event.state == "complete")
+        self.events.iter().find(|event| event.is_ended_action())
     }
 
     /// Formats `then` relative to the current mesh time. The local clock is not used, because it may be wrong.
@@ -100,15 +100,15 @@ impl Summary<'_> {
 
     pub(crate) fn event(&self, event: &EventReport) -> String {
         let when = self.when(instant(event.at_us));
-        let all = count(event.enrolled as usize, "agent");
+        let mut all = count(event.selected as usize, "agent");
+        all.extend((event.emulated > 0).then(|| format!(" ({} emulated)", grouped(event.emulated))));
         if event.state != "complete" {
             return format!("{when}: {} for {all}", event.state);
         }
-        let how = if event.thrown { " (best effort)" } else { "" };
-        format!(
-            "{when}: {} of {all} asked were within 10 ms of T{how}",
-            percent(event.estimated_within_10ms, event.enrolled)
-        )
+        let mut sentence =
+            format!("{when}: {} of {all} acted within 10 ms of T", percent(event.on_time, event.selected));
+        sentence.extend((event.failed > 0).then(|| format!("; {} failed", grouped(event.failed))));
+        sentence
     }
 
     pub(crate) fn change(&self, change: &Change) -> String {

@@ -191,7 +191,7 @@ mod tests {
         assert_eq!(mode("wallet faucet --offline f --valid-for 2m --nonce 7"), Some(offline));
         for refused in [
             "run a.wasm --dry-run",
-            "event gather --dry-run",
+            "event broadcast --dry-run",
             "--dry-run wallet faucet",
             "invite --offline f",
             "wallet faucet --dry-run --offline f",

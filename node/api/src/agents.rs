@@ -161,6 +161,29 @@ pub struct AttachedRow {
     pub tools: usize,
     /// Hash of the agent's program and its arguments, from the time when it was attached.
     pub fingerprint: Option<Hash>,
+    pub context: ContextStatus,
+}
+
+/// The state of an agent's shared context: the files that `mesh30k event broadcast --file` sends.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ContextStatus {
+    /// Hash of the directory that the agent's next job gets.
+    pub current: Option<Hash>,
+    /// True if an agent with this name on another host had a different context when this node last asked.
+    pub differs: bool,
+    /// Hash of a later context that the agent has missed, and that its node is fetching.
+    pub missed: Option<Hash>,
+    /// Why the last attempt to fetch it failed.
+    pub failure: Option<String>,
+}
+
+/// One row of `GET /v1/contexts`: the shared context of an agent, as its host reports it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ContextRow {
+    pub agent: AgentId,
+    pub name: AgentName,
+    /// Hash of the directory that the agent's next job gets.
+    pub context: Option<Hash>,
 }
 
 impl AttachedRow {

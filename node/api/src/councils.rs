@@ -8,6 +8,8 @@ use mesh30k_types::time::MeshTimeUs;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::events::Recipient;
+
 /// Request body of `POST /v1/councils/plan` and `POST /v1/councils/own`. The `own` route polls only this node's agents.
 /// It requires a bearer token instead of a signature.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -16,8 +18,10 @@ pub struct CouncilRequest {
     pub question: String,
     /// Maximum number of agents to sample as members. Defaults to the maximum council size.
     pub sample: Option<u32>,
-    /// Restricts the council to these agents. Empty selects any agent with an attached program.
+    /// Restricts the council to these agents. If this and `to` are empty, only models are asked.
     pub agents: Vec<AgentId>,
+    /// Adds agents to `agents` by name.
+    pub to: Vec<Recipient>,
     /// Includes human agents in the sample.
     pub include_humans: bool,
     /// Time until the answers are revealed (T), in microseconds. If absent, the node predicts it from the members' past

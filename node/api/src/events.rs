@@ -1,18 +1,28 @@
 //! `/v1/events`: planning and starting events, and reading their reports.
 
-use mesh30k_arrival_core::event::{Advice, Agreement, ConflictReport, EventId};
-use mesh30k_ledger::types::{AgentClass, AgentId, SectorId};
+mod recipient;
+
+use mesh30k_arrival_core::event::{ClassSet, ConflictReport, Event, EventId, Miss, Stage};
+use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, NodeId, SectorId};
+use mesh30k_tasks_core::minimum::Minimum;
+use mesh30k_types::agent_name::AgentName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Request body of `POST /v1/events/plan`.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub use self::recipient::{InvalidRecipient, Recipient};
+
+/// An agent is on time if it starts this close to T.
+pub const ON_TIME_US: i64 = 10_000;
+/// How long after T a report waits for programs to end, unless the user sets a timeout.
+const PROGRAM_TIMEOUT_US: i64 = 10_000_000;
+
+/// Request body of `POST /v1/events/plan`. The default plans an action for all subscribers.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PlanRequest {
-    /// Delivery strategy: `hold` (deliver early and wait for T), `throw` (time each message to arrive at T) or
-    /// `at_once` (send immediately).
-    pub strategy: String,
-    /// Share of agents that must be ready at T, in parts per million. Defaults to 99 %, or to 100 % if `agents` is set.
+    #[serde(default)]
+    pub purpose: Purpose,
+    /// Share of agents that must be ready at T, in parts per million. Defaults to 99 %, or to 100 % if `to` is set.
     #[serde(default)]
     pub confidence_ppm: Option<u32>,
     /// Requested T, in microseconds of mesh time. If neither this nor `in_us` is set, the earliest feasible T is used.
@@ -27,19 +37,37 @@ pub struct PlanRequest {
     /// Restricts the event to one sector. Defaults to the whole mesh.
     #[serde(default)]
     pub sector: Option<SectorId>,
-    /// Restricts the event to these classes. Empty selects all classes except humans, or all classes if `agents` is
-    /// set.
+    /// Restricts the event to these classes. Empty selects all classes except humans, or all classes if `to` is set.
     #[serde(default)]
     pub classes: Vec<AgentClass>,
     /// Restricts the event to agents that have all of these capabilities.
     #[serde(default)]
     pub capabilities: Vec<String>,
-    /// Restricts the event to these agents.
+    /// Restricts the event to these agents, including those that are offline.
     #[serde(default)]
-    pub agents: Vec<AgentId>,
+    pub to: Vec<Recipient>,
     /// Size of a sample drawn from the matching agents. By default, all matching agents are selected.
     #[serde(default)]
     pub sample: Option<u32>,
+    /// How many of the selected agents must be ready before T. With fewer, the action is cancelled.
+    #[serde(default)]
+    pub minimum: Option<Minimum>,
+    /// Makes the action a context switch, and gives the size of the files that hosts must fetch before T.
+    #[serde(default)]
+    pub context_bytes: Option<u64>,
+}
+
+/// What a planned event does.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Purpose {
+    /// Subscribers act at T.
+    #[default]
+    Action,
+    /// Nodes answer a question about their agents at T. No program is called.
+    Question,
+    /// Nodes answer a question about their agents as soon as they can.
+    QuestionAtOnce,
 }
 
 /// Response of `POST /v1/events/plan`.
@@ -52,20 +80,48 @@ pub struct PlanAnswer {
     pub earliest_us: i64,
     /// The planned T, in microseconds of mesh time.
     pub at_us: i64,
-    /// Predicted share of agents armed by T, in parts per million.
+    /// Predicted share of agents armed by T, in parts per million. It does not cover `programs`, and has no meaning if
+    /// `curve` is empty.
     pub predicted_hit_ppm: u32,
     /// Number of agents that would be enrolled.
     pub enrolled: u64,
+    /// Number of attached agents that an action would reach.
+    pub programs: u64,
     /// False if the requested T is before the earliest feasible T.
     pub feasible: bool,
     /// Minimum lead time required, in microseconds.
     pub needs_us: i64,
     /// Predicted share of on-time agents as a function of lead time, shortest lead time first.
     pub curve: Vec<CurvePoint>,
-    /// The selected agents, if the request listed or sampled agents. The client must copy this list into the event
-    /// before signing it.
+    /// The selected agents, unless the filters alone select them. This field and those below belong in the event.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub agents: Vec<AgentId>,
+    pub names: Vec<AgentName>,
+    pub classes: ClassSet,
+    pub capabilities: Capabilities,
+    /// How long before T programs are told to prepare.
+    pub prepare_ms: u32,
+    /// The node that must start the event, if it contacts the hosts of the programs directly.
+    pub orchestrator: Option<NodeId>,
+    /// Number of agents that must be ready, or 0.
+    pub minimum: u32,
+}
+
+impl PlanAnswer {
+    /// Copies the node's decisions into an unsigned event.
+    pub fn apply_to(&self, event: &mut Event) {
+        event.agents.clone_from(&self.agents);
+        event.names.clone_from(&self.names);
+        event.classes = self.classes;
+        event.capabilities = self.capabilities.0;
+        event.prepare_ms = self.prepare_ms;
+        event.orchestrator = self.orchestrator;
+        event.minimum = self.minimum;
+        if self.programs > 0 {
+            event.effects = true;
+            event.set_timeout(PROGRAM_TIMEOUT_US);
+        }
+    }
 }
 
 /// One point of the prediction curve: a lead time and the share of agents ready at T.
@@ -82,8 +138,8 @@ pub struct EventAccepted {
     pub id: EventId,
 }
 
-/// Response of `GET /v1/events/{id}`, and one row of `GET /v1/events`. The values are estimated by the mesh. On a
-/// testnet, [`crate::harness`] provides the ground truth.
+/// Response of `GET /v1/events/{id}`, and one row of `GET /v1/events`. For an action, the counts come from the
+/// agents' own reports. Hosts measure the times on their own clocks.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EventReport {
     pub event: EventId,
@@ -95,15 +151,44 @@ pub struct EventReport {
     /// shows how long the agents took.
     #[serde(default)]
     pub at_once: bool,
-    /// True if the event used the `throw` strategy. Each message was then timed to arrive at T, and agents acted as
-    /// soon as they were ready.
+    /// True for a cascade or broadcast. False for a question, which nodes answer without calling any program.
+    pub is_action: bool,
+    /// True if the action is a context switch.
     #[serde(default)]
-    pub thrown: bool,
-    /// Number of agents enrolled at dispatch.
-    pub enrolled: u64,
-    /// Number of agents that were READY at T.
-    pub ready: u64,
-    /// Number of agents that never answered.
+    pub switches_context: bool,
+    /// True once the summary has arrived, also for a cancelled event. Until then, the counts are lower bounds.
+    pub has_summary: bool,
+    /// Number of agents that must act, or 0 if the default quorum applies.
+    #[serde(default)]
+    pub minimum: u64,
+    /// If the event was cancelled because of `minimum`, the number of agents that were known to be ready then.
+    #[serde(default)]
+    pub prepared_at_cancel: Option<u64>,
+    /// Number of agents selected at dispatch, including offline ones. `selected = acted + conflict + transit`.
+    pub selected: u64,
+    /// Number of selected agents that are emulated by their node, and have no program.
+    pub emulated: u64,
+    /// Number of agents that received the event.
+    pub received: u64,
+    /// Number of agents that said they were ready.
+    pub prepared: u64,
+    /// Number of agents that started the action: `on_time + late`. For a question, the number of answers.
+    pub acted: u64,
+    /// Number of agents that started within 10 ms of T.
+    pub on_time: u64,
+    /// Number of agents that started further from T.
+    pub late: u64,
+    /// Number of agents that started and then failed, or disconnected without a result. They are included in `acted`.
+    pub failed: u64,
+    /// Number of agents that may or may not have acted. They are included in `transit`.
+    pub no_answer: u64,
+    /// The largest error bound that a host gave for its clock, in microseconds.
+    #[serde(default)]
+    pub clock_bound_us: Option<u32>,
+    /// The first agents that did not act, or failed. `GET /v1/events/{id}/agents` lists all agents.
+    #[serde(default)]
+    pub misses: Vec<EventAgentRow>,
+    /// Number of agents that reported neither a start nor a conflict.
     pub transit: u64,
     /// Number of agents that answered CONFLICT.
     pub conflict: u64,
@@ -122,7 +207,6 @@ pub struct EventReport {
     pub armed_by_target: u64,
     /// Estimated number of agents that released within 5 ms of T.
     pub estimated_within_5ms: u64,
-    pub estimated_within_10ms: u64,
     pub estimated_within_50ms: u64,
     /// Quorum decision based on the counts of ready, conflicting and in-transit agents: `PROCEED`, `RESOLVE_CONFLICTS`,
     /// `WAIT` or `RETRY`.
@@ -147,6 +231,95 @@ pub struct EventReport {
     /// Counts per agent class. Classes with no enrolled agents are omitted.
     #[serde(default)]
     pub classes: Vec<EventClassRow>,
+}
+
+/// The reason why an event did not succeed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum EventFailure {
+    #[error("cancelled before T: only {prepared} of {selected} agents were ready, and the minimum is {minimum}")]
+    TooFewReady { prepared: u64, selected: u64, minimum: u64 },
+    #[error("the event was cancelled")]
+    Cancelled,
+    #[error("only {succeeded} of {selected} agents acted without failing, and the minimum is {minimum}")]
+    BelowMinimum { succeeded: u64, selected: u64, minimum: u64 },
+    #[error("{conflict} of {selected} agents reported a conflict, and {succeeded} succeeded")]
+    Conflicts { conflict: u64, succeeded: u64, selected: u64 },
+    #[error("only {succeeded} of {selected} agents acted without failing, and the default quorum is 95%")]
+    NoQuorum { succeeded: u64, selected: u64 },
+}
+
+impl EventReport {
+    /// Returns whether this is an action that has ended, other than at the user's request.
+    #[must_use]
+    pub fn is_ended_action(&self) -> bool {
+        self.is_action && (self.state == "complete" || self.prepared_at_cancel.is_some())
+    }
+
+    /// Judges an event that is decided or has ended. A late agent counts as a success.
+    ///
+    /// # Errors
+    /// An action fails below its minimum, or without one, below the quorum. A question fails only through conflicts.
+    pub fn verdict(&self) -> Result<(), EventFailure> {
+        let Self { selected, minimum, conflict, .. } = *self;
+        let succeeded = self.acted.saturating_sub(self.failed);
+        if let Some(prepared) = self.prepared_at_cancel {
+            return Err(EventFailure::TooFewReady { prepared, selected, minimum });
+        }
+        if self.state == "cancelled" {
+            return Err(EventFailure::Cancelled);
+        }
+        if succeeded < minimum {
+            return Err(EventFailure::BelowMinimum { succeeded, selected, minimum });
+        }
+        match self.quorum.as_str() {
+            _ if minimum > 0 => Ok(()),
+            "RESOLVE_CONFLICTS" => Err(EventFailure::Conflicts { conflict, succeeded, selected }),
+            "WAIT" | "RETRY" if self.is_action => Err(EventFailure::NoQuorum { succeeded, selected }),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// What one agent did in an action.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct EventAgentRow {
+    pub agent: AgentId,
+    /// The name of an attached agent when the event started.
+    pub name: Option<AgentName>,
+    pub host: NodeId,
+    /// The host's name in a private mesh.
+    pub member: Option<String>,
+    /// The last stage that the agent reported.
+    pub stage: Stage,
+    /// The agent's start time minus T, in microseconds.
+    pub start_error_us: Option<i64>,
+    /// Why the agent did not act, or how it failed after it started.
+    pub miss: Option<Miss>,
+    /// True if the stage and the start time are those of a standby that did the work of this emulated agent.
+    pub by_standby: bool,
+}
+
+impl EventAgentRow {
+    /// Returns whether the agent reported its start.
+    #[must_use]
+    pub fn has_acted(&self) -> bool {
+        self.stage >= Stage::Started
+    }
+
+    /// Returns whether the agent started within [`ON_TIME_US`] of T.
+    #[must_use]
+    pub fn is_on_time(&self) -> bool {
+        self.has_acted() && self.start_error_us.is_some_and(|us| us.saturating_abs() <= ON_TIME_US)
+    }
+}
+
+/// Response of `GET /v1/events/{id}/agents`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct EventAgentsPage {
+    /// The agents, in ascending order of id.
+    pub agents: Vec<EventAgentRow>,
+    /// The value of `after` for the next page, if there is one.
+    pub next: Option<AgentId>,
 }
 
 /// Counters that measure the accuracy of the latency predictions.
@@ -181,10 +354,10 @@ impl Until {
         }
     }
 
-    /// Returns whether the event has reached this state. Also returns true if the event was cancelled.
+    /// Returns whether the event has reached this state. A cancelled event does so with its summary.
     #[must_use]
     pub fn is_reached(self, report: &EventReport) -> bool {
-        [self.name(), "complete", "cancelled"].contains(&report.state.as_str())
+        report.has_summary || report.state == self.name()
     }
 }
 
@@ -211,28 +384,6 @@ pub struct EventClassRow {
     pub late: u64,
     /// Number of agents that answered CONFLICT.
     pub conflict: u64,
-    /// Number of agents that never answered.
+    /// Number of agents that reported neither a start nor a conflict.
     pub transit: u64,
-}
-
-/// Response of `GET /v1/events/{id}/gather`. Reports whether enough enrolled agents were ready within the window around
-/// T.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct GatherAnswer {
-    /// `SUCCESS` or `PARTIAL`.
-    pub outcome: String,
-    /// Share of enrolled agents that were ready within the window, in parts per million.
-    pub ready_ppm: u32,
-    /// Required share, in parts per million.
-    pub wanted_ppm: u32,
-    /// Half-width of the window around T, in microseconds.
-    pub window_us: i64,
-    /// Estimated number of releases within the window.
-    pub in_window: u64,
-    /// Suggested remedies derived from the report, cheapest first. Empty on success, or if the report suggests none.
-    pub advice: Vec<Advice>,
-    /// Whether the answers agree.
-    pub agreement: Agreement,
-    /// The event's report.
-    pub report: EventReport,
 }

@@ -56,6 +56,7 @@ pub mod search;
 pub mod signer;
 pub mod stakes;
 pub mod status;
+pub mod subscribers;
 pub mod tasks;
 pub mod tokens;
 pub mod transactions;

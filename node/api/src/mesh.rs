@@ -97,6 +97,8 @@ pub struct AgentRow {
     pub state: String,
     /// True if a freeze covers the agent.
     pub frozen: bool,
+    /// True if a testnet emulates the agent, so that no program acts for it.
+    pub emulated: bool,
 }
 
 /// One row of `GET /v1/mesh/find`.

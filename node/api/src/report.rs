@@ -15,7 +15,7 @@ pub struct SliReport {
     pub total: SliSet,
     /// Hours or days that have data, oldest first.
     pub periods: Vec<SliPeriod>,
-    /// The most recent synchronised event, regardless of which node started it.
+    /// The most recent action, regardless of which node started it.
     pub last_event: Option<LastEventRow>,
 }
 
@@ -27,6 +27,9 @@ pub struct SliSet {
     pub unresponsive: Vec<NodeId>,
     /// One row per SLI. Empty until the node has collected data for the first time.
     pub rows: Vec<SliRow>,
+    /// Number of arrival samples that come from emulated agents.
+    #[serde(default)]
+    pub emulated: u64,
 }
 
 /// The SLIs of one hour or one day.
@@ -43,6 +46,8 @@ pub struct LastEventRow {
     pub at: TimeMs,
     /// Number of agents enrolled in the sectors that reported the event.
     pub enrolled: u64,
+    /// Number of enrolled agents that are emulated.
+    pub emulated: u64,
     pub errors: Vec<ReleaseErrorRow>,
 }
 
@@ -79,16 +84,27 @@ impl SliSet {
         self.rows.iter().filter(|row| row.met == Some(false))
     }
 
+    /// Returns whether a coordinator was replaced or restarted. Actions during its outage are not counted.
+    #[must_use]
+    pub fn has_coordinator_outage(&self) -> bool {
+        self.rows.iter().any(|row| row.sli == Sli::SectorRecovery && row.samples > 0)
+    }
+
     /// Returns display lines: the number of targets met, then one line per missed target.
     #[must_use]
     pub fn sentences(&self) -> Vec<String> {
         let counted = self.rows.iter().filter(|row| row.met.is_some()).count();
-        let gap = if self.unresponsive.is_empty() { "" } else { " (excluding nodes that did not respond)" };
+        let gap = match (self.unresponsive.is_empty(), self.has_coordinator_outage()) {
+            (false, _) => " (excluding nodes that did not respond)",
+            (true, true) => " (excluding events during failovers)",
+            (true, false) => "",
+        };
         let sum = match (counted - self.missed().count(), self.rows.len() - counted) {
             _ if counted == 0 => format!("no data yet{gap}"),
             (met, 0) => format!("{met} met{gap}"),
             (met, open) => format!("{met} met, {open} without data{gap}"),
         };
+        let sum = if self.emulated > 0 { format!("{sum}; includes emulated agents") } else { sum };
         let miss =
             |row: &SliRow| format!("missed: {} is {}, target {}", row.label, row.value_text(), row.target_text());
         std::iter::once(sum).chain(self.missed().map(miss)).collect()
@@ -155,6 +171,9 @@ mod tests {
             SliSet { rows, ..SliSet::default() }.sentences()
         };
         assert_eq!(said(&Counts::default()), ["no data yet"]);
+        let mut failover = Counts::default();
+        failover.sector_recovery_ms.add(2_000);
+        assert_eq!(said(&failover), ["1 met, 7 without data (excluding events during failovers)"]);
         let [quorum, arrival, conflicts] = [990_000, 949_999, 10_001].map(|part| Share { part, whole: 1_000_000 });
         assert_eq!(
             said(&Counts { quorum, arrival, conflicts, ..Counts::default() }),

@@ -1,6 +1,7 @@
 //! `/v1/work`: the job protocol for attached programs. Every request requires the agent's token.
 
 use std::num::NonZeroU8;
+use std::path::PathBuf;
 
 use mesh30k_tasks_core::attached::payload::{self, PayloadError};
 use mesh30k_tasks_core::attached::{LeaseId, Offer, Usage};
@@ -21,6 +22,9 @@ pub struct Job {
     pub lease_ms: u64,
     /// The agent's most recently saved state. Initially empty.
     pub state: String,
+    /// The directory with the agent's shared context, on the node's machine. It does not change during the job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub context: Option<PathBuf>,
     /// True if the program must prepare the job, and then get its start time from `POST /v1/work/{lease}/hold`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_held: bool,
@@ -64,7 +68,7 @@ impl ChunkRequest {
     }
 }
 
-/// Request body of `POST /v1/work/{lease}/done` and `/ready`.
+/// Request body of `POST /v1/work/{lease}/done`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "DoneRequestJson", into = "DoneRequestJson")]
 pub struct DoneRequest {
@@ -114,14 +118,6 @@ impl TryFrom<DoneRequestJson> for DoneRequest {
         let DoneRequestJson { output, output_base64, usage, stderr } = json;
         Ok(Self { output: payload::from_fields("output", output, output_base64)?, usage, stderr })
     }
-}
-
-/// Response of `POST /v1/work/{lease}/ready`. The node sends it shortly before the event's target time T, or
-/// immediately if the job has no target time.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct ReadyAnswer {
-    /// Time at which to act, in microseconds on the system clock.
-    pub at_us: i64,
 }
 
 /// Request body of `POST /v1/work/{lease}/fail`.

@@ -129,8 +129,10 @@ impl Origins {
                 self.0.insert_first((prepare.event.event.id, scope), from);
                 Ok(())
             }
-            DownMessage::Cancel(event) if self.of(*event, scope) == Some(from) => Ok(()),
-            DownMessage::Cancel(_) => Err(Refusal::NoRight { scope }),
+            DownMessage::Cancel(event) | DownMessage::BelowMinimum(event) if self.of(*event, scope) == Some(from) => {
+                Ok(())
+            }
+            DownMessage::Cancel(_) | DownMessage::BelowMinimum(_) => Err(Refusal::NoRight { scope }),
         }
     }
 

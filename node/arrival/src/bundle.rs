@@ -9,8 +9,10 @@ use mesh30k_ledger::types::NodeId;
 
 use super::wire::Bundled;
 
-/// Maximum items per frame. The answers of 16 full clusters take about 250 KiB.
+/// Maximum items per frame.
 const ITEMS_MAX: usize = 16;
+/// Maximum answers per frame. They take about 640 KiB if each is a miss with the longest text.
+const ANSWERS_MAX: usize = 4_096;
 
 /// Maps each destination node to its pending items.
 #[derive(Default)]
@@ -23,10 +25,28 @@ impl Bundles {
 
     /// Drains all pending items and splits them into frames.
     pub(super) fn take_frames(&mut self) -> impl Iterator<Item = (NodeId, Vec<Bundled>)> + use<> {
-        std::mem::take(&mut self.0)
-            .into_iter()
-            .flat_map(|(to, items)| chunks(items, ITEMS_MAX).map(move |part| (to, part)))
+        let pending = std::mem::take(&mut self.0).into_iter();
+        pending.flat_map(|(to, items)| frames(items).into_iter().map(move |frame| (to, frame)))
     }
+}
+
+/// Splits `items` into frames within [`ITEMS_MAX`] and [`ANSWERS_MAX`], preserving their order.
+fn frames(items: Vec<Bundled>) -> Vec<Vec<Bundled>> {
+    let answers = |item: &Bundled| match item {
+        Bundled::Answers(reply) | Bundled::DirectAnswers(reply) => reply.answers.len(),
+        Bundled::Probe { .. } | Bundled::Estimates { .. } => 0,
+    };
+    let mut frames: Vec<Vec<Bundled>> = Vec::new();
+    for item in items {
+        let has_room = |frame: &[Bundled]| {
+            frame.len() < ITEMS_MAX && frame.iter().chain([&item]).map(answers).sum::<usize>() <= ANSWERS_MAX
+        };
+        match frames.last_mut() {
+            Some(frame) if has_room(frame) => frame.push(item),
+            _ => frames.push(vec![item]),
+        }
+    }
+    frames
 }
 
 /// Splits `items` into chunks of at most `most` items, preserving their order.

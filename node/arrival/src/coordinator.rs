@@ -116,13 +116,18 @@ impl Coordinator {
                 let enrolments = context.topology.enrol(&prepare.event.event, Level::ClustersOf(sector));
                 let actions = own.machine.on_prepare(now.mesh, prepare, &enrolments);
                 let canary = context.rules.measured_canary(sector, now.mesh);
-                // A duplicate prepare message produces no actions and no summary.
+                // A repeated prepare message causes no second summary.
                 let dispatched = DispatchedEvent::new(&prepare.event.event, prepare.sent_at)
                     .filter(|_| !actions.is_empty())
                     .map(|dispatched| dispatched.during(canary));
-                own.uncounted.extend(dispatched.map(|dispatched| (prepare.event.event.id, dispatched)));
+                if let Some(dispatched) = dispatched {
+                    let emulated = context.topology.emulated_in(&prepare.event.event, sector);
+                    own.uncounted.entry(prepare.event.event.id).or_insert(dispatched.with_emulated(emulated));
+                }
                 actions
             }
+            // The summary then counts the agents as misses.
+            DownMessage::BelowMinimum(event) => own.machine.on_cancel(*event),
             DownMessage::Cancel(event) => {
                 own.uncounted.remove(event);
                 own.machine.on_cancel(*event)
@@ -139,13 +144,18 @@ impl Coordinator {
         now: &Now,
         from: NodeId,
         (cluster, tenure): (ClusterId, Option<Tenure>),
-        message: UpMessage,
+        mut message: UpMessage,
         answers: &[AnswerCount],
     ) -> Result<(), Refusal> {
         let sector = cluster.sector;
         let own = self.sectors.get_mut(&sector).ok_or(Refusal::NotHere { scope: Scope::Sector(sector) })?;
         let tenure = tenure.ok_or(Refusal::NoRight { scope: Scope::Cluster(cluster) })?;
         context.check_lead(from, cluster, tenure, now)?;
+        if let UpMessage::Aggregate(counts) | UpMessage::Progress(counts) = &mut message
+            && counts.drop_foreign_outcomes(|agent| context.topology.cluster_of(agent))
+        {
+            context.shared.count("foreign_agent");
+        }
         if let UpMessage::Aggregate(counts) | UpMessage::Progress(counts) = &message
             && !self.answers.note(Scope::Sector(sector), counts, answers)
         {
@@ -192,6 +202,8 @@ impl Coordinator {
                     }
                 }
                 ParentAction::ToChild { .. } => context.shared.count("no_child"),
+                // Only the orchestrator checks a minimum and contacts hosts.
+                ParentAction::BelowMinimum { .. } | ParentAction::ToHost { .. } => {}
                 ParentAction::ToParent(UpMessage::LeadTimes(report)) => {
                     for watcher in self.sectors.get(&sector).into_iter().flat_map(|own| own.subscribers.keys()) {
                         let message = UpMessage::LeadTimes(report.clone());

@@ -2,22 +2,20 @@
 
 mod conflicts;
 mod councils;
+mod subscribers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mesh30k_api::events::{EventReport, GatherAnswer, PlanAnswer, PlanRequest, Until};
+use mesh30k_api::events::{EventAgentsPage, EventReport, PlanAnswer, PlanRequest, Until};
 use mesh30k_api::harness::{Fault, PauseRow, ReleaseRow};
-use mesh30k_arrival_core::event::{
-    ALL_AGENTS_PPM, ClassSet, DEFAULT_CONFIDENCE_PPM, EventId, GatherRequest, SignedEvent, Strategy,
-};
+use mesh30k_arrival_core::event::{EventId, SignedEvent};
 use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::freeze::FreezeView;
 use mesh30k_membership_core::heartbeat::AgentReport;
-use mesh30k_membership_core::registry::Capabilities;
 use mesh30k_p2p::Inbox;
 use mesh30k_runtime::access;
 use mesh30k_runtime::clock::wall_us;
@@ -26,13 +24,13 @@ use mesh30k_types::time::TimeUs;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::directory::Directory;
 use super::mailbox::Sender;
 use super::orchestrator::{Admission, OrchestratorRequest, PlanParams};
 use super::participation::ParticipationRecord;
 use super::refusal::EventError;
 use super::shared::Shared;
 use super::thread::Input;
-use super::topology::Selection;
 use super::view::RulesSource;
 use super::warm_up::WarmUp;
 
@@ -62,51 +60,11 @@ impl ArrivalHandle {
     /// Plans an event from an API request. If the requested target time is too soon, the answer has `feasible: false`.
     ///
     /// # Errors
-    /// [`EventError::UnknownValue`] for an unknown strategy or capability, [`EventError::UnknownAgents`],
-    /// [`EventError::EmptySet`], [`EventError::NotReady`], [`EventError::Busy`], [`EventError::State`].
-    pub async fn plan(&self, request: &PlanRequest) -> Result<PlanAnswer, EventError> {
-        let strategy = match request.strategy.as_str() {
-            "hold" => Strategy::Hold,
-            "throw" => Strategy::Throw,
-            "at_once" => Strategy::AtOnce,
-            other => {
-                let found = other.chars().take(40).collect();
-                let expected = "at_once, hold or throw";
-                return Err(EventError::UnknownValue { field: "strategy", found, expected });
-            }
-        };
-        let classes = match (request.classes.as_slice(), request.agents.is_empty()) {
-            ([], true) => ClassSet::MACHINES,
-            // Named agents are always selected, including human agents.
-            ([], false) => ClassSet::ALL,
-            (classes, _) => ClassSet::of(classes),
-        };
-        let mut agents = request.agents.clone();
-        agents.sort_unstable();
-        agents.dedup();
-        let capabilities = capability_bits(&request.capabilities)?;
-        let selection = Selection { sector: request.sector, classes, capabilities, agents };
-        let sample = request.sample.map(|count| (count, random_seed()));
-        let from_now = || request.in_us.map(|us| self.0.shared.clock.now().mesh.plus_us(us));
-        let target = request.at_us.map(TimeUs).or_else(from_now);
-        // For a short list of agents, a percentage is too coarse. If the request lists agents by id, plan for all of
-        // them by default.
-        let confidence_ppm = request.confidence_ppm.unwrap_or(if request.agents.is_empty() {
-            DEFAULT_CONFIDENCE_PPM
-        } else {
-            ALL_AGENTS_PPM
-        });
-        self.plan_for(PlanParams { strategy, confidence_ppm, target, at_best: request.at_best, selection, sample })
-            .await
-    }
-
-    /// Plans an event like [`Self::plan`], from an already parsed request.
-    ///
-    /// # Errors
-    /// See [`Self::plan`].
-    pub async fn plan_for(&self, ask: PlanParams) -> Result<PlanAnswer, EventError> {
+    /// Fails if the request is invalid or selects no agent, or if the mesh is not ready.
+    pub async fn plan(&self, request: &PlanRequest, directory: Directory) -> Result<PlanAnswer, EventError> {
         self.refresh_rules()?;
-        self.ask(|answer| Input::OrchestratorRequest(OrchestratorRequest::Plan(ask, answer))).await?
+        let params = Box::new(PlanParams { request: request.clone(), directory, seed: random_seed() });
+        self.ask(|answer| Input::OrchestratorRequest(OrchestratorRequest::Plan(params, answer))).await?
     }
 
     /// Starts a signed event with this node as its orchestrator.
@@ -142,7 +100,19 @@ impl ArrivalHandle {
     /// Returns the reports of up to `limit` events started on this node, newest first.
     #[must_use]
     pub fn newest_reports(&self, limit: usize) -> Vec<EventReport> {
-        self.0.shared.newest_reports(limit)
+        self.0.shared.newest_reports(limit, |_| true)
+    }
+
+    /// Like [`Self::newest_reports`], but without questions.
+    #[must_use]
+    pub fn newest_actions(&self, limit: usize) -> Vec<EventReport> {
+        self.0.shared.newest_reports(limit, |report| report.is_action)
+    }
+
+    /// Returns the report of the newest action that has ended, other than at the user's request.
+    #[must_use]
+    pub fn last_ended_action(&self) -> Option<EventReport> {
+        self.0.shared.newest_reports(1, EventReport::is_ended_action).pop()
     }
 
     /// Returns the target times of all known events, earliest first. Only times after `since` are included.
@@ -151,21 +121,15 @@ impl ArrivalHandle {
         self.0.shared.targets_after(since)
     }
 
-    /// Waits up to `timeout` for an event's summary, then evaluates whether enough agents released in time.
-    ///
-    /// Returns `None` if the event was not started on this node.
-    ///
-    /// # Errors
-    /// [`EventError::Gather`] if the window or the required fraction is out of range.
-    pub async fn gather(
-        &self,
-        event: EventId,
-        request: &GatherRequest,
-        timeout: Duration,
-    ) -> Result<Option<GatherAnswer>, EventError> {
-        request.check()?;
-        self.wait_report(event, timeout).await;
-        Ok(self.0.shared.gather(event, request).transpose()?)
+    /// Adds the names of agents and members to the report of an event that has just started.
+    pub fn name_agents(&self, event: EventId, directory: &Directory) {
+        self.0.shared.update_report(event, |entry| entry.name_agents(directory));
+    }
+
+    /// Returns up to `limit` agents of an action, with ids above `after`, or `None` if the node no longer has them.
+    #[must_use]
+    pub fn agents(&self, event: EventId, after: Option<AgentId>, limit: usize) -> Option<EventAgentsPage> {
+        self.0.shared.agents(event, after, limit)
     }
 
     /// Waits for the event's summary, then returns [`Self::report`]. After `timeout`, returns the partial report.
@@ -274,19 +238,6 @@ impl ArrivalHandle {
         self.0.inputs.try_send(input(answer)).map_err(|_| EventError::Busy)?;
         answered.await.map_err(|_| EventError::Busy)
     }
-}
-
-/// Converts capability names to a bit mask.
-fn capability_bits(names: &[String]) -> Result<u64, EventError> {
-    let bit = |name: &String| {
-        Capabilities::named(name).ok_or_else(|| EventError::UnknownValue {
-            field: "capability",
-            found: name.chars().take(40).collect(),
-            expected: "sense, actuate, compute, infer, store, relay, review, run or attached",
-        })
-    };
-    let none = Capabilities(0);
-    names.iter().try_fold(none, |sum, name| Ok(sum.union(bit(name)?))).map(|all| all.0)
 }
 
 /// Returns a random seed, or zero if the OS has no randomness. A fixed seed still gives a valid sample.

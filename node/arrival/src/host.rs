@@ -1,6 +1,8 @@
 //! The host role: runs this node's agents, releases their results at the target time T, and sends their answers to
 //! their cluster leads.
 
+mod actions;
+mod direct;
 mod latencies;
 mod pace;
 mod participants;
@@ -11,7 +13,7 @@ use std::thread;
 use std::time::Duration;
 
 use mesh30k_api::harness::{Fault, PauseRow};
-use mesh30k_arrival_core::event::{AnswerBody, EventId, HostMessage, HostReply, Strategy};
+use mesh30k_arrival_core::event::{AnswerBody, EventId, HostMessage, HostReply, MissReason, Strategy};
 use mesh30k_arrival_core::hosted::{Emulation, HostedAction, HostedAgent, HostedAgents};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::signing::ChainContext;
@@ -19,6 +21,8 @@ use mesh30k_ledger::types::{AgentId, Capabilities, ClusterId, Hash, NodeId, Scop
 use mesh30k_membership_core::lead::Tenure;
 use mesh30k_types::time::TimeUs;
 
+use self::actions::Actions;
+pub(super) use self::actions::SubscriberInput;
 use self::latencies::AgentLatencies;
 use self::pace::WakePolicy;
 use self::participants::Participants;
@@ -38,8 +42,8 @@ struct StagedEvent {
     target: TimeUs,
     question: Option<Question>,
     weightless: bool,
-    /// Whether the event uses the hold strategy. A late result lowers an agent's reliability only with this strategy.
-    holds: bool,
+    /// Only actions count towards an agent's reliability and the timing metrics.
+    is_action: bool,
 }
 
 pub(super) struct Host {
@@ -50,6 +54,7 @@ pub(super) struct Host {
     latencies: AgentLatencies,
     quiet: QuietSchedule,
     participants: Participants,
+    actions: Actions,
     staged: FifoCache<EventId, StagedEvent>,
     /// Maps each cluster to the newest lease seen in incoming messages, and to its holder.
     acting: BTreeMap<ClusterId, (NodeId, Tenure)>,
@@ -66,6 +71,7 @@ impl Host {
             latencies: AgentLatencies::default(),
             quiet: QuietSchedule::new(context.me.0),
             participants: Participants::default(),
+            actions: Actions::new(context.clock.now().wall_us),
             staged: FifoCache::new(EVENTS_MAX),
             acting: BTreeMap::new(),
             context_hash: context_hash(&context.chain, &context.rules),
@@ -88,10 +94,7 @@ impl Host {
         for gone in self.list.keys().filter(|agent| !wanted.contains_key(*agent)) {
             self.agents.remove(*gone);
         }
-        for (id, spec) in &wanted {
-            if self.list.get(id).is_some_and(|known| known != spec) {
-                self.agents.remove(*id);
-            }
+        for spec in wanted.values() {
             self.agents.add(now.wall_us, *spec);
         }
         self.latencies.retain(wanted.keys().copied());
@@ -104,6 +107,7 @@ impl Host {
         let is_stopped =
             |a: &&HostedAgent| context.freezes.is_stopped(a.agent, Capabilities(a.capabilities), a.cluster, now.mesh);
         self.frozen = self.list.values().filter(is_stopped).map(|a| a.agent).collect();
+        self.stop_actions(context, now);
         let change = self.agents.set_frozen(|agent, _| self.frozen.contains(&agent));
         if let Some((order, _)) = context.freezes.last_command
             && (change.paused > 0 || change.resumed > 0)
@@ -118,6 +122,7 @@ impl Host {
     /// Runs the due timers of hosted agents and attached programs.
     pub(super) fn poll(&mut self, context: &mut Context) {
         self.poll_participants(context);
+        self.poll_actions(context);
         let now_us = context.clock.now().wall_us;
         if self.agents.next_wakeup_us().is_some_and(|at| at <= now_us) {
             let actions = self.agents.poll(now_us);
@@ -127,10 +132,14 @@ impl Host {
 
     /// Returns the time of the next timer (wall clock).
     pub(super) fn next_wakeup_us(&self, context: &Context) -> Option<i64> {
-        [self.agents.next_wakeup_us(), self.quiet.next_us(), self.participants.next_wakeup_us(context)]
+        [self.agents.next_wakeup_us(), self.quiet.next_us(), self.next_program_wakeup_us(context)]
             .into_iter()
             .flatten()
             .min()
+    }
+
+    fn next_program_wakeup_us(&self, context: &Context) -> Option<i64> {
+        self.participants.next_wakeup_us(context).into_iter().chain(self.actions.next_wakeup_us(context)).min()
     }
 
     /// Returns whether a quiet period is due. During this short period around the target time, the thread only releases
@@ -144,9 +153,11 @@ impl Host {
     ///
     /// Blocks until the period ends. Returns immediately if no quiet period is due.
     pub(super) fn release_around_target(&mut self, context: &mut Context) {
-        let Some(QuietPeriod { due_us, released_us, end_us }) = self.quiet.enter(context.clock.now().wall_us) else {
+        let entered_us = context.clock.now().wall_us;
+        let Some(QuietPeriod { due_us, released_us, end_us }) = self.quiet.enter(entered_us) else {
             return;
         };
+        let length = time_between(entered_us, end_us);
         let mut due_us = due_us;
         let mut waiting = Vec::new();
         for (end_us, mut pace) in [(released_us, WakePolicy::Uncontended), (end_us, WakePolicy::Late)] {
@@ -154,17 +165,16 @@ impl Host {
                 let now_us = context.clock.now().wall_us;
                 waiting.extend(self.agents.poll_around_target(now_us));
                 self.poll_participants(context);
-                if now_us >= end_us {
+                self.poll_actions(context);
+                let clock_was_set_back = now_us < entered_us;
+                if now_us >= end_us || clock_was_set_back {
                     break;
                 }
                 pace = pace.woken(due_us, now_us);
                 let next_us = self.agents.next_around_target_us(pace.together_us()).unwrap_or(end_us);
                 due_us = next_us.max(now_us.saturating_add(pace.apart_us())).min(end_us);
-                due_us = self
-                    .participants
-                    .next_wakeup_us(context)
-                    .map_or(due_us, |participant_us| participant_us.min(due_us));
-                sleep_until(context, due_us);
+                due_us = self.next_program_wakeup_us(context).map_or(due_us, |program_us| program_us.min(due_us));
+                thread::sleep(time_between(context.clock.now().wall_us, due_us).min(length));
             }
         }
         self.act(context, waiting);
@@ -176,10 +186,12 @@ impl Host {
             match action {
                 HostedAction::Reply(reply) => self.send_reply(context, reply, &mut bundles),
                 HostedAction::Record(record) => {
-                    if let Some(error_us) = record.release_error_us().filter(|_| record.strategy != Strategy::AtOnce) {
-                        context.shared.metrics.observe_release(error_us);
+                    let target_us = context.clock.now().wall_at(record.target);
+                    let is_action = self.staged.get(&record.event).is_some_and(|staged| staged.is_action);
+                    if let Some(released_us) = record.released_us.filter(|_| is_action) {
+                        context.shared.metrics.observe_release(released_us.saturating_sub(target_us));
                     }
-                    context.shared.participation().on_record(&record, context.clock.now().wall_at(record.target));
+                    context.shared.participation().on_record(&record, target_us);
                     context.shared.harness.note_record(record);
                 }
             }
@@ -222,17 +234,22 @@ impl Host {
         if tenure >= acting.1 {
             *acting = (from, tenure);
         }
+        self.apply(context, now, message);
+        self.poll(context);
+        Ok(())
+    }
+
+    /// Passes an authorised message to the agents.
+    fn apply(&mut self, context: &Context, now: &Now, message: &HostMessage) {
         self.note(context, now, message);
         self.agents.set_mesh_offset_us(now.mesh.since_us(TimeUs(now.wall_us)));
         self.agents.on_message(now.wall_us, message);
-        self.notify_programs(context, now, cluster, message);
+        self.notify_programs(context, now, message);
         if let HostMessage::Stage(signed) = message
             && Question::of(&signed.event) == Some(Question::Unknown)
         {
             self.agents.decline(signed.event.id);
         }
-        self.poll(context);
-        Ok(())
     }
 
     /// Updates the host's own records from a message addressed to its agents.
@@ -240,10 +257,14 @@ impl Host {
         if let HostMessage::Cancel { event, .. } = message {
             context.shared.forget(*event);
         }
-        if let HostMessage::Stage(signed) = message {
+        if let HostMessage::Stage(signed) = message
+            && !self.agents.is_staged(signed.event.id)
+        {
             let event = &signed.event;
             context.shared.expect(event.id, event.target, now.mesh);
-            context.shared.participation().on_announced(event.id, event.target, event.strategy, now.mesh);
+            if event.is_action() {
+                context.shared.participation().on_announced(event.id, event.target, now.mesh);
+            }
             let question = Question::of(event);
             if event.strategy == Strategy::Hold {
                 self.quiet.expect(now.wall_at(event.target));
@@ -252,7 +273,7 @@ impl Host {
                 target: event.target,
                 question,
                 weightless: event.weight_milli == 0,
-                holds: event.strategy == Strategy::Hold,
+                is_action: event.is_action(),
             };
             self.staged.insert_first(event.id, staged);
         }
@@ -297,6 +318,7 @@ impl Host {
     /// Sends a reply immediately if it answers a question. Otherwise batches the reply with other items for the same
     /// cluster lead.
     fn send_reply(&mut self, context: &mut Context, reply: HostReply, bundles: &mut Bundles) {
+        self.copy_to_orchestrators(&reply, bundles);
         let said = self.said(&context.shared, &reply);
         match self.lead_of(context, reply.cluster) {
             Some(lead) if said.is_empty() => bundles.push(lead, Bundled::Answers(reply)),
@@ -309,14 +331,12 @@ impl Host {
     fn said(&mut self, shared: &Shared, reply: &HostReply) -> Vec<EventAnswers> {
         let mut said: BTreeMap<EventId, BTreeMap<String, Vec<AgentId>>> = BTreeMap::new();
         for answer in &reply.answers {
-            let staged = match answer.body {
-                AnswerBody::Armed { event, .. } | AnswerBody::Released { event, .. } => self.staged.get(&event),
-                AnswerBody::Probe { .. } | AnswerBody::Conflict { .. } | AnswerBody::GaveUp { .. } => None,
-            };
+            let staged = answer.body.event().and_then(|event| self.staged.get(&event));
             self.latencies.on_answer(answer, staged.is_some_and(|staged| staged.weightless));
-            if let AnswerBody::Released { late, .. } = answer.body
+            // A program's outcome is recorded when its action ends.
+            if let AnswerBody::Released { late, is_running: false, .. } = answer.body
                 && answer.agent == answer.slot
-                && staged.is_some_and(|staged| staged.holds)
+                && staged.is_some_and(|staged| staged.is_action)
             {
                 shared.note_outcome(answer.agent, !late);
             }
@@ -326,7 +346,7 @@ impl Host {
             {
                 let frozen = self.frozen.contains(&answer.agent);
                 let vacant =
-                    spec.is_attached() && shared.programs.get().and_then(|all| all.program(spec.agent)).is_none();
+                    spec.is_attached() && !shared.programs.get().is_some_and(|all| all.is_connected(spec.agent));
                 let context = shared.harness.distort(spec.agent, Fault::WrongContext, self.context_hash);
                 let question = match question {
                     Question::Digest(truth) => {
@@ -363,9 +383,16 @@ impl Host {
     }
 }
 
-fn sleep_until(context: &Context, wall_us: i64) {
-    let pause_us = wall_us.saturating_sub(context.clock.now().wall_us).max(0);
-    thread::sleep(Duration::from_micros(u64::try_from(pause_us).unwrap_or(0)));
+/// Returns why an agent may neither act nor answer.
+fn stop_reason(context: &Context, frozen: &BTreeSet<AgentId>, agent: AgentId) -> Option<MissReason> {
+    if frozen.contains(&agent) {
+        return Some(MissReason::Frozen);
+    }
+    context.quarantined.contains(&agent).then_some(MissReason::Quarantined)
+}
+
+fn time_between(from_us: i64, to_us: i64) -> Duration {
+    Duration::from_micros(to_us.saturating_sub(from_us).max(0).cast_unsigned())
 }
 
 /// Computes an agent's context hash from the chain and the current rules. Two hosts get the same hash if they have

@@ -116,6 +116,8 @@ impl Lead {
                     || context.freezes.is_stopped(agent.id, agent.capabilities, *cluster, now.mesh)
             });
             let out: BTreeSet<AgentId> = out.map(|agent| agent.id).collect();
+            let quarantined = out.iter().copied().filter(|agent| context.quarantined.contains(agent)).collect();
+            led.machine_mut().set_quarantined(quarantined);
             led.machine_mut().set_frozen(out);
         }
     }
@@ -222,7 +224,7 @@ impl Lead {
                 self.digests.note(&prepare.event.event);
                 led.machine_mut().on_prepare(now.mesh, prepare)
             }
-            DownMessage::Cancel(event) => led.machine_mut().on_cancel(*event),
+            DownMessage::Cancel(event) | DownMessage::BelowMinimum(event) => led.machine_mut().on_cancel(*event),
         };
         self.act(context, cluster, actions);
         Ok(())

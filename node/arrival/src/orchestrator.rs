@@ -1,21 +1,24 @@
 //! The orchestrator role: starts events, sends them to the sector coordinators, and aggregates the results.
 
 mod plan;
+mod preparation;
 mod request;
+mod selection;
 mod subscriptions;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_arrival_core::event::{
-    AggregatedAck, ArrivalParams, ClassSet, DownMessage, Event, EventId, MAX_AHEAD_US, MAX_RUNS, ParentAction,
-    ParentMachine, Prepare, Reach, SignedEvent, Strategy, UpMessage, is_decided,
+    AgentLink, AggregatedAck, ArrivalParams, ClassSet, DownMessage, Event, EventId, HostReply, InvalidEvent,
+    MAX_AHEAD_US, MAX_DIRECT_HOSTS, MAX_RUNS, ParentAction, ParentMachine, Prepare, Reach, SignedEvent, Stage,
+    Strategy, UpMessage, is_decided,
 };
 use mesh30k_ledger::types::{NodeId, Scope, SectorId};
 use mesh30k_membership_core::health::{Demand, Restricted};
 use mesh30k_types::time::TimeUs;
 
-pub(super) use self::request::OrchestratorRequest;
-pub use self::request::{Admission, PlanParams};
+pub use self::request::Admission;
+pub(super) use self::request::{OrchestratorRequest, PlanParams};
 use self::subscriptions::Subscriptions;
 use super::answers::AnswerStore;
 use super::context::Context;
@@ -24,7 +27,7 @@ use super::question::Question;
 use super::refusal::{EventError, Refusal};
 use super::report::{REPORTS_MAX, ReportEntry};
 use super::span::event_span;
-use super::topology::{Level, total};
+use super::topology::{Level, link_of, total};
 use super::view::Now;
 use super::warm_up::WarmUp;
 use super::wire::{AnswerCount, Message};
@@ -158,6 +161,9 @@ impl Orchestrator {
         event.verify(&context.chain, &context.rules.operators)?;
         Question::parse(&event.event)?;
         check_times(&event, &now)?;
+        if let Some(other) = event.event.orchestrator.filter(|node| *node != context.me) {
+            return Err(InvalidEvent::OtherOrchestrator(other).into());
+        }
         if context.shared.has_report(id) {
             return Err(EventError::Duplicate(id));
         }
@@ -181,21 +187,15 @@ impl Orchestrator {
         if admission == Admission::InTime && needs_lead_time(&event.event) {
             self.check_lead_time(context, &event.event, &now)?;
         }
+        let programs = direct_programs(context, &event.event)?;
         let target = event.event.target;
-        let expires = event.event.expires();
-        let answers = Vec::new();
-        let at_once = event.event.strategy == Strategy::AtOnce;
-        let thrown = event.event.strategy == Strategy::Throw;
-        let aggregate = None;
-        let is_provisional = false;
-        let cancelled = false;
-        let entry =
-            ReportEntry { target, at_once, thrown, expires, enrolled, aggregate, is_provisional, answers, cancelled };
+        let entry = ReportEntry::new(&event.event, &enrolled, context.topology.selected(&event.event));
         tracing::debug!(agents, at = %target, "event started");
         context.shared.open_report(id, entry, now.mesh);
         context.shared.metrics.cascades.inc();
         let prepare = Prepare { deadline: event.event.deadline, event, sent_at: now.mesh };
-        let actions = self.mesh.on_prepare(now.mesh, &prepare, &enrolments);
+        let mut actions = self.mesh.on_prepare(now.mesh, &prepare, &enrolments);
+        actions.extend(self.mesh.open_direct(now.mesh, id, &programs));
         self.act(context, actions);
         Ok(id)
     }
@@ -219,7 +219,7 @@ impl Orchestrator {
         let now = context.clock.now().mesh;
         let mut stopped = false;
         context.shared.update_report(event, |entry| {
-            stopped = now < entry.target && entry.aggregate.is_none();
+            stopped = now < entry.target && (entry.cancelled || !entry.has_summary());
             entry.cancelled |= stopped;
         });
         if stopped {
@@ -251,17 +251,33 @@ impl Orchestrator {
                     self.mesh.on_lead_times(now.mesh, *report);
                 }
             }
-            UpMessage::Aggregate(aggregate) => {
-                self.admit_counts(context, from, sector, &aggregate, answers)?;
+            UpMessage::Aggregate(mut aggregate) => {
+                self.admit_counts(context, from, sector, &mut aggregate, answers)?;
                 let actions = self.mesh.on_aggregate(now.mesh, *aggregate);
                 self.act(context, actions);
             }
-            UpMessage::Progress(progress) => {
-                self.admit_counts(context, from, sector, &progress, answers)?;
+            UpMessage::Progress(mut progress) => {
+                self.admit_counts(context, from, sector, &mut progress, answers)?;
                 let actions = self.mesh.on_progress(now.mesh, *progress);
                 self.act(context, actions);
             }
         }
+        Ok(())
+    }
+
+    /// Handles the answers that a host sent directly.
+    pub(super) fn on_direct_reply(
+        &mut self,
+        context: &mut Context,
+        now: &Now,
+        from: NodeId,
+        reply: &HostReply,
+    ) -> Result<(), Refusal> {
+        if reply.host != from {
+            return Err(Refusal::NotHost { node: from, host: reply.host });
+        }
+        let actions = self.mesh.on_direct_reply(now.mesh, reply);
+        self.act(context, actions);
         Ok(())
     }
 
@@ -271,11 +287,14 @@ impl Orchestrator {
         context: &Context,
         from: NodeId,
         sector: SectorId,
-        counts: &AggregatedAck,
+        counts: &mut AggregatedAck,
         answers: &[AnswerCount],
     ) -> Result<(), Refusal> {
         if self.routes.get(&(counts.event, sector)) != Some(&from) {
             context.check_coordinator(from, sector)?;
+        }
+        if counts.drop_foreign_outcomes(|agent| context.topology.cluster_of(agent)) {
+            context.shared.count("foreign_agent");
         }
         if !self.answers.note(Scope::Global, counts, answers) {
             context.shared.count("answers");
@@ -308,11 +327,21 @@ impl Orchestrator {
                 ParentAction::ToChild { .. } | ParentAction::ToParent(UpMessage::LeadTimes(_)) => {
                     context.shared.count("no_child");
                 }
+                ParentAction::ToHost { host, order } => context.transport.send(host, Message::Direct(order)),
+                ParentAction::BelowMinimum { event, shortfall } => {
+                    context.shared.forget(event);
+                    context.shared.update_report(event, |entry| {
+                        entry.cancelled = true;
+                        entry.prepared_at_cancel = Some(shortfall.ready);
+                    });
+                }
                 ParentAction::ToParent(UpMessage::Aggregate(aggregate)) => {
-                    if !aggregate.correction {
-                        context.shared.metrics.count_conflicts(aggregate.tally.trinary().conflict);
-                    }
+                    let event = aggregate.event;
+                    let is_first = !aggregate.is_correction();
                     self.publish(context, *aggregate, false);
+                    if is_first {
+                        context.shared.count_summary(event);
+                    }
                 }
                 ParentAction::ToParent(UpMessage::Progress(progress)) => {
                     if is_decided(&progress.tally.trinary()) {
@@ -328,15 +357,16 @@ impl Orchestrator {
         let answers = self.answers.sum(counts.event, Scope::Global).ranked();
         context.shared.update_report(counts.event, |entry| {
             entry.answers = answers;
-            entry.aggregate = Some(counts);
-            entry.is_provisional = is_provisional;
+            let involved = counts.tally.outcomes.iter().filter(|outcome| outcome.stage > Stage::Selected);
+            entry.add_latecomers(involved.filter_map(|outcome| context.topology.roster().agents.get(&outcome.agent)));
+            entry.record(counts, is_provisional);
         });
     }
 
     fn dispatch(&mut self, context: &mut Context, sector: SectorId, message: DownMessage) {
         let event = match &message {
             DownMessage::Prepare(prepare) => prepare.event.event.id,
-            DownMessage::Cancel(event) => *event,
+            DownMessage::Cancel(event) | DownMessage::BelowMinimum(event) => *event,
         };
         // A cancellation must go to the coordinator that received the event, even if the sector now has a different
         // one.
@@ -371,11 +401,28 @@ impl Orchestrator {
     }
 }
 
+/// Returns the attached agents whose hosts get the event directly. Circuit breakers apply as in the tree.
+fn direct_programs(context: &Context, event: &Event) -> Result<Vec<AgentLink>, InvalidEvent> {
+    if event.orchestrator.is_none() || event.reach != Reach::Agents {
+        return Ok(Vec::new());
+    }
+    let health = context.view.health();
+    let selected = context.topology.selected(event);
+    let routed = selected.filter(|agent| health.route(Scope::Cluster(agent.cluster), event.id.random_bits()).is_ok());
+    let programs: Vec<_> = routed.map(link_of).filter(AgentLink::is_attached).collect();
+    let hosts: BTreeSet<_> = programs.iter().map(|program| program.host).collect();
+    if hosts.len() > MAX_DIRECT_HOSTS {
+        let field = "number of hosts that the orchestrator contacts";
+        return Err(InvalidEvent::Limit { field, value: hosts.len() as u64, limit: MAX_DIRECT_HOSTS as u64 });
+    }
+    Ok(programs)
+}
+
 /// Returns the sectors that must report before a request can run.
 fn needed_sectors(context: &Context, ask: &OrchestratorRequest) -> Vec<SectorId> {
     let topology = &context.topology;
     let only = match ask {
-        OrchestratorRequest::Plan(plan, _) => topology.sector_of_selection(&plan.selection, &plan.selection.agents),
+        OrchestratorRequest::Plan(plan, _) => plan.request.sector,
         OrchestratorRequest::Start(event, Admission::InTime, _) if needs_lead_time(&event.event) => {
             topology.sector_of(&event.event)
         }

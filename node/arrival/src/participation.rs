@@ -1,9 +1,9 @@
-//! Participation records: how punctual this host's agents were in recent events. The records include events started by
+//! Participation records: how punctual this host's agents were in recent actions. The records include those started by
 //! other nodes. Sans-IO.
 
 use std::collections::VecDeque;
 
-use mesh30k_arrival_core::event::{EventId, Strategy};
+use mesh30k_arrival_core::event::{EventId, MissReason};
 use mesh30k_arrival_core::hosted::HarnessRecord;
 use mesh30k_types::time::TimeUs;
 
@@ -18,13 +18,15 @@ pub struct ParticipationRecord {
     pub target: TimeUs,
     /// Time at which the host first learned of the event.
     pub heard: TimeUs,
-    pub thrown: bool,
     /// Number of agents that released within 10 ms of the target time.
     pub on_time: u64,
     /// Number of agents that missed the window and were not ready by the target time.
     pub unprepared: u64,
     /// Number of agents that missed the window although they were ready by the target time.
     pub off_target: u64,
+    /// Number of agents that failed, did not report, or did not act for another reason. An action that fails after its
+    /// start is also counted by its start time.
+    pub missed: u64,
 }
 
 #[derive(Debug, Default)]
@@ -33,24 +35,23 @@ pub(super) struct ParticipationLog(VecDeque<ParticipationRecord>);
 impl ParticipationLog {
     /// Starts a record for an event. Several cluster leads may announce the same event; only the first announcement
     /// counts.
-    pub(super) fn on_announced(&mut self, event: EventId, target: TimeUs, strategy: Strategy, now: TimeUs) {
-        if strategy == Strategy::AtOnce || self.0.iter().any(|known| known.event == event) {
+    pub(super) fn on_announced(&mut self, event: EventId, target: TimeUs, now: TimeUs) {
+        if self.0.iter().any(|known| known.event == event) {
             return;
         }
         self.0.truncate(EVENTS_MAX - 1);
-        let thrown = strategy == Strategy::Throw;
         self.0.push_front(ParticipationRecord {
             event,
             target,
             heard: now,
-            thrown,
             on_time: 0,
             unprepared: 0,
             off_target: 0,
+            missed: 0,
         });
     }
 
-    /// Counts one release. `target_wall_us` and the times in `record` are wall-clock times.
+    /// Counts an emulated agent's release. `target_wall_us` and the times in `record` are wall-clock times.
     pub(super) fn on_record(&mut self, record: &HarnessRecord, target_wall_us: i64) {
         let Some(known) = self.0.iter_mut().find(|known| known.event == record.event) else { return };
         let Some(released_us) = record.released_us else { return };
@@ -61,6 +62,20 @@ impl ParticipationLog {
         } else {
             &mut known.off_target
         };
+        *count = count.saturating_add(1);
+    }
+
+    /// Counts the start that a program reported.
+    pub(super) fn on_started(&mut self, event: EventId, error_us: i64) {
+        let Some(known) = self.0.iter_mut().find(|known| known.event == event) else { return };
+        let count = if error_us.unsigned_abs() <= WINDOW_US { &mut known.on_time } else { &mut known.off_target };
+        *count = count.saturating_add(1);
+    }
+
+    /// Counts an attached agent's miss.
+    pub(super) fn on_missed(&mut self, event: EventId, reason: MissReason) {
+        let Some(known) = self.0.iter_mut().find(|known| known.event == event) else { return };
+        let count = if reason == MissReason::NotReady { &mut known.unprepared } else { &mut known.missed };
         *count = count.saturating_add(1);
     }
 
@@ -77,6 +92,7 @@ impl ParticipationLog {
 
 #[cfg(test)]
 mod tests {
+    use mesh30k_arrival_core::event::Strategy;
     use mesh30k_ledger::types::{AgentClass, AgentId};
 
     use super::*;
@@ -87,7 +103,7 @@ mod tests {
         let id = |n| EventId::new(TimeUs(n * 1_000), &[0; 32]);
         let target = TimeUs(1_000_000);
         let ahead_us = 5_000_000;
-        (0..200).for_each(|n| all.on_announced(id(n / 2), target, Strategy::Hold, TimeUs(n)));
+        (0..200).for_each(|n| all.on_announced(id(n / 2), target, TimeUs(n)));
         for (armed_us, released_us) in [(-9, 10_000), (5, 5), (20_000, 20_000), (-9, 10_001), (-20_000, -10_001)] {
             let by_machine = |us: i64| Some(target.0 + ahead_us + us);
             let record = HarnessRecord {

@@ -1,12 +1,20 @@
 //! The interface between events and the programs attached to this node.
 
-use mesh30k_arrival_core::council::{Absence, ParticipantId};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use mesh30k_arrival_core::council::ParticipantId;
+use mesh30k_arrival_core::event::{Event, EventId, Miss, MissReason, SignedEvent};
+use mesh30k_arrival_core::hosted::{Handler, SessionNotice, TooManySessions};
 use mesh30k_ledger::types::{AccountId, AgentId};
-use tokio::sync::watch;
+use tokio::sync::oneshot;
 
 /// Access to the attached programs. Methods must answer from memory and must not block.
 pub trait Programs: Send + Sync + 'static {
-    /// Returns the agent's program, if one is connected.
+    /// Returns whether the agent's program is connected.
+    fn is_connected(&self, agent: AgentId) -> bool;
+
+    /// Returns the agent's program, if one is connected and can answer a council's question.
     fn program(&self, agent: AgentId) -> Option<Program>;
 
     /// Returns whether the agent accepts work from `caller`.
@@ -16,7 +24,26 @@ pub trait Programs: Send + Sync + 'static {
     ///
     /// # Errors
     /// Returns the reason why the program cannot take the work.
-    fn offer(&self, work: EventWork) -> Result<(), Absence>;
+    fn offer(&self, work: CouncilWork) -> Result<(), MissReason>;
+
+    /// Returns how an agent takes part in an action that `caller` authorised.
+    ///
+    /// # Errors
+    /// Fails if the event does not name the agent, the owner does not allow it, or the agent does not subscribe.
+    fn handler(&self, agent: AgentId, event: &Event, caller: &AccountId) -> Result<Handler, Miss>;
+
+    /// Records how long an agent's program took to prepare.
+    fn note_prepared(&self, agent: AgentId, took_us: u64);
+
+    /// Records whether an action succeeded. The record belongs to the program, because agent ids are reused.
+    fn note_action(&self, agent: AgentId, is_success: bool);
+
+    /// Records that this node has cancelled a context switch, so that no host can catch up with it. It is idempotent.
+    fn cancel_context(&self, event: EventId);
+
+    /// Starts fetching an event's context. The implementation sends the result to `fetched` and then calls
+    /// `ArrivalHandle::nudge`. It gives up if the receiver is dropped.
+    fn fetch_context(&self, event: Arc<SignedEvent>, fetched: oneshot::Sender<Result<Box<dyn StagedContext>, Miss>>);
 }
 
 /// A connected program.
@@ -27,26 +54,51 @@ pub struct Program {
     pub work_us: i64,
 }
 
-/// The work that one program must prepare for an event.
+/// A council's question to one program.
 #[derive(Debug)]
-pub struct EventWork {
+pub struct CouncilWork {
     pub participant: ParticipantId,
     /// The account that authorised the event, or `None` if this node signed it for its own agents.
     pub caller: Option<AccountId>,
     pub input: String,
     /// Target time T on the wall clock.
     pub target_us: i64,
-    pub cue: Cue,
+    /// Closes when the answer is no longer wanted.
+    pub wanted: oneshot::Sender<()>,
 }
 
-/// A signal that indicates whether a program may act at the target time T.
+/// A notice with the data of its event. All notices of an event share one copy of the payload.
 #[derive(Debug)]
-pub struct Cue(pub(super) watch::Receiver<Option<i64>>);
+pub struct DeliveredNotice {
+    pub notice: SessionNotice,
+    pub signed: Arc<SignedEvent>,
+    /// The directory of the event's context, if it has one.
+    pub context: Option<PathBuf>,
+}
 
-impl Cue {
-    /// Waits for permission to act, which comes shortly before the target time. Returns the target time on the wall
-    /// clock, or `None` as soon as the program must stop without acting.
-    pub async fn wait(mut self) -> Option<i64> {
-        self.0.wait_for(Option::is_some).await.ok().and_then(|target_us| *target_us)
-    }
+/// A context that is ready on this machine. Dropping it discards the files, unless an agent uses them.
+pub trait StagedContext: Send {
+    /// Returns the directory of the files.
+    fn path(&self) -> &Path;
+
+    /// Makes it the agent's current context. Must not block.
+    ///
+    /// # Errors
+    /// Returns the reason why the agent keeps its old context.
+    fn switch(&self, agent: AgentId) -> Result<(), Miss>;
+
+    /// Records that the agent's program rejected the context, so that the agent does not catch up with it later.
+    fn decline(&self, agent: AgentId);
+
+    /// Returns whether the switches and refusals so far are on disk. `ArrivalHandle::nudge` is called after each save.
+    fn is_saved(&self) -> bool;
+}
+
+/// Error returned when a subscriber's request was not handled. The program may repeat the request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SubscriberError {
+    #[error("the node is too busy to handle events, or is stopping; try again")]
+    Busy,
+    #[error(transparent)]
+    Sessions(#[from] TooManySessions),
 }

@@ -1,4 +1,4 @@
-//! Built-in questions for hosted agents.
+//! Built-in questions that a node answers about its agents. They call no program.
 
 use mesh30k_arrival_core::event::{Event, QuestionKind, UnknownQuestion, Verb};
 use mesh30k_ledger::types::{AgentClass, Hash};
@@ -12,8 +12,7 @@ pub(super) enum Question {
     ContextHash,
     Class,
     State,
-    /// Asks for the hash of the input, and holds the expected value. Receivers of a broadcast also answer with this
-    /// hash.
+    /// Asks for the hash of the input, and holds the expected value.
     Digest(Hash),
     /// An unsupported question. Agents report a conflict instead of answering.
     Unknown,
@@ -39,10 +38,8 @@ impl Question {
     /// Like [`Self::of`], but an unknown question is an error.
     pub(super) fn parse(event: &Event) -> Result<Option<Self>, UnknownQuestion> {
         Ok(match event.kind {
-            Verb::Record => Some(Self::Digest(Hash::of(&event.payload))),
-            Verb::Orient if event.payload.is_empty() => None,
-            Verb::Observe | Verb::Orient => Some(Self::read(&event.payload)?),
-            Verb::Decide | Verb::Act | Verb::Sync => None,
+            Verb::Observe => Some(Self::read(&event.payload)?),
+            Verb::Orient | Verb::Decide | Verb::Act | Verb::Record | Verb::Sync => None,
         })
     }
 
@@ -90,11 +87,9 @@ mod tests {
         assert_eq!(answer(b"What is 2+2?"), None);
         let act = EventKind::Cascade.event(Strategy::Hold, TimeUs(5), b"class".to_vec(), &[0; 32]);
         assert_eq!(Question::of(&act), None);
-        let gather = |payload: &[u8]| EventKind::Gather.event(Strategy::Hold, TimeUs(5), payload.to_vec(), &[0; 32]);
-        assert_eq!(Question::of(&gather(b"")), None, "an empty gather asks no question");
-        assert_eq!(Question::of(&gather(b"class\nignored")), Some(Question::Class));
-        assert_eq!(Question::of(&gather(b"digest\ntwo\nlines")), Some(Question::Digest(Hash::of(b"two\nlines"))));
+        assert_eq!(Question::of(&ask(b"class\nignored")), Some(Question::Class));
+        assert_eq!(Question::of(&ask(b"digest\ntwo\nlines")), Some(Question::Digest(Hash::of(b"two\nlines"))));
         let told = EventKind::Broadcast.event(Strategy::Hold, TimeUs(5), b"noon".to_vec(), &[0; 32]);
-        assert_eq!(Question::of(&told).unwrap().answer(&known), Some(Hash::of(b"noon").to_string()));
+        assert_eq!(Question::of(&told), None, "a node never answers for the receivers of a broadcast");
     }
 }

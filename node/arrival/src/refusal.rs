@@ -1,7 +1,8 @@
 //! Errors for refused messages and events.
 
+use mesh30k_api::events::Recipient;
 use mesh30k_arrival_core::council::InvalidCouncil;
-use mesh30k_arrival_core::event::{EventId, GatherError, InvalidEvent, PlanError, UnknownQuestion};
+use mesh30k_arrival_core::event::{EventId, InvalidEvent, PlanError, UnknownQuestion};
 use mesh30k_ledger::codec::CodecError;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::state::StateError;
@@ -118,7 +119,10 @@ pub enum EventError {
     #[error(transparent)]
     CouncilQuestion(#[from] InvalidCouncil),
     /// No selected agent is available for the council.
-    #[error("none of the selected agents has a program attached; attach one with `mesh30k agent attach`")]
+    #[error(
+        "none of the selected agents has a program attached that answers questions; a council asks only models \
+         unless you name its agents, so attach a model with `mesh30k agent attach`, or add `--to NAME`"
+    )]
     NoProgram,
     /// The event names agents that are not on the ledger.
     #[error("event names {unknown} agents that are not on the ledger; the first is agent {first}")]
@@ -126,9 +130,18 @@ pub enum EventError {
     /// This node has reached its limit of concurrent events.
     #[error("{under_way} events from this node are in progress, the limit is {limit}; wait for one to finish")]
     TooMany { under_way: usize, limit: usize },
-    /// The gather parameters are out of range.
-    #[error("invalid gather request: {0}")]
-    Gather(#[from] GatherError),
+    /// No agent in the mesh subscribes to events.
+    #[error("no agent subscribes to events; attach one with `mesh30k agent attach NAME --on-event -- COMMAND`")]
+    NoSubscriber,
+    /// No attached agent has this name.
+    #[error("no agent is named {0}; see `mesh30k mesh agents --best --capability attached --state any`")]
+    UnknownName(Recipient),
+    /// The agent exists, but takes no actions.
+    #[error("agent {0} does not subscribe to events; attach it with --on-event, or give it an SDK event handler")]
+    NotSubscribed(Recipient),
+    /// The minimum can never be met.
+    #[error("the minimum is {minimum} agents, but the event selects only {selected}; lower it or select more agents")]
+    MinimumTooHigh { minimum: u32, selected: u32 },
     /// No agent could answer the event's question.
     #[error(transparent)]
     Question(#[from] UnknownQuestion),
@@ -164,15 +177,15 @@ impl EventError {
             Self::InPast { .. } => "start_in_past",
             Self::TooFarAhead { .. } => "start_too_far_ahead",
             Self::InsufficientLead { .. } => "start_insufficient_lead",
-            Self::EmptySet | Self::NoProgram => "start_empty_set",
-            Self::CouncilQuestion(_) => "start_limit",
-            Self::UnknownAgents { .. } => "start_unknown_agents",
+            Self::EmptySet | Self::NoSubscriber | Self::NotSubscribed(_) | Self::NoProgram => "start_empty_set",
+            Self::CouncilQuestion(_) | Self::MinimumTooHigh { .. } => "start_limit",
+            Self::UnknownAgents { .. } | Self::UnknownName(_) => "start_unknown_agents",
             Self::TooMany { .. } => "start_too_many",
             Self::Duplicate(_) => "start_duplicate",
             Self::Frozen { .. } => "start_frozen",
             Self::Restricted(_) => "start_restricted",
             Self::NotReady { .. } => "start_not_ready",
-            Self::UnknownValue { .. } | Self::Gather(_) | Self::Question(_) => "start_words",
+            Self::UnknownValue { .. } | Self::Question(_) => "start_words",
             Self::Busy => "start_busy",
             Self::State(_) => "start_state",
         }
@@ -185,6 +198,11 @@ const fn spec_name(error: &InvalidEvent) -> &'static str {
         InvalidEvent::NotAnOperator(_) => "start_not_an_operator",
         InvalidEvent::PayloadTooLarge { .. } => "start_payload",
         InvalidEvent::Limit { .. } => "start_limit",
+        InvalidEvent::ActionNotHeld
+        | InvalidEvent::NotForSubscribers
+        | InvalidEvent::ContextWithoutNames
+        | InvalidEvent::OtherOrchestrator(_)
+        | InvalidEvent::NotAnAction => "start_action",
         InvalidEvent::NoClasses => "start_empty_set",
         InvalidEvent::DeadlineBeforeTarget { .. } => "start_deadline",
         InvalidEvent::AgentsOutOfOrder(_) => "start_agents_out_of_order",
@@ -200,7 +218,11 @@ impl From<EventError> for Failure {
             EventError::State(error) => return error.into(),
             EventError::Frozen { .. } => FailureCode::Frozen,
             EventError::Event(InvalidEvent::NotAnOperator(_)) => FailureCode::Forbidden,
-            EventError::EmptySet | EventError::UnknownAgents { .. } => FailureCode::NotFound,
+            EventError::EmptySet
+            | EventError::NoSubscriber
+            | EventError::UnknownName(_)
+            | EventError::NotSubscribed(_)
+            | EventError::UnknownAgents { .. } => FailureCode::NotFound,
             EventError::NoProgram => FailureCode::Absent,
             EventError::Busy | EventError::TooMany { .. } => FailureCode::Busy,
             EventError::Restricted(_) | EventError::NotReady { .. } | EventError::InsufficientLead { .. } => {
@@ -211,7 +233,7 @@ impl From<EventError> for Failure {
             | EventError::InPast { .. }
             | EventError::TooFarAhead { .. }
             | EventError::CouncilQuestion(_)
-            | EventError::Gather(_)
+            | EventError::MinimumTooHigh { .. }
             | EventError::Question(_)
             | EventError::Duplicate(_)
             | EventError::UnknownValue { .. } => FailureCode::Invalid,

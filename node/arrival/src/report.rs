@@ -1,30 +1,58 @@
 //! Reports of the events that this node orchestrates.
 
+mod agents;
+#[cfg(test)]
+mod tests;
+
 use hashlink::LinkedHashMap;
-use mesh30k_api::events::{EventClassRow, EventReport, GatherAnswer, PredictionCounts, ReleaseErrorRow};
-use mesh30k_arrival_core::event::{
-    AggregatedAck, Agreement, CLASSES, EventId, GatherError, GatherOutcome, GatherRequest, Tally,
+use mesh30k_api::events::{
+    EventAgentRow, EventAgentsPage, EventClassRow, EventReport, PredictionCounts, ReleaseErrorRow,
 };
-use mesh30k_arrival_core::quorum::{QuorumDecision, QuorumRates, decide};
+use mesh30k_arrival_core::event::{AggregatedAck, CLASSES, Event, EventId, Strategy, Tally};
+use mesh30k_arrival_core::quorum::{QuorumDecision, QuorumRates, TrinaryCounts, decide};
+use mesh30k_ledger::features::topology::AgentRecord;
+use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities};
 use mesh30k_types::time::TimeUs;
+
+use self::agents::Counts;
+use super::directory::Directory;
 
 /// Maximum number of reports kept. Reports of unexpired events are never evicted.
 pub(super) const REPORTS_MAX: usize = 256;
+/// Number of agent rows kept for events that have ended, about 15 MB. Older reports keep only their counts.
+const ROWS_MAX: usize = 100_000;
+
+/// The latest counts that have arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Basis {
+    Nothing,
+    /// A progress report that decides the quorum.
+    Progress,
+    Summary,
+    Correction,
+}
 
 /// The state of one event that this node orchestrates.
 #[derive(Clone, Debug)]
 pub(super) struct ReportEntry {
     pub(super) target: TimeUs,
-    pub(super) at_once: bool,
-    pub(super) thrown: bool,
-    pub(super) expires: TimeUs,
-    pub(super) enrolled: [u32; 6],
-    pub(super) aggregate: Option<AggregatedAck>,
-    /// Whether `aggregate` is a provisional progress report rather than the summary. Such a report is stored only once
-    /// it decides the quorum.
-    pub(super) is_provisional: bool,
     pub(super) answers: Vec<(String, u64)>,
     pub(super) cancelled: bool,
+    /// The number of ready agents, if it was below the minimum.
+    pub(super) prepared_at_cancel: Option<u32>,
+    expires: TimeUs,
+    at_once: bool,
+    is_action: bool,
+    lists_agents: bool,
+    pub(super) switches_context: bool,
+    minimum: u32,
+    emulated: u64,
+    basis: Basis,
+    /// The outcomes are moved to `rows`.
+    tally: Tally,
+    counts: Counts,
+    /// Sorted by id. Empty for a question, and `None` once they are evicted.
+    rows: Option<Vec<EventAgentRow>>,
 }
 
 /// Current and recent events orchestrated by this node.
@@ -37,7 +65,19 @@ impl Reports {
     /// Adds a report, evicting an expired one if the store is full.
     pub(super) fn open(&mut self, event: EventId, entry: ReportEntry, now: TimeUs) {
         self.evict_expired(now);
+        self.evict_rows();
         self.entries.insert(event, entry);
+    }
+
+    /// Drops the rows of the oldest ended events. The limit on concurrent events bounds the others.
+    fn evict_rows(&mut self) {
+        let mut newer_rows = 0_usize;
+        for entry in self.entries.values_mut().rev().filter(|entry| entry.is_action && entry.has_summary()) {
+            if newer_rows >= ROWS_MAX {
+                entry.rows = None;
+            }
+            newer_rows = newer_rows.saturating_add(entry.rows.as_ref().map_or(0, Vec::len));
+        }
     }
 
     pub(super) fn get(&self, event: EventId) -> Option<&ReportEntry> {
@@ -72,85 +112,163 @@ impl Reports {
     }
 }
 
+/// Returns whether an agent is emulated: it takes part in actions without a program.
+#[must_use]
+pub const fn is_emulated(agent: &AgentRecord) -> bool {
+    agent.capabilities.contains(Capabilities::ACTUATE) && !agent.capabilities.contains(Capabilities::ATTACHED)
+}
+
 impl ReportEntry {
-    fn tally(&self) -> Tally {
-        self.aggregate.as_ref().map_or_else(|| Tally::all_transit(&self.enrolled), |aggregate| aggregate.tally.clone())
+    /// Opens the report of an event. `selected` must be in ascending order of id.
+    pub(super) fn new<'a>(event: &Event, enrolled: &[u32; 6], selected: impl Iterator<Item = &'a AgentRecord>) -> Self {
+        let mut emulated = 0;
+        let mut rows = Vec::new();
+        for agent in selected {
+            emulated += u64::from(is_emulated(agent));
+            if event.is_action() {
+                rows.push(agents::selected(agent));
+            }
+        }
+        let tally = Tally::all_transit(enrolled);
+        Self {
+            target: event.target,
+            answers: Vec::new(),
+            cancelled: false,
+            prepared_at_cancel: None,
+            expires: event.expires(),
+            at_once: event.strategy == Strategy::AtOnce,
+            is_action: event.is_action(),
+            lists_agents: !event.agents.is_empty(),
+            switches_context: event.context.is_some(),
+            minimum: event.minimum,
+            emulated,
+            basis: Basis::Nothing,
+            counts: Counts::of_tally(&tally),
+            tally,
+            rows: Some(rows),
+        }
     }
 
-    /// Evaluates whether enough agents released within the requested window.
-    pub(super) fn gather(
-        &self,
-        event: EventId,
-        request: &GatherRequest,
-        now: TimeUs,
-    ) -> Result<GatherAnswer, GatherError> {
-        let tally = self.tally();
-        let outcome = request.judge(&tally, self.expires.since_us(now).max(0))?;
-        let report = self.report(event, now);
-        let (outcome, ready_ppm, advice) = match outcome {
-            GatherOutcome::Success { ready_ppm } => ("SUCCESS", ready_ppm, Vec::new()),
-            GatherOutcome::Partial { ready_ppm, advice } => ("PARTIAL", ready_ppm, advice),
-        };
-        Ok(GatherAnswer {
-            outcome: outcome.to_owned(),
-            ready_ppm,
-            wanted_ppm: request.ready_ppm,
-            window_us: request.counted_window_us(),
-            in_window: tally.errors.within(request.window_us),
-            advice,
-            agreement: Agreement::of(&self.answers, report.enrolled),
-            report,
-        })
+    pub(super) fn has_summary(&self) -> bool {
+        self.basis >= Basis::Summary
     }
 
-    /// Builds the report as of `now`. Counts cover all agents enrolled at dispatch.
-    pub(super) fn report(&self, event: EventId, now: TimeUs) -> EventReport {
-        let tally = self.tally();
-        let counts = tally.trinary();
-        let state = match (&self.aggregate, self.cancelled) {
-            (_, true) => "cancelled",
-            (Some(_), _) if self.is_provisional => "decided",
-            (Some(_), _) => "complete",
-            (None, _) if now < self.target => "planned",
-            (None, _) => "running",
+    /// Gives each of the `involved` agents a row. Unless an action lists its agents, a cluster lead may enrol one that
+    /// attached after the start.
+    pub(super) fn add_latecomers<'a>(&mut self, involved: impl Iterator<Item = &'a AgentRecord>) {
+        let is_open_to_all = self.is_action && !self.lists_agents;
+        let Some(rows) = self.rows.as_mut().filter(|_| is_open_to_all) else { return };
+        for agent in involved {
+            if let Err(index) = rows.binary_search_by_key(&agent.id, |row| row.agent) {
+                rows.insert(index, agents::selected(agent));
+                self.emulated += u64::from(is_emulated(agent));
+            }
+        }
+    }
+
+    /// Stores a summary, or a provisional progress report.
+    pub(super) fn record(&mut self, mut aggregate: AggregatedAck, is_provisional: bool) {
+        let Some(rows) = &mut self.rows else { return };
+        let outcomes = std::mem::take(&mut aggregate.tally.outcomes);
+        self.counts = if self.is_action && !is_provisional {
+            agents::apply(rows, outcomes);
+            Counts::of_rows(rows)
+        } else {
+            Counts::of_tally(&aggregate.tally)
         };
+        self.basis = match (is_provisional, aggregate.is_correction()) {
+            (true, _) => Basis::Progress,
+            (false, false) => Basis::Summary,
+            (false, true) => Basis::Correction,
+        };
+        self.tally = aggregate.tally;
+    }
+
+    pub(super) fn name_agents(&mut self, directory: &Directory) {
+        for row in self.rows.iter_mut().flatten().chain(&mut self.counts.misses) {
+            row.name = directory.name_of(row.agent);
+            row.member = directory.members.get(&row.host).cloned();
+        }
+    }
+
+    pub(super) fn page(&self, after: Option<AgentId>, limit: usize) -> Option<EventAgentsPage> {
+        let rows = self.rows.as_ref()?;
+        let rest = rows.get(rows.partition_point(|row| Some(row.agent) <= after)..)?;
+        let agents: Vec<_> = rest.iter().take(limit).cloned().collect();
+        let next = agents.last().map(|row| row.agent).filter(|_| rest.len() > limit);
+        Some(EventAgentsPage { agents, next })
+    }
+
+    fn state(&self, now: TimeUs) -> &'static str {
+        match self.basis {
+            _ if self.cancelled => "cancelled",
+            Basis::Summary | Basis::Correction => "complete",
+            Basis::Progress => "decided",
+            Basis::Nothing if now < self.target => "planned",
+            Basis::Nothing => "running",
+        }
+    }
+
+    /// Decides the quorum. An agent that failed after its start does not count towards it.
+    fn quorum(&self, now: TimeUs) -> &'static str {
+        let Counts { selected, acted, failed, conflict, .. } = self.counts;
+        let ready = acted.saturating_sub(failed);
+        let transit = selected.saturating_sub(ready).saturating_sub(conflict);
         // Agents in TRANSIT may still answer until the event expires.
         let remaining_us = self.expires.since_us(now).max(0);
-        let quorum = match decide(&counts, &QuorumRates::default(), remaining_us) {
+        match decide(&TrinaryCounts { ready, conflict, transit }, &QuorumRates::default(), remaining_us) {
             Ok(QuorumDecision::Proceed { .. }) => "PROCEED",
             Ok(QuorumDecision::ResolveConflicts) => "RESOLVE_CONFLICTS",
-            Ok(QuorumDecision::Wait { wait_us }) if wait_us > 0 && tally.awaited() > 0 => "WAIT",
+            Ok(QuorumDecision::Wait { wait_us }) if wait_us > 0 && self.tally.awaited() > 0 => "WAIT",
             Ok(QuorumDecision::Wait { .. } | QuorumDecision::Retry) | Err(_) => "RETRY",
-        };
-        let class_row = |class| {
-            let counts = tally.class(class);
-            EventClassRow {
-                class,
-                enrolled: u64::from(counts.enrolled),
-                ready: u64::from(counts.released),
-                late: if self.at_once { 0 } else { u64::from(counts.late) },
-                conflict: u64::from(counts.conflict),
-                transit: u64::from(counts.transit),
-            }
-        };
+        }
+    }
+
+    fn class_row(&self, class: AgentClass) -> EventClassRow {
+        let counts = self.tally.class(class);
+        EventClassRow {
+            class,
+            enrolled: u64::from(counts.enrolled),
+            ready: u64::from(counts.released),
+            late: if self.at_once { 0 } else { u64::from(counts.late) },
+            conflict: u64::from(counts.conflict),
+            transit: u64::from(counts.transit),
+        }
+    }
+
+    /// Builds the report as of `now`. Counts cover all agents selected at dispatch.
+    pub(super) fn report(&self, event: EventId, now: TimeUs) -> EventReport {
+        let Self { tally, counts, .. } = self;
         EventReport {
             event,
-            state: state.to_owned(),
+            state: self.state(now).to_owned(),
             at_us: self.target.0,
             at_once: self.at_once,
-            thrown: self.thrown,
-            enrolled: counts.enrolled(),
-            ready: counts.ready,
-            transit: counts.transit,
+            is_action: self.is_action,
+            switches_context: self.switches_context,
+            has_summary: self.has_summary(),
+            minimum: self.minimum.into(),
+            prepared_at_cancel: self.prepared_at_cancel.map(u64::from),
+            selected: counts.selected,
+            emulated: self.emulated,
+            received: counts.received,
+            prepared: counts.prepared,
+            acted: counts.acted,
+            on_time: counts.on_time,
+            late: if self.is_action { counts.acted.saturating_sub(counts.on_time) } else { 0 },
+            failed: counts.failed,
+            no_answer: counts.no_answer,
+            clock_bound_us: tally.clock_bound_us,
+            misses: counts.misses.clone(),
+            transit: counts.selected.saturating_sub(counts.acted).saturating_sub(counts.conflict),
             conflict: counts.conflict,
             unattended: u64::from(tally.unattended),
             conflicts: tally.conflicts.clone(),
             armed_by_target: u64::from(tally.sum(|c| c.armed_by_target)),
             estimated_within_5ms: tally.errors.within(5_000),
-            estimated_within_10ms: tally.errors.within(10_000),
             estimated_within_50ms: tally.errors.within(50_000),
-            quorum: quorum.to_owned(),
-            corrected: self.aggregate.as_ref().is_some_and(|aggregate| aggregate.correction),
+            quorum: self.quorum(now).to_owned(),
+            corrected: self.basis == Basis::Correction,
             hedged: u64::from(tally.hedged),
             duplicates: u64::from(tally.duplicates),
             predictions: PredictionCounts {
@@ -160,110 +278,11 @@ impl ReportEntry {
             },
             errors: tally.errors.ranges().map(error_row).collect(),
             answers: self.answers.clone(),
-            classes: CLASSES.into_iter().map(class_row).filter(|row| row.enrolled > 0).collect(),
+            classes: CLASSES.into_iter().map(|class| self.class_row(class)).filter(|row| row.enrolled > 0).collect(),
         }
     }
 }
 
 fn error_row((from_us, to_us, count): (Option<i64>, Option<i64>, u32)) -> ReleaseErrorRow {
     ReleaseErrorRow { from_us, to_us, count: u64::from(count) }
-}
-
-#[cfg(test)]
-mod tests {
-    use mesh30k_api::events::Until;
-
-    use super::*;
-
-    #[test]
-    fn unexpired_event_is_never_evicted() {
-        let entry = |expires| ReportEntry {
-            at_once: false,
-            thrown: false,
-            target: TimeUs(expires),
-            expires: TimeUs(expires),
-            enrolled: [1; 6],
-            aggregate: None,
-            is_provisional: false,
-            answers: Vec::new(),
-            cancelled: true,
-        };
-        let id = |n: usize| EventId::new(TimeUs(n as i64 * 1_000), &[0; 32]);
-        let mut reports = Reports::default();
-        for n in 0..REPORTS_MAX {
-            assert!(reports.has_capacity(TimeUs(0)));
-            reports.entries.insert(id(n), entry(if n == 7 { 500 } else { 9_000 }));
-        }
-        assert!(!reports.has_capacity(TimeUs(499)));
-        reports.evict_expired(TimeUs(499));
-        assert_eq!(reports.entries.len(), REPORTS_MAX, "unexpired events are not evicted");
-        assert!(reports.has_capacity(TimeUs(500)));
-        reports.evict_expired(TimeUs(500));
-        assert!(!reports.entries.contains_key(&id(7)) && reports.entries.contains_key(&id(0)));
-    }
-
-    #[test]
-    fn provisional_counts_satisfy_only_callers_that_wait_for_the_quorum() {
-        let event = EventId::new(TimeUs(1), &[0; 32]);
-        let target = TimeUs(1_000);
-        let from = mesh30k_ledger::types::Scope::Global;
-        let counts = AggregatedAck {
-            event,
-            from,
-            correction: false,
-            sent_at: target,
-            prepare_delay_us: 0,
-            tally: Tally::default(),
-        };
-        let reached = |aggregate, is_provisional| {
-            let at_once = false;
-            let thrown = false;
-            let cancelled = false;
-            let answers = Vec::new();
-            let expires = target;
-            let enrolled = [0; 6];
-            let entry = ReportEntry {
-                target,
-                at_once,
-                thrown,
-                expires,
-                enrolled,
-                aggregate,
-                is_provisional,
-                answers,
-                cancelled,
-            };
-            [Until::Decided, Until::Complete].map(|until| until.is_reached(&entry.report(event, target)))
-        };
-        assert_eq!(reached(None, false), [false, false]);
-        assert_eq!(reached(Some(counts.clone()), true), [true, false]);
-        assert_eq!(reached(Some(counts), false), [true, true]);
-    }
-
-    #[test]
-    fn all_agents_in_transit_before_first_summary() {
-        let entry = ReportEntry {
-            at_once: false,
-            thrown: false,
-            target: TimeUs(1_000),
-            expires: TimeUs(5_000),
-            enrolled: [3, 0, 2, 0, 0, 0],
-            aggregate: None,
-            is_provisional: false,
-            answers: Vec::new(),
-            cancelled: false,
-        };
-        let event = EventId::new(TimeUs(1), &[0; 32]);
-        let mut reports = Reports::default();
-        reports.open(event, entry.clone(), TimeUs(0));
-        reports.open(EventId::new(TimeUs(2_000), &[0; 32]), entry.clone(), TimeUs(0));
-        let newest: Vec<EventId> = reports.newest(5).map(|(event, _)| event).collect();
-        assert!(newest.len() == 2 && newest[1] == event, "the last one started comes first");
-        let report = entry.report(event, TimeUs(500));
-        assert_eq!((report.enrolled, report.transit, report.state.as_str()), (5, 5, "planned"));
-        assert_eq!(report.quorum, "WAIT");
-        assert_eq!(report.classes.len(), 2);
-        assert_eq!(entry.report(event, TimeUs(1_500)).state, "running");
-        assert_eq!(entry.report(event, TimeUs(5_000)).quorum, "RETRY", "an expired event is not awaited");
-    }
 }

@@ -74,7 +74,7 @@ impl Router {
                 self.convener.ask(&mut self.context, ask);
             }
             Input::Answer { participant, answer } => self.host.on_answer(&mut self.context, participant, answer),
-            Input::Cue { participant, answer } => drop(answer.send(self.host.cue(participant))),
+            Input::Subscriber(input) => self.host.on_subscriber(&self.context, input),
             Input::Nudge => self.refresh(),
             Input::Stop => {}
         }
@@ -93,7 +93,12 @@ impl Router {
         self.host.release_around_target(&mut self.context);
         self.lead.follow_clock(&self.context);
         self.host.poll(&mut self.context);
-        if self.context.clock.now().wall_us >= self.next_refresh_us {
+        let now_us = self.context.clock.now().wall_us;
+        let was_clock_set_back = self.next_refresh_us.saturating_sub(now_us) > REFRESH_US;
+        if was_clock_set_back {
+            self.next_publish_us = now_us;
+        }
+        if was_clock_set_back || now_us >= self.next_refresh_us {
             self.refresh();
         }
         self.poll_leads();
@@ -249,6 +254,7 @@ impl Router {
                 self.coordinator.on_watch(&mut self.context, now, from, sector, wants_report)
             }
             Message::LeadTimes { reports } => self.accept_lead_times(from, reports, now),
+            Message::Direct(order) => self.host.on_direct(&mut self.context, now, from, *order),
             Message::ToHost(message) => self.host.on_convener(&mut self.context, now, from, message),
             Message::ToConvener(message) => {
                 self.convener.on_host(&self.context, from, message);
@@ -273,7 +279,7 @@ impl Router {
             DownMessage::Prepare(prepare) => {
                 self.context.shared.expect(prepare.event.event.id, prepare.event.event.target, now.mesh);
             }
-            DownMessage::Cancel(event) => self.context.shared.forget(*event),
+            DownMessage::Cancel(event) | DownMessage::BelowMinimum(event) => self.context.shared.forget(*event),
         }
         Ok(())
     }
@@ -314,6 +320,7 @@ impl Router {
                     self.host.on_message(context, now, from, right, &HostMessage::Probe(probe))
                 }
                 Bundled::Answers(reply) => self.lead.on_reply(context, now, from, &reply, &[]),
+                Bundled::DirectAnswers(reply) => self.orchestrator.on_direct_reply(context, now, from, &reply),
                 Bundled::Estimates { cluster, tenure, estimates } => {
                     self.host.on_estimates(context, now, from, (cluster, tenure), &estimates)
                 }

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use arc_swap::ArcSwap;
-use mesh30k_api::events::{EventReport, GatherAnswer};
-use mesh30k_arrival_core::event::{EventId, GatherError, GatherRequest};
+use mesh30k_api::events::{EventAgentsPage, EventReport};
+use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::types::{AgentId, Hash};
 use mesh30k_membership_core::conflict::{Outbox, Suspicion};
 use mesh30k_membership_core::freeze::FreezeView;
@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use super::harness::Harness;
 use super::participation::ParticipationLog;
 use super::programs::Programs;
-use super::report::{ReportEntry, Reports};
+use super::report::{REPORTS_MAX, ReportEntry, Reports};
 use super::upcoming::Upcoming;
 use super::view::{ArrivalClock, Rules};
 use super::warm_up::WarmUp;
@@ -180,21 +180,34 @@ impl Shared {
 
     pub(super) fn update_report(&self, event: EventId, update: impl FnOnce(&mut ReportEntry)) -> bool {
         let known = lock(&self.reports).get_mut(event).map(update).is_some();
+        let is_cancelled_switch = lock(&self.reports).get(event).is_some_and(|it| it.cancelled && it.switches_context);
+        if let Some(programs) = self.programs.get().filter(|_| is_cancelled_switch) {
+            programs.cancel_context(event);
+        }
         self.bump();
         known
     }
 
     pub(super) fn report(&self, event: EventId) -> Option<EventReport> {
-        let entry = lock(&self.reports).get(event).cloned()?;
-        Some(entry.report(event, self.clock.now().mesh))
+        let now = self.clock.now().mesh;
+        lock(&self.reports).get(event).map(|entry| entry.report(event, now))
     }
 
-    /// Returns the reports of up to `limit` events started on this node, newest first.
-    pub(super) fn newest_reports(&self, limit: usize) -> Vec<EventReport> {
-        let newest: Vec<(EventId, ReportEntry)> =
-            lock(&self.reports).newest(limit).map(|(event, entry)| (event, entry.clone())).collect();
+    /// Adds an event's first summary to the metrics.
+    pub(super) fn count_summary(&self, event: EventId) {
+        let Some(report) = self.report(event) else { return };
+        self.metrics.count_conflicts(report.conflict);
+    }
+
+    /// Returns up to `limit` matching reports of events started on this node, newest first.
+    pub(super) fn newest_reports(&self, limit: usize, matches: impl Fn(&EventReport) -> bool) -> Vec<EventReport> {
         let now = self.clock.now().mesh;
-        newest.iter().map(|(event, entry)| entry.report(*event, now)).collect()
+        lock(&self.reports)
+            .newest(REPORTS_MAX)
+            .map(|(event, entry)| entry.report(event, now))
+            .filter(matches)
+            .take(limit)
+            .collect()
     }
 
     /// Records the target time of an event that involves this node.
@@ -216,10 +229,8 @@ impl Shared {
         lock(&self.upcoming).after(since)
     }
 
-    /// Evaluates a gather against the results so far. Returns `None` if the event was not started on this node.
-    pub(super) fn gather(&self, event: EventId, request: &GatherRequest) -> Option<Result<GatherAnswer, GatherError>> {
-        let entry = lock(&self.reports).get(event).cloned()?;
-        Some(entry.gather(event, request, self.clock.now().mesh))
+    pub(super) fn agents(&self, event: EventId, after: Option<AgentId>, limit: usize) -> Option<EventAgentsPage> {
+        lock(&self.reports).get(event)?.page(after, limit)
     }
 
     fn bump(&self) {

@@ -16,12 +16,13 @@ impl Message {
     pub(super) fn span(&self) -> Span {
         event_span(match self {
             Self::Down { message: DownMessage::Prepare(prepare), .. } => prepare.event.event.id,
-            Self::Down { message: DownMessage::Cancel(event), .. }
+            Self::Down { message: DownMessage::Cancel(event) | DownMessage::BelowMinimum(event), .. }
             | Self::Host { message: HostMessage::Cancel { event, .. }, .. } => *event,
             Self::Up { message: UpMessage::Aggregate(counts) | UpMessage::Progress(counts), .. } => counts.event,
             Self::Host { message: HostMessage::Stage(signed), .. } => signed.event.id,
             Self::Host { message: HostMessage::Prepare(prepare), .. } => prepare.event,
             Self::Host { message: HostMessage::Rights(rights), .. } => rights.event,
+            Self::Direct(order) => order.event.event.id,
             _ => return Span::none(),
         })
     }

@@ -11,9 +11,9 @@ use mesh30k_runtime::supervise::Running;
 use tokio::sync::oneshot;
 
 use super::convener::ConvenerRequest;
+use super::host::SubscriberInput;
 use super::mailbox::{Receiver, RecvError};
 use super::orchestrator::OrchestratorRequest;
-use super::programs::Cue;
 use super::router::{REFRESH_US, Router};
 
 /// Capacity of the input queue. When it is full, new frames are dropped and counted.
@@ -42,11 +42,7 @@ pub(super) enum Input {
         participant: ParticipantId,
         answer: Option<String>,
     },
-    /// A request for the signal that permits an attached program to act.
-    Cue {
-        participant: ParticipantId,
-        answer: oneshot::Sender<Option<Cue>>,
-    },
+    Subscriber(SubscriberInput),
     /// External state has changed and should be reloaded.
     Nudge,
     Stop,

@@ -164,30 +164,39 @@ impl Topology {
         self.roster.agents.values().filter(|a| event.selects(a.id, a.class, a.capabilities.0, a.cluster))
     }
 
+    /// Reads only one sector, so that a coordinator's cost per event does not grow with the mesh.
+    fn selected_in<'a>(&'a self, event: &'a Event, sector: SectorId) -> impl Iterator<Item = &'a AgentRecord> {
+        let agents = self.roster.clusters_of(sector).flat_map(|cluster| self.records_of(cluster.id));
+        agents.filter(|a| event.selects(a.id, a.class, a.capabilities.0, a.cluster))
+    }
+
+    /// Counts the emulated agents that an action selects in a sector. Every subscriber without a program is emulated.
+    pub(super) fn emulated_in(&self, action: &Event, sector: SectorId) -> u64 {
+        self.selected_in(action, sector).filter(|agent| !link_of(agent).is_attached()).count() as u64
+    }
+
     /// Counts an event's agents by class for each sector or cluster. These counts are fixed at dispatch and are the
     /// denominators of the event's rates.
     pub(super) fn enrol(&self, event: &Event, level: Level) -> Vec<Enrolment> {
-        let mut counts: BTreeMap<Scope, [u32; 6]> = BTreeMap::new();
+        let mut counts: BTreeMap<Scope, Enrolment> = BTreeMap::new();
         let mut add = |child: Scope, agent: &AgentRecord| {
-            if let Some(count) = counts.entry(child).or_default().get_mut(class_index(agent.class)) {
+            let enrolment = counts.entry(child).or_insert(Enrolment { child, agents: [0; 6], has_attached: false });
+            enrolment.has_attached |= link_of(agent).is_attached();
+            if let Some(count) = enrolment.agents.get_mut(class_index(agent.class)) {
                 *count = count.saturating_add(1);
             }
         };
         match level {
             Level::Sectors => self.selected(event).for_each(|agent| add(Scope::Sector(agent.cluster.sector), agent)),
-            // A coordinator reads only its own sector, so its cost per event does not grow with the mesh.
-            Level::ClustersOf(sector) => self
-                .roster
-                .clusters_of(sector)
-                .flat_map(|cluster| self.records_of(cluster.id))
-                .filter(|a| event.selects(a.id, a.class, a.capabilities.0, a.cluster))
-                .for_each(|agent| add(Scope::Cluster(agent.cluster), agent)),
+            Level::ClustersOf(sector) => {
+                self.selected_in(event, sector).for_each(|agent| add(Scope::Cluster(agent.cluster), agent))
+            }
         }
-        counts.into_iter().map(|(child, agents)| Enrolment { child, agents }).collect()
+        counts.into_values().collect()
     }
 }
 
-fn link_of(agent: &AgentRecord) -> AgentLink {
+pub(super) fn link_of(agent: &AgentRecord) -> AgentLink {
     AgentLink { agent: agent.id, host: agent.node, class: agent.class, capabilities: agent.capabilities.0 }
 }
 

@@ -144,6 +144,8 @@ pub struct Now {
     pub mesh: TimeUs,
     /// Sum of all corrections applied to this node's mesh time so far, in microseconds.
     pub corrected_us: i64,
+    /// Error bound of mesh time, or `None` while this node has no estimate of it.
+    pub bound_us: Option<u32>,
 }
 
 impl Now {
@@ -205,7 +207,12 @@ mod tests {
 
     #[test]
     fn mesh_time_converts_to_wall_clock() {
-        let clock = ArrivalClock::new(|wall_us| Now { wall_us, mesh: TimeUs(wall_us - 300), corrected_us: 0 });
+        let clock = ArrivalClock::new(|wall_us| Now {
+            wall_us,
+            mesh: TimeUs(wall_us - 300),
+            corrected_us: 0,
+            bound_us: Some(0),
+        });
         let now = clock.at(1_000_000);
         assert_eq!(now.mesh, TimeUs(999_700));
         assert_eq!(now.wall_at(TimeUs(1_000_700)), 1_001_000);

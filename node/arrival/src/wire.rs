@@ -5,7 +5,9 @@ use std::sync::Arc;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use mesh30k_arrival_core::council::{ToConvener, ToHost};
-use mesh30k_arrival_core::event::{DownMessage, EventId, HostMessage, HostReply, LeadTimeReport, Probe, UpMessage};
+use mesh30k_arrival_core::event::{
+    DirectOrder, DownMessage, EventId, HostMessage, HostReply, LeadTimeReport, Probe, UpMessage,
+};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::signing::{ChainContext, Domain};
@@ -79,6 +81,8 @@ pub enum Message {
     ToHost(ToHost),
     /// Sent by a member's host to the council's convener.
     ToConvener(ToConvener),
+    /// Sent by an orchestrator to a host of attached agents.
+    Direct(Box<DirectOrder>),
 }
 
 /// A frequent message between cluster leads and hosts that can be batched.
@@ -90,6 +94,8 @@ pub enum Bundled {
     Answers(HostReply),
     /// A cluster lead's latency estimates for a host's agents.
     Estimates { cluster: ClusterId, tenure: Tenure, estimates: Vec<Estimate> },
+    /// A copy of the answers of attached agents, for the event's orchestrator.
+    DirectAnswers(HostReply),
 }
 
 /// A cluster's lead-time report, with the fencing token and rank of the sender's lease.
@@ -111,6 +117,7 @@ impl Message {
                 default_us.max(prepare.event.event.expires().0)
             }
             Self::Host { message: HostMessage::Stage(signed), .. } => default_us.max(signed.event.expires().0),
+            Self::Direct(order) => default_us.max(order.event.event.expires().0),
             _ => default_us,
         }
     }

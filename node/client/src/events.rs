@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
-use mesh30k_api::events::{EventAccepted, EventReport, PlanAnswer, PlanRequest, Until};
+use mesh30k_api::events::{
+    EventAccepted, EventAgentRow, EventAgentsPage, EventReport, PlanAnswer, PlanRequest, Purpose, Recipient, Until,
+};
 use mesh30k_api::harness::ReleaseRow;
 use mesh30k_arrival_core::event::{
-    ClassSet, DEFAULT_CONFIDENCE_PPM, Event, EventId, EventKind, Reach, SUMMARY_AFTER, Session, Strategy,
+    ContextRef, DEFAULT_CONFIDENCE_PPM, Event, EventId, EventKind, Reach, SUMMARY_AFTER, Session, Strategy,
 };
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{AgentClass, AgentId, Scope, SectorId, SpanMs};
-use mesh30k_membership_core::registry::Capabilities;
+use mesh30k_tasks_core::minimum::Minimum;
 use mesh30k_types::time::MeshTimeUs;
 
 use crate::clock::wall_us;
@@ -30,6 +32,8 @@ const STATUS_TOO_SOON: u16 = 409;
 const WAIT_STEP: Duration = Duration::from_secs(20);
 /// Lead time for an event that stops at the coordinators or cluster leads instead of reaching the agents.
 const CONFIRM_AHEAD_US: i64 = 300_000;
+/// How long to wait for the summary of a cancelled event.
+const CANCEL_WAIT_MS: u64 = 3_000;
 /// Delay before polling again after the node returned an incomplete report.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -44,24 +48,18 @@ pub enum EventsError {
     SshAgent(#[from] SshAgentError),
     /// The requested T is too soon.
     #[error(
-        "insufficient lead time: needs {needs_ms} ms, has {has_ms} ms; the earliest feasible T is {earliest}, \
-         and the predicted hit rate at the requested T is {predicted_hit_ppm} ppm; use --at-best for the \
-         earliest T, or --force to start regardless"
+        "insufficient lead time: needs {needs_ms} ms, has {has_ms} ms; the earliest feasible T is {earliest}; \
+         use --at-best to let the node choose T, or --force to start regardless"
     )]
-    TooSoon {
-        needs_ms: i64,
-        has_ms: i64,
-        earliest: MeshTimeUs,
-        /// Predicted hit rate at the requested T, in parts per million.
-        predicted_hit_ppm: u32,
-    },
+    TooSoon { needs_ms: i64, has_ms: i64, earliest: MeshTimeUs },
     /// The summary did not arrive before the timeout.
-    #[error("event {id} has no summary {} after T; check again with `mesh30k event show {id}`", SpanMs(*.waited_ms))]
+    #[error("event {id} has no summary {} after its deadline; see `mesh30k event show {id}`", SpanMs(*.waited_ms))]
     NoSummary { id: EventId, waited_ms: u64 },
     /// The orchestrating node is unreachable or has restarted.
     #[error(
-        "event {id} was started, but its orchestrating node is gone: {source}; agents that received the event \
-         still act at T, but the report is lost"
+        "event {id} was started, but its node has stopped or restarted, so the report is lost. Agents may still act \
+         at T unless you freeze the mesh. To see what they did, run `mesh30k agent logs NAME` or `mesh30k doctor \
+         late {id}` on their machines"
     )]
     Lost { id: EventId, source: ClientError },
     /// The operating system could not supply random bytes for the event id.
@@ -102,23 +100,24 @@ pub struct EventRequest {
     pub confidence_ppm: Option<u32>,
     /// Restricts the event to one sector. `None` selects the whole mesh.
     pub sector: Option<SectorId>,
-    /// Restricts the event to these classes. Empty selects all classes except humans, or all classes if `agents` is
-    /// set.
+    /// Restricts the event to these classes. Empty selects all classes except humans, or all classes if `to` is set.
     pub classes: Vec<AgentClass>,
     /// Restricts the event to agents that have all of these named capabilities.
     pub capabilities: Vec<String>,
     /// Restricts the event to these agents. Empty selects all agents that match the other filters.
-    pub agents: Vec<AgentId>,
+    pub to: Vec<Recipient>,
     /// Size of a sample drawn from the matching agents. `None` selects all of them.
     pub sample: Option<u32>,
     /// Payload delivered to the agents. For a question, this is its text.
     pub payload: Vec<u8>,
-    /// Whether the event has side effects. If so, agents that are not armed by T never act on their own.
-    pub effects: bool,
+    /// How many agents must be ready before T.
+    pub minimum: Option<Minimum>,
+    /// The files that the agents switch to at T.
+    pub context: Option<ContextRef>,
     /// Priority, from 0 (background) to 3 (urgent).
     pub priority: u8,
-    /// Deadline for the summary, measured from T.
-    pub summary_after: Duration,
+    /// Deadline for the summary, measured from T. The default depends on whether programs take part.
+    pub timeout: Option<Duration>,
     /// The lowest tree level that receives the event: coordinators, cluster leads or agents.
     pub reach: Reach,
     /// Session that authorises the wallet's key. `None` if the key is an operator key.
@@ -133,10 +132,12 @@ pub struct Started {
     pub plan: PlanAnswer,
     /// T, in microseconds of mesh time.
     pub at_us: i64,
+    /// When the summary is due, in microseconds of mesh time.
+    pub deadline_us: i64,
 }
 
 impl EventRequest {
-    /// Creates a cascade to all agents except humans at the earliest feasible T.
+    /// Creates a cascade to all subscribers except humans at the earliest feasible T.
     #[must_use]
     pub const fn cascade(strategy: Strategy) -> Self {
         Self {
@@ -147,12 +148,13 @@ impl EventRequest {
             sector: None,
             classes: Vec::new(),
             capabilities: Vec::new(),
-            agents: Vec::new(),
+            to: Vec::new(),
             sample: None,
             payload: Vec::new(),
-            effects: false,
+            minimum: None,
+            context: None,
             priority: 1,
-            summary_after: SUMMARY_AFTER,
+            timeout: None,
             reach: Reach::Agents,
             session: None,
         }
@@ -160,10 +162,10 @@ impl EventRequest {
 
     fn request(&self) -> PlanRequest {
         PlanRequest {
-            strategy: match self.strategy {
-                Strategy::Hold => "hold".to_owned(),
-                Strategy::Throw => "throw".to_owned(),
-                Strategy::AtOnce => "at_once".to_owned(),
+            purpose: match (self.kind, self.strategy) {
+                (EventKind::Ask, Strategy::AtOnce) => Purpose::QuestionAtOnce,
+                (EventKind::Ask, _) => Purpose::Question,
+                _ => Purpose::Action,
             },
             confidence_ppm: self.confidence_ppm,
             at_us: None,
@@ -175,7 +177,9 @@ impl EventRequest {
             sector: self.sector,
             classes: self.classes.clone(),
             capabilities: self.capabilities.clone(),
-            agents: self.agents.clone(),
+            to: self.to.clone(),
+            minimum: self.minimum,
+            context_bytes: self.context.as_ref().map(|context| context.bytes),
             sample: self.sample,
         }
     }
@@ -185,27 +189,18 @@ impl EventRequest {
         let mut nonce = [0; 32];
         getrandom::fill(&mut nonce).map_err(|error| EventsError::NoRandomness(error.to_string()))?;
         let mut event = self.kind.event(self.strategy, MeshTimeUs(at_us), self.payload.clone(), &nonce);
+        plan.apply_to(&mut event);
         // With `AtOnce`, agents start working at T, so extend the deadline by their work time. This rarely adds delay,
         // because the summary is sent as soon as the last agent answers.
-        let work_us = if self.strategy == Strategy::AtOnce { plan.needs_us } else { 0 };
-        let after_us = i64::try_from(self.summary_after.as_micros()).unwrap_or(i64::MAX).saturating_add(work_us);
-        event.set_timeout(after_us);
-        event.effects = self.effects;
+        let work = Duration::from_micros(plan.needs_us.unsigned_abs());
+        let at_once_timeout = (self.strategy == Strategy::AtOnce).then(|| SUMMARY_AFTER.saturating_add(work));
+        if let Some(timeout) = self.timeout.or(at_once_timeout) {
+            event.set_timeout(i64::try_from(timeout.as_micros()).unwrap_or(i64::MAX));
+        }
+        event.context = self.context;
         event.priority = self.priority;
         event.scope = self.sector.map_or(Scope::Global, Scope::Sector);
         event.reach = self.reach;
-        event.agents.clone_from(&plan.agents);
-        event.capabilities = self
-            .capabilities
-            .iter()
-            .filter_map(|name| Capabilities::named(name))
-            .fold(Capabilities(0), Capabilities::union)
-            .0;
-        if !self.classes.is_empty() {
-            event.classes = ClassSet::of(&self.classes);
-        } else if !self.agents.is_empty() {
-            event.classes = ClassSet::ALL;
-        }
         Ok(event)
     }
 
@@ -215,13 +210,12 @@ impl EventRequest {
             // The event does not reach the agents, so they need no time to prepare.
             _ if self.reach != Reach::Agents => Ok(plan.now_us.saturating_add(CONFIRM_AHEAD_US)),
             _ if self.strategy == Strategy::AtOnce => Ok(plan.now_us),
-            When::Best => Ok(plan.earliest_us.saturating_add(slack_us)),
+            When::Best => Ok(plan.at_us.saturating_add(slack_us)),
             When::In { if_near: IfTooSoon::Best, .. } => Ok(plan.at_us.max(plan.earliest_us.saturating_add(slack_us))),
             When::In { if_near: IfTooSoon::Refuse, .. } if !plan.feasible => Err(EventsError::TooSoon {
                 needs_ms: plan.needs_us.saturating_add(999).div_euclid(1_000),
                 has_ms: plan.at_us.saturating_sub(plan.now_us).div_euclid(1_000),
                 earliest: MeshTimeUs(plan.earliest_us),
-                predicted_hit_ppm: plan.predicted_hit_ppm,
             }),
             When::In { .. } => Ok(plan.at_us),
         }
@@ -259,12 +253,14 @@ pub fn start(wallet: &Wallet, order: &EventRequest) -> Result<Started, EventsErr
 fn start_once(wallet: &Wallet, order: &EventRequest, slack_us: i64) -> Result<Started, EventsError> {
     let plan = plan(wallet.client(), order)?;
     let at_us = order.target_us(&plan, slack_us)?;
-    let signed = wallet.event(order.event(at_us, &plan)?, order.session)?;
+    let event = order.event(at_us, &plan)?;
+    let deadline_us = event.deadline.0;
+    let signed = wallet.event(event, order.session)?;
     let goes = matches!(order.when, When::In { if_near: IfTooSoon::Go, .. })
         || order.confidence_ppm.is_some_and(|ppm| ppm < DEFAULT_CONFIDENCE_PPM);
     let path = if goes { "/v1/events?force=true" } else { "/v1/events" };
     let accepted: EventAccepted = wallet.client().post(path, &signed)?;
-    Ok(Started { id: accepted.id, plan, at_us })
+    Ok(Started { id: accepted.id, plan, at_us, deadline_us })
 }
 
 /// Grants `key` a session that lets it start events. The session expires after `lasts`, and each event's T must fall
@@ -289,7 +285,34 @@ pub fn show(client: &ApiClient, id: EventId) -> Result<EventReport, EventsError>
     Ok(client.event(id)?)
 }
 
-/// Waits for an event's summary. The deadline is T plus `timeout`.
+/// Returns what each agent did in an action, or `None` if the node has kept only the counts.
+///
+/// # Errors
+/// Fails if a request fails.
+pub fn agents(client: &ApiClient, id: EventId) -> Result<Option<Vec<EventAgentRow>>, EventsError> {
+    let mut rows = Vec::new();
+    let mut query = String::new();
+    loop {
+        let page: EventAgentsPage = match client.get(&format!("/v1/events/{id}/agents{query}")) {
+            Err(ClientError::Refused(problem)) if problem.status == 404 => return Ok(None),
+            page => page?,
+        };
+        rows.extend(page.agents);
+        let Some(next) = page.next else { return Ok(Some(rows)) };
+        query = format!("?after={}", next.0);
+    }
+}
+
+/// Cancels an event, and waits briefly for the summary that says which agents obeyed.
+///
+/// # Errors
+/// Fails if a request fails or T has passed.
+pub fn cancel(client: &ApiClient, id: EventId) -> Result<EventReport, EventsError> {
+    let _: EventReport = client.post(&format!("/v1/events/{id}/cancel"), &serde_json::json!({}))?;
+    Ok(client.get(&format!("/v1/events/{id}?wait_ms={CANCEL_WAIT_MS}"))?)
+}
+
+/// Waits for an event's summary, for up to `timeout` after the event's deadline.
 ///
 /// # Errors
 /// Fails if the request fails or the timeout expires.
@@ -297,7 +320,7 @@ pub fn wait(client: &ApiClient, started: &Started, timeout: Duration) -> Result<
     wait_until(client, started, Until::Complete, timeout)
 }
 
-/// Waits until an event reaches the state `until`. The deadline is T plus `timeout`.
+/// Waits until an event reaches the state `until`, for up to `timeout` after the event's deadline.
 ///
 /// # Errors
 /// Same as [`wait`].
@@ -308,9 +331,8 @@ pub fn wait_until(
     timeout: Duration,
 ) -> Result<EventReport, EventsError> {
     let timeout_us = i64::try_from(timeout.as_micros()).unwrap_or(i64::MAX);
-    let end_us = wall_us()
-        .saturating_add(started.at_us.saturating_sub(started.plan.now_us).max(started.plan.needs_us))
-        .saturating_add(timeout_us);
+    let end_us =
+        wall_us().saturating_add(started.deadline_us.saturating_sub(started.plan.now_us)).saturating_add(timeout_us);
     loop {
         let left_us = end_us.saturating_sub(wall_us());
         if left_us <= 0 {
@@ -367,6 +389,9 @@ pub fn truth(nodes: &[ApiClient], id: EventId) -> Result<Option<Vec<ReleaseRow>>
 
 #[cfg(test)]
 mod tests {
+    use mesh30k_arrival_core::event::ClassSet;
+    use mesh30k_ledger::types::Capabilities;
+
     use super::*;
 
     fn plan(feasible: bool) -> PlanAnswer {
@@ -380,6 +405,13 @@ mod tests {
             needs_us: 900_000,
             curve: Vec::new(),
             agents: Vec::new(),
+            programs: 0,
+            names: Vec::new(),
+            classes: ClassSet::ALL,
+            capabilities: Capabilities::ACTUATE,
+            prepare_ms: 0,
+            orchestrator: None,
+            minimum: 0,
         }
     }
 
@@ -390,8 +422,7 @@ mod tests {
         // Mimic a real node's plan. It contains the requested T, unless T is too soon and `at_best` is set.
         let near = PlanAnswer { at_us: 1_200_000, ..plan(false) };
         let refused = within(200_000, IfTooSoon::Refuse).target_us(&near, EVENT_SLACK_US).unwrap_err().to_string();
-        for part in ["needs 900 ms", "has 200 ms", "1970-01-01 00:00:01.900 UTC", "400000 ppm", "--at-best", "--force"]
-        {
+        for part in ["needs 900 ms", "has 200 ms", "1970-01-01 00:00:01.900 UTC", "--at-best", "--force"] {
             assert!(refused.contains(part), "{part} not in {refused}");
         }
         assert_eq!(within(200_000, IfTooSoon::Go).target_us(&near, EVENT_SLACK_US).unwrap(), 1_200_000);

@@ -184,6 +184,9 @@ impl Signer {
         let agents = plan.enrolled;
         let share = percent(plan.predicted_hit_ppm);
         let lead = seconds(plan.at_us.saturating_sub(plan.now_us));
+        if plan.programs > 0 {
+            return Ok(format!("{agents} agents are asked to act {lead} after you start it.").into());
+        }
         Ok(format!("{agents} agents act {lead} after you start it; {share} are expected within 10 ms of T.").into())
     }
 }

@@ -35,6 +35,6 @@ function show({ council, question, at_us: target, complete, groups, members }) {
     element('h3', {}, question),
     ...groups.map(({ answer, agents }) => element('blockquote', {}, ...answer.split('\n').map((line) => element('p', {}, line)),
       element('small', {}, `${agents.length} of ${members.length}: ${agents.map(name).join(', ')}`))),
-    complete && silent > 0 && element('p', { class: 'hint' }, `${count(silent)} of ${members.length} did not answer in time.`),
+    complete && silent > 0 && element('p', { class: 'hint' }, `${count(silent)} of ${members.length} gave no valid answer.`),
   ]);
 }

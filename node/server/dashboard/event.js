@@ -15,8 +15,6 @@ const FINE = [-50000, -20000, -10000, -8000, -6000, -4000, -2000, 0, 2000, 4000,
 /** Bin edges for narrow screens. */
 const COARSE = [-10000, -5000, 0, 5000, 10000];
 const COARSE_BELOW_PX = 760;
-const HELD = 'The agents prepared early and waited until T';
-const THROWN = 'Best effort (throw): each agent acted when the message arrived. This mode has no timing guarantee and is excluded from the arrival SLO';
 const BAND_US = 10000;
 const [HEIGHT, FOOT, HEAD] = [170, 26, 20];
 
@@ -27,8 +25,8 @@ let older;
 let now = 0;
 
 /** @param {Api['EventReport']} event */
-export const severity = (event) => (event.thrown ? 'wait' : event.estimated_within_10ms >= 0.95 * event.enrolled ? 'none' : 'warn');
-export const last = () => events.find((one) => one.state === 'complete') ?? events[0];
+export const severity = (event) => (event.on_time >= 0.95 * event.selected && !event.failed ? 'none' : 'warn');
+export const last = () => events.find((one) => one.has_summary) ?? events[0];
 const current = () => (route.id ? [...events, older].find((one) => one?.event === route.id) : last());
 
 /** @param {Api['EventReport'][]} news */
@@ -55,29 +53,49 @@ function render() {
     draw(at('event-body'), route.id, () => (route.id ? [] : empty('This node has not started an event yet. Select “Start an event…”, or run:', 'mesh30k event cascade')));
     return;
   }
-  const isOver = event.state === 'complete';
-  if (!isOver) {
+  if (!event.is_action) {
+    draw(at('event-body'), event.event, () => empty('This event was a question to nodes, so no agent acted. To see the answers, run:', `mesh30k event show ${event.event}`));
+  } else if (!event.has_summary) {
     const words = { planned: 'The event is being delivered.', running: 'T has passed; collecting the answers.',
-      decided: 'The quorum is decided; the last answers are still coming in.', cancelled: 'The event was cancelled.' };
-    draw(at('event-body'), [event.event, event.state], () => element('p', { class: 'hint' }, `${plural(event.enrolled, 'agent')} enrolled. ${words[event.state] ?? ''}`));
+      decided: 'The quorum is decided; the last answers are still coming in.', cancelled: 'The event is being cancelled. An agent that the cancellation does not reach still acts.' };
+    draw(at('event-body'), [event.event, event.state], () => element('p', { class: 'hint' }, `${plural(event.selected, 'agent')} selected. ${words[event.state] ?? ''}`));
   } else {
     const width = at('event-body').clientWidth;
-    draw(at('event-body'), [event, width], () => [headline(event), histogram(event, width), classes(event)]);
+    draw(at('event-body'), [event, width], () => [headline(event), histogram(event, width), classes(event), ...misses(event)]);
   }
 }
 
 /** @param {Api['EventReport']} event */
 function headline(event) {
+  const absent = event.transit - event.no_answer;
   const rest = [
-    event.conflict ? `${plural(event.conflict, 'agent')} in conflict` : '',
-    event.transit ? `${count(event.transit)} never answered` : '',
-    event.hedged ? `${plural(event.hedged, 'standby', 'standbys')} used for slow agents` : '',
-  ].filter(Boolean).join(', ');
+    event.state === 'cancelled' && 'The event was cancelled',
+    event.prepared_at_cancel !== null && `only ${count(event.prepared_at_cancel)} ready, with a minimum of ${count(event.minimum)}`,
+    event.emulated && plural(event.emulated, 'emulated agent'),
+    event.late && `${count(event.late)} late`,
+    event.failed && `${count(event.failed)} started and then failed`,
+    event.conflict && `${count(event.conflict)} in conflict`,
+    absent && `${count(absent)} did not act`,
+    event.no_answer && `${count(event.no_answer)} sent no report, and may or may not have acted`,
+    event.hedged && `${plural(event.hedged, 'standby', 'standbys')} used for slow agents`,
+  ].filter(Boolean).join('; ');
   return element('p', { class: 'headline', 'data-severity': severity(event) },
-    element('b', {}, percent(event.estimated_within_10ms, event.enrolled)),
-    element('span', {}, `An estimated ${count(event.estimated_within_10ms)} of ${plural(event.enrolled, 'agent')} acted within 10 ms of T.`,
-      element('small', {}, event.thrown ? THROWN : HELD, rest && ` (${rest})`, '.',
-        event.classes.every((row) => row.class !== 'F') && ' No human agents took part.')));
+    element('b', {}, percent(event.on_time, event.selected)),
+    element('span', {}, `${count(event.on_time)} of ${plural(event.selected, 'agent')} ${event.switches_context ? 'switched context' : 'acted'} within 10 ms of T.`,
+      element('small', {}, rest && `${rest}. `, 'Each host measured the times on its own clock.')));
+}
+
+/**
+ * Names the first agents that did not act, or failed.
+ * @param {Api['EventReport']} event
+ */
+function misses(event) {
+  const lines = event.misses.map(({ agent, name, member, host, miss }) => {
+    const who = `${name ?? `agent ${agent}`} on ${member ?? `node ${host}`}`;
+    return element('p', { class: 'hint' }, [who, miss?.reason.replaceAll('_', ' '), miss?.text].filter(Boolean).join(': '));
+  });
+  const more = event.selected - event.acted + event.failed - lines.length;
+  return more > 0 ? [...lines, empty(`To see ${count(more)} more, run:`, `mesh30k event show ${event.event}`)] : lines;
 }
 
 /**
@@ -105,7 +123,7 @@ function range(edges, place) {
 function histogram(event, width) {
   const edges = width < COARSE_BELOW_PX ? COARSE : FINE;
   const known = bins(event.errors, edges);
-  const sums = [...known, event.enrolled - known.reduce((sum, one) => sum + one, 0)];
+  const sums = [...known, event.selected - known.reduce((sum, one) => sum + one, 0)];
   const most = Math.max(1, ...sums);
   const gap = width / 30;
   const step = (width - gap) / sums.length;
@@ -134,36 +152,37 @@ function histogram(event, width) {
     if (isT) drawing.append(shape('line', { class: 't', x1: left(place + 1), x2: left(place + 1), y1: 0, y2: floor }));
   });
   const word = (x, text) => drawing.append(shape('text', { class: 'tick', x, y: HEIGHT - 8 }, text));
-  word(left(sums.length - 1) + step / 2, 'never');
+  word(left(sums.length - 1) + step / 2, 'no time');
   if (edges === FINE) {
     word(step * 0.3, 'early');
     word(left(edges.length) + step * 0.7, 'late');
   }
-  const rows = sums.map((sum, place) => [place === sums.length - 1 ? 'never, or at an unknown time' : range(edges, place), sum]).filter(([, sum]) => sum);
-  return element('figure', {}, drawing, textTable('Release times relative to T', ['relative to T', 'agents'], rows));
+  const rows = sums.map((sum, place) => [place === sums.length - 1 ? 'no start time reported' : range(edges, place), sum]).filter(([, sum]) => sum);
+  return element('figure', {}, drawing, textTable('Start times relative to T', ['relative to T', 'agents'], rows));
 }
 
 /** @param {Api['EventReport']} event */
 function classes(event) {
-  return element('ul', { class: 'classes' }, element('li', {}, element('span', {}, 'Ready by T, by class')), ...event.classes.map((row) => {
+  return element('ul', { class: 'classes' }, element('li', {}, element('span', {}, 'Ready by T and acted, by class')), ...event.classes.map((row) => {
     const inTime = row.ready - row.late;
     const meter = shape('svg', { viewBox: '0 0 100 5', preserveAspectRatio: 'none', 'aria-hidden': 'true' },
       shape('rect', { class: 'track', width: 100, height: 5 }),
       shape('rect', { class: 'bar-out', width: (100 * row.ready) / row.enrolled, height: 5 }),
       shape('rect', { class: 'bar-in', width: (100 * inTime) / row.enrolled, height: 5 }));
-    return element('li', { title: `${CLASSES[row.class]}: ${count(inTime)} of ${count(row.enrolled)} ready by T, ${count(row.late)} late` },
+    return element('li', { title: `${CLASSES[row.class]}: ${count(inTime)} of ${count(row.enrolled)} ready by T and acted, ${count(row.late)} late` },
       element('b', {}, row.class), meter, element('span', {}, percent(inTime, row.enrolled)));
   }));
 }
 
 const showList = table(at('event-list'), {
   label: 'Recent events',
-  columns: [['T'], ['State'], ['Mode', 'extra'], ['Agents', 'number extra'], ['Within 10 ms', 'number']],
+  columns: [['T'], ['State'], ['Agents', 'number extra'], ['Failed', 'number extra'], ['Within 10 ms', 'number']],
   key: (/** @type {Api['EventReport']} */ row) => row.event,
   cells: (row) => [
     { text: clock(row.at_us), href: `#/events/${row.event}`, tags: [row === current() && 'shown'] },
-    { text: row.state, severity: row.state === 'complete' ? severity(row) : 'wait' }, row.thrown ? 'throw (best effort)' : 'hold', count(row.enrolled),
-    row.state === 'complete' ? percent(row.estimated_within_10ms, row.enrolled) : '–',
+    { text: row.state, severity: row.state === 'complete' ? severity(row) : 'wait' },
+    { text: count(row.selected), note: row.emulated > 0 && `${count(row.emulated)} emulated` }, row.has_summary ? count(row.failed) : '–',
+    row.state === 'complete' ? percent(row.on_time, row.selected) : '–',
   ],
 });
 

@@ -23,7 +23,9 @@ export function show({ status: { conflicts, freezes, health, slis: figures }, ev
   const changes = eventLog.slice(0, CHANGES);
   draw(at('journal'), [changes, members.length], () => changes.map(change));
   const gap = figures.unresponsive.length ? `; no data from ${nodes(figures.unresponsive)}` : '';
-  say(at('figures-sum'), figures.sectors.length ? `last 24 hours, ${some(figures.sectors.map((sector) => `sector ${sector}`))}${gap}` : '');
+  const outage = figures.rows.some((row) => row.sli === 'sector_recovery' && row.samples > 0) ? '; excludes events during failovers' : '';
+  const emulated = figures.emulated ? '; includes emulated agents' : '';
+  say(at('figures-sum'), figures.sectors.length ? `last 24 hours, ${some(figures.sectors.map((sector) => `sector ${sector}`))}${gap}${outage}${emulated}` : '');
   draw(at('figures'), figures.rows.map((row) => [row.value, row.met, isEarly(row)]),
     () => (figures.rows.length ? figures.rows.map(figure) : element('li', { class: 'hint' }, 'No data yet.')));
 }

@@ -27,7 +27,8 @@ export function show() {
   const up = sums && count(sums.works + sums.slow);
   if (mesh?.agents < 1000) tile('agents-tile', `${up} of ${mesh.agents}`, 'up');
   else tile('agents-tile', up ?? '–', mesh ? `of ${count(mesh.agents)} are up` : 'waiting for data');
-  if (event?.state === 'complete') tile('events-tile', percent(event.estimated_within_10ms, event.enrolled), `within 10 ms, ${span((now - event.at_us) / 1e6)} ago`);
+  const caveats = [event?.failed && `, ${count(event.failed)} failed`, event?.emulated && `, ${count(event.emulated)} emulated`].filter(Boolean).join('');
+  if (event?.state === 'complete') tile('events-tile', percent(event.on_time, event.selected), `within 10 ms, ${span((now - event.at_us) / 1e6)} ago${caveats}`);
   else tile('events-tile', '–', !isLoggedIn() ? 'log in to see events' : event?.state ?? 'none yet');
   const [open, newest] = [state.proposals.filter((row) => row.status === 'Active').length, proposals?.[0]];
   if (open || !newest) tile('votes-tile', `${count(open)}${state.more_proposals ? '+' : ''}`, open ? 'open for voting' : 'no proposals yet');

@@ -8,7 +8,7 @@ use mesh30k_arrival_core::council::{Council, CouncilQuestion, Transcript};
 use mesh30k_arrival_core::event::EventId;
 
 use super::bearer::Caller;
-use super::events::{problem, signed_event};
+use super::events::{events, problem, signed_event};
 use super::extract::{Body, Params, Segment, Wait};
 use super::problem::{ApiError, sentence};
 use super::routes::{AcceptedResponse, Routes};
@@ -29,6 +29,7 @@ async fn plan(
     State(state): State<ApiState>,
     Body(request): Body<CouncilRequest>,
 ) -> Result<Json<CouncilPlan>, ApiError> {
+    let request = events(&state)?.resolve_council(request).await.map_err(|error| problem(&error))?;
     Ok(Json(state.member()?.arrival.plan_council(&request).await.map_err(|error| problem(&error))?))
 }
 
@@ -38,6 +39,7 @@ async fn convene(State(state): State<ApiState>, Body(body): Body<HexBody>) -> Co
 }
 
 async fn convene_own(State(state): State<ApiState>, _: Caller, Body(request): Body<CouncilRequest>) -> Convened {
+    let request = events(&state)?.resolve_council(request).await.map_err(|error| problem(&error))?;
     let report = state.member()?.arrival.convene_own(&request).await;
     Ok(AcceptedResponse(report.map_err(|error| problem(&error))?))
 }

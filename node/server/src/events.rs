@@ -1,15 +1,14 @@
-//! Event routes: plan, start and report.
+//! Event routes: plan, start, cancel and report.
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::events::{EventAccepted, EventReport, GatherAnswer, PlanAnswer, PlanRequest, Until};
+use mesh30k_api::events::{EventAccepted, EventAgentsPage, EventReport, PlanAnswer, PlanRequest, Until};
 use mesh30k_api::transactions::HexBody;
 use mesh30k_arrival::{Admission, EventError};
-use mesh30k_arrival_core::event::{
-    DEFAULT_READY_PPM, DEFAULT_WINDOW_US, EventId, GatherRequest, InvalidEvent, MAX_NAMED_AGENTS, MAX_PAYLOAD_LEN,
-    SignedEvent,
-};
+use mesh30k_arrival_core::event::{EventId, InvalidEvent, MAX_NAMED_AGENTS, MAX_PAYLOAD_LEN, SignedEvent};
 use mesh30k_ledger::codec::decode;
+use mesh30k_ledger::types::AgentId;
+use mesh30k_membership::mesh::Events;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -24,6 +23,8 @@ const EVENT_BYTES_MAX: usize = 2 * (MAX_PAYLOAD_LEN + 8 * MAX_NAMED_AGENTS) + 1_
 
 /// Default number of events listed. A node retains the last 256 events.
 const EVENT_ROWS: usize = 20;
+/// Maximum and default number of agents in a page.
+const PAGE_AGENTS_MAX: usize = 5_000;
 
 /// Query parameters. `force=true` starts the event even if its target time T is too soon for the required lead time.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -33,12 +34,16 @@ pub(super) struct StartParams {
     force: bool,
 }
 
+pub(super) fn events(state: &ApiState) -> Result<Events<'_>, ApiError> {
+    let member = state.member()?;
+    Ok(Events { mesh: &member.mesh, arrival: &member.arrival, ledger: state.ledger() })
+}
+
 pub(super) async fn plan(
     State(state): State<ApiState>,
     Body(request): Body<PlanRequest>,
 ) -> Result<Json<PlanAnswer>, ApiError> {
-    state.member()?.mesh.await_failover(&request).await;
-    let answer = state.member()?.arrival.plan(&request).await;
+    let answer = events(&state)?.plan(&request).await;
     Ok(Json(answer.map_err(|error| problem(&error))?))
 }
 
@@ -50,7 +55,7 @@ pub(super) async fn start(
 ) -> Result<AcceptedResponse<EventAccepted>, ApiError> {
     let event = signed_event(&body)?;
     let admission = if params.force { Admission::Anyway } else { Admission::InTime };
-    let id = state.member()?.arrival.start(event, admission).await.map_err(|error| problem(&error))?;
+    let id = events(&state)?.start(event, admission).await.map_err(|error| problem(&error))?;
     Ok(AcceptedResponse(EventAccepted { id }))
 }
 
@@ -95,51 +100,61 @@ pub(super) async fn report(
     Ok(Json(report.ok_or_else(|| missing(id))?))
 }
 
-/// Query parameters: the window around the target time T, the required share of ready agents, and the long-poll
-/// timeout.
+/// Query parameters of a page of agents.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct GatherParams {
-    #[serde(default = "default_window_us")]
-    window_us: i64,
-    #[serde(default = "default_ready_ppm")]
-    ready_ppm: u32,
-    #[serde(default)]
-    wait_ms: u64,
+pub(super) struct AgentsParams {
+    /// The `next` value of the previous page.
+    after: Option<u64>,
+    /// From 1 to 5,000.
+    limit: Option<usize>,
 }
 
-fn default_window_us() -> i64 {
-    DEFAULT_WINDOW_US
-}
-
-fn default_ready_ppm() -> u32 {
-    DEFAULT_READY_PPM
-}
-
-/// Checks whether enough enrolled agents were ready within the window, and suggests remedies if not.
-pub(super) async fn gather(
+pub(super) async fn agents(
     State(state): State<ApiState>,
     Segment(id): Segment<EventId>,
-    Params(params): Params<GatherParams>,
-) -> Result<Json<GatherAnswer>, ApiError> {
-    let GatherParams { window_us, ready_ppm, wait_ms } = params;
-    let request = GatherRequest { window_us, ready_ppm };
-    let judged = state.member()?.arrival.gather(id, &request, Wait { wait_ms }.duration()).await;
-    Ok(Json(judged.map_err(|error| problem(&error))?.ok_or_else(|| missing(id))?))
+    Params(params): Params<AgentsParams>,
+) -> Result<Json<EventAgentsPage>, ApiError> {
+    let limit = params.limit.map_or(PAGE_AGENTS_MAX, |limit| limit.clamp(1, PAGE_AGENTS_MAX));
+    let page = state.member()?.arrival.agents(id, params.after.map(AgentId), limit);
+    Ok(Json(page.ok_or_else(|| missing(id))?))
+}
+
+/// Sends a cancellation. Only the event's summary shows whether it reached every agent before T.
+pub(super) async fn cancel(
+    State(state): State<ApiState>,
+    Segment(id): Segment<EventId>,
+) -> Result<Json<EventReport>, ApiError> {
+    let arrival = &state.member()?.arrival;
+    arrival.cancel(id).await.map_err(|error| problem(&error))?;
+    let report = arrival.report(id).ok_or_else(|| missing(id))?;
+    if report.state != "cancelled" {
+        return Err(ApiError::conflict(format!(
+            "it is too late to cancel event {id}, which is {}; see `mesh30k event show {id}`",
+            report.state
+        )));
+    }
+    Ok(Json(report))
 }
 
 fn missing(id: EventId) -> ApiError {
-    ApiError::not_found(format!("unknown event {id}: it was not started on this node, or its report has expired"))
+    ApiError::not_found(format!(
+        "unknown event {id}: it was not started on this node, the node has restarted, or its report has expired"
+    ))
 }
 
 pub(super) fn problem(error: &EventError) -> ApiError {
     match error {
-        EventError::EmptySet | EventError::NoProgram => ApiError::no_agents_match(sentence(error)),
+        EventError::EmptySet | EventError::NoSubscriber | EventError::NoProgram => {
+            ApiError::no_agents_match(sentence(error))
+        }
         EventError::UnknownValue { .. }
         | EventError::UnknownAgents { .. }
         | EventError::Event(InvalidEvent::AgentsOutOfOrder(_))
         | EventError::Question(_)
-        | EventError::Gather(_) => ApiError::bad_request(sentence(error)),
+        | EventError::UnknownName(_)
+        | EventError::NotSubscribed(_)
+        | EventError::MinimumTooHigh { .. } => ApiError::bad_request(sentence(error)),
         EventError::InsufficientLead { .. }
         | EventError::InPast { .. }
         | EventError::Expired { .. }

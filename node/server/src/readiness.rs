@@ -1,7 +1,6 @@
 //! Readiness checks, and collection of the inputs for alerts.
 
 use mesh30k_api::diagnosis::FindingKind as Kind;
-use mesh30k_api::events::EventReport;
 use mesh30k_api::members::{MemberRow, ledger_outage};
 use mesh30k_arrival::WarmUp;
 use mesh30k_ledger::features::governance::ElectedRole;
@@ -15,9 +14,6 @@ use mesh30k_types::time::round_us;
 
 use super::alerts::{AlertInputs, Outage, OwnAccount, ReportedProblem};
 use super::state::{ApiState, Member};
-
-/// Number of recent events to search for the last one that used the `hold` strategy.
-const EVENTS_MAX: usize = 4;
 
 impl ApiState {
     /// Returns the reasons why this node is not ready.
@@ -133,7 +129,7 @@ impl ApiState {
             account: self.account().and_then(|id| self.ledger().read(|state| own_account(state, id)).ok()),
             network_ends: self.network_ends(),
             outage: self.member().map(|member| self.outage(member)).unwrap_or_default(),
-            last_event: self.member().ok().and_then(last_held_event),
+            last_event: self.member().ok().and_then(|member| member.arrival.last_ended_action()),
             drain: self.member().ok().and_then(|member| member.tasks.machine().drain_finding()),
         }
     }
@@ -163,11 +159,6 @@ impl ApiState {
             is_self_reported_down,
         }
     }
-}
-
-fn last_held_event(member: &Member) -> Option<EventReport> {
-    let mut newest = member.arrival.newest_reports(EVENTS_MAX).into_iter();
-    newest.find(|event| !event.at_once && !event.thrown && event.state == "complete")
 }
 
 fn about(kind: Kind, sentences: impl IntoIterator<Item = String>) -> Vec<ReportedProblem> {

@@ -158,7 +158,8 @@ fn event_routes() -> Routes {
         .get("/v1/events", events::list, "List events started on this node, newest first")
         .post("/v1/events", events::start, "Start a signed event")
         .get("/v1/events/{id}", events::report, "Get an event's report")
-        .get("/v1/events/{id}/gather", events::gather, "Check whether enough agents were ready, and suggest remedies")
+        .get("/v1/events/{id}/agents", events::agents, "List what each agent did in an event")
+        .post("/v1/events/{id}/cancel", events::cancel, "Cancel an event before T")
 }
 
 /// Serves the dashboard's files and custom `routes`, with the request guard and connection limits of a node's API. The

@@ -1,5 +1,7 @@
 //! Job routes for attached programs.
 
+mod events;
+
 use std::num::NonZeroU8;
 
 use axum::Json;
@@ -8,15 +10,13 @@ use axum::http::HeaderMap;
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_api::holds::{StartReport, StartWindow};
 use mesh30k_api::work::{
-    Accepted, ChunkRequest, DoneRequest, FailRequest, HeartbeatRequest, Job, ReadyAnswer, STATE_BYTES_MAX,
-    STDERR_BYTES_MAX, StateRequest, SuperviseAnswer, SuperviseRequest,
+    Accepted, ChunkRequest, DoneRequest, FailRequest, HeartbeatRequest, Job, STATE_BYTES_MAX, STDERR_BYTES_MAX,
+    StateRequest, SuperviseAnswer, SuperviseRequest,
 };
-use mesh30k_arrival_core::council::ParticipantId;
-use mesh30k_ledger::types::{AgentId, Scope};
-use mesh30k_runtime::clock::wall_us;
+use mesh30k_ledger::types::Scope;
 use mesh30k_runtime::supervise::spawn_blocking;
 use mesh30k_tasks::attached::{Chunk, one_line};
-use mesh30k_tasks_core::attached::{LeaseId, OUTPUT_BYTES_MAX, Offer, WorkError, payload};
+use mesh30k_tasks_core::attached::{LeaseId, OUTPUT_BYTES_MAX, WorkError, payload};
 
 use super::bearer::{AgentAuth, token};
 use super::extract::{Body, Params, Segment, Wait};
@@ -31,10 +31,11 @@ pub(super) fn routes() -> Routes {
         .post("/v1/work/{lease}/hold", hold, "Report a held job as ready, and wait for its start time")
         .post("/v1/work/{lease}/started", started, "Report when a held job started")
         .post("/v1/work/{lease}/chunk", chunk, "Submit the next part of a result")
-        .post("/v1/work/{lease}/ready", ready, "Submit a result and wait until shortly before T")
         .post("/v1/work/{lease}/done", done, "Submit a result")
         .post("/v1/work/{lease}/fail", fail, "Report a job as failed")
         .post("/v1/work/{lease}/state", save_state, "Save the agent's state for later jobs")
+        .post("/v1/work/events/next", events::next, "Wait for the next notices to a token's subscribers")
+        .post("/v1/work/events/report", events::report, "Report what subscribers did in an event")
         .post("/v1/work/supervise", supervise, "Check whether a long-running program must be restarted")
         .post("/v1/work/detach", detach, "Detach the agent that owns the token")
 }
@@ -100,27 +101,6 @@ async fn done(
     Segment(lease): Segment<LeaseId>,
     Body(done): Body<DoneRequest>,
 ) -> Result<Json<Accepted>, ApiError> {
-    finish(&state, agent, lease, done)?;
-    Ok(Json(Accepted {}))
-}
-
-/// Submits a result like [`done`], then waits until shortly before the event's target time T and cues the program
-/// to act.
-async fn ready(
-    State(state): State<ApiState>,
-    AgentAuth(agent): AgentAuth,
-    Segment(lease): Segment<LeaseId>,
-    Body(done): Body<DoneRequest>,
-) -> Result<Json<ReadyAnswer>, ApiError> {
-    let at_us = match finish(&state, agent, lease, done)?.event {
-        Some(event) => state.member()?.arrival.cue(ParticipantId { event: event.id, agent }).await,
-        None => Some(wall_us()),
-    };
-    let stopped = || ApiError::conflict("the event was cancelled or continues without this answer; do not act");
-    Ok(Json(ReadyAnswer { at_us: at_us.ok_or_else(stopped)? }))
-}
-
-fn finish(state: &ApiState, agent: AgentId, lease: LeaseId, done: DoneRequest) -> Result<Offer, ApiError> {
     let DoneRequest { output, usage, stderr } = done;
     let attached = &state.member()?.attached;
     let output = attached.with_collected(agent, lease, output);
@@ -134,7 +114,8 @@ fn finish(state: &ApiState, agent: AgentId, lease: LeaseId, done: DoneRequest) -
         return Err(ApiError::too_large(reason));
     }
     attached.set_other_stream(agent, lease, log_tail(&stderr));
-    Ok(attached.finish(agent, lease, Ok((output, usage)))?)
+    attached.finish(agent, lease, Ok((output, usage)))?;
+    Ok(Json(Accepted {}))
 }
 
 async fn fail(

@@ -296,7 +296,8 @@ fn arrival_clock(mesh: &MeshHandle) -> ArrivalClock {
     let mesh_clock = mesh.clock().clone();
     ArrivalClock::new(move |wall_us| {
         let reading = mesh_clock.reading();
-        arrival::Now { wall_us, mesh: reading.mesh_time(wall_us), corrected_us: reading.corrected_us }
+        let bound_us = reading.bound_us.is_finite().then(|| reading.bound_us.ceil() as u32);
+        arrival::Now { wall_us, mesh: reading.mesh_time(wall_us), corrected_us: reading.corrected_us, bound_us }
     })
 }
 

@@ -4,13 +4,14 @@ use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 
+use mesh30k_api::agents::ContextRow;
 use mesh30k_api::diagnosis::Finding;
 use mesh30k_api::pool::PoolUsage;
 use mesh30k_api::resources::Resources;
 use mesh30k_api::tasks::{QuotesAnswer, RetryRequest};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{AccountId, Hash, Skill, Uftns};
+use mesh30k_ledger::types::{AccountId, Hash, NodeId, Skill, Uftns};
 use mesh30k_membership_core::conflict::Work;
 use mesh30k_p2p::{AcceptError, Inbound, Inbox, PeerId};
 use mesh30k_runtime::private_file::FileError;
@@ -24,7 +25,7 @@ use mesh30k_types::job::Job;
 use mesh30k_types::native::{Environment, EnvironmentKind};
 use tokio::sync::Semaphore;
 
-use crate::attached::TokenId;
+use crate::attached::{ContextService, Peers, TokenId};
 use crate::back_off;
 use crate::diagnosis::native_findings;
 use crate::executor::{Executor, JobTable};
@@ -63,6 +64,7 @@ pub struct TaskHandle {
     pool: Arc<PoolView>,
     models: Models,
     calls: CallLog,
+    contexts: Arc<ContextService>,
 }
 
 /// Starts the task service, and resumes the tasks whose journals are in `dir`.
@@ -90,9 +92,22 @@ pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
     let served = (services.control.accept(lanes::MODEL)?, model_host);
     spawn_restarted("models", served, |(inbox, host)| Box::pin(Arc::clone(host).serve(inbox)));
     let pool = Arc::new(PoolView::new(Arc::clone(&tasks)));
-    let handle = TaskHandle { services, executor, host, verifier, tasks, pool, models, calls };
+    let contexts = start_contexts(&services, &executor);
+    let handle = TaskHandle { services, executor, host, verifier, tasks, pool, models, calls, contexts };
     spawn_restarted("tasks", (inbox, handle.clone()), |(inbox, handle)| Box::pin(handle.serve(inbox)));
     Ok(handle)
+}
+
+fn start_contexts(services: &Services, executor: &Executor) -> Arc<ContextService> {
+    let peers = Peers {
+        ledger: services.ledger.clone(),
+        control: services.control.clone(),
+        mesh: services.mesh.clone(),
+        blobs: services.blobs.clone(),
+    };
+    let contexts = services.attached.contexts().clone();
+    let kill_switch = Arc::clone(&executor.kill_switch);
+    ContextService::start(contexts, peers, kill_switch, services.arrival.clone(), services.shutdown.clone())
 }
 
 impl TaskHandle {
@@ -197,6 +212,14 @@ impl TaskHandle {
     /// Fails if the ledger's state cannot be read.
     pub async fn pool(&self) -> Result<PoolUsage, StateError> {
         self.pool.usage().await
+    }
+
+    /// Returns the shared contexts of the agents on `host`, or on this node. It takes up to 2 s.
+    ///
+    /// # Errors
+    /// Fails if the host does not answer.
+    pub async fn contexts(&self, host: Option<NodeId>) -> Result<Vec<ContextRow>, Failure> {
+        self.contexts.rows_of(host.unwrap_or_else(|| self.services.me())).await
     }
 
     /// Updates the metrics of this node's resources and jobs. It causes no traffic.
@@ -321,6 +344,11 @@ impl TaskHandle {
                 let started = self.executor.await_start((from.id, run)).await?;
                 Ok(started.map_or(TaskAnswer::NotYet, TaskAnswer::Started))
             }
+            TaskCall::Contexts(digests) => {
+                Ok(TaskAnswer::Contexts(self.contexts.news(from.id, from.account, &digests)))
+            }
+            TaskCall::ContextTicket(event) => self.contexts.grant(from.id, &event).await,
+            TaskCall::ContextList => Ok(TaskAnswer::ContextList(self.contexts.list(from.account))),
             TaskCall::Usage => self.pool.answer(from.id).await.map(TaskAnswer::Usage),
             TaskCall::Holdings => {
                 self.pool.check_member(from.id)?;

@@ -1,11 +1,13 @@
 //! Messages on the task lane.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_arrival_core::event::SignedEvent;
 use mesh30k_blobs::Ticket;
 use mesh30k_ledger::features::escrow::{Attestation, TaskReceipt};
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, Purpose, TxId, Uftns};
 use mesh30k_runtime::lanes;
 use mesh30k_tasks_core::attached::{CallChain, Usage};
+use mesh30k_tasks_core::contexts::Version;
 pub use mesh30k_tasks_core::order::ReservationId;
 use mesh30k_tasks_core::order::{Order, Quote, RunId, Signed, Work};
 use mesh30k_tasks_core::pool::UsageReport;
@@ -60,6 +62,12 @@ pub enum TaskCall {
     StartAt { run: RunId, at: MeshTimeUs },
     /// Waits briefly until a held run has started. The answer is `Started`, even if the run has ended, or `NotYet`.
     AwaitStart(RunId),
+    /// Asks which context switches the caller's agents have missed.
+    Contexts(Vec<ContextDigest>),
+    /// Asks the sender of a context for permission to fetch it.
+    ContextTicket(Box<SignedEvent>),
+    /// Asks for the context of each agent that the caller may use.
+    ContextList,
 }
 
 /// The program that an offer is for.
@@ -149,6 +157,11 @@ pub enum TaskAnswer {
     Started(Started),
     /// The long poll for a held run has timed out.
     NotYet,
+    Contexts(ContextNews),
+    ContextTicket(Box<Ticket>),
+    /// The sender gives no ticket, because it has cancelled the switch.
+    ContextCancelled,
+    ContextList(Vec<(AgentId, AgentName, Option<Hash>)>),
 }
 
 /// The start of a held run, as its host observed it.
@@ -158,6 +171,24 @@ pub struct Started {
     pub error_us: i64,
     /// The error bound of that clock, if it is known.
     pub clock_bound_us: Option<u32>,
+}
+
+/// What a host knows about the context of one of its agents.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct ContextDigest {
+    pub agent: AgentId,
+    pub name: AgentName,
+    /// The latest switch that the agent has made, refused or is catching up with.
+    pub known: Option<Version>,
+}
+
+/// The answer to [`TaskCall::Contexts`].
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct ContextNews {
+    /// Later switches that the answering host has made, and that select one of the caller's agents.
+    pub missed: Vec<SignedEvent>,
+    /// The contexts of the answering host's agents with the same names.
+    pub current: Vec<(AgentName, Option<Hash>)>,
 }
 
 /// The ends of both streams of a run.

@@ -1,5 +1,4 @@
-//! Demo step 2: schedules all agents to act at the same time, three times with the `hold` strategy and three times with
-//! `throw`.
+//! Demo step 2: schedules all emulated agents to act at the same time, three times.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +18,7 @@ use super::truth::{Tally, describe};
 use super::{DemoContext, stalls};
 use crate::witness::Witness;
 
-/// Number of cascades per strategy.
+/// Number of cascades.
 const ROUNDS: usize = 3;
 /// Timeout for the summary, measured from the target time T.
 const SUMMARY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -29,14 +28,12 @@ const GRACE_PACE: Duration = Duration::from_millis(250);
 const GRACE_POLLS: usize = 4;
 /// Maximum number of agents fetched per class.
 const AGENTS_MAX: usize = 10_000;
-/// Minimum share of enrolled agents that must act within ±10 ms of T with `hold`, in parts per million.
+/// Minimum share of enrolled agents that must act within ±10 ms of T, in parts per million.
 pub(super) const HOLD_PPM_MIN: u64 = 950_000;
 
 /// The results of one cascade, as raw counts.
 #[derive(Clone, Debug, Serialize)]
 pub struct Cascade {
-    /// `hold` or `throw`.
-    pub strategy: &'static str,
     /// Number of agents enrolled at dispatch. This is the denominator for all other counts.
     pub enrolled: u64,
     /// Number of agents that released within 5 ms of the target time, according to the test harness's ground truth.
@@ -66,10 +63,9 @@ pub struct Cascade {
 impl Cascade {
     /// Builds the result from a score. `conflicts` and `transit` are the counts reported by the mesh.
     #[must_use]
-    pub fn new(strategy: Strategy, score: Score, conflicts: u64, transit: u64, lead_us: i64) -> Self {
+    pub fn new(score: Score, conflicts: u64, transit: u64, lead_us: i64) -> Self {
         let total = &score.total;
         Self {
-            strategy: name(strategy),
             enrolled: total.enrolled,
             within_5ms: total.within(5),
             within_10ms: total.within(10),
@@ -89,18 +85,6 @@ impl Cascade {
     pub const fn score(&self) -> &Score {
         &self.score
     }
-
-    pub(super) fn is_hold(&self) -> bool {
-        self.strategy == name(Strategy::Hold)
-    }
-}
-
-const fn name(strategy: Strategy) -> &'static str {
-    match strategy {
-        Strategy::Hold => "hold",
-        Strategy::Throw => "throw",
-        Strategy::AtOnce => "at once",
-    }
 }
 
 const fn cause_name(cause: MissCause) -> &'static str {
@@ -117,10 +101,9 @@ const fn cause_name(cause: MissCause) -> &'static str {
 /// Checks the combined results of all cascades and returns the failures.
 #[must_use]
 pub fn failures(cascades: &[Cascade]) -> Vec<String> {
-    let hold = sum(cascades, Strategy::Hold).total;
-    let throw = sum(cascades, Strategy::Throw).total;
+    let hold = sum(cascades).total;
     let mut failures = Vec::new();
-    if hold.enrolled == 0 || throw.enrolled == 0 {
+    if hold.enrolled == 0 {
         failures.push("no agents were enrolled".to_owned());
         return failures;
     }
@@ -129,29 +112,20 @@ pub fn failures(cascades: &[Cascade]) -> Vec<String> {
         let hits = hold.within(10);
         let all = hold.enrolled;
         let share = percent(hits, all);
-        failures.push(format!("hold: {hits} of {all} agents acted within ±10 ms ({share}), expected at least 95 %"));
-    }
-    if ppm(&hold) <= ppm(&throw) {
-        failures.push(format!(
-            "hold was not more accurate than throw: {} of {} vs. {} of {} agents within ±10 ms",
-            hold.within(10),
-            hold.enrolled,
-            throw.within(10),
-            throw.enrolled
-        ));
+        failures.push(format!("{hits} of {all} emulated agents acted within ±10 ms ({share}), expected at least 95 %"));
     }
     failures
 }
 
-/// Sums the scores of all cascades with one strategy.
-fn sum(cascades: &[Cascade], strategy: Strategy) -> Score {
+/// Sums the scores of all valid cascades.
+fn sum(cascades: &[Cascade]) -> Score {
     let mut score = Score::default();
     let valid = cascades.iter().filter(|cascade| !cascade.void);
-    valid.filter(|cascade| cascade.strategy == name(strategy)).for_each(|cascade| score.add(&cascade.score));
+    valid.for_each(|cascade| score.add(&cascade.score));
     score
 }
 
-/// Runs and prints the cascades, alternating between strategies. Each result is pushed to `done` immediately, so an
+/// Runs and prints the cascades. Each result is pushed to `done` immediately, so an
 /// error does not lose earlier results.
 ///
 /// # Errors
@@ -160,26 +134,20 @@ pub fn run(stage: &DemoContext<'_>, done: &mut Vec<Cascade>) -> Result<()> {
     let by_class = agents_by_class(stage)?;
     let mut witness = Witness::per_cpu(&std::env::current_exe().context("cannot locate the current executable")?)?;
     stage.console.text(
-        "Each event (a cascade) asks all non-human agents to act at the same time T. With throw, the event is \
-         sent early by each agent's predicted delay, and the agent acts as soon as it is ready. With hold, \
+        "Each event (a cascade) asks all emulated agents, except the human class, to act at the same time T. The \
          agents get ready early and wait until T on their own clocks. The table shows how many acted within \
          5, 10 and 50 ms of T, and the median error.",
     );
     stage.console.line("");
-    stage
-        .console
-        .line(&line(["strategy", "lead time", "enrolled", "±5 ms", "±10 ms", "±50 ms", "median"].map(str::to_owned)));
+    stage.console.line(&line(["lead time", "enrolled", "±5 ms", "±10 ms", "±50 ms", "median"].map(str::to_owned)));
     for _ in 0..ROUNDS {
-        // Run hold last, because the dashboard keeps showing the latest event.
-        for strategy in [Strategy::Throw, Strategy::Hold] {
-            loop {
-                stage.stop.check()?;
-                let cascade = one(stage, strategy, &by_class, &mut witness)?;
-                let is_void = cascade.void;
-                done.push(cascade);
-                if !is_void || stalls::too_many(done) {
-                    break;
-                }
+        loop {
+            stage.stop.check()?;
+            let cascade = one(stage, &by_class, &mut witness)?;
+            let is_void = cascade.void;
+            done.push(cascade);
+            if !is_void || stalls::too_many(done) {
+                break;
             }
         }
     }
@@ -189,9 +157,7 @@ pub fn run(stage: &DemoContext<'_>, done: &mut Vec<Cascade>) -> Result<()> {
                  when the machine is idle.",
         );
     }
-    for strategy in [Strategy::Hold, Strategy::Throw] {
-        show_strategy(stage, strategy, &sum(done, strategy));
-    }
+    show_classes(stage, &sum(done));
     super::predictions::show(stage)?;
     stage.console.note(
         "Errors are measured by the test harness against the true time, which the mesh does not know. An \
@@ -212,22 +178,17 @@ fn agents_by_class(stage: &DemoContext<'_>) -> Result<BTreeMap<AgentClass, u64>>
     Ok(counts)
 }
 
-fn one(
-    stage: &DemoContext<'_>,
-    strategy: Strategy,
-    by_class: &BTreeMap<AgentClass, u64>,
-    witness: &mut Witness,
-) -> Result<Cascade> {
-    let started = events::start(&stage.operator, &EventRequest::cascade(strategy))?;
+fn one(stage: &DemoContext<'_>, by_class: &BTreeMap<AgentClass, u64>, witness: &mut Witness) -> Result<Cascade> {
+    let started = events::start(&stage.operator, &EventRequest::cascade(Strategy::Hold))?;
     // Mesh time is this machine's wall clock. If the target time has already passed, it is too late to detect a stall,
     // so the cascade is never discarded.
-    let is_witnessed = strategy == Strategy::Hold && started.at_us > wall_us();
+    let is_witnessed = started.at_us > wall_us();
     let late_us = if is_witnessed { witness.worst_delay_us(started.at_us)? } else { 0 };
     let report = events::wait(stage.operator.client(), &started, SUMMARY_TIMEOUT)?;
-    let rows = truth(stage, started.id, report.enrolled)?;
-    let score = Score::of(strategy, report.enrolled, report.conflict, by_class, &rows);
+    let rows = truth(stage, started.id, report.selected)?;
+    let score = Score::of(report.selected, report.conflict, by_class, &rows);
     let lead_us = started.at_us.saturating_sub(started.plan.now_us);
-    let mut cascade = Cascade::new(strategy, score, report.conflict, report.transit, lead_us);
+    let mut cascade = Cascade::new(score, report.conflict, report.transit, lead_us);
     cascade.void = stalls::is_void(&cascade, late_us);
     show_line(stage, &cascade);
     if cascade.void {
@@ -254,13 +215,12 @@ pub fn truth(stage: &DemoContext<'_>, event: EventId, enrolled: u64) -> Result<V
 }
 
 /// Formats one row. Rows are printed as results arrive, so the column widths are fixed.
-fn line([strategy, lead, enrolled, five, ten, fifty, median]: [String; 7]) -> String {
-    format!("  {strategy:<8}{lead:>10}{enrolled:>10}{five:>10}{ten:>10}{fifty:>10}{median:>10}")
+fn line([lead, enrolled, five, ten, fifty, median]: [String; 6]) -> String {
+    format!("  {lead:>10}{enrolled:>10}{five:>10}{ten:>10}{fifty:>10}{median:>10}")
 }
 
 fn show_line(stage: &DemoContext<'_>, cascade: &Cascade) {
     stage.console.line(&line([
-        cascade.strategy.to_owned(),
         millis(u64::try_from(cascade.lead_us).unwrap_or(0)),
         grouped(cascade.enrolled),
         percent(cascade.within_5ms, cascade.enrolled),
@@ -270,18 +230,18 @@ fn show_line(stage: &DemoContext<'_>, cascade: &Cascade) {
     ]));
 }
 
-fn show_strategy(stage: &DemoContext<'_>, strategy: Strategy, score: &Score) {
+fn show_classes(stage: &DemoContext<'_>, score: &Score) {
     let console = stage.console;
     let mut rows: Vec<Vec<String>> =
         score.classes.iter().map(|(class, tally)| class_row(class_name(*class), tally)).collect();
     rows.push(class_row("all", &score.total));
-    console.heading(&format!("{}: results of {ROUNDS} cascades by agent class", name(strategy)));
+    console.heading(&format!("Results of {ROUNDS} cascades by class of emulated agent"));
     console.table(&["class", "enrolled", "±5 ms", "±10 ms", "±50 ms", "median |error|"], &[1, 2, 3, 4, 5], rows);
     console.line("");
     for line in histogram(&score.total.errors_us, score.total.missing()) {
         console.line(&format!("  {line}"));
     }
-    console.text(&rest(strategy, score));
+    console.text(&rest(score));
 }
 
 fn class_row(label: &str, tally: &Tally) -> Vec<String> {
@@ -302,17 +262,16 @@ const fn class_name(class: AgentClass) -> &'static str {
 }
 
 /// Summarises the misses by cause.
-fn rest(strategy: Strategy, score: &Score) -> String {
+fn rest(score: &Score) -> String {
     let hits = score.total.within(10);
     let all = score.total.enrolled;
-    let label = name(strategy);
     if score.causes.is_empty() {
-        return format!("{label}: all {} were within ±10 ms.", grouped(all));
+        return format!("All {} releases were within ±10 ms.", grouped(all));
     }
     let parts: Vec<String> =
         score.causes.iter().map(|(cause, count)| format!("{} {}", grouped(*count), describe(*cause))).collect();
     let missed = all.saturating_sub(hits);
-    format!("{label}: {} of {} were outside ±10 ms: {}.", grouped(missed), grouped(all), parts.join("; "))
+    format!("{} of {} releases were outside ±10 ms: {}.", grouped(missed), grouped(all), parts.join("; "))
 }
 
 #[cfg(test)]
@@ -321,7 +280,7 @@ mod tests {
 
     use super::*;
 
-    fn cascade(strategy: Strategy, enrolled: u64, hits: u64) -> Cascade {
+    fn cascade(enrolled: u64, hits: u64) -> Cascade {
         let rows: Vec<ReleaseRow> = (0..hits)
             .map(|agent| ReleaseRow {
                 agent: AgentId(agent),
@@ -332,33 +291,33 @@ mod tests {
                 turnaround_us: None,
             })
             .collect();
-        let score = Score::of(strategy, enrolled, 0, &BTreeMap::from([(AgentClass::A, enrolled)]), &rows);
-        Cascade::new(strategy, score, 0, enrolled - hits, 0)
+        let score = Score::of(enrolled, 0, &BTreeMap::from([(AgentClass::A, enrolled)]), &rows);
+        Cascade::new(score, 0, enrolled - hits, 0)
     }
 
     #[test]
-    fn hold_must_reach_threshold_and_beat_throw() {
-        let good = [cascade(Strategy::Hold, 1_000, 950), cascade(Strategy::Throw, 1_000, 500)];
+    fn hold_must_reach_threshold() {
+        let good = [cascade(1_000, 950)];
         assert!(failures(&good).is_empty());
-        let short = [cascade(Strategy::Hold, 1_000, 949), cascade(Strategy::Throw, 1_000, 500)];
-        assert_eq!(failures(&short), ["hold: 949 of 1000 agents acted within ±10 ms (94.9 %), expected at least 95 %"]);
-        let beaten = [cascade(Strategy::Hold, 1_000, 960), cascade(Strategy::Throw, 1_000, 960)];
-        assert_eq!(failures(&beaten).len(), 1);
+        let short = [cascade(1_000, 949)];
+        assert_eq!(
+            failures(&short),
+            ["949 of 1000 emulated agents acted within ±10 ms (94.9 %), expected at least 95 %"]
+        );
         assert_eq!(failures(&[]), ["no agents were enrolled"]);
     }
 
     #[test]
     fn summary_names_every_miss_cause() {
-        let text = rest(Strategy::Hold, cascade(Strategy::Hold, 1_000, 990).score());
-        assert_eq!(text, "hold: 10 of 1,000 were outside ±10 ms: 10 never acted.");
-        assert_eq!(rest(Strategy::Hold, cascade(Strategy::Hold, 10, 10).score()), "hold: all 10 were within ±10 ms.");
+        let text = rest(cascade(1_000, 990).score());
+        assert_eq!(text, "10 of 1,000 releases were outside ±10 ms: 10 never acted.");
+        assert_eq!(rest(cascade(10, 10).score()), "All 10 releases were within ±10 ms.");
     }
 
     #[test]
     fn table_columns_align() {
-        let first =
-            line(["strategy", "lead time", "enrolled", "±5 ms", "±10 ms", "±50 ms", "median"].map(str::to_owned));
-        let second = line(["hold", "2,345 ms", "560", "97.1 %", "99.1 %", "100.0 %", "0.94 ms"].map(str::to_owned));
+        let first = line(["lead time", "enrolled", "±5 ms", "±10 ms", "±50 ms", "median"].map(str::to_owned));
+        let second = line(["2,345 ms", "560", "97.1 %", "99.1 %", "100.0 %", "0.94 ms"].map(str::to_owned));
         assert_eq!(first.chars().count(), second.chars().count());
         assert!(first.chars().count() <= mesh30k_terminal::COLUMNS);
     }

@@ -1,6 +1,6 @@
 //! Excludes machine stalls from the demo's timing check.
 //!
-//! A `hold` cascade is *void* (discarded) if too few agents were on time and the machine stalled at the target time. A
+//! A cascade is *void* (discarded) if too few agents were on time and the machine stalled at the target time. A
 //! [stall witness](crate::witness) detects such stalls. The demo repeats void cascades at most [`REPEATS_MAX`] times,
 //! and [`cascades::failures`] checks the valid ones.
 
@@ -10,7 +10,7 @@ use mesh30k_terminal::percent;
 use super::cascades::{self, Cascade, HOLD_PPM_MIN};
 use crate::witness::{REPEATS_MAX, is_stall};
 
-/// Returns whether a `hold` cascade must be discarded because the machine stalled. `witness_late_us` is the largest
+/// Returns whether a cascade must be discarded because the machine stalled. `witness_late_us` is the largest
 /// wake-up delay of the witness processes at T, in microseconds.
 #[must_use]
 pub const fn is_void(cascade: &Cascade, witness_late_us: i64) -> bool {
@@ -29,7 +29,7 @@ pub fn too_many(cascades: &[Cascade]) -> bool {
 
 /// Returns the failed checks of the cascade step.
 ///
-/// In CI, the step fails if too few cascades are valid. Outside CI, it then counts all `hold` cascades and excuses late
+/// In CI, the step fails if too few cascades are valid. Outside CI, it then counts all cascades and excuses late
 /// timers during a stall. Clock errors, short lead times and unresponsive agents still count as misses.
 #[must_use]
 pub fn failures(cascades: &[Cascade], is_ci: bool) -> Vec<String> {
@@ -43,7 +43,7 @@ pub fn failures(cascades: &[Cascade], is_ci: bool) -> Vec<String> {
     }
     let mut hits = 0;
     let mut enrolled = 0;
-    for cascade in cascades.iter().filter(|cascade| cascade.is_hold()) {
+    for cascade in cascades {
         let excused = cascade.score().causes.get(&MissCause::WokenLate).filter(|_| cascade.void);
         hits += cascade.within_10ms + excused.copied().unwrap_or(0);
         enrolled += cascade.enrolled;
@@ -52,7 +52,7 @@ pub fn failures(cascades: &[Cascade], is_ci: bool) -> Vec<String> {
         return Vec::new();
     }
     vec![format!(
-        "hold: only {} of the agents acted within ±10 ms, even after allowing for machine stalls; expected \
+        "only {} of the emulated agents acted within ±10 ms, even after allowing for machine stalls; expected \
          at least 95 %",
         percent(hits, enrolled)
     )]
@@ -60,28 +60,25 @@ pub fn failures(cascades: &[Cascade], is_ci: bool) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use mesh30k_arrival_core::event::Strategy;
-
     use super::*;
     use crate::demo::truth::{Score, Tally};
 
     /// Returns a cascade of 100 agents, of which `missed` release 20 ms late.
-    fn cascade(strategy: Strategy, missed: usize, cause: MissCause) -> Cascade {
+    fn cascade(missed: usize, cause: MissCause) -> Cascade {
         let errors_us = [vec![0; 100 - missed], vec![20_000; missed]].concat();
         let total = Tally { enrolled: 100, errors_us };
         let score = Score { total, causes: [(cause, missed as u64)].into(), ..Score::default() };
-        Cascade::new(strategy, score, 0, 0, 0)
+        Cascade::new(score, 0, 0, 0)
     }
 
     fn hold(missed: usize, cause: MissCause, witness_late_us: i64) -> Cascade {
-        let mut hold = cascade(Strategy::Hold, missed, cause);
+        let mut hold = cascade(missed, cause);
         hold.void = is_void(&hold, witness_late_us);
         hold
     }
 
     /// Returns the failed checks in CI and outside CI.
-    fn judge(mut holds: Vec<Cascade>) -> [Vec<String>; 2] {
-        holds.push(cascade(Strategy::Throw, 50, MissCause::DelaySpread));
+    fn judge(holds: Vec<Cascade>) -> [Vec<String>; 2] {
         [true, false].map(|is_ci| failures(&holds, is_ci))
     }
 

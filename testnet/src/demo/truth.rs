@@ -63,13 +63,7 @@ pub struct Score {
 impl Score {
     /// Scores a cascade. `enrolled` and `conflicts` come from the mesh's summary, and `by_class` from the registry.
     #[must_use]
-    pub fn of(
-        strategy: Strategy,
-        enrolled: u64,
-        conflicts: u64,
-        by_class: &BTreeMap<AgentClass, u64>,
-        rows: &[ReleaseRow],
-    ) -> Self {
+    pub fn of(enrolled: u64, conflicts: u64, by_class: &BTreeMap<AgentClass, u64>, rows: &[ReleaseRow]) -> Self {
         // If both an agent and its standby released the same work, count only the earlier release.
         let mut first: BTreeMap<AgentId, &ReleaseRow> = BTreeMap::new();
         for row in rows {
@@ -85,7 +79,7 @@ impl Score {
             score.total.errors_us.push(row.error_us);
             score.classes.entry(row.class).or_default().errors_us.push(row.error_us);
             if let Some(cause) =
-                miss_cause(strategy, false, row.armed_us, (Some(row.error_us), row.clock_error_us), WINDOW_US)
+                miss_cause(Strategy::Hold, false, row.armed_us, (Some(row.error_us), row.clock_error_us), WINDOW_US)
             {
                 *score.causes.entry(cause).or_default() += 1;
             }
@@ -148,7 +142,7 @@ mod tests {
             row(2, AgentClass::A, 9_000, -900_000),
             row(3, AgentClass::D, 40_000, 39_000),
         ];
-        let score = Score::of(Strategy::Hold, 5, 1, &by_class, &rows);
+        let score = Score::of(5, 1, &by_class, &rows);
         assert_eq!([score.total.within(5), score.total.within(10), score.total.within(50)], [1, 2, 3]);
         assert_eq!(score.total.median_abs_us(), Some(40_000));
         let causes = BTreeMap::from([(MissCause::LeadTooShort, 1), (MissCause::Conflict, 1), (MissCause::Silent, 1)]);
@@ -160,10 +154,8 @@ mod tests {
     fn hits_and_misses_sum_to_enrolled() {
         let rows: Vec<ReleaseRow> =
             (0..500).map(|agent| row(agent, AgentClass::B, agent as i64 * 50 - 9_000, -1)).collect();
-        for strategy in [Strategy::Hold, Strategy::Throw] {
-            let score = Score::of(strategy, 600, 7, &BTreeMap::from([(AgentClass::B, 600)]), &rows);
-            assert_eq!(score.total.within(10) + score.causes.values().sum::<u64>(), 600);
-        }
+        let score = Score::of(600, 7, &BTreeMap::from([(AgentClass::B, 600)]), &rows);
+        assert_eq!(score.total.within(10) + score.causes.values().sum::<u64>(), 600);
     }
 
     #[test]
@@ -174,7 +166,7 @@ mod tests {
             row(2, AgentClass::A, -30_000, -1),
             row(2, AgentClass::A, 100, -1),
         ];
-        let score = Score::of(Strategy::Hold, 2, 0, &BTreeMap::from([(AgentClass::A, 2)]), &rows);
+        let score = Score::of(2, 0, &BTreeMap::from([(AgentClass::A, 2)]), &rows);
         assert_eq!((score.total.errors_us.len(), score.total.within(10)), (2, 1), "an early one is not made good");
     }
 

@@ -146,8 +146,8 @@ fn observe(mesh: &mut TestMesh, lasts: Duration) -> Observed {
         let (_, report) = run(&operator, &EventRequest::cascade(Strategy::Hold), SUMMARY_MAX).expect("an event");
         // The attackers' agents are enrolled but never respond, so every late or early release comes from an honest
         // agent.
-        let untimely = report.ready.saturating_sub(report.estimated_within_10ms);
-        arrived += report.ready.min(HONEST_AGENTS.into()).saturating_sub(untimely);
+        let untimely = report.acted.saturating_sub(report.on_time);
+        arrived += report.acted.min(HONEST_AGENTS.into()).saturating_sub(untimely);
         enrolled += u64::from(HONEST_AGENTS);
         order_max = order_max.max(freeze_and_thaw(mesh));
     }

@@ -8,7 +8,8 @@ use std::time::Duration;
 use mesh30k_api::agents::AttachAnswer;
 use mesh30k_api::councils::{CouncilReport, CouncilRequest};
 use mesh30k_api::work::Job;
-use mesh30k_arrival_core::council::{Absence, MemberState, Transcript};
+use mesh30k_arrival_core::council::{MemberState, Transcript};
+use mesh30k_arrival_core::event::MissReason;
 use mesh30k_client::{ApiClient, ClientError, councils};
 use mesh30k_ledger::types::AgentId;
 use mesh30k_tests::cli::{Background, Shell};
@@ -61,16 +62,19 @@ fn council_answers_are_revealed_simultaneously() {
     let [lamp, dan] =
         ["lamp", "dan"].map(|name| report.members.iter().find(|member| member.name == name).unwrap().agent);
     effect_happens_at_t(&shell, lamp);
+    assert!(lamp_line(&shell, "Is 91 prime?").is_err(), "a question ran an action");
     unauthorised_councils_are_refused(&shell, &mesh, lamp);
     quarantined_agent_is_not_called(&mesh, third, dan);
-    faults_are_named(&mut mesh, &shell, first, third, dan);
+    faults_are_named(&mut mesh, &shell, first, third, [dan, lamp]);
 }
 
 fn attach(home: &Path, node: &ApiClient, name: &str, answer: &str) -> Background {
     let home = home.join(name);
     fs::create_dir(&home).unwrap();
     let script = format!("echo >> calls; ! grep -q 'fail {name}' && echo {answer}");
-    Shell::new(&home).with("MESH30K_API", node.base()).start(&["agent", "attach", name, "--", "sh", "-c", &script])
+    Shell::new(&home)
+        .with("MESH30K_API", node.base())
+        .start(&["agent", "attach", name, "--skill", "infer", "--", "sh", "-c", &script])
 }
 
 fn lamp(shell: &Shell, node: &ApiClient) -> Python {
@@ -91,7 +95,7 @@ fn lamp_line(shell: &Shell, begin: &str) -> Result<String, String> {
 }
 
 fn council(shell: &Shell, question: &str) -> Result<CouncilReport, String> {
-    let answer = shell.run(&["event", "council", question, "--sample", "5", "--json"]);
+    let answer = shell.run(&["event", "council", question, "--to", "ada,bob,cyd,dan,lamp", "--json"]);
     serde_json::from_str(&answer.stdout).map_err(|_| format!("{answer:?}"))
 }
 
@@ -128,14 +132,14 @@ fn effect_happens_at_t(shell: &Shell, lamp: AgentId) {
     let mut targets_us: Vec<i64> = Vec::new();
     wait_until("an effect within 10 ms of T", TIMEOUT, || {
         let text = format!("green-{}", targets_us.len());
-        let answer = shell.run(&["event", "broadcast", &text, "--agents", &lamp.to_string(), "--json"]);
+        let answer = shell.run(&["event", "broadcast", &text, "--to", &lamp.to_string(), "--json"]);
         let output: Value = serde_json::from_str(&answer.stdout).map_err(|_| format!("{answer:?}"))?;
-        targets_us.push(output["report"]["at_us"].as_i64().unwrap());
+        targets_us.push(output["at_us"].as_i64().unwrap());
         let acted_us = |number| lamp_line(shell, &format!("green-{number} ")).ok()?.parse::<i64>().ok();
         let errors_us: Vec<i64> =
             (0_u32..).zip(&targets_us).filter_map(|(number, at_us)| Some(acted_us(number)? - at_us)).collect();
         println!("effects {errors_us:?} us after T");
-        let is_met = output["report"]["ready"] == 1 && errors_us.iter().any(|us| us.abs() <= WINDOW_US);
+        let is_met = output["acted"] == 1 && errors_us.iter().any(|us| us.abs() <= WINDOW_US);
         if is_met { Ok(()) } else { Err(format!("{errors_us:?} us after T; {output}")) }
     });
 }
@@ -160,24 +164,25 @@ fn refusal(answer: Result<Value, ClientError>) -> Option<u16> {
 fn quarantined_agent_is_not_called(mesh: &TestMesh, host: u32, liar: AgentId) {
     crate::conflicts::quarantine(mesh, host, liar);
     let request = CouncilRequest { question: "Who is left?".to_owned(), ..CouncilRequest::default() };
-    wait_until("its host calls all others", TIMEOUT, || {
+    wait_until("its host calls the other models, and no plain program", TIMEOUT, || {
         let agents = councils::plan(&mesh.api(host), &request).map_err(|error| error.to_string())?.agents;
-        if agents.len() == 4 && !agents.contains(&liar) { Ok(()) } else { Err(format!("{agents:?}")) }
+        if agents.len() == 3 && !agents.contains(&liar) { Ok(()) } else { Err(format!("{agents:?}")) }
     });
 }
 
 /// Checks that the report identifies four faults: a failing program, a double answer, an explicitly invited agent in
 /// quarantine, and a node that is killed after answering but before the target time.
-fn faults_are_named(mesh: &mut TestMesh, shell: &Shell, convener: u32, doomed: u32, liar: AgentId) {
-    let attached = shell.run_ok(&format!("agent attach eve --manual --json --api {}", mesh.api(convener).base()));
+fn faults_are_named(mesh: &mut TestMesh, shell: &Shell, convener: u32, doomed: u32, named: [AgentId; 2]) {
+    let attached =
+        shell.run_ok(&format!("agent attach eve --skill infer --manual --json --api {}", mesh.api(convener).base()));
     let attached: AttachAnswer = serde_json::from_str(&attached).unwrap();
     let owner = ApiClient::new(mesh.api(convener).base());
     let eve = owner.clone().with_token(&attached.token);
     let request =
         CouncilRequest { question: "fail ada".to_owned(), in_us: Some(8_000_000), ..CouncilRequest::default() };
-    let agents = wait_until("five programs are free", TIMEOUT, || {
+    let agents = wait_until("four models are free", TIMEOUT, || {
         let agents = councils::plan(&owner, &request).map_err(|error| error.to_string())?.agents;
-        if agents.len() == 5 { Ok([agents, vec![liar]].concat()) } else { Err(format!("{agents:?}")) }
+        if agents.len() == 4 { Ok([agents, named.to_vec()].concat()) } else { Err(format!("{agents:?}")) }
     });
     let id = councils::convene(&mesh.wallet("operator", convener), None, &CouncilRequest { agents, ..request })
         .unwrap()
@@ -185,7 +190,7 @@ fn faults_are_named(mesh: &mut TestMesh, shell: &Shell, convener: u32, doomed: u
     let job: Job = eve.post("/v1/work/next?wait_ms=25000", &()).unwrap();
     let say =
         |verb: &str, output: &str| eve.post(&format!("/v1/work/{}/{verb}", job.lease), &json!({ "output": output }));
-    assert_eq!([refusal(say("done", "first")), refusal(say("ready", "second"))], [None, Some(409)]);
+    assert_eq!([refusal(say("done", "first")), refusal(say("done", "second"))], [None, Some(409)]);
     let sealed = wait_until("the list is closed", TIMEOUT, || {
         let report: CouncilReport = owner.get(&format!("/v1/councils/{id}")).unwrap();
         if report.transcript.commitments.is_empty() { Err(format!("{:?}", report.members)) } else { Ok(report) }
@@ -196,8 +201,8 @@ fn faults_are_named(mesh: &mut TestMesh, shell: &Shell, convener: u32, doomed: u
     let states = [
         MemberState::Revealed,
         MemberState::Committed,
-        MemberState::Absent(Absence::Failed),
-        MemberState::Absent(Absence::Quarantined),
+        MemberState::Absent(MissReason::Failed),
+        MemberState::Absent(MissReason::Quarantined),
     ];
     let counts = states.map(|state| report.members.iter().filter(|member| member.state == state).count());
     assert_eq!(counts, [3, 1, 1, 1], "{:?}", report.members);

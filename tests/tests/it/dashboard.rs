@@ -84,7 +84,7 @@ impl Cost {
         let (started, report) = events::run(&mesh.wallet(OPERATOR, 1), &order, RETURN_MAX).unwrap();
         let releases = events::truth(&nodes, started.id).unwrap().unwrap();
         let within = releases.iter().filter(|row| row.error_us.abs() <= 10_000).count();
-        self.arrived_percent += 100.0 * within as f64 / report.enrolled as f64 / f64::from(rounds);
+        self.arrived_percent += 100.0 * within as f64 / report.selected as f64 / f64::from(rounds);
     }
 }
 

@@ -29,7 +29,7 @@ impl Pooled {
         let releases = events::truth(nodes, started.id).unwrap().unwrap();
         let within = releases.iter().filter(|row| row.error_us.abs() <= 10_000).count();
         self.lead_ms += (started.at_us - started.plan.now_us) as f64 / 1e3 / f64::from(EVENTS);
-        self.arrived += 100.0 * within as f64 / report.enrolled as f64 / f64::from(EVENTS);
+        self.arrived += 100.0 * within as f64 / report.selected as f64 / f64::from(EVENTS);
         self.predicted += f64::from(started.plan.predicted_hit_ppm) / 1e4 / f64::from(EVENTS);
     }
 }
@@ -45,8 +45,8 @@ fn ask(operator: &Wallet, nodes: &[ApiClient]) -> f64 {
     let took = asked.elapsed();
     let releases = events::truth(nodes, started.id).unwrap().unwrap();
     let slowest_us = releases.iter().filter_map(|row| row.turnaround_us).max().unwrap();
-    eprintln!("{} of 100 answers in {took:.0?}; the slowest agent took {} ms", report.ready, slowest_us / 1_000);
-    if report.ready == 100 { took.as_micros() as f64 / slowest_us as f64 } else { f64::INFINITY }
+    eprintln!("{} of 100 answers in {took:.0?}; the slowest agent took {} ms", report.acted, slowest_us / 1_000);
+    if report.acted == 100 { took.as_micros() as f64 / slowest_us as f64 } else { f64::INFINITY }
 }
 
 #[test]

@@ -5,9 +5,10 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use mesh30k_api::events::Recipient;
 use mesh30k_api::mesh::MeshLayout;
 use mesh30k_api::status::{NatKind, Reachability, Status};
-use mesh30k_arrival_core::event::Strategy;
+use mesh30k_arrival_core::event::{EventKind, Strategy};
 use mesh30k_client::ApiClient;
 use mesh30k_client::events::{self, EventRequest};
 use mesh30k_client::wallet::Wallet;
@@ -143,10 +144,16 @@ impl Network {
         let host = home.id();
         let agents = home.agents();
         let operator = self.operator_at(&self.servers[0]);
-        let order = EventRequest { agents: agents.clone(), ..EventRequest::cascade(Strategy::Hold) };
+        // Built-in workers take no actions. A question travels through the same tree.
+        let order = EventRequest {
+            kind: EventKind::Ask,
+            payload: b"state".to_vec(),
+            to: agents.iter().copied().map(Recipient::Id).collect(),
+            ..EventRequest::cascade(Strategy::Hold)
+        };
         wait_since(since, &format!("useful after {after}"), TIMEOUT, || {
             let (_, report) = events::run(&operator, &order, TIMEOUT).map_err(|error| error.to_string())?;
-            if report.ready != agents.len() as u64 || report.hedged > 0 {
+            if report.acted != agents.len() as u64 || report.hedged > 0 {
                 return Err(format!("{report:?}\n{}", home.node().said()));
             }
             paid_cat(&operator, &[host], b"hello")

@@ -1,22 +1,16 @@
-//! Event operations (gather, cascade, ask, pipeline, delegate) from the command line, against a small mesh of real
+//! Event operations (cascade, broadcast, ask, delegate) from the command line, against a small mesh of real
 //! processes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use mesh30k_api::events::GatherAnswer;
-use mesh30k_ledger::types::Hash;
 use mesh30k_tests::cli::{CommandOutput, Shell, unwrapped};
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
 use serde_json::Value;
 
 use crate::tasks::MESH_FAILED;
-
-/// Flags for a wide on-time window, because the test machine is busy. These tests check which agents are counted, not
-/// their timing.
-const WIDE: [&str; 4] = ["--window", "2000ms", "--min-ready", "0.9"];
 
 struct Setup {
     mesh: TestMesh,
@@ -66,15 +60,15 @@ fn event_operations_work_end_to_end() {
     let mesh = TestMesh::start(3, 3, 60);
     let shell = Shell::of(home.path(), &mesh).with_wasi_programs();
     let mut setup = Setup { mesh, shell, home: home.path().to_owned(), machines: 0 };
-    setup.machines = number(&setup.json(&["event", "cascade", "--wait-all"]), "/report/enrolled");
+    setup.machines = number(&setup.json(&["event", "cascade", "--wait-all"]), "/selected");
     assert!(setup.machines >= 40, "{}", setup.machines);
     let at_a_host = unwrapped(&setup.says(&["doctor", "late", "--api", &setup.mesh.node(2).api_url()]));
     assert!(at_a_host.contains("Of this node's agents, ") && !at_a_host.contains("agents, 0 acted"), "{at_a_host}");
     plans(&setup);
-    gathers(&setup);
+    filters(&setup);
     cascades(&setup);
     questions(&setup);
-    pipelines(&setup);
+    plan_step(&setup);
     queries_and_delegation(&setup);
     mistakes(&setup);
     frozen_parts_are_shown(&setup);
@@ -88,34 +82,21 @@ fn plans(setup: &Setup) {
     assert!(drawn.matches("← T").count() == 1 && drawn.lines().count() > 8, "{drawn}");
 }
 
-fn gathers(setup: &Setup) {
-    let all = setup.json(&[&["event", "gather", "class"][..], &WIDE].concat());
-    assert_eq!(word(&all, "/gather/outcome"), "SUCCESS", "{all}");
-    assert_eq!(number(&all, "/gather/report/enrolled"), setup.machines);
-    let said: u64 = all["gather"]["report"]["answers"].as_array().unwrap().iter().map(|row| number(row, "/1")).sum();
-    assert_eq!(said, number(&all, "/gather/report/ready"), "every ready agent answered: {all}");
-
-    let one = setup.json(&[&["event", "gather", "--agents", "7"][..], &WIDE].concat());
-    assert_eq!((number(&one, "/gather/report/enrolled"), word(&one, "/gather/outcome")), (1, "SUCCESS"), "{one}");
-    let able = setup.json(&[&["event", "gather", "--capability", "compute", "--class", "B,C"][..], &WIDE].concat());
-    let classes = able["gather"]["report"]["classes"].as_array().unwrap();
-    assert!(classes.iter().all(|row| ["B", "C"].contains(&word(row, "/class"))), "{able}");
-
-    // A window of 50 us is impossible to meet. The report suggests a larger window, which must then succeed.
-    let tight = setup.json(&["event", "gather", "--window", "0.05ms", "--min-ready", "0.9"]);
-    assert_eq!(word(&tight, "/gather/outcome"), "PARTIAL", "{tight}");
-    let wider = number(&tight, "/gather/advice/0/larger_window/window_us");
-    let id = word(&tight, "/gather/report/event");
-    let path = format!("/v1/events/{id}/gather?window_us={wider}&ready_ppm=900000");
-    let again: GatherAnswer = setup.mesh.api(1).get(&path).unwrap();
-    assert_eq!(again.outcome, "SUCCESS", "{again:?}");
-    let shown = setup.says(&["event", "gather", "--window", "0.05ms", "--min-ready", "0.9"]);
-    assert!(shown.contains("PARTIAL: ") && shown.contains("a window of ±"), "{shown}");
+fn filters(setup: &Setup) {
+    let all = setup.json(&["event", "ask", "class"]);
+    let said: u64 = all["answers"].as_array().unwrap().iter().map(|row| number(row, "/1")).sum();
+    assert_eq!(said, number(&all, "/acted"), "every counted agent has an answer: {all}");
+    let one = setup.json(&["event", "cascade", "--to", "7"]);
+    assert_eq!((number(&one, "/selected"), number(&one, "/agents/0/agent")), (1, 7), "{one}");
+    let able = setup.json(&["event", "ask", "class", "--capability", "compute", "--class", "B,C"]);
+    assert!(able["classes"].as_array().unwrap().iter().all(|row| ["B", "C"].contains(&word(row, "/class"))), "{able}");
 }
 
 fn cascades(setup: &Setup) {
     let steps = |mode: &str| {
-        let result = setup.json(&["event", "cascade", "--mode", mode]);
+        let answer = setup.shell.run(&["event", "cascade", "--mode", mode, "--json"]);
+        let result: Value = serde_json::from_str(&answer.stdout).unwrap_or_else(|_| panic!("{answer:?}"));
+        assert_eq!(answer.code, Some(i32::from(result["reached"] != true)), "{answer:?}");
         (result["steps"].as_array().unwrap().clone(), result)
     };
     let (wave, result) = steps("wave");
@@ -140,32 +121,27 @@ fn cascades(setup: &Setup) {
 
 fn questions(setup: &Setup) {
     let sample = setup.json(&["event", "ask", "what is your context hash?", "--sample", "10"]);
-    assert_eq!(number(&sample, "/report/enrolled"), 10, "{sample}");
+    assert_eq!(number(&sample, "/selected"), 10, "{sample}");
     assert_eq!(number(&sample, "/agreement/differing"), 0, "all act by the same rules: {sample}");
     let heard = number(&sample, "/agreement/agreeing") + number(&sample, "/agreement/silent");
     assert_eq!(heard, 10, "{sample}");
-    assert_eq!(sample["report"]["at_us"], sample["plan"]["now_us"], "a question waits for no T: {sample}");
-    let classes = setup.json(&["event", "ask", "class", "--strategy", "hold"]);
-    assert!(number(&classes, "/report/at_us") > number(&classes, "/plan/now_us"), "`hold` waits for T: {classes}");
+    assert_eq!(sample["at_us"], sample["plan"]["now_us"], "a question waits for no T: {sample}");
+    let classes = setup.json(&["event", "ask", "class", "--confidence", "99%"]);
+    assert!(number(&classes, "/at_us") > number(&classes, "/plan/now_us"), "`hold` waits for T: {classes}");
     assert!(number(&classes, "/agreement/divergence_ppm") > 0, "classes differ: {classes}");
     let shown = setup.says(&["event", "ask", "class"]);
     assert!(shown.contains("agreement: ") && shown.contains("differ"), "{shown}");
 
     let newest = || setup.json(&["event", "list"])[0]["event"].clone();
     let before = newest();
-    for words in [&["ask", "What is 2+2?"][..], &["gather", "shout"]] {
-        refused(&setup.shell.run(&[&["event"][..], words].concat()), 2, &["unknown question", "context_hash, class"]);
-    }
+    refused(&setup.shell.run(&["event", "ask", "What is 2+2?"]), 2, &["unknown question", "context_hash, class"]);
     assert!(before.is_string() && newest() == before, "no event was started");
 
-    let told = setup.json(&["event", "broadcast", "maintenance at noon"]);
-    assert_eq!(word(&told, "/report/answers/0/0"), Hash::of(b"maintenance at noon").to_string(), "{told}");
-    assert_eq!(number(&told, "/agreement/differing"), 0);
     let shown = setup.says(&["event", "broadcast", "maintenance at noon"]);
-    assert!(shown.contains("acknowledged: ") && shown.contains(" 0 a different one"), "{shown}");
+    assert!(shown.contains(&format!("({} emulated) acted", setup.machines)), "{shown}");
 }
 
-fn pipelines(setup: &Setup) {
+fn plan_step(setup: &Setup) {
     let run = |plan: &str| {
         fs::write(setup.home.join("stages.plan"), plan).unwrap();
         setup.shell.run(&["plan", "run", "stages.plan", "--yes"])
@@ -176,9 +152,8 @@ fn pipelines(setup: &Setup) {
         assert!(answer.code != Some(0) && said.contains(words), "{answer:?}");
     };
     let stages = r#"
-        first = event.gather(question="class", window=2s, min_ready=0.9);
-        second = event.gather(question="digest", input=first.answers, classes=["C", "D"], window=2s, min_ready=0.9);
-        file.write(from={first: first, second: second}, path="stages.json");"#;
+        first = event.start(payload="go", min="50%");
+        file.write(from={first: first}, path="stages.json");"#;
     fails(stages, "not an operator");
     let data_dir = &setup.mesh.node(1).data_dir;
     let session = setup.says(&["event", "session", "--for", text(&data_dir.join("keys/account.key"))]);
@@ -188,21 +163,6 @@ fn pipelines(setup: &Setup) {
     assert_eq!(done.code, Some(0), "{done:?}");
     let result: Value = serde_json::from_slice(&fs::read(setup.home.join("stages.json")).unwrap()).unwrap();
     assert_eq!(number(&result, "/first/agents"), setup.machines);
-    assert!(result["first"]["answers"].as_array().unwrap().len() > 1, "{result}");
-    let selected = setup.json(&["event", "cascade", "--dry-run", "--class", "C,D"]);
-    assert_eq!(number(&result, "/second/agents"), number(&selected, "/enrolled"));
-    assert_eq!(result["second"]["answers"].as_array().unwrap().len(), 1, "{result}");
-    let digest = Hash::of(result["first"]["answers"].to_string().as_bytes());
-    assert_eq!(word(&result, "/second/answers/0/answer"), digest.to_string(), "what was gathered was handed on");
-
-    // No gather meets a window of 50 us. The first stage accepts that, and the second stops the plan.
-    let before = setup.json(&["event", "list"])[0]["event"].clone();
-    let impossible = r#"
-        first = event.gather(question="class", window=0.05ms, min_ready=0);
-        second = event.gather(question="class", window=0.05ms, min_ready=1, after=first);
-        event.gather(question="digest", input=second.answers);"#;
-    fails(impossible, "agents were on time");
-    assert_eq!(setup.json(&["event", "list"])[2]["event"], before, "exactly two events were started");
 }
 
 fn queries_and_delegation(setup: &Setup) {
@@ -240,28 +200,23 @@ fn queries_and_delegation(setup: &Setup) {
 
 fn mistakes(setup: &Setup) {
     let run = |words: &[&str]| setup.shell.run(words);
-    refused(&run(&["event", "gather", "--agents", "3,999999"]), 4, &["1 agents", "agent 999999", "not on the ledger"]);
-    refused(&run(&["event", "gather", "--sector", "77"]), 4, &["selects no agent", "widen its scope"]);
-    refused(&run(&["event", "gather", "--capability", "fly"]), 4, &["capability", "fly", "sense, actuate"]);
+    refused(&run(&["event", "cascade", "--to", "3,999999"]), 4, &["1 agents", "agent 999999", "not on the ledger"]);
+    refused(&run(&["event", "cascade", "--sector", "77"]), 4, &["selects no agent", "widen its scope"]);
+    refused(&run(&["event", "cascade", "--capability", "fly"]), 4, &["capability", "fly", "sense, actuate"]);
     refused(&run(&["event", "cascade", "--in", "5ms"]), 4, &["insufficient lead time: needs", "has", "earliest"]);
-    refused(&run(&["event", "gather", "--min-ready", "1.5"]), 2, &["--min-ready", "at most 1"]);
-    refused(&run(&["event", "gather", "--window", "0ms"]), 2, &["--window", "0.05ms to 60s"]);
+    refused(&run(&["event", "cascade", "--min", "150%"]), 2, &["--min", "1% to 100%"]);
+    refused(&run(&["event", "gather"]), 2, &["run --all"]);
     let long = "x".repeat(64 * 1_024 + 1);
-    refused(&run(&["event", "broadcast", &long]), 4, &["payload has 65537 bytes", "65536"]);
+    refused(&run(&["event", "broadcast", &long]), 2, &["65536 bytes", "--file"]);
     refused(&run(&["event", "broadcast", "hi", "--key", "alice"]), 4, &["not an operator"]);
     let granted = run(&["event", "session", "--for", "alice", "--duration", "10m"]);
     assert_eq!(granted.code, Some(0), "{granted:?}");
     let file = setup.home.join("alice.session");
     fs::write(&file, &granted.stdout).unwrap();
     let told = setup.json(&["event", "broadcast", "hi", "--key", "alice", "--session", text(&file)]);
-    assert_eq!(number(&told, "/report/enrolled"), setup.machines, "a session is a right");
+    assert_eq!(number(&told, "/selected"), setup.machines, "a session is a right");
     let other = run(&["event", "broadcast", "hi", "--key", "bob", "--session", text(&file)]);
     refused(&other, 4, &["has an invalid signature or was issued for a different key"]);
-    for (path, part) in [("window_us=49", "at least 50"), ("ready_ppm=0", "1 to 1000000"), ("more=1", "more")] {
-        let path = format!("/v1/events/{}/gather?{path}", "0".repeat(32));
-        let error = setup.mesh.api(1).get::<GatherAnswer>(&path).unwrap_err().to_string();
-        assert!(error.contains(part), "{path}: {error}");
-    }
 }
 
 fn frozen_parts_are_shown(setup: &Setup) {
@@ -276,21 +231,19 @@ fn frozen_parts_are_shown(setup: &Setup) {
 
 fn dead_node_stays_enrolled(setup: &mut Setup) {
     setup.mesh.kill(3);
-    let words = ["event", "gather", "--window", "2000ms", "--min-ready", "0.95", "--timeout", "1000ms"];
-    let partial = wait_until("a gather without node 3", Duration::from_secs(60), || {
+    let words = ["event", "ask", "state"];
+    let partial = wait_until("a question without node 3", Duration::from_secs(60), || {
         let ready = setup.mesh.api(1).text("/readyz").unwrap();
         assert!(ready.starts_with("ready"), "the others serve: {ready}");
-        // Use a high priority: with a third of its agents lost, the mesh soon refuses normal events. Use `throw`,
+        // Use a high priority: with a third of its agents lost, the mesh soon refuses normal events. Ask at once,
         // because `hold` could replace all the dead agents with standbys.
-        let answer = setup.shell.run(&[&words[..], &["--priority", "3", "--strategy", "throw", "--json"]].concat());
+        let answer = setup.shell.run(&[&words[..], &["--priority", "3", "--json"]].concat());
         match serde_json::from_str::<Value>(&answer.stdout) {
-            Ok(value) if word(&value, "/gather/outcome") == "PARTIAL" => Ok(value),
+            Ok(value) if word(&value, "/quorum") != "PROCEED" => Ok(value),
             Ok(value) => Err(value.to_string()),
             Err(_) => Err(format!("{answer:?}")),
         }
     });
-    assert_eq!(number(&partial, "/gather/report/enrolled"), setup.machines, "{partial}");
-    assert!(number(&partial, "/gather/report/transit") > 0, "{partial}");
-    let advice = partial.pointer("/gather/advice").unwrap();
-    assert!(!advice.as_array().unwrap().is_empty(), "the data say what would help: {partial}");
+    assert_eq!(number(&partial, "/selected"), setup.machines, "{partial}");
+    assert!(number(&partial, "/transit") > 0, "{partial}");
 }

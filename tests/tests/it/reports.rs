@@ -36,7 +36,7 @@ fn slis_are_reported_published_and_survive_restart() {
     let enrolled = wait_until("a cascade arrives", WAIT_MAX, || {
         let (_, report) = events::run(&operator, &EventRequest::cascade(Strategy::Hold), WAIT_MAX)
             .map_err(|error| error.to_string())?;
-        if report.ready > 0 { Ok(report.enrolled) } else { Err(format!("{report:?}")) }
+        if report.acted > 0 { Ok(report.selected) } else { Err(format!("{report:?}")) }
     });
     let arrival = figure(&mesh, 1, Sli::Arrival, enrolled);
     vote_with_say(&shell);
@@ -45,7 +45,7 @@ fn slis_are_reported_published_and_survive_restart() {
 
     shell.run_ok("network page --out public");
     let page = std::fs::read_to_string(home.path().join("public/index.html")).unwrap();
-    for wanted in [&format!("of {enrolled} agents acted"), "&lt;script&gt;", "data-node=\"2\""] {
+    for wanted in [&format!("of {enrolled} agents acted"), "Emulated agents: ", "&lt;script&gt;", "data-node=\"2\""] {
         assert!(page.contains(wanted) && !page.contains("<script>"), "{wanted} in {page}");
     }
 

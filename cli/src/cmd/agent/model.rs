@@ -120,9 +120,9 @@ impl Backend for Model {
         let text = match (offer.endpoint, offer.kind) {
             (Some(endpoint), _) => return self.proxy(endpoint, &offer.input, attempt),
             (None, OfferKind::Trial) => self.trial(offer, attempt)?,
-            (None, OfferKind::Task | OfferKind::Event) => self.chat(offer, attempt)?,
+            (None, OfferKind::Task | OfferKind::Question) => self.chat(offer, attempt)?,
         };
-        if offer.kind == OfferKind::Event && text.content.is_empty() {
+        if offer.kind == OfferKind::Question && text.content.is_empty() {
             return Err(permanent_failure("the model's answer has no text"));
         }
         Ok(DoneRequest { usage: text.usage, ..DoneRequest::new(text.content.into_bytes()) })

@@ -103,7 +103,7 @@ impl Backend for Program {
             let stdout = String::from_utf8_lossy(&stdout[stdout.len().saturating_sub(STDERR_BYTES_MAX)..]).into_owned();
             return Err(FailRequest { exit_code, stdout, ..permanent_failure(String::from_utf8_lossy(&stderr)) });
         }
-        let output = if offer.kind == OfferKind::Event { event_answer(&stdout)? } else { stdout };
+        let output = if offer.kind == OfferKind::Question { question_answer(&stdout)? } else { stdout };
         let unfit = |_| {
             retryable_failure(format!("the program's state file must be UTF-8 text of at most {STATE_BYTES_MAX} bytes"))
         };
@@ -137,12 +137,12 @@ fn hash_file(path: &Path) -> Result<Hash> {
     Ok(Hash::of(&bytes))
 }
 
-/// Returns a program's stdout as the answer to an event: non-empty text without trailing newlines.
-fn event_answer(stdout: &[u8]) -> Result<Vec<u8>, FailRequest> {
+/// Returns a program's stdout as the answer to a question: non-empty text without trailing newlines.
+fn question_answer(stdout: &[u8]) -> Result<Vec<u8>, FailRequest> {
     match std::str::from_utf8(stdout) {
         Ok("") => Err(permanent_failure("the program printed nothing")),
         Ok(text) => Ok(text.trim_end_matches('\n').into()),
-        Err(_) => Err(permanent_failure("the answer to an event must be UTF-8 text")),
+        Err(_) => Err(permanent_failure("the answer to a question must be UTF-8 text")),
     }
 }
 
@@ -339,7 +339,10 @@ mod tests {
             ("printf '\\303'", vec![0o303], None),
             ("true", Vec::new(), None),
         ] {
-            assert_eq!([OfferKind::Task, OfferKind::Event].map(|kind| output(kind, script)), [Some(of_task), of_event]);
+            assert_eq!(
+                [OfferKind::Task, OfferKind::Question].map(|kind| output(kind, script)),
+                [Some(of_task), of_event]
+            );
         }
     }
 

@@ -67,10 +67,10 @@ pub(super) fn introduce(
     let readiness = wait_listed(owner, row)?;
     let Some(input) = input else { return Ok(readiness) };
     run(owner, row, input)?;
-    // A resident program would treat the trial event as real and could cause side effects. A person is asked once.
+    // A resident program could treat the trial question as real and change its state. A person is asked once.
     // A model may think for minutes, or serve only embeddings.
     if !definition.resident && !definition.person && definition.model.is_none() {
-        run_trial_event(owner, row, input);
+        run_trial_question(owner, row, input);
     }
     Ok(readiness)
 }
@@ -121,20 +121,20 @@ fn run(owner: &ApiClient, row: &AttachedRow, input: &str) -> Result<()> {
     Ok(())
 }
 
-/// Runs one trial event. Errors are printed but not returned, because the trial task has already shown that the agent
-/// works.
-fn run_trial_event(owner: &ApiClient, row: &AttachedRow, input: &str) {
-    announce(format!("  event    {}", event(owner, row, input).unwrap_or_else(|error| error.to_string())));
+/// Runs one trial question. Errors are printed but not returned, because the trial task has already shown that the
+/// agent works.
+fn run_trial_question(owner: &ApiClient, row: &AttachedRow, input: &str) {
+    announce(format!("  council  {}", ask_council(owner, row, input).unwrap_or_else(|error| error.to_string())));
 }
 
-/// Runs the trial event, which is a council (commit-reveal poll) with this agent as its only member.
-fn event(owner: &ApiClient, row: &AttachedRow, input: &str) -> Result<String> {
+/// Runs the trial question, which is a council (commit-reveal poll) with this agent as its only member.
+fn ask_council(owner: &ApiClient, row: &AttachedRow, input: &str) -> Result<String> {
     let request = CouncilRequest { question: input.to_owned(), agents: vec![row.agent], ..CouncilRequest::default() };
     let report = councils::wait(owner, councils::convene_own(owner, &request)?.council)?;
-    let member = report.members.first().context("the agent was not included in the trial event")?;
+    let member = report.members.first().context("the agent was not included in the trial question")?;
     let (ready_us, revealed_us) = member.ready_us.zip(member.revealed_us).context(member.state)?;
     Ok(format!(
-        "ready {} before T, released {} after it",
+        "ready {} before T, revealed {} after it",
         millis(ready_us.unsigned_abs()),
         millis(revealed_us.unsigned_abs())
     ))

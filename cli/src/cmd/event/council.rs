@@ -5,11 +5,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, anyhow};
 use clap::Args;
 use mesh30k_api::councils::{CouncilReport, CouncilRequest, MemberRow};
+use mesh30k_api::events::Recipient;
 use mesh30k_arrival_core::council::MAX_MEMBERS;
-use mesh30k_arrival_core::event::{EventKind, Session as EventSession, Strategy};
-use mesh30k_client::events::{EventRequest, IfTooSoon, When};
-use mesh30k_client::{ApiClient, councils};
-use mesh30k_ledger::types::AgentId;
+use mesh30k_arrival_core::event::Session as EventSession;
+use mesh30k_client::councils;
 use mesh30k_terminal::{millis, wrap};
 use mesh30k_types::time::MeshTimeUs;
 
@@ -32,9 +31,9 @@ pub(crate) struct Council {
     /// Ask a random sample of N online attached agents.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=MAX_MEMBERS as i64))]
     sample: Option<u32>,
-    /// Ask only these agent IDs.
-    #[arg(long, value_delimiter = ',')]
-    agents: Vec<AgentId>,
+    /// Ask only the agents with this name or ID; repeat for several [default: all models]
+    #[arg(long, value_delimiter = ',', value_name = "NAME[@MEMBER]")]
+    to: Vec<Recipient>,
     /// Include human agents.
     #[arg(long)]
     people: bool,
@@ -60,9 +59,15 @@ impl Council {
         if let Some(out) = &self.out {
             check_new(out)?;
         }
-        let Self { question, sample, agents, people, .. } = self;
-        let request =
-            CouncilRequest { question, sample, agents, include_humans: people, in_us: self.lead.map(Span::us) };
+        let Self { question, sample, to, people, .. } = self;
+        let request = CouncilRequest {
+            question,
+            sample,
+            agents: Vec::new(),
+            to,
+            include_humans: people,
+            in_us: self.lead.map(Span::us),
+        };
         let client = session.client()?;
         let begun = if self.own {
             councils::convene_own(&client.as_owner()?, &request)?
@@ -87,23 +92,6 @@ pub(super) fn verify(session: &Session, file: &Path) -> Result<Output> {
     let report = councils::verify(&session.client()?, &transcript)?;
     emit(introduction(&report))?;
     Ok(answers(session, &report))
-}
-
-/// Postpones the target time T so that attached programs can finish their work. Affects only cascades and broadcasts
-/// that use the hold strategy and list their agents.
-pub(super) fn with_time_for_programs(client: &ApiClient, order: EventRequest) -> EventRequest {
-    let reaches_programs = matches!(order.kind, EventKind::Cascade | EventKind::Broadcast)
-        && order.strategy == Strategy::Hold
-        && !order.agents.is_empty();
-    if !reaches_programs || order.when != When::Best {
-        return order;
-    }
-    let request =
-        CouncilRequest { agents: order.agents.clone(), sample: Some(MAX_MEMBERS as u32), ..CouncilRequest::default() };
-    // Planning fails if no listed agent is an attached program. T then needs no change. Other errors are reported
-    // later, when the event is planned.
-    let Ok(plan) = councils::plan(client, &request) else { return order };
-    EventRequest { when: When::In { us: plan.lead_us, if_near: IfTooSoon::Best }, ..order }
 }
 
 fn introduction(report: &CouncilReport) -> Output {

@@ -2,12 +2,10 @@
 
 use anyhow::Result;
 use mesh30k_api::events::{CurvePoint, PlanAnswer};
-use mesh30k_arrival_core::event::{ALL_AGENTS_PPM, EventKind};
-use mesh30k_client::events;
-use mesh30k_terminal::{bar, grouped};
+use mesh30k_arrival_core::event::ALL_AGENTS_PPM;
+use mesh30k_client::events::{self, EventRequest};
+use mesh30k_terminal::{bar, count, grouped, millis};
 
-use super::EventOptions;
-use super::gather::fixed;
 use crate::output::percent;
 use crate::render::Output;
 use crate::session::Session;
@@ -16,10 +14,18 @@ const BAR_COLUMNS: usize = 48;
 /// Minimum increase in the predicted share between two plotted points.
 const STEP_PPM: u32 = 1_000;
 
-pub(super) fn run(session: &Session, options: &EventOptions) -> Result<Output> {
-    let plan = events::plan(&session.client()?, &options.order(EventKind::Cascade, Vec::new()))?;
+pub(super) fn run(session: &Session, order: &EventRequest) -> Result<Output> {
+    let plan = events::plan(&session.client()?, order)?;
     let mut out = Output::new(&plan);
-    out.line(format!("Share of {} agents predicted to act within ±10 ms of T, by lead time:", grouped(plan.enrolled)));
+    if plan.programs > 0 {
+        let lead = millis(plan.at_us.saturating_sub(plan.now_us).unsigned_abs());
+        out.line(format!("{} would be asked to act in {lead}.", count(plan.programs as usize, "program")));
+    }
+    if plan.curve.is_empty() {
+        return Ok(out);
+    }
+    let emulated = grouped(plan.enrolled.saturating_sub(plan.programs));
+    out.line(format!("Share of {emulated} emulated agents predicted to act within ±10 ms of T, by lead time:"));
     out.line("");
     out.lines(draw(&plan));
     Ok(out)
@@ -48,6 +54,17 @@ pub(super) fn share_ppm(text: &str) -> Result<u32, &'static str> {
         text.strip_suffix('%').and_then(|number| fixed(number.trim_end(), 4)).and_then(|ppm| u32::try_from(ppm).ok());
     ppm.filter(|ppm| (1..=ALL_AGENTS_PPM).contains(ppm))
         .ok_or("expected a percentage above 0 and at most 100, such as 99.9%")
+}
+
+/// Parses a decimal with at most `digits` decimal places into an integer scaled by `10^digits`.
+fn fixed(text: &str, digits: u32) -> Option<u64> {
+    let (whole, part) = text.split_once('.').unwrap_or((text, ""));
+    let are_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+    if whole.is_empty() || !are_digits(whole) || !are_digits(part) || part.len() > digits as usize {
+        return None;
+    }
+    let padded = format!("{whole}{part:0<width$}", width = digits as usize);
+    padded.parse().ok()
 }
 
 #[cfg(test)]

@@ -14,8 +14,8 @@ pub(super) fn run(session: &Session) -> Result<Output> {
     let now = session.now()?;
     let row = |event: &EventReport| {
         let at = TimeMs(u64::try_from(event.at_us / 1_000).unwrap_or_default());
-        let within = or_dash((!event.at_once).then_some(event.estimated_within_10ms));
-        let agents = event.enrolled.to_string();
+        let within = or_dash((event.is_action && event.has_summary).then_some(event.on_time));
+        let agents = event.selected.to_string();
         vec![event.event.to_string(), from_now(now, at), event.state.clone(), agents, within]
     };
     let rows = events.iter().map(row).collect();

@@ -184,12 +184,13 @@ fn list(session: &Session, query: &str) -> Result<Output> {
     let rows = rows
         .iter()
         .map(|row| {
+            let state = if row.frozen { "frozen" } else { row.state.as_str() };
             vec![
                 row.agent.to_string(),
                 row.class.to_string(),
                 row.cluster.to_string(),
                 row.host.to_string(),
-                if row.frozen { "frozen".to_owned() } else { row.state.clone() },
+                if row.emulated { format!("{state} (emulated)") } else { state.to_owned() },
                 or_dash(row.score),
                 delay(row.one_way_us_p50),
                 delay(row.processing_us_p50),

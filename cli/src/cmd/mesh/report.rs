@@ -46,6 +46,13 @@ impl Report {
         }
         out.line("");
         out.table(&["SLI", "value", "SLO", "result", "samples"], &[1], report.total.rows.iter().map(judged).collect());
+        out.line("Only events that reached a coordinator count. A silent agent counts as a miss.");
+        if report.total.has_coordinator_outage() {
+            out.line("A coordinator failed over or restarted. Any events in that time are missing.");
+        }
+        if report.total.emulated > 0 {
+            out.line(format!("Arrival samples from emulated agents: {}.", grouped(report.total.emulated)));
+        }
         if !report.periods.is_empty() {
             out.line("");
             let headings = ["UTC", "quorum", "arrival", "predicted", "conflict", "avail.", "cascade", "host", "sector"];

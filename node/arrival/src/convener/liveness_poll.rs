@@ -48,16 +48,24 @@ impl LivenessPoll {
         let topology = &context.topology;
         let now = context.clock.now().mesh;
         topology.check_named(&request.agents)?;
-        let classes =
-            if request.include_humans || !request.agents.is_empty() { ClassSet::ALL } else { ClassSet::MACHINES };
-        let selection =
-            Selection { sector: None, classes, capabilities: Capabilities::ATTACHED.0, agents: request.agents.clone() };
+        let selection = Selection {
+            sector: None,
+            classes: ClassSet::ALL,
+            capabilities: Capabilities::ATTACHED.0,
+            agents: request.agents.clone(),
+        };
         let matching = topology.matching(&selection).filter(|agent| !only_own || agent.node == context.me);
         // Keep explicitly named agents even if a circuit breaker isolates them. A later health check then rejects the
         // whole council, which is better than silently omitting a member.
         let health = context.view.health();
         let is_named = !request.agents.is_empty();
         let matching = matching.filter(|agent| only_own || is_named || health.isolation(agent.cluster).is_none());
+        // Any other program might treat the question as a command.
+        let answers_questions = |capabilities: Capabilities| {
+            capabilities.contains(Capabilities::INFER)
+                || request.include_humans && capabilities.contains(Capabilities::REVIEW)
+        };
+        let matching = matching.filter(|agent| is_named || answers_questions(agent.capabilities));
         let free = matching.map(|agent| agent.id).filter(|agent| !context.quarantined.contains(agent));
         let called = sample(free, POLLED_MAX, seed);
         let mut awaited: BTreeMap<NodeId, Vec<AgentId>> = BTreeMap::new();

@@ -9,7 +9,7 @@ use mesh30k_arrival_core::event::{EventId, SignedEvent};
 use mesh30k_ledger::types::Hash;
 
 use super::super::convener::ConvenerRequest;
-use super::super::programs::{Cue, Programs};
+use super::super::programs::Programs;
 use super::super::refusal::EventError;
 use super::super::thread::Input;
 use super::{ArrivalHandle, random_seed};
@@ -63,12 +63,6 @@ impl ArrivalHandle {
         if self.0.inputs.try_send(Input::Answer { participant, answer }).is_err() {
             self.0.shared.count("inputs_full");
         }
-    }
-
-    /// Waits for permission ([`Cue`]) for a program to act at the target time.
-    pub async fn cue(&self, participant: ParticipantId) -> Option<i64> {
-        let cue: Cue = self.ask(|answer| Input::Cue { participant, answer }).await.ok()??;
-        cue.wait().await
     }
 
     async fn liveness_poll(&self, request: &CouncilRequest, only_own: bool) -> Result<CouncilPlan, EventError> {

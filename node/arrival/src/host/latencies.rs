@@ -117,7 +117,7 @@ mod tests {
             let received = LocalTimeUs(0);
             let armed = LocalTimeUs(work_us * 1_000);
             let body = AnswerBody::Armed { event, received, started: received, armed };
-            latencies.on_answer(&AgentAnswer { agent, slot: agent, body }, true);
+            latencies.on_answer(&AgentAnswer { agent, slot: agent, body: body.clone() }, true);
             latencies.on_answer(&AgentAnswer { agent: AgentId(9), slot: AgentId(9), body }, true);
         }
         assert_eq!(latencies.impedances()[&agent].one_way_p50_us, 0, "not seen by a lead yet");

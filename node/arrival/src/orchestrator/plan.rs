@@ -1,18 +1,21 @@
 //! Event planning: computes the earliest feasible target time from the coordinators' lead-time reports.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use mesh30k_api::events::{CurvePoint, PlanAnswer};
+use mesh30k_api::events::{CurvePoint, PlanAnswer, PlanRequest, Purpose};
 use mesh30k_arrival_core::event::{
-    ClassSet, Event, HIT_GRID_MS, InvalidEvent, MAX_NAMED_AGENTS, ParentMachine, PlanError, PlanInputs, plan, sample,
+    ALL_AGENTS_PPM, ClassSet, DEFAULT_CONFIDENCE_PPM, Event, HIT_GRID_MS, MAX_DIRECT_HOSTS, MINIMUM_LEAD_US,
+    ParentMachine, PlanInputs, Strategy, plan,
 };
-use mesh30k_ledger::types::{AgentClass, AgentId, NodeId, SectorId};
+use mesh30k_ledger::features::topology::AgentRecord;
+use mesh30k_ledger::types::{AgentClass, Capabilities, SectorId};
 use mesh30k_types::time::TimeUs;
 
 use super::super::context::Context;
 use super::super::refusal::{EventError, ppm};
-use super::super::topology::Selection;
 use super::super::view::Now;
+use super::preparation::Preparation;
+use super::selection::{names, select};
 use super::{Orchestrator, PlanParams};
 
 /// Allowance for the time between planning and starting an event: reading the plan, signing and submitting.
@@ -23,62 +26,65 @@ const ADMITTED_PPM: u32 = 950_000;
 
 impl Orchestrator {
     /// Plans an event without starting it.
-    pub(super) fn plan(&self, context: &Context, ask: &PlanParams) -> Result<PlanAnswer, EventError> {
-        let now = context.clock.now().mesh;
-        let selection = &ask.selection;
-        let agents = agents_to_name(context, ask)?;
-        let meant = Selection { agents: agents.clone(), ..selection.clone() };
-        let request = PlanInputs {
-            target: ask.target,
-            classes: class_set(context.topology.matching(&meant).map(|agent| agent.class)),
-            confidence_ppm: ask.confidence_ppm,
-            strategy: ask.strategy,
-            weight_milli: 0,
-            slack_us: PLAN_SLACK_US,
-        };
-        let enrolled = context.topology.matching(&meant).count();
-        if enrolled == 0 {
-            return Err(EventError::EmptySet);
+    pub(super) fn plan(&self, context: &Context, params: &PlanParams) -> Result<PlanAnswer, EventError> {
+        let request = &params.request;
+        let selection = select(context, params)?;
+        let selected: Vec<&AgentRecord> = context.topology.matching(&selection).collect();
+        let is_action = request.purpose == Purpose::Action;
+        let (programs, probed): (Vec<&AgentRecord>, Vec<&AgentRecord>) =
+            selected.iter().copied().partition(|agent| is_action && is_attached(agent));
+        let total = u32::try_from(selected.len()).unwrap_or(u32::MAX);
+        let minimum = request.minimum.filter(|_| is_action).map_or(0, |minimum| minimum.of(total));
+        if minimum > total {
+            return Err(EventError::MinimumTooHigh { minimum, selected: total });
         }
-        let sector = context.topology.sector_of_selection(selection, &agents);
+
+        let now = context.clock.now().mesh;
+        let sector = context.topology.sector_of_selection(&selection, &selection.agents);
         let report = self.planner(sector).lead_time_report(now);
-        let params = &context.rules.planning_params(sector);
-        let curve = HIT_GRID_MS.map(|lead_ms| CurvePoint {
-            lead_ms,
-            hit_ppm: ppm(request.predicted_hit(&report, i64::from(lead_ms) * 1_000)),
-        });
-        let answer = |earliest: TimeUs, at: TimeUs, hit: f64, feasible: bool, needs_us: i64| PlanAnswer {
+        let inputs = inputs(request, &probed);
+        let rules = context.rules.planning_params(sector);
+        let probed_us = if probed.is_empty() { 0 } else { plan(now, &report, &rules, &inputs)?.needs_us };
+        let preparation = preparation(params, &programs);
+        let counting_us = if minimum > 0 { MINIMUM_LEAD_US } else { 0 };
+        let needs_us = probed_us.max(preparation.least_us).saturating_add(counting_us);
+        let best_us = probed_us.max(preparation.ample_us).saturating_add(counting_us);
+        let earliest = now.plus_us(needs_us);
+        let requested = request.at_us.map(TimeUs).or(request.in_us.map(|us| now.plus_us(us)));
+        let target = requested.filter(|target| *target >= earliest || !request.at_best).unwrap_or(now.plus_us(best_us));
+
+        let hit_ppm = |lead_us| ppm(inputs.predicted_hit(&report, lead_us));
+        let point = |lead_ms: u32| CurvePoint { lead_ms, hit_ppm: hit_ppm(i64::from(lead_ms) * 1_000) };
+        Ok(PlanAnswer {
             now_us: now.0,
             earliest_us: earliest.0,
-            at_us: at.0,
-            predicted_hit_ppm: ppm(hit),
-            enrolled: enrolled as u64,
-            feasible,
+            at_us: target.0,
+            predicted_hit_ppm: hit_ppm(target.since_us(now)),
+            enrolled: total.into(),
+            programs: programs.len() as u64,
+            feasible: target >= earliest,
             needs_us,
-            curve: curve.to_vec(),
-            agents: agents.clone(),
-        };
-        let planned = match plan(now, &report, params, &request) {
-            Err(PlanError::InsufficientLead { .. }) if ask.at_best => {
-                plan(now, &report, params, &PlanInputs { target: None, ..request })
-            }
-            planned => planned,
-        };
-        match planned {
-            Ok(plan) => Ok(answer(plan.earliest, plan.target, plan.predicted_hit, true, plan.needs_us)),
-            Err(PlanError::InsufficientLead { needs_ms, earliest, predicted_hit, .. }) => {
-                let at = ask.target.unwrap_or(earliest);
-                Ok(answer(earliest, at, predicted_hit, false, needs_ms.saturating_mul(1_000)))
-            }
-            Err(error @ PlanError::NoAgents) => Err(error.into()),
-        }
+            curve: if probed.is_empty() { Vec::new() } else { HIT_GRID_MS.map(point).to_vec() },
+            agents: selection.agents.clone(),
+            names: names(params, &selected),
+            classes: selection.classes,
+            capabilities: Capabilities(selection.capabilities),
+            prepare_ms: preparation.notice_ms,
+            orchestrator: has_direct_line(context, &programs, minimum).then_some(context.me),
+            minimum,
+        })
     }
 
-    /// Checks that the event's target time leaves enough lead time for nearly all selected agents.
+    /// Checks that the event's target time leaves enough lead time for nearly all agents that cluster leads measure.
     pub(super) fn check_lead_time(&self, context: &Context, event: &Event, now: &Now) -> Result<(), EventError> {
+        let probed = context.topology.selected(event).filter(|agent| !(event.is_action() && is_attached(agent)));
+        let classes = class_set(probed.map(|agent| agent.class));
+        if classes.0 == 0 {
+            return Ok(());
+        }
         let request = PlanInputs {
             target: Some(event.target),
-            classes: class_set(context.topology.selected(event).map(|agent| agent.class)),
+            classes,
             confidence_ppm: ADMITTED_PPM,
             strategy: event.strategy,
             weight_milli: event.weight_milli,
@@ -93,42 +99,46 @@ impl Orchestrator {
     }
 }
 
+/// Returns whether this node should contact the hosts of `programs` directly.
+fn has_direct_line(context: &Context, programs: &[&AgentRecord], minimum: u32) -> bool {
+    let roster = context.topology.roster();
+    let hosts: BTreeSet<_> = programs.iter().map(|agent| agent.node).collect();
+    // With a minimum, no program acts without the line, and two nodes behind NATs may fail to connect.
+    let is_dependable = roster.is_connectable(context.me)
+        || hosts.iter().all(|host| *host == context.me || roster.is_connectable(*host));
+    (1..=MAX_DIRECT_HOSTS).contains(&hosts.len()) && (minimum == 0 || is_dependable)
+}
+
 /// Collects the classes of the selected agents. Planning for only these classes avoids waiting for a slow class that is
 /// not involved.
 fn class_set(classes: impl Iterator<Item = AgentClass>) -> ClassSet {
     ClassSet::of(&Vec::from_iter(classes.collect::<BTreeSet<_>>()))
 }
 
-/// Returns the agent ids to list in the event, either as requested or as a random sample. The list is empty if the
-/// event targets all matching agents.
-fn agents_to_name(context: &Context, ask: &PlanParams) -> Result<Vec<AgentId>, EventError> {
-    let selection = &ask.selection;
-    context.topology.check_named(&selection.agents)?;
-    let matching = || context.topology.matching(selection).map(|agent| agent.id);
-    let named = match ask.sample {
-        Some((count, seed)) => sample(present(context, selection), count as usize, seed),
-        None if selection.agents.is_empty() => return Ok(Vec::new()),
-        None => matching().collect(),
-    };
-    let value = named.len() as u64;
-    let limit = MAX_NAMED_AGENTS as u64;
-    match named.len() {
-        0 => Err(EventError::EmptySet),
-        _ if value > limit => Err(InvalidEvent::Limit { field: "number of named agents", value, limit }.into()),
-        _ => Ok(named),
+const fn is_attached(agent: &AgentRecord) -> bool {
+    agent.capabilities.contains(Capabilities::ATTACHED)
+}
+
+fn inputs(request: &PlanRequest, agents: &[&AgentRecord]) -> PlanInputs {
+    // For a short list of agents, a percentage is too coarse. A minimum may also need every agent.
+    let needs_all = !request.to.is_empty() || request.minimum.is_some();
+    let usual_ppm = if needs_all { ALL_AGENTS_PPM } else { DEFAULT_CONFIDENCE_PPM };
+    PlanInputs {
+        target: None,
+        classes: class_set(agents.iter().map(|agent| agent.class)),
+        confidence_ppm: request.confidence_ppm.unwrap_or(usual_ppm),
+        strategy: if request.purpose == Purpose::QuestionAtOnce { Strategy::AtOnce } else { Strategy::Hold },
+        weight_milli: 0,
+        slack_us: PLAN_SLACK_US,
     }
 }
 
-/// Returns the selected agents that are reachable. An agent is excluded if its host is known to be offline or a circuit
-/// breaker isolates its cluster.
-fn present<'a>(context: &'a Context, selection: &'a Selection) -> impl Iterator<Item = AgentId> + 'a {
-    let now = context.clock.now().mesh;
-    let mut gone: BTreeMap<(SectorId, NodeId), bool> = BTreeMap::new();
-    let health = context.view.health();
-    let matching = context.topology.matching(selection).filter(move |agent| health.isolation(agent.cluster).is_none());
-    matching.filter_map(move |agent| {
-        let place = (agent.cluster.sector, agent.node);
-        let is_gone = gone.entry(place).or_insert_with(|| context.view.is_gone(place.0, place.1, now));
-        (!*is_gone).then_some(agent.id)
-    })
+fn preparation(params: &PlanParams, programs: &[&AgentRecord]) -> Preparation {
+    let directory = &params.directory;
+    // A context switch does not call an agent that does not subscribe.
+    let work_us = |agent: &AgentRecord| match directory.agents.get(&agent.id) {
+        Some(entry) if agent.capabilities.contains(Capabilities::ACTUATE) && entry.is_online => entry.work_us,
+        _ => 0,
+    };
+    Preparation::of(programs.iter().map(|agent| (agent.node, work_us(agent))), params.request.context_bytes)
 }

@@ -138,7 +138,7 @@ pub(super) fn roster() -> Roster {
             id: AgentId(agent),
             key: PublicKey([0; 32]),
             class: CLASSES[usize::try_from(agent).unwrap() % CLASSES.len()],
-            capabilities: Capabilities::SENSE,
+            capabilities: Capabilities::SENSE.union(Capabilities::ACTUATE),
             node: NodeId((agent - 1) / u64::from(PER_NODE) + 1),
             cluster,
         };
@@ -250,7 +250,12 @@ impl Trio {
             roster: self.roster.clone(),
             view: Arc::new(FixedView::new(self.peers.clone(), self.health.clone())),
             link: Box::new(DirectLink { me, peers: self.peers.clone(), sent_down: self.sent_down.clone() }),
-            clock: ArrivalClock::new(|wall_us| Now { wall_us, mesh: TimeUs(wall_us), corrected_us: 0 }),
+            clock: ArrivalClock::new(|wall_us| Now {
+                wall_us,
+                mesh: TimeUs(wall_us),
+                corrected_us: 0,
+                bound_us: Some(0),
+            }),
             rules: Arc::new(move || Ok(read.lock().unwrap().clone())),
             environment: Some(Arc::new(ReplayEmulator::new(ReplayedEnvironment::new(5, replay()), [0; 6]))),
             harness: Harness::enabled(),
@@ -272,8 +277,8 @@ impl Trio {
         panic!("not warm after a minute: {warm:?} {counters:?}");
     }
 
-    pub(super) async fn plan(&self, strategy: &str) -> mesh30k_api::events::PlanAnswer {
-        self.nodes[0].plan(&request(strategy)).await.unwrap()
+    pub(super) async fn plan(&self) -> mesh30k_api::events::PlanAnswer {
+        self.nodes[0].plan(&PlanRequest::default(), crate::Directory::default()).await.unwrap()
     }
 
     /// Returns the number of messages sent down the event tree between nodes.
@@ -299,22 +304,6 @@ impl Trio {
     pub(super) fn kill(&self, node: u64) {
         self.nodes[usize::try_from(node).unwrap() - 1].stop();
         self.peers.lock().unwrap().remove(&NodeId(node));
-    }
-}
-
-/// Builds a request for the earliest feasible time for all non-human agents.
-pub(super) fn request(strategy: &str) -> PlanRequest {
-    PlanRequest {
-        strategy: strategy.to_owned(),
-        confidence_ppm: None,
-        at_us: None,
-        in_us: None,
-        at_best: false,
-        sector: None,
-        classes: Vec::new(),
-        capabilities: Vec::new(),
-        agents: Vec::new(),
-        sample: None,
     }
 }
 

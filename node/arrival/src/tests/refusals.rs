@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mesh30k_api::councils::CouncilPlan;
-use mesh30k_api::events::PlanRequest;
+use mesh30k_api::events::{PlanRequest, Recipient};
 use mesh30k_arrival_core::event::{
     AgentAnswer, AggregatedAck, AnswerBody, DownMessage, Event, EventId, EventKind, HostReply, InvalidEvent,
     LeadTimeReport, MAX_NAMED_AGENTS, MAX_RUNS, Prepare, Probe, Session, SignedEvent, Strategy, Tally, UpMessage,
@@ -18,7 +18,7 @@ use mesh30k_types::time::TimeUs;
 
 use super::super::wire::{Bundled, ClusterLeadTimes, Message, MessageCodec};
 use super::super::*;
-use super::fixture::{AGENTS, Trio, cluster_of, context, host_key, operator, request, signed, unsigned};
+use super::fixture::{AGENTS, Trio, cluster_of, context, host_key, operator, signed, unsigned};
 use super::until::holds_within;
 
 /// Test fixture that starts invalid events on node 1 and tracks the expected refusal counters.
@@ -74,8 +74,11 @@ async fn each_invalid_event_has_distinct_error() {
     let past = cascade(wall_us() - 1_500_000);
     assert!(matches!(bench.refusal(past, "start_in_past").await, EventError::InPast { past_ms: 1_500.. }));
     for (age_us, effects) in [(60_000_000, false), (1_000_000, true)] {
-        let backdated =
-            Event { strategy: Strategy::AtOnce, effects, ttl_ms: 600_000, ..soon_event(wall_us() - age_us) };
+        let backdated = Event {
+            effects,
+            ttl_ms: 600_000,
+            ..unsigned(EventKind::Ask, Strategy::AtOnce, wall_us() - age_us, b"state")
+        };
         assert!(matches!(bench.refusal(sign(backdated), "start_in_past").await, EventError::InPast { .. }));
     }
     let over = cascade(wall_us() - 60_000_000);
@@ -122,18 +125,21 @@ async fn named_agents_and_sessions_checked_before_sending() {
     let refused = bench.refusal(by(session(soon), &stranger), "start_forged_session").await;
     assert!(matches!(refused, EventError::Event(InvalidEvent::ForgedSession(_))));
 
-    let plan = PlanRequest { agents: vec![AgentId(AGENTS + 9)], ..request("hold") };
-    let refused = bench.trio.nodes[0].plan(&plan).await;
+    let plan = PlanRequest { to: vec![Recipient::Id(AgentId(AGENTS + 9))], ..PlanRequest::default() };
+    let refused = bench.trio.nodes[0].plan(&plan, Directory::default()).await;
     assert!(matches!(refused, Err(EventError::UnknownAgents { first: AgentId(69), unknown: 1 })));
-    let plan = PlanRequest { capabilities: vec!["fly".to_owned()], ..request("hold") };
-    assert!(matches!(bench.trio.nodes[0].plan(&plan).await, Err(EventError::UnknownValue { field: "capability", .. })));
-    let plan = PlanRequest { capabilities: vec!["infer".to_owned()], ..request("hold") };
-    assert!(matches!(bench.trio.nodes[0].plan(&plan).await, Err(EventError::EmptySet)));
+    let plan = PlanRequest { capabilities: vec!["fly".to_owned()], ..PlanRequest::default() };
+    assert!(matches!(
+        bench.trio.nodes[0].plan(&plan, Directory::default()).await,
+        Err(EventError::UnknownValue { field: "capability", .. })
+    ));
+    let plan = PlanRequest { capabilities: vec!["infer".to_owned()], ..PlanRequest::default() };
+    assert!(matches!(bench.trio.nodes[0].plan(&plan, Directory::default()).await, Err(EventError::EmptySet)));
     bench.settle();
 
     let good = by(session(soon), &helper);
     let id = bench.trio.nodes[0].start(good, Admission::Anyway).await.unwrap();
-    assert_eq!(bench.trio.nodes[0].report(id).unwrap().enrolled, AGENTS, "a valid session is accepted");
+    assert_eq!(bench.trio.nodes[0].report(id).unwrap().selected, AGENTS, "a valid session is accepted");
 }
 
 /// Number of network messages needed to deliver one event or cancellation to both coordinators and their cluster leads.
@@ -147,7 +153,7 @@ async fn duplicate_and_excess_events_are_refused() {
     let id = bench.trio.nodes[0].start(twice.clone(), Admission::Anyway).await.unwrap();
     assert!(bench.trio.nodes[0].cancel(id).await.unwrap());
     assert_eq!(bench.trio.nodes[0].report(id).unwrap().state, "cancelled");
-    assert_eq!(bench.trio.nodes[0].report(id).unwrap().enrolled, AGENTS);
+    assert_eq!(bench.trio.nodes[0].report(id).unwrap().selected, AGENTS);
     let other = |n: usize| signed(EventKind::Cascade, Strategy::Hold, soon + n as i64 * 1_000, b"one of many");
     for n in 1..MAX_RUNS {
         bench.trio.nodes[0].start(other(n), Admission::Anyway).await.unwrap();
@@ -186,7 +192,7 @@ async fn judged(trio: &Trio, from: u64, frames: &[Bytes], counter: &str) -> u64 
         trio.nodes[0].deliver(NodeId(from), wall_us(), frame.clone());
     }
     // Inputs are processed in order, so the reply to a later request means that the frames were processed.
-    let _ = trio.nodes[0].plan_for(PlanParams::all_machines(Strategy::Hold)).await;
+    let _ = trio.nodes[0].plan(&PlanRequest::default(), Directory::default()).await;
     trio.nodes[0].counters().get(counter).copied().unwrap_or(0)
 }
 
@@ -194,12 +200,12 @@ fn sealed(context: ChainContext, node: u64, key: u64, at_us: i64, message: &Mess
     // Derive the counter from the time so that different frames get different message ids.
     let counter = u32::try_from(at_us % 1_000_000_000).unwrap();
     let mut codec = MessageCodec::new(context, NodeId(node), host_key(key), counter);
-    codec.seal(&Now { wall_us: at_us, mesh: TimeUs(at_us), corrected_us: 0 }, message).unwrap()
+    codec.seal(&Now { wall_us: at_us, mesh: TimeUs(at_us), corrected_us: 0, bound_us: Some(0) }, message).unwrap()
 }
 
 /// Builds the summary of a cluster with no participating agents.
 fn nobody_released(event: EventId, from: Scope, sent_at: TimeUs) -> AggregatedAck {
-    AggregatedAck { event, from, correction: false, sent_at, prepare_delay_us: 0, tally: Tally::default() }
+    AggregatedAck { event, from, revision: 0, is_final: true, sent_at, prepare_delay_us: 0, tally: Tally::default() }
 }
 
 #[tokio::test]
@@ -284,7 +290,7 @@ async fn invalid_answers_are_counted_in_metrics() {
     let unknown = mesh30k_arrival_core::event::EventId::new(TimeUs(now), &[3; 32]);
     let at = mesh30k_types::time::LocalTimeUs(now);
     let released = |agent: u64, slot: u64, event| {
-        let body = AnswerBody::Released { event, released: at, late: false };
+        let body = AnswerBody::Released { event, released: at, late: false, is_running: false, clock_bound_us: None };
         AgentAnswer { agent: AgentId(agent), slot: AgentId(slot), body }
     };
     // Send four invalid answers. They are for an unknown event, from another host's agent, for another agent's work,
@@ -296,7 +302,7 @@ async fn invalid_answers_are_counted_in_metrics() {
     // Each node handles its inputs in order. Wait for a reply from the coordinator (node 1) and then from the cluster
     // lead. This ensures that the event has reached the cluster lead.
     for node in [0, 1] {
-        trio.nodes[node].plan_for(PlanParams::all_machines(Strategy::Hold)).await.unwrap();
+        trio.nodes[node].plan(&PlanRequest::default(), Directory::default()).await.unwrap();
     }
     trio.nodes[1].deliver(NodeId(1), wall_us(), frame);
     let counted = || wanted.iter().all(|line| trio.metrics(2).contains(line));

@@ -1,4 +1,4 @@
-//! Operations built on events: gathers, multi-step cascades and delegation.
+//! Operations built on events: multi-step cascades and delegation.
 //!
 //! The sans-IO state machines in the `mesh30k-arrival-core` crate make the decisions. This module signs and starts the
 //! events and waits for their reports.
@@ -6,12 +6,10 @@
 mod cascade;
 mod delegate;
 mod find;
-mod gather;
 
 pub use cascade::{CascadeResult, StepRow, cascade};
 pub use delegate::delegate;
 pub use find::{FindRequest, find, search_path};
-pub use gather::{GatherSpec, gather};
 
 use mesh30k_api::problem::NO_AGENTS_MATCH;
 

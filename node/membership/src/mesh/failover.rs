@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
-use mesh30k_api::events::PlanRequest;
+use mesh30k_api::events::{PlanRequest, Recipient};
 use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::types::{NodeId, Scope, SectorId, TimeMs};
 use mesh30k_runtime::clock::monotonic;
@@ -76,14 +76,18 @@ impl MeshHandle {
             return false;
         }
         let roster = self.roster();
-        let named = BTreeSet::from_iter(&plan.agents);
+        // Names are not resolved yet, so a name may mean any agent.
+        let id_of = |recipient: &Recipient| if let Recipient::Id(id) = recipient { Some(*id) } else { None };
+        let ids: Option<BTreeSet<_>> = plan.to.iter().map(id_of).collect();
+        let named = ids.filter(|ids| !ids.is_empty());
         let mut sectors: BTreeSet<SectorId> =
             gone.iter().flat_map(|node| roster.sectors_replicated_by(*node)).collect();
         sectors.retain(|sector| plan.sector.is_none_or(|only| only == *sector));
         let vacancies = join_all(sectors.into_iter().map(|sector| self.vacancies(sector, gone))).await;
         let vacant: BTreeSet<Scope> = vacancies.into_iter().flatten().collect();
         let is_meant = |it: &&AgentRecord| {
-            plan.sector.is_none_or(|only| only == it.cluster.sector) && (named.is_empty() || named.contains(&it.id))
+            plan.sector.is_none_or(|only| only == it.cluster.sector)
+                && named.as_ref().is_none_or(|ids| ids.contains(&it.id))
         };
         // A node that just disconnected may already have reconnected, in which case its agents are live.
         let away: BTreeSet<NodeId> = gone.iter().copied().filter(|node| !self.post().reaches(*node)).collect();

@@ -14,6 +14,7 @@
 //! through [`MeshLedger`](crate::mesh_ledger::MeshLedger), at the last final block.
 
 mod arrival;
+mod events;
 mod failover;
 mod freeze;
 mod handle;
@@ -28,6 +29,7 @@ mod status;
 mod tests;
 mod trends;
 
+pub use events::Events;
 pub use freeze::{FreezeError, FreezeHandle, FreezeSink};
 pub use handle::MeshHandle;
 pub use layout::layout;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use mesh30k_api::mesh::{AgentRow, ClusterRow, MeshTree, SectorRow};
+use mesh30k_arrival::is_emulated;
 use mesh30k_ledger::features::topology::{AgentRecord, SectorRecord};
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, SectorId};
 use mesh30k_membership_core::agent_state::AgentState;
@@ -118,6 +119,7 @@ impl MeshHandle {
             processing_us_p50: record.map(|record| record.impedance.processing_p50_us),
             state: record.map_or(UNREPORTED, |record| word(view.state(record, now))).to_owned(),
             frozen: freezes.is_stopped(agent.id, agent.capabilities, agent.cluster, now),
+            emulated: is_emulated(agent),
         }
     }
 }

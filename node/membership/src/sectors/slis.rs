@@ -108,7 +108,12 @@ impl SectorHandle {
         let (sum, unresponsive) = self.gather(self.voters_of(&sectors), window).await;
         let periods = sum.periods.iter().map(|(start, counts)| SliPeriod { start: start.to_ms(), rows: rows(counts) });
         SliReport {
-            total: SliSet { sectors, unresponsive: unresponsive.into_iter().collect(), rows: rows(&sum.total) },
+            total: SliSet {
+                sectors,
+                unresponsive: unresponsive.into_iter().collect(),
+                rows: rows(&sum.total),
+                emulated: sum.total.emulated.part,
+            },
             periods: periods.collect(),
             last_event: sum.last_event.as_ref().map(event_row),
         }
@@ -173,5 +178,11 @@ fn rows(counts: &Counts) -> Vec<SliRow> {
 fn event_row(event: &LastEvent) -> LastEventRow {
     let errors =
         event.errors.ranges().map(|(from_us, to_us, count)| ReleaseErrorRow { from_us, to_us, count: count.into() });
-    LastEventRow { event: event.id, at: event.target.to_ms(), enrolled: event.enrolled, errors: errors.collect() }
+    LastEventRow {
+        event: event.id,
+        at: event.target.to_ms(),
+        enrolled: event.enrolled,
+        emulated: event.emulated,
+        errors: errors.collect(),
+    }
 }

@@ -36,7 +36,6 @@ pub(crate) enum Kind {
     Model,
     Council,
     Event,
-    Gather,
     Confirm,
     Ask,
 }
@@ -57,7 +56,6 @@ impl Kind {
             "model.ask" => Self::Model,
             "council.ask" => Self::Council,
             "event.start" => Self::Event,
-            "event.gather" => Self::Gather,
             "human.confirm" => Self::Confirm,
             "human.ask" => Self::Ask,
             _ => return None,

@@ -35,7 +35,6 @@ impl Worker {
                 let answer = self.stop.run_until_cancelled(Box::pin(event::council(services, &call))).await;
                 answer.map(|value| (value, Output::default()))
             }
-            Some(Kind::Gather) => Some((Box::pin(event::gather(services, &call, &self.stop)).await, Output::default())),
             _ => Some((Box::pin(event::start(services, &call, &self.stop)).await, Output::default())),
         };
         // An interrupted answer has no bill, but its first tokens may have been paid.

@@ -39,7 +39,7 @@ pub(super) async fn estimate(
         (Some(Kind::Model), _) => ask_model(services, market, first, calls).await,
         (Some(Kind::Native), _) => Err(Failure::declined("a simulation does not run native programs")),
         (Some(Kind::Council), _) => wait("wait"),
-        (Some(Kind::Event | Kind::Gather), _) => wait("in"),
+        (Some(Kind::Event), _) => wait("in"),
         _ => Ok(Estimate::default()),
     }
 }

@@ -130,7 +130,7 @@ fn source(step: &Step) -> Option<String> {
         Kind::Read => Some(word(step, "path")?.to_owned()),
         Kind::Tool | Kind::Native => Some(format!("the result of {}", step.path)),
         Kind::Confirm | Kind::Ask => Some(format!("your answer to {}", step.path)),
-        Kind::Agent | Kind::Model | Kind::Council | Kind::Gather => Some(format!("the answer of {}", step.path)),
+        Kind::Agent | Kind::Model | Kind::Council => Some(format!("the answer of {}", step.path)),
         Kind::Split | Kind::Join | Kind::List | Kind::Write | Kind::Wasm | Kind::Event => None,
     }
 }
@@ -143,7 +143,7 @@ fn recipient(step: &Step, action: &Action) -> Option<String> {
         Kind::Model => format!("the hosts of model {}", word(step, "model").unwrap_or("auto")),
         Kind::Tool => format!("tool {}", action.name),
         Kind::Council => "the members of a council".to_owned(),
-        Kind::Event | Kind::Gather => "the agents of an event".to_owned(),
+        Kind::Event => "the agents of an event".to_owned(),
         _ => return None,
     })
 }

@@ -53,7 +53,7 @@ pub(super) struct AlertInputs {
     pub(super) account: Option<OwnAccount>,
     pub(super) network_ends: Option<TimeMs>,
     pub(super) outage: Outage,
-    /// The most recently completed `hold` event started by this node.
+    /// The latest action that this node started and that has ended.
     pub(super) last_event: Option<EventReport>,
     /// The warning of a node that is draining.
     pub(super) drain: Option<Finding>,
@@ -213,18 +213,18 @@ fn outage(Outage { nodes, names, agents, blocks_finality, .. }: &Outage) -> Opti
 }
 
 fn arrival(event: &EventReport, now: TimeMs) -> Option<Finding> {
-    let arrival = Share::new(event.estimated_within_10ms, event.enrolled);
+    let arrival = Share::new(event.on_time, event.selected);
     let row = SliRow::new(Sli::Arrival, &Counts { arrival, ..Counts::default() });
     let target = TimeMs(u64::try_from(event.at_us / 1_000).ok()?);
-    (row.met == Some(false) && now.since_ms(target) < EVENT_NOTICE_MS).then(|| {
-        let cause = format!(
-            "in the last event with the hold strategy, only {} of {} agents acted in time (target {})",
-            arrival.part,
-            arrival.whole,
-            row.target_text()
-        );
-        Warn.of(Kind::Arrival, cause).with_command(format!("mesh30k doctor late {}", event.event))
-    })
+    let problem = match event.verdict() {
+        Err(failure) if event.failed > 0 || event.prepared_at_cancel.is_some() => failure.to_string(),
+        _ if row.met == Some(false) => {
+            format!("only {} of {} agents acted in time (target {})", arrival.part, arrival.whole, row.target_text())
+        }
+        _ => return None,
+    };
+    let alert = Warn.of(Kind::Arrival, format!("last event: {problem}"));
+    (now.since_ms(target) < EVENT_NOTICE_MS).then(|| alert.with_command(format!("mesh30k doctor late {}", event.event)))
 }
 
 fn frozen(row: &FreezeRow, now: TimeMs) -> Finding {

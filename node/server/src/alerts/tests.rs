@@ -148,14 +148,17 @@ fn outage_is_reported_once_before_its_consequences() {
 
 #[test]
 fn missed_arrival_target_alerts_temporarily() {
-    let after = |in_time: u64, age_ms: u64| {
+    let after = |in_time: u64, failed: u64, age_ms: u64| {
         let event = json!({
-            "event": "0".repeat(32), "state": "complete", "at_us": (NOW.0 - age_ms) * 1_000, "enrolled": 100, "ready": 100, "transit": 0,
-            "conflict": 0, "estimated_within_5ms": 0, "estimated_within_10ms": in_time, "estimated_within_50ms": 100, "quorum": "",
-            "corrected": false,
+            "event": "0".repeat(32), "state": "complete", "at_us": (NOW.0 - age_ms) * 1_000,
+            "is_action": true, "has_summary": true, "emulated": 0, "received": 100, "prepared": 100, "failed": failed,
+            "late": 100 - in_time, "no_answer": 0, "selected": 100, "acted": 100, "transit": 0,
+            "conflict": 0, "estimated_within_5ms": 0, "on_time": in_time, "estimated_within_50ms": 100, "quorum": "",
+            "corrected": false, "minimum": 90,
         });
         found(|_, seen, _| seen.last_event = serde_json::from_value(event).unwrap())
     };
-    is_only(&after(94, 0), Warn, "only 94 of 100 agents");
-    assert_eq!([after(95, 0), after(94, EVENT_NOTICE_MS)].concat(), []);
+    is_only(&after(94, 0, 0), Warn, "only 94 of 100 agents");
+    is_only(&after(100, 30, 0), Warn, "only 70 of 100 agents acted without failing");
+    assert_eq!([after(95, 0, 0), after(94, 0, EVENT_NOTICE_MS)].concat(), []);
 }

@@ -143,9 +143,7 @@ pub(super) fn now(state: &ApiState) -> TimeUs {
 }
 
 pub(super) fn events(member: &Member) -> Vec<EventReport> {
-    let mut events = member.arrival.newest_reports(EVENTS);
-    // Omit unsynchronised events. They have no target time T to plot.
-    events.retain(|event| !event.at_once);
+    let mut events = member.arrival.newest_actions(EVENTS);
     events.iter_mut().for_each(|event| event.answers.truncate(ANSWERS));
     events
 }

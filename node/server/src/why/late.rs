@@ -18,13 +18,10 @@ use crate::problem::ApiError;
 use crate::state::ApiState;
 use crate::status::current_status;
 
-/// Number of recent events to search for the last completed one.
-const EVENTS_MAX: usize = 64;
-
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct LateParams {
-    /// The event to explain. Defaults to the last completed synchronised event.
+    /// The event to explain. Defaults to the last action that has ended.
     event: Option<EventId>,
 }
 
@@ -35,10 +32,7 @@ pub(super) async fn answer(
     let member = state.member()?;
     let report = match which.event {
         Some(id) => member.arrival.report(id),
-        None => {
-            let mut newest = member.arrival.newest_reports(EVENTS_MAX).into_iter();
-            newest.find(|event| !event.at_once && event.state == "complete")
-        }
+        None => member.arrival.last_ended_action(),
     };
     let begin =
         |event: EventId, target: TimeUs| DiagnosisBuilder::new(Arrival, format!("event {event} at {}", target.to_ms()));
@@ -68,43 +62,39 @@ pub(super) async fn answer(
 
 fn explain(why: &mut DiagnosisBuilder, event: &EventReport) {
     let show = format!("mesh30k event show {}", event.event);
-    if event.at_once {
-        return why.note("This event was not synchronised, so no agent could be late.", Some(&show));
+    if !event.is_action {
+        return why.note("This event was a question to nodes, so no agent could be late.", Some(&show));
+    }
+    if let Some(failure) = event.prepared_at_cancel.and(event.verdict().err()) {
+        return why.cause(format!("This event was {failure}."), Some(&show));
     }
     if event.state != "complete" {
         return why.note(format!("This event is {} and has no final counts.", event.state), Some(&show));
     }
-    let beside = event.ready.saturating_sub(event.estimated_within_10ms);
-    let (thrown, held) = if event.thrown { (beside, 0) } else { (0, beside) };
     // Cap this count at the number of misses. An agent that became ready just after the target time T may still have
     // acted within 10 ms of T.
-    let armed_late = event.classes.iter().map(|class| class.late).sum::<u64>().min(held);
+    let armed_late = event.classes.iter().map(|class| class.late).sum::<u64>().min(event.late);
     let unprepared = format!(
         "received the message or finished the work only after T ({}). A later T gives slow agents more time",
         late_by_class(event)
     );
     let mut misses = [
         (
-            event.unattended,
-            "could not be contacted (offline, frozen or not measured yet)",
-            Some("mesh30k mesh agents --statistics --by cluster"),
+            event.transit.saturating_sub(event.no_answer),
+            "did not act, for a reason that the report gives",
+            Some(show.as_str()),
         ),
         (
-            event.transit.saturating_sub(event.unattended),
-            "never answered: a host, cluster lead or link failed. Run this diagnosis on each host for its own agents",
+            event.no_answer,
+            "sent no report, and may or may not have acted. Run this diagnosis on each host for its own agents",
             Some("mesh30k mesh agents --state offline"),
         ),
-        (
-            thrown,
-            "acted more than 10 ms from T: the event used the throw strategy, which does not compensate for \
-             network jitter as the hold strategy does",
-            Some("mesh30k event cascade --strategy hold"),
-        ),
+        (event.failed, "started and then failed", Some(show.as_str())),
         (event.conflict, "could not comply and answered CONFLICT", Some(show.as_str())),
         (armed_late, unprepared.as_str(), Some("mesh30k event cascade --dry-run --confidence 99.9%")),
         (
-            held - armed_late,
-            "prepared in time but acted more than 10 ms from T. The cause is a busy CPU or an unstable clock \
+            event.late - armed_late,
+            "prepared in time but acted more than 10 ms from T. The usual cause is a busy CPU or an unstable clock \
              on a host; a later T does not help",
             None,
         ),
@@ -113,9 +103,10 @@ fn explain(why: &mut DiagnosisBuilder, event: &EventReport) {
     for (agents, how, command) in misses.into_iter().filter(|(agents, ..)| *agents > 0) {
         why.cause(format!("{} {how}.", count(agents, "agent")), command);
     }
-    let on_time = event.estimated_within_10ms;
-    let all = count(event.enrolled, "agent");
-    why.note(format!("An estimated {on_time} of {all} acted within 10 ms of T."), Some(&show));
+    let on_time = event.on_time;
+    let mut all = count(event.selected, "agent");
+    all.extend((event.emulated > 0).then(|| format!(" ({} emulated)", event.emulated)));
+    why.note(format!("By their own reports, {on_time} of {all} acted within 10 ms of T."), Some(&show));
 }
 
 fn late_by_class(event: &EventReport) -> String {
@@ -131,8 +122,10 @@ mod tests {
     #[test]
     fn each_miss_has_one_cause_largest_first() {
         let event = serde_json::from_value(serde_json::json!({
-            "event": "0".repeat(32), "state": "complete", "at_us": 0, "enrolled": 100, "ready": 90, "transit": 9, "unattended": 7,
-            "conflict": 1, "estimated_within_5ms": 0, "estimated_within_10ms": 67, "estimated_within_50ms": 90, "quorum": "",
+            "event": "0".repeat(32), "state": "complete", "at_us": 0, "selected": 100, "acted": 90, "transit": 9,
+            "is_action": true, "has_summary": true, "emulated": 0, "received": 91, "prepared": 90, "late": 23,
+            "failed": 0, "no_answer": 2,
+            "conflict": 1, "estimated_within_5ms": 0, "on_time": 67, "estimated_within_50ms": 90, "quorum": "",
             "corrected": false, "classes": [{"class": "E", "enrolled": 100, "ready": 90, "late": 20, "conflict": 1, "transit": 9}],
         }));
         let output = causes(|why| explain(why, &event.unwrap()));

@@ -4,7 +4,7 @@ use mesh30k_api::report::LastEventRow;
 use mesh30k_arrival::ParticipationRecord;
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::types::SpanMs;
-use mesh30k_membership_core::sli::Window;
+use mesh30k_membership_core::sli::{Granularity, Window};
 use mesh30k_types::time::TimeUs;
 
 use super::{DiagnosisBuilder, count};
@@ -41,7 +41,7 @@ pub(super) async fn gather(member: &Member, named: Option<EventId>) -> Option<Pa
     let mut sectors: Vec<_> = roster.hosted_by(member.mesh.me()).map(|agent| agent.cluster.sector).collect();
     sectors.sort_unstable();
     sectors.dedup();
-    let last = member.mesh.sectors().report(sectors, Window::Total).await.last_event;
+    let last = member.mesh.sectors().report(sectors, Window::Each(Granularity::Hour)).await.last_event;
     let unheard = last.filter(|row| heard.iter().all(|own| own.event != row.event)).map(Participation::Unheard);
     let known = heard.into_iter().map(Participation::Heard).chain(unheard);
     known
@@ -53,8 +53,8 @@ pub(super) fn explain(why: &mut DiagnosisBuilder, own: &Participation, now: Time
     match own {
         Participation::Heard(own) => heard(why, own),
         Participation::Unheard(_) => why.cause(
-            "This node did not receive the last event in its sector. Any of its agents that were targeted \
-             missed it, because this node or their cluster lead was stopped or partitioned. (A restart also \
+            "This node did not receive the last event in its sector. Either the event selected none of its \
+             agents, or this node or their cluster lead was stopped or partitioned. (A restart also \
              clears the node's event history.)",
             Some("mesh30k node logs"),
         ),
@@ -70,28 +70,19 @@ pub(super) fn explain(why: &mut DiagnosisBuilder, own: &Participation, now: Time
 
 fn heard(
     why: &mut DiagnosisBuilder,
-    &ParticipationRecord { target, heard, thrown, on_time, unprepared, off_target, .. }: &ParticipationRecord,
+    &ParticipationRecord { target, heard, on_time, unprepared, off_target, missed, .. }: &ParticipationRecord,
 ) {
     let apart = SpanMs(heard.since_us(target).unsigned_abs() / 1_000);
-    let missed = count(unprepared.saturating_add(off_target), "agent");
     if heard > target {
         let text =
             format!("This node received the event only {apart} after T: the node or its network path was stalled.");
         why.cause(text, Some("mesh30k doctor"));
-    } else if thrown && unprepared.max(off_target) > 0 {
-        why.cause(
-            format!(
-                "{missed} on this node acted more than 10 ms from T: the event used the throw strategy, which \
-                 does not compensate for variation in network and local delays."
-            ),
-            None,
-        );
     } else {
         if unprepared > 0 {
             let agents = count(unprepared, "agent");
             why.cause(
                 format!(
-                    "{agents} on this node became ready only after T. The node received the event {apart} before T."
+                    "{agents} on this node did not become ready by T. The node received the event {apart} before T."
                 ),
                 None,
             );
@@ -104,6 +95,9 @@ fn heard(
             );
             why.cause(text, None);
         }
+    }
+    if missed > 0 {
+        why.cause(format!("{} on this node failed, did not act or did not report.", count(missed, "agent")), None);
     }
     why.note(format!("Of this node's agents, {on_time} acted within 10 ms of T."), None);
 }
@@ -119,14 +113,14 @@ mod tests {
             let event = EventId::new(TimeUs(0), &[0; 32]);
             let target = TimeUs(0);
             let heard = TimeUs(heard_ms * 1_000);
-            let own = ParticipationRecord { event, target, heard, thrown: false, on_time: 9, unprepared, off_target };
+            let own = ParticipationRecord { event, target, heard, missed: 0, on_time: 9, unprepared, off_target };
             causes(|why| explain(why, &Participation::Heard(own), target))
         };
         assert_eq!(output(-700, 0, 0), "");
         assert!(output(40, 3, 0).starts_with("This node received the event only 40 ms after T"));
         assert!(
             output(-700, 3, 0)
-                .starts_with("3 agents on this node became ready only after T. The node received the event 700 ms")
+                .starts_with("3 agents on this node did not become ready by T. The node received the event 700 ms")
         );
         assert!(output(-700, 0, 1).contains("this machine was busy"));
     }

@@ -1,6 +1,7 @@
 //! The state of one attached agent: its declaration, work queue and log.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use mesh30k_api::agents::{AttachedRow, Declaration, LogRow};
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::chunks::Chunks;
+use super::contexts::{Contexts, Unpacked};
 use super::parent_job::ParentJob;
 use super::supervision::Supervision;
 use super::tokens::TokenId;
@@ -57,6 +59,8 @@ struct OpenJob {
     other_stream: Arc<OnceLock<String>>,
     /// Each call that the agent makes for this job holds a receiver, and ends when this is dropped.
     calls: watch::Sender<()>,
+    /// Keeps the context that the job started with on disk.
+    context: Option<Arc<Unpacked>>,
     /// Set if the job waits for a start time.
     hold: Option<watch::Sender<Progress>>,
 }
@@ -134,7 +138,7 @@ impl Attachment {
         if origin != Origin::Check && !self.breaker.admits(now_us, self.worker.queue_depth()) {
             return Err(WorkError::BreakerOpen);
         }
-        let is_trial_event = (origin, offer.kind) == (Origin::Owner, OfferKind::Event)
+        let is_trial_event = (origin, offer.kind) == (Origin::Owner, OfferKind::Question)
             && self.last_trial == Some(Hash::of(&offer.input));
         let key = offer.key;
         let trial = (origin == Origin::Trial).then(|| Hash::of(&offer.input));
@@ -149,6 +153,7 @@ impl Attachment {
                 asked: TimeMs(clock::wall_ms()),
                 offered_us: now_us,
                 calls: watch::Sender::new(()),
+                context: None,
                 hold: None,
                 chunks: Chunks::Collected(Vec::new()),
                 other_stream: Arc::default(),
@@ -190,6 +195,13 @@ impl Attachment {
 
     pub(super) fn hold(&self, id: LeaseId) -> Option<&watch::Sender<Progress>> {
         self.jobs.get(&id)?.hold.as_ref()
+    }
+
+    /// Gives a job the agent's current context, and returns its path.
+    pub(super) fn bind_context(&mut self, id: LeaseId, contexts: &Contexts) -> Option<PathBuf> {
+        let job = self.jobs.get_mut(&id)?;
+        job.context = contexts.current(self.registration.declared.name);
+        job.context.as_ref().map(|context| context.path.clone())
     }
 
     pub(super) fn is_trial(&self, id: LeaseId) -> bool {
@@ -249,7 +261,7 @@ impl Attachment {
         self.worker.record().work_us().unwrap_or((prior_us, prior_us))
     }
 
-    pub(super) fn row(&self, now_us: u64, owner: AccountId) -> AttachedRow {
+    pub(super) fn row(&self, now_us: u64, owner: AccountId, contexts: &Contexts) -> AttachedRow {
         let Declaration { name, skill, price_uftns, slots, energy, .. } = self.registration.declared;
         let record = self.worker.record();
         AttachedRow {
@@ -277,6 +289,7 @@ impl Attachment {
             breaker: self.breaker.describe(now_us),
             tools: self.registration.declared.tools.len(),
             fingerprint: self.registration.declared.fingerprint,
+            context: contexts.status(name),
         }
     }
 }
@@ -330,10 +343,10 @@ mod tests {
         let mut it = person();
         let jobs = [
             (OfferKind::Trial, Origin::Trial, "hello", true),
-            (OfferKind::Event, Origin::Owner, "hello", true),
-            (OfferKind::Event, Origin::Owner, "hello", false),
+            (OfferKind::Question, Origin::Owner, "hello", true),
+            (OfferKind::Question, Origin::Owner, "hello", false),
             (OfferKind::Trial, Origin::Trial, "hello", true),
-            (OfferKind::Event, Origin::Owner, "other", false),
+            (OfferKind::Question, Origin::Owner, "other", false),
         ];
         for (number, (kind, origin, input, is_trial)) in (1..).zip(jobs) {
             it.offer(0, LeaseId(number), Offer::new(kind, Hash::ZERO, input.into()), origin).unwrap();
@@ -346,7 +359,7 @@ mod tests {
         let mut it = person();
         let ids = [LeaseId(1), LeaseId(2)];
         for id in ids {
-            it.offer(0, id, Offer::new(OfferKind::Event, Hash::ZERO, "?".into()), Origin::Owner).unwrap();
+            it.offer(0, id, Offer::new(OfferKind::Question, Hash::ZERO, "?".into()), Origin::Owner).unwrap();
             it.worker.lease(0).unwrap();
         }
         let terminal = |it: &mut Attachment, id| it.worker.finish(1, id, Ok(("terminal".into(), None))).is_ok();

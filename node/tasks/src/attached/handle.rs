@@ -23,6 +23,7 @@ use tokio::time::timeout;
 use super::attachment::{AttachedRegistration, Attachment, Origin, one_line};
 use super::checks::JobChecks;
 use super::chunks::Chunks;
+use super::contexts::Contexts;
 use super::pending::Pending;
 use super::supervision::Absence;
 use super::tokens::{TokenId, id_of};
@@ -43,6 +44,7 @@ struct Shared {
     /// Index of the first agent of each token.
     by_token: Mutex<BTreeMap<TokenId, AgentId>>,
     checkpoints: Checkpoints,
+    contexts: Contexts,
     /// The next lease id. It is initialised from the wall clock, so that ids are not reused after a restart.
     next_lease: AtomicU64,
     changes: watch::Sender<()>,
@@ -58,7 +60,13 @@ struct Poll<'a> {
 }
 
 impl Attached {
-    pub(super) fn new(owner: AccountId, registrations: Vec<AttachedRegistration>, checkpoints: Checkpoints) -> Self {
+    pub(super) fn new(
+        owner: AccountId,
+        registrations: Vec<AttachedRegistration>,
+        checkpoints: Checkpoints,
+        contexts: Contexts,
+    ) -> Self {
+        contexts.set_agents(registrations.iter().map(|it| (it.agent, &it.declared)));
         let by_token = Mutex::new(index_by_token(&registrations));
         let agents = Mutex::new(
             registrations
@@ -73,7 +81,8 @@ impl Attached {
             by_token,
             checkpoints,
             next_lease,
-            changes: watch::Sender::new(()),
+            changes: contexts.changes(),
+            contexts,
             kill_switch: OnceLock::new(),
         }))
     }
@@ -121,6 +130,9 @@ impl Attached {
         // Refuse work until a lost agent checkpoint has been restored. Otherwise the program would run without its
         // state and then save incorrect state.
         self.0.checkpoints.content(agent).ok_or(WorkError::Absent)?;
+        if origin != Origin::Trial && self.0.contexts.is_catching_up(agent) {
+            return Err(WorkError::Absent);
+        }
         let lease = LeaseId(self.0.next_lease.fetch_add(1, Ordering::Relaxed));
         let (sender, chunks) = mpsc::channel(1);
         let is_streamed = offer.endpoint.is_some();
@@ -189,13 +201,18 @@ impl Attached {
         let turn = self.with_token(token, begin).transpose()?;
         let poll = Poll { attached: self, token, is_answered: false };
         let lease = |it: &mut Attachment| {
+            if self.0.contexts.delays_jobs(it.registration.declared.name) {
+                return None;
+            }
             let (lease, offer) = it.worker.lease(monotonic_us())?;
+            let context = it.bind_context(lease, &self.0.contexts);
             it.note(&format!("{} started, {} bytes", offer.key.short(), offer.input.len()));
             let state = self.0.checkpoints.content(it.registration.agent)?.state.clone();
             Some(Job {
                 lease,
                 lease_ms: it.registration.declared.lease_ms,
                 state,
+                context,
                 is_held: it.hold(lease).is_some(),
                 offer,
             })
@@ -282,6 +299,12 @@ impl Attached {
         self.0.checkpoints.set_state(agent, state, || self.beat(agent, lease, "").is_ok())
     }
 
+    /// Returns the shared contexts of the agents.
+    #[must_use]
+    pub fn contexts(&self) -> &Contexts {
+        &self.0.contexts
+    }
+
     pub fn checkpoints(&self) -> &Checkpoints {
         &self.0.checkpoints
     }
@@ -341,19 +364,23 @@ impl Attached {
     /// Returns the status of an attached agent.
     #[must_use]
     pub fn row(&self, agent: AgentId) -> Option<AttachedRow> {
-        self.with(agent, |it| it.row(monotonic_us(), self.0.owner))
+        self.with(agent, |it| it.row(monotonic_us(), self.0.owner, self.contexts()))
     }
 
     #[must_use]
     pub fn rows(&self) -> Vec<AttachedRow> {
-        self.agents().values().map(|it| it.row(monotonic_us(), self.0.owner)).collect()
+        self.agents().values().map(|it| it.row(monotonic_us(), self.0.owner, self.contexts())).collect()
     }
 
     /// Returns the status of the agents that take tasks and questions.
     #[must_use]
     pub fn callable_rows(&self) -> Vec<AttachedRow> {
         let is_callable = |it: &&Attachment| it.registration.declared.takes_jobs();
-        self.agents().values().filter(is_callable).map(|it| it.row(monotonic_us(), self.0.owner)).collect()
+        self.agents()
+            .values()
+            .filter(is_callable)
+            .map(|it| it.row(monotonic_us(), self.0.owner, self.contexts()))
+            .collect()
     }
 
     /// Returns the most recent lines of an agent's log.
@@ -392,6 +419,7 @@ impl Attached {
     pub(super) fn set_registrations(&self, registrations: &[AttachedRegistration]) {
         let kept = registrations.iter().map(|registration| (registration.agent, registration.token)).collect();
         self.save_final_logs(&kept);
+        self.0.contexts.set_agents(registrations.iter().map(|it| (it.agent, &it.declared)));
         let mut agents = self.agents();
         agents.retain(|agent, it| kept.get(agent) == Some(&it.registration.token));
         for registration in registrations {

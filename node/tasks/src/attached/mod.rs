@@ -9,6 +9,7 @@
 //! - [`Attached`] queues work for each agent. [`Attached::offer`] returns a [`Pending`] result. The program leases the
 //!   job with [`Attached::next`], renews the lease while it runs, and completes it with [`Attached::finish`].
 //! - [`Attached::check`] runs output checks. An owner's checks apply to every result, and open the agent's breaker.
+//! - [`Contexts`] holds the files that the agents of one name share, and switches them at T.
 //! - [`SavedAgents`] starts the agents that are saved in the data directory, and restarts them.
 //! - [`Tokens`] holds the owner token and the spending tokens, each of which has a spending limit.
 //!
@@ -18,6 +19,7 @@
 mod attachment;
 mod checks;
 mod chunks;
+mod contexts;
 mod events;
 mod handle;
 mod heartbeat;
@@ -35,6 +37,9 @@ mod tokens;
 pub(crate) use attachment::takes_no_jobs;
 pub use attachment::{Origin, one_line};
 pub use chunks::Chunk;
+pub(crate) use contexts::{ContextService, Peers};
+pub use contexts::{Contexts, PreparedContext};
+pub use events::session_id;
 pub use handle::Attached;
 pub use parent_job::ParentJob;
 pub use pending::Pending;

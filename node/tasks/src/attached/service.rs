@@ -27,6 +27,7 @@ use mesh30k_types::agent_name::AgentName;
 use tokio::sync::{Mutex, watch};
 
 use super::attachment::AttachedRegistration;
+use super::contexts::Contexts;
 use super::handle::Attached;
 use super::tokens::{self, TokenError};
 use crate::checkpoints::Checkpoints;
@@ -108,7 +109,8 @@ impl AttachService {
         checkpoints: Checkpoints,
     ) -> Result<Self, FileError> {
         let path = folder.join(FILE);
-        let attached = Attached::new(ledger.wallet().account(), private_file::load(&path)?, checkpoints);
+        let contexts = Contexts::open(folder)?;
+        let attached = Attached::new(ledger.wallet().account(), private_file::load(&path)?, checkpoints, contexts);
         Ok(Self {
             me,
             path,
@@ -229,7 +231,8 @@ impl AttachService {
         if was_subscriber {
             self.await_reconciled().await;
         }
-        Ok(!agents.is_empty())
+        let had_context = self.attached.contexts().forget(name);
+        Ok(had_context || !agents.is_empty())
     }
 
     fn agents_called(&self, name: AgentName) -> BTreeSet<AgentId> {

@@ -20,6 +20,33 @@ pub struct Subscription {
     pub events_per_hour: u32,
 }
 
+/// A guard for an event poll. If the connection breaks, the token's agents become absent at once, so that a restarted
+/// program can take their names.
+pub(super) struct EventPoll<'a> {
+    attached: &'a Attached,
+    token: &'a str,
+    is_answered: bool,
+}
+
+impl<'a> EventPoll<'a> {
+    pub(super) const fn begin(attached: &'a Attached, token: &'a str) -> Self {
+        Self { attached, token, is_answered: false }
+    }
+
+    pub(super) fn answer(mut self) {
+        self.is_answered = true;
+    }
+}
+
+impl Drop for EventPoll<'_> {
+    fn drop(&mut self) {
+        if !self.is_answered {
+            let agents = self.attached.subscribers_of(self.token);
+            self.attached.with_each(&agents, |it| it.worker.on_disconnected(monotonic_us()));
+        }
+    }
+}
+
 impl Attached {
     /// Returns an agent's subscription, whether or not its program is connected.
     #[must_use]
@@ -61,6 +88,10 @@ impl Attached {
     /// Records how long a subscriber took to prepare for an event.
     pub fn note_prepared(&self, agent: AgentId, took_us: u64) {
         self.with(agent, |it| it.worker.record_mut().on_prepared(took_us));
+    }
+
+    pub(super) fn note_action(&self, agent: AgentId, is_success: bool) {
+        self.with(agent, |it| it.worker.record_mut().on_action(monotonic_us(), is_success));
     }
 
     pub(super) fn observed(&self) -> BTreeMap<AgentId, Observed> {

@@ -63,6 +63,9 @@ impl Executor {
     pub(crate) fn check_takes_calls(&self, agent: AgentId) -> Result<(), Failure> {
         self.check_not_draining()?;
         let is_present = self.services.attached.row(agent).is_some_and(|row| row.is_present);
+        if self.services.attached.contexts().is_catching_up(agent) {
+            return Err(Failure::absent(format!("agent {agent} is fetching a context that it has missed")));
+        }
         if is_present { Ok(()) } else { Err(WorkError::Absent.into_failure(agent)) }
     }
 

@@ -275,7 +275,8 @@ impl Surveyor<'_> {
     fn add_own_agents(&self, survey: &mut Survey, agents: &AgentQuery) -> Result<(), StateError> {
         let services = &self.context.services;
         let rows = services.attached.callable_rows().into_iter().filter(|row| agents.matches(row.name, row.skill));
-        for row in rows.filter(|row| row.is_present || self.is_patient()) {
+        let is_current = |agent| !services.attached.contexts().is_catching_up(agent);
+        for row in rows.filter(|row| (row.is_present && is_current(row.agent)) || self.is_patient()) {
             if self.closes_cycle(survey, row.agent) {
                 continue;
             }

@@ -174,10 +174,10 @@ pub(crate) fn hold_cascade(stage: &DemoContext<'_>) -> Result<(Cascade, i64)> {
     let report = events::wait(stage.operator.client(), &started, SUMMARY_TIMEOUT)?;
     // The first node's clock defines mesh time, and all nodes on this machine share that clock.
     let folded_us = wall_us().saturating_sub(started.at_us);
-    let rows = cascades::truth(stage, started.id, report.enrolled)?;
-    let score = Score::of(Strategy::Hold, report.enrolled, report.conflict, &Default::default(), &rows);
+    let rows = cascades::truth(stage, started.id, report.selected)?;
+    let score = Score::of(report.selected, report.conflict, &Default::default(), &rows);
     let lead_us = started.at_us.saturating_sub(started.plan.now_us);
-    let cascade = Cascade::new(Strategy::Hold, score, report.conflict, report.transit, lead_us);
+    let cascade = Cascade::new(score, report.conflict, report.transit, lead_us);
     Ok((cascade, folded_us))
 }
 
@@ -259,13 +259,8 @@ mod tests {
                 turnaround_us: None,
             })
             .collect();
-        let score = Score::of(Strategy::Hold, 100, 0, &Default::default(), &rows);
-        Round {
-            cascade: Cascade::new(Strategy::Hold, score, 0, 100 - hits, 0),
-            folded_us,
-            bare: 10,
-            bare_within_10ms: bare_hits,
-        }
+        let score = Score::of(100, 0, &Default::default(), &rows);
+        Round { cascade: Cascade::new(score, 0, 100 - hits, 0), folded_us, bare: 10, bare_within_10ms: bare_hits }
     }
 
     #[test]

@@ -158,7 +158,8 @@ async fn answer_probes(node: Arc<GeneratedNode>, mut inbox: Inbox) {
             let at = LocalTimeUs(wall_us());
             let work_us = work.then_some(0);
             let body = AnswerBody::Probe { seq, received: at, answered: at, work_us, host_clock: None, waited_us: 0 };
-            let answers = agents.into_iter().map(|agent| AgentAnswer { agent, slot: agent, body }).collect();
+            let answers =
+                agents.into_iter().map(|agent| AgentAnswer { agent, slot: agent, body: body.clone() }).collect();
             let reply =
                 Message::Bundle { items: vec![Bundled::Answers(HostReply { cluster, host: node.id, answers })] };
             let is_sent = node.control.notify(inbound.peer, lanes::EVENT, node.seal(&reply)).is_ok();

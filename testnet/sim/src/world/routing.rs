@@ -47,7 +47,7 @@ impl World<'_> {
                 let target = &mut self.leads[lead as usize];
                 let actions = match &message {
                     DownMessage::Prepare(prepare) => target.on_prepare(now, prepare),
-                    DownMessage::Cancel(event) => target.on_cancel(*event),
+                    DownMessage::Cancel(event) | DownMessage::BelowMinimum(event) => target.on_cancel(*event),
                 };
                 self.lead_actions(lead, actions);
             }
@@ -78,7 +78,9 @@ impl World<'_> {
                 }
                 self.coordinators[sector as usize].on_prepare(now, prepare, &enrolments)
             }
-            DownMessage::Cancel(event) => self.coordinators[sector as usize].on_cancel(*event),
+            DownMessage::Cancel(event) | DownMessage::BelowMinimum(event) => {
+                self.coordinators[sector as usize].on_cancel(*event)
+            }
         };
         self.parent_actions(machine, actions);
     }
@@ -194,6 +196,8 @@ impl World<'_> {
             match action {
                 ParentAction::ToChild { child, message } => self.send_down(child, message),
                 ParentAction::ToParent(message) => self.send_up(machine, message),
+                // Simulated events have no minimum.
+                ParentAction::BelowMinimum { .. } | ParentAction::ToHost { .. } => {}
             }
         }
         self.plan_wake(machine);

@@ -95,6 +95,11 @@ impl World<'_> {
             scope: Scope::Global,
             agents: Vec::new(),
             reach: Reach::Agents,
+            names: Vec::new(),
+            prepare_ms: 0,
+            orchestrator: None,
+            minimum: 0,
+            context: None,
         };
         event.sign(&self.context, &key)
     }
@@ -103,8 +108,11 @@ impl World<'_> {
     pub(super) fn enrolments(&self, sector: u32) -> Vec<Enrolment> {
         let first = sector * self.layout.clusters_of_sector;
         let leads = first..first + self.layout.clusters_of_sector;
-        let of =
-            |lead| Enrolment { child: Scope::Cluster(self.layout.cluster(lead)), agents: self.agents_by_class(lead) };
+        let of = |lead| Enrolment {
+            child: Scope::Cluster(self.layout.cluster(lead)),
+            agents: self.agents_by_class(lead),
+            has_attached: false,
+        };
         leads.map(of).filter(|e| e.agents.iter().any(|n| *n > 0)).collect()
     }
 
@@ -115,7 +123,7 @@ impl World<'_> {
             for below in self.enrolments(sector) {
                 agents.iter_mut().zip(below.agents).for_each(|(sum, more)| *sum += more);
             }
-            Enrolment { child: Scope::Sector(SectorId(sector)), agents }
+            Enrolment { child: Scope::Sector(SectorId(sector)), agents, has_attached: false }
         };
         (0..self.layout.sectors).map(of).collect()
     }

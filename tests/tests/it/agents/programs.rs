@@ -4,7 +4,8 @@ use std::{fs, thread};
 
 use mesh30k_api::agents::{AttachedRow, TrialAnswer, TrialRequest};
 use mesh30k_api::councils::CouncilRequest;
-use mesh30k_arrival_core::council::{Absence, MemberState};
+use mesh30k_arrival_core::council::MemberState;
+use mesh30k_arrival_core::event::MissReason;
 use mesh30k_client::{ApiClient, councils};
 use mesh30k_tests::cli::{Background, Shell};
 use mesh30k_tests::mesh::TestMesh;
@@ -148,7 +149,8 @@ fn allowlist_holds_for_tasks_and_councils(mesh: &mut TestMesh, host: &Host, remo
     let council = councils::convene(&operator, None, &request).unwrap().council;
     let members = councils::wait(operator.client(), council).unwrap().members;
     let is_refused = |agent| {
-        members.iter().find(|member| member.agent == agent).unwrap().state == MemberState::Absent(Absence::NotAllowed)
+        members.iter().find(|member| member.agent == agent).unwrap().state
+            == MemberState::Absent(MissReason::NotAllowed)
     };
     assert!(is_refused(private.agent) && !is_refused(shared.agent), "{members:?}");
     assert_eq!(host.file("calls"), "");

@@ -70,7 +70,7 @@ fn coordinator(mesh: &mut TestMesh, failover: &mut SpeedBound) {
     whole(&report, machines(None), missing);
     let is_led = |row: &AgentRow| first.clusters.iter().any(|c| c.cluster == row.cluster && c.lead != Some(id));
     let led = agents.iter().filter(|row| row.class != AgentClass::F && row.host != id && is_led(row)).count() as u64;
-    assert!(report.ready * 2 >= led, "{led} machines live and have a lead that does: {report:?}");
+    assert!(report.acted * 2 >= led, "{led} machines live and have a lead that does: {report:?}");
     wait_since(killed, "every cluster has a lead that lives", LEADS_MAX, || {
         let leads: Vec<_> = sector(mesh, others[0])?.clusters.iter().map(|cluster| cluster.lead).collect();
         let is_led = leads.iter().all(|lead| lead.is_some_and(|lead| lead != id));
@@ -79,7 +79,7 @@ fn coordinator(mesh: &mut TestMesh, failover: &mut SpeedBound) {
     let report = cascade(mesh, others[0]);
     whole(&report, machines(None), missing);
     let there = machines(None) - missing;
-    assert!(report.ready * 2 >= there, "{there} machines are there: {report:?}");
+    assert!(report.acted * 2 >= there, "{there} machines are there: {report:?}");
 
     mesh.restart(number);
     mesh.wait_caught_up(number, others[0]);
@@ -93,16 +93,16 @@ fn coordinator(mesh: &mut TestMesh, failover: &mut SpeedBound) {
 /// Asserts that the report's totals include all agents. A missing agent must be counted as not ready (`transit`) unless
 /// a standby replaced it.
 fn whole(report: &EventReport, all_agents: u64, missing: u64) {
-    assert_eq!(report.enrolled, all_agents, "the denominator counts all agents: {report:?}");
-    assert_eq!(report.ready + report.conflict + report.transit, report.enrolled, "{report:?}");
+    assert_eq!(report.selected, all_agents, "the denominator counts all agents: {report:?}");
+    assert_eq!(report.acted + report.conflict + report.transit, report.selected, "{report:?}");
     assert!(report.transit + report.hedged >= missing, "{missing} agents are gone: {report:?}");
     for row in &report.classes {
         assert_eq!(row.ready + row.conflict + row.transit, row.enrolled, "{row:?}");
     }
-    let ready = report.ready;
+    let ready = report.acted;
     let transit = report.transit;
     let hedged = report.hedged;
-    eprintln!("{ready} ready, {transit} in transit of {}; {missing} are gone, {hedged} had standbys", report.enrolled);
+    eprintln!("{ready} ready, {transit} in transit of {}; {missing} are gone, {hedged} had standbys", report.selected);
 }
 
 fn observer(mesh: &mut TestMesh) {

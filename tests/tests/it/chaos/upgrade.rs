@@ -83,14 +83,14 @@ fn cascade(operator: &Wallet) {
         // Use a higher priority. Once the two outdated nodes stop, the mesh soon refuses events of normal priority.
         priority: 2,
         confidence_ppm: Some(ALL_AGENTS_PPM),
-        summary_after: Duration::from_secs(3),
+        timeout: Some(Duration::from_secs(3)),
         ..EventRequest::cascade(Strategy::Hold)
     };
     let started = wait_until("the mesh plans a cascade", RETURN_MAX, || {
         start(operator, &order).map_err(|error| error.to_string())
     });
     let report = wait(operator.client(), &started, RETURN_MAX).unwrap();
-    assert!(report.enrolled >= 100 && report.ready * 100 >= report.enrolled * 95, "{report:?}");
+    assert!(report.selected >= 100 && report.acted * 100 >= report.selected * 95, "{report:?}");
 }
 
 fn has_stopped_and_says_why(mesh: &TestMesh, number: u32) {

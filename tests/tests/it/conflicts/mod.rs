@@ -9,7 +9,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use mesh30k_api::conflicts::{ConflictList, ConflictRow};
-use mesh30k_api::events::EventReport;
+use mesh30k_api::events::{EventReport, Recipient};
 use mesh30k_api::harness::{Fault, Injection};
 use mesh30k_api::mesh::AgentRow;
 use mesh30k_arrival_core::event::{EventId, EventKind, Strategy};
@@ -62,7 +62,7 @@ fn only_dishonest_agents_are_quarantined() {
     let again = shell.run(&["mesh", "conflict", "resolve", &id, "uphold", "--reason", "no"]);
     assert!(again.code == Some(4) && again.stderr.contains("closed"), "{again:?}");
     wait_until("who is released answers again", MINUTE, || {
-        let report = broadcast(&mesh, &[loud])?;
+        let report = ask_digest(&mesh, &[loud])?;
         if report.answers.len() == 1 { Ok(()) } else { Err(format!("{report:?}")) }
     });
     flood::flood_survives_full_restart(&mut mesh, &shell);
@@ -90,9 +90,9 @@ fn accuse(mesh: &TestMesh, agent: AgentId, state: &str) {
 fn wrong_digest_is_excluded(mesh: &TestMesh, honest: AgentId, liar: AgentId) {
     set_fault(mesh, 3, &[liar], Some(Fault::WrongOutput));
     wait_until("the liar's lead leaves it out", MINUTE, || {
-        let report = broadcast(mesh, &[honest, liar])?;
+        let report = ask_digest(mesh, &[honest, liar])?;
         assert!(report.answers.iter().all(|(answer, _)| *answer == Hash::of(b"noon").to_string()), "{report:?}");
-        if (report.ready, report.unattended) == (1, 1) { Ok(()) } else { Err(format!("{report:?}")) }
+        if (report.acted, report.unattended) == (1, 1) { Ok(()) } else { Err(format!("{report:?}")) }
     });
     wait_for(mesh, &[liar], "quarantined");
 }
@@ -174,10 +174,15 @@ pub(crate) fn set_host_fault(mesh: &TestMesh, number: u32, fault: Option<Fault>)
     set_fault(mesh, number, &[relay.agent], fault);
 }
 
-fn broadcast(mesh: &TestMesh, agents: &[AgentId]) -> Result<EventReport, String> {
-    let kind = EventKind::Broadcast;
-    let payload = b"noon".to_vec();
-    let order = EventRequest { kind, payload, agents: agents.to_vec(), ..EventRequest::cascade(Strategy::Hold) };
+fn ask_digest(mesh: &TestMesh, agents: &[AgentId]) -> Result<EventReport, String> {
+    let kind = EventKind::Ask;
+    let payload = b"digest\nnoon".to_vec();
+    let order = EventRequest {
+        kind,
+        payload,
+        to: agents.iter().copied().map(Recipient::Id).collect(),
+        ..EventRequest::cascade(Strategy::Hold)
+    };
     events::run(&mesh.wallet(OPERATOR, 1), &order, MINUTE).map(|(_, report)| report).map_err(|error| error.to_string())
 }
 

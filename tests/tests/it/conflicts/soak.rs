@@ -17,7 +17,7 @@ use mesh30k_testnet::layout::OPERATOR;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::{Stopwatch, wait_until};
 
-use super::{MINUTE, PACE, broadcast, cases, held, machines, set_fault};
+use super::{MINUTE, PACE, ask_digest, cases, held, machines, set_fault};
 
 const AGENTS: u32 = 300;
 const NODES: u32 = 10;
@@ -151,10 +151,10 @@ fn honest_agents_arrive_despite_flapping_and_lying() {
     assert!(during.median_lead_time_ms() <= 2 * before.median_lead_time_ms(), "{during}, and before {before}");
 }
 
-/// Asks the liars for a digest. A cascade collects no answers, so only a broadcast shows them to their cluster leads.
+/// Asks the liars for a digest. A cascade collects no answers, so only a question shows them to their cluster leads.
 fn expose(mesh: &TestMesh, liars: &[AgentId]) {
-    if let Err(error) = broadcast(mesh, liars) {
-        eprintln!("no broadcast: {error}");
+    if let Err(error) = ask_digest(mesh, liars) {
+        eprintln!("no question: {error}");
     }
 }
 

@@ -30,9 +30,9 @@ fn manual_breaker_blocks_work_and_survives_restart() {
     let (barred, free): (Vec<_>, Vec<_>) =
         agents.iter().filter(|row| row.class != AgentClass::F).partition(|row| row.cluster.index == 0);
     let report = wait_until("a cascade reaches the other cluster", TIMEOUT, || {
-        cascade(&operator, 3).and_then(|report| if report.ready > 0 { Ok(report) } else { Err(format!("{report:?}")) })
+        cascade(&operator, 3).and_then(|report| if report.acted > 0 { Ok(report) } else { Err(format!("{report:?}")) })
     });
-    assert!(report.ready <= free.len() as u64 && report.transit >= barred.len() as u64, "{report:?}");
+    assert!(report.acted <= free.len() as u64 && report.transit >= barred.len() as u64, "{report:?}");
     let workers: Vec<_> = wait_until("a task is done", TIMEOUT, || {
         let attempts = [1, 2, 3].map(|host| task(&net.mesh, host));
         let workers: Vec<_> = attempts.iter().flatten().copied().collect();

@@ -70,7 +70,7 @@ fn walk(net: &mut GrownMesh, begun: Stopwatch) -> Vec<(f64, u32)> {
         let name = format!("mode {mode}");
         (0..least).for_each(|priority| is_refused(&name, || cascade(&operator, priority)));
         let ready = wait_until("an event that the mode allows", TIMEOUT, || match cascade(&operator, least)? {
-            report if report.ready * 2 >= agents.into() => Ok(report.ready),
+            report if report.acted * 2 >= agents.into() => Ok(report.acted),
             report => Err(format!("{report:?}")),
         });
         if mode >= DegradedSevere {

@@ -124,7 +124,7 @@ fn guide_works(shell: &Shell) {
     let agent = serde_json::from_str::<AttachedRow>(&shell.run_ok("--json agent show echo")).unwrap().agent;
     let council = |question: &str| {
         shell
-            .run(&["--json", "event", "council", question, "--own", "--agents", &agent.to_string()])
+            .run(&["--json", "event", "council", question, "--own", "--to", &agent.to_string()])
             .stdout
             .matches(question)
             .count()

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mesh30k_config::datadir;
 use mesh30k_config::running::{RunningNode, RunningTestnet};
-use mesh30k_tests::cli::Shell;
+use mesh30k_tests::cli::{Shell, unwrapped};
 use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
 use mesh30k_tests::speed::SpeedBound;
 use mesh30k_tests::wait::wait_until;
@@ -37,7 +37,7 @@ fn run_events_while_suspended(number: u32) {
     wait_until("a cascade that reaches its quorum", RETURN_MAX, || {
         let answer = shell.run(&["event", "cascade", "--json"]);
         let output: Value = serde_json::from_str(&answer.stdout).map_err(|_| format!("{answer:?}"))?;
-        if output["report"]["quorum"] == "PROCEED" { Ok(()) } else { Err(output.to_string()) }
+        if output["quorum"] == "PROCEED" { Ok(()) } else { Err(output.to_string()) }
     });
 
     let pid = Pid::from_raw(i32::try_from(mesh.pid(number)).unwrap()).unwrap();
@@ -47,7 +47,10 @@ fn run_events_while_suspended(number: u32) {
         let mut bound = SpeedBound::new(command, COMMAND_MAX);
         while bound.needs_attempt() {
             bound.measure(|| {
-                shell.run_ok(command);
+                // The command fails unless standbys replace enough of the suspended node's agents.
+                let answer = shell.run(&command.split(' ').collect::<Vec<_>>());
+                let has_verdict = answer.code == Some(0) || unwrapped(&answer.stderr).contains("default quorum");
+                assert!(has_verdict && answer.stdout.contains("emulated) acted"), "{answer:?}");
             });
         }
     }

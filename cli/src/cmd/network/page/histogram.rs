@@ -11,7 +11,7 @@ use crate::units::utc;
 const EDGES_MS: [i64; 13] = [-50, -10, -8, -6, -4, -2, 0, 2, 4, 6, 8, 10, 50];
 /// Indices of the bars that are within 10 ms of T.
 const WINDOW: std::ops::Range<usize> = 2..12;
-/// Number of bars: one per bin (including underflow and overflow), plus one for agents that never acted.
+/// Number of bars: one per bin (including underflow and overflow), plus one for agents without a start time.
 const BARS: usize = EDGES_MS.len() + 2;
 const FLOOR_PX: u64 = 170;
 const TALLEST_PX: u64 = 145;
@@ -45,15 +45,20 @@ pub(super) fn render(event: &LastEventRow) -> Html {
         let label = if ms == 0 { "T".to_owned() } else { format!("{ms:+}").replace('-', "−") };
         html!(r#"<text class="quiet" x="{}" y="188">{}</text>"#, x(bar.into()), label)
     });
+    let emulated = match event.emulated {
+        0 => String::new(),
+        agents => format!(" Emulated agents: {}.", grouped(agents)),
+    };
     html!(
         r#"<p class="headline"><b>{}</b><span>{} of {} agents acted within 10 ms of T, by the mesh's own estimate.
-<small>T was {}.</small></span></p>
+<small>T was {}.{}</small></span></p>
 <svg class="histogram" aria-hidden="true"><rect class="band" x="{}" width="{}" height="170" rx="4"/>{}{}
-<line x2="100%" y1="170" y2="170"/><text class="quiet" x="8" y="188">ms</text><text class="quiet" x="96.5%" y="188">never</text></svg>"#,
+<line x2="100%" y1="170" y2="170"/><text class="quiet" x="8" y="188">ms</text><text class="quiet" x="96.5%" y="188">none</text></svg>"#,
         percent(within, event.enrolled),
         grouped(within),
         grouped(event.enrolled),
         utc(event.at),
+        emulated,
         x(WINDOW.start as f64),
         x(WINDOW.len() as f64),
         bars.collect::<Html>(),
@@ -81,7 +86,7 @@ mod tests {
         let event = mesh30k_arrival_core::event::EventId([0; 16]);
         let at = mesh30k_ledger::types::TimeMs(0);
         assert_eq!(
-            counts(&LastEventRow { event, at, enrolled: 10, errors }),
+            counts(&LastEventRow { event, at, enrolled: 10, emulated: 0, errors }),
             [1, 0, 1, 0, 0, 0, 1, 1, 0, 0, 0, 1, 1, 1, 3]
         );
     }

@@ -7,8 +7,8 @@ use crate::screen::label;
 
 /// Bin edges, in microseconds relative to T. They align with the bucket edges of the node's histogram.
 const EDGES_US: [i64; 6] = [-10_000, -2_000, 2_000, 10_000, 50_000, 250_000];
-/// Label and style of each bin. A numeric label shows the bin's outer edge. The last bin counts agents that never
-/// acted.
+/// Label and style of each bin. A numeric label shows the bin's outer edge. The last bin counts agents that reported
+/// no start time.
 const BINS: [(&str, Tone); EDGES_US.len() + 2] = [
     ("early", Tone::Warn),
     ("-10 ms", Tone::Good),
@@ -17,7 +17,7 @@ const BINS: [(&str, Tone); EDGES_US.len() + 2] = [
     ("+50", Tone::Warn),
     ("+250", Tone::Warn),
     ("later", Tone::Warn),
-    ("never", Tone::Bad),
+    ("no time", Tone::Bad),
 ];
 const BIN_COLUMNS: usize = 8;
 const EIGHTHS: [&str; 9] = [" ", "▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"];
@@ -48,12 +48,12 @@ pub(super) fn histogram(event: &EventReport, columns: usize, height: usize) -> V
 
 fn counts(event: &EventReport) -> [u64; BINS.len()] {
     let mut counts = [0_u64; BINS.len()];
-    let mut never = event.enrolled;
+    let mut untimed = event.selected;
     for row in &event.errors {
         let bin = row.from_us.map_or(0, |from_us| EDGES_US.partition_point(|edge| *edge <= from_us));
         counts[bin] = counts[bin].saturating_add(row.count);
-        never = never.saturating_sub(row.count);
+        untimed = untimed.saturating_sub(row.count);
     }
-    counts[BINS.len() - 1] = never;
+    counts[BINS.len() - 1] = untimed;
     counts
 }

@@ -39,8 +39,10 @@ fn map(sectors: u32) -> Input {
 
 fn event() -> Input {
     let events = json!([{
-        "event": "0".repeat(32), "state": "complete", "at_us": 0, "enrolled": 100, "ready": 97, "transit": 3, "conflict": 0,
-        "estimated_within_5ms": 90, "estimated_within_10ms": 90, "estimated_within_50ms": 97, "quorum": "", "corrected": false,
+        "event": "0".repeat(32), "state": "complete", "at_us": 0,
+        "is_action": true, "has_summary": true, "emulated": 0, "received": 100, "prepared": 100, "failed": 0,
+        "late": 7, "no_answer": 3, "selected": 100, "acted": 97, "transit": 3, "conflict": 0,
+        "estimated_within_5ms": 90, "on_time": 90, "estimated_within_50ms": 97, "quorum": "", "corrected": false,
         "errors": [{"from_us": -2000, "to_us": -1500, "count": 90}, {"from_us": 10_000, "to_us": 12_000, "count": 7}],
     }]);
     Input::Events(from_value(events).unwrap())

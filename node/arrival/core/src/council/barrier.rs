@@ -6,14 +6,11 @@ use mesh30k_ledger::types::{AgentId, Hash, NodeId};
 use mesh30k_types::time::MeshTimeUs;
 
 use super::history::History;
-use super::message::{Absence, ToConvener};
+use super::message::ToConvener;
 use super::motion::{GRACE_US, MAX_ANSWER_BYTES, MAX_LEAD_US};
 use super::transcript::{Commitment, Statement, event_digest, list_digest};
-use crate::event::{Event, EventId};
+use crate::event::{Event, EventId, MissReason};
 
-/// The host cues a program to act this long before T, so that the program has time to wake on a busy
-/// machine. The action cannot be cancelled after that.
-const CUE_US: i64 = 100_000;
 /// Maximum number of participants per host. A finished participant still counts until its target time.
 const MAX_PARTICIPANTS: usize = 1_024;
 
@@ -37,14 +34,7 @@ pub enum BarrierAction {
         event: EventId,
         statement: Statement,
     },
-    /// Mark the agent as ARMED, because its program has finished its work. Applies to ordinary events, not to councils.
-    Arm(ParticipantId),
-    /// Allow the program to act at the target time.
-    Cue {
-        participant: ParticipantId,
-        target: MeshTimeUs,
-    },
-    /// Stop the program without letting it act.
+    /// Withdraw the question from the program.
     Stop(ParticipantId),
 }
 
@@ -60,8 +50,7 @@ pub enum ReadyError {
 #[derive(Debug)]
 struct Participant {
     name: String,
-    /// The council's convener, or `None` if the event is not a council.
-    convener: Option<NodeId>,
+    convener: NodeId,
     digest: Hash,
     offered: MeshTimeUs,
     target: MeshTimeUs,
@@ -84,7 +73,6 @@ struct Held {
     ready: MeshTimeUs,
     /// Digest of the final commitment list. Set only if the list includes this answer.
     list: Option<Hash>,
-    is_cued: bool,
 }
 
 /// Sans-IO state machine that holds the answers of attached programs until the target time. Each host has one.
@@ -114,18 +102,18 @@ impl Barrier {
         now: MeshTimeUs,
         event: &Event,
         (agent, name): (AgentId, &str),
-        convener: Option<NodeId>,
+        convener: NodeId,
         is_own: bool,
-    ) -> Result<bool, Absence> {
+    ) -> Result<bool, MissReason> {
         let id = ParticipantId { event: event.id, agent };
         if self.participants.contains_key(&id) {
             return Ok(false);
         }
         if self.participants.len() >= MAX_PARTICIPANTS || !(1..=MAX_LEAD_US).contains(&event.target.since_us(now)) {
-            return Err(Absence::Busy);
+            return Err(MissReason::Busy);
         }
         if !self.histories.entry(agent).or_default().spend(now, is_own) {
-            return Err(Absence::OverBudget);
+            return Err(MissReason::RateLimited);
         }
         let name = name.to_owned();
         let digest = event_digest(event);
@@ -151,7 +139,7 @@ impl Barrier {
             self.participants.get_mut(&id).filter(|participant| now < participant.target).ok_or(ReadyError::Over)?;
         match participant.state {
             State::Working if answer.len() > MAX_ANSWER_BYTES => {
-                return Ok(participant.mark_absent(id, Absence::TooLong));
+                return Ok(participant.mark_absent(id, MissReason::TooLong));
             }
             State::Working => {}
             State::Held(_) => return Err(ReadyError::Changed),
@@ -159,29 +147,19 @@ impl Barrier {
         }
         self.histories.entry(id.agent).or_default().stopped_after_us = 0;
         let commitment = Commitment::to(participant.digest, id.agent, salt, &answer);
-        participant.state = State::Held(Held { answer, salt, ready: now, list: None, is_cued: false });
-        let commit = |convener| BarrierAction::SendToConvener {
-            convener,
-            message: ToConvener::Commit { event: id.event, commitment },
-        };
-        Ok(vec![participant.convener.map_or(BarrierAction::Arm(id), commit)])
+        participant.state = State::Held(Held { answer, salt, ready: now, list: None });
+        let message = ToConvener::Commit { event: id.event, commitment };
+        Ok(vec![BarrierAction::SendToConvener { convener: participant.convener, message }])
     }
 
     /// Marks participants as absent, for example because the program failed or the agent is frozen. The predicate
     /// `meant` selects the participants.
-    pub fn mark_absent(&mut self, why: Absence, meant: impl Fn(ParticipantId) -> bool) -> Vec<BarrierAction> {
+    pub fn mark_absent(&mut self, why: MissReason, meant: impl Fn(ParticipantId) -> bool) -> Vec<BarrierAction> {
         self.participants
             .iter_mut()
             .filter(|(id, _)| meant(**id))
             .flat_map(|(id, participant)| participant.mark_absent(*id, why))
             .collect()
-    }
-
-    /// Cancels the participants selected by the predicate `meant`. Council members are not affected.
-    pub fn cancel(&mut self, meant: impl Fn(ParticipantId) -> bool) -> Vec<BarrierAction> {
-        let participants =
-            self.participants.iter_mut().filter(|(id, participant)| participant.convener.is_none() && meant(**id));
-        participants.filter_map(|(id, participant)| participant.stop(*id)).collect()
     }
 
     /// Handles the final commitment list from the convener. Later lists are ignored. An answer is revealed only if its
@@ -194,10 +172,8 @@ impl Barrier {
         list: &[Commitment],
     ) -> Vec<BarrierAction> {
         let mut actions = Vec::new();
-        for (id, participant) in self
-            .participants
-            .iter_mut()
-            .filter(|(id, participant)| id.event == event && participant.convener == Some(from))
+        for (id, participant) in
+            self.participants.iter_mut().filter(|(id, participant)| id.event == event && participant.convener == from)
         {
             match &mut participant.state {
                 State::Held(held) if held.list.is_some() => {}
@@ -212,24 +188,14 @@ impl Barrier {
         actions
     }
 
-    /// Runs the due timers. The callback `holds` returns whether an agent may still release its result. It is not
-    /// called for councils.
-    pub fn poll(&mut self, now: MeshTimeUs, holds: impl Fn(ParticipantId) -> bool) -> Vec<BarrierAction> {
+    /// Runs the due timers.
+    pub fn poll(&mut self, now: MeshTimeUs) -> Vec<BarrierAction> {
         let mut actions = Vec::new();
         for (id, participant) in
             self.participants.iter_mut().filter(|(_, participant)| participant.next_wakeup() <= now)
         {
-            let may_release = match &participant.state {
-                State::Held(held) => {
-                    held.is_cued || held.list.is_some() || participant.convener.is_none() && holds(*id)
-                }
-                State::Working | State::Over => false,
-            };
-            if may_release {
-                actions.extend(participant.release(now, *id));
-            } else {
-                actions.extend(participant.miss(now, *id, &mut self.histories));
-            }
+            let reveal = participant.reveal(now, *id);
+            actions.extend(reveal.or_else(|| participant.miss(now, *id, &mut self.histories)));
         }
         self.participants
             .retain(|_, participant| now < participant.target || !matches!(participant.state, State::Over));
@@ -251,30 +217,25 @@ impl Barrier {
 impl Participant {
     fn next_wakeup(&self) -> MeshTimeUs {
         match &self.state {
-            State::Held(held) if self.convener.is_some() && held.list.is_none() => self.target.plus_us(GRACE_US),
-            State::Held(held) if !held.is_cued => self.target.minus_us(CUE_US),
+            State::Held(held) if held.list.is_none() => self.target.plus_us(GRACE_US),
             State::Working | State::Held(_) | State::Over => self.target,
         }
     }
 
-    /// Cues the program to act and, at T, reveals its answer. An answer may be late, but a side effect must not be
-    /// (ADR 0007).
-    fn release(&mut self, now: MeshTimeUs, id: ParticipantId) -> Vec<BarrierAction> {
-        let State::Held(held) = &mut self.state else { return Vec::new() };
-        let mut actions = Vec::new();
-        if !std::mem::replace(&mut held.is_cued, true) {
-            let cue = BarrierAction::Cue { participant: id, target: self.target };
-            actions.push(if now < self.target { cue } else { BarrierAction::Stop(id) });
-        }
-        if now >= self.target
-            && let State::Held(Held { answer, salt, ready, list, .. }) = std::mem::replace(&mut self.state, State::Over)
-            && let Some((convener, list)) = self.convener.zip(list)
-        {
-            let statement =
-                Statement { agent: id.agent, name: self.name.clone(), answer, salt, list, ready, revealed: now };
-            actions.push(BarrierAction::Reveal { convener, event: id.event, statement });
-        }
-        actions
+    /// Reveals the answer, if it is in the final commitment list.
+    fn reveal(&mut self, now: MeshTimeUs, id: ParticipantId) -> Option<BarrierAction> {
+        let State::Held(Held { answer, salt, ready, list: Some(list) }) = &mut self.state else { return None };
+        let statement = Statement {
+            agent: id.agent,
+            name: self.name.clone(),
+            answer: std::mem::take(answer),
+            salt: *salt,
+            list: *list,
+            ready: *ready,
+            revealed: now,
+        };
+        self.state = State::Over;
+        Some(BarrierAction::Reveal { convener: self.convener, event: id.event, statement })
     }
 
     /// Stops a participant that missed its deadline. If the program is still working, records the elapsed time so that
@@ -291,9 +252,9 @@ impl Participant {
         self.stop(id)
     }
 
-    fn mark_absent(&mut self, id: ParticipantId, why: Absence) -> Vec<BarrierAction> {
+    fn mark_absent(&mut self, id: ParticipantId, why: MissReason) -> Vec<BarrierAction> {
         let message = ToConvener::Absent { event: id.event, agent: id.agent, why };
-        let convener = self.convener.filter(|_| matches!(self.state, State::Working));
+        let convener = matches!(self.state, State::Working).then_some(self.convener);
         self.stop(id)
             .into_iter()
             .chain(convener.map(|convener| BarrierAction::SendToConvener { convener, message }))

@@ -10,10 +10,10 @@ use mesh30k_types::time::MeshTimeUs;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::message::{Absence, ToHost};
+use super::message::ToHost;
 use super::motion::{CLOSING_US, GRACE_US, InvalidCouncil, MAX_LEAD_US};
 use super::transcript::{Commitment, Reveal, RevealError, Transcript};
-use crate::event::Event;
+use crate::event::{Event, MissReason};
 
 /// The state of a council member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -21,7 +21,7 @@ use crate::event::Event;
 pub enum MemberState {
     /// The member was asked and has not replied.
     Silent,
-    Absent(Absence),
+    Absent(MissReason),
     Committed,
     Revealed,
     /// The member's revealed answer failed verification.
@@ -111,7 +111,7 @@ impl Council {
     ///
     /// Returns `false` if the member has already committed. In that case the transcript must show that the member
     /// withheld its answer.
-    pub fn on_absent(&mut self, from: NodeId, agent: AgentId, why: Absence) -> bool {
+    pub fn on_absent(&mut self, from: NodeId, agent: AgentId, why: MissReason) -> bool {
         let counts = self.phase == Phase::Committing && self.state(from, agent) == Some(MemberState::Silent);
         if counts {
             self.set(agent, MemberState::Absent(why));

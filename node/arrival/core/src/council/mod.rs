@@ -16,7 +16,7 @@
 //! A [`Transcript`] therefore proves that all answers were fixed before any answer left its host. The proof does not
 //! rely on clocks.
 //!
-//! The [`Barrier`] also holds the answers of attached programs in ordinary events, which need no commitments.
+//! A council only asks. It never causes an action.
 
 mod barrier;
 mod convener;
@@ -29,7 +29,7 @@ mod transcript;
 
 pub use barrier::{Barrier, BarrierAction, ParticipantId, ReadyError};
 pub use convener::{Council, Member, MemberState};
-pub use message::{Absence, Candidate, ToConvener, ToHost};
+pub use message::{Candidate, ToConvener, ToHost};
 pub use motion::{
     CouncilQuestion, InvalidCouncil, MAX_ANSWER_BYTES, MAX_MEMBERS, MAX_QUESTION_BYTES, predicted_lead_us,
 };

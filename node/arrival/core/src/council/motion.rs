@@ -13,7 +13,7 @@ pub const MAX_MEMBERS: usize = 64;
 pub const MAX_QUESTION_BYTES: usize = 16 << 10;
 /// Maximum length of an answer, in bytes.
 pub const MAX_ANSWER_BYTES: usize = 16 << 10;
-/// Maximum lead time of an event that involves attached programs.
+/// Maximum lead time of a council.
 pub(super) const MAX_LEAD_US: i64 = 3_600_000_000;
 /// The commit phase ends at least this long before the target time, so that the commitment list can reach every host.
 pub(super) const CLOSING_US: i64 = 500_000;

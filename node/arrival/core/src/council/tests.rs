@@ -6,7 +6,7 @@ use mesh30k_types::time::MeshTimeUs;
 
 use super::motion::{CLOSING_US, GRACE_US};
 use super::*;
-use crate::event::Event;
+use crate::event::{Event, MissReason};
 
 const START: MeshTimeUs = MeshTimeUs(0);
 const READY: MeshTimeUs = MeshTimeUs(2_000_000);
@@ -32,7 +32,7 @@ impl Scene {
         let mut council = Council::open(START, event.clone(), |_| Some(HOST)).unwrap();
         let mut barrier = Barrier::default();
         for agent in &event.agents {
-            assert_eq!(barrier.register(START, &event, (*agent, "a"), Some(CONVENER), false), Ok(true));
+            assert_eq!(barrier.register(START, &event, (*agent, "a"), CONVENER, false), Ok(true));
         }
         for (agent, answer) in event.agents.iter().zip(answers) {
             let participant = ParticipantId { event: event.id, agent: *agent };
@@ -62,7 +62,7 @@ impl Scene {
             BarrierAction::Reveal { statement, .. } => Some(statement),
             _ => None,
         };
-        self.barrier.poll(now, |_| true).into_iter().filter_map(statement).collect()
+        self.barrier.poll(now).into_iter().filter_map(statement).collect()
     }
 
     fn hear(&mut self, statement: Statement) -> Result<(), RevealError> {
@@ -131,13 +131,13 @@ fn copied_commitment_cannot_be_opened() {
 fn no_reveal_without_list_or_after_freeze() {
     let mut scene = Scene::new(1, &["42"]);
     scene.barrier.on_close(READY, NodeId(9), scene.event.id, &scene.council.transcript().commitments);
-    assert_eq!(scene.barrier.poll(T, |_| true), []);
-    assert_eq!(scene.barrier.poll(T.plus_us(GRACE_US), |_| true), [BarrierAction::Stop(scene.participant(0))]);
+    assert_eq!(scene.barrier.poll(T), []);
+    assert_eq!(scene.barrier.poll(T.plus_us(GRACE_US)), [BarrierAction::Stop(scene.participant(0))]);
 
     let mut scene = Scene::new(1, &["42"]);
     scene.close(READY);
-    assert_eq!(scene.barrier.mark_absent(Absence::Frozen, |_| true), [BarrierAction::Stop(scene.participant(0))]);
-    assert_eq!(scene.barrier.poll(T, |_| true), []);
+    assert_eq!(scene.barrier.mark_absent(MissReason::Frozen, |_| true), [BarrierAction::Stop(scene.participant(0))]);
+    assert_eq!(scene.barrier.poll(T), []);
 }
 
 #[test]
@@ -157,29 +157,11 @@ fn late_member_is_stopped_and_allowance_grows() {
 fn foreign_events_are_deduplicated_and_rate_limited() {
     let mut barrier = Barrier::default();
     let mut ask = |now: MeshTimeUs, nonce, is_own| {
-        barrier.register(now, &event(1, now.plus_us(T.0), nonce), (AgentId(0), "a"), Some(CONVENER), is_own)
+        barrier.register(now, &event(1, now.plus_us(T.0), nonce), (AgentId(0), "a"), CONVENER, is_own)
     };
     for nonce in 0..60 {
         assert_eq!([ask(START, nonce, false), ask(START, nonce, false)], [Ok(true), Ok(false)]);
     }
-    assert_eq!([ask(START, 200, false), ask(START, 200, true)], [Err(Absence::OverBudget), Ok(true)]);
+    assert_eq!([ask(START, 200, false), ask(START, 200, true)], [Err(MissReason::RateLimited), Ok(true)]);
     assert_eq!(ask(MeshTimeUs(3_600_000_000), 201, false), Ok(true));
-}
-
-#[test]
-fn program_acts_only_while_agent_holds_slot() {
-    let event = event(1, T, 0);
-    let participant = ParticipantId { event: event.id, agent: AgentId(0) };
-    for (holds, told) in
-        [(true, BarrierAction::Cue { participant, target: T }), (false, BarrierAction::Stop(participant))]
-    {
-        let mut barrier = Barrier::default();
-        barrier.register(START, &event, (participant.agent, "a"), None, false).unwrap();
-        assert_eq!(
-            barrier.on_ready(READY, participant, String::new(), Hash::ZERO),
-            Ok(vec![BarrierAction::Arm(participant)])
-        );
-        assert_eq!(barrier.poll(barrier.next_wakeup().unwrap(), |_| holds), [told]);
-        assert_eq!((barrier.poll(T, |_| holds), barrier.next_wakeup()), (Vec::new(), None));
-    }
 }

@@ -2,13 +2,14 @@
 //! summary is compact, so one node can merge 100 of them.
 
 use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_ledger::types::{AgentClass, AgentId, Hash, Scope};
+use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, Hash, Scope};
 use mesh30k_types::time::MeshTimeUs;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::id::EventId;
 use super::message::ConflictKind;
+use super::outcome::AgentOutcome;
 use super::spec::class_index;
 use crate::delay::ErrorHistogram;
 use crate::quorum::TrinaryCounts;
@@ -30,7 +31,7 @@ pub struct StateCounts {
     pub late: u32,
     /// Number of agents that reported a conflict.
     pub conflict: u32,
-    /// Number of agents with no known result. They are still working, unresponsive, down or frozen.
+    /// Number of agents with no result. They are still working, unresponsive, or have missed the event.
     pub transit: u32,
 }
 
@@ -81,7 +82,8 @@ pub struct ConflictReport {
     pub detail: Hash,
 }
 
-/// The mergeable part of a summary. Merging is associative and commutative, and preserves every count.
+/// The mergeable part of a summary. Merging preserves every count. It is associative, and commutative except for the
+/// order of the outcomes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct Tally {
     /// Counts by class, in the order of [`class_index`].
@@ -96,7 +98,8 @@ pub struct Tally {
     pub possible: u32,
     /// The release with the largest timing error.
     pub slowest: Option<Slowest>,
-    /// Up to [`MAX_CONFLICTS`] conflicts, ordered by agent id.
+    /// Up to [`MAX_CONFLICTS`] conflicts that hosts detected, ordered by agent id. A conflict that a program states
+    /// is no fault, so it appears only in the counts and the outcomes.
     pub conflicts: Vec<ConflictReport>,
     /// Number of agents whose work was also sent to a standby.
     pub hedged: u32,
@@ -106,8 +109,8 @@ pub struct Tally {
     /// Number of duplicate releases, where both an agent and its standby released a result. Only the first release
     /// counts.
     pub duplicates: u32,
-    /// Number of agents in TRANSIT from which no result is expected. They are down, frozen or unmeasured, and have no
-    /// standby. The summary does not wait for them.
+    /// Number of agents in TRANSIT from which no result is expected. They reported a miss, or are down, frozen or
+    /// unmeasured, and have no standby. The summary does not wait for them.
     pub unattended: u32,
     /// Number of agents with both a predicted and a measured latency.
     pub timed: u32,
@@ -116,6 +119,15 @@ pub struct Tally {
     /// Number of agents in `timed` with an accurately predicted processing time (within
     /// [`super::PREDICTED_WITHIN_US`]). No SLO applies to this count.
     pub work_predicted: u32,
+    /// Number of agents that said ready and have not withdrawn. An event's minimum applies to this count.
+    pub ready: u32,
+    /// Number of agents that started their action and have not reported its end.
+    pub running: u32,
+    /// The largest known error bound of the clocks that measured the releases.
+    pub clock_bound_us: Option<u32>,
+    /// For an action, the outcome of each agent, ordered by id. Nothing is known about an agent without one. The
+    /// orchestrator's own progress reports have no outcomes.
+    pub outcomes: Vec<AgentOutcome>,
 }
 
 impl Tally {
@@ -146,6 +158,15 @@ impl Tally {
 
     /// Merges in the tally of another subtree.
     pub fn merge(&mut self, other: &Self) {
+        self.merge_counts(other);
+        self.outcomes.extend_from_slice(&other.outcomes);
+    }
+
+    /// Merges in everything except the outcomes.
+    pub(super) fn merge_counts(&mut self, other: &Self) {
+        self.ready = self.ready.saturating_add(other.ready);
+        self.running = self.running.saturating_add(other.running);
+        self.clock_bound_us = self.clock_bound_us.max(other.clock_bound_us);
         for (own, theirs) in self.classes.iter_mut().zip(&other.classes) {
             own.merge(theirs);
         }
@@ -177,13 +198,17 @@ impl Tally {
         }
     }
 
-    /// Increases each enrolled count to at least its value at dispatch. The missing agents are counted as in TRANSIT.
-    pub fn raise_enrolled(&mut self, dispatched: &[u32; 6]) {
-        for (counts, wanted) in self.classes.iter_mut().zip(dispatched) {
-            let missing = wanted.saturating_sub(counts.enrolled);
-            counts.enrolled = counts.enrolled.saturating_add(missing);
-            counts.transit = counts.transit.saturating_add(missing);
+    /// Returns, per class, how many of the agents enrolled at dispatch this tally lacks. An agent that has changed its
+    /// class since then is not missing.
+    pub(super) fn missing(&self, dispatched: &[u32; 6]) -> [u32; 6] {
+        let total = dispatched.iter().copied().fold(0, u32::saturating_add);
+        let mut left = total.saturating_sub(self.sum(|counts| counts.enrolled));
+        let mut missing = *dispatched;
+        for (agents, counts) in missing.iter_mut().zip(&self.classes) {
+            *agents = agents.saturating_sub(counts.enrolled).min(left);
+            left = left.saturating_sub(*agents);
         }
+        missing
     }
 
     /// Returns whether the counts are consistent with each other. If they are not, the receiver treats the sender as
@@ -204,6 +229,17 @@ impl Tally {
             && u64::from(self.duplicates) <= released
             && u64::from(self.hedged).saturating_add(u64::from(self.unhedged)) <= u64::from(self.sum(|c| c.enrolled))
             && self.conflicts.len() <= MAX_CONFLICTS.min(self.sum(|c| c.conflict) as usize)
+            && self.ready <= self.sum(|c| c.enrolled)
+            && u64::from(self.running) <= released
+            && self.has_consistent_outcomes()
+    }
+
+    fn has_consistent_outcomes(&self) -> bool {
+        let started = self.outcomes.iter().filter(|outcome| outcome.has_started()).count();
+        self.outcomes.len() <= self.sum(|c| c.enrolled) as usize
+            && started <= self.sum(|c| c.released) as usize
+            && self.outcomes.is_sorted_by(|before, after| before.agent < after.agent)
+            && self.outcomes.iter().all(AgentOutcome::is_consistent)
     }
 
     /// Sums one counter over all classes.
@@ -236,13 +272,15 @@ impl Tally {
 }
 
 /// A cluster's or sector's summary of one event. It is sent when all agents have finished or at the deadline. If late
-/// answers change the counts, one corrected summary follows.
+/// answers change the counts, corrected summaries follow.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct AggregatedAck {
     pub event: EventId,
     pub from: Scope,
-    /// `false` for the first summary, `true` for the correction that replaces it.
-    pub correction: bool,
+    /// Zero for the first summary. Each correction has the next number and replaces the earlier summaries.
+    pub revision: u32,
+    /// Whether the sender expects no further answers. If some agent never answers, no summary may be marked as final.
+    pub is_final: bool,
     /// Send time, in mesh time.
     pub sent_at: MeshTimeUs,
     /// One-way delay of the prepare message from the parent to this summary's sender, measured in mesh time.
@@ -261,6 +299,22 @@ impl AggregatedAck {
         prepare_delay_us: i64,
         tally: Tally,
     ) -> Self {
-        Self { event, from, correction: true, sent_at, prepare_delay_us, tally }
+        Self { event, from, revision: 0, is_final: true, sent_at, prepare_delay_us, tally }
+    }
+
+    /// Returns whether this summary replaces an earlier one.
+    #[must_use]
+    pub const fn is_correction(&self) -> bool {
+        self.revision > 0
+    }
+
+    /// Removes the outcomes of agents that belong to another subtree than the sender's. Returns whether there were any.
+    ///
+    /// Keeps agents that `cluster_of` does not know, because a program may act and then detach.
+    pub fn drop_foreign_outcomes(&mut self, cluster_of: impl Fn(AgentId) -> Option<ClusterId>) -> bool {
+        let before = self.tally.outcomes.len();
+        let is_own = |agent| cluster_of(agent).is_none_or(|cluster| self.from.covers(agent, cluster));
+        self.tally.outcomes.retain(|outcome| is_own(outcome.agent));
+        self.tally.outcomes.len() < before
     }
 }

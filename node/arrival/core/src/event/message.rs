@@ -13,6 +13,7 @@ use schemars::JsonSchema;
 use super::aggregate::AggregatedAck;
 use super::id::EventId;
 use super::lead_time_report::LeadTimeReport;
+use super::outcome::{Miss, MissReason};
 use super::spec::SignedEvent;
 use crate::clock::ClockReport;
 
@@ -34,6 +35,8 @@ pub enum DownMessage {
     Prepare(Prepare),
     /// Cancel this event if its target time has not passed.
     Cancel(EventId),
+    /// A cancellation because too few agents are ready. Unlike a user's, it counts against the SLOs.
+    BelowMinimum(EventId),
 }
 
 /// An event being sent down the tree.
@@ -54,6 +57,7 @@ pub enum UpMessage {
     /// The lead time that this subtree needs.
     LeadTimes(Box<LeadTimeReport>),
     /// Provisional counts. They are sent before the summary so that the orchestrator can reach a quorum decision early.
+    /// Before the target time, they confirm receipt and say how many agents are ready.
     Progress(Box<AggregatedAck>),
 }
 
@@ -79,9 +83,10 @@ impl UpMessage {
 
 /// A message from a cluster lead to a host of its agents.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+#[allow(clippy::large_enum_variant, reason = "a message is encoded or handled at once, and never stored in bulk")]
 pub enum HostMessage {
-    /// Delivers the signed event for the host to store (stage). It is sent once per host, before any prepare message
-    /// for that event.
+    /// Delivers the signed event for the host to store (stage). It precedes the prepare messages for that event. For
+    /// attached agents, both are repeated until the target time.
     Stage(SignedEvent),
     Prepare(HostPrepare),
     /// Cancels an event for all agents of the cluster.
@@ -166,7 +171,7 @@ pub struct HostReply {
 }
 
 /// One agent's answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct AgentAnswer {
     pub agent: AgentId,
     /// The id of the primary. It differs from `agent` only if `agent` is a standby.
@@ -186,7 +191,7 @@ impl AgentAnswer {
 }
 
 /// The content of an agent's answer. All timestamps are on the agent's own clock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum AnswerBody {
     /// The agent's half of a clock exchange.
     Probe {
@@ -218,6 +223,10 @@ pub enum AnswerBody {
         released: LocalTimeUs,
         /// Whether the agent was armed after the target time.
         late: bool,
+        /// Whether the action is still running, so that `Finished` or `Missed` follows.
+        is_running: bool,
+        /// Error bound of the host's mesh time, if the agent is attached and the bound is known.
+        clock_bound_us: Option<u32>,
     },
     /// The agent reports a conflict.
     Conflict {
@@ -228,6 +237,34 @@ pub enum AnswerBody {
     },
     /// The agent has not released this result and never will.
     GaveUp { event: EventId },
+    /// The agent received the event.
+    Received { event: EventId },
+    /// The action ended successfully.
+    Finished { event: EventId },
+    /// The agent does not act. After `Released`, this means that the action failed.
+    Missed { event: EventId, miss: Miss },
+}
+
+impl AnswerBody {
+    /// Returns whether the answer says only that the host has not heard from the program.
+    pub(crate) fn is_silence(&self) -> bool {
+        matches!(self, Self::Missed { miss, .. } if miss.reason == MissReason::NoAnswer)
+    }
+
+    /// Returns the event that the answer is about, or `None` for a probe answer.
+    #[must_use]
+    pub const fn event(&self) -> Option<EventId> {
+        match self {
+            Self::Probe { .. } => None,
+            Self::Armed { event, .. }
+            | Self::Released { event, .. }
+            | Self::Conflict { event, .. }
+            | Self::GaveUp { event }
+            | Self::Received { event }
+            | Self::Finished { event }
+            | Self::Missed { event, .. } => Some(*event),
+        }
+    }
 }
 
 /// The kind of conflict that an agent reports.

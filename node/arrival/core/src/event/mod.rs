@@ -22,17 +22,21 @@
 //! [`AggregatedAck`] per subtree. Each subtree also sends a periodic [`LeadTimeReport`], from which [`plan()`] computes
 //! the earliest feasible T.
 //!
+//! The hosts of attached agents also get a [`DirectOrder`] from the orchestrator, so that they depend on no third node.
+//!
 //! # Invariants
 //!
 //! - An agent releases a result at most once. With the hold strategy, it never does so before T on its own clock.
 //! - If the event has side effects, a primary and its standby never both release, and an agent that was armed after T
 //!   does not release.
 //! - An event never waits for an agent. Rates count all agents enrolled at dispatch, including dead and frozen ones.
+//! - An attached agent has no standby and is no standby. Its [`AgentOutcome`] never claims more than its host reported.
 
+mod agent_progress;
 mod aggregate;
 mod agreement;
 mod cascade;
-mod gather;
+mod direct;
 mod hedge;
 mod hop_delays;
 mod id;
@@ -40,13 +44,17 @@ mod kind;
 mod lead;
 mod lead_time_report;
 mod message;
+mod minimum;
 mod miss;
+mod outcome;
 mod params;
 mod parent;
 mod plan;
 mod progress;
 mod question;
+mod resend;
 mod sample;
+mod schedule;
 mod session;
 mod slot;
 mod spec;
@@ -54,7 +62,7 @@ mod spec;
 pub use aggregate::{AggregatedAck, ConflictReport, MAX_CONFLICTS, Slowest, StateCounts, Tally};
 pub use agreement::Agreement;
 pub use cascade::{Cascade, CascadeForm, CascadeNext, CascadeStep, StepResult};
-pub use gather::{Advice, DEFAULT_READY_PPM, DEFAULT_WINDOW_US, GatherError, GatherOutcome, GatherRequest};
+pub use direct::{Decision, DirectOrder, MAX_DIRECT_HOSTS};
 pub use hedge::{HedgeBudget, HedgeInputs, HedgePlan, hedge_plan};
 pub use id::{EventId, EventIdError};
 pub use kind::{EventKind, EventKindError, SUMMARY_AFTER};
@@ -64,7 +72,9 @@ pub use message::{
     ARMED_ROUND_US, AgentAnswer, AnswerBody, ConflictKind, DownMessage, HostMessage, HostPrepare, HostReply, MAX_BATCH,
     Prepare, PrepareEntry, Probe, RightCommand, SlotRight, SlotRights, UpMessage,
 };
+pub use minimum::{MINIMUM_CHECK_US, MINIMUM_LEAD_US, Shortfall};
 pub use miss::{MissCause, miss_cause};
+pub use outcome::{AgentOutcome, MAX_MISS_TEXT_BYTES, Miss, MissReason, Stage};
 pub use params::ArrivalParams;
 pub use parent::{Enrolment, MAX_CHILDREN, MAX_RUNS, ParentAction, ParentCounters, ParentMachine};
 pub use plan::{ALL_AGENTS_PPM, DEFAULT_CONFIDENCE_PPM, Plan, PlanError, PlanInputs, plan};
@@ -74,8 +84,8 @@ pub use sample::sample;
 pub use session::Session;
 pub use slot::{AgentSlot, Release, SlotState};
 pub use spec::{
-    CLASSES, ClassSet, Event, InvalidEvent, MAX_AHEAD_US, MAX_NAMED_AGENTS, MAX_PAYLOAD_LEN, MAX_WEIGHT_MILLI, Reach,
-    SignedEvent, Strategy, Verb, class_index,
+    CLASSES, ClassSet, ContextRef, Event, InvalidEvent, MAX_AHEAD_US, MAX_NAMED_AGENTS, MAX_NAMES, MAX_PAYLOAD_LEN,
+    MAX_WEIGHT_MILLI, Reach, SignedEvent, Strategy, Verb, class_index,
 };
 
 /// A prediction counts as accurate if the measured time is within this distance of the predicted median.

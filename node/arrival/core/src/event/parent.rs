@@ -1,21 +1,26 @@
 //! The state machine of a parent in the event tree. A parent is either a sector coordinator, whose children are
 //! clusters, or the orchestrator, whose children are sectors.
 
-use std::collections::{BTreeMap, VecDeque};
+mod run;
 
-use mesh30k_ledger::types::Scope;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use mesh30k_ledger::types::{NodeId, Scope};
 use mesh30k_types::time::MeshTimeUs;
 
+use self::run::{ChildRun, EventRun};
 use super::aggregate::{AggregatedAck, Tally};
+use super::direct::DirectOrder;
 use super::hop_delays::HopDelays;
 use super::id::EventId;
+use super::lead::AgentLink;
 use super::lead_time_report::LeadTimeReport;
-use super::message::{DownMessage, Prepare, UpMessage};
+use super::message::{DownMessage, HostReply, Prepare, UpMessage};
+use super::minimum::Shortfall;
 use super::params::ArrivalParams;
 use super::plan::{Plan, PlanError, PlanInputs, plan};
-use super::progress::ProgressLimiter;
+use super::schedule::DueReport;
 use super::spec::Reach;
-use crate::quorum::TrinaryCounts;
 
 /// Maximum number of concurrent events per parent. Further events get an immediate summary with all agents in TRANSIT.
 pub const MAX_RUNS: usize = 64;
@@ -50,8 +55,12 @@ const RETURN_DELAY_TENTHS: i64 = 3;
 pub enum ParentAction {
     /// Send a message to the node currently responsible for `child`.
     ToChild { child: Scope, message: DownMessage },
+    /// Send an order from the orchestrator to a host of attached agents.
+    ToHost { host: NodeId, order: Box<DirectOrder> },
     /// Send a message up the tree. At the orchestrator, this is the event's result.
     ToParent(UpMessage),
+    /// Record that the orchestrator has cancelled an event because too few agents were ready. A summary follows.
+    BelowMinimum { event: EventId, shortfall: Shortfall },
 }
 
 /// Number of agents enrolled in one cluster or sector for an event. It is fixed at dispatch and is the denominator of
@@ -61,6 +70,8 @@ pub struct Enrolment {
     pub child: Scope,
     /// Agents by class, in the order of [`super::class_index`].
     pub agents: [u32; 6],
+    /// Whether any of the agents is attached. An action is then retransmitted until its target time.
+    pub has_attached: bool,
 }
 
 /// Counters of dropped messages at a parent, by reason.
@@ -92,54 +103,6 @@ impl ParentCounters {
 struct Child {
     report: Option<(MeshTimeUs, LeadTimeReport)>,
     delays: HopDelays,
-}
-
-#[derive(Debug)]
-struct ChildRun {
-    enrolled: [u32; 6],
-    aggregate: Option<AggregatedAck>,
-    progress: Option<Tally>,
-}
-
-impl ChildRun {
-    /// Returns the child's summary or its progress report, whichever covers more answers. Ties go to the summary.
-    fn tally(&self) -> Option<&Tally> {
-        let summary = self.aggregate.as_ref().map(|aggregate| &aggregate.tally);
-        self.progress.iter().chain(summary).max_by_key(|tally| tally.trinary().answered())
-    }
-}
-
-#[derive(Debug)]
-struct EventRun {
-    deadline: MeshTimeUs,
-    ends: MeshTimeUs,
-    prepare_delay_us: i64,
-    children: BTreeMap<Scope, ChildRun>,
-    reported: bool,
-    changed: bool,
-    progress: ProgressLimiter,
-}
-
-impl EventRun {
-    /// Returns the ready, conflict and transit counts, without the cost of merging the tallies.
-    fn counts(&self) -> TrinaryCounts {
-        let mut sum = TrinaryCounts::default();
-        for child in self.children.values() {
-            let known = child.tally().map(Tally::trinary).unwrap_or_default();
-            let enrolled = child.enrolled.iter().map(|n| u64::from(*n)).sum::<u64>().max(known.enrolled());
-            sum.ready = sum.ready.saturating_add(known.ready);
-            sum.conflict = sum.conflict.saturating_add(known.conflict);
-            sum.transit = sum.transit.saturating_add(enrolled.saturating_sub(known.answered()));
-        }
-        sum
-    }
-
-    fn next_wakeup(&self) -> MeshTimeUs {
-        if self.reported {
-            return self.ends;
-        }
-        self.progress.due(&self.counts()).map_or(self.deadline, |due| due.min(self.deadline))
-    }
 }
 
 /// Sans-IO state machine of a coordinator or orchestrator. The caller supplies the time and sends the returned
@@ -209,7 +172,7 @@ impl ParentMachine {
         let event = &prepare.event.event;
         if self.runs.contains_key(&event.id) || self.ended.contains(&event.id) {
             self.counters.repeated = self.counters.repeated.saturating_add(1);
-            return Vec::new();
+            return self.enrol_late(now, prepare, enrolments);
         }
         let prepare_delay_us = now.since_us(prepare.sent_at);
         if event.reach == Reach::Sectors && matches!(self.scope, Scope::Sector(_)) {
@@ -218,104 +181,131 @@ impl ParentMachine {
             let aggregate = AggregatedAck::confirming(event.id, self.scope, now, prepare_delay_us, tally);
             return vec![ParentAction::ToParent(UpMessage::Aggregate(Box::new(aggregate)))];
         }
-        let mut run = EventRun {
-            deadline: prepare.deadline,
-            ends: run_end(self.scope, event.target, event.expires()).max(prepare.deadline),
-            prepare_delay_us,
-            children: BTreeMap::new(),
-            reported: false,
-            changed: false,
-            progress: ProgressLimiter::new(event.target),
-        };
-        for enrolment in enrolments.iter().filter(|e| e.agents.iter().any(|n| *n > 0)) {
-            run.children
-                .insert(enrolment.child, ChildRun { enrolled: enrolment.agents, aggregate: None, progress: None });
+        let mut run = EventRun::new(self.scope, prepare, now);
+        let mut actions = Vec::new();
+        for enrolment in enrolments.iter().filter(|enrolment| enrolment.agents != [0; 6]) {
+            actions.extend(run.enrol(now, enrolment, self.child_deadline(prepare, enrolment.child)));
         }
         let refused = self.runs.len() >= MAX_RUNS || now > event.expires();
         if refused || run.children.is_empty() {
             self.counters.refused = self.counters.refused.saturating_add(u64::from(refused));
-            self.end(event.id);
-            return vec![ParentAction::ToParent(UpMessage::Aggregate(Box::new(
-                self.aggregate(now, event.id, &run, false),
-            )))];
+            // An action may come again, when this node's ledger has its agents.
+            if refused || !event.is_action() {
+                self.end(event.id);
+            }
+            return vec![run.report(now, DueReport::Summary { revision: 0 }, true)];
         }
-        let actions = run
-            .children
-            .keys()
-            .map(|child| {
-                let back_us = self.hop_us(*child).saturating_add(AGGREGATE_MARGIN_US);
-                let most_us = prepare.deadline.since_us(event.target).max(0).saturating_mul(RETURN_DELAY_TENTHS) / 10;
-                let deadline = prepare.deadline.minus_us(back_us.min(most_us));
-                let message = DownMessage::Prepare(Prepare { event: prepare.event.clone(), deadline, sent_at: now });
-                ParentAction::ToChild { child: *child, message }
-            })
-            .collect();
         self.runs.insert(event.id, run);
         actions
     }
 
-    /// Forwards a cancellation to the event's clusters or sectors. They stop the event unless its target time has
-    /// passed.
-    pub fn on_cancel(&mut self, event: EventId) -> Vec<ParentAction> {
-        let Some(run) = self.runs.get(&event) else { return Vec::new() };
-        let message = DownMessage::Cancel(event);
-        run.children.keys().map(|child| ParentAction::ToChild { child: *child, message: message.clone() }).collect()
+    /// Also sends an action straight to the hosts of `programs`. The orchestrator calls it after [`Self::on_prepare`].
+    pub fn open_direct(&mut self, now: MeshTimeUs, event: EventId, programs: &[AgentLink]) -> Vec<ParentAction> {
+        self.runs.get_mut(&event).map_or_else(Vec::new, |run| run.open_direct(now, programs))
     }
 
-    /// Handles the first or the corrected summary of a cluster or sector.
+    /// Handles a host's copy of its answers. The caller must have authenticated `reply.host`.
+    pub fn on_direct_reply(&mut self, now: MeshTimeUs, reply: &HostReply) -> Vec<ParentAction> {
+        let mut changed = BTreeSet::new();
+        for answer in &reply.answers {
+            if let Some(event) = answer.body.event()
+                && let Some(run) = self.runs.get_mut(&event)
+                && run.direct.record(now, reply.host, answer)
+            {
+                changed.insert(event);
+            }
+        }
+        changed.into_iter().flat_map(|event| self.on_change(now, event)).collect()
+    }
+
+    /// Handles a repeated event. Enrols the attached agents that this node's ledger did not have at first.
+    fn enrol_late(&mut self, now: MeshTimeUs, prepare: &Prepare, enrolments: &[Enrolment]) -> Vec<ParentAction> {
+        let mut actions = Vec::new();
+        for enrolment in enrolments.iter().filter(|enrolment| enrolment.has_attached) {
+            let deadline = self.child_deadline(prepare, enrolment.child);
+            if let Some(run) = self.runs.get_mut(&prepare.event.event.id).filter(|run| run.is_enrolling(now)) {
+                actions.extend(run.enrol(now, enrolment, deadline));
+            }
+        }
+        actions
+    }
+
+    /// Returns the time by which a child must send its summary.
+    fn child_deadline(&self, prepare: &Prepare, child: Scope) -> MeshTimeUs {
+        let back_us = self.hop_us(child).saturating_add(AGGREGATE_MARGIN_US);
+        let timeout_us = prepare.deadline.since_us(prepare.event.event.target).max(0);
+        let most_us = timeout_us.saturating_mul(RETURN_DELAY_TENTHS) / 10;
+        prepare.deadline.minus_us(back_us.min(most_us))
+    }
+
+    /// Forwards a cancellation to the event's clusters or sectors. The summary still follows, because the cancellation
+    /// may reach some agents too late.
+    pub fn on_cancel(&mut self, event: EventId) -> Vec<ParentAction> {
+        self.runs.get_mut(&event).map_or_else(Vec::new, EventRun::cancel)
+    }
+
+    /// Handles the first or a corrected summary of a cluster or sector.
     pub fn on_aggregate(&mut self, now: MeshTimeUs, aggregate: AggregatedAck) -> Vec<ParentAction> {
-        let id = aggregate.event;
-        let known =
-            self.runs.get_mut(&id).and_then(|run| run.children.get_mut(&aggregate.from).map(|c| (&mut run.changed, c)));
-        let Some((changed, child)) = known else {
-            self.counters.foreign = self.counters.foreign.saturating_add(1);
-            return Vec::new();
-        };
-        if !aggregate.tally.is_consistent() {
-            self.counters.inconsistent = self.counters.inconsistent.saturating_add(1);
+        let AggregatedAck { event, from, revision, prepare_delay_us, .. } = aggregate;
+        let Some(child) = self.sender_of(&aggregate) else { return Vec::new() };
+        // A child that knows none of its agents has a lagging ledger, so this is not its last word.
+        if child.will_retry() && aggregate.tally.sum(|counts| counts.enrolled) == 0 {
             return Vec::new();
         }
-        let outdated = child.aggregate.as_ref().is_some_and(|known| known.correction || !aggregate.correction);
-        if outdated {
+        if child.summary.as_ref().is_some_and(|known| known.revision >= revision) {
             self.counters.repeated = self.counters.repeated.saturating_add(1);
             return Vec::new();
         }
-        if let Some(link) = self.children.get_mut(&aggregate.from) {
-            let delay_us = aggregate.prepare_delay_us as f64;
-            if (0.0..MAX_HOP_US).contains(&delay_us) {
-                link.delays.push(now, delay_us);
-            }
+        child.progress = None;
+        let is_first = child.summary.replace(aggregate).is_none();
+        let delay_us = prepare_delay_us as f64;
+        if is_first
+            && (0.0..MAX_HOP_US).contains(&delay_us)
+            && let Some(link) = self.children.get_mut(&from)
+        {
+            link.delays.push(now, delay_us);
         }
-        child.aggregate = Some(aggregate);
-        *changed = true;
-        self.settle(now, id).into_iter().collect()
+        self.on_change(now, event)
     }
 
     /// Records the provisional counts of a cluster or sector. They are used until its summary arrives.
     pub fn on_progress(&mut self, now: MeshTimeUs, progress: AggregatedAck) -> Vec<ParentAction> {
-        let AggregatedAck { event, from, tally, .. } = progress;
-        let known = self.runs.get_mut(&event).and_then(|run| Some((&mut run.changed, run.children.get_mut(&from)?)));
-        let Some((changed, child)) = known else {
-            self.counters.foreign = self.counters.foreign.saturating_add(1);
-            return Vec::new();
-        };
-        if !tally.is_consistent() {
-            self.counters.inconsistent = self.counters.inconsistent.saturating_add(1);
-            return Vec::new();
-        }
-        if child.tally().is_some_and(|known| known.trinary().answered() >= tally.trinary().answered()) {
+        let event = progress.event;
+        let Some(child) = self.sender_of(&progress) else { return Vec::new() };
+        let order = |report: &AggregatedAck| (report.tally.trinary().answered(), report.sent_at);
+        if child.summary.is_some() || child.progress.as_ref().is_some_and(|known| order(known) >= order(&progress)) {
             self.counters.repeated = self.counters.repeated.saturating_add(1);
             return Vec::new();
         }
-        child.progress = Some(tally);
-        *changed = true;
-        self.settle(now, event).into_iter().collect()
+        child.progress = Some(progress);
+        self.on_change(now, event)
     }
 
-    /// Returns the messages that are due: summaries, corrected summaries and the periodic lead-time report.
+    /// Returns the child that sent a report. Counts the report as dropped if it is unexpected or inconsistent.
+    fn sender_of(&mut self, report: &AggregatedAck) -> Option<&mut ChildRun> {
+        let Some(child) = self.runs.get_mut(&report.event).and_then(|run| run.children.get_mut(&report.from)) else {
+            self.counters.foreign = self.counters.foreign.saturating_add(1);
+            return None;
+        };
+        if !report.tally.is_consistent() {
+            self.counters.inconsistent = self.counters.inconsistent.saturating_add(1);
+            return None;
+        }
+        Some(child)
+    }
+
+    fn on_change(&mut self, now: MeshTimeUs, event: EventId) -> Vec<ParentAction> {
+        if let Some(run) = self.runs.get_mut(&event) {
+            run.schedule.note_change();
+        }
+        self.settle(now, event)
+    }
+
+    /// Returns the messages that are due: reports, cancellations, retransmissions and the periodic lead-time report.
     pub fn poll(&mut self, now: MeshTimeUs) -> Vec<ParentAction> {
         let ids: Vec<EventId> = self.runs.keys().copied().collect();
-        let mut actions: Vec<ParentAction> = ids.into_iter().filter_map(|id| self.settle(now, id)).collect();
+        let mut actions: Vec<ParentAction> = ids.into_iter().flat_map(|id| self.settle(now, id)).collect();
+        actions.extend(self.runs.values_mut().flat_map(|run| run.resend(now)));
         if self.next_report().is_some_and(|due| now >= due) {
             self.last_report = Some(now);
             self.has_updates = false;
@@ -392,57 +382,20 @@ impl ParentMachine {
         tally
     }
 
-    /// Emits the first summary on completion or at the deadline. If the counts change after that, emits a corrected
-    /// summary when the event ends.
-    fn settle(&mut self, now: MeshTimeUs, id: EventId) -> Option<ParentAction> {
-        let run = self.runs.get_mut(&id)?;
-        let all_in = run.children.values().all(|c| c.aggregate.is_some());
-        let all_final = run.children.values().all(|c| c.aggregate.as_ref().is_some_and(is_final));
-        let first = !run.reported && (all_in || now >= run.deadline);
-        let ends = all_final || now >= run.ends;
-        let correct = run.reported && ends && run.changed;
-        if !(first || correct || run.reported && ends) {
-            let counts = run.counts();
-            if run.reported || !run.progress.admit(now, counts) {
-                return None;
-            }
-            let progress = self.aggregate(now, id, self.runs.get(&id)?, false);
-            return Some(ParentAction::ToParent(UpMessage::Progress(Box::new(progress))));
+    /// Checks the event's minimum, emits the report that is due, and forgets the event if it is over.
+    fn settle(&mut self, now: MeshTimeUs, id: EventId) -> Vec<ParentAction> {
+        let Some(run) = self.runs.get_mut(&id) else { return Vec::new() };
+        let status = run.status();
+        let is_over = run.schedule.is_over(now, &status);
+        let mut actions = run.check_minimum(now, &status);
+        if let Some(report) = run.schedule.admit(now, &status) {
+            actions.push(run.report(now, report, is_over));
         }
-        let correction = run.reported;
-        if first || correct {
-            run.reported = true;
-            run.changed = false;
-        }
-        let run = self.runs.get(&id)?;
-        let aggregate = (first || correct).then(|| self.aggregate(now, id, run, correction));
-        if ends {
+        if is_over {
             self.runs.remove(&id);
             self.end(id);
         }
-        aggregate.map(|aggregate| ParentAction::ToParent(UpMessage::Aggregate(Box::new(aggregate))))
-    }
-
-    fn aggregate(&self, now: MeshTimeUs, event: EventId, run: &EventRun, correction: bool) -> AggregatedAck {
-        let mut tally = Tally::default();
-        for child in run.children.values() {
-            match child.tally() {
-                Some(known) => {
-                    let mut counted = known.clone();
-                    counted.raise_enrolled(&child.enrolled);
-                    tally.merge(&counted);
-                }
-                None => tally.merge(&Tally::all_transit(&child.enrolled)),
-            }
-        }
-        AggregatedAck {
-            event,
-            from: self.scope,
-            correction,
-            sent_at: now,
-            prepare_delay_us: run.prepare_delay_us,
-            tally,
-        }
+        actions
     }
 
     fn end(&mut self, id: EventId) {
@@ -451,22 +404,4 @@ impl ParentMachine {
         }
         self.ended.push_back(id);
     }
-}
-
-/// Returns whether no further summary will follow: this one is already the corrected summary, or no agent can still
-/// answer.
-fn is_final(aggregate: &AggregatedAck) -> bool {
-    aggregate.correction || aggregate.tally.awaited() == 0
-}
-
-/// Returns the time at which a tree level stops waiting for late answers. Lower levels stop earlier so that their
-/// corrected summaries still reach the level above in time.
-pub(super) fn run_end(scope: Scope, target: MeshTimeUs, expires: MeshTimeUs) -> MeshTimeUs {
-    let fifths = match scope {
-        Scope::Global => 5,
-        Scope::Sector(_) => 4,
-        Scope::Cluster(_) | Scope::Agent(_) => 3,
-    };
-    let span_us = expires.since_us(target).max(0);
-    target.plus_us(span_us.saturating_mul(fifths).checked_div(5).unwrap_or(0))
 }

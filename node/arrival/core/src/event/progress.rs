@@ -2,7 +2,7 @@
 //!
 //! A summary waits for every agent or for its deadline, so one straggler delays it by more than a second. Until then, cluster leads
 //! and coordinators send provisional counts, which let the orchestrator decide the quorum early. Progress reports never replace
-//! the summary or its correction.
+//! the summary or its corrections.
 
 use mesh30k_types::time::MeshTimeUs;
 

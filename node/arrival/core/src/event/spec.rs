@@ -4,7 +4,9 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec;
 use mesh30k_ledger::keys::{self, PublicKey, SecretKey, Signature};
 use mesh30k_ledger::signing::{ChainContext, Domain, signing_hash};
-use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, Hash, Scope};
+use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, ClusterId, Hash, NodeId, Scope};
+use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::blob::BlobRef;
 use mesh30k_types::time::MeshTimeUs;
 use mesh30k_types::wire::context_digest;
 use schemars::JsonSchema;
@@ -25,6 +27,8 @@ pub const MAX_AHEAD_US: i64 = 24 * 3_600 * 1_000_000;
 
 /// Maximum number of agents that an event may list by id. Select larger sets by scope, class and capabilities.
 pub const MAX_NAMED_AGENTS: usize = 4_096;
+/// Maximum length of [`Event::names`].
+pub const MAX_NAMES: usize = 64;
 
 /// The method for making agents act at the target time T.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
@@ -140,6 +144,30 @@ pub struct Event {
     pub agents: Vec<AgentId>,
     /// The lowest tree level that the event reaches.
     pub reach: Reach,
+    /// If not empty, an agent takes part only if it has one of these names. Its host checks this, because agent ids are
+    /// reused.
+    pub names: Vec<AgentName>,
+    /// Hosts tell programs to prepare this long before the target time, or at once if that time has passed.
+    pub prepare_ms: u32,
+    /// The node that starts the action, if it also contacts the hosts of attached agents directly. Hosts accept direct
+    /// orders from no other node.
+    pub orchestrator: Option<NodeId>,
+    /// The orchestrator cancels the event unless this many agents are ready shortly before the target time. Zero means
+    /// no minimum.
+    pub minimum: u32,
+    /// The files to which the agents switch at the target time.
+    pub context: Option<ContextRef>,
+}
+
+/// A shared context: files that hosts fetch before the target time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+pub struct ContextRef {
+    /// The blob that describes the files.
+    pub tree: BlobRef,
+    /// A node that stores the files.
+    pub source: NodeId,
+    /// The size of the files, from which the planner estimates the time to fetch them.
+    pub bytes: u64,
 }
 
 /// Error returned when an event fails validation.
@@ -162,6 +190,21 @@ pub enum InvalidEvent {
     /// The named agents are not in ascending order or contain a duplicate.
     #[error("event agents must be listed in ascending order; agent {0} is duplicated or out of order")]
     AgentsOutOfOrder(AgentId),
+    /// An action does not use the hold strategy.
+    #[error("a cascade or broadcast must use the hold strategy, so that no program acts before the target time")]
+    ActionNotHeld,
+    /// An action would select agents that cannot take part.
+    #[error("a cascade or broadcast must require the capability `actuate`, or `attached` if it switches a context")]
+    NotForSubscribers,
+    /// A context switch names no agent.
+    #[error("an event that switches a context must select its agents by name; add `--to NAME`")]
+    ContextWithoutNames,
+    /// A question has a field that applies only to actions.
+    #[error("only a cascade or broadcast can have a minimum, a context or an orchestrator")]
+    NotAnAction,
+    /// The event was submitted to another node than the one that planned it.
+    #[error("the event was planned by node {0}; start it there, or plan it again on this node")]
+    OtherOrchestrator(NodeId),
     /// The event is signed for another chain.
     #[error("event is for chain {found}, this is chain {expected}")]
     ForeignChain {
@@ -200,6 +243,7 @@ impl Event {
             ("classes", u64::from(self.classes.0), u64::from(ClassSet::ALL.0)),
             ("ttl_ms", u64::from(self.ttl_ms), u64::from(MAX_TTL_MS)),
             ("number of named agents", self.agents.len() as u64, MAX_NAMED_AGENTS as u64),
+            ("number of agent names", self.names.len() as u64, MAX_NAMES as u64),
         ];
         for (field, value, limit) in limits {
             if value > limit {
@@ -215,6 +259,27 @@ impl Event {
         }
         if self.deadline < self.target {
             return Err(InvalidEvent::DeadlineBeforeTarget { deadline: self.deadline, target: self.target });
+        }
+        if self.is_action() {
+            return self.check_action();
+        }
+        if self.minimum > 0 || self.context.is_some() || self.orchestrator.is_some() {
+            return Err(InvalidEvent::NotAnAction);
+        }
+        Ok(())
+    }
+
+    fn check_action(&self) -> Result<(), InvalidEvent> {
+        if self.reach == Reach::Agents && self.strategy != Strategy::Hold {
+            return Err(InvalidEvent::ActionNotHeld);
+        }
+        if self.context.is_some() && self.names.is_empty() {
+            return Err(InvalidEvent::ContextWithoutNames);
+        }
+        // A plain program needs no event handler for a context switch.
+        let required = if self.context.is_some() { Capabilities::ATTACHED } else { Capabilities::ACTUATE };
+        if self.capabilities & required.0 == 0 {
+            return Err(InvalidEvent::NotForSubscribers);
         }
         Ok(())
     }
@@ -236,11 +301,10 @@ impl Event {
             && (self.agents.is_empty() || self.agents.binary_search(&agent).is_ok())
     }
 
-    /// Returns whether the event is passed on to attached programs. This requires a cascade or broadcast with the hold
-    /// strategy and an explicit list of agent ids.
+    /// Returns whether the event is a cascade or a broadcast. Only these make programs act.
     #[must_use]
-    pub fn reaches_programs(&self) -> bool {
-        self.strategy == Strategy::Hold && matches!(self.kind, Verb::Act | Verb::Record) && !self.agents.is_empty()
+    pub const fn is_action(&self) -> bool {
+        matches!(self.kind, Verb::Act | Verb::Record)
     }
 
     /// Returns the event's expiry time. Answers after this time no longer change the summary.

@@ -6,8 +6,6 @@ mod slots;
 use std::collections::BTreeMap;
 
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId};
-
-pub use self::programs::ProgramState;
 use mesh30k_types::time::{LocalTimeUs, MeshTimeUs, next_multiple};
 
 use self::slots::Slot;
@@ -26,7 +24,7 @@ use crate::event::{
 /// buffered.
 const PROBE_BATCH_US: i64 = 250_000;
 /// Maximum number of events that one host stores (stages) at a time.
-const MAX_STAGED: usize = 64;
+const MAX_STAGED: usize = 512;
 /// How long the host keeps an event's state after the event expires. This lets the host recognise a late prepare
 /// message as a duplicate.
 const EXPIRY_SLACK_US: i64 = 5_000_000;
@@ -59,12 +57,43 @@ struct Hosted<S> {
     frozen: bool,
 }
 
+impl<S: AgentEnvironment> Hosted<S> {
+    /// Reads the agent's clock. An attached agent's clock is its host's mesh time.
+    fn read(&self, at_us: i64, clock: MeshEstimate) -> LocalTimeUs {
+        if self.spec.is_attached() { LocalTimeUs(clock.mesh_at(at_us).0) } else { self.agent_env.read(at_us) }
+    }
+
+    fn true_time_of(&self, local: LocalTimeUs, clock: MeshEstimate) -> i64 {
+        if self.spec.is_attached() { clock.wall_at(MeshTimeUs(local.0)) } else { self.agent_env.true_time_of(local) }
+    }
+}
+
+/// The host's estimate of mesh time. Without an offset, mesh time is the wall clock, as in the simulator.
+#[derive(Clone, Copy, Debug, Default)]
+struct MeshEstimate {
+    /// Mesh time minus the wall clock.
+    offset_us: Option<i64>,
+    bound_us: Option<u32>,
+}
+
+impl MeshEstimate {
+    fn mesh_at(self, wall_us: i64) -> MeshTimeUs {
+        MeshTimeUs(wall_us).plus_us(self.offset_us.unwrap_or(0))
+    }
+
+    fn wall_at(self, mesh: MeshTimeUs) -> i64 {
+        mesh.minus_us(self.offset_us.unwrap_or(0)).0
+    }
+}
+
 /// The host's record of a received (staged) event.
 #[derive(Clone, Copy, Debug)]
 struct Staged {
     /// Time at which this host received the event.
     at_us: i64,
     target: MeshTimeUs,
+    forget_at: MeshTimeUs,
+    is_action: bool,
     strategy: Strategy,
     effects: bool,
     weight_milli: u32,
@@ -81,12 +110,10 @@ struct Staged {
 pub struct HostedAgents<H: Environment> {
     host: NodeId,
     environment: H,
-    /// The host's mesh time minus its wall clock, if known.
-    mesh_offset_us: Option<i64>,
+    clock: MeshEstimate,
     agents: BTreeMap<AgentId, Hosted<H::AgentEnv>>,
     staged: BTreeMap<EventId, Staged>,
     slots: BTreeMap<SlotKey, Slot>,
-    programs: BTreeMap<SlotKey, ProgramState>,
     due: DueQueue,
     releases: Releases,
     counters: HostedCounters,
@@ -99,11 +126,10 @@ impl<H: Environment> HostedAgents<H> {
         Self {
             host,
             environment,
-            mesh_offset_us: None,
+            clock: MeshEstimate::default(),
             agents: BTreeMap::new(),
             staged: BTreeMap::new(),
             slots: BTreeMap::new(),
-            programs: BTreeMap::new(),
             due: DueQueue::default(),
             releases: Releases::default(),
             counters: HostedCounters::default(),
@@ -112,12 +138,19 @@ impl<H: Environment> HostedAgents<H> {
 
     /// Sets the host's mesh time minus its wall clock. Probe answers report it for agents without a time service.
     pub const fn set_mesh_offset_us(&mut self, offset_us: i64) {
-        self.mesh_offset_us = Some(offset_us);
+        self.clock.offset_us = Some(offset_us);
     }
 
-    /// Starts running an agent at `now_us`. Returns `false` if it is already running.
+    /// Sets the error bound of the host's mesh time, which accompanies the start times of attached agents.
+    pub const fn set_clock_bound_us(&mut self, bound_us: Option<u32>) {
+        self.clock.bound_us = bound_us;
+    }
+
+    /// Starts running an agent at `now_us`. If it is already running, updates its record and returns `false`. It then
+    /// keeps its clock and its slots.
     pub fn add(&mut self, now_us: i64, spec: HostedAgent) -> bool {
-        if self.agents.contains_key(&spec.agent) {
+        if let Some(hosted) = self.agents.get_mut(&spec.agent) {
+            hosted.spec = spec;
             return false;
         }
         let agent_env = self.environment.agent_env(now_us, &spec);
@@ -125,9 +158,8 @@ impl<H: Environment> HostedAgents<H> {
         true
     }
 
-    /// Stops running an agent and discards its work in all events.
+    /// Stops running an agent. Its slots stay until their events expire.
     pub fn remove(&mut self, agent: AgentId) -> bool {
-        self.slots.retain(|key, _| key.agent != agent);
         self.agents.remove(&agent).is_some()
     }
 
@@ -223,7 +255,7 @@ impl<H: Environment> HostedAgents<H> {
                     }
                     self.on_cancel(now_us, agent, event);
                 }
-                Item::Expire { event } => self.expire(event),
+                Item::Expire { event } => self.expire(now_us, event),
             }
         }
         let host = self.host;
@@ -244,6 +276,12 @@ impl<H: Environment> HostedAgents<H> {
     pub fn next_around_target_us(&self, together_us: i64) -> Option<i64> {
         let item_us = self.due.next_us().map(|due_us| due_us.saturating_add(together_us));
         item_us.into_iter().chain(self.releases.next_held_together_us(together_us)).min()
+    }
+
+    /// Returns whether the host has stored the event, and has not forgotten it yet.
+    #[must_use]
+    pub fn is_staged(&self, event: EventId) -> bool {
+        self.staged.contains_key(&event)
     }
 
     /// Returns the number of agents.
@@ -272,7 +310,7 @@ impl<H: Environment> HostedAgents<H> {
     /// Returns the true offset of the agent's clock at `now_us`. For the test harness only.
     #[must_use]
     pub fn true_offset_us(&self, agent: AgentId, now_us: i64) -> Option<i64> {
-        self.agents.get(&agent).map(|h| h.agent_env.read(now_us).0.saturating_sub(now_us))
+        self.agents.get(&agent).map(|h| h.read(now_us, self.clock).0.saturating_sub(now_us))
     }
 
     /// Returns an agent's environment. For the test harness only.
@@ -293,6 +331,8 @@ impl<H: Environment> HostedAgents<H> {
         let staged = Staged {
             at_us: now_us,
             target: event.target,
+            forget_at: event.expires().plus_us(EXPIRY_SLACK_US),
+            is_action: event.is_action(),
             strategy: event.strategy,
             effects: event.effects,
             weight_milli: event.weight_milli,
@@ -301,7 +341,7 @@ impl<H: Environment> HostedAgents<H> {
             is_unsupported: false,
         };
         self.staged.insert(event.id, staged);
-        self.plan(event.expires().plus_us(EXPIRY_SLACK_US).0, Item::Expire { event: event.id });
+        self.plan(self.clock.wall_at(staged.forget_at), Item::Expire { event: event.id });
     }
 
     fn deliver(&mut self, now_us: i64, agent: AgentId, item: Item) {
@@ -312,10 +352,13 @@ impl<H: Environment> HostedAgents<H> {
     }
 
     fn deliver_prepare(&mut self, now_us: i64, prepare: &HostPrepare, entry: &PrepareEntry) {
+        let key = SlotKey { event: prepare.event, agent: entry.agent, slot: entry.slot };
+        if self.is_for_program(key) {
+            return self.prepare_program(now_us, key, prepare.cluster);
+        }
         let hold_us = self.hold_us(prepare.event, entry.agent, entry.target);
         let Some(hosted) = self.agents.get_mut(&entry.agent) else { return bump(&mut self.counters.foreign) };
         let Some(delay_us) = hosted.agent_env.forward_us(now_us) else { return };
-        let key = SlotKey { event: prepare.event, agent: entry.agent, slot: entry.slot };
         let step = Step::Prepare { key, cluster: prepare.cluster, target: entry.target, start: entry.start };
         self.plan_step(now_us.saturating_add(delay_us), hold_us, step);
     }
@@ -324,7 +367,7 @@ impl<H: Environment> HostedAgents<H> {
     fn hold_us(&self, event: EventId, agent: AgentId, target: LocalTimeUs) -> i64 {
         let holds = self.staged.get(&event).is_some_and(|staged| staged.strategy == Strategy::Hold);
         let hosted = self.agents.get(&agent).filter(|_| holds);
-        hosted.map_or(i64::MIN, |hosted| hosted.agent_env.true_time_of(target))
+        hosted.map_or(i64::MIN, |hosted| hosted.true_time_of(target, self.clock))
     }
 
     /// Schedules a step for `at_us`. If the environment is `PREDICTABLE`, the step may run later in a batch, but it is
@@ -384,7 +427,7 @@ impl<H: Environment> HostedAgents<H> {
     /// frozen agent runs no calibration work.
     fn on_probe(&mut self, now_us: i64, agent: AgentId, cluster: ClusterId, seq: u32, work: bool) {
         let Some(hosted) = self.agents.get_mut(&agent) else { return };
-        let received = hosted.agent_env.read(now_us);
+        let received = hosted.read(now_us, self.clock);
         let work = work && !hosted.frozen;
         let Some(work_us) = (if work { hosted.agent_env.work_us(now_us, 1.0) } else { Some(0) }) else { return };
         let done_us = now_us.saturating_add(work_us);
@@ -403,10 +446,10 @@ impl<H: Environment> HostedAgents<H> {
         work: bool,
     ) {
         let Some(hosted) = self.agents.get_mut(&agent) else { return };
-        let answered = hosted.agent_env.read(now_us);
+        let answered = hosted.read(now_us, self.clock);
         // Like all of the agent's timestamps, the duration is measured on the agent's clock.
         let work_us = if work { u32::try_from(answered.since_us(received)).ok() } else { None };
-        let mesh_now = self.mesh_offset_us.map(|offset_us| now_us.saturating_add(offset_us));
+        let mesh_now = self.clock.offset_us.map(|offset_us| now_us.saturating_add(offset_us));
         let by_mesh_time = mesh_now.map(|us| ClockReport::MeshTime { offset_us: answered.0.saturating_sub(us) });
         let host_clock = hosted.agent_env.host_clock(now_us).map(ClockReport::TimeService).or(by_mesh_time);
         let body = AnswerBody::Probe { seq, received, answered, work_us, host_clock, waited_us: 0 };

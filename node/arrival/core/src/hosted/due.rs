@@ -85,7 +85,7 @@ pub(super) enum Step {
     WorkDone { key: SlotKey },
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Item {
     /// A step in an agent's work. It is processed as if the time were `as_of_us`, or at the current time if that is
     /// `None`.

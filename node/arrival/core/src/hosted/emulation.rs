@@ -29,6 +29,10 @@ impl Environment for Emulation {
     type AgentEnv = Box<dyn AgentEnvironment + Send>;
     const PREDICTABLE: bool = true;
 
+    fn is_emulated(&self) -> bool {
+        self.is_some()
+    }
+
     fn agent_env(&self, now_us: i64, agent: &HostedAgent) -> Self::AgentEnv {
         match self {
             Some(emulator) if !agent.is_attached() => emulator.emulate(now_us, agent),

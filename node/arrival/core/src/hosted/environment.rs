@@ -36,6 +36,11 @@ pub trait Environment: Debug {
     /// receipt and need not wake for each step.
     const PREDICTABLE: bool = false;
 
+    /// Returns whether the agents that are not attached are emulated. If not, they never take part in an action.
+    fn is_emulated(&self) -> bool {
+        true
+    }
+
     /// Creates the environment of an agent that starts at `now_us`.
     fn agent_env(&self, now_us: i64, agent: &HostedAgent) -> Self::AgentEnv;
 }

@@ -6,6 +6,8 @@
 //! # Main types
 //!
 //! - [`HostedAgents`] runs all agents of one host. It takes messages from cluster leads and returns [`HostedAction`]s.
+//! - [`Subscribers`] delivers actions to attached programs. Their reports advance the same slots that timers advance
+//!   for emulated agents.
 //! - [`Environment`] supplies each agent's network path, clock and processing time.
 //! - [`Emulator`] lets `mesh30k-emulator` supply emulated environments on a local testnet.
 //!
@@ -21,12 +23,21 @@ mod due;
 mod emulation;
 mod environment;
 mod noise;
+mod rate_limit;
 mod releases;
+mod report;
 mod rounds;
+mod subscribers;
 
-pub use agents::{HostedAgent, HostedAgents, PauseChange, ProgramState};
+pub use agents::{HostedAgent, HostedAgents, PauseChange};
 pub use counters::HostedCounters;
 pub use due::{HarnessRecord, HostedAction, MAX_DUE};
 pub use emulation::{Emulation, Emulator};
 pub use environment::{AgentEnvironment, Environment};
 pub use noise::noise;
+pub(crate) use rate_limit::HourlyLimit;
+pub use report::{Report, ReportState};
+pub use subscribers::{
+    AttachedAgents, Handler, HostTime, Instruction, LATE_MAX_US, Progress, SessionId, SessionNotice, Subscribers,
+    TooManySessions,
+};

@@ -9,7 +9,7 @@ use mesh30k_arrival_core::event::{
 };
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::signing::ChainContext;
-use mesh30k_ledger::types::{AgentClass, AgentId, ChainId, ClusterId, Hash, NodeId, Scope, SectorId};
+use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, ChainId, ClusterId, Hash, NodeId, Scope, SectorId};
 use mesh30k_types::time::{LocalTimeUs, MeshTimeUs};
 
 const SECTOR: SectorId = SectorId(0);
@@ -50,7 +50,12 @@ impl Tree {
         let params = ArrivalParams::default().unhedged();
         let lead = |index: u32| {
             let mut lead = LeadMachine::new(cluster(index), NodeId(1), params);
-            let link = |n| AgentLink { agent: AgentId(n), host: NodeId(1), class: AgentClass::B, capabilities: 0 };
+            let link = |n| AgentLink {
+                agent: AgentId(n),
+                host: NodeId(1),
+                class: AgentClass::B,
+                capabilities: Capabilities::ACTUATE.0,
+            };
             let first = u64::from(index) * 30;
             lead.set_agents(at(START_MS), &(first..first + 30).map(link).collect::<Vec<_>>());
             lead
@@ -71,7 +76,7 @@ impl Tree {
         let event = EventKind::Cascade.event(Strategy::Hold, at(T_MS), Vec::new(), &[1; 32]);
         let event = event.sign(&context, &SecretKey::from_seed([3; 32]));
         let prepare = Prepare { deadline: event.event.deadline, event, sent_at: at(SENT_MS) };
-        let sector = [Enrolment { child: Scope::Sector(SECTOR), agents: [0, 60, 0, 0, 0, 0] }];
+        let sector = [Enrolment { child: Scope::Sector(SECTOR), agents: [0, 60, 0, 0, 0, 0], has_attached: false }];
         let actions = tree.orchestrator.on_prepare(at(SENT_MS), &prepare, &sector);
         tree.route(actions);
         tree.run_until(T_MS + 7_000);
@@ -116,12 +121,15 @@ impl Tree {
                     self.route_from_lead(actions);
                 }
                 ParentAction::ToChild { message: DownMessage::Prepare(prepare), .. } => {
-                    let enrol =
-                        |index| Enrolment { child: Scope::Cluster(cluster(index)), agents: [0, 30, 0, 0, 0, 0] };
+                    let enrol = |index| Enrolment {
+                        child: Scope::Cluster(cluster(index)),
+                        agents: [0, 30, 0, 0, 0, 0],
+                        has_attached: false,
+                    };
                     let actions = self.coordinator.on_prepare(now, &prepare, &[0, 1].map(enrol));
                     self.route(actions);
                 }
-                ParentAction::ToChild { .. } => {}
+                ParentAction::ToChild { .. } | ParentAction::BelowMinimum { .. } | ParentAction::ToHost { .. } => {}
                 ParentAction::ToParent(message) => self.send_up(message),
             }
         }
@@ -154,7 +162,7 @@ impl Tree {
                     let answered = local(done_ms);
                     let work_us = probe.work.then_some(30_000);
                     let body = AnswerBody::Probe { seq, received, answered, work_us, host_clock: None, waited_us: 0 };
-                    probe.agents.iter().for_each(|agent| self.answer(done_ms, probe.cluster, *agent, body));
+                    probe.agents.iter().for_each(|agent| self.answer(done_ms, probe.cluster, *agent, body.clone()));
                 }
                 LeadAction::ToHost { message: HostMessage::Prepare(prepare), .. } => {
                     for entry in &prepare.entries {
@@ -166,7 +174,13 @@ impl Tree {
                         let armed = AnswerBody::Armed { event, received, started, armed: local(armed_ms) };
                         self.answer(armed_ms, prepare.cluster, entry.agent, armed);
                         let released_ms = armed_ms.max(T_MS);
-                        let body = AnswerBody::Released { event, released: local(released_ms), late: armed_ms > T_MS };
+                        let body = AnswerBody::Released {
+                            event,
+                            released: local(released_ms),
+                            late: armed_ms > T_MS,
+                            is_running: false,
+                            clock_bound_us: None,
+                        };
                         self.answer(released_ms, prepare.cluster, entry.agent, body);
                     }
                 }
@@ -199,7 +213,7 @@ fn stragglers_do_not_delay_the_quorum_and_are_still_counted() {
     let tree = Tree::run(work, i64::MAX);
     assert!(tree.decided_after_ms().is_some_and(|ms| ms <= 100), "{:?}", tree.decided_after_ms());
     assert_eq!(tree.ready_in_summaries(), [59, 60], "the summary, then the late correction");
-    assert!(tree.summaries[0].0 > 1_000 && tree.summaries[1].1.correction);
+    assert!(tree.summaries[0].0 > 1_000 && tree.summaries[1].1.is_correction());
     assert!(tree.progress.iter().all(|(ms, counts)| *ms >= 0 && counts.tally.trinary().enrolled() == 60));
 }
 

@@ -36,6 +36,11 @@ fn event(target: i64) -> SignedEvent {
         scope: Scope::Global,
         agents: Vec::new(),
         reach: Reach::Agents,
+        names: Vec::new(),
+        prepare_ms: 0,
+        orchestrator: None,
+        minimum: 0,
+        context: None,
     }
     .sign(&context(), &key)
 }
@@ -118,7 +123,8 @@ fn coordinator_confirms_reporting_clusters_immediately() {
     parent.on_lead_times(MeshTimeUs(0), LeadTimeReport::empty(cluster(0), MeshTimeUs(0)));
     let key = SecretKey::from_seed([3; 32]);
     let ask = |target: i64| Event { reach: Reach::Sectors, ..event(target).event }.sign(&context(), &key);
-    let enrolments = [0, 1].map(|index| Enrolment { child: cluster(index), agents: [7, 0, 3, 0, 0, 0] });
+    let enrolments =
+        [0, 1].map(|index| Enrolment { child: cluster(index), agents: [7, 0, 3, 0, 0, 0], has_attached: false });
     let answer = |parent: &mut ParentMachine, now: i64| {
         let signed = ask(now + 500_000);
         let prepare = Prepare { deadline: signed.event.deadline, event: signed, sent_at: MeshTimeUs(now) };
@@ -136,11 +142,11 @@ fn coordinator_confirms_reporting_clusters_immediately() {
     let signed = ask(5_000_000);
     let id = signed.event.id;
     let prepare = Prepare { deadline: signed.event.deadline, event: signed, sent_at: MeshTimeUs(0) };
-    let whole = [Enrolment { child: sector(0), agents: [14, 0, 6, 0, 0, 0] }];
+    let whole = [Enrolment { child: sector(0), agents: [14, 0, 6, 0, 0, 0], has_attached: false }];
     assert_eq!(orchestrator.on_prepare(MeshTimeUs(0), &prepare, &whole).len(), 1);
     let fold = AggregatedAck::confirming(id, sector(0), MeshTimeUs(1), 1, tally);
     let all = result(orchestrator.on_aggregate(MeshTimeUs(2), fold));
-    assert_eq!((counts(&all.tally), all.correction, orchestrator.active()), ((20, 10, 20), false, 0));
+    assert_eq!((counts(&all.tally), all.is_correction(), orchestrator.active()), ((20, 10, 20), false, 0));
 }
 
 #[test]
@@ -179,35 +185,43 @@ fn late_child_summary_causes_one_correction() {
     let mut parent = ParentMachine::new(Scope::Global, ArrivalParams::default());
     let signed = event(5_000_000);
     let id = signed.event.id;
-    let enrolments = [0, 1].map(|s| Enrolment { child: sector(s), agents: [10, 0, 0, 0, 5, 0] });
+    let enrolments = [0, 1].map(|s| Enrolment { child: sector(s), agents: [10, 0, 0, 0, 5, 0], has_attached: false });
     let prepare = Prepare { deadline: signed.event.deadline, event: signed, sent_at: MeshTimeUs(0) };
     let down = parent.on_prepare(MeshTimeUs(0), &prepare, &enrolments);
     assert_eq!(down.len(), 2);
     assert!(parent.on_prepare(MeshTimeUs(1), &prepare, &enrolments).is_empty());
-    let answer = |from, correction| {
+    let answer = |from| {
         let mut tally = Tally::all_transit(&[10, 0, 0, 0, 4, 0]);
         for counts in &mut tally.classes {
             counts.released = counts.transit;
             counts.transit = 0;
         }
-        AggregatedAck { event: id, from, correction, sent_at: MeshTimeUs(0), prepare_delay_us: 0, tally }
+        AggregatedAck {
+            event: id,
+            from,
+            revision: 0,
+            is_final: true,
+            sent_at: MeshTimeUs(0),
+            prepare_delay_us: 0,
+            tally,
+        }
     };
-    assert!(parent.on_aggregate(MeshTimeUs(5_100_000), answer(sector(0), false)).is_empty());
-    assert!(parent.on_aggregate(MeshTimeUs(5_100_000), answer(sector(7), false)).is_empty(), "no agent enrolled there");
+    assert!(parent.on_aggregate(MeshTimeUs(5_100_000), answer(sector(0))).is_empty());
+    assert!(parent.on_aggregate(MeshTimeUs(5_100_000), answer(sector(7))).is_empty(), "no agent enrolled there");
     let first = result(parent.poll(MeshTimeUs(6_000_000)));
-    assert!(!first.correction);
+    assert!(!first.is_correction());
     assert_eq!(
         (first.tally.sum(|c| c.enrolled), first.tally.sum(|c| c.released), first.tally.sum(|c| c.transit)),
         (30, 14, 16)
     );
     let second = result(
         parent
-            .on_aggregate(MeshTimeUs(6_500_000), answer(sector(1), false))
+            .on_aggregate(MeshTimeUs(6_500_000), answer(sector(1)))
             .into_iter()
             .chain(parent.poll(MeshTimeUs(10_000_000)))
             .collect(),
     );
-    assert!(second.correction);
+    assert!(second.is_correction());
     assert_eq!(
         (second.tally.sum(|c| c.enrolled), second.tally.sum(|c| c.released), second.tally.sum(|c| c.transit)),
         (30, 28, 2)
@@ -231,7 +245,7 @@ fn slow_mesh_leaves_time_for_acks() {
             );
         }
         let prepare = Prepare { deadline, event: signed.clone(), sent_at: MeshTimeUs(0) };
-        let enrolments = [Enrolment { child, agents: [10, 0, 0, 0, 0, 0] }];
+        let enrolments = [Enrolment { child, agents: [10, 0, 0, 0, 0, 0], has_attached: false }];
         match parent.on_prepare(MeshTimeUs(0), &prepare, &enrolments).as_slice() {
             [ParentAction::ToChild { message: DownMessage::Prepare(prepare), .. }] => prepare.deadline,
             other => panic!("one prepare, not {other:?}"),
@@ -256,13 +270,18 @@ fn inconsistent_child_is_treated_as_silent() {
     let signed = event(5_000_000);
     let id = signed.event.id;
     let prepare = Prepare { deadline: signed.event.deadline, event: signed, sent_at: MeshTimeUs(0) };
-    parent.on_prepare(MeshTimeUs(0), &prepare, &[Enrolment { child: sector(0), agents: [3, 0, 0, 0, 0, 0] }]);
+    parent.on_prepare(
+        MeshTimeUs(0),
+        &prepare,
+        &[Enrolment { child: sector(0), agents: [3, 0, 0, 0, 0, 0], has_attached: false }],
+    );
     let mut tally = Tally::all_transit(&[3, 0, 0, 0, 0, 0]);
     tally.classes[0].released = 3;
     let lie = AggregatedAck {
         event: id,
         from: sector(0),
-        correction: false,
+        revision: 0,
+        is_final: true,
         sent_at: MeshTimeUs(0),
         prepare_delay_us: 0,
         tally,

@@ -39,6 +39,11 @@ pub(crate) fn event(target: i64, effects: bool, nonce: u8) -> SignedEvent {
         scope: Scope::Global,
         agents: Vec::new(),
         reach: Reach::Agents,
+        names: Vec::new(),
+        prepare_ms: 0,
+        orchestrator: None,
+        minimum: 0,
+        context: None,
     }
     .sign(&ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash::ZERO }, &key)
 }
@@ -76,6 +81,7 @@ pub(crate) struct TestCluster {
 }
 
 #[derive(Clone, Debug)]
+#[allow(clippy::large_enum_variant, reason = "a test queues few steps")]
 enum Step {
     Host(HostMessage),
     Reply(AgentId, AgentId, AnswerBody),
@@ -245,7 +251,17 @@ impl TestCluster {
 
     fn release(&mut self, agent: AgentId, slot: AgentId, event: EventId, late: bool) {
         self.releases.push((agent, slot, self.now));
-        self.say(agent, slot, AnswerBody::Released { event, released: LocalTimeUs(self.now), late });
+        self.say(
+            agent,
+            slot,
+            AnswerBody::Released {
+                event,
+                released: LocalTimeUs(self.now),
+                late,
+                is_running: false,
+                clock_bound_us: None,
+            },
+        );
     }
 
     /// Runs one event and returns its target time and final summary.

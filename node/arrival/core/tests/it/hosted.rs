@@ -9,7 +9,7 @@ use mesh30k_arrival_core::event::{
     HostPrepare, LeadAction, LeadMachine, Prepare, PrepareEntry, Probe, Reach, SignedEvent, Strategy, UpMessage, Verb,
 };
 use mesh30k_arrival_core::hosted::{
-    AgentEnvironment, Emulation, HarnessRecord, HostedAction, HostedAgent, HostedAgents, ProgramState,
+    AgentEnvironment, Emulation, HarnessRecord, HostedAction, HostedAgent, HostedAgents, Progress,
 };
 use mesh30k_emulator::{Replay, ReplayEmulator, ReplayedEnvironment, ReplayedLink, VirtualClock};
 use mesh30k_ledger::keys::SecretKey;
@@ -46,6 +46,11 @@ fn event(target: i64, strategy: Strategy) -> SignedEvent {
         scope: Scope::Global,
         agents: Vec::new(),
         reach: Reach::Agents,
+        names: Vec::new(),
+        prepare_ms: 0,
+        orchestrator: None,
+        minimum: 0,
+        context: None,
     }
     .sign(&ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash::ZERO }, &key)
 }
@@ -364,63 +369,64 @@ fn healthy_agents_rarely_release_slot_twice() {
     }
 }
 
-#[test]
-fn slot_awaits_program_and_hides_its_duration() {
+/// The wall clock of the host in the tests below is this far ahead of mesh time.
+const AHEAD_US: i64 = 60_000_000;
+const TARGET: i64 = START + 5_000_000;
+
+/// Sends an action to agent 1, as its cluster lead would.
+fn send_action(
+    host: &mut HostedAgents<Emulation>,
+    mesh_us: i64,
+    class: AgentClass,
+    capabilities: Capabilities,
+) -> EventId {
     let agent = AgentId(1);
-    let done_us = START + 4_000_000;
-    let target = LocalTimeUs(START + 5_000_000);
-    let signed = event(target.0, Strategy::Hold);
-    let id = signed.event.id;
-    let said = |state| {
-        let mut host = HostedAgents::new(NodeId(1), emulation());
-        host.add(
-            START,
-            HostedAgent { agent, class: AgentClass::C, capabilities: Capabilities::ATTACHED.0, cluster: CLUSTER },
-        );
-        host.on_message(START, &HostMessage::Stage(signed.clone()));
-        host.on_program(START, id, agent, ProgramState::Working);
-        let entries = vec![PrepareEntry { agent, slot: agent, target, start: LocalTimeUs(START) }];
-        host.on_message(
-            START,
-            &HostMessage::Prepare(HostPrepare { cluster: CLUSTER, event: id, sent_at: MeshTimeUs(START), entries }),
-        );
-        assert_eq!(host.poll(done_us), []);
-        host.on_program(done_us, id, agent, state);
-        let actions = [done_us, target.0, target.0 + 2_000_000].into_iter().flat_map(|now_us| host.poll(now_us));
-        let answers =
-            actions.flat_map(|action| if let HostedAction::Reply(reply) = action { reply.answers } else { Vec::new() });
-        answers.map(|answer| answer.body).collect::<Vec<_>>()
-    };
-    let received = LocalTimeUs(START);
-    let done = LocalTimeUs(done_us);
-    let armed = AnswerBody::Armed { event: id, received, started: done, armed: done };
-    assert_eq!(said(ProgramState::Done), [armed, AnswerBody::Released { event: id, released: target, late: false }]);
-    assert!(matches!(said(ProgramState::Failed)[..], [AnswerBody::Conflict { .. }]));
-    assert_eq!(said(ProgramState::Working), []);
+    let now_us = mesh_us + AHEAD_US;
+    host.set_mesh_offset_us(-AHEAD_US);
+    host.add(now_us, HostedAgent { agent, class, capabilities: capabilities.0, cluster: CLUSTER });
+    let mut signed = event(TARGET, Strategy::Hold);
+    signed.event.kind = Verb::Act;
+    let event = signed.event.id;
+    let entries = vec![PrepareEntry { agent, slot: agent, target: LocalTimeUs(TARGET), start: LocalTimeUs(START) }];
+    let prepare = HostPrepare { cluster: CLUSTER, event, sent_at: MeshTimeUs(mesh_us), entries };
+    host.on_message(now_us, &HostMessage::Stage(signed));
+    host.on_message(now_us, &HostMessage::Prepare(prepare));
+    event
+}
+
+fn answers(host: &mut HostedAgents<Emulation>, mesh_us: i64) -> Vec<AnswerBody> {
+    let answers_of = |action| if let HostedAction::Reply(reply) = action { reply.answers } else { Vec::new() };
+    host.poll(mesh_us + AHEAD_US).into_iter().flat_map(answers_of).map(|answer| answer.body).collect()
 }
 
 #[test]
-fn finished_program_arms_when_prepare_arrives() {
-    let agent = AgentId(1);
-    let target = LocalTimeUs(START + 5_000_000);
-    let signed = event(target.0, Strategy::Hold);
-    let id = signed.event.id;
+fn only_reports_advance_a_programs_slot() {
     let mut host = HostedAgents::new(NodeId(1), emulation());
-    host.add(
-        START,
-        HostedAgent { agent, class: AgentClass::C, capabilities: Capabilities::ATTACHED.0, cluster: CLUSTER },
-    );
-    host.on_message(START, &HostMessage::Stage(signed));
-    host.on_program(START, id, agent, ProgramState::Done);
-    assert_eq!(host.poll(START), []);
-    let entries = vec![PrepareEntry { agent, slot: agent, target, start: target.minus_us(1_000) }];
-    let prepare = HostPrepare { cluster: CLUSTER, event: id, sent_at: MeshTimeUs(START), entries };
-    host.on_message(START, &HostMessage::Prepare(prepare));
-    let actions = (0..8).flat_map(|seconds| host.poll(START + seconds * 1_000_000));
-    let mut answers =
-        actions.flat_map(|action| if let HostedAction::Reply(reply) = action { reply.answers } else { Vec::new() });
-    let first = answers.next().map(|answer| answer.body);
-    assert!(matches!(first, Some(AnswerBody::Armed { armed, .. }) if armed.0 <= START + 1_000_000), "{first:?}");
+    let event = send_action(&mut host, START, AgentClass::C, Capabilities::ATTACHED);
+    let ready = LocalTimeUs(TARGET - 1_000_000);
+    assert_eq!(answers(&mut host, ready.0), []);
+
+    host.on_progress(ready.0 + AHEAD_US, event, AgentId(1), Progress::Ready { took_us: None });
+    let armed = || AnswerBody::Armed { event, received: LocalTimeUs(START), started: ready, armed: ready };
+    assert_eq!(answers(&mut host, TARGET), [armed()]);
+    assert_eq!(answers(&mut host, TARGET + 500_000), [], "no timer releases the slot");
+
+    // The class changes on the ledger, and a new cluster lead repeats the event.
+    send_action(&mut host, TARGET + 500_000, AgentClass::A, Capabilities::ATTACHED);
+    for _ in 0..2 {
+        host.on_progress(TARGET + 600_000 + AHEAD_US, event, AgentId(1), Progress::Started(MeshTimeUs(TARGET + 7)));
+    }
+    let released = LocalTimeUs(TARGET + 7);
+    let started = AnswerBody::Released { event, released, late: false, is_running: true, clock_bound_us: None };
+    assert_eq!(answers(&mut host, TARGET + 700_000), [armed(), started]);
+}
+
+#[test]
+fn built_in_worker_never_acts() {
+    let mut host = HostedAgents::new(NodeId(1), None);
+    send_action(&mut host, START, AgentClass::C, Capabilities::ACTUATE);
+    let said = [TARGET, TARGET + 1_000_000].map(|mesh_us| answers(&mut host, mesh_us)).concat();
+    assert!(matches!(said[..], [AnswerBody::Conflict { .. }]), "{said:?}");
 }
 
 fn emulation() -> Emulation {

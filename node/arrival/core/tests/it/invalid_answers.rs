@@ -22,7 +22,13 @@ fn invalid_answers_are_rejected_and_attributed() {
         let answers = vec![AgentAnswer { agent: AgentId(agent), slot: AgentId(slot), body }];
         lead.on_reply(MeshTimeUs(at), &HostReply { cluster: CLUSTER, host: NodeId(1 + agent % 2), answers })
     };
-    let released = |at: i64| AnswerBody::Released { event: id, released: LocalTimeUs(at), late: false };
+    let released = |at: i64| AnswerBody::Released {
+        event: id,
+        released: LocalTimeUs(at),
+        late: false,
+        is_running: false,
+        clock_bound_us: None,
+    };
     answer(&mut field.lead, field.now, 1, 1, released(field.now));
     assert_eq!(field.lead.counters().not_asked, 1, "before it was asked");
     let mut sent = 0;

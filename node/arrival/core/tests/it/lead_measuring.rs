@@ -108,6 +108,11 @@ impl Bench {
             scope: Scope::Global,
             agents: Vec::new(),
             reach: Reach::Agents,
+            names: Vec::new(),
+            prepare_ms: 0,
+            orchestrator: None,
+            minimum: 0,
+            context: None,
         };
         let context = ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash([7; 32]) };
         Prepare { event: event.sign(&context, &key), deadline: target.plus_us(500_000), sent_at: self.now }

@@ -30,6 +30,8 @@ impl Share {
 pub struct Counts {
     pub quorum: Share,
     pub arrival: Share,
+    /// The emulated agents among those that actions selected.
+    pub emulated: Share,
     pub predicted: Share,
     pub conflicts: Share,
     /// Measured in agent-milliseconds.
@@ -44,6 +46,7 @@ impl Counts {
     pub fn merge(&mut self, other: &Self) {
         self.quorum.merge(other.quorum);
         self.arrival.merge(other.arrival);
+        self.emulated.merge(other.emulated);
         self.predicted.merge(other.predicted);
         self.conflicts.merge(other.conflicts);
         self.availability.merge(other.availability);

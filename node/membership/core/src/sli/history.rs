@@ -84,6 +84,7 @@ impl SliExcerpt {
         match (&mut self.last_event, other.last_event.filter(|event| event.target <= now)) {
             (Some(own), Some(theirs)) if own.id == theirs.id => {
                 own.enrolled = own.enrolled.saturating_add(theirs.enrolled);
+                own.emulated = own.emulated.saturating_add(theirs.emulated);
                 own.errors.merge(&theirs.errors);
             }
             (own, theirs) => *own = own.take().into_iter().chain(theirs).max_by_key(|event| (event.target, event.id)),
@@ -115,7 +116,7 @@ impl SliHistory {
     /// Records the outcome of an event.
     pub fn on_event(&mut self, now: TimeUs, outcome: EventOutcome) {
         self.add(now, &outcome.counts);
-        self.last_event = outcome.around_target.or(self.last_event.take());
+        self.last_event = Some(outcome.around_target);
         let Some(proposal) = outcome.canary else { return };
         match self.canaries.iter_mut().find(|(known, _)| *known == proposal) {
             Some((_, counts)) => counts.merge(&outcome.counts),

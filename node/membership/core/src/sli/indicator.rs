@@ -13,9 +13,9 @@ const P95_PPM: u32 = 950_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Sli {
-    /// Fraction of a sector's events for which the quorum decision was to proceed.
+    /// Fraction of a sector's actions in which a quorum of agents acted without failing.
     Quorum,
-    /// Fraction of enrolled agents that released their result within the arrival window around the target time.
+    /// Fraction of selected agents, including offline ones, that reported a start within the arrival window.
     Arrival,
     /// Fraction of event messages that reached their agent within 50 ms of the predicted time. Processing time is not
     /// included.
@@ -24,8 +24,9 @@ pub enum Sli {
     Conflicts,
     /// Fraction of time during which agents could accept work, averaged over all agents.
     Availability,
-    /// Cascade latency: the time from an event's dispatch to the sector's quorum decision. The measurement ends earlier
-    /// if the event's summary arrives first.
+    /// Cascade latency: the time from an event's dispatch to the sector's quorum. A cascade that reaches no quorum
+    /// counts until its deadline. Cascades that select programs, have a minimum or are scheduled wait on purpose, and
+    /// count only towards the other SLIs.
     Cascade,
     /// Time from a failed host's last heartbeat to its recovery.
     HostRecovery,

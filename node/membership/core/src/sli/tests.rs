@@ -1,6 +1,8 @@
-use mesh30k_ledger::types::{NodeId, ProposalId};
+use mesh30k_ledger::types::{AgentId, NodeId, ProposalId};
 
-use mesh30k_arrival_core::event::{Event, EventKind, Reach, StateCounts, Strategy, Tally};
+use mesh30k_arrival_core::event::{
+    AgentOutcome, Event, EventKind, MissReason, Reach, Stage, StateCounts, Strategy, Tally,
+};
 use mesh30k_types::time::TimeUs;
 
 use super::*;
@@ -22,7 +24,7 @@ fn cascade(target_s: i64) -> Event {
 fn outcome(event: &Event) -> Option<EventOutcome> {
     let mut tally = Tally { estimated: 80, timed: 90, predicted: 45, ..Tally::default() };
     tally.classes[0] = StateCounts { enrolled: 100, released: 90, conflict: 3, transit: 7, ..StateCounts::default() };
-    DispatchedEvent::new(event, at(0))?.outcome(event.target, &tally)
+    DispatchedEvent::new(event, at(0))?.with_emulated(100).outcome(event.target, &tally)
 }
 
 fn values(counts: &Counts) -> [Option<u64>; 8] {
@@ -41,9 +43,14 @@ fn empty_counts_give_none_and_rounding_is_pessimistic() {
 #[test]
 fn event_counts_only_towards_applicable_slis() {
     let read = |event: Event| values(&outcome(&event).unwrap().counts);
-    assert_eq!(read(cascade(1)), [Some(0), Some(800_000), Some(500_000), Some(30_000), None, Some(1_000), None, None]);
-    assert_eq!(read(Event { strategy: Strategy::AtOnce, ..cascade(1) })[1], None, "no instant, no window");
-    assert_eq!(read(Event { strategy: Strategy::Throw, ..cascade(1) })[1], None);
+    let ends_at_target = Event { deadline: at(1), ..cascade(1) };
+    assert_eq!(
+        read(ends_at_target),
+        [Some(0), Some(800_000), Some(500_000), Some(30_000), None, Some(1_000), None, None]
+    );
+    for strategy in [Strategy::Hold, Strategy::AtOnce] {
+        assert!(outcome(&EventKind::Ask.event(strategy, at(1), Vec::new(), &[1; 32])).is_none(), "no program acted");
+    }
     assert_eq!(read(cascade(60))[5], None, "scheduled, not slow");
     assert!(outcome(&Event { reach: Reach::Clusters, ..cascade(1) }).is_none());
 }
@@ -55,12 +62,40 @@ fn cascade_latency_ends_at_the_quorum_but_shares_come_from_the_summary() {
         tally.classes[0] = StateCounts { enrolled: 100, released, transit: 100 - released, ..StateCounts::default() };
         tally
     };
-    let mut event = DispatchedEvent::new(&cascade(1), at(0)).unwrap();
+    let mut event = DispatchedEvent::new(&cascade(1), at(0)).unwrap().with_emulated(100);
     for (ms, released) in [(900, 94), (1_000, 95), (1_100, 97)] {
         event.on_progress(at(0).plus_us(ms * 1_000), &tally(released));
     }
     let read = values(&event.outcome(at(2), &tally(99)).unwrap().counts);
     assert_eq!((read[1], read[5]), (Some(990_000), Some(1_000)));
+}
+
+#[test]
+fn waiting_for_programs_or_a_minimum_is_not_cascade_latency() {
+    let mut tally = Tally { estimated: 4, ..Tally::default() };
+    tally.classes[0] = StateCounts { enrolled: 4, released: 4, ..StateCounts::default() };
+    let with_minimum = Event { minimum: 1, ..cascade(3) };
+    let programs_elsewhere = Event { orchestrator: Some(NodeId(1)), ..cascade(3) };
+    for (event, emulated) in [(cascade(3), 0), (cascade(3), 3), (with_minimum, 4), (programs_elsewhere, 4)] {
+        let dispatched = DispatchedEvent::new(&event, at(0)).unwrap().with_emulated(emulated);
+        let counts = dispatched.outcome(at(3), &tally).unwrap().counts;
+        assert_eq!(Sli::Cascade.read(&counts), None);
+        assert_eq!([counts.quorum.part, counts.arrival.part, counts.emulated.part], [1, 4, emulated]);
+    }
+}
+
+#[test]
+fn failed_action_is_neither_a_quorum_nor_a_fast_cascade() {
+    let miss = Some(MissReason::Failed.into());
+    let failed =
+        AgentOutcome { agent: AgentId(1), stage: Stage::Started, start_error_us: Some(0), miss, by_standby: false };
+    let mut tally = Tally { estimated: 1, outcomes: vec![failed], ..Tally::default() };
+    tally.classes[0] = StateCounts { enrolled: 1, released: 1, ..StateCounts::default() };
+    let mut event = DispatchedEvent::new(&Event { deadline: at(10), ..cascade(1) }, at(0)).unwrap().with_emulated(1);
+    event.on_progress(at(1), &tally);
+    let read = values(&event.outcome(at(1), &tally).unwrap().counts);
+    assert_eq!(read[0], Some(0));
+    assert!(read[5] > Some(9_000), "{read:?}");
 }
 
 #[test]
@@ -123,5 +158,6 @@ fn merge_sums_sectors_and_ignores_future_data() {
         sum.merge(at(9), HOURS, book.excerpt(at(second), HOURS));
     }
     assert_eq!(sum.periods.values().map(|counts| counts.quorum.whole).collect::<Vec<_>>(), [4]);
-    assert_eq!(sum.last_event.map(|event| (event.target, event.enrolled)), Some((at(2), 200)));
+    assert_eq!(sum.total.emulated, Share { part: 500, whole: 500 });
+    assert_eq!(sum.last_event.map(|event| (event.target, event.enrolled, event.emulated)), Some((at(2), 200, 200)));
 }

@@ -52,9 +52,10 @@ impl Checker<'_> {
                 check_listed(typed.text().unwrap_or_default(), "model", self.catalog.models.as_deref(), span)
             }
             ("model.ask", "schema", _) => typed.constant().map_or(Ok(()), |schema| self.check_schema(schema, span)),
-            ("event.gather", "window", _) => check_range(field, &typed, 0.05..=60_000.0, "0.05ms to 60s"),
-            ("event.gather", "timeout", _) => check_range(field, &typed, 50.0..=600_000.0, "50ms to 10m"),
-            ("event.gather", "min_ready", _) => check_range(field, &typed, 0.0..=1.0, "0 to 1"),
+            ("event.start", "timeout", _) => check_range(field, &typed, 1_000.0..=1_200_000.0, "1s to 20m"),
+            ("event.start" | "council.ask", "to", _) if is_empty_list(&typed) => {
+                Err(span.error("`to` names no agent").help("leave it out to select all agents"))
+            }
             _ => Ok(()),
         };
         checked.map_or_else(|diagnostic| self.report(diagnostic), |()| typed)
@@ -135,6 +136,10 @@ fn check_range(field: &Field, typed: &Typed, range: RangeInclusive<f64>, written
         }
         _ => Ok(()),
     }
+}
+
+fn is_empty_list(typed: &Typed) -> bool {
+    matches!(typed.constant(), Some(Value::List(items)) if items.is_empty())
 }
 
 /// Refuses a string that looks like a path where the content of a file is expected.

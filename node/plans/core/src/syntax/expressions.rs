@@ -176,7 +176,7 @@ pub(crate) fn quantity(text: &str) -> Option<(f64, Unit)> {
         ([b'0', b'0'..=b'9', ..], _) => return None,
         (_, Unit::None) => digits.parse().ok()?,
         (_, Unit::Bytes(factor)) => (digits.parse::<f64>().ok()? * f64::from(factor)).round(),
-        // Rounded to microseconds, because a gather's window can be shorter than a millisecond.
+        // Rounded to microseconds, the resolution of mesh time.
         (_, Unit::Milliseconds(factor)) => (digits.parse::<f64>().ok()? * f64::from(factor) * 1e3).round() / 1e3,
     };
     f64::is_finite(number).then_some((number, unit))

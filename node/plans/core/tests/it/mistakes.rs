@@ -40,18 +40,14 @@ fn each_mistake_has_the_right_position_and_message() {
 }
 
 #[test]
-fn gather_is_checked_before_any_event_starts() {
+fn event_is_checked_before_it_starts() {
     let mut catalog = catalog();
     catalog.denied.clear();
-    let check = |arguments: &str| compile(&format!("event.gather({arguments});"), &catalog);
-    check(r#"question="class", classes=["A", "D"], window=0.05ms, timeout=10m, min_ready=0"#).unwrap();
-    for (arguments, message) in [
-        (r#"question="wc""#, r#""context_hash" or "class""#),
-        (r#"question="class", classes=["X"]"#, "`classes`"),
-        (r#"question="class", window=0.049ms"#, "0.05ms to 60s"),
-        (r#"question="class", timeout=11m"#, "50ms to 10m"),
-        (r#"question="class", min_ready=95"#, "0 to 1"),
-    ] {
+    let check = |arguments: &str| compile(&format!("event.start({arguments});"), &catalog);
+    check(r#"payload="go", to=["camera"], min="90%", timeout=20m"#).unwrap();
+    for (arguments, message) in
+        [(r#"payload="go", to=[]"#, "names no agent"), (r#"payload="go", timeout=21m"#, "1s to 20m")]
+    {
         let found = check(arguments).unwrap_err();
         assert!(found[0].message.contains(message), "{found:?}");
     }

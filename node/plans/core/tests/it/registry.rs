@@ -7,6 +7,9 @@ use mesh30k_plans_core::action::{Action, Hazard};
 use mesh30k_plans_core::types::Type;
 use serde_json::{Value, json};
 
+/// The actions that were removed on purpose. Their lines stay in the history, so their ids and names are not reused.
+const RETIRED: [&str; 1] = ["event.gather"];
+
 type Change<'a> = &'a dyn Fn(&mut Vec<Action>);
 
 /// Returns the parts of an action that plans and policies depend on.
@@ -42,8 +45,9 @@ fn violations(released: &[Value], actions: &[Action]) -> Vec<String> {
     let mut found = Vec::new();
     for old in released {
         let name = &old["name"];
-        if current.iter().filter(|new| new["name"] == *name).count() != 1 {
-            found.push(format!("{name} was removed or duplicated"));
+        let is_retired = name.as_str().is_some_and(|name| RETIRED.contains(&name));
+        if current.iter().filter(|new| new["name"] == *name).count() != usize::from(!is_retired) {
+            found.push(format!("{name} was removed, duplicated or brought back"));
         }
         for new in current.iter().filter(|new| (new["id"] == old["id"] || new["name"] == *name) && *new != old) {
             if new["name"] != *name {
@@ -88,6 +92,7 @@ fn incompatible_changes_are_refused_even_if_they_are_appended_to_the_history() {
     assert!(after(&|all| all[0].version = "0.9".to_owned()).contains("needs a higher version"));
     assert!(after(&|all| drop(all.remove(0))).contains("was removed"));
     assert!(after(&|all| all.push(Action { name: "a.b".to_owned(), ..all[1].clone() })).contains("reuses the id"));
+    assert!(after(&|all| all[0].id = 13).contains(r#"reuses the id of "event.gather""#));
     let breaking: [Change; 7] = [
         &|all| add_parameter(all, true),
         &|all| drop(all[0].parameters.pop()),

@@ -4,6 +4,7 @@
 
 use mesh30k_api::calls::{AgentAddress, CallRequest};
 use mesh30k_api::councils::{CouncilReport, CouncilRequest};
+use mesh30k_api::events::Recipient;
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::types::Hash;
 use mesh30k_ledger::types::Skill;
@@ -67,14 +68,17 @@ impl Tool for Submit {
     }
 }
 
-/// Get independent answers from the agents attached to this node. All answers are revealed at the same time, so no
-/// agent can copy another. Identical answers are grouped. Free. If `state` is still `working` after 25 seconds, call
+/// Get independent answers from the agents attached to this node. The node shows no answer to any agent before all
+/// are committed. Identical answers are grouped. Free. If `state` is still `working` after 25 seconds, call
 /// `wait` with the `id`.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Council {
     /// The question. Request a single word or number, so that answers can be compared.
     question: String,
+    /// Names of the agents to ask. By default, only models are asked.
+    #[schemars(with = "Option<Vec<String>>")]
+    to: Option<Vec<Recipient>>,
     /// Ask a random sample of this many agents, 1 to 64.
     #[schemars(range(min = 1, max = 64))]
     sample: Option<u32>,
@@ -86,9 +90,10 @@ impl Tool for Council {
     const IS_READ_ONLY: bool = false;
 
     async fn call(self, context: Context) -> Result<Value, ToolError> {
-        let Self { question, sample, seconds } = self;
+        let Self { question, to, sample, seconds } = self;
+        let to = to.unwrap_or_default();
         let in_us = seconds.map(|seconds| i64::from(seconds) * 1_000_000);
-        let request = CouncilRequest { question, sample, in_us, ..CouncilRequest::default() };
+        let request = CouncilRequest { question, to, sample, in_us, ..CouncilRequest::default() };
         let body = json!(request);
         let begun: CouncilReport = context.node.post("/v1/councils/own", body).await?;
         wait_for_council(&context, begun.council).await

@@ -27,8 +27,8 @@ pub enum OfferKind {
     Task,
     /// A trial run requested by the agent's owner.
     Trial,
-    /// Work for an event. Its input and answer are text. The node holds the answer until the target time T.
-    Event,
+    /// A council's question. Its input and answer are text. The node holds the answer until the target time T.
+    Question,
 }
 
 /// The event that a work item belongs to.
@@ -114,7 +114,7 @@ impl Offer {
     pub fn of_event(id: EventId, at_us: i64, input: String) -> Self {
         Self {
             event: Some(EventTarget { id, at_us }),
-            ..Self::new(OfferKind::Event, Hash::of(&id.0), input.into_bytes())
+            ..Self::new(OfferKind::Question, Hash::of(&id.0), input.into_bytes())
         }
     }
 }

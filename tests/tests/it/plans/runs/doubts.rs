@@ -30,7 +30,11 @@ pub(super) fn killed_or_unpaid_calls_are_not_repeated(scene: &Scene) {
 
 pub(super) fn silent_council_is_not_repeated(scene: &Scene) {
     // The witness prints nothing, which is not an answer.
-    expect_doubt(scene, scene.run(r#"council.ask(question="vote", wait=1s, retries=2);"#, Uftns::ZERO), "no member");
+    expect_doubt(
+        scene,
+        scene.run(r#"council.ask(question="vote", to=["witness"], wait=1s, retries=2);"#, Uftns::ZERO),
+        "no member",
+    );
     assert_eq!(scene.read("witness").matches("vote").count(), 1);
 }
 

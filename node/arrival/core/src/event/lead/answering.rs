@@ -1,14 +1,18 @@
 //! Validation of agents' answers. The cluster lead accepts an answer only if it asked the agent, the answer is not a
 //! duplicate, and the timestamps are plausible.
+//!
+//! The host of an attached agent is the only witness of what the program did, so its answers are always accepted. They
+//! may follow a retransmission, or the prepare message of an earlier cluster lead.
 
-use mesh30k_ledger::types::AgentId;
+use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_types::time::{LocalTimeUs, MeshTimeUs};
 use thiserror::Error;
 
 use super::super::aggregate::ConflictReport;
 use super::super::id::EventId;
-use super::super::message::AnswerBody;
+use super::super::message::{AgentAnswer, AnswerBody};
 use super::super::spec::class_index;
+use super::dispatch::SlotDispatch;
 use super::{LeadAction, LeadCounters, LeadMachine};
 use crate::clock::{MAX_OUTSIDE_US, outside_bracket_us};
 use crate::delay::kappa;
@@ -32,6 +36,18 @@ pub enum AnswerFault {
 }
 
 impl LeadMachine {
+    /// Returns the only node that may send this answer. A program may detach before its last report arrives.
+    pub(super) fn host_of(&self, answer: &AgentAnswer) -> Option<NodeId> {
+        match answer.body.event().and_then(|event| self.attached_slot(event, answer.agent)) {
+            Some(dispatch) => Some(dispatch.host),
+            None => self.members.get(&answer.agent).map(|member| member.link.host),
+        }
+    }
+
+    fn attached_slot(&self, event: EventId, agent: AgentId) -> Option<&SlotDispatch> {
+        self.runs.get(&event)?.agents.get(&agent).filter(|dispatch| dispatch.is_attached)
+    }
+
     /// Handles one answer about an event. Returns any resulting commands that grant or revoke permission to release.
     pub(super) fn on_event_answer(
         &mut self,
@@ -40,30 +56,21 @@ impl LeadMachine {
         event: EventId,
         body: &AnswerBody,
     ) -> Result<Vec<LeadAction>, AnswerFault> {
+        if agent == slot && self.attached_slot(event, agent).is_some() {
+            self.note(now, event, (agent, slot), body);
+            return Ok(Vec::new());
+        }
         // The audit comes first, so that reports large enough to be rejected also count towards the lock.
         let is_false = matches!(*body, AnswerBody::Armed { started, armed, .. }
             if agent == slot && self.audit_report(now, agent, event, armed.since_us(started)));
         self.check_answer(now, (agent, slot), event, body)?;
-        match *body {
-            AnswerBody::Probe { .. } => return Ok(Vec::new()),
-            AnswerBody::Armed { received, started, armed, .. } => {
-                self.note(event, (agent, slot), |party| party.armed = Some(armed));
-                if agent == slot && !is_false && !self.lock.holds(agent) {
-                    self.learn_from_armed(now, agent, event, received, armed.since_us(started));
-                }
-            }
-            AnswerBody::Released { released, .. } => {
-                self.note(event, (agent, slot), |party| party.released = Some((released, now)));
-            }
-            AnswerBody::Conflict { kind, detail, .. } => {
-                self.note(event, (agent, slot), |party| party.ended = true);
-                if agent == slot
-                    && let Some(dispatch) = self.runs.get_mut(&event).and_then(|w| w.agents.get_mut(&slot))
-                {
-                    dispatch.conflict = Some(ConflictReport { agent, kind, detail });
-                }
-            }
-            AnswerBody::GaveUp { .. } => self.note(event, (agent, slot), |party| party.ended = true),
+        self.note(now, event, (agent, slot), body);
+        if let AnswerBody::Armed { received, started, armed, .. } = *body
+            && agent == slot
+            && !is_false
+            && !self.lock.holds(agent)
+        {
+            self.learn_from_armed(now, agent, event, received, armed.since_us(started));
         }
         Ok(self.settle_rights(event, slot))
     }
@@ -86,10 +93,13 @@ impl LeadMachine {
             }
             AnswerBody::Released { released, .. } => {
                 let before_armed = party.armed.is_some_and(|armed| released < armed);
-                (!party.is_awaited(), [Some(released), None], !before_armed)
+                (party.released.is_some() || party.ended, [Some(released), None], !before_armed)
             }
             AnswerBody::Conflict { .. } | AnswerBody::GaveUp { .. } => (!party.is_awaited(), [None, None], true),
-            AnswerBody::Probe { .. } => (false, [None, None], true),
+            AnswerBody::Probe { .. }
+            | AnswerBody::Received { .. }
+            | AnswerBody::Finished { .. }
+            | AnswerBody::Missed { .. } => (false, [None, None], true),
         };
         if again {
             return Err(AnswerFault::Twice { agent, slot });
@@ -106,16 +116,22 @@ impl LeadMachine {
         Ok(())
     }
 
-    fn note(
-        &mut self,
-        event: EventId,
-        (agent, slot): (AgentId, AgentId),
-        apply: impl FnOnce(&mut super::run::AgentProgress),
-    ) {
+    fn note(&mut self, now: MeshTimeUs, event: EventId, (agent, slot): (AgentId, AgentId), body: &AnswerBody) {
         let Some(run) = self.runs.get_mut(&event) else { return };
-        if let Some(party) = run.agents.get_mut(&slot).and_then(|d| d.party_mut(agent, slot)) {
-            apply(party);
-            run.changed = true;
+        let Some(dispatch) = run.agents.get_mut(&slot) else { return };
+        let Some(party) = dispatch.party_mut(agent, slot) else { return };
+        if party.record(now, body) {
+            // After T, a release or a miss follows ARMED at once. A correction now would only delay that news.
+            if now >= run.target && matches!(body, AnswerBody::Armed { .. }) {
+                run.schedule.note_minor_change();
+            } else {
+                run.schedule.note_change();
+            }
+        }
+        if let AnswerBody::Conflict { kind, detail, .. } = *body
+            && agent == slot
+        {
+            dispatch.conflict = Some(ConflictReport { agent, kind, detail });
         }
     }
 
@@ -130,7 +146,7 @@ impl LeadMachine {
     ) {
         let p = self.params.lead_probability(self.params.hedge);
         let Some(run) = self.runs.get_mut(&event) else { return };
-        let kappa = kappa(run.weight_milli, 0);
+        let kappa = kappa(run.signed.event.weight_milli, 0);
         let Some((dispatch, member)) = run.agents.get_mut(&agent).zip(self.members.get_mut(&agent)) else { return };
         let Some(sent_at) = dispatch.primary.sent_at else { return };
         let clock = member.clock.estimate(now);

@@ -21,7 +21,8 @@ impl LeadMachine {
                 continue;
             }
             let view = self.view(member, now, &tails);
-            let is_ready = view.clock.is_some() && !view.down && !self.frozen.contains(id);
+            let has_clock = view.clock.is_some() || link.is_attached();
+            let is_ready = has_clock && !view.down && !self.frozen.contains(id);
             for (counts, counted) in [(&mut enrolled, true), (&mut confirmed, is_ready)] {
                 if let Some(count) = counts.get_mut(class_index(link.class)).filter(|_| counted) {
                     *count = count.saturating_add(1);

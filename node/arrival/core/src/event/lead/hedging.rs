@@ -6,12 +6,14 @@
 
 use std::collections::BTreeMap;
 
-use mesh30k_ledger::types::{AgentId, Capabilities, NodeId};
+use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_types::time::{LocalTimeUs, MeshTimeUs, round_us};
 
+use super::super::agent_progress::AgentProgress;
 use super::super::id::EventId;
 use super::super::message::{HostMessage, PrepareEntry, RightCommand, SlotRight, SlotRights};
-use super::run::{AgentProgress, EventRun, SlotDispatch, StandbyProgress};
+use super::dispatch::{SlotDispatch, StandbyProgress};
+use super::run::EventRun;
 use super::{LeadAction, LeadMachine};
 use crate::delay::kappa;
 
@@ -42,9 +44,7 @@ impl LeadMachine {
         let run = self.runs.get(&id)?;
         let dispatch = run.agents.get(&slot)?;
         let served = dispatch.primary.armed.is_some() || dispatch.is_over() || now >= run.target;
-        // Work addressed to a specific attached program cannot be given to another agent.
-        let is_attached = self.members.get(&slot).is_some_and(|m| m.link.capabilities & Capabilities::ATTACHED.0 != 0);
-        if served || self.frozen.contains(&slot) || run.reaches_programs && is_attached {
+        if served || self.frozen.contains(&slot) || dispatch.primary.miss.is_some() {
             return None;
         }
         let (agent, host) = self.choose_standby(now, run, slot)?;
@@ -79,12 +79,15 @@ impl LeadMachine {
     fn choose_standby(&self, now: MeshTimeUs, run: &EventRun, slot: AgentId) -> Option<(AgentId, NodeId)> {
         let class = run.agents.get(&slot)?.class;
         let own_host = self.members.get(&slot).map(|m| m.link.host);
-        let kappa = kappa(run.weight_milli, 0);
+        let kappa = kappa(run.signed.event.weight_milli, 0);
         let tails = self.tail_readings();
         let standby_count = |agent: AgentId| {
             run.agents.values().filter(|d| d.standby.as_ref().is_some_and(|s| s.agent == agent)).count()
         };
-        let candidates = run.agents.iter().filter(|(id, d)| **id != slot && d.class == class && d.conflict.is_none());
+        let candidates = run
+            .agents
+            .iter()
+            .filter(|(id, d)| **id != slot && d.class == class && !d.is_attached && d.primary.miss.is_none());
         let ranked = candidates.filter_map(|(id, dispatch)| {
             let member = self.members.get(id)?;
             let able = !self.frozen.contains(id) && !member.is_down() && member.clock.estimate(now).is_some();
@@ -102,7 +105,7 @@ impl LeadMachine {
     /// Returns how long before the target time a substitute must start work.
     fn substitute_start_us(&self, now: MeshTimeUs, agent: AgentId, run: &EventRun) -> Option<i64> {
         let member = self.members.get(&agent)?;
-        let reading = self.reading(member, now, kappa(run.weight_milli, 0), false, &self.tail_readings());
+        let reading = self.reading(member, now, kappa(run.signed.event.weight_milli, 0), false, &self.tail_readings());
         Some(round_us(reading.start_us).saturating_add(self.params.hold_margin_us))
     }
 
@@ -110,7 +113,7 @@ impl LeadMachine {
     /// the command to send, if any.
     pub(super) fn settle_rights(&mut self, event: EventId, slot: AgentId) -> Vec<LeadAction> {
         let Some(run) = self.runs.get_mut(&event) else { return Vec::new() };
-        let effects = run.effects;
+        let effects = run.signed.event.effects;
         let Some(dispatch) = run.agents.get_mut(&slot) else { return Vec::new() };
         let order = next_command(effects, slot, dispatch);
         let Some(order) = order else { return Vec::new() };
@@ -125,7 +128,7 @@ fn next_command(effects: bool, slot: AgentId, dispatch: &mut SlotDispatch) -> Op
     let primary = &mut dispatch.primary;
     let standby = dispatch.standby.as_mut().filter(|s| s.party.is_awaited())?;
     let order = |agent, right| Some(RightCommand { agent, slot, right });
-    let served = primary.released.is_some() || dispatch.conflict.is_some() || primary.holds() && !primary.dismissed;
+    let served = primary.has_started() || primary.miss.is_some() || primary.holds() && !primary.dismissed;
     if served && !standby.party.dismissed {
         standby.party.dismissed = true;
         return order(standby.agent, SlotRight::GiveUp);

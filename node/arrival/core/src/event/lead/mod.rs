@@ -3,8 +3,10 @@
 
 mod aggregating;
 mod answering;
+mod attached;
 mod calibration_lock;
 mod confirming;
+mod dispatch;
 mod hedging;
 mod lead_time;
 mod own_time;
@@ -15,7 +17,7 @@ mod survey;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, Scope};
+use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, ClusterId, NodeId, Scope};
 
 pub use self::answering::AnswerFault;
 use mesh30k_types::time::MeshTimeUs;
@@ -27,6 +29,7 @@ use super::hedge::HedgeBudget;
 use super::id::EventId;
 use super::lead_time_report::LeadTimeReport;
 use super::message::{AnswerBody, HostMessage, HostReply, UpMessage};
+use super::outcome::MissReason;
 use super::params::ArrivalParams;
 use super::spec::{CLASSES, ClassSet};
 use crate::clock::{ClockEstimate, ClockSet, ParentClockCheck};
@@ -42,6 +45,14 @@ pub struct AgentLink {
     pub host: NodeId,
     pub class: AgentClass,
     pub capabilities: u64,
+}
+
+impl AgentLink {
+    /// Returns whether the agent is a program, model or person outside its node.
+    #[must_use]
+    pub const fn is_attached(&self) -> bool {
+        self.capabilities & Capabilities::ATTACHED.0 != 0
+    }
 }
 
 /// An action that the caller must perform for the cluster lead.
@@ -157,6 +168,8 @@ pub struct LeadMachine {
     params: ArrivalParams,
     members: BTreeMap<AgentId, Member>,
     frozen: BTreeSet<AgentId>,
+    /// The agents in `frozen` that are there because of a quarantine.
+    quarantined: BTreeSet<AgentId>,
     /// Per-class distributions of the total latency (network delay plus processing time).
     tails: [ClassTail; 6],
     /// Per-class tail distributions of the processing time alone.
@@ -187,6 +200,7 @@ impl LeadMachine {
             params,
             members: BTreeMap::new(),
             frozen: BTreeSet::new(),
+            quarantined: BTreeSet::new(),
             tails: CLASSES.map(ClassPrior::tail),
             work_tails: CLASSES.map(|_| ClassPrior::work_tail()),
             lock: CalibrationLock::default(),
@@ -213,17 +227,31 @@ impl LeadMachine {
         let over = agents.len().saturating_sub(MAX_AGENTS) as u64;
         self.counters.overflow = self.counters.overflow.saturating_add(over);
         self.members.retain(|id, member| {
-            wanted.get(id).is_some_and(|w| w.host == member.link.host && w.class == member.link.class)
+            let Some(link) = wanted.get(id) else { return false };
+            // An attached agent's class follows its response times. Its clock and its path stay the same.
+            let is_same_kind = link.is_attached() == member.link.is_attached();
+            link.host == member.link.host && is_same_kind && (link.is_attached() || link.class == member.link.class)
         });
         for (id, link) in wanted {
             self.members.entry(id).and_modify(|m| m.link = link).or_insert_with(|| Member::new(link, now));
         }
     }
 
-    /// Sets the frozen agents. They get no prepare messages and count as in TRANSIT.
+    /// Sets the frozen agents. They get no prepare messages, except for programs in an action, which their hosts stop.
     pub fn set_frozen(&mut self, frozen: BTreeSet<AgentId>) {
         self.last_report = None;
         self.frozen = frozen;
+    }
+
+    /// Says which of the agents given to [`Self::set_frozen`] are in quarantine, so that their outcomes say so.
+    pub fn set_quarantined(&mut self, quarantined: BTreeSet<AgentId>) {
+        self.quarantined = quarantined;
+    }
+
+    /// Returns the reason why an agent gets no prepare message, if there is one.
+    fn exclusion(&self, agent: AgentId) -> Option<MissReason> {
+        let reason = if self.quarantined.contains(&agent) { MissReason::Quarantined } else { MissReason::Frozen };
+        self.frozen.contains(&agent).then_some(reason)
     }
 
     /// Applies new parameters after a governance vote.
@@ -242,8 +270,7 @@ impl LeadMachine {
         let mut touched = BTreeSet::new();
         let mut actions = Vec::new();
         for answer in &reply.answers {
-            let known = self.members.get(&answer.agent).is_some_and(|m| m.link.host == reply.host);
-            if !known || reply.cluster != self.cluster {
+            if self.host_of(answer) != Some(reply.host) || reply.cluster != self.cluster {
                 LeadCounters::bump(&mut self.counters.foreign);
                 continue;
             }
@@ -269,6 +296,9 @@ impl LeadMachine {
                 AnswerBody::Armed { event, .. }
                 | AnswerBody::Released { event, .. }
                 | AnswerBody::Conflict { event, .. }
+                | AnswerBody::Received { event }
+                | AnswerBody::Finished { event }
+                | AnswerBody::Missed { event, .. }
                 | AnswerBody::GaveUp { event } => event,
             };
             self.last_report = None;
@@ -287,6 +317,7 @@ impl LeadMachine {
         self.check_own_time(now);
         self.update_lock(now);
         let mut actions = self.dispatch_due(now);
+        actions.extend(self.resend_due(now));
         actions.extend(self.probe_due(now));
         let ids: Vec<EventId> = self.runs.keys().copied().collect();
         actions.extend(ids.into_iter().filter_map(|id| self.settle(now, id)));

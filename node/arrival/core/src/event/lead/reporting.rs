@@ -91,7 +91,8 @@ impl LeadMachine {
             report.warm = report.warm.saturating_add(u32::from(is_machine && !down && summary.warm));
             report.down = report.down.saturating_add(u32::from(is_machine && down));
             let Some(clock) = reading.clock.filter(|_| !down && !self.frozen.contains(id)) else { continue };
-            let hedge = survey.hedge(*id, member.link.host, member.link.class, false);
+            let hedge =
+                survey.hedge(*id, member.link.host, member.link.class, false).filter(|_| !member.link.is_attached());
             let lead_us = reading.lead_us(hedge.map_or(reading.start_us, |h| h.start_us));
             needs.hold_us = needs.hold_us.max(round_us(lead_us).saturating_add(TICK_US));
             let throw_us = round_us(summary.median_us).saturating_add(TICK_US);

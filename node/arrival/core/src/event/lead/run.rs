@@ -5,193 +5,91 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesh30k_ledger::types::{AgentClass, AgentId, NodeId, Scope};
-use mesh30k_types::time::{LocalTimeUs, MeshTimeUs, round_us};
+use mesh30k_ledger::types::{AgentId, NodeId, Scope};
+use mesh30k_types::time::{MeshTimeUs, round_us};
 
-use super::super::aggregate::ConflictReport;
+use super::super::agent_progress::AgentProgress;
 use super::super::id::EventId;
 use super::super::message::{HostMessage, HostPrepare, MAX_BATCH, Prepare, PrepareEntry, UpMessage};
-use super::super::parent::{MAX_RUNS, run_end};
-use super::super::progress::ProgressLimiter;
-use super::super::spec::{Reach, Strategy};
-use super::lead_time::{AgentTimings, BUCKET_US, LeadTime};
+use super::super::minimum::MINIMUM_LEAD_US;
+use super::super::outcome::MissReason;
+use super::super::parent::MAX_RUNS;
+use super::super::resend::ResendTimer;
+use super::super::schedule::{DueReport, ReportSchedule, RunStatus};
+use super::super::spec::{Reach, SignedEvent, Strategy};
+use super::dispatch::SlotDispatch;
+use super::lead_time::{BUCKET_US, LeadTime};
 use super::survey::ClusterSnapshot;
 use super::{LeadAction, LeadCounters, LeadMachine, Member};
-use crate::delay::{DelaySummary, kappa};
+use crate::delay::kappa;
 use crate::quorum::TrinaryCounts;
 
 /// Standbys that are due within this interval are dispatched together. They do not need more precise timing, and
 /// batching saves wake-ups.
 const HEDGE_BUCKET_US: i64 = 10_000;
 
-/// Progress of one primary or standby, as seen by the cluster lead.
-#[derive(Debug, Default)]
-pub(super) struct AgentProgress {
-    pub(super) sent_at: Option<MeshTimeUs>,
-    /// The target time on the agent's clock, as sent in the prepare message.
-    pub(super) target: LocalTimeUs,
-    /// The start time of a primary's work on its clock, as sent in the prepare message.
-    pub(super) start: LocalTimeUs,
-    pub(super) armed: Option<LocalTimeUs>,
-    /// Release time on the agent's clock, and the time at which the cluster lead received the report.
-    pub(super) released: Option<(LocalTimeUs, MeshTimeUs)>,
-    /// Whether the agent gave up or reported a conflict, so that no further answer will come.
-    pub(super) ended: bool,
-    /// Whether the agent was instructed to give up.
-    pub(super) dismissed: bool,
-}
-
-impl AgentProgress {
-    /// Returns whether the agent may release: it was ARMED by the target time on its own clock and has not given up or
-    /// reported a conflict.
-    pub(super) fn holds(&self) -> bool {
-        !self.ended && self.armed.is_some_and(|armed| armed <= self.target)
-    }
-
-    /// Returns whether the agent was sent a prepare message and its final answer is still outstanding.
-    pub(super) fn is_awaited(&self) -> bool {
-        self.sent_at.is_some() && self.released.is_none() && !self.ended
-    }
-}
-
-/// A standby and its progress on another agent's work.
-#[derive(Debug)]
-pub(super) struct StandbyProgress {
-    pub(super) agent: AgentId,
-    pub(super) party: AgentProgress,
-    pub(super) granted: bool,
-}
-
-/// The state of one slot. A slot is the work of one enrolled agent in one event, and may also have a standby.
-#[derive(Debug)]
-pub(super) struct SlotDispatch {
-    pub(super) class: AgentClass,
-    pub(super) summary: DelaySummary,
-    /// Predicted upper bound on the processing time. The delay model counts a miss if the work takes longer, even if it
-    /// still finishes by the target time.
-    pub(super) start_us: f64,
-    pub(super) primary: AgentProgress,
-    pub(super) standby: Option<StandbyProgress>,
-    pub(super) conflict: Option<ConflictReport>,
-    /// Whether the agent needed a standby but the hedge budget was exhausted.
-    pub(super) unhedged: bool,
-    /// Whether the network delay of the prepare message was predicted accurately. `None` until it has been measured.
-    pub(super) matched_prediction: Option<bool>,
-    /// Whether the processing time was predicted accurately.
-    pub(super) was_work_predicted: bool,
-    /// Whether another agent does the work because the enrolled agent is down or unmeasured. The enrolled agent then
-    /// gets no prepare message.
-    pub(super) is_substituted: bool,
-    /// Whether the agent is down. Without hedging, the agent still gets a prepare message, but the summary does not
-    /// wait for its answer.
-    is_down: bool,
-}
-
-impl SlotDispatch {
-    fn new(member: &Member, reading: &AgentTimings) -> Self {
-        Self {
-            class: member.link.class,
-            summary: reading.summary,
-            start_us: reading.start_us,
-            primary: AgentProgress::default(),
-            standby: None,
-            conflict: None,
-            unhedged: false,
-            matched_prediction: None,
-            was_work_predicted: false,
-            is_substituted: false,
-            is_down: member.is_down(),
-        }
-    }
-
-    /// Returns whether the agent or its standby has released a result, or the agent has reported a conflict.
-    pub(super) fn is_over(&self) -> bool {
-        let standby = self.standby.as_ref().is_some_and(|s| s.party.released.is_some());
-        self.primary.released.is_some() || self.conflict.is_some() || standby
-    }
-
-    /// Returns whether there is a result and no further answer is expected from the agent or its standby.
-    pub(super) fn is_closed(&self) -> bool {
-        self.is_over() && !self.primary.is_awaited() && !self.standby.as_ref().is_some_and(|s| s.party.is_awaited())
-    }
-
-    /// Returns whether no agent is working on this slot. This is the case if there is no active standby and the primary
-    /// is down, has given up or was never dispatched.
-    fn is_unattended(&self) -> bool {
-        let primary = self.primary.is_awaited() && !self.is_down;
-        let standby = self.standby.as_ref().is_some_and(|s| s.party.is_awaited());
-        !self.is_over() && !primary && !standby
-    }
-
-    pub(super) fn went_unanswered(&self) -> bool {
-        self.primary.is_awaited() && self.primary.armed.is_none() && self.conflict.is_none()
-    }
-
-    pub(super) fn party_mut(&mut self, agent: AgentId, slot: AgentId) -> Option<&mut AgentProgress> {
-        if agent == slot {
-            return Some(&mut self.primary);
-        }
-        self.standby.as_mut().filter(|s| s.agent == agent).map(|s| &mut s.party)
-    }
-}
-
 /// An event in progress.
 #[derive(Debug)]
 pub(super) struct EventRun {
     /// The target time on this cluster lead's own clock.
     pub(super) target: MeshTimeUs,
-    pub(super) effects: bool,
-    pub(super) reaches_programs: bool,
-    pub(super) weight_milli: u32,
-    priority: u8,
-    pub(super) deadline: MeshTimeUs,
-    pub(super) ends: MeshTimeUs,
-    pub(super) prepare_delay_us: i64,
+    pub(super) signed: SignedEvent,
+    pub(super) received: MeshTimeUs,
     /// Maps each enrolled agent to the state of its work.
     pub(super) agents: BTreeMap<AgentId, SlotDispatch>,
-    hosts: BTreeSet<NodeId>,
+    pub(super) hosts: BTreeSet<NodeId>,
+    /// For an action, the retransmission timer of each host with attached agents.
+    pub(super) resends: BTreeMap<NodeId, ResendTimer>,
     /// Maps each (send time, host) to its pending prepare messages. Each entry holds the agent and its start time, as
     /// an interval before the target time.
     queue: BTreeMap<(MeshTimeUs, NodeId), Vec<(AgentId, i64)>>,
     /// Maps each hedge deadline to its agents. An agent gets a standby if it has not reported ARMED by the deadline.
     pub(super) hedges: BTreeMap<MeshTimeUs, Vec<AgentId>>,
     pub(super) cancelled: bool,
-    pub(super) reported: bool,
-    pub(super) changed: bool,
-    pub(super) progress: ProgressLimiter,
+    pub(super) schedule: ReportSchedule,
 }
 
 impl EventRun {
     fn new(scope: Scope, prepare: &Prepare, target: MeshTimeUs, now: MeshTimeUs) -> Self {
-        let event = &prepare.event.event;
         Self {
             target,
-            effects: event.effects,
-            reaches_programs: event.reaches_programs(),
-            weight_milli: event.weight_milli,
-            priority: event.priority,
-            deadline: prepare.deadline,
-            ends: run_end(scope, event.target, event.expires()).max(prepare.deadline),
-            prepare_delay_us: now.since_us(prepare.sent_at),
+            signed: prepare.event.clone(),
+            received: now,
             agents: BTreeMap::new(),
             hosts: BTreeSet::new(),
+            resends: BTreeMap::new(),
             queue: BTreeMap::new(),
             hedges: BTreeMap::new(),
             cancelled: false,
-            reported: false,
-            changed: false,
-            progress: ProgressLimiter::new(target),
+            schedule: ReportSchedule::new(scope, prepare, target, now),
         }
     }
 
-    /// Returns the ready, conflict and transit counts, without the cost of a full tally.
-    pub(super) fn counts(&self) -> TrinaryCounts {
+    pub(super) fn status(&self, now: MeshTimeUs) -> RunStatus {
         let count = |is: fn(&SlotDispatch) -> bool| self.agents.values().filter(|d| is(d)).count() as u64;
-        TrinaryCounts {
-            ready: count(|d| d.is_over() && d.conflict.is_none()),
-            conflict: count(|d| d.conflict.is_some()),
+        let each = |is: fn(&SlotDispatch) -> bool| self.agents.values().all(|d| is(d) || self.is_unattended(now, d));
+        let counts = TrinaryCounts {
+            ready: count(|d| d.is_over() && !d.is_conflict()),
+            conflict: count(SlotDispatch::is_conflict),
             transit: count(|d| !d.is_over()),
+        };
+        RunStatus {
+            counts,
+            ready: u32::try_from(count(SlotDispatch::is_ready)).unwrap_or(u32::MAX),
+            must_confirm: !self.resends.is_empty(),
+            is_complete: each(|d| d.is_over() && !d.is_running()),
+            is_closed: each(SlotDispatch::is_closed) && !self.has_open_programs(),
         }
+    }
+
+    /// Returns whether a program may still report on its action, even if the summary does not wait for it.
+    pub(super) fn has_open_programs(&self) -> bool {
+        self.signed.event.is_action() && self.agents.values().any(SlotDispatch::is_open_program)
+    }
+
+    /// Returns the message that delivers the signed event to a host.
+    pub(super) fn stage(&self, host: NodeId) -> LeadAction {
+        LeadAction::ToHost { host, message: HostMessage::Stage(self.signed.clone()) }
     }
 
     /// Schedules a substitute for the primary of `slot`. The substitute is dispatched immediately after the event is
@@ -203,23 +101,21 @@ impl EventRun {
         }
     }
 
-    /// Returns whether a slot can no longer produce a result. Always `false` before the target time, because a standby
-    /// may still be dispatched.
+    /// Returns whether a slot can no longer produce a result. Before the target time, this needs a reported miss,
+    /// because the agent or a standby may still be dispatched.
     pub(super) fn is_unattended(&self, now: MeshTimeUs, dispatch: &SlotDispatch) -> bool {
-        now >= self.target && self.queue.is_empty() && dispatch.is_unattended()
+        let is_dispatched = now >= self.target && self.queue.is_empty();
+        (is_dispatched || dispatch.primary.miss.is_some()) && dispatch.is_unattended()
     }
 
     pub(super) fn next_wakeup(&self) -> Option<MeshTimeUs> {
         let due = self.queue.keys().next().map(|(at, _)| *at);
         let hedge = self.hedges.keys().next().copied();
-        let summary = match self.reported {
-            true => self.ends,
-            // No further answer will arrive to trigger the summary, so wake at the target time.
-            false if self.agents.values().all(|d| d.is_over() || d.is_unattended()) => self.deadline.min(self.target),
-            false => self.deadline,
-        };
-        let progress = if self.reported { None } else { self.progress.due(&self.counts()) };
-        due.into_iter().chain(hedge).chain(progress).chain([summary]).min()
+        let status = self.status(self.target);
+        // No further answer will arrive to trigger the summary, so wake at the target time.
+        let summary = (status.is_complete && !self.schedule.has_summary()).then_some(self.target);
+        let report = Some(self.schedule.next_wakeup(&status));
+        [due, hedge, summary, report, self.next_resend()].into_iter().flatten().min()
     }
 }
 
@@ -230,7 +126,7 @@ impl LeadMachine {
         let event = &prepare.event.event;
         if self.runs.contains_key(&event.id) || self.ended.contains(&event.id) {
             LeadCounters::bump(&mut self.counters.repeated);
-            return Vec::new();
+            return if event.is_action() { self.enrol_late(now, event.id) } else { Vec::new() };
         }
         if event.reach != Reach::Agents {
             self.end(event.id);
@@ -238,22 +134,23 @@ impl LeadMachine {
         }
         self.mark_busy(now);
         let refused = self.runs.len() >= MAX_RUNS || now > event.expires();
-        let run = self.enrol(now, prepare);
+        let mut run = self.enrol(now, prepare);
         if refused || run.agents.is_empty() {
             if refused {
                 LeadCounters::bump(&mut self.counters.refused);
             }
-            self.end(event.id);
-            return vec![LeadAction::ToParent(UpMessage::Aggregate(Box::new(
-                self.aggregate(now, event.id, &run, false),
-            )))];
+            // An action may come again, when this node's ledger has its agents.
+            if refused || !event.is_action() {
+                self.end(event.id);
+            }
+            let summary = run.schedule.message(now, DueReport::Summary { revision: 0 }, true, self.tally(now, &run));
+            return vec![LeadAction::ToParent(summary)];
         }
         if !run.hedges.is_empty() {
             self.budget.open_run(run.agents.len(), self.params.hedge_budget_ppm);
         }
-        let stage =
-            |host: &NodeId| LeadAction::ToHost { host: *host, message: HostMessage::Stage(prepare.event.clone()) };
-        let mut actions: Vec<LeadAction> = run.hosts.iter().map(stage).collect();
+        let mut actions: Vec<LeadAction> = run.hosts.iter().map(|host| run.stage(*host)).collect();
+        actions.extend(self.dispatch_attached(now, &mut run));
         self.runs.insert(event.id, run);
         actions.extend(self.dispatch_due(now));
         actions
@@ -266,6 +163,9 @@ impl LeadMachine {
         run.queue.clear();
         run.hedges.clear();
         run.cancelled = true;
+        for dispatch in run.agents.values_mut().filter(|d| d.primary.sent_at.is_none() && d.standby.is_none()) {
+            dispatch.withheld.get_or_insert(MissReason::Cancelled);
+        }
         let cluster = self.cluster;
         let cancel =
             |host: &NodeId| LeadAction::ToHost { host: *host, message: HostMessage::Cancel { cluster, event } };
@@ -275,11 +175,17 @@ impl LeadMachine {
     /// Selects the participating agents and schedules their prepare messages.
     fn enrol(&mut self, now: MeshTimeUs, prepare: &Prepare) -> EventRun {
         let event = &prepare.event.event;
-        let hedged = self.params.hedge && event.strategy == Strategy::Hold;
         let kappa = kappa(event.weight_milli, 0);
         let cluster = self.cluster;
         let selects =
             |id: AgentId, member: &Member| event.selects(id, member.link.class, member.link.capabilities, cluster);
+        // An action for attached agents is repeated after a failover. The new cluster lead cannot know which primaries
+        // its predecessor dispatched, so a standby could duplicate their side effects.
+        let may_be_repeated =
+            event.is_action() && self.members.iter().any(|(id, m)| m.link.is_attached() && selects(*id, m));
+        let hedged = self.params.hedge && event.strategy == Strategy::Hold && !(may_be_repeated && event.effects);
+        let minimum_lead_us = if event.minimum > 0 { MINIMUM_LEAD_US } else { 0 };
+        let margin_us = self.params.hold_margin_us.saturating_add(minimum_lead_us);
         let mut survey = self.survey(now, kappa, hedged, |m| selects(m.link.agent, m));
         for (id, reading) in survey.readings.iter_mut().filter(|(_, r)| r.summary.warm) {
             if let Some(member) = self.members.get_mut(id) {
@@ -292,12 +198,17 @@ impl LeadMachine {
         let mut unmeasured = 0_u64;
         for (id, member) in self.members.iter().filter(|(id, m)| selects(**id, m)) {
             let Some(reading) = survey.readings.get(id) else { continue };
-            run.agents.insert(*id, SlotDispatch::new(member, reading));
-            unmeasured = unmeasured.saturating_add(u64::from(reading.clock.is_none()));
-            if self.frozen.contains(id) {
+            // A program may have got the action another way, so only its host can say that a freeze stopped it.
+            let withheld = self.exclusion(*id).filter(|_| !(event.is_action() && member.link.is_attached()));
+            run.agents.insert(*id, SlotDispatch::new(member, reading, withheld));
+            unmeasured = unmeasured.saturating_add(u64::from(reading.clock.is_none() && !member.link.is_attached()));
+            if withheld.is_some() {
                 continue;
             }
             run.hosts.insert(member.link.host);
+            if member.link.is_attached() {
+                continue;
+            }
             if hedged && (reading.clock.is_none() || member.is_down()) {
                 run.substitute(now, *id);
                 continue;
@@ -309,7 +220,7 @@ impl LeadMachine {
             let lead_time = match event.strategy {
                 Strategy::Hold => {
                     let start_us = hedged_start_us.unwrap_or(reading.start_us);
-                    LeadTime::of_hold(reading, start_us, self.params.hold_margin_us)
+                    LeadTime::of_hold(reading, start_us, margin_us)
                 }
                 Strategy::Throw | Strategy::AtOnce => LeadTime::of_throw(reading),
             };
@@ -330,7 +241,7 @@ impl LeadMachine {
             .runs
             .iter()
             .filter(|(_, run)| due(run))
-            .map(|(id, run)| (std::cmp::Reverse(run.priority), *id))
+            .map(|(id, run)| (std::cmp::Reverse(run.signed.event.priority), *id))
             .collect();
         order.sort_unstable();
         let mut actions = Vec::new();
@@ -390,7 +301,7 @@ impl LeadMachine {
 /// Sets the hedge timer for one agent. Returns the start time that lets the agent finish before the timer fires, as an
 /// interval before the target time.
 fn plan_hedge(run: &mut EventRun, now: MeshTimeUs, survey: &ClusterSnapshot, link: &super::AgentLink) -> Option<f64> {
-    let plan = survey.hedge(link.agent, link.host, link.class, run.effects)?;
+    let plan = survey.hedge(link.agent, link.host, link.class, run.signed.event.effects)?;
     let reading = survey.readings.get(&link.agent)?;
     let at = floor(run.target.minus_us(round_us(plan.ahead_us)), HEDGE_BUCKET_US);
     // Skip the hedge if the timer would fire before the agent can normally answer. The standby would almost certainly

@@ -60,8 +60,8 @@ impl ClusterSnapshot {
 }
 
 impl LeadMachine {
-    /// Takes a snapshot of all agents. Standby candidates must satisfy `may_stand_by` and be measured, not frozen and
-    /// not down.
+    /// Takes a snapshot of all agents. Standby candidates must satisfy `may_stand_by` and be measured, not frozen, not
+    /// down and not attached.
     pub(super) fn survey(
         &self,
         now: MeshTimeUs,
@@ -73,7 +73,8 @@ impl LeadMachine {
         let mut survey = ClusterSnapshot { tails, readings: BTreeMap::new(), standbys: Default::default() };
         for (id, member) in &self.members {
             let reading = self.reading(member, now, kappa, hedged, &survey.tails);
-            let able = reading.clock.is_some() && reading.summary.warm && !member.is_down();
+            let able =
+                reading.clock.is_some() && reading.summary.warm && !member.is_down() && !member.link.is_attached();
             if hedged && able && !self.frozen.contains(id) && may_stand_by(member) {
                 let standby_us = reading.standby_us;
                 let way_us = reading.summary.way_us;

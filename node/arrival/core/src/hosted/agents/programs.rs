@@ -1,19 +1,14 @@
-//! Event handling for attached programs. An attached agent becomes ARMED when its program has an answer.
+//! The slots of attached agents in actions. No timer advances such a slot; only observed [`Progress`] does.
 
-use mesh30k_ledger::types::{AgentId, Capabilities};
+use mesh30k_ledger::types::{AgentId, Capabilities, ClusterId};
+use mesh30k_types::time::LocalTimeUs;
 
-use super::super::due::{Item, SlotKey, Step};
+use super::super::due::SlotKey;
 use super::super::environment::Environment;
-use super::{HostedAgent, HostedAgents};
-use crate::event::EventId;
-
-/// The progress of an attached program in one event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ProgramState {
-    Working,
-    Done,
-    Failed,
-}
+use super::super::subscribers::Progress;
+use super::slots::{MAX_SLOTS, Slot};
+use super::{HostedAgent, HostedAgents, bump};
+use crate::event::{AgentSlot, AnswerBody, EventId, Strategy};
 
 impl HostedAgent {
     /// Returns whether an external program does this agent's work.
@@ -24,20 +19,49 @@ impl HostedAgent {
 }
 
 impl<H: Environment> HostedAgents<H> {
-    /// Records a program's progress in an event. Has no effect unless the host has received the event. May be called
-    /// before or after the prepare message arrives.
-    pub fn on_program(&mut self, now_us: i64, event: EventId, agent: AgentId, state: ProgramState) {
-        if self.staged.contains_key(&event) {
-            let key = SlotKey { event, agent, slot: agent };
-            self.programs.insert(key, state);
-            self.plan(now_us, Item::Step { step: Step::Start { key }, as_of_us: None });
+    /// Applies a step of an attached agent. Has no effect unless the agent [has a slot](Self::has_program_slot).
+    pub fn on_progress(&mut self, now_us: i64, event: EventId, agent: AgentId, progress: Progress) {
+        if !self.has_program_slot(event, agent) {
+            return;
+        }
+        let key = SlotKey { event, agent, slot: agent };
+        match progress {
+            Progress::Received => self.send(now_us, key, AnswerBody::Received { event }),
+            Progress::Ready { .. } => _ = self.on_ready(now_us, key),
+            Progress::Started(at) => _ = self.on_started(now_us, key, LocalTimeUs(at.0)),
+            Progress::Finished => self.send(now_us, key, AnswerBody::Finished { event }),
+            Progress::Missed(miss) => self.send(now_us, key, AnswerBody::Missed { event, miss }),
         }
     }
 
-    /// Returns whether the agent is still an active primary: it received a prepare message, was not cancelled and
-    /// reported no conflict.
+    /// Returns whether a cluster lead has asked this attached agent to take part in the action.
     #[must_use]
-    pub fn holds(&self, event: EventId, agent: AgentId) -> bool {
-        self.slots.get(&SlotKey { event, agent, slot: agent }).is_some_and(|slot| !slot.is_lost())
+    pub fn has_program_slot(&self, event: EventId, agent: AgentId) -> bool {
+        self.slots.get(&SlotKey { event, agent, slot: agent }).is_some_and(Slot::is_program)
+    }
+
+    /// Returns whether only a program's reports may advance the slot.
+    pub(super) fn is_for_program(&self, key: SlotKey) -> bool {
+        self.staged.get(&key.event).is_some_and(|staged| staged.is_action)
+            && self.agents.get(&key.agent).is_some_and(|hosted| hosted.spec.is_attached())
+    }
+
+    /// Opens a slot for the signed target time, whatever the cluster lead sent. A repeated prepare message gets the
+    /// earlier answers again, because it may come from a new cluster lead.
+    pub(super) fn prepare_program(&mut self, now_us: i64, key: SlotKey, cluster: ClusterId) {
+        let Some(staged) = self.staged.get(&key.event).filter(|_| !key.stands_by()) else { return };
+        if let Some(slot) = self.slots.get_mut(&key) {
+            slot.cluster = cluster;
+            let answers = slot.program_answers.as_mut().map(std::mem::take);
+            return answers.into_iter().flatten().for_each(|body| self.send(now_us, key, body));
+        }
+        if self.slots.len() >= MAX_SLOTS {
+            // Stay silent: the prepare message is repeated, so the agent may still act.
+            return bump(&mut self.counters.overflow);
+        }
+        let now = LocalTimeUs(self.clock.mesh_at(now_us).0);
+        let machine = AgentSlot::receive(Strategy::Hold, false, LocalTimeUs(staged.target.0), now);
+        let slot = Slot { program_answers: Some(Vec::new()), ..Slot::new(machine, cluster, now_us) };
+        self.slots.insert(key, slot);
     }
 }

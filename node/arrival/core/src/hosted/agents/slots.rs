@@ -1,37 +1,62 @@
 //! The lifecycle of a slot at the host. A slot is one agent's work in one event. Its steps are the prepare message, the
 //! start and end of the work, and the release or cancellation.
+//!
+//! Every agent passes through `on_ready` and `on_started`. Timers call them for an emulated agent, and a program's
+//! reports call them for an attached one.
 
 use mesh30k_ledger::types::{AgentId, ClusterId, Hash};
-use mesh30k_types::time::LocalTimeUs;
+use mesh30k_types::time::{LocalTimeUs, next_multiple};
 
 use super::super::ack_spread::leaves_us;
 use super::super::due::{HarnessRecord, HostedAction, Item, SlotKey, Step, slots_of};
 use super::super::environment::{AgentEnvironment, Environment};
 use super::super::rounds::round_us;
-use super::{HostedAgents, ProgramState, bump};
+use super::{HostedAgents, bump};
 use crate::clock::guarded_target;
 use crate::delay::kappa;
-use crate::event::{AgentAnswer, AgentSlot, AnswerBody, ConflictKind, EventId, SlotRight, SlotState, Strategy};
+use crate::event::{
+    AgentAnswer, AgentSlot, AnswerBody, ConflictKind, EventId, MissReason, SlotRight, SlotState, Strategy,
+};
 
 /// Maximum number of slots per host. Each primary and each standby uses one slot per event.
-const MAX_SLOTS: usize = 1 << 16;
+pub(super) const MAX_SLOTS: usize = 1 << 18;
+/// Batching interval for the answers of programs before the target time.
+const ANSWER_BATCH_US: i64 = 10_000;
 
 /// The work of one of this host's agents in one event.
 #[derive(Debug)]
 pub(super) struct Slot {
-    machine: AgentSlot,
-    cluster: ClusterId,
-    received_us: i64,
+    pub(super) machine: AgentSlot,
+    pub(super) cluster: ClusterId,
+    pub(super) received_us: i64,
     /// Scheduled start of the work. If the timer fires late, the delay counts as processing time.
-    start: LocalTimeUs,
+    pub(super) start: LocalTimeUs,
     /// Release time in true time, or `i64::MIN` to release as soon as possible.
-    hold_us: i64,
-    armed_us: Option<i64>,
+    pub(super) hold_us: i64,
+    pub(super) armed_us: Option<i64>,
+    /// Send time of the latest answer.
+    pub(super) last_answer_us: i64,
+    /// The answers sent so far, if a program does the work.
+    pub(super) program_answers: Option<Vec<AnswerBody>>,
 }
 
 impl Slot {
-    pub(super) fn is_lost(&self) -> bool {
-        matches!(self.machine.state(), SlotState::Cancelled | SlotState::Conflict)
+    pub(super) fn new(machine: AgentSlot, cluster: ClusterId, received_us: i64) -> Self {
+        let start = machine.received();
+        Self {
+            machine,
+            cluster,
+            received_us,
+            start,
+            hold_us: i64::MIN,
+            armed_us: None,
+            last_answer_us: i64::MIN,
+            program_answers: None,
+        }
+    }
+
+    pub(super) const fn is_program(&self) -> bool {
+        self.program_answers.is_some()
     }
 }
 
@@ -43,6 +68,10 @@ impl<H: Environment> HostedAgents<H> {
         cluster: ClusterId,
         (target, start): (LocalTimeUs, LocalTimeUs),
     ) -> Option<HostedAction> {
+        if self.is_for_program(key) {
+            // The prepare message overtook its event. The cluster lead repeats both.
+            return None;
+        }
         let hosted = self.agents.get_mut(&key.agent)?;
         let Some(staged) = self.staged.get(&key.event).copied() else {
             bump(&mut self.counters.unstaged);
@@ -56,39 +85,35 @@ impl<H: Environment> HostedAgents<H> {
             bump(&mut self.counters.overflow);
             return None;
         }
-        if hosted.frozen {
-            bump(&mut self.counters.frozen);
-            return None;
-        }
-        let now = hosted.agent_env.read(now_us);
+        let is_frozen = hosted.frozen;
+        let now = hosted.read(now_us, self.clock);
         let from_lead = target;
         let target = guarded_target(staged.target, from_lead, hosted.agent_env.host_clock(now_us));
         if target != from_lead {
             bump(&mut self.counters.target_refused);
         }
-        let mut machine = if key.stands_by() {
+        let machine = if key.stands_by() {
             AgentSlot::stand_by(staged.effects, target, now)
         } else {
             AgentSlot::receive(staged.strategy, staged.effects, target, now)
         };
         let spec = hosted.spec;
         let able = !staged.is_unsupported
+            && (!staged.is_action || self.environment.is_emulated())
             && spec.capabilities & staged.capabilities == staged.capabilities
             && staged.classes.contains(spec.class);
-        if !able {
-            machine.conflict();
-        }
         // If the agent's time service overrode the target time, shift the start time by the same amount.
         let start = start.plus_us(target.since_us(from_lead));
-        // An attached program needs no start timer. It started when the host received the event, and may already be
-        // done.
-        let start_us = (start > now && !self.programs.contains_key(&key)).then(|| {
-            let due_us = hosted.agent_env.true_time_of(start);
+        let start_us = (start > now).then(|| {
+            let due_us = hosted.true_time_of(start, self.clock);
             due_us.saturating_add(hosted.agent_env.timer_late_us(due_us))
         });
         let hold_us = self.hold_us(key.event, key.agent, target);
-        let slot = Slot { machine, cluster, received_us: now_us, start: start.max(now), hold_us, armed_us: None };
-        self.slots.insert(key, slot);
+        self.slots.insert(key, Slot { start: start.max(now), hold_us, ..Slot::new(machine, cluster, now_us) });
+        if is_frozen {
+            self.on_frozen(now_us, key);
+            return None;
+        }
         if able {
             match start_us {
                 Some(start_us) => self.plan_step(start_us, hold_us, Step::Start { key }),
@@ -96,6 +121,7 @@ impl<H: Environment> HostedAgents<H> {
             }
             return None;
         }
+        self.slots.get_mut(&key)?.machine.conflict();
         let detail = Hash::of(&spec.capabilities.to_le_bytes());
         let body = AnswerBody::Conflict { event: key.event, kind: ConflictKind::CapabilityMismatch, detail };
         self.answer(now_us, cluster, (key.agent, key.slot), body);
@@ -110,11 +136,7 @@ impl<H: Environment> HostedAgents<H> {
             return;
         }
         if hosted.frozen {
-            return bump(&mut self.counters.frozen);
-        }
-        if self.programs.contains_key(&key) {
-            let now = hosted.agent_env.read(now_us);
-            return self.follow_program(now_us, now, key);
+            return self.on_frozen(now_us, key);
         }
         if let Some(work_us) = hosted.agent_env.work_us(now_us, kappa(weight_milli, 0)) {
             let hold_us = slot.hold_us;
@@ -122,45 +144,36 @@ impl<H: Environment> HostedAgents<H> {
         }
     }
 
-    /// Applies the latest state reported by an agent's program. The state is then reset so that it is applied only
-    /// once.
-    fn follow_program(&mut self, now_us: i64, now: LocalTimeUs, key: SlotKey) {
-        let Some(slot) = self.slots.get_mut(&key) else { return };
-        match self.programs.insert(key, ProgramState::Working) {
-            Some(ProgramState::Done) => {
-                // Exclude the program's running time from the reported processing time. Otherwise the cluster lead
-                // would plan that much lead time for every later event.
-                slot.start = now;
-                self.plan(now_us, Item::Step { step: Step::WorkDone { key }, as_of_us: None });
-            }
-            Some(ProgramState::Failed) => {
-                slot.machine.conflict();
-                let cluster = slot.cluster;
-                let kind = ConflictKind::CapabilityMismatch;
-                let body = AnswerBody::Conflict { event: key.event, kind, detail: Hash::ZERO };
-                self.answer(now_us, cluster, (key.agent, key.slot), body);
-            }
-            Some(ProgramState::Working) | None => {}
+    fn on_frozen(&mut self, now_us: i64, key: SlotKey) {
+        bump(&mut self.counters.frozen);
+        if self.slots.get_mut(&key).is_some_and(|slot| slot.machine.conflict()) {
+            self.send_miss(now_us, key, MissReason::Frozen);
+        }
+    }
+
+    /// Tells the cluster lead why an emulated primary drops out of an action.
+    fn send_miss(&mut self, now_us: i64, key: SlotKey, reason: MissReason) {
+        if !key.stands_by() && self.staged.get(&key.event).is_some_and(|staged| staged.is_action) {
+            self.send(now_us, key, AnswerBody::Missed { event: key.event, miss: reason.into() });
         }
     }
 
     /// Applies a command that grants the right to release or makes the agent give up. An agent confirms giving up
     /// even if its prepare message has not arrived yet.
     pub(super) fn on_right(&mut self, now_us: i64, key: SlotKey, cluster: ClusterId, right: SlotRight) {
-        let staged = self.staged.contains_key(&key.event);
-        let Some(hosted) = self.agents.get_mut(&key.agent).filter(|_| staged) else { return };
-        let now = hosted.agent_env.read(now_us);
+        let applies = self.staged.contains_key(&key.event) && !self.is_for_program(key);
+        let Some(hosted) = self.agents.get_mut(&key.agent).filter(|_| applies) else { return };
+        let now = hosted.read(now_us, self.clock);
         if right == SlotRight::GiveUp && !self.slots.contains_key(&key) && self.slots.len() < MAX_SLOTS {
             let machine = AgentSlot::stand_by(true, now, now);
-            let slot = Slot { machine, cluster, received_us: now_us, start: now, hold_us: i64::MIN, armed_us: None };
-            self.slots.insert(key, slot);
+            self.slots.insert(key, Slot::new(machine, cluster, now_us));
         }
         let Some(slot) = self.slots.get_mut(&key) else { return };
         match right {
             SlotRight::Grant => {
                 slot.machine.grant(now);
                 if let Some(at) = slot.machine.next_wakeup() {
-                    let at_us = hosted.agent_env.true_time_of(at);
+                    let at_us = hosted.true_time_of(at, self.clock);
                     let late_us = hosted.agent_env.timer_late_us(at_us);
                     self.hold(at_us.saturating_add(late_us), key);
                 }
@@ -175,37 +188,67 @@ impl<H: Environment> HostedAgents<H> {
 
     pub(super) fn on_cancel(&mut self, now_us: i64, agent: AgentId, event: EventId) {
         let Some(hosted) = self.agents.get(&agent) else { return };
-        let now = hosted.agent_env.read(now_us);
-        for (_, slot) in self.slots.range_mut(slots_of(event)).filter(|(key, _)| key.agent == agent) {
-            slot.machine.cancel(now);
+        let now = hosted.read(now_us, self.clock);
+        let key_of = |slot| SlotKey { event, agent, slot };
+        let mut is_primary_cancelled = false;
+        for (key, slot) in self.slots.range_mut(key_of(AgentId(0))..=key_of(AgentId(u64::MAX))) {
+            // A program may already have been told to go, so only its report says whether it was cancelled.
+            let is_cancelled = !slot.is_program() && slot.machine.cancel(now);
+            is_primary_cancelled |= is_cancelled && !key.stands_by();
+        }
+        if is_primary_cancelled {
+            self.send_miss(now_us, key_of(agent), MissReason::Cancelled);
         }
     }
 
+    /// Ends emulated work, and sets the agent's timer for the target time.
     pub(super) fn on_work_done(&mut self, now_us: i64, key: SlotKey) -> Option<HostedAction> {
-        let (Some(hosted), Some(slot)) = (self.agents.get_mut(&key.agent), self.slots.get_mut(&key)) else {
-            return None;
-        };
-        if hosted.frozen {
-            bump(&mut self.counters.frozen);
+        if self.agents.get(&key.agent)?.frozen {
+            self.on_frozen(now_us, key);
             return None;
         }
-        let now = hosted.agent_env.read(now_us);
+        let record = self.on_ready(now_us, key);
+        if let Some(target) = self.slots.get(&key)?.machine.next_wakeup() {
+            let hosted = self.agents.get_mut(&key.agent)?;
+            let target_us = hosted.true_time_of(target, self.clock);
+            let late_us = hosted.agent_env.timer_late_us(target_us);
+            self.hold(target_us.saturating_add(late_us), key);
+        }
+        record
+    }
+
+    /// Arms a slot. An emulated agent that has nothing to wait for also releases.
+    pub(super) fn on_ready(&mut self, now_us: i64, key: SlotKey) -> Option<HostedAction> {
+        let mut now = self.agents.get(&key.agent)?.read(now_us, self.clock);
+        let slot = self.slots.get_mut(&key)?;
+        let is_program = slot.is_program();
+        if is_program {
+            // A program is ready only before T, even if the host hears of it later. Its time to prepare is left out,
+            // because heartbeats carry that.
+            let target = LocalTimeUs(self.staged.get(&key.event)?.target.0);
+            now = now.max(slot.start).min(target.minus_us(1));
+            slot.start = now;
+        }
         let release = slot.machine.on_work_done(now);
         let armed = slot.machine.armed()?;
         slot.armed_us = Some(now_us);
         let received = slot.machine.received();
-        let started = slot.start;
-        let wakeup_us = slot.machine.next_wakeup().map(|at| hosted.agent_env.true_time_of(at));
-        let wakeup_us = wakeup_us.map(|at_us| at_us.saturating_add(hosted.agent_env.timer_late_us(at_us)));
-        let body = AnswerBody::Armed { event: key.event, received, started, armed };
-        self.answer_armed(now_us, key, body);
-        if let Some(release) = release {
-            return self.released(now_us, key, now, release.late);
+        let body = AnswerBody::Armed { event: key.event, received, started: slot.start, armed };
+        if is_program {
+            self.send(now_us, key, body);
+        } else {
+            self.answer_armed(now_us, key, body);
         }
-        if let Some(at_us) = wakeup_us {
-            self.hold(at_us, key);
-        }
-        None
+        self.released(now_us, key, now, release?.late)
+    }
+
+    /// Releases an armed slot whose agent started at `started` on its own clock. A program that starts early is
+    /// reported with its true time.
+    pub(super) fn on_started(&mut self, now_us: i64, key: SlotKey, started: LocalTimeUs) -> Option<HostedAction> {
+        let machine = &mut self.slots.get_mut(&key)?.machine;
+        let target = machine.next_wakeup()?;
+        let release = machine.poll(started.max(target))?;
+        self.released(now_us, key, started, release.late)
     }
 
     /// Schedules the ARMED answer for the next batch before the target time. If there is no such batch, the answer is
@@ -225,41 +268,60 @@ impl<H: Environment> HostedAgents<H> {
         self.plan(leaves_us, Item::Leave { cluster, ready_us, answer });
     }
 
+    /// Handles an emulated agent's timer for the target time.
     pub(super) fn on_release_due(&mut self, now_us: i64, key: SlotKey) -> Option<HostedAction> {
-        let (Some(hosted), Some(slot)) = (self.agents.get(&key.agent), self.slots.get_mut(&key)) else {
-            return None;
-        };
+        let hosted = self.agents.get(&key.agent)?;
         if hosted.frozen {
-            bump(&mut self.counters.frozen);
+            self.on_frozen(now_us, key);
             return None;
         }
-        let now = hosted.agent_env.read(now_us);
-        match slot.machine.poll(now) {
-            Some(release) => self.released(now_us, key, now, release.late),
-            None => {
-                // Rounding in the conversion between clocks may fire the timer a microsecond early.
-                if slot.machine.next_wakeup().is_some() {
-                    self.hold(now_us.saturating_add(1), key);
-                }
-                None
-            }
+        let now = hosted.read(now_us, self.clock);
+        let early_us = self.slots.get(&key)?.machine.next_wakeup()?.since_us(now);
+        if early_us > 0 {
+            // Rounding, or a correction of mesh time, may fire the timer early.
+            self.hold(now_us.saturating_add(early_us), key);
+            return None;
         }
+        self.on_started(now_us, key, now)
     }
 
-    fn released(&mut self, now_us: i64, key: SlotKey, now: LocalTimeUs, late: bool) -> Option<HostedAction> {
-        let cluster = self.slots.get(&key)?.cluster;
-        let staged = *self.staged.get(&key.event)?;
-        let back_us = self.agents.get_mut(&key.agent)?.agent_env.return_us(now_us).map(|us| now_us.saturating_add(us));
-        if let Some(ready_us) = back_us {
-            let leaves_us = match staged.strategy {
-                Strategy::Hold | Strategy::Throw => leaves_us(staged.target.0, self.host, ready_us),
-                Strategy::AtOnce => ready_us,
-            };
-            let body = AnswerBody::Released { event: key.event, released: now, late };
-            let answer = AgentAnswer { agent: key.agent, slot: key.slot, body };
-            self.plan(leaves_us, Item::Leave { cluster, ready_us: leaves_us, answer });
-        }
+    fn released(&mut self, now_us: i64, key: SlotKey, released: LocalTimeUs, late: bool) -> Option<HostedAction> {
+        let is_running = self.slots.get(&key)?.is_program();
+        let clock_bound_us = self.clock.bound_us.filter(|_| is_running);
+        let body = AnswerBody::Released { event: key.event, released, late, is_running, clock_bound_us };
+        let back_us = self.send_over_link(now_us, key, body);
         self.record(key, Some(now_us), back_us)
+    }
+
+    pub(super) fn send(&mut self, now_us: i64, key: SlotKey, body: AnswerBody) {
+        self.send_over_link(now_us, key, body);
+    }
+
+    /// Queues an answer for the next batch. Returns when it reaches the host, or `None` if an emulated link loses it.
+    fn send_over_link(&mut self, now_us: i64, key: SlotKey, body: AnswerBody) -> Option<i64> {
+        let staged = self.staged.get(&key.event)?;
+        let slot = self.slots.get_mut(&key)?;
+        let back_us = now_us.saturating_add(self.agents.get_mut(&key.agent)?.agent_env.return_us(now_us)?);
+        let target_us = self.clock.wall_at(staged.target);
+        let batch_us = if staged.strategy == Strategy::AtOnce {
+            back_us
+        } else if back_us < target_us && slot.machine.state() != SlotState::Released {
+            next_multiple(back_us, ANSWER_BATCH_US)
+        } else {
+            leaves_us(target_us, self.host, back_us)
+        };
+        // A correction of mesh time must not reorder a slot's answers.
+        let ready_us = batch_us.max(slot.last_answer_us);
+        slot.last_answer_us = ready_us;
+        if let Some(answers) = &mut slot.program_answers {
+            // Any later answer ends a silence. Repeating it would make a running program look lost.
+            answers.retain(|earlier| !earlier.is_silence());
+            answers.push(body.clone());
+        }
+        let cluster = slot.cluster;
+        let answer = AgentAnswer { agent: key.agent, slot: key.slot, body };
+        self.plan(ready_us, Item::Leave { cluster, ready_us, answer });
+        Some(back_us)
     }
 
     fn record(&self, key: SlotKey, released_us: Option<i64>, back_us: Option<i64>) -> Option<HostedAction> {
@@ -280,9 +342,13 @@ impl<H: Environment> HostedAgents<H> {
         }))
     }
 
-    pub(super) fn expire(&mut self, event: EventId) {
+    pub(super) fn expire(&mut self, now_us: i64, event: EventId) {
+        // The wall clock may have been stepped since the timer was set.
+        let forget_us = self.staged.get(&event).map(|staged| self.clock.wall_at(staged.forget_at));
+        if let Some(forget_us) = forget_us.filter(|forget_us| *forget_us > now_us) {
+            return self.plan(forget_us, Item::Expire { event });
+        }
         self.staged.remove(&event);
-        self.programs.retain(|key, _| key.event != event);
         let ended: Vec<SlotKey> = self.slots.range(slots_of(event)).map(|(key, _)| *key).collect();
         for key in ended {
             self.slots.remove(&key);

@@ -1,0 +1,121 @@
+//! `event broadcast --file`: stores a shared context in the node, from which hosts fetch it.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::path::Path;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use mesh30k_api::blobs::BlobPin;
+use mesh30k_api::events::Recipient;
+use mesh30k_arrival_core::event::ContextRef;
+use mesh30k_client::ApiClient;
+use mesh30k_client::blobs::{Directory, LocalEntry, LocalTree, Selection};
+use mesh30k_ledger::types::Hash;
+use mesh30k_runtime::clock::wall_ms;
+use mesh30k_tasks_core::contexts::{PIN_PREFIX, check_size};
+use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
+
+use crate::output::note;
+use crate::session::Session;
+use crate::units::size;
+
+/// Number of contexts per set of recipients that stay pinned, for rollbacks and for hosts that catch up.
+const PINNED_MAX: usize = 5;
+/// Marks a series of contexts to which no agent is known to have switched. They displace only each other.
+const ATTEMPTS: &str = "/attempt";
+/// Maximum length of the recipients in a pin's name.
+const LABEL_CHARS_MAX: usize = 200;
+
+/// Uploads and pins the file or directory at `path`. A path that does not exist may be the hash of an earlier context.
+pub(super) fn store(session: &Session, path: &Path, to: &[Recipient]) -> Result<ContextRef> {
+    let owner = session.client()?.as_owner()?;
+    let status = owner.status()?;
+    let source = status.node.context("the node is not registered yet; see `mesh30k doctor not-ready`")?;
+    let hash = path.to_str().filter(|text| text.len() >= 4 && text.bytes().all(|digit| digit.is_ascii_hexdigit()));
+    let files = match (path.metadata(), hash) {
+        (Ok(_), _) => upload(&owner, path)?,
+        (Err(error), Some(hash)) if error.kind() == ErrorKind::NotFound => earlier(&owner, hash)?,
+        (Err(error), _) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
+    };
+    let bytes = check_size(&files)?;
+    let tree = owner.put_blob_bytes(&files.to_bytes())?;
+    pin(&owner, tree.hash, &format!("{}{ATTEMPTS}", series_for(to)))?;
+    let short = tree.hash.short();
+    note(format_args!("context {short} has {}; to return to it later, use --file {short}", size(bytes)));
+    Ok(ContextRef { tree, source, bytes })
+}
+
+/// Pins a stored context as the current one, after an agent has switched to it.
+pub(super) fn keep(session: &Session, context: &ContextRef, to: &[Recipient]) -> Result<()> {
+    pin(&session.client()?.as_owner()?, context.tree.hash, &series_for(to))
+}
+
+fn upload(owner: &ApiClient, path: &Path) -> Result<Tree> {
+    let local = list(path)?;
+    // The limits depend only on sizes, so check them before anything is hashed or uploaded.
+    let sized = local.iter().map(|(name, entry)| {
+        let LocalEntry::File(file) = entry else { return Ok((name.clone(), TreeEntry::Directory)) };
+        let metadata = file.metadata().with_context(|| format!("cannot read {}", file.display()))?;
+        Ok((name.clone(), TreeEntry::File(BlobRef { hash: Hash::ZERO, size: metadata.len() })))
+    });
+    check_size(&Tree::new(sized.collect::<Result<_>>()?)?)?;
+    Ok(Tree::new(owner.put_blob_files(&local)?)?)
+}
+
+/// Lists a directory. A single file becomes a directory that contains it.
+fn list(path: &Path) -> Result<LocalTree> {
+    if path.is_dir() {
+        let selection = Selection { skips_hidden: true, ..Selection::default() };
+        let Directory { entries, hidden, .. } = Directory::read(path, &selection)?;
+        if let Some(first) = hidden.first() {
+            note(format_args!("skipping hidden files, such as {first:?}"));
+        }
+        return Ok(entries);
+    }
+    let Some(name) = path.file_name().and_then(|name| name.to_str()).filter(|_| path.is_file()) else {
+        bail!("cannot send {}: name a directory, or a regular file whose name is UTF-8", path.display());
+    };
+    Ok([(name.to_owned(), LocalEntry::File(path.to_owned()))].into())
+}
+
+fn earlier(owner: &ApiClient, hash: &str) -> Result<Tree> {
+    let row =
+        owner.blob(hash).with_context(|| format!("{hash} is not a file, or a context that this node has sent"))?;
+    ensure!(row.is_directory, "blob {hash} is not a context; `mesh30k node blob list` shows the earlier contexts");
+    ensure!(row.is_complete, "this node no longer has all files of context {hash}; send its directory again");
+    let mut listing = Vec::new();
+    owner.read_blob(row.blob, &mut listing)??;
+    Ok(Tree::from_bytes(&listing)?)
+}
+
+fn series_for(to: &[Recipient]) -> String {
+    let recipients = Vec::from_iter(BTreeSet::from_iter(to.iter().map(Recipient::to_string))).join(",");
+    format!("{PIN_PREFIX}{recipients:.LABEL_CHARS_MAX$}")
+}
+
+/// Returns the series of a pin, whose name is `SERIES/TIME`.
+fn series_of(name: &str) -> &str {
+    name.rsplit_once('/').map_or(name, |(series, _)| series)
+}
+
+/// Pins a context, and unpins the oldest ones of the same series. The names of their pins sort by time.
+fn pin(owner: &ApiClient, hash: Hash, series: &str) -> Result<()> {
+    let existing = owner.blob(&hash.to_string())?.pin;
+    ensure!(
+        existing.as_ref().is_none_or(|pin| pin.name.starts_with(PIN_PREFIX)),
+        "these files are pinned for another purpose; run `mesh30k node blob pin {} --remove` first",
+        hash.short()
+    );
+    let was_used = existing.as_ref().is_some_and(|pin| !series_of(&pin.name).ends_with(ATTEMPTS));
+    if was_used && series.ends_with(ATTEMPTS) {
+        return Ok(());
+    }
+    let name = format!("{series}/{:013}", wall_ms());
+    owner.pin_blob(&hash.to_string(), &BlobPin { name, ..existing.unwrap_or_default() })?;
+    let pins = owner.blobs(false)?.blobs.into_iter().filter_map(|row| Some((row.pin?.name, row.blob.hash)));
+    let older: BTreeSet<_> = pins.filter(|(name, other)| series_of(name) == series && *other != hash).collect();
+    for (_, oldest) in older.iter().rev().skip(PINNED_MAX - 1) {
+        owner.unpin_blob(&oldest.to_string())?;
+    }
+    Ok(())
+}

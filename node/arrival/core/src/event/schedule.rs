@@ -1,0 +1,180 @@
+//! The reporting schedule of one subtree in one event. Cluster leads, coordinators and the orchestrator share it.
+//!
+//! Progress reports come first. The summary follows when no agent is awaited, or at the deadline. Later answers cause
+//! corrections: rate-limited ones for an action, and a single one at the end for any other event.
+
+use mesh30k_ledger::types::Scope;
+use mesh30k_types::time::MeshTimeUs;
+
+use super::aggregate::{AggregatedAck, Tally};
+use super::id::EventId;
+use super::message::{Prepare, UpMessage};
+use super::progress::ProgressLimiter;
+use crate::quorum::TrinaryCounts;
+
+/// Minimum time between two reports before the target time.
+const READINESS_INTERVAL_US: i64 = 50_000;
+/// Minimum time between a summary and a correction, except for the last one.
+const CORRECTION_INTERVAL_US: i64 = 250_000;
+/// Maximum time that each level reserves for its last correction to reach the level above.
+const MAX_END_MARGIN_US: i64 = 2_000_000;
+
+/// What a subtree knows about an event. This is much cheaper to compute than a [`Tally`].
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RunStatus {
+    pub(super) counts: TrinaryCounts,
+    /// See [`Tally::ready`].
+    pub(super) ready: u32,
+    /// Whether the parent retransmits the event, and therefore needs a confirmation.
+    pub(super) must_confirm: bool,
+    /// Whether the summary has nothing left to wait for.
+    pub(super) is_complete: bool,
+    /// Whether no further answer can come.
+    pub(super) is_closed: bool,
+}
+
+/// A report that is due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DueReport {
+    Progress,
+    Summary { revision: u32 },
+}
+
+/// What has changed since the last report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Change {
+    Nothing,
+    Minor,
+    News,
+}
+
+#[derive(Debug)]
+pub(super) struct ReportSchedule {
+    event: EventId,
+    from: Scope,
+    prepare_delay_us: i64,
+    target: MeshTimeUs,
+    deadline: MeshTimeUs,
+    ends: MeshTimeUs,
+    is_action: bool,
+    has_minimum: bool,
+    progress: ProgressLimiter,
+    summaries: u32,
+    change: Change,
+    last_sent: MeshTimeUs,
+    /// The numbers of enrolled and of ready agents in the last report.
+    sent_enrolled: u64,
+    sent_ready: u32,
+}
+
+impl ReportSchedule {
+    /// Creates the schedule of subtree `from`. `target` is the target time on this node's clock.
+    pub(super) fn new(from: Scope, prepare: &Prepare, target: MeshTimeUs, now: MeshTimeUs) -> Self {
+        let event = &prepare.event.event;
+        Self {
+            event: event.id,
+            from,
+            prepare_delay_us: now.since_us(prepare.sent_at),
+            target,
+            deadline: prepare.deadline,
+            ends: run_end(from, event.target, event.expires()).max(prepare.deadline),
+            is_action: event.is_action(),
+            has_minimum: event.minimum > 0,
+            progress: ProgressLimiter::new(target),
+            summaries: 0,
+            change: Change::Nothing,
+            last_sent: now,
+            sent_enrolled: 0,
+            sent_ready: 0,
+        }
+    }
+
+    pub(super) const fn note_change(&mut self) {
+        self.change = Change::News;
+    }
+
+    /// Notes a change that can wait for the next correction, or for the end of the event.
+    pub(super) fn note_minor_change(&mut self) {
+        self.change = self.change.max(Change::Minor);
+    }
+
+    pub(super) const fn has_summary(&self) -> bool {
+        self.summaries > 0
+    }
+
+    /// Returns whether the subtree can forget the event, after sending the report that is due.
+    pub(super) fn is_over(&self, now: MeshTimeUs, status: &RunStatus) -> bool {
+        status.is_closed || now >= self.ends
+    }
+
+    /// Returns when a report or the end is due, unless the status changes first.
+    pub(super) fn next_wakeup(&self, status: &RunStatus) -> MeshTimeUs {
+        if self.has_summary() {
+            return self.correction_due().map_or(self.ends, |due| due.min(self.ends));
+        }
+        let progress = self.progress.due(&status.counts).into_iter().chain(self.readiness_due(status));
+        progress.fold(self.deadline, Ord::min)
+    }
+
+    /// Returns the report to send now, if any, and records it as sent.
+    pub(super) fn admit(&mut self, now: MeshTimeUs, status: &RunStatus) -> Option<DueReport> {
+        let has_come = |due: Option<MeshTimeUs>| due.is_some_and(|due| due <= now);
+        let is_summary_due = if self.has_summary() {
+            self.change != Change::Nothing && (self.is_over(now, status) || has_come(self.correction_due()))
+        } else {
+            status.is_complete || status.is_closed || now >= self.deadline
+        };
+        let report = if is_summary_due {
+            let revision = self.summaries;
+            self.summaries = revision.saturating_add(1);
+            DueReport::Summary { revision }
+        } else if !self.has_summary()
+            && (self.progress.admit(now, status.counts) || has_come(self.readiness_due(status)))
+        {
+            DueReport::Progress
+        } else {
+            return None;
+        };
+        self.change = Change::Nothing;
+        self.last_sent = now;
+        self.sent_enrolled = status.counts.enrolled();
+        self.sent_ready = status.ready;
+        Some(report)
+    }
+
+    /// Builds the message for a report.
+    pub(super) fn message(&self, now: MeshTimeUs, report: DueReport, is_final: bool, tally: Tally) -> UpMessage {
+        let Self { event, from, prepare_delay_us, .. } = *self;
+        let counts = AggregatedAck { event, from, revision: 0, is_final: false, sent_at: now, prepare_delay_us, tally };
+        match report {
+            DueReport::Progress => UpMessage::Progress(Box::new(counts)),
+            DueReport::Summary { revision } => {
+                UpMessage::Aggregate(Box::new(AggregatedAck { revision, is_final, ..counts }))
+            }
+        }
+    }
+
+    fn correction_due(&self) -> Option<MeshTimeUs> {
+        (self.is_action && self.change == Change::News).then(|| self.last_sent.plus_us(CORRECTION_INTERVAL_US))
+    }
+
+    fn readiness_due(&self, status: &RunStatus) -> Option<MeshTimeUs> {
+        let is_unconfirmed = status.must_confirm && status.counts.enrolled() != self.sent_enrolled;
+        let is_outdated = self.has_minimum && status.ready != self.sent_ready;
+        let due = self.last_sent.plus_us(READINESS_INTERVAL_US);
+        let has_parent = self.from != Scope::Global;
+        (has_parent && (is_unconfirmed || is_outdated) && due < self.target).then_some(due)
+    }
+}
+
+/// Returns the time at which a tree level stops waiting for late answers. Lower levels stop earlier so that their
+/// corrected summaries still reach the level above in time.
+fn run_end(scope: Scope, target: MeshTimeUs, expires: MeshTimeUs) -> MeshTimeUs {
+    let levels_above = match scope {
+        Scope::Global => 0,
+        Scope::Sector(_) => 1,
+        Scope::Cluster(_) | Scope::Agent(_) => 2,
+    };
+    let margin_us = (expires.since_us(target) / 5).clamp(0, MAX_END_MARGIN_US);
+    expires.minus_us(margin_us.saturating_mul(levels_above))
+}

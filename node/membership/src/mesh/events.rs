@@ -1,0 +1,130 @@
+//! Plans and starts events with the names and work times in the registry. The API and plans share this code.
+
+use std::time::Duration;
+
+use mesh30k_api::councils::CouncilRequest;
+use mesh30k_api::events::{PlanAnswer, PlanRequest};
+use mesh30k_arrival::{Admission, ArrivalHandle, Directory, DirectoryEntry, EventError};
+use mesh30k_arrival_core::event::{EventId, SignedEvent};
+use mesh30k_chain::LedgerHandle;
+use mesh30k_ledger::features::topology::AgentRecord;
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::{Capabilities, Scope};
+use mesh30k_membership_core::agent_state::AgentState;
+use mesh30k_membership_core::registry::{Breadth, Query, Search};
+use tokio::time::{Instant, sleep};
+
+use super::handle::MeshHandle;
+
+/// How long a request waits for an agent that has just attached to appear in the registry.
+const ATTACH_WAIT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The services that an event needs on the requester's node.
+pub struct Events<'a> {
+    pub mesh: &'a MeshHandle,
+    pub arrival: &'a ArrivalHandle,
+    pub ledger: &'a LedgerHandle,
+}
+
+impl Events<'_> {
+    /// Selects the agents and T. It waits briefly for a failover, and for agents that have just attached.
+    ///
+    /// # Errors
+    /// See [`ArrivalHandle::plan`].
+    pub async fn plan(&self, request: &PlanRequest) -> Result<PlanAnswer, EventError> {
+        self.mesh.await_failover(request).await;
+        self.with_directory(|directory| self.arrival.plan(request, directory)).await
+    }
+
+    /// Starts an event, and records the names that its agents have now.
+    ///
+    /// # Errors
+    /// See [`ArrivalHandle::start`].
+    pub async fn start(&self, event: SignedEvent, admission: Admission) -> Result<EventId, EventError> {
+        let id = self.arrival.start(event, admission).await?;
+        // The search comes second, so that it uses none of the lead time.
+        match self.directory().await {
+            Ok(directory) => self.arrival.name_agents(id, &directory),
+            Err(error) => tracing::warn!(%id, %error, "the event's report will have ids instead of names"),
+        }
+        Ok(id)
+    }
+
+    /// Replaces the names in a council request with ids.
+    ///
+    /// # Errors
+    /// Fails if a recipient matches no attached agent.
+    pub async fn resolve_council(&self, mut request: CouncilRequest) -> Result<CouncilRequest, EventError> {
+        let recipients = std::mem::take(&mut request.to);
+        if !recipients.is_empty() {
+            let resolve = |directory: Directory| {
+                std::future::ready(directory.resolve(&self.mesh.roster(), &recipients, Capabilities::ATTACHED))
+            };
+            request.agents.extend(self.with_directory(resolve).await?);
+        }
+        Ok(request)
+    }
+
+    /// Runs `attempt`, and repeats it while its refusal may come from a registry that is a heartbeat behind.
+    async fn with_directory<T, F>(&self, attempt: impl Fn(Directory) -> F) -> Result<T, EventError>
+    where
+        F: Future<Output = Result<T, EventError>>,
+    {
+        use EventError::{MinimumTooHigh, NoSubscriber, NotReady, NotSubscribed, UnknownName};
+        let deadline = Instant::now() + ATTACH_WAIT;
+        loop {
+            let directory = self.directory().await?;
+            if Instant::now() >= deadline {
+                return attempt(directory).await;
+            }
+            if !self.has_newcomer(&directory) {
+                match attempt(directory).await {
+                    Err(NoSubscriber | UnknownName(_) | NotSubscribed(_) | MinimumTooHigh { .. }) => {}
+                    // A new mesh is ready shortly before its coordinator first reports lead times.
+                    Err(NotReady { .. }) => {}
+                    result => return result,
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns whether a program of a connected host in this node's sectors lacks a current heartbeat or a lead.
+    fn has_newcomer(&self, directory: &Directory) -> bool {
+        let mesh = self.mesh;
+        let roster = mesh.roster();
+        let sectors = roster.sectors_replicated_by(mesh.me());
+        let attached = roster.agents.values().filter(|agent| agent.capabilities.contains(Capabilities::ATTACHED));
+        // A subscriber without a name has just reused its id, or has just been detached.
+        let is_stale = |agent: &AgentRecord| {
+            let subscribes = agent.capabilities.contains(Capabilities::ACTUATE);
+            directory.agents.get(&agent.id).is_none_or(|entry| subscribes && entry.name.is_none())
+        };
+        attached
+            .filter(|agent| sectors.contains(&agent.cluster.sector))
+            .filter(|it| is_stale(it) || mesh.holder_of(Scope::Cluster(it.cluster)).is_none())
+            .any(|agent| agent.node == mesh.me() || mesh.post().reaches(agent.node))
+    }
+
+    async fn directory(&self) -> Result<Directory, EventError> {
+        let members = self.ledger.read(query::members)?;
+        let members = members.into_iter().map(|member| (member.node, member.name.to_string())).collect();
+        let mut directory = Directory { members, ..Directory::default() };
+        let capabilities = Capabilities::ATTACHED;
+        let has_attached = self.mesh.roster().agents.values().any(|agent| agent.capabilities.contains(capabilities));
+        if !has_attached {
+            return Ok(directory);
+        }
+        let search = Search { query: Query { capabilities, state: None, ..Query::default() }, ..Search::default() };
+        let registry = self.mesh.search(&search, &mut Breadth::Exhaustive, |_| true).await;
+        let now = self.mesh.now();
+        for record in search.matches(&registry, now) {
+            let is_online = registry.state(record.agent, now) != Some(AgentState::Offline);
+            let entry =
+                DirectoryEntry { name: record.name, is_online, work_us: record.impedance.prepare_p95_us.into() };
+            directory.agents.insert(record.agent, entry);
+        }
+        Ok(directory)
+    }
+}

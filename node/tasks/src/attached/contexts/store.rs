@@ -1,0 +1,202 @@
+//! The unpacked contexts on disk: one immutable directory per hash, shared by all agents of the host.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use mesh30k_blobs::BlobError;
+use mesh30k_files::confined::{ConfinedDir, Rules};
+use mesh30k_ledger::types::Hash;
+use mesh30k_tasks_core::contexts::check_size;
+use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
+
+use super::error::ContextError;
+
+const CONTEXTS_MAX: u64 = 64;
+const STORED_MIB_MAX: u64 = 8 << 10;
+/// The name of a directory while it is written or deleted, so that a crash leaves no partial context.
+const SCRATCH: &str = "scratch";
+
+/// A complete directory. It is not deleted while a reference to it exists.
+#[derive(Debug)]
+pub(crate) struct Unpacked {
+    pub(crate) path: PathBuf,
+    bytes: u64,
+}
+
+pub(super) struct Store {
+    root: PathBuf,
+    unpacked: Mutex<BTreeMap<Hash, Arc<Unpacked>>>,
+    /// Serialises changes on disk. Lookups do not wait for it.
+    writer: Mutex<()>,
+}
+
+impl Store {
+    /// Finds the directories from before a restart. Blocks.
+    pub(super) fn open(root: &Path) -> io::Result<Self> {
+        let root = std::path::absolute(root)?;
+        let mut unpacked = BTreeMap::new();
+        if root.try_exists()? {
+            for entry in fs::read_dir(&root)? {
+                let entry = entry?;
+                let Ok(hash) = entry.file_name().to_string_lossy().parse::<Hash>() else { continue };
+                let path = entry.path();
+                unpacked.insert(hash, Arc::new(Unpacked { bytes: size_bytes(&path)?, path }));
+            }
+        }
+        let store = Self { root, unpacked: Mutex::new(unpacked), writer: Mutex::default() };
+        store.clear_scratch()?;
+        Ok(store)
+    }
+
+    pub(super) fn get(&self, hash: Hash) -> Option<Arc<Unpacked>> {
+        self.unpacked().get(&hash).cloned()
+    }
+
+    /// Unpacks a tree unless it is there already. `sources` has the verified content of its files. It leaves
+    /// `reserve_bytes` of the disk free, because a full disk would stop the ledger. Blocks.
+    pub(super) fn unpack(
+        &self,
+        hash: Hash,
+        tree: &Tree,
+        sources: &BTreeMap<BlobRef, &Path>,
+        reserve_bytes: u64,
+    ) -> Result<Arc<Unpacked>, ContextError> {
+        let _writing = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(unpacked) = self.get(hash) {
+            return Ok(unpacked);
+        }
+        let bytes = check_size(tree)?;
+        self.check_room(bytes)?;
+        self.check_disk(bytes, reserve_bytes)?;
+        let scratch = self.clear_scratch()?;
+        if let Err(error) = write_tree(&scratch, tree, sources) {
+            self.clear_scratch()?;
+            return Err(error);
+        }
+        let path = self.root.join(hash.to_string());
+        fs::rename(&scratch, &path)?;
+        let unpacked = Arc::new(Unpacked { path, bytes });
+        self.unpacked().insert(hash, Arc::clone(&unpacked));
+        File::open(&self.root)?.sync_all()?;
+        Ok(unpacked)
+    }
+
+    /// Returns the directories that nothing refers to.
+    pub(super) fn unused(&self) -> Vec<Hash> {
+        let unpacked = self.unpacked();
+        let unused = unpacked.iter().filter(|(_, it)| Arc::strong_count(it) == 1);
+        unused.map(|(hash, _)| *hash).collect()
+    }
+
+    /// Deletes a directory, unless it has come into use again or another one is being written. Blocks.
+    pub(super) fn delete(&self, hash: Hash) -> io::Result<()> {
+        let Ok(_writing) = self.writer.try_lock() else { return Ok(()) };
+        let scratch = self.clear_scratch()?;
+        let mut unpacked = self.unpacked();
+        if unpacked.get(&hash).is_none_or(|it| Arc::strong_count(it) > 1) {
+            return Ok(());
+        }
+        unpacked.remove(&hash);
+        drop(unpacked);
+        fs::rename(self.root.join(hash.to_string()), &scratch)?;
+        File::open(&self.root)?.sync_all()?;
+        fs::remove_dir_all(scratch)
+    }
+
+    fn check_room(&self, bytes: u64) -> Result<(), ContextError> {
+        let unpacked = self.unpacked();
+        let count = unpacked.len() as u64 + 1;
+        if count > CONTEXTS_MAX {
+            return Err(ContextError::Full { value: count, limit: CONTEXTS_MAX, unit: "contexts" });
+        }
+        let total_mib = unpacked.values().map(|it| it.bytes).fold(bytes, u64::saturating_add).div_ceil(1 << 20);
+        if total_mib > STORED_MIB_MAX {
+            return Err(ContextError::Full { value: total_mib, limit: STORED_MIB_MAX, unit: "MiB of contexts" });
+        }
+        Ok(())
+    }
+
+    fn check_disk(&self, bytes: u64, reserve_bytes: u64) -> Result<(), ContextError> {
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.root)?;
+        let spare_bytes = mesh30k_chain::disk::read(&self.root)?.free_bytes.saturating_sub(reserve_bytes);
+        if bytes > spare_bytes {
+            return Err(ContextError::DiskFull { needed_mib: bytes.div_ceil(1 << 20), spare_mib: spare_bytes >> 20 });
+        }
+        Ok(())
+    }
+
+    fn clear_scratch(&self) -> io::Result<PathBuf> {
+        let scratch = self.root.join(SCRATCH);
+        match fs::remove_dir_all(&scratch) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+            _ => Ok(scratch),
+        }
+    }
+
+    fn unpacked(&self) -> MutexGuard<'_, BTreeMap<Hash, Arc<Unpacked>>> {
+        self.unpacked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Writes read-only copies. Hard links would let a program change the blob store.
+fn write_tree(target: &Path, tree: &Tree, sources: &BTreeMap<BlobRef, &Path>) -> Result<(), ContextError> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(target)?;
+    let confined = ConfinedDir::open(target, Rules { allows_hidden: true, is_durable: true })?;
+    for (name, entry) in tree.entries() {
+        let Some(blob) = entry.content() else {
+            // A tree has no links, and its paths cannot leave it.
+            fs::create_dir_all(target.join(name))?;
+            Path::new(name).ancestors().try_for_each(|dir| File::open(target.join(dir))?.sync_all())?;
+            continue;
+        };
+        let source = sources.get(&blob).ok_or(BlobError::Missing(blob.hash))?;
+        let mode = if matches!(entry, TreeEntry::Executable(_)) { 0o555 } else { 0o444 };
+        confined.replace(Path::new(name), |file| {
+            io::copy(&mut File::open(source)?, file)?;
+            file.set_permissions(Permissions::from_mode(mode))
+        })?;
+    }
+    Ok(())
+}
+
+fn size_bytes(path: &Path) -> io::Result<u64> {
+    let metadata = path.symlink_metadata()?;
+    if !metadata.is_dir() {
+        return Ok(metadata.len());
+    }
+    fs::read_dir(path)?.try_fold(0_u64, |sum, entry| Ok(sum.saturating_add(size_bytes(&entry?.path())?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directory_is_complete_or_absent_and_outlives_its_users() {
+        let home = tempfile::tempdir().unwrap();
+        let root = home.path().join("contexts");
+        let source = home.path().join("source");
+        fs::write(&source, "one").unwrap();
+        let blob = BlobRef::of(b"one");
+        let entries = [("a/empty".to_owned(), TreeEntry::Directory), ("a/file".to_owned(), TreeEntry::File(blob))];
+        let tree = Tree::new(entries.into()).unwrap();
+        let store = Store::open(&root).unwrap();
+        assert!(store.unpack(Hash::ZERO, &tree, &BTreeMap::new(), 0).is_err());
+        let sources = BTreeMap::from([(blob, source.as_path())]);
+        assert!(matches!(store.unpack(Hash::ZERO, &tree, &sources, u64::MAX), Err(ContextError::DiskFull { .. })));
+        assert_eq!(root.read_dir().unwrap().count(), 0);
+
+        let in_use = store.unpack(Hash::ZERO, &tree, &sources, 0).unwrap();
+        store.delete(Hash::ZERO).unwrap();
+        assert!(in_use.path.join("a/file").metadata().unwrap().permissions().readonly());
+        assert_eq!(Store::open(&root).unwrap().get(Hash::ZERO).unwrap().bytes, 3);
+        drop(in_use);
+        assert_eq!(store.unused(), [Hash::ZERO]);
+        store.delete(Hash::ZERO).unwrap();
+        assert_eq!(root.read_dir().unwrap().count(), 0);
+    }
+}
