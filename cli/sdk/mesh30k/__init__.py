@@ -19,13 +19,16 @@ from __future__ import annotations
 # `mesh30k agent sdk` joins the modules into one file and drops the relative
 # imports, so each of those must fit on one line.
 from ._agent import Agent, agent
-from ._errors import BadInput, CallFailed, Fail, Refused
+from ._errors import BadInput, CallFailed, Conflict, Fail, Refuse, Refused
+from ._event import Event
 from ._executor import Executor
 from ._job import Job, RunResult
 from ._output import JobFailed, OutOfMemory, TimeLimit, UnsafeResult
+from ._subscriber import Subscriber, serve
 
 __all__ = [
-    "Agent", "BadInput", "CallFailed", "Fail", "Job", "Refused", "RunResult", "agent",
+    "Agent", "BadInput", "CallFailed", "Conflict", "Event", "Fail", "Job", "Refuse",
+    "Refused", "RunResult", "Subscriber", "agent", "serve",
 ]
 # The single file is only for agents, and drops the next line.
 __all__ += ["Executor", "JobFailed", "OutOfMemory", "TimeLimit", "UnsafeResult"]

@@ -3,23 +3,28 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import os
 import sys
 import threading
 import time
+from collections import defaultdict
 from collections.abc import Callable, Iterable
 from decimal import Decimal
+from itertools import takewhile
 from typing import TypeVar
 
-from ._attempt import LEASE_MS, Attempt
+from ._attempt import LEASE_MS, Attempt, start_loop
 from ._errors import Refused
+from ._event import Event
 from ._job import Job
-from ._node import REQUEST_ERRORS, Node, address_of, find_node, unpack_field
+from ._listener import ACTION_TIMEOUT_S, Listener
+from ._node import REQUEST_ERRORS, RETRY_PAUSE_S, Node, find_node, resident_node, unpack_field
 
-RETRY_PAUSE_S = 0.5
 UFTNS_PER_FTNS = 1_000_000
 PUBLIC_PRICE_UFTNS = 10_000
-Handler = TypeVar("Handler", bound=Callable[[Job], object])
+DESCRIPTION_BYTES_MAX = 512
+Handler = TypeVar("Handler", bound=Callable[[Event], object])
 
 
 class Agent:
@@ -29,6 +34,8 @@ class Agent:
         self, name: str, function: Callable[[Job], object], *, skill: str = "run",
         price: str | float | Decimal | None = None, spend: str | float | Decimal = 0,
         slots: int = 1, energy: str = "grid", allow: str | Iterable[str] = "anyone",
+        events_per_hour: int | None = None, action_timeout_s: float = ACTION_TIMEOUT_S,
+        description: str | None = None, input_schema: dict[str, object] | None = None,
     ) -> None:
         self.name, self._function, self._slots = name, function, slots
         self._price_uftns = None if price is None else to_uftns(price)
@@ -37,35 +44,43 @@ class Agent:
         self._declaration = {
             "name": name, "skill": skill, "slots": slots, "energy": energy,
             "lease_ms": LEASE_MS, "allow": self._allow, "spend_uftns": self._spend_uftns,
+            "events_per_hour": events_per_hour,
+            "description": describe(function, description), "input_schema": input_schema,
         }
+        self._has_description_options = bool(description or input_schema)
+        self._action_timeout_s = action_timeout_s
         self._detached = threading.Event()
-        self._prepare: Callable[[Job], object] | None = None
-        self._rehearsed: bytes | None = None
+        self._prepare: Callable[[Event], object] | None = None
+        self._listener: Listener | None = None
 
     def event(self, prepare: Handler) -> Handler:
-        """Registers `prepare` as the event handler. It runs before the target time
-        T. If it returns (answer, effect), effect() runs at T unless cancelled."""
+        """Subscribes the agent to cascades and broadcasts, with `prepare` as handler.
+
+        The handler takes an Event before the target time T, and must have no effects.
+        It returns the function to call at T, or None if accepting is all there is to
+        do. It may raise Refuse or Conflict. Both functions may be `async`.
+        """
         self._prepare = prepare
         return prepare
 
     def run(self, trial: str | None = "Say hello in five words.") -> None:
         """Attaches, runs `trial` unless it is None, and serves until Ctrl-C."""
-        if "MESH30K_WORK_TOKEN" in os.environ:
-            return self._run_resident()
-        node = None
+        if node := resident_node():
+            return self._run_resident(node)
         try:
             owner = find_node()
-            declared = {**self._declaration, "price_uftns": self._price_at(owner)}
+            declared = {**self._declaration, "price_uftns": self._price_at(owner),
+                        "on_event": self._prepare is not None}
             attached = owner.post("/v1/agents", declared, timeout=None)
             node = Node(owner.address, attached["token"], owner.uid)
             self._start(node, self._slots)
             print(f"{self.name}@{attached['owner']} is agent {attached['agent']}",
                   flush=True)
-            self._wait_listed(owner, attached["agent"])
+            is_listed = wait_listed(owner, {attached["agent"]: self.name})
             if trial is not None:
                 self._try(owner, trial)
-                self._rehearse(owner, trial, attached["agent"])
-            print(f"{self.name} is ready until Ctrl-C.", flush=True)
+            state = "ready until Ctrl-C" if is_listed else "not listed as active yet"
+            print(f"{self.name} is {state}.", flush=True)
             self._detached.wait()
         except KeyboardInterrupt:
             pass
@@ -80,29 +95,34 @@ class Agent:
             return self._price_uftns
         return 0 if owner.get("/v1/status")["kind"] == "private" else PUBLIC_PRICE_UFTNS
 
-    def _run_resident(self) -> None:
+    def _run_resident(self, node: Node) -> None:
         """Serves an agent that `mesh30k agent attach --resident` has attached."""
         if self._price_uftns is not None or self._spend_uftns or self._allow != ["anyone"]:
             print(f"{self.name}: a resident agent ignores the options of @agent;"
                   " pass --price, --spend and --allow to `mesh30k agent attach`",
                   file=sys.stderr, flush=True)
-        node = Node(address_of(os.environ["MESH30K_API"]), os.environ["MESH30K_WORK_TOKEN"])
-        self._start(node, int(os.environ["MESH30K_WORK_SLOTS"]))
+        if self._has_description_options:
+            print(f"{self.name}: to describe a resident agent, pass --description and"
+                  " --input-schema to `mesh30k agent attach`", file=sys.stderr, flush=True)
+        slots = int(os.environ["MESH30K_WORK_SLOTS"])
+        is_subscribed = "MESH30K_ON_EVENT" in os.environ
+        if is_subscribed and not self._prepare:
+            raise SystemExit(f"{self.name}: --on-event needs an event handler")
+        if self._prepare and not (is_subscribed and slots):
+            print(f"{self.name}: to get both events and tasks, pass --on-event and --slots"
+                  " to `mesh30k agent attach`", file=sys.stderr, flush=True)
+        if not is_subscribed:
+            self._prepare = None
+        self._start(node, slots)
         self._detached.wait()
 
     def _start(self, node: Node, slots: int) -> None:
-        # All jobs share one loop, so that they can share clients and locks.
-        loop = asyncio.new_event_loop()
-        threading.Thread(target=loop.run_forever, daemon=True).start()
+        loop = start_loop()
+        if prepare := self._prepare:
+            self._listener = Listener(node, defaultdict(lambda: prepare), loop, self._detached)
+            self._listener.start(self._action_timeout_s)
         for _ in range(slots):
             threading.Thread(target=self._serve, args=(node, loop), daemon=True).start()
-
-    def _wait_listed(self, owner: Node, number: int) -> None:
-        for _ in range(200):
-            found = owner.get("/v1/mesh/find?capability=attached&n=10000")
-            if any((a["agent"], a["name"]) == (number, self.name) for a in found):
-                return
-            time.sleep(0.1)
 
     def _try(self, owner: Node, text: str) -> None:
         done = owner.post(f"/v1/agents/{self.name}/trial", {"input": text}, timeout=None)
@@ -113,26 +133,12 @@ class Agent:
         print(f"  price    {price} FTNS for {done['wall_us'] / 1000:.1f} ms,"
               " not charged")
 
-    def _rehearse(self, owner: Node, text: str, number: int) -> None:
-        """Runs a trial event with only this agent, without calling its effect."""
-        self._rehearsed = text.encode()
-        try:
-            asked = {"question": text, "agents": [number]}
-            report = owner.post("/v1/councils/own", asked, timeout=None)
-            while not report["complete"]:
-                report = owner.get(f"/v1/councils/{report['council']}?wait_ms=20000")
-            me = report["members"][0]
-            said = "no answer at T" if me["state"] != "revealed" else (
-                f"ready {-me['ready_us'] // 1000:,} ms before T,"
-                f" released {me['revealed_us'] / 1000:.2f} ms after it")
-        except Refused as error:
-            said = str(error)
-        self._rehearsed = None
-        print(f"  event    {said}")
-
     def _detach(self, node: Node) -> None:
-        if not self._detached.is_set():
-            self._detached.set()
+        was_attached = not self._detached.is_set()
+        self._detached.set()
+        if self._listener:
+            self._listener.stop()
+        if was_attached:
             try:
                 node.post("/v1/work/detach", {})
             except REQUEST_ERRORS:
@@ -142,14 +148,8 @@ class Agent:
         while not self._detached.is_set():
             try:
                 offer = node.post("/v1/work/next?wait_ms=25000", {})
-                if not offer:
-                    continue
-                job = Job(offer, node)
-                attempt = Attempt(job, node, loop)
-                if job.event and self._prepare:
-                    attempt.prepare(self._prepare, may_act=job.data != self._rehearsed)
-                else:
-                    attempt.run(self._function)
+                if offer:
+                    Attempt(Job(offer, node), node, loop).run(self._function)
             except REQUEST_ERRORS as error:
                 status = error.status if isinstance(error, Refused) else None
                 if status == 401:
@@ -163,21 +163,55 @@ def agent(
     name: str, *, skill: str = "run", price: str | float | Decimal | None = None,
     spend: str | float | Decimal = 0, slots: int = 1, energy: str = "grid",
     allow: str | Iterable[str] = "anyone",
+    events_per_hour: int | None = None, action_timeout_s: float = ACTION_TIMEOUT_S,
+    description: str | None = None, input_schema: dict[str, object] | None = None,
 ) -> Callable[[Callable[[Job], object]], Agent]:
     """Decorator that turns a handler into an Agent.
 
     The handler takes a Job. It returns str or bytes, or yields them to stream;
     any other value is sent as JSON. It may be `async`.
 
+    description: what the agent does, for everyone who may call it. The default is the
+        first paragraph of the handler's docstring; "" publishes nothing.
+    input_schema: a JSON Schema that tells callers the input's format. It is not enforced.
     skill: "run", "infer" for an agent that OpenAI clients can use, or "review".
     price: FTNS per job, or per 1,000 tokens for "infer". The default is 0.01,
         or 0 in a private mesh.
     spend: the most FTNS that `Job.call` and `Job.run` may cost in total.
     slots: how many jobs run at the same time.
     allow: who may call the agent: "anyone", "owner", an account, or a list.
+    events_per_hour: the rate limit of `Agent.event`, instead of the node's default.
+    action_timeout_s: an event's action fails if it still runs this long after T. An
+        `async` action is then cancelled; Python cannot stop a plain one.
     """
     return lambda function: Agent(name, function, skill=skill, price=price, spend=spend,
-                                  slots=slots, energy=energy, allow=allow)
+                                  slots=slots, energy=energy, allow=allow,
+                                  description=description, input_schema=input_schema,
+                                  events_per_hour=events_per_hour,
+                                  action_timeout_s=action_timeout_s)
+
+
+def wait_listed(owner: Node, names: dict[int, str]) -> bool:
+    """Waits until tasks and events can find these agents. A reused id has its old name at first."""
+    missing = set(names.items())
+    for _ in range(200):
+        found = owner.get("/v1/mesh/find?capability=attached&n=10000")
+        missing -= {(row["agent"], row["name"]) for row in found}
+        if not missing:
+            return True
+        time.sleep(0.1)
+    return False
+
+
+def describe(handler: object, given: str | None) -> str | None:
+    """Returns `given`, or else as much of the docstring's first paragraph as fits."""
+    if given is not None:
+        return given or None
+    # An object such as functools.partial has only the docstring of its class.
+    docstring = inspect.getdoc(handler) if inspect.isroutine(handler) else None
+    lines = takewhile(str.strip, (docstring or "").strip().splitlines())
+    summary = " ".join(lines).encode(errors="replace")
+    return summary[:DESCRIPTION_BYTES_MAX].decode(errors="ignore") or None
 
 
 def to_uftns(ftns: str | float | Decimal) -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import queue
 import sys
 import threading
 import time
@@ -15,13 +16,29 @@ from typing import Any
 
 from ._errors import BadInput, Fail, Refused
 from ._job import Job, in_thread
-from ._node import REQUEST_ERRORS, Node, pack_output
+from ._node import REQUEST_ERRORS, RETRY_PAUSE_S, Node, is_transient, pack_output
+from ._timing import QUIET_AFTER_US, sleep_until, spawn, wall_us
 
 LEASE_MS = 15_000
 BEAT_EVERY_S = 0.5
 CANCEL_CHECK_S = 0.1
-EFFECT_LATE_MAX_S = 1
 LOG_CHARS_MAX = 8192
+
+
+def start_loop() -> asyncio.AbstractEventLoop:
+    """Starts the loop that all handlers share, so that they can share clients and locks."""
+    loop = asyncio.new_event_loop()
+    spawn(loop.run_forever)
+    return loop
+
+
+def print_trace(error: BaseException) -> str:
+    """Prints and returns a traceback. It is for the owner only, not for the requester."""
+    trace = "".join(traceback.format_exception(type(error), error, error.__traceback__))
+    # It may quote untrusted input, so strip control characters.
+    trace = "".join(c if c.isprintable() or c == "\n" else " " for c in trace[-LOG_CHARS_MAX:])
+    sys.stderr.write(trace)
+    return trace
 
 
 class Attempt:
@@ -30,41 +47,29 @@ class Attempt:
     def __init__(self, job: Job, node: Node, loop: asyncio.AbstractEventLoop) -> None:
         self._job, self._node, self._loop = job, node, loop
         self._has_streamed = False
+        self._start_reporter: threading.Thread | None = None
 
     def run(self, handler: Callable[[Job], object]) -> None:
         """Runs a handler that returns the output."""
-        self._hold(lambda: (self._finish(handler(self._job)), None))
-
-    def prepare(self, handler: Callable[[Job], object], may_act: bool) -> None:
-        """Runs an event handler, which may return (output, effect)."""
-        def answer() -> tuple[object, Any]:
-            made = self._finish(handler(self._job))
-            output, effect = made if isinstance(made, tuple) else (made, None)
-            return output, effect if may_act else None
-
-        self._hold(answer)
-
-    def _hold(self, answer: Callable[[], tuple[object, Any]]) -> None:
         # Renew the lease on a separate thread, so a busy worker does not look dead.
         threading.Thread(target=self._renew, daemon=True).start()
         try:
-            self._work(answer)
+            self._work(handler)
         finally:
             self._job.stopped.set()
 
-    def _work(self, answer: Callable[[], tuple[object, Any]]) -> None:
-        effect = None
+    def _work(self, handler: Callable[[Job], object]) -> None:
         try:
-            output, effect = answer()
+            if self._job.is_held:
+                self._hold()
+            output = self._finish(handler(self._job))
             verb, body = "done", {**pack_output(output), "usage": self._job.usage}
         except (Exception, SystemExit) as error:
             verb, body = self._failure(error)
+        if self._start_reporter:
+            self._start_reporter.join()
         if self._job._log:
             self._beat()
-        if verb == "done" and effect:
-            # The slot is free for other work until T.
-            threading.Thread(target=self._act, args=(body, effect), daemon=True).start()
-            return
         try:
             self._post(verb, body)
         except (Refused, ConnectionError) as error:
@@ -78,12 +83,7 @@ class Attempt:
         if isinstance(error, Fail):
             return "fail", {"reason": str(error), "retry": error.retry,
                             "exit_code": error.exit_code}
-        # The traceback goes to the owner only, not to the requester.
-        # It may quote untrusted input, so strip control characters.
-        trace = "".join(c if c.isprintable() or c == "\n" else " "
-                        for c in traceback.format_exc()[-LOG_CHARS_MAX:])
-        sys.stderr.write(trace)
-        self._job._log.append(trace)
+        self._job._log.append(print_trace(error))
         # Without `retry`, an input that makes the handler raise cannot harm the agent.
         return "fail", {"reason": f"the agent raised {type(error).__name__}"}
 
@@ -134,17 +134,44 @@ class Attempt:
             is_lost = not isinstance(error, Refused)
             raise Fail(f"the node did not accept the output: {error}", is_lost) from None
 
-    def _act(self, body: object, effect: Callable[[], object]) -> None:
-        try:
-            at_s = self._post("ready", body, timeout=None)["at_us"] / 1e6
-        except REQUEST_ERRORS:
-            return
-        time.sleep(max(0, at_s - time.time()))
-        # A program that was suspended across T must not act when it wakes.
-        if time.time() - at_s < EFFECT_LATE_MAX_S:
-            made = effect()
-            if inspect.iscoroutine(made):
-                asyncio.run_coroutine_threadsafe(made, self._loop).result()
+    def _hold(self) -> None:
+        """Says that the job is ready, and returns at T. Raises if it must not start."""
+        window = None
+        while window is None:
+            window = self._post_patiently("hold?wait_ms=5000", {})
+        start: queue.SimpleQueue[int | None] = queue.SimpleQueue()
+        self._start_reporter = threading.Thread(
+            target=self._report_start, args=(window["at_us"], start), daemon=True)
+        self._start_reporter.start()
+        sleep_until(window["at_us"])
+        now_us = wall_us()
+        if self._job.stopped.is_set():
+            start.put(None)
+            raise Fail("the work was cancelled", retry=True)
+        if now_us > window["not_after_us"]:
+            start.put(None)
+            late_ms = (now_us - window["at_us"]) // 1000
+            raise Fail(f"the agent woke {late_ms} ms late, and did not start", retry=True)
+        start.put(now_us)
+
+    def _report_start(self, at_us: int, start: queue.SimpleQueue[int | None]) -> None:
+        sleep_until(at_us + QUIET_AFTER_US)
+        if (started_us := start.get()) is not None:
+            try:
+                self._post_patiently("started", {"started_us": started_us})
+            except Fail as error:
+                self._job._log.append(f"cannot report the start: {error}")
+
+    def _post_patiently(self, verb: str, body: object) -> Any:
+        """Repeats an idempotent request while the lease lasts."""
+        while not self._job.stopped.is_set():
+            try:
+                return self._post(verb, body)
+            except REQUEST_ERRORS as error:
+                if not is_transient(error):
+                    raise Fail(str(error), retry=True) from None
+                self._job.stopped.wait(RETRY_PAUSE_S)
+        raise Fail("the work was cancelled", retry=True)
 
     def _renew(self) -> None:
         renewed = time.monotonic()

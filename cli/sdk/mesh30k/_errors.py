@@ -34,3 +34,11 @@ class BadInput(Fail):
 
 class CallFailed(Fail):
     """`Job.call` or `Job.run` failed. Unless it is caught, the job fails too."""
+
+
+class Refuse(Exception):
+    """Raise this in an event handler to decline. The report shows the reason."""
+
+
+class Conflict(Exception):
+    """Raise this if an event contradicts the agent's state or its other duties."""

@@ -45,14 +45,18 @@ class Job:
         self.lease: str = offer["lease"]
         #: An idempotency key that stays the same on retries.
         self.key: str = offer["key"]
-        #: "task", "trial" or "event".
+        #: "task", "trial", or "question" from a council.
         self.kind: str = offer["kind"]
         #: The input as bytes.
         self.data: bytes = unpack_field(offer, "input")
         #: The last state passed to `save`, even by an earlier process; initially "".
         self.state: str = offer["state"]
-        #: For events: {"id": ..., "at_us": T by this machine's clock}.
+        #: For questions: {"id": ..., "at_us": T by this machine's clock}.
         self.event: dict[str, Any] | None = offer.get("event")
+        #: The directory of the shared context, if any. It stays the same during the job.
+        self.context: Path | None = Path(offer["context"]) if offer.get("context") else None
+        #: True if the job starts at one instant with others, as `--together` requests.
+        self.is_held: bool = offer.get("is_held", False)
         #: For OpenAI clients: "chat/completions", "responses" or "embeddings".
         self.endpoint: str | None = offer.get("endpoint")
         #: When the requester gives up, as a `time.time()` value. None if never.

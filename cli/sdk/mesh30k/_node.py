@@ -18,6 +18,7 @@ from ._errors import Fail, Refused
 OUTPUT_BYTES_MAX = 2 << 20
 ESCAPED_BYTES_MAX = 3 << 20
 BODY_BYTES_MAX = 64 << 20
+RETRY_PAUSE_S = 0.5
 UNREACHABLE = (OSError, http.client.HTTPException)
 REQUEST_ERRORS = (Refused, OSError, http.client.HTTPException)
 
@@ -71,6 +72,18 @@ class Node:
         if response.status >= 400:
             raise Refused(response.status, answer.get("detail"))
         return answer
+
+
+def is_transient(error: Exception) -> bool:
+    """Returns whether a failed request may succeed if it is repeated."""
+    return not isinstance(error, Refused) or error.status == 429 or error.status >= 500
+
+
+def resident_node() -> Node | None:
+    """Returns the node if `mesh30k agent attach --resident` has started this program."""
+    if "MESH30K_WORK_TOKEN" not in os.environ:
+        return None
+    return Node(address_of(os.environ["MESH30K_API"]), os.environ["MESH30K_WORK_TOKEN"])
 
 
 def find_node() -> Node:

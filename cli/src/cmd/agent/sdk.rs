@@ -1,12 +1,16 @@
 //! `mesh30k agent sdk`: the part of the Python package that agents use, as a single file.
 
 /// The modules for agents. Each comes after those that it uses when it is loaded.
-const MODULES: [&str; 6] = [
+const MODULES: [&str; 10] = [
     include_str!("../../../sdk/mesh30k/__init__.py"),
     include_str!("../../../sdk/mesh30k/_errors.py"),
     include_str!("../../../sdk/mesh30k/_node.py"),
     include_str!("../../../sdk/mesh30k/_job.py"),
+    include_str!("../../../sdk/mesh30k/_timing.py"),
     include_str!("../../../sdk/mesh30k/_attempt.py"),
+    include_str!("../../../sdk/mesh30k/_event.py"),
+    include_str!("../../../sdk/mesh30k/_listener.py"),
+    include_str!("../../../sdk/mesh30k/_subscriber.py"),
     include_str!("../../../sdk/mesh30k/_agent.py"),
 ];
 

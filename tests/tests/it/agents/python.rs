@@ -34,6 +34,15 @@ pub(super) fn block(words: &str) -> &'static str {
 }
 
 #[test]
+fn python_actions_start_once_and_only_in_their_window() {
+    let home = tempfile::tempdir().unwrap();
+    let shell = Shell::new(home.path());
+    fs::write(home.path().join("mesh30k.py"), shell.run_ok("agent sdk")).unwrap();
+    fs::write(home.path().join("test_events.py"), include_str!("test_events.py")).unwrap();
+    succeeds(shell.paste("events", "python3 test_events.py"));
+}
+
+#[test]
 fn python_agents_stream_and_call_each_other_within_limits() {
     let home = tempfile::tempdir().unwrap();
     let installing = install(home.path());
